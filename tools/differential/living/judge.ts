@@ -97,7 +97,9 @@ async function askTwin(
   about: Question['about'],
   head: BlockName,
 ): Promise<Answer | undefined> {
-  if (about === 'block') return parseExactly(await (await post(url, requestText(request))).text()) as Answer
+  // geth looks up the parent of a traced block by number, which fails in the middle of a reorganisation.
+  if (about === 'block' && request.method !== 'debug_traceBlockByHash')
+    return parseExactly(await (await post(url, requestText(request))).text()) as Answer
   const at = about === 'head' ? 'latest' : `0x${head.number.toString(16)}`
   const look: Request = { method: 'eth_getBlockByNumber', params: [at, false] }
   const text = await (await post(url, batchText([look, request, look]))).text()
