@@ -17,6 +17,7 @@ import { type AskClient, createKeeper } from './keeper.ts'
 
 const FIRST = `0x${'01'.repeat(32)}` as BlockHash
 const BLOCK = `0x${'02'.repeat(32)}` as BlockHash
+const NEXT = `0x${'03'.repeat(32)}` as BlockHash
 const CONTRACT = makeAddress(1)
 const NOBODY = makeAddress(2)
 const CODE = utf8('code')
@@ -39,10 +40,11 @@ const honest: AskClient = async (method, [address, slots]) => {
   }
 }
 
-async function kept(ask: AskClient, keys: readonly ColdKey[]) {
+async function kept(ask: AskClient, keys: readonly ColdKey[], atNextBlock: readonly ColdKey[] = []) {
   const base = openBase(memoryKeyValue())
   const keeper = createKeeper({ base, ask, log: silent, kept: { add() {} } })
   keeper.want({ first: FIRST, block: BLOCK, stateRoot, keys })
+  keeper.want({ first: FIRST, block: NEXT, stateRoot, keys: atNextBlock })
   for (let i = 0; i < 10; i++) await turn()
   const reader = base.reader(FIRST)
   const account = new Uint8Array(ACCOUNT_BYTES)
@@ -58,9 +60,15 @@ async function kept(ask: AskClient, keys: readonly ColdKey[]) {
 }
 
 const CONTRACT_SLOT: ColdKey = { kind: 'slot', address: toHex(CONTRACT), slot: SLOT_TEXT }
+const ACCOUNT: ColdKey = { kind: 'account', address: toHex(CONTRACT) }
+/** As many accounts as are fetched at once, so the next one waits. */
+const busy = Array.from(
+  { length: 8 },
+  (_, i): ColdKey => ({ kind: 'account', address: toHex(makeAddress(100 + i)) }),
+)
 
-test('a missed slot is fetched with its account and the code, and an absent account is kept as absent', async () => {
-  const keys: ColdKey[] = [CONTRACT_SLOT, { kind: 'account', address: toHex(NOBODY) }]
+test('missed keys are fetched with the code, and an absent account is kept as absent', async () => {
+  const keys: ColdKey[] = [ACCOUNT, CONTRACT_SLOT, { kind: 'account', address: toHex(NOBODY) }]
   assert.deepEqual(await kept(honest, keys), {
     ...{ contract: Lookup.found, balance: 5, slot: Lookup.found, value: 9 },
     ...{ nobody: Lookup.absent, code: CODE },
@@ -76,15 +84,15 @@ test('nothing of a client is kept that does not lead to the state root of the bl
     return { ...answer, accountProof: [toHex(node)] }
   }
   const missing = { contract: Lookup.missing, slot: Lookup.missing, nobody: Lookup.missing, code: undefined }
-  assert.deepEqual(await kept(altered, [CONTRACT_SLOT]), { ...missing, balance: 0, value: 0 })
+  assert.deepEqual(await kept(altered, [ACCOUNT, CONTRACT_SLOT]), { ...missing, balance: 0, value: 0 })
 })
 
 test('a code with another hash is not kept, nor anything where no client can be asked', async () => {
   const wrongCode: AskClient = (method, params) =>
     method === 'eth_getCode' ? Promise.resolve('0x00') : honest(method, params)
-  const found = await kept(wrongCode, [CONTRACT_SLOT])
+  const found = await kept(wrongCode, [ACCOUNT, CONTRACT_SLOT])
   assert.deepEqual([found.contract, found.code], [Lookup.found, undefined])
-  assert.equal((await kept(async () => undefined, [CONTRACT_SLOT])).contract, Lookup.missing)
+  assert.equal((await kept(async () => undefined, [ACCOUNT, CONTRACT_SLOT])).contract, Lookup.missing)
 })
 
 test('the same account is asked for once, with all slots that were missed meanwhile', async () => {
@@ -94,11 +102,14 @@ test('the same account is asked for once, with all slots that were missed meanwh
     if (method === 'eth_getProof') asked.push([params[0], [...(params[1] as Hex[])].sort()])
     return honest(method, params)
   }
-  const busy = Array.from(
-    { length: 8 },
-    (_, i): ColdKey => ({ kind: 'account', address: toHex(makeAddress(100 + i)) }),
-  )
   await kept(ask, [...busy, CONTRACT_SLOT, { ...CONTRACT_SLOT, slot: other }])
   assert.deepEqual(asked.at(-1), [toHex(CONTRACT), [SLOT_TEXT, other].sort()])
   assert.equal(asked.length, 9)
+})
+
+test('a value is kept only from a block at which its key was missed', async () => {
+  const slotAlone = await kept(honest, [CONTRACT_SLOT])
+  assert.deepEqual([slotAlone.slot, slotAlone.contract], [Lookup.found, Lookup.missing])
+  const overtaken = await kept(honest, [...busy, CONTRACT_SLOT], [ACCOUNT])
+  assert.deepEqual([overtaken.slot, overtaken.contract], [Lookup.missing, Lookup.found])
 })

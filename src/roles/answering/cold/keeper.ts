@@ -1,6 +1,7 @@
 /**
  * Fetches state that calls have missed, proves it, and keeps it in the base. The call itself does not wait: a master's
- * client answers it whole. The next call that reads the same state is answered here.
+ * client answers it whole. The next call that reads the same state is answered here. A value is kept only from a block
+ * at which its key was missed. At any later block the key may have changed, and an older snapshot would read the new value.
  */
 import { fromHex, type Hex, toHex } from '#kernel/bytes.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'
@@ -9,7 +10,7 @@ import type { Logger } from '#ports/logger.ts'
 import type { Counter } from '#ports/meter/meter.ts'
 import type { Base, Found } from '#state/base/base.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
-import type { ColdKey, ColdKeys } from './cold-keys.ts'
+import type { ColdKeys } from './cold-keys.ts'
 import { provenAccount } from './proven-keys.ts'
 
 const ACCOUNTS_MAX = answeringLimits.coldAccountsMax.value
@@ -28,6 +29,7 @@ export interface Keeper {
 interface Wanted extends Omit<ColdKeys, 'keys'> {
   readonly address: Hex
   readonly slots: Set<Hex>
+  isAccountMissed: boolean
 }
 
 export function createKeeper({
@@ -45,15 +47,17 @@ export function createKeeper({
   const waiting = new Map<Hex, Wanted>()
   let running = 0
 
-  const fetch = async ({ first, block, stateRoot, address, slots }: Wanted): Promise<void> => {
+  const fetch = async (wanted: Wanted): Promise<void> => {
+    const { first, block, stateRoot, address, slots, isAccountMissed } = wanted
     const at = { blockHash: block }
     const asked = [...slots]
     const proof = await ask('eth_getProof', [address, asked, at])
     if (proof === undefined) return
     const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: asked })
     const code = codeHash && (await fetchCode(ask, [address, at], codeHash))
-    base.keep(first, code ? [...found, code] : found)
-    kept.add(found.length)
+    const missed = found.filter(({ kind }) => kind !== 'account' || isAccountMissed)
+    base.keep(first, code ? [...missed, code] : missed)
+    kept.add(missed.length)
   }
   const next = (): void => {
     while (running < FETCHES_MAX) {
@@ -77,25 +81,18 @@ export function createKeeper({
   }
   return {
     want({ keys, ...place }) {
-      for (const [address, slots] of byAddress(keys)) {
-        const known = waiting.get(address)
-        if (known === undefined && waiting.size >= ACCOUNTS_MAX) continue
-        const all = [...new Set([...slots, ...(known?.slots ?? [])])].slice(0, SLOTS_MAX)
-        waiting.set(address, { ...place, address, slots: new Set(all) })
+      for (const key of keys) {
+        const { address } = key
+        let wanted = waiting.get(address)
+        if (wanted === undefined && waiting.size >= ACCOUNTS_MAX) continue
+        if (wanted?.block !== place.block)
+          waiting.set(address, (wanted = { ...place, address, slots: new Set(), isAccountMissed: false }))
+        if (key.kind === 'account') wanted.isAccountMissed = true
+        if (key.kind === 'slot' && wanted.slots.size < SLOTS_MAX) wanted.slots.add(key.slot)
       }
       next()
     },
   }
-}
-
-function byAddress(keys: readonly ColdKey[]): Map<Hex, Set<Hex>> {
-  const found = new Map<Hex, Set<Hex>>()
-  for (const key of keys) {
-    const slots = found.get(key.address) ?? new Set()
-    found.set(key.address, slots)
-    if (key.kind === 'slot') slots.add(key.slot)
-  }
-  return found
 }
 
 async function fetchCode(
