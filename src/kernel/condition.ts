@@ -113,6 +113,13 @@ export const CONDITIONS = {
     ready: 'away',
     level: 'warn',
   },
+  'master/block-refused': {
+    says: 'a block of the execution client is refused: this master publishes nothing above it',
+    over: 'the blocks of the execution client are taken again',
+    remedy: 'the log names the block and the reason; compare the rules of the chain with those of the client',
+    ready: 'ready',
+    level: 'warn',
+  },
   'client/state-changed': {
     says: 'a client for development has changed its state without a block: it answers the reads that differ',
     over: 'the state of the client for development is that of its blocks again, as far as it was read',

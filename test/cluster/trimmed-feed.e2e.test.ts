@@ -8,6 +8,7 @@ import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
+import { fetchStatus } from '#cli/command/status.ts'
 import { DEV_ACCOUNTS, devGenesis } from '#cli/dev/genesis.ts'
 import type { GatewayStatus } from '#roles/gateway/status.ts'
 import { Anvil } from '#test/master/anvil.ts'
@@ -76,11 +77,7 @@ test('retention and killed masters', { ...needs('anvil'), timeout: 300_000 }, as
       const ranks = await Promise.all([0, 1].map((place) => metric(place, 'drover_master_rank')))
       return ranks.toSorted((a, b) => a - b).join() === '0,1' ? true : undefined
     })
-  const status = async (): Promise<GatewayStatus> => {
-    const { code, output } = await DroverProcess.run('status', '--gateway', gateway.url, '--json')
-    assert.equal(code, 0, output)
-    return JSON.parse(output) as GatewayStatus
-  }
+  const status = (): Promise<GatewayStatus> => fetchStatus(gateway.url)
   try {
     await t.test('before any record is deleted, the feed covers all stores', async () => {
       while ((await feedBytes(cluster)) < RETAIN_BYTES / 2) await mine()

@@ -85,8 +85,13 @@ const WHEN = {
   },
 } as const satisfies Readonly<Record<Exclude<Trouble, 'impaired' | 'allImpaired'>, When>>
 
-/** Those that the troubles above tell already. */
-const TOLD: readonly ConditionCode[] = ['replica/catching-up', 'replica/behind', 'chain/stalled']
+/** Other alerts tell these already. */
+const TOLD: readonly ConditionCode[] = [
+  'replica/catching-up',
+  'replica/behind',
+  'chain/stalled',
+  'master/block-refused',
+]
 const CONDITION_FOR = { error: '15s', warn: '5m', info: '15m' } as const
 
 const NUMBER = '{{ . | first | value | printf "%.0f" }}'

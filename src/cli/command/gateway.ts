@@ -13,6 +13,7 @@ import { createHeapMemory, createProcessMemory, joinMemories } from '#platform/m
 import { webSocketLimits } from '#platform/web-socket/limits.ts'
 import { createWebSocketServer } from '#platform/web-socket/server.ts'
 import { memoryLimits, startMemoryGuard } from '#ports/memory-guard.ts'
+import { offersUpgrade } from '#ports/net/http.ts'
 import { openScope } from '#ports/scope.ts'
 import { traceLimits } from '#ports/trace/tracer.ts'
 import { startGateway } from '#roles/gateway/gateway.ts'
@@ -63,16 +64,17 @@ Asks the replicas that hold the served head, and passes to masters the calls tha
         },
         own,
       )
+      const sockets = createWebSocketServer({ messageBytesMax: values.bodyBytesMax })
+      const handle = withSockets(gateway.handle, gateway.sockets, sockets)
       const { host, port } = await home.listen(
         {
           ...{ host: values.host, port: values.port, bodyBytesMax: values.bodyBytesMax },
           ...{ gate: gateway.gate, onBroken: gateway.onBroken },
         },
-        withSockets(
-          gateway.handle,
-          gateway.sockets,
-          createWebSocketServer({ messageBytesMax: values.bodyBytesMax }),
-        ),
+        (request) =>
+          request.target === '/status' && offersUpgrade(request, 'websocket')
+            ? sockets.accept(request, gateway.pushStatus)
+            : handle(request),
       )
       log.info('answering', { http: `http://${host}:${port}` })
       return { http: `http://${host}:${port}` }

@@ -47,7 +47,14 @@ test('the status of replicas tells what is wrong with them in the words of /read
       },
     ],
     leader: 'm1',
-    ...{ requests: 0, inFlight: 0, requestsPerSecond: 0, pendingTransactions: 0, conditions: [] },
+    ...{
+      requests: 0,
+      inFlight: 0,
+      requestsPerSecond: 0,
+      failedInLastMinute: 0,
+      pendingTransactions: 0,
+      conditions: [],
+    },
     head: { number: 7, hash: '0xab', position: 9, ageSeconds: 21 },
     heads: [{ number: 7, hash: '0xab', ageMs: 21_000 }],
     replicas: [
@@ -58,7 +65,7 @@ test('the status of replicas tells what is wrong with them in the words of /read
     ],
   }
   const text = renderStatus(status)
-  assert.match(text, /^r2: the disk is full\. No block is written until there is room\.\n\ncluster /)
+  assert.match(text, /^r2: the disk is full\. No block is written until there is room\. No request failed .*\n\ncluster /)
   assert.match(text, /^head +7 0xab, for 21 s$/m)
   assert.match(text, /^r1 +ready +7 +0 +20 s ago /m)
   assert.match(text, /^r2 +not ready +7 +17 +0 s ago /m)

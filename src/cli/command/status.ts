@@ -5,8 +5,7 @@ import { secretIn, secretOptions } from '#cli/process/secret.ts'
 import { conditionText, whyAway } from '#kernel/condition.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
 import type { OptionTable } from '#ports/options.ts'
-import { hasHoles, standingsIn } from '#roles/dashboard/gateway-page.ts'
-import { judge } from '#roles/dashboard/judge.ts'
+import { documentOf } from '#roles/dashboard/picture/picture.ts'
 import type { GatewayStatus, MasterLine, ReplicaLine } from '#roles/gateway/status.ts'
 import { defineCommand } from './command.ts'
 import { fetchMasterPlaces, type MasterPlace, mastersOptions, unheardMasters } from './feed/master-place.ts'
@@ -23,7 +22,7 @@ const options = {
   json: {
     flag: 'json',
     type: 'switch',
-    help: 'print the answers of the gateway and the masters as JSON',
+    help: 'print the document of the dashboard as JSON, with the answers of masters under `places`',
   },
 } as const satisfies OptionTable
 
@@ -42,7 +41,7 @@ export const statusCommand = defineCommand({
     const places = values.masters && (await fetchMasterPlaces(values.masters, secretIn(values)))
     process.stdout.write(
       values.json
-        ? `${JSON.stringify({ ...status, ...(places && { places }) }, null, 2)}\n`
+        ? `${JSON.stringify({ ...documentOf(status, Date.now()), ...(places && { places }) }, null, 2)}\n`
         : `${renderStatus(status)}${places === undefined ? '' : `\n${renderMasters(places)}`}`,
     )
   },
@@ -114,15 +113,7 @@ export function renderStatus(status: GatewayStatus): string {
 
 /** As the page of `drover dashboard` begins. */
 function verdictOf(status: GatewayStatus): string {
-  const members = standingsIn(status, 0)
-  const chain = { hasHoles: hasHoles(status) }
-  const { title, effect } = judge({
-    members,
-    chain,
-    served: status.head,
-    traffic: { failed: null },
-    dev: null,
-  })
+  const { title, effect } = documentOf(status, Date.now()).verdict
   return `${title}. ${effect}`
 }
 

@@ -143,13 +143,13 @@ export const applyingLimits = {
     over: 'a change is seen late',
   },
   coverLookEveryMs: {
-    value: 10_000,
+    value: 1_000,
     unit: 'ms',
     what: 'time between two checks of the records that the feed has dropped',
     over: 'a change is seen late',
   },
   coverSamplesMax: {
-    value: 60,
+    value: 600,
     unit: 'values',
     what: 'measurements from which the rate of the feed is estimated (ten minutes)',
     over: 'the oldest is forgotten',

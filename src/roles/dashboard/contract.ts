@@ -72,6 +72,8 @@ export interface Standing {
 }
 
 export interface Member extends Standing {
+  /** Of the link of a replica or master. */
+  readonly address: string | null
   readonly head: number | null
   /** Version of the execution client. */
   readonly version: string | null

@@ -1,12 +1,13 @@
 /**
  * Follows a cluster. Sources (`source/`) hear what gateway, members, feed and client tell, and the picture (`picture/`) joins it into one
- * document, for the page and for a terminal. Nothing depends on it, and it survives every member. While no page is open, the gateway and
- * the meters are asked rarely.
+ * document, for the page and for a terminal. Nothing depends on it, and it survives every member. While no page is open, no member is
+ * asked: only pushed heads and states are kept.
  */
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { HttpClient } from '#ports/net/http.ts'
 import type { Transport } from '#ports/net/transport.ts'
+import type { WebSocketClient } from '#ports/net/web-socket.ts'
 import type { Random } from '#ports/random.ts'
 import type { Scope } from '#ports/scope.ts'
 import type { ClusterStatus, DevOffers } from './contract.ts'
@@ -18,11 +19,8 @@ import { followMembers } from './source/links.ts'
 import { followMeters, type MeterSource } from './source/meters.ts'
 
 const SECOND_MS = 1_000
-/** Between two questions to the gateway. It tells when each head was served, so this delays the picture and distorts nothing. */
-const GATEWAY_PAUSE_MS = { watched: 500, alone: 1_000 } as const
-/** From a replica's new head to the question whether users have it. */
-const SERVED_AFTER_MS = 40
-const METERS_PAUSE_MS = { watched: 2_000, alone: 15_000 } as const
+/** A silent member brings no news, so time alone can change the verdict. */
+const LOOKS_A_SECOND = 4
 
 export interface ClusterSettings {
   readonly gatewayUrl: string
@@ -34,6 +32,7 @@ export interface ClusterSettings {
 export interface ClusterParts {
   readonly transport: Transport
   readonly http: HttpClient
+  readonly webSocket: WebSocketClient
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -49,8 +48,6 @@ export interface Audience {
   /** Something in the document is new. */
   changed(): void
   isWatched(): boolean
-  /** Resolves when a page is opened. */
-  opened(): Promise<void>
   readonly offers: () => DevOffers | null
 }
 
@@ -66,31 +63,25 @@ export function followCluster(
   // Steady, whatever happens to the wall clock.
   const time = (): number => Math.round((bornMs + clock.nowMs()) * 10) / 10
   const picture = createPicture(audience.offers, time())
-  /** A replica has another head or state. */
-  let moved = Promise.withResolvers<void>()
   const follow = followMembers(
     {
       ...{ ...parts, secret: settings.secret },
-      told(address, status) {
-        if (!picture.memberTold(address, status, time())) return
-        audience.changed()
-        moved.resolve()
-      },
+      told: (address, status) => heard(() => picture.memberTold(address, status, time())),
       lost: (address) => heard(() => picture.memberLost(address)),
     },
     scope,
   )
-  /** A page that is opened ends the rest. */
-  const rest =
-    (pauseMs: { readonly watched: number; readonly alone: number }) =>
-    async (signal: AbortSignal): Promise<void> => {
-      if (audience.isWatched()) return clock.sleep(pauseMs.watched, signal)
-      await Promise.race([clock.sleep(pauseMs.alone, signal), audience.opened()])
-    }
+  let verdictTitle = ''
 
   function document() {
     if (client !== undefined) picture.clientIs(client.connected())
     return picture.document(time())
+  }
+  /** Notes states and events, and tells the audience of a new verdict. */
+  function look(): void {
+    const { title } = document().verdict
+    if (title !== verdictTitle) audience.changed()
+    verdictTitle = title
   }
   function heard(take: () => boolean | void): void {
     if (take() !== false) audience.changed()
@@ -100,13 +91,7 @@ export function followCluster(
     followGateway(
       settings.gatewayUrl,
       {
-        ...{ http, log },
-        async rest(signal) {
-          if (!audience.isWatched()) return rest(GATEWAY_PAUSE_MS)(signal)
-          await Promise.race([clock.sleep(GATEWAY_PAUSE_MS.watched, signal), moved.promise])
-          moved = Promise.withResolvers()
-          await clock.sleep(SERVED_AFTER_MS, signal)
-        },
+        ...parts,
         told(page) {
           follow([...page.masters, ...page.replicas].map(({ address }) => address))
           heard(() => picture.gatewayTold(page, time()))
@@ -120,7 +105,7 @@ export function followCluster(
   scope.spawn('read the meters', (signal) =>
     followMeters(
       {
-        ...{ addresses, readClient: parts.readClient, http, clock, rest: rest(METERS_PAUSE_MS) },
+        ...{ addresses, readClient: parts.readClient, http, clock, isWatched: audience.isWatched },
         measured: picture.measured,
       },
       signal,
@@ -135,11 +120,11 @@ export function followCluster(
     )
   }
   scope.spawn('keep the time', async (signal) => {
-    for (;;) {
-      await clock.sleep(SECOND_MS, signal)
-      // States and events are noted also while no page is open.
-      heard(() => picture.tick(time()))
-      document()
+    for (let turn = 1; ; turn++) {
+      await clock.sleep(SECOND_MS / LOOKS_A_SECOND, signal)
+      const isWholeSecond = turn % LOOKS_A_SECOND === 0
+      if (isWholeSecond) heard(() => picture.tick(time()))
+      if (isWholeSecond || audience.isWatched()) look()
     }
   })
   return document

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { type GatewayPage, standingsIn } from './gateway-page.ts'
-import { judge } from './judge.ts'
+import type { GatewayPage } from './gateway-page.ts'
+import { documentOf } from './picture/picture.ts'
 
 const AT_MS = 1_700_000_000_000
 
@@ -25,11 +25,7 @@ const page = (more: Partial<GatewayPage> = {}): GatewayPage => ({
   },
   ...{ replicas: [replica('r1'), replica('r2')], masters: [master('m1')], ...more },
 })
-const title = (told: GatewayPage): string =>
-  judge({
-    ...{ members: standingsIn(told, AT_MS), served: told.head, traffic: { failed: null }, dev: null },
-    chain: { hasHoles: false },
-  }).title
+const title = (told: GatewayPage): string => documentOf(told, AT_MS).verdict.title
 
 test('what a gateway tells is enough for a verdict', () => {
   assert.equal(title(page()), 'All is well')
@@ -38,6 +34,9 @@ test('what a gateway tells is enough for a verdict', () => {
   assert.equal(title(page({ replicas: [replica('r1'), away] })), 'r2 is gone')
   assert.equal(title(page({ masters: [master('m1', { client: 'unlinked' })] })), 'The master is gone')
   assert.equal(title(page({ masters: [master('m1', { client: 'away' })] })), 'The execution client is gone')
+  const refusing = master('m1', { conditions: ['master/block-refused'] })
+  assert.equal(title(page({ masters: [refusing] })), 'The master takes no new block')
+  assert.match(title(page({ masters: [refusing, master('m2')] })), /^m1: a block .* is refused$/)
   const stalled = replica('r1', { conditions: ['chain/stalled'] })
   assert.equal(title(page({ replicas: [stalled] })), 'The chain stands still')
 })
@@ -58,9 +57,9 @@ test('a replica is late by the pace of its chain: 20 blocks are much at one a se
 })
 
 test('a state began when the gateway saw it begin', () => {
-  const [, , , r2] = standingsIn(
+  const [, , , r2] = documentOf(
     page({ replicas: [replica('r1'), replica('r2', { phaseSeconds: 3 })] }),
     AT_MS,
-  )
+  ).members
   assert.deepEqual([r2?.id, r2?.since], ['r2', AT_MS - 3_000])
 })

@@ -37,6 +37,7 @@ export interface EdgeParts {
   readonly metrics: GatewayMetrics
   readonly meter: MeterRegistry
   readonly rate: Rate
+  readonly failures: Rate
   readonly isReady: () => boolean
   readonly status: () => GatewayStatus
   readonly tracer: Tracer | undefined
@@ -72,6 +73,8 @@ export function createEdge(
     if (solution === undefined) metrics.requests.add(1, OVERLOADED)
     else if (typeof solution !== 'string')
       metrics.requests.add(1, solution.retryLater ? UNAVAILABLE : ANSWERED)
+    if (solution === undefined || (typeof solution !== 'string' && solution.retryLater))
+      parts.failures.count()
     return solution
   }
   const post = async (asked: Glance | Calls, minBlock: number, asker: Asker): Promise<RpcHttpResponse> => {

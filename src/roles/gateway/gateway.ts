@@ -46,6 +46,7 @@ import { createPending } from './pending/pending.ts'
 import { createRouter } from './route/router.ts'
 import { createSolver } from './solver.ts'
 import { describeGateway, type GatewayStatus } from './status.ts'
+import { createStatusPush, type StatusPush } from './status-push.ts'
 import { createTimes } from './times.ts'
 
 const NONCE_BYTES = 4
@@ -73,6 +74,8 @@ export interface Gateway {
   /** Behind it: an answer broke off. */
   readonly onBroken: (cause: unknown) => void
   status(): GatewayStatus
+  /** For WebSockets at `/status`. */
+  readonly pushStatus: StatusPush['add']
   /** True while a replica holds the served head. */
   isReady(): boolean
 }
@@ -92,7 +95,12 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   const { clock, log } = parts
   const metrics = createGatewayMetrics(parts.meter)
   const times = createTimes(clock)
-  const conditions = createConditions(GATEWAY_CONDITIONS, { log, gauge: metrics.condition })
+  const push = createStatusPush(() => gateway.status(), clock)
+  const conditions = createConditions(GATEWAY_CONDITIONS, {
+    log,
+    gauge: metrics.condition,
+    changed: push.changed,
+  })
   const isShort = (): boolean => parts.memory?.isShort() === true
 
   const nonce = parts.random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
@@ -105,6 +113,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     giveUp: (address) => links.get(address)?.giveUp(),
     moved(decided) {
       times.headMoved(decided.head)
+      push.changed()
       events.served(decided)
       heads.served(decided)
       known.sweep()
@@ -170,6 +179,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     clock,
   )
   const rate = createRate(clock)
+  const failures = createRate(clock)
   const transactions = createSend({ submit, rebroadcast, router, clock, metrics })
   const pendingObjects = createPendingObjects({ masters, clock })
   const filters = new Filters({
@@ -183,7 +193,10 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   scope.defer(() => head.close())
   const gate = createGate(options, {
     isShort: () => parts.memory?.isShort() === true,
-    refused: (reason) => metrics.refused.add(1, { reason }),
+    refused(reason) {
+      metrics.refused.add(1, { reason })
+      failures.count()
+    },
   })
   const gateway: Gateway = {
     isReady: () => head.holders().length > 0,
@@ -198,9 +211,11 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
           requests: rate.total(),
           inFlight: admission.inFlight(),
           requestsPerSecond: rate.perSecond(),
+          failedInLastMinute: failures.inLastMinute(),
           pendingTransactions: rebroadcast.count(),
         },
       }),
+    pushStatus: push.add,
     handle: (request) => edge.http(request),
     sockets: {
       answer: (body, asker) => edge.socket(body, asker),
@@ -220,6 +235,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     metrics,
     meter: parts.meter,
     rate,
+    failures,
     isReady: gateway.isReady,
     status: gateway.status,
     tracer: parts.tracer,

@@ -177,6 +177,12 @@ export const gatewayLimits = {
     what: 'changes of one answer to eth_getFilterChanges, and at most those of 128 blocks or one reorganisation more',
     over: 'the next answer has the rest',
   },
+  statusReadersMax: {
+    value: 16,
+    unit: 'connections',
+    what: 'WebSockets on which /status is pushed',
+    over: 'closed with code 1013; a dashboard then polls',
+  },
   ...filterLimits,
   ...callerLimits,
   ...eventLimits,

@@ -36,6 +36,8 @@ export interface GatewayStatus {
   readonly requests: number
   readonly inFlight: number
   readonly requestsPerSecond: number
+  /** Requests that were refused or got no answer. */
+  readonly failedInLastMinute: number
   /** Transactions kept until a block has them. */
   readonly pendingTransactions: number
 }
@@ -91,7 +93,10 @@ export interface StatusFacts {
   readonly times: Times
   readonly holders: readonly string[]
   readonly conditions: readonly string[]
-  readonly traffic: Pick<GatewayStatus, 'requests' | 'inFlight' | 'requestsPerSecond' | 'pendingTransactions'>
+  readonly traffic: Pick<
+    GatewayStatus,
+    'requests' | 'inFlight' | 'requestsPerSecond' | 'failedInLastMinute' | 'pendingTransactions'
+  >
 }
 
 export function describeGateway(facts: StatusFacts): GatewayStatus {

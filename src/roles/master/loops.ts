@@ -51,6 +51,7 @@ export async function followHeads(
       }
       session.settledHead = latest
       trouble.over()
+      session.conditions.set('master/block-refused', outcome === 'refused')
       setPhase(session, outcome === 'reached' ? 'serving' : 'syncing')
     } catch (thrown) {
       if (signal.aborted) return
@@ -62,6 +63,7 @@ export async function followHeads(
       // A block that cannot be decoded stays so (anvil's impersonated transactions have no signature): wait for another head.
       log.error('the client gives a block that is none', { reason: messageOf(thrown) })
       metrics.refused.add(1)
+      session.conditions.set('master/block-refused', true)
       if (target !== undefined) session.settledHead = target
       setPhase(session, 'syncing')
     }
@@ -121,6 +123,8 @@ export async function poll(
       if (signal.aborted || !isClientTrouble(thrown)) throw thrown
       log.debug('the client could not be polled', { reason: messageOf(thrown) })
     }
-    await clock.sleep(pauseMs(session, blockTime, POLL_MS_MIN), signal)
+    // Only a call shows that a client hangs. Two polls a beat show it within two seconds on a slow chain too.
+    const halfBeatMs = Math.max(POLL_MS_MIN, session.options.beatMs / 2)
+    await clock.sleep(Math.min(halfBeatMs, pauseMs(session, blockTime, POLL_MS_MIN)), signal)
   }
 }

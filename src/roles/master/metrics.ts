@@ -8,6 +8,7 @@ import type { Meter } from '#ports/meter/meter.ts'
 export const MASTER_CONDITIONS = [
   'master/client-away',
   'master/client-behind',
+  'master/block-refused',
   'store/disk-low',
   'feed/away',
   'feed/silent',

@@ -45,7 +45,7 @@ export function clusterIn(
       const http = createHttpClient()
       home.scope.defer(() => http.close())
       return {
-        ...{ ...home, http, openLog },
+        ...{ ...home, http, openLog, webSocket: socketsByAddress() },
         client: clientUrl === undefined ? undefined : connectTo(clientUrl, http, home),
         readClient: clientUrl === undefined ? () => undefined : readerOf(clientUrl),
       }

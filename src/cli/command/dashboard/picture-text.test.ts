@@ -5,7 +5,7 @@ import { pictureText } from './picture-text.ts'
 
 const member = (id: string, role: Member['role'], more: Partial<Member> = {}): Member => ({
   ...{ id, role, state: 'at head', since: 0, behind: 0, levelInMs: null, active: true, head: 5_166 },
-  ...{ version: null, away: [], cost: null, conditions: [], ...more },
+  ...{ address: null, version: null, away: [], cost: null, conditions: [], ...more },
 })
 
 const STATUS: ClusterStatus = {

@@ -16,8 +16,8 @@ import { agedDocument, followDocument, readDocument } from './remote-document.ts
 import { openScreen } from './screen.ts'
 
 const DRAW_EVERY_MS = 500
-/** Until rates are known: they need two readings, a second apart. */
-const SETTLE_MS = 2_500
+/** Until rates are known: they need two readings, two seconds apart. */
+const SETTLE_MS = 3_500
 
 const options = {
   dashboardUrl: {
@@ -62,12 +62,10 @@ Shows what drover dashboard shows: how the cluster is, four figures, and a line 
 })
 
 async function printOnce(values: TopOptions, home: Home): Promise<void> {
-  const { dashboardUrl } = values
   try {
-    const document = dashboardUrl === undefined ? await follow(values, home) : undefined
-    if (document !== undefined) await sleep(SETTLE_MS)
-    const status = document?.() ?? (await readDocument(dashboardUrl as string, tokenIn(values)))
-    process.stdout.write(`${pictureText(status).join('\n')}\n`)
+    const document = await follow(values, home)
+    await sleep(SETTLE_MS)
+    process.stdout.write(`${pictureText(document()).join('\n')}\n`)
   } finally {
     await home.scope.close()
   }
@@ -91,9 +89,7 @@ async function follow(values: TopOptions, home: Home): Promise<() => ClusterStat
   const cluster = clusterIn(values, home)
   await fetchStatus(values.gatewayUrl)
   const heard = Promise.withResolvers<void>()
-  const audience = {
-    ...{ changed: heard.resolve, isWatched: () => true, opened: () => heard.promise, offers: () => null },
-  }
+  const audience = { changed: heard.resolve, isWatched: () => true, offers: () => null }
   const document = followCluster(cluster.settings, cluster.parts(), audience, scope)
   await Promise.race([heard.promise, scope.failed])
   return document

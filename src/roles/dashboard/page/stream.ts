@@ -16,8 +16,6 @@ export interface DocumentStream {
   /** For one more page; undefined where there are too many. */
   open(): ByteStream | undefined
   isWatched(): boolean
-  /** Resolves when the next page opens. */
-  opened(): Promise<void>
   close(): void
 }
 
@@ -28,7 +26,6 @@ export function createDocumentStream(document: () => unknown, clock: Clock): Doc
   let sentMs = Number.NEGATIVE_INFINITY
   let timer: Timer | undefined
   let isClosed = false
-  let opening = Promise.withResolvers<void>()
 
   const send = (): void => {
     timer = undefined
@@ -47,8 +44,6 @@ export function createDocumentStream(document: () => unknown, clock: Clock): Doc
       let seen = newest.version
       const wake = (): void => woken.resolve()
       pages.add(wake)
-      opening.resolve()
-      opening = Promise.withResolvers()
       this.changed()
       return {
         async next() {
@@ -67,7 +62,6 @@ export function createDocumentStream(document: () => unknown, clock: Clock): Doc
       }
     },
     isWatched: () => pages.size > 0,
-    opened: () => opening.promise,
     close() {
       isClosed = true
       timer?.cancel()

@@ -54,7 +54,7 @@ export interface MemberParts {
 }
 
 type Shown = Seen &
-  Partial<Pick<Member, 'active' | 'head' | 'behind' | 'levelInMs' | 'version' | 'conditions'>>
+  Partial<Pick<Member, 'address' | 'active' | 'head' | 'behind' | 'levelInMs' | 'version' | 'conditions'>>
 
 export function describeMembers(facts: MemberFacts, parts: MemberParts): readonly Member[] {
   const { page } = facts
@@ -68,6 +68,7 @@ export function describeMembers(facts: MemberFacts, parts: MemberParts): readonl
     const { began: _, knownSince: __, ...member } = one
     const rest = {
       active: member.state === 'at head',
+      address: null,
       head: null,
       behind: null,
       levelInMs: null,
@@ -108,9 +109,9 @@ function clientHead(
 ): number | null {
   const newest = journeys.newest()
   if (newest !== undefined) return newest.number
-  const told = (page?.masters ?? []).flatMap(({ address }) => {
+  const told = (page?.masters ?? []).flatMap(({ address, head }) => {
     const status = heard.get(address, at)?.status
-    return status?.kind === 'masterStatus' ? status.client.number : []
+    return status?.kind === 'masterStatus' ? status.client.number : (head ?? [])
   })
   return told.length === 0 ? null : Math.max(...told)
 }
@@ -127,18 +128,20 @@ function master(line: GatewayPage['masters'][number], facts: MemberFacts, parts:
   const isThere = own !== undefined || (facts.isGatewayThere && line.client !== 'unlinked')
   const head = clientHead(facts, parts)
   const behind = head === null || feedHead === undefined ? null : Math.max(0, head - feedHead)
+  const conditions = own?.status.conditions ?? line.conditions ?? []
   const state = ((): MemberState => {
     if (!isThere) return absent(facts, parts.heard.lastMs(line.address))
     const said = masterState(phase)
+    if (conditions.includes('master/block-refused')) return 'standing still'
     if (said !== 'at head' || feedHead === undefined) return said
     if (takesNoBlock(facts, parts, own?.sinceMs ?? 0)) return 'standing still'
     return isFarBehind(behind, blockTimeMs) ? 'catching up' : said
   })()
   return {
-    ...{ id: line.id, role: 'master', state, head, behind },
+    ...{ id: line.id, address: line.address, role: 'master', state, head, behind },
     ...{ began: beganGone(state, line, parts), knownSince: sinceOf(line.clientSeconds, facts) },
     active: state !== 'gone' && line.id === facts.leader,
-    conditions: own?.status.conditions ?? line.conditions ?? [],
+    conditions,
     levelInMs: own === undefined ? null : levelInMs(behind, own.pace, blockTimeMs),
   }
 }
@@ -156,16 +159,16 @@ function replica(line: GatewayPage['replicas'][number], facts: MemberFacts, part
   const { at, feedHead, blockTimeMs } = facts
   const own = parts.heard.get(line.address, at)
   const status = own?.status.kind === 'status' ? own.status : undefined
-  const head = status?.head.head.number ?? null
+  const head = status?.head.head.number ?? line.head ?? null
   const top = Math.max(feedHead ?? status?.announcedNumber ?? 0, facts.page?.head?.number ?? 0)
-  const behind = head === null ? null : Math.max(0, top - head)
+  const behind = status === undefined ? line.lag : Math.max(0, top - status.head.head.number)
   const phase = status?.phase ?? (facts.isGatewayThere ? line.phase : 'away')
   const state =
     phase === 'away'
       ? absent(facts, parts.heard.lastMs(line.address))
       : replicaState(phase, behind, blockTimeMs)
   return {
-    ...{ id: line.id, role: 'replica', state, head, behind },
+    ...{ id: line.id, address: line.address, role: 'replica', state, head, behind },
     ...{ began: beganGone(state, line, parts), knownSince: sinceOf(line.phaseSeconds, facts) },
     // A gateway that is silent itself says nothing of whom it asks.
     active: state !== 'gone' && facts.gatewayAt - (facts.askedAt.get(line.address) ?? 0) < ASKED_MS,

@@ -64,7 +64,15 @@ class Cluster {
     const heads = this.#served.map(({ hash, at }) => ({ ...refOf(hash), ageMs: now - at }))
     const page: GatewayPage = {
       upSeconds: 90,
-      ...{ chainId: 1, head: heads[0] ?? null, heads, safe: null, finalized: null, requestsPerSecond: 20 },
+      ...{
+        chainId: 1,
+        head: heads[0] ?? null,
+        heads,
+        safe: null,
+        finalized: null,
+        failedInLastMinute: 0,
+        requestsPerSecond: 20,
+      },
       conditions: [],
       masters: [{ address: 'm1', id: 'm1', client, clientSeconds: 9, behind: 0 }],
       replicas: REPLICAS.map((id) => {
@@ -154,7 +162,7 @@ test('a reorganisation is told when users have reached the new branch', () => {
 
 test('of a gateway that is gone nothing is claimed: no requests, no failures', () => {
   const cluster = running()
-  const load = { methods: [], p50Ms: 1, p99Ms: 2, failed: 0 }
+  const load = { methods: [], p50Ms: 1, p99Ms: 2 }
   cluster.picture.measured({ load, costs: new Map(), stepsDown: 0 })
   assert.equal(cluster.document().traffic.failed, 0)
   cluster.picture.gatewayLost()

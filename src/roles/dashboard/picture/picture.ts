@@ -16,8 +16,8 @@ import { describeMembers, type MemberFacts } from './members.ts'
 import { medianGapMs } from './pace.ts'
 import type { Load } from './traffic.ts'
 
-/** Longest pause between two answers of a gateway that is there. */
-const GATEWAY_SILENT_MS = 1_500
+/** Longest pause between two statuses of a gateway that is there: it sends two a second. */
+const GATEWAY_SILENT_MS = 1_250
 const SECONDS_SHOWN = 60
 
 export interface Measured {
@@ -118,7 +118,7 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
     },
     memberLost: heard.lost,
     gatewayTold(told, at) {
-      const isNews = !isGatewayThere(at) || page?.heads[0]?.hash !== told.heads[0]?.hash
+      const isNews = !isGatewayThere(at) || page === undefined || gistOf(page) !== gistOf(told)
       page = told
       gatewayAt = at
       isGatewayLost = false
@@ -144,7 +144,8 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
       const costOf = (id: string): Cost | null => measured?.costs.get(id) ?? null
       const members = describeMembers(factsAt(at), { heard, journeys, diary, costOf })
       const served = servedIn(page, measured)
-      const traffic: Traffic = { ...NO_LOAD, ...(isGatewayThere(at) && measured?.load), perSecond }
+      const failed = isGatewayThere(at) ? (page?.failedInLastMinute ?? null) : null
+      const traffic: Traffic = { ...NO_LOAD, ...(isGatewayThere(at) && measured?.load), perSecond, failed }
       const chain = {
         ...{ id: page?.chainId ?? null, blockTimeMs: blockTimeMs() },
         hasHoles: page !== undefined && hasHoles(page),
@@ -164,9 +165,32 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
   }
 }
 
+/**
+ * The document from one status of a gateway, as `drover status` has it: no blocks, no events, no costs.
+ * @param at of the status, in milliseconds since 1970
+ */
+export function documentOf(page: GatewayPage, at: number): ClusterStatus {
+  const picture = createPicture(() => null, Number.NEGATIVE_INFINITY)
+  picture.gatewayTold(page, at)
+  picture.tick(at)
+  const document = picture.document(at)
+  // One status does not tell since when a condition lasts.
+  return { ...document, verdict: judge(document) }
+}
+
+/** A change of this text is shown at once. */
+function gistOf({ heads, replicas, masters, conditions }: GatewayPage): string {
+  return [
+    heads[0]?.hash,
+    replicas.map(({ phase }) => phase),
+    masters.map(({ client }) => client),
+    conditions,
+  ].join()
+}
+
 type Frame = Extract<FeedRecord['body'], { kind: 'framePart' }>
 
-const NO_LOAD: Load = { methods: [], p50Ms: null, p99Ms: null, failed: null }
+const NO_LOAD: Load = { methods: [], p50Ms: null, p99Ms: null }
 
 function servedIn(page: GatewayPage | undefined, measured: Measured | undefined): ClusterStatus['served'] {
   if (page === undefined || page.head === null) return null

@@ -4,7 +4,7 @@ import { bucketsOf, quantileMs, type Readings } from './readings.ts'
 
 const METHODS_MAX = 8
 
-export type Load = Omit<Traffic, 'perSecond'>
+export type Load = Omit<Traffic, 'perSecond' | 'failed'>
 
 /** @param gateway undefined where its metrics were never read */
 export function loadOf(gateway: Readings | undefined, replicas: readonly Readings[]): Load {
@@ -19,7 +19,6 @@ export function loadOf(gateway: Readings | undefined, replicas: readonly Reading
       .slice(0, METHODS_MAX),
     p50Ms: quantileMs(edge, 0.5),
     p99Ms: quantileMs(edge, 0.99),
-    failed: gateway === undefined ? null : failuresOf(gateway),
   }
 }
 
@@ -29,12 +28,6 @@ function joined(loads: readonly MethodLoad[]): readonly MethodLoad[] {
     ...(same[0] as MethodLoad),
     perSecond: same.reduce((sum, { perSecond }) => sum + perSecond, 0),
   }))
-}
-
-function failuresOf(gateway: Readings): number | null {
-  const unanswered = gateway.grown('drover_gateway_requests_total', (labels) => !labels.includes('answered'))
-  const refused = gateway.grown('drover_gateway_requests_refused_total')
-  return unanswered === null || refused === null ? null : unanswered + refused
 }
 
 function methodsOfReplicas(replicas: readonly Readings[]): readonly MethodLoad[] {

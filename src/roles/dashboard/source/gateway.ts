@@ -1,16 +1,25 @@
-/** Asks a gateway for its `/status` again and again. */
+/**
+ * Follows a gateway's `/status`: reads it once, then listens to the WebSocket on which the gateway pushes it. When
+ * the socket ends, this begins again. So a gateway behind a proxy without WebSockets is polled.
+ */
 import { fromUtf8 } from '#kernel/bytes.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
+import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { HttpClient } from '#ports/net/http.ts'
+import type { WebSocketClient } from '#ports/net/web-socket.ts'
 import type { GatewayPage } from '#roles/dashboard/gateway-page.ts'
 import { dashboardLimits } from '#roles/dashboard/limits.ts'
+
+const PAUSE_MS = 500
+const ANSWER_MS_MAX = dashboardLimits.answerTimeMaxMs.value
+const ANSWER_BYTES_MAX = dashboardLimits.answerBytesMax.value
 
 export interface GatewaySource {
   readonly http: HttpClient
   readonly log: Logger
-  /** Until it is time to ask again. */
-  readonly rest: (signal: AbortSignal) => Promise<void>
+  readonly webSocket: WebSocketClient
+  readonly clock: Clock
   readonly told: (page: GatewayPage) => void
   readonly lost: () => void
 }
@@ -21,21 +30,63 @@ export async function followGateway(url: string, source: GatewaySource, signal: 
     try {
       source.told(pageIn(await getText(`${url}/status`, source.http, signal), url))
       told = ''
+      if (await listen(url, source, signal)) continue
     } catch (thrown) {
       if (!(thrown instanceof Fault) || signal.aborted) throw thrown
       source.lost()
       if (told === '') source.log.warn('the gateway does not tell its status', { error: thrown.message })
       told = thrown.message
     }
-    await source.rest(signal)
+    await source.clock.sleep(PAUSE_MS, signal)
+  }
+}
+
+/**
+ * Resolves when the socket is refused, lost or silent.
+ * @returns true if it lasted for longer than a pause
+ * @throws Fault dashboard/no-page
+ */
+async function listen(url: string, source: GatewaySource, signal: AbortSignal): Promise<boolean> {
+  const { clock } = source
+  const socket = await source.webSocket
+    .connect(`${url.replace(/^http/, 'ws')}/status`, {
+      timeoutMs: PAUSE_MS,
+      messageBytesMax: ANSWER_BYTES_MAX,
+    })
+    .catch((thrown: unknown) => {
+      if (!(thrown instanceof Fault)) throw thrown
+    })
+  if (socket === undefined) return false
+  const openedMs = clock.nowMs()
+  const ended = Promise.withResolvers<void>()
+  const end = (): void => ended.resolve()
+  let silence = clock.after(ANSWER_MS_MAX, end)
+  signal.addEventListener('abort', end)
+  socket.onLost(end)
+  socket.onMessage((text) => {
+    silence.cancel()
+    silence = clock.after(ANSWER_MS_MAX, end)
+    try {
+      source.told(pageIn(text, url))
+    } catch (thrown) {
+      ended.reject(thrown)
+    }
+  })
+  try {
+    if (!signal.aborted) await ended.promise
+    return clock.nowMs() - openedMs > PAUSE_MS
+  } finally {
+    signal.removeEventListener('abort', end)
+    silence.cancel()
+    socket.close()
   }
 }
 
 /** @throws Fault net/*, dashboard/other-release */
 export async function getText(url: string, http: HttpClient, signal: AbortSignal): Promise<string> {
   const { status, body } = await http.request(url, {
-    ...{ method: 'GET', signal, timeoutMs: dashboardLimits.answerTimeMaxMs.value },
-    responseBytesMax: dashboardLimits.answerBytesMax.value,
+    ...{ method: 'GET', signal, timeoutMs: ANSWER_MS_MAX },
+    responseBytesMax: ANSWER_BYTES_MAX,
   })
   if (status !== 200)
     throw new Fault('dashboard/no-page', `${url} answers with HTTP ${status}: check the address`)

@@ -1,4 +1,4 @@
-/** Reads the `/metrics` of every process, and makes load and cost of the last minute from them. */
+/** While a page is open, reads the `/metrics` of every process, and makes load and cost of up to a minute from them. */
 import { Fault } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { HttpClient } from '#ports/net/http.ts'
@@ -9,6 +9,9 @@ import { costOf, loadOf } from '#roles/dashboard/picture/traffic.ts'
 import { getText } from './gateway.ts'
 
 const REMEMBERED_MS = 60_000
+const PAUSE_MS = 2_000
+/** Between two looks whether a page has been opened. */
+const ALONE_PAUSE_MS = 250
 
 export interface MeterSource {
   /** Name of a member → its HTTP address. The gateway's name is `gateway`. */
@@ -17,8 +20,7 @@ export interface MeterSource {
   readonly readClient: () => Reading | undefined
   readonly http: HttpClient
   readonly clock: Clock
-  /** Until it is time to ask again. */
-  readonly rest: (signal: AbortSignal) => Promise<void>
+  readonly isWatched: () => boolean
   readonly measured: (measured: Measured) => void
 }
 
@@ -32,10 +34,15 @@ export async function followMeters(source: MeterSource, signal: AbortSignal): Pr
     readings.add(reading, clock.nowMs())
   }
   while (!signal.aborted) {
+    if (!source.isWatched()) {
+      known.clear()
+      source.measured(measuredFrom(known))
+      while (!source.isWatched()) await clock.sleep(ALONE_PAUSE_MS, signal)
+    }
     await Promise.all([...addresses].map(async ([id, url]) => take(id, await read(url, source, signal))))
     take('client', source.readClient())
     source.measured(measuredFrom(known))
-    await source.rest(signal)
+    await clock.sleep(PAUSE_MS, signal)
   }
 }
 

@@ -9,6 +9,7 @@ export function gatewayStatus(members: Pick<GatewayStatus, 'replicas' | 'masters
       requests: 0,
       inFlight: 0,
       requestsPerSecond: 0,
+      failedInLastMinute: 0,
       pendingTransactions: 0,
       conditions: [],
       leader: null,

@@ -1,0 +1,57 @@
+/**
+ * Measures the time from each state of a cluster to its verdict on an open page, and the dashboard's share of a core
+ * while all is well. Both are promises about time, so this part needs a machine that has nothing else to do.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { messageOf } from '#kernel/fault.ts'
+import { cpuSeconds } from '#test/bench/pinned-process.ts'
+import { play, scenesOf } from '#test/cluster/verdicts/scenes.ts'
+import { openStage, type Page } from '#test/cluster/verdicts/stage.ts'
+import { needs } from '#test/support/needs.ts'
+import type { Fire } from './fire.ts'
+import { smallDisksMissing } from './small-disk.ts'
+
+const VERDICT_MS_MAX = 2_000
+const CORE_PERCENT_MAX = 3
+const WARMING_MS = 10_000
+const COST_MS = 20_000
+
+export const fire: Fire = {
+  name: 'verdicts',
+  summary: 'each state that the page can name, and the time until it does',
+  flags: [],
+  missing: () => needs('anvil').skip,
+  async run({ quick, say }) {
+    const stage = await openStage()
+    const violations: string[] = []
+    const times: Record<string, number> = {}
+    try {
+      const corePercent = quick ? undefined : await corePercentOf(stage.page)
+      if ((corePercent ?? 0) >= CORE_PERCENT_MAX)
+        violations.push(`the dashboard took ${corePercent} % of a core`)
+      for (const [name, scene] of Object.entries(scenesOf(stage)))
+        await play(scene, stage, ({ title }, ms) => {
+          say(`${String(ms).padStart(5)} ms  ${name}: "${title}"`)
+          times[name] = ms
+          if (ms > VERDICT_MS_MAX) violations.push(`${name}: the verdict came after ${ms} ms`)
+        }).catch((thrown: unknown) => violations.push(`${name}: ${messageOf(thrown)}`))
+      const all = Object.values(times)
+      return {
+        verdict: `${all.length} verdicts, the slowest after ${Math.max(...all)} ms`,
+        violations,
+        counts: { corePercent: corePercent ?? 'not measured', ...times },
+        missing: stage.disk === undefined ? [`a full disk: ${smallDisksMissing()}`] : [],
+      }
+    } finally {
+      await stage.close()
+    }
+  },
+}
+
+async function corePercentOf({ pid }: Page): Promise<number> {
+  await sleep(WARMING_MS)
+  const before = cpuSeconds(pid)
+  await sleep(COST_MS)
+  const share = (cpuSeconds(pid) - before) / (COST_MS / 1_000)
+  return Number((100 * share).toFixed(2))
+}
