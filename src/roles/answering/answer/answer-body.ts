@@ -15,7 +15,6 @@ import type { Snapshot } from '#state/snapshot.ts'
 import type { Store } from '#state/store.ts'
 import {
   type Answered,
-  type CallOptions,
   failure,
   type Outcome,
   retryLater,
@@ -31,16 +30,15 @@ import {
 } from '#roles/answering/view/answer-context.ts'
 import type { Aside } from '#roles/answering/compute/aside.ts'
 import type { AsideOutcome } from '#roles/answering/compute/compute-messages.ts'
-import { type AnswerMetrics, declareAnswerMetrics } from '#roles/answering/call/answer-metrics.ts'
+import type { AnswerMetrics } from '#roles/answering/call/answer-metrics.ts'
 import type { Board } from '#state/progress/board.ts'
 import type { Methods } from '#roles/answering/call/handler.ts'
-import { createMethods } from '#roles/answering/methods/methods.ts'
-import { createLane, type Lane } from './lane.ts'
+import type { Lane } from './lane.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 import type { Cursor } from '#roles/answering/view/result-page.ts'
 import { streamPages } from '#roles/answering/compute/streamed-pages.ts'
-import { createResultCache, type ResultCache } from '#roles/answering/view/result-cache.ts'
-import { createSharedSnapshots, type SharedSnapshots } from '#roles/answering/view/shared-snapshot.ts'
+import type { ResultCache } from '#roles/answering/view/result-cache.ts'
+import type { SharedSnapshots } from '#roles/answering/view/shared-snapshot.ts'
 
 /** After this, others have their turn. */
 const SLICE_MS_MAX = answeringLimits.turnTimeMaxMs.value
@@ -57,11 +55,6 @@ const HEAVY_WAIT_MS_MAX = answeringLimits.heavyWaitMaxMs.value
 const OWN_MS_MAX = answeringLimits.answerTimeMaxMs.value
 const TOO_MANY = 'too many heavy calls wait, try again'
 const FAILED: RpcError = { code: CODE.internal, message: 'internal error' }
-
-export interface BodyOptions extends CallOptions {
-  /** Of encoded blocks and receipts that are kept. */
-  readonly cacheBytes: number
-}
 
 export interface BodyParts {
   readonly store: Store
@@ -106,60 +99,9 @@ export type InView =
   /** It takes more than one turn, and too many others do, or memory is short. */
   | { readonly kind: 'busy' }
 
-export interface BodyRunner {
-  /** At once where all of it fits in one turn. @param mayWait stop at the first call whose block is not served yet */
-  run(body: Calls, request: RequestContext, mayWait: boolean): InView | Promise<InView>
-  /** Lets go of the store while nothing runs. */
-  rest(): void
-}
+export type Calls = Extract<Body, { kind: 'calls' }>
 
-type Calls = Extract<Body, { kind: 'calls' }>
-
-export function createBodyRunner(options: BodyOptions, parts: BodyParts): BodyRunner {
-  const snapshots = createSharedSnapshots(parts.store, parts)
-  const shared: RunParts = {
-    ...parts,
-    snapshots,
-    methods: parts.methods ?? createMethods(options.clientVersion),
-    metrics: declareAnswerMetrics(parts.meter),
-    cache: createResultCache(options.cacheBytes, parts.meter),
-    gasMax: BigInt(options.callGasMax),
-    timeMaxMs: options.callTimeMaxMs,
-    lane: createLane({
-      runningMax: answeringLimits.longBodiesMax.value,
-      waitingMax: answeringLimits.longBodiesWaitingMax.value,
-    }),
-  }
-  return {
-    rest: snapshots.rest,
-    run(body, request, mayWait) {
-      if (body.items.length > CROWDED_CALLS_MAX && shared.lane.isFull()) return BUSY
-      const snapshot = snapshots.bind()
-      let ran: InView | Promise<InView> | undefined
-      let run: Run | undefined
-      try {
-        const head = request.head ?? parts.served(snapshot)
-        run = new Run(snapshot, head, shared, request, mayWait)
-        ran = run.begin(body)
-      } finally {
-        if (!(ran instanceof Promise)) (run ?? snapshot).release()
-      }
-      return ran instanceof Promise ? releasing(ran, run as Run) : ran
-    },
-  }
-}
-
-async function releasing(ran: Promise<InView>, run: Run): Promise<InView> {
-  try {
-    const view = await ran
-    if (view.kind === 'answered') run.handOver()
-    return view
-  } finally {
-    run.release()
-  }
-}
-
-interface RunParts extends BodyParts {
+export interface RunParts extends BodyParts {
   readonly snapshots: SharedSnapshots
   readonly methods: Methods
   readonly metrics: AnswerMetrics
@@ -170,7 +112,7 @@ interface RunParts extends BodyParts {
 }
 
 /** The run of one body, and what its calls see of it. */
-class Run implements AnswerContext {
+export class Run implements AnswerContext {
   snapshot: Snapshot
   readonly head: HeadContext
   readonly config: ChainConfig
@@ -297,7 +239,7 @@ class Run implements AnswerContext {
   /** One after the other, so that a batch of heavy calls takes no more than one place from others. */
   async #runAside(answer: Answer): Promise<InView> {
     const { aside, clock, metrics } = this.#parts
-    assert(aside !== undefined, 'a call is set aside where somebody runs it')
+    assert(aside !== undefined, 'a call is set aside where a compute thread runs it')
     this.release() // nothing more is read here
     const endsMs = this.#endsMs + HEAVY_WAIT_MS_MAX
     for (const { at, call } of this.#heavy) {

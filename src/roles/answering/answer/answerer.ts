@@ -7,15 +7,8 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Answer } from '#rpc/answer.ts'
 import { type Body, readBody } from '#rpc/envelope.ts'
 import type { Snapshot } from '#state/snapshot.ts'
-import {
-  type BodyOptions,
-  type BodyParts,
-  type BodyRunner,
-  createBodyRunner,
-  type InView,
-  notServedYet,
-  type RequestContext,
-} from './answer-body.ts'
+import { type BodyParts, type InView, notServedYet, type RequestContext } from './answer-body.ts'
+import { type BodyOptions, type BodyRunner, createBodyRunner } from './body-runner.ts'
 import { retryLater } from '#roles/answering/call/answer-call.ts'
 import { createServedHeads } from '#roles/answering/view/answer-heads.ts'
 import type { Board } from '#state/progress/board.ts'

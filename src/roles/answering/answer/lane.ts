@@ -1,14 +1,14 @@
 /**
  * A lane for work that takes more than one turn: so many go on side by side, so many wait, and more are refused. Without it a crowd of long
- * bodies all go on a little, none ends, each holds what it has made so far, and whoever asks for little waits for a turn of every one.
+ * bodies all go on a little, none ends, each holds what it has made so far, and a small request waits for a turn of every one.
  */
 export interface Lane {
   /** False, at once, where too many wait; and where the signal is aborted meanwhile. Who was let in leaves. */
   enter(signal: AbortSignal): Promise<boolean> | boolean
   leave(): void
-  /** Whoever comes now waits, or is refused. */
+  /** New work waits, or is refused. */
   isBusy(): boolean
-  /** Whoever comes now is refused. */
+  /** New work is refused. */
   isFull(): boolean
 }
 

@@ -1,0 +1,74 @@
+/** Starts the run of each body (`answer-body.ts`), and owns the parts that all runs of a thread share. */
+import type { CallOptions } from '#roles/answering/call/answer-call.ts'
+import { declareAnswerMetrics } from '#roles/answering/call/answer-metrics.ts'
+import { answeringLimits } from '#roles/answering/limits.ts'
+import { createMethods } from '#roles/answering/methods/methods.ts'
+import { createResultCache } from '#roles/answering/view/result-cache.ts'
+import { createSharedSnapshots } from '#roles/answering/view/shared-snapshot.ts'
+import {
+  type BodyParts,
+  type Calls,
+  type InView,
+  type RequestContext,
+  Run,
+  type RunParts,
+} from './answer-body.ts'
+import { createLane } from './lane.ts'
+
+const CROWDED_CALLS_MAX = answeringLimits.crowdedBatchCallsMax.value
+
+export interface BodyOptions extends CallOptions {
+  /** Of encoded blocks and receipts that are kept. */
+  readonly cacheBytes: number
+}
+
+export interface BodyRunner {
+  /** At once where all of it fits in one turn. @param mayWait stop at the first call whose block is not served yet */
+  run(body: Calls, request: RequestContext, mayWait: boolean): InView | Promise<InView>
+  /** Lets go of the store while nothing runs. */
+  rest(): void
+}
+
+export function createBodyRunner(options: BodyOptions, parts: BodyParts): BodyRunner {
+  const snapshots = createSharedSnapshots(parts.store, parts)
+  const shared: RunParts = {
+    ...parts,
+    snapshots,
+    methods: parts.methods ?? createMethods(options.clientVersion),
+    metrics: declareAnswerMetrics(parts.meter),
+    cache: createResultCache(options.cacheBytes, parts.meter),
+    gasMax: BigInt(options.callGasMax),
+    timeMaxMs: options.callTimeMaxMs,
+    lane: createLane({
+      runningMax: answeringLimits.longBodiesMax.value,
+      waitingMax: answeringLimits.longBodiesWaitingMax.value,
+    }),
+  }
+  return {
+    rest: snapshots.rest,
+    run(body, request, mayWait) {
+      if (body.items.length > CROWDED_CALLS_MAX && shared.lane.isFull()) return { kind: 'busy' }
+      const snapshot = snapshots.bind()
+      let ran: InView | Promise<InView> | undefined
+      let run: Run | undefined
+      try {
+        const head = request.head ?? parts.served(snapshot)
+        run = new Run(snapshot, head, shared, request, mayWait)
+        ran = run.begin(body)
+      } finally {
+        if (!(ran instanceof Promise)) (run ?? snapshot).release()
+      }
+      return ran instanceof Promise ? releasing(ran, run as Run) : ran
+    },
+  }
+}
+
+async function releasing(ran: Promise<InView>, run: Run): Promise<InView> {
+  try {
+    const view = await ran
+    if (view.kind === 'answered') run.handOver()
+    return view
+  } finally {
+    run.release()
+  }
+}
