@@ -50,7 +50,7 @@ export function environmentOf(
     difficulty: header.difficulty,
     ...(header.slotNumber !== undefined && { slot: header.slotNumber }),
     ...(isActive(rules, 'merge') ? { prevRandao: header.mixHash } : {}),
-    // A call may pretend that an older block is under rules with blobs: there nobody has named their price.
+    // A call may pretend that an older block is under rules with blobs: its header has no blob price.
     ...(blob && (header.excessBlobGas !== undefined || checks === 'call')
       ? {
           blob: {

@@ -131,7 +131,7 @@ export function transactionFrom(message: Message, { spec, chainId }: EvmEnvironm
     gasPrice: type >= 2 ? message.feeCap : message.gasPrice,
     priorityFee: type >= 2 ? message.tipCap : undefined,
     value: message.value,
-    // Nobody checks it, and what is created gets its address from the account's own.
+    // The nonce is not checked, and a new contract gets its address from the account's own.
     nonce: 0n,
     chainId,
     data: message.data,

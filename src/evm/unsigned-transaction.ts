@@ -1,4 +1,4 @@
-/** The transaction that geth makes of a call for a simulated block (`TransactionArgs.ToTransaction`): nobody has signed it. */
+/** The transaction that geth makes of a call for a simulated block (`TransactionArgs.ToTransaction`), without a signature. */
 import type { Unencoded } from '#chain/transaction/transaction-rlp.ts'
 import { encodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'

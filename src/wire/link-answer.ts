@@ -11,7 +11,7 @@ import { BlockMemo, LinkReader, LinkWriter, malformed } from './link-bytes.ts'
 
 /** Bytes of one piece: 64 KiB with its envelope. */
 export const PIECE_BYTES_MAX = 64 * 1024 - 16
-/** What is longer stays bytes: nobody between here and the user reads it. */
+/** A longer text stays bytes: the gateway passes it on unread. */
 const TEXT_BYTES_MAX = 1_024
 /** Bytes that a receiver holds of all unfinished answers of one link. A long single answer of a replica is passed on instead. */
 export const COLLECTED_BYTES_MAX = 64 * 1024 * 1024
@@ -26,7 +26,7 @@ export interface LinkAnswer {
   readonly items: readonly LinkItem[]
   readonly block?: BlockRef
   readonly verifiedNumber?: number
-  /** Gives back the chunks in which encoded items lie, once nobody reads them any more. Whoever does not call it leaves them to the collector. */
+  /** Gives back the chunks in which encoded items lie, after their last read. Without this call they wait for the garbage collector. */
   readonly free?: () => void
 }
 
@@ -175,7 +175,7 @@ export interface AnswerCollector {
   has(id: number): boolean
   /** Bytes of an unfinished answer. */
   bytesOf(id: number): number
-  /** Forgets what has come for a request that nobody waits for any more. */
+  /** Forgets the pieces of a cancelled request. */
   drop(id: number): void
 }
 
@@ -269,7 +269,7 @@ export class Kept {
   }
 }
 
-/** One long item, which nobody needs in one piece; undefined for any other answer. */
+/** One long item, which is not needed in one piece; undefined for any other answer. */
 function decodeSingle(
   [first, ...others]: readonly Uint8Array[],
   length: number,

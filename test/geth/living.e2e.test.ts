@@ -11,7 +11,7 @@ import { createLivingJudge, type LivingJudge } from '#tools/differential/living/
 import { type LivingRig, startLivingRig } from './living/rig.ts'
 
 const SIZES = { accounts: 2_000, slots: 6_000 }
-/** More than the 128 blocks whose states the client keeps. So nobody but the archive knows the first ones. */
+/** More than the 128 blocks whose states the client keeps. So only the archive knows the first ones. */
 const HISTORY = 140
 const REQUESTS = 300
 const REORG_DEPTH = 3

@@ -241,7 +241,7 @@ function childStarter(values: DevOptions, log: Logger, scope: Scope) {
       scope.defer(() => started.stop())
       return started
     },
-    /** From now on whoever ends is started again. */
+    /** From now on a process that ends is started again. */
     isUp(): void {
       isUp = true
     },

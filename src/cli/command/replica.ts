@@ -79,7 +79,7 @@ Follows a feed from where its store stands and answers at one exact block.
       const carryOut = async (order: ReplicaOrder): Promise<void> => {
         if (order === 'renew') return threads.renew()
         await threads.drain(values.drainNoticeMs)
-        void scope.close().catch(() => {}) // told to whoever waits for the end of the service
+        void scope.close().catch(() => {}) // the caller that awaits the service gets the error
       }
       takeOrders(values.dataPath, carryOut, log)
       return { link: values.link }

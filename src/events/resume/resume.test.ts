@@ -212,7 +212,7 @@ test('a gateway that began later tells each new head behind a cursor', async () 
   const chain = [0, 1, 2, 3, 4, 5].map(block)
   const chains = [2, 3, 4, 5, 6].map((length) => chain.slice(0, length))
   const gateway = gatewayOf(chains, scope)
-  gateway.serve(4) // of the moves before, nobody tells any more
+  gateway.serve(4) // no replica tells the earlier moves any more
   const cursor = {
     ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
     ...{ block: block(2), isRemoved: false, logIndex: 0 },

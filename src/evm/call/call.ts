@@ -1,5 +1,5 @@
 /**
- * Calls at a block, as geth's eth_call makes them: nobody signs, gas is capped, the gas price is zero unless given (and then so is the base
+ * Calls at a block, as geth's eth_call makes them: there is no signature, gas is capped, the gas price is zero unless given (and then so is the base
  * fee that the code sees), nonces are not checked, the balance is. A caller belongs to one thread and keeps one EVM instance.
  */
 import type { Header } from '#chain/header/header.ts'

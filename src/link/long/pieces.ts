@@ -6,7 +6,7 @@ import { type PieceParts, piecesOf } from '#wire/link-answer.ts'
 /** The pieces of one answer in order; undefined while the next one is being made. */
 export interface Pieces {
   next(): PieceParts | undefined
-  /** Nobody takes what is left. */
+  /** Drops the remaining pieces. */
   cancel(): void
 }
 

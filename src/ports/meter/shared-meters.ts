@@ -34,7 +34,7 @@ export function sharedCells(buffer: SharedArrayBuffer, region: number): MeterCel
     const at = Atomics.load(header, NAMES_BYTES)
     assert(at + bytes.length <= NAMES_BYTES_MAX, 'labels come from closed sets')
     names.set(bytes, at)
-    // Last, so that whoever reads sees whole lines only.
+    // Last, so that a reader sees whole lines only.
     Atomics.store(header, NAMES_BYTES, at + bytes.length)
   }
   const metricAt = (name: string): number => known.metrics.findIndex((metric) => metric.name === name)

@@ -206,7 +206,7 @@ export const masterLimits = {
     over: 'the oldest is forgotten',
   },
   pendingKeptTimeMaxMs: {
-    value: 10 * 60_000, // the longest life of a filter that nobody reads
+    value: 10 * 60_000, // the longest life of a filter that is not polled
     unit: 'ms',
     what: 'time that they are kept, and that the master listens to its client after the last gateway wanted them',
     over: 'they are forgotten',

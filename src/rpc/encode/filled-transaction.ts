@@ -1,4 +1,4 @@
-/** The answer of eth_fillTransaction: a transaction that nobody has signed, as Go's types.Transaction writes itself. */
+/** The answer of eth_fillTransaction: an unsigned transaction, as Go's types.Transaction writes itself. */
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import { toHex } from '#kernel/bytes.ts'
 import { type Json, quantityText, typedFields } from './encode.ts'

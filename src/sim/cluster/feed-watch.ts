@@ -53,7 +53,7 @@ export function createFeedWatch(world: World): FeedWatch {
   }
   return {
     watch(log, life) {
-      // Whoever opens a log, or was asleep, looks before it says anything.
+      // A client that has just opened a log, or was paused, checks it before it answers.
       let knownNext = syncedMs.length
       const know = (next: number): void => void (knownNext = Math.max(knownNext, next))
       return {

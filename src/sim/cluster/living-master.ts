@@ -11,7 +11,7 @@ import { mailboxPair } from '#roles/master/master.ts'
 import type { FollowerCollaborators, FollowerOptions } from '#roles/master/session/session.ts'
 import { livingSource } from '#roles/master/source/living.ts'
 
-/** The simulated client has witnesses, so nobody asks for access lists. */
+/** The simulated client has witnesses, so no master asks for access lists. */
 const NO_LISTS: BriefCalls = { ask: async () => [] }
 
 export function createLivingMaster(

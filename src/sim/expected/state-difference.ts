@@ -10,7 +10,7 @@ const account = new Uint8Array(ACCOUNT_BYTES)
 const word = new Uint8Array(32)
 
 /**
- * @param first the state that the store began at, where nobody gave it to the store. A key may be missing as long as
+ * @param first the state that the store began at, where the store was not given it. A key may be missing as long as
  *   it has the value from there, and never counts as absent.
  */
 export function stateDifference(

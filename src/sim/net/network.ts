@@ -7,7 +7,7 @@ import type { Prng } from '#kernel/prng.ts'
 import type { Life } from '#sim/world/life.ts'
 import type { World } from '#sim/world/world.ts'
 
-/** One end of a connection, of messages of any kind; `M` is copied by whoever needs it. */
+/** One end of a connection, of messages of any kind; a user that keeps an `M` copies it. */
 export interface End<M> {
   /** The process at the other end. */
   readonly peer: string
@@ -241,7 +241,7 @@ class Direction {
     this.#heldUp = 0
     this.#closed = false
   }
-  /** Nobody hears any more what comes this way. */
+  /** Messages in this direction are no longer received. */
   end(): void {
     if (this.#ended) return
     this.#ended = true

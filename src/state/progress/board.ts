@@ -72,7 +72,7 @@ export interface FeedCover {
   readonly seconds: number | undefined
 }
 
-/** 0 is what nobody has set. */
+/** 0 means not set. */
 const COVER_UNKNOWN = 1
 const COVER_WHOLE = 2
 const COVER_SECONDS = 3

@@ -1,7 +1,7 @@
 /**
  * The rest of a switch that is larger than one transaction, as it is stored: its first transaction writes where the feed was read to, the
  * machine's state there and this plan; then blocks are undone and applied, some in each transaction; the last takes the plan away. How far it
- * has come is what the store's head says. Whoever finds a plan carries it to its end before anything else.
+ * has come is what the store's head says. A writer that finds a plan carries it to its end before anything else.
  */
 import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
@@ -13,7 +13,7 @@ export interface SwitchPlan {
   readonly undo: readonly BlockRef[]
   /** Oldest first. */
   readonly apply: readonly BlockRef[]
-  /** Of those that are undone: whose frames nobody needs. */
+  /** Undone blocks whose frames are not needed. */
   readonly dropped: readonly BlockHash[]
   /** What was served when it began, and at which position of the feed that was decided. */
   readonly from: Heads

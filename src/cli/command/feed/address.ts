@@ -1,4 +1,4 @@
-/** How a feed is named on the command line, by whoever looks at one. */
+/** How a feed is named on the command line of the commands that read one. */
 import type { OptionTable } from '#ports/options.ts'
 
 export const FEED_FORMS = 'host:port or unix:PATH of a feed host, or kafka://HOST:PORT[,HOST:PORT]/CLUSTER'

@@ -1,4 +1,4 @@
-/** `drover feed trim` drops the oldest records of a feed by hand, and says no where somebody who is known still needs them. */
+/** `drover feed trim` drops the oldest records of a feed by hand, and refuses if a known member still needs them. */
 import { installCommittedCore } from '#cli/process/core.ts'
 import { chainIn, feedOpener, feedOptions, neededTrimSecret } from '#cli/process/feed.ts'
 import { secretIn, trimSecretOptions } from '#cli/process/secret.ts'
@@ -81,7 +81,7 @@ interface Known {
   readonly masters: readonly MasterPlace[]
 }
 
-/** Who would be left without what it needs; undefined where nobody would that is known. */
+/** The reason to refuse; undefined if no known member needs the records. */
 export function whyNotTrim(
   before: number,
   { statuses, masters }: Known,

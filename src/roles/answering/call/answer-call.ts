@@ -53,7 +53,7 @@ const FILTERS_ELSEWHERE: RpcError = {
 export function runCall(call: Call, context: AnswerContext, methods: Methods, log: Logger): Outcome {
   const handler = methods.get(call.method)?.handler
   if (methodOf(call.method)?.where === 'filter') return failure(call, FILTERS_ELSEWHERE)
-  // The rest of the table is a client's business: whoever asked may have a master to ask.
+  // The rest of the table is a client's business: the gateway may have a master to ask.
   if (handler === undefined)
     return methodOf(call.method) !== undefined
       ? forward(call, { error: NO_CLIENT }, call.requestText)

@@ -3,7 +3,7 @@ import type { Mailbox } from '#ports/mailbox.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { AsideOutcome, ComputeAsk, ComputeReply, HeavyCall } from './compute-messages.ts'
 
-/** Never rejects; `failed` also where nobody waits any more. */
+/** Never rejects; `failed` also where the caller has left. */
 export type Aside = (call: HeavyCall, head: HeadContext, signal: AbortSignal) => Promise<AsideOutcome>
 
 export function createAside(queue: Mailbox<ComputeAsk, ComputeReply>): Aside {

@@ -21,7 +21,7 @@ export type AsideOutcome =
   | { readonly kind: 'notHeld' }
   /** Too many wait already, or it has waited too long. */
   | { readonly kind: 'full' }
-  /** Whoever ran it ended, twice. */
+  /** The thread that ran it ended, twice. */
   | { readonly kind: 'failed' }
 
 /** From this length on a text is made into bytes by the thread that has the time. */
@@ -44,7 +44,7 @@ export function buffersOf(outcome: AsideOutcome): readonly ArrayBuffer[] {
 /** From an answer thread to the queue; ids are the thread's own. */
 export type ComputeAsk =
   | { readonly kind: 'run'; readonly id: number; readonly call: HeavyCall; readonly head: HeadContext }
-  /** Nobody waits for it any more. */
+  /** The caller has left. */
   | { readonly kind: 'cancel'; readonly id: number }
 export interface ComputeReply {
   readonly id: number

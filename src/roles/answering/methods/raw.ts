@@ -48,7 +48,7 @@ function numberOf(what: string, context: AnswerContext, place: BlockPlace): numb
   return number
 }
 
-/** Only beside a living client a master passes such a question on. As geth: whoever names a hash gets that block, whatever else is asked of it. */
+/** Only beside a living client a master passes such a question on. As geth: a call that names a hash gets that block, whatever else is asked of it. */
 function findHere(context: AnswerContext, place: BlockPlace): number | undefined {
   try {
     return findNumber(context, place.kind === 'hash' ? { ...place, requireCanonical: false } : place)

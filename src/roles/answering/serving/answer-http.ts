@@ -47,7 +47,7 @@ function post(
   { answerer, log, renderAnswer }: PostParts,
 ): RpcHttpResponse | Promise<RpcHttpResponse> {
   const failed = (thrown: unknown): RpcHttpResponse => {
-    // The store cannot be read, or this is a bug: one request ends, and somebody is told. Nobody waits for one that was aborted.
+    // The store cannot be read, or this is a bug: one request ends, and the error is logged. An aborted request needs no answer.
     if (!request.signal.aborted)
       log.error('a request failed', { error: messageOf(thrown), code: faultCode(thrown) })
     return json(500, errorText('null', { code: CODE.internal, message: 'internal error' }))

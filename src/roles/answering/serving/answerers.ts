@@ -1,5 +1,5 @@
 /**
- * The answer threads of a replica as its applier sees them: one mailbox. What it says goes to all; an answer goes to whoever asked, because
+ * The answer threads of a replica as its applier sees them: one mailbox. What it says goes to all; an answer goes to the thread that asked, because
  * each thread counts its questions by itself. A thread that comes later hears first what it has missed: whether the store is there.
  */
 import type { Mailbox } from '#ports/mailbox.ts'

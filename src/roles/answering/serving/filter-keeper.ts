@@ -1,6 +1,6 @@
 /**
  * Keeps the records of polled filters for gateways (link/filter-records.ts), in the memory of this thread. The oldest answer of a filter
- * that nobody reads falls due first.
+ * that is not polled falls due first.
  */
 import { fromUtf8 } from '#kernel/bytes.ts'
 import type { FilterAsk, FilterRecord, FilterWord } from '#link/filter-records.ts'

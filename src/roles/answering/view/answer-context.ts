@@ -156,7 +156,7 @@ export interface AnswerContext {
   readonly leave?: (() => never) | undefined
 }
 
-/** A block of the view by its place, or undefined where the view has none and nobody announced it. @throws NotHereYet, ForwardWanted, Beside */
+/** A block of the view by its place, or undefined where the view has none and no master announced it. @throws NotHereYet, ForwardWanted, Beside */
 export function findNumber(context: AnswerContext, place: BlockPlace): number | undefined {
   const { head } = context.head
   switch (place.kind) {

@@ -16,9 +16,9 @@ const SHARED_MS_MAX = answeringLimits.sharedSnapshotTimeMaxMs.value
 const HEADERS_MAX = 64
 
 export interface SharedSnapshots {
-  /** To be released by whoever binds it. */
+  /** The caller must release it. */
   bind(): Snapshot
-  /** Lets go of what nobody uses; before the store is closed. */
+  /** Releases an unused snapshot; before the store is closed. */
   rest(): void
 }
 

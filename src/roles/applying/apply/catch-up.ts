@@ -193,7 +193,7 @@ class Taking {
   readonly #pending = new PendingSwitch()
   /** Blocks beside the chain that are the store's now. */
   readonly #taken = new Set<BlockHash>()
-  /** Whole frames of this batch that are not the store's: their names, and what was found in them where somebody has looked. */
+  /** Whole frames of this batch that are not the store's: their names, and the results of checks that were made already. */
   readonly #frames = new Map<
     BlockHash,
     { readonly named: WholeFrame; readonly ready: ReadyFrame | undefined }

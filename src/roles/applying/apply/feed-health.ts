@@ -145,7 +145,7 @@ function createEndWatch(parts: FeedHealthParts, heard: () => void) {
       unmetMs = 0
       markedEnd = end
     } else {
-      // Time in which nobody looked, because the feed or this process stood still, is not the applier's.
+      // Time without a check, because the feed or this process stood still, is not the applier's.
       unmetMs += Math.min(nowMs - measuredMs, 2 * END_EVERY_MS)
       behindMs = Math.max(behindMs, unmetMs)
     }

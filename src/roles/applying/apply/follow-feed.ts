@@ -23,7 +23,7 @@ import { matchFeed, type StartingPoint, startingPointOf } from './starting-point
 const RECONNECT_MS_MIN = 100
 const RECONNECT_MS_MAX = 5_000
 const PROGRESS_EVERY_MS = 2_000
-/** Between two steps of tidying up, for whoever else needs this thread. */
+/** Between two steps of tidying up, for other work of this thread. */
 const TIDY_PAUSE_MS = 2
 /** Steps after each batch while catching up, when records always wait: history must not pile up behind. */
 const TIDY_STEPS_A_BATCH = 4
@@ -128,14 +128,14 @@ async function begin(
   return whenRoom(() => catchUp(options, { ...parts, feed }, signal), parts, signal)
 }
 
-/** Trouble that passes; everything else is somebody's decision. */
+/** Trouble that passes; everything else needs an operator. */
 function isPassing(thrown: unknown): boolean {
   return PASSING.includes(faultCode(thrown) ?? '')
 }
 
 const PASSING: readonly string[] = [
   ...['feed/lost', 'net/unreachable', 'net/timeout'],
-  // Of brokers and topics: somebody mends them.
+  // Of brokers and topics: an operator mends them.
   ...['feed/refused', 'feed/topic-missing', 'feed/topic-settings'],
 ]
 

@@ -10,7 +10,7 @@ import type { Snapshot } from '#state/snapshot.ts'
 const BLOCKS_AT_ONCE = 16
 /** Between two blocks, where a store has too few to tell. */
 const LEAST_BLOCK_SECONDS = 1
-/** What history of a block takes at least, where nobody knows: an empty block's. */
+/** What history of a block takes at least, where its size is not known: an empty block's. */
 const LEAST_BLOCK_BYTES = 4_096
 const SAMPLE_BLOCKS = 100
 

@@ -97,7 +97,7 @@ export class SideShelf {
     return this.#newBytes
   }
 
-  /** Into the transaction, all but the frames in `gone`, which are canonical now or for nobody; call `written` once it is committed. */
+  /** Into the transaction, all but the frames in `gone`, which are canonical now or not needed; call `written` once it is committed. */
   write(writer: SideWriter, gone: ReadonlySet<BlockHash>): void {
     for (const key of this.#stale) writer.removeSide(key)
     for (const [producer, { parts, stored }] of this.#unfinished)

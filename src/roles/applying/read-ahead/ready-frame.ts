@@ -1,6 +1,6 @@
 /**
  * A frame of the final past, looked into: the rows that it leaves in the store, or why it is no good. And the feed with its frames looked
- * into, where somebody reads it ahead of the applier.
+ * into, where a reader thread reads it ahead of the applier.
  */
 import { Fault } from '#kernel/fault.ts'
 import type { Compress } from '#ports/compress.ts'
@@ -19,7 +19,7 @@ export interface ReadyRecord extends LogRecord {
   readonly frame?: ReadyFrame
 }
 
-/** Somebody who reads a stretch of the feed ahead of the applier. */
+/** Reads a stretch of the feed ahead of the applier. */
 export interface Reader {
   /** The records after those that were given, in the feed's pieces; undefined when nothing comes any more, whatever the reason. */
   next(): Promise<readonly ReadyRecord[] | undefined>

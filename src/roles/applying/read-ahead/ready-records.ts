@@ -1,5 +1,5 @@
 /**
- * The records of a stretch of the feed, one by one and once, whoever reads them: a reader ahead of the applier as long as there is one, then
+ * The records of a stretch of the feed, one by one and once. They come from a reader ahead of the applier as long as there is one, then
  * the applier's own thread.
  */
 import { assert } from '#kernel/assert.ts'

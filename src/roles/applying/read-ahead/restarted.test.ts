@@ -19,7 +19,7 @@ async function feedOf(records: number) {
   return feed
 }
 
-/** Time passes only while somebody sleeps, and while a reader is asked, so much each time. */
+/** Time passes only while a task sleeps, and while a reader is asked, so much each time. */
 function hastyClock(askedMs = 0) {
   let nowMs = 0
   const sleeps: number[] = []

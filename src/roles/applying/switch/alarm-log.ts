@@ -7,7 +7,7 @@ import type { ApplierMetrics } from '#roles/applying/metrics.ts'
 const SAME_ALARM_EVERY_MS = 60_000
 const REMEMBERED_MAX = 256
 
-/** Whether somebody must act, or it heals. */
+/** Whether an operator must act, or the trouble passes. */
 const severity = {
   duplicateId: 'error',
   dispute: 'error',

@@ -23,7 +23,7 @@ function blocks(chain: ChainBuilder, count: number): Frame[] {
   }))
 }
 
-/** A feed of blocks 301 to 304, with frames that nobody named, and, after a gap, 501 to 503. */
+/** A feed of blocks 301 to 304, with frames that no head event named, and, after a gap, 501 to 503. */
 export async function feedWithGap(): Promise<{ readonly feed: Feed; readonly last: Frame }> {
   const [old, young] = [createChainBuilder({ number: 300 }), createChainBuilder({ number: 500 })]
   const feed = new Feed(old)

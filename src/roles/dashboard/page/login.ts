@@ -1,6 +1,6 @@
 /**
  * Lets in who knows the token: programs send it with each request (`Authorization: Bearer`), and a browser types it once and keeps a cookie.
- * The cookie is made from the token, so the dashboard remembers nobody, and a new token ends all visits.
+ * The cookie is made from the token, so the dashboard stores no logins, and a new token ends all visits.
  */
 import { keccak256 } from '#core/keccak.ts'
 import { fromUtf8, toHex, utf8 } from '#kernel/bytes.ts'

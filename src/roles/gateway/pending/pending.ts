@@ -26,7 +26,7 @@ export interface Announced {
 export interface Pending {
   /** Masters tell pending transactions from now on, until the returned function is called. */
   want(onNews?: (news: readonly Announced[]) => void): () => void
-  /** Resolves when the client of every master is heard, or after half a second; undefined where that is so now, or nobody wants it. */
+  /** Resolves when the client of every master is heard, or after half a second; undefined where that is so now, or no user wants it. */
   begun(): Promise<void> | undefined
   /** Transactions that were announced since the first call of `want`: the place behind the newest one. */
   end(): number
@@ -75,7 +75,7 @@ export function createPending(parts: { readonly clock: Clock; readonly metrics: 
     end: () => end,
     from: (place) => kept.slice(Math.max(0, kept.length - (end - place))),
     heard(by, transactions) {
-      if (wanting.size === 0) return // told before the master heard that nobody wants them
+      if (wanting.size === 0) return // told before the master heard that no user wants them
       masters.set(by, true)
       const nowMs = clock.nowMs()
       const news = transactions

@@ -37,7 +37,7 @@ export interface ImportParts {
   readonly genesis: Genesis
   readonly executor: ExecutorDoor
   readonly sink: FeedSink
-  /** Where an account sent each transaction from, n × 20; undefined where one is signed by nobody. */
+  /** Where an account sent each transaction from, n × 20; undefined where one has no valid signature. */
   readonly recoverSenders: (
     transactions: SenderlessBlock['transactions'],
     fork: Fork,

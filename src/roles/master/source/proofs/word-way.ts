@@ -53,7 +53,7 @@ function oneByOne(client: ExecutionClient): ExecutionClient {
     ...client,
     call(method, params) {
       const answer = last.then(() => client.call(method, params))
-      last = answer.catch(() => {}) // whoever asked sees it
+      last = answer.catch(() => {}) // the caller gets the error
       return answer
     },
   }

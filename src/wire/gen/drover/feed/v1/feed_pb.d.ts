@@ -216,7 +216,7 @@ export declare type Generation = Message<"drover.feed.v1.Generation"> & {
 export declare const GenerationSchema: GenMessage<Generation>;
 
 /**
- * What a reader cannot know of a base whose state nobody has.
+ * What a reader cannot know of a base whose state is not on the feed.
  *
  * @generated from message drover.feed.v1.LivingBase
  */
