@@ -25,7 +25,7 @@ export function drawLoad({ perSecond, methods, failed }) {
   write(
     'load',
     rows.length === 0
-      ? `<p class="empty">${failed === null ? 'Not known while no gateway tells it.' : 'No request yet.'}</p>`
+      ? `<p class="empty">${failed === null ? 'Not known while no gateway tells it.' : 'No request was counted yet.'}</p>`
       : `${pulse}<table>${head}${rows.join('')}</table>`,
   )
 }

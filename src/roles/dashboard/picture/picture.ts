@@ -174,8 +174,9 @@ export function documentOf(page: GatewayPage, at: number): ClusterStatus {
   picture.gatewayTold(page, at)
   picture.tick(at)
   const document = picture.document(at)
+  const { verdict } = document
   // One status does not tell since when a condition lasts.
-  return { ...document, verdict: judge(document) }
+  return { ...document, verdict: { ...verdict, since: verdict.since === at ? null : verdict.since } }
 }
 
 /** A change of this text is shown at once. */
