@@ -246,7 +246,7 @@ async function openRig(
     await waitFor('the gateway to serve the last block', READY_MS, async () =>
       (await textOf(cluster.gateway.url, { method: 'eth_blockNumber', params: [] })).includes(
         `"0x${blocks.toString(16)}"`,
-      ),
+      ) || undefined,
     )
     say('all replicas are at its end')
     return {

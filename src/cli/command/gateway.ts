@@ -9,7 +9,7 @@ import { tlsOptions } from '#cli/process/tls.ts'
 import { withSockets } from '#events/sockets.ts'
 import { traceOptions, tracerFor } from '#cli/process/life/traces.ts'
 import { httpLimits } from '#platform/http/limits.ts'
-import { createHeapMemory, createProcessMemory, joinMemories } from '#platform/memory/memory.ts'
+import { collectLessOften, createHeapMemory, createProcessMemory, joinMemories } from '#platform/memory/memory.ts'
 import { webSocketLimits } from '#platform/web-socket/limits.ts'
 import { createWebSocketServer } from '#platform/web-socket/server.ts'
 import { memoryLimits, startMemoryGuard } from '#ports/memory-guard.ts'
@@ -46,6 +46,7 @@ Asks the replicas that hold the served head, and passes to masters the calls tha
         createHeapMemory(),
         createProcessMemory({ maxBytes: values.memoryMaxBytes }),
       )
+      collectLessOften(memory)
       // It ends after the listener, which first lets it answer what is under way.
       const own = openScope('gateway')
       scope.spawn('stand between users and replicas', () => own.failed)

@@ -17,7 +17,7 @@ import { kafkaLimits } from '#platform/kafka/limits.ts'
 import { storeLimits } from '#platform/lmdb/limits.ts'
 import { netLimits } from '#platform/net/limits.ts'
 import { claimPort } from '#platform/net/port-claim.ts'
-import { createProcessMemory } from '#platform/memory/memory.ts'
+import { collectLessOften, createProcessMemory } from '#platform/memory/memory.ts'
 import { SHARED_MEMORY_BYTES, shareMemory } from '#platform/memory/shared.ts'
 import { webSocketLimits } from '#platform/web-socket/limits.ts'
 import { memoryLimits } from '#ports/memory-guard.ts'
@@ -76,6 +76,7 @@ Follows a feed from where its store stands and answers at one exact block.
         },
         home,
       )
+      collectLessOften(processMemory) // not before the threads load: a flag invalidates the compile cache
       const carryOut = async (order: ReplicaOrder): Promise<void> => {
         if (order === 'renew') return threads.renew()
         await threads.drain(values.drainNoticeMs)

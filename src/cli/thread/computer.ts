@@ -40,7 +40,10 @@ export interface ComputerThreadData {
 
 /** A nice value. It only affects this thread. */
 const PRIORITY = 10
+/** Node has no `sched_yield`. The shortest sleep does the same. */
+const GIVE_WAY_MS = 0.01
 
+const neverSet = new Int32Array(new SharedArrayBuffer(4))
 const data = workerData as ComputerThreadData
 const { options, queue } = data
 
@@ -65,6 +68,7 @@ await runThread('computer', async ({ scope }) => {
         scope.defer(() => kv.close())
         return openStore(kv, { compress, base: data.cold && openBaseReads(options, scope.defer) })
       },
+      giveWay: () => void Atomics.wait(neverSet, 0, 0, GIVE_WAY_MS),
       missed: (cold) => data.cold?.postMessage(cold),
       board: createBoard(data.board),
       config: configIn(options),

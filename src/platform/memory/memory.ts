@@ -7,6 +7,7 @@ import { totalmem } from 'node:os'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import type { Memory, MemoryUse } from '#ports/memory.ts'
+import { freeBytes } from '#ports/memory-guard.ts'
 import { fields, findGroups, text } from './cgroup.ts'
 
 /** Without `reclaim`, because garbage belongs to a thread. */
@@ -66,6 +67,19 @@ function processBytes(root: string): number {
   const kilobytes = fields(text(join(root, 'proc/self/status')))
   const bytes = (kilobytes('RssAnon') + kilobytes('RssShmem')) * 1_024
   return bytes === 0 ? process.memoryUsage.rss() : bytes
+}
+
+/** With less free memory, V8's thrift is worth its pauses. */
+const AMPLE_BYTES = 1024 * 1024 * 1024
+
+/**
+ * Lets each heap of this process grow to three times its live objects before a full collection, if memory is ample.
+ * V8 itself chooses up to four times, but gives a heap of 20 MB only about 8 MB more. Long answers fill these every
+ * second or two, and each collection occupies four helper threads of normal priority.
+ */
+export function collectLessOften(memory: ProcessMemory): void {
+  // V8 reads this number after each collection, so it may change while V8 runs. Most flags may not.
+  if (freeBytes(memory.read()) >= AMPLE_BYTES) setFlagsFromString('--heap-growing-percent=200')
 }
 
 let collect: (() => void) | undefined

@@ -34,6 +34,8 @@ import type { Home } from '#cli/process/life/home.ts'
 
 const ANSWER_THREADS_MAX = 8
 const COMPUTER_HEAP_MB = 512
+/** V8 would grow it to 64 MB during long answers, and keep the buffers of dead objects until it is full. */
+const COMPUTER_YOUNG_MB = 3
 
 export interface ReplicaThreadsOptions {
   readonly replica: ApplierThreadData['options'] & HttpSettings & TraceSettings
@@ -240,7 +242,7 @@ function computerPlan(
       ...{ clientVersion, board: shared.board, meters: shared.meters, region, cancelled, queue: port2, cold },
     } satisfies ComputerThreadData,
     transfer: [port2, ...(cold ? [cold] : [])],
-    resourceLimits: { maxOldGenerationSizeMb: COMPUTER_HEAP_MB },
+    resourceLimits: { maxOldGenerationSizeMb: COMPUTER_HEAP_MB, maxYoungGenerationSizeMb: COMPUTER_YOUNG_MB },
     started(thread) {
       const box = createMailbox<ComputeOrder, ComputeNews>(port1)
       remove = queue.addComputer({ box, cancelled: createCancelled(cancelled), kill: () => thread.kill() })

@@ -33,6 +33,12 @@ import { createResultCache } from '#roles/answering/view/result-cache.ts'
 import { bindRenewed } from '#roles/answering/view/renewed-snapshot.ts'
 import { assert } from '#kernel/assert.ts'
 
+/**
+ * A low priority is not enough: Linux may leave a running thread on its core until the next tick, up to 4 ms. A light
+ * read needs a core four times on its way. So a heavy call gives way after each turn.
+ */
+const TURN_MS = 0.5
+
 export interface ComputerParts {
   /** Called at the first order: calls come only once there is a store. */
   readonly openStore: () => Store
@@ -46,6 +52,8 @@ export interface ComputerParts {
   readonly meter: Meter
   readonly cancelled: Cancelled
   readonly queue: Mailbox<ComputeNews, ComputeOrder>
+  /** Offers the core to other threads for a moment. */
+  readonly giveWay?: () => void
   /** In place of the method table's. */
   readonly methods?: Methods
 }
@@ -66,6 +74,7 @@ export function startComputer(options: CallOptions, parts: ComputerParts): void 
     store ??= parts.openStore()
     const startMs = clock.nowMs()
     const untilMs = startMs + timeMaxMs
+    let turnEndsMs = startMs + TURN_MS
     const view = bindRenewed(store, head.head, clock)
     try {
       const context: AnswerContext = {
@@ -73,7 +82,12 @@ export function startComputer(options: CallOptions, parts: ComputerParts): void 
         ...{ cache, gasMax, timeMaxMs, paging: call.paging, missed: parts.missed },
         nowMs: clock.nowMs,
         pace() {
-          if (clock.nowMs() > untilMs || cancelled.is(job)) throw new TimeOver()
+          const nowMs = clock.nowMs()
+          if (nowMs > untilMs || cancelled.is(job)) throw new TimeOver()
+          if (nowMs > turnEndsMs) {
+            parts.giveWay?.()
+            turnEndsMs = clock.nowMs() + TURN_MS
+          }
           view.pace()
         },
       }

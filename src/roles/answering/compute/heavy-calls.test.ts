@@ -79,7 +79,9 @@ function replica(answerAside?: (real: Aside) => Aside, traces: Handler = () => n
   const [queueEnd, computerEnd] = pair<ComputeOrder, ComputeNews>()
   const cancelled = createCancelled(new SharedArrayBuffer(CANCELLED_BYTES))
   queue.addComputer({ box: queueEnd, cancelled, kill: () => assert.fail('a computer is not ended') })
-  startComputer(OPTIONS, { ...parts, meter, openStore: () => store, cancelled, queue: computerEnd })
+  const gaveWay = { times: 0 }
+  const giveWay = (): void => void gaveWay.times++
+  startComputer(OPTIONS, { ...parts, giveWay, meter, openStore: () => store, cancelled, queue: computerEnd })
   const [ours, theirs] = pair<ComputeReply, ComputeAsk>()
   queue.addAnswerer(ours)
   const real = createAside(theirs)
@@ -120,8 +122,15 @@ function replica(answerAside?: (real: Aside) => Aside, traces: Handler = () => n
     assert.ok('items' in answer)
     return answer.items[0]
   }
-  return { add, ask, askOne, board, meter, chain, write }
+  return { add, ask, askOne, board, meter, chain, write, gaveWay }
 }
+
+test('a heavy call offers its core to other threads again and again', async () => {
+  const { add, ask, gaveWay } = replica()
+  add()
+  assert.deepEqual((await ask(HEAVY)).numbers, [1])
+  assert.ok(gaveWay.times > 1)
+})
 
 test('a batch of light and heavy calls is answered in its order, at one block, whatever comes meanwhile', async () => {
   const { add, ask, meter } = replica((real) => async (call, head, signal) => {

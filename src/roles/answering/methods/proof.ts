@@ -19,6 +19,8 @@ import { noTrie, stateAt } from '#roles/answering/view/answer-context.ts'
 import type { Handlers } from '#roles/answering/call/handler.ts'
 
 const NONE = toHex(new Uint8Array(32))
+/** More proofs do not fit the time of a call in an answer thread, so it does not begin them. */
+const OWN_KEYS_MAX = 128
 
 export const proofMethods = {
   eth_getProof: (params, context) => {
@@ -32,6 +34,7 @@ export const proofMethods = {
     const { view, header } = stateAt(context, where)
     const proofs = context.snapshot.proofsAt(header.number, context.pace)
     if (proofs === undefined) throw noTrie(context, 'proofs')
+    if (keys.length > OWN_KEYS_MAX) context.leave?.()
     const record = new Uint8Array(ACCOUNT_BYTES)
     const exists = view.account(who, record) === Lookup.found
     const storageHash = exists ? toHex(proofs.storageRoot(who)) : NONE
