@@ -243,10 +243,13 @@ async function openRig(
     for (let i = 0; i < blocks; i++) await log.append(feed.next())
     await log.close()
     say(`${blocks} blocks are on the feed`)
-    await waitFor('the gateway to serve the last block', READY_MS, async () =>
-      (await textOf(cluster.gateway.url, { method: 'eth_blockNumber', params: [] })).includes(
-        `"0x${blocks.toString(16)}"`,
-      ) || undefined,
+    await waitFor(
+      'the gateway to serve the last block',
+      READY_MS,
+      async () =>
+        (await textOf(cluster.gateway.url, { method: 'eth_blockNumber', params: [] })).includes(
+          `"0x${blocks.toString(16)}"`,
+        ) || undefined,
     )
     say('all replicas are at its end')
     return {

@@ -9,7 +9,12 @@ import { tlsOptions } from '#cli/process/tls.ts'
 import { withSockets } from '#events/sockets.ts'
 import { traceOptions, tracerFor } from '#cli/process/life/traces.ts'
 import { httpLimits } from '#platform/http/limits.ts'
-import { collectLessOften, createHeapMemory, createProcessMemory, joinMemories } from '#platform/memory/memory.ts'
+import {
+  collectLessOften,
+  createHeapMemory,
+  createProcessMemory,
+  joinMemories,
+} from '#platform/memory/memory.ts'
 import { webSocketLimits } from '#platform/web-socket/limits.ts'
 import { createWebSocketServer } from '#platform/web-socket/server.ts'
 import { memoryLimits, startMemoryGuard } from '#ports/memory-guard.ts'

@@ -65,7 +65,10 @@ test('the status of replicas tells what is wrong with them in the words of /read
     ],
   }
   const text = renderStatus(status)
-  assert.match(text, /^r2: the disk is full\. No block is written until there is room\. No request failed .*\n\ncluster /)
+  assert.match(
+    text,
+    /^r2: the disk is full\. No block is written until there is room\. No request failed .*\n\ncluster /,
+  )
   assert.match(text, /^head +7 0xab, for 21 s$/m)
   assert.match(text, /^r1 +ready +7 +0 +20 s ago /m)
   assert.match(text, /^r2 +not ready +7 +17 +0 s ago /m)

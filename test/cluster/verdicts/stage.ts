@@ -40,7 +40,7 @@ export async function openStage(): Promise<Stage> {
       ...['--gateway', gateway.url, '--feed', feedAddress],
       ...['--client', rig.anvil.webSocket, '--metrics', metrics.join()],
     ])
-    return { ...rig, page, disk, close: () => page.close().finally(rig.close) }
+    return { ...rig, page, disk, close: () => page.close().then(rig.close) }
   } catch (thrown) {
     await rig.close()
     throw thrown
