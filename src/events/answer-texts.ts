@@ -1,6 +1,7 @@
 /** The response objects to the calls of one message. */
 import { joinParts, type Parts, utf8 } from '#kernel/bytes.ts'
 import { faultCode } from '#kernel/fault.ts'
+import type { ClientKey } from '#kernel/room.ts'
 import { collectBody } from '#ports/net/http.ts'
 import type { ResponseText } from '#rpc/answer.ts'
 import type { BodyItem, Call } from '#rpc/envelope.ts'
@@ -24,7 +25,7 @@ export type SocketAnswer =
 /** Answers a body as over HTTP. */
 export type AnswerBody = (
   body: Uint8Array,
-  asker: { readonly signal: AbortSignal },
+  asker: { readonly signal: AbortSignal; readonly client?: ClientKey },
 ) => Promise<SocketAnswer> | SocketAnswer
 
 /** Each text is whole, and its bytes do not change. */

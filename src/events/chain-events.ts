@@ -8,6 +8,7 @@
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { utf8 } from '#kernel/bytes.ts'
+import { type ClientKey, Room } from '#kernel/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Scope } from '#ports/scope.ts'
@@ -37,6 +38,7 @@ export interface Consumer {
   readonly lost: (why: Loss) => void
   /** The connection that it shares with others. */
   readonly owner?: object
+  readonly client?: ClientKey
 }
 
 export interface ChainEvents {
@@ -81,7 +83,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
   let last: ServedPlace | undefined
   let inbox: Waiting[] = []
   let isFinding = false
-  let resuming = 0
+  const resuming = new Room(RESUMING_MAX)
 
   const broadcast = createBroadcast<string, Cursor>(clock, {
     ownerOf(id) {
@@ -174,8 +176,8 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
     },
     open: (...of) => void open(...of),
     async resume(id, interest, consumer, cursor) {
-      if (resuming >= RESUMING_MAX) return 'later'
-      resuming++
+      if (!resuming.admits(consumer.client)) return 'later'
+      resuming.enter(consumer.client)
       /** Events that came while the missed ones were read. */
       let held: Parameters<Consumer['tell']>[] | undefined = []
       const tell: Consumer['tell'] = (...event) => {
@@ -186,7 +188,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
       const isEarly = now === undefined || now.position < cursor.to.position
       const missed = { interest, cursor, until: now ?? cursor.to }
       const isTold = !isEarly && (await replay(missed, consumer.tell, { blocks, ways, scope }))
-      resuming--
+      resuming.leave(consumer.client)
       if (!isTold) {
         close(id)
         return isEarly ? 'later' : 'unknown'

@@ -58,9 +58,9 @@ export const eventLimits = {
     over: 'the oldest is forgotten; a change that needs it reads its header',
   },
   resumingMax: {
-    value: 16,
+    value: 20,
     unit: 'subscriptions',
-    what: 'subscriptions that read at once what they have missed',
+    what: 'subscriptions that read at once what they have missed; one client gets four fifths',
     over: 'a further one is refused with -32005',
   },
   resumedEventsBytesMax: {

@@ -1,6 +1,7 @@
 /** Reads headers and receipts for subscribers, from any member that has them. A failed read is repeated within a limit. */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { fromUtf8, utf8 } from '#kernel/bytes.ts'
+import type { ClientKey } from '#kernel/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import { collectBody } from '#ports/net/http.ts'
 import type { Part } from '#protocol/subscriptions/lane.ts'
@@ -17,7 +18,11 @@ const ABSENT_MAX = 12
 const [BEFORE = '', AFTER = ''] = resultText('1', '|').split('|')
 
 /** Answers one body at the served head or later; undefined where no member can be asked now. */
-export type AskBody = (body: Uint8Array, signal: AbortSignal) => Promise<Answer | undefined>
+export type AskBody = (
+  body: Uint8Array,
+  signal: AbortSignal,
+  client?: ClientKey,
+) => Promise<Answer | undefined>
 
 export interface BlockReader {
   /** JSON text; undefined where no member had the block in time. */

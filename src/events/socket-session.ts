@@ -127,7 +127,7 @@ export class SocketSession {
     const granted = own.flatMap((answer) => answer?.granted ?? [])
     const others = callsIn(items.filter((_, i) => own[i] === undefined))
     const body = others.length === items.length ? bytes : bodyOf(others, batch)
-    const asker = { signal: this.#gone.signal }
+    const asker = { signal: this.#gone.signal, client: this.#gate.client }
     const answer = others.length === 0 ? { jsons: [] } : await this.#parts.answer(body, asker)
     const texts = await textsOf(answer, others)
     const joined = items.flatMap((item, i): readonly Parts[] => {

@@ -48,7 +48,7 @@ export interface SocketSubscriptionsParts {
   readonly events: ChainEvents
   readonly pending?: PendingEvents | undefined
   readonly random: Random
-  readonly gate: Pick<MessageGate, 'subscribe' | 'ended'>
+  readonly gate: Pick<MessageGate, 'client' | 'subscribe' | 'ended'>
   readonly send: (notification: Parts) => void
   readonly lost: Consumer['lost']
 }
@@ -123,7 +123,8 @@ export function createSocketSubscriptions({
   ): Promise<void> => {
     const cursor = cursorIn(text)
     const outcome =
-      cursor && (await events.resume(id, interestOf(wanted), { tell, lost, owner: open }, cursor))
+      cursor &&
+      (await events.resume(id, interestOf(wanted), { tell, lost, owner: open, client: gate.client }, cursor))
     if (outcome === 'resumed') return
     end(id)
     if (outcome === 'later') throw failed('limit', 'this cursor cannot be served now, try again')

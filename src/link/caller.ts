@@ -130,7 +130,7 @@ export function createLinkCaller(
     const why = answering === undefined ? 'failed' : refusal(id)
     if (why !== undefined || answering === undefined)
       return tell({ kind: 'refused', id, why: why ?? 'failed' })
-    const work = new LinkWork(head)
+    const work = new LinkWork(head, message.client)
     try {
       const answer = traced(answering, message, parts.tracer)(body, work)
       if (!(answer instanceof Promise)) return send(id, answer)

@@ -1,5 +1,6 @@
 /** The options and functions that a role gives to its port. */
 import type { HeadMove } from '#chain/block/head-move.ts'
+import type { ClientKey } from '#kernel/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Transport } from '#ports/net/transport.ts'
@@ -25,6 +26,7 @@ export type Answering<Head> = (
   body: Uint8Array,
   context: {
     readonly head: Head
+    readonly client?: ClientKey
     readonly signal: AbortSignal
     keepPlace(leave: () => void): void
   },

@@ -3,6 +3,7 @@
  * leaves or the stream is lost.
  */
 import type { Chunks } from '#kernel/chunks.ts'
+import type { ClientKey } from '#kernel/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Connection } from '#ports/net/transport.ts'
 import { encodeToPort, type Refusal, type ToCaller } from '#wire/link.ts'
@@ -15,8 +16,8 @@ import { callerLimits, portLimits } from './limits.ts'
 const REQUESTS_PER_LINK_MAX = callerLimits.linkRequestsMax.value
 const WINDOW_BYTES = portLimits.linkWindowBytesMax.value
 const IDS = 4_294_967_296
-/** Earlier versions of the link refuse a request that is traced. */
-const VERSION_OF_TRACES = 6
+/** Earlier versions of the link refuse a request that names its client. */
+const VERSION_OF_CLIENTS = 7
 /** After this long we check whether the asker still waits. */
 const PATIENCE_MS = 20
 
@@ -34,7 +35,8 @@ export type Outcome =
 export interface Asker {
   readonly signal: AbortSignal
   /** Where the request is traced. */
-  readonly traceparent?: string
+  readonly traceparent?: string | undefined
+  readonly client?: ClientKey
 }
 
 /** Never rejects. A request for a master names no head, and its answer is whole: the gateway reads it. */
@@ -109,8 +111,9 @@ export function createRequests(
     deadlines.set(id, Math.min(endsMs, nowMs + PATIENCE_MS))
     const deadlineMs = Math.ceil(request.deadlineMs)
     const { head, body } = request
-    const traceparent = version < VERSION_OF_TRACES ? undefined : asker.traceparent
-    connection.send(encodeToPort({ kind: 'request', id, head, body, deadlineMs, traceparent }, memo))
+    const { traceparent } = asker
+    const client = version < VERSION_OF_CLIENTS ? undefined : asker.client
+    connection.send(encodeToPort({ kind: 'request', id, head, body, deadlineMs, traceparent, client }, memo))
     return promise
   }
   const collect = (piece: Piece): LinkAnswer | undefined => {

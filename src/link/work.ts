@@ -1,15 +1,18 @@
 /** One request at a port that did not end at once. Its signal and its timer are made on demand: most requests need neither. */
+import type { ClientKey } from '#kernel/room.ts'
 import type { Clock, Timer } from '#ports/clock.ts'
 
 /** @typeParam Head the head at which a replica answers; undefined at a master */
 export class LinkWork<Head> {
   readonly head: Head
+  readonly client: ClientKey
   isOver = false
   #controller: AbortController | undefined
   #deadline: Timer | undefined
   #leave: (() => void) | undefined
 
-  constructor(head: Head) {
+  constructor(head: Head, client: ClientKey) {
+    this.client = client
     this.head = head
   }
 

@@ -5,6 +5,7 @@
  */
 import { createClientFinder } from '#kernel/client-of.ts'
 import { Fault } from '#kernel/fault.ts'
+import { type ClientKey, clientKey } from '#kernel/room.ts'
 import { CODE, errorText, type RpcError } from './errors.ts'
 import { json, RETRY_AFTER, type RpcHttpRequest, type RpcHttpResponse } from './http.ts'
 import { rpcLimits } from './limits.ts'
@@ -35,11 +36,13 @@ export interface RpcGate {
   enter(head: Head): RpcHttpResponse<string> | undefined
   grown(head: Head, bodyBytes: number): RpcHttpResponse<string> | undefined
   left(head: Head): void
+  clientOf(head: Head): ClientKey
   /** The same for the messages of a WebSocket that began with this request. */
   messagesOf(head: Head): MessageGate
 }
 
 export interface MessageGate {
+  readonly client: ClientKey
   /** Undefined lets the message in, and `left` follows. */
   enter(bytes: number): RpcError | undefined
   left(bytes: number): void
@@ -166,9 +169,11 @@ export function createGate(
       counted.delete(head)
       left(nameOf(head), length)
     },
+    clientOf: (head) => clientKey(nameOf(head)),
     messagesOf(head) {
       const name = nameOf(head)
       return {
+        client: clientKey(name),
         enter: (length) => enter(name, length),
         left: (length) => left(name, largeBytes(length)),
         subscribe: (callBytes) => subscribe(name, callBytes),

@@ -94,10 +94,12 @@ const toPort: fc.Arbitrary<ToPort> = fc.oneof(
     id: u32,
     head: fc.option(head, { nil: undefined }),
     deadlineMs: u32,
+    client: fc.option(u32, { nil: undefined }),
     body: bytes,
   }),
   record({
     ...{ kind: fc.constant('request'), id: u32, head: fc.constant(undefined), deadlineMs: u32, body: bytes },
+    client: u32,
     traceparent: fc.string({ minLength: 1 }),
   }),
   record({ kind: fc.constant('cancel'), id: u32 }),
@@ -170,6 +172,7 @@ test('requests of one stream read back as they were written, whatever heads were
     id: u32,
     head: fc.nat(2),
     deadlineMs: u32,
+    client: u32,
     body: bytes,
   })
   fc.assert(

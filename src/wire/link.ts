@@ -52,8 +52,10 @@ export interface LinkRequest {
   readonly deadlineMs: number
   /** JSON text of one call or of a batch. */
   readonly body: Uint8Array
-  /** Of the caller's span (W3C Trace Context), where the request is traced. Members before version 6 refuse it. */
+  /** Of the caller's span (W3C Trace Context), where the request is traced. */
   readonly traceparent?: string | undefined
+  /** The key of the user's client (kernel/room.ts). Members before version 7 refuse it. */
+  readonly client?: number | undefined
 }
 
 export type ToCaller =
@@ -120,6 +122,7 @@ export type Refusal = (typeof REFUSALS)[number]
 /** What a request has beside its body. */
 const HAS_HEAD = 1
 const IS_TRACED = 2
+const HAS_CLIENT = 4
 
 /** Of what is not a body: a request names three blocks. */
 const ENVELOPE_BYTES = 160
@@ -144,9 +147,14 @@ export function encodeToPort(message: ToPort, memo?: HeadMemo): Uint8Array {
       out
         .u32(message.id)
         .u32(message.deadlineMs)
-        .u8((message.head === undefined ? 0 : HAS_HEAD) + (message.traceparent === undefined ? 0 : IS_TRACED))
+        .u8(
+          (message.head === undefined ? 0 : HAS_HEAD) +
+            (message.traceparent === undefined ? 0 : IS_TRACED) +
+            (message.client === undefined ? 0 : HAS_CLIENT),
+        )
       if (message.head !== undefined) writeKnownHead(out, message.head, memo)
       if (message.traceparent !== undefined) out.text(message.traceparent)
+      if (message.client !== undefined) out.u32(message.client)
       return out.sized(message.body).done()
     case 'cancel':
       return out.u32(message.id).done()
@@ -176,10 +184,11 @@ function readToPort(reader: LinkReader, memo: HeadMemo | undefined): ToPort {
       const id = reader.u32()
       const deadlineMs = reader.u32()
       const flags = reader.u8()
-      if (flags > HAS_HEAD + IS_TRACED) throw malformed(`a request with the flags ${flags}`)
+      if (flags > HAS_HEAD + IS_TRACED + HAS_CLIENT) throw malformed(`a request with the flags ${flags}`)
       const head = (flags & HAS_HEAD) === 0 ? undefined : readKnownHead(reader, memo)
       const traced = (flags & IS_TRACED) === 0 ? undefined : { traceparent: reader.text() }
-      return { kind, id, deadlineMs, head, body: reader.sized(), ...traced }
+      const client = (flags & HAS_CLIENT) === 0 ? undefined : reader.u32()
+      return { kind, id, deadlineMs, head, client, body: reader.sized(), ...traced }
     }
     case 'cancel':
       return { kind, id: reader.u32() }

@@ -12,7 +12,7 @@ export interface Versions {
 /** The newest version of each format. The rolling upgrade test raises these numbers in a copy of the source. */
 const NEWEST = {
   handshake: 1,
-  link: 6,
+  link: 7,
   feedHost: 2,
   feedRecord: 1,
 }

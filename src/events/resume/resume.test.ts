@@ -181,7 +181,7 @@ test('there is a limit for what one subscription may have missed', async () => {
   await scope.close()
 })
 
-test('a limited number of subscriptions resumes at once, also of one batch', async () => {
+test('a limited number of subscriptions resumes at once, and one client cannot take all places', async () => {
   const scope = openScope('test')
   const block = (number: number): BlockRef => ({
     number,
@@ -197,8 +197,12 @@ test('a limited number of subscriptions resumes at once, also of one batch', asy
   const most = eventLimits.resumingMax.value
   const resume = (_: unknown, i: number) =>
     gateway.resume(String(i), LOGS, { tell() {}, lost: assert.fail }, cursor)
-  const outcomes = await Promise.all(Array.from({ length: most + 3 }, resume))
-  assert.equal(outcomes.filter((outcome) => outcome === 'resumed').length, most)
+  const flood = Promise.all(Array.from({ length: most + 3 }, resume))
+  assert.equal(
+    await gateway.resume('other', LOGS, { tell() {}, lost: assert.fail, client: 2 }, cursor),
+    'resumed',
+  )
+  assert.equal((await flood).filter((outcome) => outcome === 'resumed').length, most * 0.8)
   assert.equal(await resume(0, most), 'resumed')
   await scope.close()
 })

@@ -20,9 +20,9 @@ export const answeringLimits = {
     over: 'it is run in a compute thread, which keeps the fees',
   },
   heavyCallsMax: {
-    value: 64,
+    value: 80,
     unit: 'calls',
-    what: 'calls that wait for a compute thread',
+    what: 'calls that wait for a compute thread; one client gets four fifths',
     over: 'a gateway asks another replica; others are refused with -32005, and 503 where nothing else was asked',
   },
   heavyWaitMaxMs: {
@@ -116,9 +116,9 @@ export const answeringLimits = {
     over: 'further ones wait',
   },
   longBodiesWaitingMax: {
-    value: 16, // each has had a first turn, and holds what it made in it
+    value: 20, // each has had a first turn, and holds what it made in it
     unit: 'requests',
-    what: 'bodies that wait to go on after their first turn',
+    what: 'bodies that wait to go on after their first turn; one client gets four fifths',
     over: 'refused with -32005 and 503',
   },
   crowdedBatchCallsMax: {
@@ -226,7 +226,7 @@ export const answeringLimits = {
   keptFiltersBytesMax: {
     value: 32 * 1024 * 1024,
     unit: 'bytes',
-    what: 'records of polled filters that one answer thread keeps for gateways',
+    what: 'records of polled filters that one answer thread keeps for gateways; one client gets four fifths',
     over: 'a gateway asks another replica to keep them; without one a new filter is refused with -32005',
   },
   ...filterLimits,

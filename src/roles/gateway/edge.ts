@@ -3,6 +3,7 @@
  * refused with a code that clients retry.
  */
 import type { AnswerBody } from '#events/answer-texts.ts'
+import type { ClientKey } from '#kernel/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { HttpHandler, HttpRequest } from '#ports/net/http.ts'
 import type { MeterRegistry } from '#ports/meter/meter-registry.ts'
@@ -38,6 +39,7 @@ export interface EdgeParts {
   readonly meter: MeterRegistry
   readonly rate: Rate
   readonly failures: Rate
+  readonly clientOf: (request: HttpRequest) => ClientKey
   readonly isReady: () => boolean
   readonly status: () => GatewayStatus
   readonly tracer: Tracer | undefined
@@ -98,17 +100,9 @@ export function createEdge(
     span: Span,
     asked: Glance | Calls,
     minBlock: number,
-    request: HttpRequest,
+    asker: Asker,
   ): Promise<RpcHttpResponse> => {
     const name = nameOf(asked.body) // the body is lent
-    const { traceparent } = span
-    // Not spread: the signal costs something to make.
-    const asker: Asker = {
-      traceparent,
-      get signal() {
-        return request.signal
-      },
-    }
     const response = await post(asked, minBlock, asker)
     const { status } = response
     const attributes = { 'rpc.system': 'jsonrpc', 'http.response.status_code': status }
@@ -122,7 +116,8 @@ export function createEdge(
       const asked = glanceAt(request.body) ?? readCalls(request.body)
       if (typeof asked === 'string') return json(200, asked)
       const span = parts.tracer?.begin(request.headers['traceparent'])
-      return span === undefined ? post(asked, minBlock, request) : follow(span, asked, minBlock, request)
+      const asker = new HttpAsker(request, parts.clientOf(request), span?.traceparent)
+      return span === undefined ? post(asked, minBlock, asker) : follow(span, asked, minBlock, asker)
     },
     isReady: parts.isReady,
     notReady: 'no replica holds a head to serve',
@@ -138,5 +133,22 @@ export function createEdge(
       if (solution === undefined) return { error: TOO_MANY }
       return typeof solution === 'string' ? { jsons: [solution] } : solution
     },
+  }
+}
+
+class HttpAsker implements Asker {
+  readonly client: ClientKey
+  readonly traceparent: string | undefined
+  readonly #request: HttpRequest
+
+  constructor(request: HttpRequest, client: ClientKey, traceparent: string | undefined) {
+    this.#request = request
+    this.client = client
+    this.traceparent = traceparent
+  }
+
+  /** Not copied: the signal costs something to make. */
+  get signal(): AbortSignal {
+    return this.#request.signal
   }
 }

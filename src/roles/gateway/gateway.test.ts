@@ -62,6 +62,7 @@ async function rig(
       bodyBytesMax: 10_000,
       requestTimeMaxMs: 5_000,
       clientRequestsMax: 512,
+      trustedProxies: ['192.0.2.1'],
       requestsInFlightMax: options.inFlightMax ?? 100,
       requestsQueuedMax: options.queuedMax ?? 100,
     },
@@ -224,6 +225,26 @@ test('a transaction can be sent with the wish to wait until a served block has i
     message: "The transaction was added to the transaction pool but wasn't processed in 1.5s",
   })
   assert.match((await call('eth_sendRawTransactionSync', [RAW, '1'])).error.message, /invalid argument 1/)
+  await scope.close()
+})
+
+test('one client cannot take all waits for receipts, and replicas can tell the clients apart', async () => {
+  const masters = { 'a:1': () => ({ result: HASH }) }
+  const { post, replicas, scope } = await rig({ masters, inFlightMax: 1_000 })
+  const clients = new Set<unknown>()
+  for (const replica of replicas)
+    replica.answer = (_, { client }) => {
+      clients.add(client)
+      return { batch: false, items: [{ kind: 'answered', json: '{"result":null}' }] }
+    }
+  const body = `{"jsonrpc":"2.0","id":1,"method":"eth_sendRawTransactionSync","params":["${RAW}",100]}`
+  const codeOf = async (client: string, ms: number): Promise<number> =>
+    JSON.parse(textOf(await post(body, { 'x-forwarded-for': client }, ms))).error.code
+  const flood = Array.from({ length: 400 }, () => codeOf('198.51.100.1', 0))
+  await flood.at(-1)
+  assert.equal(await codeOf('198.51.100.2', 2_000), 4, 'it waited until its timeout')
+  assert.equal((await Promise.all(flood)).filter((code) => code === 4).length, 256)
+  assert.equal(clients.size, 2)
   await scope.close()
 })
 

@@ -160,9 +160,14 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   const known = new KnownFilters({ pending, clock })
   const heads = createServedHeads()
   const router = createRouter({ head, links, clock, metrics })
-  const ask: AskBody = async (body, signal) => {
+  const ask: AskBody = async (body, signal, client) => {
     const untilMs = clock.nowMs() + options.requestTimeMaxMs
-    const routed = await router.ask(body, { minBlock: 0, untilMs, asker: { signal }, repeatable: true })
+    const routed = await router.ask(body, {
+      minBlock: 0,
+      untilMs,
+      asker: { signal, client },
+      repeatable: true,
+    })
     return routed.kind === 'answer' ? routed.answer : undefined
   }
   const eventMetrics = createEventMetrics(parts.meter)
@@ -236,6 +241,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     meter: parts.meter,
     rate,
     failures,
+    clientOf: gate.clientOf,
     isReady: gateway.isReady,
     status: gateway.status,
     tracer: parts.tracer,

@@ -112,9 +112,9 @@ export const gatewayLimits = {
     over: 'the condition may end too early',
   },
   receiptWaitsMax: {
-    value: 256,
+    value: 320,
     unit: 'calls',
-    what: 'calls of eth_sendRawTransactionSync that wait for a block',
+    what: 'calls of eth_sendRawTransactionSync that wait for a block; one client gets four fifths',
     over: 'refused with -32005, and the transaction is not sent',
   },
   keptTransactionsMax: {

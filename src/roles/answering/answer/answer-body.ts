@@ -4,6 +4,7 @@
  */
 import { assert } from '#kernel/assert.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
+import type { ClientKey } from '#kernel/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Meter } from '#ports/meter/meter.ts'
@@ -80,6 +81,7 @@ export interface RequestContext {
   readonly head?: HeadContext
   /** X-Min-Block: at this number or above. */
   readonly minBlock?: number
+  readonly client?: ClientKey
   readonly signal: AbortSignal
   /**
    * Takes over the place of a long body that was answered, and leaves it when the answer is gone: what is made faster than it is taken
@@ -250,7 +252,7 @@ export class Run implements AnswerContext {
       }
       // A batch is whole, so its long results are.
       const asked = answer.batch ? call : { ...call, paging: {} }
-      const outcome = await aside(asked, this.head, this.#request.signal)
+      const outcome = await aside(asked, this.head, this.#request)
       this.#request.signal.throwIfAborted()
       if (outcome.kind === 'notHeld') return NOT_HELD
       if (outcome.kind === 'tooLow' && this.#mayWait) return outcome
@@ -274,7 +276,9 @@ export class Run implements AnswerContext {
     const { aside } = this.#parts
     assert(aside !== undefined && item.kind === 'encoded', 'a compute thread makes pages, as bytes')
     const { head } = this
-    const more = (from: Cursor, signal: AbortSignal) => aside({ ...call, paging: { from } }, head, signal)
+    const { client } = this.#request
+    const more = (from: Cursor, signal: AbortSignal) =>
+      aside({ ...call, paging: { from } }, head, { signal, client })
     return { kind: 'streamed', stream: streamPages({ parts: item.parts, next }, more) }
   }
 
@@ -326,7 +330,7 @@ export class Run implements AnswerContext {
     if (this.#isInLane) return true
     this.#isBound = false
     this.snapshot.release()
-    this.#isInLane = await lane.enter(this.#request.signal)
+    this.#isInLane = await lane.enter(this.#request.signal, this.#request.client)
     this.#request.signal.throwIfAborted()
     return this.#isInLane
   }

@@ -528,7 +528,7 @@ test('of bodies with more than one turn a few go on, some wait, and the rest is 
     return [...kinds][0]
   })
   const { longBodiesMax, longBodiesWaitingMax } = answeringLimits
-  const admitted = longBodiesMax.value + longBodiesWaitingMax.value
+  const admitted = longBodiesMax.value + longBodiesWaitingMax.value * 0.8 // of one client
   assert.equal(outcomes.filter((kind) => kind === 'encoded').length, admitted)
   assert.equal(outcomes.filter((kind) => kind === 'retry').length, CROWD - admitted)
   const later = items(body)

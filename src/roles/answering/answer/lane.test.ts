@@ -16,8 +16,14 @@ test('so many run, so many wait, and more are refused at once', async () => {
   assert.ok(lane.enter(patient) instanceof Promise, 'the place was taken by who waited')
 })
 
+test('one client cannot take all places for waiting', () => {
+  const lane = createLane({ runningMax: 1, waitingMax: 10 })
+  while (lane.enter(patient, 1) !== false);
+  assert.deepEqual([lane.isFull(1), lane.isFull(2)], [true, false])
+})
+
 test('they are let in in the order in which they came', async () => {
-  const lane = createLane({ runningMax: 1, waitingMax: 3 })
+  const lane = createLane({ runningMax: 1, waitingMax: 4 })
   lane.enter(patient)
   const order: number[] = []
   const all = [1, 2, 3].map(async (name) => {

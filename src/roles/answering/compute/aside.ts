@@ -1,16 +1,21 @@
 /** An answer thread's door to the compute threads: a call that has had its time here is run again there, in the view of the same head. */
+import type { ClientKey } from '#kernel/room.ts'
 import type { Mailbox } from '#ports/mailbox.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { AsideOutcome, ComputeAsk, ComputeReply, HeavyCall } from './compute-messages.ts'
 
 /** Never rejects; `failed` also where the caller has left. */
-export type Aside = (call: HeavyCall, head: HeadContext, signal: AbortSignal) => Promise<AsideOutcome>
+export type Aside = (
+  call: HeavyCall,
+  head: HeadContext,
+  asker: { readonly signal: AbortSignal; readonly client?: ClientKey },
+) => Promise<AsideOutcome>
 
 export function createAside(queue: Mailbox<ComputeAsk, ComputeReply>): Aside {
   const waiting = new Map<number, (outcome: AsideOutcome) => void>()
   let lastId = 0
   queue.onMessage(({ id, outcome }) => waiting.get(id)?.(outcome))
-  return async (call, head, signal) => {
+  return async (call, head, { signal, client }) => {
     if (signal.aborted) return { kind: 'failed' }
     const id = ++lastId
     const { promise, resolve } = Promise.withResolvers<AsideOutcome>()
@@ -20,7 +25,7 @@ export function createAside(queue: Mailbox<ComputeAsk, ComputeReply>): Aside {
     }
     waiting.set(id, resolve)
     signal.addEventListener('abort', gone)
-    queue.post({ kind: 'run', id, call, head })
+    queue.post({ kind: 'run', id, call, head, client })
     try {
       return await promise
     } finally {

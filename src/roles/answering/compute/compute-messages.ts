@@ -3,6 +3,7 @@
  * body, so that it is answered in the same view wherever it runs.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
+import type { ClientKey } from '#kernel/room.ts'
 import type { AnswerItem } from '#rpc/answer.ts'
 import { utf8 } from '#kernel/bytes.ts'
 import type { Call } from '#rpc/envelope.ts'
@@ -43,7 +44,13 @@ export function buffersOf(outcome: AsideOutcome): readonly ArrayBuffer[] {
 
 /** From an answer thread to the queue; ids are the thread's own. */
 export type ComputeAsk =
-  | { readonly kind: 'run'; readonly id: number; readonly call: HeavyCall; readonly head: HeadContext }
+  | {
+      readonly kind: 'run'
+      readonly id: number
+      readonly call: HeavyCall
+      readonly head: HeadContext
+      readonly client: ClientKey
+    }
   /** The caller has left. */
   | { readonly kind: 'cancel'; readonly id: number }
 export interface ComputeReply {

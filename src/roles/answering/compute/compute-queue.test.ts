@@ -68,7 +68,7 @@ function world() {
   return { clock, meter, answerer, computer }
 }
 
-const forEver = new AbortController().signal
+const forEver = new AbortController()
 
 test('calls are run in the order in which they were set aside, one at a time for each compute thread', async () => {
   const { answerer, computer } = world()
@@ -90,13 +90,23 @@ test('calls are run in the order in which they were set aside, one at a time for
 test('over its limit the queue refuses at once, and takes again when there is room', async () => {
   const { answerer, computer } = world()
   const [a, c] = [answerer(), computer()]
-  const max = answeringLimits.heavyCallsMax.value
+  const max = answeringLimits.heavyCallsMax.value * 0.8 // of one client
   const taken = Array.from({ length: max + 1 }, (_, i) => a.aside(call(i), HEAD, forEver))
   assert.deepEqual(await a.aside(call(999), HEAD, forEver), { kind: 'full' })
   c.finish()
   const late = a.aside(call(1_000), HEAD, forEver)
   for (let i = 0; i < max + 1; i++) c.finish()
   for (const one of [...taken, late]) assert.equal((await one).kind, 'answered')
+})
+
+test('a client that floods the queue leaves another one a place, and every second turn', () => {
+  const { answerer, computer } = world()
+  const [a, c] = [answerer(), computer()]
+  const { signal } = forEver
+  for (let i = 1; i <= 200; i++) void a.aside(call(i), HEAD, { signal, client: 1 })
+  for (const id of [901, 902]) void a.aside(call(id), HEAD, { signal, client: 2 })
+  for (let i = 0; i < 5; i++) c.finish()
+  assert.deepEqual(c.ids(), ['1', '2', '901', '3', '902', '4'])
 })
 
 test('methods take turns: a crowd of calls to one does not keep the others waiting', () => {
@@ -127,8 +137,8 @@ test('what nobody waits for any more is taken out, or told to stop', async () =>
   const { answerer, computer } = world()
   const [a, c] = [answerer(), computer()]
   const [one, two] = [new AbortController(), new AbortController()]
-  const running = a.aside(call(1), HEAD, one.signal)
-  const waiting = a.aside(call(2), HEAD, two.signal)
+  const running = a.aside(call(1), HEAD, one)
+  const waiting = a.aside(call(2), HEAD, two)
   two.abort()
   one.abort()
   assert.ok(c.cancelled.is(c.orders[0]?.job as number))

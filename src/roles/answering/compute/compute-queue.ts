@@ -1,9 +1,11 @@
 /**
- * Stands between answer threads, which set heavy calls aside, and compute threads, which run one at a time each. Methods take turns, so that
- * a crowd of calls to one does not keep the others waiting; within a method the first call is served first. The number of waiting calls and
+ * Stands between answer threads, which set heavy calls aside, and compute threads, which run one at a time each. Clients take turns, and so
+ * do the methods of one client, so that a crowd of calls does not keep others waiting. Within a method the first call is served first.
+ * The number of waiting calls and
  * their time are limited. A call whose thread ends under it is run once more. A cancelled call leaves the queue, or is told to stop. A thread
  * that does not come back in time is ended from outside.
  */
+import { type ClientKey, Room } from '#kernel/room.ts'
 import type { Clock, Timer } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Mailbox } from '#ports/mailbox.ts'
@@ -45,6 +47,7 @@ interface Job {
   readonly number: number
   readonly call: HeavyCall
   readonly head: HeadContext
+  readonly client: ClientKey
   readonly settle: (outcome: AsideOutcome) => void
   readonly isOf: (answerer: object, id?: number) => boolean
   runs: number
@@ -56,7 +59,9 @@ export function createComputeQueue(
   { clock, log, meter }: { readonly clock: Clock; readonly log: Logger; readonly meter: Meter },
 ): ComputeQueue {
   const metrics = declareMetrics(meter)
-  const waiting: Job[] = []
+  /** The client of the first job has the next turn. */
+  let waiting: Job[] = []
+  const room = new Room(WAITING_MAX)
   const running = new Map<Computing, Job>()
   const idle = new Set<Computing>()
   /** When each method had its last turn. */
@@ -69,20 +74,27 @@ export function createComputeQueue(
     metrics.calls.add(1, { outcome: outcome.kind })
     job.settle(outcome)
   }
+  const dequeue = (job: Job): void => {
+    waiting.splice(waiting.indexOf(job), 1)
+    room.leave(job.client)
+  }
   const enqueue = (job: Job): void => {
+    room.enter(job.client)
     waiting.push(job)
     job.timer = clock.after(WAIT_MS_MAX, () => {
-      waiting.splice(waiting.indexOf(job), 1)
+      dequeue(job)
       end(job, { kind: 'full' })
     })
     dispatch()
   }
   const takeNext = (): Job | undefined => {
     const turnOf = ({ call }: Job): number => turns.get(call.method) ?? 0
-    const [first, ...others] = waiting
+    const [first] = waiting
     if (first === undefined) return undefined
-    const next = others.reduce((best, job) => (turnOf(job) < turnOf(best) ? job : best), first)
-    waiting.splice(waiting.indexOf(next), 1)
+    const own = waiting.filter(({ client }) => client === first.client)
+    const next = own.reduce((best, job) => (turnOf(job) < turnOf(best) ? job : best))
+    waiting = [...waiting.filter(({ client }) => client !== first.client), ...own]
+    dequeue(next)
     turns.set(next.call.method, ++lastTurn)
     return next
   }
@@ -104,7 +116,7 @@ export function createComputeQueue(
   }
   const cancel = (which: (job: Job) => boolean): void => {
     for (const job of waiting.filter(which)) {
-      waiting.splice(waiting.indexOf(job), 1)
+      dequeue(job)
       job.timer?.cancel()
       metrics.calls.add(1, { outcome: 'cancelled' })
     }
@@ -119,13 +131,14 @@ export function createComputeQueue(
         const { id } = ask
         if (ask.kind === 'cancel') return cancel((job) => job.isOf(answerer, id))
         const settle = (outcome: AsideOutcome): void => answerer.post({ id, outcome }, buffersOf(outcome))
-        if (waiting.length >= WAITING_MAX) {
+        if (!room.admits(ask.client)) {
           metrics.calls.add(1, { outcome: 'full' })
           return settle({ kind: 'full' })
         }
         lastJob = (lastJob + 1) % JOBS
         enqueue({
           ...{ number: lastJob, call: ask.call, head: ask.head, settle, runs: 0, timer: undefined },
+          client: ask.client,
           isOf: (whom, which = id) => whom === answerer && which === id,
         })
       })

@@ -1,6 +1,7 @@
 /** A replica's own HTTP: JSON-RPC from its answerer, and what operators look at. */
 import { assert } from '#kernel/assert.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'
+import type { ClientKey } from '#kernel/room.ts'
 import type { HttpHandler, HttpRequest } from '#ports/net/http.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Answer, AnswerItem, ResponseText } from '#rpc/answer.ts'
@@ -19,16 +20,25 @@ import type { Answered, Answerer } from '#roles/answering/answer/answerer.ts'
 export interface AnswerHttpParts {
   readonly answerer: Answerer
   readonly log: Logger
+  /** Without it, all requests count as those of one client. */
+  readonly clientOf?: (request: HttpRequest) => ClientKey
   /** Undefined where it is ready. */
   readonly whyNotReady: () => string | undefined
   /** Prometheus text. */
   readonly metrics: () => string
 }
 
-export function createAnswerHttp({ answerer, log, whyNotReady, metrics }: AnswerHttpParts): HttpHandler {
+export function createAnswerHttp({
+  answerer,
+  log,
+  clientOf,
+  whyNotReady,
+  metrics,
+}: AnswerHttpParts): HttpHandler {
   const renderAnswer = createAnswerRenderer()
   const pages: Pages<HttpRequest> = {
-    post: (request, minBlock) => post(request, minBlock, { answerer, log, renderAnswer }),
+    post: (request, minBlock) =>
+      post(request, new UserContext(request, minBlock, clientOf?.(request)), { answerer, log, renderAnswer }),
     isReady: () => whyNotReady() === undefined,
     get notReady() {
       return whyNotReady() ?? ''
@@ -43,7 +53,7 @@ type PostParts = Pick<AnswerHttpParts, 'answerer' | 'log'> & { readonly renderAn
 /** At once where the answerer answers at once. */
 function post(
   request: HttpRequest,
-  minBlock: number,
+  context: RequestContext,
   { answerer, log, renderAnswer }: PostParts,
 ): RpcHttpResponse | Promise<RpcHttpResponse> {
   const failed = (thrown: unknown): RpcHttpResponse => {
@@ -53,7 +63,7 @@ function post(
     return json(500, errorText('null', { code: CODE.internal, message: 'internal error' }))
   }
   try {
-    const answer = answerer.answer(request.body, new UserContext(request, minBlock))
+    const answer = answerer.answer(request.body, context)
     return answer instanceof Promise
       ? answer.then((later) => render(later, renderAnswer)).catch(failed)
       : render(answer, renderAnswer)
@@ -64,9 +74,11 @@ function post(
 
 class UserContext implements RequestContext {
   readonly minBlock: number
+  readonly client: ClientKey
   readonly #request: HttpRequest
 
-  constructor(request: HttpRequest, minBlock: number) {
+  constructor(request: HttpRequest, minBlock: number, client: ClientKey) {
+    this.client = client
     this.#request = request
     this.minBlock = minBlock
   }

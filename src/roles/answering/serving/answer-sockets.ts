@@ -1,10 +1,11 @@
 /** WebSockets at a replica's own port. Their events follow the head that this replica serves. */
 import type { HeadMove } from '#chain/block/head-move.ts'
-import type { SocketAnswer } from '#events/answer-texts.ts'
+import type { AnswerBody } from '#events/answer-texts.ts'
 import { createChainEvents } from '#events/chain-events.ts'
 import { createEventMetrics } from '#events/metrics.ts'
 import type { SocketParts } from '#events/socket-session.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'
+import type { ClientKey } from '#kernel/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Meter } from '#ports/meter/meter.ts'
@@ -37,9 +38,13 @@ export function createAnswerSockets(
   scope: Scope,
 ): AnswerSockets {
   const metrics = createEventMetrics(meter)
-  const ask = async (body: Uint8Array, signal: AbortSignal): Promise<Answer | undefined> => {
+  const ask = async (
+    body: Uint8Array,
+    signal: AbortSignal,
+    client?: ClientKey,
+  ): Promise<Answer | undefined> => {
     try {
-      const answer = await answerer.answer(body, { signal })
+      const answer = await answerer.answer(body, { signal, client })
       return 'kind' in answer ? undefined : answer
     } catch (thrown) {
       if (!signal.aborted)
@@ -47,11 +52,8 @@ export function createAnswerSockets(
       return undefined
     }
   }
-  const answer = async (
-    body: Uint8Array,
-    { signal }: { readonly signal: AbortSignal },
-  ): Promise<SocketAnswer> => {
-    const answered = await ask(body, signal)
+  const answer: AnswerBody = async (body, { signal, client }) => {
+    const answered = await ask(body, signal, client)
     if (answered === undefined) return { error: { code: CODE.internal, message: 'internal error' } }
     return { jsons: textsIn(answered), free: answered.free }
   }

@@ -12,9 +12,14 @@ const UNREAD_MS_MAX = answeringLimits.filterUnreadTimeMaxMs.value
 function keeper() {
   const clock = createVirtualClock()
   const answer = createFilterKeeper(clock)
-  const ask = (asked: FilterAsk): FilterWord | 'overloaded' => {
+  const ask = (asked: FilterAsk, client = 1): FilterWord | 'overloaded' => {
     const { signal } = new AbortController()
-    const answered = answer(utf8(JSON.stringify(asked)), { head: undefined, signal, keepPlace: () => {} })
+    const answered = answer(utf8(JSON.stringify(asked)), {
+      head: undefined,
+      signal,
+      client,
+      keepPlace: () => {},
+    })
     if (answered instanceof Promise || 'kind' in answered) return 'overloaded'
     const [item] = answered.items
     assert(item?.kind === 'answered')
@@ -64,7 +69,7 @@ test('records have a limit of bytes, and those that are there can still be read'
   assert.notEqual(ask({ ask: 'keep', id: '0xa', record: recordOf(2, 0, large) }), 'overloaded')
 })
 
-test('a flood of new filters does not stop those that are there', () => {
+test('a flood of new filters stops neither those that are there nor new ones of other clients', () => {
   const { ask } = keeper()
   const ids = Array.from({ length: 200 }, (_, n) => `0xa${n}`)
   for (const id of ids) ask({ ask: 'keep', id, record: recordOf(1) })
@@ -73,6 +78,7 @@ test('a flood of new filters does not stop those that are there', () => {
     const record = recordOf(1, 0, 'x'.repeat(length))
     if (ask({ ask: 'keep', id: `0xb${n}`, record }) === 'overloaded') length /= 2
   }
+  assert.deepEqual(ask({ ask: 'keep', id: '0xc', record: recordOf(1) }, 2), recordOf(1))
   // Their places need more digits than before.
   for (const id of ids)
     assert.deepEqual(ask({ ask: 'keep', id, record: recordOf(1_000_000) }), recordOf(1_000_000))

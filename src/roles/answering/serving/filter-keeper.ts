@@ -3,6 +3,7 @@
  * that is not polled falls due first.
  */
 import { fromUtf8 } from '#kernel/bytes.ts'
+import { type ClientKey, Room } from '#kernel/room.ts'
 import type { FilterAsk, FilterRecord, FilterWord } from '#link/filter-records.ts'
 import type { Answering } from '#link/port-parts.ts'
 import type { Clock } from '#ports/clock.ts'
@@ -21,21 +22,24 @@ interface Kept {
   readonly placedMs: number
   readonly dueMs: number
   readonly bytes: number
+  /** The client that brought the record here. */
+  readonly client: ClientKey
 }
 
 export function createFilterKeeper(clock: Clock): Answering<undefined> {
   /** In the order in which they fall due. */
   const filters = new Map<string, Kept>()
-  let bytes = 0
+  const room = new Room(BYTES_MAX)
 
   const drop = (id: string): void => {
-    bytes -= filters.get(id)?.bytes ?? 0
+    const kept = filters.get(id)
+    if (kept !== undefined) room.leave(kept.client, kept.bytes)
     filters.delete(id)
   }
   const put = (id: string, kept: Omit<Kept, 'dueMs'>): void => {
     drop(id)
     filters.set(id, { ...kept, dueMs: clock.nowMs() + UNREAD_MS_MAX })
-    bytes += kept.bytes
+    room.enter(kept.client, kept.bytes)
   }
   const sweep = (): void => {
     for (const [id, { dueMs }] of filters) {
@@ -49,7 +53,7 @@ export function createFilterKeeper(clock: Clock): Answering<undefined> {
     if (kept.record === undefined) return 'ended'
     return { ...kept.record, ageMs: Math.ceil(clock.nowMs() - kept.placedMs) }
   }
-  return (body) => {
+  return (body, asker) => {
     sweep()
     const asked = JSON.parse(fromUtf8(body)) as FilterAsk
     const { id } = asked
@@ -63,8 +67,8 @@ export function createFilterKeeper(clock: Clock): Answering<undefined> {
       const isNews = known === undefined || (known.record !== undefined && known.record.reads < record.reads)
       const newest = isNews ? fresh : known
       // The place of a known filter may need a few bytes more than before.
-      if (known === undefined && bytes + newest.bytes > BYTES_MAX) return { kind: 'overloaded' }
-      put(id, newest)
+      if (known === undefined && !room.admits(asker.client, newest.bytes)) return { kind: 'overloaded' }
+      put(id, { ...newest, client: (known ?? asker).client })
     }
     const word = asked.ask === 'keep' ? wordOf(id) : before
     return { batch: false, items: [{ kind: 'answered', json: resultText('1', JSON.stringify(word)) }] }

@@ -211,6 +211,7 @@ export async function startServing(
     handle: createAnswerHttp({
       answerer,
       log: parts.log,
+      clientOf: gate.clientOf,
       whyNotReady: () => whyNotReady(board, { draining, opened: store !== undefined }),
       metrics: parts.renderMetrics,
     }),

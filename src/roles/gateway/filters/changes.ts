@@ -49,7 +49,7 @@ export async function logChanges(
   from: ServedPlace,
   wanted: { readonly wishes: LogWishes; readonly bounds: Pick<DeliveredLogs, 'fromBlock' | 'toBlock'> },
   { heads, events, ask }: ChangesParts,
-  { signal }: Asker,
+  { signal, client }: Asker,
 ): Promise<Changes | undefined> {
   const { fromBlock = 0, toBlock = Number.POSITIVE_INFINITY } = wanted.bounds
   const texts: string[] = []
@@ -66,7 +66,10 @@ export async function logChanges(
     end = next
     if (blocks.length < BLOCKS_AT_ONCE && next !== route.at(-1)) continue
     for (; blocks.length > 0; blocks = blocks.slice(BLOCKS_AT_ONCE)) {
-      const lists = await readLogs(blocks.slice(0, BLOCKS_AT_ONCE), wanted.wishes, { ask, signal })
+      const lists = await readLogs(blocks.slice(0, BLOCKS_AT_ONCE), wanted.wishes, {
+        ask: (body) => ask(body, signal, client),
+        signal,
+      })
       if (lists === undefined) return undefined
       texts.push(...lists)
       characters += lists.reduce((sum, { length }) => sum + length, 0)

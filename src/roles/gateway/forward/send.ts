@@ -3,6 +3,7 @@
  * receipt comes from a replica at the served head, so the user's next request sees the block too.
  */
 import { fromUtf8, joinParts, utf8 } from '#kernel/bytes.ts'
+import { Room } from '#kernel/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { AnswerItem } from '#rpc/answer.ts'
 import { anyBytes, cannot, goKind } from '#rpc/decode/geth-hex.ts'
@@ -44,7 +45,7 @@ export function createSend(parts: {
   readonly metrics: GatewayMetrics
 }): Send {
   const { clock, router } = parts
-  let waiting = 0
+  const waiting = new Room(WAITING_MAX)
 
   const send: Send['send'] = async (params, { untilMs }) => {
     const answer = await parts.submit(params, untilMs)
@@ -77,9 +78,9 @@ export function createSend(parts: {
     async sendSync(params, { untilMs, asker }) {
       const wanted = timeoutIn(params)
       if (typeof wanted === 'object') return refusal(wanted)
-      if (waiting >= WAITING_MAX)
+      if (!waiting.admits(asker.client))
         return refusal({ code: CODE.limit, message: 'too many wait for their transactions, try again' })
-      waiting++
+      waiting.enter(asker.client)
       try {
         const answer = await send((params as unknown[]).slice(0, 1), { untilMs, asker })
         if (answer?.kind !== 'result') return answer
@@ -91,7 +92,7 @@ export function createSend(parts: {
         const message = `The transaction was added to the transaction pool but wasn't processed in ${timeoutMs / 1_000}s`
         return refusal({ code: NOT_IN_TIME, message, data: hash })
       } finally {
-        waiting--
+        waiting.leave(asker.client)
       }
     },
   }
