@@ -35,7 +35,7 @@ const said = async (name: string, check: () => Promise<readonly string[]>): Prom
 }
 
 const verdicts = await Promise.all([
-  run('format', 'biome', ['format', 'src', 'test', 'tools', 'web', 'oxlint.config.ts']),
+  run('format', 'biome', ['format', 'clients', 'src', 'test', 'tools', 'web', 'oxlint.config.ts']),
   run('lint, import direction, cycles', 'oxlint', ['--type-aware']),
   run('types', 'tsc', ['-p', 'tsconfig.json']),
   run('types of the page', 'tsc', ['-p', 'web/tsconfig.json']),

@@ -20,7 +20,7 @@ import {
   type SubscriptionInput,
 } from '#protocol/subscriptions/subscriptions.ts'
 import { createBroadcast } from './broadcast.ts'
-import type { Cursor } from './resume/cursor.ts'
+import { type Cursor, cursorAt, NO_EVENT } from './resume/cursor.ts'
 import { eventLimits } from './limits.ts'
 import { createMachine } from './machine.ts'
 import type { EventMetrics } from './metrics.ts'
@@ -29,6 +29,7 @@ import { replay } from './resume/replay.ts'
 import { createWays } from './ways.ts'
 
 const RESUMING_MAX = eventLimits.resumingMax.value
+const CURSOR_AGE_BLOCKS_MAX = eventLimits.cursorAgeBlocksMax.value
 
 /** A subscription or a polled filter. */
 export interface Consumer {
@@ -39,6 +40,8 @@ export interface Consumer {
   /** The connection that it shares with others. */
   readonly owner?: object
   readonly client?: ClientKey
+  /** It is also told `NO_EVENT`, at its start and now and then, so that it always has a recent cursor. */
+  readonly wantsCursors?: boolean
 }
 
 export interface ChainEvents {
@@ -83,6 +86,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
   let last: ServedPlace | undefined
   let inbox: Waiting[] = []
   let isFinding = false
+  let renewedAtNumber = Number.NEGATIVE_INFINITY
   const resuming = new Room(RESUMING_MAX)
 
   const broadcast = createBroadcast<string, Cursor>(clock, {
@@ -116,8 +120,17 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
           consumer?.lost(why)
         }
       },
+      idle: () => renewCursors(),
     },
   )
+  /** Only while no event waits for its block: a cursor must not overtake an event. */
+  const renewCursors = (): void => {
+    if (last === undefined || isFinding || inbox.length > 0) return
+    if (last.head.number < renewedAtNumber + CURSOR_AGE_BLOCKS_MAX) return
+    renewedAtNumber = last.head.number
+    const ids = [...consumers].flatMap(([id, { wantsCursors }]) => (wantsCursors ? [id] : []))
+    if (ids.length > 0) broadcast(ids, NO_EVENT, cursorAt(last))
+  }
   const forget = (id: string): boolean => {
     const isOpen = consumers.delete(id)
     metrics.subscriptions.set(consumers.size)
@@ -135,6 +148,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
       }
       const from = last
       last = next
+      if (from === undefined) renewCursors()
       if (from === undefined || consumers.size === 0) continue
       const known = ways.known(from, next)
       if (known !== undefined) take({ kind: 'moved', ...known })
@@ -153,7 +167,12 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
     const { promise, resolve } = Promise.withResolvers<ServedPlace | undefined>()
     consumers.set(id, consumer)
     metrics.subscriptions.set(consumers.size)
-    inbox.push({ kind: 'opened', id, interest, begun: resolve })
+    const begun = (at: ServedPlace | undefined): void => {
+      if (at !== undefined && consumer.wantsCursors && consumers.has(id))
+        consumer.tell(NO_EVENT, cursorAt(at))
+      resolve(at)
+    }
+    inbox.push({ kind: 'opened', id, interest, begun })
     follow()
     return promise
   }

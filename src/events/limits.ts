@@ -75,6 +75,12 @@ export const eventLimits = {
     what: 'blocks between the cursor of a subscription and the served head',
     over: 'the subscription is refused with -32000, and its client reads the logs by range',
   },
+  cursorAgeBlocksMax: {
+    value: 64,
+    unit: 'blocks',
+    what: 'age of the last cursor of a subscription without events',
+    over: 'it gets a new one with `drover_cursor`',
+  },
   parentsReadMax: {
     value: 1_024,
     unit: 'blocks',

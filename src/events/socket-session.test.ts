@@ -150,22 +150,18 @@ test('a client that asks for cursors can go on behind one', async () => {
   first.say(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
   await settle()
   await grow()
-  const { params } = first.got[1] as { params: { cursor: string } }
+  const { params } = first.got[2] as { params: { cursor: string } }
   await grow()
   second.say(call(2, 'eth_subscribe', 'newHeads', { cursor: params.cursor }))
   await settle()
   await grow()
   assert.deepEqual(
-    second.got.map((message) => Object.keys(message as object)),
-    [
-      ['jsonrpc', 'id', 'result'],
-      ['jsonrpc', 'method', 'params'],
-      ['jsonrpc', 'method', 'params'],
-    ],
+    second.got.map((message) => (message as { method?: string }).method),
+    [undefined, 'eth_subscription', 'drover_cursor', 'eth_subscription'],
   )
   for (const cursor of ['x', 7, null]) second.say(call(3, 'eth_subscribe', 'logs', { cursor }))
   await settle()
-  const errors = second.got.slice(3).map((message) => (message as { error: { code: number } }).error.code)
+  const errors = second.got.slice(4).map((message) => (message as { error: { code: number } }).error.code)
   assert.deepEqual(
     errors.toSorted((a, b) => a - b),
     [-32602, -32602, -32000],
@@ -228,11 +224,11 @@ test('all that a client missed behind its cursor may come at once', async () => 
   first.say(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
   await settle()
   for (let i = 0; i < 3; i++) await grow()
-  const { params } = first.got[1] as { params: { cursor: string } }
+  const { params } = first.got[2] as { params: { cursor: string } }
   second.unread = 2 * MAX
   second.say(call(2, 'eth_subscribe', 'newHeads', { cursor: params.cursor }))
   await settle()
-  assert.equal(notificationsOf(second.got, (second.got[0] as { result: string }).result).length, 2)
+  assert.equal(notificationsOf(second.got, (second.got[0] as { result: string }).result).length, 3)
   assert.deepEqual(second.closed, [])
   await scope.close()
 })

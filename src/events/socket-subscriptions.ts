@@ -11,7 +11,7 @@ import type { Call } from '#rpc/envelope.ts'
 import type { MessageGate } from '#rpc/gate.ts'
 import { errorText, failed, resultText, RpcFailure } from '#rpc/errors.ts'
 import type { ChainEvents, Consumer } from './chain-events.ts'
-import { type Cursor, cursorIn, cursorText } from './resume/cursor.ts'
+import { type Cursor, cursorIn, cursorText, NO_EVENT } from './resume/cursor.ts'
 import { eventLimits } from './limits.ts'
 import type { PendingEvents } from './pending-events.ts'
 
@@ -89,42 +89,41 @@ export function createSocketSubscriptions({
     if (refusal !== undefined) throw new RpcFailure(refusal)
     const id = randomId(random)
     held.set(id, [])
-    const before = `{"jsonrpc":"2.0","method":"eth_subscription","params":{"subscription":"${id}","result":`
+    const before = `${startOf('eth_subscription', id)},"result":`
     const tell = (result: Uint8Array, at?: Cursor): void => {
       const after = cursor === undefined || at === undefined ? '}}' : `,"cursor":"${cursorText(at)}"}}`
-      const notification = [before, result, after]
+      const notification =
+        result === NO_EVENT ? [startOf('drover_cursor', id), after] : [before, result, after]
       const waiting = held.get(id)
       if (waiting === undefined) send(notification)
       else hold(notification, waiting)
     }
-    const stop = typeof cursor === 'string' ? () => events.close(id) : begin(id, wanted, tell)
+    const consumer = { tell, lost, owner: open, client: gate.client, wantsCursors: cursor !== undefined }
+    const stop = typeof cursor === 'string' ? () => events.close(id) : begin(id, wanted, consumer)
     open.set(id, () => {
       stop()
       gate.ended(requestText.length)
     })
-    if (typeof cursor === 'string') await resume(id, wanted as ChainWish, tell, cursor)
+    if (typeof cursor === 'string') await resume(id, wanted as ChainWish, consumer, cursor)
     // What the client sends next is told to it.
     if (wanted.kind === 'newPendingTransactions') await pending?.begun()
     return { result: JSON.stringify(id), granted: id }
   }
-  const begin = (id: string, wanted: Subscribed, tell: (result: Uint8Array) => void): (() => void) => {
+  const begin = (
+    id: string,
+    wanted: Subscribed,
+    consumer: Consumer & { tell(result: Uint8Array): void },
+  ): (() => void) => {
     // Granted and silent, as on a geth that follows the Engine API.
     if (wanted.kind === 'syncing') return () => {}
     if (wanted.kind === 'newPendingTransactions')
-      return (pending as PendingEvents).open(wanted.full ? 'whole' : 'hash', { tell, lost, owner: open })
-    events.open(id, interestOf(wanted), { tell, lost, owner: open })
+      return (pending as PendingEvents).open(wanted.full ? 'whole' : 'hash', consumer)
+    events.open(id, interestOf(wanted), consumer)
     return () => events.close(id)
   }
-  const resume = async (
-    id: string,
-    wanted: ChainWish,
-    tell: Consumer['tell'],
-    text: string,
-  ): Promise<void> => {
+  const resume = async (id: string, wanted: ChainWish, consumer: Consumer, text: string): Promise<void> => {
     const cursor = cursorIn(text)
-    const outcome =
-      cursor &&
-      (await events.resume(id, interestOf(wanted), { tell, lost, owner: open, client: gate.client }, cursor))
+    const outcome = cursor && (await events.resume(id, interestOf(wanted), consumer, cursor))
     if (outcome === 'resumed') return
     end(id)
     if (outcome === 'later') throw failed('limit', 'this cursor cannot be served now, try again')
@@ -156,6 +155,10 @@ export function createSocketSubscriptions({
       for (const id of [...open.keys()]) end(id)
     },
   }
+}
+
+function startOf(method: string, id: string): string {
+  return `{"jsonrpc":"2.0","method":"${method}","params":{"subscription":"${id}"`
 }
 
 function interestOf(wanted: ChainWish): Interest {

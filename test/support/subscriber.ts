@@ -28,7 +28,7 @@ export async function subscribe(url: string, before?: Subscriber | 'cursors'): P
     const { id, result, params, error } = JSON.parse(data.toString())
     if (params !== undefined) {
       const kind = ids.get(params.subscription) as Kind
-      events[kind].push(params.result)
+      if ('result' in params) events[kind].push(params.result)
       if (params.cursor !== undefined) cursors[kind] = params.cursor
     } else if (error !== undefined) granted.reject(new Error(error.message))
     else ids.set(result, KINDS[id] as Kind)

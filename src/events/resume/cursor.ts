@@ -13,6 +13,14 @@ export interface Cursor extends BlockChange {
   readonly logIndex: number
 }
 
+/** Behind all events up to this head. */
+export function cursorAt(place: ServedPlace): Cursor {
+  return { from: place, to: place, block: place.head, isRemoved: false, logIndex: 0 }
+}
+
+/** The result of a notification that only brings a cursor. */
+export const NO_EVENT = new Uint8Array(0)
+
 export function cursorText({ from, to, block, isRemoved, logIndex }: Cursor): string {
   const blocks = [from.head, to.head, block].map(({ number, hash }) => `${number}${hash}`)
   return [from.position, to.position, isRemoved ? 0 : 1, logIndex, ...blocks].join('-')

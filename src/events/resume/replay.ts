@@ -40,7 +40,7 @@ export async function replay(
     {
       tell({ event, result, logIndex = 0 }) {
         const at = { ...event, logIndex }
-        if (bytesLeft < 0 || (event.move === 1 && !isAfter(at, cursor))) return
+        if (bytesLeft < 0 || (event.to === first.to && !isAfter(at, cursor))) return
         const bytes = utf8(result)
         bytesLeft -= bytes.length
         if (bytesLeft >= 0) return tell(bytes, at)

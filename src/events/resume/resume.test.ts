@@ -11,7 +11,7 @@ import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import type { Interest } from '#protocol/subscriptions/subscriptions.ts'
 import { resultText } from '#rpc/errors.ts'
 import { type ChainEvents, createChainEvents } from '#events/chain-events.ts'
-import { type Cursor, cursorIn, cursorText } from './cursor.ts'
+import { type Cursor, cursorIn, cursorText, NO_EVENT } from './cursor.ts'
 import { eventLimits } from '#events/limits.ts'
 import { createEventMetrics } from '#events/metrics.ts'
 
@@ -229,6 +229,38 @@ test('a gateway that began later tells each new head behind a cursor', async () 
   assert.equal(await gateway.resume('a', HEADS, consumer, cursor), 'resumed')
   assert.deepEqual(told, [3, 4, 5])
   await scope.close()
+})
+
+test('a subscription gets cursors without events too, and none overtakes an event', async () => {
+  await using scope = openScope('test')
+  const age = eventLimits.cursorAgeBlocksMax.value
+  const chain = Array.from({ length: age + 3 }, (_, number) => ({
+    number,
+    hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
+  }))
+  const gateway = gatewayOf(
+    chain.map((_, i) => chain.slice(0, i + 1)),
+    scope,
+  )
+  const told: string[] = []
+  const cursors: Cursor[] = []
+  const tell = (result: Uint8Array, at: Cursor): void => {
+    told.push(`${result === NO_EVENT ? 'cursor' : 'head'} ${at.block.number}`)
+    if (result === NO_EVENT) cursors.push(at)
+  }
+  gateway.serve(0)
+  gateway.open('a', HEADS, { tell, lost: assert.fail, wantsCursors: true })
+  for (let position = 1; position <= age + 1; position++) gateway.serve(position)
+  await settle()
+  assert.deepEqual(told.splice(0), [
+    'cursor 0',
+    ...chain.slice(1, -1).map(({ number }) => `head ${number}`),
+    `cursor ${age + 1}`,
+  ])
+  gateway.close('a')
+  gateway.serve(age + 2)
+  await gateway.resume('b', HEADS, { tell, lost: assert.fail }, cursors[1] as Cursor)
+  assert.deepEqual(told, [`head ${age + 2}`])
 })
 
 test('other texts are no cursors', () => {

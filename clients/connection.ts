@@ -1,0 +1,264 @@
+/**
+ * JSON-RPC over a WebSocket that outlives its gateway. After a loss it connects again, repeats the unanswered
+ * requests, and resumes each subscription behind its last cursor (docs/subscriptions.md#cursors). A subscriber gets
+ * each event once and in order, or a `GapError`.
+ *
+ * It needs only the standard `WebSocket`, so it imports nothing.
+ */
+
+export interface ConnectionOptions {
+  /** Time for the answer to a request, new connections included. Default: 35,000, above the gateway's own limit. */
+  readonly timeoutMs?: number
+  /** A connection that is silent for this time is probed, and replaced after twice this time. Default: 10,000. */
+  readonly silenceMs?: number
+  /** Called for each lost connection and each failed attempt. Attempts go on until `close`. */
+  readonly onDisconnect?: (url: string) => void
+}
+
+export interface RpcError {
+  readonly code: number
+  readonly message: string
+  readonly data?: unknown
+}
+
+export interface Response {
+  readonly result?: unknown
+  readonly error?: RpcError
+}
+
+export interface Listener {
+  readonly onEvent: (result: unknown) => void
+  /** After a `GapError` the subscription goes on. After any other error it has ended. */
+  readonly onError: (error: Error) => void
+}
+
+/** Events may be missing. The subscription runs again already, so `eth_getLogs` can close the gap. */
+export class GapError extends Error {
+  override readonly name = 'GapError'
+
+  constructor(reason: string) {
+    super(`events may be missing: read them with eth_getLogs (${reason})`)
+  }
+}
+
+interface Subscription extends Listener {
+  readonly id: string
+  readonly params: readonly unknown[]
+  cursor?: string | undefined
+  /** Reported as soon as the subscription runs again. */
+  gap?: GapError | undefined
+}
+
+interface Call {
+  readonly text: string
+  readonly settle: (response: Response) => void
+}
+
+interface Message extends Response {
+  readonly id?: number
+  readonly method?: string
+  readonly params?: { readonly subscription: string; readonly result?: unknown; readonly cursor?: string }
+}
+
+const WITH_CURSORS: readonly unknown[] = ['newHeads', 'logs', 'transactionReceipts']
+const TRY_AGAIN = -32005
+/** About three minutes. */
+const SUBSCRIBE_ATTEMPTS_MAX = 100
+const PAUSE_MS_MIN = 100
+const PAUSE_MS_MAX = 2_500
+/** RFC 6455 §7.4.1. */
+const MESSAGE_TOO_LONG = 1009
+const TOO_LONG: Response = { error: { code: -32600, message: 'the request is too long for the gateway' } }
+const TIMED_OUT: Response = { error: { code: -32002, message: 'no gateway has answered in time' } }
+/** The code is that of EIP-1193. */
+const CLOSED: Response = { error: { code: 4900, message: 'the connection was closed' } }
+const PROBE = '{"jsonrpc":"2.0","id":0,"method":"eth_chainId","params":[]}'
+
+export class Connection {
+  readonly #urls: readonly string[]
+  readonly #options: ConnectionOptions
+  readonly #unanswered = new Map<number, Call>()
+  /** Our ids, which never change. */
+  readonly #wanted = new Set<string>()
+  /** By the ids that the present gateway has given. */
+  readonly #running = new Map<string, Subscription>()
+  #socket: WebSocket | undefined
+  /** Watches the socket, or makes the next one. */
+  #timer: ReturnType<typeof setTimeout> | undefined
+  #lastId = 0
+  #losses = 0
+  #lossesInARow = 0
+  #isClosed = false
+
+  /**
+   * @param urls gateways of one cluster, tried in turns
+   * @throws TypeError unless there is a URL and each begins with `ws://` or `wss://`
+   */
+  constructor(urls: string | readonly string[], options: ConnectionOptions = {}) {
+    this.#urls = [urls].flat()
+    if (this.#urls.length === 0 || !this.#urls.every((url) => /^wss?:\/\//.test(url) && URL.canParse(url)))
+      throw new TypeError('name one or more gateways, as in ws://127.0.0.1:8545')
+    this.#options = options
+    this.#connect()
+  }
+
+  /** The gateway that is used or tried now. */
+  get url(): string {
+    return this.#urls[this.#losses % this.#urls.length] as string
+  }
+
+  /** A timeout is the error -32002, and a closed connection 4900. */
+  request(method: string, params: unknown = []): Promise<Response> {
+    if (this.#isClosed) return Promise.resolve(CLOSED)
+    return new Promise((resolve) => {
+      const id = this.#call(method, params, (response) => {
+        clearTimeout(timer)
+        resolve(response)
+      })
+      const timer = setTimeout(() => this.#settle(id, TIMED_OUT), this.#options.timeoutMs ?? 35_000)
+    })
+  }
+
+  /**
+   * Events begin when a gateway first grants the subscription.
+   * @param params those of `eth_subscribe`
+   * @returns the id for `unsubscribe`
+   */
+  subscribe(params: readonly unknown[], listener: Listener): `0x${string}` {
+    const id = `0x${(++this.#lastId).toString(16)}` as const
+    this.#wanted.add(id)
+    this.#begin({ ...listener, id, params })
+    return id
+  }
+
+  /** No event follows. @returns whether there was such a subscription */
+  unsubscribe(id: string): boolean {
+    for (const [theirs, subscription] of this.#running) if (subscription.id === id) this.#end(theirs)
+    return this.#wanted.delete(id)
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#wanted.clear()
+    this.#hangUp()
+    for (const id of this.#unanswered.keys()) this.#settle(id, CLOSED)
+  }
+
+  #connect(): void {
+    const socket = new WebSocket(this.url)
+    this.#socket = socket
+    socket.onopen = () => this.#unanswered.forEach(({ text }) => socket.send(text))
+    socket.onmessage = ({ data }) => this.#take(JSON.parse(data) as Message)
+    socket.onclose = ({ code }) => {
+      if (code === MESSAGE_TOO_LONG) this.#refuseLongest()
+      this.#reconnect()
+    }
+    this.#watch()
+  }
+
+  /** A gateway whose machine is gone never closes its sockets. */
+  #watch(): void {
+    const { silenceMs = 10_000 } = this.#options
+    clearTimeout(this.#timer)
+    this.#timer = setTimeout(() => {
+      this.#send(PROBE)
+      this.#timer = setTimeout(() => this.#reconnect(), silenceMs)
+    }, silenceMs)
+  }
+
+  #reconnect(): void {
+    if (this.#isClosed) return
+    const { url } = this
+    this.#hangUp()
+    for (const subscription of this.#running.values()) {
+      if (hasCursors(subscription) && subscription.cursor === undefined)
+        subscription.gap = new GapError('the connection was lost before the first cursor')
+      this.#begin(subscription)
+    }
+    this.#running.clear()
+    this.#losses++
+    this.#timer = setTimeout(() => this.#connect(), pauseMs(this.#lossesInARow++))
+    this.#options.onDisconnect?.(url)
+  }
+
+  #hangUp(): void {
+    clearTimeout(this.#timer)
+    const socket = this.#socket
+    if (socket === undefined) return
+    this.#socket = undefined
+    socket.onopen = socket.onmessage = socket.onclose = null
+    socket.close()
+  }
+
+  /** A repeat of this request would end the next connection too. */
+  #refuseLongest(): void {
+    const [longest] = [...this.#unanswered].sort(([, a], [, b]) => b.text.length - a.text.length)
+    if (longest !== undefined) this.#settle(longest[0], TOO_LONG)
+  }
+
+  #take(message: Message): void {
+    const { id, method, params } = message
+    this.#lossesInARow = 0
+    this.#watch()
+    if (id !== undefined) return this.#settle(id, message)
+    const subscription = params && this.#running.get(params.subscription)
+    if (params === undefined || subscription === undefined) return
+    subscription.cursor = params.cursor
+    if (method === 'eth_subscription') subscription.onEvent(params.result)
+  }
+
+  /** With a callback, because the first notification may be read before a promise would go on. */
+  #begin(subscription: Subscription, attempt = 0): void {
+    if (!this.#wanted.has(subscription.id)) return
+    const [kind, criteria] = subscription.params
+    const withCursor = [kind, { ...(criteria as object), cursor: subscription.cursor ?? true }]
+    const params = hasCursors(subscription) ? withCursor : subscription.params
+    this.#call('eth_subscribe', params, ({ result, error }) => {
+      if (error === undefined) this.#granted(subscription, result as string)
+      else if (error.code === TRY_AGAIN && attempt < SUBSCRIBE_ATTEMPTS_MAX)
+        setTimeout(() => this.#begin(subscription, attempt + 1), pauseMs(attempt))
+      else if (subscription.cursor !== undefined)
+        this.#begin({ ...subscription, cursor: undefined, gap: new GapError(error.message) })
+      else if (this.#wanted.delete(subscription.id))
+        subscription.onError(new Error(`the subscription was refused: ${error.message}`, { cause: error }))
+    })
+  }
+
+  #granted({ gap, ...subscription }: Subscription, theirs: string): void {
+    if (!this.#wanted.has(subscription.id)) return this.#end(theirs)
+    this.#running.set(theirs, subscription)
+    if (gap !== undefined) subscription.onError(gap)
+  }
+
+  #end(theirs: string): void {
+    this.#running.delete(theirs)
+    this.#call('eth_unsubscribe', [theirs], () => {})
+  }
+
+  #call(method: string, params: unknown, settle: Call['settle']): number {
+    const id = ++this.#lastId
+    const text = JSON.stringify({ jsonrpc: '2.0', id, method, params })
+    this.#unanswered.set(id, { text, settle })
+    this.#send(text)
+    return id
+  }
+
+  #send(text: string): void {
+    if (this.#socket?.readyState === WebSocket.OPEN) this.#socket.send(text)
+  }
+
+  #settle(id: number, response: Response): void {
+    const call = this.#unanswered.get(id)
+    this.#unanswered.delete(id)
+    call?.settle(response)
+  }
+}
+
+function hasCursors({ params }: Subscription): boolean {
+  return WITH_CURSORS.includes(params[0])
+}
+
+/** Partly random, so that the clients of a restarted gateway do not all return at once. */
+function pauseMs(attempt: number): number {
+  return Math.min(PAUSE_MS_MAX, PAUSE_MS_MIN * 2 ** attempt) * (0.5 + Math.random() / 2)
+}

@@ -1,0 +1,64 @@
+/** A provider for ethers 6 whose subscriptions survive their gateway (README.md). */
+import { type JsonRpcApiProviderOptions, Log, type Networkish, type ProviderEvent, SocketProvider } from 'ethers'
+import { Connection, type ConnectionOptions, type Response } from './connection.ts'
+
+export interface DroverProviderOptions extends ConnectionOptions, JsonRpcApiProviderOptions {
+  /** Gets each log that a reorganisation removes, once for each filter that matches it. ethers itself drops them. */
+  readonly onRemovedLog?: (log: Log) => void
+}
+
+/**
+ * Takes the place of `WebSocketProvider`. It connects at once, until `destroy()`. Its event `error` gets a `GapError`
+ * if a subscription could not be resumed.
+ */
+export class DroverProvider extends SocketProvider {
+  readonly #connection: Connection
+  readonly #onRemovedLog: DroverProviderOptions['onRemovedLog']
+  #lastEmit: Promise<unknown> = Promise.resolve()
+
+  /** @param urls gateways of one cluster, tried in turns */
+  constructor(
+    urls: string | readonly string[],
+    network?: Networkish,
+    options?: DroverProviderOptions,
+  ) {
+    super(network, options)
+    this.#connection = new Connection(urls, options)
+    this.#onRemovedLog = options?.onRemovedLog
+    this._start()
+  }
+
+  override async _write(message: string): Promise<void> {
+    const { id, method, params } = JSON.parse(message) as { id: number; method: string; params: unknown[] }
+    await this._processMessage(JSON.stringify({ ...(await this.#answer(method, params)), id }))
+  }
+
+  /** Logs take turns, because ethers calls its listeners late, and a removal must not overtake its log. */
+  override emit(event: ProviderEvent, ...args: unknown[]): Promise<boolean> {
+    const [log] = args
+    if (!(log instanceof Log)) return super.emit(event, ...args)
+    const emitted = this.#lastEmit.then(() => {
+      if (log.removed) this.#onRemovedLog?.(log)
+      return super.emit(event, ...args)
+    })
+    this.#lastEmit = emitted.catch((error: unknown) => super.emit('error', error))
+    return emitted
+  }
+
+  override destroy(): void {
+    super.destroy()
+    this.#connection.close()
+  }
+
+  #answer(method: string, params: readonly unknown[]): Promise<Response> | Response {
+    if (method === 'eth_unsubscribe') return { result: this.#connection.unsubscribe(params[0] as string) }
+    if (method !== 'eth_subscribe') return this.#connection.request(method, params)
+    const subscription = this.#connection.subscribe(params, {
+      onEvent: (result) => {
+        void this._processMessage(JSON.stringify({ method: 'eth_subscription', params: { subscription, result } }))
+      },
+      onError: (error) => void this.emit('error', error),
+    })
+    return { result: subscription }
+  }
+}
