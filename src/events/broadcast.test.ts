@@ -26,7 +26,7 @@ const idsOf = (owner: string, count: number) => Array.from({ length: count }, (_
 test('thousands of consumers get each event in order, a few in each turn', async () => {
   const { clock, told, order, broadcast } = rig()
   for (const event of ['a', 'b', 'c']) broadcast(idsOf('x', 2_000), utf8(event), 0)
-  assert.equal(order.length, 250)
+  assert.equal(order.length, 100)
   await clock.advance(1)
   assert.deepEqual([...new Set(told.values())], ['abc'])
   assert.equal(order.length, 6_000)
@@ -40,6 +40,14 @@ test('a connection with thousands of subscriptions does not delay the others', a
   await clock.advance(1)
   assert.equal(told.get('y'), 'abc')
   assert.ok(order.lastIndexOf('y') < 400, `after ${order.lastIndexOf('y')} others`)
+})
+
+test('an owner gets its waiting events together, so that they leave in one write', async () => {
+  const { clock, order, broadcast } = rig()
+  broadcast(idsOf('w', 100), utf8('fills the first turn'), 0)
+  for (const event of ['a', 'b']) broadcast(['x', 'y'], utf8(event), 0)
+  await clock.advance(1)
+  assert.deepEqual(order.slice(100), ['x', 'x', 'y', 'y'])
 })
 
 test('an owner for whom too many events wait is given up, and nobody else', async () => {

@@ -8,10 +8,12 @@
 import type { Clock } from '#ports/clock.ts'
 import { eventLimits } from './limits.ts'
 
-const PER_TURN_MAX = 250
+const PER_TURN_MAX = 1_000
+/** Turns begin short and double: the logs of a block come just after its header, and should leave in the same writes. */
+const FIRST_TURN_MAX = 100
 /** Consumers that get a place in the line of their owner. */
-const SORTED_PER_TURN_MAX = 10_000
-/** Of one owner, before the next one has its share. */
+const SORTED_PER_TURN_MAX = 20_000
+/** Of one owner, before the next one has its share. A connection sends a share in one write. */
 const SHARE_MAX = 25
 const WAITING_MAX = eventLimits.waitingEventsMax.value
 
@@ -30,15 +32,21 @@ interface Waiting<Id, At> {
   readonly ids: readonly Id[]
   readonly result: Uint8Array
   readonly at: At
+  /** So many of the ids are in the lines. */
+  sorted: number
 }
 
-/** The events of one owner. */
+/** The notifications of one owner, as a linked list. */
 interface Line<Id, At> {
-  readonly events: Waiting<Id, At>[]
-  /** Consumers that have the first event. */
-  told: number
-  /** Notifications of all events. */
-  waiting: number
+  first: Notification<Id, At> | undefined
+  last: Notification<Id, At>
+  length: number
+}
+
+interface Notification<Id, At> {
+  readonly id: Id
+  readonly event: Waiting<Id, At>
+  next: Notification<Id, At> | undefined
 }
 
 export function createBroadcast<Id, At>(
@@ -49,43 +57,37 @@ export function createBroadcast<Id, At>(
   const fresh: Waiting<Id, At>[] = []
   /** The one that waits longest for its share is first. */
   const lines = new Map<unknown, Line<Id, At>>()
-  let room = PER_TURN_MAX
+  let perTurn = FIRST_TURN_MAX
+  let room = perTurn
   let sortRoom = SORTED_PER_TURN_MAX
   let isPlanned = false
 
-  const queue = (owner: unknown, event: Waiting<Id, At>): void => {
-    const line = lines.get(owner) ?? { events: [], told: 0, waiting: 0 }
-    lines.set(owner, line)
-    line.events.push(event)
-    line.waiting += event.ids.length
-    if (line.waiting <= WAITING_MAX) return
+  const queue = (id: Id, event: Waiting<Id, At>): void => {
+    const owner = ownerOf(id)
+    if (owner === undefined) return
+    const last = { id, event, next: undefined }
+    const line = lines.get(owner)
+    if (line === undefined) return void lines.set(owner, { first: last, last, length: 1 })
+    line.last.next = last
+    line.last = last
+    if (++line.length <= WAITING_MAX) return
     lines.delete(owner)
-    behind(event.ids[0] as Id)
+    behind(id)
   }
   const sort = (): void => {
-    for (let [event] = fresh; event !== undefined && sortRoom > 0; [event] = fresh) {
-      const { ids, result, at } = event
-      const some = ids.slice(0, sortRoom)
-      sortRoom -= some.length
-      if (some.length === ids.length) fresh.shift()
-      else fresh[0] = { ids: ids.slice(some.length), result, at }
-      for (const [owner, own] of Map.groupBy(some, ownerOf))
-        if (owner !== undefined) queue(owner, { ids: own, result, at })
-    }
+    for (let event = fresh[0]; event !== undefined && sortRoom > 0; event = fresh[0], sortRoom--)
+      if (event.sorted < event.ids.length) queue(event.ids[event.sorted++] as Id, event)
+      else fresh.shift()
   }
   const tellShare = (owner: unknown, line: Line<Id, At>): void => {
-    const { ids, result, at } = line.events[0] as Waiting<Id, At>
-    const some = ids.slice(line.told, line.told + Math.min(room, SHARE_MAX))
-    line.told += some.length
-    line.waiting -= some.length
-    room -= some.length
-    lines.delete(owner)
-    if (line.told === ids.length) {
-      line.events.shift()
-      line.told = 0
+    for (let told = 0; line.first !== undefined && told < SHARE_MAX && room > 0; told++, room--) {
+      const { id, event, next } = line.first
+      line.first = next
+      line.length--
+      if (ownerOf(id) !== undefined) tell(id, event.result, event.at)
     }
-    if (line.events.length > 0) lines.set(owner, line)
-    for (const id of some) if (ownerOf(id) !== undefined) tell(id, result, at)
+    lines.delete(owner)
+    if (line.first !== undefined) lines.set(owner, line)
   }
   const send = (): void => {
     sort()
@@ -93,17 +95,18 @@ export function createBroadcast<Id, At>(
       if (room === 0) break
       tellShare(owner, line)
     }
-    if (isPlanned || (room === PER_TURN_MAX && fresh.length === 0)) return
+    if (isPlanned) return
     isPlanned = true
     clock.after(0, () => {
       isPlanned = false
-      room = PER_TURN_MAX
+      const isDone = fresh.length === 0 && lines.size === 0
+      room = perTurn = isDone ? FIRST_TURN_MAX : Math.min(2 * perTurn, PER_TURN_MAX)
       sortRoom = SORTED_PER_TURN_MAX
-      send()
+      if (!isDone) send()
     })
   }
   return (ids, result, at) => {
-    fresh.push({ ids, result, at })
+    fresh.push({ ids, result, at, sorted: 0 })
     send()
   }
 }

@@ -73,6 +73,13 @@ export interface ChainEventsParts {
   readonly metrics: EventMetrics
 }
 
+/** A consumer as the broadcast gets it, so that a notification costs one lookup of its id. */
+interface Entry extends Pick<Consumer, 'tell' | 'lost' | 'wantsCursors'> {
+  readonly id: string
+  /** Undefined once the consumer is closed. */
+  owner: object | undefined
+}
+
 type Waiting =
   | ServedPlace
   | (SubscriptionInput & { readonly kind: 'closed' })
@@ -82,23 +89,20 @@ type Waiting =
 export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts, scope: Scope): ChainEvents {
   const blocks = createBlockReader(ask, clock, scope.signal)
   const ways = createWays(blocks)
-  const consumers = new Map<string, Consumer>()
+  const consumers = new Map<string, Entry>()
   let last: ServedPlace | undefined
   let inbox: Waiting[] = []
   let isFinding = false
   let renewedAtNumber = Number.NEGATIVE_INFINITY
   const resuming = new Room(RESUMING_MAX)
 
-  const broadcast = createBroadcast<string, Cursor>(clock, {
-    ownerOf(id) {
-      const consumer = consumers.get(id)
-      return consumer?.owner ?? consumer
-    },
-    tell: (id, result, at) => consumers.get(id)?.tell(result, at),
-    behind(id) {
-      const consumer = consumers.get(id)
+  const broadcast = createBroadcast<Entry | undefined, Cursor>(clock, {
+    ownerOf: (entry) => entry?.owner,
+    tell: (entry, result, at) => entry?.tell(result, at),
+    behind(entry) {
+      const { id, lost } = entry as Entry
       close(id)
-      consumer?.lost('behind')
+      lost('behind')
     },
   })
   const take = createMachine(
@@ -107,7 +111,8 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
     {
       tell({ ids, result, event, logIndex = 0 }) {
         metrics.events.add(ids.length)
-        broadcast(ids, utf8(result), { ...event, logIndex })
+        const entries = ids.map((id) => consumers.get(id))
+        broadcast(entries, utf8(result), { ...event, logIndex })
       },
       lose({ ids, why }) {
         log.warn('subscribers are closed, because events would be missing', {
@@ -128,10 +133,12 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
     if (last === undefined || isFinding || inbox.length > 0) return
     if (last.head.number < renewedAtNumber + CURSOR_AGE_BLOCKS_MAX) return
     renewedAtNumber = last.head.number
-    const ids = [...consumers].flatMap(([id, { wantsCursors }]) => (wantsCursors ? [id] : []))
-    if (ids.length > 0) broadcast(ids, NO_EVENT, cursorAt(last))
+    const wanting = [...consumers.values()].filter(({ wantsCursors }) => wantsCursors)
+    if (wanting.length > 0) broadcast(wanting, NO_EVENT, cursorAt(last))
   }
   const forget = (id: string): boolean => {
+    const entry = consumers.get(id)
+    if (entry !== undefined) entry.owner = undefined
     const isOpen = consumers.delete(id)
     metrics.subscriptions.set(consumers.size)
     return isOpen
@@ -165,11 +172,11 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
   }
   const open = (id: string, interest: Interest, consumer: Consumer): Promise<ServedPlace | undefined> => {
     const { promise, resolve } = Promise.withResolvers<ServedPlace | undefined>()
-    consumers.set(id, consumer)
+    const { tell, lost, wantsCursors = false, owner = consumer } = consumer
+    consumers.set(id, { id, tell, lost, wantsCursors, owner })
     metrics.subscriptions.set(consumers.size)
     const begun = (at: ServedPlace | undefined): void => {
-      if (at !== undefined && consumer.wantsCursors && consumers.has(id))
-        consumer.tell(NO_EVENT, cursorAt(at))
+      if (at !== undefined && wantsCursors && consumers.has(id)) tell(NO_EVENT, cursorAt(at))
       resolve(at)
     }
     inbox.push({ kind: 'opened', id, interest, begun })

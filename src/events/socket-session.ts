@@ -63,6 +63,8 @@ export class SocketSession {
   #isClosed = false
   /** Of notifications since the last answer. What is unread from before may be a long answer. */
   #notifiedBytes = 0
+  /** Notifications of this turn. They leave together, because a write costs far more than its bytes. */
+  #unsent: Parts[] | undefined
 
   /** @param ended called once, when the connection is closed */
   constructor(socket: ServedWebSocket, gate: MessageGate, parts: SocketParts, ended: () => void) {
@@ -84,7 +86,7 @@ export class SocketSession {
     })
     socket.onLost(() => {
       this.#isClosed = true
-      this.#gone.abort()
+      this.#gone.abort('the connection is lost')
       this.#subscriptions.closeAll()
       ended()
     })
@@ -149,14 +151,24 @@ export class SocketSession {
 
   #send(message: Parts): void {
     if (message.length === 0 || this.#isClosed) return
+    this.#flush()
     this.#socket.send(message)
     this.#notifiedBytes = 0
   }
 
   #notify(notification: Parts): void {
     if (this.#isClosed) return
-    this.#socket.send(notification)
     this.#notifiedBytes += sizeOf(notification)
+    if (this.#unsent !== undefined) return void this.#unsent.push(notification)
+    this.#unsent = [notification]
+    void Promise.resolve().then(() => this.#flush())
+  }
+
+  #flush(): void {
+    const unsent = this.#unsent
+    if (unsent === undefined) return
+    this.#unsent = undefined
+    this.#socket.send(...unsent)
     if (Math.min(this.#notifiedBytes, this.#socket.unreadBytes()) > UNREAD_BYTES_MAX) this.#close('slow')
   }
 
@@ -167,6 +179,7 @@ export class SocketSession {
   #close(reason: CloseReason): void {
     if (this.#isClosed) return
     this.#isClosed = true
+    this.#flush()
     this.#parts.metrics.closed.add(1, { reason })
     this.#subscriptions.closeAll()
     const [code, text] = FAREWELLS[reason]

@@ -2,7 +2,7 @@
  * The subscriptions of one WebSocket. An answer that names a subscription comes before its first notification. So
  * notifications are held from the call until its answer is sent.
  */
-import { type Parts, sizeOf, toHex } from '#kernel/bytes.ts'
+import { type Parts, sizeOf, toHex, utf8 } from '#kernel/bytes.ts'
 import type { Random } from '#ports/random.ts'
 import type { Interest } from '#protocol/subscriptions/subscriptions.ts'
 import { cursorWish } from '#rpc/decode/cursor-wish.ts'
@@ -18,6 +18,7 @@ import type { PendingEvents } from './pending-events.ts'
 const SUBSCRIPTIONS_MAX = eventLimits.subscriptionsMax.value
 const HELD_BYTES_MAX = eventLimits.heldEventsBytesMax.value
 const ID_BYTES = 16
+const END = utf8('}}')
 
 export function isSubscriptionCall({ method }: Pick<Call, 'method'>): boolean {
   return method.endsWith('_subscribe') || method.endsWith('_unsubscribe')
@@ -85,13 +86,14 @@ export function createSocketSubscriptions({
       throw failed('methodNotFound', 'a replica hears of no pending transactions: subscribe at a gateway')
     if (open.size >= SUBSCRIPTIONS_MAX)
       throw failed('limit', `too many subscriptions on this connection (max ${SUBSCRIPTIONS_MAX})`)
-    const refusal = gate.subscribe(requestText.length)
+    const callBytes = requestText.length // the text would keep its whole message in memory
+    const refusal = gate.subscribe(callBytes)
     if (refusal !== undefined) throw new RpcFailure(refusal)
     const id = randomId(random)
     held.set(id, [])
     const before = `${startOf('eth_subscription', id)},"result":`
     const tell = (result: Uint8Array, at?: Cursor): void => {
-      const after = cursor === undefined || at === undefined ? '}}' : `,"cursor":"${cursorText(at)}"}}`
+      const after = cursor === undefined || at === undefined ? END : `,"cursor":"${cursorText(at)}"}}`
       const notification =
         result === NO_EVENT ? [startOf('drover_cursor', id), after] : [before, result, after]
       const waiting = held.get(id)
@@ -102,7 +104,7 @@ export function createSocketSubscriptions({
     const stop = typeof cursor === 'string' ? () => events.close(id) : begin(id, wanted, consumer)
     open.set(id, () => {
       stop()
-      gate.ended(requestText.length)
+      gate.ended(callBytes)
     })
     if (typeof cursor === 'string') await resume(id, wanted as ChainWish, consumer, cursor)
     // What the client sends next is told to it.

@@ -24,7 +24,8 @@ export function createTestSocket(): TestSocket {
     got: [],
     closed: [],
     unread: 0,
-    send: (message) => void socket.got.push(JSON.parse(fromUtf8(joinParts(message)))),
+    send: (...messages) =>
+      void socket.got.push(...messages.map((one) => JSON.parse(fromUtf8(joinParts(one))))),
     unreadBytes: () => socket.unread,
     onMessage: (handler) => void (onMessage = handler),
     onLost: (handler) => void (onLost = handler),

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
+import { Writable } from 'node:stream'
 import { test } from 'node:test'
 import { ResponseSender } from './response-sender.ts'
 
@@ -15,4 +16,23 @@ test('thousands of small messages wait for a slow client as a few pieces', () =>
   while (!outbox.written) outbox.drained()
   assert.ok(written.length < 20, `${written.length} pieces`)
   assert.equal(Buffer.concat(written).toString(), messages.join(''))
+})
+
+test('a short message that a socket has not taken yet is not overwritten by the next one', async () => {
+  const held: { bytes: Buffer; done: () => void }[] = []
+  const senders = ['één', 'two'].map((text) => {
+    const slow = new Writable({
+      write: (bytes, _, done) => (bytes.length > 0 ? held.push({ bytes, done }) : done()),
+    })
+    const sender = new ResponseSender(slow as Socket, () => {})
+    sender.send([text, Uint8Array.of(0x21)])
+    return sender
+  })
+  assert.equal(held.map(({ bytes }) => bytes).join(), 'één!,two!')
+  held[0]?.done()
+  await new Promise(setImmediate)
+  assert.deepEqual(
+    senders.map(({ unreadBytes }) => unreadBytes),
+    [0, 4],
+  )
 })

@@ -12,6 +12,8 @@ import type { HttpResponse, WholeBody } from '#ports/net/http.ts'
 const TEXT_BYTES_MAX = 16_384
 const PIECE_BYTES = 256 * 1024
 const EMPTY = Buffer.alloc(0)
+/** Shared by all sockets of a thread. It holds nothing between two writes. */
+let scratch = Buffer.allocUnsafeSlow(TEXT_BYTES_MAX)
 
 export class ResponseSender {
   readonly #socket: Socket
@@ -67,6 +69,7 @@ export class ResponseSender {
   /** Sends parts of a longer whole. @param taken called when the system has them: until then they must not change */
   send(parts: Parts, taken?: () => void): void {
     if (taken !== undefined) this.#lent.push(taken)
+    if (this.#writeShort(parts)) return this.#countUnread()
     this.#socket.cork()
     this.#writeText()
     for (const piece of piecesOf(parts)) this.#keep(piece)
@@ -111,6 +114,24 @@ export class ResponseSender {
     this.#sent = []
     this.#changeUnread(0)
     this.#giveBack()
+  }
+
+  /** Without garbage, for notifications to thousands of sockets. False if the parts are long or have to wait. */
+  #writeShort(parts: Parts): boolean {
+    if (!this.written || this.blocked || this.#text !== '' || this.#socket.writableLength > 0) return false
+    let length = 0
+    for (const part of parts) {
+      const isText = typeof part === 'string'
+      if (length + part.length * (isText ? 3 : 1) > scratch.length) return false
+      if (!isText) scratch.set(part, length)
+      length += isText ? scratch.write(part, length) : part.length
+    }
+    this.blocked = !this.#socket.write(scratch.subarray(0, length))
+    if (this.#socket.writableLength === 0) return true
+    // The system has not taken all, so the socket keeps this memory.
+    scratch = Buffer.allocUnsafeSlow(TEXT_BYTES_MAX)
+    this.#socket.write(EMPTY, this.#written)
+    return true
   }
 
   #writeText(): void {

@@ -82,6 +82,15 @@ export function collectLessOften(memory: ProcessMemory): void {
   if (freeBytes(memory.read()) >= AMPLE_BYTES) setFlagsFromString('--heap-growing-percent=200')
 }
 
+/**
+ * The opposite, for a process with many connections. Their objects live long, so V8 would grow its young
+ * generation to 128 MB, and let a large old one triple before it collects. V8 reads both numbers at each use.
+ */
+export function keepHeapSmall(): void {
+  setFlagsFromString('--semi-space-growth-factor=1')
+  setFlagsFromString('--heap-growing-percent=50')
+}
+
 let collect: (() => void) | undefined
 
 /**

@@ -7,6 +7,7 @@ import type { IncomingMessage } from 'node:http'
 import { Duplex } from 'node:stream'
 import { WebSocket, WebSocketServer as Framing } from 'ws'
 import type { Parts } from '#kernel/bytes.ts'
+import { keepHeapSmall } from '#platform/memory/memory.ts'
 import { type HttpResponse, offersUpgrade, type WholeBody } from '#ports/net/http.ts'
 import type { SocketOwner, UpgradedSocket } from '#ports/net/upgraded-socket.ts'
 import type { ServedWebSocket, WebSocketServer } from '#ports/net/web-socket.ts'
@@ -17,6 +18,8 @@ import { hear, type QuietClient, sweep } from './quiet-clients.ts'
 const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
 const GOING_AWAY = 1001
 const SWEEP_MS = 1_000
+/** From so many WebSockets on, they are most of the heap. */
+const CROWD = 2_000
 /** Of an empty frame that a client sends. */
 const FRAME_BYTES = 6
 
@@ -85,6 +88,7 @@ export function createWebSocketServer(options: {
       }
       watched = one
       open.add(one)
+      if (open.size === CROWD) keepHeapSmall()
       made.on('message', () => hold(one, -one.unfinishedBytes))
       // These may come in the middle of a message.
       const onControl = ({ length }: Buffer): void =>
@@ -133,8 +137,15 @@ function servedSocket(
 ): ServedWebSocket {
   framed.on('error', () => {}) // `close` follows
   return {
-    send(message) {
-      if (framed.readyState === WebSocket.OPEN) socket.write(textFrame(message))
+    send(...messages) {
+      if (framed.readyState !== WebSocket.OPEN) return
+      // In one write, so that no control frame of `ws` comes between the parts of a message.
+      const frames: Parts[number][] = []
+      for (const message of messages) {
+        frames.push(frameHead(message))
+        for (const part of message) frames.push(part)
+      }
+      socket.write(frames)
     },
     unreadBytes: () => socket.unreadBytes(),
     onMessage(handler) {
@@ -146,8 +157,8 @@ function servedSocket(
   }
 }
 
-/** One unmasked frame (RFC 6455 §5.2). Control frames of `ws` never come between its parts. */
-function textFrame(message: Parts): Parts {
+/** Of one unmasked frame of text (RFC 6455 §5.2). */
+function frameHead(message: Parts): Uint8Array {
   const length = message.reduce(
     (sum, part) => sum + (typeof part === 'string' ? Buffer.byteLength(part) : part.length),
     0,
@@ -162,7 +173,7 @@ function textFrame(message: Parts): Parts {
     head[1] = 127
     head.writeBigUInt64BE(BigInt(length), 2)
   }
-  return [head, ...message]
+  return head
 }
 
 /** Writes pass at once: bytes that the client does not take are counted by the HTTP server, which cuts the connection that has too many. */

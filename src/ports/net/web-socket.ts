@@ -32,8 +32,8 @@ export interface WebSocketServer {
 
 /** The connection of a user. */
 export interface ServedWebSocket {
-  /** One text message. Its bytes must not change afterwards. */
-  send(message: Parts): void
+  /** Text messages, in one write. Their bytes must not change afterwards. */
+  send(...messages: readonly Parts[]): void
   /** Written and not taken by the client. */
   unreadBytes(): number
   /** Whole messages, text and binary alike. */
