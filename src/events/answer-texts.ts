@@ -1,7 +1,7 @@
 /** The response objects to the calls of one message. */
 import { joinParts, type Parts, utf8 } from '#kernel/bytes.ts'
 import { faultCode } from '#kernel/fault.ts'
-import type { ClientKey } from '#kernel/room.ts'
+import type { ClientKey } from '#kernel/client/room.ts'
 import { collectBody } from '#ports/net/http.ts'
 import type { ResponseText } from '#rpc/answer.ts'
 import type { BodyItem, Call } from '#rpc/envelope.ts'

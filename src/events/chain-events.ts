@@ -8,7 +8,7 @@
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { utf8 } from '#kernel/bytes.ts'
-import { type ClientKey, Room } from '#kernel/room.ts'
+import { type ClientKey, Room } from '#kernel/client/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Scope } from '#ports/scope.ts'

@@ -1,7 +1,7 @@
 /** Reads headers and receipts for subscribers, from any member that has them. A failed read is repeated within a limit. */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { fromUtf8, utf8 } from '#kernel/bytes.ts'
-import type { ClientKey } from '#kernel/room.ts'
+import type { ClientKey } from '#kernel/client/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import { collectBody } from '#ports/net/http.ts'
 import type { Part } from '#protocol/subscriptions/lane.ts'

@@ -1,6 +1,6 @@
 /** The options and functions that a role gives to its port. */
 import type { HeadMove } from '#chain/block/head-move.ts'
-import type { ClientKey } from '#kernel/room.ts'
+import type { ClientKey } from '#kernel/client/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Transport } from '#ports/net/transport.ts'

@@ -3,7 +3,7 @@
  * leaves or the stream is lost.
  */
 import type { Chunks } from '#kernel/chunks.ts'
-import type { ClientKey } from '#kernel/room.ts'
+import type { ClientKey } from '#kernel/client/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Connection } from '#ports/net/transport.ts'
 import { encodeToPort, type Refusal, type ToCaller } from '#wire/link.ts'

@@ -1,5 +1,5 @@
 /** One request at a port that did not end at once. Its signal and its timer are made on demand: most requests need neither. */
-import type { ClientKey } from '#kernel/room.ts'
+import type { ClientKey } from '#kernel/client/room.ts'
 import type { Clock, Timer } from '#ports/clock.ts'
 
 /** @typeParam Head the head at which a replica answers; undefined at a master */

@@ -54,7 +54,7 @@ export interface LinkRequest {
   readonly body: Uint8Array
   /** Of the caller's span (W3C Trace Context), where the request is traced. */
   readonly traceparent?: string | undefined
-  /** The key of the user's client (kernel/room.ts). Members before version 7 refuse it. */
+  /** The key of the user's client (kernel/client/room.ts). Members before version 7 refuse it. */
   readonly client?: number | undefined
 }
 

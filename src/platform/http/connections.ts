@@ -2,7 +2,7 @@
  * The connections of one listener, counted by client. When there are too many, the client that holds most of them loses the one that has
  * been quiet longest: one host can fill the listener, but it cannot keep the others out.
  */
-import { clientOf } from '#kernel/client-of.ts'
+import { clientOf } from '#kernel/client/client-of.ts'
 import type { HttpConnection } from './connection.ts'
 
 export class Connections {

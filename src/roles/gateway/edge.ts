@@ -3,7 +3,7 @@
  * refused with a code that clients retry.
  */
 import type { AnswerBody } from '#events/answer-texts.ts'
-import type { ClientKey } from '#kernel/room.ts'
+import type { ClientKey } from '#kernel/client/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { HttpHandler, HttpRequest } from '#ports/net/http.ts'
 import type { MeterRegistry } from '#ports/meter/meter-registry.ts'

@@ -4,7 +4,7 @@
  */
 import { assert } from '#kernel/assert.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
-import type { ClientKey } from '#kernel/room.ts'
+import type { ClientKey } from '#kernel/client/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Meter } from '#ports/meter/meter.ts'

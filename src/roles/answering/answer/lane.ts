@@ -2,7 +2,7 @@
  * A lane for work that takes more than one turn: so many go on side by side, so many wait, and more are refused. Without it a crowd of long
  * bodies all go on a little, none ends, each holds what it has made so far, and a small request waits for a turn of every one.
  */
-import { type ClientKey, Room } from '#kernel/room.ts'
+import { type ClientKey, Room } from '#kernel/client/room.ts'
 
 export interface Lane {
   /** False, at once, where too many wait; and where the signal is aborted meanwhile. Who was let in leaves. */

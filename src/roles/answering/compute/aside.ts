@@ -1,5 +1,5 @@
 /** An answer thread's door to the compute threads: a call that has had its time here is run again there, in the view of the same head. */
-import type { ClientKey } from '#kernel/room.ts'
+import type { ClientKey } from '#kernel/client/room.ts'
 import type { Mailbox } from '#ports/mailbox.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { AsideOutcome, ComputeAsk, ComputeReply, HeavyCall } from './compute-messages.ts'

@@ -3,7 +3,7 @@
  * body, so that it is answered in the same view wherever it runs.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { ClientKey } from '#kernel/room.ts'
+import type { ClientKey } from '#kernel/client/room.ts'
 import type { AnswerItem } from '#rpc/answer.ts'
 import { utf8 } from '#kernel/bytes.ts'
 import type { Call } from '#rpc/envelope.ts'

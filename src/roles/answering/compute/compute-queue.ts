@@ -5,7 +5,7 @@
  * their time are limited. A call whose thread ends under it is run once more. A cancelled call leaves the queue, or is told to stop. A thread
  * that does not come back in time is ended from outside.
  */
-import { type ClientKey, Room } from '#kernel/room.ts'
+import { type ClientKey, Room } from '#kernel/client/room.ts'
 import type { Clock, Timer } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Mailbox } from '#ports/mailbox.ts'

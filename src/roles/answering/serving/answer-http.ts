@@ -1,7 +1,7 @@
 /** A replica's own HTTP: JSON-RPC from its answerer, and what operators look at. */
 import { assert } from '#kernel/assert.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'
-import type { ClientKey } from '#kernel/room.ts'
+import type { ClientKey } from '#kernel/client/room.ts'
 import type { HttpHandler, HttpRequest } from '#ports/net/http.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Answer, AnswerItem, ResponseText } from '#rpc/answer.ts'

@@ -3,7 +3,7 @@
  * that is not polled falls due first.
  */
 import { fromUtf8 } from '#kernel/bytes.ts'
-import { type ClientKey, Room } from '#kernel/room.ts'
+import { type ClientKey, Room } from '#kernel/client/room.ts'
 import type { FilterAsk, FilterRecord, FilterWord } from '#link/filter-records.ts'
 import type { Answering } from '#link/port-parts.ts'
 import type { Clock } from '#ports/clock.ts'

@@ -3,7 +3,7 @@
  * receipt comes from a replica at the served head, so the user's next request sees the block too.
  */
 import { fromUtf8, joinParts, utf8 } from '#kernel/bytes.ts'
-import { Room } from '#kernel/room.ts'
+import { Room } from '#kernel/client/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { AnswerItem } from '#rpc/answer.ts'
 import { anyBytes, cannot, goKind } from '#rpc/decode/geth-hex.ts'
