@@ -1,6 +1,7 @@
 /**
  * `npm run setup:peers`: fetches the real programs that tests need (geth and Kafka) into .peers/, which is
  * not committed. With `-- --system` it also installs Chromium and Prometheus with apt-get, which needs root.
+ * With `-- --libraries` it also fetches the programs of users that `npm run fire` runs.
  * It only uses package registries, and skips programs that are installed already.
  */
 import { spawnSync } from 'node:child_process'
@@ -19,12 +20,23 @@ const KAFKA_ARTIFACTS = [
 const COPY = 'org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies'
 /** Debian's packages. Each brings a program of its name. */
 const SYSTEM_PACKAGES = ['chromium', 'prometheus']
+/** ponder needs hono, viem and typescript beside it. */
+const NPM_LIBRARIES = [
+  'web3@4.16.0',
+  '@foundry-rs/cast-linux-amd64@1.7.1',
+  'ponder@0.16.10',
+  'hono@4.13.28',
+  'viem@2.57.20',
+  'typescript@5.9.3',
+]
+const WEB3_PY = 'web3==8.0.0'
 
-const { values } = parseArgs({ options: { system: { type: 'boolean' } } })
+const { values } = parseArgs({ options: { system: { type: 'boolean' }, libraries: { type: 'boolean' } } })
 if (values.system) setUpSystem()
 const peers = resolve('.peers')
 setUpGeth(join(peers, 'bin'))
 setUpKafka(join(peers, 'kafka'))
+if (values.libraries) setUpLibraries(join(peers, 'libraries'))
 
 function setUpSystem(): void {
   const wanted = SYSTEM_PACKAGES.filter((name) => spawnSync(name, ['--version']).status !== 0)
@@ -61,6 +73,24 @@ function setUpKafka(dir: string): void {
   const words = ['-q', '-B', '-ntp', '-f', pom, COPY, `-DoutputDirectory=${dir}`, '-DincludeScope=runtime']
   const missing = 'Kafka was not fetched: `mvn` is not on the PATH. Install Maven and Java 17 or newer'
   if (run('mvn', words, {}, missing)) writeFileSync(join(dir, '.done'), `${KAFKA}\n`)
+}
+
+function setUpLibraries(dir: string): void {
+  if (existsSync(join(dir, '.done'))) return console.log('the libraries are already installed')
+  mkdirSync(dir, { recursive: true })
+  const all = [...NPM_LIBRARIES, WEB3_PY].join(', ')
+  console.log(`fetching ${all}`)
+  const npm = ['install', '--prefix', dir, '--save-exact', '--ignore-scripts', '--no-audit', ...NPM_LIBRARIES]
+  const pip = ['-m', 'pip', 'install', '--quiet', '--no-compile', '--target', join(dir, 'python'), WEB3_PY]
+  const isDone =
+    run('npm', npm, {}, 'the libraries were not fetched: `npm` is not on the PATH') &&
+    run(
+      'python3',
+      pip,
+      {},
+      'web3.py was not fetched: `python3` is not on the PATH. Install Python 3.11 or newer',
+    )
+  if (isDone) writeFileSync(join(dir, '.done'), `${all}\n`)
 }
 
 function pomOf(artifacts: readonly (readonly [string, string, string])[]): string {

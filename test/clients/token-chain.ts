@@ -25,6 +25,7 @@ export interface TokenChain extends AsyncDisposable {
 
 export async function startTokenChain(options: {
   readonly replicas: number
+  readonly replicaOptions?: readonly string[]
   readonly funded?: readonly Wallet[]
 }): Promise<TokenChain> {
   const minter = new Wallet('minter')

@@ -34,6 +34,7 @@ export interface Request {
 }
 
 export class Wallet {
+  readonly key: Hex
   readonly account: PrivateKeyAccount
   nonce = 0
   /**
@@ -43,7 +44,8 @@ export class Wallet {
   static gasScale = 1n
 
   constructor(seed: string) {
-    this.account = privateKeyToAccount(keccak256(`0x${Buffer.from(`wallet ${seed}`).toString('hex')}`))
+    this.key = keccak256(`0x${Buffer.from(`wallet ${seed}`).toString('hex')}`)
+    this.account = privateKeyToAccount(this.key)
   }
   get address(): Hex {
     return this.account.address.toLowerCase() as Hex

@@ -13,6 +13,7 @@ const require = createRequire(import.meta.url)
 
 export const SHARED = join(root, '..', 'shared')
 export const KAFKA_LIBS = join(root, '.peers', 'kafka')
+export const LIBRARIES = join(root, '.peers', 'libraries')
 export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
 
 /** Path of the anvil from the npm package; undefined on platforms without one. */
@@ -31,6 +32,7 @@ const there: Record<Need, () => boolean> = {
   geth: () => existsSync(GETH),
   anvil: () => anvilPath() !== undefined,
   kafka: () => existsSync(join(KAFKA_LIBS, '.done')),
+  libraries: () => existsSync(join(LIBRARIES, '.done')),
   chromium: () => chromiumPath() !== undefined,
   openssl: () => spawnSync('openssl', ['version']).status === 0,
   prometheus: () => spawnSync('promtool', ['--version']).status === 0,
@@ -40,12 +42,13 @@ const remedy: Record<Need, string> = {
   geth: 'geth is not installed: npm run setup:peers',
   anvil: 'anvil has no package for this platform',
   kafka: 'Kafka is not installed: npm run setup:peers',
+  libraries: 'web3.js, web3.py, cast and ponder are not installed: npm run setup:peers -- --libraries',
   chromium: 'there is no browser: install chromium (apt-get install chromium), or name one with CHROMIUM',
   openssl: 'the program openssl is not installed',
   prometheus: 'Prometheus is not installed: apt-get install prometheus',
 }
 
-export type Need = 'shared' | 'geth' | 'anvil' | 'kafka' | 'chromium' | 'openssl' | 'prometheus'
+export type Need = 'shared' | 'geth' | 'anvil' | 'kafka' | 'libraries' | 'chromium' | 'openssl' | 'prometheus'
 
 /** Options for node:test. The test is skipped if a need is missing, unless DROVER_TEST_REQUIRE names it. */
 export function needs(...wanted: readonly Need[]): { skip?: string } {
