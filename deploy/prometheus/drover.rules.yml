@@ -26,6 +26,14 @@ groups:
         annotations:
           summary: No replica can answer
           description: "Users wait, then get an error. Look at the first replica’s log: what stops one often stops all."
+      - alert: DroverMastersDiffer
+        expr: max by (cluster) (drover_replica_condition{code="feed/disputed"}) == 1
+        for: 0s
+        labels:
+          severity: critical
+        annotations:
+          summary: Two masters differ about a block
+          description: 'The head stays at {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the newest block that replicas have{{ end }}, whose state may be wrong. The masters’ logs name both, and a key. Ask a client that you trust for that key. Then shut the wrong master out: drover fence MASTER --from BLOCK.'
       - alert: DroverClientGone
         expr: min by (cluster) (drover_master_condition{code="master/client-away"}) == 1
         for: 30s
@@ -105,7 +113,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: applying has stopped below a bad frame"
-          description: Read the reason in the log; with a corrected release remove the folder of the store.
+          description: Read the reason in the log; fence the master of the frame, or with a corrected release remove the folder of the store.
       - alert: DroverStoreDiskLow
         expr: drover_replica_condition{code="store/disk-low"} == 1 or drover_master_condition{code="store/disk-low"} == 1
         for: 15s
@@ -146,6 +154,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the feed covers this store for a short time only: stopped for longer it is lost"
           description: Do not stop this replica for long, and let the feed keep more.
+      - alert: DroverFeedUnagreed
+        expr: drover_master_condition{code="feed/unagreed"} == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: too few masters confirm new blocks: the head waits for as many clients as --agree requires"
+          description: Look at the other masters and their clients; masters with the same --client-id count once.
       - alert: DroverMemoryShort
         expr: drover_memory_short == 1
         for: 15s

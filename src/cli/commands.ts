@@ -12,6 +12,7 @@ import { feedCopyCommand, feedVerifyCommand } from './command/feed/feed-tools.ts
 import { feedRaiseCommand } from './command/feed/feed-raise.ts'
 import { feedShowCommand } from './command/feed/feed-show.ts'
 import { feedTrimCommand } from './command/feed/feed-trim.ts'
+import { fenceCommand } from './command/feed/fence.ts'
 import { gatewayCommand } from './command/gateway.ts'
 import { importCommand } from './command/import.ts'
 import { maintainCommand } from './command/maintain.ts'
@@ -36,6 +37,7 @@ const others: readonly Command[] = [
   statusCommand,
   drainCommand,
   maintainCommand,
+  fenceCommand,
   importCommand,
   exportCommand,
   checkCommand,

@@ -32,7 +32,8 @@ export const CONDITIONS = {
   'replica/bad-frame': {
     says: 'applying has stopped below a bad frame',
     over: 'applying goes on',
-    remedy: 'read the reason in the log; with a corrected release remove the folder of the store',
+    remedy:
+      'read the reason in the log; fence the master of the frame, or with a corrected release remove the folder of the store',
     ready: 'away',
     level: 'error',
   },
@@ -70,6 +71,20 @@ export const CONDITIONS = {
     remedy: 'do not stop this replica for long, and let the feed keep more',
     ready: 'ready',
     level: 'warn',
+  },
+  'feed/disputed': {
+    says: 'two masters differ about a block: the head stands still until one is fenced',
+    over: 'no block is disputed any more',
+    remedy: 'drover status names both masters and a key: ask a client that you trust, then run drover fence',
+    ready: 'ready',
+    level: 'error',
+  },
+  'feed/unagreed': {
+    says: 'too few masters confirm new blocks: the head waits for as many clients as --agree requires',
+    over: 'new blocks no longer wait for other masters',
+    remedy: 'look at the other masters and their clients; masters with the same --client-id count once',
+    ready: 'ready',
+    level: 'error',
   },
   'memory/short': {
     says: 'memory is short: new requests are refused until there is more',

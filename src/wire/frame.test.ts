@@ -260,6 +260,7 @@ const body = fc.oneof(
   }),
   fc.record({ kind: fc.constant('maintenanceRelease' as const), lease: fc.bigInt(0n, 2n ** 64n - 1n) }),
   fc.constant({ kind: 'schemaRaise' as const }),
+  fc.constant({ kind: 'fence' as const, master: 'm1', from: 2 ** 40 }),
   fc.record({ kind: fc.constant('rebase' as const), after: ref, base: ref, baseHeader: bytes, living }),
 )
 const record: fc.Arbitrary<FeedRecord> = fc.record({
@@ -317,7 +318,7 @@ test('a newer schema and an unknown kind are refused by name, and random bytes a
     'wire/newer-schema',
   )
   assert.equal(
-    code(() => decodeRecord(made({ kind: 'fence' }))),
+    code(() => decodeRecord(made({ kind: 'settings' }))),
     'wire/unknown-kind',
   )
   assert.equal(

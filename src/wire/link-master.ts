@@ -22,6 +22,14 @@ export interface MasterStatus {
   readonly leader?: string | undefined
   /** As of a replica. */
   readonly conditions?: readonly string[] | undefined
+  readonly dispute?: DisputeReport | undefined
+}
+
+/** The dispute that stops the head, for operators. */
+export interface DisputeReport {
+  readonly block: number
+  /** A sentence with both masters, their levels, and the first key in which their deltas differ. */
+  readonly text: string
 }
 
 export interface ClientStanding {
@@ -38,15 +46,20 @@ export type ClientState = (typeof CLIENT_STATES)[number]
 const PHASES = ['ready', 'draining'] as const
 /** Earlier versions of the link end a status before the leader. */
 const VERSION_OF_LEADER = 6
+const VERSION_OF_DISPUTE = 7
 
 export function writeMasterStatus(out: LinkWriter, status: MasterStatus, version: number): Uint8Array {
-  const { head, client } = status
+  const { head, client, dispute } = status
   out.u8(PHASES.indexOf(status.phase)).u64(status.applied).u32(status.inFlight)
   out.u8(CLIENT_STATES.indexOf(client.state)).u64(client.number).u64(client.behind)
   out.u8(head === undefined ? 0 : 1)
   if (head !== undefined) writeHead(out, head)
   writePassed(out, status.passed)
   if (version >= VERSION_OF_LEADER) out.text(status.leader ?? '').codes(status.conditions)
+  if (version >= VERSION_OF_DISPUTE) {
+    out.u8(dispute === undefined ? 0 : 1)
+    if (dispute !== undefined) out.u64(dispute.block).text(dispute.text)
+  }
   return out.done()
 }
 
@@ -60,6 +73,8 @@ export function readMasterStatus(reader: LinkReader, version: number): MasterSta
     head: reader.flag() ? readHead(reader) : undefined,
     passed: readPassed(reader),
     ...(version >= VERSION_OF_LEADER && { leader: reader.text() || undefined, conditions: reader.codes() }),
+    ...(version >= VERSION_OF_DISPUTE &&
+      reader.flag() && { dispute: { block: reader.u64(), text: reader.text() } }),
   }
 }
 

@@ -37,6 +37,7 @@ const KINDS: readonly string[] = [
   'maintenanceRelease',
   'schemaRaise',
   'rebase',
+  'fence',
 ] satisfies RecordBody['kind'][]
 
 /** Limit of the parts of one frame. The largest legal block has a few MB, and a part has up to 900 KB. */
@@ -113,6 +114,8 @@ function encodeBody(body: RecordBody): object {
       return { case: 'schemaRaise', value: {} }
     case 'rebase':
       return { case: 'rebase', value: encodeRebase(body) }
+    case 'fence':
+      return { case: 'fence', value: { master: body.master, fromNumber: BigInt(body.from) } }
   }
 }
 
@@ -161,6 +164,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
           deltaHash: digest(entry.deltaHash, 'delta hash'),
           level: level(entry.level),
         })),
+        ...(value.clientId !== '' && { client: value.clientId }),
         ...(value.heardAtMs > 0n && { heardAtMs: Number(value.heardAtMs) }),
       }
     }
@@ -190,6 +194,12 @@ function decodeKnown(body: BodyMessage): RecordBody {
       return { kind: 'schemaRaise' }
     case 'rebase':
       return decodeRebase(body.value)
+    case 'fence':
+      return {
+        kind: 'fence',
+        master: body.value.master,
+        from: number(body.value.fromNumber, 'first fenced block'),
+      }
     default:
       throw malformed('it has no body')
   }
@@ -219,15 +229,22 @@ function decodeLiving({ chainConfig, hashesBelow, ...marks }: LivingBaseMessage)
   return { chainConfig, hashesBelow, ...marksOf(marks) }
 }
 
-function encodeRebase({ after, base, baseHeader, living }: Rebase): object {
-  return { after: refFields(after), base: refFields(base), baseHeader, living: encodeLiving(living) }
+function encodeRebase({ after, base, baseHeader, living, client = '' }: Rebase): object {
+  return {
+    after: refFields(after),
+    base: refFields(base),
+    baseHeader,
+    living: encodeLiving(living),
+    clientId: client,
+  }
 }
 
-function decodeRebase({ after, base, baseHeader, living }: RebaseMessage): Rebase {
+function decodeRebase({ after, base, baseHeader, living, clientId }: RebaseMessage): Rebase {
   if (living === undefined) throw malformed('a rebase does not say what a reader needs to know of its base')
   return {
     ...{ kind: 'rebase', after: ref(after, 'head before the gap'), base: ref(base, 'base') },
     ...{ baseHeader, living: decodeLiving(living) },
+    ...(clientId !== '' && { client: clientId }),
   }
 }
 
@@ -269,6 +286,7 @@ function encodeHeadEvent(body: HeadEvent): object {
       deltaHash: fromHex(entry.deltaHash),
       level: place(LEVELS, entry.level),
     })),
+    clientId: body.client ?? '',
     heardAtMs: BigInt(body.heardAtMs ?? 0),
   }
 }

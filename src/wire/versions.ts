@@ -14,7 +14,7 @@ const NEWEST = {
   handshake: 1,
   link: 7,
   feedHost: 2,
-  feedRecord: 1,
+  feedRecord: 2,
 }
 
 /** The first version that any release still speaks. Earlier ones had greetings of their own. */

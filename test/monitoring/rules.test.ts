@@ -28,7 +28,7 @@ const WELL: Readonly<Record<string, string>> = {
   })),
   ...each(['r1', 'r2', 'r3'], (id) => ({
     ...gauge(`up{job="drover-replica",instance="${id}"`, '1'),
-    ...each(['chain/stalled', 'replica/behind', 'store/disk-low'], (code) =>
+    ...each(['chain/stalled', 'replica/behind', 'store/disk-low', 'feed/disputed'], (code) =>
       gauge(`drover_replica_condition{code="${code}",instance="${id}"`, '0'),
     ),
   })),
@@ -82,6 +82,7 @@ const CASES: readonly (readonly [what: string, changes: readonly Change[], firin
   ],
   ['the masters catch up', [but('drover_master_head_block', '0+1')], 'MastersCatchUp'],
   ['a replica catches up', [but('replica/behind",instance="r1"', '1')], 'ReplicaCatchesUp'],
+  ['two masters differ', [but('feed/disputed', '1')], 'MastersDiffer'],
   ['a disk is full', [but('store/disk-low",instance="r1"', '1')], 'StoreDiskLow'],
   ['the first request of an hour fails', [but('unavailable', '0x110 1')], 'RequestsFail'],
 ]

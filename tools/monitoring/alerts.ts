@@ -55,6 +55,10 @@ const WHEN = {
     for: '1m',
   },
   noReplica: { expression: 'drover_gateway_routable_replicas == 0', for: '15s' },
+  mastersDiffer: {
+    expression: `${byCluster('max', 'drover_replica_condition{code="feed/disputed"}')} == 1`,
+    for: '0s',
+  },
   clientGone: { expression: noClient, for: '30s' },
   chainStill: {
     expression: `${byCluster('max', 'drover_replica_condition{code="chain/stalled"}')} == 1 unless on (cluster) ${noClient}`,
@@ -91,6 +95,7 @@ const TOLD: readonly ConditionCode[] = [
   'replica/behind',
   'chain/stalled',
   'master/block-refused',
+  'feed/disputed',
 ]
 const CONDITION_FOR = { error: '15s', warn: '5m', info: '15m' } as const
 

@@ -14,7 +14,9 @@ export interface ManyOptions {
 
 const PROGRESS_MS = 60_000
 /** What `all` is: those whose seeds take about as long as each other. */
-const ALL = SCENARIOS.filter((name) => !['deep-reorgs', 'maintenance', 'sleepers', 'strays'].includes(name))
+const ALL = SCENARIOS.filter(
+  (name) => !['deep-reorgs', 'maintenance', 'sleepers', 'strays', 'liars'].includes(name),
+)
 
 /** Returns whether all seeds ran and none failed. */
 export async function runMany(many: ManyOptions, options: ScenarioOptions): Promise<boolean> {

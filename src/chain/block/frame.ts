@@ -30,6 +30,15 @@ export interface Block {
 export const LEVELS = ['none', 'receipts', 'agreed', 'root', 'hash'] as const
 export type Level = (typeof LEVELS)[number]
 
+/**
+ * Whether a block of the chain is proven as well as `wanted`. `root` and `hash` are equally strong.
+ * @param agree the number of masters that the cluster requires to derive each block; above 1 every block is `agreed`
+ */
+export function isProven(level: Level, wanted: Level, agree: number): boolean {
+  const strength = (of: Level): number => LEVELS.indexOf(of === 'hash' ? 'root' : of)
+  return Math.max(strength(level), strength(agree > 1 ? 'agreed' : 'none')) >= strength(wanted)
+}
+
 /** The source from which a master computed the delta. */
 export const SOURCES = ['bal', 'witness', 'execute', 'trace', 'file', 'proofs'] as const
 export type Source = (typeof SOURCES)[number]

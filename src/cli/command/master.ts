@@ -26,12 +26,11 @@ import { renderSharedMeters, sharedCells, sharedMetersBytes } from '#ports/meter
 import { createBriefCalls } from '#roles/master/client/brief-calls.ts'
 import { createEngineClient, type EngineClient } from '#roles/master/client/engine-client.ts'
 import { createExecutionClient, type ExecutionClient } from '#roles/master/client/client.ts'
-import { createFollower } from '#roles/master/follower.ts'
+import { createFollower, type Follower } from '#roles/master/follower.ts'
 import { startMasterLink } from '#roles/master/link/master-link.ts'
 import { watchClient } from '#roles/master/link/watched-client.ts'
 import { masterLimits } from '#roles/master/limits.ts'
 import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#roles/master/execute/messages.ts'
-import type { Maintenance } from '#roles/master/maintenance/maintenance.ts'
 import { createMasterMetrics } from '#roles/master/metrics.ts'
 import { createOperatorPort } from '#roles/master/operator-port.ts'
 import { createPendingListener } from '#roles/master/pending/listen.ts'
@@ -84,12 +83,13 @@ With --genesis the feed begins at the chain's first block.
       const connectBriefly = (): ExecutionClient => connect(masterLimits.accessListTimeMaxMs.value, silent)
       const brief = createBriefCalls(connectBriefly, { isDialled: !isHttp, clock })
       const engine = engineIn(values, { http, clock })
-      let maintenance: Maintenance | undefined
+      let started: Follower | undefined
       refuseOpen(`${values.host}:${values.port}`, secret)
       const operators = createOperatorPort(secret, {
         random,
         renderMetrics: () => renderSharedMeters(meters),
-        maintenance: () => maintenance,
+        maintenance: () => started?.maintenance,
+        fencing: () => started?.fencing(),
       })
       const listener = await home.listen(
         {
@@ -113,6 +113,7 @@ With --genesis the feed begins at the chain's first block.
         {
           id: values.id,
           cluster: clusterIn(values),
+          agree: values.agree,
           beatMs: values.beatMs,
           clientId: clientIdIn(values),
           flushEveryMs: values.flushEveryMs,
@@ -140,7 +141,7 @@ With --genesis the feed begins at the chain's first block.
           metrics,
         },
       )
-      maintenance = follower.maintenance
+      started = follower
       const pending = createPendingSource(
         createPendingListener({ ...clientAt, timeoutMs: values.clientTimeoutMs }, { ...clientParts, client }),
         { clock, metrics },

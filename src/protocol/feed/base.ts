@@ -5,9 +5,10 @@
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { FeedEffect } from './effects.ts'
 import type { FeedRecord, Generation, LivingBase, Rebase } from './frames/records.ts'
-import type { FeedState } from './machine-state.ts'
+import { type FeedState, UNDISPUTED } from './machine-state.ts'
 import { othersServe } from './ranking.ts'
 import { BlockTree } from './tree.ts'
+import { voteForBase } from './trust/agreement.ts'
 
 export interface Born {
   readonly state: FeedState
@@ -24,6 +25,8 @@ export function bornAt(
     cluster,
     livingFrom: living === undefined ? null : base.number,
     goesBack: settings.goesBack === true,
+    agree: settings.agree,
+    ...UNDISPUTED,
     schema,
     head: base,
     ...marksAt(base, living, { safe: none, finalized: none }),
@@ -38,6 +41,7 @@ export function bornAt(
 
 /** A master that is behind its peers must take their frames. So only a master without serving peers may skip blocks. */
 export function mayRebase(state: FeedState, producer: string): boolean {
+  if (state.dispute !== undefined) return false
   return state.livingFrom !== null && !othersServe(state, producer)
 }
 
@@ -45,6 +49,7 @@ export function mayRebase(state: FeedState, producer: string): boolean {
 export function beginAgain({ state, tree }: Born, producer: string, rebase: Rebase): FeedEffect[] {
   const { after, base, living } = rebase
   if (!mayRebase(state, producer) || !sameBlock(after, state.head) || base.number <= state.highest) return []
+  if (state.agree > 1 && !voteForBase(state, producer, rebase)) return []
   Object.assign(state, marksAt(base, living, state))
   state.head = base
   state.floor = base
@@ -52,6 +57,7 @@ export function beginAgain({ state, tree }: Born, producer: string, rebase: Reba
   state.highest = base.number
   state.leader = undefined
   state.firstWords = []
+  state.voidFrom = undefined
   for (const each of state.producers.values())
     Object.assign(each, { event: undefined, unfinished: undefined })
   tree.restart(base)

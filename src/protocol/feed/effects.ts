@@ -39,6 +39,15 @@ export type FeedEffect =
       readonly join: BlockRef
       readonly undo: readonly BlockRef[]
       readonly apply: readonly BlockRef[]
+      /** After a fence: the undone frames from this number on are void. `apply` may have the same blocks, with new frames. */
+      readonly voidFrom?: number
+    }
+  /** The frames of `blocks` are void: all beside the chain, and the chain's from number `from` on. The head stays. */
+  | {
+      readonly kind: 'fenced'
+      readonly master: string
+      readonly from: number
+      readonly blocks: readonly BlockRef[]
     }
   /** The safe or finalized block changed. */
   | { readonly kind: 'marksMoved'; readonly safe: BlockRef; readonly finalized: BlockRef }
@@ -49,7 +58,7 @@ export type FeedEffect =
    * of the state is old.
    */
   | { readonly kind: 'rebased'; readonly rebase: Rebase }
-  /** An operator should look at this. It has no other effect. */
+  /** An operator should look at this. */
   | { readonly kind: 'alarm'; readonly alarm: Alarm }
 
 export type Alarm =
@@ -62,17 +71,18 @@ export type Alarm =
       readonly head: BlockRef
       readonly finalized: BlockRef
     }
-  /** Two masters derived different deltas for one block. One of the masters or its client is wrong. */
-  | {
-      readonly code: 'dispute'
-      readonly producer: string
-      readonly block: BlockRef
-      readonly level: Level
-      /** The producer of the first whole frame, which counts. */
-      readonly against: string
-      readonly levelAgainst: Level
-    }
+  | ({ readonly code: 'dispute' } & Dispute)
   /** There are too many producers, so the one that was silent for longest is forgotten. */
   | { readonly code: 'producerForgotten'; readonly producer: string }
   /** The ancestors of a head are older than the kept blocks. */
   | { readonly code: 'ancestorNotKept'; readonly producer: string; readonly head: BlockRef }
+
+/** Two masters derived different deltas for one block. One of the masters or its client is wrong. */
+export interface Dispute {
+  readonly producer: string
+  readonly block: BlockRef
+  readonly level: Level
+  /** The producer of the first whole frame, which counts. */
+  readonly against: string
+  readonly levelAgainst: Level
+}

@@ -6,7 +6,8 @@
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { Alarm, FeedEffect } from './effects.ts'
 import type { FeedState, KeptEvent, ProducerState } from './machine-state.ts'
-import { type BlockTree, keptAbove, KEPT_BLOCKS, type Path } from './tree.ts'
+import { type BlockTree, keptAbove, KEPT_BLOCKS, type Joined } from './tree.ts'
+import { unagreed } from './trust/agreement.ts'
 
 /**
  * The leader is gone when another master has sent this many beats since the leader's last record. Counting
@@ -18,7 +19,7 @@ const CLEARLY_AHEAD = 2
 
 /**
  * Judges an event. Returns undefined while frames between the event's head and the canonical chain are
- * missing; the event then stays parked.
+ * missing or lack votes, and during a dispute; the event then stays parked.
  */
 export function judge(
   state: FeedState,
@@ -26,9 +27,10 @@ export function judge(
   id: string,
   event: KeptEvent,
 ): FeedEffect[] | undefined {
+  if (state.dispute !== undefined) return undefined
   // Below a living base there are no frames to tell an ancestor of H from another branch. It counts as an ancestor.
   if (event.head.number < (state.livingFrom ?? 0)) return [] // 2
-  const path = tree.pathDown(event.head)
+  const path = tree.pathDown(event.head, state.voidFrom)
   if (path.kind === 'broken') {
     if (path.missing.number > keptAbove(state.floor.number, state.highest)) return undefined
     return alarm(
@@ -38,6 +40,10 @@ export function judge(
     )
   }
   if (path.at.number < state.floor.number && path.blocks.length > 0) return alarm(conflict(state, id, event)) // 1
+  const lackingVotes = unagreed(state)
+  if (path.blocks.some(({ hash }) => lackingVotes.has(hash))) return undefined
+  // The head does not step back after a fence, and no void block becomes final.
+  if (state.voidFrom !== undefined && event.head.number < state.head.number) return []
   const effects: FeedEffect[] = []
   if (path.blocks.length > 0 ? wins(state, tree, id, event, path) : isSetBack(state, id, event))
     effects.push(move(state, tree, id, event, path))
@@ -76,10 +82,9 @@ function isSetBack(state: FeedState, id: string, { head }: KeptEvent): boolean {
   return head.number >= state.floor.number && head.number < state.head.number
 }
 
-type Joined = Extract<Path, { kind: 'joined' }>
-
 function wins(state: FeedState, tree: BlockTree, id: string, event: KeptEvent, path: Joined): boolean {
   const { head } = event
+  if (state.voidFrom !== undefined) return true
   if (sameBlock(path.at, state.head)) return true // 3
   return (
     finalizesAnother(state, tree, event, path) || // 4a
@@ -102,8 +107,10 @@ function finalizesAnother(
 }
 
 function move(state: FeedState, tree: BlockTree, id: string, event: KeptEvent, path: Joined): FeedEffect {
-  const from = state.head
-  const undo = tree.switchTo(path.at, from, path.blocks)
+  const { head: from, voidFrom } = state
+  const undo = tree.switchTo(path, from, voidFrom)
+  if (voidFrom !== undefined) state.revision++
+  state.voidFrom = undefined
   state.head = event.head
   state.highest = Math.max(state.highest, event.head.number)
   state.leader = id
@@ -115,6 +122,7 @@ function move(state: FeedState, tree: BlockTree, id: string, event: KeptEvent, p
     join: path.at,
     undo,
     apply: path.blocks.toReversed(),
+    ...(voidFrom !== undefined && { voidFrom }),
   }
 }
 

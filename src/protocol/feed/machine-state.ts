@@ -7,13 +7,14 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Level } from '#chain/block/frame.ts'
 import { fromUtf8, type Hex, utf8 } from '#kernel/bytes.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
-import type { FramePart, HeadEvent, Phase } from './frames/records.ts'
+import type { Dispute } from './effects.ts'
+import type { Fence, FramePart, HeadEvent, Phase } from './frames/records.ts'
 import type { SideBlock } from './tree.ts'
 
 const VERSION = 2
 
 /** The fields of a head event that judging needs. */
-export type KeptEvent = Omit<HeadEvent, 'kind' | 'checked'>
+export type KeptEvent = Omit<HeadEvent, 'kind' | 'checked' | 'client'>
 
 export interface ProducerState {
   epoch: number
@@ -29,6 +30,8 @@ export interface ProducerState {
   /** Its newest head event, with the position of its record. */
   event: { readonly position: number; readonly event: KeptEvent; judged: boolean } | undefined
   unfinished: (Omit<FramePart, 'kind' | 'index' | 'bytes'> & { received: number }) | undefined
+  /** Its newest rebase, where masters must agree. It is a vote while `after` is the head. */
+  proposal?: { readonly after: BlockHash; readonly base: BlockHash; readonly client: string }
 }
 
 /** The delta hash in the first whole frame of a block, with its producer and level. */
@@ -37,6 +40,8 @@ export interface FirstWord {
   readonly producer: string
   readonly deltaHash: Hex
   readonly level: Level
+  /** Present while too few masters have derived this delta. */
+  votes?: { readonly producer: string; readonly client: string }[]
 }
 
 export interface FeedState {
@@ -45,6 +50,7 @@ export interface FeedState {
   livingFrom: number | null
   /** As in the settings of the feed. */
   goesBack: boolean
+  readonly agree: number
   /** The highest schema of all records. Masters write it. */
   schema: number
   head: BlockRef
@@ -62,7 +68,18 @@ export interface FeedState {
    * masters.
    */
   firstWords: FirstWord[]
+  /** While it is set, no frame is taken and no head event is judged. */
+  dispute: Dispute | undefined
+  /** Oldest first. */
+  fenced: readonly Omit<Fence, 'kind'>[]
+  /** The chain's frames from this number on are void, and wait for new ones. */
+  voidFrom: number | undefined
+  /** Rises whenever a block may get another frame than it had. */
+  revision: number
 }
+
+/** Of a new feed, and of the states of earlier releases. */
+export const UNDISPUTED = { dispute: undefined, fenced: [], voidFrom: undefined, revision: 0 } as const
 
 export interface StoredState {
   readonly state: FeedState
@@ -74,7 +91,7 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
   const producers = [...state.producers].map(([id, producer]) => {
     const { epoch, incarnation, twinReported, lastPosition, lastBeats, phase, event, unfinished } = producer
     const written = { epoch, incarnation: String(incarnation), twinReported, lastPosition, lastBeats }
-    return [id, { ...written, phase, event, unfinished }]
+    return [id, { ...written, phase, event, unfinished, proposal: producer.proposal }]
   })
   const { cluster, livingFrom, goesBack, schema, head, safe, finalized, floor, leader, highest, firstWords } =
     state
@@ -91,7 +108,9 @@ export function encodeState({ state, side }: StoredState): Uint8Array {
     leader,
     highest,
   }
-  return utf8(JSON.stringify({ ...marks, producers, firstWords, side }))
+  const { agree, dispute, fenced, voidFrom, revision } = state
+  const trust = { agree, dispute, fenced, voidFrom, revision }
+  return utf8(JSON.stringify({ ...marks, ...trust, producers, firstWords, side }))
 }
 
 /** @throws Fault feed/machine-state */
@@ -101,6 +120,8 @@ export function decodeState(bytes: Uint8Array): StoredState {
     if (version !== VERSION)
       throw new Error(`it has version ${version}, but this release reads version ${VERSION}`)
     const state: FeedState = {
+      ...UNDISPUTED,
+      agree: 1,
       leader: undefined,
       goesBack: false, // states of earlier releases do not have the field
       schema: 1, // states from the time when there was no other schema do not have the field

@@ -138,13 +138,51 @@ const generation = fc.constantFrom(
   'generation m1 base=2 final=2',
 )
 /** Random records, mixed with most of the tree's frames, so that most heads are whole. */
-const histories = fc
+const plainHistories = fc
   .tuple(
     fc.array(fc.tuple(fc.nat(100), anything), { minLength: 10, maxLength: 40 }),
     fc.array(fc.tuple(fc.nat(60), frame), { minLength: 15, maxLength: 25 }),
   )
   .map(([all, frames]) => [...all, ...frames].toSorted(([a], [b]) => a - b).map(([, command]) => command))
   .chain((commands) => generation.map((first) => [first, ...commands]))
+
+const client = fc.constantFrom('a', 'b', 'c')
+/** A master derives a branch, as real ones do. Now and then one of its deltas is wrong. */
+const derived = fc
+  .tuple(
+    producer,
+    client,
+    fc.constantFrom('1 2 3 4 5', '1 2 3c 4c 5c', '1 2b 3b 4b'),
+    fc.integer({ min: 1, max: 5 }),
+    fc.nat(30),
+    fc.nat(12),
+  )
+  .map(([p, c, branch, length, wrong, final]) => {
+    const blocks = branch.split(' ').slice(0, length)
+    const delta = (i: number): string => (i === wrong ? 'x' : 'd')
+    const checked = blocks.map((name, i) => `${name}:${delta(i)}`).join()
+    return [
+      ...blocks.map((name, i) => `frame ${p} ${name} ${blocks[i - 1] ?? 0} delta=${delta(i)}`),
+      `head ${p} ${blocks.at(-1)} checked=${checked} client=${c} final=${blocks[final] ?? 0}`,
+    ]
+  })
+const fence = fc
+  .tuple(producer, fc.constantFrom('m1', 'm2', 'm4'), fc.integer({ min: 1, max: 5 }))
+  .map((words) => [`fence ${words.join(' ')}`])
+const vote = fc
+  .tuple(producer, fc.constantFrom('2', '3'), client)
+  .map(([p, after, c]) => [`rebase ${p} after=${after} base=7 client=${c}`])
+const distrustful = fc
+  .tuple(
+    generation,
+    fc.constantFrom(1, 2),
+    fc.array(fc.oneof({ weight: 4, arbitrary: derived }, fence, vote, fc.tuple(anything)), {
+      minLength: 3,
+      maxLength: 14,
+    }),
+  )
+  .map(([first, agree, steps]) => [`${first} agree=${agree}`, 'raise operator 2', ...steps.flat()])
+const histories = fc.oneof(plainHistories, distrustful)
 
 test('a restored machine judges any history the same from every position', () => {
   fc.assert(fc.property(histories, sameFromEverywhere), { numRuns: 150 })
@@ -180,7 +218,7 @@ test('the machine decides like its slow twin, which goes through the whole histo
       const last = states.at(-1)
       assert.deepEqual({ ...last?.heads, leader: last?.leader }, withoutTop(decideSlowly(records)))
     }),
-    { numRuns: 150 },
+    { numRuns: 250 },
   )
 })
 function withoutTop({ head: decided, safe, finalized, floor, leader }: ReturnType<typeof decideSlowly>) {
@@ -205,6 +243,35 @@ test('a state that an earlier release stored, without a floor, goes on from its 
   const { floor, livingFrom, ...earlier } = JSON.parse(fromUtf8(bytes))
   assert.deepEqual([floor, livingFrom], [refNamed('2'), null])
   assert.deepEqual(restoreFeedMachine(utf8(JSON.stringify(earlier)), canonical).encode(), bytes)
+})
+
+test('a state of the release before, which knew no fences, is read', () => {
+  const { bytes, canonical } =
+    run(['generation m1', 'chain m1 1 3', 'head m1 3']).states.at(-1) ?? assert.fail()
+  const { agree: _agree, fenced: _fenced, revision: _revision, ...earlier } = JSON.parse(fromUtf8(bytes))
+  assert.deepEqual(restoreFeedMachine(utf8(JSON.stringify(earlier)), canonical).encode(), bytes)
+})
+
+test('an operator is told why a fence would not help', () => {
+  const why = (schema: number, master: string, from: number): string => {
+    const machine = createFeedMachine()
+    converse(
+      [
+        'generation m1',
+        `raise operator ${schema}`,
+        'chain m1 1 4',
+        'head m1 4 final=1',
+        'frame m2 3 2 delta=x',
+      ],
+      machine,
+    )
+    return machine.whyNotFence({ kind: 'fence', master, from }) ?? 'it helps'
+  }
+  assert.match(why(1, 'm1', 3), /drover feed raise/)
+  assert.match(why(2, 'm9', 3), /no master m9, only m1, m2/)
+  assert.match(why(2, 'm1', 1), /below 2 cannot be undone/)
+  assert.match(why(2, 'm1', 4), /block 3 would stay/)
+  assert.deepEqual([why(2, 'm1', 3), why(2, 'm2', 4)], ['it helps', 'it helps'])
 })
 
 test('the state that is stored with every block stays small', () => {

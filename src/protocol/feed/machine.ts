@@ -9,13 +9,15 @@ import { assert } from '#kernel/assert.ts'
 import { Fault } from '#kernel/fault.ts'
 import { dropUnfinished, takePart } from './frames/assembly.ts'
 import { type Born, beginAgain, bornAt, mayRebase } from './base.ts'
-import type { Alarm, FeedEffect } from './effects.ts'
-import { disputed } from './disputes.ts'
+import type { Alarm, Dispute, FeedEffect } from './effects.ts'
 import { GONE_AFTER_BEATS, judge, parked } from './judging.ts'
 import { decodeState, encodeState, type FeedState, type ProducerState } from './machine-state.ts'
 import { ranking } from './ranking.ts'
-import type { FeedRecord } from './frames/records.ts'
+import type { FeedRecord, Fence } from './frames/records.ts'
 import { BlockTree, type SideBlock } from './tree.ts'
+import { countVotes, type Proposal, proposals } from './trust/agreement.ts'
+import { disputed, forgetWords } from './trust/disputes.ts'
+import { isFenced, takeFence, whyNotFence } from './trust/fence.ts'
 
 /** A cluster has only a few masters. Above this limit, the id that was silent for longest is forgotten. */
 const PRODUCERS_MAX = 64
@@ -33,7 +35,7 @@ export interface FeedHeads {
 export interface FeedMachine {
   /**
    * Processes the record at `position`. The caller must carry out the effects in order.
-   * @throws Fault feed/foreign, feed/unsupported-setting
+   * @throws Fault feed/foreign
    */
   step(position: number, record: FeedRecord): FeedEffect[]
   /** Undefined until the generation record. */
@@ -52,6 +54,17 @@ export interface FeedMachine {
   mayRebase(id: string): boolean
   /** True where the head may be set back to an ancestor. */
   goesBack(): boolean
+  /** The number of masters, on different clients, that have derived each block of the chain at least. */
+  agree(): number
+  /** New bases that lack votes. */
+  proposals(): readonly Proposal[]
+  /** The dispute that stops the head. */
+  dispute(): Dispute | undefined
+  /** After a fence: the chain's frames from this number on are void, and wait for new ones. */
+  voidFrom(): number | undefined
+  isFenced(id: string): boolean
+  /** Why this fence would not do now what its operator expects; undefined where it would. */
+  whyNotFence(fence: Fence): string | undefined
   /** Producers with an unfinished frame, and the number of parts received. */
   unfinished(): ReadonlyMap<string, number>
   /** Whole frames beside the chain. */
@@ -118,6 +131,12 @@ function machine(restored: Born | undefined): FeedMachine {
     first: (id) => (born === undefined ? undefined : ranking(born.state, id)[0]),
     mayRebase: (id) => born !== undefined && mayRebase(born.state, id),
     goesBack: () => born?.state.goesBack === true,
+    agree: () => born?.state.agree ?? 1,
+    proposals: () => (born === undefined ? [] : proposals(born.state)),
+    dispute: () => born?.state.dispute,
+    voidFrom: () => born?.state.voidFrom,
+    isFenced: (id) => born !== undefined && isFenced(born.state, id),
+    whyNotFence: (fence) => (born === undefined ? 'the feed is empty' : whyNotFence(born, fence)),
     unfinished: () =>
       new Map(
         [...(born?.state.producers ?? [])].flatMap(([id, { unfinished }]) =>
@@ -141,19 +160,13 @@ function adopt(record: FeedRecord): { born: Born; effect: FeedEffect } {
       `the first record of a feed must be a generation, but this one is a ${body.kind}: the log is no feed, or its beginning is lost`,
     )
   }
-  if (body.settings.agree !== 1) {
-    throw new Fault(
-      'feed/unsupported-setting',
-      `this feed requires ${body.settings.agree} masters to agree on each block, but this release does not support that`,
-    )
-  }
   return { born: bornAt(record, body), effect: { kind: 'adopted', cluster, generation: body } }
 }
 
 function take({ state, tree }: Born, position: number, record: FeedRecord): FeedEffect[] {
   const { producer: id, body } = record
   state.schema = Math.max(state.schema, record.schema)
-  if (body.kind === 'schemaRaise') return []
+  if (body.kind === 'schemaRaise' || isFenced(state, id)) return []
   const { producer, effects } = place(state, record)
   if (producer === undefined) return effects
   producer.lastPosition = position
@@ -164,10 +177,12 @@ function take({ state, tree }: Born, position: number, record: FeedRecord): Feed
       return [...effects, ...assembled, ...(whole ? judgeParked(state, tree) : [])]
     }
     case 'headEvent': {
-      const { kind: _kind, checked, ...event } = body
+      const { kind: _kind, client: _client, checked, ...event } = body
       producer.event = { position, event, judged: false }
       const disputes = checked.flatMap((said) => disputed(state, id, said))
-      return [...effects, ...disputes, ...judgeNewest(state, tree, id, producer)]
+      const isAnyAgreed = countVotes(state, id, body)
+      const judged = isAnyAgreed ? judgeParked(state, tree) : judgeNewest(state, tree, id, producer)
+      return [...effects, ...disputes, ...judged]
     }
     case 'beat':
       producer.phase = body.phase
@@ -175,11 +190,22 @@ function take({ state, tree }: Born, position: number, record: FeedRecord): Feed
       return [...effects, ...judgeNewest(state, tree, id, producer)]
     case 'rebase':
       return [...effects, ...beginAgain({ state, tree }, id, body)]
+    case 'fence':
+      return [...effects, ...shutOut({ state, tree }, body)]
     case 'generation':
     case 'maintenanceLease':
     case 'maintenanceRelease':
       return effects
   }
+}
+
+function shutOut(born: Born, fence: Fence): FeedEffect[] {
+  const fenced = takeFence(born, fence)
+  if (fenced === undefined) return []
+  const { producers } = born.state
+  const dropped = [...producers].flatMap(([id, producer]) => dropUnfinished(id, producer))
+  producers.delete(fence.master)
+  return [...dropped, fenced]
 }
 
 /**
@@ -259,6 +285,7 @@ function prune(state: FeedState, tree: BlockTree): FeedEffect[] {
       effects.push(...dropUnfinished(id, producer))
   }
   const blocks = tree.prune(state.floor.number, state.highest)
-  if (blocks.length > 0) effects.push({ kind: 'sideDropped', blocks })
-  return effects
+  if (blocks.length === 0) return effects
+  forgetWords(state, blocks)
+  return [...effects, { kind: 'sideDropped', blocks }]
 }

@@ -22,11 +22,12 @@ export function ranking(state: FeedState, self: string): string[] {
   return leader === undefined ? others : [leader, ...others]
 }
 
-/** True where a master other than `self` serves and is not silent. */
+/** True where enough masters other than `self` serve to move the head. A silent master does not serve. */
 export function othersServe(state: FeedState, self: string): boolean {
-  return [...state.producers].some(
+  const serving = [...state.producers].filter(
     ([id, producer]) => id !== self && producer.phase === 'serving' && !isSilent(state, id, producer),
   )
+  return serving.length >= state.agree
 }
 
 /** True where another master has sent three beats since this master's newest record. */

@@ -37,6 +37,8 @@ export type Path =
   /** A block on the path has no whole frame, or is no longer remembered. */
   | { readonly kind: 'broken'; readonly missing: BlockRef }
 
+export type Joined = Extract<Path, { kind: 'joined' }>
+
 export class BlockTree {
   /** Number → hash of the canonical chain, ascending, without gaps up to the head. */
   readonly #canonical = new Map<number, BlockHash>()
@@ -50,11 +52,12 @@ export class BlockTree {
     for (const block of side) this.#side.set(block.block.hash, block)
   }
 
-  isCanonical({ number, hash }: BlockRef): boolean {
-    return this.#canonical.get(number) === hash
+  /** @param voidFrom here and below: blocks of the chain from this number on count as missing */
+  isCanonical({ number, hash }: BlockRef, voidFrom = Number.POSITIVE_INFINITY): boolean {
+    return number < voidFrom && this.#canonical.get(number) === hash
   }
-  isWhole(block: BlockRef): boolean {
-    return this.#side.has(block.hash) || this.isCanonical(block)
+  isWhole(block: BlockRef, voidFrom?: number): boolean {
+    return this.#side.has(block.hash) || this.isCanonical(block, voidFrom)
   }
   /** The remembered part of the chain, ascending, the head last. */
   canonical(): BlockRef[] {
@@ -68,10 +71,10 @@ export class BlockTree {
   }
 
   /** The path from a block down to the canonical chain. */
-  pathDown(block: BlockRef): Path {
+  pathDown(block: BlockRef, voidFrom?: number): Path {
     const blocks: BlockRef[] = []
     let at = block
-    while (!this.isCanonical(at)) {
+    while (!this.isCanonical(at, voidFrom)) {
       const side = this.#side.get(at.hash)
       if (side === undefined || side.block.number !== at.number) return { kind: 'broken', missing: at }
       blocks.push(at)
@@ -82,16 +85,16 @@ export class BlockTree {
 
   /**
    * Makes `blocks` (newest first) canonical above `join`; returns the undone blocks, newest first. They are
-   * side blocks now.
+   * side blocks now, unless they are void.
    */
-  switchTo(join: BlockRef, head: BlockRef, blocks: readonly BlockRef[]): BlockRef[] {
+  switchTo({ at: join, blocks }: Joined, head: BlockRef, voidFrom = Number.POSITIVE_INFINITY): BlockRef[] {
     const undone: BlockRef[] = []
     for (let number = head.number; number > join.number; number--) {
       const hash = this.#canonical.get(number)
       const parent = this.#canonical.get(number - 1)
       assert(hash !== undefined && parent !== undefined, 'an undone block and its parent are remembered')
       undone.push({ number, hash })
-      this.#side.set(hash, { block: { number, hash }, parent })
+      if (number < voidFrom) this.#side.set(hash, { block: { number, hash }, parent })
       this.#canonical.delete(number)
     }
     for (const { number, hash } of blocks.toReversed()) {
@@ -99,6 +102,13 @@ export class BlockTree {
       this.#canonical.set(number, hash)
     }
     return undone
+  }
+
+  /** Forgets all side blocks, and returns them. */
+  dropSide(): BlockRef[] {
+    const dropped = this.side().map(({ block }) => block)
+    this.#side.clear()
+    return dropped
   }
 
   /** Forgets all blocks. The chain begins at `base` now. */

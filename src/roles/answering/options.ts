@@ -102,7 +102,7 @@ export const replicaOptions = {
   prove: {
     flag: 'prove',
     type: 'choice',
-    choices: ['none', 'receipts', 'root'],
+    choices: ['none', 'receipts', 'agreed', 'root'],
     default: 'receipts',
     help: 'the level of proof from which a block counts as verified',
   },

@@ -9,6 +9,7 @@ export const REPLICA_CONDITIONS = [
   'feed/stale',
   'replica/behind',
   'replica/catching-up',
+  'feed/disputed',
   'feed/away',
   'feed/silent',
   'feed/short',

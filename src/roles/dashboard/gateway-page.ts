@@ -1,4 +1,5 @@
 /** What the dashboard reads of a gateway's `/status`. `drover status` hands its answer to the same functions, so the types must fit. */
+import type { DisputeReport } from '#wire/link-master.ts'
 import type { ClientPhase, ReplicaPhase } from './states.ts'
 
 export interface GatewayPage {
@@ -16,6 +17,7 @@ export interface GatewayPage {
   /** A gateway of the release before does not tell these two. */
   readonly failedInLastMinute?: number
   readonly leader?: string | null
+  readonly dispute?: DisputeReport | undefined
 }
 
 interface ReplicaLine {

@@ -3,6 +3,7 @@
  * say, so that the page and `drover status` use the same words, which are in troubles.ts.
  */
 import { type Condition, conditionOf } from '#kernel/condition.ts'
+import type { DisputeReport } from '#wire/link-master.ts'
 import type { MemberRole, Standing, Verdict } from './contract.ts'
 import { fadingState, refusedWithoutClient, type Trouble, TROUBLES } from './troubles.ts'
 
@@ -13,6 +14,7 @@ export interface Judged {
   readonly traffic: { readonly failed: number | null }
   /** A dev cluster starts again what ends. */
   readonly dev: object | null
+  readonly dispute?: DisputeReport | undefined
 }
 
 /** The members that have this trouble; undefined where there is none. */
@@ -51,6 +53,8 @@ const RULES = {
   noBlockYet: ({ served, gateway, replicas }) =>
     served === null && !replicas.every(isGone) ? [gateway] : undefined,
   noReplica: ({ answering, replicas }) => (answering.length === 0 ? replicas : undefined),
+  mastersDiffer: ({ members }) =>
+    present(members.filter(({ conditions }) => conditions.includes('feed/disputed'))),
   clientGone: ({ client }) => (client?.state === 'gone' ? [client] : undefined),
   chainStill: ({ client }) => (client?.state === 'standing still' ? [client] : undefined),
   feedStill: ({ masters, replicas }) =>
@@ -92,7 +96,7 @@ function hearsNoFeed({ conditions }: Standing): boolean {
 }
 
 /** The members' own states say nothing of since when it is so. */
-const BY_CONDITION: readonly Trouble[] = ['feedStill', 'allImpaired', 'impaired']
+const BY_CONDITION: readonly Trouble[] = ['mastersDiffer', 'feedStill', 'allImpaired', 'impaired']
 
 /** What another trouble tells in better words. */
 const TOLD = ['replica/catching-up', 'replica/behind', 'chain/stalled']
@@ -120,6 +124,7 @@ function verdictOn(trouble: Trouble, about: readonly Standing[], facts: Facts): 
     refused: refusedWithoutClient(chain.hasHoles),
     fading: fadingState(chain.hasHoles, about[0]?.behind ?? 0),
     condition: { says, more, remedy: condition?.remedy ?? '' },
+    dispute: facts.dispute,
     unharmed: unharmed(facts),
     answering: `${answering.length} of ${replicas.length} replicas ${answering.length === 1 ? 'answers' : 'answer'}.`,
   })

@@ -2,6 +2,7 @@
  * The words for everything that can be wrong with a cluster, gravest first. The page, `drover status` and the alerts of Prometheus read
  * this table, so that an operator meets one sentence everywhere. Figures come as text: in an alert they are Prometheus' own templates.
  */
+import type { DisputeReport } from '#wire/link-master.ts'
 import type { Verdict } from './contract.ts'
 
 export interface Figures {
@@ -26,6 +27,8 @@ export interface Figures {
   readonly answering: string
   /** A dev cluster starts again what ends. */
   readonly isDev: boolean
+  /** Where a master has told it. */
+  readonly dispute?: DisputeReport | undefined
 }
 
 export type Words = Omit<Verdict, 'since'>
@@ -48,6 +51,12 @@ export const TROUBLES = {
     title: 'No replica can answer',
     effect: 'Users wait, then get an error.',
     advice: 'Look at the first replica’s log: what stops one often stops all.',
+  }),
+  mastersDiffer: ({ head, dispute }) => ({
+    level: 'bad',
+    title: 'Two masters differ about a block',
+    effect: `The head stays at ${head}, whose state may be wrong. ${dispute?.text ?? 'The masters’ logs name both, and a key'}.`,
+    advice: `Ask a client that you trust for that key. Then shut the wrong master out: drover fence MASTER --from ${dispute?.block ?? 'BLOCK'}.`,
   }),
   clientGone: ({ head, refused }) => ({
     level: 'bad',

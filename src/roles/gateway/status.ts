@@ -2,7 +2,7 @@
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Status } from '#link/link.ts'
 import type { ReplicaStatus } from '#wire/link.ts'
-import type { ClientState } from '#wire/link-master.ts'
+import type { ClientState, DisputeReport, MasterStatus } from '#wire/link-master.ts'
 import { masterStatus } from './forward/masters.ts'
 import type { Identity, Links } from './route/links.ts'
 import type { ServedHead, Times } from './times.ts'
@@ -30,6 +30,8 @@ export interface GatewayStatus {
   readonly masters: readonly MasterLine[]
   /** The master that publishes blocks at once, as the masters judge from the feed. */
   readonly leader: string | null
+  /** Present while a dispute of two masters stops the head. */
+  readonly dispute?: DisputeReport | undefined
   /** Codes of the conditions that the gateway is in (kernel/condition.ts). */
   readonly conditions: readonly string[]
   /** HTTP requests since the start, those answered now, and those in the last whole second. */
@@ -105,6 +107,7 @@ export function describeGateway(facts: StatusFacts): GatewayStatus {
   const identity: Identity | undefined = links.identity()
   const known = links.all('replica').flatMap((link) => replicaStatus(link.heard()?.status) ?? [])
   const verified = Math.max(-1, ...known.map((status) => status.verifiedNumber ?? -1))
+  const masters = heardMasters(facts)
   const highest = Math.max(
     served?.head.number ?? 0,
     ...known.map((s) => s.announcedNumber ?? s.head.head.number),
@@ -128,7 +131,8 @@ export function describeGateway(facts: StatusFacts): GatewayStatus {
     verified: verified < 0 ? null : verified,
     replicas: links.members('replica').map((address) => describeReplica(address, facts, highest)),
     masters: links.members('master').map((address) => describeMaster(address, facts)),
-    leader: leaderIn(facts),
+    leader: masters.find(({ leader }) => leader !== undefined)?.leader ?? null,
+    dispute: masters.find(({ dispute }) => dispute !== undefined)?.dispute,
     conditions: facts.conditions,
     ...facts.traffic,
   }
@@ -180,11 +184,10 @@ function describeMaster(address: string, { links, times }: StatusFacts): MasterL
   }
 }
 
-/** Of the masters that are heard, the one that has read most of the feed knows. */
-function leaderIn({ links, times }: StatusFacts): string | null {
-  const told = links.all('master').flatMap((link) => {
-    const status = times.isHeard(link.group) ? masterStatus(link.heard()?.status) : undefined
-    return status?.leader === undefined ? [] : { leader: status.leader, applied: status.applied }
-  })
-  return told.toSorted((a, b) => b.applied - a.applied)[0]?.leader ?? null
+/** The master that has read most of the feed is first. */
+function heardMasters({ links, times }: StatusFacts): readonly MasterStatus[] {
+  const heard = links.all('master').filter(({ group }) => times.isHeard(group))
+  return heard
+    .flatMap((link) => masterStatus(link.heard()?.status) ?? [])
+    .toSorted((a, b) => b.applied - a.applied)
 }

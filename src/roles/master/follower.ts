@@ -21,7 +21,6 @@ import { keepCheckpoints, resume } from './publish/checkpoint.ts'
 import { createStanding, type OwnStanding, type Standing } from './link/standing.ts'
 import { openFeedLink } from './feed/feed-link.ts'
 import { controlFlushes } from './aid/flush-control.ts'
-import { backToCanonical } from './feed/from-feed.ts'
 import { joinFeed } from './publish/join.ts'
 import { beat, beatOf, followHeads, poll } from './loops.ts'
 import { patientExecutor } from './execute/patient-executor.ts'
@@ -39,6 +38,9 @@ import {
 } from './session/session.ts'
 import { isForDevelopment } from './source/dev-client.ts'
 import { createWalk } from './client/walk.ts'
+import { type Fencing, fencingBy } from './trust/fence-page.ts'
+import { backToTrusted, ceilingOf, obeyFences } from './trust/obey.ts'
+import { watchTrust } from './trust/watch.ts'
 
 /** Time that a stopping master waits until its last records are on the feed. */
 const FAREWELL_MS_MAX = 2_000
@@ -46,10 +48,12 @@ const FAREWELL_MS_MAX = 2_000
 export interface Follower {
   /** Until the signal is aborted; then says `draining` on the feed and ends.
    *  @throws Fault master/foreign-client, master/foreign-generation, master/foreign-cluster, master/duplicate-id, master/foreign-chain,
-   *    store/foreign, feed/replaced */
+   *    master/fenced, master/other-agreement, store/foreign, feed/replaced */
   run(signal: AbortSignal): Promise<void>
   phase(): Phase
   readonly maintenance: Maintenance
+  /** Undefined until this master has joined its feed. */
+  fencing(): Fencing | undefined
   /** For the link to gateways. */
   readonly standing: Standing
 }
@@ -75,13 +79,16 @@ export function createFollower(options: FollowerOptions, given: FollowerCollabor
   }
   let lines: MaintenanceLines | undefined
   const maintenance = createMaintenance(session, () => lines)
-  const opened = (found: MaintenanceLines): void => {
+  let fencing: Fencing | undefined
+  const opened = (found: MaintenanceLines, fence: Fencing): void => {
+    fencing = fence
     lines = found
     for (const lease of found.book.open()) maintenance.take({ kind: 'granted', lease })
   }
   return {
     phase: () => session.phase,
     maintenance,
+    fencing: () => fencing,
     standing,
     async run(signal) {
       assert(session.phase === 'syncing', 'a follower runs once')
@@ -109,7 +116,7 @@ async function follow(
     standing,
   }: {
     readonly maintenance: Maintenance
-    readonly opened: (lines: MaintenanceLines) => void
+    readonly opened: (lines: MaintenanceLines, fencing: Fencing) => void
     readonly standing: OwnStanding
   },
   scope: Scope,
@@ -148,7 +155,7 @@ async function follow(
   const blockTime = createBlockTime()
   const publisher = createPublisher({
     ...{ ...parts, link, readBack, work },
-    ...{ blockTimeMs: blockTime.ms, partBytesMax: options.partBytesMax },
+    ...{ blockTimeMs: blockTime.ms, partBytesMax: options.partBytesMax, clientId: options.clientId },
     heardAtMs: ({ hash }) => (hash === session.clientHead?.hash ? session.clientHeadAtMs : undefined),
   })
   const joined = { identity, readBack }
@@ -158,7 +165,7 @@ async function follow(
   session.clusterHead = () => readBack.heads()?.head.number
   session.beatNow = () => publisher.beat(beatOf(session, chain.version))
   session.farewell = () => publisher.flushed()
-  opened({ say: publisher.say, book: readBack.leases })
+  opened({ say: publisher.say, book: readBack.leases }, fencingBy(options.id, { readBack, publisher }))
   scope.spawn('follow feed', (until) => link.follow(until))
   if (folder !== undefined)
     scope.spawn('keep checkpoints', (until) =>
@@ -175,7 +182,7 @@ async function follow(
     finalizedNumber: () => readBack.heads()?.floor.number ?? 0,
   }
   const start = await chain.takeFromFeed(
-    await backToCanonical(linedUp, feed),
+    await backToTrusted(linedUp, feed),
     Number.POSITIVE_INFINITY,
     feed,
     signal,
@@ -189,6 +196,7 @@ async function follow(
     ...parts,
     onFrame: publisher.frame,
     onHead: publisher.head,
+    ceiling: () => ceilingOf(readBack),
     fetch: chain.fetch,
     execute: (fetched) => chain.execute(fetched, parts.executor),
     fromFeed: (own, upTo, until) => chain.takeFromFeed(own, upTo, feed, until),
@@ -197,7 +205,15 @@ async function follow(
   scope.spawn('peer clients', (until) => peerClients(session, readBack.clients, until))
   scope.spawn('help the client', (until) => helpClient(session, { readBack, frames, blockTime }, until))
   scope.spawn('control flushes', (until) => controlFlushes(session, maintenance, until))
-  await followHeads(session, crossGaps(walk, { ...parts, ...joined, chain, publisher }), blockTime, signal)
+  const watched = { readBack, frames: createFeedFrames(link.read), ownNumber: () => walk.head().number }
+  scope.spawn('watch trust', (until) => watchTrust(session, watched, until))
+  const obedient = obeyFences(walk, publisher, feed)
+  await followHeads(
+    session,
+    crossGaps(obedient, { ...parts, ...joined, chain, publisher }),
+    blockTime,
+    signal,
+  )
 }
 
 /** Asks the client until it answers, as long as it takes; only a foreign one ends it. */

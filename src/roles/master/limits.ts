@@ -97,6 +97,18 @@ export const masterLimits = {
     what: 'refused blocks that are remembered',
     over: 'all are forgotten',
   },
+  unagreedBlocksMax: {
+    value: 128,
+    unit: 'blocks',
+    what: "blocks that a master executes above the cluster's head, with `--agree` 2 or more",
+    over: 'it waits for the votes of other masters',
+  },
+  unagreedTimeMaxMs: {
+    value: 5_000,
+    unit: 'ms',
+    what: 'time for which the head may wait for the votes of other masters',
+    over: 'the master is in the condition `feed/unagreed`',
+  },
   indexedBlocksMax: {
     value: 1_048_576,
     unit: 'blocks',

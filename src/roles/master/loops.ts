@@ -45,7 +45,7 @@ export async function followHeads(
       session.standingChanged()
       const outcome = await walk.advance(latest, signal)
       if (outcome === 'left') continue // the client went elsewhere meanwhile: the poll sees another head
-      if (outcome === 'gap') {
+      if (outcome === 'gap' || outcome === 'held') {
         setPhase(session, 'syncing') // so that no peer waits for this master
         continue
       }

@@ -10,6 +10,8 @@ export const MASTER_CONDITIONS = [
   'master/client-behind',
   'master/block-refused',
   'store/disk-low',
+  'feed/disputed',
+  'feed/unagreed',
   'feed/away',
   'feed/silent',
   'maintenance/long',

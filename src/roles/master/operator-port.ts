@@ -1,5 +1,5 @@
 /**
- * The master's HTTP port. Every process may read /live, /ready and /metrics. /maintenance is for operators, who prove the secret of the
+ * The master's HTTP port. Every process may read /live, /ready and /metrics. /maintenance and /fence are for operators, who prove the secret of the
  * cluster where there is one.
  */
 import { createRequestGuard } from '#door/operator.ts'
@@ -7,12 +7,14 @@ import type { HttpHandler, HttpRequest, HttpResponse } from '#ports/net/http.ts'
 import type { Random } from '#ports/random.ts'
 import type { Maintenance } from './maintenance/maintenance.ts'
 import { maintenancePage, readyPage } from './maintenance/maintenance-page.ts'
+import { fencePage, type Fencing } from './trust/fence-page.ts'
 
 export interface OperatorPortParts {
   readonly random: Random
   /** Prometheus text. */
   readonly renderMetrics: () => string
   readonly maintenance: () => Maintenance | undefined
+  readonly fencing: () => Fencing | undefined
 }
 
 /** @param secret undefined on this machine alone */
@@ -20,7 +22,10 @@ export function createOperatorPort(secret: string | undefined, parts: OperatorPo
   const guard = createRequestGuard(secret, parts.random)
   return async (request) => {
     if (request.method !== 'POST' && request.method !== 'GET') return plain(405, 'use GET')
-    return page(request, parts) ?? guard(request) ?? maintenancePage(request, parts.maintenance()) ?? NO_PAGE
+    const answer = page(request, parts) ?? guard(request)
+    if (answer !== undefined) return answer
+    if (request.target === '/fence') return fencePage(request, parts.fencing())
+    return maintenancePage(request, parts.maintenance()) ?? NO_PAGE
   }
 }
 

@@ -61,6 +61,14 @@ export const masterOptions = {
     value: 'ID',
     help: "id of the cluster (default: the feed's, or a random one for an empty feed)",
   },
+  agree: {
+    flag: 'agree',
+    type: 'integer',
+    min: 1,
+    max: 16,
+    value: 'N',
+    help: "a block becomes the head only when N masters on N different clients have derived the same changes; decided when the feed begins (default: the feed's, or 1 for an empty feed)",
+  },
   beatMs: {
     flag: 'beat-interval',
     type: 'duration',
@@ -129,7 +137,7 @@ export const masterOptions = {
     default: '8640',
     min: 0,
     max: 65_535,
-    help: 'port of HTTP: /live, /ready, /metrics, /maintenance (0: any)',
+    help: 'port of HTTP: /live, /ready, /metrics, /maintenance, /fence (0: any)',
   },
 } as const satisfies OptionTable
 

@@ -2,6 +2,7 @@
  * P2, proven: if a store keeps a state trie, its root must equal the state root in the block's header. This
  * holds after every commit and for every kept block, also off the chain. The builder computes the header's
  * root from the model's whole state. Proofs from that root must lead to the model's values.
+ * Where masters must agree, no replica ever has the state of a master that lies. Elsewhere no store has it in the end.
  */
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
@@ -20,13 +21,20 @@ import { openStore } from '#state/open-store.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import type { Checker, CheckerParts } from './checker.ts'
 import { placed } from '#sim/expected/state-answer.ts'
+import { firstLie } from '#sim/fault/liar.ts'
 
 const SLOTS_MAX = 6
 
 export function createProvenChecker({ world, consensus, cluster }: CheckerParts): Checker {
   const wrong = (what: string): void => world.violate('P2', what)
+  const { lying } = cluster
+  const refuseLie = (name: string, snapshot: Snapshot): void => {
+    const number = firstLie(snapshot)
+    if (number !== undefined) wrong(`${name} has an invented account at block ${number}`)
+  }
   return {
     committed(replica, snapshot) {
+      if (lying !== undefined && lying.agree > 1) refuseLie(replica, snapshot)
       const { head } = snapshot.heads
       const root = snapshot.proofsAt(head.number)?.stateRoot()
       const block = consensus.block(head.hash)
@@ -48,6 +56,12 @@ export function createProvenChecker({ world, consensus, cluster }: CheckerParts)
       }
     },
     ended() {
+      const honest = cluster.masters.filter((_, i) => i !== lying?.liar && !cluster.isAttached)
+      for (const { process, disk } of lying === undefined ? [] : [...cluster.replicas, ...honest]) {
+        const snapshot = openStore(disk.kv, { compress: stored }).snapshot()
+        refuseLie(process.name, snapshot)
+        snapshot.release()
+      }
       for (const { process, disk, trie } of cluster.replicas) {
         if (!trie) continue
         const snapshot = openStore(disk.kv, { compress: stored }).snapshot()

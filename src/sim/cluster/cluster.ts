@@ -18,6 +18,7 @@ import { masterProgram } from './master.ts'
 import type { Tries } from '#sim/scenario/options.ts'
 import { replicaProgram } from './replica.ts'
 import { createWrongness, type Wrongness } from './wrong-replica.ts'
+import type { Lying } from '#sim/fault/liar.ts'
 
 export interface Cluster {
   readonly feed: SimProcess
@@ -33,6 +34,7 @@ export interface Cluster {
   readonly streams: number
   readonly horizonBlocks: number
   readonly isAttached: boolean
+  readonly lying: Lying | undefined
   /** The gateway's life that runs now. */
   runningGateway(): Gateway | undefined
   start(): void
@@ -54,6 +56,7 @@ export interface Replica extends Machine {
 }
 
 export interface ClusterOptions {
+  readonly lying: Lying | undefined
   readonly tries: Tries | undefined
   readonly masters: number
   readonly replicas: number
@@ -96,12 +99,17 @@ export function createCluster(
     const faults: StoreFaults = { killAtCommit: 0, killInSwitch: 0, full: false }
     return { disk, faults, trie, process: new SimProcess(name, world, program(disk, faults)) }
   }
+  const { lying } = options
+  const urlOf = (i: number): string => (clients[i % clients.length] as (typeof clients)[number]).client.url
   const masters = numbered(options.masters, (i) => {
     const trie = options.tries?.masters[i] === true
     return machine(`master-${i}`, trie, (disk, faults) =>
       masterProgram({
         trie,
-        clientUrl: (clients[i] as (typeof clients)[number]).client.url,
+        clientUrl: urlOf(i),
+        clientId: urlOf(i === lying?.liar ? i + 1 : i),
+        agree: lying?.agree,
+        liesFrom: i === lying?.liar ? lying.from : undefined,
         beatMs: options.beatMs,
         partBytesMax: options.partBytesMax,
         genesis,
@@ -169,6 +177,7 @@ export function createCluster(
     streams: options.streams,
     horizonBlocks: options.horizonBlocks,
     isAttached: options.isAttached,
+    lying,
     runningGateway: () => (gateway.isUp() ? running : undefined),
     start() {
       auditor.start()

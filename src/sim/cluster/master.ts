@@ -7,9 +7,7 @@ import { createExecutionClient, type ExecutionClient } from '#roles/master/clien
 import { masterLimits } from '#roles/master/limits.ts'
 import { startMasterLink } from '#roles/master/link/master-link.ts'
 import { watchClient } from '#roles/master/link/watched-client.ts'
-import type { Maintenance } from '#roles/master/maintenance/maintenance.ts'
 import type { Follower } from '#roles/master/follower.ts'
-import { createMaster } from '#roles/master/master.ts'
 import { createMasterMetrics } from '#roles/master/metrics.ts'
 import { createOperatorPort } from '#roles/master/operator-port.ts'
 import { createHttpClient, createHttpServer } from '#sim/net/http.ts'
@@ -24,10 +22,14 @@ import { uncounted } from '#sim/world/meter.ts'
 import type { Life, Program } from '#sim/world/life.ts'
 import { openStore } from '#state/open-store.ts'
 import { FEED, masterLinkAddress, OPERATOR_PORT, SECRET } from './addresses.ts'
-import { createLivingMaster } from './living-master.ts'
+import { joinHalves } from './master-halves.ts'
 
 export interface MasterParts {
   readonly clientUrl: string
+  readonly clientId: string
+  readonly agree: number | undefined
+  /** Number of its first wrong block; undefined for an honest master. */
+  readonly liesFrom: number | undefined
   /** Keeps a state trie. */
   readonly trie: boolean
   readonly beatMs: number
@@ -60,9 +62,14 @@ export function masterProgram(parts: MasterParts): Program {
         { clock, random, http, webSocket: createWebSocketClient(life, network), log },
       )
     const client = watchClient(connect(), clock)
-    let maintenance: Maintenance | undefined
+    let started: Follower | undefined
     const operators = createOperatorPort(SECRET, {
-      ...{ random, renderMetrics: () => '', maintenance: () => maintenance },
+      ...{
+        random,
+        renderMetrics: () => '',
+        maintenance: () => started?.maintenance,
+        fencing: () => started?.fencing(),
+      },
     })
     const listener = await createHttpServer(life, network).listen(
       { host: id, port: OPERATOR_PORT, bodyBytesMax: masterLimits.operatorBodyBytesMax.value },
@@ -72,7 +79,12 @@ export function masterProgram(parts: MasterParts): Program {
     const openFeed = feedDoor(FEED, 'master', { life, network })
     const options = {
       ...{ id, cluster: undefined, beatMs: parts.beatMs },
-      ...{ clientId: parts.clientUrl, partBytesMax: parts.partBytesMax },
+      ...{
+        clientId: parts.clientId,
+        agree: parts.agree,
+        liesFrom: parts.liesFrom,
+        partBytesMax: parts.partBytesMax,
+      },
     }
     const collaborators = {
       ...{ client, clock, random, log, metrics, compress: stored },
@@ -82,15 +94,15 @@ export function masterProgram(parts: MasterParts): Program {
     const fromGenesis = (known: Genesis): Follower => {
       const kv = parts.disk.open(life, parts.faults, parts.random)
       const store = openStore(kv, { compress: stored, trie: parts.trie })
-      return createMaster(options, { ...collaborators, store, genesis: known })
+      return joinHalves(options, { ...collaborators, store, genesis: known })
     }
     const attached = (): Follower => {
       const heavy = connect()
       scope.spawn('take witnesses', (signal) => heavy.run(() => {}, signal))
-      return createLivingMaster(options, { ...collaborators, heavy })
+      return joinHalves(options, { ...collaborators, heavy })
     }
     const master = genesis === undefined ? attached() : fromGenesis(genesis)
-    maintenance = master.maintenance
+    started = master
     startMasterLink(
       { id, link: masterLinkAddress(id), secret: SECRET },
       {

@@ -6,7 +6,7 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
 import type { LogRecord } from '#ports/record-log/record-log.ts'
-import type { FeedRecord, HeadEvent, Rebase } from '#protocol/feed/frames/records.ts'
+import type { Checked, FeedRecord, Fence, HeadEvent, Rebase } from '#protocol/feed/frames/records.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { ancestorAt } from '#sim/client/consensus.ts'
 import { decodeRecord } from '#wire/record.ts'
@@ -22,7 +22,7 @@ export interface Decisions {
   after(position: number): Decided
   /** Positions whose record changed something, in order. */
   readonly changes: readonly number[]
-  /** Position of the record that first completed this block with this delta. */
+  /** Position of the record that first completed this block with this delta, since the last fence. */
   wholeAt(hash: string, deltaHash: string): number | undefined
   readonly end: number
 }
@@ -45,6 +45,7 @@ interface Producer {
    * one incarnation.
    */
   parts: { readonly digest: string; readonly heard: number } | undefined
+  rebase?: Rebase
 }
 
 export function decide(records: readonly LogRecord[], find: Find): Decisions {
@@ -85,6 +86,13 @@ class Judge {
   #leader: string | undefined
   #top: number
   #cluster: string | undefined
+  #agree = 1
+  /** The head has a void frame. */
+  #isVoid = false
+  /** The delta of each whole frame that counts, and the clients that gave the same. */
+  readonly #deltas = new Map<BuiltBlock, { readonly hash: string; readonly clients: Set<unknown> }>()
+  #dispute: { readonly block: BuiltBlock; readonly by: string } | undefined
+  readonly #fenced = new Map<string, number>()
 
   constructor(find: Find, first: BuiltBlock) {
     this.now = { head: first, safe: first, finalized: first }
@@ -96,14 +104,21 @@ class Judge {
 
   take(position: number, record: FeedRecord): void {
     this.#cluster ??= record.cluster
-    if (record.cluster !== this.#cluster) return
+    if (record.cluster !== this.#cluster || this.#fenced.has(record.producer)) return
+    if (position === 0 && record.body.kind === 'generation') this.#agree = record.body.settings.agree
     const producer = this.#producerOf(record)
     if (producer === undefined) return
     producer.lastPosition = position
     const { body } = record
     if (body.kind === 'headEvent') {
       producer.event = { event: body, position }
-      this.#judge(record.producer, body)
+      for (const said of body.checked) this.#compare(record.producer, said)
+      this.#changing(record.producer, () => {
+        for (const { block } of body.checked)
+          this.#deltas.get(this.#block(block.hash))?.clients.add(body.client)
+      })
+    } else if (body.kind === 'fence') {
+      this.#fence(body)
     } else if (body.kind === 'beat') {
       producer.serving = body.phase === 'serving'
       producer.beats.push(position)
@@ -114,10 +129,11 @@ class Judge {
       const { index, count, frameDigest: digest } = body
       const isNext = index === 0 || (producer.parts?.digest === digest && producer.parts.heard === index)
       producer.parts = isNext ? { digest, heard: index + 1 } : undefined
+      if (index === 0 || producer.parts?.heard === count) this.#compare(record.producer, body)
       if (producer.parts?.heard !== count) return
       const key = body.block.hash + body.deltaHash
       if (!this.wholeAt.has(key)) this.wholeAt.set(key, position)
-      this.#complete(this.#block(body.block.hash))
+      this.#complete(this.#block(body.block.hash), body.deltaHash)
     }
   }
 
@@ -136,9 +152,11 @@ class Judge {
   }
 
   /** The feed goes on behind a gap, if it ends at the head and no other master serves. */
-  #restart(id: string, { after, base, living }: Rebase): void {
+  #restart(id: string, rebase: Rebase): void {
+    const { after, base, living } = rebase
     const { head, safe, finalized } = this.now
     if (after.hash !== head.hash || base.number <= this.#top || this.#othersServe(id)) return
+    if (this.#dispute !== undefined || !this.#isAgreed(id, rebase)) return
     const first = this.#block(base.hash)
     const mark = (ref: BlockRef | undefined, before: BuiltBlock): BuiltBlock => {
       const theirs = ref && (ref.number < base.number ? this.#block(ref.hash) : first)
@@ -149,6 +167,8 @@ class Judge {
     this.now = { head: first, finalized: final, safe: safeNow.number > final.number ? safeNow : final }
     this.#first = first
     this.#whole = new Set([first])
+    this.#deltas.clear()
+    this.#isVoid = false
     this.#top = base.number
     this.#leader = undefined
     for (const producer of this.#producers.values())
@@ -157,7 +177,7 @@ class Judge {
 
   #othersServe(id: string): boolean {
     const all = [...this.#producers]
-    return all.some(
+    const others = all.filter(
       ([other, { serving, lastPosition }]) =>
         other !== id &&
         serving &&
@@ -165,32 +185,79 @@ class Judge {
           ([third, { beats }]) => third !== other && beats.filter((at) => at > lastPosition).length >= 3,
         ),
     )
+    return others.length >= this.#agree
   }
 
-  #complete(block: BuiltBlock): void {
-    if (this.#whole.has(block)) return
-    const wereBroken = [...this.#producers]
+  #isAgreed(id: string, rebase: Rebase): boolean {
+    Object.assign(this.#producers.get(id) as Producer, { rebase })
+    const same = [...this.#producers.values()]
+      .map((producer) => producer.rebase)
+      .filter((each) => each?.after.hash === rebase.after.hash && each.base.hash === rebase.base.hash)
+    return new Set(same.map((each) => each?.client)).size >= this.#agree
+  }
+
+  #compare(by: string, said: Checked): void {
+    const block = this.#block(said.block.hash)
+    if ((this.#deltas.get(block)?.hash ?? said.deltaHash) !== said.deltaHash) this.#dispute ??= { block, by }
+  }
+
+  /** Only the chain below the fence keeps its frames. */
+  #fence({ master, from }: Fence): void {
+    if ((this.#fenced.get(master) ?? Number.POSITIVE_INFINITY) <= from) return
+    this.#fenced.set(master, from)
+    const kept = Math.max(from - 1, this.now.finalized.number, this.#first.number)
+    for (const block of this.#whole) {
+      if (block.number <= kept && isOn(this.now.head, block)) continue
+      this.#whole.delete(block)
+      this.#deltas.delete(block)
+    }
+    if (this.#dispute && (this.#dispute.by === master || !this.#whole.has(this.#dispute.block)))
+      this.#dispute = undefined
+    this.#isVoid ||= !this.#whole.has(this.now.head)
+    this.wholeAt.clear()
+    this.#producers.delete(master)
+    for (const producer of this.#producers.values())
+      Object.assign(producer, { event: undefined, parts: undefined })
+  }
+
+  #complete(block: BuiltBlock, deltaHash: string): void {
+    if (this.#whole.has(block) || this.#dispute !== undefined) return
+    this.#changing(undefined, () => {
+      this.#whole.add(block)
+      this.#deltas.set(block, { hash: deltaHash, clients: new Set() })
+    })
+  }
+
+  /** After a change of frames or votes, judges the events that waited, and that of the producer `fresh`. */
+  #changing(fresh: string | undefined, change: () => void): void {
+    const waited = [...this.#producers]
       .flatMap(([id, { event }]) => (event === undefined ? [] : [{ id, ...event }]))
-      .filter(({ event }) => !this.#isWhole(this.#block(event.head.hash)))
+      .filter(({ id, event }) => id === fresh || !this.#isWhole(this.#block(event.head.hash)))
       .toSorted((a, b) => a.position - b.position)
-    this.#whole.add(block)
-    for (const { id, event } of wereBroken) this.#judge(id, event)
+    change()
+    for (const { id, event } of waited) this.#judge(id, event)
+  }
+
+  #lacksVotes(block: BuiltBlock): boolean {
+    return this.#agree > 1 && (this.#deltas.get(block)?.clients.size ?? 0) < this.#agree
   }
 
   #isWhole(block: BuiltBlock): boolean {
     for (let at = block; at !== this.#first; at = at.parent)
-      if (!this.#whole.has(at) || at.parent === undefined) return false
+      if (!this.#whole.has(at) || this.#lacksVotes(at) || at.parent === undefined) return false
     return true
   }
 
   #judge(id: string, event: HeadEvent): void {
     const named = this.#block(event.head.hash)
-    if (!this.#isWhole(named)) return
+    if (!this.#isWhole(named) || this.#dispute !== undefined) return
+    if (this.#isVoid && named.number < this.now.head.number) return
     const { finalized } = this.now
     const isKnown = isOn(this.now.head, named)
     if (!isKnown && !(isOn(named, finalized) && isOn(named, this.#first))) return // rule 1
     let { head } = this.now
-    if (!isKnown && this.#moves(id, event, named)) {
+    if (this.#isVoid || (!isKnown && this.#moves(id, event, named))) {
+      this.#isVoid = false
       head = named
       this.#leader = id
       this.#top = Math.max(this.#top, named.number)

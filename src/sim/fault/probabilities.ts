@@ -29,6 +29,7 @@ export const SCENARIOS = [
   'sleepers',
   'strays',
   'living',
+  'liars',
 ] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
@@ -74,6 +75,16 @@ const NAMED: Readonly<Record<Exclude<ScenarioName, 'mixed'>, readonly Fault[]>> 
   tries: ['reorg', 'split', 'killInSwitch', 'killAtCommit', 'kill', 'replicaLags', 'clientSlow'],
   maintenance: ['kill', 'pause', 'breakConnection', 'partition', 'slowNetwork', 'clientRestart'],
   strays: ['wrongReplica', 'stall', 'reorg'],
+  liars: [
+    'kill',
+    'killAtCommit',
+    'killInSwitch',
+    'breakConnection',
+    'replicaLags',
+    'clientSlow',
+    'reorg',
+    'split',
+  ],
   sleepers: ['sleep', 'clientSlow', 'slowNetwork', 'reorg'],
   living: [
     ...(['kill', 'stop', 'killAtCommit', 'powerLoss', 'pause', 'breakConnection', 'partition'] as const),

@@ -28,7 +28,7 @@ export function atRest(cluster: Cluster, consensus: Consensus): string | undefin
   const status = cluster.runningGateway()?.status()
   if (status?.head?.hash !== head.hash) return `the gateway serves block ${status?.head?.number ?? 'none'}`
   if (status.replicas.some(({ routable }) => !routable)) return 'the gateway does not ask every replica'
-  const unlinked = status.masters.find(({ client }) => client === 'unlinked')
+  const unlinked = status.masters.find(({ client }, i) => client === 'unlinked' && i !== cluster.lying?.liar)
   if (unlinked !== undefined) return `the gateway has no link to ${unlinked.address}`
   return undefined
 }

@@ -62,7 +62,7 @@ export function drawTries(
 }
 
 /** Share of the runs in which the cluster attaches to living clients. Reorganisations to depth 64 need states that these forget. */
-const ATTACHED_CHANCE: Partial<Record<ScenarioName, number>> = { living: 1, 'deep-reorgs': 0 }
+const ATTACHED_CHANCE: Partial<Record<ScenarioName, number>> = { living: 1, liars: 0.3, 'deep-reorgs': 0 }
 const ATTACHED_CHANCE_ELSE = 0.5
 /** Blocks that clients have before a cluster attaches to them. */
 const BLOCKS_BEFORE_MAX = 20
@@ -82,6 +82,7 @@ export function drawBlocksBefore(
 const FAULTS_MS_MIN: Partial<Record<ScenarioName, number>> = {
   maintenance: 12_000,
   sleepers: 5_000,
+  liars: 4_000,
   strays: 6_000,
 }
 
@@ -94,14 +95,16 @@ export function faultsMsOf({ scenario, faultsMs }: ScenarioOptions): number {
  */
 const MAINTAINED_BLOCK_MS = [250, 2_000, 12_000]
 
+/** Two masters must be left to agree when a third is fenced. */
+const MASTERS_MIN: Partial<Record<ScenarioName, number>> = { maintenance: 2, sleepers: 2, liars: 3 }
+
 /** Draws the missing sizes: 1 to 3 masters and 1 to 3 replicas. */
 export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
   const { scenario, masters, replicas, blockMs } = options
   const drawn = { masters: random.between(1, 3), replicas: random.between(1, 3) }
   const isMaintained = scenario === 'maintenance'
   const sizes = {
-    masters:
-      masters ?? (isMaintained || scenario === 'sleepers' ? Math.max(2, drawn.masters) : drawn.masters),
+    masters: masters ?? Math.max(MASTERS_MIN[scenario] ?? 1, drawn.masters),
     // One may be wrong while another one stands still.
     replicas: replicas ?? (scenario === 'strays' ? 3 : drawn.replicas),
     blockMs: random.pick([170, 280, 450]),

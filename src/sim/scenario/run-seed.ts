@@ -8,11 +8,12 @@ import { type BlockBuilder, createBlockBuilder, type StateRoots } from '#sim/cli
 import { createConsensus, DEEP, describe, FORGETFUL, SHALLOW } from '#sim/client/consensus.ts'
 import { createGenesis } from '#sim/client/genesis.ts'
 import { createCluster } from '#sim/cluster/cluster.ts'
+import { drawLying } from '#sim/fault/liar.ts'
 import { createFaultPlan } from '#sim/fault/plan.ts'
 import { probabilitiesOf } from '#sim/fault/probabilities.ts'
 import { createMaintenanceWatch } from '#sim/checker/one-maintenance.ts'
 import { createNetwork } from '#sim/net/network.ts'
-import { operatorProgram } from '#sim/user/operator.ts'
+import { fencingProgram, operatorProgram } from '#sim/user/operator.ts'
 import { userProgram } from '#sim/user/user.ts'
 import { SimProcess } from '#sim/world/process.ts'
 import type { Violation } from '#sim/world/violation.ts'
@@ -79,6 +80,10 @@ export async function runSeed(
   const tries = drawTries(options, sizes, world.random.child('tries'))
   const blocksBefore = drawBlocksBefore(options, tries, world.random.child('attaching'))
   const isAttached = blocksBefore !== undefined
+  const lying =
+    options.scenario === 'liars'
+      ? drawLying(sizes.masters, blocksBefore, world.random.child('lying'))
+      : undefined
   const builder = builderOf(tries === undefined && !isAttached ? 'sham' : 'true')
   const probabilities = probabilitiesOf(options.scenario, world.random.child('scenario'))
   const network = createNetwork(world)
@@ -91,7 +96,7 @@ export async function runSeed(
       reorg,
       split,
       missed: 0.1,
-      finalize: 0.3,
+      finalize: lying?.agree === 1 ? 0 : 0.3,
       depths:
         blocksBefore === undefined ? (isDeep ? DEEP : SHALLOW) : { ...FORGETFUL, firstBlocks: blocksBefore },
     },
@@ -100,7 +105,7 @@ export async function runSeed(
   )
   const horizonBlocks = isDeep ? HORIZON_BLOCKS_DEEP : HORIZON_BLOCKS
   const cluster = createCluster(
-    { ...sizes, tries, horizonBlocks, isAttached },
+    { ...sizes, tries, horizonBlocks, isAttached, lying },
     { world, network, consensus, builder },
   )
   const checkers = createCheckers({ world, network, consensus, cluster }, builder.genesis, options.scenario)
@@ -134,6 +139,12 @@ export async function runSeed(
     })
     return new SimProcess(`operator-${i}`, world, program)
   })
+  let isLiarLeft = lying !== undefined
+  if (lying !== undefined) {
+    const masters = cluster.masters.map(({ process }) => process.name)
+    const program = fencingProgram(lying, { network, masters, fenced: () => (isLiarLeft = false) })
+    operators.push(new SimProcess('operator', world, program))
+  }
   const runUntil = async (untilMs: number): Promise<void> => {
     try {
       await parts.host(() => world.violation() === undefined && world.scheduler.turn(untilMs))
@@ -190,6 +201,8 @@ export async function runSeed(
     faults.heal()
     isOver = true
     consensus.settle(HEALED_BLOCK_MS)
+    await runWhile(() => isLiarLeft, world.scheduler.nowMs(), LIVE_WITHIN_MS)
+    if (isLiarLeft) world.violate('live', 'the master that lies cannot be fenced')
     const highest = consensus.highest()
     const healedMs = world.scheduler.nowMs() + HEALED_BLOCKS * HEALED_BLOCK_MS
     await runUntil(healedMs)

@@ -1,6 +1,7 @@
 /**
  * The operator of one master and its client. It asks for maintenance like `drover maintain`, stalls the
- * client for a while, and returns the lease. If a response is lost, it asks again.
+ * client for a while, and returns the lease. If a response is lost, it asks again. Another operator fences
+ * a master that lies.
  */
 import { proveRequest } from '#door/operator.ts'
 import { messageOf } from '#kernel/fault.ts'
@@ -10,6 +11,8 @@ import { operatorUrl, SECRET } from '#sim/cluster/addresses.ts'
 import { createHttpClient } from '#sim/net/http.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { Life, Program } from '#sim/world/life.ts'
+import { untilStopped } from '#sim/cluster/until-stopped.ts'
+import type { Lying } from '#sim/fault/liar.ts'
 
 export interface OperatorParts {
   readonly network: Network
@@ -66,6 +69,29 @@ export function operatorProgram(parts: OperatorParts): Program {
   }
 }
 
+export function fencingProgram(
+  lying: Lying,
+  {
+    network,
+    masters,
+    fenced,
+  }: { readonly network: Network; readonly masters: readonly string[]; readonly fenced: () => void },
+): Program {
+  return async (life) => {
+    const fence = { master: masters[lying.liar], from: lying.from }
+    await life.clock.sleep(lying.fenceAtMs)
+    for (let turn = 0; !life.signal.aborted; turn++) {
+      const master = masters[turn % masters.length] as string
+      const answer = await send(life, { network, master }, fence, '/fence')
+      if (answer?.status === 200) break
+      fence.from = Number(/give --from (\d+)/.exec(answer?.text ?? '')?.[1] ?? fence.from)
+      await life.clock.sleep(HEARD_EVERY_MS)
+    }
+    fenced()
+    await untilStopped(life.signal)
+  }
+}
+
 /**
  * Tells whether the lease is open on the feed, as far as the master has read. True if the master cannot tell.
  */
@@ -78,11 +104,23 @@ async function isOpen(life: Life, parts: OperatorParts, lease: string): Promise<
 /** Undefined if no answer came. */
 async function ask(
   life: Life,
-  { network, master }: OperatorParts,
+  parts: OperatorParts,
   body: object | undefined,
   query = '',
 ): Promise<Answer | undefined> {
-  const target = `/maintenance${query}`
+  const answer = await send(life, parts, body, `/maintenance${query}`)
+  // A master that has restarted since the challenge refuses the proof, in plain text.
+  return answer === undefined || answer.status === 401
+    ? undefined
+    : { status: answer.status, value: JSON.parse(answer.text) }
+}
+
+async function send(
+  life: Life,
+  { network, master }: Pick<OperatorParts, 'network' | 'master'>,
+  body: object | undefined,
+  target: string,
+): Promise<{ readonly status: number; readonly text: string } | undefined> {
   const method = body === undefined ? 'GET' : 'POST'
   const text = body === undefined ? '' : JSON.stringify(body)
   const http = createHttpClient(life, network)
@@ -100,7 +138,7 @@ async function ask(
     const response = await request({
       authorization: proveRequest(headers['www-authenticate'], SECRET, signed) ?? '',
     })
-    return { status: response.status, value: JSON.parse(fromUtf8(response.body)) as Answer['value'] }
+    return { status: response.status, text: fromUtf8(response.body) }
   } catch (thrown) {
     life.log.debug('no answer', { master, reason: messageOf(thrown) })
     return undefined

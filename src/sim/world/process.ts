@@ -18,6 +18,7 @@ const EXITS: readonly (readonly [process: string, code: string])[] = [
   // The master restarted while records of its last life were still in transit, so its epoch is taken
   // (architecture §4).
   ['master', 'master/duplicate-id'],
+  ['master', 'master/fenced'],
   // The process cannot open its log or create its store, so it has nothing to serve.
   ['feed', 'disk/failed'],
   ['feed', 'disk/full'],

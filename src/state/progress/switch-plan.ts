@@ -15,6 +15,8 @@ export interface SwitchPlan {
   readonly apply: readonly BlockRef[]
   /** Undone blocks whose frames are not needed. */
   readonly dropped: readonly BlockHash[]
+  /** The undone frames from this number on are void. `apply` may have the same blocks, so `undo` is emptied once it is done. */
+  readonly voidFrom?: number | undefined
   /** What was served when it began, and at which position of the feed that was decided. */
   readonly from: Heads
   readonly decidedAt: number

@@ -151,6 +151,8 @@ function describeBody(body: RecordBody, schema: number): string {
       return `ends maintenance ${leaseText(body.lease)}`
     case 'schemaRaise':
       return `raises the schema of the feed to ${schema}`
+    case 'fence':
+      return `fences ${body.master} from block ${body.from}`
     case 'rebase':
       return `goes on at block ${describeBlock(body.base)} after a gap above ${describeBlock(body.after)}`
   }

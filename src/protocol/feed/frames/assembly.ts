@@ -3,7 +3,7 @@
  * block counts.
  */
 import { sameBlock } from '#chain/block/block-ref.ts'
-import { disputed, firstWord } from '#protocol/feed/disputes.ts'
+import { disputed, firstWord } from '#protocol/feed/trust/disputes.ts'
 import type { FeedEffect, WholeFrame } from '#protocol/feed/effects.ts'
 import type { FeedState, ProducerState } from '#protocol/feed/machine-state.ts'
 import type { FramePart } from './records.ts'
@@ -52,7 +52,8 @@ function continues({ unfinished }: ProducerState, part: FramePart): boolean {
 }
 
 function isWanted(state: FeedState, tree: BlockTree, { block }: { block: WholeFrame['block'] }): boolean {
-  return block.number > keptAbove(state.floor.number, state.highest) && !tree.isWhole(block)
+  if (state.dispute !== undefined) return false // the fence that ends it would make the frame void
+  return block.number > keptAbove(state.floor.number, state.highest) && !tree.isWhole(block, state.voidFrom)
 }
 
 function complete(
@@ -63,7 +64,7 @@ function complete(
   named: NonNullable<ProducerState['unfinished']>,
 ): FeedEffect[] {
   // Since the first part, another producer's frame may have become whole, or the block may have become final.
-  if (!isWanted(state, tree, named)) return dropUnfinished(id, producer)
+  if (!isWanted(state, tree, named)) return [...disputed(state, id, named), ...dropUnfinished(id, producer)]
   producer.unfinished = undefined
   const { received: _received, count: _count, ...rest } = named
   const frame: WholeFrame = { ...rest, producer: id }

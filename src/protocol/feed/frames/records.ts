@@ -36,6 +36,10 @@ export type RecordBody =
   | MaintenanceRelease
   | SchemaRaise
   | Rebase
+  | Fence
+
+/** From this schema on a feed may have fences, and a dispute stops its head. */
+export const SCHEMA_OF_FENCES = 2
 
 /** Always the first record of a feed. Later generation records are ignored. */
 export interface Generation {
@@ -85,6 +89,8 @@ export interface Rebase {
   readonly base: BlockRef
   readonly baseHeader: Uint8Array
   readonly living: LivingBase
+  /** As in {@link HeadEvent}. */
+  readonly client?: string
 }
 
 /** Settings that all replicas must share. Fork choice never depends on a local option. */
@@ -117,6 +123,8 @@ export interface HeadEvent {
   readonly finalized?: BlockRef
   /** Blocks whose deltas this producer derived since its last event. */
   readonly checked: readonly Checked[]
+  /** The client that these blocks came from, as in beats. Only on feeds whose masters must agree. */
+  readonly client?: string
   /** When the producer heard of the head, by its own clock. No decision depends on it. */
   readonly heardAtMs?: number
 }
@@ -177,4 +185,12 @@ export interface MaintenanceRelease {
  */
 export interface SchemaRaise {
   readonly kind: 'schemaRaise'
+}
+
+/** An operator shuts a master out, through another master. `trust/fence.ts` has the rules. */
+export interface Fence {
+  readonly kind: 'fence'
+  readonly master: string
+  /** Number of the first block whose frame is void. */
+  readonly from: number
 }

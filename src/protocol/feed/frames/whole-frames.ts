@@ -68,7 +68,12 @@ export class WholeFrames {
   }
   /** The feed goes on at a newer base: no frame so far counts, whole or not. */
   restart(): void {
-    this.#whole.clear()
+    this.keepOnly([])
+  }
+  /** After a fence only the frames of these blocks count. */
+  keepOnly(blocks: readonly BlockRef[]): void {
+    const kept = new Set(blocks.map(({ hash }) => hash))
+    for (const hash of this.#whole.keys()) if (!kept.has(hash)) this.#whole.delete(hash)
     for (const life of this.#lives.values()) life.unfinished = undefined
   }
   /** Updates the cluster's head and the block below which nothing is undone, as decided by fork choice. */

@@ -2,10 +2,11 @@
  * Histories of a feed as text, for tests. A block is written as its number and the name of its branch, `5b`;
  * on the trunk it is `5`. Each command is one record, except `chain` (several) and `life` (none):
  * - `generation P [agree=N] [back] [base=B [safe=B] [final=B]]`: with a base, it is a living one; with `back`, of a client for development
- * - `rebase P after=B base=B [safe=B] [final=B]`
+ * - `rebase P after=B base=B [safe=B] [final=B] [client=C]`
  * - `frame P BLOCK PARENT [PART/OF] [delta=D]`
  * - `chain P FROM TO`
- * - `head P BLOCK [safe=B] [final=B] [checked=B:D]`
+ * - `head P BLOCK [safe=B] [final=B] [checked=B[:D],…] [client=C]`
+ * - `fence P MASTER FROM`
  * - `beat P [PHASE] [client=C]`
  * - `lease P ID [client=C]` and `release P ID`
  * - `raise P SCHEMA`: all other records have schema 1
@@ -19,6 +20,7 @@ import { Fault } from '#kernel/fault.ts'
 import type { FeedEffect } from '#protocol/feed/effects.ts'
 import { createFeedMachine, type FeedMachine } from '#protocol/feed/machine.ts'
 import type { Envelope, FeedRecord, FramePart, Phase, RecordBody } from '#protocol/feed/frames/records.ts'
+import { describeDispute } from '#protocol/feed/trust/disputes.ts'
 
 interface Life {
   readonly epoch: number
@@ -86,26 +88,37 @@ const BODIES: Record<string, (words: readonly string[], producer: string) => Rec
     const [after = '', base = ''] = ['after', 'base'].map((name) => option(words, name))
     return {
       ...{ kind: 'rebase', after: refNamed(after), base: refNamed(base), baseHeader: new Uint8Array() },
+      ...clientIn(words),
       living: { chainConfig: '{}', hashesBelow: new Uint8Array(), ...marksIn(words) },
     }
   },
   frame: frameOf,
   head(words) {
-    const checked = option(words, 'checked')
-    const [block = '', delta = ''] = checked?.split(':') ?? []
+    const checked = (option(words, 'checked')?.split(',') ?? []).map((text) => text.split(':'))
     return {
       kind: 'headEvent',
       head: refNamed(words[0] ?? ''),
       ...marksIn(words),
-      checked: checked ? [{ block: refNamed(block), deltaHash: hashOf(delta), level: 'root' }] : [],
+      ...clientIn(words),
+      checked: checked.map(([block = '', delta = 'd']) => ({
+        block: refNamed(block),
+        deltaHash: hashOf(delta),
+        level: 'root',
+      })),
     }
   },
   beat: beatOf,
+  fence: ([master = '', from]) => ({ kind: 'fence', master, from: Number(from) }),
   lease: ([id = '', ...words]) => ({
     ...{ kind: 'maintenanceLease', lease: BigInt(id), client: option(words, 'client') ?? 'c' },
     ...{ reason: 'compaction', others: 1, alarmAfterMs: 60_000, override: false },
   }),
   release: ([id = '']) => ({ kind: 'maintenanceRelease', lease: BigInt(id) }),
+}
+
+function clientIn(words: readonly string[]): { client?: string } {
+  const client = option(words, 'client')
+  return client === undefined ? {} : { client }
 }
 
 function marksIn(words: readonly string[]): { safe?: BlockRef; finalized?: BlockRef } {
@@ -179,6 +192,8 @@ export function converse(commands: readonly string[], machine: FeedMachine = cre
     const floor = heads.floor.hash === heads.finalized.hash ? '' : ` floor ${nameOf(heads.floor)}`
     output.push(`now head ${head} safe ${safe} finalized ${finalized}${floor} leader ${leader}`)
   }
+  const dispute = machine.dispute()
+  if (dispute !== undefined) output.push(describeDispute(dispute))
   return output.join('\n')
 }
 
@@ -202,6 +217,8 @@ function print(effect: FeedEffect): string {
       return `side dropped ${names(effect.blocks)}`
     case 'rebased':
       return `begun again at ${nameOf(effect.rebase.base)}`
+    case 'fenced':
+      return `fenced ${effect.master} from ${effect.from}  void ${names(effect.blocks)}`
     case 'alarm':
       return `ALARM ${effect.alarm.code} ${effect.alarm.producer}`
   }

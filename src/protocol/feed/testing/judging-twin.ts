@@ -4,7 +4,14 @@
  * no effects.
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
-import type { FeedRecord, FramePart, HeadEvent, Rebase } from '#protocol/feed/frames/records.ts'
+import type {
+  Checked,
+  FeedRecord,
+  Fence,
+  FramePart,
+  HeadEvent,
+  Rebase,
+} from '#protocol/feed/frames/records.ts'
 
 export interface Decided {
   head: BlockRef
@@ -14,8 +21,19 @@ export interface Decided {
   leader: string | undefined
 }
 
-/** With the highest number that the head has had. */
-type Deciding = Decided & { top: number; readonly goesBack: boolean }
+interface Deciding extends Decided {
+  /** The highest number that the head has had. */
+  top: number
+  readonly goesBack: boolean
+  readonly agree: number
+  /** From the base up to the head. */
+  chain: readonly BlockRef[]
+  /** The frames that the last fence has left. */
+  kept: readonly FramePart[]
+  /** The head has a void frame. */
+  isVoid: boolean
+  dispute: { readonly block: BlockRef; readonly by: string } | undefined
+}
 
 type Placed<Body> = FeedRecord & { readonly position: number; readonly body: Body }
 
@@ -36,15 +54,21 @@ export function decideSlowly(records: readonly FeedRecord[]): Decided {
     leader: undefined,
     top: base.number,
     goesBack: settings.goesBack === true,
+    ...{ agree: settings.agree, chain: [base], kept: [], isVoid: false, dispute: undefined },
   }
-  const decided: Decided[] = [{ ...now }]
+  const proposed = new Map<string, Rebase>()
+  const fences: Fence[] = []
   for (let end = 2; end <= records.length; end++) {
-    const all = aliveOf(records.slice(0, end))
+    const all = aliveOf(records.slice(0, end)).filter(
+      ({ producer }) => !fences.some(({ master }) => master === producer),
+    )
+    const knowsFences = records.slice(0, end).some(({ schema }) => schema >= 2)
     const record = all.find(({ position }) => position === end - 1)
     if (
       record?.body.kind === 'rebase' &&
       living !== undefined &&
-      isToCount(now, record.producer, record.body, all)
+      isToCount(now, record.producer, record.body, all) &&
+      hasVotes(now, record as Placed<Rebase>, proposed)
     ) {
       ;({ base } = record.body)
       voidTo = record.position
@@ -52,10 +76,19 @@ export function decideSlowly(records: readonly FeedRecord[]): Decided {
     }
     const alive = all.filter(({ body, position }) => position > voidTo || body.kind === 'beat')
     const before = alive.filter(({ position }) => position < end - 1)
-    if (record !== undefined) decide(now, base, alive, before, record)
-    decided.push({ ...now })
+    if (record?.body.kind === 'fence') {
+      const { master, from } = record.body
+      if (!knowsFences || fences.some((each) => each.master === master && each.from <= from)) continue
+      fence(now, record.body, alive)
+      fences.push(record.body)
+      proposed.delete(master)
+      voidTo = record.position
+    } else if (record !== undefined) {
+      if (knowsFences && (!now.goesBack || now.agree > 1)) compare(now, record, alive)
+      if (now.dispute === undefined) decide(now, base, alive, before, record)
+    }
   }
-  return decided.at(-1) as Decided
+  return now
 }
 
 /**
@@ -74,14 +107,82 @@ function aliveOf(records: readonly FeedRecord[]): Placed<FeedRecord['body']>[] {
 }
 
 /** The head is still the one before the gap, and no other master serves that is not silent. */
-function isToCount({ head, top }: Deciding, own: string, { after, base }: Rebase, alive: Alive): boolean {
+function isToCount(
+  { head, top, agree, dispute }: Deciding,
+  own: string,
+  { after, base }: Rebase,
+  alive: Alive,
+): boolean {
   const servesBeside = (id: string): boolean => {
     const records = alive.filter(({ producer }) => producer === id)
     const beats = records.flatMap(({ body }) => (body.kind === 'beat' ? [body] : []))
     return beats.at(-1)?.phase === 'serving' && !isSilent(id, alive)
   }
   const others = new Set(alive.map(({ producer }) => producer).filter((id) => id !== own))
-  return sameBlock(after, head) && base.number > top && ![...others].some(servesBeside)
+  return (
+    sameBlock(after, head) &&
+    base.number > top &&
+    [...others].filter(servesBeside).length < agree &&
+    dispute === undefined
+  )
+}
+
+function hasVotes(
+  { agree }: Deciding,
+  { producer, body }: Placed<Rebase>,
+  proposed: Map<string, Rebase>,
+): boolean {
+  if (body.client === undefined) return agree === 1
+  proposed.set(producer, body)
+  const same = [...proposed.values()].filter(
+    ({ after, base }) => sameBlock(after, body.after) && sameBlock(base, body.base),
+  )
+  return new Set(same.map(({ client }) => client)).size >= agree
+}
+
+function fence(now: Deciding, { master, from }: Fence, alive: Alive): void {
+  const frames = now.isVoid ? now.kept : [...now.kept, ...wholeFrames(alive)]
+  const sound = now.chain.slice(1).filter(({ number }) => number < from || number <= now.floor.number)
+  now.kept = sound.flatMap((block) => frames.find((frame) => sameBlock(frame.block, block)) ?? [])
+  now.isVoid = now.kept.length < now.chain.length - 1
+  if (now.leader === master) now.leader = undefined
+  if (now.dispute?.by === master || !now.kept.some(({ block }) => block.hash === now.dispute?.block.hash))
+    now.dispute = undefined
+}
+
+/** A dispute is about a block that is on the chain, or can still join it. */
+function compare(now: Deciding, { producer, body }: Alive[number], alive: Alive): void {
+  const frames = [...now.kept, ...wholeFrames(alive)]
+  const completes = wholeFrames(alive).length > wholeFrames(alive.slice(0, -1)).length
+  const isNamed = body.kind === 'framePart' && (body.index === 0 || completes)
+  const said: readonly Checked[] = body.kind === 'headEvent' ? body.checked : isNamed ? [body] : []
+  for (const { block, deltaHash } of said) {
+    const matters =
+      block.number > now.floor.number || now.chain.slice(1).some((each) => sameBlock(each, block))
+    const first = frames.find((frame) => sameBlock(frame.block, block))
+    if (matters && first !== undefined && first.deltaHash !== deltaHash)
+      now.dispute ??= { block, by: producer }
+  }
+}
+
+/** The first frame of each block, if enough masters and clients have confirmed it since it was whole. */
+function agreedFrames({ agree, kept }: Deciding, alive: Alive): FramePart[] {
+  const frames = wholeFrames(alive)
+  const isAgreed = (frame: (typeof frames)[number]): boolean => {
+    const [masters, clients] = [new Set<string>(), new Set<string>()]
+    for (const { body, producer, position } of alive) {
+      if (body.kind !== 'headEvent' || body.client === undefined || position < frame.position) continue
+      const confirms = body.checked.some(
+        ({ block, deltaHash }) => sameBlock(block, frame.block) && deltaHash === frame.deltaHash,
+      )
+      if (!confirms || masters.has(producer) || clients.has(body.client)) continue
+      masters.add(producer)
+      clients.add(body.client)
+    }
+    return masters.size >= agree
+  }
+  const firsts = frames.filter((frame) => frames.find(({ block }) => sameBlock(block, frame.block)) === frame)
+  return [...kept, ...(agree === 1 ? firsts : firsts.filter(isAgreed))]
 }
 
 function rebase(now: Deciding, { base, living }: Rebase): void {
@@ -93,13 +194,14 @@ function rebase(now: Deciding, { base, living }: Rebase): void {
   now.finalized = highest(marks.slice(0, 2))
   now.safe = highest([now.finalized, ...marks.slice(2)])
   Object.assign(now, { head: base, floor: base, top: base.number, leader: undefined })
+  Object.assign(now, { chain: [base], kept: [], isVoid: false })
 }
 
 type Alive = readonly Placed<FeedRecord['body']>[]
 
 function decide(now: Deciding, base: BlockRef, alive: Alive, before: Alive, record: Alive[number]): void {
-  const frames = wholeFrames(alive)
-  const framesBefore = wholeFrames(before)
+  const frames = agreedFrames(now, alive)
+  const framesBefore = agreedFrames(now, before)
   const isReady = (event: Placed<HeadEvent>): boolean => {
     if (event === record) return true
     if (record.body.kind === 'beat') return event.producer === record.producer
@@ -107,8 +209,7 @@ function decide(now: Deciding, base: BlockRef, alive: Alive, before: Alive, reco
   }
   for (const event of newestEvents(alive).filter(isReady)) {
     const path = chainOf(event.body.head, base, frames)
-    const old = chainOf(now.head, base, frames)
-    if (path !== undefined && old !== undefined) judgeSlowly(now, event, path, old, alive)
+    if (path !== undefined) judgeSlowly(now, event, path, now.chain, alive)
   }
 }
 
@@ -137,7 +238,7 @@ function chainOf(block: BlockRef, base: BlockRef, frames: readonly FramePart[]):
  * Whole frames, in the order of their last parts. All parts must follow each other in the same epoch of one
  * producer.
  */
-function wholeFrames(alive: Alive): FramePart[] {
+function wholeFrames(alive: Alive): (FramePart & { readonly position: number })[] {
   return alive.flatMap(({ body, producer, epoch, position }) => {
     if (body.kind !== 'framePart' || body.index !== body.count - 1) return []
     const parts = alive.filter(
@@ -149,7 +250,7 @@ function wholeFrames(alive: Alive): FramePart[] {
     )
     const own = parts.slice(-body.count).map((each) => each.body)
     const follow = own.every((each, index) => each.index === index && each.frameDigest === body.frameDigest)
-    return follow && own.length === body.count ? [own[0] as FramePart] : []
+    return follow && own.length === body.count ? [{ ...(own[0] as FramePart), position }] : []
   })
 }
 
@@ -166,13 +267,15 @@ function judgeSlowly(
     block.number < (base as BlockRef).number || chain.some((each) => sameBlock(each, block))
   const isKnown = on(old, event.head)
   if (!isKnown && !on(path, now.floor)) return // 1
-  let chain = old
-  if (isKnown ? isSetBack() : moves()) {
+  if (now.isVoid && event.head.number < now.head.number) return
+  if (now.isVoid || (isKnown ? isSetBack() : moves())) {
+    now.isVoid = false
     now.head = event.head
     now.leader = producer
     now.top = Math.max(now.top, event.head.number)
-    chain = path
+    now.chain = path
   }
+  const { chain } = now
   const { safe, finalized } = event
   if (finalized && on(chain, finalized) && finalized.number > now.finalized.number) now.finalized = finalized
   if (!on(chain, now.safe)) now.safe = safe && on(chain, safe) ? safe : now.finalized

@@ -107,7 +107,7 @@ export interface RunParts extends BodyParts {
   readonly snapshots: SharedSnapshots
   readonly methods: Methods
   readonly metrics: AnswerMetrics
-  readonly cache: ResultCache
+  readonly cacheAt: (snapshot: Snapshot) => ResultCache
   readonly gasMax: bigint
   readonly timeMaxMs: number
   readonly lane: Lane
@@ -118,7 +118,6 @@ export class Run implements AnswerContext {
   snapshot: Snapshot
   readonly head: HeadContext
   readonly config: ChainConfig
-  readonly cache: ResultCache
   readonly gasMax: bigint
   readonly timeMaxMs: number
   readonly leave: AnswerContext['leave']
@@ -152,7 +151,6 @@ export class Run implements AnswerContext {
     this.snapshot = snapshot
     this.head = head
     this.config = parts.config
-    this.cache = parts.cache
     this.gasMax = parts.gasMax
     this.timeMaxMs = parts.timeMaxMs
     this.leave = parts.aside && leave
@@ -164,6 +162,10 @@ export class Run implements AnswerContext {
     this.#sliceEndsMs = this.#nowMs + SLICE_MS_MAX
     this.#snapshotEndsMs = this.#nowMs + SNAPSHOT_MS_MAX
     this.#endsMs = this.#nowMs + BODY_TIME_FACTOR * parts.timeMaxMs
+  }
+
+  get cache(): ResultCache {
+    return this.#parts.cacheAt(this.snapshot)
   }
 
   get announcedNumber(): number {

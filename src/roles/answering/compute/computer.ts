@@ -32,6 +32,7 @@ import { createMethods } from '#roles/answering/methods/methods.ts'
 import { createResultCache } from '#roles/answering/view/result-cache.ts'
 import { bindRenewed } from '#roles/answering/view/renewed-snapshot.ts'
 import { assert } from '#kernel/assert.ts'
+import { emptiedAfterFences } from '#roles/answering/view/frame-trust.ts'
 
 /**
  * A low priority is not enough: Linux may leave a running thread on its core until the next tick, up to 4 ms. A light
@@ -63,7 +64,7 @@ export function startComputer(options: CallOptions, parts: ComputerParts): void 
   const config = parts.config ?? storedConfig(() => store?.identity())
   const methods = parts.methods ?? createMethods(options.clientVersion)
   const metrics = declareAnswerMetrics(parts.meter)
-  const cache = createResultCache(answeringLimits.heavyCacheBytesMax.value, parts.meter)
+  const cacheAt = emptiedAfterFences(createResultCache(answeringLimits.heavyCacheBytesMax.value, parts.meter))
   const gasMax = BigInt(options.callGasMax)
   const timeMaxMs = options.callTimeMaxMs
   let store: Store | undefined
@@ -79,7 +80,7 @@ export function startComputer(options: CallOptions, parts: ComputerParts): void 
     try {
       const context: AnswerContext = {
         ...{ snapshot: view.snapshot, head, announcedNumber: board.announcedNumber(), config },
-        ...{ cache, gasMax, timeMaxMs, paging: call.paging, missed: parts.missed },
+        ...{ cache: cacheAt(view.snapshot), gasMax, timeMaxMs, paging: call.paging, missed: parts.missed },
         nowMs: clock.nowMs,
         pace() {
           const nowMs = clock.nowMs()

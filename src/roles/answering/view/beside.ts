@@ -11,6 +11,7 @@ import type { Snapshot } from '#state/snapshot.ts'
 import { decodeFrame } from '#wire/frame.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 import type { ResultCache } from './result-cache.ts'
+import { unagreedIn } from './frame-trust.ts'
 
 const BLOCKS_MAX = answeringLimits.branchBlocksMax.value
 
@@ -21,12 +22,14 @@ export interface Branch {
 
 /**
  * The branch that ends in this block. Undefined where it is not kept, or not below the head that is served: a block that is on its way is
- * not served before its time.
+ * not served before its time. Neither is a branch that too few masters have confirmed.
  */
 export function branchTo(hash: BlockHash, served: BlockRef, reads: Reads): Branch | undefined {
   const frames = framesTo(hash, served.number, reads)
   const last = frames?.at(-1)
   if (frames === undefined || last === undefined) return undefined
+  const unagreed = unagreedIn(reads.snapshot)
+  if (frames.some(({ block }) => unagreed.has(block.header.hash))) return undefined
   return { snapshot: branchSnapshot(reads.snapshot, frames, reads.pace), head: refOf(last.block.header) }
 }
 

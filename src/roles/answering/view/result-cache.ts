@@ -13,6 +13,7 @@ export interface ResultCache {
   get<T extends Keepable>(key: string, make: () => T | undefined): T | undefined
   /** The same for an answer, whose bytes may be lent where they are not kept. */
   encoded(key: string, make: () => EncodedResult | undefined): EncodedResult | undefined
+  clear(): void
 }
 
 /** Of an entry beside its bytes. */
@@ -51,6 +52,11 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
     return found
   }
   return {
+    clear() {
+      entries.clear()
+      bytes = 0
+      held.set(bytes)
+    },
     get<T extends Keepable>(key: string, make: () => T | undefined): T | undefined {
       const found = find(key)
       if (found !== undefined) return found as T

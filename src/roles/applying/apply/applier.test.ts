@@ -37,6 +37,9 @@ import {
   word,
 } from '#roles/applying/testing/feed.ts'
 import { allRows, plansOf, tell } from '#roles/applying/testing/history.ts'
+import { toHex } from '#kernel/bytes.ts'
+import { branchTo } from '#roles/answering/view/beside.ts'
+import { createResultCache } from '#roles/answering/view/result-cache.ts'
 
 const options: ApplierOptions = {
   horizon: { kind: 'blocks', blocks: 128 },
@@ -444,4 +447,29 @@ test('a feed of another genesis, a feed that was replaced or is cut short, are r
   await feed.say('m1', beatAt(refOf(genesis.header)), beatAt(refOf(genesis.header)))
   await feed.log.trim(records.length + 1)
   await assert.rejects(open(feed.log), { code: 'feed/too-old' })
+})
+
+test('a block that two clients confirm is verified as agreed, and one that they do not cannot be read by its hash', async () => {
+  const feed = new Feed()
+  await feed.begin(2)
+  const [first, sibling] = [feed.block(undefined, 'a', 1), feed.block(undefined, 'b', 2)]
+  const vote = (client: string, frame: Frame): Promise<void> => {
+    const checked = [{ block: refAt(frame), deltaHash: toHex(frame.deltaHash), level: frame.level }]
+    return feed.say(client, ...partsOf(frame), { kind: 'headEvent', head: refAt(frame), checked, client })
+  }
+  await vote('m3', sibling)
+  await vote('m1', first)
+  await vote('m2', first)
+  for (const [prove, verified] of [
+    ['agreed', 1],
+    ['root', 0],
+  ] as const) {
+    const one = await replica(feed, undefined, { prove })
+    await one.take()
+    one.see((snapshot) => {
+      assert.deepEqual([snapshot.heads.head, snapshot.heads.verified.number], [refAt(first), verified])
+      const reads = { snapshot, cache: createResultCache(0, one.meter), pace: () => {} }
+      assert.equal(branchTo(refAt(sibling).hash, refAt(first), reads), undefined)
+    })
+  }
 })

@@ -5,10 +5,11 @@
  * that is too large for one transaction is written as a plan first, and made in several, while nothing is served (switch-plan.ts). What
  * decides nothing is not written at all: after a restart those records are read again and say the same. A transaction that fails changes
  * nothing here either, and can be tried again. It never decides anything itself: a decision with a frame that fails its checks stops it.
+ * A stopped applier reads on without writing, as long as a fence can still make that frame void.
  */
-import { type HeadChange, type HeadMove, MOVE_BLOCKS_MAX, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
+import type { HeadMove } from '#chain/block/head-move.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { Frame, Level } from '#chain/block/frame.ts'
+import { type Frame, isProven, type Level } from '#chain/block/frame.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { assert } from '#kernel/assert.ts'
 import type { Clock } from '#ports/clock.ts'
@@ -16,8 +17,8 @@ import type { Compress } from '#ports/compress.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Horizon } from '#ports/options.ts'
 import type { LogRecord } from '#ports/record-log/record-log.ts'
-import type { FeedEffect } from '#protocol/feed/effects.ts'
-import type { FeedMachine } from '#protocol/feed/machine.ts'
+import type { Dispute, FeedEffect } from '#protocol/feed/effects.ts'
+import type { FeedHeads, FeedMachine } from '#protocol/feed/machine.ts'
 import type { RecordBody } from '#protocol/feed/frames/records.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Heads } from '#state/identity.ts'
@@ -37,10 +38,13 @@ import type { SideShelf } from './side-shelf.ts'
 import type { StartingPoint } from './starting-point.ts'
 import { tellSwitch } from '#roles/applying/switch/switch-log.ts'
 import { type Restart, restartAfter, restartStore } from '#roles/applying/switch/restart.ts'
-import { type Switched, switchBlocks } from '#roles/applying/switch/store-switch.ts'
-import { putPlan, removePlan } from '#state/progress/switch-plan.ts'
+import { type Blocks, type Switched, switchBlocks } from '#roles/applying/switch/store-switch.ts'
+import { putPlan, removePlan, type SwitchPlan } from '#state/progress/switch-plan.ts'
 import { Tidying } from './tidying.ts'
 import { WholeFrames } from './whole-frames.ts'
+import { UntoldMoves } from '#roles/applying/switch/untold-moves.ts'
+import { keptAbove } from '#protocol/feed/tree.ts'
+import { Fault } from '#kernel/fault.ts'
 
 /** Of one transaction. */
 const BLOCKS_PER_COMMIT_MAX = applyingLimits.commitBlocksMax.value
@@ -94,13 +98,13 @@ export class Applier {
   #pending = new PendingSwitch()
   #pendingRows = 0
   /** `pending` is written as a plan, and made in part. */
-  #isPlanned = false
+  #plan: SwitchPlan | undefined
   #marksMoved = false
   /** Heads for the next `moved`. */
   #decided: HeadContext[] = []
   /** Moves for the next `moved`. Those to a head that is held back wait with it. */
-  #moves: HeadMove[] = []
-  #halted: string | undefined
+  readonly #moves = new UntoldMoves()
+  #halted: { readonly number: number; readonly why: string } | undefined
   /** The feed has gone on at a newer base. */
   #restart: Restart | undefined
   #isOver = false
@@ -119,7 +123,7 @@ export class Applier {
     this.#heads = standing.heads
     this.#tidying = new Tidying(options.horizon, parts)
     if (standing.plan !== undefined) this.#pending = PendingSwitch.of(standing.plan)
-    this.#isPlanned = standing.plan !== undefined
+    this.#plan = standing.plan
     this.#hold = new ReorgHold(parts.clock)
     this.#tellAlarm = createAlarmLog(parts)
   }
@@ -130,7 +134,16 @@ export class Applier {
   }
   /** Why nothing is applied any more, if so. */
   halted(): string | undefined {
-    return this.#halted
+    return this.#halted?.why
+  }
+  /** No fence can replace the bad frame any more, so records are not taken. */
+  isHaltedForGood(): boolean {
+    if (this.#halted === undefined) return false
+    const { floor, head } = this.#decidedHeads()
+    return this.#halted.number <= keptAbove(floor.number, head.number)
+  }
+  dispute(): Dispute | undefined {
+    return this.#machine.dispute()
   }
   /** The store has begun again at a newer base: another applier goes on, from where the store stands now. */
   isOver(): boolean {
@@ -138,7 +151,7 @@ export class Applier {
   }
   /** While a lower head is held back: milliseconds until `flush` should be called, whatever comes from the feed. */
   heldForMs(): number | undefined {
-    return this.#hold.isHolding() ? this.#holdMs() : undefined
+    return this.#hold.isHolding() && !this.#isStopped() ? this.#holdMs() : undefined
   }
 
   /** Takes records as they come from the log, and commits what they decide; of a batch that failed half way, the rest. */
@@ -158,8 +171,10 @@ export class Applier {
     for (const { position, bytes } of records) {
       if (position < this.#position) continue
       // With a bad frame about, each decision is written by itself: the store stops at the last one before it.
-      if (this.#shelf.hasRefused() || this.#isFull()) this.flush()
-      if (this.#halted !== undefined) return
+      // A trie finds a bad frame only when it is applied.
+      const isToProve = !this.#pending.isEmpty() && this.#parts.store.keepsTrie()
+      if (isToProve || this.#shelf.hasRefused() || this.#isFull()) this.flush()
+      if (this.isHaltedForGood()) return
       assert(position === this.#position, 'records are taken in order, without gaps')
       this.#step(position, bytes)
       if (this.#restart !== undefined) return
@@ -172,20 +187,16 @@ export class Applier {
     this.#finishSwitch()
     const decided = this.#decided
     this.#decided = []
-    if (this.#halted !== undefined || this.#isHeld()) return // no gateway is told of a head that is held back
+    if (this.#isStopped() || this.#isHeld()) return // no gateway is told of a head that is held back
     const bad = this.#pending.apply.find(({ hash }) => this.#shelf.whyRefused(hash) !== undefined)
-    if (bad !== undefined) {
-      this.#halt(bad)
-      return
-    }
+    if (bad !== undefined) return this.#halt(bad)
     const isDecided = !this.#pending.isEmpty() || this.#marksMoved
     if (isDecided || this.#isMuchUnwritten()) this.#write()
+    if (this.#isStopped()) return
     const { board, metrics, moved } = this.#parts
     board.setApplied(this.#position)
     metrics.position.set(this.#position)
-    const moves = this.#moves
-    this.#moves = []
-    moved(decided, moves)
+    moved(decided, this.#moves.take())
   }
 
   /** Milliseconds until `tidy` should be called. */
@@ -194,7 +205,7 @@ export class Applier {
   }
   /** One small step of what can wait (tidying.ts). To be called when no record waits. True while there is more to do. */
   tidy(): boolean {
-    assert(!this.#isPlanned, 'nothing is tidied in the middle of a switch')
+    assert(this.#plan === undefined, 'nothing is tidied in the middle of a switch')
     return this.#tidying.step((change) => this.#commit(change))
   }
 
@@ -232,11 +243,14 @@ export class Applier {
         this.#shelf.dropParts(effect.producer)
         return
       case 'frameWhole':
-        this.#frames.keep(effect.frame)
+        // The fence that ends a halt makes this frame void.
+        if (this.#halted && effect.frame.block.number >= this.#halted.number)
+          this.#shelf.dropParts(effect.frame.producer)
+        else this.#frames.keep(effect.frame)
         return
       case 'headMoved':
-        this.#pending.move(effect.undo, effect.apply)
-        this.#keepMove(position, { join: effect.join, removed: effect.undo, added: effect.apply })
+        this.#pending.move(effect.undo, effect.apply, effect.voidFrom)
+        this.#moves.keep(position, effect)
         for (const block of [...effect.undo, ...effect.apply])
           this.#pendingRows += rowsOf(this.#frames.decoded(block))
         this.#decidedAt = position
@@ -248,6 +262,8 @@ export class Applier {
       case 'sideDropped':
         this.#pending.drop(effect.blocks)
         return
+      case 'fenced':
+        return this.#takeFence(effect)
       case 'alarm':
         this.#tellAlarm(effect.alarm)
         return
@@ -256,12 +272,22 @@ export class Applier {
     }
   }
 
-  #keepMove(position: number, change: HeadChange): void {
-    const isLong = change.removed.length + change.added.length > MOVE_BLOCKS_MAX
-    this.#moves.push({ position, change: isLong ? 'cut' : change })
-    if (this.#moves.length > MOVES_KEPT_MAX) this.#moves.shift()
+  #takeFence({ master, from, blocks }: Extract<FeedEffect, { kind: 'fenced' }>): void {
+    this.#parts.log.warn('a master is fenced: frames of other masters replace those from this block on', {
+      master,
+      from,
+    })
+    this.#shelf.discard(blocks)
+    this.#pending.fenced()
+    this.#marksMoved = true // so that the void frames leave the store now
+    if (this.#halted && from <= this.#halted.number) this.#halted = undefined
   }
 
+  /** The next commit would need a frame that is bad or void. */
+  #isStopped(): boolean {
+    const voidFrom = this.#machine.voidFrom() ?? Number.POSITIVE_INFINITY
+    return this.#halted !== undefined || (this.#pending.apply.at(-1)?.number ?? 0) >= voidFrom
+  }
   #holdMs(): number {
     if (this.#machine.goesBack()) return 0 // the user is waiting for it
     return this.#hold.waitMs(this.#heads.head.number, this.#decidedHeads().head.number)
@@ -272,7 +298,7 @@ export class Applier {
     if (isHeld && !wasHolding) this.#parts.metrics.held.add(1)
     return isHeld
   }
-  #decidedHeads(): Omit<Heads, 'verified'> {
+  #decidedHeads(): FeedHeads {
     const heads = this.#machine.heads()
     assert(heads !== undefined, 'an applier begins after the generation record')
     return heads
@@ -293,7 +319,7 @@ export class Applier {
 
   #halt({ hash, number }: BlockRef): void {
     const why = this.#shelf.whyRefused(hash) ?? ''
-    this.#halted = `block ${number} ${hash} failed its checks: ${why}`
+    this.#halted = { number, why: `block ${number} ${hash} failed its checks: ${why}` }
   }
 
   /** In one transaction; or, where that would be too large, in several. */
@@ -301,6 +327,10 @@ export class Applier {
     try {
       this.#writeAtOnce()
     } catch (thrown) {
+      if (thrown instanceof Fault && thrown.code === 'store/state-root') {
+        this.#halted = { number: Number(thrown.detail['number']), why: thrown.message }
+        return
+      }
       if (!(thrown instanceof TooLarge)) throw thrown
       this.#writePlan()
       this.#finishSwitch()
@@ -313,7 +343,7 @@ export class Applier {
     const { head, safe, finalized } = this.#decidedHeads()
     let { verified } = this.#heads
     this.#commit((writer) => {
-      const switched = this.#switch(writer)
+      const switched = this.#switch(writer, this.#pending.blocks())
       if (!switched.isDone) throw new TooLarge()
       verified = switched.verified
       this.#shelf.write(writer, this.#pending.gone())
@@ -327,38 +357,43 @@ export class Applier {
   #writePlan(): void {
     const { log, moved } = this.#parts
     const { safe, finalized } = this.#decidedHeads()
-    const blocks = this.#pending.blocks()
+    const plan = { ...this.#pending.blocks(), from: this.#heads, decidedAt: this.#servedAt }
     const gone = this.#pending.goneBefore()
     log.info('a switch is too large for one transaction: nothing is served until it is made', {
-      undo: blocks.undo.length,
-      apply: blocks.apply.length,
+      undo: plan.undo.length,
+      apply: plan.apply.length,
     })
     this.#commit((writer) => {
       this.#shelf.write(writer, gone)
-      putPlan(writer, { ...blocks, from: this.#heads, decidedAt: this.#servedAt })
+      putPlan(writer, plan)
       writer.setMarks({ safe, finalized, verified: this.#heads.verified })
       this.#writeFeedState(writer)
     })
     this.#shelf.written(gone)
-    this.#isPlanned = true
+    this.#plan = plan
     moved([], [])
   }
 
   /** Makes the planned switch, if there is one, to its end. */
   #finishSwitch(): void {
-    while (this.#isPlanned) {
+    while (this.#plan !== undefined) {
+      let plan = this.#plan
       const { head, safe, finalized } = this.#decidedHeads()
       let { verified } = this.#heads
       let isDone = false
       this.#commit((writer) => {
-        ;({ verified, isDone } = this.#switch(writer))
+        const made = this.#switch(writer, plan)
+        ;({ verified, isDone } = made)
         writer.setMarks({ safe, finalized, verified })
         if (isDone) removePlan(writer)
+        else if (made.plan !== plan) {
+          plan = { ...made.plan, from: plan.from, decidedAt: plan.decidedAt }
+          putPlan(writer, plan)
+        }
       })
       this.#heads = { ...this.#heads, verified }
-      if (!isDone) continue
-      this.#isPlanned = false
-      this.#written({ head, safe, finalized, verified })
+      this.#plan = isDone ? undefined : plan
+      if (isDone) this.#written({ head, safe, finalized, verified })
     }
   }
 
@@ -375,10 +410,11 @@ export class Applier {
     return rowsMaxOf(this.#options.commitRowsMax ?? ROWS_PER_COMMIT_MAX, this.#parts.store.keepsTrie())
   }
 
-  #switch(writer: StoreWriter): Switched {
+  #switch(writer: StoreWriter, blocks: Blocks): Switched {
     const frameOf = (block: BlockRef): Frame => this.#frames.read(block, writer)
-    const parts = { compress: this.#parts.compress, prove: this.#options.prove, frameOf }
-    const made = switchBlocks(writer, this.#pending.blocks(), this.#heads.verified, this.#rowsMax(), parts)
+    const isEnough = (level: Level): boolean => isProven(level, this.#options.prove, this.#machine.agree())
+    const parts = { compress: this.#parts.compress, isProven: isEnough, frameOf }
+    const made = switchBlocks(writer, blocks, this.#heads.verified, this.#rowsMax(), parts)
     const { head } = this.#decidedHeads()
     assert(!made.isDone || writer.head().hash === head.hash, 'the store follows the machine')
     return made

@@ -262,11 +262,7 @@ test('with a state trie blocks are taken many at once too; where their root is a
     if (wrong === undefined) {
       assert.equal((await life).halted(), undefined)
       assert.ok(transactions < BLOCKS, `${transactions} transactions`)
-    } else
-      await assert.rejects(life, {
-        code: 'store/state-root',
-        message: new RegExp(`block ${last.number + 1} `),
-      })
+    } else assert.match((await life).halted() ?? '', new RegExp(`state after block ${last.number + 1} `))
     const snapshot = openStore(kv, { compress: stored }).snapshot()
     snapshot.release()
     assert.deepEqual(snapshot.heads.head, refOf(last))

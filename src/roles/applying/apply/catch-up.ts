@@ -6,7 +6,7 @@
  * then the same blocks, or more, are taken again.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { LEVELS } from '#chain/block/frame.ts'
+import { isProven } from '#chain/block/frame.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { assert } from '#kernel/assert.ts'
 import { Fault } from '#kernel/fault.ts'
@@ -268,6 +268,9 @@ class Taking {
       case 'sideDropped':
         for (const { hash } of effect.blocks) this.#frames.delete(hash)
         return this.#pending.drop(effect.blocks)
+      case 'fenced':
+        for (const { hash } of effect.blocks) this.#frames.delete(hash)
+        return shelf.discard(effect.blocks)
       case 'alarm':
         return this.#tellAlarm(effect.alarm)
       case 'marksMoved': // read from the machine at the end
@@ -287,7 +290,8 @@ class Taking {
       if (rows === undefined) return this.#giveUp(block)
       const isNext = this.#verified.hash === this.#bulk.last().hash
       this.#bulk.add(rows)
-      if (isNext && LEVELS.indexOf(rows.level) >= LEVELS.indexOf(this.#options.prove)) this.#verified = block
+      if (isNext && isProven(rows.level, this.#options.prove, this.#standing.machine.agree()))
+        this.#verified = block
       this.#taken.add(block.hash)
       this.#standing.shelf.forget(block.hash)
       this.#frames.delete(block.hash)

@@ -19,6 +19,7 @@ import { createFeedHealth } from './feed-health.ts'
 import { catchUp } from './catch-up.ts'
 import type { StartReader } from '#roles/applying/read-ahead/ready-frame.ts'
 import { matchFeed, type StartingPoint, startingPointOf } from './starting-point.ts'
+import { describeDispute } from '#protocol/feed/trust/disputes.ts'
 
 const RECONNECT_MS_MIN = 100
 const RECONNECT_MS_MAX = 5_000
@@ -163,11 +164,8 @@ async function consume(
       const isEndFar = !board.isReady() && applier.position() + records.length < board.feedEnd()
       await whenRoom(() => (isEndFar ? applier.gather(records) : applier.take(records)), parts, signal)
       if (applier.isOver()) return
-      const halted = applier.halted()
-      if (halted !== undefined) {
-        conditions.set('replica/bad-frame', true, { reason: halted })
-        return await aborted(signal)
-      }
+      tellStops(applier, conditions)
+      if (applier.isHaltedForGood()) return await aborted(signal)
       progress.readyIfThere()
       progress.tell()
       if (!board.isReady()) await tidyABit(applier, parts, signal)
@@ -178,6 +176,12 @@ async function consume(
     await coming.catch(() => {}) // what it was has been thrown already, or the tail is given up
     await batches.return?.()
   }
+}
+
+function tellStops(applier: Applier, conditions: FollowWork['conditions']): void {
+  const [reason, dispute] = [applier.halted(), applier.dispute()]
+  conditions.set('replica/bad-frame', reason !== undefined, reason === undefined ? {} : { reason })
+  conditions.set('feed/disputed', dispute !== undefined, dispute && { dispute: describeDispute(dispute) })
 }
 
 /** Until records come: tidies up in small steps, and steps down once a held head has waited long enough. */

@@ -4,7 +4,7 @@
  * until a commit writes it in the same transaction as the position; so a restart finds exactly what the feed machine counts on. A
  * transaction that fails changes nothing here: it can be tried again.
  */
-import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { assert } from '#kernel/assert.ts'
 import { concatBytes, fromHex, fromUtf8, utf8 } from '#kernel/bytes.ts'
@@ -28,7 +28,7 @@ export class SideShelf {
   readonly #frames = new Map<BlockHash, Uint8Array>()
   readonly #refused = new Map<BlockHash, string>()
   readonly #unfinished = new Map<string, Unfinished>()
-  /** Rows of parts that are stored and done with. */
+  /** Rows that are stored and done with. */
   #stale: Uint8Array[] = []
   #newBytes = 0
 
@@ -90,6 +90,15 @@ export class SideShelf {
   /** The frame of a block that is canonical now: its bytes are not needed again. It is in `gone` of the next commit. */
   forget(hash: BlockHash): void {
     this.#frames.delete(hash)
+  }
+
+  /** Removes void frames. New frames of the same blocks may come before the next commit. */
+  discard(blocks: readonly BlockRef[]): void {
+    for (const { hash } of blocks) {
+      this.#frames.delete(hash)
+      this.#refused.delete(hash)
+      this.#stale.push(fromHex(hash), refusalKey(hash))
+    }
   }
 
   /** Bytes that came since the last commit. */

@@ -38,7 +38,7 @@ export interface StartingPoint {
 }
 
 /** Waits for the first record of a feed that is still empty.
- *  @throws Fault replica/foreign-genesis, feed/replaced, feed/too-old, feed/foreign, feed/unsupported-setting, store/foreign */
+ *  @throws Fault replica/foreign-genesis, feed/replaced, feed/too-old, feed/foreign, store/foreign */
 export async function startingPointOf(
   store: Store,
   genesis: Genesis | undefined,

@@ -17,8 +17,9 @@ import { BOARD_BYTES, createBoard } from '#state/progress/board.ts'
 import { catchUp } from '#roles/applying/apply/catch-up.ts'
 import { linkStatus } from '#roles/answering/serving/link-status.ts'
 import { startingPointOf } from '#roles/applying/apply/starting-point.ts'
-import { Feed, headAt, partsOf, stored } from '#roles/applying/testing/feed.ts'
+import { damaged, Feed, headAt, partsOf, stored } from '#roles/applying/testing/feed.ts'
 import { allRows, plansOf, tell } from '#roles/applying/testing/history.ts'
+import { comparable, dumpTables } from '#state/testing/dump.ts'
 
 const options: ApplierOptions = {
   horizon: { kind: 'blocks', blocks: 128 },
@@ -213,3 +214,28 @@ test('a long branch that one record names is applied in transactions of the limi
     assert.equal(heads.filter((number) => number > 0).length, transactions, heads.join())
   }
 })
+
+for (const kind of ['wrong', 'damaged'] as const)
+  test(`killed after any transaction, a store whose ${kind} frames are fenced becomes the one that never saw them`, async () => {
+    const [honest, fenced] = [new Feed(), new Feed()]
+    const frames = honest.branch(undefined, 'a', 4)
+    const { delta, deltaHash } = honest.block(undefined, 'lie', 11)
+    for (const feed of [honest, fenced]) await feed.begin()
+    for (const [i, frame] of frames.entries()) {
+      await honest.say('m1', ...partsOf(frame), headAt(frame))
+      const bad = kind === 'wrong' ? partsOf({ ...frame, delta, deltaHash }) : damaged(partsOf(frame))
+      await fenced.say('m1', ...(i < 2 ? partsOf(frame) : bad), headAt(frame))
+    }
+    await fenced.say('m2', { kind: 'fence', master: 'm1', from: 2 })
+    for (const frame of frames.slice(1)) await fenced.say('m2', ...partsOf(frame), headAt(frame))
+    const rowsOf = (kv: KeyValue) => ({ ...comparable(dumpTables(kv)), side: dumpTables(kv).side })
+    const expected = memoryKeyValue()
+    await live(honest, expected)
+    for (const life of [{ rowsMax: 1 }, { rowsMax: 70, atOnce: 5 }, {}, { atOnce: 100 }])
+      for (let transactions = 1, isWhole = false; !isWhole; transactions++) {
+        const kv = memoryKeyValue()
+        isWhole = await live(fenced, kv, { ...life, transactions })
+        await live(fenced, kv, life)
+        assert.deepEqual(rowsOf(kv), rowsOf(expected), JSON.stringify({ ...life, transactions }))
+      }
+  })

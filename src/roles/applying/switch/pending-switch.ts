@@ -4,9 +4,7 @@
  */
 import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
-import type { SwitchPlan } from '#state/progress/switch-plan.ts'
-
-type Blocks = Pick<SwitchPlan, 'undo' | 'apply' | 'dropped'>
+import type { Blocks } from './store-switch.ts'
 
 export class PendingSwitch {
   /** Newest first. */
@@ -15,6 +13,8 @@ export class PendingSwitch {
   readonly apply: BlockRef[] = []
   /** Frames beside the chain that can go once the switch is made. */
   readonly dropped = new Set<BlockHash>()
+  /** The store's blocks from this number on have void frames. */
+  #voidFrom: number | undefined
 
   /** What was left when its replica was stopped. */
   static of(plan: Blocks): PendingSwitch {
@@ -22,10 +22,12 @@ export class PendingSwitch {
     pending.undo.push(...plan.undo)
     pending.apply.push(...plan.apply)
     for (const hash of plan.dropped) pending.dropped.add(hash)
+    pending.#voidFrom = plan.voidFrom
     return pending
   }
 
-  move(undo: readonly BlockRef[], apply: readonly BlockRef[]): void {
+  move(undo: readonly BlockRef[], apply: readonly BlockRef[], voidFrom?: number): void {
+    if (voidFrom !== undefined) this.#void(voidFrom)
     for (const block of undo) {
       const last = this.apply.at(-1)
       if (last === undefined) this.undo.push(block)
@@ -36,9 +38,18 @@ export class PendingSwitch {
     }
     for (const block of apply) {
       const back = this.apply.length === 0 ? this.undo.at(-1) : undefined
-      if (back !== undefined && sameBlock(back, block)) this.undo.pop()
+      const isVoid = block.number >= (this.#voidFrom ?? Number.POSITIVE_INFINITY)
+      if (back !== undefined && sameBlock(back, block) && !isVoid) this.undo.pop()
       else this.apply.push(block)
     }
+  }
+  /** A fence makes all frames beside the chain void, also those that the store has not undone yet. */
+  fenced(): void {
+    const lowest = this.undo.at(-1)
+    if (lowest !== undefined) this.#void(lowest.number)
+  }
+  #void(from: number): void {
+    this.#voidFrom = Math.min(from, this.#voidFrom ?? from)
   }
   drop(blocks: readonly BlockRef[]): void {
     for (const { hash } of blocks) this.dropped.add(hash)
@@ -49,7 +60,7 @@ export class PendingSwitch {
   }
   /** As it is now. */
   blocks(): Blocks {
-    return { undo: this.undo, apply: this.apply, dropped: [...this.dropped] }
+    return { undo: this.undo, apply: this.apply, dropped: [...this.dropped], voidFrom: this.#voidFrom }
   }
   /** Blocks whose frames the switch itself does not need. */
   goneBefore(): Set<BlockHash> {

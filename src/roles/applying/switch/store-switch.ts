@@ -5,7 +5,7 @@
  * three for each slot, and the second some thousands. test/store/large-switch.e2e.test.ts commits one of 45,000 rows.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import { type Frame, type Level, LEVELS } from '#chain/block/frame.ts'
+import type { Frame, Level } from '#chain/block/frame.ts'
 import { fromHex } from '#kernel/bytes.ts'
 import type { Compress } from '#ports/compress.ts'
 import type { StoreWriter } from '#state/store.ts'
@@ -13,9 +13,11 @@ import { encodeFrame } from '#wire/frame.ts'
 import { rowsOf, rowsOfUndone } from './commit-size.ts'
 import { nextStep, type SwitchPlan } from '#state/progress/switch-plan.ts'
 
+export type Blocks = Pick<SwitchPlan, 'undo' | 'apply' | 'dropped' | 'voidFrom'>
+
 export interface SwitchParts {
   readonly compress: Compress
-  readonly prove: Level
+  readonly isProven: (level: Level) => boolean
   /** Of a block that is to be applied. */
   readonly frameOf: (block: BlockRef, writer: StoreWriter) => Frame
 }
@@ -25,36 +27,42 @@ export interface Switched {
   readonly isDone: boolean
   /** The verified block at the writer's head. */
   readonly verified: BlockRef
+  /** The plan that the next transaction goes on with. */
+  readonly plan: Blocks
 }
 
 /** Goes on with a switch from the writer's head: at least one step, and then until about `rowsMax` rows are written. */
 export function switchBlocks(
   writer: StoreWriter,
-  plan: Pick<SwitchPlan, 'undo' | 'apply' | 'dropped'>,
+  given: Blocks,
   begun: BlockRef,
   rowsMax: number,
-  { compress, prove, frameOf }: SwitchParts,
+  { compress, isProven, frameOf }: SwitchParts,
 ): Switched {
+  let plan = given
+  const { voidFrom = Number.POSITIVE_INFINITY } = plan
   const dropped = new Set(plan.dropped)
   let verified = begun
   let rows = 0
   for (let step = nextStep(plan, writer.head()); step !== undefined; step = nextStep(plan, writer.head())) {
     const { kind, block } = step
-    if (rows >= rowsMax) return { isDone: false, verified }
+    if (rows >= rowsMax) return { isDone: false, verified, plan }
     if (kind === 'undo') {
       const frame = writer.undo()
       rows += rowsOfUndone(frame)
-      if (!dropped.has(block.hash)) writer.putSide(fromHex(block.hash), encodeFrame(frame, compress))
+      if (!dropped.has(block.hash) && block.number < voidFrom)
+        writer.putSide(fromHex(block.hash), encodeFrame(frame, compress))
       if (verified.hash === block.hash) verified = writer.head()
       continue
     }
     const frame = frameOf(block, writer)
-    if (rows > 0 && rows + rowsOf(frame) > rowsMax) return { isDone: false, verified }
+    if (rows > 0 && rows + rowsOf(frame) > rowsMax) return { isDone: false, verified, plan }
     rows += rowsOf(frame)
+    if (plan.voidFrom !== undefined) plan = { undo: [], apply: plan.apply, dropped: [] }
     const isNext = verified.hash === writer.head().hash
     writer.apply(frame)
-    if (isNext && LEVELS.indexOf(frame.level) >= LEVELS.indexOf(prove)) verified = block
+    if (isNext && isProven(frame.level)) verified = block
     writer.removeSide(fromHex(block.hash))
   }
-  return { isDone: true, verified }
+  return { isDone: true, verified, plan }
 }

@@ -8,6 +8,7 @@ import type { FramePart, RecordBody } from '#protocol/feed/frames/records.ts'
 import { type ChainBuilder, createChainBuilder } from '#state/testing/frame-builder.ts'
 import { encodeFrame, splitFrame } from '#wire/frame.ts'
 import { encodeRecord } from '#wire/record.ts'
+import { RECORD_VERSIONS_WRITTEN } from '#wire/versions.ts'
 
 /** Compresses nothing. */
 export const stored: Compress = {
@@ -32,7 +33,7 @@ export class Feed {
     this.chain = chain
   }
 
-  async begin(): Promise<void> {
+  async begin(agree = 1): Promise<void> {
     const { header, config } = this.chain.genesis
     await this.say('m1', {
       kind: 'generation',
@@ -42,7 +43,7 @@ export class Feed {
       base: refOf(header),
       baseHeader: header.rlp,
       baseStateRoot: toHex(header.stateRoot),
-      settings: { agree: 1 },
+      settings: { agree },
     })
   }
   /** Appends the records of one producer. */
@@ -50,7 +51,14 @@ export class Feed {
     const records = bodies.map((body) => {
       const sequence = 1 + (this.#sequences.get(producer) ?? 0)
       this.#sequences.set(producer, sequence)
-      const envelope = { schema: 1, cluster: 'test', producer, epoch: 1, incarnation: 1n, sequence }
+      const envelope = {
+        schema: RECORD_VERSIONS_WRITTEN.to,
+        cluster: 'test',
+        producer,
+        epoch: 1,
+        incarnation: 1n,
+        sequence,
+      }
       return encodeRecord({ ...envelope, body })
     })
     await this.log.append(records)

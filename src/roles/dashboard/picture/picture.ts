@@ -151,7 +151,7 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
         hasHoles: page !== undefined && hasHoles(page),
       }
       const judged = { chain, members, served, traffic, dev: dev() }
-      const verdict = judge(judged)
+      const verdict = judge({ ...judged, dispute: page?.dispute })
       if (verdict.title !== told.title) told = { title: verdict.title, at }
       return {
         ...{ at, ...judged },

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import type { ExecutorDoor } from '#roles/master/execute/messages.ts'
@@ -33,4 +33,22 @@ test('a killed client that goes back below the remembered chain is waited for', 
   assert.equal(await walk.advance(refAt(0), signal), 'left')
   assert.equal(await walk.advance(refAt(700), signal), 'reached')
   assert.deepEqual([named, walk.head()], [[refAt(700)], refAt(790)])
+})
+
+test('a walk that finds no parent says once which block is missing', async () => {
+  const missing: unknown[] = []
+  const nothing = () => assert.fail('nothing is executed or named')
+  const walk = createWalk(refAt(7), {
+    client: { call: async () => null } as unknown as ExecutionClient,
+    executor: { ask: nothing, close: nothing },
+    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing },
+    log: { ...silent, warn: (_, facts) => void missing.push(facts?.['missing']) },
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  const { signal } = new AbortController()
+  assert.deepEqual(
+    [await walk.advance(refAt(9), signal), await walk.advance(refAt(9), signal)],
+    ['left', 'left'],
+  )
+  assert.deepEqual(missing, [describeBlock(refAt(9))])
 })

@@ -7,7 +7,7 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { describeBlock, sameBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#kernel/fault.ts'
-import type { Logger } from '#ports/logger.ts'
+import { type Logger, logTrouble } from '#ports/logger.ts'
 import type { ExecutionClient } from './client.ts'
 import { fetchHeader, fetchRef } from './fetch.ts'
 import type { EncodedFrame, Executed, ExecutorDoor, ToExecute } from '#roles/master/execute/messages.ts'
@@ -32,8 +32,9 @@ const REFUSED_MAX = masterLimits.refusedBlocksMax.value
 /**
  * `left`: the client no longer has that branch, or is far behind; its next head tells where it went.
  * `gap`: the client no longer has the state on which the next block is executed.
+ * `held`: the next block is above the ceiling.
  */
-export type Advance = 'reached' | 'left' | 'refused' | 'gap'
+export type Advance = 'reached' | 'left' | 'refused' | 'gap' | 'held'
 
 export interface WalkCollaborators {
   readonly client: ExecutionClient
@@ -45,6 +46,8 @@ export interface WalkCollaborators {
   readonly metrics: MasterMetrics
   /** A block was executed, and is to be named as head with it or only passed; resolves when there is room for the next. */
   readonly onFrame: (frame: EncodedFrame, role: 'head' | 'passed') => Promise<void>
+  /** The highest number that may be executed now. */
+  readonly ceiling?: () => number
   /** Takes blocks above the own head from elsewhere, up to a number; gives the new own head. */
   readonly fromFeed?: (own: BlockRef, upTo: number, signal: AbortSignal) => Promise<BlockRef>
   /** The client's head is a block whose frame was handed on before; resolves when there is room for the next. */
@@ -60,7 +63,11 @@ export interface Walk {
 }
 
 export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
-  const { client, executor, log, metrics } = parts
+  const { client, executor, log, metrics, ceiling = () => Number.POSITIVE_INFINITY } = parts
+  const orphaned = logTrouble(log, {
+    says: 'the client does not give a block between its head and the own chain: the next poll tries again',
+    over: "the client's head leads to the own chain again",
+  })
   const refused = new Set<BlockHash>()
   let own = start
   /** Blocks handed on since one was last named, also over branches that were left half way. */
@@ -80,10 +87,14 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     while (!(await isOwn(cursor))) {
       if (cursor.number === 0 || hashes.length >= WALK_BLOCKS_MAX) throw foreignChain(target, own)
       const header = await fetchHeader(client, cursor.hash)
-      if (header === undefined) return undefined
+      if (header === undefined) {
+        orphaned.met({ head: describeBlock(target), missing: describeBlock(cursor), own: describeBlock(own) })
+        return undefined
+      }
       hashes.push(cursor.hash)
       cursor = { number: header.number - 1, hash: header.parentHash }
     }
+    orphaned.over()
     return { ancestor: cursor, hashes: hashes.reverse() }
   }
 
@@ -116,6 +127,7 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     const last = branch.hashes.at(-1)
     for await (const fetched of fetchAhead(parts.fetch, branch.hashes)) {
       signal.throwIfAborted()
+      if (own.number >= ceiling()) return 'held'
       if (fetched === 'gap') return 'gap'
       if (fetched?.block.header.parentHash !== own.hash) return 'left'
       const outcome = await parts.execute(fetched)
@@ -133,6 +145,29 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     return 'reached'
   }
 
+  /** Where a branch cannot be executed to its end, replicas still get its good blocks. */
+  const executeGood = async (branch: Branch, signal: AbortSignal): Promise<Advance> => {
+    const nameOwn = async (): Promise<void> => {
+      if (unnamed === 0) return
+      unnamed = 0
+      await parts.onHead(own)
+    }
+    const before = own.number
+    try {
+      const outcome = await execute(branch, signal)
+      if (outcome !== 'left') await nameOwn()
+      return outcome
+    } catch (thrown) {
+      // The trouble may pass, so half a reorganisation must not lower the head.
+      if (thrown instanceof Fault && !signal.aborted && own.number > before) await nameOwn()
+      throw thrown
+    }
+  }
+
+  /** Saves the client a walk. On another branch there would be lower blocks to execute. */
+  const isAtCeiling = async (): Promise<boolean> =>
+    own.number >= ceiling() && (await fetchRef(client, own.number))?.hash === own.hash
+
   return {
     head: () => own,
     restart(at) {
@@ -146,9 +181,10 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
         if (target.number > own.number + FROM_FEED_BLOCKS)
           own = (await parts.fromFeed?.(own, target.number, signal)) ?? own
         if (await isOwn(target)) break
+        if (await isAtCeiling()) return 'held'
         const far = target.number > own.number + FAR_BEHIND_BLOCKS
         const branch = far ? await byNumbers(target) : await byParents(target)
-        const outcome = branch === undefined ? 'left' : await execute(branch, signal)
+        const outcome = branch === undefined ? 'left' : await executeGood(branch, signal)
         if (outcome !== 'reached') return outcome
         named = true
         if (far) log.info('catching up', { head: own.number, target: target.number })

@@ -13,6 +13,7 @@ import { encodeFrame } from '#wire/frame.ts'
 import { checkFrame } from '#wire/frame-check.ts'
 import { newPayload, type OutsideFrame, whyNoPayload } from './engine-payload.ts'
 import type { EncodedFrame, FeedFrame, PayloadAnswer, Refusal } from './messages.ts'
+import { type DeltaDifference, firstDifference } from '#chain/delta/delta-difference.ts'
 
 export function encodedFrame(frame: Frame, compress: Compress): EncodedFrame {
   const { header } = frame.block
@@ -49,6 +50,12 @@ export function provenFrame(
   const verdict = checkFrame(named.bytes, named, 'strict', compress)
   if (verdict.kind === 'bad') return { why: verdict.why }
   return named.level === 'none' ? { why: 'nobody has proven it' } : { frame: verdict.frame }
+}
+
+export function compareFrames(frames: readonly FeedFrame[], compress: Compress): DeltaDifference | undefined {
+  const [one, other] = frames.map((named) => checkFrame(named.bytes, named, 'digest', compress))
+  if (one?.kind !== 'good' || other?.kind !== 'good') return undefined
+  return firstDifference(one.frame.delta, other.frame.delta)
 }
 
 /**

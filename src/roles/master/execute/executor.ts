@@ -18,7 +18,7 @@ import type { Logger } from '#ports/logger.ts'
 import type { Mailbox } from '#ports/mailbox.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import type { Store } from '#state/store.ts'
-import { encodedFrame, payloadOf, provenFrame, refuse } from './answers.ts'
+import { compareFrames, encodedFrame, payloadOf, provenFrame, refuse } from './answers.ts'
 import type { OutsideFrame } from './engine-payload.ts'
 import { executeTold } from './execute-told.ts'
 import { type ExecutorReply, type ExecutorRequest, type Refusal, serveExecutor } from './messages.ts'
@@ -94,6 +94,7 @@ export function createExecutor(
         ...{ config: genesis.config, compress: parts.compress, unknown: NEEDS_PARENT },
         execute: (block) => executeAgain(block, parts),
       }),
+    compare: (frames) => compareFrames(frames, parts.compress),
     undoTo({ number }) {
       while (headOf(store).number > number) {
         store.commit((writer) => void writer.undo())

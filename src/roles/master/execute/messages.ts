@@ -14,6 +14,7 @@ import type { Mailbox } from '#ports/mailbox.ts'
 import type { FramePart } from '#protocol/feed/frames/records.ts'
 import type { StoreIdentity } from '#state/identity.ts'
 import type { EngineCall } from './engine-payload.ts'
+import type { DeltaDifference } from '#chain/delta/delta-difference.ts'
 
 /** A frame ready for the feed: encoded by the executor, so that the follower never holds its parts apart. */
 export interface EncodedFrame {
@@ -77,6 +78,8 @@ interface Exchanges {
   apply: { ask: FeedFrame; answer: { why?: string } }
   /** The Engine API's call that gives this block to a client. `later`: the own store must have its parent first. */
   payload: { ask: FeedFrame; answer: PayloadAnswer }
+  /** The first key in which two frames of one block differ; undefined where one cannot be read. */
+  compare: { ask: readonly [FeedFrame, FeedFrame]; answer: DeltaDifference | undefined }
   /** Undoes down to `number`, which becomes the head. */
   undoTo: { ask: { number: number }; answer: BlockRef }
   /** The own chain's block at `number`. */

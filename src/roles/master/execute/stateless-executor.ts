@@ -14,7 +14,7 @@ import type { Compress } from '#ports/compress.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Mailbox } from '#ports/mailbox.ts'
 import type { MasterMetrics } from '#roles/master/metrics.ts'
-import { encodedFrame, payloadOf, provenFrame, refuse } from './answers.ts'
+import { compareFrames, encodedFrame, payloadOf, provenFrame, refuse } from './answers.ts'
 import { type ExecutorReply, type ExecutorRequest, serveExecutor, type ToExecute } from './messages.ts'
 import { RecentChain } from './recent-chain.ts'
 
@@ -79,6 +79,7 @@ export function createStatelessExecutor(
     },
     payload: (named) =>
       payloadOf(named, { config: own().config, compress, execute: () => undefined, unknown: NEEDS_STORE }),
+    compare: (frames) => compareFrames(frames, parts.compress),
     undoTo({ number }) {
       const { chain } = own()
       const from = chain.head.number

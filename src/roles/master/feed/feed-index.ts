@@ -32,6 +32,7 @@ export interface FeedIndexState {
   readonly head: BlockRef | undefined
   readonly settled: readonly number[]
   readonly settledTo: number
+  readonly disputed?: readonly number[]
 }
 
 export class FeedIndex {
@@ -42,6 +43,7 @@ export class FeedIndex {
   /** Of block `base + 1 + i`; the newest `SETTLED_MAX`. */
   #settled: number[] = []
   #settledTo = 0
+  #disputed: readonly number[] = []
 
   /** @param state where an earlier one had read to; at the beginning of a feed nothing */
   constructor(state?: FeedIndexState) {
@@ -52,6 +54,7 @@ export class FeedIndex {
     this.#head = state.head
     this.#settled = [...state.settled]
     this.#settledTo = state.settledTo
+    this.#disputed = state.disputed ?? []
   }
 
   /** @param settledMax settled blocks whose places are given */
@@ -62,6 +65,7 @@ export class FeedIndex {
       ...{ base: this.#base, head: this.#head },
       settled: this.#settled.slice(-settledMax),
       settledTo: this.#settledTo,
+      disputed: this.#disputed,
     }
   }
 
@@ -81,6 +85,10 @@ export class FeedIndex {
         this.#settledTo = this.#base.number
       }
       if (effect.kind === 'rebased') this.#restart(effect.rebase.base)
+      if (effect.kind === 'alarm' && effect.alarm.code === 'dispute') {
+        const both = [this.#near.get(effect.alarm.block.hash)?.position, this.#begins.get(producer)]
+        this.#disputed = body.kind === 'framePart' ? both.flatMap((begins) => begins ?? []) : []
+      }
       if (effect.kind !== 'frameWhole') continue
       const { block, parent } = effect.frame
       const begins = this.#begins.get(effect.frame.producer)
@@ -95,6 +103,11 @@ export class FeedIndex {
   hashAt(number: number): BlockHash | undefined {
     if (this.#base !== undefined && number === this.#base.number) return this.#base.hash
     return number <= this.#settledTo ? undefined : this.#walk(number).at(-1)?.block.hash
+  }
+
+  /** Where the two frames of the newest dispute begin, as far as they are on the feed. The one that counts is first. */
+  disputed(): readonly number[] {
+    return this.#disputed
   }
 
   /** Up to here only positions are known. */

@@ -180,4 +180,4 @@ export function isTransient(thrown: unknown): boolean {
   return TRANSIENT.some((area) => code.startsWith(area)) && !FINAL.includes(code)
 }
 const TRANSIENT: readonly string[] = ['feed/', 'net/', 'disk/']
-const FINAL: readonly string[] = ['feed/replaced', 'feed/too-old', 'feed/foreign', 'feed/unsupported-setting']
+const FINAL: readonly string[] = ['feed/replaced', 'feed/too-old', 'feed/foreign']

@@ -12,7 +12,12 @@ import type { Random } from '#ports/random.ts'
 import type { LogRecord } from '#ports/record-log/record-log.ts'
 import type { Alarm, FeedEffect } from '#protocol/feed/effects.ts'
 import { type LeaseEffect, Leases, type LeasesState, type OpenLease } from '#protocol/feed/leases.ts'
-import { createFeedMachine, type FeedHeads, restoreFeedMachine } from '#protocol/feed/machine.ts'
+import {
+  createFeedMachine,
+  type FeedHeads,
+  type FeedMachine,
+  restoreFeedMachine,
+} from '#protocol/feed/machine.ts'
 import type { Beat, FeedRecord, Generation, Rebase, RecordBody } from '#protocol/feed/frames/records.ts'
 import { WholeFrames, type WholeFramesState } from '#protocol/feed/frames/whole-frames.ts'
 import { PASSED_HEADS_MAX } from '#wire/link-head.ts'
@@ -50,6 +55,12 @@ export interface ReadBackState {
   readonly leases: LeasesState
   readonly index: FeedIndexState
   readonly clients: readonly (readonly [string, Beat['client']])[]
+  readonly redo?: Redo | undefined
+}
+
+/** After a fence this master must derive its blocks again, from a number on. */
+export interface Redo {
+  readonly from: number
 }
 
 export type Base = Pick<Generation, 'base' | 'baseHeader' | 'living'>
@@ -61,9 +72,9 @@ export interface ReadBack {
   restore(state: ReadBackState): void
   /** The newest record that was taken. */
   last(): LogRecord | undefined
-  /** @throws Fault master/duplicate-id, and those of decodeRecord */
+  /** @throws Fault master/duplicate-id, master/fenced, and those of decodeRecord */
   take(record: LogRecord): void
-  /** Takes the next epoch and an incarnation, once the feed has been read to its end. */
+  /** Takes the next epoch and an incarnation, once the feed has been read to its end. @throws Fault master/fenced */
   begin(): void
   /** The first generation record and the cluster that it founded. */
   generation(): { readonly cluster: string; readonly body: Generation } | undefined
@@ -71,6 +82,10 @@ export interface ReadBack {
   base(): Base
   /** A rebase of this master would count now. */
   mayRebase(): boolean
+  /** Where masters must agree: another master has named a new base, and this master's rebase would be a vote. */
+  isBaseWanted(): boolean
+  /** The new base that this master has named, while it lacks votes. */
+  proposedBase(): BlockHash | undefined
   /** Schema of the feed's records; undefined until it has a generation. */
   schema(): number | undefined
   /** A record of ours in the feed's schema, with the next sequence; `cluster` only for the generation record. */
@@ -83,8 +98,12 @@ export interface ReadBack {
   first(): string | undefined
   /** What the cluster's fork choice says; undefined until the feed has a generation. */
   heads(): FeedHeads | undefined
-  /** The remembered part of the cluster's chain, ascending, the head last. All of it is whole on the feed. */
+  /** The remembered part of the cluster's chain, ascending, the head last. All of it is whole on the feed: void blocks are left out. */
   canonical(): readonly BlockRef[]
+  trust(): Pick<FeedMachine, 'agree' | 'dispute' | 'voidFrom' | 'isFenced' | 'whyNotFence'>
+  /** It is kept in checkpoints until `redone` is called with it, because the store may hold void frames until then. */
+  redo(): Redo | undefined
+  redone(done: Redo): void
   /** The newest decisions with their positions, in order. Empty after a restart, until the next one. */
   decided(): readonly (Heads & { readonly position: number })[]
   /** Where the frames of the cluster's chain stand. */
@@ -117,6 +136,11 @@ export function createReadBack(
   let rebased: { readonly body: Rebase; readonly bytes: Uint8Array } | undefined
   let epoch: number | undefined
   let sequence = 0
+  let redo: Redo | undefined
+  const canonical = (): readonly BlockRef[] =>
+    machine.canonical().filter(({ number }) => number < (machine.voidFrom() ?? Number.POSITIVE_INFINITY))
+  const withoutVoid = (heads: Heads): Heads =>
+    machine.voidFrom() === undefined ? heads : { ...heads, head: canonical().at(-1) as BlockRef }
   const headNumber = (): number => machine.heads()?.head.number ?? 0
 
   const isOurs = (record: FeedRecord): boolean =>
@@ -140,6 +164,7 @@ export function createReadBack(
         leases: leases.state(),
         index: index.state(KEPT_SETTLED_MAX),
         clients: [...clients],
+        redo,
       },
     restore(state) {
       assert(newest === undefined, 'what was read before is restored before anything is read')
@@ -153,6 +178,7 @@ export function createReadBack(
       leases = new Leases(state.leases)
       index = new FeedIndex(state.index)
       clients = new Map(state.clients)
+      redo = state.redo
     },
     last: () => newest,
     take(taken) {
@@ -164,7 +190,13 @@ export function createReadBack(
       const effects = machine.step(position, record)
       for (const effect of effects) {
         if (effect.kind === 'alarm') told.onAlarm(effect.alarm)
+        if (effect.kind === 'fenced') {
+          frames.keepOnly(canonical())
+          clients.delete(effect.master)
+          redo = { from: Math.min(effect.from, redo?.from ?? effect.from) }
+        }
         if (effect.kind !== 'rebased') continue
+        redo = undefined
         rebased = { body: effect.rebase, bytes }
         frames.restart()
       }
@@ -172,8 +204,10 @@ export function createReadBack(
       const isDecision = effects.some(({ kind }) => DECISIONS.includes(kind))
       if (now !== undefined && isDecision && decided.push({ position, ...now }) > DECISIONS_KEPT)
         decided.shift()
-      if (now !== undefined) index.take(position, record, effects, now, frames.settledNumber())
+      if (now !== undefined) index.take(position, record, effects, withoutVoid(now), frames.settledNumber())
       if (record.body.kind === 'schemaRaise') return // from an operator, who is no master
+      if (epoch !== undefined && machine.isFenced(id)) throw fenced(id)
+      if (machine.isFenced(record.producer)) return
       if (!frames.take(record)) return
       if (record.producer === id && epoch !== undefined && record.epoch >= epoch && !isOurs(record))
         throw new Fault(
@@ -189,6 +223,7 @@ export function createReadBack(
     },
     begin() {
       assert(epoch === undefined, 'a life has one epoch')
+      if (machine.isFenced(id)) throw fenced(id)
       epoch = (frames.life(id)?.epoch ?? 0) + 1
     },
     generation: () => founded,
@@ -198,6 +233,8 @@ export function createReadBack(
       return base
     },
     mayRebase: () => machine.mayRebase(id),
+    isBaseWanted: () => machine.proposals().some(({ producer }) => producer !== id) && machine.mayRebase(id),
+    proposedBase: () => machine.proposals().find(({ producer }) => producer === id)?.base,
     schema: () => machine.schema(),
     envelope(body, cluster = founded?.cluster) {
       assert(
@@ -214,7 +251,12 @@ export function createReadBack(
     rank: () => machine.rank(id),
     first: () => machine.first(id),
     heads: () => machine.heads(),
-    canonical: () => machine.canonical(),
+    canonical,
+    trust: () => machine,
+    redo: () => redo,
+    redone(done) {
+      if (redo === done) redo = undefined
+    },
     decided: () => decided,
     get index() {
       return index
@@ -229,6 +271,14 @@ export function createReadBack(
       whyNot: (client, others) => leases.whyNot(id, client, others, headNumber()),
     },
   }
+}
+
+function fenced(id: string): Fault {
+  return new Fault(
+    'master/fenced',
+    `an operator has fenced the master ${id}: mend its client, then start it with another --id and an empty --data folder`,
+    { id },
+  )
 }
 
 function rebaseIn(bytes: Uint8Array): { readonly body: Rebase; readonly bytes: Uint8Array } {

@@ -55,7 +55,7 @@ export function startMasterLink(options: MasterLinkOptions, parts: MasterLinkPar
         head: now.decided.at(-1),
         passed: now.decided.slice(0, -1),
         client: { state: clientState(), number: now.clientNumber, behind: now.behind },
-        ...{ leader: now.leader, conditions: now.conditions },
+        ...{ leader: now.leader, conditions: now.conditions, dispute: now.dispute },
       }
     )
   }

@@ -29,6 +29,7 @@ export interface Facts {
   /** The master that publishes first. */
   readonly leader: string | undefined
   readonly conditions: readonly ConditionCode[]
+  readonly dispute?: Session['dispute']
 }
 
 export interface OwnStanding extends Standing {
@@ -63,6 +64,7 @@ export function createStanding(session: () => Session): OwnStanding {
         isForDevelopment,
         leader: readBack.first(),
         conditions: conditions.all(),
+        dispute: session().dispute,
         applied: (readBack.last()?.position ?? -1) + 1,
         decided: readBack.decided(),
         clientNumber,

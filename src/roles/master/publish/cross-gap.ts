@@ -1,7 +1,8 @@
 /**
  * Follows the client's heads where the feed has a gap that this master cannot fill, because its client keeps only the
  * states of the newest blocks. Peers that serve bring the missing frames. Without them the feed goes on at a newer block:
- * this master writes a rebase. Each master that reads one opens its executor there.
+ * this master writes a rebase. Each master that reads one opens its executor there. Where masters must agree, a
+ * rebase is a vote, and masters without a gap add theirs.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
@@ -33,7 +34,7 @@ export function crossGaps(walk: Walk, parts: GapParts): Pick<Walk, 'advance'> {
   const writeRebase = async (after: BlockRef, signal: AbortSignal): Promise<void> => {
     const { base, baseHeader, living } = await chain.newFeed()
     assert(living !== undefined, 'only a feed with a living base has gaps')
-    if (base.number <= after.number) return
+    if (base.number <= after.number || base.hash === readBack.proposedBase()) return
     log.warn(
       'no master can execute the next blocks any more: the feed goes on at a newer block of the client',
       {
@@ -53,12 +54,16 @@ export function crossGaps(walk: Walk, parts: GapParts): Pick<Walk, 'advance'> {
         openedAt = base.hash
       }
       const outcome = await walk.advance(target, signal)
+      const head = readBack.heads()?.head
+      assert(head !== undefined, 'a joined feed has a head')
+      if (readBack.isBaseWanted()) {
+        await writeRebase(head, signal)
+        return 'gap'
+      }
       if (outcome !== 'gap') {
         waiting.over()
         return outcome
       }
-      const head = readBack.heads()?.head
-      assert(head !== undefined, 'a joined feed has a head')
       const own = walk.head()
       // Own blocks may be on their way to the feed.
       if (own.number > head.number) return outcome

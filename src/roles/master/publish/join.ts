@@ -15,9 +15,9 @@ import type { StoreIdentity } from '#state/identity.ts'
 
 const CLUSTER_ID_BYTES = 8
 
-/** @throws Fault master/foreign-generation, master/foreign-cluster, master/old-schema, and those of the chain and the log */
+/** @throws Fault master/foreign-generation, master/foreign-cluster, master/old-schema, master/other-agreement, and those of the chain and the log */
 export async function joinFeed(
-  options: { readonly cluster: string | undefined },
+  options: { readonly cluster: string | undefined; readonly agree?: number | undefined },
   {
     link,
     readBack,
@@ -32,13 +32,16 @@ export async function joinFeed(
 ): Promise<StoreIdentity> {
   if (readBack.generation() === undefined) {
     const cluster = options.cluster ?? toHex(random.bytes(CLUSTER_ID_BYTES)).slice(2)
-    await link.append([encodeRecord(readBack.envelope(await chain.newFeed(), cluster))])
+    const feed = await chain.newFeed()
+    const settings = { ...feed.settings, agree: options.agree ?? 1 }
+    await link.append([encodeRecord(readBack.envelope({ ...feed, settings }, cluster))])
     await link.readToEnd()
   }
   const found = readBack.generation()
   assert(found !== undefined, 'an appended generation is read back')
   await chain.accept(found.body)
   refuseOldSchema(readBack.schema())
+  refuseOtherAgreement(found.body.settings.agree, options.agree)
   if (options.cluster !== undefined && options.cluster !== found.cluster)
     throw new Fault(
       'master/foreign-cluster',
@@ -64,5 +67,14 @@ function refuseOldSchema(schema = RECORD_VERSIONS_WRITTEN.to): void {
     'master/old-schema',
     `the feed has schema ${schema}, but a master of this release writes ${rangeText(RECORD_VERSIONS_WRITTEN)}: run "drover feed raise" of the release before this one, then start this master again`,
     { schema },
+  )
+}
+
+function refuseOtherAgreement(feed: number, wanted = feed): void {
+  if (wanted === feed) return
+  throw new Fault(
+    'master/other-agreement',
+    `the feed began with --agree ${feed}, and this master has --agree ${wanted}: leave the option out, or begin a new feed`,
+    { feed, wanted },
   )
 }

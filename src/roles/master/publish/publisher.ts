@@ -32,7 +32,7 @@ export interface Publisher {
   beat(beat: Beat): void
   /** Puts an operator's request on the feed. Resolves when it is there, or with false at once if too many wait. */
   say(body: RecordBody): Promise<boolean>
-  /** The feed goes on at a newer base: what waits to be published is dropped. Its blocks are proven again where they count. */
+  /** After a rebase or a fence, what waits to be published is dropped. Its blocks are proven again where they count. */
   restart(): void
   /** Publishes until the signal is aborted. */
   run(signal: AbortSignal): Promise<void>
@@ -50,6 +50,8 @@ export interface PublisherCollaborators {
   readonly metrics: MasterMetrics
   /** As it was learned; undefined where there is none. */
   readonly blockTimeMs?: () => number | undefined
+  /** Votes name it where masters must agree. */
+  readonly clientId?: string
   readonly partBytesMax?: number | undefined
   /** When the client's head was heard, in milliseconds since 1970; undefined for a head that it has left. */
   readonly heardAtMs?: (head: BlockRef) => number | undefined
@@ -76,7 +78,12 @@ export function createPublisher(parts: PublisherCollaborators): Publisher {
   }
   const timed = (body: RecordBody): FeedRecord => {
     const heardAtMs = body.kind === 'headEvent' ? parts.heardAtMs?.(body.head) : undefined
-    const said = heardAtMs === undefined ? body : ({ ...body, heardAtMs } as RecordBody)
+    const isVote = (body.kind === 'headEvent' || body.kind === 'rebase') && readBack.trust().agree() > 1
+    const said = {
+      ...body,
+      ...(heardAtMs !== undefined && { heardAtMs }),
+      ...(isVote && { client: parts.clientId }),
+    } as RecordBody
     return { ...readBack.envelope(said), writtenAtMs: Math.floor(clock.wallMs()) }
   }
   /** Appends everything that may be published now, with the newest beat. False if there is nothing to append. */

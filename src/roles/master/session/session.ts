@@ -15,11 +15,14 @@ import type { EngineClient } from '#roles/master/client/engine-client.ts'
 import type { ExecutorDoor } from '#roles/master/execute/messages.ts'
 import type { Source } from '#roles/master/source/source.ts'
 import type { MasterConditions, MasterMetrics } from '#roles/master/metrics.ts'
+import type { DisputeReport } from '#wire/link-master.ts'
 
 export interface FollowerOptions {
   readonly id: string
   /** Undefined: the feed's, or a random one for an empty feed. */
   readonly cluster: string | undefined
+  /** Masters that must derive each block. Undefined: the feed's number, or 1 for an empty feed. */
+  readonly agree?: number | undefined
   readonly beatMs: number
   /** Names the execution client. It is the same for all its masters, and different for other clients. */
   readonly clientId: string
@@ -78,7 +81,9 @@ export interface Session {
   /** Where other clients reach it, once it has said so. */
   enode?: string
   /** The last head that was dealt with: reached, or refused. */
-  settledHead?: BlockRef
+  settledHead?: BlockRef | undefined
+  /** The dispute that stops the head. */
+  dispute?: DisputeReport | undefined
   /** Says on the feed at once how this master stands, once there is a line to it. */
   beatNow: () => void
   /** The link tells gateways the new standing of this master at once. */

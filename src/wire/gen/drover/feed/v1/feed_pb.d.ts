@@ -25,7 +25,7 @@ export declare type Record = Message<"drover.feed.v1.Record"> & {
 
   /**
    * The name of the body: "generation", "framePart", "headEvent", "beat", "maintenanceLease", "maintenanceRelease",
-   * "schemaRaise", "rebase".
+   * "schemaRaise", "rebase", "fence".
    *
    * @generated from field: string kind = 2;
    */
@@ -115,6 +115,12 @@ export declare type Record = Message<"drover.feed.v1.Record"> & {
      */
     value: Rebase;
     case: "rebase";
+  } | {
+    /**
+     * @generated from field: drover.feed.v1.Fence fence = 24;
+     */
+    value: Fence;
+    case: "fence";
   } | { case: undefined; value?: undefined };
 };
 
@@ -259,6 +265,8 @@ export declare const LivingBaseSchema: GenMessage<LivingBase>;
  */
 export declare type ClusterSettings = Message<"drover.feed.v1.ClusterSettings"> & {
   /**
+   * So many masters, on different clients, must derive the same delta before a block joins the chain.
+   *
    * @generated from field: uint32 agree = 1;
    */
   agree: number;
@@ -362,6 +370,13 @@ export declare type HeadEvent = Message<"drover.feed.v1.HeadEvent"> & {
    * @generated from field: uint64 heard_at_ms = 5;
    */
   heardAtMs: bigint;
+
+  /**
+   * The client that the checked blocks came from, as in Beat. Empty unless masters must agree.
+   *
+   * @generated from field: string client_id = 6;
+   */
+  clientId: string;
 };
 
 /**
@@ -546,6 +561,13 @@ export declare type Rebase = Message<"drover.feed.v1.Rebase"> & {
    * @generated from field: drover.feed.v1.LivingBase living = 4;
    */
   living?: LivingBase | undefined;
+
+  /**
+   * As in HeadEvent.
+   *
+   * @generated from field: string client_id = 5;
+   */
+  clientId: string;
 };
 
 /**
@@ -553,6 +575,30 @@ export declare type Rebase = Message<"drover.feed.v1.Rebase"> & {
  * Use `create(RebaseSchema)` to create a new message.
  */
 export declare const RebaseSchema: GenMessage<Rebase>;
+
+/**
+ * From schema 2 on. Later records of this master do not count. All frames beside the chain are void, and so are
+ * the chain's frames from a block on.
+ *
+ * @generated from message drover.feed.v1.Fence
+ */
+export declare type Fence = Message<"drover.feed.v1.Fence"> & {
+  /**
+   * @generated from field: string master = 1;
+   */
+  master: string;
+
+  /**
+   * @generated from field: uint64 from_number = 2;
+   */
+  fromNumber: bigint;
+};
+
+/**
+ * Describes the message drover.feed.v1.Fence.
+ * Use `create(FenceSchema)` to create a new message.
+ */
+export declare const FenceSchema: GenMessage<Fence>;
 
 /**
  * All data of one block. Each section is compressed separately, so a reader of logs does not expand the

@@ -1,0 +1,62 @@
+/**
+ * What disputes, agreement and fences mean for a master's walk. It rests during a dispute, stays near the cluster's
+ * head while blocks wait for votes, and derives its blocks again after a fence.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { KEPT_BLOCKS } from '#protocol/feed/tree.ts'
+import type { Walk } from '#roles/master/client/walk.ts'
+import { backToCanonical, type FromFeedParts } from '#roles/master/feed/from-feed.ts'
+import type { ReadBack } from '#roles/master/feed/read-back.ts'
+import { masterLimits } from '#roles/master/limits.ts'
+import type { Publisher } from '#roles/master/publish/publisher.ts'
+
+type Parts = Pick<FromFeedParts, 'index' | 'executor' | 'log'> & { readonly readBack: ReadBack }
+
+/** The highest block that a master may execute now. */
+export function ceilingOf(readBack: ReadBack): number {
+  const trust = readBack.trust()
+  if (trust.dispute() !== undefined) return 0
+  if (trust.agree() === 1) return Number.POSITIVE_INFINITY
+  return (readBack.heads()?.head.number ?? 0) + masterLimits.unagreedBlocksMax.value
+}
+
+/** The same walk, which goes back before it goes on where a fence requires that. */
+export function obeyFences(walk: Walk, publisher: Pick<Publisher, 'restart'>, parts: Parts): Walk {
+  const { readBack } = parts
+  return {
+    ...walk,
+    async advance(target, signal) {
+      if (readBack.trust().dispute() !== undefined) return 'held'
+      if (readBack.redo() !== undefined) {
+        publisher.restart()
+        walk.restart(await backToTrusted(walk.head(), parts))
+      }
+      return walk.advance(target, signal)
+    },
+  }
+}
+
+/**
+ * Undoes the own blocks that are void or not on the cluster's chain, and gives the new own head. A starting master
+ * calls it too: its earlier life may have ended before it obeyed a fence, or before it voted for its newest blocks.
+ */
+export async function backToTrusted(own: BlockRef, parts: Parts): Promise<BlockRef> {
+  const { readBack, executor, log } = parts
+  const redo = readBack.redo()
+  let number = own.number
+  if (readBack.trust().agree() > 1) number = Math.min(number, readBack.heads()?.head.number ?? 0)
+  // A master without its checkpoint reads old fences again, and cannot undo that far.
+  if (
+    redo !== undefined &&
+    (readBack.trust().voidFrom() === redo.from || own.number - redo.from < KEPT_BLOCKS)
+  ) {
+    log.warn('a master is fenced: blocks are derived again', { from: redo.from })
+    number = Math.min(number, redo.from - 1)
+  }
+  const head = await backToCanonical(
+    number < own.number ? await executor.ask('undoTo', { number }) : own,
+    parts,
+  )
+  if (redo !== undefined) readBack.redone(redo)
+  return head
+}

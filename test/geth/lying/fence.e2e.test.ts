@@ -1,0 +1,80 @@
+/** A client lies to one of two masters. Real processes dispute its block, an operator fences that master, and users get the truth. */
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { startCluster } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { result, resultsOf } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { startProxy } from './proxy.ts'
+import { DOUBLE, LIES, PAYER, startWorld } from './world.ts'
+
+const WAIT_MS = 90_000
+const QUESTIONS = [
+  ['eth_getBalance', [PAYER, '0x2']],
+  ['eth_getBalance', [DOUBLE, 'latest']],
+  ['eth_getBlockByNumber', ['0x2', true]],
+  ['eth_getBlockReceipts', ['0x2']],
+] as const
+
+test(
+  'a dispute stops the head and names a key, and a fence replaces what was served',
+  needs('geth'),
+  async (t) => {
+    const world = await startWorld()
+    const { net } = world
+    t.after(() => net.stop())
+    const geth = net.nodes[0]?.http ?? ''
+    const proxy = await startProxy(geth, LIES['changes a sender'])
+    t.after(() => proxy.stop())
+    const cluster = await startCluster({
+      ...{ client: [proxy.url, geth], genesisFile: net.genesisFile, masters: 2 },
+      ...{ replicaOptions: ['--answer-threads', '1'], lastReplica: ['--trie'] },
+      masterOptions: () => ['--beat-interval', '200ms'],
+    })
+    t.after(() => cluster.stop())
+    const [liar, honest] = cluster.masters
+    const [plain, proving] = cluster.replicas
+    assert.ok(liar && honest && plain && proving)
+    const { url } = cluster.gateway
+    const headAt = async (at: string): Promise<number> => Number(await result(at, 'eth_blockNumber'))
+    const reaches = (at: string, number: number) =>
+      waitFor(`block ${number} at ${at}`, WAIT_MS, async () => (await headAt(at)) === number || undefined)
+    const logs = (process: DroverProcess, text: string) =>
+      waitFor(text, WAIT_MS, () => process.log.includes(text) || undefined)
+    await Promise.all([reaches(url, 1), logs(honest, 'following')])
+
+    honest.signal('SIGSTOP')
+    await world.pay()
+    await reaches(plain.url, 2)
+    assert.ok(
+      JSON.stringify(await resultsOf(plain.url, QUESTIONS)).includes(DOUBLE),
+      'the lie is served, and cached',
+    )
+    await logs(proving.process, 'replica/bad-frame')
+    honest.signal('SIGCONT')
+
+    const both = 'm1 (level receipts) and m2 (level receipts) differ about block 2'
+    const named = `${both}, first in the account ${PAYER < DOUBLE ? PAYER : DOUBLE}`
+    await Promise.all([logs(plain.process, both), logs(honest, named), logs(liar, named)])
+    await net.produce()
+    const status = await waitFor('the dispute in the status', WAIT_MS, async () => {
+      const { output } = await DroverProcess.run('status', '--gateway', url)
+      return output.includes(named) ? output : undefined
+    })
+    assert.match(status, /^Two masters differ about a block/)
+    assert.deepEqual([await headAt(plain.url), await headAt(proving.url)], [2, 1])
+
+    const fence = (from: string) =>
+      DroverProcess.run('fence', 'm1', '--from', from, '--master', cluster.operators[1] ?? '')
+    assert.match((await fence('3')).output, /block 2 would stay on the chain.*fence\/refused/)
+    assert.equal((await fence('2')).code, 0)
+    assert.equal(await liar.ended(), 1)
+    assert.match(liar.log, /master\/fenced/)
+    for (const at of [plain.url, proving.url, url]) {
+      await reaches(at, 3)
+      assert.deepEqual(await resultsOf(at, QUESTIONS), await resultsOf(geth, QUESTIONS))
+    }
+    await logs(plain.process, 'no block is disputed any more')
+  },
+)
