@@ -1,0 +1,41 @@
+/** Keccak-256 over bytes that keep coming, with a digest at any time. RLPx authenticates its frames with it. */
+import { INPUT_AT, type KeccakExports, keccakModule, RATE_BYTES } from './keccak-module.ts'
+
+const BUFFER_BYTES = 400 * RATE_BYTES
+const HASH_BYTES = 32
+
+export class KeccakStream {
+  readonly #exports = new WebAssembly.Instance(new WebAssembly.Module(keccakModule()))
+    .exports as unknown as KeccakExports
+  readonly #memory = new Uint8Array(this.#exports.memory.buffer)
+  /** Bytes at INPUT_AT that do not fill a block yet. */
+  #waiting = 0
+
+  update(data: Uint8Array): this {
+    for (let at = 0; at < data.length; ) {
+      const piece = data.subarray(at, at + BUFFER_BYTES - this.#waiting)
+      this.#memory.set(piece, INPUT_AT + this.#waiting)
+      at += piece.length
+      const length = this.#waiting + piece.length
+      this.#waiting = length % RATE_BYTES
+      if (length < RATE_BYTES) break
+      this.#exports.absorb(INPUT_AT, Math.floor(length / RATE_BYTES))
+      this.#memory.copyWithin(INPUT_AT, INPUT_AT + length - this.#waiting, INPUT_AT + length)
+    }
+    return this
+  }
+
+  /** 32 bytes: the hash of all bytes so far. */
+  digest(): Uint8Array {
+    const memory = this.#memory
+    const [end, last] = [INPUT_AT + this.#waiting, INPUT_AT + RATE_BYTES - 1]
+    const saved = memory.slice(0, end)
+    memory.fill(0, end, last)
+    memory[end] = 0x01
+    memory[last] = end === last ? 0x81 : 0x80
+    this.#exports.absorb(INPUT_AT, 1)
+    const hash = memory.slice(0, HASH_BYTES)
+    memory.set(saved)
+    return hash
+  }
+}
