@@ -15,7 +15,7 @@
  *     --history N       blocks before the cluster starts
  *     --finality N      blocks between the client's finalized block and its head
  *     --older N         blocks below the cluster's first head that are asked for too
- *     --subject WHO     attached; genesis, for a cluster that reads the whole chain; client, for geth itself
+ *     --subject WHO     attached; copying, which also copies the whole state; genesis, for a cluster that reads the whole chain; client, for geth itself
  *     --reorg-every N   blocks between reorganisations of depth 1 to 8; 0: none
  *     --kill-every N    blocks between kills of a master or replica, or restarts of the client; 0: none
  */

@@ -1,5 +1,5 @@
 /** What the cluster carries, what it costs, and what happened. */
-import { bytes, clockTime, duration, escape, sign, write } from './words.js'
+import { bytes, clockTime, duration, element, escape, roughly, sign, write } from './words.js'
 
 /** @import { ClusterStatus, Cost, Member, Traffic } from '../src/roles/dashboard/contract.ts' */
 
@@ -66,4 +66,17 @@ export function drawEvents(events) {
       `<li><time>${clockTime(at)}</time>${sign(level)}<span>${escape(text)}</span></li>`,
   )
   write('events', rows.length === 0 ? '<li class="empty">Nothing unusual so far.</li>' : rows.join(''))
+}
+
+/** @param {ClusterStatus['independence']} independence */
+export function drawIndependence(independence) {
+  element('independence').hidden = independence === null
+  if (independence === null) return
+  const rows = independence.fills.map(({ id, what, share, leftMs }) => {
+    const left = leftMs === null ? '' : `, about ${roughly(leftMs)} left`
+    const far = share === 1 ? 'whole' : `${(100 * share).toFixed(1)} %${left}`
+    return `<label><span>${escape(id)} ${escape(what)}</span><progress value="${share}"></progress><span>${far}</span></label>`
+  })
+  const needs = escape(independence.needsClient.join('; '))
+  write('fills', `${rows.join('')}<p class="empty">The client still answers: ${needs}.</p>`)
 }

@@ -1,5 +1,5 @@
 /** Draws the one document that the stream sends, whole each time. */
-import { drawCosts, drawEvents, drawLoad } from './below.js'
+import { drawCosts, drawEvents, drawIndependence, drawLoad } from './below.js'
 import { drawLanes } from './lanes.js'
 import { drawFigures, drawVerdict } from './top.js'
 import { drawOffers } from './try.js'
@@ -42,6 +42,7 @@ function draw() {
   drawVerdict(verdict)
   drawFigures(status)
   drawLanes(status)
+  drawIndependence(status.independence)
   drawLoad(traffic)
   drawCosts(members)
   drawEvents(events)

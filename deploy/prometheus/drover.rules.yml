@@ -122,6 +122,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the disk is full: no block is written until there is room"
           description: "Make room: it goes on by itself."
+      - alert: DroverCopyStalled
+        expr: drover_replica_condition{code="copy/stalled"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the copy of the state does not go on: the execution client answers for what is missing"
+          description: The log of the replica has the reason; it tries again by itself.
       - alert: DroverFeedAway
         expr: drover_replica_condition{code="feed/away"} == 1 or drover_master_condition{code="feed/away"} == 1
         for: 5m

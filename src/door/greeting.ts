@@ -17,8 +17,11 @@ import {
 import { isWithin, rangeText, type Versions } from '#wire/versions.ts'
 
 export type Role = 'master' | 'replica' | 'gateway' | 'operator'
-/** `feed`: append to and read a feed. `trim`: drop its oldest records, too. `link`: ask a replica or a master. */
-export type Door = 'feed' | 'trim' | 'link'
+/**
+ * `feed`: append to and read a feed. `trim`: drop its oldest records, too. `link`: ask a replica or a master. `state`: take
+ * a replica's state, or learn a master's way to it.
+ */
+export type Door = 'feed' | 'trim' | 'link' | 'state'
 
 /** An end of a conversation as the other end is told. */
 export interface Own {

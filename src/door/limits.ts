@@ -32,4 +32,22 @@ export const doorLimits = {
     what: 'nonces given to operators whose proof has not come yet',
     over: 'the oldest one is forgotten, and its operator is asked again',
   },
+  exchangesMax: {
+    value: 32,
+    unit: 'connections',
+    what: 'members that take state from one member',
+    over: 'the connection ends, and the member tries again',
+  },
+  exchangeRequestBytesMax: {
+    value: 16 << 20, // it may hold a block
+    unit: 'bytes',
+    what: 'one request of a member for state',
+    over: 'the connection ends',
+  },
+  exchangeTimeMaxMs: {
+    value: 30_000,
+    unit: 'ms',
+    what: 'one request of a member for state',
+    over: 'the connection ends, and the next member is asked',
+  },
 } as const satisfies LimitTable

@@ -44,6 +44,13 @@ export const CONDITIONS = {
     ready: 'away',
     level: 'error',
   },
+  'copy/stalled': {
+    says: 'the copy of the state does not go on: the execution client answers for what is missing',
+    over: 'the copy of the state goes on',
+    remedy: 'the log of the replica has the reason; it tries again by itself',
+    ready: 'ready',
+    level: 'warn',
+  },
   'feed/away': {
     says: 'the feed cannot be reached or refuses: it is tried again until it answers',
     over: 'the feed answers again',

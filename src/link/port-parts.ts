@@ -1,6 +1,7 @@
 /** The options and functions that a role gives to its port. */
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { ClientKey } from '#kernel/client/room.ts'
+import type { Exchange } from '#door/exchange.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Transport } from '#ports/net/transport.ts'
@@ -56,6 +57,8 @@ export interface LinkPortParts {
   readonly answer?: Answering<HeadContext>
   /** Answers a request that names no head: a master by its client, a replica from the records of filters that it keeps. */
   readonly forward?: Answering<undefined>
+  /** Answers at the door `state` (wire/door/state.ts). */
+  readonly state?: Exchange | undefined
   /** What is true now; undefined while there is nothing to serve. */
   readonly status: () => Unsent<ReplicaStatus> | Unsent<MasterStatus> | undefined
   /** Calls back after each change of status, until the returned function is called. */

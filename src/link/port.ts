@@ -2,13 +2,15 @@
  * The end of the link that answers, at a replica or a master. It tells each connected caller this member's status on change and every
  * 100 ms, and passes requests on to the role. `caller.ts` has the stream to one caller.
  */
+import { serveExchange } from '#door/exchange.ts'
+import { doorLimits } from '#door/limits.ts'
 import type { Caller, House } from '#door/greeting.ts'
 import { listenAtDoor } from '#door/listen.ts'
 import type { Timer } from '#ports/clock.ts'
 import type { Connection } from '#ports/net/transport.ts'
 import { encodeMember } from '#wire/door/member.ts'
 import { encodeToCaller, STATUS_EVERY_MS } from '#wire/link.ts'
-import { LINK_VERSIONS, RECORD_VERSIONS_READ } from '#wire/versions.ts'
+import { LINK_VERSIONS, RECORD_VERSIONS_READ, STATE_VERSIONS } from '#wire/versions.ts'
 import { type LinkCaller, createLinkCaller } from './caller.ts'
 import { portLimits } from './limits.ts'
 import type { LinkPortOptions, LinkPortParts } from './port-parts.ts'
@@ -59,7 +61,16 @@ export async function openLinkPort(options: LinkPortOptions, parts: LinkPortPart
     timer = parts.clock.after(STATUS_EVERY_MS, heartbeat)
   }
 
-  const take = (connection: Connection, { name, version }: Pick<Caller, 'name' | 'version'>): void => {
+  const exchanges = new Set<Connection>()
+  const giveState = (connection: Connection): void => {
+    if (parts.state === undefined || exchanges.size >= doorLimits.exchangesMax.value)
+      return connection.close()
+    exchanges.add(connection)
+    connection.onLost(() => exchanges.delete(connection))
+    serveExchange(connection, parts.state)
+  }
+  const take = (connection: Connection, { name, version, door }: Caller): void => {
+    if (door === 'state') return giveState(connection)
     if (callers.size >= LINKS_MAX) {
       parts.log.warn('a link was refused: there are too many', { caller: name, max: LINKS_MAX })
       connection.close()
@@ -77,7 +88,7 @@ export async function openLinkPort(options: LinkPortOptions, parts: LinkPortPart
     callers.add(caller)
     pushStatus()
   }
-  const listener = await listenAtDoor(options.address, houseOf(options), {
+  const listener = await listenAtDoor(options.address, houseOf(options, parts), {
     ...parts,
     logger: parts.log,
     take,
@@ -99,18 +110,21 @@ export async function openLinkPort(options: LinkPortOptions, parts: LinkPortPart
       timer?.cancel()
       done.resolve()
       stopWatching()
-      for (const caller of callers) caller.close()
+      for (const caller of [...callers, ...exchanges]) caller.close()
       await listener.close()
     },
   }
 }
 
-function houseOf({ member, secret }: LinkPortOptions): House {
+function houseOf({ member, secret }: LinkPortOptions, { state }: LinkPortParts): House {
   const words = encodeMember({ ...member, recordVersion: RECORD_VERSIONS_READ.to })
   return {
     name: member.name,
     cluster: member.cluster,
-    doors: { link: { versions: LINK_VERSIONS, secret } },
+    doors: {
+      link: { versions: LINK_VERSIONS, secret },
+      ...(state && { state: { versions: STATE_VERSIONS, secret } }),
+    },
     about: () => words,
   }
 }

@@ -70,7 +70,7 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
     stateAt(number) {
       return number < from
         ? snapshot.stateAt(number)
-        : stateOf(snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)
+        : stateAfter(snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)
     },
     changedBy: (number) =>
       at(
@@ -167,7 +167,11 @@ function keysOf(delta: Frame['delta']): ChangedKeys {
   }
 }
 
-function stateOf(base: StateView, frames: readonly Frame[], pace: Pace): StateView {
+export interface BlockChanges extends Pick<Frame, 'delta'> {
+  readonly block: Pick<Frame['block'], 'header'>
+}
+
+export function stateAfter(base: StateView, frames: readonly BlockChanges[], pace: Pace): StateView {
   const state = new StagedState(base)
   for (const { delta } of frames) {
     pace()

@@ -1,6 +1,7 @@
 /** The identity of a store, its first block, and its heads. */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
+import type { Row } from '#ports/storage/key-value.ts'
 
 /** The cluster, chain, generation and feed of a store. A store is never used with another identity. */
 export interface StoreIdentity {
@@ -27,6 +28,18 @@ export interface LivingStart {
   readonly header: Header
   /** Hashes of the blocks below in ascending order, n × 32. */
   readonly hashesBelow: Uint8Array
+  /** Present where the store begins in the middle of a feed, too. */
+  readonly joined?: FeedPlace
+}
+
+/** What a store knows of its feed at one position. */
+export interface FeedPlace {
+  /** The next one to read. */
+  readonly position: number
+  readonly machine: Uint8Array
+  readonly marks: Omit<Heads, 'head'>
+  /** All rows of side frames. */
+  readonly side: readonly Row[]
 }
 
 export interface Heads {

@@ -14,12 +14,13 @@ import type { Compress } from '#ports/compress.ts'
 import type { KeyValue, WriteTx } from '#ports/storage/key-value.ts'
 import { emptyTables } from './base/empty-tables.ts'
 import { putBlock, putHash, putHeader, sinkInto } from './rows/chain-rows.ts'
-import type { LivingStart, StoreIdentity } from './identity.ts'
+import type { FeedPlace, LivingStart, StoreIdentity } from './identity.ts'
 import {
   INITIALISING_KEY,
   putHasHoles,
   putIdentity,
   putKeepsTrie,
+  putMachine,
   putRestart,
   putStatus,
   readRestart,
@@ -52,10 +53,18 @@ function beginInTheMiddle(kv: KeyValue, identity: StoreIdentity, start: LivingSt
   kv.write((tx) => {
     putFirstBlock(tx, start)
     putStatus(tx, statusInTheMiddle(start))
+    if (start.joined !== undefined) putFeedPlace(tx, start.joined)
     putHasHoles(tx)
     putIdentity(tx, identity)
     tx.remove('meta', INITIALISING_KEY)
   })
+}
+
+function putFeedPlace(tx: WriteTx, { position, machine, marks, side }: FeedPlace): void {
+  const status = readStatus(tx)
+  putStatus(tx, { ...status, position, heads: { ...marks, head: status.heads.head } })
+  putMachine(tx, machine)
+  for (const { key, value } of side) tx.put('side', key, value)
 }
 
 function putFirstBlock(tx: WriteTx, { header, hashesBelow }: LivingStart): void {

@@ -48,7 +48,11 @@ export interface Status {
 /** @throws Fault store/schema */
 export function readIdentity(tx: Pick<ReadTx, 'get'>): StoreIdentity | undefined {
   const row = getParts(tx, 'meta', IDENTITY_KEY)
-  if (row === undefined) return undefined
+  return row && decodeIdentity(row)
+}
+
+/** @throws Fault store/schema */
+export function decodeIdentity(row: Uint8Array): StoreIdentity {
   const stored = JSON.parse(fromUtf8(row)) as Record<string, unknown>
   if (stored['schema'] !== SCHEMA) {
     throw new Fault(
@@ -69,8 +73,11 @@ export function readIdentity(tx: Pick<ReadTx, 'get'>): StoreIdentity | undefined
 }
 
 export function putIdentity(tx: WriteTx, identity: StoreIdentity): void {
-  const text = JSON.stringify({ schema: SCHEMA, ...identity, chainId: identity.chainId.toString() })
-  replaceParts(tx, 'meta', IDENTITY_KEY, utf8(text))
+  replaceParts(tx, 'meta', IDENTITY_KEY, encodeIdentity(identity))
+}
+
+export function encodeIdentity(identity: StoreIdentity): Uint8Array {
+  return utf8(JSON.stringify({ schema: SCHEMA, ...identity, chainId: identity.chainId.toString() }))
 }
 
 export function readStatus(tx: Pick<ReadTx, 'get'>): Status {

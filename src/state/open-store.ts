@@ -2,12 +2,12 @@
  * The store over any KeyValue. Each commit is one transaction and stores a sequence number, one higher than
  * the last. A snapshot therefore shows which commit it belongs to.
  */
-import type { BlockHash, Hash32 } from '#chain/block/block-ref.ts'
+import type { BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { assert } from '#kernel/assert.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Compress } from '#ports/compress.ts'
-import type { KeyValue, ReadTx } from '#ports/storage/key-value.ts'
+import { type KeyValue, reading, type ReadTx } from '#ports/storage/key-value.ts'
 import {
   BlockHashes,
   findTransaction,
@@ -20,7 +20,9 @@ import {
   readTimestamp,
   readTransactionHashes,
 } from './rows/chain-rows.ts'
-import type { BaseReader, BaseReads } from './base/base.ts'
+import { Below, type Layers } from './base/below.ts'
+import { readJoinPoint } from './base/join-point.ts'
+import { readTopRows } from './base/overlay.ts'
 import { bulkApply } from './bulk/bulk-apply.ts'
 import { visitTransactions } from './codec/body.ts'
 import { decodeGasUsed } from './codec/receipt.ts'
@@ -47,18 +49,16 @@ import { readRawBlock, readStoredBlock, readStoredReceipt, readStoredReceipts } 
 import { proofsOf, trieAt } from './trie/proofs.ts'
 import { sidePrefix, storeWriter, wideningOf } from './writer.ts'
 
-export interface StoreOptions {
+export interface StoreOptions extends Layers {
   readonly compress: Compress
   /** Keep a state trie. Only used when the store is created; an existing store keeps its setting. */
   readonly trie?: boolean
-  /** What a store stands on that began without a state. */
-  readonly base?: BaseReads | undefined
 }
 
 const HISTORY_TABLES = ['history', 'changes', 'trieHistory', 'trieChanges'] as const
 
 /** @throws Fault store/schema where `kv` contains a store with the layout of another version */
-export function openStore(kv: KeyValue, { compress, trie = false, base }: StoreOptions): Store {
+export function openStore(kv: KeyValue, { compress, trie = false, ...layers }: StoreOptions): Store {
   const identity = (): StoreIdentity | undefined => reading(kv, readIdentity)
   const statusOf = createStatusReader()
   /** Decided when the store is created, and asked only of one that is. */
@@ -79,7 +79,7 @@ export function openStore(kv: KeyValue, { compress, trie = false, base }: StoreO
     finishRestart: () => finishRestart(kv),
     snapshot() {
       const tx = kv.read()
-      return bindSnapshot(tx, { status: statusOf(tx), hasHoles: hasHoles(tx), compress, base })
+      return bindSnapshot(tx, { status: statusOf(tx), hasHoles: hasHoles(tx), compress, layers })
     },
     commit: (change) =>
       kv.write((tx) => {
@@ -99,15 +99,6 @@ export function openStore(kv: KeyValue, { compress, trie = false, base }: StoreO
       }
       return bulkApply(parts, { head: heads.head, isHalfWay: catchingUpTo !== undefined, bytesMax })
     },
-  }
-}
-
-function reading<T>(kv: KeyValue, read: (tx: ReadTx) => T): T {
-  const tx = kv.read()
-  try {
-    return read(tx)
-  } finally {
-    tx.release()
   }
 }
 
@@ -150,8 +141,9 @@ function bindSnapshot(
     status,
     hasHoles,
     compress,
-    base,
-  }: Pick<StoreOptions, 'compress' | 'base'> & {
+    layers,
+  }: Pick<StoreOptions, 'compress'> & {
+    readonly layers: Layers
     readonly status: Readonly<Status>
     readonly hasHoles: boolean
   },
@@ -162,8 +154,13 @@ function bindSnapshot(
   const headersFrom = hasHoles ? status.chainFrom - 1 : status.chainFrom
   const isNamed = (number: number): boolean => number >= headersFrom && number <= head.number
   const logRow = new LogRow()
-  let below: BaseReader | undefined
-  const readBelow = base && ((): BaseReader => (below ??= base.reader(firstHash(tx, headersFrom))))
+  const first = (): BlockRef => ({ number: headersFrom, hash: firstHash(tx, headersFrom) })
+  const hashAt = (number: number): BlockHash | undefined => {
+    const hash = isNamed(number) ? readBlockHash(tx, number) : undefined
+    return hash && hashText(hash)
+  }
+  let below: Below | undefined
+  const readBelow = (): Below => (below ??= new Below(layers, { first, hashAt }))
   return {
     sequence: status.sequence,
     heads: status.heads,
@@ -180,7 +177,7 @@ function bindSnapshot(
         head: head.number,
         widening: status.widening,
         hasHoles,
-        below: readBelow,
+        below: hasHoles ? readBelow : undefined,
       })
     },
     changedBy(number) {
@@ -195,10 +192,13 @@ function bindSnapshot(
       if (!readKeepsTrie(tx)) return undefined
       return trieAt(tx, { number, head: head.number, widening: status.widening }, pace)
     },
-    hashAt(number) {
-      const hash = isNamed(number) ? readBlockHash(tx, number) : undefined
-      return hash && hashText(hash)
+    first,
+    copied: () => (hasHoles && status.catchingUpTo === undefined ? readBelow().copied : undefined),
+    topRows(number, wanted) {
+      return readTopRows(tx, this.stateAt(number), wanted)
     },
+    joinPoint: () => readJoinPoint(tx),
+    hashAt,
     header: (number) => (isNamed(number) ? readHeader(tx, number) : undefined),
     numberOf(hash) {
       const number = readNumber(tx, hash)

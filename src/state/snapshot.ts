@@ -1,5 +1,5 @@
 /** A stable snapshot of the store: the state of each block within the horizon, and the canonical chain. */
-import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
+import type { Address, BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
 import type { Withdrawal } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
@@ -8,6 +8,9 @@ import type { Pace } from '#kernel/pace.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import type { TrieReader } from '#chain/trie/rows.ts'
 import type { Compress } from '#ports/compress.ts'
+import type { CopyMark } from './base/copy-mark.ts'
+import type { JoinPoint } from './base/join-point.ts'
+import type { TopRows } from './base/overlay.ts'
 import type { TransactionVisit } from './codec/body.ts'
 import type { Heads, StoreIdentity } from './identity.ts'
 import type { LogSearch } from './logs/log-search.ts'
@@ -32,6 +35,14 @@ export interface Snapshot {
   readonly chainFrom: number
   /** The store began without a state, so keys may be missing. */
   readonly hasHoles: boolean
+  /** The block that the store began at. The store has every change of the state since then. */
+  first(): BlockRef
+  /** How far the holes are filled. Undefined without a copy of the state that is true for this chain. */
+  copied(): CopyMark | undefined
+  /** Keys that blocks have changed, from a tagged key on, with their values after block `number`. */
+  topRows(number: number, wanted: { readonly from: Uint8Array; readonly rowsMax: number }): TopRows
+  /** All that another store needs to begin at this head. Undefined where the side frames are too large. */
+  joinPoint(): JoinPoint | undefined
   /** The oldest block with a header in the store: chainFrom, or the block below it where the store began there. */
   readonly headersFrom: number
   /**

@@ -121,3 +121,13 @@ export interface StoreWriter {
    */
   widenHistory(rowsMax: number): boolean
 }
+
+/** Runs `read` on a snapshot, and releases the snapshot. */
+export function inSnapshot<T>(store: Pick<Store, 'snapshot'>, read: (snapshot: Snapshot) => T): T {
+  const snapshot = store.snapshot()
+  try {
+    return read(snapshot)
+  } finally {
+    snapshot.release()
+  }
+}

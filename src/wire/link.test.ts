@@ -126,6 +126,8 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
     passed: fc.array(head, { maxLength: PASSED_HEADS_MAX }),
     headAgeMs: maybe,
     hasHoles: fc.boolean(),
+    joinFrom: maybe,
+    fills: fc.array(record({ what: fc.constantFrom('state', 'history'), permille: u32, secondsLeft: u32 })),
   }),
   record({
     kind: fc.constant('masterStatus'),
@@ -158,9 +160,8 @@ test('a gateway of the release before reads a status without the fields that it 
   fc.assert(
     fc.property(toCaller, (message) => {
       if (message.kind === 'piece') return
-      const read = decodeToCaller(encodeShort(message, 5), 5) as unknown
-      const { headAgeMs: _, hasHoles: __, leader: ___, ...known } = message as Record<string, unknown>
-      if (message.kind === 'masterStatus') delete known['conditions']
+      const read = decodeToCaller(encodeShort(message, 6), 6) as unknown
+      const { joinFrom: _, fills: __, ...known } = message as Record<string, unknown>
       assert.deepEqual(read, known)
     }),
   )

@@ -109,8 +109,21 @@ export interface ReplicaStatus {
   readonly passed: readonly LinkHead[]
   /** Since its store had this head. An age and not a time: no clock of another machine is needed. Undefined where that is not known. */
   readonly headAgeMs?: number | undefined
-  /** The store began without a state: only an execution client has all of it. */
+  /** The store began without a state, beside a running node. */
   readonly hasHoles?: boolean | undefined
+  readonly fills?: readonly Fill[] | undefined
+  /** Feed position of the join point that it offers to new replicas. */
+  readonly joinFrom?: number | undefined
+}
+
+/** How far a replica is with a copy of something from before its feed. */
+export interface Fill {
+  /** `state`, `history` or `index`. Another release may know others. */
+  readonly what: string
+  /** 1,000 only when it is whole. */
+  readonly permille: number
+  /** 0 without an estimate. */
+  readonly secondsLeft: number
 }
 
 export const LINK_PHASES = ['ready', 'catchingUp', 'draining'] as const
@@ -282,6 +295,11 @@ function writeStatus(out: LinkWriter, status: ReplicaStatus, version: number): U
   out.optionalU64(status.feedSilentSeconds).codes(status.conditions)
   writePassed(out, status.passed)
   if (version >= VERSION_OF_AGES) out.optionalU64(status.headAgeMs).u8(status.hasHoles === true ? 1 : 0)
+  if (version >= VERSION_OF_FILLS) {
+    const { fills = [], joinFrom } = status
+    out.optionalU64(joinFrom).u8(fills.length)
+    for (const { what, permille, secondsLeft } of fills) out.text(what).u32(permille).u32(secondsLeft)
+  }
   return out.done()
 }
 
@@ -302,8 +320,17 @@ function readStatus(reader: LinkReader, version: number): ReplicaStatus {
     conditions: reader.codes(),
     passed: readPassed(reader),
     ...(version >= VERSION_OF_AGES && { headAgeMs: reader.optionalU64(), hasHoles: reader.flag() }),
+    ...(version >= VERSION_OF_FILLS && {
+      joinFrom: reader.optionalU64(),
+      fills: Array.from({ length: reader.u8() }, () => ({
+        what: reader.text(),
+        permille: reader.u32(),
+        secondsLeft: reader.u32(),
+      })),
+    }),
   }
 }
 
 /** Earlier versions of the link end a status before these fields. */
 const VERSION_OF_AGES = 6
+const VERSION_OF_FILLS = 7

@@ -13,6 +13,7 @@ export interface Versions {
 const NEWEST = {
   handshake: 1,
   link: 7,
+  state: 1,
   feedHost: 2,
   feedRecord: 2,
 }
@@ -21,6 +22,7 @@ const NEWEST = {
 const FIRST = {
   handshake: 1,
   link: 5,
+  state: 1,
   feedHost: 2,
   feedRecord: 1,
 }
@@ -35,6 +37,7 @@ export const HANDSHAKE_VERSIONS: Versions = {
   to: NEWEST.handshake,
 }
 export const LINK_VERSIONS = newestTwo('link')
+export const STATE_VERSIONS = newestTwo('state')
 export const FEED_HOST_VERSIONS = newestTwo('feedHost')
 /** Records stay on a feed for years, so every release reads all versions since the first. */
 export const RECORD_VERSIONS_READ: Versions = { from: FIRST.feedRecord, to: NEWEST.feedRecord }

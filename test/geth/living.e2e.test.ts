@@ -28,6 +28,7 @@ test('a cluster beside a living geth answers like its archive', {
     rig.network.begin()
     cluster = await startAttached({
       client: `ipc:${rig.socket}`,
+      more: ['--state', 'ask'],
       isRight: (url) => isRight(rig, url),
       firstAnswerMsMax: FIRST_ANSWER_MS_MAX,
     })

@@ -2,12 +2,13 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
+import { copyMutants } from './copy-mutants.ts'
 import { mutants } from './mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 
 test('the text that a mutant replaces occurs exactly once in its file', () => {
-  const stale = mutants.filter(
+  const stale = [...mutants, ...copyMutants].filter(
     ({ file, find }) => readFileSync(join(root, file), 'utf8').split(find).length !== 2,
   )
   assert.deepEqual(

@@ -7,10 +7,11 @@ import { execFile } from 'node:child_process'
 import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { copyMutants, type TestedMutant } from './copy-mutants.ts'
 import { type Mutant, mutants } from './mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..')
-const COPIED = ['src', 'tools', 'package.json', 'evm-core/drover_evm.wasm']
+const COPIED = ['src', 'tools', 'test/support', 'package.json', 'evm-core/drover_evm.wasm']
 const RUN_MS_MAX = 1_800_000
 
 export interface Chosen {
@@ -30,7 +31,9 @@ export async function runMutants(
   { only, skip }: Chosen,
   { jobs, ...seeds }: Seeds & { readonly jobs: number },
 ): Promise<boolean> {
-  const chosen = mutants.filter(({ name }) => only === undefined || name.includes(only)).slice(skip)
+  const chosen = [...mutants, ...copyMutants]
+    .filter(({ name }) => only === undefined || name.includes(only))
+    .slice(skip)
   const waiting = [...chosen]
   let survivors = 0
   let isStopped = false
@@ -61,8 +64,7 @@ interface Verdict {
   readonly line: string
 }
 
-async function judge(mutant: Mutant, folder: string, { from, ...asked }: Seeds): Promise<Verdict> {
-  const seeds = Math.max(asked.seeds, mutant.seedsMin ?? 0)
+async function judge(mutant: Mutant | TestedMutant, folder: string, seeds: Seeds): Promise<Verdict> {
   const file = join(folder, mutant.file)
   const whole = readFileSync(join(root, mutant.file), 'utf8')
   if (whole.split(mutant.find).length !== 2) {
@@ -75,10 +77,31 @@ async function judge(mutant: Mutant, folder: string, { from, ...asked }: Seeds):
     file,
     whole.replace(mutant.find, () => mutant.replace),
   )
+  const verdict = await ('test' in mutant ? byTest(mutant, folder) : bySeeds(mutant, folder, seeds))
+  writeFileSync(file, whole)
+  return verdict
+}
+
+async function byTest({ name, test: [file, words] }: TestedMutant, folder: string): Promise<Verdict> {
+  const { stdout } = await run(folder, [
+    '--test',
+    '--test-reporter=tap',
+    `--test-name-pattern=${words}`,
+    file,
+  ])
+  // A mutant that does not even load fails under the name of the file.
+  const failed = new RegExp(`^not ok \\d+ - (.*${words}.*)`, 'm').exec(stdout)?.[1]
+  return {
+    isCaught: failed !== undefined,
+    line: failed ? `caught    ${name}: ${failed}` : `SURVIVED  ${name}`,
+  }
+}
+
+async function bySeeds(mutant: Mutant, folder: string, { from, ...asked }: Seeds): Promise<Verdict> {
+  const seeds = Math.max(asked.seeds, mutant.seedsMin ?? 0)
   const startedMs = performance.now()
   const args = ['--from', String(from), '--seeds', String(seeds), '--scenario', mutant.scenario]
-  const { stdout, stderr } = await run(folder, [...args, '--until-failure'])
-  writeFileSync(file, whole)
+  const { stdout, stderr } = await run(folder, ['tools/sim.ts', ...args, '--until-failure'])
   const [, promised, what = ''] = /VIOLATION {2}(\w+): (.*)/.exec(stdout) ?? []
   const seed = /seed (\d+) failed/.exec(stdout)?.[1]
   const seconds = ((performance.now() - startedMs) / 1_000).toFixed(0)
@@ -96,7 +119,7 @@ function run(folder: string, args: readonly string[]): Promise<{ stdout: string;
   const { promise, resolve } = Promise.withResolvers<{ stdout: string; stderr: string }>()
   execFile(
     process.execPath,
-    ['tools/sim.ts', ...args],
+    args,
     { cwd: folder, timeout: RUN_MS_MAX, maxBuffer: 64 * 1024 * 1024 },
     (_failed, stdout, stderr) => resolve({ stdout, stderr }),
   )

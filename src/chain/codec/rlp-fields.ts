@@ -2,9 +2,9 @@
  * Decodes typed fields of RLP lists and encodes integers. An integer is big-endian without leading zeros;
  * zero is empty.
  */
-import { bigintFrom, toHex, trimZeros, bigintTo } from '#kernel/bytes.ts'
+import { bigintFrom, fromHex, toHex, trimZeros, bigintTo } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
-import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { RlpItem } from './rlp.ts'
 
 export function rlpBytes(item: RlpItem | undefined, what: string): Uint8Array {
@@ -41,6 +41,29 @@ export function rlpNumber(item: RlpItem | undefined, what: string): number {
 /** Big-endian without leading zeros; zero is an empty array. */
 export function rlpOf(value: bigint | number): Uint8Array {
   return trimZeros(bigintTo(BigInt(value), 32))
+}
+
+/** A list of byte strings. */
+export function rlpStrings(item: RlpItem | undefined, what: string): Uint8Array[] {
+  return rlpList(item, what).map((bytes) => rlpBytes(bytes, what))
+}
+
+/** A list of [key, value]. */
+export function rlpPairs(item: RlpItem | undefined, what: string): { key: Uint8Array; value: Uint8Array }[] {
+  return rlpList(item, what).map((pair) => {
+    const [key, value] = rlpList(pair, what)
+    return { key: rlpBytes(key, what), value: rlpBytes(value, what) }
+  })
+}
+
+/** [number, hash]. */
+export function rlpBlockRef(item: RlpItem | undefined, what: string): BlockRef {
+  const [number, hash] = rlpList(item, what)
+  return { number: rlpNumber(number, what), hash: hashText(rlpFixed(hash, 32, what)) }
+}
+
+export function rlpOfBlockRef({ number, hash }: BlockRef): RlpItem {
+  return [rlpOf(number), fromHex(hash)]
 }
 
 export function hashText(bytes: Uint8Array): BlockHash {

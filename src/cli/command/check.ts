@@ -3,13 +3,18 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { installCommittedCore } from '#cli/process/core.ts'
 import { bar, startProgress, timeLeft } from '#cli/process/progress.ts'
+import { openCopyReads } from '#cli/process/threads/state-copy.ts'
 import { toHex } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
-import { type LmdbKeyValue, openLmdb } from '#platform/lmdb/key-value.ts'
+import { openLmdb } from '#platform/lmdb/key-value.ts'
 import type { OptionTable } from '#ports/options.ts'
+import { openScope, type Scope } from '#ports/scope.ts'
+import { type KeyValue, reading } from '#ports/storage/key-value.ts'
+import { checkCopy } from '#state/base/check-copy.ts'
+import { inSnapshot } from '#state/store.ts'
 import { openStore } from '#state/open-store.ts'
 import { createZstd } from '#platform/compress/zstd.ts'
-import { checkState, type Verdict } from '#state/trie/check.ts'
+import { type CheckParts, checkState, type Verdict } from '#state/trie/check.ts'
 import { defineCommand } from './command.ts'
 
 const options = {
@@ -26,41 +31,39 @@ export const checkCommand = defineCommand({
   name: 'check',
   summary: 'recomputes the state root of a store from its flat state',
   text: `
-Reads every account and slot once. If the store has a state trie, both are compared, and the first different key is named. Otherwise a temporary trie is made.
+Reads every account and slot once. If the store has a state trie, both are compared, and the first different key is named. Otherwise a temporary trie is made. Beside a running node the replica needs a whole copy of the state.
   drover check --data ./r1`,
   options,
   async run({ values }) {
     installCommittedCore()
+    await using scope = openScope('check')
     const kv = openLmdb({ path: join(values.dataPath, 'store'), mode: 'writer', durable: false })
-    const scratchPath = join(values.dataPath, 'check-scratch')
-    let scratch: LmdbKeyValue | undefined
-    try {
-      if (openStore(kv, { compress: createZstd() }).identity() === undefined)
-        throw new Fault('check/empty', `the store in ${values.dataPath} has not been filled yet`)
-      const progress = startProgress(process.stderr)
-      const startedMs = performance.now()
-      const tx = kv.read()
-      const verdict = checkState(tx, {
-        scratch() {
-          rmSync(scratchPath, { recursive: true, force: true })
-          scratch = openLmdb({ path: scratchPath, mode: 'writer', durable: false })
-          return scratch
-        },
-        onProgress: (leaves, of) =>
-          progress.show(
-            () =>
-              `${bar(leaves, of)}  ${leaves} of ${of} leaves  ${timeLeft(leaves, of, performance.now() - startedMs)} left`,
-          ),
-      })
-      tx.release()
-      report(verdict, (performance.now() - startedMs) / 1_000)
-    } finally {
-      await scratch?.close()
-      rmSync(scratchPath, { recursive: true, force: true })
-      await kv.close()
+    scope.defer(() => kv.close())
+    const copy = openCopyReads(values, scope)
+    const store = openStore(kv, { compress: createZstd(), copy })
+    if (store.identity() === undefined)
+      throw new Fault('check/empty', `the store in ${values.dataPath} has not been filled yet`)
+    const progress = startProgress(process.stderr)
+    const startedMs = performance.now()
+    const parts: CheckParts = {
+      scratch: () => openScratch(join(values.dataPath, 'check-scratch'), scope),
+      onProgress: (done, of) =>
+        progress.show(() => `${bar(done, of)}  ${timeLeft(done, of, performance.now() - startedMs)} left`),
     }
+    const verdict = store.hasHoles()
+      ? inSnapshot(store, (snapshot) => checkCopy(snapshot, copy, parts))
+      : reading(kv, (tx) => checkState(tx, parts))
+    report(verdict, (performance.now() - startedMs) / 1_000)
   },
 })
+
+function openScratch(path: string, scope: Scope): KeyValue {
+  const remove = (): void => rmSync(path, { recursive: true, force: true })
+  remove()
+  const scratch = openLmdb({ path, mode: 'writer', durable: false })
+  scope.defer(() => scratch.close().finally(remove))
+  return scratch
+}
 
 function report(verdict: Verdict, seconds: number): void {
   if (verdict.kind === 'differs') {

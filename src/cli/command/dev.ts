@@ -85,6 +85,13 @@ const options = {
     value: 'FILE',
     help: "genesis of the client's chain, in geth's format: its blocks are executed from the first one on. Without it the cluster begins at a recent block of the client",
   },
+  state: {
+    flag: 'state',
+    type: 'choice',
+    choices: ['copy', 'ask'],
+    default: 'copy',
+    help: 'beside a running node: each replica gets a copy of its whole state in the background, or replicas only ask it for what users read',
+  },
   ...logOptions,
   logLevel: { ...logOptions.logLevel, default: 'warn' },
 } as const satisfies OptionTable
@@ -178,6 +185,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     port,
     genesisPath,
     client,
+    copiesState: values.state === 'copy',
     keepsOlder: genesisPath === undefined && !(await isForDevelopment(client)),
   }
   const roles = await startRoles(plan, starter, scope)

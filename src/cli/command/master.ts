@@ -38,6 +38,7 @@ import { createPendingSource } from '#roles/master/pending/source.ts'
 import { type MasterOptions, masterOptions } from '#roles/master/options.ts'
 import { executeSource } from '#roles/master/source/execute.ts'
 import { livingSource } from '#roles/master/source/living.ts'
+import { askingReplicas } from '#roles/master/source/proofs/replica-state.ts'
 import { defineCommand } from './command.ts'
 
 const JWT_SECRET_BYTES = 32
@@ -83,6 +84,7 @@ With --genesis the feed begins at the chain's first block.
       const connectBriefly = (): ExecutionClient => connect(masterLimits.accessListTimeMaxMs.value, silent)
       const brief = createBriefCalls(connectBriefly, { isDialled: !isHttp, clock })
       const engine = engineIn(values, { http, clock })
+      const askReplicas = askingReplicas({ ...values, secret }, home, scope.signal)
       let started: Follower | undefined
       refuseOpen(`${values.host}:${values.port}`, secret)
       const operators = createOperatorPort(secret, {
@@ -128,7 +130,7 @@ With --genesis the feed begins at the chain's first block.
           executor: openExecutorDoor(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1)),
           source:
             genesis === undefined
-              ? livingSource({ heavy: heavy ?? client, brief, engine, clock, log })
+              ? livingSource({ heavy: heavy ?? client, brief, engine, askReplicas, clock, log })
               : executeSource(genesis, { clock, log }),
           openLog(chainId) {
             openLog ??= openerFor(chainId)

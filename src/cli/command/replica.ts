@@ -9,6 +9,7 @@ import { logOptions } from '#cli/process/logging.ts'
 import { type ReplicaOrder, takeOrders } from '#cli/process/threads/replica-orders.ts'
 import { startColdState } from '#cli/process/threads/cold-state.ts'
 import { shareThings, startReplicaThreads } from '#cli/process/threads/replica-threads.ts'
+import { wantsCopier } from '#cli/process/threads/state-copy.ts'
 import { traceOptions } from '#cli/process/life/traces.ts'
 import { refuseOpen } from '#door/listen.ts'
 import { eventLimits } from '#events/limits.ts'
@@ -25,6 +26,8 @@ import { traceLimits } from '#ports/trace/tracer.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
 import { replicaOptions } from '#roles/answering/options.ts'
+import { copyingLimits } from '#roles/copying/limits.ts'
+import { copyOptions } from '#roles/copying/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { defineCommand } from './command.ts'
 
@@ -34,7 +37,14 @@ export const replicaCommand = defineCommand({
   text: `
 Follows a feed from where its store stands and answers at one exact block.
   drover replica --id r1 --genesis genesis.json --feed 127.0.0.1:8650 --data ./r1 --port 8555 --link 127.0.0.1:8556`,
-  options: { ...replicaOptions, ...traceOptions, ...feedOptions, ...httpOptions, ...logOptions },
+  options: {
+    ...replicaOptions,
+    ...copyOptions,
+    ...traceOptions,
+    ...feedOptions,
+    ...httpOptions,
+    ...logOptions,
+  },
   limits: {
     ...kafkaLimits,
     ...httpLimits,
@@ -43,6 +53,7 @@ Follows a feed from where its store stands and answers at one exact block.
     ...rpcLimits,
     ...applyingLimits,
     ...answeringLimits,
+    ...copyingLimits,
     ...eventLimits,
     ...storeLimits,
     ...memoryLimits,
@@ -55,6 +66,7 @@ Follows a feed from where its store stands and answers at one exact block.
     // Read here too, so that a wrong file or feed is one clear line and not a thread's failure.
     const chainId = configIn(values)?.chainId ?? chainIn(values)
     feedOpener(values.feed, values, { chainId, mayCreate: false, role: 'replica' })
+    wantsCopier(values)
     refuseOpen(values.link, home.secret)
     await runService(home, async () => {
       const claim = await claimPort(values.host, values.port)

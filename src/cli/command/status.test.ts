@@ -4,6 +4,7 @@ import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'node:test'
 import type { GatewayStatus, ReplicaLine } from '#roles/gateway/status.ts'
+import { gatewayStatus } from '#roles/gateway/testing/gateway-status.ts'
 import { fetchMasterPlaces, type MasterPlace } from './feed/master-place.ts'
 import { renderMasters, renderStatus } from './status.ts'
 
@@ -32,12 +33,13 @@ test('a master that nobody named is listed as such', () => {
   assert.match(rows[3] ?? '', /^m2 +is silent +– +– +not named: add it to --master$/)
 })
 
+const line = (more: Partial<ReplicaLine>): ReplicaLine => ({
+  ...{ address: '127.0.0.1:24151', id: 'r1', phase: 'ready', position: 9, head: 7, lag: 0, inFlight: 0 },
+  ...{ streams: 1, routable: true, feedFirst: 0, feedCoverSeconds: null, feedSilentSeconds: 0 },
+  ...{ conditions: [], recordVersion: 1, phaseSeconds: 60, hasHoles: false, ...more },
+})
+
 test('the status of replicas tells what is wrong with them in the words of /ready', () => {
-  const line = (more: Partial<ReplicaLine>): ReplicaLine => ({
-    ...{ address: '127.0.0.1:24151', id: 'r1', phase: 'ready', position: 9, head: 7, lag: 0, inFlight: 0 },
-    ...{ streams: 1, routable: true, feedFirst: 0, feedCoverSeconds: null, feedSilentSeconds: 0 },
-    ...{ conditions: [], recordVersion: 1, phaseSeconds: 60, hasHoles: false, ...more },
-  })
   const status: GatewayStatus = {
     ...{ upSeconds: 9, cluster: 'c', chainId: 1, generation: 1, safe: null, finalized: null, verified: null },
     masters: [
@@ -112,3 +114,14 @@ async function placesAt(server: Server): Promise<readonly MasterPlace[]> {
     server.close()
   }
 }
+
+test('beside a running node the status says how far each copy is, and what still needs the client', () => {
+  const copying = (id: string, permille: number, secondsLeft: number): ReplicaLine =>
+    line({ id, hasHoles: true, chainFrom: 7, fills: [{ what: 'state', permille, secondsLeft }] })
+  const shown = (...replicas: ReplicaLine[]): string => renderStatus(gatewayStatus({ replicas, masters: [] }))
+  const text = shown(copying('r1', 1_000, 0), copying('r2', 999, 300))
+  assert.match(text, /^r1 +state .* 100 %\nr2 +state .* 99 % +about 5 min left$/m)
+  assert.match(text, /still answers: state that is missing at r2; blocks and logs below 7; eth_getProof/)
+  assert.match(shown(copying('r1', 1_000, 0)), /still answers: blocks and logs/)
+  assert.doesNotMatch(shown(line({})), /still answers/)
+})

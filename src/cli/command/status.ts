@@ -6,8 +6,10 @@ import { conditionText, whyAway } from '#kernel/condition.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
 import type { OptionTable } from '#ports/options.ts'
 import { documentOf } from '#roles/dashboard/picture/picture.ts'
+import { independenceOf } from '#roles/dashboard/picture/independence.ts'
 import type { GatewayStatus, MasterLine, ReplicaLine } from '#roles/gateway/status.ts'
 import { defineCommand } from './command.ts'
+import { independenceText } from './dashboard/picture-text.ts'
 import { fetchMasterPlaces, type MasterPlace, mastersOptions, unheardMasters } from './feed/master-place.ts'
 
 const options = {
@@ -95,6 +97,7 @@ export function renderStatus(status: GatewayStatus): string {
       ]),
     ]),
     ...status.replicas.flatMap(({ id, conditions }) => conditionLines(id, conditions)),
+    ...independenceText(independenceOf(status)),
     '',
     ...columns([
       ['master', 'its client', 'head', 'behind', 'in flight', 'address'],

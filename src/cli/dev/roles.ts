@@ -19,6 +19,8 @@ export interface RolesPlan {
   readonly client: string
   /** Replicas fetch and keep older state that users ask for. */
   readonly keepsOlder: boolean
+  /** If so, the first replica also copies the client's whole state, and the others take it from there. */
+  readonly copiesState: boolean
 }
 
 /** A role and its HTTP address. */
@@ -51,13 +53,15 @@ export async function startRoles(
   await start('feed host', 'feed', 'serve', ...hosting).ready
   const genesis = genesisPath === undefined ? [] : ['--genesis', genesisPath]
   const chain = [...genesis, '--feed', feed, ...(plan.trie ? ['--trie'] : [])]
+  const copies = plan.keepsOlder && plan.copiesState
+  const fromFirst = copies ? ['--state-from', `unix:${join(sockets, 'r1')}`] : []
   const masters: (Started & { readonly link: string })[] = []
   for (let i = 1; i <= plan.masters; i++) {
     const id = `m${i}`
     const port = String(await anyFreePort())
     const link = `unix:${join(sockets, id)}`
     const place = ['--id', id, '--data', join(dir, id), '--port', port, '--link', link]
-    const child = start(id, 'master', '--client', client, ...chain, ...place)
+    const child = start(id, 'master', '--client', client, ...chain, ...place, ...fromFirst)
     masters.push({ id, link, url: `http://127.0.0.1:${port}`, child })
   }
   const replicas: (Started & { readonly link: string })[] = []
@@ -67,6 +71,7 @@ export async function startRoles(
     const link = `unix:${join(sockets, id)}`
     const place = ['--id', id, '--data', join(dir, id), '--port', port, '--link', link]
     const before = plan.keepsOlder ? ['--masters', masters.map((master) => master.link).join(',')] : []
+    if (copies) before.push(...(i === 1 ? ['--copy-state'] : fromFirst))
     const child = start(id, 'replica', ...chain, ...place, ...before, '--answer-threads', '1')
     replicas.push({ id, link, url: `http://127.0.0.1:${port}`, child })
   }

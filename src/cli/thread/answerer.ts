@@ -9,6 +9,7 @@ import { httpServerFor, type HttpSettings } from '#cli/process/http.ts'
 import { loggerFor, type LogSettings } from '#cli/process/logging.ts'
 import { secretIn, type SecretSettings } from '#cli/process/secret.ts'
 import { openBaseReads } from '#cli/process/threads/cold-state.ts'
+import { openCopyReads } from '#cli/process/threads/state-copy.ts'
 import { type TlsSettings, transportFor } from '#cli/process/tls.ts'
 import { tracerFor, type TraceSettings } from '#cli/process/life/traces.ts'
 import { dropInstances } from '#core/evm.ts'
@@ -31,6 +32,7 @@ import type { ComputeAsk, ComputeReply } from '#roles/answering/compute/compute-
 import type { ReplicaOptions } from '#roles/answering/options.ts'
 import type { HttpListener } from '#ports/net/http.ts'
 import { type Serving, startServing } from '#roles/answering/serving/serving.ts'
+import { relayTo } from '#roles/copying/give/relay.ts'
 import { openStore } from '#state/open-store.ts'
 import { runThread } from './entry.ts'
 
@@ -42,6 +44,8 @@ export interface AnswererThreadData {
   readonly meters: SharedArrayBuffer
   readonly region: number
   readonly applier: MessagePort
+  /** For members that ask for state; undefined without a copier. */
+  readonly copier: MessagePort | undefined
   /** Port to the queue of heavy calls; undefined without compute threads. */
   readonly compute: MessagePort | undefined
   /** For state from before the feed that calls miss; undefined without masters. */
@@ -72,10 +76,12 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
   // Open message ports would keep the thread alive.
   scope.defer(() => {
     applier.close()
+    data.copier?.close()
     data.compute?.close()
     data.cold?.close()
   })
   const compress = createZstd()
+  const copy = openCopyReads(options, scope)
   const clock = createClock()
   const guard = startMemoryGuard(
     {
@@ -112,9 +118,10 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
       openStore: () => {
         const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
         scope.defer(() => kv.close())
-        return openStore(kv, { compress, base: data.cold && openBaseReads(options, scope.defer) })
+        return openStore(kv, { compress, copy, base: data.cold && openBaseReads(options, scope.defer) })
       },
       missed: (cold) => data.cold?.postMessage(cold),
+      giveState: data.copier && relayTo(createMailbox(data.copier)),
       config: configIn(options),
       board: board,
       applier: createMailbox<AnswererAsks, ApplierNews>(applier),

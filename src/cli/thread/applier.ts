@@ -1,16 +1,20 @@
 /** Entry file of a replica's applier thread, the only writer of its store. */
 import { join } from 'node:path'
-import { type MessagePort, workerData } from 'node:worker_threads'
+import { workerData } from 'node:worker_threads'
 import { installCommittedCore } from '#cli/process/core.ts'
 import { chainIn, feedOpener, type FeedSettings } from '#cli/process/feed.ts'
+import { takeAnswerers } from '#cli/process/threads/answerer-ports.ts'
 import { readerStarter } from '#cli/process/threads/reader-thread.ts'
 import { loggerFor, type LogSettings } from '#cli/process/logging.ts'
 import { readGenesis } from '#cli/process/genesis-path.ts'
+import { secretIn } from '#cli/process/secret.ts'
+import { transportFor } from '#cli/process/tls.ts'
 import { createClock } from '#platform/clock/clock.ts'
 import { createZstd } from '#platform/compress/zstd.ts'
 import type { LmdbKeyValue } from '#platform/lmdb/key-value.ts'
 import { openRefillable } from '#platform/lmdb/open-refillable.ts'
 import { readShared } from '#platform/memory/shared.ts'
+import { createRandom } from '#platform/random/random.ts'
 import { createMailbox } from '#platform/thread/mailbox.ts'
 import type { Level } from '#chain/block/frame.ts'
 import type { Logger } from '#ports/logger.ts'
@@ -22,11 +26,13 @@ import { createApplierMetrics } from '#roles/applying/metrics.ts'
 import { type AnswererAsks, type ApplierNews, createBoard } from '#state/progress/board.ts'
 import { followFeed } from '#roles/applying/apply/follow-feed.ts'
 import type { ReplicaOptions } from '#roles/answering/options.ts'
+import type { CopyOptions } from '#roles/copying/options.ts'
+import { joinPointFetcher } from '#roles/copying/sources.ts'
 import { openStore } from '#state/open-store.ts'
 import { runThread } from './entry.ts'
 
 export interface ApplierThreadData {
-  readonly options: ReplicaOptions & LogSettings & FeedSettings
+  readonly options: ReplicaOptions & CopyOptions & LogSettings & FeedSettings
   readonly board: SharedArrayBuffer
   readonly meters: SharedArrayBuffer
   readonly region: number
@@ -49,21 +55,12 @@ await runThread('applier', async ({ scope, onOrder }) => {
   const compress = createZstd()
   const meter = createMeterRegistry(sharedCells(meters, region))
   const answerers = joinAnswerers()
-  const ports = new Set<MessagePort>()
-  onOrder((order) => {
-    if (order.kind !== 'addAnswerer') return
-    const { port } = order
-    ports.add(port)
-    const remove = answerers.add(createMailbox<ApplierNews, AnswererAsks>(port))
-    port.on('close', () => {
-      ports.delete(port)
-      remove()
-    })
-  })
-  // Open message ports would keep the thread alive.
-  scope.defer(() => {
-    for (const port of ports) port.close()
-  })
+  onOrder(
+    takeAnswerers(
+      (port) => port.on('close', answerers.add(createMailbox<ApplierNews, AnswererAsks>(port))),
+      scope,
+    ),
+  )
 
   const clock = createClock()
   scope.spawn('follow the feed', (signal) =>
@@ -83,6 +80,10 @@ await runThread('applier', async ({ scope, onOrder }) => {
         log,
         metrics: createApplierMetrics(meter),
         genesis,
+        fetchJoinPoint: joinPointFetcher(
+          { ...options, secret: secretIn(options) },
+          { clock, random: createRandom(), transport: transportFor(options) },
+        ),
         openLog: feedOpener(options.feed, options, {
           chainId,
           mayCreate: false,

@@ -9,6 +9,7 @@ import { installCommittedCore } from '#cli/process/core.ts'
 import { configIn } from '#cli/process/genesis-path.ts'
 import { loggerFor, type LogSettings } from '#cli/process/logging.ts'
 import { openBaseReads } from '#cli/process/threads/cold-state.ts'
+import { openCopyReads } from '#cli/process/threads/state-copy.ts'
 import { createClock } from '#platform/clock/clock.ts'
 import { createZstd } from '#platform/compress/zstd.ts'
 import { openLmdb } from '#platform/lmdb/key-value.ts'
@@ -56,6 +57,7 @@ await runThread('computer', async ({ scope }) => {
     data.cold?.close()
   })
   const compress = createZstd()
+  const copy = openCopyReads(options, scope)
   startComputer(
     {
       clientVersion: data.clientVersion,
@@ -66,7 +68,7 @@ await runThread('computer', async ({ scope }) => {
       openStore: () => {
         const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
         scope.defer(() => kv.close())
-        return openStore(kv, { compress, base: data.cold && openBaseReads(options, scope.defer) })
+        return openStore(kv, { compress, copy, base: data.cold && openBaseReads(options, scope.defer) })
       },
       giveWay: () => void Atomics.wait(neverSet, 0, 0, GIVE_WAY_MS),
       missed: (cold) => data.cold?.postMessage(cold),

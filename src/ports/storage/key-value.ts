@@ -61,3 +61,13 @@ export interface WriteTx extends Omit<ReadTx, 'release'> {
   /** Returns whether the row existed. */
   remove(table: Table, key: Uint8Array): boolean
 }
+
+/** Runs `read` on a snapshot, and releases the snapshot. */
+export function reading<T>(kv: Pick<KeyValue, 'read'>, read: (tx: ReadTx) => T): T {
+  const tx = kv.read()
+  try {
+    return read(tx)
+  } finally {
+    tx.release()
+  }
+}

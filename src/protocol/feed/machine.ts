@@ -91,7 +91,10 @@ export function restoreFeedMachine(bytes: Uint8Array, canonical: readonly BlockR
     canonical.at(-1)?.hash === state.head.hash,
     'a machine is restored with the canonical chain of its state',
   )
-  const tree = new BlockTree(canonical, side)
+  const tree = new BlockTree(
+    canonical.filter(({ number }) => number >= (state.livingFrom ?? 0)),
+    side,
+  )
   tree.prune(state.floor.number, state.highest)
   return machine({ state, tree })
 }

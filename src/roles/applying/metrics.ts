@@ -14,6 +14,7 @@ export const REPLICA_CONDITIONS = [
   'feed/silent',
   'feed/short',
   'chain/stalled',
+  'copy/stalled',
 ] as const satisfies readonly ConditionCode[]
 export type ReplicaCondition = (typeof REPLICA_CONDITIONS)[number]
 

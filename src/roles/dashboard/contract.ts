@@ -20,8 +20,23 @@ export interface ClusterStatus {
   /** Newest first. */
   readonly events: readonly Happening[]
   readonly traffic: Traffic
+  /** Null unless the cluster began beside a running node. */
+  readonly independence: Independence | null
   /** What a person may try; null where the cluster is no dev cluster. */
   readonly dev: DevOffers | null
+}
+
+export interface Independence {
+  /** What each replica copies of the time before the feed. */
+  readonly fills: readonly {
+    readonly id: string
+    readonly what: string
+    /** 1 when it is whole. */
+    readonly share: number
+    readonly leftMs: number | null
+  }[]
+  /** What only the execution client can answer. */
+  readonly needsClient: readonly string[]
 }
 
 export type Level = 'good' | 'watch' | 'bad'

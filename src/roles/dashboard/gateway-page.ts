@@ -1,4 +1,5 @@
 /** What the dashboard reads of a gateway's `/status`. `drover status` hands its answer to the same functions, so the types must fit. */
+import type { Fill } from '#wire/link.ts'
 import type { DisputeReport } from '#wire/link-master.ts'
 import type { ClientPhase, ReplicaPhase } from './states.ts'
 
@@ -30,6 +31,8 @@ interface ReplicaLine {
   readonly routable: boolean
   readonly conditions: readonly string[]
   readonly hasHoles?: boolean
+  readonly chainFrom?: number
+  readonly fills?: readonly Fill[] | undefined
 }
 
 interface MasterLine {
@@ -44,7 +47,11 @@ interface MasterLine {
 
 /** Some state is only at the execution client. */
 export function hasHoles({ replicas }: Pick<GatewayPage, 'replicas'>): boolean {
-  return replicas.some((replica) => replica.hasHoles === true)
+  return replicas.some(lacksState)
+}
+
+export function lacksState({ hasHoles: began, fills = [] }: ReplicaLine): boolean {
+  return began === true && !fills.some(({ what, permille }) => what === 'state' && permille === 1_000)
 }
 
 export function isStalled({ replicas }: Pick<GatewayPage, 'replicas'>): boolean {

@@ -44,7 +44,7 @@ export interface GatewayStatus {
   readonly pendingTransactions: number
 }
 
-export interface ReplicaLine {
+export interface ReplicaLine extends Partial<Pick<ReplicaStatus, 'chainFrom' | 'fills' | 'joinFrom'>> {
   readonly address: string
   readonly id: string
   readonly phase: ReplicaStatus['phase'] | 'away'
@@ -68,7 +68,7 @@ export interface ReplicaLine {
   readonly conditions: readonly string[]
   /** Newest schema of the feed's records that it reads; null while away. */
   readonly recordVersion: number | null
-  /** Some state is only at the execution client (docs/attach.md). */
+  /** Its store began beside a running node (docs/attach.md). */
   readonly hasHoles: boolean
 }
 
@@ -160,6 +160,7 @@ function describeReplica(address: string, facts: StatusFacts, highest: number): 
     conditions: status?.conditions ?? [],
     recordVersion: link?.member.recordVersion ?? null,
     hasHoles: status?.hasHoles === true,
+    ...(status?.hasHoles && { chainFrom: status.chainFrom, fills: status.fills, joinFrom: status.joinFrom }),
   }
 }
 

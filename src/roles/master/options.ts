@@ -43,6 +43,20 @@ export const masterOptions = {
     value: 'DIR',
     help: 'where the master keeps its store; a lost store is filled again from the feed',
   },
+  stateFrom: {
+    flag: 'state-from',
+    type: 'list',
+    default: '',
+    value: 'ADDRESS,…',
+    help: 'link addresses of replicas with the whole state: blocks whose state the client has forgotten are executed on theirs',
+  },
+  stateWaitMs: {
+    flag: 'state-wait',
+    type: 'duration',
+    default: '10m',
+    help: 'how long such a block waits for one of these replicas',
+    over: 'the feed goes on at a newer block, and replicas copy the state again',
+  },
   trie: {
     flag: 'trie',
     type: 'switch',

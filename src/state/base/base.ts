@@ -1,7 +1,7 @@
 /**
  * What a store stands on that began without a state: accounts, slots and codes from before its first block, as far as
- * calls have asked for them. Keys are hashed (keccak-256), as in Ethereum's tries, so that whole ranges of a client's
- * state fit here too. Each row was proven against a header of the chain, and never changes: a key that no block has
+ * calls have asked for them. Keys are hashed (keccak-256), as in Ethereum's tries and in the copy of the whole
+ * state (copy.ts). Each row was proven against a header of the chain, and never changes: a key that no block has
  * changed since the store began has one value in all its blocks, and any other key has a row in the store itself.
  */
 import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
@@ -133,6 +133,6 @@ function bind(tx: ReadTx): BaseReader {
   }
 }
 
-function slotKey(address: Address, slot: Hash32): Uint8Array {
+export function slotKey(address: Address, slot: Hash32): Uint8Array {
   return concatBytes(keccak256(address), keccak256(slot))
 }

@@ -8,7 +8,7 @@ import { type ConditionCode, conditionBits, conditionsIn, whyAway } from '#kerne
 import type { HeadContext } from '#chain/block/head-context.ts'
 
 /** Bytes of the shared buffer. */
-export const BOARD_BYTES = 10 * 8
+export const BOARD_BYTES = 11 * 8
 
 const FIELDS = {
   sequence: 0,
@@ -21,6 +21,7 @@ const FIELDS = {
   feedFirst: 7,
   cover: 8,
   headAt: 9,
+  copyConditions: 10,
 } as const
 
 export interface Board {
@@ -42,9 +43,10 @@ export interface Board {
   /** The feed's end of the start has been reached. */
   isReady(): boolean
   setReady(): void
-  /** What is wrong with this replica, as its applier sees it. */
+  /** What is wrong with this replica, as its applier and its copier see it. */
   conditions(): readonly ConditionCode[]
   setConditions(codes: readonly ConditionCode[]): void
+  setCopyConditions(codes: readonly ConditionCode[]): void
   /** The feed has been silent for longer than is allowed: blocks here may be old, and gateways ask other replicas. */
   isStale(): boolean
   /** Whole seconds since a record of the feed was heard. */
@@ -82,7 +84,7 @@ export function createBoard(buffer: SharedArrayBuffer): Board {
   const get = (field: keyof typeof FIELDS): number => Number(Atomics.load(numbers, FIELDS[field]))
   const set = (field: keyof typeof FIELDS, value: number): void =>
     void Atomics.store(numbers, FIELDS[field], BigInt(value))
-  const conditions = (): readonly ConditionCode[] => conditionsIn(get('conditions'))
+  const conditions = (): readonly ConditionCode[] => conditionsIn(get('conditions') | get('copyConditions'))
   return {
     sequence: () => get('sequence'),
     setSequence: (sequence) => set('sequence', sequence),
@@ -100,6 +102,7 @@ export function createBoard(buffer: SharedArrayBuffer): Board {
     setReady: () => set('ready', 1),
     conditions,
     setConditions: (codes) => set('conditions', conditionBits(codes)),
+    setCopyConditions: (codes) => set('copyConditions', conditionBits(codes)),
     isStale: () => conditions().includes('feed/stale'),
     silentSeconds: () => get('silentSeconds'),
     setSilentSeconds: (seconds) => set('silentSeconds', Math.floor(seconds)),

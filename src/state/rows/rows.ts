@@ -50,6 +50,12 @@ export function decodeAccount(row: Uint8Array, out: Uint8Array): void {
   copy(row, codeEnd, row.length, out, 40)
 }
 
+/** A view of the code hash of a stored account; undefined where the account has no code. */
+export function codeHashIn(row: Uint8Array): Uint8Array | undefined {
+  const flags = row[0] as number
+  return flags & CONTRACT ? row.subarray(1 + (flags & 15), 33 + (flags & 15)) : undefined
+}
+
 /** A slot's value without leading zeros; empty where it is zero. */
 export function encodeSlot(value: Uint8Array): Uint8Array {
   return value.subarray(leadingZeros(value))

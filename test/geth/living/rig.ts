@@ -24,6 +24,8 @@ export interface LivingOptions {
   /** Default: 32 blocks. */
   readonly finalityLag?: number | 'none'
   readonly blockTimeMs?: number
+  /** Further options of both nodes. */
+  readonly args?: readonly string[]
   readonly payments?: number
   readonly say?: (line: string) => void
 }
@@ -62,6 +64,7 @@ export async function startLivingRig(options: LivingOptions): Promise<LivingRig>
   })
   const network = await Network.start({
     ...{ clients: 1, kind: 'ordinary', blockTimeMs: options.blockTimeMs ?? BLOCK_TIME_MS, scenario },
+    args: options.args ?? [],
   })
   const client = network.clients[0] as FedClient
   const inStep = async (): Promise<void> => {

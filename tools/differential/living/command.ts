@@ -9,8 +9,8 @@ import { createLivingJudge, type LivingReport } from './run.ts'
 import { startStandIn } from './stand-in.ts'
 import { startTrouble, type TroubleOptions } from './trouble.ts'
 
-/** Who is judged: a cluster attached to the socket, one that begins at genesis, or the client itself. */
-export const SUBJECTS = ['attached', 'genesis', 'client'] as const
+/** Who is judged: a cluster attached to the socket, one that also copies the state, one that begins at genesis, or the client itself. */
+export const SUBJECTS = ['attached', 'copying', 'genesis', 'client'] as const
 export type Subject = (typeof SUBJECTS)[number]
 
 export interface LivingCommand extends TroubleOptions {
@@ -60,7 +60,7 @@ async function startSubject(
   const isGenesis = subject === 'genesis'
   const cluster = await startAttached({
     client: isGenesis ? rig.client.node.http : `ipc:${rig.socket}`,
-    more: isGenesis ? ['--genesis', rig.genesisFile] : [],
+    more: isGenesis ? ['--genesis', rig.genesisFile] : ['--state', subject === 'copying' ? 'copy' : 'ask'],
     firstAnswerMsMax: FIRST_ANSWER_MS_MAX,
     isRight: (url) => isRight(rig, url),
   })

@@ -29,6 +29,8 @@ export interface LivingRun {
   readonly requests: number
   readonly seed: number | string
   readonly atOnce?: number
+  /** Another question is drawn in the place of such a one. */
+  readonly isLeftOut?: (question: Question) => Promise<boolean>
 }
 
 export interface LivingJudge {
@@ -51,13 +53,15 @@ export async function createLivingJudge(
   await known.learn(first)
   const sides = { cluster: url, twin, ancestor: rig.ancestor, markAt: rig.markAt }
   return {
-    async run({ requests, seed, atOnce = AT_ONCE }) {
+    async run({ requests, seed, atOnce = AT_ONCE, isLeftOut }) {
       const tally = createTally(say, sides)
       let next = 0
       const worker = async (): Promise<void> => {
         while (next < requests) {
           const number = next++
-          const question = randomQuestion(createPrng(`${seed}/${number}`), known)
+          const prng = createPrng(`${seed}/${number}`)
+          let question = randomQuestion(prng, known)
+          while (await isLeftOut?.(question)) question = randomQuestion(prng, known)
           const judged = await judge(question, sides)
           tally.add(number, question, judged)
           await learn(known, judged)

@@ -27,7 +27,7 @@ const STATUS: ClusterStatus = {
     member('r2', 'replica', { state: 'gone', since: 146_500, head: null }),
     member('r3', 'replica', { state: 'catching up', behind: 1_200 }),
   ],
-  ...{ blocks: [], events: [], dev: null },
+  ...{ blocks: [], events: [], independence: null, dev: null },
   traffic: { perSecond: [3, 20], methods: [], p50Ms: 0.84, p99Ms: 12.4, failed: 0 },
 }
 

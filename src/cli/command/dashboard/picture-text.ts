@@ -1,6 +1,7 @@
 /** The document of the dashboard as lines of text: the verdict, the page's four figures, and a line for each member. */
 import { columns } from '#cli/options/shown.ts'
-import type { ClusterStatus, Cost, Level, Member } from '#roles/dashboard/contract.ts'
+import { bar } from '#cli/process/progress.ts'
+import type { ClusterStatus, Cost, Independence, Level, Member } from '#roles/dashboard/contract.ts'
 
 /** The shape says it as well as the colour, as on the page. */
 export const MARKS = { good: '●', watch: '▲', bad: '■' } as const satisfies Record<Level, string>
@@ -20,6 +21,23 @@ export function pictureText(status: ClusterStatus): readonly string[] {
     ...columns(figures(status).map((cells) => ['', ...cells])),
     '',
     ...columns([['', 'member', 'state', 'for', 'block', 'of a core', 'memory', 'disk'], ...rows]),
+    ...independenceText(status.independence),
+  ]
+}
+
+/** A paragraph, or nothing for a cluster that began at the genesis. */
+export function independenceText(independence: Independence | null): readonly string[] {
+  if (independence === null) return []
+  const rows = independence.fills.map(({ id, what, share, leftMs }) => [
+    id,
+    what,
+    bar(share, 1),
+    leftMs === null ? '' : `about ${elapsed(leftMs)} left`,
+  ])
+  return [
+    '',
+    ...(rows.length > 0 ? columns(rows) : []),
+    `The client still answers: ${independence.needsClient.join('; ')}.`,
   ]
 }
 

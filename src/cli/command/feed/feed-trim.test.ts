@@ -70,3 +70,9 @@ test('a master that is away is named, with what can be done', async () => {
     /127\.0\.0\.1:1 does not say where it stands.*--masters-too/,
   )
 })
+
+test('a feed keeps the newest join point that a replica offers', () => {
+  const known = [status({ ...replica('r1', 200), joinFrom: 50 }, { ...replica('r2', 200), joinFrom: 70 })]
+  assert.equal(why(70, known), 'may')
+  assert.match(why(71, known), /join point at position 70/)
+})

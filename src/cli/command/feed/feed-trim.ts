@@ -88,7 +88,7 @@ export function whyNotTrim(
   said: { readonly retainWithoutBase: boolean; readonly replicasToo: boolean; readonly mastersToo: boolean },
 ): string | undefined {
   if (!said.retainWithoutBase)
-    return 'a new master and a new replica begin at the first record, and there are no snapshots in this release: once it is gone none can be started. Add --retain-without-base if that is what you want'
+    return 'a new master begins at the first record, and so does a new replica without a join point: once it is gone they cannot be started. Add --retain-without-base if that is what you want'
   return (
     (said.replicasToo ? undefined : whyNotReplicas(before, statuses)) ??
     (said.mastersToo ? undefined : whyNotMasters(before, masters))
@@ -105,6 +105,9 @@ function whyNotReplicas(before: number, statuses: readonly GatewayStatus[]): str
   const behind = replicas.find(({ position }) => nextOf(position) < before)
   if (behind !== undefined)
     return `${behind.id} stands at ${behind.position} and needs what comes after: trim no further than ${nextOf(behind.position)}, or add --replicas-too and lose it`
+  const joinFrom = Math.max(0, ...replicas.map((replica) => replica.joinFrom ?? 0))
+  if (joinFrom > 0 && joinFrom < before)
+    return `new replicas begin at the join point at position ${joinFrom}: trim no further than that, or wait for the next one`
   return undefined
 }
 

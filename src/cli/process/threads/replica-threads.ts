@@ -1,5 +1,5 @@
 /**
- * Starts and connects the threads of one replica: the applier, the compute threads and the answer threads.
+ * Starts and connects the threads of one replica: the applier, the copier, the compute threads and the answer threads.
  * Each answer thread has its own link, a mailbox to the applier, one to the queue of heavy calls, and a
  * region of the meters. When an answer thread is replaced in order, it keeps answering until its successor
  * listens on the same port, so no request is refused.
@@ -26,8 +26,9 @@ import {
 import { type ComputeQueue, createComputeQueue } from '#roles/answering/compute/compute-queue.ts'
 import { streamAddress } from '#wire/link.ts'
 import type { ColdState } from './cold-state.ts'
+import { wantsCopier } from './state-copy.ts'
 import { countRestarts, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
-import { holdThread, openThread, type Thread, type ThreadPlan } from './worker.ts'
+import { holdThread, openThread, startThread, type Thread, type ThreadPlan } from './worker.ts'
 import type { TraceSettings } from '#cli/process/life/traces.ts'
 import type { HttpSettings } from '#cli/process/http.ts'
 import type { Home } from '#cli/process/life/home.ts'
@@ -77,14 +78,27 @@ export async function startReplicaThreads(
     memory: options.memory,
   } satisfies ApplierThreadData
   const applier = holdThread(scope, { name: 'applier', entry: threadFile('applier'), data })
+  const copier = wantsCopier(replica)
+    ? await startThread(scope, {
+        name: 'copier',
+        entry: threadFile('copier'),
+        data: { ...data, region: shared.takeRegion().region },
+      })
+    : undefined
 
   const beginComputer = (): Promise<Thread> => pool.begin((at) => computerPlan(options, queue, shared, at))
   const begin = (slot: number, isFree: boolean): Promise<Thread> =>
     pool.begin((at) => {
-      const toApplier = new MessageChannel()
-      applier.order({ kind: 'addAnswerer', port: toApplier.port1 }, [toApplier.port1])
       const link = { address: streamAddress(replica.link, slot), streams, isFree }
-      return answererPlan({ options, queue, shared, region: at, link, applier: toApplier.port2 })
+      return answererPlan({
+        options,
+        queue,
+        shared,
+        region: at,
+        link,
+        applier: portTo(applier),
+        copier: copier && portTo(copier),
+      })
     })
   const answering = Array.from({ length: streams }, (_, slot) =>
     openThreadSlot(`answerer ${slot}`, () => begin(slot, true), parts, scope),
@@ -111,6 +125,13 @@ export async function startReplicaThreads(
       }
     },
   }
+}
+
+/** For a new answer thread. */
+function portTo(thread: Thread): MessagePort {
+  const { port1, port2 } = new MessageChannel()
+  thread.order({ kind: 'addAnswerer', port: port1 }, [port1])
+  return port2
 }
 
 /** The new thread answers before the old one stops. The old one finishes its requests. */
@@ -141,7 +162,7 @@ interface Shared {
 
 /** A thread that can be replaced needs two regions, because the old and the new thread overlap. */
 export function shareThings(replica: ThreadCounts): Shared {
-  const regions = 2 + 2 * answerThreads(replica) + 2 * replica.computeThreads
+  const regions = 3 + 2 * answerThreads(replica) + 2 * replica.computeThreads
   const meters = new SharedArrayBuffer(sharedMetersBytes(regions))
   const free = Array.from({ length: regions }, (_, i) => regions - 1 - i)
   const takeRegion: Shared['takeRegion'] = () => {
@@ -193,6 +214,7 @@ function answererPlan({
   region,
   link,
   applier,
+  copier,
 }: {
   readonly options: ReplicaThreadsOptions
   readonly queue: ComputeQueue
@@ -200,6 +222,7 @@ function answererPlan({
   readonly region: number
   readonly link: AnswererThreadData['link']
   readonly applier: MessagePort
+  readonly copier: MessagePort | undefined
 }): Planned {
   const { replica, clientVersion, memory, port } = options
   const heavy = replica.computeThreads > 0 ? new MessageChannel() : undefined
@@ -210,13 +233,14 @@ function answererPlan({
     ...{ clientVersion, board: shared.board, memory, meters: shared.meters, region, applier, link },
     compute: heavy?.port2,
     cold,
+    copier,
     sharesPort: port.canShare,
   } satisfies AnswererThreadData
   return {
     name: `answerer at ${link.address}`,
     entry: threadFile('answerer'),
     data,
-    transfer: [applier, ...(heavy ? [heavy.port2] : []), ...(cold ? [cold] : [])],
+    transfer: [applier, copier, heavy?.port2, cold].filter((one) => one !== undefined),
     gone() {
       remove?.()
       heavy?.port1.close()

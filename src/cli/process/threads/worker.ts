@@ -45,7 +45,7 @@ export type ThreadOrder =
   | { readonly kind: 'drain'; readonly noticeMs: number }
   /** To an answer thread: the link's address is free now. */
   | { readonly kind: 'openLink' }
-  /** To the applier: the port of a new answer thread. */
+  /** To the applier and the copier: the port of a new answer thread. */
   | { readonly kind: 'addAnswerer'; readonly port: MessagePort }
 
 const FIRST_FILE = new URL('../../main.ts', import.meta.url)

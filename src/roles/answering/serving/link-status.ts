@@ -1,9 +1,11 @@
 /** What a replica tells its gateways of itself, as often as something changes: above all whether it may be asked. */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Clock } from '#ports/clock.ts'
+import type { CopyMark } from '#state/base/copy-mark.ts'
+import { shareBelow } from '#state/base/entries.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import type { Store } from '#state/store.ts'
-import type { ReplicaStatus } from '#wire/link.ts'
+import type { Fill, ReplicaStatus } from '#wire/link.ts'
 import type { Board } from '#state/progress/board.ts'
 
 export interface LinkStatusParts {
@@ -33,6 +35,7 @@ export function linkStatus({
     const head = served(snapshot)
     const seconds = cover?.seconds
     const headAtMs = board.headAtMs()
+    const copied = snapshot.copied()
     return {
       kind: 'status',
       phase:
@@ -51,8 +54,14 @@ export function linkStatus({
       // The wall clock may have been set back.
       headAgeMs: headAtMs === 0 ? undefined : Math.max(0, Math.floor(clock.wallMs() - headAtMs)),
       hasHoles: snapshot.hasHoles,
+      fills: copied === undefined ? [] : [stateFill(copied)],
+      joinFrom: copied?.joinFrom || undefined,
     }
   } finally {
     snapshot.release()
   }
+}
+
+function stateFill({ next, secondsLeft }: CopyMark): Fill {
+  return { what: 'state', permille: Math.floor(1_000 * shareBelow(next)), secondsLeft }
 }

@@ -60,6 +60,8 @@ export interface ServingParts {
   readonly config: ChainConfig | undefined
   /** See AnswerContext. */
   readonly missed?: AnswererParts['missed']
+  /** Answers members that take state from this replica; undefined where it has no copier. */
+  readonly giveState?: LinkPortParts['state']
   readonly board: Board
   readonly applier: Mailbox<AnswererAsks, ApplierNews>
   readonly transport: Transport
@@ -235,7 +237,7 @@ function refuseWrites(): never {
 
 async function openLink(
   options: ServingOptions,
-  { transport, clock, random, log, board, memory, tracer }: ServingParts,
+  { transport, clock, random, log, board, memory, tracer, giveState }: ServingParts,
   {
     answerer,
     store,
@@ -268,6 +270,7 @@ async function openLink(
       log,
       answer,
       forward: createFilterKeeper(clock),
+      state: giveState,
       status,
       ...port,
       isShort,

@@ -96,6 +96,10 @@ function facade(below: Below): Snapshot {
       return below.current.compress
     },
     identity: () => below.current.identity(),
+    first: () => below.current.first(),
+    copied: () => below.current.copied(),
+    topRows: (number, wanted) => below.current.topRows(kept(below, number), wanted),
+    joinPoint: () => below.current.joinPoint(),
     machine: () => below.current.machine(),
     isToWiden: () => below.current.isToWiden(),
     stateAt: (number) => stateAt(below, number),

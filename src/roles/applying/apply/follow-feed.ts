@@ -10,6 +10,7 @@ import { type Conditions, createConditions } from '#ports/conditions.ts'
 import type { Mailbox } from '#ports/mailbox.ts'
 import type { Memory } from '#ports/memory.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
+import type { FetchJoinPoint } from '#state/base/join-point.ts'
 import type { Store } from '#state/store.ts'
 import { Applier, type ApplierOptions, type ApplierParts } from './applier.ts'
 import { REPLICA_CONDITIONS, type ReplicaCondition } from '#roles/applying/metrics.ts'
@@ -18,7 +19,7 @@ import { watchFeedCover } from './feed-cover.ts'
 import { createFeedHealth } from './feed-health.ts'
 import { catchUp } from './catch-up.ts'
 import type { StartReader } from '#roles/applying/read-ahead/ready-frame.ts'
-import { matchFeed, type StartingPoint, startingPointOf } from './starting-point.ts'
+import { joinTrimmed, matchFeed, type StartingPoint, startingPointOf } from './starting-point.ts'
 import { describeDispute } from '#protocol/feed/trust/disputes.ts'
 
 const RECONNECT_MS_MIN = 100
@@ -33,6 +34,8 @@ const DISK_LOW_PAUSE_MS = 1_000
 export interface FollowParts extends Omit<ApplierParts, 'moved'> {
   /** Not needed where the feed began at a living client's block. */
   readonly genesis: Genesis | undefined
+  /** For an empty store whose feed has dropped its beginning. */
+  readonly fetchJoinPoint?: FetchJoinPoint | undefined
   readonly openLog: () => Promise<RecordLog>
   /** A thread that reads ahead while the store is far behind, where there is a core for one. */
   readonly startReader?: StartReader
@@ -121,6 +124,8 @@ async function begin(
   signal: AbortSignal,
 ): Promise<StartingPoint> {
   const { answerers, board, store, genesis } = parts
+  if (parts.fetchJoinPoint !== undefined)
+    await joinTrimmed(store, { feed, fetch: parts.fetchJoinPoint }, signal)
   const { sequence, position } = await startingPointOf(store, genesis, feed, signal)
   board.setSequence(sequence)
   board.setApplied(position)
@@ -135,7 +140,7 @@ function isPassing(thrown: unknown): boolean {
 }
 
 const PASSING: readonly string[] = [
-  ...['feed/lost', 'net/unreachable', 'net/timeout'],
+  ...['feed/lost', 'net/unreachable', 'net/timeout', 'copy/no-source'],
   // Of brokers and topics: an operator mends them.
   ...['feed/refused', 'feed/topic-missing', 'feed/topic-settings'],
 ]

@@ -3,8 +3,10 @@
  * store that is there is matched with the feed it came from, and the feed machine is made again as it was at the stored position.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
+import { hashText } from '#chain/codec/rlp-fields.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
+import { Lookup } from '#chain/state-view.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { assert } from '#kernel/assert.ts'
 import { equalBytes, toHex } from '#kernel/bytes.ts'
@@ -13,6 +15,7 @@ import type { RecordLog } from '#ports/record-log/record-log.ts'
 import { createFeedMachine, type FeedMachine, restoreFeedMachine } from '#protocol/feed/machine.ts'
 import type { Generation } from '#protocol/feed/frames/records.ts'
 import { rememberedFrom } from '#protocol/feed/tree.ts'
+import type { FetchJoinPoint } from '#state/base/join-point.ts'
 import type { Heads } from '#state/identity.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import type { Store } from '#state/store.ts'
@@ -52,6 +55,25 @@ export async function startingPointOf(
   return standingIn(store)
 }
 
+/**
+ * Begins an empty store at a member's join point, where the feed has dropped its beginning. A whole feed is read from
+ * its beginning, because that gives all blocks too.
+ * @throws Fault copy/no-source, feed/foreign
+ */
+export async function joinTrimmed(
+  store: Store,
+  { feed, fetch }: { readonly feed: RecordLog; readonly fetch: FetchJoinPoint },
+  signal: AbortSignal,
+): Promise<void> {
+  if (store.identity() !== undefined) return
+  const { first } = await feed.bounds()
+  if (first === 0) return
+  const point = await fetch(first, signal)
+  if (point.identity.feed !== (await feed.identity()))
+    throw new Fault('feed/foreign', 'the replica of --state-from follows another feed: check both addresses')
+  store.initialise(point.identity, point)
+}
+
 /** Of a store that is there and matches its feed. */
 export function standingIn(store: Store): StartingPoint {
   const snapshot = store.snapshot()
@@ -81,7 +103,7 @@ async function makeStore(
   if (first > 0) {
     throw new Fault(
       'feed/too-old',
-      `the feed begins at position ${first}: its beginning is gone, and this store is empty`,
+      `the feed begins at position ${first}: its beginning is gone, and this store is empty. Beside a running node, name a replica with the whole state (--state-from)`,
       { first },
     )
   }
@@ -208,11 +230,12 @@ function canonicalOf(snapshot: Snapshot, plan: SwitchPlan | undefined): BlockRef
   const { head, finalized } = snapshot.heads
   const kept = plan === undefined ? head.number : branchesAt(plan)
   const added = plan?.apply ?? []
-  const from = Math.max(snapshot.headersFrom, rememberedFrom(finalized.number, kept + added.length))
-  const canonical = Array.from({ length: Math.max(0, kept - from + 1) }, (_, i) => {
-    const hash = snapshot.hashAt(from + i)
-    assert(hash !== undefined, 'every canonical block has its hash')
-    return { number: from + i, hash }
-  })
-  return [...canonical, ...added]
+  const from = Math.max(0, rememberedFrom(finalized.number, kept + added.length))
+  // Not `hashAt`: a store that began at a join point has only the hashes of the older blocks.
+  const state = snapshot.stateAt(head.number)
+  const hash = new Uint8Array(32)
+  const canonical: BlockRef[] = []
+  for (let number = kept; number >= from && state.blockHash(number, hash) === Lookup.found; number--)
+    canonical.push({ number, hash: hashText(hash) })
+  return [...canonical.reverse(), ...added]
 }

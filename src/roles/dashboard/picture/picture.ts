@@ -10,6 +10,7 @@ import { judge } from '#roles/dashboard/judge.ts'
 import { createClocks } from './clocks.ts'
 import { createDiary, type Diary } from './diary.ts'
 import { createHeardMembers } from './heard-members.ts'
+import { independenceOf } from './independence.ts'
 import { createJourneys, type HeardBlock, type Journeys } from './journeys.ts'
 import { createLeader } from './leader.ts'
 import { describeMembers, type MemberFacts } from './members.ts'
@@ -157,6 +158,7 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
         ...{ at, ...judged },
         ...{
           verdict: { ...verdict, since: verdict.since ?? told.at },
+          independence: page === undefined ? null : independenceOf(page),
           blocks: journeys.list(),
           events: diary.events(),
         },

@@ -43,10 +43,10 @@ export interface ToExecute {
   readonly block: Block
   /** Else they came with the block, and its execution proves them. */
   readonly senders?: 'recovered'
-  readonly source?: 'file' | 'bal' | 'proofs' | 'trace'
+  readonly source?: 'file' | 'bal' | 'proofs' | 'trace' | 'execute'
   /** For an executor without a store, which has no other state. From sources `bal` and `proofs` it need not be whole. */
   readonly witness?: Proofs
-  /** The same from source `trace`. */
+  /** The same from source `trace`, or from a replica (source `execute`). */
   readonly told?: Told
   /** As in {@link LivingStart}, where the client's rules may have changed since. */
   readonly chainConfig?: string

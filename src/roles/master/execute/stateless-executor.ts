@@ -95,7 +95,10 @@ export function createStatelessExecutor(
 
 /** By the state that came with the block. */
 function derive({ block, witness, told, source }: ToExecute, rules: Rules) {
-  if (told !== undefined) return deriveByWord(block, rules, told)
+  if (told !== undefined) {
+    const outcome = deriveByWord(block, rules, told)
+    return 'frame' in outcome && source === 'execute' ? { frame: { ...outcome.frame, source } } : outcome
+  }
   assert(witness !== undefined, 'a block comes with the state that it reads where there is no store')
   return source === 'bal' || source === 'proofs'
     ? deriveByProofs(block, rules, { ...witness, source })

@@ -14,6 +14,7 @@ import { FOR_DEVELOPMENT } from '#wire/door/member.ts'
 import type { ClientState, MasterStatus } from '#wire/link-master.ts'
 import type { MasterMetrics } from '#roles/master/metrics.ts'
 import { createForwarder } from './forwarder.ts'
+import { introduceClient } from './introduce.ts'
 import type { Standing } from './standing.ts'
 import type { WatchedClient } from './watched-client.ts'
 
@@ -78,6 +79,7 @@ export function startMasterLink(options: MasterLinkOptions, parts: MasterLinkPar
       {
         ...parts,
         forward: createForwarder({ ...parts, clientState }),
+        state: introduceClient(client, parts.log),
         status,
         onChange: standing.onChange,
       },

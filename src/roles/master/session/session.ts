@@ -109,6 +109,7 @@ const CLIENT_TROUBLE: ReadonlySet<string> = new Set([
   'master/client-busy',
   'master/client-error',
   'master/client-garbled',
+  'master/no-replica',
   'net/unreachable',
   'net/timeout',
   'net/response-too-large',

@@ -15,13 +15,14 @@ import { isForDevelopment } from './dev-client.ts'
 import { foreign, refuseOtherChain } from './foreign.ts'
 import { newLivingFeed } from './living-base.ts'
 import { withNetworkId } from './network-id.ts'
+import { type AskReplicas, fillingGaps } from './proofs/replica-state.ts'
 import type { OpenFeed, Source } from './source.ts'
 
 /** Blocks that the executor knows by hash: as deep as the walk goes. */
 const CHAIN_BLOCKS_MAX = masterLimits.walkBlocksMax.value
 
-export function livingSource(parts: WayParts): Source {
-  const { log } = parts
+export function livingSource(parts: WayParts & { readonly askReplicas?: AskReplicas | undefined }): Source {
+  const { log, askReplicas } = parts
   return {
     async identify(client) {
       const chainId = BigInt(String(await client.call('eth_chainId', [])))
@@ -30,7 +31,8 @@ export function livingSource(parts: WayParts): Source {
       if (genesisHash === undefined)
         throw new Fault('master/client-error', 'the execution client has no block 0: is it still starting?')
       const isDev = isForDevelopment(version)
-      const way = await chooseWay(client, parts, isDev)
+      const own = await chooseWay(client, parts, isDev)
+      const way = askReplicas === undefined ? own : fillingGaps(own, { client, askReplicas, log })
       const chain = { chainId, genesisHash, isDev }
       const rules = await followChainConfig(client, chain, log)
       return {

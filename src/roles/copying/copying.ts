@@ -1,0 +1,56 @@
+/**
+ * The part of a replica that makes a cluster independent of its execution client's state. It takes the whole state from
+ * a client or a member, and gives it to other members. docs/whole-state.md is its page.
+ */
+import type { Exchange } from '#door/exchange.ts'
+import { createConditions } from '#ports/conditions.ts'
+import type { LabelledGauge } from '#ports/meter/meter.ts'
+import type { Scope } from '#ports/scope.ts'
+import type { Board } from '#state/progress/board.ts'
+import type { Store } from '#state/store.ts'
+import { type CopierParts, runCopier } from './copier.ts'
+import { giveState } from './give/giver.ts'
+import type { CopyOptions } from './options.ts'
+import { type SourceOptions, type SourceParts, sourcesOf } from './sources.ts'
+import { notNow } from './steady.ts'
+
+const LOOK_EVERY_MS = 250
+
+export interface CopyingParts extends Omit<CopierParts & SourceParts, 'store' | 'sources' | 'onStalled'> {
+  readonly board: Board
+  readonly condition: LabelledGauge<{ code: ['copy/stalled'] }>
+  /** Called once the applier has caught up. The store reads `copy`. */
+  readonly openStore: () => Store
+}
+
+/** Returns the function that answers other members. */
+export function startCopying(
+  options: SourceOptions & Pick<CopyOptions, 'joinEveryMs'>,
+  parts: CopyingParts,
+  scope: Scope,
+): Exchange {
+  const { board, clock, log } = parts
+  const conditions = createConditions(['copy/stalled'], {
+    log,
+    gauge: parts.condition,
+    changed: board.setCopyConditions,
+  })
+  const onStalled = (reason: string | undefined): void =>
+    conditions.set('copy/stalled', reason !== undefined, { reason })
+  let give: Exchange | undefined
+  scope.spawn('copy the state', async (signal) => {
+    while (!board.isReady()) await clock.sleep(LOOK_EVERY_MS, signal)
+    const store = parts.openStore()
+    give = giveState(store, parts.copy)
+    if (!store.hasHoles()) return log.info('the feed begins at the genesis: there is no state to copy')
+    await runCopier(
+      options,
+      { ...parts, store, onStalled, sources: sourcesOf(options, { ...parts, store }) },
+      signal,
+    )
+  })
+  return async (request) => {
+    if (give === undefined || scope.signal.aborted) throw notNow('the replica is starting or stopping')
+    return give(request)
+  }
+}

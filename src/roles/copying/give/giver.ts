@@ -1,0 +1,65 @@
+/** Answers members that take the state from this replica. Each answer is one short read. */
+import { refOf } from '#chain/block/frame.ts'
+import type { Exchange } from '#door/exchange.ts'
+import { compareBytes } from '#kernel/bytes.ts'
+import { Fault } from '#kernel/fault.ts'
+import { type KeyValue, reading } from '#ports/storage/key-value.ts'
+import { copiedPacks } from '#state/base/copy.ts'
+import { isTrueFor, readMark } from '#state/base/copy-mark.ts'
+import { HASH_BYTES, isEnd, isKey } from '#state/base/entries.ts'
+import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES } from '#state/rows/rows.ts'
+import type { Store } from '#state/store.ts'
+import { answeringState } from '#wire/door/state.ts'
+import { copyingLimits } from '#roles/copying/limits.ts'
+import { blockToRead } from '#roles/copying/source.ts'
+import { notNow, withCopy } from '#roles/copying/steady.ts'
+import { offeredJoinPoint } from './join-points.ts'
+import { givePrestates } from './prestates.ts'
+
+const PACKS_MAX = copyingLimits.copyGivenPacksMax.value
+const ROWS_MAX = copyingLimits.copyGivenRowsMax.value
+const CODES_MAX = copyingLimits.copyCodesMax.value
+const NOTHING = new Uint8Array(0)
+
+export function giveState(store: Pick<Store, 'snapshot'>, copy: Pick<KeyValue, 'read'>): Exchange {
+  return answeringState({
+    range: ({ from }) =>
+      withCopy(store, (snapshot) =>
+        reading(copy, (tx) => {
+          if (!isKey(from)) throw malformed()
+          // The copier may have written since the snapshot read its mark.
+          const mark = readMark(tx)
+          if (mark === undefined || !isTrueFor(mark, snapshot)) throw notNow('the copy has just changed')
+          if (compareBytes(from, mark.next) >= 0) return { ...mark, packs: NOTHING, to: from }
+          return { ...mark, ...copiedPacks(tx, mark, { from, packsMax: PACKS_MAX }) }
+        }),
+      ),
+    rows: ({ from }) =>
+      withCopy(store, (snapshot, mark) => {
+        if (from.length !== ACCOUNT_KEY_BYTES && from.length !== SLOT_KEY_BYTES) throw malformed()
+        // Only then this replica has the code of every account at the block of the rows.
+        if (!isEnd(mark.next)) throw notNow('the replica has not copied the whole state yet')
+        const at = blockToRead(snapshot)
+        const { rows, next = NOTHING } = snapshot.topRows(at.number, { from, rowsMax: ROWS_MAX })
+        return { first: snapshot.first().number, readAt: refOf(at), rows, next }
+      }),
+    codes: ({ hashes }) =>
+      withCopy(store, (snapshot) => {
+        if (hashes.some(({ length }) => length !== HASH_BYTES)) throw malformed()
+        const state = snapshot.stateAt(snapshot.heads.head.number)
+        return { codes: hashes.slice(0, CODES_MAX).flatMap((hash) => state.code(hash) ?? []) }
+      }),
+    prestate: givePrestates(store),
+    joinPoint() {
+      const point = withCopy(store, () => reading(copy, offeredJoinPoint))
+      if (point !== undefined) return { point }
+      throw notNow(
+        'the replica has no join point yet: that needs the whole state, and a later block that is final',
+      )
+    },
+  })
+}
+
+function malformed(): Fault {
+  return new Fault('copy/malformed', 'a key of the request has a wrong length')
+}

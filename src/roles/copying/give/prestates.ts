@@ -1,0 +1,71 @@
+/**
+ * Gives a master the state that a block reads, where its client has forgotten that state. The master is some blocks
+ * ahead of this store, and perhaps on another branch. So the changes of the blocks that it asked for last are kept.
+ */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { blockFromRlp } from '#chain/block/block-rlp.ts'
+import { decodeRlp } from '#chain/codec/rlp.ts'
+import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
+import type { ChainConfig } from '#chain/fork/rules.ts'
+import type { Header } from '#chain/header/header.ts'
+import type { StateView } from '#chain/state-view.ts'
+import { recordPrestate } from '#evm/rounds/prestate.ts'
+import { Fault, messageOf } from '#kernel/fault.ts'
+import { unpaced } from '#kernel/pace.ts'
+import { copyingLimits } from '#roles/copying/limits.ts'
+import { notNow, withCopy } from '#roles/copying/steady.ts'
+import { isEnd } from '#state/base/entries.ts'
+import { type BlockChanges, stateAfter } from '#state/branch-snapshot.ts'
+import type { Snapshot } from '#state/snapshot.ts'
+import type { Store } from '#state/store.ts'
+import type { StateHandlers } from '#wire/door/state.ts'
+
+const AHEAD_BLOCKS_MAX = copyingLimits.gapAheadBlocksMax.value
+
+export function givePrestates(store: Pick<Store, 'snapshot'>): NonNullable<StateHandlers['prestate']> {
+  const recent = new Map<BlockHash, BlockChanges>()
+  return ({ rlp, senders, chainConfig }) =>
+    withCopy(store, (snapshot, mark) => {
+      if (!isEnd(mark.next)) return { rows: [] }
+      const block = { ...blockFromRlp(decodeRlp(rlp)), senders }
+      if (senders.length !== block.transactions.length || senders.some(({ length }) => length !== 20))
+        throw new Fault('copy/malformed', 'the request does not have a sender for each transaction')
+      const { header } = block
+      const rules = configIn(chainConfig).rulesAt(header.number, header.timestamp)
+      const { rows, delta } = recordPrestate(block, rules, stateBefore(header, snapshot, recent))
+      recent.set(header.hash, { block: { header }, delta })
+      for (const hash of [...recent.keys()].slice(0, -AHEAD_BLOCKS_MAX)) recent.delete(hash)
+      return { rows }
+    })
+}
+
+function stateBefore(
+  header: Header,
+  snapshot: Snapshot,
+  recent: ReadonlyMap<BlockHash, BlockChanges>,
+): StateView {
+  const between: BlockChanges[] = []
+  let oldest = header
+  while (snapshot.hashAt(oldest.number - 1) !== oldest.parentHash) {
+    const parent = recent.get(oldest.parentHash)
+    if (parent === undefined) throw notNow(`the replica has not applied the parent of block ${header.number}`)
+    between.unshift(parent)
+    oldest = parent.block.header
+  }
+  if (oldest.number <= snapshot.historyFrom)
+    throw notNow(`block ${header.number} is below the replica's horizon`)
+  return stateAfter(snapshot.stateAt(oldest.number - 1), between, unpaced)
+}
+
+function configIn(text: string): ChainConfig {
+  try {
+    return parseChainConfig(JSON.parse(text))
+  } catch (cause) {
+    throw new Fault(
+      'copy/malformed',
+      `the rules of the chain cannot be read: ${messageOf(cause)}`,
+      {},
+      { cause },
+    )
+  }
+}

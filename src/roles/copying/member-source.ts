@@ -1,0 +1,67 @@
+/**
+ * Ranges of the state from another replica, also while that one still copies. They come without proofs: a member has
+ * the cluster's secret, and is trusted as the feed is.
+ *
+ * The other copy may be older than this store, which then lacks the changes in between. So all rows of the other
+ * store are fetched first, into the overlay (state/base/overlay.ts), and merged into each range.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
+import { rlpBytes, rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
+import { equalBytes, utf8 } from '#kernel/bytes.ts'
+import { type KeyValue, reading, type ReadTx } from '#ports/storage/key-value.ts'
+import { noteRead, rangeIn } from '#state/base/copy.ts'
+import { FIRST_ROW, overlaid, putOverlay } from '#state/base/overlay.ts'
+import type { Store } from '#state/store.ts'
+import type { AskState } from '#wire/door/state.ts'
+import { copyingLimits } from './limits.ts'
+import type { Source } from './source.ts'
+import { notNow, requireApplied, withCopy } from './steady.ts'
+
+const OVERLAY_ROWS_MAX = copyingLimits.copyOverlayRowsMax.value
+const OVERLAY_KEY = utf8('overlay')
+
+interface Parts {
+  readonly store: Pick<Store, 'snapshot'>
+  readonly copy: KeyValue
+}
+
+export function memberSource(name: string, ask: AskState, parts: Parts): Source {
+  return {
+    name,
+    async *ranges(from) {
+      const { since, readAt, ...packed } = await ask('range', { from })
+      if (equalBytes(packed.to, from)) return
+      const range = rangeIn(packed, from)
+      const own = withCopy(parts.store, (_, mark) => mark.since)
+      if (since.number >= own.number) return yield { ...range, readAt }
+      await fillOverlay(since, ask, parts)
+      const merged = reading(parts.copy, (tx) => overlaid(tx, range, OVERLAY_ROWS_MAX))
+      yield { ...merged, readAt: readAt.number > own.number ? readAt : own }
+    },
+    codes: async (hashes) => (await ask('codes', { hashes })).codes,
+  }
+}
+
+/** Afterwards the overlay has every key that changed between the block `since` and this store's first one. */
+async function fillOverlay(since: BlockRef, ask: AskState, { store, copy }: Parts): Promise<void> {
+  for (let from = reading(copy, (tx) => nextRow(tx, since)); from.length > 0; ) {
+    const { first, readAt, rows, next } = await ask('rows', { from })
+    if (first > since.number) throw notNow('the other replica has begun its store again')
+    requireApplied(store, readAt)
+    copy.write((tx) => {
+      putOverlay(tx, rows)
+      noteRead(tx, readAt)
+      tx.put('meta', OVERLAY_KEY, encodeRlp([rlpOf(since.number), next]))
+    })
+    from = next
+  }
+}
+
+/** Where the overlay goes on; empty where it is whole. One that was made for a younger copy lacks keys. */
+function nextRow(tx: ReadTx, since: BlockRef): Uint8Array {
+  const row = tx.get('meta', OVERLAY_KEY)?.slice()
+  if (row === undefined) return FIRST_ROW
+  const [madeFor, next] = rlpList(decodeRlp(row), 'the overlay')
+  return rlpNumber(madeFor, 'its block') <= since.number ? rlpBytes(next, 'its next key') : FIRST_ROW
+}

@@ -1,0 +1,70 @@
+/** Tells how far a copy is. Hashes are spread evenly, so the share of the key space stands for the share of the work. */
+import type { Clock } from '#ports/clock.ts'
+import type { Logger } from '#ports/logger.ts'
+import type { Meter } from '#ports/meter/meter.ts'
+import type { CopyMark } from '#state/base/copy-mark.ts'
+import { isEnd, type Range, shareBelow } from '#state/base/entries.ts'
+
+const LOG_EVERY_MS = 30_000
+
+export type Progress = ReturnType<typeof createProgress>
+
+export function createProgress({
+  clock,
+  log,
+  meter,
+}: {
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+}) {
+  const ratio = meter.gauge(
+    'drover_replica_state_copied_ratio',
+    'share of the hashed key space that the copy of the state covers',
+  )
+  const left = meter.gauge(
+    'drover_replica_state_copy_left_seconds',
+    'estimated time until the copy of the state is whole',
+  )
+  const leaves = meter.counter(
+    'drover_replica_state_copied_leaves_total',
+    'accounts and slots that were copied',
+  )
+  /** Of this process, without the times in which no source answered. */
+  const work = { ms: 0, share: 0 }
+  let lastMs = clock.nowMs()
+  let loggedMs = lastMs
+  let isInterrupted = true
+  const show = ({ next, secondsLeft }: Pick<CopyMark, 'next' | 'secondsLeft'>): void => {
+    ratio.set(shareBelow(next))
+    left.set(secondsLeft)
+  }
+  return {
+    show,
+    resume(): void {
+      if (isInterrupted) lastMs = clock.nowMs()
+      isInterrupted = false
+    },
+    interrupted(): void {
+      isInterrupted = true
+    },
+    /** Seconds that are left after this range; 0 where that is not known yet. */
+    estimate({ from, to }: Range): number {
+      work.ms += clock.nowMs() - lastMs
+      work.share += shareBelow(to) - shareBelow(from)
+      lastMs = clock.nowMs()
+      return work.share === 0 ? 0 : Math.ceil(((1 - shareBelow(to)) * work.ms) / work.share / 1_000)
+    },
+    added(
+      { to, entries }: Range,
+      { source, secondsLeft }: { readonly source: string; readonly secondsLeft: number },
+    ): void {
+      leaves.add(entries.length)
+      show({ next: to, secondsLeft })
+      if (isEnd(to)) return log.info('this replica has the whole state', { source })
+      if (lastMs - loggedMs < LOG_EVERY_MS) return
+      loggedMs = lastMs
+      log.info('copying the state', { source, percent: Math.floor(1_000 * shareBelow(to)) / 10, secondsLeft })
+    },
+  }
+}

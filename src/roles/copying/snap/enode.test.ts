@@ -1,0 +1,20 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { parseEnode, placesOf } from './enode.ts'
+
+const enode = (place: string): string => `enode://${'aB'.repeat(64)}@${place}`
+
+test("a client is looked for at its master's host, and then at the address that it names", () => {
+  const hosts = (place: string, link: string): string =>
+    placesOf(parseEnode(enode(place)), link)
+      .map(({ host, port }) => `${host} ${port}`)
+      .join(', ')
+  assert.equal(hosts('127.0.0.1:30303?discport=0', 'unix:m1'), '127.0.0.1 30303')
+  assert.equal(hosts('[2001:db8::1]:1', 'm1.example:8641'), 'm1.example 1, 2001:db8::1 1')
+  assert.equal(hosts('192.0.2.1:1', '[::1]:8641'), '::1 1, 192.0.2.1 1')
+})
+
+test('an address without a key or an open port is refused', () => {
+  for (const wrong of ['127.0.0.1:30303', enode('127.0.0.1:0'), enode('127.0.0.1:70000'), enode('host')])
+    assert.throws(() => parseEnode(wrong), { code: 'peer/address' })
+})

@@ -1,0 +1,137 @@
+/** Opens the connections of a copier: to other replicas, and to the peer port that a master or the operator names. */
+import { openExchange } from '#door/exchange.ts'
+import { toHex } from '#kernel/bytes.ts'
+import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
+import { firstOf } from '#ports/abort.ts'
+import type { Clock } from '#ports/clock.ts'
+import type { PeerAddress, PeerDialer } from '#ports/net/peer.ts'
+import type { Transport } from '#ports/net/transport.ts'
+import type { Random } from '#ports/random.ts'
+import type { KeyValue } from '#ports/storage/key-value.ts'
+import { decodeJoinPoint, type FetchJoinPoint } from '#state/base/join-point.ts'
+import type { Store } from '#state/store.ts'
+import { type AskState, askingState } from '#wire/door/state.ts'
+import { memberSource } from './member-source.ts'
+import type { CopyOptions } from './options.ts'
+import { clientSource } from './snap/client-source.ts'
+import { parseEnode, placesOf } from './snap/enode.ts'
+import { dialSnap } from './snap/peer.ts'
+import { blockToRead, type OpenSource, type Source } from './source.ts'
+import { withCopy } from './steady.ts'
+import { createThrottle } from './throttle.ts'
+
+interface Caller {
+  readonly id: string
+  readonly secret: string | undefined
+}
+
+export interface SourceOptions
+  extends Caller,
+    Pick<CopyOptions, 'copyState' | 'stateFrom' | 'copyPeer' | 'copyLoadPercent'> {
+  readonly masters: readonly string[]
+}
+
+interface CallParts {
+  readonly transport: Transport
+  readonly clock: Clock
+  readonly random: Random
+}
+
+export interface SourceParts extends CallParts {
+  readonly store: Pick<Store, 'snapshot' | 'identity'>
+  readonly copy: KeyValue
+  readonly dialer: PeerDialer
+}
+
+/** Replicas come first, because they spare the client. */
+export function sourcesOf(options: SourceOptions, parts: SourceParts): OpenSource[] {
+  const { copyState, copyPeer, copyLoadPercent } = options
+  const call = (address: string, signal: AbortSignal): Promise<AskState> =>
+    callMember({ ...options, address, cluster: parts.store.identity()?.cluster }, parts, signal)
+  const member = async (address: string, signal: AbortSignal): Promise<Source> => {
+    const [ask, throttle] = [
+      await call(address, signal),
+      createThrottle(copyLoadPercent, parts.clock, signal),
+    ]
+    return memberSource(address, (name, request) => throttle(() => ask(name, request)), parts)
+  }
+  const client = async (peer: PeerAddress, signal: AbortSignal): Promise<Source> => {
+    const ask = await dialSnap(peer, parts, signal)
+    const throttle = createThrottle(copyLoadPercent, parts.clock, signal)
+    return clientSource(
+      `the peer port ${peer.host}:${peer.port}`,
+      (what, fields) => throttle(() => ask(what, fields)),
+      () => withCopy(parts.store, blockToRead),
+    )
+  }
+  const clientOfMaster = async (address: string, signal: AbortSignal): Promise<Source> => {
+    const master = await call(address, signal)
+    const places = placesOf(parseEnode((await master('enode', {})).enode), address)
+    return firstAnswer(places, async (peer) =>
+      client(peer, signal).catch(async (thrown: unknown) => {
+        if (faultCode(thrown) !== 'peer/full') throw thrown
+        await master('admit', { id: parts.dialer.id })
+        return client(peer, signal)
+      }),
+    )
+  }
+  const namedClient = (enode: string, signal: AbortSignal): Promise<Source> =>
+    client(parseEnode(enode), signal).catch((thrown: unknown) => {
+      if (faultCode(thrown) !== 'peer/full') throw thrown
+      const own = `enode://${toHex(parts.dialer.id).slice(2)}`
+      throw new Fault('peer/full', `${messageOf(thrown)}. Run admin.addTrustedPeer("${own}") in its console`)
+    })
+  const members = options.stateFrom.map((address) => member.bind(undefined, address))
+  if (!copyState) return members
+  if (copyPeer !== undefined) return [...members, namedClient.bind(undefined, copyPeer)]
+  return [...members, ...options.masters.map((address) => clientOfMaster.bind(undefined, address))]
+}
+
+/** Asks the replicas of `--state-from` in order. Undefined where there are none. */
+export function joinPointFetcher(
+  options: Caller & Pick<CopyOptions, 'stateFrom'>,
+  parts: CallParts,
+): FetchJoinPoint | undefined {
+  if (options.stateFrom.length === 0) return undefined
+  return (feedFirst, signal) => {
+    const done = new AbortController()
+    return firstAnswer(options.stateFrom, async (address) => {
+      const ask = await callMember({ ...options, address }, parts, firstOf(signal, done.signal))
+      const point = decodeJoinPoint((await ask('joinPoint', {})).point)
+      if (point.joined.position >= feedFirst) return point
+      throw new Fault(
+        'copy/not-now',
+        `the feed has dropped the join point of ${address}: it makes another one soon`,
+      )
+    }).finally(() => done.abort())
+  }
+}
+
+async function callMember(
+  {
+    id,
+    secret,
+    address,
+    cluster,
+  }: Caller & { readonly address: string; readonly cluster?: string | undefined },
+  parts: CallParts,
+  signal: AbortSignal,
+): Promise<AskState> {
+  return askingState(
+    await openExchange({ address, role: 'replica', name: id, cluster, secret }, parts, signal),
+  )
+}
+
+/** @throws Fault copy/no-source with the reason of each place */
+async function firstAnswer<P, T>(places: readonly P[], ask: (place: P) => Promise<T>): Promise<T> {
+  const reasons: string[] = []
+  for (const place of places) {
+    try {
+      return await ask(place)
+    } catch (thrown) {
+      if (!(thrown instanceof Fault)) throw thrown
+      reasons.push(thrown.message)
+    }
+  }
+  throw new Fault('copy/no-source', reasons.join('; '))
+}

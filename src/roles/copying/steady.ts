@@ -1,0 +1,33 @@
+/** Reads of a store by code that runs beside its applier. */
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { Fault } from '#kernel/fault.ts'
+import type { CopyMark } from '#state/base/copy-mark.ts'
+import type { Snapshot } from '#state/snapshot.ts'
+import { inSnapshot, type Store } from '#state/store.ts'
+
+/**
+ * Runs `read` on a snapshot for which the copy is true.
+ * @throws Fault copy/not-now in the middle of a switch, or where the copy is not that of this chain
+ */
+export function withCopy<T>(
+  store: Pick<Store, 'snapshot'>,
+  read: (snapshot: Snapshot, mark: CopyMark) => T,
+): T {
+  return inSnapshot(store, (snapshot) => {
+    const mark = snapshot.copied()
+    if (mark === undefined) throw notNow('the replica has no copy of the state that fits its chain')
+    return read(snapshot, mark)
+  })
+}
+
+/** The copy may take values of this block: it is on one chain with all that were taken. @throws Fault copy/not-now */
+export function requireApplied(store: Pick<Store, 'snapshot'>, block: BlockRef): void {
+  withCopy(store, ({ hashAt }, { since }) => {
+    if (block.number < since.number || hashAt(block.number) !== block.hash)
+      throw notNow(`state was read at block ${describeBlock(block)}, which this replica has not applied`)
+  })
+}
+
+export function notNow(why: string): Fault<'copy/not-now'> {
+  return new Fault('copy/not-now', why)
+}

@@ -1,0 +1,30 @@
+/** Shows a replica that copies the state the way to the peer port of this master's client. */
+import { jsonObject } from '#chain/codec/json-fields.ts'
+import type { Exchange } from '#door/exchange.ts'
+import { toHex } from '#kernel/bytes.ts'
+import { Fault } from '#kernel/fault.ts'
+import type { Logger } from '#ports/logger.ts'
+import type { ExecutionClient } from '#roles/master/client/client.ts'
+import { answeringState } from '#wire/door/state.ts'
+
+export function introduceClient(client: Pick<ExecutionClient, 'ask'>, log: Logger): Exchange {
+  const call = async (method: string, ...params: string[]): Promise<unknown> => {
+    const outcome = await client.ask(method, params)
+    if ('result' in outcome) return outcome.result
+    throw new Fault(
+      'master/client-error',
+      `the execution client refuses ${method} (${outcome.error.message}): give the master the client's socket, or give the replica --copy-peer enode://…`,
+    )
+  }
+  return answeringState({
+    enode: async () => ({ enode: String(jsonObject(await call('admin_nodeInfo'), 'node info')['enode']) }),
+    async admit({ id }) {
+      const enode = `enode://${toHex(id).slice(2)}`
+      await call('admin_addTrustedPeer', enode)
+      log.info('the client has no room for a peer: it trusts the copying replica until its next start', {
+        enode,
+      })
+      return {}
+    },
+  })
+}

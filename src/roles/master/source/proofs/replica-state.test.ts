@@ -1,0 +1,63 @@
+import '#test/support/core.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { serveExchange } from '#door/exchange.ts'
+import { listenAtDoor } from '#door/listen.ts'
+import type { Prestate } from '#evm/rounds/prestate.ts'
+import { createPrng } from '#kernel/prng.ts'
+import { silent } from '#ports/logger.ts'
+import { createMemoryTransport } from '#ports/testing/memory-transport.ts'
+import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { createChainBuilder } from '#state/testing/frame-builder.ts'
+import { answeringState } from '#wire/door/state.ts'
+import { STATE_VERSIONS } from '#wire/versions.ts'
+import { type AskReplicas, askingReplicas } from './replica-state.ts'
+
+const WAIT_MS = 60_000
+const WHOLE: Prestate = [{ key: new Uint8Array(20), value: new Uint8Array(0) }]
+const COPYING: Prestate = []
+const chain = createChainBuilder()
+const [first, second] = [{ block: chain.next().block }, { block: chain.next().block }]
+/** Messages travel by themselves, whatever the time of the members is. */
+const NETWORK = {
+  ...createVirtualClock(),
+  after: (_: number, fire: () => void) => (setImmediate(fire), { cancel() {} }),
+}
+
+async function beside(...replicas: readonly (Prestate | 'away')[]) {
+  const parts = {
+    clock: createVirtualClock(),
+    random: createPrng(1),
+    transport: createMemoryTransport(NETWORK),
+  }
+  const doors = { state: { versions: STATE_VERSIONS, secret: undefined } }
+  const stateFrom = replicas.map((_, i) => `unix:r${i}`)
+  for (const [i, rows] of replicas.entries()) {
+    if (rows === 'away') continue
+    const answer = answeringState({ prestate: () => ({ rows }) })
+    const house = { name: `r${i}`, doors, about: () => new Uint8Array(0) }
+    await listenAtDoor(`unix:r${i}`, house, {
+      ...parts,
+      logger: silent,
+      take: (line) => serveExchange(line, answer),
+    })
+  }
+  const options = { id: 'm1', secret: undefined, stateFrom, stateWaitMs: WAIT_MS }
+  return { ...parts, ask: askingReplicas(options, parts, new AbortController().signal) as AskReplicas }
+}
+
+test('one replica with the whole state is enough to fill a gap', async () => {
+  assert.equal((await (await beside('away', COPYING, WHOLE)).ask(first))?.accounts.size, 1)
+})
+
+test('a master does not wait for replicas that still copy: their client has forgotten that state too', async () => {
+  assert.equal(await (await beside(COPYING, COPYING)).ask(first), undefined)
+})
+
+test('each block waits a limited time for a replica that is away', async () => {
+  const { ask, clock } = await beside(COPYING, 'away')
+  await assert.rejects(ask(first), { code: 'master/no-replica' })
+  await clock.advance(WAIT_MS)
+  assert.equal(await ask(first), undefined)
+  await assert.rejects(ask(second), { code: 'master/no-replica' })
+})

@@ -1,0 +1,117 @@
+/**
+ * Fills a gap: blocks whose state the client has forgotten are executed on the whole state of a replica. A replica has
+ * no trie, so their frames have the level `receipts`. Without this the feed would skip the gap, and every replica
+ * would lose its copy. So a master waits some time for a replica that is away.
+ */
+import { encodeBlock } from '#chain/block/block-rlp.ts'
+import { openExchange } from '#door/exchange.ts'
+import type { Told } from '#evm/rounds/derive-by-word.ts'
+import { toldOf } from '#evm/rounds/prestate.ts'
+import { Fault } from '#kernel/fault.ts'
+import { firstOf } from '#ports/abort.ts'
+import type { Clock } from '#ports/clock.ts'
+import { type Logger, logTrouble } from '#ports/logger.ts'
+import type { Transport } from '#ports/net/transport.ts'
+import type { Random } from '#ports/random.ts'
+import type { ExecutionClient } from '#roles/master/client/client.ts'
+import { fetchBlock } from '#roles/master/client/fetch.ts'
+import type { ToExecute } from '#roles/master/execute/messages.ts'
+import { askingState } from '#wire/door/state.ts'
+import type { Way } from '#roles/master/source/source.ts'
+
+/**
+ * What a block reads. Undefined where no replica has the whole state.
+ * @throws Fault master/no-replica while one may still come
+ */
+export type AskReplicas = (asked: ToExecute) => Promise<Told | undefined>
+
+export function fillingGaps(
+  way: Way,
+  {
+    client,
+    askReplicas,
+    log,
+  }: { readonly client: ExecutionClient; readonly askReplicas: AskReplicas; readonly log: Logger },
+): Way {
+  const gap = logTrouble(log, {
+    says: "the client has forgotten the state of the next blocks: they are executed on a replica's",
+    over: "blocks are executed on the client's state again",
+  })
+  return {
+    source: way.source,
+    async fetch(hash) {
+      const fetched = await way.fetch(hash)
+      if (fetched !== 'gap') return fetched
+      const block = await fetchBlock(client, hash)
+      return block === undefined ? 'gap' : { block, source: 'execute' }
+    },
+    async execute(fetched, executor) {
+      const usual = fetched.source === 'execute' ? 'gap' : await way.execute(fetched, executor)
+      if (usual !== 'gap') {
+        gap.over()
+        return usual
+      }
+      const told = await askReplicas(fetched)
+      if (told === undefined) return 'gap'
+      gap.met({ block: fetched.block.header.number })
+      const outcome = await executor.ask('execute', { ...fetched, told, source: 'execute' })
+      if (!('missing' in outcome)) return outcome
+      throw new Fault(
+        'master/no-replica',
+        'a replica gave too little state for a block: are the releases the same?',
+      )
+    },
+  }
+}
+
+export interface ReplicasOptions {
+  readonly id: string
+  readonly secret: string | undefined
+  readonly stateFrom: readonly string[]
+  readonly stateWaitMs: number
+}
+
+/** Undefined without addresses. The signal ends requests under way. */
+export function askingReplicas(
+  { id: name, secret, stateFrom, stateWaitMs }: ReplicasOptions,
+  parts: { readonly transport: Transport; readonly clock: Clock; readonly random: Random },
+  signal: AbortSignal,
+): AskReplicas | undefined {
+  if (stateFrom.length === 0) return undefined
+  /** The one that answered last stands first: it knows the blocks before. */
+  let addresses = stateFrom
+  let waiting: { readonly number: number; readonly untilMs: number } | undefined
+  return async ({ block, chainConfig = '' }) => {
+    const reasons: string[] = []
+    for (const address of addresses) {
+      const done = new AbortController()
+      try {
+        const line = await openExchange(
+          { address, role: 'master', name, secret },
+          parts,
+          firstOf(signal, done.signal),
+        )
+        const { rows } = await askingState(line)('prestate', {
+          rlp: encodeBlock(block),
+          senders: block.senders,
+          chainConfig,
+        })
+        if (rows.length === 0) continue
+        addresses = [...new Set([address, ...addresses])]
+        return toldOf(rows)
+      } catch (thrown) {
+        if (!(thrown instanceof Fault)) throw thrown
+        reasons.push(thrown.message)
+      } finally {
+        done.abort()
+      }
+    }
+    const { number } = block.header
+    if (waiting?.number !== number) waiting = { number, untilMs: parts.clock.nowMs() + stateWaitMs }
+    if (reasons.length === 0 || parts.clock.nowMs() >= waiting.untilMs) return undefined
+    throw new Fault(
+      'master/no-replica',
+      `block ${number} waits for the state of a replica (--state-wait): ${reasons.join('; ')}`,
+    )
+  }
+}

@@ -1,0 +1,58 @@
+/**
+ * The layers under one snapshot of a store that began without a state. A key without a row in the store is looked
+ * up in the copy of the whole state, and where that does not reach yet, among the keys that calls have asked for.
+ */
+import type { Address, Hash32 } from '#chain/block/block-ref.ts'
+import { Lookup } from '#chain/state-view.ts'
+import { keccak256 } from '#core/keccak.ts'
+import type { KeyValue, ReadTx } from '#ports/storage/key-value.ts'
+import { getParts } from '#state/parts.ts'
+import { decodeAccount, decodeSlot } from '#state/rows/rows.ts'
+import { type BaseReader, type BaseReads, slotKey } from './base.ts'
+import { copiedValue } from './copy.ts'
+import { type CopyMark, isTrueFor, readMark, type StoreChain } from './copy-mark.ts'
+
+export interface Layers {
+  readonly copy?: Pick<KeyValue, 'read'> | undefined
+  readonly base?: BaseReads | undefined
+}
+
+export class Below implements BaseReader {
+  /** Undefined without a copy that is true for this chain. */
+  readonly copied: CopyMark | undefined
+  readonly #copy: ReadTx | undefined
+  readonly #openBase: () => BaseReader | undefined
+  #base: BaseReader | undefined
+
+  constructor({ copy, base }: Layers, chain: StoreChain) {
+    this.#copy = copy?.read()
+    const mark = this.#copy && readMark(this.#copy)
+    this.copied = mark && isTrueFor(mark, chain) ? mark : undefined
+    this.#openBase = () => (this.#base ??= base?.reader(chain.first().hash))
+  }
+
+  account(address: Address, out: Uint8Array): Lookup {
+    const row = this.#copy && this.copied && copiedValue(this.#copy, this.copied, keccak256(address))
+    if (row === undefined) return this.#openBase()?.account(address, out) ?? Lookup.missing
+    if (row.length === 0) return Lookup.absent
+    decodeAccount(row, out)
+    return Lookup.found
+  }
+
+  slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
+    const row = this.#copy && this.copied && copiedValue(this.#copy, this.copied, slotKey(address, slot))
+    if (row === undefined) return this.#openBase()?.slot(address, slot, out) ?? Lookup.missing
+    decodeSlot(row, out)
+    return row.length === 0 ? Lookup.absent : Lookup.found
+  }
+
+  /** A code is named by its hash, so it is true on every chain. */
+  code(codeHash: Hash32): Uint8Array | undefined {
+    return (this.#copy && getParts(this.#copy, 'code', codeHash)) ?? this.#openBase()?.code(codeHash)
+  }
+
+  release(): void {
+    this.#copy?.release()
+    this.#base?.release()
+  }
+}

@@ -1,0 +1,121 @@
+/**
+ * The copy of the whole state under a store that began without one. It grows in key order, so packs are only
+ * appended, each range in one transaction with the mark. Within the covered keys an entry that is not there is absent.
+ *
+ * Packs are stored by number, behind an index of their last keys. The index is a 25th of the size and stays in memory,
+ * so a read takes one page from the disk. A search among the packs themselves would often take the neighbour too.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { keccak256 } from '#core/keccak.ts'
+import { assert } from '#kernel/assert.ts'
+import { compareBytes, equalBytes } from '#kernel/bytes.ts'
+import { Fault } from '#kernel/fault.ts'
+import type { KeyValue, ReadTx, WriteTx } from '#ports/storage/key-value.ts'
+import { ByteWriter, getU32, u32 } from '#state/codec/bytes.ts'
+import { insertParts, partKey } from '#state/parts.ts'
+import { type CopyMark, MARK_KEY, putMark, readMark } from './copy-mark.ts'
+import { emptyTables } from './empty-tables.ts'
+import { compareEntries, type Entry, FIRST_KEY, isKey, keyOf, type Range, splitKey } from './entries.ts'
+import { findInPack, pack, unpack } from './packs.ts'
+
+const PACKS = 'storage'
+const INDEX = 'hashes'
+const ABSENT = new Uint8Array(0)
+
+/** Drops all rows, and begins a copy for a store that began at this block. */
+export function beginCopy(kv: KeyValue, since: BlockRef): CopyMark {
+  // First the mark: with it, emptied tables would say that every key is absent.
+  kv.write((tx) => tx.remove('meta', MARK_KEY))
+  emptyTables(kv)
+  const mark = { since, readAt: since, next: FIRST_KEY, packs: 0, secondsLeft: 0, joinFrom: 0 }
+  kv.write((tx) => putMark(tx, mark))
+  return mark
+}
+
+/** Appends the next range. Its codes must be there, and `readAt` must be on one chain with the mark's. */
+export function addRange(
+  kv: KeyValue,
+  { from, to, entries }: Range,
+  { readAt, secondsLeft }: Pick<CopyMark, 'readAt' | 'secondsLeft'>,
+): void {
+  kv.write((tx) => {
+    const mark = readMark(tx)
+    assert(mark !== undefined && equalBytes(mark.next, from), 'a range begins where the copy ends')
+    assert(compareBytes(from, to) < 0, 'a range ends behind its beginning')
+    let { packs } = mark
+    pack(entries, (bytes, last) => {
+      const number = u32(packs++)
+      tx.append(PACKS, number, bytes)
+      tx.append(INDEX, keyOf(last), number)
+    })
+    putMark(tx, { ...mark, next: to, packs, secondsLeft })
+    noteRead(tx, readAt)
+  })
+}
+
+/** Notes that this transaction stores values of a block. */
+export function noteRead(tx: WriteTx, readAt: BlockRef): void {
+  const mark = readMark(tx)
+  assert(mark !== undefined, 'a copy is begun before it gets values')
+  if (readAt.number > mark.readAt.number) putMark(tx, { ...mark, readAt })
+}
+
+export function addCodes(kv: KeyValue, codes: readonly Uint8Array[]): void {
+  kv.write((tx) => {
+    for (const code of codes) insertParts(tx, 'code', keccak256(code), code)
+  })
+}
+
+export function hasCode(tx: Pick<ReadTx, 'get'>, hash: Uint8Array): boolean {
+  return tx.get('code', partKey(hash, 0)) !== undefined
+}
+
+/** Valid until the next read. Empty where the key is absent, and undefined where the copy does not cover it. */
+export function copiedValue(tx: ReadTx, { next }: CopyMark, key: Uint8Array): Uint8Array | undefined {
+  if (compareBytes(key, next) >= 0) return undefined
+  const number = packNumber(tx, key)
+  return number === undefined ? ABSENT : findInPack(packAt(tx, number), key)
+}
+
+/** Packs in a row, with all entries up to the key `to`. */
+export interface Packed {
+  readonly packs: Uint8Array
+  readonly to: Uint8Array
+}
+
+/** At most `packsMax` packs, from the one with the key `from` on. The copy must cover that key. */
+export function copiedPacks(
+  tx: ReadTx,
+  mark: CopyMark,
+  { from, packsMax }: { readonly from: Uint8Array; readonly packsMax: number },
+): Packed {
+  const first = packNumber(tx, from) ?? mark.packs
+  const end = Math.min(mark.packs, first + packsMax)
+  const out = new ByteWriter()
+  for (let number = first; number < end; number++) out.raw(packAt(tx, number))
+  return {
+    packs: out.done(),
+    to: end === mark.packs ? mark.next : keyOf(unpack(packAt(tx, end))[0] as Entry),
+  }
+}
+
+/** The range that packs cover from a key on. @throws Fault copy/malformed */
+export function rangeIn({ packs, to }: Packed, from: Uint8Array): Range {
+  const [first, end] = [splitKey(from), splitKey(to)]
+  const entries = unpack(packs).filter((entry) => compareEntries(entry, first) >= 0)
+  const ascends = entries.every((entry, i) => compareEntries(entry, entries[i + 1] ?? end) < 0)
+  if (!ascends || compareBytes(from, to) >= 0 || !isKey(to))
+    throw new Fault('copy/malformed', 'the keys of a range of the copied state do not ascend')
+  return { from, to, entries }
+}
+
+function packNumber(tx: ReadTx, key: Uint8Array): number | undefined {
+  const row = tx.seek(INDEX, key)
+  return row && getU32(row.value, 0)
+}
+
+function packAt(tx: ReadTx, number: number): Uint8Array {
+  const bytes = tx.get(PACKS, u32(number))
+  assert(bytes !== undefined, 'a copy has every pack that its index names')
+  return bytes
+}

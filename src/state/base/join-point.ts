@@ -1,0 +1,84 @@
+/**
+ * A join point lets an empty store begin in the middle of a feed. It is what another store knew at one position,
+ * without any state: its head, the feed machine and the side frames. The new store cannot undo that head, so a join
+ * point is given out only once its head is final.
+ */
+import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
+import {
+  rlpBlockRef,
+  rlpBytes,
+  rlpList,
+  rlpNumber,
+  rlpOf,
+  rlpOfBlockRef,
+  rlpPairs,
+} from '#chain/codec/rlp-fields.ts'
+import { headerFromRlp } from '#chain/header/header-rlp.ts'
+import { concatBytes } from '#kernel/bytes.ts'
+import type { ReadTx, Row } from '#ports/storage/key-value.ts'
+import type { LivingStart, StoreIdentity } from '#state/identity.ts'
+import { decodeIdentity, encodeIdentity, readIdentity, readMachine, readStatus } from '#state/meta.ts'
+import { readBlockHash, readHeader } from '#state/rows/chain-rows.ts'
+
+/** 16 MB. Side frames go when their numbers are final, so a later join point is smaller. */
+const SIDE_ROWS_MAX = 8_192
+/** The feed machine remembers 1,024 blocks below its highest one, and all above the finalized one. */
+const HASHES_BELOW = 2_048
+
+export interface JoinPoint extends Required<LivingStart> {
+  readonly identity: StoreIdentity
+}
+
+/** A member's join point at or after the feed's first position. @throws Fault copy/no-source */
+export type FetchJoinPoint = (feedFirst: number, signal: AbortSignal) => Promise<JoinPoint>
+
+/** Undefined where the side frames are too large, or finality is too far behind. */
+export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
+  const { heads, position } = readStatus(tx)
+  const { head, ...marks } = heads
+  const [identity, header, machine] = [readIdentity(tx), readHeader(tx, head.number), readMachine(tx)]
+  if (!identity || !header || !machine || head.number - marks.finalized.number > HASHES_BELOW)
+    return undefined
+  const side: Row[] = []
+  for (let row = tx.seek('side', new Uint8Array(1)); row; row = tx.next('side'))
+    if (side.push({ key: row.key.slice(), value: row.value.slice() }) > SIDE_ROWS_MAX) return undefined
+  const hashes: Uint8Array[] = []
+  for (let number = head.number - 1; number >= 0 && hashes.length < HASHES_BELOW; number--) {
+    const hash = readBlockHash(tx, number)
+    if (hash === undefined) break
+    hashes.unshift(hash.slice())
+  }
+  return { identity, header, hashesBelow: concatBytes(...hashes), joined: { position, machine, marks, side } }
+}
+
+export function encodeJoinPoint({ identity, header, hashesBelow, joined }: JoinPoint): Uint8Array {
+  const { position, machine, marks, side } = joined
+  return encodeRlp([
+    ...[encodeIdentity(identity), header.rlp, hashesBelow, rlpOf(position), machine],
+    ...[marks.safe, marks.finalized, marks.verified].map(rlpOfBlockRef),
+    side.map(({ key, value }) => [key, value]),
+  ])
+}
+
+/** @throws Fault chain/rlp, chain/malformed, store/schema */
+export function decodeJoinPoint(bytes: Uint8Array): JoinPoint {
+  const [identity, header, hashesBelow, position, machine, safe, finalized, verified, side] = rlpList(
+    decodeRlp(bytes),
+    'a join point',
+  )
+  return {
+    identity: decodeIdentity(rlpBytes(identity, 'identity')),
+    header: headerFromRlp(rlpBytes(header, 'header')),
+    hashesBelow: rlpBytes(hashesBelow, 'hashes'),
+    joined: {
+      position: rlpNumber(position, 'position'),
+      machine: rlpBytes(machine, 'machine'),
+      marks: {
+        safe: rlpBlockRef(safe, 'safe'),
+        finalized: rlpBlockRef(finalized, 'finalized'),
+        verified: rlpBlockRef(verified, 'verified'),
+      },
+      side: rlpPairs(side, 'side frames'),
+    },
+  }
+}

@@ -1,0 +1,112 @@
+/**
+ * The copy of the whole state from a real geth, again and again by one replica. Blocks keep coming, so each round also
+ * compares the client's time to import a block during the copy and right after it.
+ */
+import { readdirSync, readFileSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { bytesOnDisk } from '#platform/lmdb/data-file.ts'
+import { COPIED, type Pool, type PoolMember, startPool } from '#test/geth/living/pool.ts'
+import { type LivingRig, startLivingRig } from '#test/geth/living/rig.ts'
+import { wholeFlag } from '#tools/flags.ts'
+import type { Bench, BenchRow } from './bench.ts'
+
+const LOOK_EVERY_MS = 100
+const LOOKS_MAX = 6_000
+
+export const bench: Bench = {
+  name: 'copy',
+  summary: "copying geth's whole state: speed, size, memory, the estimate, and what it costs geth's blocks",
+  flags: ['accounts', 'rounds'],
+  async run({ quick, flags, say }) {
+    const accounts = wholeFlag(flags, 'accounts', quick ? 20_000 : 100_000)
+    const rounds = wholeFlag(flags, 'rounds', quick ? 1 : 5)
+    await using stack = new AsyncDisposableStack()
+    const chain = { seed: 'copy', history: 12, finalityLag: 8, blockTimeMs: 250 }
+    const rig = await startLivingRig({ accounts, slots: 3 * accounts, ...chain })
+    stack.defer(rig.stop)
+    const pool = await startPool(rig.socket)
+    stack.defer(pool.stop)
+    rig.network.begin()
+    const all: Round[] = []
+    for (let round = 1; round <= rounds; round++) {
+      say(`round ${round}`)
+      for (const load of [100, 10]) all.push(await copyOnce(load, rig, pool))
+    }
+    return { rows: [...Map.groupBy(all, ({ load }) => load)].map(([load, some]) => rowOf(load, some)) }
+  },
+}
+
+type Round = Awaited<ReturnType<typeof copyOnce>>
+
+async function copyOnce(load: number, rig: LivingRig, pool: Pool) {
+  const replica = await pool.replica('r1', '--copy-state', '--copy-load', `${load}`)
+  const startNs = copierCpuNs(replica)
+  const looks = await watch(replica)
+  const [fromMs, toMs] = [looks[0]?.atMs ?? 0, performance.now()]
+  const leaves = await replica.metric('drover_replica_state_copied_leaves_total')
+  const us = (copierCpuNs(replica) - startNs) / 1_000 / leaves
+  await sleep(toMs - fromMs)
+  await replica.process.stop()
+  const path = join(replica.dataPath, 'copy')
+  const bytes = bytesOnDisk(path) / leaves
+  rmSync(path, { recursive: true })
+  // The estimate has whole seconds, so the last two say nothing.
+  const judged = looks.filter(({ share, atMs }) => share >= 0.05 && toMs - atMs > 2_000)
+  return {
+    ...{ load, us, bytes, looks, perSecond: (1_000 * leaves) / (toMs - fromMs) },
+    estimates: judged.map(({ leftSeconds, atMs }) => (1_000 * leftSeconds) / (toMs - atMs)),
+    during: importsMs(rig, fromMs, toMs),
+    after: importsMs(rig, toMs, 2 * toMs - fromMs),
+  }
+}
+
+/** From the beginning of the copy to its end. */
+async function watch(replica: PoolMember) {
+  const looks = []
+  for (let i = 0; i < LOOKS_MAX; i++, await sleep(LOOK_EVERY_MS)) {
+    const share = await replica.metric(COPIED)
+    if (share === 1) return looks
+    const leftSeconds = await replica.metric('drover_replica_state_copy_left_seconds')
+    const status = readFileSync(`/proc/${replica.process.pid}/status`, 'utf8')
+    const mb = Number(/RssAnon:\s*(\d+)/.exec(status)?.[1]) / 1_000
+    if (share >= 0) looks.push({ share, leftSeconds, mb, atMs: performance.now() })
+  }
+  throw new Error(`the copy does not end:\n${replica.process.log}`)
+}
+
+function copierCpuNs({ process: { pid } }: PoolMember): number {
+  const read = (task: string, file: string): string =>
+    readFileSync(`/proc/${pid}/task/${task}/${file}`, 'utf8')
+  const copier = readdirSync(`/proc/${pid}/task`).find((task) => read(task, 'comm').startsWith('copier'))
+  return Number.parseInt(read(copier ?? '', 'schedstat'), 10)
+}
+
+/** From the announcement of each block until it was the client's head. */
+function importsMs({ network, client }: LivingRig, fromMs: number, toMs: number): number[] {
+  return [...client.headAtMs].flatMap(([hash, headMs]) => {
+    const builtMs = network.builtAtMs.get(hash) ?? 0
+    return builtMs >= fromMs && headMs < toMs ? headMs - builtMs : []
+  })
+}
+
+function rowOf(load: number, rounds: readonly Round[]): BenchRow {
+  const mean = (of: (round: Round) => number | number[]): number => {
+    const values = rounds.flatMap(of)
+    return values.reduce((sum, value) => sum + value, 0) / values.length
+  }
+  const highestMb = (upTo: number): number =>
+    mean(({ looks }) => Math.max(...looks.filter(({ share }) => share <= upTo).map(({ mb }) => mb)))
+  const estimates = rounds.flatMap((round) => round.estimates).sort((a, b) => a - b)
+  return {
+    ...{ what: `--copy-load ${load}`, server: 'replica', us: mean(({ us }) => us) },
+    'leaves/s': Math.round(mean(({ perSecond }) => perSecond)),
+    'bytes/leaf': mean(({ bytes }) => bytes),
+    'MB at half': highestMb(0.5),
+    'MB at end': highestMb(1),
+    'estimate ÷ truth':
+      estimates.length === 0 ? '' : `${estimates[0]?.toFixed(1)} to ${estimates.at(-1)?.toFixed(1)}`,
+    blocks: rounds.flatMap(({ during }) => during).length,
+    'import ÷ without': mean(({ during }) => during) / mean(({ after }) => after),
+  }
+}

@@ -1,0 +1,174 @@
+/**
+ * A cluster becomes independent of an ordinary geth that has no room for a peer. The scenes follow each other on one
+ * chain, and each throws where something is wrong. A test runs them small, and `npm run fire -- whole-state` large.
+ */
+import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fetchStatus } from '#cli/command/status.ts'
+import { createPrng } from '#kernel/prng.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { summary } from '#tools/differential/living/command.ts'
+import type { Question } from '#tools/differential/living/question.ts'
+import { createLivingJudge } from '#tools/differential/living/run.ts'
+import { COPIED, type Pool, type PoolMember, startPool, TRIM_SECRET, untilWhole } from './pool.ts'
+import { type LivingRig, startLivingRig } from './rig.ts'
+
+const FINALITY_LAG = 9
+const HISTORY = 20
+/** More than the client keeps states and witnesses of. */
+const GAP_BLOCKS = 135
+const WAIT_MS = 180_000
+
+export interface Sizes {
+  readonly accounts: number
+  /** Of the copying replica. */
+  readonly kills: number
+  readonly requests: number
+}
+
+/** Runs one scene, which returns a line about what it saw. */
+export type Play = (name: string, scene: () => Promise<string>) => Promise<void>
+
+interface Stage {
+  readonly rig: LivingRig
+  readonly pool: Pool
+  readonly gateway: PoolMember
+  /** The first one copies from the client. */
+  readonly replicas: [PoolMember, ...PoolMember[]]
+}
+
+export async function playIndependence({ accounts, kills, requests }: Sizes, play: Play): Promise<void> {
+  await using stack = new AsyncDisposableStack()
+  const rig = await startLivingRig({
+    ...{ accounts, slots: 3 * accounts, seed: 'whole', history: HISTORY, finalityLag: FINALITY_LAG },
+    ...{ blockTimeMs: 400, args: ['--maxpeers', '0'] },
+  })
+  stack.defer(rig.stop)
+  const pool = await startPool(rig.socket, (linkOf) => ['--state-from', linkOf('r1')])
+  stack.defer(pool.stop)
+  const gateway = await pool.gateway(['r1', 'r2'])
+  const r1 = await pool.replica('r1', '--copy-state', '--join-point-every', '1s')
+  const stage: Stage = { rig, pool, gateway, replicas: [r1] }
+  const scenes = {
+    'the copy ends through kills and reorganisations': () => copyInTrouble(stage, kills),
+    'a new replica begins on a trimmed feed': () => joinTrimmed(stage),
+    "a master fills a gap on a replica's state": () => fillGap(stage),
+    'without the client the answers are those of its archive': () => withoutClient(stage, requests),
+    'each store and its copy have the state root of the newest header': () => checkRoots(stage),
+  }
+  for (const [name, scene] of Object.entries(scenes))
+    await play(name, () =>
+      scene().catch((cause: unknown) => {
+        throw new Error(`${String(cause)}\n${pool.logs()}`, { cause })
+      }),
+    )
+}
+
+async function copyInTrouble({ rig, pool, replicas: [r1] }: Stage, kills: number): Promise<string> {
+  const prng = createPrng('kills')
+  const shares: number[] = []
+  const share = (isFar: (now: number) => boolean): Promise<number> =>
+    waitFor('the copy to go on', WAIT_MS, () =>
+      r1.metric(COPIED).then((now) => (isFar(now) ? now : undefined)),
+    )
+  rig.network.begin()
+  for (let kill = 1; kill <= kills; kill++) {
+    const reached = await share((now) => now >= kill / (kills + 2))
+    await sleep(prng.between(0, 50))
+    await r1.process.kill('SIGKILL')
+    await r1.process.start()
+    assert.ok((await share((now) => now >= 0)) >= reached, 'a copy goes on where it was')
+    shares.push(Math.floor(100 * reached))
+    await rig.network.reorg(8 - ((kill - 1) % 8))
+  }
+  await untilWhole(r1)
+  assert.match(pool.master.process.log, /trusts the copying replica/)
+  assert.equal(r1.process.log.match(/the copy of the whole state begins|begins again/g)?.length, 1)
+  return `killed at ${shares.join(', ')} %`
+}
+
+async function joinTrimmed({ rig, pool, gateway, replicas }: Stage): Promise<string> {
+  const trim = ['feed', 'trim', '--feed', pool.feed, '--trim-secret', TRIM_SECRET, '--retain-without-base']
+  const dropped = await waitFor('the feed to drop its beginning', WAIT_MS, async () => {
+    await sleep(1_000)
+    const {
+      replicas: [line],
+    } = await fetchStatus(gateway.url)
+    const before = line?.joinFrom ?? 0
+    if (before === 0) return undefined
+    const { output } = await DroverProcess.run(
+      ...trim,
+      '--before',
+      `${before}`,
+      '--replicas-too',
+      '--masters-too',
+    )
+    return /^[1-9].*/.exec(output)?.[0]
+  })
+  const r2 = await pool.replica('r2', '--state-from', replicas[0].link, '--copy-load', '100')
+  replicas.push(r2)
+  await rig.network.reorg(8)
+  await untilWhole(r2)
+  return dropped
+}
+
+async function fillGap(stage: Stage): Promise<string> {
+  const { rig, pool } = stage
+  await rig.network.quiet()
+  await untilLevel(stage)
+  await pool.master.process.stop() // it keeps its place on the trimmed feed
+  await rig.network.reorg(3)
+  for (let i = 0; i < GAP_BLOCKS; i++) await rig.network.block()
+  await rig.inStep()
+  await pool.master.process.start()
+  await untilLevel(stage)
+  assert.match(pool.master.process.log, /executed on a replica's/)
+  assert.doesNotMatch(pool.master.process.log, /goes on at a newer block/)
+  return `the master was away for a reorganisation and ${GAP_BLOCKS} blocks`
+}
+
+async function untilLevel({ rig, gateway, replicas }: Stage): Promise<void> {
+  for (const tag of ['latest', 'safe', 'finalized']) {
+    const hashAt = async (url: string) =>
+      ((await result(url, 'eth_getHeaderByNumber', [tag])) as { hash: string }).hash
+    const wanted = await hashAt(rig.twin)
+    for (const { url } of [...replicas, gateway])
+      await waitFor(`the ${tag} block`, WAIT_MS, async () => (await hashAt(url)) === wanted || undefined)
+  }
+}
+
+async function withoutClient({ rig, gateway }: Stage, requests: number): Promise<string> {
+  await rig.client.node.stop('SIGINT')
+  const said: string[] = []
+  const older = 100
+  const judge = await createLivingJudge({ rig, url: gateway.url, older }, (line) => said.push(line))
+  const startedMs = performance.now()
+  const report = await judge.run({
+    requests,
+    seed: 'whole',
+    isLeftOut: (question) => needsClient(question, rig),
+  })
+  assert.deepEqual([report.different, report.moved], [0, 0], said.join('\n'))
+  return summary(report, requests, performance.now() - startedMs)
+}
+
+/** Proofs and state roots need a trie, and a transaction that is in no block may be in the client's pool. */
+async function needsClient({ method, params }: Question, { twin }: LivingRig): Promise<boolean> {
+  if (method === 'eth_getProof' || method === 'eth_simulateV1') return true
+  return (
+    method.endsWith('TransactionByHash') && (await result(twin, 'eth_getTransactionReceipt', params)) === null
+  )
+}
+
+async function checkRoots({ rig, replicas }: Stage): Promise<string> {
+  const { stateRoot } = (await result(rig.twin, 'eth_getHeaderByNumber', ['latest'])) as { stateRoot: string }
+  let line = ''
+  for (const { process, dataPath } of replicas) {
+    assert.equal(await process.kill('SIGTERM'), 0)
+    line = (await DroverProcess.run('check', '--data', dataPath)).output.trim()
+    assert.match(line, new RegExp(`have the state root of the header, ${stateRoot}`))
+  }
+  return line
+}

@@ -1,0 +1,91 @@
+/** A feed host and a master beside a living geth, as separate processes, and replicas that a test adds one by one. */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { freePort } from '#test/geth/node.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+export const TRIM_SECRET = 'the secret for trimming'
+export const COPIED = 'drover_replica_state_copied_ratio'
+
+export interface PoolMember {
+  readonly process: DroverProcess
+  readonly url: string
+  readonly link: string
+  readonly dataPath: string
+  /** NaN where the member does not have the metric yet. */
+  metric(name: string): Promise<number>
+}
+
+export interface Pool {
+  readonly feed: string
+  readonly master: PoolMember
+  /** The link address of a member, also before it is started. */
+  linkOf(id: string): string
+  replica(id: string, ...options: readonly string[]): Promise<PoolMember>
+  gateway(replicas: readonly string[]): Promise<PoolMember>
+  /** The ends of all logs, for the message of a failure. */
+  logs(): string
+  stop(): Promise<void>
+}
+
+/** @param masterOptions further options of the master */
+export async function startPool(
+  socket: string,
+  masterOptions: (linkOf: Pool['linkOf']) => readonly string[] = () => [],
+): Promise<Pool> {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-pool-'))
+  const linkOf = (id: string): string => `unix:${join(dir, `${id}.link`)}`
+  const feed = linkOf('feed')
+  const processes: DroverProcess[] = []
+  const start = async (...words: readonly string[]): Promise<DroverProcess> => {
+    const process = new DroverProcess(...words)
+    processes.push(process)
+    await process.start()
+    return process
+  }
+  const member = async (role: string, id: string, options: readonly string[]): Promise<PoolMember> => {
+    const [port, link, dataPath] = [await freePort(), linkOf(id), join(dir, id)]
+    const place = role === 'gateway' ? [] : ['--id', id, '--data', dataPath, '--link', link, '--feed', feed]
+    const url = `http://127.0.0.1:${port}`
+    const metric = async (name: string): Promise<number> =>
+      Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(await (await fetch(`${url}/metrics`)).text())?.[1])
+    return {
+      url,
+      link,
+      dataPath,
+      metric,
+      process: await start(role, '--port', `${port}`, ...place, ...options),
+    }
+  }
+  const stop = async (): Promise<void> => {
+    await Promise.all(processes.map((process) => process.kill('SIGKILL')))
+    rmSync(dir, { recursive: true, force: true })
+  }
+  try {
+    const trimmed = ['--segment-max', '64KiB', '--trim-secret', TRIM_SECRET]
+    await start('feed', 'serve', '--data', join(dir, 'feed'), '--listen', feed, ...trimmed)
+    const master = await member('master', 'm1', ['--client', `ipc:${socket}`, ...masterOptions(linkOf)])
+    const common = ['--masters', master.link, '--answer-threads', '1', '--copy-disk-free', '0']
+    return {
+      ...{ feed, master, linkOf, stop },
+      replica: (id, ...options) => member('replica', id, [...common, ...options]),
+      gateway: (replicas) =>
+        member('gateway', 'gateway', [
+          '--masters',
+          master.link,
+          '--replicas',
+          replicas.map(linkOf).join(','),
+        ]),
+      logs: () => processes.map(({ args, log }) => `${args[0]}:\n${log.slice(-3_000)}`).join('\n'),
+    }
+  } catch (thrown) {
+    await stop()
+    throw thrown
+  }
+}
+
+export async function untilWhole(replica: PoolMember): Promise<void> {
+  await waitFor('the whole state', 300_000, async () => (await replica.metric(COPIED)) === 1 || undefined)
+}
