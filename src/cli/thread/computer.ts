@@ -2,7 +2,7 @@
  * Entry file of a replica's compute thread. It runs heavy calls, one at a time, with a lower priority than
  * the answer threads.
  */
-import { setPriority } from 'node:os'
+import { getPriority, setPriority } from 'node:os'
 import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedCore } from '#cli/process/core.ts'
@@ -49,7 +49,8 @@ const data = workerData as ComputerThreadData
 const { options, queue } = data
 
 await runThread('computer', async ({ scope }) => {
-  setPriority(PRIORITY)
+  // After the start, for which the whole replica waits. Only root could raise a priority that is lower already.
+  setImmediate(() => setPriority(Math.max(PRIORITY, getPriority())))
   installCommittedCore()
   // Open message ports would keep the thread alive.
   scope.defer(() => {
