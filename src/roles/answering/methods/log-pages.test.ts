@@ -100,3 +100,14 @@ test('one block is answered however many logs it has, by number and by hash, who
       message: `query returned more than 10000 results. Try with this block range [${fromBlock}, ${to}].`,
     })
 })
+
+test('small logs after a large one count with their own length', () => {
+  const chain = createChainBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+  const logOf = (bytes: number) => ({ address: makeAddress(1), topics: [], data: new Uint8Array(bytes) })
+  const frame = chain.next({ logs: [[logOf(600_000), ...Array.from({ length: 1_000 }, () => logOf(0))]] })
+  store.commit((writer) => writer.apply(frame))
+  const { bytes } = asker(store, chain)({ fromBlock: '0x0' })
+  assert.equal((JSON.parse(fromUtf8(bytes)) as unknown[]).length, 1_001)
+})

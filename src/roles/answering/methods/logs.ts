@@ -201,7 +201,7 @@ function createFound(
       if (next === undefined) write(number, log)
       else if (!isCounted) return false
       count++
-      bytesLeft -= 2 * log.bytes.length
+      bytesLeft -= 2 * log.dataTo
       return isOneBlock || (count <= LOGS_MAX && bytesLeft >= 0)
     },
   }
