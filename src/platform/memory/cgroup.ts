@@ -71,8 +71,8 @@ function held(usedBytes: number, freeBytes: number, unwrittenBytes: number): num
 
 /** Reads numbers from lines of the form `name number`. A missing name is 0. */
 export function fields(lines: string | undefined): (name: string) => number {
-  const found = new Map((lines ?? '').split('\n').map((line) => line.split(/[:\s]+/, 2) as [string, string]))
-  return (name) => number(found.get(name)) ?? 0
+  // Not split into lines: this runs ten times a second, and needs two or three of fifty lines.
+  return (name) => Number(new RegExp(`^${name}[: \\t]+(\\d+)`, 'm').exec(lines ?? '')?.[1] ?? 0)
 }
 
 function number(written: string | undefined): number | undefined {

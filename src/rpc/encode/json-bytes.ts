@@ -268,7 +268,8 @@ export class JsonBytes {
   }
 
   #widen(kept: number): void {
-    const wider = new Uint8Array(Math.max(this.#length + SLACK_BYTES, 2 * this.#bytes.length))
+    // Without some room after one long value, the short members behind it would double the array.
+    const wider = new Uint8Array(Math.max(this.#length + FIRST_BYTES, 2 * this.#bytes.length))
     wider.set(this.#bytes.subarray(0, kept))
     release(this.#bytes)
     this.#bytes = wider
