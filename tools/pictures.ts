@@ -10,8 +10,8 @@ import { waitFor } from '#test/support/wait.ts'
 
 const ALL = ['wide-light:1280:light', 'wide-dark:1280:dark', 'phone-light:390:light', 'phone-dark:390:dark']
 const DRAWN_MS = 60_000
-const SETTLE_MS = 1_500
-const STAND_STILL = 'document.getAnimations().forEach((each) => each.finish())'
+/** Rates need two readings after the page has opened. */
+const SETTLE_MS = 3_500
 
 const [url = 'http://127.0.0.1:8700', folder = 'pictures', ...wanted] = process.argv.slice(2)
 mkdirSync(folder, { recursive: true })
@@ -21,13 +21,13 @@ try {
     const [name, width, scheme] = view.split(':')
     const page = await browser.open(url, {
       width: Number(width),
+      motion: 'reduce',
       scheme: scheme === 'dark' ? 'dark' : 'light',
     })
     await waitFor('the page to be drawn', DRAWN_MS, async () =>
       (await page.evaluate(`document.querySelector('#verdict h1') !== null`)) ? true : undefined,
     )
     await sleep(SETTLE_MS)
-    await page.evaluate(STAND_STILL)
     const file = join(folder, `${name}.png`)
     writeFileSync(file, await page.picture())
     console.log(file)

@@ -32,7 +32,8 @@ function served({ served: head }) {
       : stepsDown > 0
         ? `went back ${plural(stepsDown, 'time')} · `
         : 'never went back · '
-  return figure(name, count(head.number), `${back}${count(head.finalized)} is final`)
+  const final = head.finalized ? `${count(head.finalized)} is final` : 'none is final yet'
+  return figure(name, count(head.number), `${back}${final}`)
 }
 
 /** @param {ClusterStatus} status */
@@ -43,7 +44,7 @@ function delay({ blocks }) {
   const more =
     ways.length === 0
       ? 'no block yet'
-      : `usual time; slowest of ${ways.length} blocks ${duration(ways.at(-1))}`
+      : `usual time; ${ways.length} of ${ways.length} within ${duration(ways.at(-1))}`
   return figure('From client to users', duration(ways[ways.length >> 1]), more)
 }
 

@@ -20,6 +20,8 @@ const FLAGS = [
 export interface View {
   readonly width: number
   readonly scheme: 'light' | 'dark'
+  /** `reduce` for pictures, which would catch a block half way. */
+  readonly motion?: 'reduce'
 }
 
 export interface Page {
@@ -112,7 +114,7 @@ async function connect(url: string): Promise<Wire> {
   }
 }
 
-async function openPage(wire: Wire, url: string, { width, scheme }: View): Promise<Page> {
+async function openPage(wire: Wire, url: string, { width, scheme, motion }: View): Promise<Page> {
   const { targetId } = await wire.ask('Target.createTarget', { url: 'about:blank' })
   const { sessionId } = await wire.ask('Target.attachToTarget', { targetId, flatten: true })
   const ask = (method: string, params?: Params): Promise<Params> =>
@@ -126,7 +128,12 @@ async function openPage(wire: Wire, url: string, { width, scheme }: View): Promi
   await ask('Emulation.setDeviceMetricsOverride', {
     ...{ width, height: 800, deviceScaleFactor: 1, mobile: false },
   })
-  await ask('Emulation.setEmulatedMedia', { features: [{ name: 'prefers-color-scheme', value: scheme }] })
+  await ask('Emulation.setEmulatedMedia', {
+    features: [
+      { name: 'prefers-color-scheme', value: scheme },
+      { name: 'prefers-reduced-motion', value: motion ?? 'no-preference' },
+    ],
+  })
   await ask('Page.navigate', { url })
   return {
     errors,
