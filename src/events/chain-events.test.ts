@@ -7,7 +7,6 @@ import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { openScope } from '#ports/scope.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
-import type { Interest } from '#protocol/subscriptions/subscriptions.ts'
 import { resultText } from '#rpc/errors.ts'
 import { createChainEvents } from './chain-events.ts'
 import { eventLimits } from './limits.ts'
@@ -56,15 +55,15 @@ function rig(...heads: readonly string[]) {
     close,
     ...{ clock, scope, cluster, asked },
     told: (id: string) => told.get(id),
-    open(id: string, interest: Interest = { kind: 'hashes' }, then = (_event: string): void => {}) {
+    open(id: string, then = (_event: string): void => {}) {
       const mine: string[] = []
       told.set(id, mine)
       const tell = (result: Uint8Array): void => {
-        const event = fromUtf8(result).replaceAll('"', '')
+        const event = JSON.parse(fromUtf8(result)).hash
         mine.push(event)
         then(event)
       }
-      events.open(id, interest, { tell, lost: (why) => void mine.push(why) })
+      events.open(id, { kind: 'headers' }, { tell, lost: (why) => void mine.push(why) })
     },
     learn(...positions: readonly number[]) {
       for (const position of positions) {
@@ -80,7 +79,7 @@ function rig(...heads: readonly string[]) {
 }
 
 test('heads that were skipped are told if they are on the new branch, in their order', async () => {
-  const { learn, serve, open, told, scope } = rig(
+  const { learn, serve, open, told, clock, scope } = rig(
     '0 1',
     '0 1 2 3',
     '0 1 2 3b',
@@ -91,18 +90,20 @@ test('heads that were skipped are told if they are on the new branch, in their o
   open('a')
   learn(2, 3, 4, 5)
   serve(5)
+  await clock.advance(1)
   assert.deepEqual(told('a'), ['3b', '5b', '6b'])
   await scope.close()
 })
 
 test('a block that was told, left and came back below a new head is not told again', async () => {
-  const { learn, serve, open, told, scope } = rig('0 1', '0 1 2', '0 1 2b', '0 1 2 3', '0 1 2 3 4')
+  const { learn, serve, open, told, clock, scope } = rig('0 1', '0 1 2', '0 1 2b', '0 1 2 3', '0 1 2 3 4')
   serve(1)
   open('a')
   for (const position of [2, 3, 4, 5]) {
     learn(position)
     serve(position)
   }
+  await clock.advance(1)
   assert.deepEqual(told('a'), ['2', '2b', '3', '4'])
   await scope.close()
 })
@@ -118,7 +119,7 @@ test('where moves are missing, headers tell the way, and later openings and head
   assert.deepEqual(told('a'), [])
   await clock.advance(1)
   assert.deepEqual(
-    asked.toSorted(),
+    asked.slice(0, 4).toSorted(),
     ['2', '2b', '3', '3b'].map((hash) => `eth_getHeaderByHash ${hash}`),
   )
   assert.deepEqual([told('a'), told('b')], [['3b', '4b'], ['4b']])
@@ -128,7 +129,7 @@ test('where moves are missing, headers tell the way, and later openings and head
 test('a read is repeated until a member answers; after a limit the consumer is closed', async () => {
   const { serve, learn, open, told, clock, cluster, scope } = rig('0 1', '0 1 2', '0 1 2 3')
   serve(1)
-  open('a', { kind: 'headers' })
+  open('a')
   learn(2, 3)
   cluster.isAway = true
   serve(2)
@@ -147,7 +148,7 @@ test('a read is repeated until a member answers; after a limit the consumer is c
 test('a consumer that closes while it is told of an event does not change the order for others', async () => {
   const { serve, learn, open, close, told, clock, scope } = rig('0 1', '0 1 2', '0 1 2 3', '0 1 2 3 4')
   serve(1)
-  open('a', { kind: 'hashes' }, (event) => event === '3' && close('a'))
+  open('a', (event) => event === '3' && close('a'))
   open('b')
   serve(2)
   learn(3, 4)

@@ -30,13 +30,13 @@ export interface Audience<Wanted> {
 
 export class Lane<Wanted> {
   /** The part of a block that its events need. */
-  readonly part: Part | undefined
+  readonly part: Part
   readonly #audience: Audience<Wanted>
   /** Of each consumer, the last move before it was opened. */
   readonly #openedAt = new Map<string, number>()
   #events: BlockEvent[] = []
 
-  constructor(audience: Audience<Wanted>, part: Part | undefined) {
+  constructor(audience: Audience<Wanted>, part: Part) {
     this.#audience = audience
     this.part = part
   }

@@ -107,7 +107,6 @@ function createRig(consumers: Readonly<Record<string, Interest>> = {}) {
 
 const EVERY_KIND = {
   heads: { kind: 'headers' },
-  hashes: { kind: 'hashes' },
   logs: ALL_LOGS,
   receipts: ALL_RECEIPTS,
 } as const satisfies Record<string, Interest>
@@ -145,10 +144,6 @@ for (const [title, { from, to, ...expected }] of Object.entries(changes))
     rig.move(chainOf(from), chainOf(to))
     rig.answer()
     for (const [id, events] of Object.entries(expected)) assert.deepEqual(rig.told(id), events, id)
-    assert.deepEqual(
-      rig.told('hashes'),
-      expected.heads.map((text) => text.replace('header ', '')),
-    )
   })
 
 test('every head that the cluster had on the way is told, and no other block', () => {
@@ -211,7 +206,7 @@ test('receipts of chosen transactions; nothing where a block has none of them', 
 })
 
 test('a block is read once, and only if a consumer needs it', () => {
-  const rig = createRig({ hashes: { kind: 'hashes' } })
+  const rig = createRig()
   rig.move(chainOf('0'), chainOf('0 1'))
   assert.equal(rig.reads.length, 0)
   for (const id of ['a', 'b']) rig.open(id, ALL_LOGS)

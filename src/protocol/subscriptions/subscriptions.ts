@@ -1,6 +1,5 @@
 /**
- * Turns moves of the served head into events for consumers, as geth does (docs/subscriptions.md). A consumer is a
- * subscription, which sends each event at once, or a polled filter, which keeps events until they are read.
+ * Turns moves of the served head into events for consumers, as geth does (docs/subscriptions.md).
  *
  * A move names blocks only. The machine asks for a block's header or receipts when a consumer needs them, and
  * tells no later event of that kind before. So each consumer gets the events of its kind in order, without a gap
@@ -8,7 +7,7 @@
  * even if older moves still wait for their blocks.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import { createHashes, createHeaders } from './heads.ts'
+import { createHeaders } from './heads.ts'
 import { KeptParts } from './kept-parts.ts'
 import { type BlockEvent, Lane, type Part, type Told } from './lane.ts'
 import { createLogs, type LogCriteria } from './logs.ts'
@@ -23,8 +22,6 @@ export const WAITING_BLOCKS_MAX = 4_096
 export type Interest =
   /** The header of each new head. */
   | { readonly kind: 'headers' }
-  /** The hash of each new head. */
-  | { readonly kind: 'hashes' }
   | ({ readonly kind: 'logs' } & LogCriteria)
   | ({ readonly kind: 'receipts' } & ReceiptCriteria)
 
@@ -62,7 +59,6 @@ export function createSubscriptions(keptCharactersMax = KEPT_CHARACTERS_MAX): Su
   return {
     lanes: {
       headers: new Lane(createHeaders(), 'header'),
-      hashes: new Lane(createHashes(), undefined),
       logs: new Lane(createLogs(), 'receipts'),
       receipts: new Lane(createReceipts(), 'receipts'),
     },
@@ -110,10 +106,10 @@ function queueMove(view: Subscriptions, moved: ServedMove): void {
   const { blocks, heads } = toldOf(moved)
   if (blocks.length === 0) return
   const common = { move: ++view.move, from: moved.from, to: moved.to }
-  const { headers, hashes, logs, receipts } = view.lanes
+  const { headers, logs, receipts } = view.lanes
   for (const block of blocks) logs.queue({ ...common, ...block })
   for (const block of heads)
-    for (const lane of [headers, hashes, receipts]) lane.queue({ ...common, block, isRemoved: false })
+    for (const lane of [headers, receipts]) lane.queue({ ...common, block, isRemoved: false })
 }
 
 /** Whether any event waits for its block. */
@@ -126,13 +122,13 @@ function advance({ kept, asked }: Subscriptions, lane: Lane<never>, effects: Sub
   const { part } = lane
   for (let event = lane.next(); event !== undefined; event = lane.next()) {
     const { block } = event
-    const json = part === undefined ? '' : kept.get(keyOf(part, block.hash))
+    const json = kept.get(keyOf(part, block.hash))
     if (json !== undefined) {
       for (const told of lane.tell(json)) effects.push({ kind: 'tell', event, ...told })
       continue
     }
-    const key = keyOf(part as Part, block.hash)
-    if (!asked.has(key)) effects.push({ kind: 'read', block, part: part as Part })
+    const key = keyOf(part, block.hash)
+    if (!asked.has(key)) effects.push({ kind: 'read', block, part })
     asked.add(key)
     return
   }
