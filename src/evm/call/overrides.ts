@@ -110,7 +110,7 @@ export function overrideState(
   return { view: staged, precompiles: overridden.precompiles }
 }
 
-/** As in geth, an account exists once anything of it is overridden, even if it is empty. */
+/** As in geth, an account exists once anything of it is overridden, even if it is empty. A stateDiff without slots overrides nothing. */
 function deltaOf(view: StateView, overrides: StateOverrides): Delta | Missing {
   const accounts: AccountChange[] = []
   const slots: SlotChange[] = []
@@ -118,7 +118,7 @@ function deltaOf(view: StateView, overrides: StateOverrides): Delta | Missing {
   const cleared: Uint8Array[] = []
   for (const [key, override] of overrides) {
     const { nonce, balance, code, state, stateDiff } = override
-    if ([nonce, balance, code, state, stateDiff].every((field) => field === undefined)) continue
+    if ([nonce, balance, code, state].every((field) => field === undefined) && !stateDiff?.size) continue
     const address = fromHex(key)
     const before = new Uint8Array(ACCOUNT_BYTES)
     const found = view.account(address, before)

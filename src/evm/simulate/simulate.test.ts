@@ -137,3 +137,12 @@ test('fees that the core does not count in are refused, not cut', () => {
     'the header has a blob base fee above 128 bits',
   ])
 })
+
+test('a stateDiff without slots does not create its account', () => {
+  const rootWith = (block: Partial<BlockOfCalls>) =>
+    simulated(createWorld({}), [block])[0]?.block.header.stateRoot
+  assert.deepEqual(
+    rootWith({ state: new Map([[toHex(address(4)), { stateDiff: new Map() }]]) }),
+    rootWith({}),
+  )
+})
