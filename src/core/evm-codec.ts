@@ -148,8 +148,7 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
   const opcode = r.u8()
   const stackItems = r.u32()
   const operandCount = r.u8()
-  const operands =
-    operandCount === 0 ? NONE : Array.from({ length: operandCount }, () => bigintFrom(r.bytes(32)))
+  const operands = operandCount === 0 ? NONE : r.list(operandCount, () => bigintFrom(r.bytes(32)))
   if (missing.length > 0) return { kind: 'missing', keys: missing }
   const ran = { gasUsed, gasSpent, blockGas, output }
   switch (kind) {
@@ -167,13 +166,12 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
 }
 
 function decodeLogs(r: FlatReader): EvmLog[] {
-  const count = r.u32()
-  return count === 0 ? [] : Array.from({ length: count }, () => readLog(r))
+  return r.list(r.u32(), () => readLog(r))
 }
 
 export function decodeChanges(bytes: Uint8Array): BlockChanges {
   const r = new FlatReader(bytes)
-  const accounts = Array.from({ length: r.u32() }, () => {
+  const accounts = r.list(r.u32(), () => {
     const address = r.bytes(20)
     const flags = r.u8()
     const has = (flag: number): boolean => (flags & flag) !== 0
@@ -186,10 +184,10 @@ export function decodeChanges(bytes: Uint8Array): BlockChanges {
       nonce: r.u64(),
       balance: r.bytes(32),
       codeHash: r.bytes(32),
-      slots: Array.from({ length: r.u32() }, () => ({ key: r.bytes(32), value: r.bytes(32) })),
+      slots: r.list(r.u32(), () => ({ key: r.bytes(32), value: r.bytes(32) })),
     }
   })
-  const codes = Array.from({ length: r.u32() }, () => ({ hash: r.bytes(32), code: r.sized() }))
+  const codes = r.list(r.u32(), () => ({ hash: r.bytes(32), code: r.sized() }))
   const accessList = r.sized()
   return { accounts, codes, ...(accessList.length > 0 && { accessList }) }
 }

@@ -115,6 +115,12 @@ export class FlatReader {
   sized(): Uint8Array {
     return this.bytes(this.u32())
   }
+  /** Not by Array.from with a length, which costs more than reading a short item. */
+  list<T>(count: number, read: () => T): T[] {
+    const items: T[] = []
+    for (let i = 0; i < count; i++) items.push(read())
+    return items
+  }
   text(): string {
     const length = this.u32()
     return length === 0 ? '' : fromUtf8(this.bytes(length))

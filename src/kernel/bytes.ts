@@ -96,15 +96,17 @@ export function concatBytes(...parts: readonly Uint8Array[]): Uint8Array {
 
 /** Unsigned big-endian integer of any number of bytes. */
 export function bigintFrom(bytes: Uint8Array): bigint {
-  return bytes.length > SAFE_BYTES ? BigInt(toHex(bytes)) : BigInt(numberFrom(bytes))
+  let from = 0
+  while (from < bytes.length && bytes[from] === 0) from++
+  return BigInt(bytes.length - from > SAFE_BYTES ? toHex(bytes, from) : numberFrom(bytes, from))
 }
 
 /** Any integer of this many bytes is exact as a number. */
 const SAFE_BYTES = 6
 
-function numberFrom(bytes: Uint8Array): number {
+function numberFrom(bytes: Uint8Array, from: number): number {
   let value = 0
-  for (let i = 0; i < bytes.length; i++) value = 256 * value + (bytes[i] as number)
+  for (let i = from; i < bytes.length; i++) value = 256 * value + (bytes[i] as number)
   return value
 }
 

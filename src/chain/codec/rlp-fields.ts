@@ -40,7 +40,14 @@ export function rlpNumber(item: RlpItem | undefined, what: string): number {
 
 /** Big-endian without leading zeros; zero is an empty array. */
 export function rlpOf(value: bigint | number): Uint8Array {
-  return trimZeros(bigintTo(BigInt(value), 32))
+  const small = Number(value)
+  if (!Number.isSafeInteger(small) || small < 0) return trimZeros(bigintTo(BigInt(value), 32))
+  // Most integers are small, and the way through hex text is slow.
+  let length = 0
+  for (let end = 1; end <= small; end *= 256) length++
+  const bytes = new Uint8Array(length)
+  for (let left = small; length > 0; left = Math.floor(left / 256)) bytes[--length] = left % 256
+  return bytes
 }
 
 /** A list of byte strings. */

@@ -52,7 +52,8 @@ export function storageOwner(address: Uint8Array): Owner {
 
 /** The trie that a key belongs to. */
 export function ownerOf(key: Uint8Array): Owner {
-  return key.subarray(0, key[0] === STORAGE ? STORAGE_OWNER_BYTES : ACCOUNTS.length)
+  // A copy: a view would move a short array out of V8's heap first.
+  return key.slice(0, key[0] === STORAGE ? STORAGE_OWNER_BYTES : ACCOUNTS.length)
 }
 
 /** The key of the root's reference. */
