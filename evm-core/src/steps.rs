@@ -144,12 +144,8 @@ impl Steps {
             out.push(b',');
         }
         let start = out.len();
-        let name = OPCODE_INFO[self.opcode as usize].map(|info| info.name()).or_else(|| planned_name(self.opcode));
         write_text(out, format_args!("{{\"pc\":{},\"op\":\"", self.pc));
-        match name {
-            Some(name) => out.extend_from_slice(name.as_bytes()),
-            None => write_text(out, format_args!("opcode {:#x} not defined", self.opcode)),
-        }
+        put_name(out, self.opcode);
         let cost = self.cost(interpreter, result, context);
         write_text(out, format_args!("\",\"gas\":{},\"gasCost\":{},\"depth\":{}", self.gas, cost, self.depth));
         if let Some(text) = result.and_then(|result| self.error(result)) {
@@ -164,7 +160,7 @@ impl Steps {
     }
 
     /// Of a creation, geth does not count the gas that it hands on; of a call it does. What does not exist in the fork costs nothing.
-    fn cost<DB: Database>(&self, interpreter: &mut Interpreter, result: Option<InstructionResult>, context: &mut Ctx<DB>) -> u64 {
+    pub fn cost<DB: Database>(&self, interpreter: &mut Interpreter, result: Option<InstructionResult>, context: &mut Ctx<DB>) -> u64 {
         let for_state = interpreter.gas.state_gas_spilled().wrapping_sub(self.state_gas);
         let taken = self.gas.wrapping_sub(interpreter.gas.remaining()).wrapping_sub(for_state);
         match (result, interpreter.bytecode.action()) {
@@ -254,11 +250,18 @@ fn present_value<DB: Database>(context: &mut Ctx<DB>, address: Address, key: U25
     }
 }
 
-fn write_text(out: &mut Vec<u8>, text: core::fmt::Arguments<'_>) {
+pub fn put_name(out: &mut Vec<u8>, opcode: u8) {
+    match OPCODE_INFO[opcode as usize].map(|info| info.name()).or_else(|| planned_name(opcode)) {
+        Some(name) => out.extend_from_slice(name.as_bytes()),
+        None => write_text(out, format_args!("opcode {opcode:#x} not defined")),
+    }
+}
+
+pub fn write_text(out: &mut Vec<u8>, text: core::fmt::Arguments<'_>) {
     out.write_fmt(text).expect("a vector takes all that is written to it");
 }
 
-fn list<T>(out: &mut Vec<u8>, items: impl IntoIterator<Item = T>, mut put: impl FnMut(&mut Vec<u8>, T)) {
+pub fn list<T>(out: &mut Vec<u8>, items: impl IntoIterator<Item = T>, mut put: impl FnMut(&mut Vec<u8>, T)) {
     for (at, item) in items.into_iter().enumerate() {
         if at > 0 {
             out.push(b',');
@@ -269,7 +272,7 @@ fn list<T>(out: &mut Vec<u8>, items: impl IntoIterator<Item = T>, mut put: impl 
 
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
 
-fn put_hex(out: &mut Vec<u8>, bytes: &[u8]) {
+pub fn put_hex(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend(bytes.iter().flat_map(|byte| [DIGITS[(byte >> 4) as usize], DIGITS[(byte & 15) as usize]]));
 }
 
@@ -282,7 +285,7 @@ fn put_word(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Without leading zeros.
-fn put_short(out: &mut Vec<u8>, word: U256) {
+pub fn put_short(out: &mut Vec<u8>, word: U256) {
     out.extend_from_slice(b"\"0x");
     let digits = word.bit_len().div_ceil(4).max(1);
     out.extend((0..digits).rev().map(|at| DIGITS[(word.as_limbs()[at / 16] >> (4 * (at % 16)) & 15) as usize]));

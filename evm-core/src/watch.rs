@@ -4,6 +4,7 @@ use crate::{
     codec::put_bytes,
     host,
     instructions::{abort, Ctx},
+    operations::Operations,
     precompiles::REFUSAL,
     steps::Steps,
     touched::Touched,
@@ -35,6 +36,8 @@ pub const TOUCHED: u32 = 2;
 pub const CODES: u32 = 4;
 /// Its instructions, as text (steps.rs). This goes with none of the others.
 pub const STEPS: u32 = 8;
+/// The effects of its instructions, as events with text (operations.rs).
+pub const OPERATIONS: u32 = 256;
 
 /// A piece is sent once it is this long.
 const PIECE_BYTES: usize = 64 << 10;
@@ -44,6 +47,7 @@ pub const ENTER: u8 = 1;
 pub const EXIT: u8 = 2;
 pub const LOG: u8 = 3;
 pub const ACCOUNT: u8 = 4;
+pub const TEXT: u8 = 5;
 
 const SELFDESTRUCT: u8 = 0xff;
 
@@ -74,6 +78,7 @@ pub struct Watch {
     record: Record,
     touched: Touched,
     steps: Steps,
+    operations: Operations,
     has_begun: bool,
     /// The instruction at hand and the items on its stack: where a frame that fails has stopped.
     opcode: u8,
@@ -93,6 +98,7 @@ impl Watch {
         if !self.has_begun {
             self.tell_unbegun(context);
         }
+        self.tell_operations(1);
         let told = if self.kinds & TOUCHED != 0 {
             self.touched.write(context, &mut self.record, self.kinds & CODES != 0)
         } else {
@@ -116,6 +122,21 @@ impl Watch {
             self.enter(opcode, caller, to, Some(value), gas_limit, &data);
             self.exit(InstructionResult::OutOfGas, gas_limit, &[]);
         }
+        if self.kinds & OPERATIONS != 0 {
+            self.operations.enter_frame();
+            self.operations.leave_frame();
+        }
+    }
+
+    /// kind 5, n u32 text
+    fn tell_operations(&mut self, bytes_min: usize) {
+        if self.operations.text.len() < bytes_min {
+            return;
+        }
+        self.record.bytes.push(TEXT);
+        put_bytes(&mut self.record.bytes, &self.operations.text);
+        self.operations.text.clear();
+        self.record.end_event();
     }
 
     /// kind 1, opcode u8, from 20, to 20, has value u8, value 32, gas u64, n u32 input
@@ -163,6 +184,9 @@ impl<DB: Database> Inspector<Ctx<DB>> for Watch {
     fn frame_start(&mut self, _context: &mut Ctx<DB>, _input: &mut FrameInput) -> Option<FrameResult> {
         self.has_begun = true;
         self.steps.enter_frame();
+        if self.kinds & OPERATIONS != 0 {
+            self.operations.enter_frame();
+        }
         None
     }
 
@@ -173,6 +197,10 @@ impl<DB: Database> Inspector<Ctx<DB>> for Watch {
         }
         if self.kinds & STEPS != 0 {
             return self.steps.step(interpreter, context);
+        }
+        if self.kinds & OPERATIONS != 0 {
+            self.steps.step(interpreter, context); // it knows the cost
+            self.operations.step(interpreter);
         }
         self.opcode = interpreter.bytecode.opcode();
         self.stack = interpreter.stack.len() as u32;
@@ -192,6 +220,11 @@ impl<DB: Database> Inspector<Ctx<DB>> for Watch {
             return self.record.end_event();
         }
         let result = interpreter.bytecode.instruction_result();
+        if self.kinds & OPERATIONS != 0 {
+            let cost = self.steps.cost(interpreter, result, context);
+            self.operations.step_end(interpreter, cost);
+            self.tell_operations(PIECE_BYTES);
+        }
         if self.kinds & TOUCHED != 0 && !result.is_some_and(InstructionResult::is_halt) {
             self.touched.step_end(self.opcode, interpreter.input.target_address(), context);
         }
@@ -251,6 +284,9 @@ impl<DB: Database> Inspector<Ctx<DB>> for Watch {
     fn frame_end(&mut self, _context: &mut Ctx<DB>, _input: &FrameInput, result: &mut FrameResult) {
         let result = result.interpreter_result();
         self.steps.leave_frame(result.result.is_ok());
+        if self.kinds & OPERATIONS != 0 {
+            self.operations.leave_frame();
+        }
         if self.kinds & FRAMES == 0 {
             return;
         }

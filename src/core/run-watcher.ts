@@ -77,6 +77,8 @@ export interface RunWatcher {
   }
   /** After the run, and only if it was valid. */
   readonly touched?: { readonly hasCodes?: boolean; account(account: TouchedAccount): void }
+  /** Parity's vmTrace as JSON text, in pieces of ASCII. */
+  readonly operations?: (piece: Uint8Array) => void
   /** Each instruction, as JSON text. Not beside the others. */
   readonly steps?: StepWatcher
 }
@@ -97,16 +99,16 @@ export interface StepWatcher {
 }
 
 const WANTED = {
-  frames: 1, touched: 2, codes: 4, steps: 8, memory: 16, stack: 32, storage: 64, returnData: 128,
+  frames: 1, touched: 2, codes: 4, steps: 8, memory: 16, stack: 32, storage: 64, returnData: 128, operations: 256,
 } as const // biome-ignore format: one table
-const EVENT = { enter: 1, exit: 2, log: 3, account: 4 } as const
+const EVENT = { enter: 1, exit: 2, log: 3, account: 4, text: 5 } as const
 const TOUCH = { named: 1, reached: 2, created: 4, destructed: 8 } as const
 const ENDS = ['success', 'revert', 'halt'] as const
 
 /** The `kinds` of watch.rs. */
-export function kindsOf({ frames, touched, steps }: RunWatcher): number {
+export function kindsOf({ frames, touched, operations, steps }: RunWatcher): number {
   if (steps !== undefined) {
-    assert(frames === undefined && touched === undefined, 'steps are told alone')
+    assert((frames ?? touched ?? operations) === undefined, 'steps are told alone')
     return (
       WANTED.steps |
       (steps.hasMemory ? WANTED.memory : 0) |
@@ -117,6 +119,7 @@ export function kindsOf({ frames, touched, steps }: RunWatcher): number {
   }
   return (
     (frames ? WANTED.frames : 0) |
+    (operations ? WANTED.operations : 0) |
     (touched ? WANTED.touched : 0) |
     (touched?.hasCodes === true ? WANTED.codes : 0)
   )
@@ -140,6 +143,9 @@ export function tell(watcher: RunWatcher, record: Uint8Array): void {
         watcher.frames?.log?.(log)
         break
       }
+      case EVENT.text:
+        watcher.operations?.(r.sized())
+        break
       default:
         assert(kind === EVENT.account, 'the core records known events')
         watcher.touched?.account(readAccount(r))
@@ -164,7 +170,7 @@ function readLeft(r: FlatReader): LeftFrame {
 
 export function readLog(r: FlatReader): EvmLog {
   const address = r.bytes(20)
-  const topics = Array.from({ length: r.u8() }, () => r.bytes(32))
+  const topics = r.list(r.u8(), () => r.bytes(32))
   return { address, topics, data: r.sized() }
 }
 
@@ -178,7 +184,7 @@ function readAccount(r: FlatReader): TouchedAccount {
     isDestructed: (flags & TOUCH.destructed) !== 0,
     before: readValues(r),
     after: readValues(r),
-    slots: Array.from({ length: r.u32() }, () => {
+    slots: r.list(r.u32(), () => {
       const key = r.bytes(32)
       return { key, ...touchOf(r.u8()), before: r.bytes(32), after: r.bytes(32) }
     }),
