@@ -12,8 +12,9 @@ import type { TrieReader } from '#chain/trie/rows.ts'
 import { stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
 import { assert } from '#kernel/assert.ts'
-import { concatBytes, fromHex } from '#kernel/bytes.ts'
+import { compareBytes, concatBytes, equalBytes, fromHex } from '#kernel/bytes.ts'
 import { type Pace, unpaced } from '#kernel/pace.ts'
+import { leastKey } from './history/next-slot.ts'
 import { blockSize } from './rows/block-size.ts'
 import { encodeLog, LOG_ADDRESS_AT, LOG_FIXED_BYTES } from './codec/receipt.ts'
 import type { ChangedKeys, RawBlock, Snapshot, StoredLog, StoredReceipt } from './snapshot.ts'
@@ -53,8 +54,11 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
   }
   const hashAt = (number: number): BlockHash | undefined =>
     at(number, ({ block }) => block.header.hash, snapshot.hashAt)
+  let changedSlots: ChangedKeys['slots'] | undefined
   return {
     ...snapshot,
+    // Every state of the branch stands on that of the block below it.
+    historyFrom: from - 1 < snapshot.historyFrom ? head.number + 1 : snapshot.historyFrom,
     heads: { ...snapshot.heads, head },
     hashAt,
     header: (number) =>
@@ -78,6 +82,16 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
         ({ delta }) => keysOf(delta),
         (n) => snapshot.changedBy(n),
       ) ?? NOTHING,
+    nextSlot(address, first, number) {
+      changedSlots ??= frames.flatMap(({ delta }) => keysOf(delta).slots)
+      const own = changedSlots.filter(
+        (slot) => equalBytes(slot.address, address) && compareBytes(slot.key, first) >= 0,
+      )
+      return leastKey([
+        snapshot.nextSlot(address, first, Math.min(number, from - 1)),
+        ...own.map(({ key }) => key),
+      ])
+    },
     proofsAt(number, asked) {
       const rows = this.trieRows(number, asked)
       return rows && proofsOf(rows, this.stateAt(number))

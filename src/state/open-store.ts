@@ -29,6 +29,7 @@ import { decodeGasUsed } from './codec/receipt.ts'
 import { flatState } from './flat-state.ts'
 
 import { changedKeys } from './history/history.ts'
+import { nextSlot } from './history/next-slot.ts'
 import type { LivingStart, StoreIdentity } from './identity.ts'
 import { finishRestart, initialiseStore } from './initialise.ts'
 import { LogRow, visitLogs, visitSomeLogs } from './logs/log-rows.ts'
@@ -184,6 +185,8 @@ function bindSnapshot(
       assert(number > status.historyFrom && number <= head.number, 'changes are read within the history')
       return changedKeys(tx, number)
     },
+    nextSlot: (address, from, number) =>
+      nextSlot(tx, { address, from }, { number, head: head.number, widening: status.widening }),
     proofsAt(number, pace) {
       const rows = this.trieRows(number, pace)
       return rows && proofsOf(rows, this.stateAt(number))

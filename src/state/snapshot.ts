@@ -54,6 +54,11 @@ export interface Snapshot {
   stateAt(number: number): StateView
   /** What block `number` changed of the state; it must be above historyFrom, where its changes are kept. */
   changedBy(number: number): ChangedKeys
+  /**
+   * The least key from `from` on that the account's storage may have after block `number`. Its value there may be
+   * zero. Keys of a base are not known.
+   */
+  nextSlot(address: Address, from: Hash32, number: number): Hash32 | undefined
   /** Merkle proofs of the same state; undefined where the store keeps no state trie. `pace` is asked while an old row is looked for. */
   proofsAt(number: number, pace?: Pace): StateProofs | undefined
   /** The rows of the trie of the state after block `number`, the head where it is not said. */

@@ -109,6 +109,18 @@ export function valueBefore(
   return undefined
 }
 
+/** Every stretch that may have rows of the blocks above `number`. */
+export function stretchesAbove({ number, head, widening }: Parameters<typeof valueBefore>[3]): number[] {
+  const up = widening.moving
+  const stretches = up === 0 ? [] : [stretchOf(nextOf(up, widening), up)]
+  for (let block = number + 1; block <= head; ) {
+    const level = levelOf(block, widening)
+    stretches.push(stretchOf(block, level))
+    block = ((block >>> (SHIFTS[level] as number)) + 1) * blocksOf(level)
+  }
+  return stretches
+}
+
 function firstOf(
   tx: Pick<ReadTx, 'seek'>,
   table: HistoryTable,

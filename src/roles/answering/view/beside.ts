@@ -7,6 +7,7 @@ import { type Frame, refOf } from '#chain/block/frame.ts'
 import { fromHex } from '#kernel/bytes.ts'
 import type { Pace } from '#kernel/pace.ts'
 import { branchSnapshot } from '#state/branch-snapshot.ts'
+import { removedFrame } from '#state/progress/removed-blocks.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import { decodeFrame } from '#wire/frame.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
@@ -51,7 +52,7 @@ function framesTo(
   const frames: Frame[] = []
   for (let at = hash; frames.length < BLOCKS_MAX; ) {
     pace()
-    const bytes = snapshot.side(fromHex(at))
+    const bytes = snapshot.side(fromHex(at)) ?? removedFrame(snapshot, at)
     if (bytes === undefined) return undefined
     const kept = cache.get(`frame ${at}`, () => ({
       frame: decodeFrame(bytes, snapshot.compress, 'covered'),

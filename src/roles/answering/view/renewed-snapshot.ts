@@ -104,6 +104,7 @@ function facade(below: Below): Snapshot {
     isToWiden: () => below.current.isToWiden(),
     stateAt: (number) => stateAt(below, number),
     changedBy: (number) => below.current.changedBy(kept(below, number - 1) + 1),
+    nextSlot: (address, from, number) => below.current.nextSlot(address, from, kept(below, number)),
     proofsAt(number, pace) {
       const proofs = taken(below, (from) => from.proofsAt(kept(below, number), pace))
       if (proofs() === undefined) return undefined

@@ -15,6 +15,7 @@ import { createLineage } from '#protocol/head/lineage.ts'
 import { openStore } from '#state/open-store.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import type { Store } from '#state/store.ts'
+import { dropRemoved } from '#state/progress/removed-blocks.ts'
 import { dumpTables } from '#state/testing/dump.ts'
 import { createChainBuilder } from '#state/testing/frame-builder.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
@@ -102,6 +103,8 @@ test('killed at any record and started again, a store becomes row by row the one
         while (second.applier.position() < next) await second.take(1)
         assert.deepEqual(allRows(first.kv), expected, `killed before record ${cut}`)
       }
+      // Copies of removed blocks go with time alone.
+      for (const _ of plan) whole.store.commit((writer) => dropRemoved(writer, Number.MAX_SAFE_INTEGER))
       assert.equal(
         valuesBeside(whole.kv),
         await countBeside(feed, whole.store),

@@ -8,6 +8,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Frame, Level } from '#chain/block/frame.ts'
 import { fromHex } from '#kernel/bytes.ts'
 import type { Compress } from '#ports/compress.ts'
+import { dropRemoved, keepRemoved } from '#state/progress/removed-blocks.ts'
 import type { StoreWriter } from '#state/store.ts'
 import { encodeFrame } from '#wire/frame.ts'
 import { rowsOf, rowsOfUndone } from './commit-size.ts'
@@ -50,8 +51,11 @@ export function switchBlocks(
     if (kind === 'undo') {
       const frame = writer.undo()
       rows += rowsOfUndone(frame)
-      if (!dropped.has(block.hash) && block.number < voidFrom)
-        writer.putSide(fromHex(block.hash), encodeFrame(frame, compress))
+      if (block.number < voidFrom) {
+        const encoded = encodeFrame(frame, compress)
+        if (!dropped.has(block.hash)) writer.putSide(fromHex(block.hash), encoded)
+        keepRemoved(writer, frame.block.header, encoded)
+      }
       if (verified.hash === block.hash) verified = writer.head()
       continue
     }
@@ -63,6 +67,7 @@ export function switchBlocks(
     writer.apply(frame)
     if (isNext && isProven(frame.level)) verified = block
     writer.removeSide(fromHex(block.hash))
+    dropRemoved(writer, frame.block.header.timestamp)
   }
   return { isDone: true, verified, plan }
 }

@@ -1,0 +1,73 @@
+/**
+ * Frames of blocks that were on the chain and left it. Fork choice forgets such a block when its number is final. A
+ * subscriber that was away must still hear that its logs are gone, so a copy stays for a day of the chain's time.
+ * The copies stand in the side table, with a queue that names them in the order in which they left.
+ */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { Header } from '#chain/header/header.ts'
+import { assert } from '#kernel/assert.ts'
+import { concatBytes, fromHex, fromUtf8, utf8 } from '#kernel/bytes.ts'
+import type { StoreWriter } from '#state/store.ts'
+
+export const REMOVED_SECONDS_MAX = 86_400
+export const REMOVED_BLOCKS_MAX = 4_096
+/** More than one, so that the queue shrinks; few, because they go in the transaction of a block. */
+const DROPPED_AT_ONCE = 4
+
+type Reader = Pick<StoreWriter, 'side'>
+type Writer = Pick<StoreWriter, 'side' | 'putSide' | 'removeSide'>
+type Entry = Pick<Header, 'hash' | 'timestamp'>
+
+/** The queue has the entries from `first` to below `next`. */
+interface Ends {
+  readonly first: number
+  readonly next: number
+}
+const ENDS_KEY = utf8('removed')
+
+/** The encoded frame, or undefined where the block never left this store's chain, or left it too long ago. */
+export function removedFrame(reader: Reader, hash: BlockHash): Uint8Array | undefined {
+  return reader.side(frameKey(hash))
+}
+
+export function keepRemoved(writer: Writer, { hash, timestamp }: Entry, frame: Uint8Array): void {
+  if (removedFrame(writer, hash) !== undefined) return
+  const { first, next } = read<Ends>(writer, ENDS_KEY) ?? { first: 0, next: 0 }
+  writer.putSide(frameKey(hash), frame)
+  write(writer, entryKey(next), { hash, timestamp })
+  write(writer, ENDS_KEY, { first, next: next + 1 })
+  dropRemoved(writer, timestamp)
+}
+
+/** Drops a few frames that are too old or too many. @param nowSeconds the timestamp of the head */
+export function dropRemoved(writer: Writer, nowSeconds: number): void {
+  for (let dropped = 0; dropped < DROPPED_AT_ONCE; dropped++) {
+    const ends = read<Ends>(writer, ENDS_KEY)
+    if (ends === undefined) return
+    const { first, next } = ends
+    const oldest = read<Entry>(writer, entryKey(first))
+    assert(oldest !== undefined, 'the queue of removed blocks has no gap')
+    if (next - first <= REMOVED_BLOCKS_MAX && nowSeconds - oldest.timestamp <= REMOVED_SECONDS_MAX) return
+    writer.removeSide(frameKey(oldest.hash))
+    writer.removeSide(entryKey(first))
+    if (first + 1 === next) writer.removeSide(ENDS_KEY)
+    else write(writer, ENDS_KEY, { first: first + 1, next })
+  }
+}
+
+function frameKey(hash: BlockHash): Uint8Array {
+  return concatBytes(fromHex(hash), utf8('-'))
+}
+
+function entryKey(index: number): Uint8Array {
+  return utf8(`removed ${index}`)
+}
+
+function read<T>(reader: Reader, key: Uint8Array): T | undefined {
+  const row = reader.side(key)
+  return row && (JSON.parse(fromUtf8(row)) as T)
+}
+
+function write(writer: Writer, key: Uint8Array, value: Entry | Ends): void {
+  writer.putSide(key, utf8(JSON.stringify(value)))
+}
