@@ -5,6 +5,7 @@
  * Heads and openings are taken in their order. If the way between two heads is unknown, its headers are read
  * first, and what comes later waits.
  */
+import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { utf8 } from '#kernel/bytes.ts'
@@ -48,6 +49,8 @@ export interface ChainEvents {
   /** A replica has told a move of the cluster's head. */
   learn(move: HeadMove): void
   served(head: HeadContext): void
+  /** That of the served head; undefined before the first one. */
+  finalized(): BlockRef | undefined
   /** How the served head has come from one place to a later one; undefined where that cannot be known any more. */
   way(from: ServedPlace, to: ServedPlace): Promise<ServedMove | undefined>
   /** The consumer gets the events of every head that is served from now on. */
@@ -91,6 +94,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
   const ways = createWays(blocks)
   const consumers = new Map<string, Entry>()
   let last: ServedPlace | undefined
+  let final: BlockRef | undefined
   let inbox: Waiting[] = []
   let isFinding = false
   let renewedAtNumber = Number.NEGATIVE_INFINITY
@@ -196,7 +200,9 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
     way: ways.missed,
     close,
     learn: ways.learn,
-    served({ position, head }) {
+    finalized: () => final,
+    served({ position, head, finalized }) {
+      final = finalized
       inbox.push({ position, head })
       follow()
     },

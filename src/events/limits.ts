@@ -9,6 +9,12 @@ export const eventLimits = {
     what: 'subscriptions of one WebSocket',
     over: 'a further one is refused with -32005',
   },
+  traceChainsMax: {
+    value: 1,
+    unit: 'subscriptions',
+    what: 'ranges of blocks that one WebSocket traces at once',
+    over: 'a further one is refused with -32005',
+  },
   unreadEventsBytesMax: {
     value: 4 * 1024 * 1024,
     unit: 'bytes',

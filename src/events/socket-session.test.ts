@@ -7,7 +7,7 @@ import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { openScope } from '#ports/scope.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
-import { resultText } from '#rpc/errors.ts'
+import { errorText, resultText } from '#rpc/errors.ts'
 import { createGate } from '#rpc/gate.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import type { AnswerBody } from './answer-texts.ts'
@@ -51,7 +51,7 @@ function rig({ answer = echo, clientRequestsMax = 10_000, extraData = '0x' } = {
     scope,
   )
   const gate = createGate({ clientRequestsMax, bodyBytesMax: 1_000 }, { isShort: () => false, refused() {} })
-  const parts = { answer, events, gate, random: createPrng('ids'), log: silent, metrics }
+  const parts = { answer, events, gate, clock, random: createPrng('ids'), log: silent, metrics }
   let ended = 0
   const open = () => {
     const socket = createTestSocket()
@@ -66,7 +66,7 @@ function rig({ answer = echo, clientRequestsMax = 10_000, extraData = '0x' } = {
     events.served({ position, head, safe: block(0), finalized: block(0) })
     await settle()
   }
-  return { open, grow, scope, meter, ended: () => ended }
+  return { open, grow, clock, scope, meter, ended: () => ended }
 }
 
 /** Everything that is ready happens. */
@@ -328,5 +328,49 @@ test('a drain answers what is under way, and then closes', async () => {
   assert.deepEqual([busy.got, busy.closed], [[result(1, 'a')], [[1001, 'this server stops']]])
   for (const socket of [busy, idle]) socket.leave()
   assert.equal(ended(), 2)
+  await scope.close()
+})
+
+/** Odd blocks have two transactions. Block 3 cannot be traced, and the first trace must be asked for again. */
+function tracedChain(): AnswerBody {
+  let traces = 0
+  return (body) => {
+    const {
+      method,
+      params: [name],
+    } = JSON.parse(fromUtf8(body))
+    const found = { number: name, hash: name, transactions: name % 2 === 1 ? ['a', 'b'] : [] }
+    if (method === 'eth_getBlockByNumber') return { jsons: [resultText('1', JSON.stringify(found))] }
+    if (traces++ === 0) return { error: { code: -32005, message: 'busy' } }
+    return {
+      jsons: [name === '0x3' ? errorText('1', { code: -32000, message: 'no state' }) : resultText('1', '[]')],
+    }
+  }
+}
+
+test('traceChain waits for its reader, and tells the blocks with transactions and the last one', async () => {
+  const { open, clock, scope } = rig({ answer: tracedChain() })
+  const socket = open()
+  socket.unread = 1
+  socket.say(call(1, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
+  await settle()
+  socket.say(call(2, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
+  await clock.advance(1_000)
+  assert.match(JSON.stringify(socket.got.at(-1)), /traces another range/)
+  socket.unread = 0
+  await clock.advance(1_000)
+  assert.deepEqual(
+    socket.got.slice(2).map((one) => (one as { params: { result: unknown } }).params.result),
+    [
+      { block: '0x1', hash: '0x1', traces: [] },
+      { block: '0x3', hash: '0x3', traces: [{ txHash: 'a', error: 'no state' }, null] },
+      { block: '0x4', hash: '0x4', traces: [] },
+    ],
+  )
+  socket.say(call(3, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
+  await settle()
+  socket.say(call(4, 'debug_unsubscribe', idIn(socket.got)))
+  await clock.advance(1_000)
+  assert.deepEqual([socket.got.at(-1), socket.closed], [result(4, true), []])
   await scope.close()
 })

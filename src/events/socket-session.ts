@@ -5,13 +5,22 @@
  */
 import { type Parts, sizeOf } from '#kernel/bytes.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'
+import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { ServedWebSocket } from '#ports/net/web-socket.ts'
 import type { Random } from '#ports/random.ts'
 import { type Body, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText } from '#rpc/errors.ts'
 import type { MessageGate, RpcGate } from '#rpc/gate.ts'
-import { type AnswerBody, asMessage, bodyOf, callsIn, errorTexts, textsOf } from './answer-texts.ts'
+import {
+  type AnswerBody,
+  asMessage,
+  bodyOf,
+  callsIn,
+  errorTexts,
+  type SocketAnswer,
+  textsOf,
+} from './answer-texts.ts'
 import type { ChainEvents } from './chain-events.ts'
 import { eventLimits } from './limits.ts'
 import type { CloseReason, EventMetrics } from './metrics.ts'
@@ -41,6 +50,7 @@ export interface SocketParts {
   /** Undefined at a replica, which does not hear of them. */
   readonly pending?: PendingEvents | undefined
   readonly gate: RpcGate
+  readonly clock: Clock
   readonly random: Random
   readonly log: Logger
   readonly metrics: EventMetrics
@@ -76,6 +86,12 @@ export class SocketSession {
       gate,
       send: (notification) => this.#notify(notification),
       lost: () => this.#close('missed'),
+      traces: {
+        clock: parts.clock,
+        ask: (body, signal) => this.#askFor(body, signal),
+        isReady: () => socket.unreadBytes() === 0,
+        tell: (notification) => this.#send(notification),
+      },
     })
     socket.onMessage((bytes) => {
       if (!this.#isDraining && !this.#isClosed) void this.#take(bytes)
@@ -142,6 +158,17 @@ export class SocketSession {
     for (const notification of this.#subscriptions.release(granted)) this.#send(notification)
     if ('sent' in answer && answer.sent !== undefined) this.#sent.push(answer.sent)
     this.#confirm()
+  }
+
+  /** A request that a subscription makes counts as its client's. */
+  async #askFor(body: Uint8Array, signal: AbortSignal): Promise<SocketAnswer> {
+    const error = this.#gate.enter(body.length)
+    if (error !== undefined) return { error }
+    try {
+      return await this.#parts.answer(body, { signal, client: this.#gate.client })
+    } finally {
+      this.#gate.left(body.length)
+    }
   }
 
   #confirm(): void {

@@ -6,17 +6,19 @@ import { type Parts, sizeOf, toHex, utf8 } from '#kernel/bytes.ts'
 import type { Random } from '#ports/random.ts'
 import type { Interest } from '#protocol/subscriptions/subscriptions.ts'
 import { cursorWish } from '#rpc/decode/cursor-wish.ts'
-import { type Subscribed, subscribed, unsubscribed } from '#rpc/decode/subscription.ts'
+import { type Subscribed, subscribed, type TracedChain, unsubscribed } from '#rpc/decode/subscription.ts'
 import type { Call } from '#rpc/envelope.ts'
 import type { MessageGate } from '#rpc/gate.ts'
 import { errorText, failed, resultText, RpcFailure } from '#rpc/errors.ts'
 import type { ChainEvents, Consumer } from './chain-events.ts'
-import { type Cursor, cursorIn, cursorText, NO_EVENT } from './resume/cursor.ts'
+import { type Cursor, cursorIn, cursorText, NO_EVENT, unknownCursor } from './resume/cursor.ts'
 import { eventLimits } from './limits.ts'
 import type { PendingEvents } from './pending-events.ts'
+import { openTraceChain, type TraceChainParts, type TraceReader } from './trace/trace-chain.ts'
 
 const SUBSCRIPTIONS_MAX = eventLimits.subscriptionsMax.value
 const HELD_BYTES_MAX = eventLimits.heldEventsBytesMax.value
+const TRACE_CHAINS_MAX = eventLimits.traceChainsMax.value
 const ID_BYTES = 16
 const END = utf8('}}')
 
@@ -52,6 +54,8 @@ export interface SocketSubscriptionsParts {
   readonly gate: Pick<MessageGate, 'client' | 'subscribe' | 'ended'>
   readonly send: (notification: Parts) => void
   readonly lost: Consumer['lost']
+  /** For traces, which are as long as answers. */
+  readonly traces: Omit<TraceChainParts, 'signal'> & TraceReader
 }
 
 export function createSocketSubscriptions({
@@ -61,12 +65,15 @@ export function createSocketSubscriptions({
   gate,
   send,
   lost,
+  traces,
 }: SocketSubscriptionsParts): SocketSubscriptions {
   /** What ends each. */
   const open = new Map<string, () => void>()
   /** Notifications of subscriptions whose ids the client does not know yet. */
   const held = new Map<string, Parts[]>()
   let heldBytes = 0
+  /** Ids of the traceChain subscriptions that have not told their last block. */
+  const tracing = new Set<string>()
   const hold = (notification: Parts, waiting: Parts[]): void => {
     waiting.push(notification)
     heldBytes += sizeOf(notification)
@@ -86,11 +93,17 @@ export function createSocketSubscriptions({
       throw failed('methodNotFound', 'a replica hears of no pending transactions: subscribe at a gateway')
     if (open.size >= SUBSCRIPTIONS_MAX)
       throw failed('limit', `too many subscriptions on this connection (max ${SUBSCRIPTIONS_MAX})`)
+    if (wanted.kind === 'traceChain' && tracing.size >= TRACE_CHAINS_MAX)
+      throw failed(
+        'limit',
+        'this connection traces another range of blocks: wait for its end, or unsubscribe',
+      )
     const callBytes = requestText.length // the text would keep its whole message in memory
     const refusal = gate.subscribe(callBytes)
     if (refusal !== undefined) throw new RpcFailure(refusal)
     const id = randomId(random)
     held.set(id, [])
+    if (wanted.kind === 'traceChain') return traceChain(id, wanted, callBytes)
     const before = `${startOf('eth_subscription', id)},"result":`
     const tell = (result: Uint8Array, at?: Cursor): void => {
       const after = cursor === undefined || at === undefined ? END : `,"cursor":"${cursorText(at)}"}}`
@@ -111,6 +124,29 @@ export function createSocketSubscriptions({
     if (wanted.kind === 'newPendingTransactions') await pending?.begun()
     return { result: JSON.stringify(id), granted: id }
   }
+  const traceChain = async (id: string, wanted: TracedChain, callBytes: number): Promise<Granted> => {
+    const ended = new AbortController()
+    tracing.add(id)
+    open.set(id, () => {
+      ended.abort()
+      tracing.delete(id)
+      gate.ended(callBytes)
+    })
+    const tellAll = await openTraceChain(wanted, { ...traces, signal: ended.signal }).catch(
+      (thrown: unknown) => {
+        end(id)
+        throw thrown
+      },
+    )
+    tellAll({
+      isReady: () => !held.has(id) && traces.isReady(),
+      tell: (result) => traces.tell([startOf('debug_subscription', id), ',"result":', ...result, END]),
+    }).then(
+      () => tracing.delete(id),
+      () => ended.signal.aborted || lost('unreadable'),
+    )
+    return { result: JSON.stringify(id), granted: id }
+  }
   const begin = (
     id: string,
     wanted: Subscribed,
@@ -128,8 +164,10 @@ export function createSocketSubscriptions({
     const outcome = cursor && (await events.resume(id, interestOf(wanted), consumer, cursor))
     if (outcome === 'resumed') return
     end(id)
-    if (outcome === 'later') throw failed('limit', 'this cursor cannot be served now, try again')
-    throw failed('server', 'this cursor is not known any more: ask for the logs by range, and subscribe anew')
+    const finalized = events.finalized()
+    if (outcome === 'later' || finalized === undefined)
+      throw failed('limit', 'this cursor cannot be served now, try again')
+    throw unknownCursor(finalized)
   }
   const end = (id: string): boolean => {
     open.get(id)?.()

@@ -189,6 +189,21 @@ export const METHODS = {
     about: 'number, options:object? → object[]: the same of each transaction of a block',
   },
   debug_traceBlockByHash: { ...compute, about: 'hash, options:object? → object[]: the same by hash' },
+  debug_traceBlock: {
+    ...compute,
+    forwarded: false,
+    about: 'rlp:bytes, options:object? → object[]: the same of any block whose parent is known',
+  },
+  debug_traceBadBlock: {
+    ...own,
+    about:
+      'hash, options:object? → object[]: refused with "not found", because no invalid block reaches a replica',
+  },
+  debug_intermediateRoots: {
+    ...light,
+    about:
+      'hash, options:object? → hash[]: the state root after each transaction of a block, from an execution client',
+  },
   trace_block: {
     ...compute,
     ...at(0),
@@ -257,6 +272,19 @@ export const METHODS = {
     ...own,
     ...at(0),
     about: 'block → object?: accounts and slots that a block has changed, with their values after it',
+  },
+  drover_getStorageRange: {
+    ...own,
+    ...at(3),
+    lane: 'compute',
+    about:
+      'address, start:slot?, limit:quantity?, block? → object: `storage` in the order of its keys, and the `next` start or null',
+  },
+  drover_getLogs: {
+    ...own,
+    lane: 'scan',
+    about:
+      'filter, cursor:text?, limit:quantity? → object: a page of `logs` of any range, its `cursor`, and whether `more` follow',
   },
   rpc_modules: { ...own, about: '→ object: namespaces with their versions' },
   'rpc.discover': { ...own, about: '→ object: this list as an OpenRPC document' },

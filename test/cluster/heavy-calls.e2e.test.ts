@@ -3,6 +3,8 @@
  * many wait, the rest are refused with an error.
  */
 import assert from 'node:assert/strict'
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
 import test from 'node:test'
 import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import { answer, post, result, type RpcAnswer } from '#test/support/json-rpc.ts'
@@ -66,6 +68,12 @@ test('heavy calls', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
         )
       })
     }
+    await t.test('a trace that is too long for memory comes whole from its file', async () => {
+      const traced = await result(replica.url, 'debug_traceCall', [{ data: countdown(40_000) }, 'latest'])
+      assert.equal((traced as { structLogs: unknown[] }).structLogs.length, 7 * 40_000 + 7)
+      const spool = join(cluster.dir, `r${cluster.replicas.length}`, 'spool')
+      await waitFor('the file to go', WAIT_MS, () => readdirSync(spool).length === 0 || undefined)
+    })
     await t.test('light calls do not wait for heavy ones', async () => {
       let ended = 0
       const heavy = Array.from({ length: 12 }, async () => {

@@ -16,6 +16,7 @@ import { fromHex, fromUtf8 } from '#kernel/bytes.ts'
 import { unpaced } from '#kernel/pace.ts'
 import { createTracer } from '#roles/answering/tracers/create-tracer.ts'
 import { traceTransactions } from '#roles/answering/tracers/trace-block.ts'
+import { createBudget } from '#roles/answering/view/trace-output.ts'
 import { ownJsonBytes } from '#rpc/encode/json-bytes.ts'
 import '#test/support/core.ts'
 import { firstDifference } from './judge.ts'
@@ -96,7 +97,7 @@ function traceOf(vector: Vector, tracer: string): unknown {
         tracer: (parts) => createTracer({ tracer, tracerConfig }, parts),
         ...{ first: 0, last: 0, around: (_, trace) => trace() },
       },
-      out,
+      { out, budget: createBudget() },
     ),
   )
   return JSON.parse(fromUtf8(bytes))

@@ -10,6 +10,7 @@ import { loggerFor, type LogSettings } from '#cli/process/logging.ts'
 import { secretIn, type SecretSettings } from '#cli/process/secret.ts'
 import { openBaseReads } from '#cli/process/threads/cold-state.ts'
 import { openCopyReads } from '#cli/process/threads/state-copy.ts'
+import { traceSpools } from '#cli/process/threads/trace-spools.ts'
 import { type TlsSettings, transportFor } from '#cli/process/tls.ts'
 import { tracerFor, type TraceSettings } from '#cli/process/life/traces.ts'
 import { dropInstances } from '#core/evm.ts'
@@ -120,6 +121,7 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
         scope.defer(() => kv.close())
         return openStore(kv, { compress, copy, base: data.cold && openBaseReads(options, scope.defer) })
       },
+      spools: traceSpools(options),
       missed: (cold) => data.cold?.postMessage(cold),
       giveState: data.copier && relayTo(createMailbox(data.copier)),
       config: configIn(options),

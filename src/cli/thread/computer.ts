@@ -10,6 +10,7 @@ import { configIn } from '#cli/process/genesis-path.ts'
 import { loggerFor, type LogSettings } from '#cli/process/logging.ts'
 import { openBaseReads } from '#cli/process/threads/cold-state.ts'
 import { openCopyReads } from '#cli/process/threads/state-copy.ts'
+import { traceSpools } from '#cli/process/threads/trace-spools.ts'
 import { createClock } from '#platform/clock/clock.ts'
 import { createZstd } from '#platform/compress/zstd.ts'
 import { openLmdb } from '#platform/lmdb/key-value.ts'
@@ -73,6 +74,7 @@ await runThread('computer', async ({ scope }) => {
       },
       giveWay: () => void Atomics.wait(neverSet, 0, 0, GIVE_WAY_MS),
       missed: (cold) => data.cold?.postMessage(cold),
+      spools: traceSpools(options),
       board: createBoard(data.board),
       config: configIn(options),
       clock: createClock(),

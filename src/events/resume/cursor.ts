@@ -4,6 +4,8 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { BlockChange, ServedPlace } from '#protocol/subscriptions/served-move.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+import { failed, type RpcFailure } from '#rpc/errors.ts'
 
 export interface Cursor extends BlockChange {
   /** The served heads between which the event lies. */
@@ -15,8 +17,9 @@ export interface Cursor extends BlockChange {
 
 /** Behind all events up to this head. */
 export function cursorAt(place: ServedPlace): Cursor {
-  return { from: place, to: place, block: place.head, isRemoved: false, logIndex: 0 }
+  return { from: place, to: place, block: place.head, isRemoved: false, logIndex: BEHIND_ALL_LOGS }
 }
+const BEHIND_ALL_LOGS = 999_999_999
 
 /** The result of a notification that only brings a cursor. */
 export const NO_EVENT = new Uint8Array(0)
@@ -49,4 +52,10 @@ export function isAfter(event: Cursor, other: Cursor): boolean {
   if (event.isRemoved !== other.isRemoved) return other.isRemoved
   if (event.block.number !== other.block.number) return event.block.number > other.block.number
   return event.logIndex > other.logIndex
+}
+
+/** The refusal of a cursor. Logs up to the finalized block never change, so a client can start again there. */
+export function unknownCursor({ number, hash }: BlockRef): RpcFailure {
+  const message = `this cursor is not known any more: ask for the logs by range up to the finalized block ${number}, and start from there`
+  return failed('server', message, { finalized: { number: quantityText(number), hash } })
 }

@@ -142,6 +142,39 @@ function chainIn(start: Chain, events: readonly { readonly text: string }[]): re
   return [...present].toSorted()
 }
 
+test('a subscription behind a page of drover_getLogs hears that the page’s block is gone', async () => {
+  const scope = openScope('test')
+  const [first, left, head] = [0, 1, 1].map((number, i) => ({ number, hash: `0x${i}` })) as [
+    BlockRef,
+    BlockRef,
+    BlockRef,
+  ]
+  const gateway = gatewayOf(
+    [
+      [first, left],
+      [first, head],
+    ],
+    scope,
+  )
+  for (const position of [0, 1]) gateway.serve(position)
+  const cursor = {
+    from: { position: 0, head: left },
+    to: { position: 0, head: left },
+    block: left,
+    isRemoved: false,
+    logIndex: 9,
+  }
+  const removed: boolean[] = []
+  await gateway.resume(
+    'a',
+    LOGS,
+    { tell: (_, at) => void removed.push(at.isRemoved), lost: assert.fail },
+    cursor,
+  )
+  assert.deepEqual(removed, [true, true, false, false])
+  await scope.close()
+})
+
 test('a cursor from the future comes too early, and one of another chain is unknown', async () => {
   const scope = openScope('test')
   const block = (number: number): BlockRef => ({

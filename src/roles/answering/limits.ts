@@ -4,6 +4,7 @@ import { RUN_MEMORY_BYTES } from '#core/evm-codec.ts'
 import type { LimitTable } from '#kernel/limit.ts'
 import { filterLimits } from '#link/filter-records.ts'
 import { portLimits } from '#link/limits.ts'
+import { REMOVED_BLOCKS_MAX, REMOVED_SECONDS_MAX } from '#state/progress/removed-blocks.ts'
 import { PASSED_HEADS_MAX } from '#wire/link-head.ts'
 
 export const answeringLimits = {
@@ -172,14 +173,74 @@ export const answeringLimits = {
   traceBytesMax: {
     value: 56 * 1024 * 1024, // with the rest of its answer it is less than a connection may leave unread
     unit: 'bytes',
-    what: 'trace of one transaction, and all of them in an answer that must be whole',
+    what: 'memory of the trace of one transaction; in a batch, trace_block or trace_filter, of all traces of a call',
     over: 'refused with -32003',
   },
-  tracePageBytesMax: {
-    value: 8 * 1024 * 1024, // the next part runs the transactions before it again
+  traceStepsBytesMax: {
+    value: 256 * 1024 * 1024,
     unit: 'bytes',
-    what: 'part of the traces of a block that is made at once, and at most one trace more',
-    over: 'the next part is made when the client has taken this one',
+    what: 'struct logs or vmTrace of one transaction',
+    over: 'refused with -32003',
+  },
+  traceUnspooledBytesMax: {
+    value: 15 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'finished text of a trace that is held in memory',
+    over: 'it goes into a file in the folder `spool`',
+  },
+  spoolBytesMax: {
+    value: 1024 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'one such file: all traces of one answer',
+    over: 'refused with -32003',
+  },
+  spoolsBytesMax: {
+    value: 4 * 1024 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'all such files together',
+    over: 'a further long trace is refused with -32005',
+  },
+  spoolFreeBytesMin: {
+    value: 1024 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'room on the disk that these files leave free',
+    over: 'a long trace is refused with -32005',
+  },
+  spoolTimeMaxMs: {
+    value: 600_000,
+    unit: 'ms',
+    what: 'time in which a client must read such a file',
+    over: 'the next long trace drops the file, and its answer breaks off',
+  },
+  coldTraceTimeMaxMs: {
+    value: 10_000,
+    unit: 'ms',
+    what: 'time in which a trace may ask for state from before the feed',
+    over: "a master's client is asked for the trace; if it has none, refused with -32005. Fetched state stays",
+  },
+  coldTraceRoundsMax: {
+    value: 16,
+    unit: 'attempts',
+    what: 'times that a trace asks for proofs of missing keys',
+    over: 'the same',
+  },
+  coldTraceKeysMax: {
+    value: 4_096,
+    unit: 'values',
+    what: "keys of a client's prestate tracer that are fetched for one trace",
+    over: 'further keys are fetched one by one',
+  },
+  coldTraceCallsMax: {
+    value: 32,
+    unit: 'calls',
+    what: "calls of one trace_callMany that go to a client's prestate tracer",
+    over: 'the same',
+  },
+  coldTracesMax: {
+    value: 4,
+    unit: 'calls',
+    what: 'traces whose state is fetched at once',
+    over: 'the next ones wait',
   },
   traceFilterBlocksMax: {
     value: 100,
@@ -204,6 +265,36 @@ export const answeringLimits = {
     unit: 'values',
     what: 'accounts and slots of one drover_getBlockDelta',
     over: 'the call is refused with -32000',
+  },
+  rangeSlotsMax: {
+    value: 1_024,
+    unit: 'values',
+    what: 'slots in one page of drover_getStorageRange',
+    over: 'a higher limit is refused with -32602',
+  },
+  rangeKeysMax: {
+    value: 16_384,
+    unit: 'values',
+    what: 'keys that such a page reads, with those that only other blocks have',
+    over: 'the page is shorter, and names the next key',
+  },
+  logPageBytesMax: {
+    value: 4 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'one page of drover_getLogs, and at most one log more',
+    over: 'the next page has the rest',
+  },
+  removedTimeMaxMs: {
+    value: REMOVED_SECONDS_MAX * 1_000,
+    unit: 'ms',
+    what: 'age up to which a block that was reorganised away is kept, by the timestamps of blocks',
+    over: 'it is dropped, and a cursor in it is refused with -32000',
+  },
+  removedBlocksMax: {
+    value: REMOVED_BLOCKS_MAX,
+    unit: 'blocks',
+    what: 'number of such blocks',
+    over: 'the same, for the oldest',
   },
   callMemoryBytesMax: {
     value: Number(RUN_MEMORY_BYTES),

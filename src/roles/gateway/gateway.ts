@@ -225,7 +225,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     sockets: {
       answer: (body, asker) => edge.socket(body, asker),
       pending: createPendingEvents({ pending, objects: pendingObjects, clock, metrics }),
-      ...{ events, gate, random: parts.random, log, metrics: eventMetrics },
+      ...{ events, gate, clock, random: parts.random, log, metrics: eventMetrics },
     },
     gate,
     onBroken(cause) {

@@ -11,12 +11,14 @@ import {
   boolean,
   LATEST,
   type NumberPlace,
+  numberPlace,
   optional,
   type Param,
   readParams,
   required,
   string,
 } from './params.ts'
+import { traceConfig } from './trace-config.ts'
 
 export type Subscribed =
   | { readonly kind: 'newHeads' }
@@ -25,6 +27,15 @@ export type Subscribed =
   /** An empty list means all transactions. */
   | { readonly kind: 'transactionReceipts'; readonly transactions: readonly BlockHash[] }
   | { readonly kind: 'syncing' }
+
+/** The blocks after `start`, up to `end`. */
+export interface TracedChain {
+  readonly kind: 'traceChain'
+  readonly start: NumberPlace
+  readonly end: NumberPlace
+  /** As the user wrote it. */
+  readonly config: unknown
+}
 
 /** Criteria for new logs. Hex is in lower case. */
 export interface DeliveredLogs {
@@ -64,14 +75,24 @@ const KINDS: Readonly<Record<Subscribed['kind'], (params: unknown) => Subscribed
 const NAME = required(string)
 
 /**
- * @param method such as `eth_subscribe`; other namespaces have no subscriptions
+ * @param method `eth_subscribe` or `debug_subscribe`; other namespaces have no subscriptions
  * @throws RpcFailure
  */
-export function subscribed(method: string, params: unknown): Subscribed {
+export function subscribed(method: string, params: unknown): Subscribed | TracedChain {
   if (!Array.isArray(params)) throw failed('invalidParams', 'non-array args')
   const name: unknown = params[0]
   if (typeof name !== 'string') throw failed('invalidParams', 'expected subscription name as first argument')
   const namespace = method.slice(0, method.indexOf('_'))
+  if (namespace === 'debug' && name === 'traceChain') {
+    const [, start, end] = readParams(
+      params,
+      NAME,
+      required(numberPlace),
+      required(numberPlace),
+      optional(traceConfig, {}),
+    )
+    return { kind: 'traceChain', start, end, config: params[3] }
+  }
   if (namespace !== 'eth' || !Object.hasOwn(KINDS, name)) throw noSubscription(name, namespace)
   return KINDS[name as Subscribed['kind']](params)
 }

@@ -30,7 +30,8 @@ const N = memberNames(
 )
 const ADDRESS_BYTES = 20
 const TOPIC_BYTES = 32
-const REMOVED = literal(',"removed":false}')
+const NOT_REMOVED = literal(',"removed":false}')
+const REMOVED = literal(',"removed":true}')
 
 /** JSON text that all logs of a block share. */
 export interface LogPlace {
@@ -77,6 +78,7 @@ interface LogAt {
   readonly transactionHash: Uint8Array
   readonly transactionIndex: number
   readonly logIndex: number
+  readonly isRemoved?: boolean
 }
 
 export function writeLog(out: JsonBytes, place: LogPlace, { address, topics, data }: Log, at: LogAt): void {
@@ -119,10 +121,13 @@ export function writeRawLog(out: JsonBytes, place: LogPlace, log: RawLog, at: Lo
 function writeLogEnd(
   out: JsonBytes,
   place: LogPlace,
-  { transactionHash, transactionIndex, logIndex }: LogAt,
+  { transactionHash, transactionIndex, logIndex, isRemoved }: LogAt,
 ): void {
   out.put(place.block).hex(transactionHash).put(N.transactionIndex).integer(transactionIndex)
-  out.put(place.time).integer(logIndex).put(REMOVED)
+  out
+    .put(place.time)
+    .integer(logIndex)
+    .put(isRemoved === true ? REMOVED : NOT_REMOVED)
 }
 
 export type ReceiptSource = Omit<ReceiptParts, 'header' | 'transaction'> & {

@@ -11,6 +11,8 @@ import { openRefillable } from '#platform/lmdb/open-refillable.ts'
 import type { ColdKeys } from '#roles/answering/cold/cold-keys.ts'
 import { createKeeper } from '#roles/answering/cold/keeper.ts'
 import { createMasterLine } from '#roles/answering/cold/master-line.ts'
+import type { Supply } from '#roles/answering/cold/need.ts'
+import { createSupplier } from '#roles/answering/supply/supplier.ts'
 import type { ReplicaOptions } from '#roles/answering/options.ts'
 import { openBase, readBase, type BaseReads } from '#state/base/base.ts'
 
@@ -21,6 +23,8 @@ const CHUNKS_MAX = 64
 export interface ColdState {
   /** For one thread, which tells what it misses. The thread closes it. */
   connect(): MessagePort
+  /** For one trace, which waits for what it misses. */
+  readonly supply: () => Supply
 }
 
 /** Undefined without `--masters`: then a gateway asks a master each time. */
@@ -42,6 +46,7 @@ export function startColdState(
   )
   const keeper = createKeeper({ base: openBase(kv), ask, log, kept })
   return {
+    supply: createSupplier({ ask, keeper, clock }),
     connect() {
       const { port1, port2 } = new MessageChannel()
       port1.on('message', (cold: ColdKeys) => keeper.want(cold))

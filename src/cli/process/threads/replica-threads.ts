@@ -27,6 +27,7 @@ import { type ComputeQueue, createComputeQueue } from '#roles/answering/compute/
 import { streamAddress } from '#wire/link.ts'
 import type { ColdState } from './cold-state.ts'
 import { wantsCopier } from './state-copy.ts'
+import { emptyTraceSpools } from './trace-spools.ts'
 import { countRestarts, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
 import { holdThread, openThread, startThread, type Thread, type ThreadPlan } from './worker.ts'
 import type { TraceSettings } from '#cli/process/life/traces.ts'
@@ -64,7 +65,8 @@ export async function startReplicaThreads(
   const patiently = { clock, log, restarts: countRestarts(clock, Number.POSITIVE_INFINITY) }
   const { replica, shared } = options
   const streams = options.port.canShare ? answerThreads(replica) : 1
-  const queue = createComputeQueue(replica, { clock, log, meter })
+  const queue = createComputeQueue(replica, { clock, log, meter, supply: options.cold?.supply })
+  emptyTraceSpools(replica)
   const pool = createPool(shared, scope)
 
   // All threads start in parallel, which takes a third of the time. But the writer must open the store first

@@ -93,7 +93,7 @@ test('state that a block has changed is answered, all other state is asked of a 
 
 test('a tracer that a client would run as JavaScript is refused, and does not go there', async () => {
   const { ask } = replica()
-  const known = await ask('debug_traceBlockByNumber', '0x65', { tracer: 'callTracer' })
+  const known = await ask('debug_traceCall', { to: COLD }, 'latest', { tracer: 'callTracer' })
   assert.equal(known.otherwise.error.code, -32005, 'a client has the state')
   for (const config of [{ tracer: '{}' }, { tracer: 'muxTracer', tracerConfig: { '{}': {} } }]) {
     const questions: [string, ...unknown[]][] = [

@@ -22,6 +22,8 @@ import {
 import { forwardedRequest } from './forwarded-request.ts'
 import type { Handler, Methods } from './handler.ts'
 import { type Cursor, type Paging, ResultPage } from '#roles/answering/view/result-page.ts'
+import { SpooledResult } from '#roles/answering/view/trace-output.ts'
+import type { Need } from '#roles/answering/cold/need.ts'
 
 export interface CallOptions {
   /** The result of web3_clientVersion. */
@@ -40,6 +42,10 @@ export interface Answered {
   readonly free?: () => void
   /** Only this item has its bytes, so another thread may take them over. */
   readonly isOwn?: true
+  /** The result is in this spool, and the item is silent. */
+  readonly spool?: string
+  /** The item counts only if this cannot be met. */
+  readonly need?: Need | undefined
 }
 export type Outcome = Answered | NotHereYet | TooHeavy
 
@@ -60,13 +66,15 @@ export function runCall(call: Call, context: AnswerContext, methods: Methods, lo
       : failure(call, unknownMethod(call))
   try {
     const result = inItsBranch(handler, call, context)
+    if (result instanceof SpooledResult) return { item: SILENT, spool: result.name }
     return result instanceof ResultPage ? page(call, result, context.paging) : success(call, result)
   } catch (thrown) {
     if (thrown instanceof RpcFailure) return failure(call, thrown.error)
     if (thrown instanceof ForwardWanted) {
       const isOwn = methodOf(call.method)?.forwarded === false
-      if (isOwn && 'error' in thrown.otherwise) return failure(call, thrown.otherwise.error)
-      return forward(call, thrown.otherwise, forwardedRequest(call, context))
+      const { otherwise, need } = thrown
+      if (isOwn && 'error' in otherwise) return { ...failure(call, otherwise.error), need }
+      return { ...forward(call, otherwise, forwardedRequest(call, context)), need }
     }
     if (thrown instanceof NotHereYet || thrown instanceof TooHeavy) return thrown
     if (thrown instanceof MarkGone) return retryLater(call, thrown.message)

@@ -4,9 +4,13 @@ import type { Json } from '#rpc/encode/encode.ts'
 import type { Method } from '#rpc/method-table.ts'
 import type { AnswerContext } from '#roles/answering/view/answer-context.ts'
 import type { ResultPage } from '#roles/answering/view/result-page.ts'
+import type { SpooledResult } from '#roles/answering/view/trace-output.ts'
 
 /** @throws RpcFailure, ForwardWanted, NotHereYet, and what the context's pace throws */
-export type Handler = (params: unknown, context: AnswerContext) => Json | EncodedResult | ResultPage
+export type Handler = (
+  params: unknown,
+  context: AnswerContext,
+) => Json | EncodedResult | ResultPage | SpooledResult
 export type Handlers = Readonly<Record<string, Handler>>
 
 /** The methods that a replica answers, by name: the handler, and the lane that the method table says. */

@@ -24,6 +24,10 @@ export type AskClient = (method: string, params: readonly unknown[]) => Promise<
 export interface Keeper {
   /** Fetches the keys in the background. Above the limit they are dropped: a later call misses them again. */
   want(cold: ColdKeys): void
+  /** Fetches the keys now, for a trace that waits. False where some are not kept. */
+  fetch(cold: ColdKeys, isWanted: () => boolean): Promise<boolean>
+  /** Keeps state that is proven already. False where the base cannot be written. */
+  keep(first: ColdKeys['first'], found: readonly Found[]): boolean
 }
 
 interface Wanted extends Omit<ColdKeys, 'keys'> {
@@ -47,17 +51,34 @@ export function createKeeper({
   const waiting = new Map<Hex, Wanted>()
   let running = 0
 
-  const fetch = async (wanted: Wanted): Promise<void> => {
+  const failed = (thrown: unknown, address?: Hex): false => {
+    if (faultCode(thrown) === undefined) throw thrown
+    log.warn('state from before the feed could not be kept', { address, why: messageOf(thrown) })
+    return false
+  }
+  const keep: Keeper['keep'] = (first, found) => {
+    try {
+      base.keep(first, found)
+    } catch (thrown) {
+      return failed(thrown)
+    }
+    kept.add(found.filter(({ kind }) => kind !== 'code').length)
+    return true
+  }
+  const fetch = async (wanted: Wanted): Promise<boolean> => {
     const { first, block, stateRoot, address, slots, isAccountMissed } = wanted
     const at = { blockHash: block }
     const asked = [...slots]
-    const proof = await ask('eth_getProof', [address, asked, at])
-    if (proof === undefined) return
-    const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: asked })
-    const code = codeHash && (await fetchCode(ask, [address, at], codeHash))
-    const missed = found.filter(({ kind }) => kind !== 'account' || isAccountMissed)
-    base.keep(first, code ? [...missed, code] : missed)
-    kept.add(missed.length)
+    try {
+      const proof = await ask('eth_getProof', [address, asked, at])
+      if (proof === undefined) return false
+      const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: asked })
+      const code = codeHash && (await fetchCode(ask, [address, at], codeHash))
+      const missed = found.filter(({ kind }) => kind !== 'account' || isAccountMissed)
+      return keep(first, code ? [...missed, code] : missed)
+    } catch (thrown) {
+      return failed(thrown, address)
+    }
   }
   const next = (): void => {
     while (running < FETCHES_MAX) {
@@ -65,33 +86,42 @@ export function createKeeper({
       if (wanted === undefined) return
       waiting.delete(wanted.address)
       running++
-      fetch(wanted)
-        .catch((thrown: unknown) => {
-          if (faultCode(thrown) === undefined) throw thrown
-          log.warn('state from before the feed could not be kept', {
-            address: wanted.address,
-            why: messageOf(thrown),
-          })
-        })
-        .finally(() => {
-          running--
-          next()
-        })
+      void fetch(wanted).finally(() => {
+        running--
+        next()
+      })
     }
   }
   return {
-    want({ keys, ...place }) {
-      for (const key of keys) {
-        const { address } = key
-        let wanted = waiting.get(address)
-        if (wanted === undefined && waiting.size >= ACCOUNTS_MAX) continue
-        if (wanted?.block !== place.block)
-          waiting.set(address, (wanted = { ...place, address, slots: new Set(), isAccountMissed: false }))
-        if (key.kind === 'account') wanted.isAccountMissed = true
-        if (key.kind === 'slot' && wanted.slots.size < SLOTS_MAX) wanted.slots.add(key.slot)
+    keep,
+    async fetch({ keys, ...place }, isWanted) {
+      // In parts, so that no account has too many slots.
+      for (let at = 0; at < keys.length; at += SLOTS_MAX) {
+        const part = new Map<Hex, Wanted>()
+        addTo(part, { ...place, keys: keys.slice(at, at + SLOTS_MAX) })
+        for (const left = [...part.values()]; left.length > 0; ) {
+          const some = left.splice(0, FETCHES_MAX).map(fetch)
+          if ((await Promise.all(some)).includes(false) || !isWanted()) return false
+        }
       }
+      return true
+    },
+    want(cold) {
+      addTo(waiting, cold)
       next()
     },
+  }
+}
+
+function addTo(all: Map<Hex, Wanted>, { keys, ...place }: ColdKeys): void {
+  for (const key of keys) {
+    const { address } = key
+    let wanted = all.get(address)
+    if (wanted === undefined && all.size >= ACCOUNTS_MAX) continue
+    if (wanted?.block !== place.block)
+      all.set(address, (wanted = { ...place, address, slots: new Set(), isAccountMissed: false }))
+    if (key.kind === 'account') wanted.isAccountMissed = true
+    if (key.kind === 'slot' && wanted.slots.size < SLOTS_MAX) wanted.slots.add(key.slot)
   }
 }
 

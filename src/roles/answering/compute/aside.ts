@@ -2,6 +2,10 @@
 import type { ClientKey } from '#kernel/client/room.ts'
 import type { Mailbox } from '#ports/mailbox.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
+import { type ByteStream, inARow } from '#kernel/byte-stream.ts'
+import type { Spools } from '#ports/storage/spools.ts'
+import type { AnswerItem } from '#rpc/answer.ts'
+import { resultParts } from '#rpc/errors.ts'
 import type { AsideOutcome, ComputeAsk, ComputeReply, HeavyCall } from './compute-messages.ts'
 
 /** Never rejects; `failed` also where the caller has left. */
@@ -11,10 +15,14 @@ export type Aside = (
   asker: { readonly signal: AbortSignal; readonly client?: ClientKey },
 ) => Promise<AsideOutcome>
 
-export function createAside(queue: Mailbox<ComputeAsk, ComputeReply>): Aside {
+export function createAside(queue: Mailbox<ComputeAsk, ComputeReply>, spools?: Spools): Aside {
   const waiting = new Map<number, (outcome: AsideOutcome) => void>()
   let lastId = 0
-  queue.onMessage(({ id, outcome }) => waiting.get(id)?.(outcome))
+  queue.onMessage(({ id, outcome }) => {
+    const take = waiting.get(id)
+    if (take !== undefined) take(outcome)
+    else if ('spool' in outcome) spools?.drop(outcome.spool)
+  })
   return async (call, head, { signal, client }) => {
     if (signal.aborted) return { kind: 'failed' }
     const id = ++lastId
@@ -27,10 +35,18 @@ export function createAside(queue: Mailbox<ComputeAsk, ComputeReply>): Aside {
     signal.addEventListener('abort', gone)
     queue.post({ kind: 'run', id, call, head, client })
     try {
-      return await promise
+      const outcome = await promise
+      return 'spool' in outcome && spools
+        ? { kind: 'answered', item: spooledItem(call, spools.read(outcome.spool)) }
+        : outcome
     } finally {
       waiting.delete(id)
       signal.removeEventListener('abort', gone)
     }
   }
+}
+
+function spooledItem({ idText }: HeavyCall, result: ByteStream): AnswerItem {
+  const [open, , close] = resultParts(idText, new Uint8Array(0))
+  return { kind: 'streamed', stream: inARow([[open], result, [close]]) }
 }

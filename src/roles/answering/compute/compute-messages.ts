@@ -7,6 +7,7 @@ import type { ClientKey } from '#kernel/client/room.ts'
 import type { AnswerItem } from '#rpc/answer.ts'
 import { utf8 } from '#kernel/bytes.ts'
 import type { Call } from '#rpc/envelope.ts'
+import type { Need, Supplied } from '#roles/answering/cold/need.ts'
 import type { Cursor, Paging } from '#roles/answering/view/result-page.ts'
 
 /** A call that was set aside. With `paging` its result may come in pages. */
@@ -14,8 +15,8 @@ export type HeavyCall = Call & { readonly paging?: Paging }
 
 /** What came of a call that was set aside. */
 export type AsideOutcome =
-  /** With `next` the item is a page, and more follow. */
-  | { readonly kind: 'answered'; readonly item: AnswerItem; readonly next?: Cursor }
+  /** With `next` the item is a page, and more follow. With `spool` the result is in that file. */
+  | { readonly kind: 'answered'; readonly item: AnswerItem; readonly next?: Cursor; readonly spool?: string }
   /** It asks for this block, which is announced and not served yet. */
   | { readonly kind: 'tooLow'; readonly number: number }
   /** Its head was reorganised away meanwhile. */
@@ -63,10 +64,14 @@ export interface ComputeOrder {
   readonly job: number
   readonly call: HeavyCall
   readonly head: HeadContext
+  /** Present where missing state can be fetched for the call. */
+  readonly supplied?: Supplied | undefined
 }
 export interface ComputeNews {
   readonly job: number
   readonly outcome: Extract<AsideOutcome, { kind: 'answered' | 'tooLow' | 'notHeld' }>
+  /** The outcome counts only if this cannot be met. */
+  readonly need?: Need
 }
 
 /** A number that the queue writes and a compute thread reads while it runs: the job that is to end. */

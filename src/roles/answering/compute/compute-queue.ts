@@ -3,7 +3,7 @@
  * do the methods of one client, so that a crowd of calls does not keep others waiting. Within a method the first call is served first.
  * The number of waiting calls and
  * their time are limited. A call whose thread ends under it is run once more. A cancelled call leaves the queue, or is told to stop. A thread
- * that does not come back in time is ended from outside.
+ * that does not come back in time is ended from outside. A trace that misses state keeps its place while that is fetched, and runs again.
  */
 import { type ClientKey, Room } from '#kernel/client/room.ts'
 import type { Clock, Timer } from '#ports/clock.ts'
@@ -21,6 +21,7 @@ import {
   type ComputeReply,
   type HeavyCall,
 } from './compute-messages.ts'
+import type { Need, Supplied, Supply } from '#roles/answering/cold/need.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 
 const WAITING_MAX = answeringLimits.heavyCallsMax.value
@@ -51,18 +52,29 @@ interface Job {
   readonly settle: (outcome: AsideOutcome) => void
   readonly isOf: (answerer: object, id?: number) => boolean
   runs: number
+  supply?: Supply | undefined
+  supplied?: Supplied
   timer: Timer | undefined
+}
+
+export interface ComputeQueueParts {
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+  /** Makes the supply of one call; undefined where no state can be fetched. */
+  readonly supply?: (() => Supply) | undefined
 }
 
 export function createComputeQueue(
   options: { readonly callTimeMaxMs: number },
-  { clock, log, meter }: { readonly clock: Clock; readonly log: Logger; readonly meter: Meter },
+  { clock, log, meter, supply }: ComputeQueueParts,
 ): ComputeQueue {
   const metrics = declareMetrics(meter)
   /** The client of the first job has the next turn. */
   let waiting: Job[] = []
   const room = new Room(WAITING_MAX)
   const running = new Map<Computing, Job>()
+  const fetching = new Map<Job, AbortController>()
   const idle = new Set<Computing>()
   /** When each method had its last turn. */
   const turns = new Map<string, number>()
@@ -110,11 +122,27 @@ export function createComputeQueue(
         log.warn('a heavy call does not end: its thread is ended', { method: job.call.method })
         computer.kill()
       })
-      computer.box.post({ job: job.number, call: job.call, head: job.head })
+      const supplied = supply && (job.supplied ?? ({ kind: 'nothing' } as const))
+      computer.box.post({ job: job.number, call: job.call, head: job.head, supplied })
     }
     metrics.waiting.set(waiting.length)
   }
+  const runSupplied = async (job: Job, need: Need, otherwise: AsideOutcome): Promise<void> => {
+    const user = new AbortController()
+    job.timer?.cancel()
+    job.supply ??= supply?.()
+    fetching.set(job, user)
+    room.enter(job.client)
+    const supplied = await job.supply?.(need, user.signal)
+    room.leave(job.client)
+    fetching.delete(job)
+    if (supplied === undefined || user.signal.aborted) return end(job, otherwise)
+    job.supplied = supplied
+    job.runs--
+    enqueue(job)
+  }
   const cancel = (which: (job: Job) => boolean): void => {
+    for (const [job, user] of fetching) if (which(job)) user.abort()
     for (const job of waiting.filter(which)) {
       dequeue(job)
       job.timer?.cancel()
@@ -145,12 +173,13 @@ export function createComputeQueue(
       return () => cancel((job) => job.isOf(answerer))
     },
     addComputer(computer) {
-      computer.box.onMessage(({ job: number, outcome }) => {
+      computer.box.onMessage(({ job: number, outcome, need }) => {
         const job = running.get(computer)
         if (job?.number !== number) return
         running.delete(computer)
         idle.add(computer)
-        end(job, outcome)
+        if (need === undefined || computer.cancelled.is(number)) end(job, outcome)
+        else void runSupplied(job, need, outcome)
         dispatch()
       })
       idle.add(computer)

@@ -48,6 +48,7 @@ export interface ComputerParts {
   readonly config: ChainConfig | undefined
   /** See AnswerContext. */
   readonly missed?: AnswerContext['missed']
+  readonly spools?: AnswerContext['spools']
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
@@ -69,7 +70,7 @@ export function startComputer(options: CallOptions, parts: ComputerParts): void 
   const timeMaxMs = options.callTimeMaxMs
   let store: Store | undefined
 
-  const run = ({ job, call, head }: ComputeOrder): void => {
+  const run = ({ job, call, head, supplied }: ComputeOrder): void => {
     const post = (outcome: ComputeNews['outcome'], handedOver?: readonly ArrayBuffer[]): void =>
       queue.post({ job, outcome }, handedOver)
     store ??= parts.openStore()
@@ -80,7 +81,8 @@ export function startComputer(options: CallOptions, parts: ComputerParts): void 
     try {
       const context: AnswerContext = {
         ...{ snapshot: view.snapshot, head, announcedNumber: board.announcedNumber(), config },
-        ...{ cache: cacheAt(view.snapshot), gasMax, timeMaxMs, paging: call.paging, missed: parts.missed },
+        ...{ cache: cacheAt(view.snapshot), gasMax, timeMaxMs, supplied, missed: parts.missed },
+        ...{ paging: call.notification ? undefined : call.paging, spools: parts.spools },
         nowMs: clock.nowMs,
         pace() {
           const nowMs = clock.nowMs()
@@ -99,9 +101,16 @@ export function startComputer(options: CallOptions, parts: ComputerParts): void 
       const hasState = !view.snapshot.hasHoles
       if (hasState && ran.item.kind === 'forward' && methods.get(call.method)?.lane !== 'compute')
         throw new HeadGone(head.head)
+      if (ran.need !== undefined)
+        return queue.post({ job, outcome: { kind: 'answered', item: ran.item }, need: ran.need })
       metrics.count(call.method, (clock.nowMs() - startMs) / 1_000, ran.errorCode)
       const item = withLongBytes(ran.item)
-      const outcome = { kind: 'answered', item, ...(ran.next && { next: ran.next }) } as const
+      const outcome = {
+        kind: 'answered',
+        item,
+        ...(ran.next && { next: ran.next }),
+        ...(ran.spool && { spool: ran.spool }),
+      } as const
       post(outcome, ran.isOwn || item !== ran.item ? buffersOf(outcome) : undefined)
     } finally {
       view.release()

@@ -16,7 +16,8 @@ import { configMethods } from './config.ts'
 import { droverMethods } from '#roles/answering/node/drover.ts'
 import { feeHistoryMethods } from './fee-history.ts'
 import { createTipOracle, feeMethods } from './fees.ts'
-import { logMethods } from './logs.ts'
+import { logMethods } from '#roles/answering/logs/logs.ts'
+import { pagedLogs } from '#roles/answering/logs/paged-logs.ts'
 import { proofMethods } from './proof.ts'
 import { rawMethods } from './raw.ts'
 import { signingMethods } from '#roles/answering/node/signing.ts'
@@ -66,6 +67,7 @@ function createHandlers(clientVersion: string): Record<AnsweredHere, Handler> {
     ...meta,
     ...signingMethods,
     ...droverMethods,
+    drover_getLogs: pagedLogs,
     ...stateMethods(),
     ...executionMethods(suggestedTip),
     ...proofMethods,

@@ -71,6 +71,7 @@ const HEAVY = {
     [{ fromBlock: old, toBlock: 'latest', address: who }],
     [{ fromBlock: old, toBlock: 'latest', topics: [[slots[1], slots[2]]] }],
   ],
+  drover_getLogs: [[{ fromBlock: old }], [{ fromBlock: old, address: who }]],
 } satisfies Record<Growing, readonly (readonly unknown[])[]>
 const LARGE_BLOCK = { eth_getBlockReceipts: [[old]], debug_getRawReceipts: [[old]] }
 

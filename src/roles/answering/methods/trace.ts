@@ -4,7 +4,9 @@
  */
 import { createCallRunner } from '#evm/call/call.ts'
 import { environmentOf } from '#evm/environment.ts'
-import { EncodedResult } from '#rpc/answer.ts'
+import type { Replay } from '#evm/trace/block-session.ts'
+import { toHex } from '#kernel/bytes.ts'
+import { anyBytes } from '#rpc/decode/geth-hex.ts'
 import { callObject } from '#rpc/decode/call-object.ts'
 import {
   type BlockPlace,
@@ -21,10 +23,8 @@ import {
   type TraceConfig,
   traceConfig,
 } from '#rpc/decode/trace-config.ts'
-import { type JsonBytes, ownJsonBytes } from '#rpc/encode/json-bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import type { Handlers } from '#roles/answering/call/handler.ts'
-import { answeringLimits } from '#roles/answering/limits.ts'
 import { createTracer, refuseJavaScript } from '#roles/answering/tracers/create-tracer.ts'
 import { createDeadline } from '#roles/answering/tracers/deadline.ts'
 import { type TracedRange, traceTransactions } from '#roles/answering/tracers/trace-block.ts'
@@ -33,24 +33,43 @@ import {
   numberOf,
   placeBefore,
   replayOf,
+  replayOfRlp,
   stateAfter,
 } from '#roles/answering/tracers/replayed-block.ts'
-import { createBudget } from '#roles/answering/tracers/tracer.ts'
-import { type AnswerContext, prunedHistory } from '#roles/answering/view/answer-context.ts'
-import { type Cursor, ResultPage } from '#roles/answering/view/result-page.ts'
+import { type TraceResult, writeTrace } from '#roles/answering/view/trace-output.ts'
+import {
+  type AnswerContext,
+  ForwardWanted,
+  NO_CLIENT,
+  prunedHistory,
+} from '#roles/answering/view/answer-context.ts'
 import { HASH, NUMBER } from './block.ts'
 import { callContext, mergesAsInCalls } from '#roles/answering/execution/call-context.ts'
 
 const CONFIG = optional<TraceConfig>(withKnownTracer(traceConfig), {})
 const CALL_CONFIG = optional<TraceCallConfig>(withKnownTracer(traceCallConfig), {})
-const PAGE_BYTES_MAX = answeringLimits.tracePageBytesMax.value
+const RLP = required((value, index) => anyBytes(value, { index, type: 'hexutil.Bytes' }))
 const AT = optional<BlockPlace>(blockPlace, LATEST)
 
 export function traceMethods() {
   const caller = createCallRunner()
   return {
-    debug_traceBlockByNumber: (params, context) => traceBlock(context, ...readParams(params, NUMBER, CONFIG)),
-    debug_traceBlockByHash: (params, context) => traceBlock(context, ...readParams(params, HASH, CONFIG)),
+    debug_traceBlockByNumber: (params, context) =>
+      traceStored(context, ...readParams(params, NUMBER, CONFIG)),
+    debug_traceBlockByHash: (params, context) => traceStored(context, ...readParams(params, HASH, CONFIG)),
+    debug_traceBlock: (params, context) => {
+      const [rlp, config] = readParams(params, RLP, CONFIG)
+      return traceBlock(context, replayOfRlp(context, rlp), config)
+    },
+    debug_traceBadBlock: (params) => {
+      const [hash] = readParams(params, required(hash32), CONFIG)
+      throw failed('server', `bad block ${toHex(hash)} not found`)
+    },
+    debug_intermediateRoots: (params, context) => {
+      const [where] = readParams(params, HASH, CONFIG)
+      numberOf(context, where)
+      throw new ForwardWanted({ error: NO_CLIENT })
+    },
     debug_traceTransaction: (params, context) => {
       const [hash, config] = readParams(params, required(hash32), CONFIG)
       const { snapshot, head } = context
@@ -60,10 +79,9 @@ export function traceMethods() {
         throw failed('server', 'transaction not found')
       }
       const range = { ...tracing(config), first: found.index, last: found.index, around: alone }
-      return written(context, (out) => {
-        traceTransactions(context, replayOf(context, found.number), range, out)
-        return undefined
-      })
+      return writeTrace(context, (output) =>
+        traceTransactions(context, replayOf(context, found.number), range, output),
+      )
     },
     debug_traceCall: (params, context) => {
       const [call, where, config] = readParams(params, required(callObject), AT, CALL_CONFIG)
@@ -71,17 +89,19 @@ export function traceMethods() {
         throw failed('server', 'tracing on top of pending is not supported')
       const { blockOverrides: block = {}, stateOverrides: state = new Map(), txIndex } = config
       const number = numberOf(context, where)
+      const [written, , options] = params as readonly [unknown, unknown, object?]
       const place =
-        txIndex === undefined ? stateAfter(context, number) : placeBefore(context, number, txIndex)
+        txIndex === undefined
+          ? stateAfter(context, number, [{ ...options, call: written }])
+          : placeBefore(context, number, txIndex)
       const at = callContext(context, place, { state, block, merges: mergesAsInCalls(block) })
       const { spec } = at.environment ?? environmentOf(at.header, at.rules, 'call')
       const gas = call.gas === undefined || call.gas > at.gasMax ? at.gasMax : call.gas
-      return written(context, (out) => {
-        const tracer = createTracer(config, { traced: { gas, spec }, budget: createBudget(), out })
+      return writeTrace(context, (output) => {
+        const tracer = createTracer(config, { traced: { gas, spec }, ...output })
         const { pace, start } = createDeadline(context)
         start(config.timeout)
         tracer.write(endOfCall(caller.call(call, { ...at, pace, watcher: tracer.watcher }), context))
-        return undefined
       })
     },
   } satisfies Handlers
@@ -95,34 +115,28 @@ function withKnownTracer<C extends TraceConfig>(read: (value: unknown, index: nu
   }
 }
 
-/** The transaction with which the next page begins. */
-interface TraceCursor extends Cursor {
-  readonly index: number
+function traceStored(context: AnswerContext, where: BlockPlace, config: TraceConfig): TraceResult {
+  return traceBlock(context, replayOf(context, numberOf(context, where)), config)
 }
 
-function traceBlock(
-  context: AnswerContext,
-  where: BlockPlace,
-  config: TraceConfig,
-): ResultPage | EncodedResult {
-  const replay = replayOf(context, numberOf(context, where))
+function traceBlock(context: AnswerContext, replay: Omit<Replay, 'pace'>, config: TraceConfig): TraceResult {
   const { transactions } = replay.block
-  const { paging } = context
-  const first = (paging?.from as TraceCursor | undefined)?.index ?? 0
-  const last = transactions.length - 1
-  return written(context, (out) => {
+  return writeTrace(context, (output) => {
+    const { out } = output
     const around = (i: number, trace: () => void): void => {
       out.text(i === 0 ? '{"txHash":' : ',{"txHash":')
       out.hex(transactions[i]?.hash ?? new Uint8Array(0)).text(',"result":')
       trace()
       out.text('}')
     }
-    if (first === 0) out.text('[')
-    const range = { ...tracing(config), first, last, around, ...(paging && { bytesMax: PAGE_BYTES_MAX }) }
-    const index = traceTransactions(context, replay, range, out)
-    if (index !== undefined) return { index }
+    out.text('[')
+    traceTransactions(
+      context,
+      replay,
+      { ...tracing(config), first: 0, last: transactions.length - 1, around },
+      output,
+    )
     out.text(']')
-    return undefined
   })
 }
 
@@ -132,16 +146,4 @@ function tracing(config: TraceConfig): Pick<TracedRange, 'tracer' | 'timeout'> {
 
 function alone(_index: number, trace: () => void): void {
   trace()
-}
-
-/** The bytes go from thread to thread without a copy, but for those of a batch. */
-function written(
-  context: AnswerContext,
-  write: (out: JsonBytes) => Cursor | undefined,
-): ResultPage | EncodedResult {
-  let next: Cursor | undefined
-  const bytes = ownJsonBytes((out) => {
-    next = write(out)
-  })
-  return context.paging === undefined ? new EncodedResult(bytes) : new ResultPage(bytes, next)
 }

@@ -10,6 +10,7 @@ import type { ChangedKeys } from '#state/snapshot.ts'
 import type { Handlers } from '#roles/answering/call/handler.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 import { findNumber, viewAt } from '#roles/answering/view/answer-context.ts'
+import { storageRange } from './storage-range.ts'
 
 const KEYS_MAX = answeringLimits.deltaKeysMax.value
 
@@ -45,6 +46,7 @@ export const droverMethods = {
       ...valuesAfter(keys, viewAt(context, { kind: 'number', number }), pace),
     }
   },
+  drover_getStorageRange: storageRange,
 } satisfies Handlers
 
 function refJson({ number, hash }: BlockRef): { readonly number: Json; readonly hash: Json } {

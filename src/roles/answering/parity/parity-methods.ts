@@ -7,7 +7,6 @@ import { environmentOf } from '#evm/environment.ts'
 import { deltaOfTouched } from '#evm/trace/touched-delta.ts'
 import { isActive } from '#chain/fork/rules.ts'
 import { toHex } from '#kernel/bytes.ts'
-import { EncodedResult } from '#rpc/answer.ts'
 import { type CallObject, callObject } from '#rpc/decode/call-object.ts'
 import { cannot, goKind } from '#rpc/decode/geth-hex.ts'
 import {
@@ -22,15 +21,15 @@ import {
 } from '#rpc/decode/params.ts'
 import { type TraceFilter, traceFilter } from '#rpc/decode/trace-filter.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
-import { type JsonBytes, ownJsonBytes } from '#rpc/encode/json-bytes.ts'
-import { failed } from '#rpc/errors.ts'
+import { JsonBytes } from '#rpc/encode/json-bytes.ts'
+import { CODE, failed } from '#rpc/errors.ts'
 import type { Handlers } from '#roles/answering/call/handler.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 import { createDeadline } from '#roles/answering/tracers/deadline.ts'
 import { endOfCall, numberOf, replayOf, stateAfter } from '#roles/answering/tracers/replayed-block.ts'
 import { traceTransactions } from '#roles/answering/tracers/trace-block.ts'
-import { createBudget } from '#roles/answering/tracers/tracer.ts'
-import { type AnswerContext, prunedHistory } from '#roles/answering/view/answer-context.ts'
+import { createBudget, type TraceOutput, writeTrace } from '#roles/answering/view/trace-output.ts'
+import { type AnswerContext, ForwardWanted, prunedHistory } from '#roles/answering/view/answer-context.ts'
 import { createPlacedTracer, createReplayTracer, type FlatTrace } from './parity-tracer.ts'
 
 const BLOCKS_MAX = answeringLimits.traceFilterBlocksMax.value
@@ -41,7 +40,7 @@ export function parityMethods() {
   const caller = createCallRunner()
   return {
     trace_block: (params, context) => {
-      const number = numberOf(context, ...readParams(params, required(blockPlace)))
+      const number = tracedNumber(context, ...readParams(params, required(blockPlace)))
       // Nothing happened in the genesis block.
       return number === 0 ? [] : tracesOf(context, number)
     },
@@ -62,23 +61,27 @@ export function parityMethods() {
       const [hash, types] = readParams(params, required(hash32), TYPES)
       const found = find(context, hash)
       if (found === undefined) throw failed('server', 'transaction not found')
-      return encoded((out) => replay(context, found.number, { types, index: found.index }, out))
+      return writeTrace(context, (output) =>
+        replay(context, found.number, { types, index: found.index }, output),
+      )
     },
     trace_replayBlockTransactions: (params, context) => {
       const [where, types] = readParams(params, required(blockPlace), TYPES)
-      const number = numberOf(context, where)
-      return number === 0 ? [] : encoded((out) => replay(context, number, { types }, out))
+      const number = tracedNumber(context, where)
+      return number === 0 ? [] : writeTrace(context, (output) => replay(context, number, { types }, output))
     },
     trace_call: (params, context) => {
       const [call, types, where] = readParams(params, required(callObject), TYPES, AT)
-      return encoded((out) => traceCalls(context, where, [[call, types]], out))
+      return writeTrace(context, (output) =>
+        traceCalls(context, where, [[call, types, (params as readonly unknown[])[0]]], output),
+      )
     },
     trace_callMany: (params, context) => {
       const [calls, where] = readParams(params, required(callsWithTypes), AT)
-      return encoded((out) => {
-        out.text('[')
-        traceCalls(context, where, calls, out)
-        out.text(']')
+      return writeTrace(context, (output) => {
+        output.out.text('[')
+        traceCalls(context, where, calls, output)
+        output.out.text(']')
       })
     },
   } satisfies Handlers
@@ -88,36 +91,58 @@ export function parityMethods() {
     context: AnswerContext,
     where: BlockPlace,
     calls: CallsWithTypes,
-    out: JsonBytes,
+    output: TraceOutput,
   ): void {
-    const { view: base, header, rules } = stateAfter(context, numberOf(context, where))
+    const {
+      view: base,
+      header,
+      rules,
+    } = stateAfter(
+      context,
+      tracedNumber(context, where),
+      calls.map(([, , call]) => ({ call })),
+    )
     const view = new StagedState(base)
     const { spec } = environmentOf(header, rules, 'call')
     const { gasMax } = context
     const { pace, start } = createDeadline(context)
     const at: CallContext = { view, header, rules, gasMax, pace }
-    const budget = createBudget()
     for (const [i, [call, types]] of calls.entries()) {
-      if (i > 0) out.text(',')
+      if (i > 0) output.out.text(',')
       const gas = call.gas === undefined || call.gas > gasMax ? gasMax : call.gas
       const touched: TouchedAccount[] = []
-      const tracer = createReplayTracer(types, { traced: { gas, spec }, budget, out }, { touched })
+      const tracer = createReplayTracer(types, { traced: { gas, spec }, ...output }, { touched })
       start()
       tracer.write(endOfCall(caller.call(call, { ...at, watcher: tracer.watcher }), context))
+      output.budget.ended()
       if (i < calls.length - 1) view.apply(deltaOfTouched(touched))
     }
   }
 }
 
-type CallsWithTypes = readonly (readonly [call: CallObject, types: readonly string[]])[]
+type CallsWithTypes = readonly (readonly [call: CallObject, types: readonly string[], written: unknown])[]
 
 function callsWithTypes(value: unknown, index: number): CallsWithTypes {
   if (!Array.isArray(value))
     throw cannot(goKind(value), { index, type: 'a list of calls with their trace types' })
   return value.map((pair: unknown) => {
     if (!Array.isArray(pair)) throw cannot(goKind(pair), { index, type: 'a call with its trace types' })
-    return [callObject(pair[0], index), strings(pair[1], index)]
+    return [callObject(pair[0], index), strings(pair[1], index), pair[0]]
   })
+}
+
+function tracedNumber(context: AnswerContext, where: BlockPlace): number {
+  try {
+    return numberOf(context, where)
+  } catch (thrown) {
+    throw thrown instanceof ForwardWanted && context.snapshot.hasHoles ? notTraced(context) : thrown
+  }
+}
+
+/** A client that knows these methods may have older blocks. geth does not know them, and no retry would help. */
+function notTraced({ snapshot, head }: Pick<AnswerContext, 'snapshot' | 'head'>): ForwardWanted {
+  const message = `not found in blocks ${snapshot.historyFrom + 1} to ${head.head.number}, which this replica can trace`
+  return new ForwardWanted({ error: { code: CODE.server, message } })
 }
 
 function find(
@@ -126,6 +151,7 @@ function find(
 ): { readonly number: number; readonly index: number } | undefined {
   const found = snapshot.transaction(hash)
   if (found !== undefined && found.number <= head.head.number) return found
+  if (snapshot.hasHoles) throw notTraced({ snapshot, head })
   if (snapshot.chainFrom > 0) throw prunedHistory({ snapshot })
   return undefined
 }
@@ -137,11 +163,14 @@ function tracesOf(context: AnswerContext, number: number, index?: number): FlatT
   const { transactions } = block.block
   const range = { first: index ?? 0, last: index ?? transactions.length - 1 }
   const around = (_: number, trace: () => void): void => trace()
-  ownJsonBytes((out) => {
-    const tracer = (parts: Parameters<typeof createPlacedTracer>[0]) =>
-      createPlacedTracer(parts, (more) => void traces.push(...more))
-    traceTransactions(context, block, { tracer, ...range, around }, out)
-  })
+  const tracer = (parts: Parameters<typeof createPlacedTracer>[0]) =>
+    createPlacedTracer(parts, (more) => void traces.push(...more))
+  traceTransactions(
+    context,
+    block,
+    { tracer, ...range, around },
+    { out: new JsonBytes(), budget: createBudget() },
+  )
   return index === undefined ? [...traces, ...rewardTraces(context, number)] : traces
 }
 
@@ -162,32 +191,36 @@ function replay(
   context: AnswerContext,
   number: number,
   { types, index }: { readonly types: readonly string[]; readonly index?: number },
-  out: JsonBytes,
+  output: TraceOutput,
 ): void {
   const block = replayOf(context, number)
   const { transactions } = block.block
   const first = index ?? 0
   const last = index ?? transactions.length - 1
   const around = (i: number, trace: () => void): void => {
-    if (i > first) out.text(',')
+    if (i > first) output.out.text(',')
     trace()
   }
-  if (index === undefined) out.text('[')
+  if (index === undefined) output.out.text('[')
   const tracer = (parts: Parameters<typeof createReplayTracer>[1]) => {
     const hash = parts.traced.place?.hash
     const more = index === undefined && hash !== undefined ? { transactionHash: toHex(hash) } : {}
     return createReplayTracer(types, parts, { more })
   }
-  traceTransactions(context, block, { tracer, first, last, around }, out)
-  if (index === undefined) out.text(']')
+  traceTransactions(context, block, { tracer, first, last, around }, output)
+  if (index === undefined) output.out.text(']')
 }
 
 function filtered(context: AnswerContext, filter: TraceFilter): Json {
-  const from = numberOf(context, filter.from)
-  const to = numberOf(context, filter.to)
+  const from = tracedNumber(context, filter.from)
+  const to = tracedNumber(context, filter.to)
   if (from > to) throw failed('invalidParams', 'invalid block range params')
   if (to - from >= BLOCKS_MAX)
     throw failed('invalidParams', `trace_filter reads at most ${BLOCKS_MAX} blocks: ask for a shorter range`)
+  // Goes on where state was last missing. Otherwise each witness would make all blocks before it run again.
+  const cold = context.supplied?.of
+  if (typeof cold === 'number' && filter.count === Number.MAX_SAFE_INTEGER)
+    for (let number = cold; number <= to; number++) tracesOf(context, number)
   const matches = matcher(filter)
   const found: FlatTrace[] = []
   const budget = createBudget()
@@ -214,8 +247,4 @@ function matcher({ fromAddresses, toAddresses, mode }: TraceFilter): (trace: Fla
     if (receivers.size === 0) return isFrom
     return mode === 'union' ? isFrom || isTo : isFrom && isTo
   }
-}
-
-function encoded(write: (out: JsonBytes) => void): EncodedResult {
-  return new EncodedResult(ownJsonBytes(write))
 }

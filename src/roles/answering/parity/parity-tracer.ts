@@ -21,7 +21,7 @@ export function createPlacedTracer(
   return { watcher: flat, write: (ended) => take(flat.traces(ended).map(withResult)) }
 }
 
-const TYPES: readonly string[] = ['trace', 'stateDiff']
+const TYPES: readonly string[] = ['trace', 'stateDiff', 'vmTrace']
 /** Memory of a touched account and of a slot, until they are written. */
 const ACCOUNT_BYTES = 1_600
 const SLOT_BYTES = 800
@@ -34,12 +34,24 @@ export function createReplayTracer(
 ): Tracer {
   const unknown = types.find((type) => !TYPES.includes(type))
   if (unknown !== undefined)
-    throw failed('invalidParams', `the trace type ${unknown} is not supported: use trace or stateDiff`)
+    throw failed(
+      'invalidParams',
+      `the trace type ${unknown} is not supported: use trace, stateDiff or vmTrace`,
+    )
   const flat = watchFlatFrames({ convertParityErrors: true }, traced, budget)
   const accounts = touched ?? []
   const hasDiff = types.includes('stateDiff')
+  const hasOperations = types.includes('vmTrace')
+  // The core makes this text while it runs, so it comes first.
+  out.text(hasOperations ? '{"vmTrace":' : '{"vmTrace":null')
   return {
     watcher: {
+      ...(hasOperations && {
+        operations(piece) {
+          out.raw(piece)
+          budget.wrote(piece.length)
+        },
+      }),
       ...(types.includes('trace') && { frames: flat.frames }),
       ...((hasDiff || touched !== undefined) && {
         touched: {
@@ -62,9 +74,8 @@ export function createReplayTracer(
         stateDiff: hasDiff ? stateDiff(accounts) : null,
         trace: traces,
         ...more,
-        vmTrace: null,
       }
-      out.text(JSON.stringify(result))
+      out.text(',').text(JSON.stringify(result).slice(1))
     },
   }
 }

@@ -7,7 +7,7 @@ import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { bigintTo, fromHex } from '#kernel/bytes.ts'
 import { SPEC } from '#core/evm-values.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
-import { createBudget } from '#roles/answering/tracers/tracer.ts'
+import { createBudget } from '#roles/answering/view/trace-output.ts'
 import { createReplayTracer } from './parity-tracer.ts'
 import { stateDiff } from './state-diff.ts'
 

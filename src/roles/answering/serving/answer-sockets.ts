@@ -59,7 +59,7 @@ export function createAnswerSockets(
   }
   const events = createChainEvents({ ask, clock, log, metrics }, scope)
   return {
-    parts: { answer, events, gate, random, log, metrics },
+    parts: { answer, events, gate, clock, random, log, metrics },
     moved(store, moves) {
       for (const move of moves) events.learn(move)
       const snapshot = store.snapshot()

@@ -14,6 +14,7 @@ import type { MemoryGuard } from '#ports/memory-guard.ts'
 import type { Meter } from '#ports/meter/meter.ts'
 import type { Random } from '#ports/random.ts'
 import type { Scope } from '#ports/scope.ts'
+import type { Spools } from '#ports/storage/spools.ts'
 import type { Tracer } from '#ports/trace/tracer.ts'
 import type { Transport } from '#ports/net/transport.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -62,6 +63,8 @@ export interface ServingParts {
   readonly missed?: AnswererParts['missed']
   /** Answers members that take state from this replica; undefined where it has no copier. */
   readonly giveState?: LinkPortParts['state']
+  /** Where compute threads leave long traces. */
+  readonly spools?: Spools
   readonly board: Board
   readonly applier: Mailbox<AnswererAsks, ApplierNews>
   readonly transport: Transport
@@ -179,7 +182,7 @@ export async function startServing(
       once.add(wake)
       return () => once.delete(wake)
     },
-    aside: parts.compute && createAside(parts.compute),
+    aside: parts.compute && createAside(parts.compute, parts.spools),
     isShort,
   })
   const gate = createGate(options, { isShort, refused: (reason) => refused.add(1, { reason }) })

@@ -3,7 +3,8 @@ import { SPEC } from '#core/evm-values.ts'
 import type { EvmLog } from '#core/evm-values.ts'
 import { type EnteredFrame, FRAME_OPCODE, type LeftFrame, type RunWatcher } from '#core/run-watcher.ts'
 import { haltText } from '#evm/text/halt-text.ts'
-import type { Budget, Traced } from './tracer.ts'
+import type { Budget } from '#roles/answering/view/trace-output.ts'
+import type { Traced } from './tracer.ts'
 
 export const REVERTED = 'execution reverted'
 

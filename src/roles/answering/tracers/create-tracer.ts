@@ -60,8 +60,17 @@ export function refuseJavaScript({ tracer, tracerConfig }: TraceConfig): void {
       refuseJavaScript({ tracer: name, tracerConfig: own as unknown })
 }
 
+/** Further tracers that geth knows by name. */
+const OF_GETH_ALONE =
+  /^(unigram|bigram|trigram|evmdis|opcount|erc7562|keccak256Preimage)Tracer$|TracerLegacy$/
+
 function refuseOthers(name: string): void {
   if (Object.hasOwn(TRACERS, name)) return
+  // A mistyped or empty name is no script. geth's messages for these come from its JavaScript engine.
+  if (/^[a-z]\w{0,63}$/i.test(name) && !OF_GETH_ALONE.test(name))
+    throw failed('server', `ReferenceError: ${name} is not defined at <eval>:1:2(0)`)
+  if (name === '')
+    throw failed('server', 'SyntaxError: SyntaxError: (anonymous): Line 1:3 Unexpected token )')
   const known = Object.keys(TRACERS).join(', ')
   throw failed('server', `tracers in JavaScript are not supported: use one of ${known}, or none`)
 }

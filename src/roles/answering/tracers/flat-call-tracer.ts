@@ -5,7 +5,8 @@ import { toHex } from '#kernel/bytes.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { type Frame, isCreation, REVERTED, watchFrames } from './call-frames.ts'
 import { nameOf } from './frame-names.ts'
-import type { Budget, Ended, Traced, Tracer, TracerParts } from './tracer.ts'
+import type { Budget } from '#roles/answering/view/trace-output.ts'
+import type { Ended, Traced, Tracer, TracerParts } from './tracer.ts'
 
 export interface FlatCallTracerConfig {
   readonly convertParityErrors?: boolean

@@ -1,8 +1,14 @@
 /** The blocks and states that traces begin with, in geth's words where there are none (eth/tracers/api.go). */
+import { blockFromRlp, type SenderlessBlock } from '#chain/block/block-rlp.ts'
+import { decodeRlp } from '#chain/codec/rlp.ts'
+import { headerDifference } from '#chain/header/header-rules.ts'
+import { recoverSender } from '#chain/transaction/sender.ts'
 import type { CallOutcome } from '#evm/call/call.ts'
 import { type Replay, stateBeforeTransaction } from '#evm/trace/block-session.ts'
+import { Fault } from '#kernel/fault.ts'
 import type { BlockPlace } from '#rpc/decode/params.ts'
 import { failed } from '#rpc/errors.ts'
+import { stateOfBlock, stateOfCalls, type WrittenCall } from '#roles/answering/supply/traced-state.ts'
 import {
   type AnswerContext,
   findNumber,
@@ -25,17 +31,62 @@ export function numberOf(context: AnswerContext, where: BlockPlace): number {
   throw failed('server', `block ${name} not found`)
 }
 
-export function stateAfter(context: AnswerContext, number: number): StatePlace {
-  return stateAt(context, { kind: 'number', number })
+/** The state after a block, for these calls. */
+export function stateAfter(
+  context: AnswerContext,
+  number: number,
+  calls: readonly WrittenCall[],
+): StatePlace {
+  const place = stateAt(context, { kind: 'number', number })
+  return { ...place, view: stateOfCalls(context, number, calls) ?? place.view }
 }
 
 /** The block, its rules and the state of its parent. */
 export function replayOf(context: AnswerContext, number: number): Omit<Replay, 'pace'> {
   if (number === 0) throw failed('server', 'genesis is not traceable')
-  const { view } = stateAfter(context, number - 1)
-  const block = context.snapshot.block(number)
+  const parent = { kind: 'number', number: number - 1 } as const
+  const { snapshot, config } = context
+  // Of the block that a store with holes began at, it has the state and no body.
+  const isFirst =
+    snapshot.hasHoles && parent.number === snapshot.headersFrom && parent.number >= snapshot.historyFrom
+  const view = isFirst ? snapshot.stateAt(parent.number) : stateAt(context, parent).view
+  const block = snapshot.block(number)
   if (block === undefined) throw prunedHistory(context)
-  return { block, view, rules: context.config.rulesAt(number, block.header.timestamp) }
+  const replay = { block, view, rules: config.rulesAt(number, block.header.timestamp) }
+  return { ...replay, view: stateOfBlock(context, replay) }
+}
+
+/** The same of a block that a user has sent. Its header must fit its parent, because it sets the prices and the gas. */
+export function replayOfRlp(context: AnswerContext, rlp: Uint8Array): Omit<Replay, 'pace'> {
+  const { header, transactions } = decodedBlock(rlp)
+  if (header.number === 0) throw failed('server', 'genesis is not traceable')
+  const number = numberOf(context, { kind: 'hash', hash: header.parentHash, requireCanonical: false })
+  const { view, header: parent } = stateAfter(context, number, [])
+  const rules = context.config.rulesAt(header.number, header.timestamp)
+  const wrong = headerDifference(header, parent, rules)
+  if (wrong !== undefined)
+    throw failed(
+      'server',
+      `invalid header: ${wrong.field} is ${wrong.expected}, and must be ${wrong.computed}`,
+    )
+  const senders = transactions.map((transaction) => {
+    context.pace()
+    const sender = recoverSender(transaction, rules.fork)
+    if (sender === undefined) throw failed('server', 'tracing failed: invalid transaction v, r, s values')
+    return sender
+  })
+  return { block: { header, transactions, senders }, view, rules }
+}
+
+function decodedBlock(rlp: Uint8Array): SenderlessBlock {
+  try {
+    const item = decodeRlp(rlp)
+    if (!(item instanceof Uint8Array)) return blockFromRlp(item)
+  } catch (thrown) {
+    if (!(thrown instanceof Fault)) throw thrown
+    throw failed('server', `could not decode block: ${thrown.message}`)
+  }
+  throw failed('server', 'could not decode block: rlp: expected input list for types.extblock')
 }
 
 /** The state that transaction `index` of a block met, for a call in that block. */

@@ -14,8 +14,8 @@ export function createStructLogger(options: StepOptions, { budget, out }: Tracer
         hasReturnData: options.enableReturnData === true,
         textBytesMax: options.limit ?? 0,
         text(piece) {
-          budget.take(piece.length)
           out.raw(piece)
+          budget.wrote(piece.length)
         },
       },
     },

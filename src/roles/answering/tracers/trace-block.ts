@@ -4,11 +4,11 @@ import type { EvmOutcome } from '#core/evm-values.ts'
 import type { RunWatcher } from '#core/run-watcher.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { type Replay, replayBlock } from '#evm/trace/block-session.ts'
-import type { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import { type AnswerContext, missingState } from '#roles/answering/view/answer-context.ts'
 import { createDeadline } from './deadline.ts'
-import { createBudget, type Ended, type Tracer, type TracerParts } from './tracer.ts'
+import type { TraceOutput } from '#roles/answering/view/trace-output.ts'
+import type { Ended, Tracer, TracerParts } from './tracer.ts'
 
 export interface TracedRange {
   /** Makes the tracer of each transaction. */
@@ -18,8 +18,6 @@ export interface TracedRange {
   /** Transactions `first` to `last`; those before them run unwatched. */
   readonly first: number
   readonly last: number
-  /** The length of `out` from which on no further transaction is begun. */
-  readonly bytesMax?: number
   /** Writes what stands around the trace of a transaction. */
   readonly around: (index: number, trace: () => void) => void
 }
@@ -29,19 +27,17 @@ export type TraceContext = Pick<AnswerContext, 'nowMs' | 'pace'> & {
   readonly snapshot: Pick<AnswerContext['snapshot'], 'hasHoles'>
 }
 
-/** @returns the transaction to go on with, where the output is full */
 export function traceTransactions(
   context: TraceContext,
   replay: Omit<Replay, 'pace'>,
-  { tracer: create, timeout, first, last, bytesMax = Number.POSITIVE_INFINITY, around }: TracedRange,
-  out: JsonBytes,
-): number | undefined {
+  { tracer: create, timeout, first, last, around }: TracedRange,
+  { out, budget }: TraceOutput,
+): void {
   const { block, rules } = replay
   const { header, transactions } = block
   const { spec } = environmentOf(header, rules, 'transaction')
-  const budget = createBudget()
   const { pace, start } = createDeadline(context)
-  const ended = replayBlock({ ...replay, pace }, (next) => {
+  const failure = replayBlock({ ...replay, pace }, (next) => {
     let logsBefore = 0
     const run = (watcher?: RunWatcher): Ended => {
       pace()
@@ -51,7 +47,6 @@ export function traceTransactions(
     }
     for (let i = 0; i <= last; i++) {
       if (i < first) run()
-      else if (out.length >= bytesMax) return { next: i }
       else
         around(i, () => {
           const { hash, gasLimit: gas } = transactions[i] as Transaction
@@ -59,12 +54,12 @@ export function traceTransactions(
           const tracer = create({ traced, budget, out })
           start(timeout)
           tracer.write(run(tracer.watcher))
+          budget.ended()
         })
     }
-    return { next: undefined }
+    return undefined
   })
-  if ('reason' in ended) throw missingState(context)
-  return ended.next
+  if (failure !== undefined) throw missingState(context)
 }
 
 function endOf(outcome: EvmOutcome, context: TraceContext): Ended {

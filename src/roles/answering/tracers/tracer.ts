@@ -6,9 +6,7 @@
 import type { Header } from '#chain/header/header.ts'
 import type { Spec } from '#core/evm-values.ts'
 import type { RunWatcher } from '#core/run-watcher.ts'
-import type { JsonBytes } from '#rpc/encode/json-bytes.ts'
-import { failed } from '#rpc/errors.ts'
-import { answeringLimits } from '#roles/answering/limits.ts'
+import type { TraceOutput } from '#roles/answering/view/trace-output.ts'
 
 /** The transaction that is traced, and its place. A call has no place. */
 export interface Traced {
@@ -37,30 +35,6 @@ export interface Tracer {
   write(ended: Ended): void
 }
 
-export interface TracerParts {
+export interface TracerParts extends TraceOutput {
   readonly traced: Traced
-  readonly budget: Budget
-  readonly out: JsonBytes
-}
-
-const BYTES_MAX = answeringLimits.traceBytesMax.value
-
-/** What a trace takes so far: bytes of JSON, or of memory where it holds more until it is written. */
-export interface Budget {
-  /** @throws RpcFailure over {@link answeringLimits.traceBytesMax} */
-  take(bytes: number): void
-}
-
-export function createBudget(bytesMax = BYTES_MAX): Budget {
-  let taken = 0
-  return {
-    take(bytes) {
-      taken += bytes
-      if (taken <= bytesMax) return
-      throw failed(
-        'tooLarge',
-        `the trace takes more than ${bytesMax} bytes: trace a single transaction, or leave out memory, stack or subcalls`,
-      )
-    },
-  }
 }

@@ -12,12 +12,14 @@ import { equalBytes, fromHex } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Pace } from '#kernel/pace.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
+import type { Spools } from '#ports/storage/spools.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import { CODE, failed, type RpcError } from '#rpc/errors.ts'
 import type { BlockPlace, Tag } from '#rpc/decode/params.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import type { ColdKeys } from '#roles/answering/cold/cold-keys.ts'
 import { ColdView } from '#roles/answering/cold/cold-view.ts'
+import type { Need, Supplied } from '#roles/answering/cold/need.ts'
 import { type Branch, branchTo } from './beside.ts'
 import type { ResultCache } from './result-cache.ts'
 import type { Paging } from './result-page.ts'
@@ -30,10 +32,13 @@ export type Otherwise = { readonly result: Json } | { readonly error: RpcError }
 export class ForwardWanted extends Error {
   override name = 'ForwardWanted'
   readonly otherwise: Otherwise
+  /** If this is met, the call can run again here. */
+  readonly need: Need | undefined
 
-  constructor(otherwise: Otherwise) {
+  constructor(otherwise: Otherwise, need?: Need) {
     super('a master may know')
     this.otherwise = otherwise
+    this.need = need
   }
 }
 
@@ -137,6 +142,10 @@ export interface AnswerContext {
   readonly config: ChainConfig
   /** Told of state that this replica does not have yet, where the replica fetches it. */
   readonly missed?: ((cold: ColdKeys) => void) | undefined
+  /** Present where a trace may wait for missing state. */
+  readonly supplied?: Supplied | undefined
+  /** Present where a long trace may go into a file. */
+  readonly spools?: Spools | undefined
   readonly cache: ResultCache
   /** Gas and time of one call. */
   readonly gasMax: bigint
@@ -184,10 +193,10 @@ function stored(context: AnswerContext, number: number): number {
 }
 
 function inBranch(context: AnswerContext, { snapshot, head }: Branch): AnswerContext {
-  const { config, cache, gasMax, timeMaxMs, nowMs, pace, announcedNumber, missed } = context
+  const { config, cache, gasMax, timeMaxMs, nowMs, pace, announcedNumber, missed, supplied } = context
   return {
     ...{ snapshot, head: { ...context.head, head }, announcedNumber },
-    ...{ config, cache, gasMax, timeMaxMs, nowMs, pace, missed },
+    ...{ config, cache, gasMax, timeMaxMs, nowMs, pace, missed, supplied },
   }
 }
 
@@ -228,7 +237,7 @@ export function earliestNumber({ hasHoles, chainFrom }: Snapshot): number {
   return hasHoles ? 0 : chainFrom
 }
 
-export function headerAt({ snapshot }: AnswerContext, number: number): Header {
+export function headerAt({ snapshot }: Pick<AnswerContext, 'snapshot'>, number: number): Header {
   const header = snapshot.header(number)
   assert(header !== undefined, 'every block from the base to the head has its header')
   return header
@@ -256,16 +265,20 @@ export function viewAt(context: AnswerContext, place: BlockPlace): StateView {
 function viewOf(context: AnswerContext, number: number): StateView {
   const view = context.snapshot.stateAt(number)
   const { missed } = context
-  if (!context.snapshot.hasHoles || missed === undefined) return view
-  const place = coldPlace(context)
-  // anvil's block 0 names the root of an empty state, which proves nothing.
-  return equalBytes(place.stateRoot, EMPTY_ROOT) ? view : new ColdView(view, place, missed)
+  const place = missed && coldPlace(context)
+  return place === undefined || missed === undefined ? view : new ColdView(view, place, missed)
 }
 
-/** What is missing at an old block has not changed since then. Clients still know its value at the head, and forget old states. */
-function coldPlace(context: AnswerContext): Omit<ColdKeys, 'keys'> {
+/**
+ * Where missing state is fetched; undefined where none can be. What is missing at an old block has not changed since then. Clients still
+ * know its value at the head, and forget old states.
+ */
+export function coldPlace(context: AnswerContext): Omit<ColdKeys, 'keys'> | undefined {
   const { snapshot, head } = context
+  if (!snapshot.hasHoles) return undefined
   const { hash: block, stateRoot } = headerAt(context, head.head.number)
+  // anvil's block 0 names the root of an empty state, which proves nothing.
+  if (equalBytes(stateRoot, EMPTY_ROOT)) return undefined
   return { first: headerAt(context, snapshot.headersFrom).hash, block, stateRoot }
 }
 
@@ -281,7 +294,11 @@ function stateNumber(context: AnswerContext, place: BlockPlace): number {
   if (number < snapshot.historyFrom) {
     if (place.kind === 'tag' && place.tag !== 'earliest') throw new MarkGone(number)
     const range = `${snapshot.historyFrom} to ${head.head.number}`
-    const message = `historical state of block ${number} is not available: this replica holds the state of blocks ${range}`
+    const why =
+      snapshot.historyFrom > head.head.number
+        ? 'its branch begins below the horizon'
+        : `this replica holds the state of blocks ${range}`
+    const message = `historical state of block ${number} is not available: ${why}`
     throw new ForwardWanted({ error: { code: -32000, message } })
   }
   return number

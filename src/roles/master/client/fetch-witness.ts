@@ -1,8 +1,6 @@
 /** Witnesses of blocks from `debug_executionWitness`. They are only decoded here: a witness proves itself to the executor. */
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import type { Witness } from '#chain/block/witness.ts'
-import { jsonBytes, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
-import { headerFromJson } from '#chain/header/header-json.ts'
+import { type Witness, witnessFromJson } from '#chain/block/witness.ts'
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import { CODE } from '#rpc/errors.ts'
 import type { RpcError } from './calls.ts'
@@ -24,19 +22,5 @@ export async function fetchWitness(client: ExecutionClient, hash: BlockHash): Pr
     if (!(cause instanceof Fault)) throw cause
     const message = `the execution client's witness of block ${hash} cannot be decoded: ${messageOf(cause)}`
     throw new Fault('master/client-garbled', message, { block: hash }, { cause })
-  }
-}
-
-/** @throws Fault chain/malformed, chain/header-mismatch */
-function witnessFromJson(value: unknown): Witness {
-  const json = jsonObject(value, 'a witness')
-  const list = (name: string): readonly unknown[] => jsonList(json[name], name)
-  return {
-    state: list('state').map((node) => jsonBytes(node, 'state')),
-    codes: list('codes').map((code) => jsonBytes(code, 'codes')),
-    // geth gives objects, other clients RLP.
-    headers: list('headers').map((header) =>
-      typeof header === 'string' ? jsonBytes(header, 'headers') : headerFromJson(header).rlp,
-    ),
   }
 }

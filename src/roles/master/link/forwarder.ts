@@ -18,6 +18,8 @@ import type { MasterMetrics } from '#roles/master/metrics.ts'
 
 const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
 const CALLS_MAX = masterLimits.forwardRequestsMax.value
+/** Replicas need these to trace blocks. Gateways do not pass them on for users. */
+const FOR_REPLICAS = ['debug_executionWitness', 'eth_capabilities']
 
 interface Call {
   readonly method?: unknown
@@ -37,7 +39,8 @@ export function createForwarder(parts: {
     if (call === undefined) return failure({ code: -32600, message: 'invalid request' })
     const { method, params, at } = call
     if (typeof method !== 'string') return failure({ code: -32600, message: 'invalid request' })
-    if (methodOf(method)?.forwarded !== true) return failure(methodNotFound(method))
+    if (methodOf(method)?.forwarded !== true && !FOR_REPLICAS.includes(method))
+      return failure(methodNotFound(method))
     const list = params ?? []
     // In geth's words: other clients refuse it in words of their own.
     if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })

@@ -65,29 +65,39 @@ function writeMatching(
   { from, to }: Range,
   reading: Reading,
 ): LogCursor | undefined {
-  const { snapshot, pace } = reading.context
-  const search = new LogSearch(filter, pace)
-  const begin = Math.max(from, reading.written?.number ?? 0)
-  const indexedTo = search.isOfAll() ? begin - 1 : Math.min(to, snapshot.indexed)
   const found = createFound(out, filter, { ...reading, isOneBlock: from === to })
-  const goesOn = (): boolean => {
-    const over = found.over()
-    if (over !== undefined) throw tooMany(over, { from, to }, found.reached())
-    pace()
-    return !found.isFull()
-  }
   if (!found.isLaterPage) out.text('[')
-  for (const [first, last] of epochsOf(begin, indexedTo)) {
-    snapshot.indexedLogs(search, { from: first, to: last }, found.take)
-    if (!goesOn()) return found.next()
-  }
-  for (let number = Math.max(begin, indexedTo + 1); number <= to; number++) {
-    if (search.isOfAll() || mayMatch(filter, headerAt(reading.context, number).logsBloom))
-      snapshot.logs(number, (log) => found.take(number, log))
-    if (!goesOn()) return found.next()
-  }
+  const begin = Math.max(from, reading.written?.number ?? 0)
+  visitCandidates(filter, { from: begin, to }, reading.context, found.take)
+  const over = found.over()
+  if (over !== undefined) throw tooMany(over, { from, to }, found.reached())
   if (found.next() === undefined) out.text(']')
   return found.next()
+}
+
+/** Visits the logs that may match, in order, until `visit` returns false. @returns true where it never did */
+export function visitCandidates(
+  filter: LogFilter,
+  { from, to }: Range,
+  { snapshot, pace }: Pick<AnswerContext, 'snapshot' | 'pace'>,
+  visit: (number: number, log: StoredLog) => boolean,
+): boolean {
+  const search = new LogSearch(filter, pace)
+  const indexedTo = search.isOfAll() ? from - 1 : Math.min(to, snapshot.indexed)
+  let goesOn = true
+  const take = (number: number, log: StoredLog): boolean => (goesOn = visit(number, log))
+  for (const [first, last] of epochsOf(from, indexedTo)) {
+    snapshot.indexedLogs(search, { from: first, to: last }, take)
+    if (!goesOn) return false
+    pace()
+  }
+  for (let number = Math.max(from, indexedTo + 1); number <= to; number++) {
+    if (search.isOfAll() || mayMatch(filter, headerAt({ snapshot }, number).logsBloom))
+      snapshot.logs(number, (log) => take(number, log))
+    if (!goesOn) return false
+    pace()
+  }
+  return true
 }
 
 interface Range {
@@ -180,8 +190,6 @@ function createFound(
   return {
     isLaterPage,
     next: () => next,
-    /** A later page ends where it is full; the first one goes on counting. */
-    isFull: () => !isCounted && next !== undefined,
     /** The limit that is exceeded. */
     over(): string | undefined {
       if (isOneBlock) return undefined

@@ -1,0 +1,22 @@
+/** The folder `spool` of a replica: long traces on their way from compute threads to answer threads. */
+import { rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { createSpools } from '#platform/disk/spools.ts'
+import type { Spools } from '#ports/storage/spools.ts'
+import { answeringLimits } from '#roles/answering/limits.ts'
+import type { ReplicaOptions } from '#roles/answering/options.ts'
+
+const FOLDER = 'spool'
+
+export function traceSpools({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): Spools {
+  return createSpools(join(dataPath, FOLDER), {
+    bytesMax: answeringLimits.spoolsBytesMax.value,
+    freeBytesMin: answeringLimits.spoolFreeBytesMin.value,
+    ageMaxMs: answeringLimits.spoolTimeMaxMs.value,
+  })
+}
+
+/** Before the threads start: drops the files of an earlier process. */
+export function emptyTraceSpools({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): void {
+  rmSync(join(dataPath, FOLDER), { recursive: true, force: true })
+}
