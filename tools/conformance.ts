@@ -1,18 +1,19 @@
 /**
  * `npm run conformance -- --suite DIR [--url URL]`: replays recorded JSON-RPC exchanges against a node, and
  * prints a line for each file whose answers differ (docs/conformance.md). Without --url it starts a cluster
- * that follows the suite's chain.
+ * that follows a geth with the suite's chain, or that imports the chain where there is no geth.
  *   --traces DIR   geth's vectors of tracers instead, run in this process
  *   --schema DIR   the OpenRPC description, for files that only check the shape (default: execution-apis-schema beside the suite)
  *   --chain DIR    chain.rlp and genesis.json for that cluster (default: the suite's own, else those in ../shared/conformance)
  *   --only TEXT    only files whose path contains it
- * `npm run conformance -- --streams DIR` plays recorded subscriptions to a gateway that follows a geth.
+ * `npm run conformance -- --streams DIR` plays recorded scenarios to a gateway that follows a geth.
  *   --subject WHO  gateway, replica or geth
  */
 import { existsSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import { SHARED } from '#test/support/needs.ts'
-import { startSuiteCluster } from './conformance/cluster.ts'
+import { methodOf } from '#rpc/method-table.ts'
+import { needs, SHARED } from '#test/support/needs.ts'
+import { startSuiteCluster, startSuiteClusterOnGeth } from './conformance/cluster.ts'
 import { httpEndpoint } from './conformance/http-endpoint.ts'
 import { readResultSchemas } from './conformance/result-schemas.ts'
 import { type Counts, runSuite, type Verdict } from './conformance/run.ts'
@@ -49,12 +50,22 @@ const files = suiteFiles(suite).filter((file) => file.includes(values.only))
 if (files.length === 0) refuse('conformance', `--suite: no .io file in ${suite}`)
 
 const schemas = readResultSchemas(schemaFolder())
-const cluster = values.url === undefined ? await startSuiteCluster(chainFolder()) : undefined
+const noGeth = needs('geth').skip
+const start = noGeth === undefined ? startSuiteClusterOnGeth : startSuiteCluster
+const cluster = values.url === undefined ? await start(chainFolder()) : undefined
 try {
   const endpoint = httpEndpoint(values.url ?? cluster?.url ?? '')
-  report(await runSuite({ dir: suite, files }, { endpoint, schemas }, tell))
+  report(
+    await runSuite({ dir: suite, files }, { endpoint, schemas, whySkipped: cluster && whySkipped }, tell),
+  )
 } finally {
   await cluster?.stop()
+}
+
+function whySkipped(method: string): string | undefined {
+  if (method.startsWith('testing_')) return 'Drover builds no blocks, and lets no user build one on a client'
+  const needsClient = methodOf(method)?.where === 'master'
+  return needsClient && noGeth !== undefined ? `it needs an execution client, and ${noGeth}` : undefined
 }
 
 function judgeTraces(dir: string): void {
@@ -87,6 +98,8 @@ function chainFolder(): string {
 
 async function playStreams(dir: string): Promise<void> {
   const subject = wordFlag(values, 'subject', SUBJECTS) ?? 'gateway'
+  const { skip } = needs('geth')
+  if (skip !== undefined) refuse('conformance', `--streams: ${skip}`)
   const files = scenarioFiles(dir).filter((file) => file.includes(values.only))
   if (files.length === 0) refuse('conformance', `--streams: no scenario in ${dir}`)
   const counts = { passed: 0, failed: 0, skipped: 0 }

@@ -3,6 +3,7 @@
  * Drover at the same block, after a list of odd envelopes. It prints every difference in results, error codes, messages and data, with a
  * command that repeats the request (docs/conformance.md).
  *   --blocks N          length of the generated chain
+ *   --moves N           changes of head under subscriptions and filters; default: one for 1,000 requests
  *   --fork FORK         osaka or amsterdam
  *   --young             the chain was never told what is safe or final
  *   --suite DIR         uses the chain of a conformance suite instead, which covers all forks
@@ -22,6 +23,8 @@
 import { once } from 'node:events'
 import { resolve } from 'node:path'
 import { result } from '#test/support/json-rpc.ts'
+import { compareParity, compareStorage, type Judged } from './differential/beyond/derived.ts'
+import { compareEvents } from './differential/beyond/events.ts'
 import { type JudgedCluster, obituaries, startJudgedCluster, startJudgedSuite } from './differential/chain.ts'
 import { compareEnvelopes } from './differential/envelopes.ts'
 import { readFacts } from './differential/facts.ts'
@@ -35,6 +38,7 @@ const values = readFlags('differential', {
   from: { type: 'string', default: '0' },
   only: { type: 'string', default: '' },
   blocks: { type: 'string', default: '60' },
+  moves: { type: 'string' },
   fork: { type: 'string', default: 'osaka' },
   suite: { type: 'string' },
   url: { type: 'string' },
@@ -55,6 +59,9 @@ const values = readFlags('differential', {
 const requests = wholeFlag(values, 'requests', 2_000)
 const from = wholeFlag(values, 'from', 0, 0)
 const blocks = wholeFlag(values, 'blocks', 60)
+/** What geth lacks, and events, need a chain of this command's own. They are left out where requests are repeated. */
+const isWhole = values.suite === undefined && values.url === undefined && values.only === '' && from === 0
+const moves = wholeFlag(values, 'moves', isWhole ? Math.ceil(requests / 1_000) : 0, 0)
 
 if (values.living) {
   const subject = wordFlag(values, 'subject', SUBJECTS) ?? 'attached'
@@ -94,6 +101,7 @@ try {
   )
   if (envelopes > 0) console.log(`${envelopes} envelopes differ`)
   process.exitCode = different + envelopes > 0 ? 1 : 0
+  if (isWhole) await compareDerived(cluster)
   if (values.keep) {
     console.log(JSON.stringify(cluster.urls))
     await once(process, 'SIGINT')
@@ -102,6 +110,28 @@ try {
   throw new Error(`the run did not end\n${obituaries(cluster.processes)}`, { cause: thrown })
 } finally {
   await cluster.stop()
+}
+if (moves > 0) {
+  const judged = await compareEvents(values.seed, moves)
+  tell([judged], `about subscriptions and filters, ${judged.events} events of ${moves} changes of head`)
+}
+
+/** At the newest blocks: one for 500 requests. */
+async function compareDerived({ urls, facts }: JudgedCluster): Promise<void> {
+  const pair = { geth: urls.geth, ours: urls.gateway }
+  const all: Judged[] = []
+  for (const [number, hash] of [...facts.blocks.entries()].slice(1).slice(-Math.ceil(requests / 500)))
+    all.push(await compareParity(pair, number), await compareStorage(pair, number, hash))
+  tell(all, 'of trace_… and drover_getStorageRange')
+}
+
+function tell(all: readonly Judged[], what: string): void {
+  const differences = all.flatMap((each) => each.differences)
+  for (const line of differences) console.log(`${line}\n`)
+  console.log(
+    `${all.reduce((sum, { asked }) => sum + asked, 0)} requests ${what}, ${differences.length} differences`,
+  )
+  if (differences.length > 0) process.exitCode = 1
 }
 
 async function judged(): Promise<JudgedCluster> {

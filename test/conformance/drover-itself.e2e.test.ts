@@ -1,32 +1,32 @@
-/**
- * `npm run conformance` without a URL: it imports the suite's chain, and a replica passes every file that it
- * can answer.
- */
+/** `npm run conformance` without a URL starts a cluster on the suite's chain, with a geth or without one. */
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import test from 'node:test'
 import { needs } from '#test/support/needs.ts'
-import { suiteFiles } from '#tools/conformance/suite.ts'
 import { SUITE } from './suite-answerer.ts'
 
-/** They need an execution client, which this cluster does not have. */
-const LATER = ['eth_sendRawTransaction', 'testing_', 'txpool_']
+function run(env: NodeJS.ProcessEnv, ...more: readonly string[]): string {
+  const words = ['tools/conformance.ts', '--suite', SUITE, ...more]
+  const { stdout, stderr } = spawnSync(process.execPath, words, {
+    encoding: 'utf8',
+    env: { ...process.env, ...env },
+  })
+  return stdout || stderr
+}
 
-test('a cluster that follows the suite’s chain passes all files about blocks, state, calls and fees', {
+test('a cluster that follows a geth passes all files but those that build blocks', {
+  ...needs('shared', 'geth'),
+  timeout: 400_000,
+}, () => {
+  assert.match(run({}), /^(skipped testing_.*\n)+\d{3} passed, 0 failed, \d skipped\n$/)
+})
+
+test('without a geth, the files that need one are skipped by name', {
   ...needs('shared'),
   timeout: 400_000,
 }, () => {
-  const { stdout, stderr } = spawnSync(process.execPath, ['tools/conformance.ts', '--suite', SUITE], {
-    encoding: 'utf8',
-  })
-  const failed = [...stdout.matchAll(/^failed (\S+): (.*)$/gm)]
-  const unexpected = failed.filter(([, file]) => !LATER.some((method) => file?.startsWith(method)))
-  assert.deepEqual(
-    unexpected.map(([line]) => line),
-    [],
+  assert.match(
+    run({ GETH: 'nowhere', DROVER_TEST_REQUIRE: '' }),
+    /^(skipped (eth_sendRawTransaction|testing_|txpool_).*\n)+\d{3} passed, 0 failed, \d+ skipped\n$/,
   )
-  const files = suiteFiles(SUITE)
-  const later = files.filter((file) => LATER.some((method) => file.startsWith(method)))
-  assert.match(stdout, / passed, \d+ failed, 0 skipped\n$/, stderr)
-  assert.ok(failed.length <= later.length && later.length < files.length)
 })

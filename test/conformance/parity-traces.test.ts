@@ -4,6 +4,7 @@ import test, { before } from 'node:test'
 import { fromUtf8, joinParts, utf8 } from '#kernel/bytes.ts'
 import type { Answerer } from '#roles/answering/answer/answerer.ts'
 import { needs } from '#test/support/needs.ts'
+import { expectedVmTrace, type StructLog, type VmTrace } from '#tools/differential/beyond/vm-trace.ts'
 import { suiteAnswerer } from './suite-answerer.ts'
 
 type Json = Readonly<Record<string, unknown>>
@@ -15,6 +16,7 @@ interface Change {
 interface Replayed {
   readonly transactionHash: string
   readonly output: string
+  readonly vmTrace: VmTrace
   readonly trace: readonly Json[]
   readonly stateDiff: Readonly<Record<string, { readonly balance: Change | '=' }>>
 }
@@ -102,4 +104,18 @@ test('calls that are traced together see what those before them did', needed, as
   assert.equal(first?.trace.length, 1)
   assert.deepEqual(second?.stateDiff[from]?.balance, { '*': { from: '0x5', to: '0x2' } })
   assert.deepEqual(second?.stateDiff[to]?.balance, { '+': '0x3' })
+})
+
+test('the vmTrace of each transaction follows from its struct logs, under all forks', needed, async () => {
+  let steps = 0
+  for (let number = 3; number <= HEAD; number += 3) {
+    const replayed = await ask('trace_replayBlockTransactions', quantity(number), ['vmTrace', 'trace'])
+    for (const { transactionHash, vmTrace } of replayed as readonly Replayed[]) {
+      const traced = await ask('debug_traceTransaction', transactionHash, { enableMemory: true })
+      const { structLogs } = traced as { readonly structLogs: StructLog[] }
+      steps += structLogs.length
+      assert.deepEqual(vmTrace, expectedVmTrace(structLogs, vmTrace), transactionHash)
+    }
+  }
+  assert.ok(steps > 1_000, `${steps} steps`)
 })

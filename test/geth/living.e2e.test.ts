@@ -5,7 +5,9 @@
 import assert from 'node:assert/strict'
 import test, { type TestContext } from 'node:test'
 import { type AttachedCluster, startAttached } from '#test/support/attached-cluster.ts'
+import { answer, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
+import { compareParity, compareParityCall } from '#tools/differential/beyond/derived.ts'
 import { isRight, summary } from '#tools/differential/living/command.ts'
 import { createLivingJudge, type LivingJudge } from '#tools/differential/living/run.ts'
 import { type LivingRig, startLivingRig } from './living/rig.ts'
@@ -45,6 +47,7 @@ test('a cluster beside a living geth answers like its archive', {
 async function judged(t: TestContext, rig: LivingRig, cluster: AttachedCluster): Promise<void> {
   const said: string[] = []
   const judge = await createLivingJudge({ rig, url: cluster.url }, (line) => said.push(line))
+  await t.test('traces of state from before the feed need one request each', () => tracesCold(rig, cluster))
   await t.test('while blocks come', (part) => isEqual(part, judge, said))
   await t.test(`after a reorganisation of depth ${REORG_DEPTH}`, async (part) => {
     await rig.network.reorg(REORG_DEPTH)
@@ -54,6 +57,20 @@ async function judged(t: TestContext, rig: LivingRig, cluster: AttachedCluster):
     await Promise.all([cluster.kill('m1'), cluster.kill('r1')])
     await isEqual(part, judge, said)
   })
+}
+
+/** geth has no `trace_…`, so each answer is a replica's own. */
+async function tracesCold({ twin, world }: LivingRig, { url }: AttachedCluster): Promise<void> {
+  const pair = { geth: twin, ours: url }
+  const head = (await result(url, 'eth_blockNumber')) as string
+  // PUSH20 holder, BALANCE: more cold accounts than a trace may fetch one by one.
+  const reads = Array.from({ length: 60 }, (_, i) => `73${world.holder(i).slice(2)}31`)
+  const call = await compareParityCall(pair, { input: `0x${reads.join('')}` }, head)
+  const block = await compareParity(pair, Number(head))
+  assert.deepEqual([...call.differences, ...block.differences], [])
+  await result(url, 'trace_filter', [{ fromBlock: `0x${(Number(head) - 10).toString(16)}`, toBlock: head }])
+  const { error } = await answer(url, 'trace_block', ['0x1'])
+  assert.match(error?.message ?? '', /^not found in blocks \d+ to \d+/)
 }
 
 async function isEqual(part: TestContext, judge: LivingJudge, said: readonly string[]): Promise<void> {

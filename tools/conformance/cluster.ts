@@ -1,16 +1,15 @@
-/**
- * Starts a cluster on a suite's own chain. The chain file is imported onto a feed, and a replica with a trie
- * answers. There is no execution client, so requests that need one (for its transaction pool) are refused.
- */
+/** Starts a cluster on a suite's own chain. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { startGethOnSuite } from '#test/conformance/geth-on-suite.ts'
 import { freePort } from '#test/geth/node.ts'
+import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 
-const HORIZON_BLOCKS = '100000'
+const HORIZON_BLOCKS = 100_000
 const HEAD_WAIT_MS = 120_000
 
 export interface SuiteCluster {
@@ -19,6 +18,31 @@ export interface SuiteCluster {
   stop(): Promise<void>
 }
 
+/** A geth with the suite's chain, a master that follows it, a replica with a trie, and the gateway that is asked. */
+export async function startSuiteClusterOnGeth(suite: string): Promise<Pick<SuiteCluster, 'url' | 'stop'>> {
+  const { node, stop: stopGeth } = await startGethOnSuite(suite)
+  let cluster: Cluster | undefined
+  const stop = async (): Promise<void> => {
+    await cluster?.stop()
+    await stopGeth()
+  }
+  try {
+    cluster = await startCluster({
+      ...{ client: node.webSocket, genesisFile: join(suite, 'genesis.json') },
+      ...{ replicas: 1, replicaOptions: ['--trie'], horizon: HORIZON_BLOCKS },
+      masterOptions: () => ['--trie'], // receipts before Byzantium have state roots
+    })
+    const { url } = cluster.gateway
+    for (const tag of ['latest', 'safe', 'finalized'])
+      await waitForBlock(url, tag, await hashAt(node.http, tag))
+    return { url, stop }
+  } catch (thrown) {
+    await stop()
+    throw thrown
+  }
+}
+
+/** Without an execution client: the chain file is imported onto a feed, and a replica with a trie is asked. */
 export async function startSuiteCluster(suite: string): Promise<SuiteCluster> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-conformance-'))
   const genesis = ['--genesis', join(suite, 'genesis.json')]
@@ -28,7 +52,7 @@ export async function startSuiteCluster(suite: string): Promise<SuiteCluster> {
   const replica = new DroverProcess(
     'replica',
     ...[...genesis, '--feed', address, '--data', join(dir, 'replica'), '--port', String(port)],
-    ...['--link', `unix:${join(dir, 'replica.sock')}`, '--trie', '--horizon', HORIZON_BLOCKS],
+    ...['--link', `unix:${join(dir, 'replica.sock')}`, '--trie', '--horizon', String(HORIZON_BLOCKS)],
   )
   const stop = async (): Promise<void> => {
     await replica.stop()
@@ -43,13 +67,20 @@ export async function startSuiteCluster(suite: string): Promise<SuiteCluster> {
     if (imported.code !== 0 || head === undefined) throw new Error(`the import failed: ${imported.output}`)
     await replica.start()
     const url = `http://127.0.0.1:${port}`
-    await waitFor(`the replica at ${head}`, HEAD_WAIT_MS, async () => {
-      const block = (await result(url, 'eth_getBlockByNumber', ['latest', false])) as { hash: string }
-      return block.hash === head ? true : undefined
-    })
+    await waitForBlock(url, 'latest', head)
     return { url, processes: [feed, replica], stop }
   } catch (thrown) {
     await stop()
     throw thrown
   }
+}
+
+async function hashAt(url: string, tag: string): Promise<string> {
+  return ((await result(url, 'eth_getBlockByNumber', [tag, false])) as { hash: string }).hash
+}
+
+async function waitForBlock(url: string, tag: string, hash: string): Promise<void> {
+  await waitFor(`${tag} ${hash} at ${url}`, HEAD_WAIT_MS, async () =>
+    (await hashAt(url, tag)) === hash ? true : undefined,
+  )
 }

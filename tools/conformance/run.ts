@@ -24,6 +24,8 @@ export interface Judges {
   readonly endpoint: Endpoint
   /** Undefined without an OpenRPC description. Shape-only files are then skipped. */
   readonly schemas: ResultSchemas | undefined
+  /** Why a method cannot be judged at this endpoint, if so. Files that call it are skipped. */
+  readonly whySkipped?: ((method: string) => string | undefined) | undefined
 }
 
 export async function runSuite(
@@ -50,9 +52,13 @@ async function runFile(dir: string, file: string, judges: Judges): Promise<Verdi
 
 export async function runRecording(
   { specOnly, exchanges }: Recording,
-  { endpoint, schemas }: Judges,
+  { endpoint, schemas, whySkipped }: Judges,
 ): Promise<Verdict> {
   if (exchanges.length === 0) return { kind: 'skipped', why: 'it contains no requests' }
+  for (const { request } of exchanges) {
+    const why = whySkipped?.(String((JSON.parse(request) as { method?: unknown }).method))
+    if (why !== undefined) return { kind: 'skipped', why }
+  }
   if (specOnly && schemas === undefined)
     return { kind: 'skipped', why: 'it only checks the shape, and there is no OpenRPC description' }
   for (const [i, { request, answer }] of exchanges.entries()) {

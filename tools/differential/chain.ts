@@ -18,7 +18,7 @@ const REORG_DEPTH = 3
 /** Depths of the last reorganisations, which stay above the finalized block. */
 const LAST_REORGS = [2, 5]
 /** Added to the chain's length, so that the replica keeps the state of every block. */
-const HORIZON_OVER = 100
+const HORIZON_OVER = 128
 
 export interface JudgedCluster {
   readonly urls: Urls
@@ -80,7 +80,7 @@ export async function startJudgedCluster(options: {
 }
 
 /** Waits until replica and gateway have geth's head, safe and finalized blocks. */
-async function inStep(urls: Urls, { isYoung = false }): Promise<void> {
+export async function inStep(urls: Urls, { isYoung = false }): Promise<void> {
   for (const tag of isYoung ? ['latest'] : ['latest', 'safe', 'finalized']) {
     const hashAt = async (url: string): Promise<Hex> =>
       ((await result(url, 'eth_getBlockByNumber', [tag, false])) as { hash: Hex }).hash

@@ -47,9 +47,11 @@ export const DEVIATIONS = {
       sides.some((hash) => text.includes(hash))
     )
   },
-  /** geth runs a tracer that it does not know by name as JavaScript. */
+  /** geth runs a tracer that it does not know by name as JavaScript. Drover refuses it before all else. */
   'javascript-tracer': ({ ours }) =>
-    ours.error?.message?.startsWith('tracers in JavaScript are not supported') === true,
+    /^(tracers in JavaScript are not supported|ReferenceError: |SyntaxError: )/.test(
+      ours.error?.message ?? '',
+    ),
   /**
    * A call cannot override the block number or time with 2^53 or more, or a fee with more bits than its type
    * has.
@@ -69,11 +71,18 @@ export const DEVIATIONS = {
    * The input has an invalid length and the gas does not suffice either. geth checks the gas first, the core
    * checks some lengths first.
    */
-  'precompile-gas': ({ geth, ours }) =>
-    /^(out of gas$|gas required exceeds allowance)/.test(geth.error?.message ?? '') &&
-    ours.error?.message === 'invalid input length',
+  'precompile-gas': ({ geth, ours }) => {
+    const own = messages(ours)
+    return messages(geth).some(
+      (message, i) =>
+        /^(out of gas$|gas required exceeds allowance)/.test(message) && own[i] === 'invalid input length',
+    )
+  },
   /** One side exceeds its time limit, or geth takes longer than a minute (its estimates have no limit). */
   'too-long': ({ geth, ours }) => [geth, ours].some(({ error }) => TOO_LONG.test(error?.message ?? '')),
+  /** Both refuse the bytes of debug_traceBlock, each with the words of its decoder. */
+  'block-rlp': ({ geth, ours }) =>
+    [geth, ours].every(({ error }) => error?.message?.startsWith('could not decode block: ')),
   /** geth's own handler panics. */
   crash: ({ geth }) => geth.error?.code === -32_603 && geth.error.message === 'method handler crashed',
   /**

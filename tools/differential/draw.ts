@@ -50,6 +50,8 @@ export const hash: Draw = ({ prng, facts }) => {
 }
 export const transaction: Draw = ({ prng, facts }) =>
   prng.chance(0.85) ? prng.pick(facts.transactions) : toHex(prng.bytes(32))
+export const rawBlock: Draw = (hand) =>
+  hand.facts.rawBlocks === undefined ? bytes(hand) : hand.prng.pick(hand.facts.rawBlocks)
 export const blockNumber: Draw = ({ prng, facts }) => {
   const head = facts.blocks.length - 1
   const beyond = [head + 1, head + 1_000, 2 ** 40, 2n ** 63n - 1n, 2n ** 63n, 2n ** 64n]

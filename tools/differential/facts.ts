@@ -5,6 +5,8 @@ import { resultsOf } from '#test/support/json-rpc.ts'
 export interface Facts {
   /** Block hashes, by number. */
   readonly blocks: readonly Hex[]
+  /** RLP of the same blocks. */
+  readonly rawBlocks?: readonly Hex[]
   /** Hashes of blocks that were reorganised away. */
   readonly sides: readonly Hex[]
   readonly transactions: readonly Hex[]
@@ -67,6 +69,11 @@ export async function readFacts(
   )) as Hex[]
   return {
     blocks: blocks.map(({ hash }) => hash),
+    rawBlocks: (await resultsOf(
+      url,
+      numbers.map((at) => ['debug_getRawBlock', [at]]),
+      50,
+    )) as Hex[],
     sides: more.sides,
     transactions: transactions.slice(-TRANSACTIONS_MAX).map(({ hash }) => hash),
     addresses: known,

@@ -45,10 +45,10 @@ const SKIPPED: Readonly<Record<Subject, Readonly<Record<string, string>>>> = {
   },
 }
 
-/** Steps whose answers differ by intention (docs/errors.md), by scenario. */
-const INTENDED: Readonly<Record<string, readonly number[]>> = {
-  // A gateway sends a transaction to several clients, so one that is known already is accepted.
-  'pending-transactions': [8],
+/** Requests whose answers differ by intention (docs/errors.md), by scenario and id. They are sent, and not judged. */
+const INTENDED: Readonly<Record<string, { readonly ids: readonly number[]; readonly why: string }>> = {
+  'pending-transactions': { ids: [5], why: 'a gateway accepts a transaction that a client knows already' },
+  'trace-tracer-config': { ids: [19, 20, 21], why: 'tracers in JavaScript are refused' },
 }
 
 export interface StreamsVerdict {
@@ -58,7 +58,7 @@ export interface StreamsVerdict {
 }
 
 export function scenarioFiles(dir: string): readonly string[] {
-  return globSync(join(dir, '{subscriptions,filters}', '*.json')).toSorted()
+  return globSync(join(dir, '*', '*.json')).toSorted()
 }
 
 export async function playScenario(dir: string, file: string, subject: Subject): Promise<StreamsVerdict> {
@@ -70,13 +70,24 @@ export async function playScenario(dir: string, file: string, subject: Subject):
   const node = await startClient(work, genesisFile)
   let cluster: Cluster | undefined
   try {
-    if (subject !== 'geth') cluster = await startCluster({ client: node.webSocket, genesisFile, replicas: 1 })
-    const intended = subject === 'geth' ? [] : (INTENDED[name] ?? [])
+    if (subject !== 'geth')
+      cluster = await startCluster({
+        client: node.webSocket,
+        genesisFile,
+        replicas: 1,
+        replicaOptions: ['--trie'],
+      })
+    const intended = subject === 'geth' ? undefined : INTENDED[name]
     const server = serverOf(subject, node, cluster)
     await waitFor('the server answers', ANSWER_WAIT_MS, () => result(server.http, 'eth_blockNumber'))
     const player = new Player(server, node)
-    const why = await firstDifference(file, player, intended)
-    return why === undefined ? { name, kind: 'passed' } : { name, kind: 'failed', why }
+    const why = await firstDifference(file, player, intended?.ids ?? [])
+    if (why !== undefined) return { name, kind: 'failed', why }
+    return {
+      name,
+      kind: 'passed',
+      ...(intended && { why: `without id ${intended.ids.join(', ')}: ${intended.why}` }),
+    }
   } finally {
     await cluster?.stop()
     await node.stop('SIGKILL')
@@ -107,12 +118,13 @@ function serverOf(subject: Subject, node: GethNode, cluster: Cluster | undefined
 async function firstDifference(
   file: string,
   player: Player,
-  intended: readonly number[],
+  intended: readonly unknown[],
 ): Promise<string | undefined> {
   try {
     for (const [i, step] of readScenario(file).steps.entries()) {
       const why = difference(step.got ?? [], await player.play(step))
-      if (why !== undefined && !intended.includes(i + 1)) return `step ${i + 1}: ${why}`
+      const id = (step.send as { readonly id?: unknown } | undefined)?.id
+      if (why !== undefined && !intended.includes(id)) return `step ${i + 1}: ${why}`
     }
     return undefined
   } finally {
