@@ -38,6 +38,8 @@ export interface ReadsServer {
 export interface ReadsChain {
   readonly accounts: readonly Hex[]
   readonly token: Hex
+  /** Has ether, and most of the tokens. */
+  readonly owner: Hex
   /** Accounts that hold tokens. */
   readonly holders: readonly Hex[]
   /** Blocks with TRANSFERS and with FEW_TRANSFERS transactions, each with one log. */
@@ -52,14 +54,20 @@ interface Script {
   readonly chain: Omit<ReadsChain, 'transactions'>
   /** Raw transactions, block by block. */
   readonly blocks: readonly (readonly Hex[])[]
+  /** Signs further ones. */
+  transfers(count: number): Promise<Hex[]>
 }
 
 type Stops = (() => unknown)[]
 
 /** Starts all available servers. `stop` ends them. */
-export async function startServers(
-  say: (line: string) => void,
-): Promise<{ readonly servers: readonly ReadsServer[]; readonly chain: ReadsChain; stop(): Promise<void> }> {
+export async function startServers(say: (line: string) => void): Promise<{
+  readonly servers: readonly ReadsServer[]
+  readonly chain: ReadsChain
+  /** Adds a block of transfers, and waits until all servers have it. */
+  grow(transfers: number): Promise<void>
+  stop(): Promise<void>
+}> {
   const script = await writeScript()
   const stops: Stops = []
   const stop = async (): Promise<void> => {
@@ -71,6 +79,7 @@ export async function startServers(
     const source = geth ?? anvil
     if (source === undefined) throw new Error('a cluster needs a client to follow: geth or anvil')
     const ours = await startOurs(source, stops)
+    await inStep(ours, source)
     const bare = await startBare(stops)
     const servers = [...ours, ...[geth, anvil].flatMap((peer) => (peer ? [peer.server] : [])), bare]
     for (const { pids } of servers) for (const pid of pids) pin(pid, CORE)
@@ -79,7 +88,12 @@ export async function startServers(
       false,
     ])) as { transactions: Hex[] }
     if (full.transactions.length !== TRANSFERS) throw new Error('the full block is not full')
-    return { servers, chain: { ...script.chain, transactions: full.transactions }, stop }
+    const grow = async (transfers: number): Promise<void> => {
+      const txs = await script.transfers(transfers)
+      for (const peer of [anvil, geth]) await peer?.add(txs)
+      await inStep(ours, source)
+    }
+    return { servers, grow, chain: { ...script.chain, transactions: full.transactions }, stop }
   } catch (thrown) {
     await stop()
     throw thrown
@@ -115,7 +129,12 @@ async function writeScript(): Promise<Script> {
     [],
   ]
   const alloc = { ...fund(wallet), ...(Object.fromEntries(money) as Alloc) }
-  return { alloc, blocks, chain: { accounts, holders, token, fullBlock: 2, smallBlock: 3 } }
+  return {
+    alloc,
+    blocks,
+    transfers,
+    chain: { owner: wallet.address, accounts, holders, token, fullBlock: 2, smallBlock: 3 },
+  }
 }
 
 function numbered(n: number): Hex {
@@ -127,6 +146,8 @@ interface Source {
   readonly url: string
   readonly webSocket: string
   readonly genesisFile: string
+  /** Makes a block of these transactions. */
+  add(txs: readonly Hex[]): Promise<unknown>
 }
 
 async function startGeth(script: Script, stops: Stops): Promise<Source> {
@@ -137,6 +158,7 @@ async function startGeth(script: Script, stops: Stops): Promise<Source> {
   return {
     server: { server: 'geth', port: node.ports.http, pids: [node.pid as number] },
     ...{ url: node.http, webSocket: node.webSocket, genesisFile: net.genesisFile },
+    add: (txs) => net.produce({ txs }),
   }
 }
 
@@ -156,13 +178,14 @@ async function startAnvil(script: Script, stops: Stops): Promise<Source> {
   )
   const anvil = await Anvil.start(genesisFile)
   stops.push(() => anvil.stop())
-  for (const block of script.blocks) {
-    for (const raw of block) await anvil.rpc('eth_sendRawTransaction', raw)
+  const add = async (txs: readonly Hex[]): Promise<void> => {
+    for (const raw of txs) await anvil.rpc('eth_sendRawTransaction', raw)
     await anvil.mine()
   }
+  for (const txs of script.blocks) await add(txs)
   return {
     server: { server: 'anvil', port: anvil.port, pids: [anvil.pid as number] },
-    ...{ url: anvil.http, webSocket: anvil.webSocket, genesisFile },
+    ...{ url: anvil.http, webSocket: anvil.webSocket, genesisFile, add },
   }
 }
 
@@ -171,6 +194,7 @@ async function startOurs(source: Source, stops: Stops): Promise<ReadsServer[]> {
     client: source.webSocket,
     genesisFile: source.genesisFile,
     replicas: 1,
+    replicaOptions: ['--trie'], // for eth_simulateV1
   })
   stops.push(() => cluster.stop())
   const [replica] = cluster.replicas
@@ -184,11 +208,6 @@ async function startOurs(source: Source, stops: Stops): Promise<ReadsServer[]> {
   )
   stops.push(() => bare.stop())
   await bare.start()
-  const wanted = await result(source.url, 'eth_blockNumber')
-  for (const url of [replica.url, `http://127.0.0.1:${barePort}`, cluster.gateway.url])
-    await waitFor(`${url} at block ${String(wanted)}`, CATCH_UP_MS, async () =>
-      (await result(url, 'eth_blockNumber')) === wanted ? true : undefined,
-    )
   const port = (url: string): number => Number(new URL(url).port)
   const pid = replica.process.pid as number
   return [
@@ -200,6 +219,14 @@ async function startOurs(source: Source, stops: Stops): Promise<ReadsServer[]> {
       pids: [cluster.gateway.process.pid as number, pid],
     },
   ]
+}
+
+async function inStep(servers: readonly ReadsServer[], source: Source): Promise<void> {
+  const wanted = await result(source.url, 'eth_blockNumber')
+  for (const { server, port } of servers)
+    await waitFor(`${server} at block ${String(wanted)}`, CATCH_UP_MS, async () =>
+      (await result(`http://127.0.0.1:${port}`, 'eth_blockNumber')) === wanted ? true : undefined,
+    )
 }
 
 async function startBare(stops: Stops): Promise<ReadsServer> {

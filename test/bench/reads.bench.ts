@@ -14,8 +14,13 @@ import {
   startServers,
   TRANSFERS,
 } from './reads-servers.ts'
+import { SUBSCRIBERS, usPerNotification } from './reads-subscriptions.ts'
 
 const CONNECTIONS = [1, 32]
+/** For calls that wait for a compute thread, of which one client may have only a few. */
+const HEAVY_CONNECTIONS = [4]
+const SIMULATED_CALLS = [1, 20]
+const NOTIFICATION: Case = { what: 'eth_subscribe, one notification', bodies: [] }
 /**
  * Warm-up time. The optimising compiler only starts after thousands of requests, and runs in parallel with
  * them.
@@ -23,11 +28,14 @@ const CONNECTIONS = [1, 32]
 const WARM_SECONDS = { quick: 0.6, full: 4 }
 /** Number of different bodies for one case. */
 const VARIANTS = 256
+/** A request that takes longer is measured once. anvil takes seconds for the traces of a block. */
+const SLOW_US = 500_000
 const BATCH = 100
 
 interface Case {
   readonly what: string
   readonly bodies: readonly string[]
+  readonly connections?: readonly number[]
   /** Replicas cache these results, so a replica without a cache is measured too. */
   readonly isKept?: true
   /** Number of items in one request, if the row is about items instead of requests. */
@@ -49,14 +57,16 @@ export const bench: Bench = {
   async run({ quick, flags, say }) {
     const secondsEach = numberFlag(flags, 'seconds', quick ? 0.1 : 1)
     const rounds = wholeFlag(flags, 'rounds', quick ? 1 : 5)
-    const { servers: all, chain, stop } = await startServers(say)
+    const { servers: all, chain, grow, stop } = await startServers(say)
     const wanted = flags['servers']?.split(',')
     const servers = all.filter(({ server }) => wanted?.includes(server) ?? true)
     const load = startLoad({ core: 1 })
     try {
-      const cases = casesOf(chain).filter(({ what }) => what.includes(flags['only'] ?? ''))
+      const isWanted = ({ what }: Case): boolean =>
+        (flags['only'] ?? '').split(',').some((text) => what.includes(text))
+      const cases = [...casesOf(chain), ...runsOf(chain)].filter(isWanted)
       const cells = cases.flatMap((what) =>
-        CONNECTIONS.flatMap((connections) =>
+        (what.connections ?? CONNECTIONS).flatMap((connections) =>
           servers
             .filter(({ server }) => what.isKept === true || server !== NOTHING_KEPT)
             .map((server): Cell => ({ what, server, connections, us: [], perSecond: [] })),
@@ -69,12 +79,27 @@ export const bench: Bench = {
         for (const cell of cells) await measureOnce(load, cell, secondsEach, say)
         say(`round ${round} of ${rounds}`)
       }
+      // Last, because it adds blocks.
+      if (isWanted(NOTIFICATION)) cells.push(...(await notified(servers, rounds, grow)))
       return { rows: cells.map((cell) => rowOf(cell, cells)) }
     } finally {
       await load.close()
       await stop()
     }
   },
+}
+
+async function notified(
+  servers: readonly ReadsServer[],
+  rounds: number,
+  grow: (logs: number) => Promise<void>,
+): Promise<Cell[]> {
+  const cells = servers
+    .filter(({ server }) => server !== NOTHING_KEPT && server !== 'node:http')
+    .map((server): Cell => ({ what: NOTIFICATION, server, connections: SUBSCRIBERS, us: [], perSecond: [] }))
+  for (let round = 1; round <= rounds; round++)
+    for (const { server, us } of cells) us.push(await usPerNotification(server, grow))
+  return cells
 }
 
 /** True for servers with a just-in-time compiler. geth and anvil are compiled ahead of time. */
@@ -103,7 +128,12 @@ async function measureOnce(
   const { server, what, connections } = cell
   const order = { host: '127.0.0.1', port: server.port, connections, bodies: what.bodies, until: { seconds } }
   try {
-    const report = await measure(load, order, server.pids)
+    if ((cell.us[0] ?? 0) > SLOW_US) return
+    const probe =
+      cell.us.length === 0 && server.server === 'anvil'
+        ? await measure(load, { ...order, connections: 1, until: { requests: 1 } }, server.pids)
+        : undefined
+    const report = probe !== undefined && probe.us > SLOW_US ? probe : await measure(load, order, server.pids)
     cell.us.push(report.us)
     cell.perSecond.push(report.requests / report.seconds)
   } catch (thrown) {
@@ -130,7 +160,7 @@ function rowOf({ what, server, connections, us, perSecond }: Cell, all: readonly
     usBest: least(us),
     timesBareBest: times('node:http', least),
     ...(what.parts && { [what.parts.figure]: median(us) / what.parts.count }),
-    perSecond: Math.round(median(perSecond)),
+    perSecond: perSecond.length === 0 ? undefined : Math.round(median(perSecond)),
   }
 }
 
@@ -191,6 +221,34 @@ function casesOf(chain: ReadsChain): Case[] {
       TRANSFERS,
       many((i) => call(i, 'eth_getLogs', logsOf(chain.fullBlock))),
     ),
+  ]
+}
+
+/** Methods that run transactions: traces, simulations and access lists. */
+function runsOf({ owner, token, holders, fullBlock, transactions }: ReadsChain): Case[] {
+  const transfer = (i: number) => ({
+    ...{ from: owner, to: token, gas: '0x186a0' },
+    input: callData('Token', 'transfer', [holders[i % holders.length], BigInt(i + 1)]),
+  })
+  const run = (what: string, method: string, params: (i: number) => unknown[]): Case => ({
+    ...{ what: `${method}, ${what}`, connections: HEAVY_CONNECTIONS },
+    bodies: Array.from({ length: VARIANTS }, (_, i) => JSON.stringify(call(i, method, params(i)))),
+  })
+  return [
+    ...['callTracer', 'prestateTracer'].map((tracer) =>
+      run(`${tracer} of ${TRANSFERS}`, 'debug_traceBlockByNumber', () => [
+        `0x${fullBlock.toString(16)}`,
+        { tracer },
+      ]),
+    ),
+    run('struct logs', 'debug_traceTransaction', () => [transactions[0], {}]),
+    ...SIMULATED_CALLS.map((length) =>
+      run(`transfers: ${length}`, 'eth_simulateV1', (i) => [
+        { blockStateCalls: [{ calls: Array.from({ length }, (_, j) => transfer(i + j)) }] },
+        'latest',
+      ]),
+    ),
+    run('a transfer', 'eth_createAccessList', (i) => [transfer(i), 'latest']),
   ]
 }
 
