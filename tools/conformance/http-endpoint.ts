@@ -5,6 +5,7 @@ const REQUEST_MS = 60_000
 
 /** A node may close an idle connection at any time. The request is then retried on a new connection. */
 const TRIES = 3
+const CLOSED: readonly unknown[] = ['UND_ERR_SOCKET', 'ECONNRESET']
 const SHOWN = 2_000
 
 export function httpEndpoint(url: string): Endpoint {
@@ -23,7 +24,7 @@ export function httpEndpoint(url: string): Endpoint {
         } catch (thrown) {
           const cause = (thrown as { cause?: { code?: string } }).cause
           // Never send a transaction twice.
-          const isSafe = cause?.code === 'UND_ERR_SOCKET' && !request.includes('eth_sendRawTransaction')
+          const isSafe = CLOSED.includes(cause?.code) && !request.includes('eth_sendRawTransaction')
           if (!isSafe || tries === TRIES)
             throw new Error(`${url} does not answer: ${String(cause ?? thrown)}: ${request.slice(0, SHOWN)}`)
         }

@@ -148,8 +148,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'an undone block is not kept beside the chain',
     file: 'src/roles/applying/switch/store-switch.ts',
-    find: '!dropped.has(block.hash) &&',
-    replace: 'false &&',
+    find: '!dropped.has(block.hash)',
+    replace: 'false',
     caughtBy: ['bug', 'live'],
     scenario: 'reorgs',
   },
@@ -582,10 +582,10 @@ export const mutants: readonly Mutant[] = [
     name: 'state from before the feed is kept from a block that is not applied here',
     file: 'src/roles/answering/cold/keeper.ts',
     find: `    const proof = await ask('eth_getProof', [address, asked, at])
-    if (proof === undefined) return
-    const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: asked })`,
+      if (proof === undefined) return false
+      const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: asked })`,
     replace: `    const proof = await ask('eth_getProof', [address, asked, 'latest'])
-    if (proof === undefined || stateRoot.length === 0) return
+    if (proof === undefined || stateRoot.length === 0) return false
     const top = keccak256(fromHex((proof as { accountProof: Hex[] }).accountProof[0] as Hex))
     const { found, codeHash } = provenAccount(proof, { stateRoot: top, address, slots: asked })`,
     caughtBy: ['P1'],
