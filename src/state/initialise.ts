@@ -130,6 +130,7 @@ function firstStatus(head: BlockRef): Status {
     position: 0,
     historyFrom: head.number,
     chainFrom: head.number,
+    olderBlocks: 0,
     indexed: head.number,
     catchingUpTo: undefined,
     widening: NOT_WIDENED,

@@ -33,6 +33,8 @@ export interface Status {
   position: number
   historyFrom: number
   chainFrom: number
+  /** So many blocks below chainFrom were copied later. They are stored and indexed too. */
+  olderBlocks: number
   /** The index of logs covers all blocks from chainFrom to this one. */
   indexed: number
   /**
@@ -119,6 +121,7 @@ function decodeStatus(row: Uint8Array): Status {
     position,
     historyFrom,
     chainFrom,
+    olderBlocks: from.ended ? 0 : from.u32(),
     indexed,
     catchingUpTo,
     widening,
@@ -143,6 +146,8 @@ export function putStatus(tx: WriteTx, status: Status): void {
     out.u32(ref.number)
     out.raw(fromHex(ref.hash))
   }
+  // Last and optional, so the release before reads this row too. It drops the field, and the blocks are copied again.
+  if (status.olderBlocks > 0) out.u32(status.olderBlocks)
   tx.put('meta', STATUS_KEY, out.done())
 }
 

@@ -150,10 +150,12 @@ function bindSnapshot(
   },
 ): Snapshot {
   const { head } = status.heads
-  const isHere = (number: number): boolean => number >= status.chainFrom && number <= head.number
+  const chainFrom = status.chainFrom - status.olderBlocks
+  const isHere = (number: number): boolean => number >= chainFrom && number <= head.number
   /** Of the block that a store without a first state began at, only the header is there. */
   const headersFrom = hasHoles ? status.chainFrom - 1 : status.chainFrom
-  const isNamed = (number: number): boolean => number >= headersFrom && number <= head.number
+  const isNamed = (number: number): boolean =>
+    number >= Math.min(headersFrom, chainFrom) && number <= head.number
   const logRow = new LogRow()
   const first = (): BlockRef => ({ number: headersFrom, hash: firstHash(tx, headersFrom) })
   const hashAt = (number: number): BlockHash | undefined => {
@@ -168,7 +170,7 @@ function bindSnapshot(
     position: status.position,
     historyFrom: status.historyFrom,
     isToWiden: () => wideningOf(status).moving > 0,
-    chainFrom: status.chainFrom,
+    chainFrom,
     headersFrom,
     hasHoles,
     machine: () => readMachine(tx),
@@ -238,7 +240,7 @@ function bindSnapshot(
     catchingUpTo: status.catchingUpTo,
     indexed: status.indexed,
     indexedLogs(search, { from, to }, visit) {
-      assert(from >= status.chainFrom && to <= status.indexed, 'the range of a log search is indexed')
+      assert(from >= chainFrom && to <= status.indexed, 'the range of a log search is indexed')
       for (const [number, indexes] of search.candidates(tx, from, to))
         if (!visitSomeLogs(tx, { number, indexes }, (log) => visit(number, log), logRow)) return
     },

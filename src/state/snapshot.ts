@@ -43,7 +43,7 @@ export interface Snapshot {
   topRows(number: number, wanted: { readonly from: Uint8Array; readonly rowsMax: number }): TopRows
   /** All that another store needs to begin at this head. Undefined where the side frames are too large. */
   joinPoint(): JoinPoint | undefined
-  /** The oldest block with a header in the store: chainFrom, or the block below it where the store began there. */
+  /** The block that the store began at. Headers are there from it on, or from chainFrom where older blocks were copied. */
   readonly headersFrom: number
   /**
    * Present while the state or the head is moving to this block, in several transactions. The store must not

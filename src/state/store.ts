@@ -80,6 +80,8 @@ export interface StoreWriter {
    * @throws Fault replica/too-deep below the horizon
    */
   undo(): Frame
+  /** Stores and indexes the proven parent of the oldest block, without its changes of the state. */
+  prepend(older: Pick<Frame, 'block' | 'receipts'>): void
   /** Sets the safe, finalized and verified blocks. Only apply and undo move the head. */
   setMarks(marks: Omit<Heads, 'head'>): void
   /** Stores the feed machine's state, of any size, and the next feed position to read. */

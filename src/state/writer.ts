@@ -27,6 +27,13 @@ import { keyedTo, nextWidening, widen, type Widening } from './bulk/stretches.ts
 import { applyToTrie, keyLayers, TRIE_ANNALS, undoInTrie } from './trie/block-trie.ts'
 
 export const SIDE_KEY_BYTES_MAX = 64
+/** Only undo reads these, and it never reaches a block from before the feed. */
+const WITHOUT_DELTA = {
+  senders: 'recovered',
+  source: 'file',
+  level: 'none',
+  deltaHash: new Uint8Array(32),
+} as const
 
 export function storeWriter(
   tx: WriteTx,
@@ -63,6 +70,13 @@ export function storeWriter(
       assert(parent?.hash === frame.block.header.parentHash, 'the parent of the head is stored')
       moveHead(refOf(parent))
       return frame
+    },
+    prepend(older) {
+      const { number } = older.block.header
+      assert(number === status.chainFrom - status.olderBlocks - 1, 'older blocks are stored without a gap')
+      putBlock(sinkInto(tx), { ...older, ...WITHOUT_DELTA }, compress)
+      indexBlock(tx, number)
+      status.olderBlocks += 1
     },
     setMarks(marks: Omit<Heads, 'head'>) {
       status.heads = { ...marks, head: status.heads.head }

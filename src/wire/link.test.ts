@@ -127,6 +127,7 @@ const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
     headAgeMs: maybe,
     hasHoles: fc.boolean(),
     joinFrom: maybe,
+    olderFrom: maybe,
     fills: fc.array(record({ what: fc.constantFrom('state', 'history'), permille: u32, secondsLeft: u32 })),
   }),
   record({
@@ -161,7 +162,7 @@ test('a gateway of the release before reads a status without the fields that it 
     fc.property(toCaller, (message) => {
       if (message.kind === 'piece') return
       const read = decodeToCaller(encodeShort(message, 6), 6) as unknown
-      const { joinFrom: _, fills: __, ...known } = message as Record<string, unknown>
+      const { joinFrom: _, fills: __, olderFrom: ___, ...known } = message as Record<string, unknown>
       assert.deepEqual(read, known)
     }),
   )

@@ -111,6 +111,11 @@ export interface ReplicaStatus {
   readonly headAgeMs?: number | undefined
   /** The store began without a state, beside a running node. */
   readonly hasHoles?: boolean | undefined
+  /**
+   * The oldest copied block, below `chainFrom`. That one does not fall with the copy, because a gateway takes the blocks
+   * from there on as searched, also by an answer that is older than this status.
+   */
+  readonly olderFrom?: number | undefined
   readonly fills?: readonly Fill[] | undefined
   /** Feed position of the join point that it offers to new replicas. */
   readonly joinFrom?: number | undefined
@@ -297,7 +302,7 @@ function writeStatus(out: LinkWriter, status: ReplicaStatus, version: number): U
   if (version >= VERSION_OF_AGES) out.optionalU64(status.headAgeMs).u8(status.hasHoles === true ? 1 : 0)
   if (version >= VERSION_OF_FILLS) {
     const { fills = [], joinFrom } = status
-    out.optionalU64(joinFrom).u8(fills.length)
+    out.optionalU64(joinFrom).optionalU64(status.olderFrom).u8(fills.length)
     for (const { what, permille, secondsLeft } of fills) out.text(what).u32(permille).u32(secondsLeft)
   }
   return out.done()
@@ -322,6 +327,7 @@ function readStatus(reader: LinkReader, version: number): ReplicaStatus {
     ...(version >= VERSION_OF_AGES && { headAgeMs: reader.optionalU64(), hasHoles: reader.flag() }),
     ...(version >= VERSION_OF_FILLS && {
       joinFrom: reader.optionalU64(),
+      olderFrom: reader.optionalU64(),
       fills: Array.from({ length: reader.u8() }, () => ({
         what: reader.text(),
         permille: reader.u32(),

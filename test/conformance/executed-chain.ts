@@ -10,6 +10,7 @@ import { createClock } from '#platform/clock/clock.ts'
 import { createZstd } from '#platform/compress/zstd.ts'
 import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
+import type { KeyValue } from '#ports/storage/key-value.ts'
 import { type Answerer, createAnswerer } from '#roles/answering/answer/answerer.ts'
 import { BOARD_BYTES, createBoard } from '#state/progress/board.ts'
 import { openStore } from '#state/open-store.ts'
@@ -17,6 +18,8 @@ import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import '#test/support/core.ts'
 
 export interface ExecutedChain {
+  /** Of its store. */
+  readonly kv: KeyValue
   /** @param isFinal the block is safe and finalized at once; otherwise no block is */
   add(block: RlpItem, isFinal: boolean): void
   /** At the head of this moment. */
@@ -27,7 +30,8 @@ export interface ExecutedChain {
 export function createExecutedChain(genesisText: string): ExecutedChain {
   const genesis = parseGenesis(genesisText)
   const { config } = genesis
-  const store = openStore(memoryKeyValue(), { compress: createZstd(), trie: true })
+  const kv = memoryKeyValue()
+  const store = openStore(kv, { compress: createZstd(), trie: true })
   store.initialise(
     {
       ...{ cluster: 'suite', feed: 'suite', generation: 1 },
@@ -38,6 +42,7 @@ export function createExecutedChain(genesisText: string): ExecutedChain {
   const first = refOf(genesis.header)
   let head = first
   return {
+    kv,
     add(item, isFinal) {
       const read = blockFromRlp(item)
       const senders = read.transactions.map((one) => recoverSender(one) ?? assert.fail('a sender'))

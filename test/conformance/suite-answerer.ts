@@ -4,11 +4,15 @@ import { join } from 'node:path'
 import { decodeRlpAt } from '#chain/codec/rlp.ts'
 import type { Answerer } from '#roles/answering/answer/answerer.ts'
 import { SHARED } from '#test/support/needs.ts'
-import { createExecutedChain } from './executed-chain.ts'
+import { createExecutedChain, type ExecutedChain } from './executed-chain.ts'
 
 export const SUITE = join(SHARED, 'conformance', 'execution-apis')
 
 export function suiteAnswerer(): Answerer {
+  return suiteChain().answerer()
+}
+
+export function suiteChain(): ExecutedChain {
   const chain = createExecutedChain(readFileSync(join(SUITE, 'genesis.json'), 'utf8'))
   const file = readFileSync(join(SUITE, 'chain.rlp'))
   for (let at = 0; at < file.length; ) {
@@ -16,5 +20,5 @@ export function suiteAnswerer(): Answerer {
     at = end
     chain.add(item, true)
   }
-  return chain.answerer()
+  return chain
 }

@@ -24,6 +24,7 @@ import type { Logger } from '#ports/logger.ts'
 import type { OptionTable, OptionValues } from '#ports/options.ts'
 import { openScope, type Scope } from '#ports/scope.ts'
 import { isForDevelopment as isDevClient } from '#roles/master/source/dev-client.ts'
+import { olderOptions } from '#roles/applying/older/options.ts'
 import { defineCommand } from './command.ts'
 import { fetchStatus } from './status.ts'
 
@@ -92,6 +93,7 @@ const options = {
     default: 'copy',
     help: 'beside a running node: each replica gets a copy of its whole state in the background, or replicas only ask it for what users read',
   },
+  ...olderOptions,
   ...logOptions,
   logLevel: { ...logOptions.logLevel, default: 'warn' },
 } as const satisfies OptionTable
@@ -185,6 +187,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     port,
     genesisPath,
     client,
+    history: values.history,
     copiesState: values.state === 'copy',
     keepsOlder: genesisPath === undefined && !(await isForDevelopment(client)),
   }

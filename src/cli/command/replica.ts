@@ -13,6 +13,7 @@ import { wantsCopier } from '#cli/process/threads/state-copy.ts'
 import { traceOptions } from '#cli/process/life/traces.ts'
 import { refuseOpen } from '#door/listen.ts'
 import { eventLimits } from '#events/limits.ts'
+import { Fault } from '#kernel/fault.ts'
 import { httpLimits } from '#platform/http/limits.ts'
 import { kafkaLimits } from '#platform/kafka/limits.ts'
 import { storeLimits } from '#platform/lmdb/limits.ts'
@@ -25,6 +26,7 @@ import { memoryLimits } from '#ports/memory-guard.ts'
 import { traceLimits } from '#ports/trace/tracer.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
+import { olderBlocksIn, olderOptions } from '#roles/applying/older/options.ts'
 import { replicaOptions } from '#roles/answering/options.ts'
 import { copyingLimits } from '#roles/copying/limits.ts'
 import { copyOptions } from '#roles/copying/options.ts'
@@ -40,6 +42,7 @@ Follows a feed from where its store stands and answers at one exact block.
   options: {
     ...replicaOptions,
     ...copyOptions,
+    ...olderOptions,
     ...traceOptions,
     ...feedOptions,
     ...httpOptions,
@@ -68,6 +71,11 @@ Follows a feed from where its store stands and answers at one exact block.
     feedOpener(values.feed, values, { chainId, mayCreate: false, role: 'replica' })
     wantsCopier(values)
     refuseOpen(values.link, home.secret)
+    if (olderBlocksIn(values) > 0 && values.masters.length === 0)
+      throw new Fault(
+        'options/invalid',
+        '--history takes its blocks through masters: give their link addresses with --masters',
+      )
     await runService(home, async () => {
       const claim = await claimPort(values.host, values.port)
       scope.defer(() => claim.release())

@@ -28,11 +28,13 @@ import { followFeed } from '#roles/applying/apply/follow-feed.ts'
 import type { ReplicaOptions } from '#roles/answering/options.ts'
 import type { CopyOptions } from '#roles/copying/options.ts'
 import { joinPointFetcher } from '#roles/copying/sources.ts'
+import type { OlderOptions } from '#roles/applying/older/options.ts'
 import { openStore } from '#state/open-store.ts'
 import { runThread } from './entry.ts'
+import { startOlderBlocks } from './older-blocks.ts'
 
 export interface ApplierThreadData {
-  readonly options: ReplicaOptions & CopyOptions & LogSettings & FeedSettings
+  readonly options: ReplicaOptions & CopyOptions & OlderOptions & LogSettings & FeedSettings
   readonly board: SharedArrayBuffer
   readonly meters: SharedArrayBuffer
   readonly region: number
@@ -63,6 +65,9 @@ await runThread('applier', async ({ scope, onOrder }) => {
   )
 
   const clock = createClock()
+  const store = openStore(kv, { compress, trie: options.trie })
+  const progress = createBoard(board)
+  const onApplier = startOlderBlocks(options, { store, board: progress, clock, log, meter }, scope)
   scope.spawn('follow the feed', (signal) =>
     followFeed(
       {
@@ -73,8 +78,9 @@ await runThread('applier', async ({ scope, onOrder }) => {
         prove: options.prove as Level,
       },
       {
-        store: openStore(kv, { compress, trie: options.trie }),
-        board: createBoard(board),
+        store,
+        board: progress,
+        onApplier,
         compress,
         clock,
         log,

@@ -27,14 +27,14 @@ export const copyOptions = {
     min: 1,
     max: 100,
     value: 'PERCENT',
-    help: 'share of the time that the client or the other replica may spend on the copy',
+    help: 'share of the time that the client or the other replica may spend on the copy of the state, and again on --history',
   },
   copyDiskFreeBytes: {
     flag: 'copy-disk-free',
     type: 'bytes',
     default: '8GiB',
     min: 0,
-    help: 'disk space that the copy leaves free, for the store and for a client on the same disk',
+    help: 'disk space that the copy of the state and --history leave free, for the store and for a client on the same disk',
     over: 'the copy pauses until there is room',
   },
   joinEveryMs: {

@@ -160,7 +160,11 @@ function describeReplica(address: string, facts: StatusFacts, highest: number): 
     conditions: status?.conditions ?? [],
     recordVersion: link?.member.recordVersion ?? null,
     hasHoles: status?.hasHoles === true,
-    ...(status?.hasHoles && { chainFrom: status.chainFrom, fills: status.fills, joinFrom: status.joinFrom }),
+    ...(status?.hasHoles && {
+      chainFrom: status.olderFrom ?? status.chainFrom,
+      fills: status.fills,
+      joinFrom: status.joinFrom,
+    }),
   }
 }
 

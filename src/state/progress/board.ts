@@ -8,7 +8,7 @@ import { type ConditionCode, conditionBits, conditionsIn, whyAway } from '#kerne
 import type { HeadContext } from '#chain/block/head-context.ts'
 
 /** Bytes of the shared buffer. */
-export const BOARD_BYTES = 11 * 8
+export const BOARD_BYTES = 13 * 8
 
 const FIELDS = {
   sequence: 0,
@@ -22,6 +22,8 @@ const FIELDS = {
   cover: 8,
   headAt: 9,
   copyConditions: 10,
+  historyPermille: 11,
+  historySeconds: 12,
 } as const
 
 export interface Board {
@@ -55,6 +57,14 @@ export interface Board {
   /** What the feed has dropped, as it was seen last; undefined before that. */
   feedCover(): FeedCover | undefined
   setFeedCover(cover: FeedCover): void
+  /** How far the copy of older blocks is; undefined without one. */
+  history(): HistoryProgress | undefined
+  setHistory(progress: HistoryProgress): void
+}
+
+interface HistoryProgress {
+  readonly permille: number
+  readonly secondsLeft: number
 }
 
 /** The text of `/ready` where it is 503; undefined where the replica is ready. */
@@ -106,6 +116,14 @@ export function createBoard(buffer: SharedArrayBuffer): Board {
     isStale: () => conditions().includes('feed/stale'),
     silentSeconds: () => get('silentSeconds'),
     setSilentSeconds: (seconds) => set('silentSeconds', Math.floor(seconds)),
+    history() {
+      const permille = get('historyPermille') - 1
+      return permille < 0 ? undefined : { permille, secondsLeft: get('historySeconds') }
+    },
+    setHistory({ permille, secondsLeft }) {
+      set('historySeconds', Math.min(secondsLeft, 0xffff_ffff)) // the link has four bytes for it
+      set('historyPermille', permille + 1)
+    },
     feedCover() {
       const cover = get('cover')
       if (cover === 0) return undefined

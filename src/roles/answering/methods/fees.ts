@@ -57,7 +57,8 @@ function suggestTip(context: AnswerContext): bigint {
   let number = context.head.head.number
   let asked = 0
   let limit: number = ORACLE.blocks
-  if (context.snapshot.hasHoles && number - limit < context.snapshot.chainFrom) throw prunedHistory(context)
+  if (context.snapshot.hasHoles && Math.max(0, number - limit) < context.snapshot.chainFrom)
+    throw prunedHistory(context)
   for (; asked < limit && number > context.snapshot.chainFrom; asked++, number--) {
     context.pace()
     const { samples } = tipsAt(context, number)

@@ -36,6 +36,8 @@ export function linkStatus({
     const seconds = cover?.seconds
     const headAtMs = board.headAtMs()
     const copied = snapshot.copied()
+    const history = board.history()
+    const chainFrom = snapshot.hasHoles ? snapshot.headersFrom + 1 : snapshot.chainFrom
     return {
       kind: 'status',
       phase:
@@ -45,7 +47,8 @@ export function linkStatus({
       announcedNumber: board.announcedNumber(),
       verifiedNumber: snapshot.heads.verified.number,
       historyFrom: snapshot.historyFrom,
-      chainFrom: snapshot.chainFrom,
+      chainFrom,
+      olderFrom: snapshot.chainFrom < chainFrom ? snapshot.chainFrom : undefined,
       feedFirst: cover?.first,
       feedCoverSeconds: seconds === Number.POSITIVE_INFINITY ? undefined : seconds,
       feedSilentSeconds: board.silentSeconds(),
@@ -54,7 +57,9 @@ export function linkStatus({
       // The wall clock may have been set back.
       headAgeMs: headAtMs === 0 ? undefined : Math.max(0, Math.floor(clock.wallMs() - headAtMs)),
       hasHoles: snapshot.hasHoles,
-      fills: copied === undefined ? [] : [stateFill(copied)],
+      fills: [copied && stateFill(copied), history && { what: 'history', ...history }].filter(
+        (fill) => fill !== undefined,
+      ),
       joinFrom: copied?.joinFrom || undefined,
     }
   } finally {

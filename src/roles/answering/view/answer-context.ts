@@ -174,7 +174,7 @@ export function findNumber(context: AnswerContext, place: BlockPlace): number | 
       const number = snapshot.numberOf(place.hash)
       if (number !== undefined) return number <= head.number ? stored(context, number) : undefined
       const branch = branchTo(place.hash, head, context)
-      if (branch === undefined && snapshot.hasHoles) throw coldState() // it may be older than all blocks here
+      if (branch === undefined && snapshot.hasHoles && snapshot.chainFrom > 0) throw coldState() // it may be older than all blocks here
       if (branch === undefined) return undefined
       if (place.requireCanonical) throw failed('server', 'hash is not currently canonical')
       throw new Beside(inBranch(context, branch))
@@ -293,6 +293,7 @@ function stateNumber(context: AnswerContext, place: BlockPlace): number {
   const { snapshot, head } = context
   if (number < snapshot.historyFrom) {
     if (place.kind === 'tag' && place.tag !== 'earliest') throw new MarkGone(number)
+    if (number < snapshot.headersFrom) throw coldState() // a copied block has no state here
     const range = `${snapshot.historyFrom} to ${head.head.number}`
     const why =
       snapshot.historyFrom > head.head.number

@@ -209,6 +209,13 @@ export class Applier {
     return this.#tidying.step((change) => this.#commit(change))
   }
 
+  /** Commits a change that moves no head. False where that cannot be done now. */
+  commitAside(change: (writer: StoreWriter) => void): boolean {
+    if (this.#restart !== undefined || this.#plan !== undefined) return false
+    this.#commit(change)
+    return true
+  }
+
   #step(position: number, bytes: Uint8Array): void {
     const { body, ...envelope } = decodeRecord(bytes)
     const effects = this.#machine.step(position, { ...envelope, body })

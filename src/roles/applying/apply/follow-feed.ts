@@ -41,6 +41,8 @@ export interface FollowParts extends Omit<ApplierParts, 'moved'> {
   readonly startReader?: StartReader
   /** Of this process. */
   readonly memory?: Pick<Memory, 'read'>
+  /** Gets each new applier, through which other work of this thread writes the store. */
+  readonly onApplier?: ((applier: Applier) => void) | undefined
   readonly answerers: Mailbox<ApplierNews, AnswererAsks>
 }
 
@@ -90,6 +92,7 @@ export async function followFeed(
         const standing = await begin(options, parts, current, signal)
         applier = new Applier(options, { ...parts, moved }, standing)
         board.setSequence(standing.sequence)
+        parts.onApplier?.(applier)
       } else await matchFeed(store, genesis, current)
       board.setFeedEnd((await current.bounds()).next)
       conditions.set('feed/away', false)

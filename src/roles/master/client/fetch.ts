@@ -2,19 +2,12 @@
  * Blocks from the execution client, by hash where it is known: two answers about one number may be of two branches. What comes back is
  * only decoded here; the executor proves all of it against the header, and the header's hash is the hash that was asked for.
  */
+import { blockFromJson, headerOf } from '#chain/block/block-json.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
-import type { Block, Withdrawal } from '#chain/block/frame.ts'
+import type { Block } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import { headerFromJson } from '#chain/header/header-json.ts'
-import {
-  jsonBigint,
-  jsonFixed,
-  jsonHash,
-  jsonList,
-  jsonNumber,
-  jsonObject,
-} from '#chain/codec/json-fields.ts'
-import { transactionFromJson } from '#chain/transaction/transaction-json.ts'
+import { jsonHash, jsonList, jsonNumber, jsonObject } from '#chain/codec/json-fields.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
 import type { ExecutionClient } from './client.ts'
 
@@ -62,36 +55,6 @@ export async function fetchHead(
 export async function fetchHeaderAt(client: ExecutionClient, number: number): Promise<Header | undefined> {
   const json = await client.call('eth_getBlockByNumber', [`0x${number.toString(16)}`, false])
   return json === null ? undefined : decode(String(number), () => headerFromJson(json))
-}
-
-function blockFromJson(value: unknown, hash: BlockHash): Block {
-  const json = jsonObject(value, 'block')
-  const transactions = jsonList(json['transactions'], 'transactions')
-  const withdrawals = json['withdrawals'] ?? undefined
-  return {
-    header: headerOf(json, hash),
-    transactions: transactions.map(transactionFromJson),
-    senders: transactions.map((one) => jsonFixed(jsonObject(one, 'transaction')['from'], 20, 'from')),
-    ommers: [],
-    ...(withdrawals && { withdrawals: jsonList(withdrawals, 'withdrawals').map(withdrawalFromJson) }),
-  }
-}
-
-function headerOf(json: unknown, hash: BlockHash): Header {
-  const header = headerFromJson(json)
-  if (header.hash === hash) return header
-  throw new Fault('chain/malformed', `the fields of its header hash to ${header.hash}`, { field: 'hash' })
-}
-
-/** EIP-4895; amounts are Gwei. */
-function withdrawalFromJson(value: unknown): Withdrawal {
-  const json = jsonObject(value, 'withdrawal')
-  return {
-    index: jsonBigint(json['index'], 'index'),
-    validatorIndex: jsonBigint(json['validatorIndex'], 'validatorIndex'),
-    address: jsonFixed(json['address'], 20, 'address'),
-    amount: jsonBigint(json['amount'], 'amount'),
-  }
 }
 
 /** Before the Merge only. */

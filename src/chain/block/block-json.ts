@@ -1,0 +1,72 @@
+/** Blocks and receipts as execution clients write them in JSON-RPC. Only the header's hash is checked here. */
+import {
+  jsonBigint,
+  jsonBytes,
+  jsonFixed,
+  jsonList,
+  jsonNumber,
+  jsonObject,
+} from '#chain/codec/json-fields.ts'
+import type { Header } from '#chain/header/header.ts'
+import { headerFromJson } from '#chain/header/header-json.ts'
+import type { Log, Receipt } from '#chain/transaction/receipt.ts'
+import { transactionFromJson } from '#chain/transaction/transaction-json.ts'
+import { Fault } from '#kernel/fault.ts'
+import type { BlockHash } from './block-ref.ts'
+import type { Block, Withdrawal } from './frame.ts'
+
+/** With the senders that the client claims, and without ommers: JSON has only their hashes. @throws Fault chain/* */
+export function blockFromJson(value: unknown, hash: BlockHash): Block {
+  const json = jsonObject(value, 'block')
+  const transactions = jsonList(json['transactions'], 'transactions')
+  const withdrawals = json['withdrawals'] ?? undefined
+  return {
+    header: headerOf(json, hash),
+    transactions: transactions.map(transactionFromJson),
+    senders: transactions.map((one) => jsonFixed(jsonObject(one, 'transaction')['from'], 20, 'from')),
+    ommers: [],
+    ...(withdrawals && { withdrawals: jsonList(withdrawals, 'withdrawals').map(withdrawalFromJson) }),
+  }
+}
+
+/** @throws Fault chain/*, also where the header has another hash */
+export function headerOf(json: unknown, hash: BlockHash): Header {
+  const header = headerFromJson(json)
+  if (header.hash === hash) return header
+  throw new Fault('chain/malformed', `the fields of its header hash to ${header.hash}`, { field: 'hash' })
+}
+
+/** EIP-4895; amounts are Gwei. */
+function withdrawalFromJson(value: unknown): Withdrawal {
+  const json = jsonObject(value, 'withdrawal')
+  return {
+    index: jsonBigint(json['index'], 'index'),
+    validatorIndex: jsonBigint(json['validatorIndex'], 'validatorIndex'),
+    address: jsonFixed(json['address'], 20, 'address'),
+    amount: jsonBigint(json['amount'], 'amount'),
+  }
+}
+
+/** The fields that the receipts root covers. `type` is that of the transaction. @throws Fault chain/malformed */
+export function receiptFromJson(value: unknown, type: number): Receipt {
+  const json = jsonObject(value, 'receipt')
+  const root = json['root'] ?? '0x'
+  return {
+    type,
+    outcome:
+      root === '0x'
+        ? { status: jsonNumber(json['status'], 'status') === 0 ? 0 : 1 }
+        : { stateRoot: jsonFixed(root, 32, 'root') },
+    cumulativeGasUsed: jsonBigint(json['cumulativeGasUsed'], 'cumulativeGasUsed'),
+    logs: jsonList(json['logs'], 'logs').map(logFromJson),
+  }
+}
+
+function logFromJson(value: unknown): Log {
+  const json = jsonObject(value, 'log')
+  return {
+    address: jsonFixed(json['address'], 20, 'address'),
+    topics: jsonList(json['topics'], 'topics').map((topic) => jsonFixed(topic, 32, 'topic')),
+    data: jsonBytes(json['data'], 'data'),
+  }
+}

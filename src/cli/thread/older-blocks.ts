@@ -1,0 +1,51 @@
+/** `--history`: the copy of older blocks runs in the applier's thread, because that is the only writer of the store. */
+import { statfsSync } from 'node:fs'
+import type { FeedSettings } from '#cli/process/feed.ts'
+import { secretIn } from '#cli/process/secret.ts'
+import { transportFor } from '#cli/process/tls.ts'
+import { createChunks } from '#kernel/chunks.ts'
+import { createRandom } from '#platform/random/random.ts'
+import type { Scope } from '#ports/scope.ts'
+import { createMasterLine } from '#roles/answering/cold/master-line.ts'
+import type { ReplicaOptions } from '#roles/answering/options.ts'
+import type { Applier } from '#roles/applying/apply/applier.ts'
+import { copyOlder, type OlderParts } from '#roles/applying/older/copy-older.ts'
+import { olderBlocksIn, type OlderOptions } from '#roles/applying/older/options.ts'
+import type { CopyOptions } from '#roles/copying/options.ts'
+
+/** Answers of masters are collected in these. */
+const CHUNK_BYTES = 65_536
+const CHUNKS_MAX = 64
+
+/** Returns the function that takes each new applier; undefined without `--history`. */
+export function startOlderBlocks(
+  options: ReplicaOptions & OlderOptions & CopyOptions & FeedSettings,
+  parts: Omit<OlderParts, 'commit' | 'clients' | 'hasRoom'>,
+  scope: Scope,
+): ((applier: Applier) => void) | undefined {
+  const blocks = olderBlocksIn(options)
+  if (blocks === 0) return undefined
+  const lineParts = {
+    ...{ ...parts, transport: transportFor(options), random: createRandom() },
+    ...{ chunks: createChunks(CHUNK_BYTES, CHUNKS_MAX), signal: scope.signal },
+  }
+  const clients = options.masters.map((master) =>
+    createMasterLine({ name: options.id, masters: [master], secret: secretIn(options) }, lineParts),
+  )
+  const hasRoom = (): boolean => {
+    const { bavail, bsize } = statfsSync(options.dataPath)
+    return bavail * bsize > options.copyDiskFreeBytes
+  }
+  let applier: Applier | undefined
+  const commit: OlderParts['commit'] = (change) => applier?.commitAside(change) === true
+  scope.spawn('copy older blocks', (signal) =>
+    copyOlder(
+      { blocks, loadPercent: options.copyLoadPercent },
+      { ...parts, clients, commit, hasRoom },
+      signal,
+    ),
+  )
+  return (next) => {
+    applier = next
+  }
+}

@@ -1,0 +1,100 @@
+/**
+ * Copies the blocks from before the feed into the store, newest first, one in each transaction. The store's oldest block
+ * names the next one. So the copy has no state of its own: it goes on after a kill, and begins again with a store that
+ * does. A pause follows each block in proportion to its time, so a busy client or a busy applier gets less of this work.
+ */
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { assert } from '#kernel/assert.ts'
+import { Fault } from '#kernel/fault.ts'
+import type { Clock } from '#ports/clock.ts'
+import { type Logger, logTrouble } from '#ports/logger.ts'
+import type { Meter } from '#ports/meter/meter.ts'
+import type { Board } from '#state/progress/board.ts'
+import type { Store, StoreWriter } from '#state/store.ts'
+import { type Ask, fetchOlder } from './fetch-older.ts'
+import { createProgress } from './progress.ts'
+
+/** After a failure, and between looks at a store that needs no block. */
+const REST_MS = 1_000
+
+export interface OlderParts {
+  readonly store: Pick<Store, 'snapshot'>
+  readonly board: Board
+  /** False where the store cannot be written now. */
+  readonly commit: (change: (writer: StoreWriter) => void) => boolean
+  /** The disk has more free space than the copy must leave. */
+  readonly hasRoom: () => boolean
+  /** One for each master. After a failure the next one is asked. */
+  readonly clients: readonly Ask[]
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+}
+
+/** Runs until the signal is aborted. @param blocks counted down from the feed's base, which is the first of them */
+export async function copyOlder(
+  { blocks, loadPercent }: { readonly blocks: number; readonly loadPercent: number },
+  parts: OlderParts,
+  signal: AbortSignal,
+): Promise<void> {
+  const { store, clients, clock } = parts
+  const progress = createProgress(parts)
+  const trouble = logTrouble(parts.log, {
+    says: 'an older block cannot be copied: it is tried again, at each master in turn',
+    over: 'older blocks are copied again',
+  })
+  let turn = 0
+  /** Gives the pause that must follow. */
+  const copy = async (block: BlockRef): Promise<number> => {
+    const startMs = clock.nowMs()
+    try {
+      if (!parts.hasRoom()) throw new Fault('history/no-room', 'the disk has less room than --copy-disk-free')
+      const older = await fetchOlder(block.hash, clients[turn % clients.length] as Ask, () => clock.sleep(0))
+      // The store may have begun again meanwhile.
+      if (signal.aborted || missingIn(store, blocks)?.next?.hash !== block.hash) return 0
+      if (!parts.commit((writer) => writer.prepend(older))) return REST_MS
+    } catch (thrown) {
+      if (!(thrown instanceof Fault)) throw thrown
+      if (!signal.aborted)
+        trouble.met({ block: describeBlock(block), code: thrown.code, reason: thrown.message })
+      turn++
+      return REST_MS
+    }
+    trouble.over()
+    const workMs = clock.nowMs() - startMs
+    const wholeMs = (workMs * 100) / loadPercent
+    progress.copied(wholeMs)
+    return wholeMs - workMs
+  }
+  while (!signal.aborted) {
+    const missing = parts.board.isReady() ? missingIn(store, blocks) : undefined
+    if (missing !== undefined) progress.show(missing)
+    const pauseMs = missing?.next === undefined ? REST_MS : await copy(missing.next)
+    await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: the loop ends
+  }
+}
+
+interface Missing {
+  /** Number of the oldest block that is stored whole. */
+  readonly oldest: number
+  readonly copied: number
+  readonly left: number
+  readonly next?: BlockRef
+}
+
+/** Undefined while the store is between two blocks. */
+function missingIn(store: OlderParts['store'], blocks: number): Missing | undefined {
+  const snapshot = store.snapshot()
+  try {
+    const { chainFrom: oldest, headersFrom: base, catchingUpTo } = snapshot
+    if (catchingUpTo !== undefined) return undefined
+    const left = Math.max(0, oldest - Math.max(0, base + 1 - blocks))
+    const counts = { oldest, left, copied: base + 1 - oldest }
+    if (left === 0) return counts
+    const hash = oldest > base ? snapshot.hashAt(base) : snapshot.header(oldest)?.parentHash
+    assert(hash !== undefined, 'a store has the headers of its base and of its oldest block')
+    return { ...counts, next: { number: oldest - 1, hash } }
+  } finally {
+    snapshot.release()
+  }
+}

@@ -1,0 +1,69 @@
+/**
+ * Fetches a block from before the feed, and believes nothing of it. Its hash comes from its child. The header must have
+ * that hash, body and receipts must have the header's roots, and senders are recovered from the signatures.
+ */
+import { blockFromJson, receiptFromJson } from '#chain/block/block-json.ts'
+import type { Address, BlockHash } from '#chain/block/block-ref.ts'
+import type { Block, Frame } from '#chain/block/frame.ts'
+import { blockDifference, type Difference, receiptsDifference } from '#chain/block/verify-block.ts'
+import { jsonList, jsonObject } from '#chain/codec/json-fields.ts'
+import { headerFromJson } from '#chain/header/header-json.ts'
+import { recoverSender } from '#chain/transaction/sender.ts'
+import { Fault } from '#kernel/fault.ts'
+
+/** Yellow Paper §11.1. */
+const OMMERS_MAX = 2
+/** About 5 ms of work. */
+const SENDERS_A_TURN = 16
+
+/** Gives the result of a call to an execution client; undefined where there is none now. */
+export type Ask = (method: string, params: readonly unknown[]) => Promise<unknown>
+
+/**
+ * @param giveWay lets the thread apply a new block meanwhile
+ * @throws Fault history/unavailable, history/unproven, chain/*
+ */
+export async function fetchOlder(
+  hash: BlockHash,
+  ask: Ask,
+  giveWay: () => Promise<void>,
+): Promise<Pick<Frame, 'block' | 'receipts'>> {
+  const need = async (method: string, ...more: readonly unknown[]): Promise<unknown> => {
+    const result = await ask(method, [hash, ...more])
+    if (result !== undefined && result !== null) return result
+    throw new Fault(
+      'history/unavailable',
+      `${method} has no result: the master or its client is away, or the client does not keep the block`,
+    )
+  }
+  const json = await need('eth_getBlockByHash', true)
+  const named = jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
+  const ommers = await Promise.all(named.map((_, i) => need('eth_getUncleByBlockHashAndIndex', `0x${i}`)))
+  const block = { ...blockFromJson(json, hash), ommers: ommers.map((ommer) => headerFromJson(ommer)) }
+  refuse(blockDifference(block))
+  const told = block.transactions.length === 0 ? [] : jsonList(await need('eth_getBlockReceipts'), 'receipts')
+  const receipts = block.transactions.map(({ type }, i) => receiptFromJson(told[i], type))
+  refuse(receiptsDifference(block, receipts))
+  return { block: { ...block, senders: await recoverSenders(block, giveWay) }, receipts }
+}
+
+function refuse(difference: Difference | undefined): void {
+  if (difference === undefined) return
+  const { field, computed, expected } = difference
+  throw new Fault('history/unproven', `its ${field} is ${computed}, but its header has ${expected}`, {
+    field,
+  })
+}
+
+async function recoverSenders({ transactions }: Block, giveWay: () => Promise<void>): Promise<Address[]> {
+  const senders: Address[] = []
+  for (const [i, transaction] of transactions.entries()) {
+    if (i % SENDERS_A_TURN === 0) await giveWay()
+    // The first rules accept every signature that a later fork does.
+    const sender = recoverSender(transaction, 'frontier')
+    if (sender === undefined)
+      throw new Fault('history/unproven', `its transaction ${i} has no valid signature`)
+    senders.push(sender)
+  }
+  return senders
+}

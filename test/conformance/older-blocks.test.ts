@@ -1,0 +1,150 @@
+/** `--history` on the conformance chain, which has every fork, ommers, and receipts with state roots. Time is virtual. */
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { fromUtf8, joinParts, utf8 } from '#kernel/bytes.ts'
+import { createZstd } from '#platform/compress/zstd.ts'
+import { silent } from '#ports/logger.ts'
+import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
+import type { KeyValue } from '#ports/storage/key-value.ts'
+import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { linkStatus } from '#roles/answering/serving/link-status.ts'
+import { createServedHeads } from '#roles/answering/view/answer-heads.ts'
+import { copyOlder } from '#roles/applying/older/copy-older.ts'
+import type { Ask } from '#roles/applying/older/fetch-older.ts'
+import { openStore } from '#state/open-store.ts'
+import { BOARD_BYTES, createBoard } from '#state/progress/board.ts'
+import { dumpTables } from '#state/testing/dump.ts'
+import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
+import { needs } from '#test/support/needs.ts'
+import { suiteChain } from './suite-answerer.ts'
+
+const BASE = 54
+const BLOCK_MS = 10
+const compress = createZstd()
+const skip = needs('shared')
+let executed: ReturnType<typeof suiteChain> | undefined
+
+type Lie = (json: string, method: string) => string
+const truth: Lie = (json) => json
+
+/** A store that begins at the chain's last block. A client takes BLOCK_MS for each block. */
+function attached() {
+  const chain = (executed ??= suiteChain())
+  const whole = openStore(chain.kv, { compress })
+  whole.commit((writer) => void writer.index(1e9))
+  const { answer } = chain.answerer()
+  const kv = memoryKeyValue()
+  const store = openStore(kv, { compress })
+  const known = whole.snapshot()
+  const start = { header: known.header(BASE) ?? assert.fail(), hashesBelow: new Uint8Array() }
+  store.initialise(known.identity(), start)
+  known.release()
+  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  board.setReady()
+  const clock = createVirtualClock()
+  const client =
+    (lie: Lie): Ask =>
+    async (method, params) => {
+      if (method === 'eth_getBlockByHash') await clock.sleep(BLOCK_MS)
+      const got = await answer(
+        utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })),
+        new AbortController(),
+      )
+      const [item] = 'items' in got ? got.items : []
+      const json =
+        item?.kind === 'encoded'
+          ? fromUtf8(joinParts(item.parts))
+          : item?.kind === 'answered'
+            ? item.json
+            : assert.fail()
+      return JSON.parse(lie(json, method)).result
+    }
+  return {
+    ...{ kv, store, board, clock, start, whole: chain.kv },
+    /** One life of a replica. Gives the last values of its gauges. */
+    async live(ms: number, { blocks = Number.POSITIVE_INFINITY, lies = [truth], hasRoom = true } = {}) {
+      const [meter, abort] = [createMeterRegistry(), new AbortController()]
+      const parts = {
+        store,
+        clock,
+        meter,
+        log: silent,
+        clients: lies.map(client),
+        board,
+        hasRoom: () => hasRoom,
+      }
+      const running = copyOlder(
+        { blocks, loadPercent: 10 },
+        { ...parts, commit: (change) => store.commit(change) > 0 },
+        abort.signal,
+      )
+      await clock.advance(ms)
+      abort.abort()
+      await Promise.all([clock.advance(1_000), running])
+      const gauge = (name: string): number =>
+        Number(new RegExp(`^drover_replica_history_${name} (.*)`, 'm').exec(meter.render())?.[1])
+      return { oldest: gauge('oldest_number'), seconds: gauge('left_seconds') }
+    },
+  }
+}
+
+/** The rows of `bodies` also say where a block came from, so the decoded blocks stand for them. */
+function chainOf(kv: KeyValue) {
+  const { headers, blockHashes, hashes, transactions, receipts, logs, postings } = dumpTables(kv)
+  const snapshot = openStore(kv, { compress }).snapshot()
+  const blocks = Array.from({ length: BASE + 1 }, (_, number) => snapshot.block(number))
+  snapshot.release()
+  return { headers, blockHashes, hashes, transactions, receipts, logs, postings, blocks }
+}
+
+test(
+  'copied in many lives, from a client that names wrong senders, blocks and index equal those that were executed',
+  skip,
+  async () => {
+    const { kv, whole, live } = attached()
+    const lies = [(json: string) => json.replaceAll(/"from":"0x../g, '"from":"0x00')]
+    for (let life = 0; life < 20; life++) await live(305, { lies })
+    assert.deepEqual(chainOf(kv), chainOf(whole))
+  },
+)
+
+test(
+  'the copy keeps to its share of the time, its blocks and the disk, and begins again with its store',
+  skip,
+  async () => {
+    const { store, board, clock, start, live } = attached()
+    assert.equal((await live(3_000, { hasRoom: false })).oldest, BASE + 1)
+    assert.deepEqual(await live(1_505), { oldest: 40, seconds: 4 })
+    const { chainFrom, olderFrom, fills } = linkStatus({
+      store,
+      board,
+      clock,
+      served: createServedHeads('eager'),
+      decided: [],
+    })
+    assert.deepEqual(
+      [chainFrom, olderFrom, fills],
+      [55, 40, [{ what: 'history', permille: 272, secondsLeft: 4 }]],
+    )
+    assert.deepEqual(await live(3_000, { blocks: 20 }), { oldest: 35, seconds: 0 })
+    store.commit((writer) => writer.restartAt(start))
+    store.finishRestart()
+    assert.equal((await live(3_000, { blocks: 2 })).oldest, BASE - 1)
+  },
+)
+
+const LIES: Readonly<Record<string, Lie>> = {
+  header: (json) => json.replace('"extraData":"0x', '$&00'),
+  transaction: (json) => json.replace('"input":"0x', '$&00'),
+  withdrawal: (json) => json.replace('"amount":"0x', '$&1'),
+  'list of ommers': (json) => json.replace(/"uncles":\[.*?\]/, '"uncles":[]'),
+  log: (json) => json.replace('"data":"0x', '$&00'),
+  'list of receipts': (json, method) => (method === 'eth_getBlockReceipts' ? '{"result":[]}' : json),
+}
+for (const [what, lie] of Object.entries(LIES))
+  test(`a changed ${what} stops the copy, until another master gives the right one`, skip, async () => {
+    const { kv, whole, live } = attached()
+    assert.ok((await live(7_000, { lies: [lie] })).oldest > 0)
+    await live(8_000, { lies: [lie, truth] })
+    assert.deepEqual(chainOf(kv), chainOf(whole))
+  })
