@@ -28,7 +28,8 @@ export interface Lying {
  */
 export function drawLying(masters: number, blocksBefore: number | undefined, random: Prng): Lying {
   return {
-    liar: random.between(0, masters - 1),
+    // The first master mostly leads, so that replicas apply its frames.
+    liar: random.chance(0.6) ? 0 : random.between(1, masters - 1),
     from: (blocksBefore ?? 0) + random.between(1, 8),
     agree: blocksBefore !== undefined || random.chance(0.3) ? 2 : 1,
     fenceAtMs: random.between(800, 3_000),

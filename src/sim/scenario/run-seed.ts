@@ -93,7 +93,7 @@ export async function runSeed(
     {
       blockMs: sizes.blockMs,
       clients: sizes.masters,
-      reorg,
+      reorg: lying?.agree === 1 ? reorg / 5 : reorg, // or the wrong blocks leave the chain before the fence
       split,
       missed: 0.1,
       finalize: lying?.agree === 1 ? 0 : 0.3,
