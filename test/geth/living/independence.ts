@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { fetchMasterPlaces } from '#cli/command/feed/master-place.ts'
 import { fetchStatus } from '#cli/command/status.ts'
 import { createPrng } from '#kernel/prng.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
@@ -37,20 +38,21 @@ interface Stage {
   readonly gateway: PoolMember
   /** The first one copies from the client. */
   readonly replicas: [PoolMember, ...PoolMember[]]
+  trimmedTo: number
 }
 
 export async function playIndependence({ accounts, kills, requests }: Sizes, play: Play): Promise<void> {
   await using stack = new AsyncDisposableStack()
   const rig = await startLivingRig({
     ...{ accounts, slots: 3 * accounts, seed: 'whole', history: HISTORY, finalityLag: FINALITY_LAG },
-    ...{ blockTimeMs: 400, args: ['--maxpeers', '0'] },
+    ...{ blockTimeMs: 400, payments: 1, args: ['--maxpeers', '0'] },
   })
   stack.defer(rig.stop)
   const pool = await startPool(rig.socket, (linkOf) => ['--state-from', linkOf('r1')])
   stack.defer(pool.stop)
   const gateway = await pool.gateway(['r1', 'r2'])
   const r1 = await pool.replica('r1', '--copy-state', '--join-point-every', '1s')
-  const stage: Stage = { rig, pool, gateway, replicas: [r1] }
+  const stage: Stage = { rig, pool, gateway, replicas: [r1], trimmedTo: 0 }
   const scenes = {
     'the copy ends through kills and reorganisations': () => copyInTrouble(stage, kills),
     'a new replica begins on a trimmed feed': () => joinTrimmed(stage),
@@ -89,22 +91,15 @@ async function copyInTrouble({ rig, pool, replicas: [r1] }: Stage, kills: number
   return `killed at ${shares.join(', ')} %`
 }
 
-async function joinTrimmed({ rig, pool, gateway, replicas }: Stage): Promise<string> {
+async function joinTrimmed(stage: Stage): Promise<string> {
+  const { rig, pool, gateway, replicas } = stage
   const trim = ['feed', 'trim', '--feed', pool.feed, '--trim-secret', TRIM_SECRET, '--retain-without-base']
   const dropped = await waitFor('the feed to drop its beginning', WAIT_MS, async () => {
     await sleep(1_000)
-    const {
-      replicas: [line],
-    } = await fetchStatus(gateway.url)
-    const before = line?.joinFrom ?? 0
-    if (before === 0) return undefined
-    const { output } = await DroverProcess.run(
-      ...trim,
-      '--before',
-      `${before}`,
-      '--replicas-too',
-      '--masters-too',
-    )
+    stage.trimmedTo = (await fetchStatus(gateway.url)).replicas[0]?.joinFrom ?? 0
+    if (stage.trimmedTo === 0) return undefined
+    const before = ['--before', `${stage.trimmedTo}`, '--replicas-too', '--masters-too']
+    const { output } = await DroverProcess.run(...trim, ...before)
     return /^[1-9].*/.exec(output)?.[0]
   })
   const r2 = await pool.replica('r2', '--state-from', replicas[0].link, '--copy-load', '100')
@@ -118,7 +113,11 @@ async function fillGap(stage: Stage): Promise<string> {
   const { rig, pool } = stage
   await rig.network.quiet()
   await untilLevel(stage)
-  await pool.master.process.stop() // it keeps its place on the trimmed feed
+  await waitFor("the master's next checkpoint, which the trimmed feed has", WAIT_MS, async () => {
+    const [place] = await fetchMasterPlaces([pool.master.url], undefined)
+    return (place?.kind === 'kept' && place.needsFrom >= stage.trimmedTo) || undefined
+  })
+  await pool.master.process.kill('SIGKILL')
   await rig.network.reorg(3)
   for (let i = 0; i < GAP_BLOCKS; i++) await rig.network.block()
   await rig.inStep()
