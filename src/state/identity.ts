@@ -37,7 +37,7 @@ export interface FeedPlace {
   /** The next one to read. */
   readonly position: number
   readonly machine: Uint8Array
-  readonly marks: Omit<Heads, 'head'>
+  readonly marks: Pick<Heads, 'safe' | 'finalized'>
   /** All rows of side frames. */
   readonly side: readonly Row[]
 }

@@ -62,7 +62,11 @@ function beginInTheMiddle(kv: KeyValue, identity: StoreIdentity, start: LivingSt
 
 function putFeedPlace(tx: WriteTx, { position, machine, marks, side }: FeedPlace): void {
   const status = readStatus(tx)
-  putStatus(tx, { ...status, position, heads: { ...marks, head: status.heads.head } })
+  putStatus(tx, {
+    ...status,
+    position,
+    heads: { ...status.heads, safe: marks.safe, finalized: marks.finalized },
+  })
   putMachine(tx, machine)
   for (const { key, value } of side) tx.put('side', key, value)
 }

@@ -117,7 +117,7 @@ export const copyMutants: readonly TestedMutant[] = [
   {
     name: 'the join point of a copy is offered from a branch that was left',
     file: 'src/roles/copying/give/join-points.ts',
-    find: ' || snapshot.hashAt(point.header.number) !== point.header.hash',
+    find: ' || !hasStayed(point.header, snapshot)',
     replace: '',
     test: [TESTS, 'join point'],
   },

@@ -1,6 +1,6 @@
 /** Entry file of a replica's applier thread, the only writer of its store. */
 import { join } from 'node:path'
-import { workerData } from 'node:worker_threads'
+import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedCore } from '#cli/process/core.ts'
 import { chainIn, feedOpener, type FeedSettings } from '#cli/process/feed.ts'
 import { takeAnswerers } from '#cli/process/threads/answerer-ports.ts'
@@ -26,6 +26,7 @@ import { createApplierMetrics } from '#roles/applying/metrics.ts'
 import { type AnswererAsks, type ApplierNews, createBoard } from '#state/progress/board.ts'
 import { followFeed } from '#roles/applying/apply/follow-feed.ts'
 import type { ReplicaOptions } from '#roles/answering/options.ts'
+import { relayTo } from '#roles/copying/give/relay.ts'
 import type { CopyOptions } from '#roles/copying/options.ts'
 import { joinPointFetcher } from '#roles/copying/sources.ts'
 import type { OlderOptions } from '#roles/applying/older/options.ts'
@@ -39,14 +40,17 @@ export interface ApplierThreadData {
   readonly meters: SharedArrayBuffer
   readonly region: number
   readonly memory: SharedArrayBuffer
+  /** Undefined without a copier, and in the copier itself. */
+  readonly copier?: MessagePort | undefined
 }
 
 const MAINTAIN_EVERY_MS = 60_000
 
-const { options, board, meters, region, memory } = workerData as ApplierThreadData
+const { options, board, meters, region, memory, copier } = workerData as ApplierThreadData
 
 await runThread('applier', async ({ scope, onOrder }) => {
   installCommittedCore()
+  scope.defer(() => copier?.close())
   const log = loggerFor(options.id, options)
   const genesis = options.genesisPath === undefined ? undefined : readGenesis(options.genesisPath)
   const chainId = genesis?.config.chainId ?? BigInt(chainIn(options))
@@ -86,10 +90,17 @@ await runThread('applier', async ({ scope, onOrder }) => {
         log,
         metrics: createApplierMetrics(meter),
         genesis,
-        fetchJoinPoint: joinPointFetcher(
-          { ...options, secret: secretIn(options) },
-          { clock, random: createRandom(), transport: transportFor(options) },
-        ),
+        fetchJoinPoint:
+          copier &&
+          joinPointFetcher(
+            { ...options, secret: secretIn(options) },
+            {
+              clock,
+              random: createRandom(),
+              transport: transportFor(options),
+              copier: relayTo(createMailbox(copier)),
+            },
+          ),
         openLog: feedOpener(options.feed, options, {
           chainId,
           mayCreate: false,

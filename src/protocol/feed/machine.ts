@@ -62,6 +62,8 @@ export interface FeedMachine {
   dispute(): Dispute | undefined
   /** After a fence: the chain's frames from this number on are void, and wait for new ones. */
   voidFrom(): number | undefined
+  /** Rises with each fence, and when its frames are replaced. */
+  revision(): number
   isFenced(id: string): boolean
   /** Why this fence would not do now what its operator expects; undefined where it would. */
   whyNotFence(fence: Fence): string | undefined
@@ -137,6 +139,7 @@ function machine(restored: Born | undefined): FeedMachine {
     agree: () => born?.state.agree ?? 1,
     proposals: () => (born === undefined ? [] : proposals(born.state)),
     dispute: () => born?.state.dispute,
+    revision: () => born?.state.revision ?? 0,
     voidFrom: () => born?.state.voidFrom,
     isFenced: (id) => born !== undefined && isFenced(born.state, id),
     whyNotFence: (fence) => (born === undefined ? 'the feed is empty' : whyNotFence(born, fence)),

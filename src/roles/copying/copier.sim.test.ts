@@ -16,17 +16,21 @@ import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { type KeyValue, reading } from '#ports/storage/key-value.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { encodeState, type FeedState, UNDISPUTED } from '#protocol/feed/machine-state.ts'
 import { checkCopy } from '#state/base/check-copy.ts'
 import { readMark } from '#state/base/copy-mark.ts'
 import { shareBelow } from '#state/base/entries.ts'
 import { decodeJoinPoint } from '#state/base/join-point.ts'
+import { FIRST_ROW, OVERLAY } from '#state/base/overlay.ts'
 import { openStore } from '#state/open-store.ts'
+import { encodeFeedProgress } from '#state/progress/feed-progress.ts'
 import { inSnapshot } from '#state/store.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { stored } from '#state/testing/stored.ts'
 import { askingState } from '#wire/door/state.ts'
 import { runCopier } from './copier.ts'
 import { giveState } from './give/giver.ts'
+import { stateBefore } from './give/prestates.ts'
 import { memberSource } from './member-source.ts'
 import { clientSource } from './snap/client-source.ts'
 import { parseEnode } from './snap/enode.ts'
@@ -180,6 +184,37 @@ test('a join point is offered only at a final block of the chain', async () => {
   assert.ok(offered.size > 1, 'a newer one replaces it')
 })
 
+test('after a fence a replica gives nothing of the void frames, though their blocks stay', async () => {
+  const world = new World(0, { finality: 8, kept: 20 })
+  const r1 = new Replica(world).start()
+  await world.untilWhole()
+  await world.blocks(3)
+  const voidFrom = world.chain.length - 6
+  world.trust = { revision: 1, voidFrom }
+  await world.blocks(12)
+  await assert.rejects(r1.ask('joinPoint', {}), /no join point/)
+  await assert.rejects(r1.ask('rows', { from: FIRST_ROW }), /dispute/)
+  const block = { rlp: new Uint8Array(0), senders: [], chainConfig: '', revision: 2 }
+  await assert.rejects(r1.ask('prestate', block), /same fences/)
+  const before = (number: number) =>
+    inSnapshot(r1.store, (snapshot) =>
+      stateBefore((world.chain[number] as TestBlock).header, snapshot, new Map()),
+    )
+  before(voidFrom)
+  assert.throws(() => before(voidFrom + 1), /has not applied the parent/)
+  assert.deepEqual(await askingState(giveState(r1.store, r1.copy, 'root'))('prestate', block), { rows: [] })
+})
+
+test('a replica that begins later writes no changes to a full disk', async () => {
+  const world = new World(0)
+  const r1 = new Replica(world).start()
+  await world.untilWhole()
+  world.hasRoom = false
+  const r2 = new Replica(world).start(r1)
+  await world.blocks(20)
+  assert.deepEqual([r2.stalled, r2.copy.bytes(OVERLAY)], ['no room', 0])
+})
+
 test('a check finds a copy that is damaged, and refuses one that is not whole', async () => {
   const world = new World(0)
   const r1 = new Replica(world).start()
@@ -212,6 +247,7 @@ class World {
   readonly node: SnapNode
   readonly #finality: number
   hasRoom = true
+  trust: Partial<FeedState> = UNDISPUTED
   /** Requests for a state that the client did not have any more. */
   forgotten = 0
 
@@ -287,7 +323,7 @@ class Replica {
     this.store = openStore(memoryKeyValue(), { compress: stored, copy })
     const { header } = world.chain[first] as TestBlock
     this.store.initialise(world.builder.identity, { header, hashesBelow: new Uint8Array(0) })
-    this.ask = askingState(giveState(this.store, copy))
+    this.ask = askingState(giveState(this.store, copy, 'receipts'))
     world.replicas.add(this)
   }
 
@@ -336,7 +372,14 @@ class Replica {
         writer.apply(frame ?? assert.fail())
       const finalized = refOf((chain[this.#world.finalized(to)] as TestBlock).header)
       writer.setMarks({ finalized, safe: finalized, verified: finalized })
-      writer.setMachine(to + 1, Uint8Array.of(1))
+      const machine = encodeState({
+        state: { ...this.#world.trust, producers: new Map() } as FeedState,
+        side: [],
+      })
+      writer.setMachine(
+        to + 1,
+        encodeFeedProgress({ decidedAt: to, lastDigest: new Uint8Array(32), machine }),
+      )
     })
   }
 

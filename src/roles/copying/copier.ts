@@ -116,10 +116,15 @@ async function copyFrom(
   parts: CopierParts & { readonly progress: Progress; readonly succeeded: () => void },
 ): Promise<void> {
   const { store, copy, progress } = parts
+  const preparing = (): void => {
+    parts.requireRoom()
+    parts.succeeded()
+    progress.preparing()
+  }
   progress.resume()
   for (let { next } = mark; !isEnd(next); ) {
     const from = next
-    for await (const { readAt, ...range } of source.ranges(from)) {
+    for await (const { readAt, ...range } of source.ranges(from, preparing)) {
       parts.requireRoom()
       await fetchCodes(range, source, copy)
       requireApplied(store, readAt)

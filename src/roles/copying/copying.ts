@@ -25,7 +25,7 @@ export interface CopyingParts extends Omit<CopierParts & SourceParts, 'store' | 
 
 /** Returns the function that answers other members. */
 export function startCopying(
-  options: SourceOptions & Pick<CopyOptions, 'joinEveryMs'>,
+  options: SourceOptions & Pick<CopyOptions, 'joinEveryMs'> & { readonly prove: string },
   parts: CopyingParts,
   scope: Scope,
 ): Exchange {
@@ -37,11 +37,10 @@ export function startCopying(
   })
   const onStalled = (reason: string | undefined): void =>
     conditions.set('copy/stalled', reason !== undefined, { reason })
-  let give: Exchange | undefined
+  let opened: Store | undefined
   scope.spawn('copy the state', async (signal) => {
     while (!board.isReady()) await clock.sleep(LOOK_EVERY_MS, signal)
-    const store = parts.openStore()
-    give = giveState(store, parts.copy)
+    const store = (opened = parts.openStore())
     if (!store.hasHoles()) return log.info('the feed begins at the genesis: there is no state to copy')
     await runCopier(
       options,
@@ -49,8 +48,13 @@ export function startCopying(
       signal,
     )
   })
+  const snapshot: Store['snapshot'] = () => {
+    if (opened === undefined) throw notNow('the replica is catching up')
+    return opened.snapshot()
+  }
+  const give = giveState({ snapshot }, parts.copy, options.prove)
   return async (request) => {
-    if (give === undefined || scope.signal.aborted) throw notNow('the replica is starting or stopping')
+    if (scope.signal.aborted) throw notNow('the replica is stopping')
     return give(request)
   }
 }

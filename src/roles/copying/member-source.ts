@@ -9,9 +9,11 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
 import { equalBytes, utf8 } from '#kernel/bytes.ts'
+import { Fault } from '#kernel/fault.ts'
 import { type KeyValue, reading, type ReadTx } from '#ports/storage/key-value.ts'
 import { noteRead, rangeIn } from '#state/base/copy.ts'
 import { FIRST_ROW, overlaid, putOverlay } from '#state/base/overlay.ts'
+import { SLOT_KEY_BYTES } from '#state/rows/rows.ts'
 import type { Store } from '#state/store.ts'
 import type { AskState } from '#wire/door/state.ts'
 import { copyingLimits } from './limits.ts'
@@ -29,13 +31,13 @@ interface Parts {
 export function memberSource(name: string, ask: AskState, parts: Parts): Source {
   return {
     name,
-    async *ranges(from) {
+    async *ranges(from, preparing) {
       const { since, readAt, ...packed } = await ask('range', { from })
       if (equalBytes(packed.to, from)) return
       const range = rangeIn(packed, from)
       const own = withCopy(parts.store, (_, mark) => mark.since)
       if (since.number >= own.number) return yield { ...range, readAt }
-      await fillOverlay(since, ask, parts)
+      await fillOverlay(since, ask, { ...parts, preparing })
       const merged = reading(parts.copy, (tx) => overlaid(tx, range, OVERLAY_ROWS_MAX))
       yield { ...merged, readAt: readAt.number > own.number ? readAt : own }
     },
@@ -44,11 +46,17 @@ export function memberSource(name: string, ask: AskState, parts: Parts): Source 
 }
 
 /** Afterwards the overlay has every key that changed between the block `since` and this store's first one. */
-async function fillOverlay(since: BlockRef, ask: AskState, { store, copy }: Parts): Promise<void> {
+async function fillOverlay(
+  since: BlockRef,
+  ask: AskState,
+  { store, copy, preparing }: Parts & { readonly preparing: () => void },
+): Promise<void> {
   for (let from = reading(copy, (tx) => nextRow(tx, since)); from.length > 0; ) {
     const { first, readAt, rows, next } = await ask('rows', { from })
     if (first > since.number) throw notNow('the other replica has begun its store again')
     requireApplied(store, readAt)
+    if (next.length > SLOT_KEY_BYTES) throw new Fault('copy/malformed', 'a key of the response is too long')
+    preparing()
     copy.write((tx) => {
       putOverlay(tx, rows)
       noteRead(tx, readAt)

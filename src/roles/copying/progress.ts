@@ -35,6 +35,11 @@ export function createProgress({
   let lastMs = clock.nowMs()
   let loggedMs = lastMs
   let isInterrupted = true
+  const isTimeToLog = (): boolean => {
+    if (lastMs - loggedMs < LOG_EVERY_MS) return false
+    loggedMs = lastMs
+    return true
+  }
   const show = ({ next, secondsLeft }: Pick<CopyMark, 'next' | 'secondsLeft'>): void => {
     ratio.set(shareBelow(next))
     left.set(secondsLeft)
@@ -47,6 +52,11 @@ export function createProgress({
     },
     interrupted(): void {
       isInterrupted = true
+    },
+    /** Work that comes once, and says nothing about the rest. */
+    preparing(): void {
+      lastMs = clock.nowMs()
+      if (isTimeToLog()) log.info("fetching the changes since the other replica's copy, which follows")
     },
     /** Seconds that are left after this range; 0 where that is not known yet. */
     estimate({ from, to }: Range): number {
@@ -62,8 +72,7 @@ export function createProgress({
       leaves.add(entries.length)
       show({ next: to, secondsLeft })
       if (isEnd(to)) return log.info('this replica has the whole state', { source })
-      if (lastMs - loggedMs < LOG_EVERY_MS) return
-      loggedMs = lastMs
+      if (!isTimeToLog()) return
       log.info('copying the state', { source, percent: Math.floor(1_000 * shareBelow(to)) / 10, secondsLeft })
     },
   }

@@ -9,8 +9,11 @@ import type { Snapshot } from '#state/snapshot.ts'
 export interface Source {
   /** For the log. */
   readonly name: string
-  /** Some ranges in a row, from a key on. None where the source has nothing new yet. */
-  ranges(from: Uint8Array): AsyncIterable<Range & { readonly readAt: BlockRef }>
+  /**
+   * Some ranges in a row, from a key on. None where the source has nothing new yet.
+   * @param preparing called before each write that the source needs ahead of its first range; it may throw
+   */
+  ranges(from: Uint8Array, preparing: () => void): AsyncIterable<Range & { readonly readAt: BlockRef }>
   /** Some of the codes, in any order. */
   codes(hashes: readonly Uint8Array[]): Promise<readonly Uint8Array[]>
 }

@@ -1,5 +1,5 @@
 /** Opens the connections of a copier: to other replicas, and to the peer port that a master or the operator names. */
-import { openExchange } from '#door/exchange.ts'
+import { type Exchange, openExchange } from '#door/exchange.ts'
 import { toHex } from '#kernel/bytes.ts'
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import { firstOf } from '#ports/abort.ts'
@@ -17,7 +17,7 @@ import { clientSource } from './snap/client-source.ts'
 import { parseEnode, placesOf } from './snap/enode.ts'
 import { dialSnap } from './snap/peer.ts'
 import { blockToRead, type OpenSource, type Source } from './source.ts'
-import { withCopy } from './steady.ts'
+import { notNow, withCopy } from './steady.ts'
 import { createThrottle } from './throttle.ts'
 
 interface Caller {
@@ -87,22 +87,21 @@ export function sourcesOf(options: SourceOptions, parts: SourceParts): OpenSourc
   return [...members, ...options.masters.map((address) => clientOfMaster.bind(undefined, address))]
 }
 
-/** Asks the replicas of `--state-from` in order. Undefined where there are none. */
+/** Asks the replicas of `--state-from` in order, and then this replica's own copier. */
 export function joinPointFetcher(
   options: Caller & Pick<CopyOptions, 'stateFrom'>,
-  parts: CallParts,
-): FetchJoinPoint | undefined {
-  if (options.stateFrom.length === 0) return undefined
+  parts: CallParts & { readonly copier: Exchange },
+): FetchJoinPoint {
   return (feedFirst, signal) => {
     const done = new AbortController()
-    return firstAnswer(options.stateFrom, async (address) => {
-      const ask = await callMember({ ...options, address }, parts, firstOf(signal, done.signal))
+    return firstAnswer([...options.stateFrom, undefined], async (address) => {
+      const ask =
+        address === undefined
+          ? askingState(parts.copier)
+          : await callMember({ ...options, address }, parts, firstOf(signal, done.signal))
       const point = decodeJoinPoint((await ask('joinPoint', {})).point)
       if (point.joined.position >= feedFirst) return point
-      throw new Fault(
-        'copy/not-now',
-        `the feed has dropped the join point of ${address}: it makes another one soon`,
-      )
+      throw notNow(`the feed has dropped the join point of ${address ?? 'this replica'}`)
     }).finally(() => done.abort())
   }
 }

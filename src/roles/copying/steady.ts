@@ -1,7 +1,9 @@
 /** Reads of a store by code that runs beside its applier. */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#kernel/fault.ts'
+import { decodeState, type FeedState, UNDISPUTED } from '#protocol/feed/machine-state.ts'
 import type { CopyMark } from '#state/base/copy-mark.ts'
+import { decodeFeedProgress } from '#state/progress/feed-progress.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import { inSnapshot, type Store } from '#state/store.ts'
 
@@ -26,6 +28,16 @@ export function requireApplied(store: Pick<Store, 'snapshot'>, block: BlockRef):
     if (block.number < since.number || hashAt(block.number) !== block.hash)
       throw notNow(`state was read at block ${describeBlock(block)}, which this replica has not applied`)
   })
+}
+
+/** What the store's feed says about wrong frames (docs/proof.md). A fence changes a block's frame, and not its hash. */
+export function trustIn(
+  snapshot: Snapshot,
+): Pick<FeedState, 'revision' | 'voidFrom'> & { readonly isInDoubt: boolean } {
+  const stored = snapshot.machine()
+  const { revision, voidFrom, dispute } =
+    stored === undefined ? UNDISPUTED : decodeState(decodeFeedProgress(stored).machine).state
+  return { revision, voidFrom, isInDoubt: voidFrom !== undefined || dispute !== undefined }
 }
 
 export function notNow(why: string): Fault<'copy/not-now'> {

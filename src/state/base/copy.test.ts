@@ -9,7 +9,7 @@ import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { addRange, beginCopy, copiedPacks, copiedValue, rangeIn } from './copy.ts'
 import { type CopyMark, MARK_KEY, readMark } from './copy-mark.ts'
 import { compareEntries, END_KEY, type Entry, FIRST_KEY, isEnd, keyOf, nextHash, NO_SLOT } from './entries.ts'
-import { OVERLAY, overlaid } from './overlay.ts'
+import { FIRST_ROW, OVERLAY, overlaid, putOverlay } from './overlay.ts'
 import { pack } from './packs.ts'
 
 const prng = createPrng('copy')
@@ -95,4 +95,12 @@ test('a copy of a later release is refused, and not dropped', () => {
   const kv = memoryKeyValue()
   kv.write((tx) => tx.put('meta', MARK_KEY, Uint8Array.of(2)))
   assert.throws(() => reading(kv, readMark), { code: 'copy/format' })
+})
+
+test("a member's changed row is refused where its key or value has a wrong length", () => {
+  for (const row of [
+    { key: FIRST_ROW, value: new Uint8Array(74) },
+    { key: FIRST_KEY, value: NOTHING },
+  ])
+    assert.throws(() => memoryKeyValue().write((tx) => putOverlay(tx, [row])), { code: 'copy/malformed' })
 })

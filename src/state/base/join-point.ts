@@ -20,8 +20,8 @@ import type { LivingStart, StoreIdentity } from '#state/identity.ts'
 import { decodeIdentity, encodeIdentity, readIdentity, readMachine, readStatus } from '#state/meta.ts'
 import { readBlockHash, readHeader } from '#state/rows/chain-rows.ts'
 
-/** 16 MB. Side frames go when their numbers are final, so a later join point is smaller. */
-const SIDE_ROWS_MAX = 8_192
+/** 32 MB, half of a message. Side frames go after a day at the latest, so a later join point is smaller. */
+const SIDE_ROWS_MAX = 16_384
 /** The feed machine remembers 1,024 blocks below its highest one, and all above the finalized one. */
 const HASHES_BELOW = 2_048
 
@@ -55,14 +55,14 @@ export function encodeJoinPoint({ identity, header, hashesBelow, joined }: JoinP
   const { position, machine, marks, side } = joined
   return encodeRlp([
     ...[encodeIdentity(identity), header.rlp, hashesBelow, rlpOf(position), machine],
-    ...[marks.safe, marks.finalized, marks.verified].map(rlpOfBlockRef),
+    ...[marks.safe, marks.finalized].map(rlpOfBlockRef),
     side.map(({ key, value }) => [key, value]),
   ])
 }
 
 /** @throws Fault chain/rlp, chain/malformed, store/schema */
 export function decodeJoinPoint(bytes: Uint8Array): JoinPoint {
-  const [identity, header, hashesBelow, position, machine, safe, finalized, verified, side] = rlpList(
+  const [identity, header, hashesBelow, position, machine, safe, finalized, side] = rlpList(
     decodeRlp(bytes),
     'a join point',
   )
@@ -76,7 +76,6 @@ export function decodeJoinPoint(bytes: Uint8Array): JoinPoint {
       marks: {
         safe: rlpBlockRef(safe, 'safe'),
         finalized: rlpBlockRef(finalized, 'finalized'),
-        verified: rlpBlockRef(verified, 'verified'),
       },
       side: rlpPairs(side, 'side frames'),
     },

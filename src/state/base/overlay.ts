@@ -6,8 +6,16 @@
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { compareBytes, concatBytes } from '#kernel/bytes.ts'
+import { Fault } from '#kernel/fault.ts'
 import type { ReadTx, Row, WriteTx } from '#ports/storage/key-value.ts'
-import { ACCOUNT_KEY_BYTES, encodeAccount, encodeSlot, Tag } from '#state/rows/rows.ts'
+import {
+  ACCOUNT_KEY_BYTES,
+  ACCOUNT_VALUE_BYTES_MAX,
+  encodeAccount,
+  encodeSlot,
+  SLOT_KEY_BYTES,
+  Tag,
+} from '#state/rows/rows.ts'
 import { compareEntries, type Entry, keyOf, NO_SLOT, type Range, splitKey } from './entries.ts'
 
 export const OVERLAY = 'changes'
@@ -56,8 +64,13 @@ function valueIn(state: StateView, tagged: Uint8Array): Uint8Array {
   return encodeAccount(out.subarray(0, 8), out.subarray(8, 40), out.subarray(40))
 }
 
+/** @throws Fault copy/malformed */
 export function putOverlay(tx: WriteTx, rows: readonly Row[]): void {
   for (const { key, value } of rows) {
+    const [keyBytes, valueBytesMax] =
+      key[0] === Tag.slot ? [SLOT_KEY_BYTES, 32] : [ACCOUNT_KEY_BYTES, ACCOUNT_VALUE_BYTES_MAX]
+    if (key.length !== keyBytes || value.length > valueBytesMax)
+      throw new Fault('copy/malformed', 'a changed account or slot has a wrong length')
     const account = keccak256(key.subarray(1, ACCOUNT_KEY_BYTES))
     const slot = key[0] === Tag.slot ? keccak256(key.subarray(ACCOUNT_KEY_BYTES)) : NO_SLOT
     tx.put(OVERLAY, keyOf({ account, slot }), value)

@@ -44,8 +44,11 @@ const MESSAGES = {
   codes: { request: { hashes: list }, response: { codes: list } },
   /** Of a replica: see state/base/join-point.ts. */
   joinPoint: { request: {}, response: { point: bytes } },
-  /** Of a replica: what a block reads (evm/rounds/prestate.ts). No rows where its copy is not whole. */
-  prestate: { request: { rlp: bytes, senders: list, chainConfig: text }, response: { rows } },
+  /** Of a replica: what a block reads (evm/rounds/prestate.ts). No rows where it cannot help with a gap. */
+  prestate: {
+    request: { rlp: bytes, senders: list, chainConfig: text, revision: number },
+    response: { rows },
+  },
   /** Of a master: the peer port of its client. */
   enode: { request: {}, response: { enode: text } },
   /** Of a master: its client shall take the peer with this public key, although it has enough peers. */

@@ -29,7 +29,7 @@ import type { ColdState } from './cold-state.ts'
 import { wantsCopier } from './state-copy.ts'
 import { emptyTraceSpools } from './trace-spools.ts'
 import { countRestarts, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
-import { holdThread, openThread, startThread, type Thread, type ThreadPlan } from './worker.ts'
+import { holdThread, openThread, type Thread, type ThreadPlan } from './worker.ts'
 import type { TraceSettings } from '#cli/process/life/traces.ts'
 import type { HttpSettings } from '#cli/process/http.ts'
 import type { Home } from '#cli/process/life/home.ts'
@@ -79,14 +79,21 @@ export async function startReplicaThreads(
     region,
     memory: options.memory,
   } satisfies ApplierThreadData
-  const applier = holdThread(scope, { name: 'applier', entry: threadFile('applier'), data })
   const copier = wantsCopier(replica)
-    ? await startThread(scope, {
+    ? holdThread(scope, {
         name: 'copier',
         entry: threadFile('copier'),
         data: { ...data, region: shared.takeRegion().region },
       })
     : undefined
+  const transfer = copier === undefined ? [] : [portTo(copier)]
+  const applier = holdThread(scope, {
+    name: 'applier',
+    entry: threadFile('applier'),
+    data: { ...data, copier: transfer[0] },
+    transfer,
+  })
+  await copier?.started // the writer of the copy
 
   const beginComputer = (): Promise<Thread> => pool.begin((at) => computerPlan(options, queue, shared, at))
   const begin = (slot: number, isFree: boolean): Promise<Thread> =>
@@ -129,7 +136,7 @@ export async function startReplicaThreads(
   }
 }
 
-/** For a new answer thread. */
+/** For a new thread that asks this one. */
 function portTo(thread: Thread): MessagePort {
   const { port1, port2 } = new MessageChannel()
   thread.order({ kind: 'addAnswerer', port: port1 }, [port1])

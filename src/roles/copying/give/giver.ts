@@ -12,7 +12,7 @@ import type { Store } from '#state/store.ts'
 import { answeringState } from '#wire/door/state.ts'
 import { copyingLimits } from '#roles/copying/limits.ts'
 import { blockToRead } from '#roles/copying/source.ts'
-import { notNow, withCopy } from '#roles/copying/steady.ts'
+import { notNow, trustIn, withCopy } from '#roles/copying/steady.ts'
 import { offeredJoinPoint } from './join-points.ts'
 import { givePrestates } from './prestates.ts'
 
@@ -21,7 +21,12 @@ const ROWS_MAX = copyingLimits.copyGivenRowsMax.value
 const CODES_MAX = copyingLimits.copyCodesMax.value
 const NOTHING = new Uint8Array(0)
 
-export function giveState(store: Pick<Store, 'snapshot'>, copy: Pick<KeyValue, 'read'>): Exchange {
+/** @param prove the level that this replica needs of a frame. The frames of a gap never reach `root`. */
+export function giveState(
+  store: Pick<Store, 'snapshot'>,
+  copy: Pick<KeyValue, 'read'>,
+  prove: string,
+): Exchange {
   return answeringState({
     range: ({ from }) =>
       withCopy(store, (snapshot) =>
@@ -39,6 +44,7 @@ export function giveState(store: Pick<Store, 'snapshot'>, copy: Pick<KeyValue, '
         if (from.length !== ACCOUNT_KEY_BYTES && from.length !== SLOT_KEY_BYTES) throw malformed()
         // Only then this replica has the code of every account at the block of the rows.
         if (!isEnd(mark.next)) throw notNow('the replica has not copied the whole state yet')
+        if (trustIn(snapshot).isInDoubt) throw notNow('masters dispute a block')
         const at = blockToRead(snapshot)
         const { rows, next = NOTHING } = snapshot.topRows(at.number, { from, rowsMax: ROWS_MAX })
         return { first: snapshot.first().number, readAt: refOf(at), rows, next }
@@ -49,14 +55,8 @@ export function giveState(store: Pick<Store, 'snapshot'>, copy: Pick<KeyValue, '
         const state = snapshot.stateAt(snapshot.heads.head.number)
         return { codes: hashes.slice(0, CODES_MAX).flatMap((hash) => state.code(hash) ?? []) }
       }),
-    prestate: givePrestates(store),
-    joinPoint() {
-      const point = withCopy(store, () => reading(copy, offeredJoinPoint))
-      if (point !== undefined) return { point }
-      throw notNow(
-        'the replica has no join point yet: that needs the whole state, and a later block that is final',
-      )
-    },
+    prestate: prove === 'root' || prove === 'hash' ? () => ({ rows: [] }) : givePrestates(store),
+    joinPoint: () => ({ point: reading(copy, offeredJoinPoint) }),
   })
 }
 

@@ -2,14 +2,17 @@
  * Keeps a join point for new replicas (state/base/join-point.ts). A candidate waits in memory until its head is final.
  * Then it replaces the one that is offered, which is stored with the copy.
  */
+import type { BlockRef } from '#chain/block/block-ref.ts'
 import { utf8 } from '#kernel/bytes.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { KeyValue, ReadTx } from '#ports/storage/key-value.ts'
 import { putMark } from '#state/base/copy-mark.ts'
 import { encodeJoinPoint, type JoinPoint } from '#state/base/join-point.ts'
 import { getParts, replaceParts } from '#state/parts.ts'
+import { removedFrame } from '#state/progress/removed-blocks.ts'
+import type { Snapshot } from '#state/snapshot.ts'
 import type { Store } from '#state/store.ts'
-import { withCopy } from '#roles/copying/steady.ts'
+import { notNow, trustIn, withCopy } from '#roles/copying/steady.ts'
 
 const OFFERED = utf8('join point')
 
@@ -22,14 +25,16 @@ export function keepJoinPoints(
     clock,
   }: { readonly store: Pick<Store, 'snapshot'>; readonly copy: KeyValue; readonly clock: Clock },
 ): () => void {
-  let candidate: JoinPoint | undefined
+  let candidate: (JoinPoint & { readonly revision: number }) | undefined
   let dueMs = clock.nowMs()
   return () =>
     withCopy(store, (snapshot, mark) => {
       if (clock.nowMs() < dueMs) return
+      const { revision, isInDoubt } = trustIn(snapshot)
       const point = candidate
-      if (point === undefined || snapshot.hashAt(point.header.number) !== point.header.hash) {
-        candidate = snapshot.joinPoint()
+      if (point?.revision !== revision || !hasStayed(point.header, snapshot)) {
+        const fresh = isInDoubt ? undefined : snapshot.joinPoint()
+        candidate = fresh && { ...fresh, revision }
         return
       }
       if (point.header.number > snapshot.heads.finalized.number) return
@@ -42,6 +47,16 @@ export function keepJoinPoints(
     })
 }
 
-export function offeredJoinPoint(tx: ReadTx): Uint8Array | undefined {
-  return getParts(tx, 'side', OFFERED)
+/** A new store cannot undo its first block, not even for a moment. */
+function hasStayed({ number, hash }: BlockRef, snapshot: Snapshot): boolean {
+  return snapshot.hashAt(number) === hash && removedFrame(snapshot, hash) === undefined
+}
+
+/** It needs no store, so a replica that has lost its store can begin at its own. @throws Fault copy/not-now */
+export function offeredJoinPoint(tx: ReadTx): Uint8Array {
+  const point = getParts(tx, 'side', OFFERED)
+  if (point !== undefined) return point
+  throw notNow(
+    'the replica has no join point yet: that needs the whole state, and a later block that is final',
+  )
 }

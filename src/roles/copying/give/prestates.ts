@@ -13,7 +13,7 @@ import { recordPrestate } from '#evm/rounds/prestate.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
 import { unpaced } from '#kernel/pace.ts'
 import { copyingLimits } from '#roles/copying/limits.ts'
-import { notNow, withCopy } from '#roles/copying/steady.ts'
+import { notNow, trustIn, withCopy } from '#roles/copying/steady.ts'
 import { isEnd } from '#state/base/entries.ts'
 import { type BlockChanges, stateAfter } from '#state/branch-snapshot.ts'
 import type { Snapshot } from '#state/snapshot.ts'
@@ -24,9 +24,14 @@ const AHEAD_BLOCKS_MAX = copyingLimits.gapAheadBlocksMax.value
 
 export function givePrestates(store: Pick<Store, 'snapshot'>): NonNullable<StateHandlers['prestate']> {
   const recent = new Map<BlockHash, BlockChanges>()
-  return ({ rlp, senders, chainConfig }) =>
+  let recentRevision = 0
+  return ({ rlp, senders, chainConfig, revision }) =>
     withCopy(store, (snapshot, mark) => {
       if (!isEnd(mark.next)) return { rows: [] }
+      if (trustIn(snapshot).revision !== revision)
+        throw notNow('the replica and the master have not read the same fences')
+      if (recentRevision !== revision) recent.clear()
+      recentRevision = revision
       const block = { ...blockFromRlp(decodeRlp(rlp)), senders }
       if (senders.length !== block.transactions.length || senders.some(({ length }) => length !== 20))
         throw new Fault('copy/malformed', 'the request does not have a sender for each transaction')
@@ -39,14 +44,16 @@ export function givePrestates(store: Pick<Store, 'snapshot'>): NonNullable<State
     })
 }
 
-function stateBefore(
+/** Frames that a fence has made void count as not applied. @throws Fault copy/not-now */
+export function stateBefore(
   header: Header,
   snapshot: Snapshot,
   recent: ReadonlyMap<BlockHash, BlockChanges>,
 ): StateView {
   const between: BlockChanges[] = []
   let oldest = header
-  while (snapshot.hashAt(oldest.number - 1) !== oldest.parentHash) {
+  const { voidFrom = Number.POSITIVE_INFINITY } = trustIn(snapshot)
+  while (oldest.number > voidFrom || snapshot.hashAt(oldest.number - 1) !== oldest.parentHash) {
     const parent = recent.get(oldest.parentHash)
     if (parent === undefined) throw notNow(`the replica has not applied the parent of block ${header.number}`)
     between.unshift(parent)

@@ -100,7 +100,7 @@ export interface ReadBack {
   heads(): FeedHeads | undefined
   /** The remembered part of the cluster's chain, ascending, the head last. All of it is whole on the feed: void blocks are left out. */
   canonical(): readonly BlockRef[]
-  trust(): Pick<FeedMachine, 'agree' | 'dispute' | 'voidFrom' | 'isFenced' | 'whyNotFence'>
+  trust(): Pick<FeedMachine, 'agree' | 'dispute' | 'voidFrom' | 'revision' | 'isFenced' | 'whyNotFence'>
   /** It is kept in checkpoints until `redone` is called with it, because the store may hold void frames until then. */
   redo(): Redo | undefined
   redone(done: Redo): void

@@ -32,7 +32,9 @@ export function livingSource(parts: WayParts & { readonly askReplicas?: AskRepli
         throw new Fault('master/client-error', 'the execution client has no block 0: is it still starting?')
       const isDev = isForDevelopment(version)
       const own = await chooseWay(client, parts, isDev)
-      const way = askReplicas === undefined ? own : fillingGaps(own, { client, askReplicas, log })
+      let opened: OpenFeed | undefined
+      const revision = (): number => opened?.readBack.trust().revision() ?? 0
+      const way = askReplicas === undefined ? own : fillingGaps(own, { client, askReplicas, revision, log })
       const chain = { chainId, genesisHash, isDev }
       const rules = await followChainConfig(client, chain, log)
       return {
@@ -40,7 +42,7 @@ export function livingSource(parts: WayParts & { readonly askReplicas?: AskRepli
         newFeed: async () =>
           withNetworkId(await newLivingFeed(client, { ...chain, chainConfig: await rules() }, log), client),
         accept: (feed) => accept(feed, chain, client),
-        open: async (feed, executor) => open(feed, executor, await rules()),
+        open: async (feed, executor) => open((opened = feed), executor, await rules()),
         async fetch(hash) {
           const [fetched, chainConfig] = await Promise.all([way.fetch(hash), rules()])
           return typeof fetched === 'object' ? { ...fetched, chainConfig } : fetched

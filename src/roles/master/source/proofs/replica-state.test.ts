@@ -1,9 +1,12 @@
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { privateKeyToAccount } from 'viem/accounts'
+import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { serveExchange } from '#door/exchange.ts'
 import { listenAtDoor } from '#door/listen.ts'
 import type { Prestate } from '#evm/rounds/prestate.ts'
+import { fromHex } from '#kernel/bytes.ts'
 import { createPrng } from '#kernel/prng.ts'
 import { silent } from '#ports/logger.ts'
 import { createMemoryTransport } from '#ports/testing/memory-transport.ts'
@@ -11,7 +14,7 @@ import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { createChainBuilder } from '#state/testing/frame-builder.ts'
 import { answeringState } from '#wire/door/state.ts'
 import { STATE_VERSIONS } from '#wire/versions.ts'
-import { type AskReplicas, askingReplicas } from './replica-state.ts'
+import { type AskReplicas, askingReplicas, fillingGaps } from './replica-state.ts'
 
 const WAIT_MS = 60_000
 const WHOLE: Prestate = [{ key: new Uint8Array(20), value: new Uint8Array(0) }]
@@ -47,17 +50,31 @@ async function beside(...replicas: readonly (Prestate | 'away')[]) {
 }
 
 test('one replica with the whole state is enough to fill a gap', async () => {
-  assert.equal((await (await beside('away', COPYING, WHOLE)).ask(first))?.accounts.size, 1)
+  assert.equal((await (await beside('away', COPYING, WHOLE)).ask(first, 0))?.accounts.size, 1)
 })
 
 test('a master does not wait for replicas that still copy: their client has forgotten that state too', async () => {
-  assert.equal(await (await beside(COPYING, COPYING)).ask(first), undefined)
+  assert.equal(await (await beside(COPYING, COPYING)).ask(first, 0), undefined)
 })
 
 test('each block waits a limited time for a replica that is away', async () => {
   const { ask, clock } = await beside(COPYING, 'away')
-  await assert.rejects(ask(first), { code: 'master/no-replica' })
+  await assert.rejects(ask(first, 0), { code: 'master/no-replica' })
   await clock.advance(WAIT_MS)
-  assert.equal(await ask(first), undefined)
-  await assert.rejects(ask(second), { code: 'master/no-replica' })
+  assert.equal(await ask(first, 0), undefined)
+  await assert.rejects(ask(second, 0), { code: 'master/no-replica' })
+})
+
+test('a block of a gap is executed for its signers, whatever senders the client claims', async () => {
+  const signer = privateKeyToAccount(`0x${'11'.repeat(32)}`)
+  const signed = decodeTransaction(fromHex(await signer.signTransaction({ chainId: 1, type: 'eip1559' })))
+  const block = { ...first.block, transactions: [signed], senders: [new Uint8Array(20)] }
+  const way = fillingGaps(
+    { source: 'witness', fetch: assert.fail, execute: async () => 'gap' },
+    { client: undefined as never, askReplicas: (await beside(WHOLE)).ask, revision: () => 0, log: silent },
+  )
+  const echo = { ask: async (_: string, asked: object) => asked } as never
+  assert.partialDeepStrictEqual(await way.execute({ block }, echo), {
+    block: { senders: [fromHex(signer.address)] },
+  })
 })

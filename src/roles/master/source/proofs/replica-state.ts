@@ -4,6 +4,8 @@
  * would lose its copy. So a master waits some time for a replica that is away.
  */
 import { encodeBlock } from '#chain/block/block-rlp.ts'
+import type { Block } from '#chain/block/frame.ts'
+import { recoverSender } from '#chain/transaction/sender.ts'
 import { openExchange } from '#door/exchange.ts'
 import type { Told } from '#evm/rounds/derive-by-word.ts'
 import { toldOf } from '#evm/rounds/prestate.ts'
@@ -23,16 +25,17 @@ import type { Way } from '#roles/master/source/source.ts'
  * What a block reads. Undefined where no replica has the whole state.
  * @throws Fault master/no-replica while one may still come
  */
-export type AskReplicas = (asked: ToExecute) => Promise<Told | undefined>
+export type AskReplicas = (asked: ToExecute, revision: number) => Promise<Told | undefined>
 
-export function fillingGaps(
-  way: Way,
-  {
-    client,
-    askReplicas,
-    log,
-  }: { readonly client: ExecutionClient; readonly askReplicas: AskReplicas; readonly log: Logger },
-): Way {
+export interface GapParts {
+  readonly client: ExecutionClient
+  readonly askReplicas: AskReplicas
+  /** Of the feed, as this master has read it. */
+  readonly revision: () => number
+  readonly log: Logger
+}
+
+export function fillingGaps(way: Way, { client, askReplicas, revision, log }: GapParts): Way {
   const gap = logTrouble(log, {
     says: "the client has forgotten the state of the next blocks: they are executed on a replica's",
     over: "blocks are executed on the client's state again",
@@ -51,10 +54,11 @@ export function fillingGaps(
         gap.over()
         return usual
       }
-      const told = await askReplicas(fetched)
+      const block = withSigners(fetched.block)
+      const told = await askReplicas({ ...fetched, block }, revision())
       if (told === undefined) return 'gap'
       gap.met({ block: fetched.block.header.number })
-      const outcome = await executor.ask('execute', { ...fetched, told, source: 'execute' })
+      const outcome = await executor.ask('execute', { ...fetched, block, told, source: 'execute' })
       if (!('missing' in outcome)) return outcome
       throw new Fault(
         'master/no-replica',
@@ -62,6 +66,16 @@ export function fillingGaps(
       )
     },
   }
+}
+
+/** No state root proves the senders that the client claims. @throws Fault master/client-garbled */
+function withSigners(block: Block): Block {
+  const senders = block.transactions.flatMap((transaction) => recoverSender(transaction) ?? [])
+  if (senders.length === block.transactions.length) return { ...block, senders }
+  throw new Fault(
+    'master/client-garbled',
+    `a transaction of block ${block.header.number} has no valid signature`,
+  )
 }
 
 export interface ReplicasOptions {
@@ -81,7 +95,7 @@ export function askingReplicas(
   /** The one that answered last stands first: it knows the blocks before. */
   let addresses = stateFrom
   let waiting: { readonly number: number; readonly untilMs: number } | undefined
-  return async ({ block, chainConfig = '' }) => {
+  return async ({ block, chainConfig = '' }, revision) => {
     const reasons: string[] = []
     for (const address of addresses) {
       const done = new AbortController()
@@ -95,6 +109,7 @@ export function askingReplicas(
           rlp: encodeBlock(block),
           senders: block.senders,
           chainConfig,
+          revision,
         })
         if (rows.length === 0) continue
         addresses = [...new Set([address, ...addresses])]
