@@ -1,4 +1,5 @@
 /** `drover`: finds the command, runs it, and says in one clear line what went wrong. Exit codes: 0 done, 1 failed, 2 wrong options, 75 try again later. */
+import { flushCompileCache } from 'node:module'
 import { Fault, messageOf } from '#kernel/fault.ts'
 import { commands } from './commands.ts'
 import { renderHelp } from './options/help.ts'
@@ -66,6 +67,8 @@ function endWithParent(): void {
   if (process.listenerCount('disconnect') === 0) dieOf('SIGTERM')
 }
 
+// Node would write the cache at the exit. At a first start, each child and thread would then compile everything again.
+flushCompileCache()
 if (process.connected) process.once('disconnect', endWithParent)
 try {
   await main(process.argv.slice(2))
