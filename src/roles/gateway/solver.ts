@@ -17,7 +17,7 @@ import {
   type Settled,
   success,
 } from './forward/calls.ts'
-import { type RpcError, RpcFailure } from '#rpc/errors.ts'
+import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { readParams } from '#rpc/decode/params.ts'
 import type { Filters } from './filters/filters.ts'
 import { settleFilterCall } from './filters/settle.ts'
@@ -271,7 +271,7 @@ class Run {
     if (answer?.isElsewhere && isHeld && this.#parts.lastWord.isWanted(call)) answer = await this.#ask(call)
     // No client has a block that the replica has: it comes there, or the replica will know the state.
     if (answer === undefined || answer.isUnknown || (answer.isElsewhere && isHeld))
-      return { json: item.otherwise }
+      return { json: item.otherwise, retryLater: asksToRetry(item.otherwise) }
     const status = from.heard()?.status
     const chainFrom = status?.kind === 'status' ? status.chainFrom : 0
     return success(call, atServedHead(call.method, answer, { head, chainFrom }))
@@ -312,6 +312,12 @@ class Run {
     const head = routed?.kind === 'answer' ? routed.head : await this.#head
     return head === undefined ? failure(call, NO_REPLICA) : result(call, `0x${head.head.number.toString(16)}`)
   }
+}
+
+/** With `data`, the same code names a smaller range, and a retry would not help. */
+function asksToRetry(response: string): boolean {
+  const { error } = JSON.parse(response) as { readonly error?: RpcError }
+  return error?.code === CODE.limit && error.data === undefined
 }
 
 /** These methods take no parameters. */
