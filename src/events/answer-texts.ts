@@ -47,8 +47,13 @@ async function wholeText(json: ResponseText, isLent: boolean): Promise<Parts> {
   return isLent ? [joinParts(json)] : json
 }
 
+/** For a message that is not let in. An invalid item keeps its own error. */
+export function refusalTexts(items: readonly BodyItem[], error: RpcError): Parts[] {
+  return items.flatMap((item) => (item.kind === 'refused' ? [[item.json]] : errorTexts([item.call], error)))
+}
+
 /** The same error for each call that gets a response. */
-export function errorTexts(calls: readonly Call[], error: RpcError): Parts[] {
+function errorTexts(calls: readonly Call[], error: RpcError): Parts[] {
   return calls.filter(({ notification }) => !notification).map(({ idText }) => [errorText(idText, error)])
 }
 

@@ -248,6 +248,18 @@ test('a client whose batch is answered late has a limit for the events that wait
   await scope.close()
 })
 
+test('over a limit an invalid call is answered too', async () => {
+  const { open, scope } = rig({ answer: () => new Promise(() => {}), clientRequestsMax: 1 })
+  const socket = open()
+  socket.say(call(1, 'slow'))
+  socket.say({ jsonrpc: '2.0', id: 2 })
+  await settle()
+  assert.deepEqual(socket.got, [
+    { jsonrpc: '2.0', id: 2, error: { code: -32600, message: 'invalid request' } },
+  ])
+  await scope.close()
+})
+
 test('over a limit each call hears it, with its id', async () => {
   const { open, scope } = rig({ answer: () => new Promise(() => {}), clientRequestsMax: 1 })
   const socket = open()

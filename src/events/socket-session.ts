@@ -17,7 +17,7 @@ import {
   asMessage,
   bodyOf,
   callsIn,
-  errorTexts,
+  refusalTexts,
   type SocketAnswer,
   textsOf,
 } from './answer-texts.ts'
@@ -117,8 +117,7 @@ export class SocketSession {
       return
     }
     const refusal = this.#gate.enter(bytes.length)
-    if (refusal !== undefined)
-      return this.#send(asMessage(errorTexts(callsIn(body.items), refusal), body.batch))
+    if (refusal !== undefined) return this.#send(asMessage(refusalTexts(body.items, refusal), body.batch))
     this.#underWay++
     try {
       await this.#answer(body, bytes)
