@@ -1,23 +1,7 @@
 /** Generates malformed and hostile request bodies from a seed. */
-const ADDRESS = '0xf39fd6e51aad88f6f4ce6ab8827279cfffb92266'
-const WORD = `0x${'11'.repeat(32)}`
-const GOOD: readonly (readonly [method: string, params: readonly unknown[]])[] = [
-  ['eth_blockNumber', []],
-  ['eth_chainId', []],
-  ['eth_getBalance', [ADDRESS, 'latest']],
-  ['eth_getStorageAt', [ADDRESS, '0x0', 'latest']],
-  ['eth_getBlockByNumber', ['latest', true]],
-  ['eth_getBlockByHash', [WORD, false]],
-  ['eth_getTransactionReceipt', [WORD]],
-  ['eth_getLogs', [{ fromBlock: '0x0', toBlock: 'latest', address: ADDRESS, topics: [[WORD], null] }]],
-  ['eth_call', [{ to: ADDRESS, data: '0x', gas: '0xffff' }, 'latest']],
-  ['eth_estimateGas', [{ from: ADDRESS, to: ADDRESS, value: '0x1' }]],
-  ['eth_feeHistory', ['0x4', 'latest', [10, 50]]],
-  ['eth_sendRawTransaction', [`0x02${'00'.repeat(100)}`]],
-  ['eth_getProof', [ADDRESS, [WORD], 'latest']],
-  ['debug_traceTransaction', [WORD, {}]],
-  ['web3_sha3', ['0x00']],
-]
+import type { HostileCall } from './hostile-calls.ts'
+
+const WHITE_SPACE = Buffer.from(' \t\r\n')
 const STRANGE: readonly unknown[] = [
   null, true, -1, 1e308, 0.1, '', '0x', '0x0g', 'latest', `0x${'f'.repeat(70)}`, [], {}, [[]], { a: { b: [] } },
   '\u0000', '\ud800', '💣'.repeat(50), { __proto__: 1, constructor: 2 }, '0x'.padEnd(5_000, '0'), Number.MAX_SAFE_INTEGER,
@@ -26,18 +10,16 @@ const STRANGE: readonly unknown[] = [
 export interface HostileRequest {
   readonly body: Uint8Array
   readonly contentType: string
+  readonly isJson: boolean
   /** True if the body holds only notifications or no calls. An empty response is then valid. */
   readonly maySayNothing: boolean
 }
 
 /** @param random returns numbers from 0 to 1 */
-export function createHostile(random: () => number): () => HostileRequest {
+export function createHostile(random: () => number, anyCall: () => HostileCall): () => HostileRequest {
   const upTo = (n: number): number => Math.floor(random() * n)
   const oneOf = <T>(list: readonly T[]): T => list[upTo(list.length)] as T
-  const good = (): Record<string, unknown> => {
-    const [method, params] = oneOf(GOOD)
-    return { jsonrpc: '2.0', id: upTo(1_000), method, params: structuredClone(params) }
-  }
+  const good = (): Record<string, unknown> => ({ jsonrpc: '2.0', id: upTo(1_000), ...anyCall() })
   const bytes = (text: string): Uint8Array => Buffer.from(text)
   const spoiled = (): Record<string, unknown> => {
     const call = good()
@@ -101,10 +83,11 @@ export function createHostile(random: () => number): () => HostileRequest {
     return JSON.stringify(Array.from({ length }, item))
   }
   const kinds: readonly (readonly [weight: number, make: () => Uint8Array])[] = [
+    [20, () => bytes(JSON.stringify(good()))],
     [40, () => bytes(JSON.stringify(spoiled()))],
     [30, mutated],
-    [10, () => bytes(nested())],
-    [0.3, () => bytes(batch())],
+    [3, () => bytes(nested())],
+    [0.03, () => bytes(batch())],
     [
       5,
       () =>
@@ -127,7 +110,7 @@ export function createHostile(random: () => number): () => HostileRequest {
     ],
     [4, () => bytes(`[${','.repeat(upTo(5_000))}]`)],
     [5, () => Uint8Array.from({ length: upTo(300) }, () => upTo(256))],
-    [1, () => bytes(JSON.stringify(good()).padEnd(upTo(200_000), ' '))],
+    [0.3, () => bytes(JSON.stringify(good()).padEnd(upTo(200_000), ' '))],
     [4, () => bytes(JSON.stringify({ ...good(), id: `${upTo(10)}`.repeat(upTo(2_000)) }))],
   ]
   const total = kinds.reduce((sum, [weight]) => sum + weight, 0)
@@ -139,21 +122,17 @@ export function createHostile(random: () => number): () => HostileRequest {
       random() < 0.95
         ? 'application/json'
         : oneOf(['text/plain', '', 'application/json;x', 'a/b', 'APPLICATION/JSON'])
-    return { body, contentType, maySayNothing: hasNotifications(body) }
+    return { body, contentType, ...natureOf(body) }
   }
 }
 
-/** Also true for an empty body: geth answers it with HTTP 200 and no body. */
-function hasNotifications(body: Uint8Array): boolean {
-  if (body.length === 0) return true
+function natureOf(body: Uint8Array): Pick<HostileRequest, 'isJson' | 'maySayNothing'> {
   try {
-    const parsed: unknown = JSON.parse(Buffer.from(body).toString())
-    const calls = Array.isArray(parsed) ? parsed : [parsed]
-    return (
-      calls.length > 0 && calls.every((call) => typeof call === 'object' && call !== null && !('id' in call))
-    )
+    const calls: unknown[] = [JSON.parse(Buffer.from(body).toString())].flat()
+    const hasNoId = (call: unknown): boolean => typeof call === 'object' && call !== null && !('id' in call)
+    return { isJson: true, maySayNothing: calls.length > 0 && calls.every(hasNoId) }
   } catch {
-    return false
+    return { isJson: false, maySayNothing: body.every((byte) => WHITE_SPACE.includes(byte)) } // as geth: HTTP 200 and no body
   }
 }
 

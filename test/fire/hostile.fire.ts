@@ -1,169 +1,163 @@
 /**
- * Sends a million malformed and hostile requests, and mutated HTTP heads, to a replica and a gateway. No
- * process dies, memory does not grow, and every answer is valid JSON-RPC.
+ * Sends a million hostile requests over HTTP and WebSockets to a replica and a gateway: malformed ones, extreme
+ * parameters for each method, bombs, floods of subscriptions, and mutated HTTP heads besides. No process or thread
+ * dies, memory is bounded, every answer is valid JSON-RPC, and another client's light reads go on.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { type Hex, keccak256 } from 'viem'
 import { messageOf } from '#kernel/fault.ts'
+import { createPrng } from '#kernel/prng.ts'
+import { HOLDERS, startTokenChain, type TokenChain } from '#test/clients/token-chain.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
-import { result } from '#test/support/json-rpc.ts'
-import { anvilPath } from '#test/support/needs.ts'
+import { post } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { Fire } from './fire.ts'
-import { createHostile, type HostileRequest, wrongAnswer } from './hostile-bodies.ts'
-import { LastAnswered, openRaw, type RawAnswer, sendMutatedHead } from './raw-http.ts'
-import { anonymousBytes, openRig } from './rig.ts'
+import { bombs, mutatedHeads, overHttp, overSockets, type Siege, subscriptions } from './hostile-attacks.ts'
+import { createHostileCalls } from './hostile-calls.ts'
+import { anonymousBytes } from './rig.ts'
 
-const CONNECTIONS = 8
-/** Requests in flight on one connection. */
-const PIPELINE = 16
-/** Attempts for a request whose connection closed after the refusal of an earlier request. */
-const ATTEMPTS_MAX = 20
+/** They run at the same time. A bomb costs as much as thousands of the others. */
+const SHARES = [
+  [overHttp, 0.45],
+  [overSockets, 0.45],
+  [subscriptions, 0.1],
+  [bombs, 0.0003],
+] as const
+const ROUNDS = 8
+/** Violations that are printed after a round. */
+const SAID_MAX = 5
+const MIB = 1024 * 1024
+const PEAK_BYTES_MAX = 1_024 * MIB
 /**
- * Allowed growth in the second half of the run. It leaves room for uncollected garbage. In a full run, a leak
- * of 300 bytes per request would exceed it.
+ * Allowed growth from the first half of the rounds to the last two. It leaves room for uncollected
+ * garbage and for filters, which are kept for ten minutes.
  */
-const GROWTH_BYTES_MAX = 64 * 1024 * 1024
-const SETTLE_MS = 3_000
+const GROWTH_BYTES_MAX = 64 * MIB
+const SETTLE_MS = 1_000
+const BLOCK_PAUSE_MS = 6_000
+const READ_EVERY_MS = 250
+/** Libraries try about as often. */
+const READ_ATTEMPTS_MAX = 4
+
+interface Target {
+  readonly name: string
+  readonly url: string
+  readonly process: DroverProcess
+  peakBytes: number
+  /** Its memory after each round, in bytes. */
+  readonly settled: number[]
+}
 
 export const fire: Fire = {
   name: 'hostile',
   summary:
-    'malformed and hostile requests, and mutated heads, at a replica and a gateway (--requests N, --heads N, --seed N)',
+    'hostile requests over HTTP and WebSockets at a replica and a gateway (--requests N, --heads N, --seed N)',
   flags: ['requests', 'heads', 'seed'],
-  missing: () => (anvilPath() === undefined ? 'anvil has no package for this platform' : undefined),
+  missing: () => needs('geth').skip,
   async run({ quick, flags, say }) {
     const requests = wholeFlag(flags, 'requests', quick ? 10_000 : 1_000_000)
     const heads = wholeFlag(flags, 'heads', quick ? 600 : 50_000)
     const seed = wholeFlag(flags, 'seed', Math.floor(Math.random() * 2 ** 32), 0)
     say(`seed ${seed}`)
-    const rig = await openRig({ blockTimeMs: 1_000, replicas: 1 })
+    // Each bomb runs until its gas ends, also on a busy machine.
+    const replicaOptions = ['--call-time-max', '60s']
+    await using chain = await startTokenChain({ replicas: 1, replicaOptions })
     const violations: string[] = []
     const counts: Record<string, number> = { seed }
+    const count = (name: string): void => void (counts[name] = (counts[name] ?? 0) + 1)
+    const { gateway, replicas, master } = chain.cluster
+    const targets = Object.entries({ gateway, replica: replicas[0] ?? gateway }).map(
+      ([name, target]): Target => ({ ...target, name, peakBytes: 0, settled: [] }),
+    )
+    const watch = setInterval(() => {
+      for (const target of targets.filter(({ process }) => process.isRunning))
+        target.peakBytes = Math.max(target.peakBytes, anonymousBytes(target.process.pid))
+    }, READ_EVERY_MS)
     try {
-      const { gateway, replicas } = rig.cluster
-      const targets = [
-        { name: 'replica', ...(replicas[0] ?? gateway) },
-        { name: 'gateway', ...gateway },
-      ]
-      for (const target of targets) {
-        const port = Number(new URL(target.url).port)
-        const random = dice(seed)
-        await bodies(port, Math.ceil(requests / 4), random, counts, violations)
-        await sleep(SETTLE_MS)
-        const before = anonymousBytes(target.process.pid)
-        await bodies(port, Math.ceil(requests / 4), random, counts, violations)
-        await mutatedHeads(port, Math.ceil(heads / 2), random, counts, violations)
-        await sleep(SETTLE_MS)
-        const after = anonymousBytes(target.process.pid)
-        counts[`${target.name}_bytes_before`] = before
-        counts[`${target.name}_bytes_after`] = after
-        if (after - before > GROWTH_BYTES_MAX)
-          violations.push(`the ${target.name} grew from ${before} to ${after} bytes`)
-        await alive(target, violations)
-        say(`${target.name}: ${mib(before)} before, ${mib(after)} after, ${violations.length} violations`)
-      }
-    } finally {
-      await rig.close()
+      const prng = createPrng(seed)
+      const part = (all: number): number => Math.ceil(all / ROUNDS / targets.length)
+      for (let round = 1; round <= ROUNDS; round++)
+        for (const { name, url, process, settled } of targets) {
+          const known = violations.length
+          const siege = { url, prng, violations, count, calls: createHostileCalls(prng, hashesOf(chain)) }
+          const attacks = SHARES.map(([attack, share]) => attack(part(requests * share), siege))
+          await liveThrough(Promise.all([...attacks, mutatedHeads(part(heads), siege)]), chain, siege)
+          await sleep(SETTLE_MS)
+          settled.push(anonymousBytes(process.pid))
+          say(`${name}, round ${round} of ${ROUNDS}: ${mib(settled.at(-1))}, ${violations.length} violations`)
+          violations.slice(known, known + SAID_MAX).forEach(say)
+        }
+      await chain.grow()
+      await chain.served()
+    } catch (thrown) {
+      violations.unshift(`the run broke off: ${messageOf(thrown)}`)
     }
-    const verdict = `${counts['requests']} requests and ${counts['heads']} heads, ${counts['answered']} valid answers, memory flat, no process died`
+    clearInterval(watch)
+    const processes = [master, ...targets.map(({ process }) => process)]
+    violations.unshift(...processes.flatMap(failuresOf), ...targets.flatMap(excessOf))
+    const peaks = targets.map(({ name, peakBytes }) => `the ${name} took at most ${mib(peakBytes)}`)
+    const sent = ['http', 'sockets', 'subscriptions', 'bombs'].reduce(
+      (sum, name) => sum + (counts[name] ?? 0),
+      0,
+    )
+    const verdict = `${sent} requests and ${counts['heads']} heads beside ${counts['light_reads']} light reads; ${peaks.join(', ')}`
     return { verdict, violations, counts }
   },
 }
 
-async function bodies(
-  port: number,
-  requests: number,
-  random: () => number,
-  counts: Record<string, number>,
-  violations: string[],
-): Promise<void> {
-  const next = createHostile(random)
-  let left = requests
-  const count = (name: string): void => void (counts[name] = (counts[name] ?? 0) + 1)
-  const judge = ({ body, maySayNothing }: HostileRequest, answer: RawAnswer): void => {
-    const { status, contentType, body: text } = answer
-    const wrong = wrongAnswer(status, contentType, text, maySayNothing)
-    if (wrong === undefined) count('answered')
-    else violations.push(`${wrong}: ${startOf(body)} → ${status} ${text.slice(0, 200)}`)
-  }
-  const one = async (): Promise<void> => {
-    let connection = openRaw(port)
-    const ask = async (request: HostileRequest, attempt = 1): Promise<void> => {
-      const current = connection
-      try {
-        judge(request, await (await current).post(request.body, request.contentType))
-      } catch (thrown) {
-        if (connection === current) connection = openRaw(port)
-        if (!(thrown instanceof LastAnswered) || attempt === ATTEMPTS_MAX) {
-          violations.push(`no answer (${messageOf(thrown)}): ${startOf(request.body)}`)
-          return
-        }
-        count('asked_again')
-        await ask(request, attempt + 1)
-      }
-    }
-    const lane = async (): Promise<void> => {
-      while (left-- > 0) {
-        count('requests')
-        await ask(next())
-      }
-    }
-    await Promise.all(Array.from({ length: PIPELINE }, lane))
-    ;(await connection).close()
-  }
-  await Promise.all(Array.from({ length: CONNECTIONS }, one))
+/** Of the newest block and its transactions. */
+function hashesOf({ blocks }: TokenChain): readonly string[] {
+  return blocks
+    .slice(-1)
+    .flatMap(({ hash, payload }) => [
+      hash,
+      ...(payload['transactions'] as Hex[]).map((raw) => keccak256(raw)),
+    ])
 }
 
-function startOf(body: Uint8Array): string {
-  return Buffer.from(body).toString().slice(0, 200)
-}
-
-async function mutatedHeads(
-  port: number,
-  heads: number,
-  random: () => number,
-  counts: Record<string, number>,
-  violations: string[],
+/** While the attacks run, the chain grows and another client reads a balance. */
+async function liveThrough(
+  attacks: Promise<unknown>,
+  chain: TokenChain,
+  { url, violations, count }: Siege,
 ): Promise<void> {
-  let left = heads
-  const lane = async (): Promise<void> => {
-    while (left-- > 0) {
-      const status = await sendMutatedHead(port, random)
-      counts['heads'] = (counts['heads'] ?? 0) + 1
-      if (status < 0) violations.push('an answer that does not begin like HTTP')
-      if (status === 500) violations.push('a head was answered with 500')
+  const body = { jsonrpc: '2.0', id: 1, method: 'eth_getBalance', params: [HOLDERS[0], 'latest'] }
+  let isOver = false
+  const read = async (): Promise<void> => {
+    for (let failures = 0; !isOver; await sleep(READ_EVERY_MS)) {
+      const asked = post(url, body, { 'x-forwarded-for': '192.0.2.1' })
+      const answer = await asked.then((response) => response.text()).catch(messageOf)
+      failures = answer.includes('"result":"0x') ? 0 : failures + 1
+      count(failures === 0 ? 'light_reads' : 'light_reads_repeated')
+      if (failures === READ_ATTEMPTS_MAX) violations.push(`a light read failed ${failures} times: ${answer}`)
     }
   }
-  await Promise.all(Array.from({ length: CONNECTIONS }, lane))
-}
-
-/** Checks that the process still runs and answers. */
-async function alive(
-  target: { name: string; url: string; process: DroverProcess },
-  violations: string[],
-): Promise<void> {
-  if (!target.process.isRunning)
-    violations.push(`the ${target.name} ended:\n${target.process.log.slice(-500)}`)
-  try {
-    await result(target.url, 'eth_blockNumber')
-  } catch (thrown) {
-    violations.push(`the ${target.name} does not answer: ${messageOf(thrown)}`)
+  const grow = async (): Promise<void> => {
+    // On a busy machine a call to geth may time out. The next block takes its place.
+    for (; !isOver; await sleep(BLOCK_PAUSE_MS))
+      count(
+        await chain.grow().then(
+          () => 'blocks',
+          () => 'blocks_failed',
+        ),
+      )
   }
-  const traces = target.process.log.match(/a (?:request|call) failed/g)?.length ?? 0
-  if (traces > 0) violations.push(`the ${target.name} logged ${traces} failures of its own`)
+  await Promise.all([attacks.finally(() => (isOver = true)), read(), grow()])
 }
 
-function mib(bytes: number): string {
-  return `${Math.round(bytes / 1_048_576)} MiB`
+function excessOf({ name, peakBytes, settled }: Target): readonly string[] {
+  if (peakBytes > PEAK_BYTES_MAX) return [`the ${name} took ${mib(peakBytes)}`]
+  const growthBytes = Math.min(...settled.slice(-2)) - Math.max(...settled.slice(0, ROUNDS / 2))
+  return growthBytes > GROWTH_BYTES_MAX ? [`the ${name} grew: ${settled.map(mib).join(', ')}`] : []
 }
 
-/** Mulberry32. */
-function dice(seed: number): () => number {
-  let state = seed >>> 0
-  return () => {
-    state = (state + 0x6d2b79f5) >>> 0
-    let mixed = Math.imul(state ^ (state >>> 15), state | 1)
-    mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), mixed | 61)
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32
-  }
+function failuresOf({ args: [name], isRunning, log }: DroverProcess): readonly string[] {
+  if (!isRunning) return [`the ${name} ended:\n${log.slice(-1_000)}`]
+  const lines = log.match(/(?:a request|a call|thread).{0,20} (?:failed|ended).*/g) ?? []
+  return [...new Set(lines)].map((line) => `the ${name} logged: ${line.slice(0, 400)}`)
+}
+
+function mib(bytes = 0): string {
+  return `${Math.round(bytes / MIB)} MiB`
 }

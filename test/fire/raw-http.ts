@@ -98,17 +98,33 @@ function takeAnswer(bytes: Buffer): { answer: RawAnswer; last: boolean; end: num
   const headEnd = bytes.indexOf(HEAD_END)
   if (headEnd < 0) return 0
   const head = bytes.toString('latin1', 0, headEnd)
-  const length = Number(/\r\ncontent-length: *(\d+)/i.exec(head)?.[1] ?? 0)
-  const from = headEnd + HEAD_END.length
-  if (bytes.length < from + length) return from + length
+  const { parts, end } = bodyAt(bytes, headEnd + HEAD_END.length, head)
+  if (bytes.length < end) return end
   return {
     answer: {
       status: Number(head.slice(9, 12)),
       contentType: /\r\ncontent-type: *([^\r]*)/i.exec(head)?.[1] ?? '',
-      body: bytes.toString('utf8', from, from + length),
+      body: Buffer.concat(parts).toString(),
     },
     last: /\r\nconnection: *close/i.test(head),
-    end: from + length,
+    end,
+  }
+}
+
+/** `end` lies behind the bytes while the body is incomplete. */
+function bodyAt(bytes: Buffer, from: number, head: string): { parts: Buffer[]; end: number } {
+  if (!/\r\ntransfer-encoding: *chunked/i.test(head)) {
+    const end = from + Number(/\r\ncontent-length: *(\d+)/i.exec(head)?.[1] ?? 0)
+    return { parts: [bytes.subarray(from, end)], end }
+  }
+  const parts: Buffer[] = []
+  for (let end = from; ; ) {
+    const start = bytes.indexOf('\n', end) + 1
+    if (start === 0) return { parts, end: Math.max(end, bytes.length) + 1 }
+    const length = Number.parseInt(bytes.toString('latin1', end, start), 16)
+    parts.push(bytes.subarray(start, start + length))
+    end = start + length + 2
+    if (length === 0) return { parts, end }
   }
 }
 

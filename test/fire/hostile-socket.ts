@@ -1,0 +1,60 @@
+/** A WebSocket of an attacker. It judges each message that it gets. */
+import { once } from 'node:events'
+import { WebSocket } from 'ws'
+import { wrongAnswer } from './hostile-bodies.ts'
+
+export interface HostileSocket {
+  /** Resolves with the next answer, whichever message it belongs to; with the code if the connection ends first. */
+  ask(message: Uint8Array | string): Promise<string | number>
+  /** For a message that may get no answer. */
+  send(message: Uint8Array): void
+  isOpen(): boolean
+  close(): void
+}
+
+/** Far above any limit of the server. Then the connection is ended, with code 1006. */
+const ANSWER_MS_MAX = 150_000
+/** On a busy machine the handshake may come too late for the server. */
+const CONNECTS_MAX = 3
+const NOTIFICATION = /^\{"jsonrpc":"2\.0","method":"\w+","params":\{"subscription":"0x[^]*\}\}$/
+
+export async function openHostileSocket(url: string, violations: string[]): Promise<HostileSocket> {
+  const socket = await connect(url)
+  const waiting: ((answer: string | number) => void)[] = []
+  const timer = setTimeout(() => socket.terminate(), ANSWER_MS_MAX)
+  let endCode: number | undefined
+  socket.on('message', (data: Buffer) => {
+    const text = data.toString()
+    if (NOTIFICATION.test(text)) return
+    timer.refresh()
+    const wrong = wrongAnswer(200, 'application/json', text, false)
+    if (wrong !== undefined) violations.push(`${wrong} over a WebSocket: ${text.slice(0, 200)}`)
+    waiting.shift()?.(text)
+  })
+  socket.on('error', () => {}) // `close` follows
+  socket.on('close', (code) => {
+    endCode = code
+    clearTimeout(timer)
+    for (const resolve of waiting.splice(0)) resolve(code)
+  })
+  return {
+    async ask(message) {
+      socket.send(message)
+      return endCode ?? new Promise((resolve) => waiting.push(resolve))
+    },
+    send: (message) => socket.send(message),
+    isOpen: () => socket.readyState === WebSocket.OPEN,
+    close: () => socket.terminate(),
+  }
+}
+
+async function connect(url: string, attempt = 1): Promise<WebSocket> {
+  const socket = new WebSocket(url, { perMessageDeflate: false })
+  try {
+    await once(socket, 'open')
+    return socket
+  } catch (thrown) {
+    if (attempt === CONNECTS_MAX) throw thrown
+    return connect(url, attempt + 1)
+  }
+}
