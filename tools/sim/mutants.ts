@@ -616,6 +616,38 @@ export const mutants: readonly Mutant[] = [
     scenario: 'living',
   },
   {
+    name: 'subscribers hear again of the block where two branches join',
+    file: 'src/protocol/subscriptions/served-move.ts',
+    find: '...added.map(',
+    replace: '...(removed.length > 0 ? [join, ...added] : added).map(',
+    caughtBy: ['P5'],
+    scenario: 'reorgs',
+  },
+  {
+    // Two bugs together: a read at the served head would not find the block. The head hears each status
+    // 30 ms late, which is no bug, and widens the window.
+    name: 'subscribers follow the fastest replica instead of the served head',
+    file: 'src/roles/gateway/gateway.ts',
+    find: 'const events = createChainEvents({ ask, clock, log, metrics: eventMetrics }, scope)',
+    replace: `let told = -1, isOpen = false
+      const { take } = head
+      head.take = (input) => clock.after(30, () => take(input))
+      const askFastest = async (body, signal) => {
+        await clock.sleep(1) // the status follows its move
+        const link = links.all('replica').find((link) => link.heard()?.status.head?.position >= told)
+        return (await link?.ask({ head: link.heard().status.head, body, deadlineMs: 1000 }, { signal }))?.answer
+      }
+      const early = createChainEvents({ ask: askFastest, clock, log, metrics: eventMetrics }, scope)
+      const served = (place) => place.position > told && ((told = place.position), early.served(place))
+      const learn = ({ position, change }) => {
+        early.learn({ position, change })
+        if (isOpen) served({ position, head: change.added.at(-1) ?? change.join })
+      }
+      const events = { ...early, served, learn, open: (...of) => ((isOpen = true), early.open(...of)) }`,
+    caughtBy: ['P3'],
+    scenario: 'reorgs',
+  },
+  {
     name: 'subscribers are not told that logs are gone',
     file: 'src/protocol/subscriptions/served-move.ts',
     find: 'removed.toReversed()',
