@@ -3,6 +3,8 @@
  * chain, and each throws where something is wrong. A test runs them small, and `npm run fire -- whole-state` large.
  */
 import assert from 'node:assert/strict'
+import { rmSync } from 'node:fs'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fetchMasterPlaces } from '#cli/command/feed/master-place.ts'
 import { fetchStatus } from '#cli/command/status.ts'
@@ -20,6 +22,7 @@ const FINALITY_LAG = 9
 const HISTORY = 20
 /** More than the client keeps states and witnesses of. */
 const GAP_BLOCKS = 135
+const BLOCKS_LEFT = 'drover_replica_history_left_blocks'
 const WAIT_MS = 180_000
 
 export interface Sizes {
@@ -51,7 +54,7 @@ export async function playIndependence({ accounts, kills, requests }: Sizes, pla
   const pool = await startPool(rig.socket, (linkOf) => ['--state-from', linkOf('r1')])
   stack.defer(pool.stop)
   const gateway = await pool.gateway(['r1', 'r2'])
-  const r1 = await pool.replica('r1', '--copy-state', '--join-point-every', '1s')
+  const r1 = await pool.replica('r1', '--copy-state', '--history', 'all', '--join-point-every', '1s')
   const stage: Stage = { rig, pool, gateway, replicas: [r1], trimmedTo: 0 }
   const scenes = {
     'the copy ends through kills and reorganisations': () => copyInTrouble(stage, kills),
@@ -59,6 +62,7 @@ export async function playIndependence({ accounts, kills, requests }: Sizes, pla
     "a master fills a gap on a replica's state": () => fillGap(stage),
     'without the client the answers are those of its archive': () => withoutClient(stage, requests),
     'each store and its copy have the state root of the newest header': () => checkRoots(stage),
+    'a lone replica that has lost its store begins at its own join point': () => loseStore(stage),
   }
   for (const [name, scene] of Object.entries(scenes))
     await play(name, () =>
@@ -102,7 +106,15 @@ async function joinTrimmed(stage: Stage): Promise<string> {
     const { output } = await DroverProcess.run(...trim, ...before)
     return /^[1-9].*/.exec(output)?.[0]
   })
-  const r2 = await pool.replica('r2', '--state-from', replicas[0].link, '--copy-load', '100')
+  const r2 = await pool.replica(
+    'r2',
+    '--state-from',
+    replicas[0].link,
+    '--history',
+    'all',
+    '--copy-load',
+    '100',
+  )
   replicas.push(r2)
   await rig.network.reorg(8)
   await untilWhole(r2)
@@ -138,10 +150,12 @@ async function untilLevel({ rig, gateway, replicas }: Stage): Promise<void> {
   }
 }
 
-async function withoutClient({ rig, gateway }: Stage, requests: number): Promise<string> {
+async function withoutClient({ rig, gateway, replicas }: Stage, requests: number): Promise<string> {
+  for (const { metric } of replicas)
+    await waitFor('the older blocks', WAIT_MS, async () => (await metric(BLOCKS_LEFT)) === 0 || undefined)
   await rig.client.node.stop('SIGINT')
   const said: string[] = []
-  const older = 100
+  const older = rig.network.chain.length
   const judge = await createLivingJudge({ rig, url: gateway.url, older }, (line) => said.push(line))
   const startedMs = performance.now()
   const report = await judge.run({
@@ -170,4 +184,12 @@ async function checkRoots({ rig, replicas }: Stage): Promise<string> {
     assert.match(line, new RegExp(`have the state root of the header, ${stateRoot}`))
   }
   return line
+}
+
+async function loseStore(stage: Stage): Promise<string> {
+  const [r1] = stage.replicas
+  rmSync(join(r1.dataPath, 'store'), { recursive: true })
+  await r1.process.start()
+  await untilLevel({ ...stage, replicas: [r1] })
+  return 'it is at the head'
 }
