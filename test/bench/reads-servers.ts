@@ -31,6 +31,8 @@ export const NOTHING_KEPT = 'replica (nothing kept)'
 export interface ReadsServer {
   readonly server: string
   readonly port: number
+  /** Where WebSockets have another port. */
+  readonly webSocket?: string
   /** Processes whose CPU time counts for this server. */
   readonly pids: readonly number[]
 }
@@ -156,7 +158,7 @@ async function startGeth(script: Script, stops: Stops): Promise<Source> {
   for (const txs of script.blocks) await net.produce({ txs })
   const node = net.nodes[0] as NonNullable<(typeof net.nodes)[0]>
   return {
-    server: { server: 'geth', port: node.ports.http, pids: [node.pid as number] },
+    server: { server: 'geth', port: node.ports.http, webSocket: node.webSocket, pids: [node.pid as number] },
     ...{ url: node.http, webSocket: node.webSocket, genesisFile: net.genesisFile },
     add: (txs) => net.produce({ txs }),
   }

@@ -15,7 +15,7 @@ const WAIT_MS = 60_000
 
 /** @param grow adds a block with this many logs, and waits until all servers have it */
 export async function usPerNotification(
-  { port, pids }: ReadsServer,
+  { port, pids, webSocket = `ws://127.0.0.1:${port}` }: ReadsServer,
   grow: (logs: number) => Promise<void>,
 ): Promise<number> {
   const used = (): number => pids.reduce((sum, pid) => sum + cpuSeconds(pid), 0)
@@ -29,7 +29,7 @@ export async function usPerNotification(
   const alone = await secondsOfBlock(0)
   using stops = new DisposableStack()
   for (let i = 0; i < SUBSCRIBERS; i++) {
-    const socket = new WebSocket(`ws://127.0.0.1:${port}`, { perMessageDeflate: false })
+    const socket = new WebSocket(webSocket, { perMessageDeflate: false })
     stops.defer(() => socket.terminate())
     await once(socket, 'open')
     for (const params of [['newHeads'], ['logs', {}]]) {
