@@ -57,8 +57,8 @@ export function askBoth(urls: Urls, sides: readonly string[]): Pair {
   const patient = async (by: By, text: string): Promise<unknown> => {
     for (let tries = 0; ; tries++) {
       const answer = parsed(await endpoints[by].ask(text))
-      const { error } = answer as { error?: { code?: unknown } }
-      if (error?.code !== TRY_AGAIN || tries >= PATIENCE_TRIES) return answer
+      const isBusy = ([answer].flat() as Answer[]).some(({ error }) => error?.code === TRY_AGAIN)
+      if (!isBusy || tries >= PATIENCE_TRIES) return answer
       await sleep(PATIENCE_MS)
     }
   }
