@@ -153,7 +153,7 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
   const ran = { gasUsed, gasSpent, blockGas, output }
   switch (kind) {
     case 'success':
-      return { kind, ...ran, logs: decodeLogs(r), ...(created && { created }) }
+      return { kind, gasUsed, gasSpent, blockGas, output, logs: decodeLogs(r), ...(created && { created }) }
     case 'revert':
       return { kind, ...ran }
     case 'halt':

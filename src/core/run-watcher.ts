@@ -154,10 +154,10 @@ export function tell(watcher: RunWatcher, record: Uint8Array): void {
 }
 
 function readEntered(r: FlatReader): EnteredFrame {
-  const frame = { opcode: r.u8(), from: r.bytes(20), to: r.bytes(20) }
+  const [opcode, from, to] = [r.u8(), r.bytes(20), r.bytes(20)]
   const hasValue = r.u8() === 1
   const value = r.u256()
-  return { ...frame, ...(hasValue && { value }), gas: r.u64(), input: r.sized() }
+  return { opcode, from, to, gas: r.u64(), input: r.sized(), ...(hasValue && { value }) }
 }
 
 function readLeft(r: FlatReader): LeftFrame {

@@ -1,10 +1,13 @@
 /** geth's callTracer (eth/tracers/native/call.go): the frames of a transaction, nested. */
-import { toHex } from '#kernel/bytes.ts'
-import { type Json, quantityText } from '#rpc/encode/encode.ts'
+import { JSON_TEXT, type JsonBytes, memberNames } from '#rpc/encode/json-bytes.ts'
 import { revertReason } from '#rpc/encode/revert.ts'
-import { type Frame, isCreation, REVERTED, watchFrames } from './call-frames.ts'
+import { type Frame, type FrameLog, isCreation, REVERTED, watchFrames } from './call-frames.ts'
 import { nameOf } from './frame-names.ts'
 import type { Tracer, TracerParts } from './tracer.ts'
+
+const N = memberNames(
+  'gas', 'gasUsed', 'to', 'input', 'output', 'error', 'revertReason', 'calls', 'logs', 'value', 'topics', 'data', 'index', 'position',
+) // biome-ignore format: one table
 
 export interface CallTracerConfig {
   readonly onlyTopCall?: boolean
@@ -20,35 +23,36 @@ export function createCallTracer(
     watcher: tree,
     write({ gasUsed }) {
       const root = tree.root()
-      if (root !== undefined) root.gasUsed = gasUsed
-      out.text(JSON.stringify(root === undefined ? null : frameJson(root)))
+      if (root === undefined) return void out.put(JSON_TEXT.null)
+      root.gasUsed = gasUsed
+      writeFrame(out, root)
     },
   }
 }
 
-function frameJson(frame: Frame): Json {
+function writeFrame(out: JsonBytes, frame: Frame): void {
   const { opcode, from, to, value, gas, gasUsed, input, output, error, calls, logs } = frame
   const reason = error === REVERTED ? revertReason(output) : undefined
-  return {
-    from: toHex(from),
-    gas: quantityText(gas),
-    gasUsed: quantityText(gasUsed),
-    ...(!(isCreation(opcode) && error !== undefined) && { to: toHex(to) }),
-    input: toHex(input),
-    ...(output.length > 0 && { output: toHex(output) }),
-    ...(error !== undefined && { error }),
-    ...(reason !== undefined && reason !== '' && { revertReason: reason }),
-    ...(calls.length > 0 && { calls: calls.map(frameJson) }),
-    ...(logs.length > 0 && {
-      logs: logs.map(({ address, topics, data, index, position }) => ({
-        address: toHex(address),
-        topics: topics.map((topic) => toHex(topic)),
-        data: toHex(data),
-        index: quantityText(index),
-        position: quantityText(position),
-      })),
-    }),
-    ...(value !== undefined && { value: quantityText(value) }),
-    type: nameOf(opcode),
-  }
+  out.text('{"from":').hex(from).put(N.gas).integer(gas).put(N.gasUsed).integer(gasUsed)
+  if (!isCreation(opcode) || error === undefined) out.put(N.to).hex(to)
+  out.put(N.input).hex(input)
+  if (output.length > 0) out.put(N.output).hex(output)
+  if (error !== undefined) out.put(N.error).text(JSON.stringify(error))
+  if (reason !== undefined && reason !== '') out.put(N.revertReason).text(JSON.stringify(reason))
+  if (calls.length > 0) writeList(out.put(N.calls), calls, writeFrame)
+  if (logs.length > 0) writeList(out.put(N.logs), logs, writeLog)
+  if (value !== undefined) out.put(N.value).integer(value)
+  out.text(',"type":"').text(nameOf(opcode)).text('"}')
+}
+
+function writeLog(out: JsonBytes, { address, topics, data, index, position }: FrameLog): void {
+  out.put(JSON_TEXT.address).hex(address)
+  writeList(out.put(N.topics), topics, (_, topic) => out.hex(topic))
+  out.put(N.data).hex(data).put(N.index).integer(index).put(N.position).integer(position).put(JSON_TEXT.close)
+}
+
+function writeList<T>(out: JsonBytes, items: readonly T[], write: (out: JsonBytes, item: T) => void): void {
+  out.put(JSON_TEXT.openList)
+  for (const [i, item] of items.entries()) write(i === 0 ? out : out.put(JSON_TEXT.comma), item)
+  out.put(JSON_TEXT.closeList)
 }

@@ -83,6 +83,7 @@ function flags<const N extends string>(
 ): { readonly [K in N]?: boolean } {
   if (value === null) return {}
   if (!isPlainObject(value)) throw wrongKind(value, `native.${struct}`)
+  if (Object.keys(value).length === 0) return {} // the usual case, for each transaction of a block
   const read: { [K in N]?: boolean } = {}
   let error: RpcFailure | undefined
   for (const [name, given] of structFields(value, fieldNames(...names))) {

@@ -4,7 +4,7 @@ import { decodeRlp } from '#chain/codec/rlp.ts'
 import { headerDifference } from '#chain/header/header-rules.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import type { CallOutcome } from '#evm/call/call.ts'
-import { type Replay, stateBeforeTransaction } from '#evm/trace/block-session.ts'
+import { type Replay, type ReplayedBlock, stateBeforeTransaction } from '#evm/trace/block-session.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { BlockPlace } from '#rpc/decode/params.ts'
 import { failed } from '#rpc/errors.ts'
@@ -50,11 +50,21 @@ export function replayOf(context: AnswerContext, number: number): Omit<Replay, '
   const isFirst =
     snapshot.hasHoles && parent.number === snapshot.headersFrom && parent.number >= snapshot.historyFrom
   const view = isFirst ? snapshot.stateAt(parent.number) : stateAt(context, parent).view
-  const block = snapshot.block(number)
+  const block = keptBlock(context, number)
   if (block === undefined) throw prunedHistory(context)
   const replay = { block, view, rules: config.rulesAt(number, block.header.timestamp) }
   return { ...replay, view: stateOfBlock(context, replay) }
 }
+
+/** Users often trace the transactions of a block one by one, and decoding it takes longer than running one. */
+function keptBlock({ snapshot, cache }: AnswerContext, number: number): ReplayedBlock | undefined {
+  return cache.get(`replayed ${snapshot.hashAt(number)}`, () => {
+    const block = snapshot.block(number)
+    return block && { ...block, heldBytes: DECODED_FACTOR * block.size }
+  })
+}
+/** In memory, of what a block takes as RLP. */
+const DECODED_FACTOR = 8
 
 /** The same of a block that a user has sent. Its header must fit its parent, because it sets the prices and the gas. */
 export function replayOfRlp(context: AnswerContext, rlp: Uint8Array): Omit<Replay, 'pace'> {
