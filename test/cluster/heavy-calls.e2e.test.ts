@@ -69,8 +69,14 @@ test('heavy calls', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
       })
     }
     await t.test('a trace that is too long for memory comes whole from its file', async () => {
-      const traced = await result(replica.url, 'debug_traceCall', [{ data: countdown(40_000) }, 'latest'])
-      assert.equal((traced as { structLogs: unknown[] }).structLogs.length, 7 * 40_000 + 7)
+      // An MSTORE at 64 KiB, then JUMPDESTs: each of their steps has all the memory.
+      const call = { data: `0x5f61ffe052${'5b'.repeat(140)}00` }
+      const traced = await result(replica.url, 'debug_traceCall', [
+        call,
+        'latest',
+        { enableMemory: true, timeout: '30s' },
+      ])
+      assert.equal((traced as { structLogs: unknown[] }).structLogs.length, 144)
       const spool = join(cluster.dir, `r${cluster.replicas.length}`, 'spool')
       await waitFor('the file to go', WAIT_MS, () => readdirSync(spool).length === 0 || undefined)
     })
