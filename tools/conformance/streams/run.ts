@@ -38,6 +38,7 @@ const SKIPPED: Readonly<Record<Subject, Readonly<Record<string, string>>>> = {
     'rewind-to-ancestor': REWINDS,
     'rewind-below-finalized': REWINDS,
     'pending-transactions': OF_GATEWAYS,
+    'trace-errors': 'it traces the pending block, which only an execution client has',
     'filter-errors': OF_GATEWAYS,
     'filter-kinds': OF_GATEWAYS,
     'filter-logs-again': OF_GATEWAYS,
