@@ -22,7 +22,7 @@ export interface Decisions {
   after(position: number): Decided
   /** Positions whose record changed something, in order. */
   readonly changes: readonly number[]
-  /** Position of the record that first completed this block with this delta, since the last fence. */
+  /** Position of the record that first completed this block with this delta, since the last fence or rebase. */
   wholeAt(hash: string, deltaHash: string): number | undefined
   readonly end: number
 }
@@ -168,6 +168,7 @@ class Judge {
     this.#first = first
     this.#whole = new Set([first])
     this.#deltas.clear()
+    this.wholeAt.clear()
     this.#isVoid = false
     this.#top = base.number
     this.#leader = undefined

@@ -96,6 +96,7 @@ test(
 /** Runs a new cluster's masters until the block is its head, or until they stop below it. Only the first hears the lie. */
 async function follow(net: Devnet, setup: Setup, lie: Lie | undefined) {
   const feed = createMemoryRecordLog()
+  const judged = judgeOf(feed)
   const lies = setup.level === 'agreed' ? [lie, undefined] : [lie]
   const proxies = await Promise.all(
     lies.map((told) => startProxy(net.nodes[0]?.http ?? '', told, setup.fixed)),
@@ -112,7 +113,7 @@ async function follow(net: Devnet, setup: Setup, lie: Lie | undefined) {
   const running = Promise.all(proxies.map(({ url }) => runMaster(url, shared)))
   try {
     return await waitFor(`the end of ${setup.level} by ${setup.source}`, 60_000, async () => {
-      const { head, isDisputed, frame } = await judged(feed)
+      const { head, isDisputed, frame } = await judged()
       const told = proxies[0]?.told()
       if (head === LIED_ABOUT) return { told, frame }
       if (isDisputed) return { told, stop: 'disputed' }
@@ -124,14 +125,17 @@ async function follow(net: Devnet, setup: Setup, lie: Lie | undefined) {
   }
 }
 
-async function judged(
-  feed: RecordLog,
-): Promise<{ head: number | undefined; isDisputed: boolean; frame: WholeFrame | undefined }> {
+/** Each call reads the new records, and tells what the feed has decided. */
+function judgeOf(feed: RecordLog) {
   const machine = createFeedMachine()
-  const records = await feed.read(0, { maxBytes: 1e9 })
-  const effects = records.flatMap(({ position, bytes }) => machine.step(position, decodeRecord(bytes)))
-  const frame = effects.findLast((effect) => effect.kind === 'frameWhole')?.frame
-  return { head: machine.heads()?.head.number, isDisputed: machine.dispute() !== undefined, frame }
+  let next = 0
+  let frame: WholeFrame | undefined
+  return async () => {
+    for (const { bytes } of await feed.read(next, { maxBytes: 1e9 }))
+      for (const effect of machine.step(next++, decodeRecord(bytes)))
+        if (effect.kind === 'frameWhole') frame = effect.frame
+    return { head: machine.heads()?.head.number, isDisputed: machine.dispute() !== undefined, frame }
+  }
 }
 
 async function runMaster(
