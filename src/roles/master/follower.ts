@@ -159,7 +159,7 @@ async function follow(
     heardAtMs: ({ hash }) => (hash === session.clientHead?.hash ? session.clientHeadAtMs : undefined),
   })
   const joined = { identity, readBack }
-  const linedUp = await chain.open(joined, parts.executor)
+  const linedUp = await patiently(session, () => chain.open(joined, parts.executor), signal)
   session.clientHead = linedUp
   standing.join(identity, readBack)
   session.clusterHead = () => readBack.heads()?.head.number
@@ -181,12 +181,9 @@ async function follow(
     frames: createFeedFrames(link.read),
     finalizedNumber: () => readBack.heads()?.floor.number ?? 0,
   }
-  const start = await chain.takeFromFeed(
-    await backToTrusted(linedUp, feed),
-    Number.POSITIVE_INFINITY,
-    feed,
-    signal,
-  )
+  const canonical = await backToTrusted(linedUp, feed)
+  const catchUp = () => chain.takeFromFeed(canonical, Number.POSITIVE_INFINITY, feed, signal)
+  const start = await patiently(session, catchUp, signal)
   parts.log.info('following', {
     cluster: identity.cluster,
     client: chain.version,
