@@ -3,7 +3,9 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { json } from 'node:stream/consumers'
-import { answer } from '#test/support/json-rpc.ts'
+import { fromUtf8 } from '#kernel/bytes.ts'
+import { createHttpClient } from '#platform/http/client.ts'
+import type { RpcAnswer } from '#test/support/json-rpc.ts'
 
 interface Call {
   readonly id: unknown
@@ -28,15 +30,20 @@ export async function startProxy(
   fixed: Readonly<Record<string, object>> = {},
 ): Promise<Proxy> {
   let told = 0
+  const http = createHttpClient() // fetch takes much more CPU
   const respond = async (call: Call): Promise<object> => {
-    const { id, method, params } = call
+    const { id, method } = call
     if (method in fixed) return { jsonrpc: '2.0', id, ...fixed[method] }
-    const real = await answer(client, method, params)
-    if (real.error !== undefined) return { ...real, id }
+    const { body } = await http.request(client, {
+      ...{ method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(call) },
+      ...{ timeoutMs: 60_000, responseBytesMax: 1e8 },
+    })
+    const real = JSON.parse(fromUtf8(body)) as RpcAnswer
+    if (real.error !== undefined) return real
     const truth = JSON.stringify(real.result)
     const said = lie(truth, call)
     if (said !== truth) told++
-    return { ...real, id, result: JSON.parse(said) }
+    return { ...real, result: JSON.parse(said) }
   }
   const server = createServer((request, response) => {
     json(request)
@@ -50,6 +57,9 @@ export async function startProxy(
   return {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     told: () => told,
-    stop: () => server.close().closeAllConnections(),
+    stop() {
+      server.close().closeAllConnections()
+      http.close()
+    },
   }
 }
