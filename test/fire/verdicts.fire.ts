@@ -6,7 +6,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#kernel/fault.ts'
 import { cpuSeconds } from '#test/bench/pinned-process.ts'
 import { play, scenesOf } from '#test/cluster/verdicts/scenes.ts'
-import { openStage, type Page } from '#test/cluster/verdicts/stage.ts'
+import { openPage, openStage, type Page } from '#test/cluster/verdicts/stage.ts'
+import { startProxy } from '#test/geth/lying/proxy.ts'
+import { LIES, startWorld } from '#test/geth/lying/world.ts'
+import { startCluster } from '#test/support/cluster.ts'
 import { needs } from '#test/support/needs.ts'
 import type { Fire } from './fire.ts'
 import { smallDisksMissing } from './small-disk.ts'
@@ -20,21 +23,25 @@ export const fire: Fire = {
   name: 'verdicts',
   summary: 'each state that the page can name, and the time until it does',
   flags: [],
-  missing: () => needs('anvil').skip,
+  missing: () => needs('anvil', 'geth').skip,
   async run({ quick, say }) {
-    const stage = await openStage()
     const violations: string[] = []
     const times: Record<string, number> = {}
+    const note = (name: string, title: string, ms: number): void => {
+      say(`${String(ms).padStart(5)} ms  ${name}: "${title}"`)
+      times[name] = ms
+      if (ms > VERDICT_MS_MAX) violations.push(`${name}: the verdict came after ${ms} ms`)
+    }
+    await playDispute(note)
+    const stage = await openStage()
     try {
       const corePercent = quick ? undefined : await corePercentOf(stage.page)
       if ((corePercent ?? 0) >= CORE_PERCENT_MAX)
         violations.push(`the dashboard took ${corePercent} % of a core`)
       for (const [name, scene] of Object.entries(scenesOf(stage)))
-        await play(scene, stage, ({ title }, ms) => {
-          say(`${String(ms).padStart(5)} ms  ${name}: "${title}"`)
-          times[name] = ms
-          if (ms > VERDICT_MS_MAX) violations.push(`${name}: the verdict came after ${ms} ms`)
-        }).catch((thrown: unknown) => violations.push(`${name}: ${messageOf(thrown)}`))
+        await play(scene, stage, ({ title }, ms) => note(name, title, ms)).catch((thrown: unknown) =>
+          violations.push(`${name}: ${messageOf(thrown)}`),
+        )
       const all = Object.values(times)
       return {
         verdict: `${all.length} verdicts, the slowest after ${Math.max(...all)} ms`,
@@ -46,6 +53,23 @@ export const fire: Fire = {
       await stage.close()
     }
   },
+}
+
+/** Beside anvil a dispute stops nothing. So this scene has a cluster of its own, with a proxy that lies about geth. */
+async function playDispute(note: (name: string, title: string, ms: number) => void): Promise<void> {
+  await using stack = new AsyncDisposableStack()
+  const world = stack.adopt(await startWorld(), ({ net }) => net.stop())
+  const { nodes, genesisFile } = world.net
+  const geth = nodes[0]?.http ?? ''
+  const proxy = stack.adopt(await startProxy(geth, LIES['changes a sender']), (one) => one.stop())
+  const options = { client: [proxy.url, geth], genesisFile, masters: 2, replicas: 1 }
+  const { gateway } = stack.adopt(await startCluster(options), (one) => one.stop())
+  const page = stack.adopt(await openPage(['--gateway', gateway.url]), (one) => one.close())
+  await page.says(/^All is well$/)
+  await world.pay()
+  const fromMs = performance.now()
+  const { title } = await page.says(/^Two masters differ/)
+  note('a client lies to one of two masters', title, Math.round(performance.now() - fromMs))
 }
 
 async function corePercentOf({ pid }: Page): Promise<number> {
