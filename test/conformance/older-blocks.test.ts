@@ -1,6 +1,9 @@
 /** `--history` on the conformance chain, which has every fork, ommers, and receipts with state roots. Time is virtual. */
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import test from 'node:test'
+import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import { fromUtf8, joinParts, utf8 } from '#kernel/bytes.ts'
 import { createZstd } from '#platform/compress/zstd.ts'
 import { silent } from '#ports/logger.ts'
@@ -16,7 +19,7 @@ import { BOARD_BYTES, createBoard } from '#state/progress/board.ts'
 import { dumpTables } from '#state/testing/dump.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { needs } from '#test/support/needs.ts'
-import { suiteChain } from './suite-answerer.ts'
+import { SUITE, suiteChain } from './suite-answerer.ts'
 
 const BASE = 54
 const BLOCK_MS = 10
@@ -66,6 +69,7 @@ function attached() {
       const [meter, abort] = [createMeterRegistry(), new AbortController()]
       const parts = {
         store,
+        config: parseGenesis(readFileSync(join(SUITE, 'genesis.json'), 'utf8')).config,
         clock,
         meter,
         log: silent,
@@ -139,6 +143,7 @@ const LIES: Readonly<Record<string, Lie>> = {
   withdrawal: (json) => json.replace('"amount":"0x', '$&1'),
   'list of ommers': (json) => json.replace(/"uncles":\[.*?\]/, '"uncles":[]'),
   log: (json) => json.replace('"data":"0x', '$&00'),
+  'price of blob gas': (json) => json.replaceAll('"blobGasPrice":"0x', '$&1'),
   'list of receipts': (json, method) => (method === 'eth_getBlockReceipts' ? '{"result":[]}' : json),
 }
 for (const [what, lie] of Object.entries(LIES))

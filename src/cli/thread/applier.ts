@@ -31,6 +31,7 @@ import type { CopyOptions } from '#roles/copying/options.ts'
 import { joinPointFetcher } from '#roles/copying/sources.ts'
 import type { OlderOptions } from '#roles/applying/older/options.ts'
 import { openStore } from '#state/open-store.ts'
+import { storedConfig } from '#state/stored-config.ts'
 import { runThread } from './entry.ts'
 import { startOlderBlocks } from './older-blocks.ts'
 
@@ -71,7 +72,8 @@ await runThread('applier', async ({ scope, onOrder }) => {
   const clock = createClock()
   const store = openStore(kv, { compress, trie: options.trie })
   const progress = createBoard(board)
-  const onApplier = startOlderBlocks(options, { store, board: progress, clock, log, meter }, scope)
+  const config = genesis?.config ?? storedConfig(() => store.identity())
+  const onApplier = startOlderBlocks(options, { store, config, board: progress, clock, log, meter }, scope)
   scope.spawn('follow the feed', (signal) =>
     followFeed(
       {

@@ -4,6 +4,7 @@
  * does. A pause follows each block in proportion to its time, so a busy client or a busy applier gets less of this work.
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import type { ChainConfig } from '#chain/fork/rules.ts'
 import { assert } from '#kernel/assert.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
@@ -19,6 +20,7 @@ const REST_MS = 1_000
 
 export interface OlderParts {
   readonly store: Pick<Store, 'snapshot'>
+  readonly config: Pick<ChainConfig, 'rulesAt'>
   readonly board: Board
   /** False where the store cannot be written now. */
   readonly commit: (change: (writer: StoreWriter) => void) => boolean
@@ -37,7 +39,7 @@ export async function copyOlder(
   parts: OlderParts,
   signal: AbortSignal,
 ): Promise<void> {
-  const { store, clients, clock } = parts
+  const { store, clients, clock, config } = parts
   const progress = createProgress(parts)
   const trouble = logTrouble(parts.log, {
     says: 'an older block cannot be copied: it is tried again, at each master in turn',
@@ -49,7 +51,8 @@ export async function copyOlder(
     const startMs = clock.nowMs()
     try {
       if (!parts.hasRoom()) throw new Fault('history/no-room', 'the disk has less room than --copy-disk-free')
-      const older = await fetchOlder(block.hash, clients[turn % clients.length] as Ask, () => clock.sleep(0))
+      const ask = clients[turn % clients.length] as Ask
+      const older = await fetchOlder(block.hash, { ask, config }, () => clock.sleep(0))
       // The store may have begun again meanwhile.
       if (signal.aborted || missingIn(store, blocks)?.next?.hash !== block.hash) return 0
       if (!parts.commit((writer) => writer.prepend(older))) return REST_MS

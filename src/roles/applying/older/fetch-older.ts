@@ -4,15 +4,19 @@
  */
 import { blockFromJson, receiptFromJson } from '#chain/block/block-json.ts'
 import type { Address, BlockHash } from '#chain/block/block-ref.ts'
+import { blobBaseFee } from '#chain/block/fees.ts'
 import type { Block, Frame } from '#chain/block/frame.ts'
 import { blockDifference, type Difference, receiptsDifference } from '#chain/block/verify-block.ts'
-import { jsonList, jsonObject } from '#chain/codec/json-fields.ts'
+import { jsonBigint, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
+import type { ChainConfig } from '#chain/fork/rules.ts'
 import { headerFromJson } from '#chain/header/header-json.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { Fault } from '#kernel/fault.ts'
 
 /** Yellow Paper §11.1. */
 const OMMERS_MAX = 2
+/** EIP-4844. */
+const BLOB_TYPE = 3
 /** About 5 ms of work. */
 const SENDERS_A_TURN = 16
 
@@ -21,11 +25,11 @@ export type Ask = (method: string, params: readonly unknown[]) => Promise<unknow
 
 /**
  * @param giveWay lets the thread apply a new block meanwhile
- * @throws Fault history/unavailable, history/unproven, chain/*
+ * @throws Fault history/unavailable, history/unproven, history/other-rules, chain/*
  */
 export async function fetchOlder(
   hash: BlockHash,
-  ask: Ask,
+  { ask, config }: { readonly ask: Ask; readonly config: Pick<ChainConfig, 'rulesAt'> },
   giveWay: () => Promise<void>,
 ): Promise<Pick<Frame, 'block' | 'receipts'>> {
   const need = async (method: string, ...more: readonly unknown[]): Promise<unknown> => {
@@ -44,6 +48,7 @@ export async function fetchOlder(
   const told = block.transactions.length === 0 ? [] : jsonList(await need('eth_getBlockReceipts'), 'receipts')
   const receipts = block.transactions.map(({ type }, i) => receiptFromJson(told[i], type))
   refuse(receiptsDifference(block, receipts))
+  checkBlobPrice(block, told, config)
   return { block: { ...block, senders: await recoverSenders(block, giveWay) }, receipts }
 }
 
@@ -53,6 +58,24 @@ function refuse(difference: Difference | undefined): void {
   throw new Fault('history/unproven', `its ${field} is ${computed}, but its header has ${expected}`, {
     field,
   })
+}
+
+/** No root covers this price: a replica computes it. Rules from `eth_config` are wrong for blocks of earlier forks. */
+function checkBlobPrice(
+  { header, transactions }: Block,
+  receipts: readonly unknown[],
+  config: Pick<ChainConfig, 'rulesAt'>,
+): void {
+  const index = transactions.findIndex(({ type }) => type === BLOB_TYPE)
+  if (index < 0) return
+  const told = jsonBigint(jsonObject(receipts[index], 'receipt')['blobGasPrice'], 'blobGasPrice')
+  const { blob } = config.rulesAt(header.number, header.timestamp)
+  const own = blob && blobBaseFee(header.excessBlobGas ?? 0n, blob)
+  if (own !== told)
+    throw new Fault(
+      'history/other-rules',
+      `its blob gas price is ${told} at the client, but ${own} by the rules of this store: lower --history`,
+    )
 }
 
 async function recoverSenders({ transactions }: Block, giveWay: () => Promise<void>): Promise<Address[]> {
