@@ -19,7 +19,7 @@ export interface Cursor extends BlockChange {
 export function cursorAt(place: ServedPlace): Cursor {
   return { from: place, to: place, block: place.head, isRemoved: false, logIndex: BEHIND_ALL_LOGS }
 }
-const BEHIND_ALL_LOGS = 999_999_999
+export const BEHIND_ALL_LOGS = 999_999_999
 
 /** The result of a notification that only brings a cursor. */
 export const NO_EVENT = new Uint8Array(0)

@@ -13,8 +13,9 @@ import { createChainBuilder, headerOf, makeAddress, type NextBlock } from '#stat
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { stored } from '#state/testing/stored.ts'
 import { encodeFrame } from '#wire/frame.ts'
-import { type AnswerContext, Beside } from '#roles/answering/view/answer-context.ts'
+import { type AnswerContext, Beside, type ForwardWanted } from '#roles/answering/view/answer-context.ts'
 import { createResultCache } from '#roles/answering/view/result-cache.ts'
+import { parityMethods } from '#roles/answering/parity/parity-methods.ts'
 import { pagedLogs } from './paged-logs.ts'
 import { storageRange } from '#roles/answering/node/storage-range.ts'
 
@@ -30,13 +31,17 @@ interface Page {
   readonly more: boolean
 }
 
-function replica() {
+/** @param base the block that the store begins at, without a state */
+function replica(base?: Frame) {
   const builder = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
-  store.initialise(builder.identity, builder.genesis)
+  store.initialise(
+    builder.identity,
+    base ? { header: headerOf(base), hashesBelow: new Uint8Array() } : builder.genesis,
+  )
   const chain: Frame[] = []
   const cache = createResultCache(0, createMeterRegistry())
-  let position = 0
+  let position = base ? headerOf(base).number : 0
   const within = <T>(read: (context: AnswerContext) => T): T => {
     const snapshot = store.snapshot()
     try {
@@ -52,7 +57,7 @@ function replica() {
     }
   }
   return {
-    ...{ chain, store },
+    ...{ chain, store, within },
     add(block: NextBlock) {
       const frame = builder.next({
         ...block,
@@ -157,4 +162,34 @@ test('pages of storage have the slots of their block, also those that were delet
   assert.throws(() => range(null, '0x0'), /the limit is from 1/)
   store.commit((writer) => void writer.pruneHistory(37, 1_000))
   assert.throws(() => range(null, null, blocks.at(-1)?.hash), { name: 'ForwardWanted' })
+})
+
+test('a cursor inside the block that a replica began at is refused, and one behind it is served', () => {
+  const whole = replica()
+  whole.add(logs(3))
+  const joined = replica(whole.chain[0])
+  assert.throws(
+    () => joined.page({ toBlock: '0xffffffff' }, whole.page({}, null, '0x1').cursor),
+    /has the logs from block/,
+  )
+  assert.equal(short(joined.page({ toBlock: '0xffffffff' }, whole.page({}).cursor)), '')
+})
+
+test('a copied block has its logs, and its Parity traces are refused without a call to try again', () => {
+  const whole = replica()
+  whole.add(logs(1))
+  whole.add(logs(2))
+  const base = whole.chain[1] as Frame
+  const { store, page, within } = replica(base)
+  store.commit((writer) => writer.prepend(base))
+  assert.equal(page({}).logs.length, 2)
+  const hash = toHex(base.block.transactions[0]?.hash ?? assert.fail())
+  for (const [method, param] of [
+    ['trace_block', 'latest'],
+    ['trace_transaction', hash],
+  ] as const)
+    assert.throws(
+      () => within((context) => parityMethods()[method]([param], context)),
+      ({ otherwise }: ForwardWanted) => 'error' in otherwise && otherwise.error.code === -32000,
+    )
 })

@@ -5,7 +5,14 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
-import { type Cursor, cursorAt, cursorIn, cursorText, unknownCursor } from '#events/resume/cursor.ts'
+import {
+  BEHIND_ALL_LOGS,
+  type Cursor,
+  cursorAt,
+  cursorIn,
+  cursorText,
+  unknownCursor,
+} from '#events/resume/cursor.ts'
 import { assert } from '#kernel/assert.ts'
 import type { EncodedResult } from '#rpc/answer.ts'
 import { checkAlternatives, type LogFilter, logFilter, matches } from '#rpc/decode/filter.ts'
@@ -61,7 +68,9 @@ export function pagedLogs(params: unknown, context: AnswerContext): EncodedResul
   if (lowest > highest) throw failed('invalidParams', 'invalid block range params')
   const { legs, reached } = behind ? backToChain(context, behind) : { legs: [], reached: 0 }
   const from = Math.max(lowest, reached + 1)
-  if (from < snapshot.chainFrom)
+  // Of the block that it began at, a store has the hash but no logs.
+  const unfinished = behind !== undefined && behind.logIndex < BEHIND_ALL_LOGS ? behind.block.number : from
+  if (Math.min(from, Math.max(lowest, unfinished)) < snapshot.chainFrom)
     throw failed(
       'pruned',
       `this replica has the logs from block ${snapshot.chainFrom} on: read older ones with eth_getLogs`,

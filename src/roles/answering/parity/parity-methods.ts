@@ -133,10 +133,17 @@ function callsWithTypes(value: unknown, index: number): CallsWithTypes {
 
 function tracedNumber(context: AnswerContext, where: BlockPlace): number {
   try {
-    return numberOf(context, where)
+    const number = numberOf(context, where)
+    if (isCopied(context.snapshot, number)) throw notTraced(context)
+    return number
   } catch (thrown) {
     throw thrown instanceof ForwardWanted && context.snapshot.hasHoles ? notTraced(context) : thrown
   }
+}
+
+/** `--history` copies a block without the state before it. */
+function isCopied({ hasHoles, headersFrom }: AnswerContext['snapshot'], number: number): boolean {
+  return hasHoles && number <= headersFrom
 }
 
 /** A client that knows these methods may have older blocks. geth does not know them, and no retry would help. */
@@ -150,7 +157,8 @@ function find(
   hash: Uint8Array,
 ): { readonly number: number; readonly index: number } | undefined {
   const found = snapshot.transaction(hash)
-  if (found !== undefined && found.number <= head.head.number) return found
+  if (found !== undefined && found.number <= head.head.number && !isCopied(snapshot, found.number))
+    return found
   if (snapshot.hasHoles) throw notTraced({ snapshot, head })
   if (snapshot.chainFrom > 0) throw prunedHistory({ snapshot })
   return undefined
