@@ -15,8 +15,6 @@ import type { MasterStatus, PendingTransaction } from '#wire/link-master.ts'
 import { LINK_VERSIONS } from '#wire/versions.ts'
 import { type Ask, createRequests } from './requests.ts'
 
-const PENDING_SINCE_VERSION = 6
-
 export type Status = ReplicaStatus | MasterStatus
 
 export interface Link {
@@ -29,7 +27,7 @@ export interface Link {
   inFlight(): number
   readonly ask: Ask
   askFeedEnd(nonce: number): void
-  /** Whether the master is to tell pending transactions; one of the release before tells none. */
+  /** Whether the master is to tell pending transactions. */
   wantPending(isWanted: boolean): void
   /** Ends all requests under way as `silent`. Answers that still come are dropped. */
   giveUp(): void
@@ -90,10 +88,7 @@ function begin(
     inFlight: requests.count,
     ask: requests.ask,
     askFeedEnd: (nonce) => connection.send(encodeToPort({ kind: 'askFeedEnd', nonce })),
-    wantPending(isWanted) {
-      if (host.version >= PENDING_SINCE_VERSION)
-        connection.send(encodeToPort({ kind: 'wantPending', isWanted }))
-    },
+    wantPending: (isWanted) => connection.send(encodeToPort({ kind: 'wantPending', isWanted })),
     giveUp: () => requests.endAll('silent'),
     ended: ended.promise,
     close: () => connection.close(),

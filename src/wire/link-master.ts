@@ -45,7 +45,6 @@ export const CLIENT_STATES = ['there', 'maintained', 'silent', 'away'] as const
 export type ClientState = (typeof CLIENT_STATES)[number]
 const PHASES = ['ready', 'draining'] as const
 /** Earlier versions of the link end a status before the leader. */
-const VERSION_OF_LEADER = 6
 const VERSION_OF_DISPUTE = 7
 
 export function writeMasterStatus(out: LinkWriter, status: MasterStatus, version: number): Uint8Array {
@@ -55,7 +54,7 @@ export function writeMasterStatus(out: LinkWriter, status: MasterStatus, version
   out.u8(head === undefined ? 0 : 1)
   if (head !== undefined) writeHead(out, head)
   writePassed(out, status.passed)
-  if (version >= VERSION_OF_LEADER) out.text(status.leader ?? '').codes(status.conditions)
+  out.text(status.leader ?? '').codes(status.conditions)
   if (version >= VERSION_OF_DISPUTE) {
     out.u8(dispute === undefined ? 0 : 1)
     if (dispute !== undefined) out.u64(dispute.block).text(dispute.text)
@@ -72,7 +71,8 @@ export function readMasterStatus(reader: LinkReader, version: number): MasterSta
     client: { state: reader.oneOf(CLIENT_STATES), number: reader.u64(), behind: reader.u64() },
     head: reader.flag() ? readHead(reader) : undefined,
     passed: readPassed(reader),
-    ...(version >= VERSION_OF_LEADER && { leader: reader.text() || undefined, conditions: reader.codes() }),
+    leader: reader.text() || undefined,
+    conditions: reader.codes(),
     ...(version >= VERSION_OF_DISPUTE &&
       reader.flag() && { dispute: { block: reader.u64(), text: reader.text() } }),
   }

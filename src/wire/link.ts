@@ -40,7 +40,7 @@ export type ToPort =
   | { readonly kind: 'askFeedEnd'; readonly nonce: number }
   /** From now on the caller is told each move of the cluster's head, and first the newest ones before. */
   | { readonly kind: 'wantMoves' }
-  /** Since version 6. While this is so, a master tells the pending transactions of its client, and first the newest ones before. */
+  /** While this is so, a master tells the pending transactions of its client, and first the newest ones before. */
   | { readonly kind: 'wantPending'; readonly isWanted: boolean }
 
 export interface LinkRequest {
@@ -299,7 +299,7 @@ function writeStatus(out: LinkWriter, status: ReplicaStatus, version: number): U
   out.optionalU64(status.feedFirst).optionalU64(status.feedCoverSeconds)
   out.optionalU64(status.feedSilentSeconds).codes(status.conditions)
   writePassed(out, status.passed)
-  if (version >= VERSION_OF_AGES) out.optionalU64(status.headAgeMs).u8(status.hasHoles === true ? 1 : 0)
+  out.optionalU64(status.headAgeMs).u8(status.hasHoles === true ? 1 : 0)
   if (version >= VERSION_OF_FILLS) {
     const { fills = [], joinFrom } = status
     out.optionalU64(joinFrom).optionalU64(status.olderFrom).u8(fills.length)
@@ -324,7 +324,8 @@ function readStatus(reader: LinkReader, version: number): ReplicaStatus {
     feedSilentSeconds: reader.optionalU64(),
     conditions: reader.codes(),
     passed: readPassed(reader),
-    ...(version >= VERSION_OF_AGES && { headAgeMs: reader.optionalU64(), hasHoles: reader.flag() }),
+    headAgeMs: reader.optionalU64(),
+    hasHoles: reader.flag(),
     ...(version >= VERSION_OF_FILLS && {
       joinFrom: reader.optionalU64(),
       olderFrom: reader.optionalU64(),
@@ -338,5 +339,4 @@ function readStatus(reader: LinkReader, version: number): ReplicaStatus {
 }
 
 /** Earlier versions of the link end a status before these fields. */
-const VERSION_OF_AGES = 6
 const VERSION_OF_FILLS = 7
