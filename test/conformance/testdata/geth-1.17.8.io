@@ -2051,6 +2051,8 @@
 << {"jsonrpc":"2.0","id":1,"result":[]}
 >> {"jsonrpc":"2.0","id":1,"method":"debug_getRawReceipts","params":["0x99"]}
 << {"jsonrpc":"2.0","id":1,"result":null}
+>> {"jsonrpc":"2.0","id":1,"method":"debug_traceCall","params":[{"authorizationList":[]},"latest",{"tracer":"prestateTracer","tracerConfig":{"diffMode":true,"includeEmpty":true}}]}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"EIP-7702 transaction cannot be used to create contract"}}
 >> {"jsonrpc":"2.0","id":1,"method":"debug_getRawTransaction","params":["0xdededededededededededededededededededededededededededededededede"]}
 << {"jsonrpc":"2.0","id":1,"result":"0x"}
 <<

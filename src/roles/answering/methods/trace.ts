@@ -4,6 +4,7 @@
  */
 import { createCallRunner } from '#evm/call/call.ts'
 import { environmentOf } from '#evm/environment.ts'
+import { contradiction } from '#evm/message.ts'
 import type { Replay } from '#evm/trace/block-session.ts'
 import { toHex } from '#kernel/bytes.ts'
 import { anyBytes } from '#rpc/decode/geth-hex.ts'
@@ -95,7 +96,11 @@ export function traceMethods() {
           ? stateAfter(context, number, [{ ...options, call: written }])
           : placeBefore(context, number, txIndex)
       const at = callContext(context, place, { state, block, merges: mergesAsInCalls(block) })
-      const { spec } = at.environment ?? environmentOf(at.header, at.rules, 'call')
+      const environment = at.environment ?? environmentOf(at.header, at.rules, 'call')
+      const { spec } = environment
+      // geth looks at the call before it looks at the tracer's options.
+      const refusal = contradiction(call, environment)
+      if (refusal !== undefined) throw failed('server', refusal.reason)
       const gas = call.gas === undefined || call.gas > at.gasMax ? at.gasMax : call.gas
       return writeTrace(context, (output) => {
         const tracer = createTracer(config, { traced: { gas, spec }, ...output })
