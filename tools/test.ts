@@ -8,7 +8,7 @@ import { spawnSync } from 'node:child_process'
 import { availableParallelism } from 'node:os'
 
 /**
- * After this time a test must be hanging, and the runner names it. The whole suite takes a quarter of this
+ * After this time a test must be hanging, and the runner names it. The whole suite takes half of this
  * time on two cores.
  */
 const LIMIT_MS = 45 * 60_000

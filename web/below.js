@@ -78,5 +78,5 @@ export function drawIndependence(independence) {
     return `<label><span>${escape(id)} ${escape(what)}</span><progress value="${share}"></progress><span>${far}</span></label>`
   })
   const needs = escape(independence.needsClient.join('; '))
-  write('fills', `${rows.join('')}<p class="empty">The client still answers: ${needs}.</p>`)
+  write('fills', `${rows.join('')}<p class="empty">Still needs the client: ${needs}.</p>`)
 }

@@ -56,6 +56,10 @@ function load({ traffic, members }) {
   const failures = failed === null ? '' : `${failed === 0 ? 'none' : count(failed)} failed in the last minute`
   return [
     figure('Requests', `${count(perSecond.at(-1))} <small>a second</small>`, failures),
-    figure('Time to answer', duration(p50Ms), `usual time; 99 of 100 within ${duration(p99Ms)}`),
+    figure(
+      'Time to answer',
+      duration(p50Ms),
+      p99Ms === null ? '' : `usual time; 99 of 100 within ${duration(p99Ms)}`,
+    ),
   ]
 }

@@ -46,6 +46,20 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
   ['an invalid number', ['gateway', '--replicas', 'a:1', '--port', 'x'], 2, /--port.*whole number/],
   ['a duration without a unit', ['dev', '--block-time', '5'], 2, /--block-time.*250ms/],
   ['a genesis without its client', ['dev', '--genesis', 'genesis.json'], 2, /add --client/],
+  ['a history that is no number', ['dev', '--history', '100k'], 2, /--history takes a number/],
+  [
+    'a copy without a client',
+    ['replica', ...replicaArgs({}), '--copy-state'],
+    2,
+    /add --masters or --copy-peer/,
+  ],
+  [
+    'a URL for a link',
+    ['replica', ...replicaArgs({ 'state-from': 'http://r1:8555' })],
+    2,
+    /--state-from.*is a URL/,
+  ],
+  ['a check of a folder without a store', ['check', '--data', join(dir, 'typo')], 1, /typo has no store/],
   ['a missing config file', ['gateway', '--config', join(dir, 'none.json')], 2, /config file .*none\.json/],
   [
     'a config file that is not JSON',

@@ -1,5 +1,5 @@
 /** `drover check`: is a store's state what its block's header says? */
-import { rmSync } from 'node:fs'
+import { existsSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { installCommittedCore } from '#cli/process/core.ts'
 import { bar, startProgress, timeLeft } from '#cli/process/progress.ts'
@@ -36,8 +36,14 @@ Reads every account and slot once. If the store has a state trie, both are compa
   options,
   async run({ values }) {
     installCommittedCore()
+    const path = join(values.dataPath, 'store')
+    if (!existsSync(path))
+      throw new Fault(
+        'check/empty',
+        `${values.dataPath} has no store: give the --data of a replica. Those of \`drover dev\` are r1, r2, … in its folder`,
+      )
     await using scope = openScope('check')
-    const kv = openLmdb({ path: join(values.dataPath, 'store'), mode: 'writer', durable: false })
+    const kv = openLmdb({ path, mode: 'writer', durable: false })
     scope.defer(() => kv.close())
     const copy = openCopyReads(values, scope)
     const store = openStore(kv, { compress: createZstd(), copy })

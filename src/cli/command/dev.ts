@@ -23,8 +23,9 @@ import { lockFolder } from '#platform/disk/folder-lock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { OptionTable, OptionValues } from '#ports/options.ts'
 import { openScope, type Scope } from '#ports/scope.ts'
+import { copyOptions } from '#roles/copying/options.ts'
 import { isForDevelopment as isDevClient } from '#roles/master/source/dev-client.ts'
-import { olderOptions } from '#roles/applying/older/options.ts'
+import { olderBlocksIn, olderOptions } from '#roles/applying/older/options.ts'
 import { defineCommand } from './command.ts'
 import { fetchStatus } from './status.ts'
 
@@ -94,6 +95,8 @@ const options = {
     help: 'beside a running node: each replica gets a copy of its whole state in the background, or replicas only ask it for what users read',
   },
   ...olderOptions,
+  copyLoadPercent: copyOptions.copyLoadPercent,
+  copyDiskFreeBytes: copyOptions.copyDiskFreeBytes,
   ...logOptions,
   logLevel: { ...logOptions.logLevel, default: 'warn' },
 } as const satisfies OptionTable
@@ -158,6 +161,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       'options/invalid',
       '--genesis is that of the chain of a client: add --client, or leave it out',
     )
+  olderBlocksIn(values) // refuses a wrong value before a role does
   const socket = values.clientUrl?.startsWith('ipc:') ? values.clientUrl.slice('ipc:'.length) : undefined
   if (socket !== undefined && !existsSync(socket))
     throw new Fault(
@@ -187,7 +191,10 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     port,
     genesisPath,
     client,
-    history: values.history,
+    copying: [
+      ...['--history', values.history, '--copy-load', `${values.copyLoadPercent}`],
+      ...['--copy-disk-free', `${values.copyDiskFreeBytes}`],
+    ],
     copiesState: values.state === 'copy',
     keepsOlder: genesisPath === undefined && !(await isForDevelopment(client)),
   }

@@ -8,6 +8,7 @@ import { httpOptions } from '#cli/process/http.ts'
 import { createHome } from '#cli/process/life/home.ts'
 import { runService } from '#cli/process/life/service.ts'
 import { logOptions } from '#cli/process/logging.ts'
+import { checkLinkAddress } from '#cli/process/members.ts'
 import { startThread } from '#cli/process/threads/worker.ts'
 import { refuseOpen } from '#door/listen.ts'
 import { tryFromHex } from '#kernel/bytes.ts'
@@ -68,6 +69,7 @@ With --genesis the feed begins at the chain's first block.
         ...{ chainId, mayCreate: true, role: 'master' },
         warn: (message) => log.warn(message),
       })
+    for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
     openerFor(0n) // refuses wrong options now; the chain's id may come from the client only
     await runService(home, async () => {
       const metrics = createMasterMetrics(home.meter)

@@ -6,6 +6,7 @@ import { createHome } from '#cli/process/life/home.ts'
 import { ownRelease } from '#cli/process/life/release.ts'
 import { runService } from '#cli/process/life/service.ts'
 import { logOptions } from '#cli/process/logging.ts'
+import { checkLinkAddress } from '#cli/process/members.ts'
 import { type ReplicaOrder, takeOrders } from '#cli/process/threads/replica-orders.ts'
 import { startColdState } from '#cli/process/threads/cold-state.ts'
 import { shareThings, startReplicaThreads } from '#cli/process/threads/replica-threads.ts'
@@ -69,6 +70,8 @@ Follows a feed from where its store stands and answers at one exact block.
     // Read here too, so that a wrong file or feed is one clear line and not a thread's failure.
     const chainId = configIn(values)?.chainId ?? chainIn(values)
     feedOpener(values.feed, values, { chainId, mayCreate: false, role: 'replica' })
+    for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
+    for (const address of values.masters) checkLinkAddress(address, '--masters')
     wantsCopier(values)
     refuseOpen(values.link, home.secret)
     if (olderBlocksIn(values) > 0 && values.masters.length === 0)

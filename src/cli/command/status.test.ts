@@ -121,7 +121,10 @@ test('beside a running node the status says how far each copy is, and what still
   const shown = (...replicas: ReplicaLine[]): string => renderStatus(gatewayStatus({ replicas, masters: [] }))
   const text = shown(copying('r1', 1_000, 0), copying('r2', 999, 300))
   assert.match(text, /^r1 +state .* 100 %\nr2 +state .* 99 % +about 5 min left$/m)
-  assert.match(text, /still answers: state that is missing at r2; blocks and logs below 7; eth_getProof/)
-  assert.match(shown(copying('r1', 1_000, 0)), /still answers: blocks and logs/)
-  assert.doesNotMatch(shown(line({})), /still answers/)
+  assert.match(
+    text,
+    /needs the client: state that is missing at r2; blocks and logs below 7; state and traces/,
+  )
+  assert.match(shown(copying('r1', 1_000, 0)), /needs the client: blocks and logs/)
+  assert.doesNotMatch(shown(line({})), /needs the client/)
 })

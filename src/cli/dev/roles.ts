@@ -21,8 +21,8 @@ export interface RolesPlan {
   readonly keepsOlder: boolean
   /** If so, the first replica also copies the client's whole state, and the others take it from there. */
   readonly copiesState: boolean
-  /** And each replica copies older blocks: its `--history`. */
-  readonly history: string
+  /** Options of each replica for what it copies. */
+  readonly copying: readonly string[]
 }
 
 /** A role and its HTTP address. */
@@ -73,7 +73,7 @@ export async function startRoles(
     const link = `unix:${join(sockets, id)}`
     const place = ['--id', id, '--data', join(dir, id), '--port', port, '--link', link]
     const before = plan.keepsOlder ? ['--masters', masters.map((master) => master.link).join(',')] : []
-    if (plan.keepsOlder) before.push('--history', plan.history)
+    if (plan.keepsOlder) before.push(...plan.copying)
     if (copies) before.push(...(i === 1 ? ['--copy-state'] : fromFirst))
     const child = start(id, 'replica', ...chain, ...place, ...before, '--answer-threads', '1')
     replicas.push({ id, link, url: `http://127.0.0.1:${port}`, child })

@@ -92,17 +92,17 @@ function wrongShape(path: string): Fault {
 function checked(members: Members, from: string): Members {
   const { replica, master } = members
   if (replica.length === 0) throw new Fault('options/members', `${from}: a gateway needs a replica`)
-  const url = [...replica, ...master].find((address) => /^https?:/.test(address))
-  if (url !== undefined)
-    throw new Fault(
-      'options/members',
-      `${from}: ${url} is a URL. Write the link address of the replica or master, its --link: host:port or unix:PATH`,
-    )
-  for (const address of [...replica, ...master]) checkAddress(address, from)
+  for (const address of [...replica, ...master]) checkLinkAddress(address, from)
   return { replica: [...new Set(replica)], master: [...new Set(master)] }
 }
 
-function checkAddress(address: string, from: string): void {
+/** @param from the option or file, for the message. @throws Fault options/members */
+export function checkLinkAddress(address: string, from: string): void {
+  if (/^https?:/.test(address))
+    throw new Fault(
+      'options/members',
+      `${from}: ${address} is a URL. Write the link address of the replica or master, its --link: host:port or unix:PATH`,
+    )
   try {
     endpoint(address)
   } catch (cause) {

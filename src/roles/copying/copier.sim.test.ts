@@ -211,7 +211,7 @@ test('a replica that begins later writes no changes to a full disk', async () =>
   await world.untilWhole()
   world.hasRoom = false
   const r2 = new Replica(world).start(r1)
-  await world.blocks(20)
+  await world.blocks(40)
   assert.deepEqual([r2.stalled, r2.copy.bytes(OVERLAY)], ['no room', 0])
 })
 

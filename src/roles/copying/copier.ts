@@ -30,8 +30,8 @@ import { notNow, requireApplied } from './steady.ts'
 const CODES_MAX = copyingLimits.copyCodesMax.value
 const RETRY_MS_MIN = 250
 const RETRY_MS_MAX = copyingLimits.copyRetryTimeMaxMs.value
-/** Members start in any order, so the first failures are no news. */
-const QUIET_FAILURES = 3
+/** Members start in any order, so failures are no news for some time. */
+const QUIET_MS = 15_000
 const LOOK_EVERY_MS = 1_000
 
 export interface CopierParts {
@@ -59,6 +59,7 @@ export async function runCopier(
   const progress = createProgress(parts)
   const keepJoinPoint = keepJoinPoints(joinEveryMs, parts)
   let failures = 0
+  let failingSinceMs = 0
   const succeeded = (): void => {
     failures = 0
     parts.onStalled(undefined)
@@ -78,7 +79,8 @@ export async function runCopier(
     } catch (thrown) {
       if (signal.aborted || !(thrown instanceof Fault)) throw thrown
       log.debug('an attempt to copy the state failed', { code: thrown.code, reason: thrown.message })
-      if (++failures > QUIET_FAILURES * sources.length) parts.onStalled(thrown.message)
+      if (++failures === 1) failingSinceMs = clock.nowMs()
+      if (clock.nowMs() - failingSinceMs >= QUIET_MS) parts.onStalled(thrown.message)
       progress.interrupted()
     } finally {
       attempt.abort()

@@ -37,7 +37,7 @@ export function independenceText(independence: Independence | null): readonly st
   return [
     '',
     ...(rows.length > 0 ? columns(rows) : []),
-    `The client still answers: ${independence.needsClient.join('; ')}.`,
+    `Still needs the client: ${independence.needsClient.join('; ')}.`,
   ]
 }
 

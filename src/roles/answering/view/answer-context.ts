@@ -58,7 +58,7 @@ export function prunedHistory({ snapshot }: Pick<AnswerContext, 'snapshot'>): Fo
  * master's client answers the call. Callers repeat it where no master can be asked.
  */
 export function coldState(): ForwardWanted {
-  const message = 'this replica does not have that yet, and no execution client has answered: try again'
+  const message = 'this replica does not have that, and no execution client has answered: try again'
   return new ForwardWanted({ error: { code: CODE.limit, message } })
 }
 

@@ -19,6 +19,7 @@ export function independenceOf({ replicas }: Pick<GatewayPage, 'replicas'>): Ind
     needsClient: [
       ...(lacking.length > 0 ? [`state that is missing at ${lacking.join(', ')}`] : []),
       ...(chainFrom > 0 ? [`blocks and logs below ${chainFrom}`] : []),
+      'state and traces from before the feed',
       'eth_getProof and eth_simulateV1',
       'transactions and pending',
     ],
