@@ -18,9 +18,10 @@ import { concatBytes } from '#kernel/bytes.ts'
 import type { ReadTx, Row } from '#ports/storage/key-value.ts'
 import type { LivingStart, StoreIdentity } from '#state/identity.ts'
 import { decodeIdentity, encodeIdentity, readIdentity, readMachine, readStatus } from '#state/meta.ts'
+import { isRowOfRemoved } from '#state/progress/removed-blocks.ts'
 import { readBlockHash, readHeader } from '#state/rows/chain-rows.ts'
 
-/** 32 MB, half of a message. Side frames go after a day at the latest, so a later join point is smaller. */
+/** 32 MB, half of a message. Side frames go when their numbers are final, so a later join point is smaller. */
 const SIDE_ROWS_MAX = 16_384
 /** The feed machine remembers 1,024 blocks below its highest one, and all above the finalized one. */
 const HASHES_BELOW = 2_048
@@ -40,8 +41,10 @@ export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
   if (!identity || !header || !machine || head.number - marks.finalized.number > HASHES_BELOW)
     return undefined
   const side: Row[] = []
-  for (let row = tx.seek('side', new Uint8Array(1)); row; row = tx.next('side'))
+  for (let row = tx.seek('side', new Uint8Array(1)); row; row = tx.next('side')) {
+    if (isRowOfRemoved(row.key)) continue
     if (side.push({ key: row.key.slice(), value: row.value.slice() }) > SIDE_ROWS_MAX) return undefined
+  }
   const hashes: Uint8Array[] = []
   for (let number = head.number - 1; number >= 0 && hashes.length < HASHES_BELOW; number--) {
     const hash = readBlockHash(tx, number)

@@ -6,16 +6,20 @@
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import { assert } from '#kernel/assert.ts'
-import { concatBytes, fromHex, fromUtf8, utf8 } from '#kernel/bytes.ts'
-import type { StoreWriter } from '#state/store.ts'
+import { concatBytes, equalBytes, fromHex, fromUtf8, utf8 } from '#kernel/bytes.ts'
 
 export const REMOVED_SECONDS_MAX = 86_400
 export const REMOVED_BLOCKS_MAX = 4_096
 /** More than one, so that the queue shrinks; few, because they go in the transaction of a block. */
 const DROPPED_AT_ONCE = 4
 
-type Reader = Pick<StoreWriter, 'side'>
-type Writer = Pick<StoreWriter, 'side' | 'putSide' | 'removeSide'>
+interface Reader {
+  side(key: Uint8Array): Uint8Array | undefined
+}
+interface Writer extends Reader {
+  putSide(key: Uint8Array, bytes: Uint8Array): void
+  removeSide(key: Uint8Array): void
+}
 type Entry = Pick<Header, 'hash' | 'timestamp'>
 
 /** The queue has the entries from `first` to below `next`. */
@@ -24,6 +28,7 @@ interface Ends {
   readonly next: number
 }
 const ENDS_KEY = utf8('removed')
+const FRAME_SUFFIX = utf8('-')
 
 /** The encoded frame, or undefined where the block never left this store's chain, or left it too long ago. */
 export function removedFrame(reader: Reader, hash: BlockHash): Uint8Array | undefined {
@@ -55,8 +60,17 @@ export function dropRemoved(writer: Writer, nowSeconds: number): void {
   }
 }
 
+/**
+ * Whether a row of the side table is one of these. They depend on what a store has served, and not only on its feed.
+ * @param rowKey length ‖ key ‖ part
+ */
+export function isRowOfRemoved(rowKey: Uint8Array): boolean {
+  const key = rowKey.subarray(1, -2)
+  return equalBytes(key.subarray(32), FRAME_SUFFIX) || equalBytes(key.subarray(0, ENDS_KEY.length), ENDS_KEY)
+}
+
 function frameKey(hash: BlockHash): Uint8Array {
-  return concatBytes(fromHex(hash), utf8('-'))
+  return concatBytes(fromHex(hash), FRAME_SUFFIX)
 }
 
 function entryKey(index: number): Uint8Array {
