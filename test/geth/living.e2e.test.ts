@@ -8,13 +8,17 @@ import { type AttachedCluster, startAttached } from '#test/support/attached-clus
 import { answer, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { compareParity, compareParityCall } from '#tools/differential/beyond/derived.ts'
+import { waitFor } from '#test/support/wait.ts'
 import { isRight, summary } from '#tools/differential/living/command.ts'
 import { createLivingJudge, type LivingJudge } from '#tools/differential/living/run.ts'
 import { type LivingRig, startLivingRig } from './living/rig.ts'
 
 const SIZES = { accounts: 2_000, slots: 6_000 }
-/** More than the 128 blocks whose states the client keeps. So only the archive knows the first ones. */
-const HISTORY = 140
+/**
+ * More than the 128 blocks whose states the client keeps. So only the archive knows the first ones.
+ * The last block is traced. It has a SELFDESTRUCT that is reverted.
+ */
+const HISTORY = 149
 const REQUESTS = 300
 const REORG_DEPTH = 3
 /** Most of it is the start of six processes, which takes about 19 s of CPU. */
@@ -27,7 +31,6 @@ test('a cluster beside a living geth answers like its archive', {
   const rig = await startLivingRig({ ...SIZES, seed: 'living', history: HISTORY })
   let cluster: AttachedCluster | undefined
   try {
-    rig.network.begin()
     cluster = await startAttached({
       client: `ipc:${rig.socket}`,
       more: ['--state', 'ask'],
@@ -48,6 +51,7 @@ async function judged(t: TestContext, rig: LivingRig, cluster: AttachedCluster):
   const said: string[] = []
   const judge = await createLivingJudge({ rig, url: cluster.url }, (line) => said.push(line))
   await t.test('traces of state from before the feed need one request each', () => tracesCold(rig, cluster))
+  rig.network.begin()
   await t.test('while blocks come', (part) => isEqual(part, judge, said))
   await t.test(`after a reorganisation of depth ${REORG_DEPTH}`, async (part) => {
     await rig.network.reorg(REORG_DEPTH)
@@ -62,7 +66,12 @@ async function judged(t: TestContext, rig: LivingRig, cluster: AttachedCluster):
 /** geth has no `trace_…`, so each answer is a replica's own. */
 async function tracesCold({ twin, world }: LivingRig, { url }: AttachedCluster): Promise<void> {
   const pair = { geth: twin, ours: url }
-  const head = (await result(url, 'eth_blockNumber')) as string
+  const head = `0x${HISTORY.toString(16)}`
+  await waitFor(
+    'the head',
+    FIRST_ANSWER_MS_MAX,
+    async () => (await result(url, 'eth_blockNumber')) === head || undefined,
+  )
   // PUSH20 holder, BALANCE: more cold accounts than a trace may fetch one by one.
   const reads = Array.from({ length: 60 }, (_, i) => `73${world.holder(i).slice(2)}31`)
   const call = await compareParityCall(pair, { input: `0x${reads.join('')}` }, head)

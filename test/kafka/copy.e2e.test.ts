@@ -71,7 +71,7 @@ test('a feed moves from one machine to Kafka', { ...needs('kafka', 'anvil'), tim
     assert.match(shown.output, /framePart +\d+ records/)
     const trim = ['trim', '--feed', to, '--before', '5'] as const
     const refused = await run(...trim)
-    assert.match(refused.output, /none can be started/)
+    assert.match(refused.output, /they cannot be started/)
     assert.notEqual(refused.code, 0)
     const unknown = await run(...trim, '--retain-without-base')
     assert.match(unknown.output, /nobody says where the replicas stand/)

@@ -127,7 +127,7 @@ function replayed({ flat, diff, steps }: Traced, got: Replayed | undefined): obj
     trace: flat.map((trace) =>
       Object.fromEntries(Object.entries(trace).filter(([key]) => !/^(block|transaction)/.test(key))),
     ),
-    stateDiff: changesOfGeth(diff, got?.stateDiff ?? {}),
+    stateDiff: { ...changesOfGeth(diff, got?.stateDiff ?? {}), ...ofSurvivors(flat, got?.stateDiff ?? {}) },
     vmTrace: expectedVmTrace([...steps.structLogs], got?.vmTrace),
   }
 }
@@ -168,6 +168,16 @@ function changesOfGeth({ pre, post }: Traced['diff'], got: Changes): Changes {
       note(changes, [address, key], [before?.storage?.[key], after?.storage?.[key]])
   }
   return changes
+}
+
+/** geth's diff lacks a new contract whose SELFDESTRUCT was reverted, so it cannot judge the changes of that one. */
+function ofSurvivors(flat: Traced['flat'], got: Changes): Changes {
+  const pathOf = (trace: Json): string => (trace['traceAddress'] as number[]).map((i) => `${i}.`).join('')
+  const failed = flat.filter((trace) => 'error' in trace).map(pathOf)
+  const survivors = flat
+    .filter((trace) => trace['type'] === 'suicide' && failed.some((path) => pathOf(trace).startsWith(path)))
+    .map((trace) => (trace['action'] as Json)['address'])
+  return Object.fromEntries(Object.entries(got).filter(([key]) => survivors.includes(key.split(' ')[0])))
 }
 
 function changesOfParity(diff: Accounts): Changes {
