@@ -3,7 +3,7 @@ import type { LimitTable } from '#kernel/limit.ts'
 
 export const copyingLimits = {
   copyPageBytesMax: {
-    value: 512 << 10,
+    value: 256 << 10,
     unit: 'bytes',
     what: 'accounts, slots or codes that one request asks of a peer port',
     over: 'the next request goes on there',
@@ -27,7 +27,7 @@ export const copyingLimits = {
     over: 'the connection ends and is opened again',
   },
   copyGivenPacksMax: {
-    value: 256, // 480 KB
+    value: 128, // 240 KB
     unit: 'rows',
     what: 'packs of the copy in one answer to a member',
     over: 'the next request goes on there',

@@ -27,7 +27,7 @@ export const copyOptions = {
     min: 1,
     max: 100,
     value: 'PERCENT',
-    help: 'share of the time that the client or the other replica may spend on the copy of the state, and again on --history',
+    help: 'share of the time in which the copy of the state works, and that of older blocks',
   },
   copyDiskFreeBytes: {
     flag: 'copy-disk-free',

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { createThrottle } from './throttle.ts'
 
-test("a request takes its share of the time, and the copier's own work counts as a pause", async () => {
+test('requests and the work on their answers take their share of the time', async () => {
   const clock = createVirtualClock()
   const throttle = createThrottle(10, clock, new AbortController().signal)
   const startedMs: number[] = []
@@ -13,6 +13,6 @@ test("a request takes its share of the time, and the copier's own work counts as
       await clock.sleep(30)
     }
   }
-  await Promise.all([copy(), clock.advance(1_000)])
-  assert.deepEqual(startedMs, [0, 100, 600, 631])
+  await Promise.all([copy(), clock.advance(2_000)])
+  assert.deepEqual(startedMs, [0, 400, 1_200, 1_510])
 })

@@ -1,19 +1,17 @@
 /**
- * Limits the load on a source. One request is under way at a time, and a pause follows it in proportion to its
- * duration. So a source that is busy with a block, or has a slow disk, is asked less.
+ * Limits the load of a copy. A pause follows each request and the work on its answer, in proportion to their time. So a
+ * source that is busy, or has a slow disk, is asked less. The own work counts, because it often shares the client's machine.
  */
 import type { Clock } from '#ports/clock.ts'
 
 export type Throttle = <T>(request: () => Promise<T>) => Promise<T>
 
-/** @param percent of the time in which a request is under way, 1 to 100 */
+/** @param percent of the time in which the copy works, 1 to 100 */
 export function createThrottle(percent: number, clock: Clock, signal: AbortSignal): Throttle {
-  let dueMs = clock.nowMs()
+  let resumedMs = clock.nowMs()
   return async (request) => {
-    if (dueMs > clock.nowMs()) await clock.sleep(dueMs - clock.nowMs(), signal)
-    const startMs = clock.nowMs()
-    const answer = await request()
-    dueMs = startMs + ((clock.nowMs() - startMs) * 100) / percent
-    return answer
+    if (percent < 100) await clock.sleep((clock.nowMs() - resumedMs) * (100 / percent - 1), signal)
+    resumedMs = clock.nowMs()
+    return request()
   }
 }

@@ -54,7 +54,16 @@ export async function playIndependence({ accounts, kills, requests }: Sizes, pla
   const pool = await startPool(rig.socket, (linkOf) => ['--state-from', linkOf('r1')])
   stack.defer(pool.stop)
   const gateway = await pool.gateway(['r1', 'r2'])
-  const r1 = await pool.replica('r1', '--copy-state', '--history', 'all', '--join-point-every', '1s')
+  const r1 = await pool.replica(
+    'r1',
+    '--copy-state',
+    '--copy-load',
+    '30',
+    '--history',
+    'all',
+    '--join-point-every',
+    '1s',
+  )
   const stage: Stage = { rig, pool, gateway, replicas: [r1], trimmedTo: 0 }
   const scenes = {
     'the copy ends through kills and reorganisations': () => copyInTrouble(stage, kills),

@@ -38,6 +38,8 @@ const ANSWER_THREADS_MAX = 8
 const COMPUTER_HEAP_MB = 512
 /** V8 would grow it to 64 MB during long answers, and keep the buffers of dead objects until it is full. */
 const COMPUTER_YOUNG_MB = 3
+/** Room for the leaves of a page. V8 would take four times as much. */
+const COPIER_YOUNG_MB = 48
 
 export interface ReplicaThreadsOptions {
   readonly replica: ApplierThreadData['options'] & HttpSettings & TraceSettings
@@ -83,6 +85,7 @@ export async function startReplicaThreads(
     ? holdThread(scope, {
         name: 'copier',
         entry: threadFile('copier'),
+        resourceLimits: { maxYoungGenerationSizeMb: COPIER_YOUNG_MB },
         data: { ...data, region: shared.takeRegion().region },
       })
     : undefined
