@@ -62,16 +62,15 @@ Copies from a feed host to Kafka or back. The copy has the same records at the s
   options: { ...copyOptions, ...feedOptions },
   async run({ values }) {
     installCommittedCore() // hashes of the handshake
-    const [from, to] = await Promise.all([
-      feedOpener(values.from, values, {
-        chainId: chainIn({ feed: values.from, chainId: values.chainId }),
-        mayCreate: false,
-      })(),
-      feedOpener(values.to, values, {
-        chainId: chainIn({ feed: values.to, chainId: values.chainId }),
-        mayCreate: true,
-      })(),
-    ])
+    // One after the other: loading Kafka's client blocks this thread, and a handshake under way would time out.
+    const from = await feedOpener(values.from, values, {
+      chainId: chainIn({ feed: values.from, chainId: values.chainId }),
+      mayCreate: false,
+    })()
+    const to = await feedOpener(values.to, values, {
+      chainId: chainIn({ feed: values.to, chainId: values.chainId }),
+      mayCreate: true,
+    })()
     const start = await whereToGoOn(from, to)
     const put = async (records: readonly LogRecord[]): Promise<void> => {
       const positions = await to.append(records.map(({ bytes }) => bytes))
