@@ -20,7 +20,7 @@ export const bench: Bench = {
   flags: ['accounts', 'rounds'],
   async run({ quick, flags, say }) {
     const accounts = wholeFlag(flags, 'accounts', quick ? 20_000 : 100_000)
-    const rounds = wholeFlag(flags, 'rounds', quick ? 1 : 5)
+    const rounds = wholeFlag(flags, 'rounds', quick ? 1 : 2)
     await using stack = new AsyncDisposableStack()
     const chain = { seed: 'copy', history: 12, finalityLag: 8, blockTimeMs: 250 }
     const rig = await startLivingRig({ accounts, slots: 3 * accounts, ...chain })

@@ -54,7 +54,7 @@ export const fire: Fire = {
     await replica.process.stop()
     const path = join(replica.dataPath, 'copy')
     const slots = await inflate(path, Math.ceil((5 * MEMORY_BYTES) / SLOT_BYTES / SLOTS))
-    say(`${slots} slots in ${bytesOnDisk(path) >> 20} MiB`)
+    say(`${slots} slots in ${Math.round(bytesOnDisk(path) / 2 ** 20)} MiB`)
     await replica.process.inGroup(group.procs).start()
 
     const rounds = []
@@ -67,7 +67,9 @@ export const fire: Fire = {
       storeToMemory: bytesOnDisk(path) / MEMORY_BYTES,
       bytesPerSlot: bytesOnDisk(path) / slots,
       slowestBlockMs: Math.max(...rounds.map(({ servedMs }) => servedMs)),
-      pagesPerSlot: rounds.at(-1)?.pagesPerSlot ?? 0,
+      // The first round also reads the index.
+      pagesPerSlot:
+        rounds.slice(1).reduce((sum, { pagesPerSlot }) => sum + pagesPerSlot, 0) / (rounds.length - 1),
       wrong: rounds.reduce((sum, { wrong }) => sum + wrong, 0),
       kills: group.kills(),
     }

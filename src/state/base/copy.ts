@@ -2,8 +2,8 @@
  * The copy of the whole state under a store that began without one. It grows in key order, so packs are only
  * appended, each range in one transaction with the mark. Within the covered keys an entry that is not there is absent.
  *
- * Packs are stored by number, behind an index of their last keys. The index is a 25th of the size and stays in memory,
- * so a read takes one page from the disk. A search among the packs themselves would often take the neighbour too.
+ * Packs are stored by number, behind an index of their last keys. The index is a 25th of the size. Where it is in
+ * memory, a read takes one page from the disk. A search among the packs themselves would often take the neighbour too.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#core/keccak.ts'

@@ -1,4 +1,4 @@
-/** The folder `copy` of a replica: the whole state from before its feed. It may be a mount of a slower disk. */
+/** The folder `copy` of a replica: the whole state from before its feed. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { Fault } from '#kernel/fault.ts'
