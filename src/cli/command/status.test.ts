@@ -41,7 +41,7 @@ const line = (more: Partial<ReplicaLine>): ReplicaLine => ({
 
 test('the status of replicas tells what is wrong with them in the words of /ready', () => {
   const status: GatewayStatus = {
-    ...{ upSeconds: 9, cluster: 'c', chainId: 1, generation: 1, safe: null, finalized: null, verified: null },
+    ...gatewayStatus({ replicas: [], masters: [] }),
     masters: [
       {
         ...{ address: '127.0.0.1:8641', id: 'm1', client: 'there', head: 3, behind: 4, inFlight: 0 },
@@ -49,14 +49,6 @@ test('the status of replicas tells what is wrong with them in the words of /read
       },
     ],
     leader: 'm1',
-    ...{
-      requests: 0,
-      inFlight: 0,
-      requestsPerSecond: 0,
-      failedInLastMinute: 0,
-      pendingTransactions: 0,
-      conditions: [],
-    },
     head: { number: 7, hash: '0xab', position: 9, ageSeconds: 21 },
     heads: [{ number: 7, hash: '0xab', ageMs: 21_000 }],
     replicas: [

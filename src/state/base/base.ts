@@ -9,7 +9,7 @@ import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { assert } from '#kernel/assert.ts'
 import { concatBytes, fromUtf8, utf8 } from '#kernel/bytes.ts'
-import type { KeyValue, ReadTx, WriteTx } from '#ports/storage/key-value.ts'
+import { type KeyValue, reading, type ReadTx, type WriteTx } from '#ports/storage/key-value.ts'
 import { getParts, insertParts } from '#state/parts.ts'
 import { decodeAccount, decodeSlot, encodeAccount, encodeSlot } from '#state/rows/rows.ts'
 import { emptyTables } from './empty-tables.ts'
@@ -51,7 +51,7 @@ export function openBase(kv: KeyValue): Base {
     ...readBase(kv),
     keep(first, found) {
       const name = nameOf(first)
-      if (named !== name && storedName(kv) !== name) {
+      if (named !== name && reading(kv, nameIn) !== name) {
         emptyTables(kv)
         kv.write((tx) => tx.put('meta', NAME_KEY, utf8(name)))
       }
@@ -75,13 +75,6 @@ export function readBase(kv: Pick<KeyValue, 'read'>): BaseReads {
 
 function nameOf(first: BlockHash): string {
   return `${FORMAT} ${first}`
-}
-
-function storedName(kv: KeyValue): string | undefined {
-  const tx = kv.read()
-  const name = nameIn(tx)
-  tx.release()
-  return name
 }
 
 function nameIn(tx: ReadTx): string | undefined {

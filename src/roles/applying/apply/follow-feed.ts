@@ -11,7 +11,7 @@ import type { Mailbox } from '#ports/mailbox.ts'
 import type { Memory } from '#ports/memory.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
 import type { FetchJoinPoint } from '#state/base/join-point.ts'
-import type { Store } from '#state/store.ts'
+import { inSnapshot, type Store } from '#state/store.ts'
 import { Applier, type ApplierOptions, type ApplierParts } from './applier.ts'
 import { REPLICA_CONDITIONS, type ReplicaCondition } from '#roles/applying/metrics.ts'
 import type { AnswererAsks, ApplierNews } from '#state/progress/board.ts'
@@ -113,10 +113,7 @@ export async function followFeed(
 }
 
 function headNumber(store: Store): number {
-  const snapshot = store.snapshot()
-  const { number } = snapshot.heads.head
-  snapshot.release()
-  return number
+  return inSnapshot(store, ({ heads }) => heads.head.number)
 }
 
 /** The store is there, and near the feed's end. */

@@ -18,7 +18,7 @@ import { rememberedFrom } from '#protocol/feed/tree.ts'
 import type { FetchJoinPoint } from '#state/base/join-point.ts'
 import type { Heads } from '#state/identity.ts'
 import type { Snapshot } from '#state/snapshot.ts'
-import type { Store } from '#state/store.ts'
+import { inSnapshot, type Store } from '#state/store.ts'
 import { decodeRecord } from '#wire/record.ts'
 import { decodeFeedProgress, encodeFeedProgress } from '#state/progress/feed-progress.ts'
 import { SideShelf } from './side-shelf.ts'
@@ -76,21 +76,11 @@ export async function joinTrimmed(
 
 /** Of a store that is there and matches its feed. */
 export function standingIn(store: Store): StartingPoint {
-  const snapshot = store.snapshot()
-  try {
-    return restore(snapshot)
-  } finally {
-    snapshot.release()
-  }
+  return inSnapshot(store, restore)
 }
 
 function hasFeedState(store: Store): boolean {
-  const snapshot = store.snapshot()
-  try {
-    return snapshot.machine() !== undefined
-  } finally {
-    snapshot.release()
-  }
+  return inSnapshot(store, (snapshot) => snapshot.machine() !== undefined)
 }
 
 async function makeStore(
