@@ -2,7 +2,7 @@
  * The copy of the whole state under a store that began without one. It grows in key order, so packs are only
  * appended, each range in one transaction with the mark. Within the covered keys an entry that is not there is absent.
  *
- * Packs are stored by number, behind an index of their last keys. The index is a 25th of the size. Where it is in
+ * Packs are stored by number, behind an index (pack-index.ts) of about a 250th of their size. Where it is in
  * memory, a read takes one page from the disk. A search among the packs themselves would often take the neighbour too.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
@@ -11,15 +11,15 @@ import { assert } from '#kernel/assert.ts'
 import { compareBytes, equalBytes } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { KeyValue, ReadTx, WriteTx } from '#ports/storage/key-value.ts'
-import { ByteWriter, getU32, u32 } from '#state/codec/bytes.ts'
+import { ByteWriter, u32 } from '#state/codec/bytes.ts'
 import { insertParts, partKey } from '#state/parts.ts'
 import { type CopyMark, MARK_KEY, putMark, readMark } from './copy-mark.ts'
 import { emptyTables } from './empty-tables.ts'
 import { compareEntries, type Entry, FIRST_KEY, isKey, keyOf, type Range, splitKey } from './entries.ts'
+import { indexPacks, type PackKeys, packNumber } from './pack-index.ts'
 import { findInPack, pack, unpack } from './packs.ts'
 
 const PACKS = 'storage'
-const INDEX = 'hashes'
 const ABSENT = new Uint8Array(0)
 
 /** Drops all rows, and begins a copy for a store that began at this block. */
@@ -42,13 +42,13 @@ export function addRange(
     const mark = readMark(tx)
     assert(mark !== undefined && equalBytes(mark.next, from), 'a range begins where the copy ends')
     assert(compareBytes(from, to) < 0, 'a range ends behind its beginning')
-    let { packs } = mark
-    pack(entries, (bytes, last) => {
-      const number = u32(packs++)
-      tx.append(PACKS, number, bytes)
-      tx.append(INDEX, keyOf(last), number)
+    const added: PackKeys[] = []
+    pack(entries, (bytes, first, last) => {
+      tx.append(PACKS, u32(mark.packs + added.length), bytes)
+      added.push({ first: keyOf(first), last: keyOf(last) })
     })
-    putMark(tx, { ...mark, next: to, packs, secondsLeft })
+    indexPacks(tx, mark.packs, added)
+    putMark(tx, { ...mark, next: to, packs: mark.packs + added.length, secondsLeft })
     noteRead(tx, readAt)
   })
 }
@@ -107,11 +107,6 @@ export function rangeIn({ packs, to }: Packed, from: Uint8Array): Range {
   if (!ascends || compareBytes(from, to) >= 0 || !isKey(to))
     throw new Fault('copy/malformed', 'the keys of a range of the copied state do not ascend')
   return { from, to, entries }
-}
-
-function packNumber(tx: ReadTx, key: Uint8Array): number | undefined {
-  const row = tx.seek(INDEX, key)
-  return row && getU32(row.value, 0)
 }
 
 function packAt(tx: ReadTx, number: number): Uint8Array {

@@ -16,10 +16,14 @@ const ACCOUNT = 0x80
 const VALUE_AT = 1 + HASH_BYTES
 const NO_VALUE = new Uint8Array(0)
 
-/** @param take gets each pack, which is valid until it returns, with its last entry */
-export function pack(entries: readonly Entry[], take: (bytes: Uint8Array, last: Entry) => void): void {
+/** @param take gets each pack, which is valid until it returns, with its first and its last entry */
+export function pack(
+  entries: readonly Entry[],
+  take: (bytes: Uint8Array, first: Entry, last: Entry) => void,
+): void {
   const row = new Uint8Array(VALUE_BYTES_MAX)
   let end = 0
+  let first = entries[0] as Entry
   let last: Entry | undefined
   const put = (kind: number, hash: Uint8Array, value: Uint8Array): void => {
     row[end] = kind | value.length
@@ -32,14 +36,15 @@ export function pack(entries: readonly Entry[], take: (bytes: Uint8Array, last: 
     const isSlot = slot.length > 0
     const isNewOwner = isSlot && last?.account !== account && !equalBytes(last?.account ?? NO_VALUE, account)
     if (last !== undefined && end + (isNewOwner ? 2 : 1) * VALUE_AT + value.length > row.length) {
-      take(row.subarray(0, end), last)
+      take(row.subarray(0, end), first, last)
+      first = entry
       end = 0
     }
     if (isNewOwner || (isSlot && end === 0)) put(ACCOUNT, account, NO_VALUE)
     put(isSlot ? 0 : ACCOUNT, isSlot ? slot : account, value)
     last = entry
   }
-  if (last !== undefined) take(row.subarray(0, end), last)
+  if (last !== undefined) take(row.subarray(0, end), first, last)
 }
 
 /**
