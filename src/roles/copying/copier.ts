@@ -16,7 +16,7 @@ import type { Meter } from '#ports/meter/meter.ts'
 import { type KeyValue, reading } from '#ports/storage/key-value.ts'
 import { addCodes, addRange, beginCopy, hasCode } from '#state/base/copy.ts'
 import { type CopyMark, readMark } from '#state/base/copy-mark.ts'
-import { isEnd, type Range } from '#state/base/entries.ts'
+import { FIRST_KEY, isEnd, type Range } from '#state/base/entries.ts'
 import { OVERLAY } from '#state/base/overlay.ts'
 import { codeHashIn } from '#state/rows/rows.ts'
 import { inSnapshot, type Store } from '#state/store.ts'
@@ -70,6 +70,7 @@ export async function runCopier(
       const mark = fittingMark(parts)
       progress.show(mark)
       if (isEnd(mark.next)) {
+        dropOverlay(parts.copy)
         keepJoinPoint()
         succeeded()
       } else {
@@ -138,7 +139,11 @@ async function copyFrom(
     }
     if (next === from) return
   }
-  copy.clear(OVERLAY)
+}
+
+/** A whole copy has merged all its rows. */
+function dropOverlay(copy: KeyValue): void {
+  if (reading(copy, (tx) => tx.seek(OVERLAY, FIRST_KEY) !== undefined)) copy.clear(OVERLAY)
 }
 
 async function fetchCodes({ entries }: Range, source: Source, copy: KeyValue): Promise<void> {

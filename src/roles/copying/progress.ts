@@ -1,9 +1,10 @@
-/** Tells how far a copy is. Hashes are spread evenly, so the share of the key space stands for the share of the work. */
+/** Tells how far a copy is. */
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Meter } from '#ports/meter/meter.ts'
 import type { CopyMark } from '#state/base/copy-mark.ts'
 import { isEnd, type Range, shareBelow } from '#state/base/entries.ts'
+import { createEstimate } from './estimate.ts'
 
 const LOG_EVERY_MS = 30_000
 
@@ -31,7 +32,7 @@ export function createProgress({
     'accounts and slots that were copied',
   )
   /** Of this process, without the times in which no source answered. */
-  const work = { ms: 0, share: 0 }
+  const estimate = createEstimate()
   let lastMs = clock.nowMs()
   let loggedMs = lastMs
   let isInterrupted = true
@@ -59,11 +60,10 @@ export function createProgress({
       if (isTimeToLog()) log.info("fetching the changes since the other replica's copy, which follows")
     },
     /** Seconds that are left after this range; 0 where that is not known yet. */
-    estimate({ from, to }: Range): number {
-      work.ms += clock.nowMs() - lastMs
-      work.share += shareBelow(to) - shareBelow(from)
-      lastMs = clock.nowMs()
-      return work.share === 0 ? 0 : Math.ceil(((1 - shareBelow(to)) * work.ms) / work.share / 1_000)
+    estimate(range: Range): number {
+      const ms = clock.nowMs() - lastMs
+      lastMs += ms
+      return estimate(range, ms)
     },
     added(
       { to, entries }: Range,

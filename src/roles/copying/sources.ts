@@ -8,6 +8,7 @@ import type { PeerAddress, PeerDialer } from '#ports/net/peer.ts'
 import type { Transport } from '#ports/net/transport.ts'
 import type { Random } from '#ports/random.ts'
 import type { KeyValue } from '#ports/storage/key-value.ts'
+import { createThrottle } from '#state/progress/throttle.ts'
 import { decodeJoinPoint, type FetchJoinPoint } from '#state/base/join-point.ts'
 import type { Store } from '#state/store.ts'
 import { type AskState, askingState } from '#wire/door/state.ts'
@@ -18,7 +19,6 @@ import { parseEnode, placesOf } from './snap/enode.ts'
 import { dialSnap } from './snap/peer.ts'
 import { blockToRead, type OpenSource, type Source } from './source.ts'
 import { notNow, withCopy } from './steady.ts'
-import { createThrottle } from './throttle.ts'
 
 interface Caller {
   readonly id: string

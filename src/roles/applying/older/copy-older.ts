@@ -10,6 +10,7 @@ import { Fault } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import { type Logger, logTrouble } from '#ports/logger.ts'
 import type { Meter } from '#ports/meter/meter.ts'
+import { pauseAfter } from '#state/progress/throttle.ts'
 import type { Board } from '#state/progress/board.ts'
 import type { Store, StoreWriter } from '#state/store.ts'
 import { type Ask, fetchOlder } from './fetch-older.ts'
@@ -65,9 +66,9 @@ export async function copyOlder(
     }
     trouble.over()
     const workMs = clock.nowMs() - startMs
-    const wholeMs = (workMs * 100) / loadPercent
-    progress.copied(wholeMs)
-    return wholeMs - workMs
+    const pauseMs = pauseAfter(workMs, loadPercent)
+    progress.copied(workMs + pauseMs)
+    return pauseMs
   }
   while (!signal.aborted) {
     const missing = parts.board.isReady() ? missingIn(store, blocks) : undefined

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
-import { createThrottle } from './throttle.ts'
+import { createThrottle, pauseAfter } from './throttle.ts'
 
 test('requests and the work on their answers take their share of the time', async () => {
   const clock = createVirtualClock()
@@ -15,4 +15,8 @@ test('requests and the work on their answers take their share of the time', asyn
   }
   await Promise.all([copy(), clock.advance(2_000)])
   assert.deepEqual(startedMs, [0, 400, 1_200, 1_510])
+})
+
+test('a process that was stopped for an hour does not pause for nine', () => {
+  assert.equal(pauseAfter(3_600_000, 10), 270_000)
 })
