@@ -8,7 +8,7 @@ import { type ConditionCode, conditionBits, conditionsIn, whyAway } from '#kerne
 import type { HeadContext } from '#chain/block/head-context.ts'
 
 /** Bytes of the shared buffer. */
-export const BOARD_BYTES = 13 * 8
+export const BOARD_BYTES = 14 * 8
 
 const FIELDS = {
   sequence: 0,
@@ -24,6 +24,7 @@ const FIELDS = {
   copyConditions: 10,
   historyPermille: 11,
   historySeconds: 12,
+  indexUs: 13,
 } as const
 
 export interface Board {
@@ -60,6 +61,9 @@ export interface Board {
   /** How far the copy of older blocks is; undefined without one. */
   history(): HistoryProgress | undefined
   setHistory(progress: HistoryProgress): void
+  /** Mean time in which the logs of a block come into the index; 0 where it is not known. */
+  indexUs(): number
+  setIndexUs(us: number): void
 }
 
 interface HistoryProgress {
@@ -124,6 +128,8 @@ export function createBoard(buffer: SharedArrayBuffer): Board {
       set('historySeconds', Math.min(secondsLeft, 0xffff_ffff)) // the link has four bytes for it
       set('historyPermille', permille + 1)
     },
+    indexUs: () => get('indexUs'),
+    setIndexUs: (us) => set('indexUs', Math.round(us)),
     feedCover() {
       const cover = get('cover')
       if (cover === 0) return undefined

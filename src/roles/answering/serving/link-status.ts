@@ -8,6 +8,9 @@ import type { Store } from '#state/store.ts'
 import type { Fill, ReplicaStatus } from '#wire/link.ts'
 import type { Board } from '#state/progress/board.ts'
 
+/** The index is always a few blocks behind. That is no news. */
+const INDEX_LAG_BLOCKS_MAX = 128
+
 export interface LinkStatusParts {
   readonly store: Pick<Store, 'snapshot'>
   readonly board: Board
@@ -57,9 +60,11 @@ export function linkStatus({
       // The wall clock may have been set back.
       headAgeMs: headAtMs === 0 ? undefined : Math.max(0, Math.floor(clock.wallMs() - headAtMs)),
       hasHoles: snapshot.hasHoles,
-      fills: [copied && stateFill(copied), history && { what: 'history', ...history }].filter(
-        (fill) => fill !== undefined,
-      ),
+      fills: [
+        copied && stateFill(copied),
+        history && { what: 'history', ...history },
+        indexFill(snapshot, board),
+      ].filter((fill) => fill !== undefined),
       joinFrom: copied?.joinFrom || undefined,
     }
   } finally {
@@ -69,4 +74,19 @@ export function linkStatus({
 
 function stateFill({ next, secondsLeft }: CopyMark): Fill {
   return { what: 'state', permille: Math.floor(1_000 * shareBelow(next)), secondsLeft }
+}
+
+/** The index of logs is far behind only after catching up. Older blocks come with their index. */
+export function indexFill(
+  { heads: { head }, indexed, chainFrom }: Pick<Snapshot, 'heads' | 'indexed' | 'chainFrom'>,
+  board: Pick<Board, 'indexUs'>,
+): Fill | undefined {
+  const left = head.number - indexed
+  if (left <= INDEX_LAG_BLOCKS_MAX) return undefined
+  const permille = Math.floor(1_000 * (1 - left / (head.number + 1 - chainFrom)))
+  return {
+    what: 'index',
+    permille,
+    secondsLeft: Math.min(0xffff_ffff, Math.ceil((left * board.indexUs()) / 1e6)),
+  }
 }

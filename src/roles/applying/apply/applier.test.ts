@@ -18,6 +18,7 @@ import type { Store } from '#state/store.ts'
 import { dropRemoved } from '#state/progress/removed-blocks.ts'
 import { dumpTables } from '#state/testing/dump.ts'
 import { createChainBuilder } from '#state/testing/frame-builder.ts'
+import { makeAddress } from '#state/testing/frame-builder.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { Applier, type ApplierOptions, type ApplierParts } from './applier.ts'
 import { createApplierMetrics } from '#roles/applying/metrics.ts'
@@ -475,4 +476,20 @@ test('a block that two clients confirm is verified as agreed, and one that they 
       assert.equal(branchTo(refAt(sibling).hash, refAt(first), reads), undefined)
     })
   }
+})
+
+test('an index that is far behind tells how long a block takes', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  // With its own row, each block has 500 rows in the index: 20 blocks a step.
+  const logs = [
+    Array.from({ length: 499 }, (_, i) => ({ address: makeAddress(i), topics: [], data: new Uint8Array(0) })),
+  ]
+  const chain: Frame[] = []
+  while (chain.length < 50) chain.push(feed.chain.next({ parent: chain.at(-1) ?? feed.chain.genesis, logs }))
+  await feed.say('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(chain.at(-1) as Frame))
+  const { take, applier, board, clock } = await replica(feed)
+  await take()
+  while (applier.tidy()) await clock.advance(100)
+  assert.equal(board.indexUs(), 5_000)
 })

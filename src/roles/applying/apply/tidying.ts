@@ -5,6 +5,7 @@
  */
 import type { Clock } from '#ports/clock.ts'
 import type { Horizon } from '#ports/options.ts'
+import type { Board } from '#state/progress/board.ts'
 import type { Store, StoreWriter } from '#state/store.ts'
 import { oldestKept } from './horizon.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
@@ -20,16 +21,23 @@ export class Tidying {
   readonly #horizon: Horizon
   readonly #store: Store
   readonly #clock: Clock
+  readonly #board: Board
+  /** Where the index stood when it last fell behind. */
+  #behind: { readonly indexed: number; readonly atMs: number } | undefined
   /** New ones since nothing was left to do, and when the last came. */
   #blocks = 0
   #blocksMs = 0
   /** Nothing is left to do since the last commit of something else. */
   #isDone = false
 
-  constructor(horizon: Horizon, { store, clock }: { readonly store: Store; readonly clock: Clock }) {
+  constructor(
+    horizon: Horizon,
+    { store, clock, board }: { readonly store: Store; readonly clock: Clock; readonly board: Board },
+  ) {
     this.#horizon = horizon
     this.#store = store
     this.#clock = clock
+    this.#board = board
   }
 
   /** Something was written, with so many new blocks. */
@@ -52,12 +60,21 @@ export class Tidying {
     if (due.isAny)
       commit((writer) => {
         const isIndexed = writer.index(INDEXED_ROWS_MAX)
+        if (isIndexed) this.#behind = undefined
+        else this.#timeIndex(writer.indexed())
         const isPruned = due.from === undefined || writer.pruneHistory(due.from, PRUNED_ROWS_MAX)
         if (isIndexed && isPruned && writer.isToWiden()) writer.widenHistory(WIDENED_ROWS_MAX)
       })
     this.#isDone = !due.isAny
     if (this.#isDone) this.#blocks = 0
     return due.isAny
+  }
+
+  #timeIndex(indexed: number): void {
+    const nowMs = this.#clock.nowMs()
+    this.#behind ??= { indexed, atMs: nowMs }
+    const blocks = indexed - this.#behind.indexed
+    if (blocks > 0) this.#board.setIndexUs((1_000 * (nowMs - this.#behind.atMs)) / blocks)
   }
 
   #due(): { readonly isAny: boolean; readonly from?: number } {
