@@ -8,6 +8,7 @@ import {
   REMOVED_BLOCKS_MAX,
   REMOVED_SECONDS_MAX,
   removedFrame,
+  voidRemoved,
 } from './removed-blocks.ts'
 
 const hashOf = (n: number): BlockHash => `0x${String(n).padStart(64, '0')}` as BlockHash
@@ -21,7 +22,7 @@ function rig() {
   }
   return {
     ...{ rows, table },
-    keep: (n: number) => keepRemoved(table, { hash: hashOf(n), timestamp: n }, Uint8Array.of(1)),
+    keep: (n: number) => keepRemoved(table, { hash: hashOf(n), timestamp: n, number: n }, Uint8Array.of(1)),
     has: (n: number) => removedFrame(table, hashOf(n)) !== undefined,
   }
 }
@@ -39,4 +40,13 @@ test('of too many removed blocks the oldest go', () => {
   const { keep, has } = rig()
   for (let n = 0; n <= REMOVED_BLOCKS_MAX; n++) keep(n)
   assert.deepEqual([0, 1, REMOVED_BLOCKS_MAX].map(has), [false, true, true])
+})
+
+test('a fence makes the removed blocks from its number on unreadable', () => {
+  const { rows, table, keep, has } = rig()
+  for (const n of [3, 1, 2]) keep(n)
+  voidRemoved(table, 2)
+  assert.deepEqual([1, 2, 3].map(has), [true, false, false])
+  dropRemoved(table, 4 + REMOVED_SECONDS_MAX)
+  assert.equal(rows.size, 0)
 })

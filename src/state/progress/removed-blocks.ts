@@ -20,7 +20,8 @@ interface Writer extends Reader {
   putSide(key: Uint8Array, bytes: Uint8Array): void
   removeSide(key: Uint8Array): void
 }
-type Entry = Pick<Header, 'hash' | 'timestamp'>
+/** An earlier release wrote no number. */
+type Entry = Pick<Header, 'hash' | 'timestamp'> & { readonly number?: number | undefined }
 
 /** The queue has the entries from `first` to below `next`. */
 interface Ends {
@@ -35,13 +36,22 @@ export function removedFrame(reader: Reader, hash: BlockHash): Uint8Array | unde
   return reader.side(frameKey(hash))
 }
 
-export function keepRemoved(writer: Writer, { hash, timestamp }: Entry, frame: Uint8Array): void {
+export function keepRemoved(writer: Writer, { hash, timestamp, number }: Entry, frame: Uint8Array): void {
   if (removedFrame(writer, hash) !== undefined) return
   const { first, next } = read<Ends>(writer, ENDS_KEY) ?? { first: 0, next: 0 }
   writer.putSide(frameKey(hash), frame)
-  write(writer, entryKey(next), { hash, timestamp })
+  write(writer, entryKey(next), { hash, timestamp, number })
   write(writer, ENDS_KEY, { first, next: next + 1 })
   dropRemoved(writer, timestamp)
+}
+
+/** After a fence, frames from this block number on may be wrong. Their entries leave the queue in their turn. */
+export function voidRemoved(writer: Writer, from: number): void {
+  const { first, next } = read<Ends>(writer, ENDS_KEY) ?? { first: 0, next: 0 }
+  for (let index = first; index < next; index++) {
+    const { hash, number = from } = read<Entry>(writer, entryKey(index)) as Entry
+    if (number >= from) writer.removeSide(frameKey(hash))
+  }
 }
 
 /** Drops a few frames that are too old or too many. @param nowSeconds the timestamp of the head */
