@@ -56,6 +56,7 @@ export interface Evm {
 // Part of the one singleton that a thread may have (core.ts): an instance costs 9 MB, and its code cache is
 // reused between runs.
 let ofThread: Evm | undefined
+let ofCalls: Evm | undefined
 
 /** All EVMs of this thread that are not garbage-collected yet. */
 const made = new Set<WeakRef<Evm>>()
@@ -76,6 +77,15 @@ export function dropInstances(): void {
 export function threadEvm(): Evm {
   ofThread ??= createEvm()
   return ofThread
+}
+
+/**
+ * A second one, for single calls, which may run while the first has a session. All callers share it, because an
+ * instance keeps the memory of its largest run.
+ */
+export function callEvm(): Evm {
+  ofCalls ??= createEvm()
+  return ofCalls
 }
 
 export function createEvm(): Evm {

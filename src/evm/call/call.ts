@@ -1,13 +1,13 @@
 /**
  * Calls at a block, as geth's eth_call makes them: there is no signature, gas is capped, the gas price is zero unless given (and then so is the base
- * fee that the code sees), nonces are not checked, the balance is. A caller belongs to one thread and keeps one EVM instance.
+ * fee that the code sees), nonces are not checked, the balance is. A caller belongs to one thread.
  */
 import type { Header } from '#chain/header/header.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
 import type { Rules } from '#chain/fork/rules.ts'
 import type { StateView } from '#chain/state-view.ts'
 import type { Pace } from '#kernel/pace.ts'
-import { createEvm, type Evm } from '#core/evm.ts'
+import { callEvm, type Evm } from '#core/evm.ts'
 import type { EvmEnvironment, EvmOutcome } from '#core/evm-values.ts'
 import type { RunWatcher } from '#core/run-watcher.ts'
 import { environmentOf } from '#evm/environment.ts'
@@ -64,7 +64,7 @@ export interface CallRunner {
 }
 
 export function createCallRunner(): CallRunner {
-  const evm = createEvm()
+  const evm = callEvm()
   const environments = createEnvironments()
   return {
     call(input, context) {

@@ -27,34 +27,27 @@ const EMPTY = new Uint8Array(0)
 
 /** @param length not above the limit: a longer one has been refused by its head */
 export function createSizedBody(length: number): BodyReader {
-  const store = createStore()
-  let body: Uint8Array = EMPTY
-  let state: BodyReader['state'] = length === 0 ? 'whole' : 'more'
-  return {
-    take(bytes, from) {
-      const end = Math.min(bytes.length, from + length - store.length)
-      if (store.length === 0 && end - from === length) body = viewOf(kept(bytes.subarray(from, end)))
-      else {
-        store.add(bytes, from, end, length)
-        if (store.length < length) return end
-        body = store.bytes()
-      }
-      state = 'whole'
-      return end
-    },
-    get state() {
-      return state
-    },
-    get body() {
-      return body
-    },
-    get length() {
-      return store.length
-    },
-    get heldBytes() {
-      return store.capacity
-    },
-  }
+  const store = new Store()
+  const reader = readerOf((bytes, from) => {
+    const end = Math.min(bytes.length, from + length - store.length)
+    if (store.length === 0 && end - from === length) reader.body = viewOf(kept(bytes.subarray(from, end)))
+    else {
+      store.add(bytes, from, end, length)
+      store.showIn(reader)
+      if (store.length < length) return end
+    }
+    reader.state = 'whole'
+    return end
+  })
+  if (length === 0) reader.state = 'whole'
+  return reader
+}
+
+type OwnReader = { -readonly [Field in keyof BodyReader]: BodyReader[Field] }
+
+/** Without getters: V8 puts those of an object literal into its old generation, and each body would stay with them. */
+function readerOf(take: BodyReader['take']): OwnReader {
+  return { take, state: 'more', body: EMPTY, length: 0, heldBytes: 0 }
 }
 
 /** What the next bytes of a chunked body are. All but the data are lines. */
@@ -74,7 +67,7 @@ const TRAILER_LINE = new RegExp(`^${TOKEN}:`)
 const PLAIN_LINE_BYTES = 7
 
 export function createChunkedBody({ bodyBytesMax, chunksMax, chunkTextBytesMax }: BodyLimits): BodyReader {
-  const store = createStore()
+  const store = new Store()
   let state: BodyReader['state'] = 'more'
   let expected: Expected = 'size'
   let line = ''
@@ -113,65 +106,47 @@ export function createChunkedBody({ bodyBytesMax, chunksMax, chunkTextBytesMax }
     else expected = left === 0 ? 'trailer' : 'data'
   }
 
-  return {
-    take(bytes, from) {
-      let at = from
-      while (at < bytes.length && state === 'more') {
-        if (expected !== 'data') {
-          takeLineByte(bytes[at++] as number)
-          continue
-        }
-        const end = Math.min(bytes.length, at + left)
-        store.add(bytes, at, end, bodyBytesMax)
-        left -= end - at
-        at = end
-        if (left === 0) expected = 'end of data'
+  const reader = readerOf((bytes, from) => {
+    let at = from
+    while (at < bytes.length && state === 'more') {
+      if (expected !== 'data') {
+        takeLineByte(bytes[at++] as number)
+        continue
       }
-      return at
-    },
-    get state() {
-      return state
-    },
-    get body() {
-      return store.bytes()
-    },
-    get length() {
-      return store.length
-    },
-    get heldBytes() {
-      return store.capacity
-    },
-  }
-}
-
-interface Store {
-  readonly length: number
-  readonly capacity: number
-  add(bytes: Buffer, from: number, to: number, lengthMax: number): void
-  bytes(): Uint8Array
+      const end = Math.min(bytes.length, at + left)
+      store.add(bytes, at, end, bodyBytesMax)
+      left -= end - at
+      at = end
+      if (left === 0) expected = 'end of data'
+    }
+    reader.state = state
+    store.showIn(reader)
+    return at
+  })
+  return reader
 }
 
 /** Doubles, so that a declared length costs nothing before its bytes are there. */
-function createStore(): Store {
-  let held: Uint8Array = EMPTY
-  let length = 0
-  return {
-    get length() {
-      return length
-    },
-    get capacity() {
-      return held.length
-    },
-    add(bytes, from, to, lengthMax) {
-      const needed = length + to - from
-      if (needed > held.length) {
-        const grown = new Uint8Array(Math.min(lengthMax, Math.max(CAPACITY_LEAST, held.length * 2, needed)))
-        grown.set(held.subarray(0, length))
-        held = grown
-      }
-      held.set(bytes.subarray(from, to), length)
-      length = needed
-    },
-    bytes: () => held.subarray(0, length),
+class Store {
+  #held: Uint8Array = EMPTY
+  length = 0
+
+  add(bytes: Buffer, from: number, to: number, lengthMax: number): void {
+    const needed = this.length + to - from
+    if (needed > this.#held.length) {
+      const grown = new Uint8Array(
+        Math.min(lengthMax, Math.max(CAPACITY_LEAST, this.#held.length * 2, needed)),
+      )
+      grown.set(this.#held.subarray(0, this.length))
+      this.#held = grown
+    }
+    this.#held.set(bytes.subarray(from, to), this.length)
+    this.length = needed
+  }
+
+  showIn(reader: OwnReader): void {
+    reader.body = this.#held.subarray(0, this.length)
+    reader.length = this.length
+    reader.heldBytes = this.#held.length
   }
 }

@@ -24,13 +24,15 @@ export interface RenewedSnapshot {
 export function bindRenewed(store: Pick<Store, 'snapshot'>, head: BlockRef, clock: Clock): RenewedSnapshot {
   const below: Below = { current: bind(store, head), readsUnderWay: 0, head }
   let untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
+  const snapshot = Object.assign(facade(below), fieldsOf(below.current))
   return {
-    snapshot: facade(below),
+    snapshot,
     pace() {
       if (below.readsUnderWay > 0 || clock.nowMs() < untilMs) return
       const young = bind(store, head)
       below.current.release()
       below.current = young
+      Object.assign(snapshot, fieldsOf(young))
       untilMs = clock.nowMs() + SNAPSHOT_MS_MAX
     },
     release: () => below.current.release(),
@@ -51,11 +53,29 @@ interface Below {
   readonly head: BlockRef
 }
 
+/** Copied, because V8 puts getters of an object literal into its old generation, where they keep each call's garbage. */
+function fieldsOf(from: Snapshot) {
+  const { sequence, heads, position, historyFrom, chainFrom, hasHoles } = from
+  const { headersFrom, catchingUpTo, indexed, compress } = from
+  return {
+    sequence,
+    heads,
+    position,
+    historyFrom,
+    chainFrom,
+    hasHoles,
+    headersFrom,
+    catchingUpTo,
+    indexed,
+    compress,
+  }
+}
+
 /**
  * Each member asks the snapshot that is the current one when it is called. It is written without a spread, so that a new member of a
  * snapshot does not compile until it is here too.
  */
-function facade(below: Below): Snapshot {
+function facade(below: Below): Omit<Snapshot, keyof ReturnType<typeof fieldsOf>> {
   const reading = <T>(read: (from: Snapshot) => T): T => {
     below.readsUnderWay++
     try {
@@ -65,36 +85,6 @@ function facade(below: Below): Snapshot {
     }
   }
   return {
-    get sequence() {
-      return below.current.sequence
-    },
-    get heads() {
-      return below.current.heads
-    },
-    get position() {
-      return below.current.position
-    },
-    get historyFrom() {
-      return below.current.historyFrom
-    },
-    get chainFrom() {
-      return below.current.chainFrom
-    },
-    get hasHoles() {
-      return below.current.hasHoles
-    },
-    get headersFrom() {
-      return below.current.headersFrom
-    },
-    get catchingUpTo() {
-      return below.current.catchingUpTo
-    },
-    get indexed() {
-      return below.current.indexed
-    },
-    get compress() {
-      return below.current.compress
-    },
     identity: () => below.current.identity(),
     first: () => below.current.first(),
     copied: () => below.current.copied(),
