@@ -5,13 +5,13 @@
  */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { devGenesis } from '#cli/dev/genesis.ts'
 import { type Alloc, DEVNET_CHAIN_ID, Devnet, type Hex, toHex } from '#test/geth/devnet.ts'
 import { fund, Wallet } from '#test/geth/wallet.ts'
 import { Anvil } from '#test/master/anvil.ts'
 import { freePort } from '#test/geth/node.ts'
-import { startCluster } from '#test/support/cluster.ts'
+import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
@@ -62,8 +62,14 @@ interface Script {
 
 type Stops = (() => unknown)[]
 
-/** Starts all available servers. `stop` ends them. */
-export async function startServers(say: (line: string) => void): Promise<{
+/**
+ * Starts all available servers. `stop` ends them.
+ * @param beside the folder of another checkout of this project, whose cluster is measured too
+ */
+export async function startServers(
+  say: (line: string) => void,
+  beside?: string,
+): Promise<{
   readonly servers: readonly ReadsServer[]
   readonly chain: ReadsChain
   /** Adds a block of transfers, and waits until all servers have it. */
@@ -81,6 +87,7 @@ export async function startServers(say: (line: string) => void): Promise<{
     const source = geth ?? anvil
     if (source === undefined) throw new Error('a cluster needs a client to follow: geth or anvil')
     const ours = await startOurs(source, stops)
+    if (beside !== undefined) ours.push(...(await startOther(beside, source, stops)))
     await inStep(ours, source)
     const bare = await startBare(stops)
     const servers = [...ours, ...[geth, anvil].flatMap((peer) => (peer ? [peer.server] : [])), bare]
@@ -191,16 +198,38 @@ async function startAnvil(script: Script, stops: Stops): Promise<Source> {
   }
 }
 
-async function startOurs(source: Source, stops: Stops): Promise<ReadsServer[]> {
-  const cluster = await startCluster({
+async function follow(source: Source, stops: Stops, start = startCluster): Promise<Cluster> {
+  const cluster = await start({
     client: source.webSocket,
     genesisFile: source.genesisFile,
     replicas: 1,
     replicaOptions: ['--trie'], // for eth_simulateV1
   })
   stops.push(() => cluster.stop())
-  const [replica] = cluster.replicas
+  return cluster
+}
+
+function serversOf({ gateway, replicas: [replica] }: Cluster): ReadsServer[] {
   if (replica === undefined) throw new Error('a cluster has a replica')
+  const port = (url: string): number => Number(new URL(url).port)
+  const pid = replica.process.pid as number
+  return [
+    { server: 'replica', port: port(replica.url), pids: [pid] },
+    { server: 'gateway', port: port(gateway.url), pids: [gateway.process.pid as number, pid] },
+  ]
+}
+
+/** The other checkout knows the options of its own processes. */
+async function startOther(project: string, source: Source, stops: Stops): Promise<ReadsServer[]> {
+  const other = (await import(resolve(project, 'test/support/cluster.ts'))) as {
+    startCluster: typeof startCluster
+  }
+  const cluster = await follow(source, stops, other.startCluster)
+  return serversOf(cluster).map((one) => ({ ...one, server: `other ${one.server}` }))
+}
+
+async function startOurs(source: Source, stops: Stops): Promise<ReadsServer[]> {
+  const cluster = await follow(source, stops)
   const barePort = await freePort()
   const bare = new DroverProcess(
     'replica',
@@ -210,17 +239,7 @@ async function startOurs(source: Source, stops: Stops): Promise<ReadsServer[]> {
   )
   stops.push(() => bare.stop())
   await bare.start()
-  const port = (url: string): number => Number(new URL(url).port)
-  const pid = replica.process.pid as number
-  return [
-    { server: 'replica', port: port(replica.url), pids: [pid] },
-    { server: NOTHING_KEPT, port: barePort, pids: [bare.pid as number] },
-    {
-      server: 'gateway',
-      port: port(cluster.gateway.url),
-      pids: [cluster.gateway.process.pid as number, pid],
-    },
-  ]
+  return [...serversOf(cluster), { server: NOTHING_KEPT, port: barePort, pids: [bare.pid as number] }]
 }
 
 async function inStep(servers: readonly ReadsServer[], source: Source): Promise<void> {

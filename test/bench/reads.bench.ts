@@ -53,11 +53,11 @@ interface Cell {
 export const bench: Bench = {
   name: 'reads',
   summary: 'CPU µs per request: replica, gateway, geth, anvil, and a bare node:http with one constant answer',
-  flags: ['seconds', 'rounds', 'servers', 'only'],
+  flags: ['seconds', 'rounds', 'servers', 'only', 'beside'],
   async run({ quick, flags, say }) {
     const secondsEach = numberFlag(flags, 'seconds', quick ? 0.1 : 1)
     const rounds = wholeFlag(flags, 'rounds', quick ? 1 : 5)
-    const { servers: all, chain, grow, stop } = await startServers(say)
+    const { servers: all, chain, grow, stop } = await startServers(say, flags['beside'])
     const wanted = flags['servers']?.split(',')
     const servers = all.filter(({ server }) => wanted?.includes(server) ?? true)
     const load = startLoad({ core: 1 })
@@ -95,7 +95,7 @@ async function notified(
   grow: (logs: number) => Promise<void>,
 ): Promise<Cell[]> {
   const cells = servers
-    .filter(({ server }) => server !== NOTHING_KEPT && server !== 'node:http')
+    .filter(({ server }) => server !== NOTHING_KEPT && server !== 'node:http' && !server.startsWith('other'))
     .map((server): Cell => ({ what: NOTIFICATION, server, connections: SUBSCRIBERS, us: [], perSecond: [] }))
   for (let round = 1; round <= rounds; round++)
     for (const { server, us } of cells) us.push(await usPerNotification(server, grow))
@@ -157,6 +157,8 @@ function rowOf({ what, server, connections, us, perSecond }: Cell, all: readonly
     timesBare: times('node:http'),
     timesGeth: times('geth'),
     timesAnvil: times('anvil'),
+    timesOther: times(`other ${server.server}`),
+    timesOtherBest: times(`other ${server.server}`, least),
     usBest: least(us),
     timesBareBest: times('node:http', least),
     ...(what.parts && { [what.parts.figure]: median(us) / what.parts.count }),
