@@ -50,6 +50,7 @@ interface Subscription extends Listener {
 }
 
 interface Call {
+  readonly method: string
   readonly text: string
   readonly settle: (response: Response) => void
 }
@@ -72,6 +73,7 @@ const TOO_LONG: Response = { error: { code: -32600, message: 'the request is too
 const TIMED_OUT: Response = { error: { code: -32002, message: 'no gateway has answered in time' } }
 /** The code is that of EIP-1193. */
 const CLOSED: Response = { error: { code: 4900, message: 'the connection was closed' } }
+const CHANGES_LOST: Response = { error: { code: 4900, message: 'the connection was lost, and changes of the filter may be missing' } }
 const PROBE = '{"jsonrpc":"2.0","id":0,"method":"eth_chainId","params":[]}'
 
 export class Connection {
@@ -170,6 +172,9 @@ export class Connection {
     if (this.#isClosed) return
     const { url } = this
     this.#hangUp()
+    // The gateway may have sent the answer. A repeat would then skip its changes.
+    for (const [id, { method }] of this.#unanswered)
+      if (method === 'eth_getFilterChanges') this.#settle(id, CHANGES_LOST)
     for (const subscription of this.#running.values()) {
       if (hasCursors(subscription) && subscription.cursor === undefined)
         subscription.gap = new GapError('the connection was lost before the first cursor')
@@ -238,7 +243,7 @@ export class Connection {
   #call(method: string, params: unknown, settle: Call['settle']): number {
     const id = ++this.#lastId
     const text = JSON.stringify({ jsonrpc: '2.0', id, method, params })
-    this.#unanswered.set(id, { text, settle })
+    this.#unanswered.set(id, { method, text, settle })
     this.#send(text)
     return id
   }

@@ -344,14 +344,19 @@ test('a drain answers what is under way, and then closes', async () => {
 })
 
 /** Odd blocks have two transactions. Block 3 cannot be traced, and the first trace must be asked for again. */
-function tracedChain(): AnswerBody {
+function tracedChain(parentOf = (number: number) => `0x${number - 1}`): AnswerBody {
   let traces = 0
   return (body) => {
     const {
       method,
       params: [name],
     } = JSON.parse(fromUtf8(body))
-    const found = { number: name, hash: name, transactions: name % 2 === 1 ? ['a', 'b'] : [] }
+    const found = {
+      number: name,
+      hash: name,
+      parentHash: parentOf(Number(name)),
+      transactions: name % 2 === 1 ? ['a', 'b'] : [],
+    }
     if (method === 'eth_getBlockByNumber') return { jsons: [resultText('1', JSON.stringify(found))] }
     if (traces++ === 0) return { error: { code: -32005, message: 'busy' } }
     return {
@@ -384,5 +389,16 @@ test('traceChain waits for its reader, and tells the blocks with transactions an
   socket.say(call(4, 'debug_unsubscribe', idIn(socket.got)))
   await clock.advance(1_000)
   assert.deepEqual([socket.got.at(-1), socket.closed], [result(4, true), []])
+  await scope.close()
+})
+
+test('traceChain never goes on with the blocks of another branch', async () => {
+  const { open, clock, scope } = rig({ answer: tracedChain(() => '0xff') })
+  const socket = open()
+  socket.say(call(1, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
+  await settle()
+  await clock.advance(1_000)
+  assert.equal(socket.got.length, 2)
+  assert.match(JSON.stringify(socket.closed), /1013/)
   await scope.close()
 })

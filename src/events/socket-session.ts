@@ -9,18 +9,10 @@ import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { ServedWebSocket } from '#ports/net/web-socket.ts'
 import type { Random } from '#ports/random.ts'
-import { type Body, readBody } from '#rpc/envelope.ts'
+import { type Body, type Call, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText } from '#rpc/errors.ts'
 import type { MessageGate, RpcGate } from '#rpc/gate.ts'
-import {
-  type AnswerBody,
-  asMessage,
-  bodyOf,
-  callsIn,
-  refusalTexts,
-  type SocketAnswer,
-  textsOf,
-} from './answer-texts.ts'
+import { type AnswerBody, asMessage, bodyOf, callsIn, refusalTexts, textsOf } from './answer-texts.ts'
 import type { ChainEvents } from './chain-events.ts'
 import { eventLimits } from './limits.ts'
 import type { CloseReason, EventMetrics } from './metrics.ts'
@@ -88,7 +80,7 @@ export class SocketSession {
       lost: () => this.#close('missed'),
       traces: {
         clock: parts.clock,
-        ask: (body, signal) => this.#askFor(body, signal),
+        ask: (call, signal) => this.#askFor(call, signal),
         isReady: () => socket.unreadBytes() === 0,
         tell: (notification) => this.#send(notification),
       },
@@ -159,12 +151,14 @@ export class SocketSession {
     this.#confirm()
   }
 
-  /** A request that a subscription makes counts as its client's. */
-  async #askFor(body: Uint8Array, signal: AbortSignal): Promise<SocketAnswer> {
+  /** A request that a subscription makes counts as its client's, until its answer is whole. */
+  async #askFor(call: Call, signal: AbortSignal): Promise<Parts> {
+    const body = bodyOf([call], false)
     const error = this.#gate.enter(body.length)
-    if (error !== undefined) return { error }
+    if (error !== undefined) return [errorText(call.idText, error)]
     try {
-      return await this.#parts.answer(body, { signal, client: this.#gate.client })
+      const answer = await this.#parts.answer(body, { signal, client: this.#gate.client })
+      return asMessage(await textsOf(answer, [call]), false)
     } finally {
       this.#gate.left(body.length)
     }

@@ -112,3 +112,10 @@ test('a silent gateway is left for the next one, and a request does not wait for
   assert.match(connection.url, /b$/)
   assert.equal((await connection.request('eth_chainId')).error?.code, -32002)
 })
+
+test('a poll of a filter is not repeated, because its lost answer may have had changes', async (t) => {
+  const { connection, next } = await rig(t)
+  const polled = connection.request('eth_getFilterChanges', ['0x1'])
+  ;(await next()).socket.close()
+  assert.equal((await polled).error?.code, 4900)
+})

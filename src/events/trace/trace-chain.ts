@@ -3,13 +3,13 @@
  * asks as any user does, so each block may be traced by another replica. The next block is asked for when the client
  * has taken the last one: a slow reader holds the traces of one block.
  */
-import { textsOf, type SocketAnswer } from '#events/answer-texts.ts'
 import { eventLimits } from '#events/limits.ts'
 import { fromUtf8, joinParts, type Parts, utf8 } from '#kernel/bytes.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { NumberPlace } from '#rpc/decode/params.ts'
 import type { TracedChain } from '#rpc/decode/subscription.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
+import type { Call } from '#rpc/envelope.ts'
 import { CODE, failed, resultText, type RpcError, RpcFailure } from '#rpc/errors.ts'
 
 const RETRY_TIME_MAX_MS = eventLimits.blockReadTimeMaxMs.value
@@ -21,8 +21,8 @@ const [BEFORE = '', AFTER = ''] = resultText('1', '|').split('|')
 const TAG_NUMBERS = { pending: -1, latest: -2, finalized: -3, safe: -4, earliest: -5 } as const
 
 export interface TraceChainParts {
-  /** Answers a body within the limits of the subscriber's own requests. */
-  readonly ask: (body: Uint8Array, signal: AbortSignal) => Promise<SocketAnswer>
+  /** Gives the whole response within the limits of the subscriber's own requests. */
+  readonly ask: (call: Call, signal: AbortSignal) => Promise<Parts>
   readonly clock: Clock
   /** Aborted when the subscription ends. */
   readonly signal: AbortSignal
@@ -37,12 +37,13 @@ export interface TraceReader {
 interface Block {
   readonly number: string
   readonly hash: string
+  readonly parentHash: string
   readonly transactions: readonly string[]
 }
 
 /**
  * Checks the range.
- * @returns what tells the traces. It rejects where a block cannot be read any more, and when the subscription ends
+ * @returns what tells the traces. It rejects where a block cannot be read or has left the chain, and when the subscription ends
  * @throws RpcFailure
  */
 export async function openTraceChain(
@@ -54,11 +55,15 @@ export async function openTraceChain(
   if (from >= to)
     throw failed('server', `end block (#${shown(end)}) needs to come after start block (#${shown(start)})`)
   return async ({ isReady, tell }) => {
+    let parent: Block | undefined
     for (let number = from + 1; number <= to; number++) {
       // Also after a block without transactions, so that others have their turn.
       do await parts.clock.sleep(isReady() ? 0 : UNREAD_PAUSE_MS, parts.signal)
       while (!isReady())
       const block = await patiently(() => blockAt({ kind: 'number', number }, parts), parts)
+      if (parent !== undefined && block.parentHash !== parent.hash)
+        throw failed('server', `block #${number - 1} has left the chain`)
+      parent = block
       // As geth: the last block is always told, which shows that the range is done.
       if (block.transactions.length === 0 && number < to) continue
       const traces = await tracesOf(block, config, parts)
@@ -118,8 +123,7 @@ async function resultOf(
 ): Promise<Uint8Array> {
   const requestText = JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })
   const call = { idText: '1', method, params, requestText, notification: false }
-  const [text = []] = await textsOf(await ask(utf8(requestText), signal), [call])
-  const bytes = joinParts(text)
+  const bytes = joinParts(await ask(call, signal))
   if (String.fromCharCode(...bytes.subarray(0, BEFORE.length)) === BEFORE)
     return bytes.subarray(BEFORE.length, -AFTER.length)
   throw new RpcFailure((JSON.parse(fromUtf8(bytes)) as { readonly error: RpcError }).error)

@@ -12,7 +12,13 @@ function rig(t: TestContext, limits: Partial<SpoolLimits> = {}) {
   t.after(() => rmSync(folder, { recursive: true }))
   return {
     folder,
-    spools: createSpools(folder, { bytesMax: 1e7, freeBytesMin: 0, ageMaxMs: 1e7, ...limits }),
+    spools: createSpools(folder, {
+      bytesMax: 1e7,
+      clientBytesMax: 1e7,
+      freeBytesMin: 0,
+      ageMaxMs: 1e7,
+      ...limits,
+    }),
   }
 }
 
@@ -39,4 +45,10 @@ test('spools share their room; an old one makes room, and its reader hears of it
 test('a spool leaves the end of the disk to others', (t) => {
   const { spools } = rig(t, { freeBytesMin: Number.POSITIVE_INFINITY })
   assert.ok(!spools.append(spools.create(), new Uint8Array(1)))
+})
+
+test('a client that does not read its spools leaves room for others', (t) => {
+  const { spools } = rig(t, { clientBytesMax: 10 })
+  const fits = [1, 1, 2].map((client) => spools.append(spools.create(client), new Uint8Array(6)))
+  assert.deepEqual(fits, [true, false, true])
 })

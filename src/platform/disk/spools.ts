@@ -4,7 +4,7 @@
  */
 import { randomUUID } from 'node:crypto'
 import { appendFileSync, mkdirSync, readdirSync, rmSync, statfsSync, statSync } from 'node:fs'
-import { join } from 'node:path'
+import { extname, join } from 'node:path'
 import type { ByteStream } from '#kernel/byte-stream.ts'
 import { release } from '#kernel/bytes.ts'
 import type { Spools } from '#ports/storage/spools.ts'
@@ -15,31 +15,40 @@ const PIECE_BYTES = 1024 * 1024
 export interface SpoolLimits {
   /** Of all spools together. */
   readonly bytesMax: number
+  /** Of the spools of one client. */
+  readonly clientBytesMax: number
   /** The store needs the same disk. */
   readonly freeBytesMin: number
   readonly ageMaxMs: number
 }
 
-export function createSpools(folder: string, { bytesMax, freeBytesMin, ageMaxMs }: SpoolLimits): Spools {
+export function createSpools(
+  folder: string,
+  { bytesMax, clientBytesMax, freeBytesMin, ageMaxMs }: SpoolLimits,
+): Spools {
   const drop = (name: string): void => rmSync(join(folder, name), { force: true })
-  /** Drops old files. @returns the bytes of the others */
-  const sweep = (): number => {
-    let bytes = 0
+  /** Drops old files. @returns the bytes that a spool may still take */
+  const sweep = (own: string): number => {
+    let [all, ofClient] = [bytesMax, clientBytesMax]
     for (const name of readdirSync(folder)) {
       const stat = statSync(join(folder, name), { throwIfNoEntry: false })
-      if (stat !== undefined && Date.now() - stat.mtimeMs <= ageMaxMs) bytes += stat.size
-      else drop(name)
+      if (stat === undefined || Date.now() - stat.mtimeMs > ageMaxMs) {
+        drop(name)
+        continue
+      }
+      all -= stat.size
+      if (extname(name) === extname(own)) ofClient -= stat.size
     }
-    return bytes
+    return Math.min(all, ofClient)
   }
   return {
     drop,
-    create() {
+    create(client) {
       mkdirSync(folder, { recursive: true })
-      return randomUUID()
+      return `${randomUUID()}.${client ?? 'own'}`
     },
     append(name, bytes) {
-      if (sweep() + bytes.length > bytesMax) return false
+      if (bytes.length > sweep(name)) return false
       const { bavail, bsize } = statfsSync(folder)
       if (bavail * bsize - bytes.length < freeBytesMin) return false
       appendFileSync(join(folder, name), bytes)

@@ -200,6 +200,12 @@ export const answeringLimits = {
     what: 'all such files together',
     over: 'a further long trace is refused with -32005',
   },
+  clientSpoolsBytesMax: {
+    value: 2 * 1024 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'all such files of one client',
+    over: 'its next long trace is refused with -32005',
+  },
   spoolFreeBytesMin: {
     value: 1024 * 1024 * 1024,
     unit: 'bytes',

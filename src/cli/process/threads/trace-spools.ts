@@ -11,6 +11,7 @@ const FOLDER = 'spool'
 export function traceSpools({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): Spools {
   return createSpools(join(dataPath, FOLDER), {
     bytesMax: answeringLimits.spoolsBytesMax.value,
+    clientBytesMax: answeringLimits.clientSpoolsBytesMax.value,
     freeBytesMin: answeringLimits.spoolFreeBytesMin.value,
     ageMaxMs: answeringLimits.spoolTimeMaxMs.value,
   })

@@ -64,6 +64,7 @@ export interface ComputeOrder {
   readonly job: number
   readonly call: HeavyCall
   readonly head: HeadContext
+  readonly client?: ClientKey
   /** Present where missing state can be fetched for the call. */
   readonly supplied?: Supplied | undefined
 }

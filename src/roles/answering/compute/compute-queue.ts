@@ -123,7 +123,7 @@ export function createComputeQueue(
         computer.kill()
       })
       const supplied = supply && (job.supplied ?? ({ kind: 'nothing' } as const))
-      computer.box.post({ job: job.number, call: job.call, head: job.head, supplied })
+      computer.box.post({ job: job.number, call: job.call, head: job.head, client: job.client, supplied })
     }
     metrics.waiting.set(waiting.length)
   }

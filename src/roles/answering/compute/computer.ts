@@ -70,7 +70,7 @@ export function startComputer(options: CallOptions, parts: ComputerParts): void 
   const timeMaxMs = options.callTimeMaxMs
   let store: Store | undefined
 
-  const run = ({ job, call, head, supplied }: ComputeOrder): void => {
+  const run = ({ job, call, head, client, supplied }: ComputeOrder): void => {
     const post = (outcome: ComputeNews['outcome'], handedOver?: readonly ArrayBuffer[]): void =>
       queue.post({ job, outcome }, handedOver)
     store ??= parts.openStore()
@@ -82,7 +82,7 @@ export function startComputer(options: CallOptions, parts: ComputerParts): void 
       const context: AnswerContext = {
         ...{ snapshot: view.snapshot, head, announcedNumber: board.announcedNumber(), config },
         ...{ cache: cacheAt(view.snapshot), gasMax, timeMaxMs, supplied, missed: parts.missed },
-        ...{ paging: call.notification ? undefined : call.paging, spools: parts.spools },
+        ...{ paging: call.notification ? undefined : call.paging, spools: parts.spools, client },
         nowMs: clock.nowMs,
         pace() {
           const nowMs = clock.nowMs()

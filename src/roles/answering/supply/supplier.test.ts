@@ -52,3 +52,9 @@ test('a trace gets no more after its rounds, after its time, or when its user is
   assert.equal(await begin()(WITNESS, AbortSignal.abort()), undefined)
   assert.deepEqual(asked, [])
 })
+
+test('a witness that does not come delays no other trace while there is room', async () => {
+  const { begin } = rig({ debug_executionWitness: new Promise(() => {}) })
+  void begin()(WITNESS, signal)
+  for (let i = 0; i < 2 * answeringLimits.coldTracesMax.value; i++) assert.ok(await begin()(KEYS, signal))
+})

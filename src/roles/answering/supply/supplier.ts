@@ -22,23 +22,33 @@ export interface SupplierParts {
 /** @returns what makes the supply of one trace */
 export function createSupplier(parts: SupplierParts): () => Supply {
   const meet = createMeeting(parts)
-  /** The last need of each line. The queue of heavy calls limits how many wait. */
-  const lines = Array.from({ length: AT_ONCE }, (): Promise<unknown> => Promise.resolve())
-  let turn = 0
+  const inTurn = createTurns()
   return () => {
     const untilMs = parts.clock.nowMs() + TIME_MAX_MS
     let rounds = 0
     return async (need, signal) => {
       if (need.kind === 'keys' && ++rounds > ROUNDS_MAX) return undefined
       const isWanted = (): boolean => !signal.aborted && parts.clock.nowMs() <= untilMs
-      const line = turn++ % AT_ONCE
       // Proven state is kept in any case, so that the next attempt gets further.
-      const met = (lines[line] as Promise<unknown>).then(() =>
+      const supplied = await inTurn(async () =>
         need.kind === 'keep' || isWanted() ? meet(need, isWanted) : undefined,
       )
-      lines[line] = met.then(() => {})
-      const supplied = await met
       return supplied && { ...supplied, of: need.of }
+    }
+  }
+}
+
+/** Runs a few tasks at a time, in the order of their arrival. The queue of heavy calls limits how many wait. */
+function createTurns() {
+  const waiting: (() => void)[] = []
+  let tasks = 0
+  return async <T>(task: () => Promise<T>): Promise<T> => {
+    if (++tasks > AT_ONCE) await new Promise<void>((resolve) => waiting.push(resolve))
+    try {
+      return await task()
+    } finally {
+      tasks--
+      waiting.shift()?.()
     }
   }
 }

@@ -12,6 +12,7 @@ import { equalBytes, fromHex } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Pace } from '#kernel/pace.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
+import type { ClientKey } from '#kernel/client/room.ts'
 import type { Spools } from '#ports/storage/spools.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import { CODE, failed, type RpcError } from '#rpc/errors.ts'
@@ -146,6 +147,7 @@ export interface AnswerContext {
   readonly supplied?: Supplied | undefined
   /** Present where a long trace may go into a file. */
   readonly spools?: Spools | undefined
+  readonly client?: ClientKey
   readonly cache: ResultCache
   /** Gas and time of one call. */
   readonly gasMax: bigint
@@ -194,9 +196,10 @@ function stored(context: AnswerContext, number: number): number {
 
 function inBranch(context: AnswerContext, { snapshot, head }: Branch): AnswerContext {
   const { config, cache, gasMax, timeMaxMs, nowMs, pace, announcedNumber, missed, supplied } = context
+  const { paging, spools, client } = context
   return {
     ...{ snapshot, head: { ...context.head, head }, announcedNumber },
-    ...{ config, cache, gasMax, timeMaxMs, nowMs, pace, missed, supplied },
+    ...{ config, cache, gasMax, timeMaxMs, nowMs, pace, missed, supplied, paging, spools, client },
   }
 }
 

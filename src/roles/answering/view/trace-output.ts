@@ -43,7 +43,7 @@ export type TraceResult = EncodedResult | ResultPage | SpooledResult
 
 /** The result of a call in a batch stays in memory, because a batch is sent whole. @throws what `write` throws */
 export function writeTrace(
-  { paging, spools }: Pick<AnswerContext, 'paging' | 'spools'>,
+  { paging, spools, client }: Pick<AnswerContext, 'paging' | 'spools' | 'client'>,
   write: (output: TraceOutput) => void,
 ): TraceResult {
   const out = new JsonBytes()
@@ -55,7 +55,7 @@ export function writeTrace(
   const spooled = createBudget(SPOOL_BYTES_MAX)
   const spill = (): void => {
     spooled.take(out.length)
-    name ??= spools.create()
+    name ??= spools.create(client)
     if (!spools.append(name, out.view()))
       throw failed('limit', 'this replica has no room on its disk for a long trace now, try again')
     out.restart()
