@@ -88,7 +88,9 @@ export function createGate(
       `--trusted-proxies is "${trustedProxies.join()}", but it must be addresses and networks, as in 127.0.0.1,10.0.0.0/8`,
     )
   const clients = new Map<string, UnderWay>()
-  /** What the body of each request under way counts: 0 unless it is large. */
+  /** The client that was done last stays in the map, because it often comes next. */
+  let idle = ''
+  /** What each large body under way counts. */
   const counted = new Map<Head, number>()
   let bytes = 0
   const refuse = (reason: GateReason, message: string): RpcError => {
@@ -108,19 +110,24 @@ export function createGate(
   }
   const enter = (name: string, length: number): RpcError | undefined => {
     if (parts.isShort()) return refuse('memory', 'short of memory, try again')
-    const client = clients.get(name) ?? { requests: 0, bytes: 0 }
+    const known = clients.get(name)
+    const client = known ?? { requests: 0, bytes: 0 }
     if (client.requests >= options.clientRequestsMax)
       return refuse('client', `too many requests of one client (max ${options.clientRequestsMax}), try again`)
     const refusal = weigh(client, length)
-    if (refusal === undefined && client.requests++ === 0) clients.set(name, client)
-    return refusal
+    if (refusal !== undefined) return refusal
+    client.requests++
+    if (known === undefined) clients.set(name, client)
+    return undefined
   }
   const left = (name: string, length: number): void => {
     const client = clients.get(name)
     if (client === undefined) return
     bytes -= length
     client.bytes -= length
-    if (--client.requests === 0) clients.delete(name)
+    if (--client.requests > 0 || name === idle) return
+    if (clients.get(idle)?.requests === 0) clients.delete(idle)
+    idle = name
   }
   /** Bytes of the subscriptions of each client. */
   const subscribed = new Map<string, number>()
@@ -151,23 +158,23 @@ export function createGate(
       // A longer body is refused by the server, in words of its own.
       const length = Math.min(Number(head.headers['content-length'] ?? 0), options.bodyBytesMax)
       const refusal = enter(nameOf(head), length)
-      if (refusal === undefined) counted.set(head, largeBytes(length))
+      if (refusal === undefined && largeBytes(length) > 0) counted.set(head, length)
       return asResponse(refusal)
     },
     grown(head, bodyBytes) {
       if (head.method !== 'POST') return undefined
       const client = clients.get(nameOf(head))
-      const before = counted.get(head)
-      if (client === undefined || before === undefined) return undefined
+      const before = counted.get(head) ?? 0
+      if (client === undefined) return undefined
       const refusal = weigh(client, bodyBytes, before)
       if (refusal === undefined) counted.set(head, Math.max(before, largeBytes(bodyBytes)))
       return asResponse(refusal)
     },
     left(head) {
-      const length = counted.get(head)
-      if (length === undefined) return
-      counted.delete(head)
-      left(nameOf(head), length)
+      if (head.method !== 'POST') return
+      const length = counted.size === 0 ? undefined : counted.get(head)
+      if (length !== undefined) counted.delete(head)
+      left(nameOf(head), length ?? 0)
     },
     clientOf: (head) => clientKey(nameOf(head)),
     messagesOf(head) {

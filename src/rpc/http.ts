@@ -19,8 +19,8 @@ export interface RpcHttpResponse<Body extends ResponseText = ResponseText> {
   readonly status: number
   readonly headers: Readonly<Record<string, string>>
   readonly body: Body
-  readonly taken?: () => void
-  readonly sent?: () => void
+  readonly taken?: (() => void) | undefined
+  readonly sent?: (() => void) | undefined
 }
 
 const JSON_TYPES: ReadonlySet<string> = new Set([
@@ -103,7 +103,7 @@ function answerPost<R extends RpcHttpRequest>(
     return text(415, 'invalid content type, only application/json is supported')
   if (bodyBytesMax !== undefined && body.length > bodyBytesMax)
     return text(413, `content length too large (${body.length}>${bodyBytesMax})`)
-  if (body.every(isBlank)) return json(200, '') // as in geth, an empty request has an empty answer
+  if (isBlank(body)) return json(200, '') // as in geth, an empty request has an empty answer
   const minBlock = minBlockOf(headers['x-min-block'])
   if (minBlock === undefined)
     return json(
@@ -113,8 +113,12 @@ function answerPost<R extends RpcHttpRequest>(
   return pages.post(request, minBlock)
 }
 
-function isBlank(byte: number): boolean {
-  return byte === 32 || (byte >= 9 && byte <= 13)
+function isBlank(body: Uint8Array): boolean {
+  for (let i = 0; i < body.length; i++) {
+    const byte = body[i] as number
+    if (byte !== 32 && (byte < 9 || byte > 13)) return false
+  }
+  return true
 }
 
 function isJsonType(field: string): boolean {
@@ -123,7 +127,7 @@ function isJsonType(field: string): boolean {
 }
 
 /** The answers to a body, with the facts for HTTP status and headers. */
-export interface AnswerFacts {
+export interface AnswerFacts extends Pick<RpcHttpResponse, 'taken' | 'sent'> {
   readonly batch: boolean
   /** Response objects in order, without notifications. */
   readonly jsons: readonly ResponseText[]
@@ -144,14 +148,14 @@ export function createAnswerRenderer(): AnswerRenderer {
   let last: Said | undefined
   let headers: Readonly<Record<string, string>> = {}
   return (facts) => {
-    const { batch, jsons, retry, block, verifiedNumber, forwarded } = facts
+    const { batch, jsons, retry, block, verifiedNumber, forwarded, taken, sent } = facts
     if (last === undefined || !isSame(last, facts)) {
       last = { retry, block, verifiedNumber, forwarded }
       headers = headersOf(last)
     }
     // As in geth, a body with only notifications gets an empty response.
     const body = jsons.length === 0 ? '' : batch ? listOf(jsons) : (jsons[0] as ResponseText)
-    return { status: retry ? 503 : 200, headers, body }
+    return { status: retry ? 503 : 200, headers, body, taken, sent }
   }
 }
 

@@ -74,14 +74,16 @@ function endOfString(text: string, quote: number): number {
 export function trimmed(text: string): string {
   const from = skipSpace(text, 0)
   let to = text.length
-  while (to > from && SPACES.includes(text[to - 1] as string)) to--
+  while (to > from && isSpace(text.charCodeAt(to - 1))) to--
   return text.slice(from, to)
 }
 
-const SPACES = ' \t\n\r'
+function isSpace(code: number): boolean {
+  return code === 32 || code === 9 || code === 10 || code === 13
+}
 
 function skipSpace(text: string, from: number): number {
   let i = from
-  while (i < text.length && SPACES.includes(text[i] as string)) i++
+  while (i < text.length && isSpace(text.charCodeAt(i))) i++
   return i
 }

@@ -50,7 +50,10 @@ export class ResponseSender {
   ): void {
     const parts = typeof body === 'string' || body instanceof Uint8Array ? [body] : body
     if (bodyBytes <= TEXT_BYTES_MAX / 2) {
-      this.putText(head + parts.map(oneByteText).join(''))
+      this.putText(
+        head +
+          (typeof body === 'string' && body.length === bodyBytes ? body : parts.map(oneByteText).join('')),
+      )
       if (sent !== undefined) this.#sent.push(sent)
       return taken?.()
     }

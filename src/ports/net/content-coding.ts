@@ -22,6 +22,7 @@ export interface ContentCoder {
   encode(coding: string, source: ByteStream): ByteStream
 }
 
+type Headers = HttpResponse['headers']
 type Answer = HttpResponse | HttpUpgrade
 
 /**
@@ -37,9 +38,15 @@ export function compressAnswers(
   }: { readonly coder: ContentCoder; readonly bytesMin: number; readonly wholeMax: number },
 ): HttpHandler<Answer> {
   let running = 0
+  // Answers at one block share their headers, and a server keeps their text by that identity.
+  let last: { readonly given: Headers; readonly made: Headers } | undefined
+  const varying = (given: Headers): Headers => {
+    if (last?.given !== given) last = { given, made: { ...given, vary: 'Accept-Encoding' } }
+    return last.made
+  }
   const finish = (answer: Answer, request: HttpRequest): Answer | Promise<Answer> => {
     if ('upgrade' in answer || isShort(answer.body, bytesMin)) return answer
-    const coded = compressed(answer, request, running < wholeMax ? coder : PLAIN)
+    const coded = compressed(answer, request, { coder: running < wholeMax ? coder : PLAIN, varying })
     if (!(coded instanceof Promise)) return coded
     running++
     return coded.finally(() => running--)
@@ -66,12 +73,13 @@ const COMPRESSIBLE = /^(application\/(json|javascript)|image\/svg|text\/(?!event
 function compressed(
   answer: HttpResponse,
   { method, headers: asked }: HttpRequest,
-  coder: ContentCoder,
+  { coder, varying }: { readonly coder: ContentCoder; readonly varying: (headers: Headers) => Headers },
 ): HttpResponse | Promise<HttpResponse> {
   const { body } = answer
   if (method === 'HEAD' || !COMPRESSIBLE.test(answer.headers['content-type'] ?? '')) return answer
-  const headers = { ...answer.headers, vary: 'Accept-Encoding' }
-  const coding = acceptedCoding(asked['accept-encoding'] ?? '', coder.codings)
+  const headers = varying(answer.headers)
+  const accepted = asked['accept-encoding']
+  const coding = accepted === undefined ? undefined : acceptedCoding(accepted, coder.codings)
   if (coding === undefined) return { ...answer, headers }
   const coded = { ...answer, headers: { ...headers, 'content-encoding': coding } }
   return isStream(body)

@@ -70,9 +70,9 @@ export interface HttpResponse<Body = WholeBody | ByteStream> {
    */
   readonly body: Body
   /** Called once, when the server reads the body no more: its bytes may be used again. Not called where a response cannot be sent. */
-  readonly taken?: () => void
+  readonly taken?: (() => void) | undefined
   /** Called once, when the system has taken all of a body that is no stream; not where the client went away before. */
-  readonly sent?: () => void
+  readonly sent?: (() => void) | undefined
 }
 
 /**

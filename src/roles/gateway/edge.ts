@@ -84,16 +84,17 @@ export function createEdge(
     if (solution === undefined) return json(503, errorText('null', TOO_MANY), RETRY_AFTER)
     if (typeof solution === 'string') return json(200, solution)
     const { batch, head, verifiedNumber, retryLater, forwarded, jsons, free, sent } = solution
-    const response = renderAnswer({
+    const block = head?.head
+    return renderAnswer({
       batch,
       jsons,
       retry: retryLater,
       forwarded,
-      block: head?.head,
+      block,
       verifiedNumber,
+      taken: free,
+      sent,
     })
-    if (free === undefined && sent === undefined) return response
-    return { ...response, ...(free && { taken: free }), ...(sent && { sent }) }
   }
 
   const follow = async (

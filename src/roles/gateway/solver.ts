@@ -54,12 +54,12 @@ export interface Solution {
   /** Every call failed with an error that clients should retry. */
   readonly retryLater: boolean
   readonly forwarded: boolean
-  readonly head?: HeadContext
-  readonly verifiedNumber?: number
+  readonly head?: HeadContext | undefined
+  readonly verifiedNumber?: number | undefined
   /** Releases the memory of the responses. Call it when they have been read. */
-  readonly free?: () => void
+  readonly free?: (() => void) | undefined
   /** Call it when the system has taken them for the user, and only then. */
-  readonly sent?: () => void
+  readonly sent?: (() => void) | undefined
 }
 
 export interface Solver {
@@ -83,7 +83,7 @@ export function createSolver(parts: Parts): Solver {
     async solve(asked, limits) {
       if (asked.kind === 'calls') return solveCalls(parts, asked, { limits })
       if (parts.lastWord.isWanted()) return solveRead(parts, asked, { limits })
-      const routed = await parts.router.ask(asked.body, { ...limits, repeatable: true })
+      const routed = await parts.router.ask(asked.body, asking(limits, true))
       // An answer without a block belongs to a body without calls.
       const isRead = routed.kind === 'answer' && routed.answer.block !== undefined
       const passed = isRead ? passOn(asked, routed) : undefined
@@ -105,14 +105,25 @@ interface How {
 
 async function solveCalls(parts: Parts, calls: Calls, { limits, early }: How): Promise<Solution> {
   const toReplicas = calls.items.filter((item): item is Call => !isSettled(item) && item.where === 'replica')
-  const asking = { ...limits, repeatable: toReplicas.every((call) => call.repeatable) }
-  if (toReplicas.length === 0 || toReplicas.length < calls.items.length) {
-    const bound = toReplicas.length === 0 ? undefined : parts.router.ask(subBody(calls, toReplicas), asking)
-    return solveInParts(parts, calls, { limits, bound, toReplicas })
-  }
-  const routed = early ?? (await parts.router.ask(calls.body, asking))
+  if (toReplicas.length === 0)
+    return await solveInParts(parts, calls, { limits, bound: undefined, toReplicas })
+  const how = asking(
+    limits,
+    toReplicas.every((call) => call.repeatable),
+  )
+  if (toReplicas.length < calls.items.length)
+    return solveInParts(parts, calls, {
+      limits,
+      bound: parts.router.ask(subBody(calls, toReplicas), how),
+      toReplicas,
+    })
+  const routed = early ?? (await parts.router.ask(calls.body, how))
   const passed = toReplicas.some(parts.lastWord.isWanted) ? undefined : passOn(calls, routed)
   return passed ?? solveInParts(parts, calls, { limits, bound: Promise.resolve(routed), toReplicas })
+}
+
+function asking({ minBlock, untilMs, asker }: Limits, repeatable: boolean) {
+  return { minBlock, untilMs, asker, repeatable }
 }
 
 /** The replica's answers, if all of them can be passed on unchanged. */
@@ -136,8 +147,8 @@ function passOn(
     retryLater: retryLater && jsons.length > 0,
     forwarded: false,
     head: routed.head,
-    ...(verifiedNumber !== undefined && { verifiedNumber }),
-    ...(free !== undefined && { free }),
+    verifiedNumber,
+    free,
   }
 }
 
@@ -158,14 +169,16 @@ async function solveInParts(
   const run = new Run(parts, limits, bound, toReplicas)
   const settled = await inTurns(calls.items, (item) => (isSettled(item) ? item : run.settle(item)))
   const said = settled.filter((one) => one.json !== undefined)
-  const heard = settled.flatMap(({ sent }) => sent ?? [])
+  const heard = settled.filter(({ sent }) => sent !== undefined)
+  const { head, verifiedNumber } = await run.boundTo()
   return {
     batch: calls.batch,
     jsons: said.map((one) => one.json as ResponseText),
     retryLater: said.length > 0 && said.every((one) => one.retryLater === true),
     forwarded: run.forwarded,
-    ...(heard.length > 0 && { sent: () => heard.forEach((sent) => sent()) }),
-    ...(await run.boundTo()),
+    head,
+    verifiedNumber,
+    sent: heard.length === 0 ? undefined : () => heard.forEach(({ sent }) => sent?.()),
   }
 }
 
@@ -182,14 +195,14 @@ class Run {
   readonly #parts: Parts
   readonly #limits: Limits
   readonly #bound: Promise<Routed> | undefined
-  readonly #places: ReadonlyMap<Call, number>
+  readonly #toReplicas: readonly Call[]
   #head: Promise<HeadContext | undefined> | undefined
 
   constructor(parts: Parts, limits: Limits, bound: Promise<Routed> | undefined, toReplicas: readonly Call[]) {
     this.#parts = parts
     this.#limits = limits
     this.#bound = bound
-    this.#places = new Map(toReplicas.map((call, place) => [call, place]))
+    this.#toReplicas = toReplicas
   }
 
   settle(call: Call): Promise<Settled> | Settled {
@@ -209,7 +222,7 @@ class Run {
 
   /** The head of the whole body, for the response's headers. */
   async boundTo(): Promise<{ head?: HeadContext; verifiedNumber?: number }> {
-    const routed = await this.#bound
+    const routed = this.#bound && (await this.#bound)
     if (routed?.kind === 'answer') {
       const { verifiedNumber } = routed.answer
       return { head: routed.head, ...(verifiedNumber !== undefined && { verifiedNumber }) }
@@ -223,7 +236,7 @@ class Run {
     if (routed.kind === 'late') return failure(call, TIMED_OUT)
     if (routed.kind === 'overloaded') return failure(call, OVERLOADED)
     if (routed.kind === 'unavailable') return failure(call, NO_REPLICA)
-    const item = routed.answer.items[this.#places.get(call) as number]
+    const item = routed.answer.items[this.#toReplicas.indexOf(call)]
     switch (item?.kind) {
       case undefined: // fewer items than calls: a broken replica left this one out
         return failure(call, NO_REPLICA)
@@ -307,7 +320,7 @@ class Run {
     const identity = this.#parts.links.identity()
     if (identity === undefined) return failure(call, NO_REPLICA)
     if (call.method === 'eth_chainId') return result(call, `0x${identity.chainId.toString(16)}`)
-    const routed = await this.#bound
+    const routed = this.#bound && (await this.#bound)
     this.#head ??= this.#parts.router.head(this.#limits.minBlock, this.#limits.asker)
     const head = routed?.kind === 'answer' ? routed.head : await this.#head
     return head === undefined ? failure(call, NO_REPLICA) : result(call, `0x${head.head.number.toString(16)}`)
@@ -331,12 +344,13 @@ function refusalOfAny(params: unknown): RpcError | undefined {
   }
 }
 
-function result(call: Call, value: string): Settled {
-  return success(call, { kind: 'result', json: JSON.stringify(value) })
+function result(call: Call, hex: string): Settled {
+  return success(call, { kind: 'result', json: `"${hex}"` })
 }
 
 /** In order, at most FORWARDS_AT_ONCE at a time. */
 async function inTurns<T, U>(items: readonly T[], work: (item: T) => Promise<U> | U): Promise<U[]> {
+  if (items.length === 1) return [await work(items[0] as T)]
   const out: U[] = []
   for (let at = 0; at < items.length; at += FORWARDS_AT_ONCE)
     out.push(...(await Promise.all(items.slice(at, at + FORWARDS_AT_ONCE).map(work))))

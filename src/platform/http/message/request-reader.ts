@@ -109,7 +109,8 @@ export class RequestReader {
   takeBody(head: RequestHead): Uint8Array | Refusal | undefined {
     if (this.#body === undefined) {
       if (this.hasBody(head)) {
-        const body = viewOf(kept(this.#unparsed.subarray(0, head.length)))
+        const all = this.#unparsed
+        const body = viewOf(kept(all.length === head.length ? all : all.subarray(0, head.length)))
         this.#advance(head.length)
         return body
       }

@@ -58,12 +58,7 @@ const FILTERS_ELSEWHERE: RpcError = {
 /** @throws HeadGone */
 export function runCall(call: Call, context: AnswerContext, methods: Methods, log: Logger): Outcome {
   const handler = methods.get(call.method)?.handler
-  if (methodOf(call.method)?.where === 'filter') return failure(call, FILTERS_ELSEWHERE)
-  // The rest of the table is a client's business: the gateway may have a master to ask.
-  if (handler === undefined)
-    return methodOf(call.method) !== undefined
-      ? forward(call, { error: NO_CLIENT }, call.requestText)
-      : failure(call, unknownMethod(call))
+  if (handler === undefined) return elsewhere(call)
   try {
     const result = inItsBranch(handler, call, context)
     if (result instanceof SpooledResult) return { item: SILENT, spool: result.name }
@@ -87,6 +82,14 @@ export function runCall(call: Call, context: AnswerContext, methods: Methods, lo
     })
     return failure(call, { code: CODE.internal, message: 'internal error' })
   }
+}
+
+function elsewhere(call: Call): Answered {
+  const method = methodOf(call.method)
+  if (method === undefined) return failure(call, unknownMethod(call))
+  if (method.where === 'filter') return failure(call, FILTERS_ELSEWHERE)
+  // The rest of the table is a client's business: the gateway may have a master to ask.
+  return forward(call, { error: NO_CLIENT }, call.requestText)
 }
 
 /** In the view of the body; where that cannot be because the call is about a block beside the chain, in the view of its branch. */

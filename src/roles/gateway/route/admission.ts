@@ -28,7 +28,7 @@ export function createAdmission(
   let bytes = 0
 
   const leave = (): void => {
-    const [next] = queue
+    const next = queue.size === 0 ? undefined : queue.values().next().value
     if (next === undefined) {
       running--
       return
