@@ -5,6 +5,7 @@
  */
 import type { Socket } from 'node:net'
 import type { Parts } from '#kernel/bytes.ts'
+import { DirectWriter } from '#platform/net/direct-write.ts'
 import { bufferOf, piecesOf } from '#platform/net/pieces.ts'
 import type { HttpResponse, WholeBody } from '#ports/net/http.ts'
 
@@ -17,6 +18,7 @@ let scratch = Buffer.allocUnsafeSlow(TEXT_BYTES_MAX)
 
 export class ResponseSender {
   readonly #socket: Socket
+  readonly #direct: DirectWriter
   /** Called with each change of `unreadBytes`. */
   readonly #onUnread: (changeBytes: number) => void
   #text = ''
@@ -35,6 +37,7 @@ export class ResponseSender {
 
   constructor(socket: Socket, onUnread: (changeBytes: number) => void) {
     this.#socket = socket
+    this.#direct = new DirectWriter(socket)
     this.#onUnread = onUnread
   }
 
@@ -129,7 +132,9 @@ export class ResponseSender {
       if (!isText) scratch.set(part, length)
       length += isText ? scratch.write(part, length) : part.length
     }
-    this.blocked = !this.#socket.write(scratch.subarray(0, length))
+    const taken = this.#direct.write(scratch, length)
+    if (taken === length) return true
+    this.blocked = !this.#socket.write(scratch.subarray(taken, length))
     if (this.#socket.writableLength === 0) return true
     // The system has not taken all, so the socket keeps this memory.
     scratch = Buffer.allocUnsafeSlow(TEXT_BYTES_MAX)
@@ -140,7 +145,9 @@ export class ResponseSender {
   #writeText(): void {
     const text = this.#text
     this.#text = ''
-    if (!this.#closed && text !== '' && !this.#socket.write(text, 'latin1')) this.blocked = true
+    if (this.#closed || text === '') return
+    const rest = text.slice(this.#direct.write(text))
+    if (rest !== '' && !this.#socket.write(rest, 'latin1')) this.blocked = true
   }
 
   /** Messages that wait are joined while they are small: a client that reads nothing can cause any number of them. */

@@ -5,6 +5,7 @@
 import type { Socket } from 'node:net'
 import { Fault } from '#kernel/fault.ts'
 import { MESSAGE_BYTES_MAX } from '#ports/net/transport.ts'
+import { DirectWriter } from './direct-write.ts'
 import { LENGTH_BYTES } from './message-stream.ts'
 
 /** Up to this size one copy of all messages costs less than a write of each. A piece of a long answer is longer. */
@@ -14,6 +15,7 @@ const COPIED_BYTES_MAX = 4 * 1024
 
 export class MessageOutbox {
   readonly #socket: Socket
+  readonly #direct: DirectWriter
   /** A number is the length of the message whose parts follow. */
   #queued: (Uint8Array | number)[] = []
   readonly #scratch = Buffer.allocUnsafeSlow(JOINED_BYTES_MAX)
@@ -21,6 +23,7 @@ export class MessageOutbox {
 
   constructor(socket: Socket) {
     this.#socket = socket
+    this.#direct = new DirectWriter(socket)
   }
 
   get isEmpty(): boolean {
@@ -53,7 +56,8 @@ export class MessageOutbox {
     const out = this.#socket.writableLength > 0 ? Buffer.allocUnsafe(bytes) : this.#scratch
     let at = 0
     for (const part of queued) at = copy(part, out, at)
-    this.#socket.write(out.subarray(0, bytes))
+    const taken = this.#direct.write(out, bytes)
+    if (taken < bytes) this.#socket.write(out.subarray(taken, bytes))
   }
 
   #writeEach(queued: readonly (Uint8Array | number)[]): void {

@@ -163,16 +163,10 @@ function frameHead(message: Parts): Uint8Array {
     (sum, part) => sum + (typeof part === 'string' ? Buffer.byteLength(part) : part.length),
     0,
   )
-  const head = Buffer.alloc(length < 126 ? 2 : length < 65_536 ? 4 : 10)
+  const head = new Uint8Array(length < 126 ? 2 : length < 65_536 ? 4 : 10)
   head[0] = 0x81
-  if (head.length === 2) head[1] = length
-  else if (head.length === 4) {
-    head[1] = 126
-    head.writeUInt16BE(length, 2)
-  } else {
-    head[1] = 127
-    head.writeBigUInt64BE(BigInt(length), 2)
-  }
+  head[1] = length < 126 ? length : length < 65_536 ? 126 : 127
+  for (let at = head.length - 1, left = length; at > 1; at--, left >>>= 8) head[at] = left
   return head
 }
 

@@ -1,0 +1,31 @@
+/**
+ * Writes to a socket's file descriptor, past Node's stream. That spares a request object and a tick for each write: 1 to
+ * 2 µs of 9. The caller gives the bytes that were not taken to the stream, which waits for room and reports errors.
+ */
+import { writeSync } from 'node:fs'
+import type { Socket } from 'node:net'
+
+export class DirectWriter {
+  readonly #socket: Socket
+  /** -1 with TLS, on Windows, and with a Node that does not tell it. */
+  readonly #fd: number
+
+  constructor(socket: Socket) {
+    this.#socket = socket
+    this.#fd = 'encrypted' in socket ? -1 : ((socket as { _handle?: { fd?: number } })._handle?.fd ?? -1)
+  }
+
+  /** Never blocks. @param data a text has one byte a character @returns the number of bytes that the system took */
+  write(data: Uint8Array | string, length = data.length): number {
+    const socket = this.#socket
+    // The descriptor of a destroyed socket may belong to another one already.
+    if (this.#fd < 0 || !socket.writable || socket.writableLength > 0 || socket.writableCorked > 0) return 0
+    try {
+      return typeof data === 'string'
+        ? writeSync(this.#fd, data, null, 'latin1')
+        : writeSync(this.#fd, data, 0, length)
+    } catch {
+      return 0 // no room, or a reset: the stream meets the same
+    }
+  }
+}
