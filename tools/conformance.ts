@@ -3,6 +3,8 @@
  * prints a line for each file whose answers differ (docs/conformance.md). Without --url it starts a cluster
  * that follows a geth with the suite's chain, or that imports the chain where there is no geth.
  *   --traces DIR   geth's vectors of tracers instead, run in this process
+ *   --blocks DIR   recorded blocks instead, executed in this process and compared with their headers
+ *   --precompiles DIR  vectors of precompiles and --inputs N random changes of them, with and without native code
  *   --schema DIR   the OpenRPC description, for files that only check the shape (default: execution-apis-schema beside the suite)
  *   --chain DIR    chain.rlp and genesis.json for that cluster (default: the suite's own, else those in ../shared/conformance)
  *   --only TEXT    only files whose path contains it
@@ -13,14 +15,17 @@ import { existsSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { methodOf } from '#rpc/method-table.ts'
 import { needs, SHARED } from '#test/support/needs.ts'
+import { runBlocks } from './conformance/blocks.ts'
 import { startSuiteCluster, startSuiteClusterOnGeth } from './conformance/cluster.ts'
 import { httpEndpoint } from './conformance/http-endpoint.ts'
+import { comparePrecompiles, vectorFiles } from './conformance/precompiles.ts'
+import { blockFiles } from './conformance/recorded-block.ts'
 import { readResultSchemas } from './conformance/result-schemas.ts'
 import { type Counts, runSuite, type Verdict } from './conformance/run.ts'
 import { suiteFiles } from './conformance/suite.ts'
 import { playScenario, scenarioFiles, SUBJECTS } from './conformance/streams/run.ts'
 import { runTraces, traceFiles } from './conformance/traces.ts'
-import { readFlags, refuse, wordFlag } from './flags.ts'
+import { readFlags, refuse, wholeFlag, wordFlag } from './flags.ts'
 
 const SCHEMA = 'execution-apis-schema'
 
@@ -31,6 +36,9 @@ const values = readFlags('conformance', {
   chain: { type: 'string' },
   only: { type: 'string', default: '' },
   traces: { type: 'string' },
+  blocks: { type: 'string' },
+  precompiles: { type: 'string' },
+  inputs: { type: 'string' },
   streams: { type: 'string' },
   subject: { type: 'string' },
 })
@@ -40,7 +48,18 @@ if (values.streams !== undefined) {
   process.exit()
 }
 if (values.traces !== undefined) {
-  judgeTraces(resolve(values.traces))
+  report(runTraces(chosen('traces', values.traces, traceFiles, '.json'), tell))
+  process.exit()
+}
+if (values.blocks !== undefined) {
+  report(runBlocks(chosen('blocks', values.blocks, blockFiles, 'NUMBER.json.br'), tell))
+  process.exit()
+}
+if (values.precompiles !== undefined) {
+  const vectors = chosen('precompiles', values.precompiles, vectorFiles, '.json')
+  report(
+    comparePrecompiles({ ...vectors, vectors: 'all', inputs: wholeFlag(values, 'inputs', 100_000) }, tell),
+  )
   process.exit()
 }
 const suite =
@@ -68,11 +87,12 @@ function whySkipped(method: string): string | undefined {
   return needsClient && noGeth !== undefined ? `it needs an execution client, and ${noGeth}` : undefined
 }
 
-function judgeTraces(dir: string): void {
-  if (!existsSync(dir)) refuse('conformance', `--traces: there is no folder ${dir}`)
-  const files = traceFiles(dir).filter((file) => file.includes(values.only))
-  if (files.length === 0) refuse('conformance', `--traces: no .json file in ${dir}`)
-  report(runTraces({ dir, files }, tell))
+function chosen(flag: string, folder: string, list: (dir: string) => readonly string[], kind: string) {
+  const dir = resolve(folder)
+  if (!existsSync(dir)) refuse('conformance', `--${flag}: there is no folder ${dir}`)
+  const files = list(dir).filter((file) => file.includes(values.only))
+  if (files.length === 0) refuse('conformance', `--${flag}: no ${kind} file in ${dir}`)
+  return { dir, files }
 }
 
 function tell(file: string, verdict: Verdict): void {

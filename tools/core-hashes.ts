@@ -1,18 +1,59 @@
 /**
- * Checks that the committed WebAssembly module matches its sources. `evm-core/manifest.json` records the
- * compiler, the hash of the sources and the sha256 of the module. `npm run check` recomputes both hashes;
- * `npm run build:core` rebuilds the module and writes the manifest.
+ * Checks that the committed binaries match their sources. The `manifest.json` of a crate records the compiler,
+ * the hash of the sources and the sha256 of the binary. `npm run check` recomputes both hashes;
+ * `npm run build:core` and `npm run build:native` rebuild a binary and write its manifest.
  */
 import { createHash } from 'node:crypto'
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
-const CRATE = join(import.meta.dirname, '..', 'evm-core')
+const ROOT = join(import.meta.dirname, '..')
+const CRATES = [
+  { name: 'core', folder: 'evm-core', binary: 'drover_evm.wasm', isBuiltHere: true },
+  {
+    name: 'native',
+    folder: 'evm-core/native',
+    binary: 'linux-x64.node',
+    isBuiltHere: process.arch === 'x64',
+  },
+] as const
+const BUILDERS_PATH = /\/(home|root|Users|tmp)\/|\/registry\/src\//
 
-interface Manifest {
-  readonly compiler: string
+type Crate = (typeof CRATES)[number]
+
+interface Hashes {
   readonly sourcesSha256: string
   readonly moduleSha256: string
+}
+
+/** Describes each mismatch. Empty if the binaries were built from these sources. */
+export function checkCoreHashes(): readonly string[] {
+  return CRATES.flatMap((crate) => {
+    const { name, folder, binary } = crate
+    const recorded = JSON.parse(read(folder, 'manifest.json').toString()) as Hashes
+    const found = hashesOf(crate)
+    const problems: string[] = []
+    if (recorded.sourcesSha256 !== found.sourcesSha256)
+      problems.push(`${folder}/ has changed since ${binary} was built: run npm run build:${name}`)
+    if (recorded.moduleSha256 !== found.moduleSha256)
+      problems.push(`${folder}/${binary} does not match its manifest`)
+    if (BUILDERS_PATH.test(read(folder, binary).toString('latin1')))
+      problems.push(`${folder}/${binary} holds a path of the machine that built it: map it in build.sh`)
+    return problems
+  })
+}
+
+function hashesOf({ folder, binary }: Crate): Hashes {
+  const files = globSync(['Cargo.*', 'src/**/*.rs'], { cwd: join(ROOT, folder) }).sort()
+  const sources = files.flatMap((file) => [`${file}\n`, read(folder, file)])
+  return {
+    sourcesSha256: sha256(read('evm-core', 'build.sh'), ...sources),
+    moduleSha256: sha256(read(folder, binary)),
+  }
+}
+
+function read(folder: string, file: string): Buffer {
+  return readFileSync(join(ROOT, folder, file))
 }
 
 function sha256(...parts: readonly (string | Uint8Array)[]): string {
@@ -21,33 +62,10 @@ function sha256(...parts: readonly (string | Uint8Array)[]): string {
   return hash.digest('hex')
 }
 
-function sourcesSha256(): string {
-  const files = ['Cargo.lock', 'Cargo.toml', 'build.sh', ...globSync('src/*.rs', { cwd: CRATE })].sort()
-  return sha256(...files.flatMap((file) => [`${file}\n`, readFileSync(join(CRATE, file))]))
-}
-
-function moduleSha256(): string {
-  return sha256(readFileSync(join(CRATE, 'drover_evm.wasm')))
-}
-
-/** Describes each mismatch. Empty if the module was built from these sources. */
-export function checkCoreHashes(): readonly string[] {
-  const manifest = JSON.parse(readFileSync(join(CRATE, 'manifest.json'), 'utf8')) as Manifest
-  return [
-    ...(manifest.sourcesSha256 === sourcesSha256()
-      ? []
-      : ['evm-core/ has changed since its module was built: run npm run build:core']),
-    ...(manifest.moduleSha256 === moduleSha256()
-      ? []
-      : ['evm-core/drover_evm.wasm does not match its manifest']),
-  ]
-}
-
 if (import.meta.main && process.argv[2] === '--write') {
-  const manifest: Manifest = {
-    compiler: process.argv[3] ?? 'unknown',
-    sourcesSha256: sourcesSha256(),
-    moduleSha256: moduleSha256(),
+  const [name, compiler] = process.argv.slice(3)
+  for (const crate of CRATES.filter((one) => one.name === name && one.isBuiltHere)) {
+    const manifest = JSON.stringify({ compiler, ...hashesOf(crate) }, null, 2)
+    writeFileSync(join(ROOT, crate.folder, 'manifest.json'), `${manifest}\n`)
   }
-  writeFileSync(join(CRATE, 'manifest.json'), `${JSON.stringify(manifest, null, 2)}\n`)
 }

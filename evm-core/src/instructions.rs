@@ -3,13 +3,13 @@
 //!
 //! And stacks: revm takes the operands of some instructions in two steps; the count that geth's `stack underflow (3 <=> 7)` tells is
 //! that before the first, so those are checked as a whole.
-use crate::{global::Global, host};
+use crate::{global::Global, host, sprint::sprint};
 use revm::{
     context::{BlockEnv, CfgEnv, Context, Journal, TxEnv},
     context_interface::context::ContextError,
     handler::instructions::EthInstructions,
     interpreter::{
-        instructions::{contract, host as host_instructions},
+        instructions::{contract, host as host_instructions, stack},
         interpreter::EthInterpreter,
         Instruction, InstructionContext, InstructionResult,
     },
@@ -29,9 +29,16 @@ const CREATE2: u8 = 0xf5;
 
 static FUEL: Global<u32> = Global::new(TANK);
 static ABORTED: Global<bool> = Global::new(false);
+static SPRINTS: Global<bool> = Global::new(true);
+
+/// Until the next `refill`, revm runs each instruction by itself, so that a watcher sees all.
+pub fn single_steps() {
+    *SPRINTS.get() = false;
+}
 
 /// Before each run.
 pub fn refill() {
+    *SPRINTS.get() = true;
     *FUEL.get() = TANK;
     *ABORTED.get() = false;
 }
@@ -70,7 +77,22 @@ pub fn abort<DB: Database>(context: &mut Ctx<DB>) -> InstructionResult {
 }
 
 fn jumpdest<DB: Database>(at: At<'_, DB>) -> Result<(), InstructionResult> {
-    burn(1, at.host)
+    burn(1, at.host)?;
+    go_on(at)
+}
+
+/// The most frequent instructions, so a sprint that has stopped soon begins again.
+fn push<const BYTES: usize, DB: Database>(at: At<'_, DB>) -> Result<(), InstructionResult> {
+    stack::push::<BYTES, _, _>(InstructionContext { interpreter: &mut *at.interpreter, host: &mut *at.host })?;
+    go_on(at)
+}
+
+#[inline(always)]
+fn go_on<DB: Database>(at: At<'_, DB>) -> Result<(), InstructionResult> {
+    if *SPRINTS.get() {
+        sprint(at.interpreter, FUEL.get());
+    }
+    Ok(())
 }
 
 type At<'a, DB> = InstructionContext<'a, Ctx<DB>, EthInterpreter>;
@@ -100,12 +122,14 @@ fn log<const TOPICS: usize, DB: Database>(at: At<'_, DB>) -> Result<(), Instruct
     host_instructions::log::<TOPICS, _>(at)
 }
 
-/// The instructions of a fork, with those that burn fuel.
+/// The instructions of a fork, with those that burn fuel or begin a sprint.
 pub fn instructions<DB: Database>(spec: SpecId) -> EthInstructions<EthInterpreter, Ctx<DB>> {
     let mut table = EthInstructions::new_mainnet_with_spec(spec);
     table.insert_instruction(JUMPDEST, Instruction::new(jumpdest::<DB>), JUMPDEST_GAS);
     let gas = *table.gas_table();
     let ours = [
+        (0x60, Instruction::new(push::<1, DB>)),
+        (0x61, Instruction::new(push::<2, DB>)),
         (0xa1, Instruction::new(log::<1, DB>)),
         (0xa2, Instruction::new(log::<2, DB>)),
         (0xa3, Instruction::new(log::<3, DB>)),

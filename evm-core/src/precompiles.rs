@@ -1,14 +1,23 @@
 //! The fork's precompiles, and what an embedder puts in their place: one that answers at another address, or ordinary code.
-use crate::{codec::PrecompileChange, global::Global};
+use crate::{codec::PrecompileChange, global::Global, host};
 use revm::{
-    context_interface::{Cfg, ContextTr, JournalTr, LocalContextTr},
+    context_interface::{
+        either::Either,
+        transaction::{RecoveredAuthority, RecoveredAuthorization, SignedAuthorization},
+        Cfg, ContextTr, JournalTr, LocalContextTr,
+    },
     handler::{precompile_output_to_interpreter_result, EthPrecompiles, PrecompileProvider},
     interpreter::{CallInputs, InterpreterResult},
-    primitives::{hardfork::SpecId, Address, AddressSet},
+    precompile::PrecompileOutput,
+    primitives::{hardfork::SpecId, Address, AddressSet, U256},
 };
 
 /// Why the last precompile that failed did so. revm keeps that of the outermost call alone; traces tell it of each.
 pub static REFUSAL: Global<String> = Global::new(String::new());
+
+const ECRECOVER: u16 = 1;
+/// A copy: not worth a call of the embedder.
+const IDENTITY: u16 = 4;
 
 pub struct Precompiles {
     fork: EthPrecompiles,
@@ -41,9 +50,15 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
     fn run(&mut self, context: &mut CTX, inputs: &CallInputs) -> Result<Option<InterpreterResult>, String> {
         let known = self.known_as(inputs.bytecode_address);
         let Some(precompile) = known.and_then(|address| self.fork.precompiles.get(&address)) else { return Ok(None) };
-        let output = precompile
-            .execute(&inputs.input.as_bytes(context), inputs.gas_limit, inputs.reservoir)
-            .map_err(|error| error.to_string())?;
+        let output = {
+            let input = inputs.input.as_bytes(context);
+            let [.., high, low] = precompile.address().into_array();
+            let number = Some(u16::from_be_bytes([high, low])).filter(|number| *number != IDENTITY);
+            match number.and_then(|number| host::precompile(self.fork.spec, number, inputs.gas_limit, &input)) {
+                Some((gas_used, bytes)) => PrecompileOutput::new(gas_used, bytes, inputs.reservoir),
+                None => precompile.execute(&input, inputs.gas_limit, inputs.reservoir).map_err(|error| error.to_string())?,
+            }
+        };
         if let Some(reason) = output.halt_reason().filter(|reason| !reason.is_oog()) {
             let text = reason.to_string();
             if context.journal().depth() == 1 {
@@ -58,4 +73,30 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
     fn warm_addresses(&self) -> &AddressSet {
         self.fork.warm_addresses()
     }
+}
+
+/// Signers that the embedder recovers for one transaction. This happens before the transaction's gas is checked.
+const AUTHORITIES_MAX: usize = 64;
+
+type Authorization = Either<SignedAuthorization, RecoveredAuthorization>;
+
+/// Authorizations (EIP-7702) with the signers that the embedder finds. revm recovers or rejects the others.
+pub fn with_authorities(list: Vec<SignedAuthorization>) -> Vec<Authorization> {
+    list.into_iter()
+        .enumerate()
+        .map(|(i, one)| if i < AUTHORITIES_MAX { with_authority(one) } else { Either::Left(one) })
+        .collect()
+}
+
+fn with_authority(signed: SignedAuthorization) -> Authorization {
+    if !signed.signature().is_ok_and(|signature| signature.normalize_s().is_none()) {
+        return Either::Left(signed);
+    }
+    let words = [signed.signature_hash().into(), U256::from(27 + signed.y_parity()), signed.r(), signed.s()];
+    let input = words.map(|word| word.to_be_bytes::<32>());
+    let ran = host::precompile(SpecId::PRAGUE, ECRECOVER, u64::MAX, input.as_flattened());
+    let Some(authority) = ran.and_then(|(_, word)| word.last_chunk::<20>().map(Address::from)) else {
+        return Either::Left(signed);
+    };
+    Either::Right(RecoveredAuthorization::new_unchecked(signed.strip_signature(), RecoveredAuthority::Valid(authority)))
 }

@@ -1,12 +1,14 @@
 //! Calls and block sessions. An environment is set first; a call drops what it changed, a session keeps it until it is finished,
 //! abandoned, or another is begun.
 use crate::{
-    codec::{put_bytes, read_environment, read_transaction, write_failure, write_outcome, Environment, Ran, Reader, Status, Stopped},
+    codec::{
+        put_bytes, read_environment, read_transaction, write_failure, write_outcome, Environment, Ran, Reader, Status, Stopped,
+    },
     global::{input, output, Global},
     host::{report_panics, HostDb},
-    instructions::{aborted, instructions, refill, Ctx},
+    instructions::{aborted, instructions, refill, single_steps, Ctx},
     precompiles::Precompiles,
-    watch::{Wanted, Watch},
+    watch::{Wanted, Watch, OPERATIONS, STEPS},
 };
 use alloy_rlp::encode_list;
 use revm::{
@@ -142,6 +144,9 @@ fn run<DB: Database>(evm: &mut Option<Evm<DB>>, length: usize, wanted: Wanted, s
 }
 
 fn watched<DB: Database>(evm: &mut Evm<DB>, transaction: TxEnv, wanted: Wanted) -> Ran<DB::Error> {
+    if wanted.kinds & (STEPS | OPERATIONS) != 0 {
+        single_steps();
+    }
     let watch = Watch::new(wanted, evm.instruction.gas_table());
     let ran = evm.inspect_one(transaction, watch)?;
     evm.inspector.finish(&mut evm.ctx)?;

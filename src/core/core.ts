@@ -41,6 +41,15 @@ export interface CoreImports {
   storage(address: number, slot: number, out: number): number
   code(hash: number, outPointer: number): number
   block_hash(low: number, high: number, out: number): number
+  precompile(
+    spec: number,
+    address: number,
+    gas: number,
+    input: number,
+    length: number,
+    out: number,
+    room: number,
+  ): number
   tick(): number
   record(events: number, length: number): number
 }
@@ -110,6 +119,7 @@ const unreachableImports: CoreImports = {
   storage: () => -1,
   code: () => -1,
   block_hash: () => -1,
+  precompile: () => 0,
   tick: () => 1,
   record: () => 1,
 }
@@ -123,6 +133,28 @@ let installed:
 /** Gives this thread its core. Called once by the composition root of each thread, and by tests. */
 export function installCore(module: WebAssembly.Module): void {
   installed ??= { module, hash: new CoreInstance(module, unreachableImports), keccak: new KeccakInstance() }
+}
+
+/** Faster code for some of the core's work (`evm-core/native/src/lib.rs`). It changes no result. */
+export interface NativeCode {
+  /**
+   * Runs the precompile at `address` under the fork `spec`, and writes gas used (4, little-endian) ‖ output.
+   * Returns the bytes written, or 0 for any failure and for work that it leaves to the core. Never throws.
+   */
+  precompile(spec: number, address: number, gas: number, input: Uint8Array, out: Uint8Array): number
+  /** Writes 32 bytes. */
+  keccak?(data: Uint8Array, out: Uint8Array): void
+}
+
+let native: NativeCode | undefined
+
+/** Gives this thread native code, or takes it away. */
+export function installNativeCode(code: NativeCode | undefined): void {
+  native = code
+}
+
+export function nativeCode(): NativeCode | undefined {
+  return native
 }
 
 /** The instance for hashing and recovery. Host imports never run inside it, so they may use it. */

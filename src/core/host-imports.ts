@@ -6,7 +6,7 @@
 import { assert } from '#kernel/assert.ts'
 import { toHex } from '#kernel/bytes.ts'
 import { type Pace, unpaced } from '#kernel/pace.ts'
-import type { CoreImports, CoreInstance } from './core.ts'
+import { type CoreImports, type CoreInstance, nativeCode } from './core.ts'
 import type { HostState, MissingKey } from './evm-values.ts'
 import { type RunWatcher, tell } from './run-watcher.ts'
 
@@ -85,6 +85,8 @@ export function createHost(core: () => CoreInstance): Host {
           return failed(by)
         }
       },
+      precompile: (spec, address, gas, input, length, out, room) =>
+        nativeCode()?.precompile(spec, address, gas, bytes(input >>> 0, length), bytes(out, room)) ?? 0,
       tick() {
         try {
           host.pace()

@@ -1,9 +1,16 @@
 /** Hash functions. */
-import { hashInstance, keccakInstance } from './core.ts'
+import { hashInstance, keccakInstance, nativeCode } from './core.ts'
+
+/** For less, the call of native code costs more than it saves. */
+const NATIVE_BYTES_MIN = 136
+const nativeHash = new Uint8Array(32)
 
 /** keccak-256 (Yellow Paper's KEC), 32 bytes. */
 export function keccak256(data: Uint8Array): Uint8Array {
-  return keccakInstance().hash(data)
+  const keccak = data.length < NATIVE_BYTES_MIN ? undefined : nativeCode()?.keccak
+  if (keccak === undefined) return keccakInstance().hash(data)
+  keccak(data, nativeHash)
+  return nativeHash.slice()
 }
 
 /** SHA-256, 32 bytes (EIP-7685's requests hash). */

@@ -98,25 +98,35 @@ export function concatBytes(...parts: readonly Uint8Array[]): Uint8Array {
 export function bigintFrom(bytes: Uint8Array): bigint {
   let from = 0
   while (from < bytes.length && bytes[from] === 0) from++
-  return BigInt(bytes.length - from > SAFE_BYTES ? toHex(bytes, from) : numberFrom(bytes, from))
+  if (bytes.length - from > 2 * SAFE_BYTES) return BigInt(toHex(bytes, from))
+  const middle = Math.max(from, bytes.length - SAFE_BYTES)
+  const low = BigInt(numberFrom(bytes, middle, bytes.length))
+  return middle === from ? low : (BigInt(numberFrom(bytes, from, middle)) << 48n) | low
 }
 
 /** Any integer of this many bytes is exact as a number. */
 const SAFE_BYTES = 6
 
-function numberFrom(bytes: Uint8Array, from: number): number {
+function numberFrom(bytes: Uint8Array, from: number, to: number): number {
   let value = 0
-  for (let i = from; i < bytes.length; i++) value = 256 * value + (bytes[i] as number)
+  for (let i = from; i < to; i++) value = 256 * value + (bytes[i] as number)
   return value
 }
 
 /** `length` bytes, big-endian. */
 export function bigintTo(value: bigint, length: number): Uint8Array {
   assert(value >= 0n, 'only unsigned integers are encoded')
-  const digits = value.toString(16)
-  assert(digits.length <= 2 * length, `${value} fits in ${length} bytes`)
-  return fromHex(`0x${digits.padStart(2 * length, '0')}`)
+  const out = new Uint8Array(length)
+  for (let left = value, at = length - 1; left !== 0n; left >>= 64n) {
+    limb.setBigUint64(0, left, true)
+    for (let i = 0; i < 8; i++, at--)
+      if (at >= 0) out[at] = limb.getUint8(i)
+      else if (limb.getUint8(i) !== 0) assert(false, `${value} fits in ${length} bytes`)
+  }
+  return out
 }
+
+const limb = new DataView(new ArrayBuffer(8))
 
 /** The bytes without leading zeros (a view). */
 export function trimZeros(bytes: Uint8Array): Uint8Array {

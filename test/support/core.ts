@@ -1,7 +1,4 @@
-/** Installs the committed WebAssembly core in this test process. Import it once, for its effect. */
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { installCore } from '#core/core.ts'
+/** Installs the committed core in this test process. Import it once, for its effect. */
+import { installCommittedCore } from '#cli/process/core.ts'
 
-const file = join(import.meta.dirname, '..', '..', 'evm-core', 'drover_evm.wasm')
-installCore(new WebAssembly.Module(readFileSync(file)))
+installCommittedCore()

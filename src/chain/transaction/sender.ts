@@ -14,7 +14,7 @@ import { signingHash, yParityOf } from './transaction-rlp.ts'
  */
 const S_MAX = 0x7fffffffffffffffffffffffffffffff5d576e7357a4501ddfe92f46681b20a0n
 
-/** Undefined where the signature is invalid under the rules of `fork`. About 0.3 ms. */
+/** Undefined where the signature is invalid under the rules of `fork`. */
 export function recoverSender(transaction: Transaction, fork: Fork = 'homestead'): Address | undefined {
   if (transaction.s > S_MAX && fork !== 'frontier') return undefined
   return recoverAddress(signingHash(transaction), yParityOf(transaction), transaction.r, transaction.s)

@@ -61,17 +61,17 @@ export function transactionFor(t: Transaction, from: Address): EvmTransaction {
   return {
     type,
     from,
-    ...(to && { to }),
+    to,
     gas,
-    ...('gasPrice' in t
-      ? { gasPrice: t.gasPrice }
-      : { gasPrice: t.maxFeePerGas, priorityFee: t.maxPriorityFeePerGas }),
+    gasPrice: 'gasPrice' in t ? t.gasPrice : t.maxFeePerGas,
+    priorityFee: 'gasPrice' in t ? undefined : t.maxPriorityFeePerGas,
     value,
     nonce,
-    ...(chainId !== undefined && { chainId }),
+    chainId,
     data,
-    ...('accessList' in t && { accessList: t.accessList }),
-    ...(t.type === 3 && { blobHashes: t.blobVersionedHashes, maxFeePerBlobGas: t.maxFeePerBlobGas }),
-    ...(t.type === 4 && { authorizationList: t.authorizationList }),
+    accessList: 'accessList' in t ? t.accessList : undefined,
+    blobHashes: t.type === 3 ? t.blobVersionedHashes : undefined,
+    maxFeePerBlobGas: t.type === 3 ? t.maxFeePerBlobGas : undefined,
+    authorizationList: t.type === 4 ? t.authorizationList : undefined,
   }
 }

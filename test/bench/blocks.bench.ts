@@ -1,0 +1,180 @@
+/**
+ * Real blocks, executed by Drover and by geth's state processor in turns. Both have the state in maps in memory,
+ * know the senders, and have run the block before. Drover also makes the delta and its hash; geth the blooms.
+ * Before Byzantium both compute a root after each transaction, over the changed keys alone.
+ */
+import assert from 'node:assert/strict'
+import { execFileSync, spawn } from 'node:child_process'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import '#test/support/core.ts'
+import { Lookup, type StateView } from '#chain/state-view.ts'
+import { recoverSender } from '#chain/transaction/sender.ts'
+import { NO_ROWS } from '#chain/trie/state-trie.ts'
+import { executeBlock } from '#evm/block/execute-block.ts'
+import { bigintTo, toHex } from '#kernel/bytes.ts'
+import { SHARED } from '#test/support/needs.ts'
+import { callPrecompile, readCases } from '#tools/conformance/precompiles.ts'
+import {
+  blockFiles,
+  type Codes,
+  readBlock,
+  readCodes,
+  type RecordedBlock,
+} from '#tools/conformance/recorded-block.ts'
+import type { Bench, BenchRow } from './bench.ts'
+
+/** The file of public vectors, and the vector. */
+const PRECOMPILES = [
+  ['ecRecover', 'ValidKey'],
+  ['modexp', 'eip_example1'],
+  ['bn256ScalarMul', 'cdetrio1'],
+  ['bn256Pairing', 'jeff1'],
+  ['pointEvaluation', 'pointEvaluation1'],
+] as const
+const CALLS = 50
+
+/** Sends an order to geth-blocks/main.go. Gives the microseconds of CPU that it took. */
+type Geth = (order: object) => Promise<number>
+
+interface Row extends BenchRow {
+  readonly us: number
+  readonly geth_us: number
+  readonly ratio: number
+}
+
+export const bench: Bench = {
+  name: 'blocks',
+  summary: 'CPU of real mainnet blocks and of dear precompiles, beside geth’s state processor (needs Go)',
+  flags: ['dir', 'only'],
+  async run({ quick, flags, say }) {
+    const { dir = join(SHARED, 'conformance', 'mainnet-blocks'), only = '' } = flags
+    const rounds = quick ? 3 : 7
+    say('building geth’s state processor; the first time takes two minutes')
+    using peer = startGeth()
+    const codes = readCodes(dir)
+    const blocks = blockFiles(dir)
+      .filter((file) => file.includes(only))
+      .map((file) => readBlock(join(dir, file), codes))
+      .filter(({ file }) => file.chain === undefined)
+    // These first runs also let V8 optimise the core.
+    const loads = blocks.map((recorded) => forGeth(recorded, codes))
+    const rows: Row[] = []
+    for (const [i, recorded] of blocks.entries()) {
+      await peer.ask({ load: loads[i] })
+      const sides = { ours: () => execute(recorded, recorded.state), geth: () => peer.ask({}) }
+      rows.push(await inTurns(`block ${recorded.block.header.number}`, rounds, sides))
+    }
+    const sum = (figure: 'us' | 'geth_us'): number => rows.reduce((all, row) => all + row[figure], 0)
+    const all = rowOf(`${rows.length} blocks`, sum('us'), sum('geth_us'))
+    return {
+      rows: [...rows, all, ...(await precompiles(peer.ask, rounds)), senders(blocks)],
+      more: { ratio: all.ratio, worst: Math.max(...rows.map(({ ratio }) => ratio)) },
+    }
+  },
+}
+
+function startGeth(): { ask: Geth } & Disposable {
+  const program = join(import.meta.dirname, '..', '..', '.peers', 'bin', 'geth-blocks')
+  const cwd = join(import.meta.dirname, 'geth-blocks')
+  execFileSync('go', ['build', '-buildvcs=false', '-o', program, '.'], { cwd, stdio: 'inherit' })
+  const child = spawn(program, { stdio: ['pipe', 'pipe', 'inherit'] })
+  const lines = createInterface(child.stdout)[Symbol.asyncIterator]()
+  return {
+    async ask(order) {
+      child.stdin.write(`${JSON.stringify(order)}\n`)
+      return Number((await lines.next()).value ?? assert.fail('geth-blocks has ended'))
+    },
+    [Symbol.dispose]: () => void child.stdin.end(),
+  }
+}
+
+function execute({ block, rules }: RecordedBlock, state: StateView): void {
+  const executed = executeBlock(block, rules, state, { trie: NO_ROWS })
+  assert.equal(executed.kind === 'executed' ? executed.gasUsed : executed.reason, block.header.gasUsed)
+}
+
+/** The block with all state that Drover reads for it. */
+function forGeth(recorded: RecordedBlock, all: Codes): object {
+  const state: StateView = recorded.state
+  const [accounts, slots, codes, hashes] = [{}, {}, {}, {}] as [Texts, Texts, Texts, Texts]
+  execute(recorded, {
+    account(address, out) {
+      const found = state.account(address, out)
+      if (found !== Lookup.found) return found
+      accounts[toHex(address)] = toHex(out)
+      codes[toHex(out, 40)] ??= toHex(all.get(toHex(out, 40)) ?? new Uint8Array())
+      return found
+    },
+    slot(address, slot, out) {
+      const found = state.slot(address, slot, out)
+      slots[toHex(address) + toHex(slot).slice(2)] = toHex(out)
+      return found
+    },
+    blockHash(number, out) {
+      const found = state.blockHash(number, out)
+      hashes[number] = toHex(out)
+      return found
+    },
+    code: (hash) => state.code(hash),
+    hasStorage: (address) => state.hasStorage?.(address) ?? false,
+  })
+  return { block: recorded.file.block, accounts, slots, codes, hashes }
+}
+
+type Texts = Record<string, string>
+
+/** Drover's side is a whole `eth_call` without JSON. geth's is the precompile alone. */
+async function precompiles(geth: Geth, rounds: number): Promise<Row[]> {
+  const rows: Row[] = []
+  for (const [file, name] of PRECOMPILES) {
+    const cases = readCases(join(SHARED, 'conformance', 'precompiles'), `${file}.json`)
+    const call = cases.find(({ vector }) => vector?.Name === name) ?? assert.fail(`no vector ${name}`)
+    const { us, geth_us } = await inTurns(file, rounds, {
+      ours() {
+        for (let i = 0; i < CALLS; i++) assert.equal(callPrecompile(call).kind, 'returned')
+      },
+      geth: () =>
+        geth({
+          precompile: toHex(bigintTo(BigInt(call.address), 20)),
+          input: toHex(call.input),
+          calls: CALLS,
+        }),
+    })
+    rows.push(rowOf(file, us / CALLS, geth_us / CALLS))
+  }
+  return rows
+}
+
+function senders(blocks: readonly RecordedBlock[]): BenchRow {
+  const all = blocks.flatMap(({ block }) => block.transactions)
+  const us = cpuOf(() => all.forEach((one) => recoverSender(one, 'frontier'))) / all.length
+  return { what: 'the sender of a transaction', server: 'drover', us }
+}
+
+/** Medians, after one round that is not counted. */
+async function inTurns(
+  what: string,
+  rounds: number,
+  sides: { ours(): void; geth(): Promise<number> },
+): Promise<Row> {
+  const [ours, geths] = [[], []] as [number[], number[]]
+  for (let round = 0; round <= rounds; round++) {
+    ours.push(cpuOf(sides.ours))
+    geths.push(await sides.geth())
+  }
+  const median = (all: number[]): number => all.slice(1).sort((a, b) => a - b)[rounds >> 1] as number
+  return rowOf(what, median(ours), median(geths))
+}
+
+function rowOf(what: string, us: number, gethUs: number): Row {
+  return { what, server: 'drover', us, geth_us: gethUs, ratio: us / gethUs }
+}
+
+/** Of the whole process, with the threads of the garbage collector. */
+function cpuOf(work: () => void): number {
+  const before = process.cpuUsage()
+  work()
+  const { user, system } = process.cpuUsage(before)
+  return user + system
+}
