@@ -25,6 +25,8 @@ export type LimitUnit =
   | 'blocks'
   | 'logs'
   | 'rows'
+  | 'entries'
+  | 'changes'
   | 'records'
   | 'spans'
   | 'values'

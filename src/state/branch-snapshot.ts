@@ -16,6 +16,7 @@ import { compareBytes, concatBytes, equalBytes, fromHex } from '#kernel/bytes.ts
 import { type Pace, unpaced } from '#kernel/pace.ts'
 import { leastKey } from './history/next-slot.ts'
 import { blockSize } from './rows/block-size.ts'
+import { groupOf } from './rows/body-rows.ts'
 import { encodeLog, LOG_ADDRESS_AT, LOG_FIXED_BYTES } from './codec/receipt.ts'
 import type { ChangedKeys, RawBlock, Snapshot, StoredLog, StoredReceipt } from './snapshot.ts'
 import { proofsOf } from './trie/proofs.ts'
@@ -121,6 +122,12 @@ export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pac
             visit(concatBytes(senders[i] as Address, raw), ADDRESS_BYTES, 0),
           ),
         (n) => snapshot.visitTransactions(n, visit),
+      ),
+    transactionGroup: (number, group) =>
+      at(
+        number,
+        ({ block }) => groupOf(rawOf(block), group),
+        (n) => snapshot.transactionGroup(n, group),
       ),
     transactionHashes: (number) =>
       at(

@@ -1,59 +1,77 @@
 /**
- * State at one block. The tables hold the latest value of each key; history has the previous value for each
- * key that a block changed. So the value at block B is in the first history entry above B, or, if there is
- * none, it is the latest value.
+ * State at one block B. A waiting block up to B has the value, the newest one first. Else the tables have the latest
+ * merged value of each key, and history has the previous value for each change. So the value is in the first history
+ * entry above B, or, if there is none, in the tables.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
-import { assert } from '#kernel/assert.ts'
-import { concatBytes, equalBytes } from '#kernel/bytes.ts'
+import { bigintFrom, bigintTo } from '#kernel/bytes.ts'
 import type { ReadTx } from '#ports/storage/key-value.ts'
 import { readBlockHash } from './rows/chain-rows.ts'
 import type { BaseReader } from './base/base.ts'
 import { getParts } from './parts.ts'
 import { ACCOUNT_KEY_BYTES, decodeAccount, decodeSlot, SLOT_KEY_BYTES, Tag } from './rows/rows.ts'
 import { NOT_WIDENED, valueBefore, type Widening } from './bulk/stretches.ts'
+import { nextSlot } from './history/next-slot.ts'
+import { mergedTo, type Status } from './meta.ts'
+import { waitingAfter, waitingBefore, type WaitingBlocks } from './waiting/waiting.ts'
 
-/** The state after block `number`. `head` is the block of the latest values. */
 export function flatState(
   tx: Pick<ReadTx, 'get' | 'seek'>,
-  number: number,
-  place: Omit<Place, 'number'>,
+  place: Place,
+  holes: Holes = NO_HOLES,
 ): StateView {
-  return new FlatState(tx, { ...place, number })
+  return new FlatState(tx, place, holes)
 }
 
-/** The latest state, after block `head`. */
+/** The state of the tables, in a store where no block waits. */
 export function latestState(tx: Pick<ReadTx, 'get' | 'seek'>, head: number): StateView {
-  return flatState(tx, head, { head, widening: NOT_WIDENED, hasHoles: false })
+  return flatState(tx, { number: head, head, widening: NOT_WIDENED, waiting: [] })
 }
+
+/** Where the state after block `number` is found. */
+export function placeOf(number: number, status: Readonly<Status>, waiting: WaitingBlocks): Place {
+  return { number, head: status.waiting.merge?.to ?? mergedTo(status), widening: status.widening, waiting }
+}
+
+const NO_HOLES: Holes = { hasHoles: false }
+const SLOTS = 1n << 256n
 
 interface Place {
   readonly number: number
+  /** The newest block of which the tables have any change. */
   readonly head: number
   readonly widening: Widening
+  readonly waiting: WaitingBlocks
+}
+
+interface Holes {
   /** A key without a row is missing, unless the base has it. */
   readonly hasHoles: boolean
   /** What the store stands on; read only where it has no row. */
   readonly below?: (() => BaseReader) | undefined
 }
 
+// Shared by all views, because each read fills and uses a probe at once.
+const accountProbe = makeProbe(ACCOUNT_KEY_BYTES, Tag.account)
+const slotProbe = makeProbe(SLOT_KEY_BYTES, Tag.slot)
+
 class FlatState implements StateView {
   readonly #tx: Pick<ReadTx, 'get' | 'seek'>
   readonly #place: Place
-  readonly #account = makeProbe(ACCOUNT_KEY_BYTES, Tag.account)
-  readonly #slot = makeProbe(SLOT_KEY_BYTES, Tag.slot)
+  readonly #holes: Holes
 
-  constructor(tx: Pick<ReadTx, 'get' | 'seek'>, place: Place) {
+  constructor(tx: Pick<ReadTx, 'get' | 'seek'>, place: Place, holes: Holes) {
     this.#tx = tx
     this.#place = place
+    this.#holes = holes
   }
 
   account(address: Address, out: Uint8Array): Lookup {
-    this.#account.key.set(address)
-    const row = this.#read('accounts', this.#account)
+    accountProbe.key.set(address)
+    const row = this.#read('accounts', accountProbe)
     if (row === undefined) {
-      const { hasHoles, below } = this.#place
+      const { hasHoles, below } = this.#holes
       return hasHoles ? (below?.().account(address, out) ?? Lookup.missing) : Lookup.absent
     }
     if (row.length === 0) return Lookup.absent
@@ -62,29 +80,32 @@ class FlatState implements StateView {
   }
 
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
-    this.#slot.key.set(address)
-    this.#slot.key.set(slot, 20)
-    const row = this.#read('storage', this.#slot)
-    if (row === undefined && this.#place.hasHoles && this.#place.below !== undefined)
-      return this.#place.below().slot(address, slot, out)
+    slotProbe.key.set(address)
+    slotProbe.key.set(slot, 20)
+    const row = this.#read('storage', slotProbe)
+    if (row === undefined && this.#holes.hasHoles && this.#holes.below !== undefined)
+      return this.#holes.below().slot(address, slot, out)
     if (row === undefined || row.length === 0) {
       out.fill(0, 0, 32)
-      return row === undefined && this.#place.hasHoles ? Lookup.missing : Lookup.absent
+      return row === undefined && this.#holes.hasHoles ? Lookup.missing : Lookup.absent
     }
     decodeSlot(row, out)
     return Lookup.found
   }
 
-  /** Available only at the head, because blocks are executed only there. */
   hasStorage(address: Address): boolean {
-    assert(this.#place.number === this.#place.head, 'whether an account has storage is known at the head')
-    const first = concatBytes(address, new Uint8Array(32))
-    const row = this.#tx.seek('storage', first)
-    return row !== undefined && equalBytes(row.key.subarray(0, address.length), address)
+    const value = new Uint8Array(32)
+    for (let from = 0n; from < SLOTS; ) {
+      const slot = nextSlot(this.#tx, { address, from: bigintTo(from, 32) }, this.#place)
+      if (slot === undefined) break
+      if (this.slot(address, slot, value) === Lookup.found) return true
+      from = bigintFrom(slot) + 1n
+    }
+    return false
   }
 
   code(codeHash: Hash32): Uint8Array | undefined {
-    return getParts(this.#tx, 'code', codeHash) ?? this.#place.below?.().code(codeHash)
+    return getParts(this.#tx, 'code', codeHash) ?? this.#holes.below?.().code(codeHash)
   }
 
   blockHash(number: number, out: Uint8Array): Lookup {
@@ -95,22 +116,25 @@ class FlatState implements StateView {
   }
 
   #read(table: 'accounts' | 'storage', probe: Probe): Uint8Array | undefined {
-    if (this.#place.number < this.#place.head) {
-      const before = valueBefore(this.#tx, 'history', probe.history, this.#place)
-      if (before !== undefined) return before
-    }
-    return this.#tx.get(table, probe.key)
+    const { number, head, waiting } = this.#place
+    return (
+      waitingAfter(waiting, probe.tagged, number) ??
+      (number < head ? valueBefore(this.#tx, 'history', probe.history, this.#place) : undefined) ??
+      this.#tx.get(table, probe.key) ??
+      (this.#holes.hasHoles ? waitingBefore(waiting, probe.tagged) : undefined)
+    )
   }
 }
 
 /** A reusable history key. `key` is the part of it that is also the key of the latest value. */
 interface Probe {
   readonly history: Uint8Array
+  readonly tagged: Uint8Array
   readonly key: Uint8Array
 }
 
 function makeProbe(taggedBytes: number, tag: number): Probe {
   const history = new Uint8Array(8 + taggedBytes)
   history[4] = tag
-  return { history, key: history.subarray(5, 4 + taggedBytes) }
+  return { history, tagged: history.subarray(4, 4 + taggedBytes), key: history.subarray(5, 4 + taggedBytes) }
 }

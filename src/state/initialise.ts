@@ -27,7 +27,11 @@ import {
   readStatus,
   removeRestart,
   type Status,
+  mergedTo,
+  NONE_WAITING,
+  SCHEMA,
 } from './meta.ts'
+import { removeValues } from './waiting/waiting-block.ts'
 import { putParts } from './parts.ts'
 import { encodeAccount, encodeSlot } from './rows/rows.ts'
 import { buildTrie } from './trie/build.ts'
@@ -88,9 +92,18 @@ function statusInTheMiddle({ header }: LivingStart): Status {
  * `finishRestart` does the rest.
  */
 export function restartAt(tx: WriteTx, status: Status, start: LivingStart): void {
-  const { sequence, position } = status
+  const { sequence, position, schema } = status
+  for (let block = status.heads.head.number; block > mergedTo(status); block--) removeValues(tx, block)
+  const waiting = { ...NONE_WAITING, undone: (status.waiting.undone + 1) >>> 0 }
   const number = start.header.number
-  Object.assign(status, { ...statusInTheMiddle(start), sequence, position, catchingUpTo: number })
+  Object.assign(status, {
+    ...statusInTheMiddle(start),
+    sequence,
+    position,
+    schema,
+    waiting,
+    catchingUpTo: number,
+  })
   putRestart(tx, start)
 }
 
@@ -138,6 +151,8 @@ function firstStatus(head: BlockRef): Status {
     indexed: head.number,
     catchingUpTo: undefined,
     widening: NOT_WIDENED,
+    waiting: NONE_WAITING,
+    schema: SCHEMA,
     heads: { head, safe: head, finalized: head, verified: head },
   }
 }

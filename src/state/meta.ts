@@ -14,10 +14,10 @@ import type { Heads, LivingStart, StoreIdentity } from './identity.ts'
 import { getParts, removeParts, replaceParts } from './parts.ts'
 import { NOT_WIDENED, type Widening } from './bulk/stretches.ts'
 
-/**
- * Version of the byte layouts in this folder. A store with another schema must be removed and filled again.
- */
-export const SCHEMA = 6
+/** Version of the byte layouts in this folder. */
+export const SCHEMA = 7
+/** Its rows are still read. The first commit gives such a store the new schema. */
+export const OLDEST_SCHEMA = 6
 
 export const IDENTITY_KEY = utf8('identity')
 export const INITIALISING_KEY = utf8('initialising')
@@ -45,6 +45,26 @@ export interface Status {
   /** The progress of moving history into wider stretches. */
   widening: Widening
   heads: Heads
+  waiting: Waiting
+  /** Of the release that wrote this status. */
+  readonly schema: number
+}
+
+/** The newest blocks, which the tables of the state do not have whole (waiting/README.md). */
+export interface Waiting {
+  readonly blocks: number
+  readonly changes: number
+  /** The tables have the blocks up to `to` for all tagged keys below `next`. */
+  readonly merge: { readonly to: number; readonly next: Uint8Array } | undefined
+  /** Counts undone blocks. While it stays the same, a block's number names its changes. */
+  readonly undone: number
+}
+
+export const NONE_WAITING: Waiting = { blocks: 0, changes: 0, merge: undefined, undone: 0 }
+
+/** The last block that the tables of the state have whole. */
+export function mergedTo({ heads, waiting }: Readonly<Status>): number {
+  return heads.head.number - waiting.blocks
 }
 
 /** @throws Fault store/schema */
@@ -56,10 +76,10 @@ export function readIdentity(tx: Pick<ReadTx, 'get'>): StoreIdentity | undefined
 /** @throws Fault store/schema */
 export function decodeIdentity(row: Uint8Array): StoreIdentity {
   const stored = JSON.parse(fromUtf8(row)) as Record<string, unknown>
-  if (stored['schema'] !== SCHEMA) {
+  if (stored['schema'] !== SCHEMA && stored['schema'] !== OLDEST_SCHEMA) {
     throw new Fault(
       'store/schema',
-      `the store has schema ${String(stored['schema'])}, but this version reads ${SCHEMA}: remove its directory and start again; it is filled from the feed`,
+      `the store has schema ${String(stored['schema'])}, but this version reads ${OLDEST_SCHEMA} and ${SCHEMA}: remove its directory and start again; it is filled from the feed`,
       { stored: stored['schema'], read: SCHEMA },
     )
   }
@@ -78,8 +98,8 @@ export function putIdentity(tx: WriteTx, identity: StoreIdentity): void {
   replaceParts(tx, 'meta', IDENTITY_KEY, encodeIdentity(identity))
 }
 
-export function encodeIdentity(identity: StoreIdentity): Uint8Array {
-  return utf8(JSON.stringify({ schema: SCHEMA, ...identity, chainId: identity.chainId.toString() }))
+export function encodeIdentity(identity: StoreIdentity, schema = SCHEMA): Uint8Array {
+  return utf8(JSON.stringify({ schema, ...identity, chainId: identity.chainId.toString() }))
 }
 
 export function readStatus(tx: Pick<ReadTx, 'get'>): Status {
@@ -122,6 +142,8 @@ function decodeStatus(row: Uint8Array): Status {
     historyFrom,
     chainFrom,
     olderBlocks: from.ended ? 0 : from.u32(),
+    schema: from.ended ? OLDEST_SCHEMA : from.u8(),
+    waiting: from.ended ? NONE_WAITING : readWaiting(from),
     indexed,
     catchingUpTo,
     widening,
@@ -146,8 +168,17 @@ export function putStatus(tx: WriteTx, status: Status): void {
     out.u32(ref.number)
     out.raw(fromHex(ref.hash))
   }
-  // Last and optional, so the release before reads this row too. It drops the field, and the blocks are copied again.
-  if (status.olderBlocks > 0) out.u32(status.olderBlocks)
+  out.u32(status.olderBlocks)
+  out.u8(SCHEMA)
+  const { blocks, changes, undone, merge } = status.waiting
+  for (const count of [blocks, changes, undone]) out.u32(count)
+  out.u8(merge === undefined ? 0 : 1)
+  if (merge !== undefined) {
+    out.u32(merge.to)
+    out.sized(merge.next)
+  }
+  // From now on the older release must refuse the store.
+  if (status.schema < SCHEMA) putIdentity(tx, readIdentity(tx) as StoreIdentity)
   tx.put('meta', STATUS_KEY, out.done())
 }
 
@@ -195,6 +226,11 @@ export function putRestart(tx: WriteTx, { header, hashesBelow }: LivingStart): v
 
 export function removeRestart(tx: WriteTx): void {
   removeParts(tx, 'meta', RESTART_KEY)
+}
+
+function readWaiting(from: ByteReader): Waiting {
+  const counts = { blocks: from.u32(), changes: from.u32(), undone: from.u32() }
+  return { ...counts, merge: from.u8() === 0 ? undefined : { to: from.u32(), next: from.sized().slice() } }
 }
 
 function readRef(from: ByteReader): BlockRef {

@@ -7,13 +7,19 @@ import '#test/support/core.ts'
 import assert from 'node:assert/strict'
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'
+import { refOf } from '#chain/block/frame.ts'
+import type { Header } from '#chain/header/header.ts'
 import { EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
-import { bigintFrom, bigintTo, fromHex, type Hex, toHex, utf8 } from '#kernel/bytes.ts'
+import { bigintFrom, bigintTo, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#kernel/bytes.ts'
 import { keccak256 } from '#core/keccak.ts'
-import { type KeyValue, TABLES, type Table } from '#ports/storage/key-value.ts'
-import { SCHEMA } from './meta.ts'
+import { type KeyValue, reading, TABLES, type Table } from '#ports/storage/key-value.ts'
+import { epochsOf, LogSearch } from './logs/log-search.ts'
+import { IDENTITY_KEY, SCHEMA } from './meta.ts'
+import { getParts } from './parts.ts'
+import type { Snapshot } from './snapshot.ts'
+import { inSnapshot, type Store } from './store.ts'
 import { openStore } from './open-store.ts'
-import { dumpTables } from './testing/dump.ts'
+import { dumpRows } from './testing/dump.ts'
 import { createChainBuilder, makeAddress } from './testing/frame-builder.ts'
 import { memoryKeyValue } from './testing/memory-key-value.ts'
 import { stored } from './testing/stored.ts'
@@ -25,11 +31,14 @@ const KEY = bigintTo(3n, 32)
 const CODE = utf8('contract')
 const account = (balance: bigint, codeHash = fromHex(EMPTY_CODE_HASH)) => ({ nonce: 1n, balance, codeHash })
 
-/** Three blocks, so that there is history; a log; a side frame; the machine of a feed. */
+/** Three blocks, so that there is history and a waiting block; a log; a side frame; the machine of a feed. */
 function writeStore(): KeyValue {
   const chain = createChainBuilder({ accounts: [{ address: ALICE, after: account(5n) }] })
   const kv = memoryKeyValue()
-  const store = openStore(kv, { compress: stored })
+  const store = openStore(kv, {
+    compress: stored,
+    policy: { runBlocks: 1, blocksMax: 2, changesMax: 9, stepChanges: 1 },
+  })
   store.initialise(chain.identity, chain.genesis)
   const log = { address: CONTRACT, topics: [KEY], data: utf8('data') }
   const frames = [
@@ -63,7 +72,7 @@ function load(text: string): KeyValue {
 }
 
 if (process.env['UPDATE'] === '1') {
-  const dump = dumpTables(writeStore())
+  const dump = dumpRows(writeStore())
   const lines = TABLES.flatMap((table) => dump[table].map((row) => `${table} ${row}`))
   writeFileSync(new URL(NEWEST, FOLDER), `${lines.join('\n')}\n`)
 }
@@ -74,16 +83,15 @@ test('the newest schema has its rows in testdata, so that later releases can be 
 
 for (const name of readdirSync(FOLDER)) {
   test(`${name} opens, answers and goes on`, () => {
-    const store = openStore(load(readFileSync(new URL(name, FOLDER), 'utf8')), { compress: stored })
+    const kv = load(readFileSync(new URL(name, FOLDER), 'utf8'))
+    const store = openStore(kv, { compress: stored })
     const snapshot = store.snapshot()
     assert.equal(snapshot.heads.head.number, 3)
     assert.equal(snapshot.position, 9)
-    const balance = (number: number): bigint => {
-      const out = new Uint8Array(72)
-      assert.equal(snapshot.stateAt(number).account(ALICE, out), Lookup.found)
-      return bigintFrom(out.subarray(8, 40))
-    }
-    assert.deepEqual([0, 1, 2, 3].map(balance), [5n, 5n, 6n, 6n])
+    assert.deepEqual(
+      [0, 1, 2, 3].map((number) => balanceAt(snapshot, number)),
+      [5n, 5n, 6n, 6n],
+    )
     const word = new Uint8Array(32)
     assert.equal(snapshot.stateAt(2).slot(CONTRACT, KEY, word), Lookup.found)
     assert.equal(bigintFrom(word), 7n)
@@ -97,6 +105,53 @@ for (const name of readdirSync(FOLDER)) {
     assert.ok(parent)
     const next = createChainBuilder().next({ parent: { header: parent } })
     store.commit((writer) => writer.apply(next))
-    store.commit((writer) => void writer.undo())
+    assert.equal(logsOfContract(store), 1)
+    const identity = reading(kv, (tx) => getParts(tx, 'meta', IDENTITY_KEY))
+    assert.ok(fromUtf8(identity as Uint8Array).includes(`"schema":${SCHEMA}`))
+    for (let i = 0; i < 4; i++) store.commit((writer) => void writer.undo())
+    const { history, changes, postings, storage } = dumpRows(kv)
+    assert.deepEqual([history, changes, postings, storage], [[], [], [], []])
+  })
+
+  test(`${name} keeps its history and its index while newer rows are added and widened`, () => {
+    const store = openStore(load(readFileSync(new URL(name, FOLDER), 'utf8')), { compress: stored })
+    const chain = createChainBuilder()
+    let header = inSnapshot(store, (snapshot) => snapshot.header(3)) as Header
+    const balances = [5n, 5n, 6n, 6n]
+    for (let number = 4; number <= 300; number++) {
+      const logs = [[{ address: CONTRACT, topics: [], data: KEY }]]
+      const accounts = [{ address: ALICE, after: account((balances[number] = BigInt(number))) }]
+      const frame = chain.next({ parent: { header }, accounts, logs })
+      const ref = refOf((header = frame.block.header))
+      store.commit((writer) => {
+        writer.apply(frame)
+        writer.setMarks({ safe: ref, finalized: ref, verified: ref })
+        writer.index(9)
+        writer.joinPostings(9)
+        writer.widenHistory(9)
+      })
+      if (number % 20 !== 0) continue
+      assert.equal(logsOfContract(store), number - 2)
+      assert.deepEqual(
+        inSnapshot(store, (snapshot) => balances.map((_, at) => balanceAt(snapshot, at))),
+        balances,
+      )
+    }
+  })
+}
+
+function balanceAt(snapshot: Snapshot, number: number): bigint {
+  const out = new Uint8Array(72)
+  assert.equal(snapshot.stateAt(number).account(ALICE, out), Lookup.found)
+  return bigintFrom(out.subarray(8, 40))
+}
+
+function logsOfContract(store: Store): number {
+  return inSnapshot(store, (snapshot) => {
+    let count = 0
+    const search = new LogSearch({ addresses: [CONTRACT], topics: [] })
+    for (const [from, to] of epochsOf(0, snapshot.indexed))
+      snapshot.indexedLogs(search, { from, to }, () => ++count > 0)
+    return count
   })
 }

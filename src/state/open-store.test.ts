@@ -8,12 +8,13 @@ import { utf8 } from '#kernel/bytes.ts'
 import { openStore } from './open-store.ts'
 import type { Store } from './store.ts'
 import { comparable, dumpTables } from './testing/dump.ts'
+import { EAGER_MERGES } from './testing/eager-merges.ts'
 import { createChainBuilder, makeAddress } from './testing/frame-builder.ts'
 import { memoryKeyValue } from './testing/memory-key-value.ts'
 import { command, type Outcome, runAgainstModel } from './testing/state-model.ts'
 import { stored } from './testing/stored.ts'
 
-const open = (kv: KeyValue): Store => openStore(kv, { compress: stored })
+const open = (kv: KeyValue): Store => openStore(kv, { compress: stored, policy: EAGER_MERGES })
 
 test('after any sequence of commands, every block within the horizon has its right state', async () => {
   await fc.assert(

@@ -13,21 +13,22 @@ import {
   findTransaction,
   hashText,
   readBlockHash,
-  readBodyBytes,
   readHeader,
   readNumber,
   readReceiptList,
   readTimestamp,
   readTransactionHashes,
 } from './rows/chain-rows.ts'
+import { readGroup, readGroups } from './rows/body-rows.ts'
 import { Below, type Layers } from './base/below.ts'
 import { readJoinPoint } from './base/join-point.ts'
 import { readTopRows } from './base/overlay.ts'
 import { bulkApply } from './bulk/bulk-apply.ts'
 import { visitTransactions } from './codec/body.ts'
 import { decodeGasUsed } from './codec/receipt.ts'
-import { flatState } from './flat-state.ts'
-
+import { flatState, placeOf } from './flat-state.ts'
+import { isToPrune } from './history/pruning.ts'
+import { runsToJoin } from './logs/log-postings.ts'
 import { changedKeys } from './history/history.ts'
 import { nextSlot } from './history/next-slot.ts'
 import type { LivingStart, StoreIdentity } from './identity.ts'
@@ -44,27 +45,36 @@ import {
   type Status,
 } from './meta.ts'
 import { getParts } from './parts.ts'
-import type { LogPlace, Snapshot } from './snapshot.ts'
+import type { Chore, LogPlace, Snapshot } from './snapshot.ts'
 import type { Store } from './store.ts'
 import { readRawBlock, readStoredBlock, readStoredReceipt, readStoredReceipts } from './stored-block.ts'
 import { proofsOf, trieAt } from './trie/proofs.ts'
-import { sidePrefix, storeWriter, wideningOf } from './writer.ts'
+import { sidePrefix, storeWriter, wideningOf, type Writing } from './writer.ts'
+import { MERGE_POLICY, type MergePolicy } from './waiting/limits.ts'
+import { isToMerge, settle } from './waiting/merge.ts'
+import { type WaitingBlocks, WaitingCache } from './waiting/waiting.ts'
 
 export interface StoreOptions extends Layers {
   readonly compress: Compress
   /** Keep a state trie. Only used when the store is created; an existing store keeps its setting. */
   readonly trie?: boolean
+  readonly policy?: MergePolicy
 }
 
 const HISTORY_TABLES = ['history', 'changes', 'trieHistory', 'trieChanges'] as const
 
 /** @throws Fault store/schema where `kv` contains a store with the layout of another version */
-export function openStore(kv: KeyValue, { compress, trie = false, ...layers }: StoreOptions): Store {
+export function openStore(
+  kv: KeyValue,
+  { compress, trie = false, policy = MERGE_POLICY, ...layers }: StoreOptions,
+): Store {
   const identity = (): StoreIdentity | undefined => reading(kv, readIdentity)
   const statusOf = createStatusReader()
   /** Decided when the store is created, and asked only of one that is. */
   let holes: boolean | undefined
   const hasHoles = (tx: Pick<ReadTx, 'get'>): boolean => (holes ??= readHasHoles(tx))
+  const cache = new WaitingCache()
+  const how = (tx: Pick<ReadTx, 'get'>): Writing => ({ compress, policy, cache, hasHoles: hasHoles(tx) })
   identity()
   return {
     identity,
@@ -80,24 +90,27 @@ export function openStore(kv: KeyValue, { compress, trie = false, ...layers }: S
     finishRestart: () => finishRestart(kv),
     snapshot() {
       const tx = kv.read()
-      return bindSnapshot(tx, { status: statusOf(tx), hasHoles: hasHoles(tx), compress, layers })
+      return bindSnapshot(tx, statusOf(tx), how(tx), layers)
     },
-    commit: (change) =>
-      kv.write((tx) => {
-        const status = readStatus(tx)
-        status.sequence += 1
-        change(storeWriter(tx, status, { compress, hasHoles: hasHoles(tx) }))
-        putStatus(tx, status)
-        return status.sequence
-      }),
+    commit(change) {
+      try {
+        return kv.write((tx) => {
+          const status = readStatus(tx)
+          status.sequence += 1
+          change(storeWriter(tx, status, how(tx)))
+          putStatus(tx, status)
+          return status.sequence
+        })
+      } catch (thrown) {
+        cache.forget()
+        throw thrown
+      }
+    },
+    settle: () => settle(kv, reading(kv, how)),
     historyBytes: () => HISTORY_TABLES.reduce((sum, table) => sum + kv.bytes(table), 0),
     bulk(bytesMax = Number.POSITIVE_INFINITY) {
       const { heads, catchingUpTo } = reading(kv, readStatus)
-      const parts = {
-        kv,
-        compress,
-        ...reading(kv, (tx) => ({ keepsTrie: readKeepsTrie(tx), hasHoles: hasHoles(tx) })),
-      }
+      const parts = reading(kv, (tx) => ({ kv, keepsTrie: readKeepsTrie(tx), ...how(tx) }))
       return bulkApply(parts, { head: heads.head, isHalfWay: catchingUpTo !== undefined, bytesMax })
     },
   }
@@ -138,16 +151,9 @@ function noTrie(): Fault {
 
 function bindSnapshot(
   tx: ReadTx,
-  {
-    status,
-    hasHoles,
-    compress,
-    layers,
-  }: Pick<StoreOptions, 'compress'> & {
-    readonly layers: Layers
-    readonly status: Readonly<Status>
-    readonly hasHoles: boolean
-  },
+  status: Readonly<Status>,
+  { hasHoles, compress, cache, policy }: Writing,
+  layers: Layers,
 ): Snapshot {
   const { head } = status.heads
   const chainFrom = status.chainFrom - status.olderBlocks
@@ -162,6 +168,8 @@ function bindSnapshot(
     const hash = isNamed(number) ? readBlockHash(tx, number) : undefined
     return hash && hashText(hash)
   }
+  let blocks: WaitingBlocks | undefined
+  const waiting = (): WaitingBlocks => (blocks ??= cache.at(tx, status))
   let below: Below | undefined
   const readBelow = (): Below => (below ??= new Below(layers, { first, hashAt }))
   return {
@@ -169,16 +177,14 @@ function bindSnapshot(
     heads: status.heads,
     position: status.position,
     historyFrom: status.historyFrom,
-    isToWiden: () => wideningOf(status).moving > 0,
+    chore: () => choreOf(tx, status, policy),
     chainFrom,
     headersFrom,
     hasHoles,
     machine: () => readMachine(tx),
     stateAt(number) {
       assert(number >= status.historyFrom && number <= head.number, 'state is read within the horizon')
-      return flatState(tx, number, {
-        head: head.number,
-        widening: status.widening,
+      return flatState(tx, placeOf(number, status, waiting()), {
         hasHoles,
         below: hasHoles ? readBelow : undefined,
       })
@@ -187,8 +193,7 @@ function bindSnapshot(
       assert(number > status.historyFrom && number <= head.number, 'changes are read within the history')
       return changedKeys(tx, number)
     },
-    nextSlot: (address, from, number) =>
-      nextSlot(tx, { address, from }, { number, head: head.number, widening: status.widening }),
+    nextSlot: (address, from, number) => nextSlot(tx, { address, from }, placeOf(number, status, waiting())),
     proofsAt(number, pace) {
       const rows = this.trieRows(number, pace)
       return rows && proofsOf(rows, this.stateAt(number))
@@ -200,7 +205,7 @@ function bindSnapshot(
     first,
     copied: () => (hasHoles && status.catchingUpTo === undefined ? readBelow().copied : undefined),
     topRows(number, wanted) {
-      return readTopRows(tx, this.stateAt(number), wanted)
+      return readTopRows(tx, { state: this.stateAt(number), waiting: waiting() }, wanted)
     },
     joinPoint: () => readJoinPoint(tx),
     hashAt,
@@ -212,9 +217,11 @@ function bindSnapshot(
     block: (number) => (isHere(number) ? readStoredBlock(tx, number, compress) : undefined),
     rawBlock: (number, header) => (isHere(number) ? readRawBlock(tx, number, compress, header) : undefined),
     visitTransactions(number, visit) {
-      const body = isHere(number) ? readBodyBytes(tx, number, compress) : undefined
-      if (body !== undefined) visitTransactions(body, visit)
+      for (const group of isHere(number) ? readGroups(tx, number, compress) : [])
+        visitTransactions(group, visit)
     },
+    transactionGroup: (number, group) =>
+      isHere(number) ? readGroup(tx, { number, group }, compress) : undefined,
     transactionHashes: (number) => (isHere(number) ? readTransactionHashes(tx, number) : undefined),
     logPlace: (number) => (isHere(number) ? readLogPlace(tx, number) : undefined),
     receipts: (number, pace) =>
@@ -252,6 +259,14 @@ function bindSnapshot(
       tx.release()
     },
   }
+}
+
+function choreOf(tx: ReadTx, status: Readonly<Status>, policy: MergePolicy): Chore | undefined {
+  if (isToPrune(tx, status)) return 'prune'
+  if (runsToJoin(tx, status) !== undefined) return 'joinPostings'
+  if (wideningOf(status).moving > 0) return 'widen'
+  // Last, because new blocks merge by themselves where the writer has little idle time.
+  return isToMerge(status, policy) ? 'merge' : undefined
 }
 
 /** Of the block that the store began at. */

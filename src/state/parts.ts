@@ -74,6 +74,26 @@ export function getParts(tx: Reads, table: Table, prefix: Uint8Array): Uint8Arra
   return rows.length === 1 ? rows[0] : concatBytes(...rows)
 }
 
+/** A copy of some bytes of a value, which must have them. */
+export function getRange(
+  tx: Reads,
+  table: Table,
+  prefix: Uint8Array,
+  { from, to }: { readonly from: number; readonly to: number },
+): Uint8Array {
+  const out = new Uint8Array(to - from)
+  for (let at = from; at < to; ) {
+    const offset = at % PART_BYTES
+    const piece = tx
+      .get(table, partKey(prefix, (at - offset) / PART_BYTES))
+      ?.subarray(offset, offset + to - at)
+    assert(piece !== undefined && piece.length > 0, 'a range lies within its value')
+    out.set(piece, at - from)
+    at += piece.length
+  }
+  return out
+}
+
 export function removeParts(tx: WriteTx, table: Table, prefix: Uint8Array): void {
   removePartsFrom(tx, table, prefix, 0)
 }

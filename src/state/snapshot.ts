@@ -16,6 +16,8 @@ import type { Heads, StoreIdentity } from './identity.ts'
 import type { LogSearch } from './logs/log-search.ts'
 import type { StateProofs } from './trie/proofs.ts'
 
+export type Chore = 'prune' | 'merge' | 'joinPostings' | 'widen'
+
 export interface Snapshot {
   identity(): StoreIdentity
   /**
@@ -29,8 +31,8 @@ export interface Snapshot {
   machine(): Uint8Array | undefined
   /** The oldest block whose state can be read. */
   readonly historyFrom: number
-  /** True while rows of old history can be moved to wider stretches. */
-  isToWiden(): boolean
+  /** The most urgent work that an idle writer has left, besides new blocks for the index. */
+  chore(): Chore | undefined
   /** The oldest block with header, body and receipts in the store (the base). */
   readonly chainFrom: number
   /** The store began without a state, so keys may be missing. */
@@ -76,6 +78,8 @@ export interface Snapshot {
   rawBlock(number: number, header?: Header): RawBlock | undefined
   /** The transactions of a block in place, in order: the least work where a few of their fields are wanted. */
   visitTransactions(number: number, visit: TransactionVisit): void
+  /** The nth GROUP_TRANSACTIONS transactions of a block, without reading the others. Empty behind the last ones. */
+  transactionGroup(number: number, group: number): Pick<RawBlock, 'senders' | 'transactions'> | undefined
   /** What all logs of a block have in common. */
   logPlace(number: number): LogPlace | undefined
   /** The transaction hashes in order. Cheaper than reading the block. */

@@ -35,6 +35,8 @@ export interface Store {
   snapshot(): Snapshot
   /** Runs `change` in one transaction, which an exception rolls back. Returns the new commit sequence. */
   commit(change: (writer: StoreWriter) => void): number
+  /** Merges all waiting blocks, in several transactions. Call it before reading the tables of the state directly. */
+  settle(): void
   /** The approximate disk space of history. */
   historyBytes(): number
   /**
@@ -106,13 +108,17 @@ export interface StoreWriter {
   /** The last block whose logs are in the index. */
   indexed(): number
   /**
-   * Adds the logs of further blocks to the index, oldest first, until about `rowsMax` rows are written.
+   * Adds the logs of further blocks to the index, oldest first, until about `rowsMax` postings are written.
    * Returns true when the head is indexed.
    */
   index(rowsMax: number): boolean
+  /** Moves about `postingsMax` postings into a wider run of the index, if one is due. */
+  joinPostings(postingsMax: number): void
+  /** Merges a few changes of waiting blocks into the tables of the state, if that is due. */
+  merge(): void
   /**
    * Drops only the history of blocks up to `number`; `historyFrom` := number. Each call deletes about
-   * `rowsMax` rows. Returns true when done.
+   * `rowsMax` rows. Returns true when done. Rows of waiting blocks stay for a later call.
    */
   pruneHistory(number: number, rowsMax: number): boolean
   /** True while history can be widened further. */

@@ -12,13 +12,8 @@ import { type Pace, unpaced } from '#kernel/pace.ts'
 import type { Compress } from '#ports/compress.ts'
 import type { ReadTx } from '#ports/storage/key-value.ts'
 import { blockSize } from './rows/block-size.ts'
-import {
-  type Provenance,
-  readBody,
-  readHeader,
-  readReceiptRows,
-  readTransactionHashes,
-} from './rows/chain-rows.ts'
+import { type Provenance, readBody } from './rows/body-rows.ts'
+import { readHeader, readReceiptRows, readTransactionHashes } from './rows/chain-rows.ts'
 import { decodeReceipt } from './codec/receipt.ts'
 import { copyLog, visitLogs, visitSomeLogs } from './logs/log-rows.ts'
 import type { RawBlock, StoredBlock, StoredReceipt } from './snapshot.ts'

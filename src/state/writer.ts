@@ -1,30 +1,33 @@
 /**
- * Changes the store within one transaction. Applying a block writes each previous value to history, then the
- * new value. Undoing restores the values from history. It also rebuilds the block's frame: the keys from
- * `changes`, the new values from the tables, the rest from the chain's rows. After undo, every row is the
- * same as before apply, except that code is never removed.
+ * Changes the store within one transaction. Applying a block writes its changes as they are, and the tables of the
+ * state get them later (waiting/README.md). Undoing also rebuilds the block's frame from its rows. After undo the
+ * store answers as before apply, except that code is never removed.
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
+import type { StateView } from '#chain/state-view.ts'
 import { assert } from '#kernel/assert.ts'
 import { concatBytes, equalBytes, toHex } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Compress } from '#ports/compress.ts'
 import type { WriteTx } from '#ports/storage/key-value.ts'
 import { putBlock, readHeader, removeBlock, sinkInto } from './rows/chain-rows.ts'
-import { applyDelta, undoDelta } from './rows/delta-rows.ts'
-import { removeChanges, STATE_ANNALS } from './history/history.ts'
+import { applyDelta } from './waiting/apply-delta.ts'
+import { isToMerge, mergeStep, type Merging } from './waiting/merge.ts'
+import { undoDelta } from './waiting/undo-delta.ts'
+import { moveToRun } from './runs/runs.ts'
+import { POSTINGS } from './logs/posting-runs.ts'
 import type { Heads } from './identity.ts'
-import { latestState } from './flat-state.ts'
+import { flatState, placeOf } from './flat-state.ts'
 import { restartAt } from './initialise.ts'
-import { indexBlock, unindexBlock } from './logs/log-postings.ts'
-import { putMachine, readKeepsTrie, type Status } from './meta.ts'
+import { indexBlock, runsToJoin, unindexBlock } from './logs/log-postings.ts'
+import { mergedTo, putMachine, readKeepsTrie, type Status } from './meta.ts'
 import { getParts, removeParts, replaceParts } from './parts.ts'
-import { pruneUpTo } from './history/pruning.ts'
+import { prune } from './history/pruning.ts'
 import type { StoreWriter } from './store.ts'
 import { readFrame } from './stored-block.ts'
 import { keyedTo, nextWidening, widen, type Widening } from './bulk/stretches.ts'
-import { applyToTrie, keyLayers, TRIE_ANNALS, undoInTrie } from './trie/block-trie.ts'
+import { applyToTrie, keyLayers, undoInTrie } from './trie/block-trie.ts'
 
 export const SIDE_KEY_BYTES_MAX = 64
 /** Only undo reads these, and it never reaches a block from before the feed. */
@@ -35,14 +38,12 @@ const WITHOUT_DELTA = {
   deltaHash: new Uint8Array(32),
 } as const
 
-export function storeWriter(
-  tx: WriteTx,
-  status: Status,
-  { compress, hasHoles }: { readonly compress: Compress; readonly hasHoles: boolean },
-): StoreWriter {
-  const moveHead = (head: BlockRef): void => {
-    status.heads = { ...status.heads, head }
-  }
+export interface Writing extends Merging {
+  readonly compress: Compress
+}
+
+export function storeWriter(tx: WriteTx, status: Status, how: Writing): StoreWriter {
+  const { compress, hasHoles, cache, policy } = how
   return {
     head: () => status.heads.head,
     apply(frame) {
@@ -50,10 +51,10 @@ export function storeWriter(
       const { head } = status.heads
       assert(header.parentHash === head.hash, 'a block extends the head it is applied to')
       assert(header.number === head.number + 1, 'a block has the number after its parent')
-      applyDelta(tx, frame, hasHoles)
-      if (readKeepsTrie(tx)) proveRoot(tx, frame)
+      applyDelta(tx, status, { ...frame, head: refOf(header) }, how)
+      if (readKeepsTrie(tx))
+        proveRoot(tx, frame, flatState(tx, placeOf(header.number, status, cache.at(tx, status))))
       putBlock(sinkInto(tx), frame, compress)
-      moveHead(refOf(header))
     },
     undo() {
       const { head } = status.heads
@@ -62,13 +63,12 @@ export function storeWriter(
         unindexBlock(tx, head.number)
         status.indexed -= 1
       }
-      const frame = readFrame(tx, head.number, compress, () => undoDelta(tx, head.number, hasHoles))
-      removeChanges(tx, head.number)
+      const frame = readFrame(tx, head.number, compress, () => undoDelta(tx, status, how))
       undoInTrie(tx, head.number)
       removeBlock(tx, frame.block.header, frame.receipts)
       const parent = readHeader(tx, head.number - 1)
       assert(parent?.hash === frame.block.header.parentHash, 'the parent of the head is stored')
-      moveHead(refOf(parent))
+      status.heads = { ...status.heads, head: refOf(parent) }
       return frame
     },
     prepend(older) {
@@ -104,14 +104,15 @@ export function storeWriter(
     },
     pruneHistory(number, rowsMax) {
       assert(number <= status.heads.head.number, 'the state at the head is always kept')
-      if (number < status.historyFrom) return true
-      const how = { rowsMax, widening: status.widening }
-      const state = pruneUpTo(tx, STATE_ANNALS, number, how)
-      const trie = pruneUpTo(tx, TRIE_ANNALS, number, how)
-      const done = state.done && trie.done
-      const prunedTo = Math.max(state.prunedTo ?? 0, trie.prunedTo ?? 0)
-      status.historyFrom = done ? number : Math.max(status.historyFrom, prunedTo)
-      return done
+      status.historyFrom = Math.max(status.historyFrom, number)
+      return prune(tx, status, rowsMax)
+    },
+    joinPostings(postingsMax) {
+      const runs = runsToJoin(tx, status)
+      if (runs !== undefined) moveToRun(tx, POSTINGS, runs, postingsMax)
+    },
+    merge() {
+      if (isToMerge(status, policy)) mergeStep(tx, status, how, policy.stepChanges)
     },
     isToWiden: () => wideningOf(status).moving > 0,
     widenHistory(rowsMax) {
@@ -131,8 +132,8 @@ export function sidePrefix(key: Uint8Array): Uint8Array {
 }
 
 /** @throws Fault store/state-root */
-function proveRoot(tx: WriteTx, { block: { header }, delta }: Frame): void {
-  const root = applyToTrie(tx, header.number, delta, latestState(tx, header.number))
+function proveRoot(tx: WriteTx, { block: { header }, delta }: Frame, after: StateView): void {
+  const root = applyToTrie(tx, header.number, delta, after)
   if (equalBytes(root, header.stateRoot)) return
   const [expected, computed] = [toHex(header.stateRoot), toHex(root)]
   throw new Fault(
@@ -143,8 +144,9 @@ function proveRoot(tx: WriteTx, { block: { header }, delta }: Frame): void {
 }
 
 /** The current or next move of history rows. */
-export function wideningOf({ widening, heads, historyFrom }: Status): Widening {
-  return nextWidening(widening, { finalized: heads.finalized.number, historyFrom })
+export function wideningOf(status: Status): Widening {
+  const { widening, heads, historyFrom } = status
+  return nextWidening(widening, { finalized: heads.finalized.number, historyFrom, merged: mergedTo(status) })
 }
 
 function tooDeep(head: BlockRef, historyFrom: number): Fault {

@@ -1,100 +1,118 @@
 /**
- * Measures the production applier on blocks of profile M1: decode the frame, check it, commit it. The
- * transactions that serve and that index are measured separately. The baseline writes the same rows with bare
- * puts into a store of the same size; the two alternate block by block. --trie 1 adds a store with a state
- * trie. Flags: --slots, --blocks, --trie. To see where the time goes: `npx node --cpu-prof
- * --cpu-prof-dir=/tmp/prof tools/bench.ts apply --slots 1000000`, then load the file in a browser's profiler.
+ * Measures the production applier on blocks of profile M1: decode the frame, check it, commit it, and then all idle
+ * work. Stores of the same size take turns block by block. The baseline writes the same rows with bare puts; with
+ * --beside DIR it is the applier of another checkout. --trie 1 adds a store with a state trie. --horizon N keeps N blocks.
  */
+import { join, resolve } from 'node:path'
 import '#test/support/core.ts'
 import { createZstd } from '#platform/compress/zstd.ts'
 import { openLmdb } from '#platform/lmdb/key-value.ts'
-import type { StoreWriter } from '#state/store.ts'
+import { openScope, type Scope } from '#ports/scope.ts'
+import { type KeyValue, TABLES } from '#ports/storage/key-value.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import { type Bench, type BenchOptions, type BenchRow } from './bench.ts'
-import { rowsOf, writeRows } from './m1/bare.ts'
+import type { Bench, BenchOptions } from './bench.ts'
+import { recording, writeRows } from './m1/bare.ts'
 import { createBlocks } from './m1/blocks.ts'
-import { createMeters } from './m1/cpu.ts'
+import { createMeters, type Meters } from './m1/cpu.ts'
 import { genesis, preloadedStores, removeStores } from './m1/preload.ts'
 import { recordsOf, startReplica } from './m1/replica.ts'
 import { rootAfter } from './m1/root-after.ts'
 import { createWorld } from './m1/world.ts'
 
-/** More rows than any block has. */
-const ROWS_MAX = 100_000
+const SERVE = 'until served'
+const IDLE = 'merge, index and pruning'
+const OWN = { preloadedStores, startReplica }
+const compress = createZstd()
+
+interface Subject {
+  readonly server: string
+  readonly kv: KeyValue
+  take(records: readonly Uint8Array[], meters: Meters): void
+}
 
 export const bench: Bench = {
   name: 'apply',
-  summary: 'CPU of applying a block of M1, against bare puts of the same rows',
-  flags: ['slots', 'blocks', 'trie'],
+  summary: 'CPU of applying a block of M1, against bare puts of the same rows or another checkout',
+  flags: ['slots', 'blocks', 'horizon', 'trie', 'beside'],
   async run(options) {
-    const slots = wholeFlag(options.flags, 'slots', options.quick ? 500_000 : 10_000_000)
-    const blocks = wholeFlag(options.flags, 'blocks', options.quick ? 60 : 200)
-    const { folder, paths } = await preloadedStores(slots, ['drover', 'bare', 'rows'], options.say)
-    const proven =
-      options.flags['trie'] === undefined
-        ? undefined
-        : await preloadedStores(slots, ['trie'], options.say, 'trie')
-    try {
-      return { rows: await measure({ slots, blocks }, [...paths, ...(proven?.paths ?? [])], options) }
-    } finally {
-      removeStores(folder)
-      if (proven !== undefined) removeStores(proven.folder)
+    const { flags, quick, say } = options
+    const slots = wholeFlag(flags, 'slots', quick ? 500_000 : 10_000_000)
+    // A multiple of the blocks that idle work takes at once.
+    const blocks = wholeFlag(flags, 'blocks', quick ? 64 : 256)
+    const horizon = wholeFlag(flags, 'horizon', quick ? 32 : 128)
+    // Until history has its full length and the code is compiled.
+    const warming = Math.min(horizon, 128) + 32
+    await using scope = openScope('apply')
+    const subjects = await startSubjects({ ...options, slots, horizon }, scope)
+    const proven = subjects.find(({ server }) => server.endsWith('--trie'))
+    const next = createBlocks(createWorld(slots), genesis.header, {
+      rootOf: proven && rootAfter(proven.kv, compress),
+    })
+    const before = subjects.map(bytesOf)
+    const meters = createMeters()
+    for (let i = 0; i < warming + blocks; i++) {
+      const frame = next()
+      const records = recordsOf(frame, frame, compress)
+      for (const { take } of i % 2 === 0 ? subjects : subjects.toReversed())
+        take(records, i >= warming ? meters : createMeters())
+      if ((i + 1) % 100 === 0) say(`${i + 1} of ${warming + blocks} blocks`)
     }
+    const rows = meters.rows()
+    const ms = (what: string): number =>
+      Number(rows.find((row) => row.what === what && row.server === 'replica')?.['mean_us']) / 1_000
+    const sizes = subjects.map((subject, i) => ({
+      ...{ what: 'growth of the tables', server: subject.server },
+      kb_a_block: (bytesOf(subject) - (before[i] as number)) / (warming + blocks) / 1_000,
+    }))
+    return { rows: [...rows, ...sizes], more: { slots, served_ms: ms(SERVE), all_ms: ms(SERVE) + ms(IDLE) } }
   },
 }
 
-interface Sizes {
-  readonly slots: number
-  readonly blocks: number
+async function startSubjects(
+  { flags, say, slots, horizon }: BenchOptions & { readonly slots: number; readonly horizon: number },
+  scope: Scope,
+): Promise<Subject[]> {
+  const options = { horizon: { kind: 'blocks', blocks: horizon }, compress } as const
+  const open = async (code = OWN, trie?: 'trie'): Promise<KeyValue> => {
+    const { folder, paths } = await code.preloadedStores(slots, ['store'], say, trie)
+    const kv = openLmdb({ path: paths[0] as string, mode: 'writer', durable: false })
+    scope.defer(() => kv.close().finally(() => removeStores(folder)))
+    return kv
+  }
+  const replica = async (server: string, code = OWN, trie?: 'trie'): Promise<Subject> => {
+    const kv = await open(code, trie)
+    const applier = await code.startReplica(kv, options)
+    const take: Subject['take'] = (records, meters) => {
+      meters.time(SERVE, server, () => applier.take(records))
+      meters.time(IDLE, server, applier.tidy)
+    }
+    return { server, kv, take }
+  }
+  const bare = async (server: string): Promise<Subject> => {
+    const [kv, recorded] = [await open(), recording(await open())]
+    const applier = await startReplica(recorded.kv, options)
+    const take: Subject['take'] = (records, meters) => {
+      const [serve, idle] = [recorded.rowsOf(() => applier.take(records)), recorded.rowsOf(applier.tidy)]
+      meters.time(SERVE, server, () => writeRows(kv, serve))
+      meters.time(IDLE, server, () => writeRows(kv, idle))
+    }
+    return { server, kv, take }
+  }
+  return [
+    await replica('replica'),
+    await (flags['beside'] === undefined
+      ? bare('bare lmdb')
+      : replica('beside', await codeOf(flags['beside']))),
+    ...(flags['trie'] === undefined ? [] : [await replica('replica --trie', OWN, 'trie')]),
+  ]
 }
 
-async function measure(
-  { slots, blocks }: Sizes,
-  paths: readonly string[],
-  { quick, say }: BenchOptions,
-): Promise<BenchRow[]> {
-  const horizonBlocks = quick ? 32 : 128
-  // Warm up until history has its full length and the code is compiled.
-  const warming = horizonBlocks + 32
-  const compress = createZstd()
-  const stores = paths.map((path) => openLmdb({ path, mode: 'writer', durable: false }))
-  const [drover, bare, watched, proven] = stores
-  if (drover === undefined || bare === undefined || watched === undefined)
-    throw new Error('three stores are opened')
-  const options = { horizon: { kind: 'blocks', blocks: horizonBlocks }, compress } as const
-  const replica = await startReplica(drover, options)
-  const withTrie = proven && (await startReplica(proven, options))
-  const next = createBlocks(createWorld(slots), genesis.header, {
-    rootOf: proven && rootAfter(proven, compress),
-  })
-  const meters = createMeters()
-  for (let i = 0; i < warming + blocks; i++) {
-    const frame = next()
-    const records = recordsOf(frame, frame, compress)
-    const timed = i >= warming ? meters : createMeters()
-    const droverTurn = (): void => {
-      timed.time('serve transaction', 'replica', () => replica.take(records))
-      timed.time('index transaction', 'replica', () => replica.tidy())
-    }
-    const bareTurn = (): void => {
-      const serve = rowsOf(watched, (writer) => writer.apply(frame), compress)
-      timed.time('serve transaction', 'bare lmdb', () => writeRows(bare, serve))
-      const from = Math.max(0, i + 1 - horizonBlocks)
-      const tidy = (writer: StoreWriter): void => {
-        writer.index(ROWS_MAX)
-        writer.pruneHistory(from, ROWS_MAX)
-      }
-      const index = rowsOf(watched, tidy, compress)
-      timed.time('index transaction', 'bare lmdb', () => writeRows(bare, index))
-    }
-    const trieTurn = (): void => {
-      timed.time('serve transaction', 'replica --trie', () => withTrie?.take(records))
-      timed.time('index transaction', 'replica --trie', () => withTrie?.tidy())
-    }
-    const turns = [droverTurn, bareTurn, ...(withTrie === undefined ? [] : [trieTurn])]
-    for (const turn of i % 2 === 0 ? turns : turns.reverse()) turn()
-    if ((i + 1) % 50 === 0) say(`${i + 1} of ${warming + blocks} blocks`)
-  }
-  await Promise.all(stores.map((store) => store.close()))
-  return meters.rows().map((row) => ({ ...row, slots }))
+async function codeOf(checkout: string): Promise<typeof OWN> {
+  const load = (file: string) => import(join(resolve(checkout), 'test', file))
+  await load('support/core.ts')
+  return { ...(await load('bench/m1/preload.ts')), ...(await load('bench/m1/replica.ts')) }
+}
+
+function bytesOf({ kv }: Subject): number {
+  return TABLES.reduce((sum, table) => sum + kv.bytes(table), 0)
 }

@@ -11,7 +11,7 @@ import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { logMethods } from '#roles/answering/logs/logs.ts'
 import { createResultCache } from '#roles/answering/view/result-cache.ts'
 import { openStore } from '#state/open-store.ts'
-import type { Store } from '#state/store.ts'
+import { inSnapshot, type Store } from '#state/store.ts'
 import { stored } from '#state/testing/stored.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
@@ -56,8 +56,9 @@ function indexSome(store: Store): boolean {
   let isDone = false
   store.commit((writer) => {
     isDone = writer.index(10_000)
+    writer.joinPostings(24_000)
   })
-  return isDone
+  return isDone && inSnapshot(store, ({ chore }) => chore()) !== 'joinPostings'
 }
 
 function measure(store: Store, blocks: number, server: string): BenchRow[] {

@@ -11,6 +11,7 @@ import { Worker } from 'node:worker_threads'
 import fc from 'fast-check'
 import { type LmdbKeyValue, openLmdb } from '#platform/lmdb/key-value.ts'
 import { openStore } from '#state/open-store.ts'
+import { EAGER_MERGES } from '#state/testing/eager-merges.ts'
 import { command, runAgainstModel } from '#state/testing/state-model.ts'
 import { stored } from '#state/testing/stored.ts'
 import { builder, checkWhole, countingBlock, openCounting } from './counting-chain.ts'
@@ -31,7 +32,7 @@ test('every block within the horizon still reads correctly after closing and reo
         {
           open() {
             kv = openLmdb({ path, mode: 'writer', durable: false })
-            return openStore(kv, { compress: stored })
+            return openStore(kv, { compress: stored, policy: EAGER_MERGES })
           },
           close: () => kv?.close() ?? Promise.resolve(),
         },

@@ -4,11 +4,12 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { copyMutants } from './copy-mutants.ts'
 import { mutants } from './mutants.ts'
+import { storeMutants } from './store-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 
 test('the text that a mutant replaces occurs exactly once in its file', () => {
-  const stale = [...mutants, ...copyMutants].filter(
+  const stale = [...mutants, ...copyMutants, ...storeMutants].filter(
     ({ file, find }) => readFileSync(join(root, file), 'utf8').split(find).length !== 2,
   )
   assert.deepEqual(

@@ -9,6 +9,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { copyMutants, type TestedMutant } from './copy-mutants.ts'
 import { type Mutant, mutants } from './mutants.ts'
+import { storeMutants } from './store-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 const COPIED = ['src', 'tools', 'test/support', 'package.json', 'evm-core/drover_evm.wasm']
@@ -31,7 +32,7 @@ export async function runMutants(
   { only, skip }: Chosen,
   { jobs, ...seeds }: Seeds & { readonly jobs: number },
 ): Promise<boolean> {
-  const chosen = [...mutants, ...copyMutants]
+  const chosen = [...mutants, ...copyMutants, ...storeMutants]
     .filter(({ name }) => only === undefined || name.includes(only))
     .slice(skip)
   const waiting = [...chosen]

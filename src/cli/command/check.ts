@@ -49,6 +49,7 @@ Reads every account and slot once. If the store has a state trie, both are compa
     const store = openStore(kv, { compress: createZstd(), copy })
     if (store.identity() === undefined)
       throw new Fault('check/empty', `the store in ${values.dataPath} has not been filled yet`)
+    store.settle()
     const progress = startProgress(process.stderr)
     const startedMs = performance.now()
     const parts: CheckParts = {

@@ -14,6 +14,7 @@ import { createClock } from '#platform/clock/clock.ts'
 import { openReadable } from '#platform/disk/readable-file.ts'
 import { kafkaLimits } from '#platform/kafka/limits.ts'
 import { storeLimits } from '#platform/lmdb/limits.ts'
+import { waitingLimits } from '#state/waiting/limits.ts'
 import { createRandom } from '#platform/random/random.ts'
 import { createMailbox } from '#platform/thread/mailbox.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
@@ -83,7 +84,7 @@ export const importCommand = defineCommand({
 Reads blocks as RLP, as execution clients export them. Every block is executed and compared with its header, including the state root.
   drover import chain.rlp --genesis genesis.json --feed 127.0.0.1:8650 --data ./import`,
   options: { ...importOptions, ...feedOptions, ...logOptions },
-  limits: { ...kafkaLimits, ...masterLimits, ...storeLimits },
+  limits: { ...kafkaLimits, ...masterLimits, ...storeLimits, ...waitingLimits },
   async run({ values, operands }) {
     const [path, ...more] = operands
     if (path === undefined || more.length > 0)

@@ -20,6 +20,7 @@ import { jsonWebToken } from '#platform/http/json-web-token.ts'
 import { httpLimits } from '#platform/http/limits.ts'
 import { kafkaLimits } from '#platform/kafka/limits.ts'
 import { storeLimits } from '#platform/lmdb/limits.ts'
+import { waitingLimits } from '#state/waiting/limits.ts'
 import { netLimits } from '#platform/net/limits.ts'
 import { createMailbox } from '#platform/thread/mailbox.ts'
 import { silent } from '#ports/logger.ts'
@@ -56,7 +57,7 @@ Executes the new blocks of the client's chain, publishes what is proven, and pas
 With --genesis the feed begins at the chain's first block.
   drover master --id m1 --client ws://127.0.0.1:8546 --genesis genesis.json --feed 127.0.0.1:8650 --data ./m1`,
   options: { ...masterOptions, ...feedOptions, ...httpOptions, ...logOptions },
-  limits: { ...kafkaLimits, ...httpLimits, ...netLimits, ...masterLimits, ...storeLimits },
+  limits: { ...kafkaLimits, ...httpLimits, ...netLimits, ...masterLimits, ...storeLimits, ...waitingLimits },
   async run({ values }) {
     const meters = new SharedArrayBuffer(sharedMetersBytes(2))
     const home = createHome(values.id, values, sharedCells(meters, FOLLOWER_REGION))

@@ -18,6 +18,7 @@ import { Fault } from '#kernel/fault.ts'
 import { httpLimits } from '#platform/http/limits.ts'
 import { kafkaLimits } from '#platform/kafka/limits.ts'
 import { storeLimits } from '#platform/lmdb/limits.ts'
+import { waitingLimits } from '#state/waiting/limits.ts'
 import { netLimits } from '#platform/net/limits.ts'
 import { claimPort } from '#platform/net/port-claim.ts'
 import { collectLessOften, createProcessMemory } from '#platform/memory/memory.ts'
@@ -60,6 +61,7 @@ Follows a feed from where its store stands and answers at one exact block.
     ...copyingLimits,
     ...eventLimits,
     ...storeLimits,
+    ...waitingLimits,
     ...memoryLimits,
     ...traceLimits,
   },

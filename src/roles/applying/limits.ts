@@ -90,9 +90,15 @@ export const applyingLimits = {
   },
   indexedRowsMax: {
     value: 10_000,
-    unit: 'rows',
-    what: 'rows of the index of logs written in one transaction, and at most one block more',
+    unit: 'entries',
+    what: 'entries of the index of logs written in one transaction, and at most one block more',
     over: 'a further transaction',
+  },
+  joinedPostingsMax: {
+    value: 24_000, // more than twice the new entries of a transaction, because each entry moves twice
+    unit: 'entries',
+    what: 'entries of the index of logs regrouped in one transaction, rounded up to whole rows',
+    over: 'the next transaction continues',
   },
   tidyAfterSwitchMs: {
     value: 100,
@@ -114,8 +120,8 @@ export const applyingLimits = {
   },
   widenedRowsMax: {
     value: 2_000, // a few milliseconds: a block may come meanwhile
-    unit: 'rows',
-    what: 'rows of old history regrouped in one transaction, and at most those of one key more',
+    unit: 'entries',
+    what: 'entries of old history regrouped in one transaction, rounded up to whole rows',
     over: 'the next transaction continues',
   },
   feedEndLookEveryMs: {

@@ -16,6 +16,7 @@ import { stored } from '#sim/storage/stored.ts'
 import { uncounted } from '#sim/world/meter.ts'
 import type { Program } from '#sim/world/life.ts'
 import { openStore } from '#state/open-store.ts'
+import { EAGER_MERGES } from '#state/testing/eager-merges.ts'
 import { streamAddress } from '#wire/link.ts'
 import { FEED, linkAddress, SECRET } from './addresses.ts'
 import { startColdState } from './cold-state.ts'
@@ -73,7 +74,7 @@ export function replicaProgram(parts: ReplicaParts): Program {
           commitRowsMax: COMMIT_ROWS_MAX,
         },
         {
-          store: openStore(kv, { compress: stored, trie: parts.trie }),
+          store: openStore(kv, { compress: stored, trie: parts.trie, policy: EAGER_MERGES }),
           board,
           compress: stored,
           clock,

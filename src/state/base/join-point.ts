@@ -17,7 +17,14 @@ import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import { concatBytes } from '#kernel/bytes.ts'
 import type { ReadTx, Row } from '#ports/storage/key-value.ts'
 import type { LivingStart, StoreIdentity } from '#state/identity.ts'
-import { decodeIdentity, encodeIdentity, readIdentity, readMachine, readStatus } from '#state/meta.ts'
+import {
+  decodeIdentity,
+  encodeIdentity,
+  OLDEST_SCHEMA,
+  readIdentity,
+  readMachine,
+  readStatus,
+} from '#state/meta.ts'
 import { isRowOfRemoved } from '#state/progress/removed-blocks.ts'
 import { readBlockHash, readHeader } from '#state/rows/chain-rows.ts'
 
@@ -57,7 +64,8 @@ export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
 export function encodeJoinPoint({ identity, header, hashesBelow, joined }: JoinPoint): Uint8Array {
   const { position, machine, marks, side } = joined
   return encodeRlp([
-    ...[encodeIdentity(identity), header.rlp, hashesBelow, rlpOf(position), machine],
+    // Nothing in a join point has changed since that schema, so the release before can join too.
+    ...[encodeIdentity(identity, OLDEST_SCHEMA), header.rlp, hashesBelow, rlpOf(position), machine],
     ...[marks.safe, marks.finalized].map(rlpOfBlockRef),
     side.map(({ key, value }) => [key, value]),
   ])

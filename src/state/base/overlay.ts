@@ -16,6 +16,7 @@ import {
   SLOT_KEY_BYTES,
   Tag,
 } from '#state/rows/rows.ts'
+import { type WaitingBlocks, waitingKeys } from '#state/waiting/waiting.ts'
 import { compareEntries, type Entry, keyOf, NO_SLOT, type Range, splitKey } from './entries.ts'
 
 export const OVERLAY = 'changes'
@@ -34,19 +35,22 @@ export interface TopRows {
   readonly next: Uint8Array | undefined
 }
 
-/** The keys that have a row in a store, from a tagged key on, with their values in `state`. */
+/** The keys that a store's tables or waiting blocks have, from a tagged key on, with their values in `state`. */
 export function readTopRows(
   tx: ReadTx,
-  state: StateView,
+  { state, waiting }: { readonly state: StateView; readonly waiting: WaitingBlocks },
   { from, rowsMax }: { readonly from: Uint8Array; readonly rowsMax: number },
 ): TopRows {
-  const keys: Uint8Array[] = []
+  const merged: Uint8Array[] = []
   for (const [tag, table] of TABLES) {
     if (tag < (from[0] as number)) continue
     let row = tx.seek(table, (tag === from[0] ? from : FIRST_ROW).subarray(1))
-    for (; row !== undefined && keys.length <= rowsMax; row = tx.next(table))
-      keys.push(concatBytes(Uint8Array.of(tag), row.key))
+    for (; row !== undefined && merged.length <= rowsMax; row = tx.next(table))
+      merged.push(concatBytes(Uint8Array.of(tag), row.key))
   }
+  const keys = [...merged, ...waitingKeys(waiting, from, rowsMax + 1)]
+    .sort(compareBytes)
+    .filter((key, i, all) => i === 0 || compareBytes(key, all[i - 1] as Uint8Array) !== 0)
   return {
     rows: keys.slice(0, rowsMax).map((key) => ({ key, value: valueIn(state, key) })),
     next: keys[rowsMax],

@@ -13,18 +13,16 @@ import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
 import { concatBytes, equalBytes, fromHex, release, toHex } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
-import type { Compress } from '#ports/compress.ts'
 import type { KeyValue, WriteTx } from '#ports/storage/key-value.ts'
 import { ACCOUNT_KEY, SLOT_KEY } from '#state/rows/block-rows.ts'
-import { STATE_ANNALS } from '#state/history/history.ts'
 import { CHANGES_MAX, type LatestValue, LatestValues } from './latest-values.ts'
 import { putStatus, readStatus } from '#state/meta.ts'
 import { writePacked } from '#state/rows/packed-rows.ts'
-import { type Annals, type Pruned, pruneUpTo } from '#state/history/pruning.ts'
+import { prune } from '#state/history/pruning.ts'
 import type { BulkApply, StoreWriter } from '#state/store.ts'
-import { TRIE_ANNALS } from '#state/trie/block-trie.ts'
 import { type Latest, rebuildTrie, type StagedTrie, stageTrie, writeStaged } from '#state/trie/bulk-trie.ts'
-import { storeWriter } from '#state/writer.ts'
+import { settle } from '#state/waiting/merge.ts'
+import { storeWriter, type Writing } from '#state/writer.ts'
 
 /** Limit of rows in one transaction, because LMDB's list of dirty pages is bounded. */
 const ROWS_MAX = 30_000
@@ -34,11 +32,9 @@ const ROOM_FOR_A_DELTA = CHANGES_MAX / 4
 /** Limit of changes while the new trie rows are held in memory. Each change needs about a kilobyte. */
 const STAGED_CHANGES_MAX = 50_000
 
-export interface BulkParts {
+export interface BulkParts extends Writing {
   readonly kv: KeyValue
-  readonly compress: Compress
   readonly keepsTrie: boolean
-  readonly hasHoles: boolean
 }
 
 /**
@@ -46,13 +42,14 @@ export interface BulkParts {
  * @param bytesMax approximate limit of the changes held in memory
  */
 export function bulkApply(
-  { kv, compress, keepsTrie, hasHoles }: BulkParts,
+  { kv, keepsTrie, ...how }: BulkParts,
   {
     head,
     isHalfWay,
     bytesMax,
   }: { readonly head: BlockRef; readonly isHalfWay: boolean; readonly bytesMax: number },
 ): BulkApply {
+  const { hasHoles } = how
   const accounts = new LatestValues(ACCOUNT_KEY)
   const slots = new LatestValues(SLOT_KEY)
   let waiting: Uint8Array[] = []
@@ -119,6 +116,7 @@ export function bulkApply(
     add({ block, parent, stateRoot, chain, chainCount, ...values }) {
       assert(parent === last.hash, 'each added block extends the one before it')
       assert(proven === undefined, 'no block is added after the root was proven')
+      if (last === head) settle(kv, how)
       if (count() > CHANGES_MAX - ROOM_FOR_A_DELTA) {
         writeState({ accounts: accounts.take(), slots: slots.take() })
         isTrieLost = true
@@ -143,19 +141,13 @@ export function bulkApply(
       writeBlocks()
       writeState(proven?.latest ?? { accounts: accounts.take(), slots: slots.take() })
       writeTrie()
-      for (const annals of [STATE_ANNALS, TRIE_ANNALS])
-        while (!kv.write((tx) => prune(tx, annals, last)).done);
-      return kv.write((tx) => moveHead(tx, last, { compress, hasHoles }, change))
+      while (!kv.write((tx) => prune(tx, { ...readStatus(tx), historyFrom: last.number }, ROWS_MAX)));
+      return kv.write((tx) => moveHead(tx, last, how, change))
     },
   }
 }
 
-function moveHead(
-  tx: WriteTx,
-  last: BlockRef,
-  how: Pick<BulkParts, 'compress' | 'hasHoles'>,
-  change: (writer: StoreWriter) => void,
-): number {
+function moveHead(tx: WriteTx, last: BlockRef, how: Writing, change: (writer: StoreWriter) => void): number {
   const status = readStatus(tx)
   assert((status.catchingUpTo ?? 0) <= last.number, 'a run reaches the end of an interrupted one')
   status.sequence += 1
@@ -186,10 +178,6 @@ function writeValues(
         else tx.put(table, value.key, value.value)
       }
     })
-}
-
-function prune(tx: WriteTx, annals: Annals, { number }: BlockRef): Pruned {
-  return pruneUpTo(tx, annals, number, { rowsMax: ROWS_MAX, widening: readStatus(tx).widening })
 }
 
 /** @throws Fault store/state-root */

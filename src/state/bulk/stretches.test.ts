@@ -37,7 +37,7 @@ class Twin {
         const block = ++this.head
         KEYS.forEach((name, key) => {
           if (key > 0 && !isChanged(key, block)) return
-          tx.put('history', historyKey(utf8(name), block), value(key, block))
+          tx.put('trieHistory', historyKey(utf8(name), block), value(key, block))
           this.changed[key]?.push(block)
         })
       }
@@ -52,7 +52,7 @@ class Twin {
         if (blocks.at(-1) !== block) return
         blocks.pop()
         const place = { block, widening: NOT_WIDENED }
-        assert.ok(removeHistory(tx, 'history', utf8(KEYS[key] as string), place))
+        assert.ok(removeHistory(tx, utf8(KEYS[key] as string), place))
       }),
     )
   }
@@ -60,6 +60,7 @@ class Twin {
   step(final: number, rowsMax: number): boolean {
     const next = nextWidening(this.widening, {
       finalized: this.head - final,
+      merged: this.head,
       historyFrom: this.historyFrom,
     })
     // There is no trie, so no trie history has to get its own rows.
@@ -79,7 +80,7 @@ class Twin {
       this.changed.forEach((blocks, key) => {
         while (blocks[0] !== undefined && blocks[0] <= number) {
           const place = { block: blocks.shift() as number, widening: this.widening }
-          assert.ok(removeHistory(tx, 'history', utf8(KEYS[key] as string), place))
+          assert.ok(removeHistory(tx, utf8(KEYS[key] as string), place))
         }
       }),
     )
@@ -92,7 +93,7 @@ class Twin {
       KEYS.forEach((name, key) => {
         const next = this.changed[key]?.find((block) => block > number)
         const probe = historyKey(utf8(name), 0)
-        const found = valueBefore(tx, 'history', probe, { number, head, widening })?.slice()
+        const found = valueBefore(tx, 'trieHistory', probe, { number, head, widening })?.slice()
         const expected = next === undefined ? undefined : value(key, next)
         assert.equal(found && toHex(found), expected && toHex(expected), `${name} at ${number} of ${head}`)
       })
@@ -102,7 +103,8 @@ class Twin {
   rows(): number {
     const tx = this.kv.read()
     let rows = 0
-    for (let row = tx.seek('history', new Uint8Array(1)); row !== undefined; row = tx.next('history')) rows++
+    for (let row = tx.seek('trieHistory', new Uint8Array(1)); row !== undefined; row = tx.next('trieHistory'))
+      rows++
     tx.release()
     return rows
   }
@@ -200,7 +202,7 @@ test('an archive reaches the widest stretches, and a reader needs few steps to t
   }
   const probe = historyKey(utf8('never'), 0)
   assert.equal(
-    valueBefore(counted, 'history', probe, { number: 0, head: twin.head, widening: twin.widening }),
+    valueBefore(counted, 'trieHistory', probe, { number: 0, head: twin.head, widening: twin.widening }),
     undefined,
   )
   assert.ok(seeks < 40, `${seeks} seeks`)

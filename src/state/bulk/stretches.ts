@@ -5,18 +5,15 @@
  *
  * So, while the applier is idle, the rows of several old stretches move into one wider stretch, and later
  * into even wider ones. A reader then searches a few short stretches near the head and a few wide ones
- * further back. All rows of one key in a stretch move in one transaction, so a reader always finds them
- * together.
+ * further back. A key's older changes move first, so a reader asks the wider stretch first.
  */
 import { assert } from '#kernel/assert.ts'
-import { compareBytes } from '#kernel/bytes.ts'
 import type { ReadTx, WriteTx } from '#ports/storage/key-value.ts'
-import { getU32, putU32 } from '#state/codec/bytes.ts'
+import { getU32, putU32, u32 } from '#state/codec/bytes.ts'
+import { findEntry, STATE_HISTORY, TRIE_HISTORY, valueOf } from '#state/runs/history-runs.ts'
+import { moveToRun } from '#state/runs/runs.ts'
 
-/**
- * Blocks in a stretch of each level, as exponents of two. A stretch has at most one row per key and block,
- * and all rows of a key move in one transaction.
- */
+/** Blocks in a stretch of each level, as exponents of two. */
 const SHIFTS = [4, 7, 10, 13] as const
 export const LEVELS = SHIFTS.length
 const LEVEL_AT = 2 ** 28
@@ -25,7 +22,6 @@ const LEVEL_AT = 2 ** 28
 const KEPT_STRETCHES = 2
 
 export type HistoryTable = 'history' | 'trieHistory'
-const TABLES: readonly HistoryTable[] = ['history', 'trieHistory']
 
 /** The progress of widening; part of the store's status. */
 export interface Widening {
@@ -58,6 +54,21 @@ export function historyKey(tagged: Uint8Array, block: number, level = 0): Uint8A
   for (let i = 0; i < tagged.length; i++) key[STRETCH_BYTES + i] = tagged[i] as number
   putU32(key, STRETCH_BYTES + tagged.length, block)
   return key
+}
+
+/** The run that gets the history of a block when it is merged. */
+export function newestRun(block: number): Uint8Array {
+  return u32(stretchOf(block, 0))
+}
+
+/** The key of a row of the state's history whose stretch ends at or below `block`. */
+export function rowOfOldStretch(tx: Pick<ReadTx, 'seek'>, block: number): Uint8Array | undefined {
+  for (let level = 0; level < LEVELS; level++) {
+    const key = tx.seek('history', u32(stretchOf(0, level)))?.key
+    if (key === undefined) break
+    if (getU32(key, 0) < stretchOf(block + 1, level)) return key.slice()
+  }
+  return undefined
 }
 
 function stretchOf(block: number, level: number): number {
@@ -128,26 +139,29 @@ function firstOf(
   stretch: number,
 ): Uint8Array | undefined {
   putU32(probe, 0, stretch)
+  if (table === 'history') {
+    const entry = findEntry(tx, probe, probe.length - STRETCH_BYTES - BLOCK_BYTES)
+    return entry && valueOf(entry)
+  }
   const row = tx.seek(table, probe)
   if (row?.key.length !== probe.length) return undefined
   for (let i = 0; i < probe.length - BLOCK_BYTES; i++) if (row.key[i] !== probe[i]) return undefined
   return row.value
 }
 
-/** Removes the history row of a key and block at any level. Returns false where there is none. */
+/** Removes the trie's history of a key and block at any level. Returns false where there is none. */
 export function removeHistory(
   tx: WriteTx,
-  table: HistoryTable,
   tagged: Uint8Array,
   { block, widening }: { readonly block: number; readonly widening: Widening },
 ): boolean {
   const level = levelOf(block, widening)
   const key = historyKey(tagged, block, level)
   // Almost always the row is at the level of its block, so the other levels are computed only if needed.
-  if (tx.remove(table, key)) return true
+  if (tx.remove('trieHistory', key)) return true
   return otherLevels(level).some((other) => {
     putU32(key, 0, stretchOf(block, other))
-    return tx.remove(table, key)
+    return tx.remove('trieHistory', key)
   })
 }
 
@@ -168,7 +182,7 @@ export function keyedTo(widening: Widening): number {
 /** Decides the next move: skips pruned stretches, and selects one that is old enough. */
 export function nextWidening(
   widening: Widening,
-  { finalized, historyFrom }: { readonly finalized: number; readonly historyFrom: number },
+  { finalized, historyFrom, merged }: Readonly<Record<'finalized' | 'historyFrom' | 'merged', number>>,
 ): Widening {
   const { from, moving, keyed } = widening
   if (moving > 0) return widening
@@ -178,7 +192,7 @@ export function nextWidening(
   })
   const ready = passed.findIndex((next, i) => {
     const blocks = blocksOf(i + 1)
-    const below = i === 0 ? finalized + 1 : (passed[i - 1] as number)
+    const below = i === 0 ? merged + 1 : (passed[i - 1] as number)
     // Rows that will be pruned soon are not worth moving.
     const isKeptLong = finalized - historyFrom >= KEPT_STRETCHES * blocks
     return isKeptLong && next + blocks <= Math.min(below, finalized + 1 - blocks / 4)
@@ -186,74 +200,23 @@ export function nextWidening(
   return { from: passed, moving: ready + 1, keyed: Math.max(keyed, passed[0] as number) }
 }
 
-/**
- * Moves about `rowsMax` rows into the stretch that {@link nextWidening} selected. All rows of the last key
- * are included.
- */
+/** Moves about `rowsMax` entries into the stretch that {@link nextWidening} selected. */
 export function widen(tx: WriteTx, widening: Widening, rowsMax: number): Widening {
   const { from, moving, keyed } = widening
   assert(moving > 0, 'a stretch is selected before rows are moved')
   assert(keyed >= keyedTo(widening), 'the history of the trie is keyed before rows are moved')
-  for (const table of TABLES) if (moveRows(tx, table, widening, rowsMax) > 0) return widening
+  const [first, narrow] = [nextOf(moving, widening), blocksOf(moving - 1)]
+  const runs = {
+    from: Array.from({ length: blocksOf(moving) / narrow }, (_, i) =>
+      u32(stretchOf(first + i * narrow, moving - 1)),
+    ),
+    to: u32(stretchOf(first, moving)),
+  }
+  if (moveToRun(tx, STATE_HISTORY, runs, rowsMax) > 0 || moveToRun(tx, TRIE_HISTORY, runs, rowsMax) > 0)
+    return widening
   return {
     from: from.map((next, i) => (i === moving - 1 ? next + blocksOf(moving) : next)),
     moving: 0,
     keyed,
   }
-}
-
-interface Moved {
-  readonly key: Uint8Array
-  readonly value: Uint8Array
-}
-
-function moveRows(tx: WriteTx, table: HistoryTable, widening: Widening, rowsMax: number): number {
-  const { moving } = widening
-  const first = nextOf(moving, widening)
-  const narrow = blocksOf(moving - 1)
-  const count = blocksOf(moving) / narrow
-  const rows: Moved[] = []
-  let last: Uint8Array | undefined
-  for (let i = 0; i < count; i++) {
-    const stretch = stretchOf(first + i * narrow, moving - 1)
-    last = readRows(tx, table, stretch, { rowsMax: Math.ceil(rowsMax / count), last, into: rows })
-  }
-  const whole = last
-  const moved = whole === undefined ? rows : rows.filter(({ key }) => compareBytes(taggedOf(key), whole) <= 0)
-  for (const { key } of moved) tx.remove(table, key)
-  for (const { key } of moved) putU32(key, 0, stretchOf(first, moving))
-  moved.sort((a, b) => compareBytes(a.key, b.key))
-  for (const { key, value } of moved) tx.put(table, key, value)
-  return moved.length
-}
-
-/**
- * Reads rows of a stretch in order, up to key `last`. Above `rowsMax` rows it stops at the end of a key.
- * Returns the last key for the following stretches.
- */
-function readRows(
-  tx: WriteTx,
-  table: HistoryTable,
-  stretch: number,
-  { rowsMax, last, into }: { rowsMax: number; last: Uint8Array | undefined; into: Moved[] },
-): Uint8Array | undefined {
-  const start = new Uint8Array(STRETCH_BYTES)
-  putU32(start, 0, stretch)
-  let before: Uint8Array | undefined
-  let read = 0
-  for (let row = tx.seek(table, start); row !== undefined; row = tx.next(table)) {
-    if (getU32(row.key, 0) !== stretch) return last
-    const isSame = before !== undefined && compareBytes(taggedOf(row.key), before) === 0
-    if (!isSame && read >= rowsMax) return before
-    if (last !== undefined && compareBytes(taggedOf(row.key), last) > 0) return last
-    const key = row.key.slice()
-    into.push({ key, value: row.value.slice() })
-    before = taggedOf(key)
-    read++
-  }
-  return last
-}
-
-function taggedOf(key: Uint8Array): Uint8Array {
-  return key.subarray(STRETCH_BYTES, key.length - BLOCK_BYTES)
 }

@@ -8,9 +8,7 @@ import type { ReadTx, WriteTx } from '#ports/storage/key-value.ts'
 import { u32 } from '#state/codec/bytes.ts'
 import { PART_BYTES, partKey } from '#state/parts.ts'
 import type { ChangedKeys } from '#state/snapshot.ts'
-import { type Annals, removeChangesRow } from './pruning.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#state/rows/rows.ts'
-import { historyKey, NOT_WIDENED } from '#state/bulk/stretches.ts'
 
 /** Entries of a changes row: a tagged key of the state, or another part of the delta that undo returns. */
 export const Entry = { ...Tag, cleared: 3, code: 4 } as const
@@ -20,12 +18,6 @@ const ENTRY_BYTES: Readonly<Record<number, number>> = {
   [Entry.slot]: SLOT_KEY_BYTES,
   [Entry.cleared]: 21,
   [Entry.code]: 33,
-}
-
-export const STATE_ANNALS: Annals = {
-  changes: 'changes',
-  history: 'history',
-  keysIn: (row) => entriesOf(row).filter(isStateKey),
 }
 
 const FIRST_ROW_BYTES = 256
@@ -43,17 +35,11 @@ export class ChangesWriter {
     this.#block = block
   }
 
-  /** Writes the previous value (empty where absent) to history and lists the key. */
-  changed(tagged: Uint8Array, before: Uint8Array): void {
-    this.#tx.put('history', historyKey(tagged, this.#block), before)
-    this.list(tagged)
-  }
-
   list(entry: Uint8Array): void {
     if (this.#length + entry.length > PART_BYTES) this.end()
     if (this.#length + entry.length > this.#row.length) this.#widen()
-    // A loop, because `set` costs more for short entries.
-    for (let i = 0; i < entry.length; i++) this.#row[this.#length++] = entry[i] as number
+    this.#row.set(entry, this.#length)
+    this.#length += entry.length
   }
 
   /** Rows start short, because most blocks have few changes. */
@@ -89,18 +75,6 @@ export function changedKeys(tx: Pick<ReadTx, 'get'>, block: number): ChangedKeys
       .filter(([tag]) => tag === Entry.slot)
       .map((entry) => ({ address: entry.subarray(1, 21), key: entry.subarray(21) })),
   }
-}
-
-/** The value of a key before `block`, a copy; empty where it was absent. */
-export function readBefore(tx: Pick<ReadTx, 'get'>, tagged: Uint8Array, block: number): Uint8Array {
-  const before = tx.get('history', historyKey(tagged, block))
-  assert(before !== undefined, 'every listed change has its history')
-  return before.slice()
-}
-
-export function removeChanges(tx: WriteTx, block: number): void {
-  // Only history of final blocks is widened, and those are never undone.
-  for (let part = 0; removeChangesRow(tx, STATE_ANNALS, partKey(u32(block), part), NOT_WIDENED) > 0; part++);
 }
 
 export function isStateKey(entry: Uint8Array): boolean {

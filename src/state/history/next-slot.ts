@@ -1,26 +1,30 @@
 /** The slots of an account in the order of their keys. A slot that a later block has deleted is found in history alone. */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { compareBytes, concatBytes, equalBytes } from '#kernel/bytes.ts'
-import type { ReadTx, Table } from '#ports/storage/key-value.ts'
+import type { ReadTx } from '#ports/storage/key-value.ts'
 import { stretchesAbove } from '#state/bulk/stretches.ts'
 import { u32 } from '#state/codec/bytes.ts'
-import { Tag } from '#state/rows/rows.ts'
+import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#state/rows/rows.ts'
+import { findEntry } from '#state/runs/history-runs.ts'
+import { rowIn } from '#state/runs/runs.ts'
+import { type WaitingBlocks, waitingKeys } from '#state/waiting/waiting.ts'
 
 /** See Snapshot.nextSlot. */
 export function nextSlot(
   tx: Pick<ReadTx, 'seek'>,
   { address, from }: { readonly address: Address; readonly from: Hash32 },
-  place: Parameters<typeof stretchesAbove>[0],
+  place: Parameters<typeof stretchesAbove>[0] & { readonly waiting: WaitingBlocks },
 ): Hash32 | undefined {
-  const firstIn = (table: Table, prefix: Uint8Array): Hash32 | undefined => {
-    const key = tx.seek(table, concatBytes(prefix, from))?.key
-    if (key === undefined || !equalBytes(key.subarray(0, prefix.length), prefix)) return undefined
-    return Uint8Array.from(key.subarray(prefix.length, prefix.length + from.length))
-  }
+  const tagged = concatBytes(Uint8Array.of(Tag.slot), address, from)
+  const slotIn = (key: Uint8Array | undefined): Hash32 | undefined =>
+    key && equalBytes(key.subarray(1, ACCOUNT_KEY_BYTES), address)
+      ? key.slice(ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES)
+      : undefined
   return leastKey([
-    firstIn('storage', address),
+    rowIn(address, tx.seek('storage', tagged.slice(1)))?.key.slice(address.length),
+    slotIn(waitingKeys(place.waiting, tagged, 1)[0]),
     ...stretchesAbove(place).map((stretch) =>
-      firstIn('history', concatBytes(u32(stretch), Uint8Array.of(Tag.slot), address)),
+      slotIn(findEntry(tx, concatBytes(u32(stretch), tagged, u32(0)), ACCOUNT_KEY_BYTES)),
     ),
   ])
 }

@@ -1,55 +1,49 @@
 /**
- * Prunes the history of the state and of its trie. A row of changes lists keys that a block changed, and each
- * key has a row of history. The oldest rows are deleted first, one by one, so a block of any size is pruned
- * in bounded steps.
+ * Prunes the history of the state and of its trie. The lists of changes go block by block, oldest first and row by
+ * row, so a block of any size is pruned in bounded steps. The state's values go when their whole stretch is that old.
  */
-import type { WriteTx } from '#ports/storage/key-value.ts'
+import type { ReadTx, WriteTx } from '#ports/storage/key-value.ts'
 import { getU32, u32 } from '#state/codec/bytes.ts'
-import { type HistoryTable, removeHistory, type Widening } from '#state/bulk/stretches.ts'
+import { removeHistory, rowOfOldStretch } from '#state/bulk/stretches.ts'
+import { mergedTo, type Status } from '#state/meta.ts'
+import { keyedPositions } from '#state/trie/block-trie.ts'
 
-/** A table of changes and its table of history. */
-export interface Annals {
-  readonly changes: 'changes' | 'trieChanges'
-  readonly history: HistoryTable
-  /** The keys in a row of changes that have history; views of the row. */
-  readonly keysIn: (row: Uint8Array) => readonly Uint8Array[]
-}
+type Seeks = Pick<ReadTx, 'seek'>
 
-export interface Pruned {
-  /** True when no history is left up to and including the requested block. */
-  readonly done: boolean
-  /** The block of the last deleted row. The remaining history begins there. */
-  readonly prunedTo: number | undefined
-}
-
-/**
- * Deletes the oldest changes and their history up to and including block `number`, but only about `rowsMax`
- * rows.
- */
-export function pruneUpTo(
-  tx: WriteTx,
-  annals: Annals,
-  number: number,
-  { rowsMax, widening }: { readonly rowsMax: number; readonly widening: Widening },
-): Pruned {
+/** Deletes about `rowsMax` rows of the blocks up to `historyFrom`. Returns true when none is left to delete. */
+export function prune(tx: WriteTx, status: Readonly<Status>, rowsMax: number): boolean {
   let rows = 0
-  let prunedTo: number | undefined
-  for (;;) {
-    const key = tx.seek(annals.changes, u32(0))?.key.slice()
-    if (key === undefined || getU32(key, 0) > number) return { done: true, prunedTo }
-    if (rows >= rowsMax) return { done: false, prunedTo }
-    prunedTo = getU32(key, 0)
-    rows += removeChangesRow(tx, annals, key, widening)
-  }
+  for (const [table, oldestKey] of oldRows(tx, status))
+    for (let key = oldestKey(); key !== undefined; key = oldestKey()) {
+      if (rows++ >= rowsMax) return false
+      if (table === 'trieChanges') rows += removeKeyed(tx, key, status)
+      tx.remove(table, key)
+    }
+  return true
 }
 
-/** Removes one row of changes and the history of its keys. Returns the number of removed rows. */
-export function removeChangesRow(tx: WriteTx, annals: Annals, key: Uint8Array, widening: Widening): number {
-  const row = tx.get(annals.changes, key)?.slice()
-  if (row === undefined) return 0
-  tx.remove(annals.changes, key)
-  let removed = 1
-  const place = { block: getU32(key, 0), widening }
-  for (const changed of annals.keysIn(row)) if (removeHistory(tx, annals.history, changed, place)) removed++
-  return removed
+export function isToPrune(tx: Seeks, status: Readonly<Status>): boolean {
+  return oldRows(tx, status).some(([, oldestKey]) => oldestKey() !== undefined)
+}
+
+function oldRows(tx: Seeks, status: Readonly<Status>) {
+  // A waiting block still needs its list.
+  const stateTo = Math.min(status.historyFrom, mergedTo(status))
+  return [
+    ['changes', () => oldestList(tx, 'changes', stateTo)],
+    ['history', () => rowOfOldStretch(tx, stateTo)],
+    ['trieChanges', () => oldestList(tx, 'trieChanges', status.historyFrom)],
+  ] as const
+}
+
+function oldestList(tx: Seeks, table: 'changes' | 'trieChanges', to: number): Uint8Array | undefined {
+  const key = tx.seek(table, u32(0))?.key
+  return key !== undefined && getU32(key, 0) <= to ? key.slice() : undefined
+}
+
+/** Removes the references that a row of the trie's changes has moved to its history. Returns their number. */
+function removeKeyed(tx: WriteTx, key: Uint8Array, { widening }: Readonly<Status>): number {
+  const positions = keyedPositions(tx.get('trieChanges', key) as Uint8Array)
+  for (const position of positions) removeHistory(tx, position, { block: getU32(key, 0), widening })
+  return positions.length
 }

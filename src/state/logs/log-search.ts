@@ -2,27 +2,21 @@
  * Finds the logs that a query may mean, from the index. Stretch by stretch of 128 blocks: the position that was rarest so far is read first,
  * the others only at the blocks that are left, so a query costs what it finds rather than what its most common term has.
  */
-import { equalBytes } from '#kernel/bytes.ts'
 import { type Pace, unpaced } from '#kernel/pace.ts'
 import type { ReadTx } from '#ports/storage/key-value.ts'
-import {
-  BLOCK_BITS,
-  decodeIndexes,
-  epochOf,
-  POSTING_KEY_BYTES,
-  POSTING_PREFIX_BYTES,
-  postingKey,
-} from './log-postings.ts'
+import { ANY_LOG, type BlockRange, EPOCH_BLOCKS, runsOf, visitPostings } from './posting-runs.ts'
 import { ADDRESS, termHash } from './log-term.ts'
 
 type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
 
-/** Rows that are looked up one by one rather than read in a row: a lookup costs as much as a dozen neighbours. */
+/** Up to so many searches, blocks are looked up one by one rather than read in a row. */
 const LOOKUPS_MAX = 12
+/** With so many candidates in a block, all its logs are looked at. */
+const LISTED_LOGS_MAX = 944
 /** Of each block. */
 const FEW_LOGS = 4
 /** When the rarest position has had more blocks than this, one that was not needed yet is tried: it may be rarer. */
-const UNTRIED = 2 * (BLOCK_BITS + 1)
+const UNTRIED = 2 * EPOCH_BLOCKS
 
 /** What is asked of a log: one of the addresses, and at each place one of the topics; an empty list asks nothing. */
 export interface LogTerms {
@@ -46,7 +40,7 @@ export class LogSearch {
   readonly #positions: Position[]
   readonly #pace: Pace
 
-  /** @param pace asked at each row that is read; its transaction stays open meanwhile */
+  /** @param pace asked at each search and block; its transaction stays open meanwhile */
   constructor({ addresses, topics }: LogTerms, pace: Pace = unpaced) {
     this.#pace = pace
     // Before anything is known: third and fourth topics are the rarest, events' signatures the most common.
@@ -67,11 +61,13 @@ export class LogSearch {
   candidates(tx: Reads, from: number, to: number): Candidates {
     this.#positions.sort((a, b) => (a.found ?? UNTRIED) - (b.found ?? UNTRIED))
     let left: Found | undefined
+    const runs = runsOf(tx, { from, to })
     for (const each of this.#positions) {
-      const found: Found =
-        left !== undefined && left.size * each.terms.length <= LOOKUPS_MAX
-          ? lookUp(tx, each, left.keys(), this.#pace)
-          : readAll(tx, each, { from, to, pace: this.#pace })
+      const ranges: BlockRange[] =
+        left !== undefined && left.size * each.terms.length * runs.length <= LOOKUPS_MAX
+          ? [...left.keys()].map((block) => ({ from: block, to: block }))
+          : [{ from, to }]
+      const found = read(tx, each, { runs, ranges }, this.#pace)
       // Of a position that was only looked up we know no more than that.
       each.found = (each.found ?? 0) + found.size
       left = left === undefined ? found : intersect(left, found)
@@ -84,7 +80,7 @@ export class LogSearch {
 /** Ranges of one epoch each, ascending, that together are `from` to `to`. */
 export function* epochsOf(from: number, to: number): Generator<readonly [number, number]> {
   for (let start = from; start <= to; ) {
-    const end = Math.min(to, start | BLOCK_BITS)
+    const end = Math.min(to, start | (EPOCH_BLOCKS - 1))
     yield [start, end]
     start = end + 1
   }
@@ -94,50 +90,35 @@ function position(at: number, alternatives: readonly Uint8Array[]): Position {
   return { terms: [...new Set(alternatives.map((bytes) => termHash(at, bytes)))], found: undefined }
 }
 
-function readAll(
+function read(
   tx: Reads,
   { terms }: Position,
-  { from, to, pace }: { readonly from: number; readonly to: number; readonly pace: Pace },
-): Map<number, number[] | 'any'> {
-  const found = new Map<number, number[] | 'any'>()
-  const first = epochOf(from) * (BLOCK_BITS + 1)
-  for (const term of terms) {
-    const key = postingKey(term, from)
-    for (let row = tx.seek('postings', key); row !== undefined; row = tx.next('postings')) {
-      const block = first + (row.key[POSTING_KEY_BYTES - 1] as number)
-      if (!isOfTerm(row.key, key) || block > to) break
-      add(found, block, decodeIndexes(row.value))
-      pace()
-    }
-  }
-  return found
-}
-
-function lookUp(
-  tx: Reads,
-  { terms }: Position,
-  blocks: Iterable<number>,
+  { runs, ranges }: { readonly runs: readonly Uint8Array[]; readonly ranges: readonly BlockRange[] },
   pace: Pace,
-): Map<number, number[] | 'any'> {
-  const found = new Map<number, number[] | 'any'>()
-  for (const block of blocks)
-    for (const term of terms) {
+): Found {
+  const lists = new Map<number, number[]>()
+  let list: number[] = []
+  let listBlock = -1
+  const note = (block: number, logIndex: number): void => {
+    if (block !== listBlock) {
       pace()
-      const value = tx.get('postings', postingKey(term, block))
-      if (value !== undefined) add(found, block, decodeIndexes(value))
+      lists.set((listBlock = block), (list = lists.get(block) ?? []))
     }
-  return found
+    if (list.length < LISTED_LOGS_MAX) list.push(logIndex)
+  }
+  for (const term of terms)
+    for (const run of runs)
+      for (const { from, to } of ranges) {
+        pace()
+        visitPostings(tx, run, { term, from, to }, note)
+      }
+  return new Map([...lists].map(([block, indexes]) => [block, ordered(indexes)]))
 }
 
-function isOfTerm(found: Uint8Array, wanted: Uint8Array): boolean {
-  return equalBytes(found.subarray(0, POSTING_PREFIX_BYTES), wanted.subarray(0, POSTING_PREFIX_BYTES))
-}
-
-function add(found: Map<number, number[] | 'any'>, block: number, indexes: number[] | 'any'): void {
-  const others = found.get(block)
-  if (others === undefined) found.set(block, indexes)
-  else if (others !== 'any')
-    found.set(block, indexes === 'any' ? 'any' : [...new Set([...others, ...indexes])].sort((a, b) => a - b))
+function ordered(indexes: number[]): readonly number[] | 'any' {
+  if (indexes.length === LISTED_LOGS_MAX || indexes.includes(ANY_LOG)) return 'any'
+  const ascends = indexes.every((index, i) => i === 0 || index > (indexes[i - 1] as number))
+  return ascends ? indexes : [...new Set(indexes)].sort((a, b) => a - b)
 }
 
 function intersect(left: Candidates, right: Candidates): Map<number, readonly number[] | 'any'> {

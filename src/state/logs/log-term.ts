@@ -1,6 +1,6 @@
 /**
  * A term is what a query may ask of a log: a position (the address, or the place of a topic) and the bytes there. The index knows terms by a
- * hash of 48 bits, which is a number and a short key; two terms with one hash cost a look at a row, not a wrong answer.
+ * hash, a number of 48 bits of which postings keep 30; two terms with one hash cost a look at a row, not a wrong answer.
  */
 
 /** Position of a log's address; topics stand at 1 to 4. */

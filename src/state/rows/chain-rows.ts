@@ -5,7 +5,7 @@
  */
 import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
 import { createdAddress } from '#chain/transaction/sender.ts'
-import { LEVELS, SOURCES, type Frame } from '#chain/block/frame.ts'
+import type { Frame } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import { headerFromRlp, timestampIn } from '#chain/header/header-rlp.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
@@ -13,21 +13,16 @@ import { assert } from '#kernel/assert.ts'
 import { concatBytes, equalBytes, fromHex, toHex } from '#kernel/bytes.ts'
 import type { Compress } from '#ports/compress.ts'
 import type { ReadTx, WriteTx } from '#ports/storage/key-value.ts'
-import { type Body, decodeBody, encodeBody } from '#state/codec/body.ts'
-import { ByteReader, ByteWriter, getU32, putU32, u32 } from '#state/codec/bytes.ts'
+import { getU32, putU32, u32 } from '#state/codec/bytes.ts'
 import { decodeReceipts, encodeLog, encodeReceipts, type ReceiptRow } from '#state/codec/receipt.ts'
 import { getParts, PART_BYTES, partKey, appendParts, removeParts } from '#state/parts.ts'
+import { bodyValue, pack, unpack } from './body-rows.ts'
 
 type Gets = Pick<ReadTx, 'get'>
 
-const CODECS = ['stored', 'zstd'] as const
 const PLACE_BYTES = 8
 const PREFIX_BYTES = 8
 const HASH_BYTES = 32
-const PROVENANCE_BYTES = 35
-
-/** Facts about a frame that are stored so that undo can return the original frame. */
-export type Provenance = Pick<Frame, 'senders' | 'source' | 'level' | 'deltaHash'>
 
 /** The target of a block's rows: a transaction, or an array that is written later. */
 export interface BlockSink extends Pick<WriteTx, 'append'> {
@@ -52,11 +47,12 @@ export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress:
     header,
     transactions.map((transaction) => transaction.hash),
   )
-  appendParts(into, 'bodies', block, encodeProvenance(frame, pack(encodeBody(frame.block), compress)))
+  appendParts(into, 'bodies', block, bodyValue(frame, compress))
   const created = transactions.map((transaction, i) =>
     transaction.to === undefined ? createdAddress(senders[i] as Address, transaction.nonce) : undefined,
   )
-  appendParts(into, 'receipts', block, pack(encodeReceipts(frame.receipts, created), compress))
+  // Not compressed: a receipt has 15 bytes here, and expanding the list costs more than the rest of an answer.
+  appendParts(into, 'receipts', block, pack(encodeReceipts(frame.receipts, created)))
   const key = logPrefix(header.number, 0)
   let logIndex = 0
   frame.receipts.forEach((receipt, index) => {
@@ -118,23 +114,6 @@ export function readTransactionHashes(tx: Gets, number: number): Hash32[] | unde
 export function readNumber(tx: Gets, hash: BlockHash): number | undefined {
   const row = tx.get('hashes', fromHex(hash))
   return row && getU32(row, 0)
-}
-
-export function readBody(
-  tx: Gets,
-  number: number,
-  compress: Compress,
-): { readonly body: Body; readonly provenance: Provenance } | undefined {
-  const bytes = getParts(tx, 'bodies', u32(number))
-  if (bytes === undefined) return undefined
-  const { provenance, packed } = decodeProvenance(bytes)
-  return { body: decodeBody(unpack(packed, compress)), provenance }
-}
-
-/** A block's body, encoded. */
-export function readBodyBytes(tx: Gets, number: number, compress: Compress): Uint8Array | undefined {
-  const bytes = getParts(tx, 'bodies', u32(number))
-  return bytes && unpack(bytes.subarray(PROVENANCE_BYTES), compress)
 }
 
 export function readReceiptRows(tx: Gets, number: number, compress: Compress): ReceiptRow[] | undefined {
@@ -233,40 +212,6 @@ function placeOf(number: number, index: number): Uint8Array {
 
 function logPrefix(number: number, logIndex: number): Uint8Array {
   return placeOf(number, logIndex)
-}
-
-function encodeProvenance(frame: Provenance, packed: Uint8Array): Uint8Array {
-  const out = new ByteWriter(packed.length + PROVENANCE_BYTES)
-  out.u8(frame.senders === 'claimed' ? 1 : 0)
-  out.u8(SOURCES.indexOf(frame.source))
-  out.u8(LEVELS.indexOf(frame.level))
-  out.raw(frame.deltaHash)
-  out.raw(packed)
-  return out.done()
-}
-
-function decodeProvenance(bytes: Uint8Array): { provenance: Provenance; packed: Uint8Array } {
-  const from = new ByteReader(bytes)
-  const senders = from.u8() === 1 ? 'claimed' : 'recovered'
-  const source = SOURCES[from.u8()]
-  const level = LEVELS[from.u8()]
-  assert(source !== undefined && level !== undefined, 'a stored block names a known source and level')
-  return {
-    provenance: { senders, source, level, deltaHash: from.raw(32) },
-    packed: bytes.subarray(PROVENANCE_BYTES),
-  }
-}
-
-/** `codec 1 ‖ raw length 4 ‖ bytes`. */
-function pack(raw: Uint8Array, compress: Compress): Uint8Array {
-  const bytes = compress.compress(raw)
-  return concatBytes(Uint8Array.of(CODECS.indexOf(compress.codec)), u32(raw.length), bytes)
-}
-
-function unpack(packed: Uint8Array, compress: Compress): Uint8Array {
-  const codec = CODECS[packed[0] as number]
-  assert(codec !== undefined, 'a packed row names a known codec')
-  return compress.expand(codec, packed.subarray(5), getU32(packed, 1))
 }
 
 /** The hash as text, as in JSON-RPC and block references. */

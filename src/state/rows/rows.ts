@@ -14,6 +14,11 @@ export const ACCOUNT_VALUE_BYTES_MAX = 73
 const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
 const CONTRACT = 0x80
 
+/** The length of the tagged key that begins at `at`. */
+export function taggedBytes(bytes: Uint8Array, at: number): number {
+  return bytes[at] === Tag.account ? ACCOUNT_KEY_BYTES : SLOT_KEY_BYTES
+}
+
 /** The table of the latest value of a tagged key. */
 export function tableOf(tagged: Uint8Array): 'accounts' | 'storage' {
   return tagged[0] === Tag.account ? 'accounts' : 'storage'

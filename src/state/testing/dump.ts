@@ -1,23 +1,62 @@
-/** Prints all rows of a store, so that two stores can be compared table by table. */
+/** Prints the rows of a store, so that two stores can be compared table by table. */
 import { toHex } from '#kernel/bytes.ts'
-import { type KeyValue, TABLES, type Table } from '#ports/storage/key-value.ts'
+import { type KeyValue, reading, type Row, TABLES, type Table } from '#ports/storage/key-value.ts'
+import { getU32 } from '#state/codec/bytes.ts'
+import { prune } from '#state/history/pruning.ts'
+import { EPOCH_BLOCKS, POSTINGS } from '#state/logs/posting-runs.ts'
+import { NONE_WAITING, putStatus, readHasHoles, readIdentity, readStatus } from '#state/meta.ts'
 import { isRowOfRemoved } from '#state/progress/removed-blocks.ts'
+import { blockOf, STATE_HISTORY } from '#state/runs/history-runs.ts'
+import { MERGE_POLICY } from '#state/waiting/limits.ts'
+import { mergeAll } from '#state/waiting/merge.ts'
+import { WaitingCache } from '#state/waiting/waiting.ts'
+import { memoryKeyValue } from './memory-key-value.ts'
 
 /** The rows of each table in order, as `key value` in hex. */
 export type Dump = Record<Table, string[]>
 
 /** Without removed blocks: a store that catches up has never had them. */
+export function dumpRows(kv: KeyValue): Dump {
+  const linesOf = (table: Table): string[] =>
+    rowsOf(kv, table)
+      .filter(({ key }) => table !== 'side' || !isRowOfRemoved(key))
+      .map(({ key, value }) => `${toHex(key)} ${toHex(value)}`)
+  return Object.fromEntries(TABLES.map((table) => [table, linesOf(table)])) as Dump
+}
+
+/**
+ * The same for a copy in which no block waits and pruning is done. History and postings are listed by entry, because the cuts of their
+ * rows depend on when the writer was idle.
+ */
 export function dumpTables(kv: KeyValue): Dump {
-  const dump = Object.fromEntries(TABLES.map((table) => [table, [] as string[]])) as Dump
-  const tx = kv.read()
-  for (const table of TABLES) {
-    for (let row = tx.seek(table, new Uint8Array(1)); row !== undefined; row = tx.next(table)) {
-      if (table === 'side' && isRowOfRemoved(row.key)) continue
-      dump[table].push(`${toHex(row.key)} ${toHex(row.value)}`)
-    }
+  if (reading(kv, readIdentity) === undefined) return dumpRows(kv)
+  const copy = memoryKeyValue()
+  const historyFrom = copy.write((tx) => {
+    for (const table of TABLES) for (const { key, value } of rowsOf(kv, table)) tx.put(table, key, value)
+    const status = readStatus(tx)
+    mergeAll(tx, status, { hasHoles: readHasHoles(tx), policy: MERGE_POLICY, cache: new WaitingCache() })
+    prune(tx, status, Number.POSITIVE_INFINITY)
+    putStatus(tx, { ...status, waiting: NONE_WAITING })
+    return status.historyFrom
+  })
+  const history = rowsOf(copy, 'history').flatMap(STATE_HISTORY.unpack)
+  const postings = rowsOf(copy, 'postings').flatMap((row) =>
+    POSTINGS.unpack(row).map((posting) => `${Math.floor(getU32(row.key, 1) / EPOCH_BLOCKS)} ${posting}`),
+  )
+  return {
+    ...dumpRows(copy),
+    history: history.flatMap((entry) => (blockOf(entry) > historyFrom ? [toHex(entry)] : [])).sort(),
+    postings: postings.sort(),
   }
-  tx.release()
-  return dump
+}
+
+function rowsOf(kv: KeyValue, table: Table): Row[] {
+  return reading(kv, (tx) => {
+    const rows: Row[] = []
+    for (let row = tx.seek(table, new Uint8Array(1)); row !== undefined; row = tx.next(table))
+      rows.push({ key: row.key.slice(), value: row.value.slice() })
+    return rows
+  })
 }
 
 /**

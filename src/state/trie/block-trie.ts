@@ -11,7 +11,6 @@ import { updateStateTrie } from '#chain/trie/state-trie.ts'
 import { trieRootOf } from '#chain/trie/update.ts'
 import { assert } from '#kernel/assert.ts'
 import type { ReadTx, WriteTx } from '#ports/storage/key-value.ts'
-import type { Annals } from '#state/history/pruning.ts'
 import { historyKey, keyedTo, type Widening } from '#state/bulk/stretches.ts'
 import {
   type Entry,
@@ -26,16 +25,11 @@ import {
   WHOLE,
 } from './layers.ts'
 
-export const TRIE_ANNALS: Annals = { changes: 'trieChanges', history: 'trieHistory', keysIn: keyedPositions }
-
 export function trieReader(tx: Pick<ReadTx, 'get'>): TrieReader {
   return { get: (key) => tx.get('trie', key) }
 }
 
-/**
- * Updates the trie to the state after block `number` and returns the new state root. The flat tables must
- * already have that state.
- */
+/** Updates the trie to the state after block `number` and returns the new state root. */
 export function applyToTrie(tx: WriteTx, number: number, delta: Delta, after: StateView): Uint8Array {
   const layer = new LayerWriter()
   const rows: TrieRows = {
@@ -114,9 +108,10 @@ function keyRow(tx: WriteTx, row: LayerRow): number {
 /** The level at which moved references are written: the stretch that is being filled. */
 export const KEYED_LEVEL = 1
 
-function keyedPositions(value: Uint8Array): Uint8Array[] {
+/** The positions that a row of `trieChanges` has moved to `trieHistory`. */
+export function keyedPositions(value: Uint8Array): Uint8Array[] {
   if (value[0] !== KEYED) return []
-  return readLayerRow(value).entries.flatMap((entry) =>
+  return readLayerRow(value.slice()).entries.flatMap((entry) =>
     referencesOf(entry).map(([nibble]) => positionOf(entry.key, nibble)),
   )
 }

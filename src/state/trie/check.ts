@@ -25,6 +25,7 @@ import { keccak256 } from '#core/keccak.ts'
 import { equalBytes, toHex } from '#kernel/bytes.ts'
 import type { KeyValue, ReadTx } from '#ports/storage/key-value.ts'
 import { readHeader } from '#state/rows/chain-rows.ts'
+import { assert } from '#kernel/assert.ts'
 import { latestState } from '#state/flat-state.ts'
 import { readKeepsTrie, readStatus } from '#state/meta.ts'
 import { trieReader } from './block-trie.ts'
@@ -52,7 +53,11 @@ const TOLD_EVERY = 1_000
 
 /** The store must not be written during the check. */
 export function checkState(tx: ReadTx, { scratch, onProgress }: CheckParts): Verdict {
-  const { head } = readStatus(tx).heads
+  const {
+    heads: { head },
+    waiting,
+  } = readStatus(tx)
+  assert(waiting.blocks === 0, 'a store is settled before it is checked')
   const header = readHeader(tx, head.number)
   const [accounts, slots] = [countRows(tx, 'accounts'), countRows(tx, 'storage')]
   const of = accounts + slots

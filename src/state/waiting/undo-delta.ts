@@ -1,122 +1,43 @@
 /**
- * Applies a delta to the state tables and undoes it. Applying stores each previous value in history. Undoing
- * restores the previous values and reads the new values at the same time, so it can return the original
- * delta.
+ * Takes the changes of the head block back, and returns its original delta. A waiting block is just dropped. For a
+ * merged block the tables get the values from history.
  */
-import type { Frame } from '#chain/block/frame.ts'
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { assert } from '#kernel/assert.ts'
-import { compareBytes, concatBytes, equalBytes, toHex } from '#kernel/bytes.ts'
-import type { ReadTx, WriteTx } from '#ports/storage/key-value.ts'
-import { ChangesWriter, Entry, isStateKey, readBefore, readChanges } from '#state/history/history.ts'
-import { getParts, partKey, putParts } from '#state/parts.ts'
-import { accountRow, fillAddress, fillSlotKey, slotRow } from './delta-columns.ts'
-import { decodeAccount, decodeSlot, tableOf, Tag } from './rows.ts'
+import { concatBytes, toHex } from '#kernel/bytes.ts'
+import type { WriteTx } from '#ports/storage/key-value.ts'
+import { newestRun } from '#state/bulk/stretches.ts'
+import { u32 } from '#state/codec/bytes.ts'
+import { Entry, isStateKey, readChanges } from '#state/history/history.ts'
+import type { Status } from '#state/meta.ts'
+import { getParts, removeParts } from '#state/parts.ts'
+import { decodeAccount, decodeSlot, tableOf, Tag, taggedBytes } from '#state/rows/rows.ts'
+import { blockOf, STATE_HISTORY, valueOf } from '#state/runs/history-runs.ts'
+import { takeFromRun } from '#state/runs/runs.ts'
+import { endWaiting, mergeAll, type Merging, putLatest } from './merge.ts'
+import { WaitingBlock } from './waiting-block.ts'
+import { waitingBefore } from './waiting.ts'
 
 const ABSENT = new Uint8Array()
 
-/** @param hasHoles the store began without a state, so the frame says what the block replaces */
-export function applyDelta(
-  tx: WriteTx,
-  { block, delta, before }: Pick<Frame, 'block' | 'delta' | 'before'>,
-  hasHoles: boolean,
-): void {
-  assert(!hasHoles || before !== undefined, 'a frame for a store without a first state has the values before')
-  assert(!hasHoles || delta.cleared.length === 0, 'no storage is wiped from Cancun on (EIP-6780)')
-  const changes = new ChangesWriter(tx, block.header.number)
-  for (const { hash, code } of delta.codes) {
-    changes.list(concatBytes(Uint8Array.of(Entry.code), hash))
-    if (tx.get('code', partKey(hash, 0)) === undefined) putParts(tx, 'code', hash, code)
-  }
-  const told = hasHoles ? before : undefined
-  applyAccounts(tx, delta, { changes, before: told })
-  const cleared = clearStorage(tx, delta.cleared, changes)
-  applySlots(tx, delta, { changes, before: told }, cleared)
-  changes.end()
-}
-
-interface Applying {
-  readonly changes: ChangesWriter
-  /** Present in a store that does not know all values before. An absent key keeps an empty row there. */
-  readonly before: ValuesBefore | undefined
-}
-
-function applyAccounts(tx: WriteTx, { accounts }: Delta, { changes, before }: Applying): void {
-  const tagged = new Uint8Array(21)
-  tagged[0] = Tag.account
-  const address = tagged.subarray(1)
-  for (let i = 0; i < accounts.count; i++) {
-    fillAddress(address, accounts, i)
-    const known = tx.get('accounts', address)
-    changes.changed(tagged, known ?? (before ? accountRow(before, i) : ABSENT))
-    const value = accountRow(accounts, i)
-    if (value.length === 0 && before === undefined) tx.remove('accounts', address)
-    else tx.put('accounts', address, value)
-  }
-}
-
-/** Moves the whole storage of each address into history. Returns the moved keys as hex. */
-function clearStorage(tx: WriteTx, addresses: Uint8Array, changes: ChangesWriter): Set<string> {
-  const moved = new Set<string>()
-  for (let at = 0; at < addresses.length; at += 20) {
-    const address = addresses.subarray(at, at + 20)
-    changes.list(concatBytes(Uint8Array.of(Entry.cleared), address))
-    for (const { key, value } of storageOf(tx, address)) {
-      changes.changed(concatBytes(Uint8Array.of(Tag.slot), key), value)
-      tx.remove('storage', key)
-      moved.add(toHex(key))
-    }
-  }
-  return moved
-}
-
-/** Collects all rows first, because a table must not be written while a cursor reads it. */
-function storageOf(
-  tx: Pick<ReadTx, 'seek' | 'next'>,
-  address: Uint8Array,
-): { key: Uint8Array; value: Uint8Array }[] {
-  const rows: { key: Uint8Array; value: Uint8Array }[] = []
-  let row = tx.seek('storage', address)
-  while (row !== undefined && equalBytes(row.key.subarray(0, 20), address)) {
-    rows.push({ key: row.key.slice(), value: row.value.slice() })
-    row = tx.next('storage')
-  }
-  return rows
-}
-
-function applySlots(tx: WriteTx, { slots }: Delta, { changes, before }: Applying, moved: Set<string>): void {
-  const tagged = new Uint8Array(53)
-  tagged[0] = Tag.slot
-  const key = tagged.subarray(1)
-  for (let i = 0; i < slots.count; i++) {
-    fillSlotKey(key, slots, i)
-    if (moved.size === 0 || !moved.has(toHex(key))) {
-      const known = tx.get('storage', key)
-      changes.changed(tagged, known ?? (before ? slotRow({ values: before.slotValues }, i) : ABSENT))
-    }
-    const value = slotRow(slots, i)
-    if (value.length === 0 && before === undefined) tx.remove('storage', key)
-    else tx.put('storage', key, value)
-  }
-}
-
-/**
- * Restores the values from before `block`, which must be the head. The caller removes the block's changes and
- * history.
- */
+/** The caller must move the head to its parent next. */
 export function undoDelta(
   tx: WriteTx,
-  block: number,
-  hasHoles: boolean,
+  status: Status,
+  how: Merging,
 ): { readonly delta: Delta; readonly before?: ValuesBefore } {
-  const entries = readChanges(tx, block)
-  const keys = entries.filter(isStateKey).sort(compareBytes)
+  const { number } = status.heads.head
+  if (status.waiting.merge?.to === number) mergeAll(tx, status, how)
+  const restored = status.waiting.blocks > 0 ? dropWaiting(tx, status, how) : restore(tx, number, how)
+  status.waiting = { ...status.waiting, undone: (status.waiting.undone + 1) >>> 0 }
+  const entries = readChanges(tx, number)
+  assert(entries.filter(isStateKey).length === restored.length, 'every listed change has its history')
+  removeParts(tx, 'changes', u32(number))
   const cleared = entries.filter((entry) => entry[0] === Entry.cleared).map((entry) => entry.subarray(1))
   const codes = entries
     .filter((entry) => entry[0] === Entry.code)
     .map((entry) => readCode(tx, entry.subarray(1)))
-  const restored = keys.map((tagged) => restore(tx, { tagged, block, hasHoles }))
   const after = restored.map(({ tagged, after: value }) => ({ tagged, value }))
   const wiped = new Set(cleared.map((address) => toHex(address)))
   const delta = {
@@ -131,7 +52,7 @@ export function undoDelta(
     cleared: concatBytes(...cleared),
     codes,
   }
-  return hasHoles ? { delta, before: valuesBefore(restored) } : { delta }
+  return how.hasHoles ? { delta, before: valuesBefore(restored) } : { delta }
 }
 
 interface KeyAfter {
@@ -147,22 +68,32 @@ interface Restored {
   readonly after: Uint8Array
 }
 
-/** Restores the previous value and returns copies of both. */
-function restore(
-  tx: WriteTx,
-  {
-    tagged,
-    block,
-    hasHoles,
-  }: { readonly tagged: Uint8Array; readonly block: number; readonly hasHoles: boolean },
-): Restored {
-  const table = tableOf(tagged)
-  const key = tagged.subarray(1)
-  const after = tx.get(table, key)?.slice() ?? ABSENT
-  const before = readBefore(tx, tagged, block)
-  if (before.length === 0 && !hasHoles) tx.remove(table, key)
-  else tx.put(table, key, before)
-  return { tagged, before, after }
+function dropWaiting(tx: WriteTx, status: Status, { hasHoles, cache }: Merging): Restored[] {
+  const block = new WaitingBlock(tx, status.heads.head.number)
+  const restored = Array.from({ length: block.count }, (_, i) => ({
+    tagged: block.key(i),
+    before: block.before(i),
+    after: block.after(i),
+  }))
+  if (hasHoles) {
+    // The store keeps what it has learned: a key that was known once is never missing again.
+    const older = cache.at(tx, status).slice(0, -1)
+    for (const { tagged, before } of restored)
+      if (waitingBefore(older, tagged) === undefined) tx.insert(tableOf(tagged), tagged.subarray(1), before)
+  }
+  endWaiting(tx, status, block)
+  return restored
+}
+
+function restore(tx: WriteTx, number: number, how: Merging): Restored[] {
+  // Only history of final blocks is widened, and those are never undone.
+  const entries = takeFromRun(tx, STATE_HISTORY, newestRun(number), (entry) => blockOf(entry) === number)
+  return entries.map((entry) => {
+    const [tagged, before] = [entry.subarray(0, taggedBytes(entry, 0)), valueOf(entry)]
+    const after = tx.get(tableOf(tagged), tagged.subarray(1))?.slice() ?? ABSENT
+    putLatest(tx, tagged, before, how)
+    return { tagged, before, after }
+  })
 }
 
 function valuesBefore(restored: readonly Restored[]): ValuesBefore {

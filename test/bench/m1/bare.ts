@@ -3,10 +3,7 @@
  * the rows, the production code applies the block to a separate store. In the measured store that would load
  * all affected pages into memory.
  */
-import type { Compress } from '#ports/compress.ts'
 import type { KeyValue, Table, WriteTx } from '#ports/storage/key-value.ts'
-import { openStore } from '#state/open-store.ts'
-import type { StoreWriter } from '#state/store.ts'
 
 export interface RowChange {
   readonly table: Table
@@ -17,16 +14,16 @@ export interface RowChange {
   readonly isLast?: true
 }
 
-/** Applies a change to a store and returns the rows that it wrote. */
-export function rowsOf(
-  kv: KeyValue,
-  change: (writer: StoreWriter) => void,
-  compress: Compress,
-): readonly RowChange[] {
+/** A store that tells which rows some work has written to it. */
+export function recording(kv: KeyValue): { kv: KeyValue; rowsOf(work: () => void): readonly RowChange[] } {
   const rows: RowChange[] = []
-  const watched: KeyValue = { ...kv, write: (each) => kv.write((tx) => each(watch(tx, rows))) }
-  openStore(watched, { compress }).commit(change)
-  return rows
+  return {
+    kv: { ...kv, write: (each) => kv.write((tx) => each(watch(tx, rows))) },
+    rowsOf(work) {
+      work()
+      return rows.splice(0)
+    },
+  }
 }
 
 export function writeRows(kv: KeyValue, rows: readonly RowChange[]): void {

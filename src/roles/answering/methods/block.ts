@@ -1,5 +1,6 @@
 /** Methods about blocks and their receipts. */
 import { blobBaseFee } from '#chain/block/fees.ts'
+import type { Header } from '#chain/header/header.ts'
 import { assert } from '#kernel/assert.ts'
 import type { EncodedResult } from '#rpc/answer.ts'
 import { encodedBlock } from '#rpc/encode/block-bytes.ts'
@@ -17,6 +18,7 @@ import {
 } from '#rpc/decode/params.ts'
 import { encodedJson, type JsonBytes, jsonBytes } from '#rpc/encode/json-bytes.ts'
 import { type ReceiptPlace, receiptPlace, writeReceipt } from '#rpc/encode/receipt-bytes.ts'
+import { GROUP_TRANSACTIONS } from '#state/rows/body-rows.ts'
 import type { RawBlock, StoredReceipt } from '#state/snapshot.ts'
 import { type AnswerContext, findNumber, headerAt, isUnmarked } from '#roles/answering/view/answer-context.ts'
 import type { Handler, Handlers } from '#roles/answering/call/handler.ts'
@@ -52,33 +54,57 @@ export const blockMethods = {
 } satisfies Handlers
 
 export function blockAt(context: AnswerContext, place: BlockPlace): RawBlock | undefined {
+  const { cache, snapshot } = context
   const number = findNumber(context, place)
-  return number === undefined ? undefined : keptBlock(context, number)?.block
-}
-
-/** A block from which single transactions and receipts are read. */
-interface KeptBlock {
-  readonly block: RawBlock
-  /** Its receipts as they are stored. */
-  readonly receipts: Uint8Array
-  /** What they have in common. */
-  readonly place: ReceiptPlace
-  readonly heldBytes: number
+  if (number === undefined) return undefined
+  return cache.get(`block ${snapshot.hashAt(number)}`, () => {
+    const block = snapshot.rawBlock(number)
+    return block && { ...block, heldBytes: block.size + block.transactions.length * TRANSACTION_VIEWS_BYTES }
+  })
 }
 
 /** Of each transaction: the views of its bytes, its hash and its sender, and what blooms remember of its logs. */
 const TRANSACTION_VIEWS_BYTES = 1_024
+/** A header, and the table of what blooms remember. */
+const GROUP_BYTES = 12_288
 
-export function keptBlock({ cache, snapshot }: AnswerContext, number: number): KeptBlock | undefined {
-  return cache.get(`block ${snapshot.hashAt(number)}`, () => {
-    const block = snapshot.rawBlock(number)
-    if (block === undefined) return undefined
-    const receipts = snapshot.receiptList(number)
+/** One transaction, with what its group has in common. */
+export interface OneTransaction {
+  readonly raw: Uint8Array
+  readonly sender: Uint8Array
+  readonly index: number
+  readonly header: Header
+  /** The block's receipts as they are stored. */
+  readonly receipts: Uint8Array
+  readonly place: ReceiptPlace
+}
+
+/** Reads and keeps only the group of transactions that this one is stored with. */
+export function transactionAt(
+  context: AnswerContext,
+  number: number,
+  index: number,
+): OneTransaction | undefined {
+  const { cache, snapshot } = context
+  const group = Math.floor(index / GROUP_TRANSACTIONS)
+  const kept = cache.get(`group ${group} ${snapshot.hashAt(number)}`, () => {
+    const { senders, transactions } = snapshot.transactionGroup(number, group) ?? {}
+    if (senders === undefined || transactions?.[0] === undefined) return undefined
+    const [header, receipts] = [headerAt(context, number), snapshot.receiptList(number)]
     if (receipts === undefined) throw missingReceipts(number)
-    const views = block.transactions.length * TRANSACTION_VIEWS_BYTES
-    const heldBytes = block.size + receipts.length + views
-    return { block, receipts, place: receiptPlace(block.header), heldBytes }
+    const views = transactions.length * TRANSACTION_VIEWS_BYTES
+    const heldBytes = GROUP_BYTES + transactions[0].buffer.byteLength + receipts.length + views
+    return { senders, transactions, header, receipts, place: receiptPlace(header), heldBytes }
   })
+  const [raw, sender] = [
+    kept?.transactions[index % GROUP_TRANSACTIONS],
+    kept?.senders[index % GROUP_TRANSACTIONS],
+  ]
+  return (
+    kept &&
+    raw &&
+    sender && { raw, sender, index, header: kept.header, receipts: kept.receipts, place: kept.place }
+  )
 }
 
 function missingReceipts(number: number): Error {
@@ -86,11 +112,12 @@ function missingReceipts(number: number): Error {
 }
 
 /** The receipt of one transaction; nothing is made of the others. */
-export function receiptAt(context: AnswerContext, number: number, index: number): Uint8Array | undefined {
-  const kept = keptBlock(context, number)
-  const receipt = kept && context.snapshot.receipt(number, index, kept.receipts)
-  if (kept === undefined || receipt === undefined) return undefined
-  return jsonBytes((out) => receiptWriter(out, context, kept)(receipt, index))
+export function receiptOf(context: AnswerContext, one: OneTransaction, hash: Uint8Array): Uint8Array {
+  const { raw, sender, index, header } = one
+  const receipt = context.snapshot.receipt(header.number, index, one.receipts)
+  assert(receipt !== undefined, 'a transaction has its receipt')
+  const blobGasPrice = blobPriceOf(context, header)
+  return jsonBytes((out) => writeReceipt(out, one.place, { raw, hash, sender, index, receipt, blobGasPrice }))
 }
 
 /** All receipts of a block as one list. */
@@ -102,7 +129,7 @@ function receiptsOf(context: AnswerContext, number: number): EncodedResult | und
     const receipts = snapshot.receipts(number, pace)
     if (receipts === undefined) throw missingReceipts(number)
     return encodedJson((out) => {
-      const write = receiptWriter(out, context, { block, place: receiptPlace(block.header) })
+      const write = receiptWriter(out, context, block)
       out.text('[')
       receipts.forEach((receipt, index) => {
         pace()
@@ -114,15 +141,17 @@ function receiptsOf(context: AnswerContext, number: number): EncodedResult | und
   })
 }
 
+function blobPriceOf({ config }: AnswerContext, header: Header): bigint | undefined {
+  const { blob } = config.rulesAt(header.number, header.timestamp)
+  return blob && header.excessBlobGas !== undefined ? blobBaseFee(header.excessBlobGas, blob) : undefined
+}
+
 function receiptWriter(
   out: JsonBytes,
-  { config }: AnswerContext,
-  { block, place }: Pick<KeptBlock, 'block' | 'place'>,
+  context: AnswerContext,
+  { header, hashes, transactions, senders }: RawBlock,
 ): (receipt: StoredReceipt, index: number) => void {
-  const { header, hashes, transactions, senders } = block
-  const { blob } = config.rulesAt(header.number, header.timestamp)
-  const blobGasPrice =
-    blob && header.excessBlobGas !== undefined ? blobBaseFee(header.excessBlobGas, blob) : undefined
+  const [place, blobGasPrice] = [receiptPlace(header), blobPriceOf(context, header)]
   return (receipt, index) => {
     const [raw, hash, sender] = [transactions[index], hashes[index], senders[index]]
     assert(raw !== undefined && hash !== undefined && sender !== undefined, 'a receipt has its transaction')

@@ -1,19 +1,20 @@
 /** Methods about one transaction: by its hash, or by its place in a block. */
+import { keccak256 } from '#core/keccak.ts'
 import { toHex } from '#kernel/bytes.ts'
 import { EncodedResult } from '#rpc/answer.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import { jsonBytes } from '#rpc/encode/json-bytes.ts'
 import { type BlockPlace, hash32, hexUint, numberPlace, readParams, required } from '#rpc/decode/params.ts'
 import { transactionPlace, writeTransaction } from '#rpc/encode/transaction-bytes.ts'
-import type { RawBlock } from '#state/snapshot.ts'
 import {
   type AnswerContext,
+  findNumber,
   ForwardWanted,
   isUnmarked,
   prunedHistory,
 } from '#roles/answering/view/answer-context.ts'
 import type { Handler, Handlers } from '#roles/answering/call/handler.ts'
-import { blockAt, HASH, keptBlock, receiptAt } from './block.ts'
+import { HASH, type OneTransaction, receiptOf, transactionAt } from './block.ts'
 
 const NUMBER = required<BlockPlace>(numberPlace)
 const TRANSACTION = required(hash32)
@@ -21,18 +22,18 @@ const rawByNumber = byPlace(NUMBER, raw, '0x')
 
 export const transactionMethods = {
   eth_getTransactionByHash: (params, context) => {
-    const found = findTransaction(context, ...readParams(params, TRANSACTION))
-    const block = found && keptBlock(context, found.number)?.block
+    const [hash] = readParams(params, TRANSACTION)
+    const found = findTransaction(context, hash)
     // It may wait in a pool, or in a block that is not here yet: only a client can say.
-    if (found === undefined || block === undefined) throw new ForwardWanted({ result: null })
-    return whole(block, found.index)
+    if (found === undefined) throw new ForwardWanted({ result: null })
+    return whole(found, hash)
   },
   eth_getRawTransactionByHash: (params, context) =>
     rawTransaction(context, ...readParams(params, TRANSACTION)),
   eth_getTransactionReceipt: (params, context) => {
-    const found = findTransaction(context, ...readParams(params, TRANSACTION))
-    const receipt = found && receiptAt(context, found.number, found.index)
-    if (receipt !== undefined) return new EncodedResult(receipt)
+    const [hash] = readParams(params, TRANSACTION)
+    const found = findTransaction(context, hash)
+    if (found !== undefined) return new EncodedResult(receiptOf(context, found, hash))
     // Whatever is in a block of this view is here, so that there is none; unless it is older than all that is here.
     if (context.snapshot.chainFrom > 0) throw prunedHistory(context)
     return null
@@ -48,43 +49,39 @@ export const transactionMethods = {
 
 export function rawTransaction(context: AnswerContext, hash: Uint8Array): Json {
   const found = findTransaction(context, hash)
-  const block = found && keptBlock(context, found.number)?.block
-  if (found === undefined || block === undefined) throw new ForwardWanted({ result: '0x' })
-  return raw(block, found.index)
+  if (found === undefined) throw new ForwardWanted({ result: '0x' })
+  return raw(found)
 }
 
 /** A transaction of the view: what is above its head is not there. */
-function findTransaction(
-  { snapshot, head }: AnswerContext,
-  hash: Uint8Array,
-): { readonly number: number; readonly index: number } | undefined {
-  const place = snapshot.transaction(hash)
-  return place === undefined || place.number > head.head.number ? undefined : place
+function findTransaction(context: AnswerContext, hash: Uint8Array): OneTransaction | undefined {
+  const place = context.snapshot.transaction(hash)
+  if (place === undefined || place.number > context.head.head.number) return undefined
+  return transactionAt(context, place.number, place.index)
 }
 
 function byPlace(
   place: typeof NUMBER,
-  answer: (block: RawBlock, index: number) => Json | EncodedResult,
+  answer: (one: OneTransaction) => Json | EncodedResult,
   none: Json,
 ): Handler {
   return (params, context) => {
     const [where, index] = readParams(params, place, required(hexUint))
-    const block = blockAt(context, where)
-    return block === undefined ? none : answer(block, index)
+    const number = findNumber(context, where)
+    const found = number === undefined ? undefined : transactionAt(context, number, index)
+    return found === undefined ? none : answer(found)
   }
 }
 
-function whole(block: RawBlock, index: number): Json | EncodedResult {
-  const [bytes, hash, sender] = [block.transactions[index], block.hashes[index], block.senders[index]]
-  if (bytes === undefined || hash === undefined || sender === undefined) return null
+function whole(
+  { header, raw: bytes, sender, index }: OneTransaction,
+  hash = keccak256(bytes),
+): EncodedResult {
   return new EncodedResult(
-    jsonBytes((out) =>
-      writeTransaction(out, transactionPlace(block.header), { raw: bytes, hash, sender, index }),
-    ),
+    jsonBytes((out) => writeTransaction(out, transactionPlace(header), { raw: bytes, hash, sender, index })),
   )
 }
 
-function raw({ transactions }: RawBlock, index: number): Json {
-  const bytes = transactions[index]
-  return bytes === undefined ? '0x' : toHex(bytes)
+function raw(one: OneTransaction): Json {
+  return toHex(one.raw)
 }

@@ -169,6 +169,7 @@ export async function startServing(
       initialise: refuseWrites,
       commit: refuseWrites,
       bulk: refuseWrites,
+      settle: refuseWrites,
       finishRestart: refuseWrites,
       historyBytes: () => lateStore().historyBytes(),
     },

@@ -91,7 +91,7 @@ function facade(below: Below): Omit<Snapshot, keyof ReturnType<typeof fieldsOf>>
     topRows: (number, wanted) => below.current.topRows(kept(below, number), wanted),
     joinPoint: () => below.current.joinPoint(),
     machine: () => below.current.machine(),
-    isToWiden: () => below.current.isToWiden(),
+    chore: () => below.current.chore(),
     stateAt: (number) => stateAt(below, number),
     changedBy: (number) => below.current.changedBy(kept(below, number - 1) + 1),
     nextSlot: (address, from, number) => below.current.nextSlot(address, from, kept(below, number)),
@@ -117,6 +117,7 @@ function facade(below: Below): Omit<Snapshot, keyof ReturnType<typeof fieldsOf>>
     block: (number) => below.current.block(number),
     rawBlock: (number, header) => below.current.rawBlock(number, header),
     visitTransactions: (number, visit) => below.current.visitTransactions(number, visit),
+    transactionGroup: (number, group) => below.current.transactionGroup(number, group),
     logPlace(number) {
       const place = taken(below, (from) => from.logPlace(number))
       const first = place()

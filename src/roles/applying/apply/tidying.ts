@@ -1,12 +1,13 @@
 /**
- * What the applier does when no record waits: takes logs into the index, drops history below the horizon, and moves old history to where
- * readers find it sooner. One small step a transaction, because the next block may come at any moment; and not at once after a switch,
+ * What the applier does when no record waits: takes logs into the index, merges waiting blocks into the state, drops history
+ * below the horizon, and joins old runs into wider ones.
+ * One small step a transaction, because the next block may come at any moment; and not at once after a switch,
  * because other replicas of the machine want its cores for the same block, and who waited for it asks now.
  */
 import type { Clock } from '#ports/clock.ts'
 import type { Horizon } from '#ports/options.ts'
 import type { Board } from '#state/progress/board.ts'
-import type { Store, StoreWriter } from '#state/store.ts'
+import { inSnapshot, type Store, type StoreWriter } from '#state/store.ts'
 import { oldestKept } from './horizon.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
 
@@ -56,18 +57,19 @@ export class Tidying {
   /** One step; true while there is more to do. */
   step(commit: (change: (writer: StoreWriter) => void) => void): boolean {
     if (this.#isDone) return false
-    const due = this.#due()
-    if (due.isAny)
+    const { chore, from, isAny } = this.#due()
+    if (isAny)
       commit((writer) => {
-        const isIndexed = writer.index(INDEXED_ROWS_MAX)
-        if (isIndexed) this.#behind = undefined
+        if (writer.index(INDEXED_ROWS_MAX)) this.#behind = undefined
         else this.#timeIndex(writer.indexed())
-        const isPruned = due.from === undefined || writer.pruneHistory(due.from, PRUNED_ROWS_MAX)
-        if (isIndexed && isPruned && writer.isToWiden()) writer.widenHistory(WIDENED_ROWS_MAX)
+        if (from !== undefined) writer.pruneHistory(from, PRUNED_ROWS_MAX)
+        if (chore === 'merge') writer.merge()
+        if (chore === 'joinPostings') writer.joinPostings(applyingLimits.joinedPostingsMax.value)
+        if (chore === 'widen') writer.widenHistory(WIDENED_ROWS_MAX)
       })
-    this.#isDone = !due.isAny
+    this.#isDone = !isAny
     if (this.#isDone) this.#blocks = 0
-    return due.isAny
+    return isAny
   }
 
   #timeIndex(indexed: number): void {
@@ -77,15 +79,15 @@ export class Tidying {
     if (blocks > 0) this.#board.setIndexUs((1_000 * (nowMs - this.#behind.atMs)) / blocks)
   }
 
-  #due(): { readonly isAny: boolean; readonly from?: number } {
-    const snapshot = this.#store.snapshot()
-    try {
-      const from = oldestKept(this.#horizon, snapshot, () => this.#store.historyBytes())
-      const isToPrune = from > snapshot.historyFrom
-      const isAny = isToPrune || snapshot.indexed < snapshot.heads.head.number || snapshot.isToWiden()
-      return isToPrune ? { isAny, from } : { isAny }
-    } finally {
-      snapshot.release()
-    }
+  #due() {
+    return inSnapshot(this.#store, (snapshot) => {
+      const { historyFrom, indexed, heads } = snapshot
+      const chore = snapshot.chore()
+      // The size of history counts only after the old rows are gone.
+      if (chore === 'prune') return { chore, from: historyFrom, isAny: true }
+      const kept = oldestKept(this.#horizon, snapshot, () => this.#store.historyBytes())
+      const from = kept > historyFrom ? kept : undefined
+      return { chore, from, isAny: chore !== undefined || from !== undefined || indexed < heads.head.number }
+    })
   }
 }

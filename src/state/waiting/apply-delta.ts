@@ -1,0 +1,108 @@
+/** Writes the changes of a new head block as they are. Unless it clears a storage, no state is read for it. */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { Frame } from '#chain/block/frame.ts'
+import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
+import { assert } from '#kernel/assert.ts'
+import { compareBytes, concatBytes } from '#kernel/bytes.ts'
+import type { ReadTx, WriteTx } from '#ports/storage/key-value.ts'
+import { ChangesWriter, Entry } from '#state/history/history.ts'
+import type { Status } from '#state/meta.ts'
+import { partKey, putParts } from '#state/parts.ts'
+import { accountRow, fillAddress, fillSlotKey, slotRow } from '#state/rows/delta-columns.ts'
+import { ValuePacker } from '#state/rows/packed-rows.ts'
+import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#state/rows/rows.ts'
+import { rowIn } from '#state/runs/runs.ts'
+import { makeRoom, mergeAll, type Merging } from './merge.ts'
+import { putValues } from './waiting-block.ts'
+
+const NONE = new Uint8Array()
+/** Shared by all blocks. */
+const values = new ValuePacker()
+
+/** Also moves the head to `head`. */
+export function applyDelta(
+  tx: WriteTx,
+  status: Status,
+  { head, delta, before }: Pick<Frame, 'delta' | 'before'> & { readonly head: BlockRef },
+  how: Merging,
+): void {
+  const { hasHoles } = how
+  assert(!hasHoles || before !== undefined, 'a frame for a store without a first state has the values before')
+  assert(!hasHoles || delta.cleared.length === 0, 'no storage is wiped from Cancun on (EIP-6780)')
+  const listed = delta.accounts.count + delta.slots.count
+  // Only the tables can list a whole storage.
+  if (delta.cleared.length > 0 || listed > how.policy.changesMax) mergeAll(tx, status, how)
+  else makeRoom(tx, status, how, listed)
+  const count = writeChanges(tx, head.number, delta, hasHoles ? before : undefined)
+  const { waiting } = status
+  status.heads = { ...status.heads, head }
+  status.waiting = { ...waiting, blocks: waiting.blocks + 1, changes: waiting.changes + count }
+  if (count > how.policy.changesMax) mergeAll(tx, status, how)
+}
+
+type Add = (tagged: Uint8Array, after: Uint8Array, before?: Uint8Array) => void
+
+/** The sorted keys of the state come first. Returns their number. */
+function writeChanges(tx: WriteTx, number: number, delta: Delta, told: ValuesBefore | undefined): number {
+  const changes = new ChangesWriter(tx, number)
+  const sizes = { count: 0, keyBytes: 0 }
+  values.clear()
+  const add: Add = (tagged, after, before = NONE) => {
+    changes.list(tagged)
+    values.add(NONE, after)
+    values.add(NONE, before)
+    sizes.count += 1
+    sizes.keyBytes += tagged.length
+  }
+  const cleared = Array.from({ length: delta.cleared.length / 20 }, (_, i) =>
+    delta.cleared.subarray(20 * i, 20 * i + 20),
+  )
+  addAccounts(delta, told, add)
+  addSlots(delta, { told, wiped: cleared.flatMap((address) => storageOf(tx, address)) }, add)
+  for (const address of cleared) changes.list(concatBytes(Uint8Array.of(Entry.cleared), address))
+  for (const { hash, code } of delta.codes) {
+    changes.list(concatBytes(Uint8Array.of(Entry.code), hash))
+    if (tx.get('code', partKey(hash, 0)) === undefined) putParts(tx, 'code', hash, code)
+  }
+  changes.end()
+  putValues(tx, number, sizes, values.done())
+  return sizes.count
+}
+
+function addAccounts({ accounts }: Delta, told: ValuesBefore | undefined, add: Add): void {
+  const tagged = new Uint8Array(ACCOUNT_KEY_BYTES).fill(Tag.account)
+  const address = tagged.subarray(1)
+  for (let i = 0; i < accounts.count; i++) {
+    fillAddress(address, accounts, i)
+    add(tagged, accountRow(accounts, i), told && accountRow(told, i))
+  }
+}
+
+/** @param wiped ascending tagged keys, which become zero unless the delta lists them */
+function addSlots(
+  { slots }: Delta,
+  { told, wiped }: { readonly told: ValuesBefore | undefined; readonly wiped: readonly Uint8Array[] },
+  add: Add,
+): void {
+  const tagged = new Uint8Array(SLOT_KEY_BYTES).fill(Tag.slot)
+  const key = tagged.subarray(1)
+  let next = 0
+  for (let i = 0; i < slots.count; i++) {
+    fillSlotKey(key, slots, i)
+    for (; next < wiped.length; next++) {
+      const order = compareBytes(wiped[next] as Uint8Array, tagged)
+      if (order > 0) break
+      if (order < 0) add(wiped[next] as Uint8Array, NONE)
+    }
+    add(tagged, slotRow(slots, i), told && slotRow({ values: told.slotValues }, i))
+  }
+  for (const rest of wiped.slice(next)) add(rest, NONE)
+}
+
+/** Tagged keys. */
+function storageOf(tx: Pick<ReadTx, 'seek' | 'next'>, address: Uint8Array): Uint8Array[] {
+  const keys: Uint8Array[] = []
+  for (let row = tx.seek('storage', address); row && rowIn(address, row); row = tx.next('storage'))
+    keys.push(concatBytes(Uint8Array.of(Tag.slot), row.key))
+  return keys
+}
