@@ -5,7 +5,8 @@
  * missing program is skipped with a message; DROVER_TEST_REQUIRE=geth,anvil turns those skips into failures.
  */
 import { spawnSync } from 'node:child_process'
-import { availableParallelism } from 'node:os'
+import { availableParallelism, tmpdir } from 'node:os'
+import { join } from 'node:path'
 
 /**
  * After this time a test must be hanging, and the runner names it. The whole suite takes half of this
@@ -29,7 +30,12 @@ const { status, error } = spawnSync(
   ],
   {
     stdio: 'inherit',
-    env: { ...process.env, ...(rig !== undefined && { DROVER_TEST_RIG: rig }) },
+    // Without the cache, each test file strips the types of hundreds of modules again.
+    env: {
+      NODE_COMPILE_CACHE: join(tmpdir(), 'node-compile-cache'),
+      ...process.env,
+      ...(rig !== undefined && { DROVER_TEST_RIG: rig }),
+    },
     timeout: LIMIT_MS,
     killSignal: 'SIGINT',
   },

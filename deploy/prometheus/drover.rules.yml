@@ -57,7 +57,7 @@ groups:
           severity: critical
         annotations:
           summary: The feed stands still
-          description: 'Users can read up to {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the newest block that replicas have{{ end }}, which grows old. Transactions still reach the client. Beside a running node: State that no replica has can be read until the client is 128 blocks ahead. Look at the feed host or the brokers: they may be gone, or their disk is full.'
+          description: 'Users can read up to {{ with printf "max(drover_gateway_head_block{cluster=%q})" $labels.cluster | query }}block {{ . | first | value | printf "%.0f" }}{{ else }}the newest block that replicas have{{ end }}, which grows old. A running master still takes transactions. Beside a running node: State that no replica has can be read until the client is 128 blocks ahead. Look at the feed host or the brokers: they may be gone, or their disk is full.'
       - alert: DroverNoMaster
         expr: max by (cluster) (up{job="drover-master"}) == 0
         for: 30s

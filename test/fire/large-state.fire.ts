@@ -26,7 +26,7 @@ const SLOTS = 3 * ACCOUNTS
 const BLOCK_TIME_MS = 12_000
 /** As long as an address. */
 const VALUE = new Uint8Array(20).fill(1)
-const SLOT_BYTES = 60
+const SLOT_BYTES = 58
 const BATCH = 100
 
 export const fire: Fire = {

@@ -101,7 +101,7 @@ const SENTENCES: readonly (readonly [string, Judged, string])[] = [
   [
     'a feed that no master reaches',
     cluster({ m1: has('feed/away'), m2: gone() }),
-    'bad: The feed stands still. Users can read up to block 5,166, which grows old. Transactions still reach the client. → Look at the feed host or the brokers: they may be gone, or their disk is full.',
+    'bad: The feed stands still. Users can read up to block 5,166, which grows old. A running master still takes transactions. → Look at the feed host or the brokers: they may be gone, or their disk is full.',
   ],
   [
     'a full disk',

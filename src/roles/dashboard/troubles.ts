@@ -74,7 +74,7 @@ export const TROUBLES = {
     level: 'bad',
     title: 'The feed stands still',
     effect: sentences(
-      `Users can read up to ${head}, which grows old. Transactions still reach the client.`,
+      `Users can read up to ${head}, which grows old. A running master still takes transactions.`,
       fading,
     ),
     advice: 'Look at the feed host or the brokers: they may be gone, or their disk is full.',
