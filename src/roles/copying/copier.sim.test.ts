@@ -46,7 +46,7 @@ const BLOCKS_MAX = 600
 
 for (const seed of SEEDS) {
   test(`a copy ends with the head's root, through kills, reorganisations and forgotten states (${seed})`, async () => {
-    const world = new World(seed, { finality: 8, kept: 11 })
+    const world = new World(seed, { finality: 8, kept: 10 })
     const [r1, r2] = [new Replica(world), new Replica(world)]
     r1.start()
     r2.start(r1)

@@ -127,6 +127,7 @@ async function copyFrom(
   progress.resume()
   for (let { next } = mark; !isEnd(next); ) {
     const from = next
+    await progress.survey(source, from)
     for await (const { readAt, ...range } of source.ranges(from, preparing)) {
       parts.requireRoom()
       await fetchCodes(range, source, copy)

@@ -1,27 +1,53 @@
 /**
  * Estimates the time that a copy still needs. Hashes are spread evenly, so the share of the key space stands for the
- * share of the work. But one contract can hold a large part of a state. So the largest contract so far counts as
- * work that does not come again, and the rest of a begun contract is estimated from the hashes of its slots.
+ * share of the leaves. But one contract can hold a large part of a state. So three kinds of contracts count by themselves:
+ * those whose size was asked ahead, the one that is being copied, and the largest other one so far.
  */
-import { equalBytes } from '#kernel/bytes.ts'
-import { type Range, shareBelow, splitKey } from '#state/base/entries.ts'
+import { compareBytes, equalBytes, type Hex, toHex } from '#kernel/bytes.ts'
+import { isEnd, NO_SLOT, type Range, shareBelow, splitKey } from '#state/base/entries.ts'
 
-/** Takes each range with its milliseconds, and gives the seconds that are left; 0 where that is not known yet. */
-export function createEstimate(): (range: Pick<Range, 'from' | 'to'>, ms: number) => number {
-  const all = { ms: 0, share: 0 }
-  let contract = { ms: 0, share: 0 }
-  let largestMs = 0
-  return ({ from, to }, ms) => {
-    all.ms += ms
-    all.share += shareBelow(to) - shareBelow(from)
-    const [begin, end] = [splitKey(from), splitKey(to)]
-    if (equalBytes(begin.account, end.account)) {
-      contract.ms += ms
-      contract.share += shareBelow(end.slot) - shareBelow(begin.slot)
-      largestMs = Math.max(largestMs, contract.ms)
-    } else contract = { ms: 0, share: 0 }
-    if (all.share === 0) return 0
-    const contractMs = contract.share === 0 ? 0 : ((1 - shareBelow(end.slot)) * contract.ms) / contract.share
-    return Math.ceil((contractMs + ((1 - shareBelow(to)) * (all.ms - largestMs)) / all.share) / 1_000)
+export class Estimate {
+  /** Slots by the hash of an address. */
+  readonly #sizes = new Map<Hex, { readonly account: Uint8Array; readonly slots: number }>()
+  readonly #done = { ms: 0, share: 0, leaves: 0, known: 0, largest: 0 }
+  #contract = { account: NO_SLOT, isKnown: false, fromShare: 0, slots: 0 }
+
+  /** A contract that is still to come has about so many slots. */
+  expect(account: Uint8Array, slots: number): void {
+    this.#sizes.set(toHex(account), { account, slots })
+  }
+
+  /** Seconds that are left after a range that took `ms`; 0 where that is not known yet. */
+  after({ from, to, entries }: Range, ms: number): number {
+    const done = this.#done
+    done.ms += ms
+    done.share += shareBelow(to) - shareBelow(from)
+    done.leaves += entries.length
+    for (const { account, slot } of entries) if (slot.length > 0) this.#count(account, slot)
+    if (isEnd(to) || done.share === 0 || done.leaves === 0) return 0
+    const spread = ((done.leaves - done.known - done.largest) * (1 - shareBelow(to))) / done.share
+    return Math.ceil(((spread + this.#slotsFrom(to)) * done.ms) / done.leaves / 1_000)
+  }
+
+  #count(account: Uint8Array, slot: Uint8Array): void {
+    if (account !== this.#contract.account && !equalBytes(account, this.#contract.account))
+      this.#contract = {
+        account,
+        isKnown: this.#sizes.has(toHex(account)),
+        fromShare: shareBelow(slot),
+        slots: 0,
+      }
+    this.#contract.slots++
+    if (this.#contract.isKnown) this.#done.known++
+    else this.#done.largest = Math.max(this.#done.largest, this.#contract.slots)
+  }
+
+  #slotsFrom(key: Uint8Array): number {
+    let left = 0
+    for (const { account, slots } of this.#sizes.values()) if (compareBytes(account, key) >= 0) left += slots
+    const { slot } = splitKey(key)
+    const { fromShare, slots } = this.#contract
+    const share = shareBelow(slot)
+    return share > fromShare ? left + ((1 - share) * slots) / (share - fromShare) : left
   }
 }

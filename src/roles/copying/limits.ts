@@ -14,6 +14,12 @@ export const copyingLimits = {
     what: 'contracts whose slots one request asks of a peer port',
     over: 'the next request goes on there',
   },
+  copySurveyedMax: {
+    value: 1_024,
+    unit: 'accounts',
+    what: 'busy contracts whose size is asked ahead, for the estimate',
+    over: 'others count as average ones',
+  },
   copyCodesMax: {
     value: 64,
     unit: 'values',

@@ -4,7 +4,9 @@ import type { Logger } from '#ports/logger.ts'
 import type { Meter } from '#ports/meter/meter.ts'
 import type { CopyMark } from '#state/base/copy-mark.ts'
 import { isEnd, type Range, shareBelow } from '#state/base/entries.ts'
-import { createEstimate } from './estimate.ts'
+import type { Store } from '#state/store.ts'
+import { Estimate } from './estimate.ts'
+import { createSurvey } from './survey.ts'
 
 const LOG_EVERY_MS = 30_000
 
@@ -14,7 +16,9 @@ export function createProgress({
   clock,
   log,
   meter,
+  store,
 }: {
+  readonly store: Pick<Store, 'snapshot'>
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
@@ -32,7 +36,7 @@ export function createProgress({
     'accounts and slots that were copied',
   )
   /** Of this process, without the times in which no source answered. */
-  const estimate = createEstimate()
+  const estimate = new Estimate()
   let lastMs = clock.nowMs()
   let loggedMs = lastMs
   let isInterrupted = true
@@ -47,6 +51,7 @@ export function createProgress({
   }
   return {
     show,
+    survey: createSurvey(store, estimate),
     resume(): void {
       if (isInterrupted) lastMs = clock.nowMs()
       isInterrupted = false
@@ -63,7 +68,7 @@ export function createProgress({
     estimate(range: Range): number {
       const ms = clock.nowMs() - lastMs
       lastMs += ms
-      return estimate(range, ms)
+      return estimate.after(range, ms)
     },
     added(
       { to, entries }: Range,

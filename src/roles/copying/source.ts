@@ -14,6 +14,8 @@ export interface Source {
    * @param preparing called before each write that the source needs ahead of its first range; it may throw
    */
   ranges(from: Uint8Array, preparing: () => void): AsyncIterable<Range & { readonly readAt: BlockRef }>
+  /** About how many slots the contract with this hash has. It is not proven. */
+  readonly slotCount?: (account: Uint8Array) => Promise<number>
   /** Some of the codes, in any order. */
   codes(hashes: readonly Uint8Array[]): Promise<readonly Uint8Array[]>
 }

@@ -21,7 +21,15 @@ import {
   splitKey,
 } from '#state/base/entries.ts'
 import { encodeAccount } from '#state/rows/rows.ts'
-import { type Account, fetchAccounts, fetchSlots, hasStorage, type Page, PAGE_BYTES } from './pages.ts'
+import {
+  type Account,
+  fetchAccounts,
+  fetchSlots,
+  guessSlots,
+  hasStorage,
+  type Page,
+  PAGE_BYTES,
+} from './pages.ts'
 import type { AskSnap } from './peer.ts'
 
 const CONTRACTS_MAX = copyingLimits.copyContractsMax.value
@@ -37,6 +45,7 @@ export function clientSource(name: string, ask: AskSnap, blockToRead: () => Head
         if (faultCode(thrown) !== 'copy/state-gone' || blockToRead().hash === at.hash) throw thrown
       }
     },
+    slotCount: (account) => guessSlots(ask, blockToRead(), account),
     codes: async (hashes) => rlpStrings((await ask('codes', [hashes, PAGE_BYTES]))[0], 'codes'),
   }
 }

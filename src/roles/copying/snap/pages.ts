@@ -10,10 +10,12 @@ import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { equalBytes, fromHex } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import { copyingLimits } from '#roles/copying/limits.ts'
-import { type Entry, FIRST_KEY } from '#state/base/entries.ts'
+import { type Entry, FIRST_KEY, shareBelow } from '#state/base/entries.ts'
 import type { AskSnap } from './peer.ts'
 
 export const PAGE_BYTES: Uint8Array = rlpOf(copyingLimits.copyPageBytesMax.value)
+/** About a hundred slots, which tell a size within a tenth. */
+const SAMPLE_BYTES = rlpOf(4_096)
 const LAST_HASH = new Uint8Array(32).fill(0xff)
 const [NO_STORAGE, NO_CODE] = [fromHex(EMPTY_TRIE_ROOT), fromHex(EMPTY_CODE_HASH)]
 
@@ -90,6 +92,14 @@ export async function fetchSlots(
       })),
     }
   })
+}
+
+/** The size of a contract, from the share of all hashes that its first slots span. @throws those of `ask` */
+export async function guessSlots(ask: AskSnap, at: Header, account: Uint8Array): Promise<number> {
+  const [slots] = await ask('slots', [at.stateRoot, [account], FIRST_KEY, LAST_HASH, SAMPLE_BYTES])
+  const leaves = rlpPairs(rlpList(slots, 'slots')[0] ?? [], 'a slot')
+  const share = shareBelow(leaves.at(-1)?.key ?? FIRST_KEY)
+  return share === 0 ? 0 : (leaves.length - 1) / share
 }
 
 function stateGone({ number }: Header): Fault<'copy/state-gone'> {

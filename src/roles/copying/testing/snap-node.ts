@@ -72,9 +72,7 @@ function respond(node: SnapNode, code: number, [first, second, third]: readonly 
   const state = node.stateOf(toHex(first as Uint8Array))
   if (state === undefined) return [[], []]
   if (code === SNAP_REQUESTS.slots) {
-    const storages = rlpStrings(second, 'accounts').map(
-      (hash) => state.storages.get(toHex(hash)) as ServedTrie,
-    )
+    const storages = rlpStrings(second, 'accounts').flatMap((hash) => state.storages.get(toHex(hash)) ?? [])
     return slots(storages, third as Uint8Array, size)
   }
   const { leaves, proof } = state.accounts.range(second as Uint8Array, size)

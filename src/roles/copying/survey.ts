@@ -1,0 +1,37 @@
+/** Asks ahead for the sizes of contracts, for the estimate. The largest ones are in use, so new blocks name them. */
+import { keccak256 } from '#core/keccak.ts'
+import { compareBytes, fromHex, type Hex, toHex } from '#kernel/bytes.ts'
+import type { Snapshot } from '#state/snapshot.ts'
+import { inSnapshot, type Store } from '#state/store.ts'
+import type { Estimate } from './estimate.ts'
+import { copyingLimits } from './limits.ts'
+import type { Source } from './source.ts'
+
+const CONTRACTS_MAX = copyingLimits.copySurveyedMax.value
+const CONTRACTS_A_BLOCK = 4
+
+/** @param next the key that the copy has reached @throws what the source throws */
+export type Survey = (source: Source, next: Uint8Array) => Promise<void>
+
+export function createSurvey(store: Pick<Store, 'snapshot'>, estimate: Estimate): Survey {
+  const seen = new Set<Hex>()
+  let lastNumber = 0
+  const busiest = (snapshot: Snapshot): Hex[] => {
+    const { number } = snapshot.heads.head
+    if (number === lastNumber || number <= snapshot.historyFrom || snapshot.catchingUpTo !== undefined)
+      return []
+    lastNumber = number
+    return [...Map.groupBy(snapshot.changedBy(number).slots, ({ address }) => toHex(address))]
+      .sort(([, a], [, b]) => b.length - a.length)
+      .map(([address]) => address)
+      .filter((address) => !seen.has(address))
+  }
+  return async ({ slotCount }, next) => {
+    if (slotCount === undefined || seen.size >= CONTRACTS_MAX) return
+    for (const address of inSnapshot(store, busiest).slice(0, CONTRACTS_A_BLOCK)) {
+      seen.add(address)
+      const account = keccak256(fromHex(address))
+      if (compareBytes(account, next) >= 0) estimate.expect(account, await slotCount(account))
+    }
+  }
+}

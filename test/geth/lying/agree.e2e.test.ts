@@ -1,0 +1,34 @@
+/** With `--agree 2`, real processes serve a block only when masters on two clients have derived the same changes. */
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { startCluster } from '#test/support/cluster.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { startProxy } from './proxy.ts'
+import { LIES, startWorld } from './world.ts'
+
+const WAIT_MS = 90_000
+
+test('the lie of one of two clients is never served', needs('geth'), async (t) => {
+  const { net, pay } = await startWorld()
+  t.after(() => net.stop())
+  const geth = net.nodes[0]?.http ?? ''
+  const proxy = await startProxy(geth, LIES['changes a sender'])
+  t.after(() => proxy.stop())
+  const cluster = await startCluster({
+    ...{ client: [proxy.url, geth], genesisFile: net.genesisFile, masters: 2, replicas: 1 },
+    masterOptions: () => ['--agree', '2', '--beat-interval', '200ms'],
+  })
+  t.after(() => cluster.stop())
+  const [replica] = cluster.replicas
+  const head = async (): Promise<number> => Number(await result(replica?.url ?? '', 'eth_blockNumber'))
+  await waitFor('the block that both derive', WAIT_MS, async () => (await head()) === 1 || undefined)
+  await pay()
+  await waitFor(
+    'the dispute',
+    WAIT_MS,
+    () => replica?.process.log.includes('differ about block 2') || undefined,
+  )
+  assert.equal(await head(), 1)
+})
