@@ -282,6 +282,8 @@ impl<DB: Database> Inspector<Ctx<DB>> for Watch {
     }
 
     fn frame_end(&mut self, _context: &mut Ctx<DB>, _input: &FrameInput, result: &mut FrameResult) {
+        // As in `write_outcome`.
+        let overflows = matches!(result, FrameResult::Create(made) if made.result.is_ok() && made.address.is_none());
         let result = result.interpreter_result();
         self.steps.leave_frame(result.result.is_ok());
         if self.kinds & OPERATIONS != 0 {
@@ -297,6 +299,7 @@ impl<DB: Database> Inspector<Ctx<DB>> for Watch {
             result if result.is_revert() => gas.remaining() + gas.state_gas_spilled(),
             _ => 0,
         };
-        self.exit(result.result, gas.limit() - left, &result.output);
+        let ended = if overflows { InstructionResult::NonceOverflow } else { result.result };
+        self.exit(ended, gas.limit() - left, &result.output);
     }
 }

@@ -158,3 +158,18 @@ test('steps are told as JSON, with the price of the one that could not be paid',
   })
   assert.deepEqual(storage, { [toHex(bigintTo(3n, 32))]: toHex(bigintTo(1n, 32)) })
 })
+
+test('a creation by an account with the last nonce fails, and keeps its gas', () => {
+  const { view } = createWorld({ 1: { balance: ETHER } })
+  const account = view.accounts.get(toHex(address(1))) ?? assert.fail()
+  view.accounts.set(toHex(address(1)), { ...account, nonce: 2n ** 64n - 1n })
+  const left: unknown[] = []
+  evm.bind(view, environment)
+  const frames = { enter() {}, exit: ({ reason, gasUsed }: LeftFrame) => void left.push(reason, gasUsed) }
+  const outcome = evm.call({ ...messageTo(1), to: undefined }, { frames })
+  assert.ok(outcome.kind === 'halt')
+  assert.deepEqual(
+    [outcome.reason, outcome.gasUsed, ...left],
+    ['NonceOverflow', 53_000n, 'NonceOverflow', 0n],
+  )
+})
