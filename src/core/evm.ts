@@ -216,7 +216,7 @@ export function createEvm(): Evm {
       return decodeChanges(
         enter((entered) => {
           expectDone(entered.exports.block_finish())
-          return entered.output()
+          return entered.outputView()
         }),
       )
     },

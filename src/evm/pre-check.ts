@@ -7,7 +7,7 @@ import { checksumText } from '#chain/codec/checksum.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
 import { type EvmEnvironment, type MissingKey, SPEC } from '#core/evm-values.ts'
-import { bigintFrom, toHex } from '#kernel/bytes.ts'
+import { bigintFrom, shortLived, toHex } from '#kernel/bytes.ts'
 import { initCodeBytesMax } from './code-size.ts'
 import { floorDataGas, intrinsicGas } from './intrinsic-gas.ts'
 import { type Message, refused, type Refusal } from './message.ts'
@@ -146,7 +146,7 @@ function fieldOf(
   view: Accounts,
   bytes: { readonly from: number; readonly to: number },
 ): bigint | Missing {
-  const account = new Uint8Array(ACCOUNT_BYTES)
+  const account = shortLived(ACCOUNT_BYTES)
   const found = view.account(address, account)
   if (found === Lookup.missing)
     return { kind: 'missing', keys: [{ kind: 'account', address: toHex(address) }] }

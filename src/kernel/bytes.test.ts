@@ -8,6 +8,7 @@ import {
   concatBytes,
   equalBytes,
   fromHex,
+  shortLived,
   toHex,
   trimZeros,
   tryFromHex,
@@ -38,4 +39,13 @@ test('comparing, joining and reading bytes as numbers agrees with Buffer and Big
       assert.equal(bigintFrom(trimZeros(a)), number)
     }),
   )
+})
+
+test('short-lived arrays are zeros and never overlap', () => {
+  const arrays = Array.from({ length: 200 }, (_, i) => {
+    const array = shortLived(23 * i)
+    assert.deepEqual(array, new Uint8Array(23 * i))
+    return array.fill(i)
+  })
+  arrays.forEach((array, i) => assert.deepEqual(array, new Uint8Array(23 * i).fill(i)))
 })

@@ -168,3 +168,25 @@ export function release({ buffer, byteLength }: Uint8Array): void {
   assert(buffer.byteLength === byteLength, 'a released array is alone in its buffer')
   ;(buffer as ArrayBuffer).transfer(0)
 }
+
+/** V8 keeps arrays up to this length in its own heap, where they are cheap. */
+const HEAP_BYTES_MAX = 64
+const SLAB_BYTES = 32_768
+let slab = new ArrayBuffer(0)
+let slabLeft = 0
+
+/**
+ * Zeros, like `new Uint8Array(length)`, but several times cheaper, because many such arrays share one buffer. Do not
+ * keep the array for long or send it to another thread: the whole buffer goes with it.
+ */
+export function shortLived(length: number): Uint8Array {
+  if (length <= HEAP_BYTES_MAX || length > SLAB_BYTES / 8) return new Uint8Array(length)
+  if (length > slabLeft) slab = new ArrayBuffer((slabLeft = SLAB_BYTES))
+  return new Uint8Array(slab, (slabLeft -= length), length)
+}
+
+export function shortLivedCopy(bytes: Uint8Array): Uint8Array {
+  const copy = shortLived(bytes.length)
+  copy.set(bytes)
+  return copy
+}

@@ -101,7 +101,7 @@ export const METHODS = {
     about: 'call, block?, overrides:object? → object: accounts and slots that a call touches, and its gas',
   },
   eth_simulateV1: {
-    ...compute,
+    ...scan,
     ...at(1),
     about: 'simulation:object, block? → object[]: blocks of calls on top of a block, with their results',
   },

@@ -231,7 +231,7 @@ function bindSnapshot(
       return list && decodeGasUsed(list)
     },
     receiptList: (number) => (isHere(number) ? readReceiptList(tx, number, compress) : undefined),
-    receipt: (number, index, list) => readStoredReceipt(tx, { number, index }, list),
+    receipt: (number, index, list) => readStoredReceipt(tx, { number, index }, { list, logRow }),
     transaction(hash: Hash32) {
       const place = findTransaction(tx, hash)
       return place && isHere(place.number) ? place : undefined

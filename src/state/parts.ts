@@ -4,7 +4,7 @@
  * that is not full ends the value. The last row may be empty.
  */
 import { assert } from '#kernel/assert.ts'
-import { concatBytes } from '#kernel/bytes.ts'
+import { concatBytes, shortLived, shortLivedCopy } from '#kernel/bytes.ts'
 import type { ReadTx, Table, WriteTx } from '#ports/storage/key-value.ts'
 
 /** 59 hashes of 32 bytes, so no hash in a list crosses two rows. */
@@ -45,6 +45,7 @@ export function appendParts(
   bytes: Uint8Array,
 ): void {
   const count = countParts(bytes)
+  if (count === 1) return tx.append(table, partKey(prefix, 0), bytes)
   for (let part = 0; part < count; part++) {
     tx.append(table, partKey(prefix, part), bytes.subarray(part * PART_BYTES, (part + 1) * PART_BYTES))
   }
@@ -63,25 +64,26 @@ export function getParts(tx: Reads, table: Table, prefix: Uint8Array): Uint8Arra
   for (let part = 0; part < PARTS_MAX; part++) {
     key[prefix.length] = part >>> 8
     key[prefix.length + 1] = part
-    const row = tx.get(table, key)?.slice()
+    const row = tx.get(table, key)
     if (row === undefined) {
       assert(part === 0, 'all parts of a value are stored')
       return undefined
     }
-    rows.push(row)
+    if (part === 0 && row.length < PART_BYTES) return row.slice()
+    rows.push(shortLivedCopy(row))
     if (row.length < PART_BYTES) break
   }
-  return rows.length === 1 ? rows[0] : concatBytes(...rows)
+  return concatBytes(...rows)
 }
 
-/** A copy of some bytes of a value, which must have them. */
+/** A short-lived copy of some bytes of a value, which must have them. */
 export function getRange(
   tx: Reads,
   table: Table,
   prefix: Uint8Array,
   { from, to }: { readonly from: number; readonly to: number },
 ): Uint8Array {
-  const out = new Uint8Array(to - from)
+  const out = shortLived(to - from)
   for (let at = from; at < to; ) {
     const offset = at % PART_BYTES
     const piece = tx

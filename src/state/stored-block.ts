@@ -15,7 +15,7 @@ import { blockSize } from './rows/block-size.ts'
 import { type Provenance, readBody } from './rows/body-rows.ts'
 import { readHeader, readReceiptRows, readTransactionHashes } from './rows/chain-rows.ts'
 import { decodeReceipt } from './codec/receipt.ts'
-import { copyLog, visitLogs, visitSomeLogs } from './logs/log-rows.ts'
+import { copyLog, type LogRow, visitLogs, visitSomeLogs } from './logs/log-rows.ts'
 import type { RawBlock, StoredBlock, StoredReceipt } from './snapshot.ts'
 
 type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
@@ -68,16 +68,25 @@ export function readStoredReceipts(
 export function readStoredReceipt(
   tx: Reads,
   { number, index }: { readonly number: number; readonly index: number },
-  list: Uint8Array,
+  { list, logRow }: { readonly list: Uint8Array; readonly logRow: LogRow },
 ): StoredReceipt | undefined {
   const found = decodeReceipt(list, index)
   if (found === undefined) return undefined
   const { row, gasBefore, firstLogIndex } = found
-  const { logCount, ...receipt } = row
+  const { type, outcome, cumulativeGasUsed, logCount, contractAddress } = row
   const logs: Log[] = []
-  const indexes = Array.from({ length: logCount }, (_, i) => firstLogIndex + i)
-  visitSomeLogs(tx, { number, indexes }, (log) => logs.push(copyLog(log)) > 0)
-  return { ...receipt, logs, gasUsed: row.cumulativeGasUsed - gasBefore, firstLogIndex }
+  const indexes: number[] = []
+  for (let i = 0; i < logCount; i++) indexes.push(firstLogIndex + i)
+  visitSomeLogs(tx, { number, indexes }, (log) => logs.push(copyLog(log)) > 0, logRow)
+  const receipt = {
+    type,
+    outcome,
+    cumulativeGasUsed,
+    logs,
+    gasUsed: cumulativeGasUsed - gasBefore,
+    firstLogIndex,
+  }
+  return contractAddress === undefined ? receipt : { ...receipt, contractAddress }
 }
 
 /** The frame of a stored block. `delta` is called last. */

@@ -2,6 +2,7 @@
  * Recursive Length Prefix (Yellow Paper appendix B), strict: only the canonical encoding of an item is
  * accepted, because hashes and roots are computed over these bytes.
  */
+import { shortLived } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 
 /** Bytes, or a list of items. */
@@ -24,6 +25,13 @@ const BLOCK_LIMITS: RlpLimits = { bytesMax: 67_108_864, itemsMax: 2_000_000 }
 
 export function encodeRlp(item: RlpItem): Uint8Array {
   const out = new Uint8Array(encodedLength(item))
+  write(item, out, 0)
+  return out
+}
+
+/** For RLP that is hashed or copied at once. See {@link shortLived}. */
+export function shortLivedRlp(item: RlpItem): Uint8Array {
+  const out = shortLived(encodedLength(item))
   write(item, out, 0)
   return out
 }

@@ -1,6 +1,6 @@
 /** Builds canonical deltas from changes in any order, and checks deltas that come from outside. */
 import { assert } from '#kernel/assert.ts'
-import { bigintTo, compareBytes, toHex } from '#kernel/bytes.ts'
+import { bigintFrom, bigintTo, compareBytes } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Address } from '#chain/block/block-ref.ts'
 import { codeHashProblem, deltaProblem } from './delta-check.ts'
@@ -38,22 +38,21 @@ export function checkDelta(delta: Delta): void {
   if (problem !== undefined) throw new Fault('chain/delta', `a delta is not canonical: ${problem}`)
 }
 
-/** Account `i` of a delta. The arrays are views. */
+/** Account `i` of a delta. */
 export function accountAt({ accounts }: Delta, i: number): AccountChange & { readonly address: Address } {
   const address = row(accounts.addresses, i, 20)
   if (accounts.exists[i] !== 1) return { address, after: undefined }
-  const nonce = new DataView(accounts.nonces.buffer, accounts.nonces.byteOffset + 8 * i, 8).getBigUint64(0)
   return {
     address,
     after: {
-      nonce,
-      balance: BigInt(toHex(row(accounts.balances, i, 32))),
+      nonce: bigintFrom(row(accounts.nonces, i, 8)),
+      balance: bigintFrom(row(accounts.balances, i, 32)),
       codeHash: row(accounts.codeHashes, i, 32),
     },
   }
 }
 
-/** Slot `i` of a delta. The arrays are views. */
+/** Slot `i` of a delta. */
 export function slotAt({ slots }: Delta, i: number): SlotChange {
   return {
     address: row(slots.addresses, i, 20),
@@ -70,7 +69,7 @@ function accountColumns(changes: readonly AccountChange[]): AccountColumns {
       changes.map(({ address }) => address),
       20,
     ),
-    exists: Uint8Array.from(changes, ({ after }) => (after === undefined ? 0 : 1)),
+    exists: new Uint8Array(changes.map(({ after }) => (after === undefined ? 0 : 1))),
     nonces: column(
       changes.map(({ after }) => bigintTo(after?.nonce ?? 0n, 8)),
       8,
@@ -107,12 +106,12 @@ function slotColumns(changes: readonly SlotChange[]): SlotColumns {
 function column(rows: readonly Uint8Array[], width: number): Uint8Array {
   const out = new Uint8Array(rows.length * width)
   for (const [i, bytes] of rows.entries()) {
-    assert(bytes.length === width, `a row of this column is ${width} bytes`)
+    assert(bytes.length === width, 'a row has the width of its column')
     out.set(bytes, i * width)
   }
   return out
 }
 
 function row(bytes: Uint8Array, i: number, width: number): Uint8Array {
-  return bytes.subarray(i * width, (i + 1) * width)
+  return bytes.slice(i * width, (i + 1) * width)
 }

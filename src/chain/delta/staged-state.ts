@@ -41,7 +41,7 @@ export class StagedState implements StateView {
   }
 
   account(address: Address, out: Uint8Array): Lookup {
-    const text = toHex(address)
+    const text = this.#accounts.size === 0 ? '' : toHex(address)
     if (!this.#accounts.has(text)) return this.#base.account(address, out)
     const account = this.#accounts.get(text)
     if (account === undefined) return Lookup.absent
@@ -52,7 +52,7 @@ export class StagedState implements StateView {
   }
 
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
-    const text = toHex(address)
+    const text = this.#slots.size === 0 ? '' : toHex(address)
     const value = this.#slots.get(text)?.get(toHex(slot))
     if (value === undefined && !this.#cleared.has(text)) return this.#base.slot(address, slot, out)
     if (value === undefined) out.fill(0, 0, 32)

@@ -41,15 +41,15 @@ const REMEMBERED = 1_024
  * many times.
  */
 export function rememberingHash(): Hash {
-  const known: { readonly value: Uint8Array; readonly hash: Uint8Array }[] = []
+  const known = new Map<number, { readonly value: Uint8Array; readonly hash: Uint8Array }>()
   return (value) => {
     const n = value.length
     // The last two bytes vary most in addresses, padded addresses and hashes.
     const place = (((value[n - 2] as number) << 8) | (value[n - 1] as number)) % REMEMBERED
-    const entry = known[place]
+    const entry = known.get(place)
     if (entry !== undefined && equalBytes(entry.value, value)) return entry.hash
     const hash = keccak256(value)
-    known[place] = { value, hash }
+    known.set(place, { value, hash })
     return hash
   }
 }

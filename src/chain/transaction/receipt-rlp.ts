@@ -4,7 +4,7 @@ import { Fault } from '#kernel/fault.ts'
 import { BLOOM_BYTES, logsBloom } from './bloom.ts'
 import { splitEnvelope } from '#chain/block/envelope.ts'
 import type { Log, Receipt } from './receipt.ts'
-import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
+import { decodeRlp, type RlpItem, shortLivedRlp } from '#chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#chain/codec/rlp-fields.ts'
 
 /** LOG4. */
@@ -17,13 +17,13 @@ export function encodeReceipt(receipt: Receipt): Uint8Array {
 /** Encodes a receipt whose bloom is already known. */
 export function encodeReceiptWith(receipt: Receipt, bloom: Uint8Array): Uint8Array {
   const { outcome, logs } = receipt
-  const rlp = encodeRlp([
+  const rlp = shortLivedRlp([
     'status' in outcome ? rlpOf(outcome.status) : outcome.stateRoot,
     rlpOf(receipt.cumulativeGasUsed),
     bloom,
     logs.map((log) => [log.address, log.topics, log.data]),
   ])
-  return receipt.type === 0 ? rlp : concatBytes(Uint8Array.of(receipt.type), rlp)
+  return receipt.type === 0 ? rlp.slice() : concatBytes(Uint8Array.of(receipt.type), rlp)
 }
 
 /**

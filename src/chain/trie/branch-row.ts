@@ -5,6 +5,7 @@
  * are not touched.
  */
 import { assert } from '#kernel/assert.ts'
+import { shortLived } from '#kernel/bytes.ts'
 import { type Branch, branchRlp, emptyBranch, isLeaf, type Reference, referenceIn } from './reference.ts'
 
 const HEAD_BYTES = 4
@@ -32,7 +33,7 @@ export class BranchRow {
   readonly #rests = new Uint16Array(17)
 
   constructor(capacity = ROW_BYTES_MAX) {
-    this.#bytes = new Uint8Array(capacity)
+    this.#bytes = shortLived(capacity)
   }
 
   /** A copy. */
@@ -155,7 +156,7 @@ export function encodeBranch(branch: Branch): Uint8Array {
     length += 1 + (child[1] as number)
     if (isLeaf(child)) leaves |= 1 << i
   }
-  const out = new Uint8Array(length)
+  const out = shortLived(length)
   out[0] = rlp.length >> 8
   out[1] = rlp.length
   out[2] = leaves >> 8

@@ -6,7 +6,7 @@
  */
 import { keccak256 } from '#core/keccak.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
-import { concatBytes } from '#kernel/bytes.ts'
+import { concatBytes, shortLived } from '#kernel/bytes.ts'
 import { hexPrefix, nibblesOf } from './nibbles.ts'
 
 /** A reference as bytes. */
@@ -34,18 +34,18 @@ export function isLeaf(reference: Reference): boolean {
 
 /**
  * The node as its parent's RLP contains it: its hash, or the node itself if its RLP is shorter than 32 bytes.
- * A view.
+ * A copy, because a view of a short array costs more.
  */
 export function embeddingOf(reference: Reference): Uint8Array {
-  return reference.subarray(HEAD_BYTES, HEAD_BYTES + ((reference[0] as number) & LENGTH))
+  return reference.slice(HEAD_BYTES, HEAD_BYTES + ((reference[0] as number) & LENGTH))
 }
 
-/** A leaf's own key before hashing. A view. */
+/** A leaf's own key before hashing. */
 export function leafKeyOf(reference: Reference): Uint8Array {
   return restOf(reference)
 }
 
-/** The nibbles (one per byte) between the parent and the branch. A view. */
+/** The nibbles (one per byte) between the parent and the branch. */
 export function extensionOf(reference: Reference): Uint8Array {
   return restOf(reference)
 }
@@ -66,7 +66,7 @@ export function branchReference(branch: Uint8Array, extension: Uint8Array): Refe
 
 /** @param rest a leaf's own key, or an extension's nibbles */
 function referenceOf(leaf: boolean, embedding: Uint8Array, rest: Uint8Array): Reference {
-  const out = new Uint8Array(HEAD_BYTES + embedding.length + rest.length)
+  const out = shortLived(HEAD_BYTES + embedding.length + rest.length)
   out[0] = (leaf ? LEAF : 0) | embedding.length
   out[1] = rest.length
   let at = HEAD_BYTES
@@ -82,7 +82,7 @@ export function referenceIn(
   leaf: boolean,
   { from, to, restFrom, restTo }: { from: number; to: number; restFrom: number; restTo: number },
 ): Reference {
-  const out = new Uint8Array(HEAD_BYTES + to - from + restTo - restFrom)
+  const out = shortLived(HEAD_BYTES + to - from + restTo - restFrom)
   out[0] = (leaf ? LEAF : 0) | (to - from)
   out[1] = restTo - restFrom
   let at = HEAD_BYTES
@@ -98,7 +98,7 @@ export function referenceBytes(bytes: Uint8Array, at: number): number {
 
 function restOf(reference: Reference): Uint8Array {
   if (reference[1] === 0) return NOTHING
-  return reference.subarray(HEAD_BYTES + ((reference[0] as number) & LENGTH))
+  return reference.slice(HEAD_BYTES + ((reference[0] as number) & LENGTH))
 }
 
 export function embed(rlp: Uint8Array): Uint8Array {
@@ -118,7 +118,7 @@ export function leafRlp(key: Uint8Array, depth: number, value: Uint8Array): Uint
   const valueHead = value.length === 1 && (value[0] as number) < EMPTY ? 0 : value.length < 56 ? 1 : 2
   const length = pathHead + pathBytes + valueHead + value.length
   const head = length < 56 ? 1 : 2
-  const out = new Uint8Array(head + length)
+  const out = shortLived(head + length)
   if (head === 1) out[0] = 0xc0 + length
   else {
     out[0] = 0xf8
@@ -159,7 +159,7 @@ export function branchRlp(branch: Branch): Uint8Array {
     length += bytes === HASH_BYTES ? bytes + 1 : Math.max(bytes, 1)
   }
   const head = length < 56 ? 1 : length < 0x100 ? 2 : 3
-  const out = new Uint8Array(head + length)
+  const out = shortLived(head + length)
   if (head === 1) out[0] = 0xc0 + length
   else {
     out[0] = 0xf7 + head - 1

@@ -4,12 +4,12 @@
  */
 import { keccak256 } from '#core/keccak.ts'
 import type { Address } from '#chain/block/block-ref.ts'
-import { accountAt, slotAt } from '#chain/delta/delta-builder.ts'
+import { slotAt } from '#chain/delta/delta-builder.ts'
 import type { Delta } from '#chain/delta/delta.ts'
-import { encodeRlp } from '#chain/codec/rlp.ts'
+import { shortLivedRlp } from '#chain/codec/rlp.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { assert } from '#kernel/assert.ts'
-import { compareBytes, fromHex, toHex, trimZeros } from '#kernel/bytes.ts'
+import { compareBytes, fromHex, shortLived, shortLivedCopy, toHex, trimZeros } from '#kernel/bytes.ts'
 import { ACCOUNTS, ownerOf, storageOwner, type TrieReader, type TrieRows } from './rows.ts'
 import { BranchRows, type LeafChange, removeTrie, trieRootOf, type Tries, updateTrie } from './update.ts'
 
@@ -34,10 +34,11 @@ export function updateStateTrie(
   const changes: LeafChange[] = []
   const listed = new Set<string>()
   for (let i = 0; i < delta.accounts.count; i++) {
-    const { address, after: account } = accountAt(delta, i)
+    const address = delta.accounts.addresses.slice(20 * i, 20 * i + 20)
+    const exists = delta.accounts.exists[i] === 1
     listed.add(toHex(address))
-    if (account === undefined) removeTrie(rows, storageOwner(address))
-    const value = account && encodeAccountLeaf(delta.accounts, i, storageRoot(address))
+    if (!exists) removeTrie(rows, storageOwner(address))
+    const value = exists ? encodeAccountLeaf(delta.accounts, i, storageRoot(address)) : undefined
     changes.push({ key: keccak256(address), plain: address, value })
   }
   for (const text of roots.keys()) {
@@ -57,9 +58,9 @@ export function accountLeaf(
   address: Address,
   storageRoot: (address: Address) => Uint8Array,
 ): Uint8Array | undefined {
-  const record = new Uint8Array(ACCOUNT_BYTES)
+  const record = shortLived(ACCOUNT_BYTES)
   if (state.account(address, record) !== Lookup.found) return undefined
-  return encodeRlp([
+  return shortLivedRlp([
     trimZeros(record.subarray(0, 8)),
     trimZeros(record.subarray(8, 40)),
     storageRoot(address),
@@ -70,11 +71,11 @@ export function accountLeaf(
 /** The leaf value of a slot; undefined where the slot is zero. */
 export function slotLeaf(value: Uint8Array): Uint8Array | undefined {
   const trimmed = trimZeros(value)
-  return trimmed.length === 0 ? undefined : encodeRlp(trimmed)
+  return trimmed.length === 0 ? undefined : shortLivedRlp(trimmed)
 }
 
 function encodeAccountLeaf(accounts: Delta['accounts'], i: number, storageRoot: Uint8Array): Uint8Array {
-  return encodeRlp([
+  return shortLivedRlp([
     trimZeros(accounts.nonces.subarray(8 * i, 8 * i + 8)),
     trimZeros(accounts.balances.subarray(32 * i, 32 * i + 32)),
     storageRoot,
@@ -95,6 +96,7 @@ function updateStorage(
     roots.set(toHex(address), trieRootOf(rows, storageOwner(address)))
   }
   const { count, addresses } = delta.slots
+  const word = new Uint8Array(32)
   for (let from = 0; from < count; ) {
     const address = addresses.subarray(20 * from, 20 * from + 20)
     const changes: LeafChange[] = []
@@ -104,7 +106,6 @@ function updateStorage(
       changes.push({ key: keccak256(key), plain: key, value: slotLeaf(value) })
     }
     const valueOf = (slot: Uint8Array): Uint8Array => {
-      const word = new Uint8Array(32)
       after.slot(address, slot, word)
       const value = slotLeaf(word)
       assert(value !== undefined, 'a leaf of a storage has its slot')
@@ -134,10 +135,10 @@ export function stagedRows(base: TrieReader): TrieRows {
   return {
     get(key) {
       const { rows, isDropped } = trieOf(key)
-      const text = toHex(key)
+      const text = rows.size === 0 ? '' : toHex(key)
       return isDropped || rows.has(text) ? rows.get(text) : base.get(key)
     },
-    put: (key, row) => void trieOf(key).rows.set(toHex(key), row.slice()),
+    put: (key, row) => void trieOf(key).rows.set(toHex(key), shortLivedCopy(row)),
     remove: (key) => void trieOf(key).rows.set(toHex(key), undefined),
     drop: (owner) => void tries.set(toHex(owner), { rows: new Map(), isDropped: true }),
   }

@@ -6,7 +6,7 @@
 import { keccak256 } from '#core/keccak.ts'
 import { assert } from '#kernel/assert.ts'
 import { compareBytes, fromHex } from '#kernel/bytes.ts'
-import { encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
+import { shortLivedRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
 import { hexPrefix, nibblesOf } from './nibbles.ts'
 
@@ -25,12 +25,12 @@ export function trieRoot(entries: readonly TrieEntry[]): Uint8Array {
   if (entries.length === 0) return fromHex(EMPTY_TRIE_ROOT)
   const sorted = entries.map(({ key, value }) => ({ nibbles: nibblesOf(key), value }))
   sorted.sort((a, b) => compareBytes(a.nibbles, b.nibbles))
-  return keccak256(encodeRlp(node(sorted, 0, sorted.length, 0)))
+  return keccak256(shortLivedRlp(node(sorted, 0, sorted.length, 0)))
 }
 
 /** The root of a list: transactions, receipts, withdrawals. */
 export function orderedTrieRoot(items: readonly Uint8Array[]): Uint8Array {
-  return trieRoot(items.map((value, index) => ({ key: encodeRlp(rlpOf(index)), value })))
+  return trieRoot(items.map((value, index) => ({ key: shortLivedRlp(rlpOf(index)), value })))
 }
 
 interface Leaf {
@@ -41,12 +41,12 @@ interface Leaf {
 /** The node above the leaves from..to, which share their first `depth` nibbles. */
 function node(leaves: readonly Leaf[], from: number, to: number, depth: number): RlpItem {
   const { nibbles, value } = leaves[from] as Leaf
-  if (to - from === 1) return [hexPrefix(nibbles.subarray(depth), true), value]
+  if (to - from === 1) return [hexPrefix(nibbles.slice(depth), true), value]
   const last = (leaves[to - 1] as Leaf).nibbles
   let shared = depth
   while (shared < nibbles.length && nibbles[shared] === last[shared]) shared++
   const below = branch(leaves, from, to, shared)
-  return shared === depth ? below : [hexPrefix(nibbles.subarray(depth, shared), false), reference(below)]
+  return shared === depth ? below : [hexPrefix(nibbles.slice(depth, shared), false), reference(below)]
 }
 
 function branch(leaves: readonly Leaf[], from: number, to: number, depth: number): RlpItem {
@@ -66,6 +66,6 @@ function branch(leaves: readonly Leaf[], from: number, to: number, depth: number
 
 /** A node as its parent contains it: the node itself if its RLP is shorter than a hash, else its hash. */
 function reference(item: RlpItem): RlpItem {
-  const rlp = encodeRlp(item)
+  const rlp = shortLivedRlp(item)
   return rlp.length < 32 ? item : keccak256(rlp)
 }

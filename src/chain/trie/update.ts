@@ -64,7 +64,7 @@ export function trieRootOf(rows: TrieReader, owner: Owner): Uint8Array {
 export function rootHash(reference: Reference | undefined): Uint8Array {
   if (reference === undefined) return EMPTY_ROOT
   const embedding = embeddingOf(reference)
-  return embedding.length === HASH_BYTES ? embedding.slice() : keccak256(embedding)
+  return embedding.length === HASH_BYTES ? embedding : keccak256(embedding)
 }
 
 /** Removes a whole trie. */
@@ -277,6 +277,9 @@ class Update {
 
   #besideLeaf(depth: number, reference: Reference, from: number, to: number): Reference | undefined {
     const plain = leafKeyOf(reference)
+    const only = this.#changes[from] as LeafChange
+    if (to - from === 1 && equalBytes(only.plain, plain))
+      return only.value && leafReference(plain, leafRlp(only.key, depth, only.value))
     const leaves = this.#there(from, to)
     const isChanged = this.#changes.slice(from, to).some((change) => equalBytes(change.plain, plain))
     if (isChanged) return this.#build(depth, leaves)

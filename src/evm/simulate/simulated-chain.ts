@@ -27,12 +27,18 @@ export class SimulatedChain {
   constructor({ header, view, trie }: Base, pace: Pace) {
     this.#head = header
     this.state = new StagedState(withHashes(view, this.#hashes))
-    this.#rows = stagedRows({
+    const rows = stagedRows(trie)
+    this.#rows = {
+      ...rows,
       get(key) {
         pace()
-        return trie.get(key)
+        return rows.get(key)
       },
-    })
+      put(key, row) {
+        pace()
+        rows.put(key, row)
+      },
+    }
   }
 
   get head(): Header {

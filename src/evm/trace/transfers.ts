@@ -30,7 +30,8 @@ export function watchLogs(from: number, transfers: 'traced' | 'untraced'): LogWa
   /** For each open frame, the number of logs before it. */
   const starts: number[] = []
   let index = from
-  const add = (log: EvmLog): void => void logs.push({ ...log, index: index++ })
+  const add = ({ address, topics, data }: EvmLog): void =>
+    void logs.push({ address, topics, data, index: index++ })
   return {
     frames: {
       enter(frame) {

@@ -41,23 +41,24 @@ function digitsOf(value: number): number {
  */
 export interface Literal {
   readonly length: number
-  readonly words: Float64Array
+  readonly words: readonly number[]
 }
 
 export function literal(text: string): Literal {
   const { length } = text
-  const bytes = new Uint8Array(8 * Math.ceil(length / 8))
-  for (let i = 0; i < length; i++) {
-    const code = text.charCodeAt(i)
-    assert(code < DELETE, 'a literal is printable ASCII')
-    bytes[i] = code
+  const words: number[] = []
+  for (let from = 0; from < length; from += 8) {
+    for (let i = 0; i < 8; i++) {
+      const code = from + i < length ? text.charCodeAt(from + i) : 0
+      assert(code < DELETE, 'a literal is printable ASCII')
+      literalWord.setUint8(i, code)
+    }
+    words.push(literalWord.getFloat64(0, true))
   }
-  const view = new DataView(bytes.buffer)
-  const words = new Float64Array(bytes.length / 8)
-  for (let i = 0; i < words.length; i++) words[i] = view.getFloat64(8 * i, true)
   return { length, words }
 }
 const DELETE = 127
+const literalWord = new DataView(new ArrayBuffer(8))
 
 /** Literals between values. */
 export const JSON_TEXT = {

@@ -97,7 +97,8 @@ export class ByteReader {
   }
 
   u8(): number {
-    return this.raw(1)[0] as number
+    assert(!this.ended, 'a row is as long as its layout says')
+    return this.#bytes[this.#at++] as number
   }
 
   u32(): number {

@@ -6,6 +6,7 @@
 import type { Address } from '#chain/block/block-ref.ts'
 import type { Log, Receipt } from '#chain/transaction/receipt.ts'
 import { assert } from '#kernel/assert.ts'
+import { shortLived } from '#kernel/bytes.ts'
 import { ByteReader, ByteWriter, getU32, putU32 } from './bytes.ts'
 
 const STATE_ROOT = 2
@@ -105,7 +106,7 @@ function readOutcome(from: ByteReader): Receipt['outcome'] {
 export function encodeLog(log: Log, transactionIndex: number): Uint8Array {
   const { address, topics, data } = log
   const topicsEnd = LOG_FIXED_BYTES + 32 * topics.length
-  const out = new Uint8Array(topicsEnd + data.length)
+  const out = shortLived(topicsEnd + data.length)
   out[0] = topics.length
   putU32(out, 1, transactionIndex)
   // Loops for short parts, because `set` costs more.

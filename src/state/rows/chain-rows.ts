@@ -9,13 +9,12 @@ import type { Frame } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import { headerFromRlp, timestampIn } from '#chain/header/header-rlp.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
-import { assert } from '#kernel/assert.ts'
 import { concatBytes, equalBytes, fromHex, toHex } from '#kernel/bytes.ts'
 import type { Compress } from '#ports/compress.ts'
 import type { ReadTx, WriteTx } from '#ports/storage/key-value.ts'
 import { getU32, putU32, u32 } from '#state/codec/bytes.ts'
 import { decodeReceipts, encodeLog, encodeReceipts, type ReceiptRow } from '#state/codec/receipt.ts'
-import { getParts, PART_BYTES, partKey, appendParts, removeParts } from '#state/parts.ts'
+import { getParts, getRange, PART_BYTES, partKey, appendParts, removeParts } from '#state/parts.ts'
 import { bodyValue, pack, unpack } from './body-rows.ts'
 
 type Gets = Pick<ReadTx, 'get'>
@@ -62,7 +61,7 @@ export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress:
     }
   })
   transactions.forEach(({ hash }, index) =>
-    into.place(hash.subarray(0, PREFIX_BYTES), placeOf(header.number, index)),
+    into.place(hash.slice(0, PREFIX_BYTES), placeOf(header.number, index)),
   )
 }
 
@@ -127,8 +126,9 @@ export function readReceiptList(tx: Gets, number: number, compress: Compress): U
   return bytes && unpack(bytes, compress)
 }
 
-export function readTransactionHash(tx: Gets, number: number, index: number): Hash32 | undefined {
-  return new BlockHashes(tx, number).transaction(index)
+function readTransactionHash(tx: Gets, number: number, index: number): Hash32 {
+  const from = HASH_BYTES * (index + 1)
+  return getRange(tx, 'blockHashes', u32(number), { from, to: from + HASH_BYTES })
 }
 
 /** The hashes of a block and its transactions. Neighbouring hashes share one read. */
@@ -170,12 +170,11 @@ export function readTimestamp(tx: Gets, number: number): number | undefined {
 }
 
 export function findTransaction(tx: Gets, hash: Hash32): { number: number; index: number } | undefined {
-  const places = tx.get('transactions', hash.subarray(0, PREFIX_BYTES))?.slice()
+  const places = tx.get('transactions', hash.slice(0, PREFIX_BYTES))?.slice()
   if (places === undefined) return undefined
   for (let at = 0; at < places.length; at += PLACE_BYTES) {
     const place = { number: getU32(places, at), index: getU32(places, at + 4) }
     const found = readTransactionHash(tx, place.number, place.index)
-    assert(found !== undefined, 'an indexed transaction is in a stored block')
     if (equalBytes(found, hash)) return place
   }
   return undefined
@@ -191,7 +190,7 @@ export function addPlace(tx: WriteTx, key: Uint8Array, place: Uint8Array): void 
 }
 
 function removePlace(tx: WriteTx, hash: Hash32, number: number, index: number): void {
-  const key = hash.subarray(0, PREFIX_BYTES)
+  const key = hash.slice(0, PREFIX_BYTES)
   const places = tx.get('transactions', key)?.slice() ?? new Uint8Array()
   const place = placeOf(number, index)
   const kept: Uint8Array[] = []

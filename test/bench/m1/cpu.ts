@@ -14,9 +14,9 @@ export function createMeters(): Meters {
   const kinds = new Map<string, { what: string; server: string; us: number[]; systemUs: number }>()
   return {
     time(what, server, work) {
-      const before = process.threadCpuUsage()
+      const before = threadCpu()
       work()
-      const { user, system } = process.threadCpuUsage(before)
+      const { user, system } = threadCpu(before)
       const key = `${what}/${server}`
       const kind = kinds.get(key) ?? { what, server, us: [], systemUs: 0 }
       kinds.set(key, kind)
@@ -39,4 +39,10 @@ export function createMeters(): Meters {
         }
       }),
   }
+}
+
+function threadCpu(since?: NodeJS.CpuUsage): NodeJS.CpuUsage {
+  // Linux counts a thread's time at its ticks, every 4 ms. Asking for the process brings it up to date.
+  process.cpuUsage()
+  return process.threadCpuUsage(since)
 }

@@ -65,18 +65,21 @@ export function blockAt(context: AnswerContext, place: BlockPlace): RawBlock | u
 
 /** Of each transaction: the views of its bytes, its hash and its sender, and what blooms remember of its logs. */
 const TRANSACTION_VIEWS_BYTES = 1_024
-/** A header, and the table of what blooms remember. */
-const GROUP_BYTES = 12_288
+/** A header, and the texts that receipts share. */
+const GROUP_BYTES = 4_096
 
 /** One transaction, with what its group has in common. */
 export interface OneTransaction {
   readonly raw: Uint8Array
   readonly sender: Uint8Array
   readonly index: number
-  readonly header: Header
-  /** The block's receipts as they are stored. */
-  readonly receipts: Uint8Array
-  readonly place: ReceiptPlace
+  readonly block: {
+    readonly header: Header
+    /** As they are stored. */
+    readonly receipts: Uint8Array
+    readonly place: ReceiptPlace
+    readonly blobGasPrice: bigint | undefined
+  }
 }
 
 /** Reads and keeps only the group of transactions that this one is stored with. */
@@ -94,17 +97,19 @@ export function transactionAt(
     if (receipts === undefined) throw missingReceipts(number)
     const views = transactions.length * TRANSACTION_VIEWS_BYTES
     const heldBytes = GROUP_BYTES + transactions[0].buffer.byteLength + receipts.length + views
-    return { senders, transactions, header, receipts, place: receiptPlace(header), heldBytes }
+    const block = {
+      header,
+      receipts,
+      place: receiptPlace(header),
+      blobGasPrice: blobPriceOf(context, header),
+    }
+    return { senders, transactions, block, heldBytes }
   })
   const [raw, sender] = [
     kept?.transactions[index % GROUP_TRANSACTIONS],
     kept?.senders[index % GROUP_TRANSACTIONS],
   ]
-  return (
-    kept &&
-    raw &&
-    sender && { raw, sender, index, header: kept.header, receipts: kept.receipts, place: kept.place }
-  )
+  return kept && raw && sender && { raw, sender, index, block: kept.block }
 }
 
 function missingReceipts(number: number): Error {
@@ -113,11 +118,11 @@ function missingReceipts(number: number): Error {
 
 /** The receipt of one transaction; nothing is made of the others. */
 export function receiptOf(context: AnswerContext, one: OneTransaction, hash: Uint8Array): Uint8Array {
-  const { raw, sender, index, header } = one
-  const receipt = context.snapshot.receipt(header.number, index, one.receipts)
+  const { raw, sender, index } = one
+  const { header, receipts, place, blobGasPrice } = one.block
+  const receipt = context.snapshot.receipt(header.number, index, receipts)
   assert(receipt !== undefined, 'a transaction has its receipt')
-  const blobGasPrice = blobPriceOf(context, header)
-  return jsonBytes((out) => writeReceipt(out, one.place, { raw, hash, sender, index, receipt, blobGasPrice }))
+  return jsonBytes((out) => writeReceipt(out, place, { raw, hash, sender, index, receipt, blobGasPrice }))
 }
 
 /** All receipts of a block as one list. */

@@ -51,6 +51,7 @@ const HEAVY = {
   eth_call: [readsOn],
   eth_estimateGas: [readsOn],
   eth_createAccessList: [readsOn],
+  eth_simulateV1: [[{ blockStateCalls: [{ calls: [readsOn[0]], stateOverrides: readsOn[2] }] }]],
   eth_fillTransaction: [[{ to: who, nonce: '0x0' }]],
   eth_getStorageValues: [
     [{ [who]: slots }, 'latest'],

@@ -73,12 +73,11 @@ function byPlace(
   }
 }
 
-function whole(
-  { header, raw: bytes, sender, index }: OneTransaction,
-  hash = keccak256(bytes),
-): EncodedResult {
+function whole({ block, raw: bytes, sender, index }: OneTransaction, hash = keccak256(bytes)): EncodedResult {
   return new EncodedResult(
-    jsonBytes((out) => writeTransaction(out, transactionPlace(header), { raw: bytes, hash, sender, index })),
+    jsonBytes((out) =>
+      writeTransaction(out, transactionPlace(block.header), { raw: bytes, hash, sender, index }),
+    ),
   )
 }
 
