@@ -22,6 +22,7 @@ import {
 import type { StreamPump } from '#ports/net/stream-pump.ts'
 import { Upgraded } from '#ports/net/upgraded.ts'
 import type { UpgradedSocket } from '#ports/net/upgraded-socket.ts'
+import type { Turns, TurnTaker } from './message/turns.ts'
 import { AnswerWriter, FAILED, isBodiless } from './answer-writer.ts'
 import { GateVisits } from './gate-visits.ts'
 import type { HeadReader } from './message/head-reader.ts'
@@ -37,6 +38,7 @@ export interface ConnectionHost {
   readonly handler: HttpHandler<HttpAnswer>
   readonly gate: HttpGate | undefined
   readonly limits: ReaderLimits
+  readonly turns: Turns
   readonly readHead: HeadReader
   readonly writeHead: ResponseHeadWriter
   /** Monotonic. The sweep moves it: a deadline is late by at most one sweep, and no request reads a clock. */
@@ -56,10 +58,12 @@ type Phase = 'head' | 'body' | 'answering' | 'upgraded' | 'ended' | 'gone'
 const CONTINUE = 'HTTP/1.1 100 Continue\r\n\r\n'
 /** An ended connection is cut when neither side has sent bytes for this long. */
 const LINGER_MS = 2_000
+/** More is taken at once, because bytes that wait for a turn are not counted as held. */
+const TURN_BYTES_MAX = 4_096
 const LATE = new Refusal(408, 'the request took too long')
 const TOO_MUCH = new Refusal(503, 'too much arrives at once, try again')
 
-export class HttpConnection {
+export class HttpConnection implements TurnTaker {
   readonly #socket: Socket
   readonly #host: ConnectionHost
   #phase: Phase = 'head'
@@ -174,8 +178,9 @@ export class HttpConnection {
     if (this.#phase === 'upgraded') return this.#upgraded?.heard(viewOf(bytes))
     if (this.#droppedRest) return this.#countHeld()
     this.#reader.add(bytes)
-    if (this.#phase !== 'answering' && !this.#outbox.blocked) this.#pump()
-    else this.#keepUnparsed()
+    if (this.#phase === 'answering' || this.#outbox.blocked) this.#keepUnparsed()
+    else if (this.#reader.waitingBytes > TURN_BYTES_MAX) this.#pump()
+    else this.#host.turns.add(this)
   }
 
   /** What is left waits for more bytes, or for the answer in hand. */
@@ -198,12 +203,20 @@ export class HttpConnection {
     return this.#reader.heldBytes + this.#socket.readableLength
   }
 
-  /** Takes requests until one has to wait for its answer or for more bytes. */
   #pump(): void {
     if (this.#pumping) return
+    this.take()
+    this.send()
+  }
+
+  /** Takes requests until one has to wait for its answer or for more bytes. */
+  take(): void {
     this.#pumping = true
     while (this.#canTake() && this.#step());
     this.#pumping = false
+  }
+
+  send(): void {
     this.#keepUnparsed()
     if (this.#phase === 'gone' || this.#phase === 'ended') return
     if (this.#phase === 'answering') this.#outbox.flushSoon()
@@ -436,6 +449,7 @@ export class HttpConnection {
   }
 
   #onEnd(): void {
+    this.#host.turns.run() // its last request may wait there
     this.#sentAll = true
     // A half-closed connection looks like a closed one. As with node:http, a client that waits for an answer keeps its side open.
     if (this.#phase === 'answering') this.cut()

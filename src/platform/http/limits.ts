@@ -71,6 +71,18 @@ export const httpLimits = {
     what: 'answers that clients do not take, of all connections together',
     over: 'the connection that holds most is cut',
   },
+  turnConnectionsMax: {
+    value: 32,
+    unit: 'connections',
+    what: 'connections whose requests are read before any of them is answered',
+    over: 'they are answered first',
+  },
+  turnTimeMaxMs: {
+    value: 1,
+    unit: 'ms',
+    what: 'time that a small answer waits for others of its turn, and for at most one request more',
+    over: 'the answers so far are sent',
+  },
   refusedTimeMaxMs: {
     value: 30_000,
     unit: 'ms',

@@ -3,6 +3,7 @@
  * looks after the deadlines of all connections, so that none needs a timer.
  */
 import { createServer } from 'node:net'
+import { Turns } from './message/turns.ts'
 import type { HttpListener, HttpServer } from '#ports/net/http.ts'
 import { HttpConnection, type ConnectionHost } from './connection.ts'
 import { Connections } from './connections.ts'
@@ -26,6 +27,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
       const shares: ConnectionHost = {
         handler,
         gate,
+        turns: new Turns(all),
         limits: { ...all, bodyBytesMax },
         readHead: createHeadReader(all),
         writeHead: createResponseHeadWriter(),
