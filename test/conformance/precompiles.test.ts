@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
 import type { NativeCode } from '#core/core.ts'
@@ -59,6 +60,11 @@ test('the addon answers each precompile, and secp256k1 answers ecrecover', {
     assert.ok(isAnsweredBy(WAYS['addon'], one), file)
     assert.equal(isAnsweredBy(WAYS['secp256k1'], one), one.address === 1, file)
   }
+})
+
+test('the addon cannot start threads, which would take the cores of light calls', () => {
+  const addon = readFileSync(new URL('../../evm-core/native/linux-x64.node', import.meta.url))
+  assert.ok(!addon.includes('pthread_create'))
 })
 
 /** Spoils the way's answer, and looks whether the call's output changes. */

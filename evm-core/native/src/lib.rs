@@ -2,16 +2,27 @@
 //! threads share it. It answers successes only. The core repeats what the addon declines, and words the failure.
 use napi::bindgen_prelude::Uint8ArraySlice;
 use napi_derive::napi;
-use revm_precompile::{primitives::hardfork::SpecId, u64_to_address, PrecompileSpecId, Precompiles};
+use revm_precompile::{
+    primitives::{hardfork::SpecId, U256},
+    u64_to_address,
+    utilities::right_pad_with_offset,
+    PrecompileSpecId, Precompiles,
+};
 use std::panic::catch_unwind;
 
 /// Gas bounds what a precompile allocates. A failed allocation ends the process here, but only traps in the core.
 const GAS_MAX: u32 = 100_000_000;
+const MODEXP: u32 = 5;
 
 /// Runs the precompile at `address` under the fork `spec`, and writes gas used u32 | output. Returns the bytes written:
 /// 0 if the precompile fails or `out` is too short.
 #[napi]
 pub fn precompile(spec: u8, address: u32, gas: u32, input: &[u8], mut out: Uint8ArraySlice) -> u32 {
+    // Its result is as long as the modulus. Work that cannot be handed over is not begun.
+    if address == MODEXP && U256::from_be_bytes(*right_pad_with_offset::<32>(input, 64)) > U256::from(out.len().saturating_sub(4))
+    {
+        return 0;
+    }
     let ran = catch_unwind(|| {
         let fork = Precompiles::new(PrecompileSpecId::from_spec_id(SpecId::try_from_u8(spec)?));
         let ran = fork.get(&u64_to_address(address.into()))?.execute(input, gas.min(GAS_MAX).into(), 0).ok()?;
