@@ -14,10 +14,10 @@ import { ACCOUNT_KEY_BYTES, decodeAccount, decodeSlot, SLOT_KEY_BYTES, Tag } fro
 import { NOT_WIDENED, valueBefore, type Widening } from './bulk/stretches.ts'
 import { nextSlot } from './history/next-slot.ts'
 import { mergedTo, type Status } from './meta.ts'
-import { waitingAfter, waitingBefore, type WaitingBlocks } from './waiting/waiting.ts'
+import { filledSlots, waitingAfter, waitingBefore, type WaitingBlocks } from './waiting/waiting.ts'
 
 export function flatState(
-  tx: Pick<ReadTx, 'get' | 'seek'>,
+  tx: Pick<ReadTx, 'get' | 'seek' | 'next'>,
   place: Place,
   holes: Holes = NO_HOLES,
 ): StateView {
@@ -25,7 +25,7 @@ export function flatState(
 }
 
 /** The state of the tables, in a store where no block waits. */
-export function latestState(tx: Pick<ReadTx, 'get' | 'seek'>, head: number): StateView {
+export function latestState(tx: Pick<ReadTx, 'get' | 'seek' | 'next'>, head: number): StateView {
   return flatState(tx, { number: head, head, widening: NOT_WIDENED, waiting: [] })
 }
 
@@ -57,11 +57,11 @@ const accountProbe = makeProbe(ACCOUNT_KEY_BYTES, Tag.account)
 const slotProbe = makeProbe(SLOT_KEY_BYTES, Tag.slot)
 
 class FlatState implements StateView {
-  readonly #tx: Pick<ReadTx, 'get' | 'seek'>
+  readonly #tx: Pick<ReadTx, 'get' | 'seek' | 'next'>
   readonly #place: Place
   readonly #holes: Holes
 
-  constructor(tx: Pick<ReadTx, 'get' | 'seek'>, place: Place, holes: Holes) {
+  constructor(tx: Pick<ReadTx, 'get' | 'seek' | 'next'>, place: Place, holes: Holes) {
     this.#tx = tx
     this.#place = place
     this.#holes = holes
@@ -94,9 +94,13 @@ class FlatState implements StateView {
   }
 
   hasStorage(address: Address): boolean {
+    const { number, head, waiting } = this.#place
+    if (number >= head) return filledSlots(this.#tx, waiting, { address, number }).next().done !== true
+    // Only a master that derives an old block again comes here. Its short history bounds the walk.
+    const place = { ...this.#place, waiting: waiting.filter((block) => block.number <= number) }
     const value = new Uint8Array(32)
     for (let from = 0n; from < SLOTS; ) {
-      const slot = nextSlot(this.#tx, { address, from: bigintTo(from, 32) }, this.#place)
+      const slot = nextSlot(this.#tx, { address, from: bigintTo(from, 32) }, place)
       if (slot === undefined) break
       if (this.slot(address, slot, value) === Lookup.found) return true
       from = bigintFrom(slot) + 1n

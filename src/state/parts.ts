@@ -6,6 +6,7 @@
 import { assert } from '#kernel/assert.ts'
 import { concatBytes, shortLived, shortLivedCopy } from '#kernel/bytes.ts'
 import type { ReadTx, Table, WriteTx } from '#ports/storage/key-value.ts'
+import { u32 } from './codec/bytes.ts'
 
 /** 59 hashes of 32 bytes, so no hash in a list crosses two rows. */
 export const PART_BYTES = 1_888
@@ -107,12 +108,12 @@ function countParts(bytes: Uint8Array): number {
 }
 
 function removePartsFrom(tx: WriteTx, table: Table, prefix: Uint8Array, first: number): void {
-  for (let part = first; part < PARTS_MAX; part++) {
-    if (!tx.remove(table, partKey(prefix, part))) return
-  }
+  for (let part = first; tx.remove(table, partKey(prefix, part)); part++);
 }
 
 export function partKey(prefix: Uint8Array, part: number): Uint8Array {
+  // Only the changes of a block that clears millions of slots have so many rows.
+  if (part >= PARTS_MAX) return concatBytes(partKey(prefix, PARTS_MAX - 1), u32(part))
   const key = new Uint8Array(prefix.length + 2)
   key.set(prefix)
   key[prefix.length] = part >>> 8

@@ -52,8 +52,8 @@ export const storeMutants: readonly TestedMutant[] = [
   {
     name: 'store: rule 7: a cleared storage keeps its waiting slots',
     file: 'src/state/waiting/apply-delta.ts',
-    find: 'delta.cleared.length > 0 || ',
-    replace: '',
+    find: 'how.cache.at(tx, status)',
+    replace: '[]',
     test: WHOLE,
   },
   {
@@ -94,8 +94,8 @@ export const storeMutants: readonly TestedMutant[] = [
   {
     name: 'store: rule 11: a reader keeps an undone block',
     file: 'src/state/waiting/waiting.ts',
-    find: 'undone === this.#undone ? this.#blocks : []',
-    replace: 'this.#blocks',
+    find: 'block.isIn(tx)',
+    replace: 'true',
     test: WHOLE,
   },
   {

@@ -31,7 +31,7 @@ export const checkCommand = defineCommand({
   name: 'check',
   summary: 'recomputes the state root of a store from its flat state',
   text: `
-Reads every account and slot once. If the store has a state trie, both are compared, and the first different key is named. Otherwise a temporary trie is made. Beside a running node the replica needs a whole copy of the state.
+Merges the newest blocks into the tables of the state, and reads every account and slot once. If the store has a state trie, both are compared, and the first different key is named. Otherwise a temporary trie is made. Beside a running node the replica needs a whole copy of the state.
   drover check --data ./r1`,
   options,
   async run({ values }) {
@@ -43,13 +43,13 @@ Reads every account and slot once. If the store has a state trie, both are compa
         `${values.dataPath} has no store: give the --data of a replica. Those of \`drover dev\` are r1, r2, … in its folder`,
       )
     await using scope = openScope('check')
-    const kv = openLmdb({ path, mode: 'writer', durable: false })
+    const kv = openLmdb({ path, mode: 'writer', durable: true })
     scope.defer(() => kv.close())
     const copy = openCopyReads(values, scope)
     const store = openStore(kv, { compress: createZstd(), copy })
     if (store.identity() === undefined)
       throw new Fault('check/empty', `the store in ${values.dataPath} has not been filled yet`)
-    store.settle()
+    if (!store.hasHoles()) store.settle()
     const progress = startProgress(process.stderr)
     const startedMs = performance.now()
     const parts: CheckParts = {

@@ -63,7 +63,6 @@ function withHashes(view: StateView, hashes: ReadonlyMap<number, Uint8Array>): S
     account: (address, out) => view.account(address, out),
     slot: (address, slot, out) => view.slot(address, slot, out),
     code: (hash) => view.code(hash),
-    ...(view.hasStorage && { hasStorage: (address) => view.hasStorage?.(address) ?? true }),
     blockHash(number, out) {
       const hash = hashes.get(number)
       if (hash === undefined) return view.blockHash(number, out)

@@ -21,6 +21,7 @@ import { stored } from '#sim/storage/stored.ts'
 import { uncounted } from '#sim/world/meter.ts'
 import type { Life, Program } from '#sim/world/life.ts'
 import { openStore } from '#state/open-store.ts'
+import { EAGER_MERGES } from '#state/testing/eager-merges.ts'
 import { FEED, masterLinkAddress, OPERATOR_PORT, SECRET } from './addresses.ts'
 import { joinHalves } from './master-halves.ts'
 
@@ -93,7 +94,7 @@ export function masterProgram(parts: MasterParts): Program {
     }
     const fromGenesis = (known: Genesis): Follower => {
       const kv = parts.disk.open(life, parts.faults, parts.random)
-      const store = openStore(kv, { compress: stored, trie: parts.trie })
+      const store = openStore(kv, { compress: stored, trie: parts.trie, policy: EAGER_MERGES })
       return joinHalves(options, { ...collaborators, store, genesis: known })
     }
     const attached = (): Follower => {

@@ -4,16 +4,16 @@ import type { Frame } from '#chain/block/frame.ts'
 import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
 import { assert } from '#kernel/assert.ts'
 import { compareBytes, concatBytes } from '#kernel/bytes.ts'
-import type { ReadTx, WriteTx } from '#ports/storage/key-value.ts'
+import type { WriteTx } from '#ports/storage/key-value.ts'
 import { ChangesWriter, Entry } from '#state/history/history.ts'
 import type { Status } from '#state/meta.ts'
 import { partKey, putParts } from '#state/parts.ts'
 import { accountRow, fillAddress, fillSlotKey, slotRow } from '#state/rows/delta-columns.ts'
 import { ValuePacker } from '#state/rows/packed-rows.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#state/rows/rows.ts'
-import { rowIn } from '#state/runs/runs.ts'
 import { makeRoom, mergeAll, type Merging } from './merge.ts'
 import { putValues } from './waiting-block.ts'
+import { filledSlots } from './waiting.ts'
 
 const NONE = new Uint8Array()
 /** Shared by all blocks. */
@@ -29,23 +29,36 @@ export function applyDelta(
   const { hasHoles } = how
   assert(!hasHoles || before !== undefined, 'a frame for a store without a first state has the values before')
   assert(!hasHoles || delta.cleared.length === 0, 'no storage is wiped from Cancun on (EIP-6780)')
-  const listed = delta.accounts.count + delta.slots.count
-  // Only the tables can list a whole storage.
-  if (delta.cleared.length > 0 || listed > how.policy.changesMax) mergeAll(tx, status, how)
-  else makeRoom(tx, status, how, listed)
-  const count = writeChanges(tx, head.number, delta, hasHoles ? before : undefined)
+  const wiped = clearedBy(delta)
+    .flatMap((address) => [...filledSlots(tx, how.cache.at(tx, status), { address, number: head.number })])
+    .sort(compareBytes)
+  const listed = delta.accounts.count + delta.slots.count + wiped.length
+  makeRoom(tx, status, how, Math.min(listed, how.policy.changesMax))
+  const place = { number: head.number, undone: status.waiting.undone }
+  const count = writeChanges(tx, place, delta, { told: hasHoles ? before : undefined, wiped })
   const { waiting } = status
   status.heads = { ...status.heads, head }
   status.waiting = { ...waiting, blocks: waiting.blocks + 1, changes: waiting.changes + count }
   if (count > how.policy.changesMax) mergeAll(tx, status, how)
 }
 
+interface BesideDelta {
+  readonly told: ValuesBefore | undefined
+  /** Ascending tagged keys, which become zero unless the delta lists them. */
+  readonly wiped: readonly Uint8Array[]
+}
+
 type Add = (tagged: Uint8Array, after: Uint8Array, before?: Uint8Array) => void
 
 /** The sorted keys of the state come first. Returns their number. */
-function writeChanges(tx: WriteTx, number: number, delta: Delta, told: ValuesBefore | undefined): number {
+function writeChanges(
+  tx: WriteTx,
+  { number, undone }: { readonly number: number; readonly undone: number },
+  delta: Delta,
+  more: BesideDelta,
+): number {
   const changes = new ChangesWriter(tx, number)
-  const sizes = { count: 0, keyBytes: 0 }
+  const sizes = { count: 0, keyBytes: 0, undone }
   values.clear()
   const add: Add = (tagged, after, before = NONE) => {
     changes.list(tagged)
@@ -54,12 +67,9 @@ function writeChanges(tx: WriteTx, number: number, delta: Delta, told: ValuesBef
     sizes.count += 1
     sizes.keyBytes += tagged.length
   }
-  const cleared = Array.from({ length: delta.cleared.length / 20 }, (_, i) =>
-    delta.cleared.subarray(20 * i, 20 * i + 20),
-  )
-  addAccounts(delta, told, add)
-  addSlots(delta, { told, wiped: cleared.flatMap((address) => storageOf(tx, address)) }, add)
-  for (const address of cleared) changes.list(concatBytes(Uint8Array.of(Entry.cleared), address))
+  addAccounts(delta, more.told, add)
+  addSlots(delta, more, add)
+  for (const address of clearedBy(delta)) changes.list(concatBytes(Uint8Array.of(Entry.cleared), address))
   for (const { hash, code } of delta.codes) {
     changes.list(concatBytes(Uint8Array.of(Entry.code), hash))
     if (tx.get('code', partKey(hash, 0)) === undefined) putParts(tx, 'code', hash, code)
@@ -78,12 +88,7 @@ function addAccounts({ accounts }: Delta, told: ValuesBefore | undefined, add: A
   }
 }
 
-/** @param wiped ascending tagged keys, which become zero unless the delta lists them */
-function addSlots(
-  { slots }: Delta,
-  { told, wiped }: { readonly told: ValuesBefore | undefined; readonly wiped: readonly Uint8Array[] },
-  add: Add,
-): void {
+function addSlots({ slots }: Delta, { told, wiped }: BesideDelta, add: Add): void {
   const tagged = new Uint8Array(SLOT_KEY_BYTES).fill(Tag.slot)
   const key = tagged.subarray(1)
   let next = 0
@@ -99,10 +104,6 @@ function addSlots(
   for (const rest of wiped.slice(next)) add(rest, NONE)
 }
 
-/** Tagged keys. */
-function storageOf(tx: Pick<ReadTx, 'seek' | 'next'>, address: Uint8Array): Uint8Array[] {
-  const keys: Uint8Array[] = []
-  for (let row = tx.seek('storage', address); row && rowIn(address, row); row = tx.next('storage'))
-    keys.push(concatBytes(Uint8Array.of(Tag.slot), row.key))
-  return keys
+function clearedBy({ cleared }: Delta): Uint8Array[] {
+  return Array.from({ length: cleared.length / 20 }, (_, i) => cleared.subarray(20 * i, 20 * i + 20))
 }

@@ -13,16 +13,28 @@ import { taggedBytes } from '#state/rows/rows.ts'
 
 /** After all other keys of `meta`. */
 const PREFIX = utf8('waiting')
-const SIZES_BYTES = 12
+const SIZES_BYTES = 16
 
 /** Of the list of one block. They stand in front of it, so that a reader allocates once. */
 export interface Sizes {
   readonly count: number
   readonly keyBytes: number
+  /** See Waiting.undone. It names the list. The block's hash does not: after a fence it comes with other changes. */
+  readonly undone: number
 }
 
-export function putValues(tx: WriteTx, block: number, { count, keyBytes }: Sizes, values: Uint8Array): void {
-  appendParts(tx, 'meta', prefixOf(block), concatBytes(u32(count), u32(keyBytes), u32(values.length), values))
+export function putValues(
+  tx: WriteTx,
+  block: number,
+  { count, keyBytes, undone }: Sizes,
+  values: Uint8Array,
+): void {
+  appendParts(
+    tx,
+    'meta',
+    prefixOf(block),
+    concatBytes(...[count, keyBytes, values.length, undone].map(u32), values),
+  )
 }
 
 export function removeValues(tx: WriteTx, block: number): void {
@@ -33,6 +45,7 @@ export function removeValues(tx: WriteTx, block: number): void {
 export class WaitingBlock {
   readonly number: number
   readonly count: number
+  readonly #undone: number
   readonly #keys: Uint8Array
   readonly #values: Uint8Array
   readonly #keyAt: Uint32Array
@@ -41,8 +54,8 @@ export class WaitingBlock {
   readonly #filter: Int32Array
 
   constructor(tx: Pick<ReadTx, 'get'>, number: number) {
-    const sizes = tx.get('meta', partKey(prefixOf(number), 0))?.slice(0, SIZES_BYTES)
-    assert(sizes !== undefined, 'a waiting block has its values')
+    const sizes = readSizes(tx, number)
+    this.#undone = getU32(sizes, 12)
     this.number = number
     this.count = getU32(sizes, 0)
     const keys = (this.#keys = readRows(tx, 'changes', u32(number), getU32(sizes, 4)))
@@ -59,6 +72,11 @@ export class WaitingBlock {
       keyAt += taggedBytes(keys, keyAt)
       valueAt = behind(values, behind(values, valueAt))
     }
+  }
+
+  /** For a snapshot in which a block of this number waits. */
+  isIn(tx: Pick<ReadTx, 'get'>): boolean {
+    return getU32(readSizes(tx, this.number), 12) === this.#undone
   }
 
   /** The index of a tagged key with this {@link hashOfKey}, or -1. */
@@ -121,6 +139,10 @@ function bitsOf(hash: number): number {
 
 function behind(values: Uint8Array, at: number): number {
   return at + 1 + (values[at] as number)
+}
+
+function readSizes(tx: Pick<ReadTx, 'get'>, block: number): Uint8Array {
+  return readRows(tx, 'meta', prefixOf(block), SIZES_BYTES)
 }
 
 function prefixOf(block: number): Uint8Array {

@@ -240,7 +240,7 @@ function compare(snapshot: Snapshot, { states, known }: Expected, prng: Prng): v
   const filled = KEYS.filter(({ slot }, i) => slot && known.has(i) && states[number]?.[i] !== 0n)
   for (const { address, slot } of filled)
     assert.deepEqual(snapshot.nextSlot(address, slot as Uint8Array, number), slot)
-  for (const address of ADDRESSES)
+  for (const address of snapshot.hasHoles ? [] : ADDRESSES)
     assert.equal(
       snapshot.stateAt(number).hasStorage?.(address),
       filled.some((key) => key.address === address),

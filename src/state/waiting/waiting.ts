@@ -2,15 +2,19 @@
  * The newest blocks of a store wait: they are served from their own lists of changes, and the tables of the state get
  * them later, many at once (README.md). This file has the reader's side.
  */
-import { compareBytes, equalBytes } from '#kernel/bytes.ts'
+import { compareBytes, concatBytes, equalBytes } from '#kernel/bytes.ts'
 import type { ReadTx } from '#ports/storage/key-value.ts'
 import { mergedTo, type Status } from '#state/meta.ts'
+import { Tag } from '#state/rows/rows.ts'
+import { rowIn } from '#state/runs/runs.ts'
 import { hashOfKey, WaitingBlock } from './waiting-block.ts'
+
+const SLOT_TAG = Uint8Array.of(Tag.slot)
 
 /** Oldest first, up to the head. */
 export type WaitingBlocks = readonly WaitingBlock[]
 
-/** Keeps the waiting blocks that this thread has read, until a block is undone. */
+/** Keeps the waiting blocks that this thread has read. */
 export class WaitingCache {
   #blocks: WaitingBlocks = []
   #undone = 0
@@ -18,15 +22,14 @@ export class WaitingCache {
   /** `tx` and `status` are of one snapshot. The result never changes. */
   at(tx: Pick<ReadTx, 'get'>, status: Readonly<Status>): WaitingBlocks {
     const { blocks, undone } = status.waiting
-    // Not by the blocks' hashes: after a fence the same block comes with other changes.
-    const known = undone === this.#undone ? this.#blocks : []
-    const first = mergedTo(status) + 1
+    const [known, first] = [this.#blocks, mergedTo(status) + 1]
     const offset = first - (known[0]?.number ?? first)
-    if (offset === 0 && known.length === blocks) return known
-    this.#blocks = Array.from(
-      { length: blocks },
-      (_, i) => known[offset + i] ?? new WaitingBlock(tx, first + i),
-    )
+    const isSameChain = undone === this.#undone
+    if (isSameChain && offset === 0 && known.length === blocks) return known
+    this.#blocks = Array.from({ length: blocks }, (_, i) => {
+      const block = known[offset + i]
+      return block && (isSameChain || block.isIn(tx)) ? block : new WaitingBlock(tx, first + i)
+    })
     this.#undone = undone
     return this.#blocks
   }
@@ -69,6 +72,32 @@ export function waitingKeys(blocks: WaitingBlocks, from: Uint8Array, count: numb
   for (let change = changes.least(); change && keys.length < count; change = changes.next())
     if (keys.length === 0 || !equalBytes(change.key, keys.at(-1) as Uint8Array)) keys.push(change.key)
   return keys
+}
+
+/**
+ * The tagged keys of an account's slots that are not zero after block `number`, in no order. The tables must have
+ * nothing of a later block. Between two keys it passes over waiting changes only.
+ */
+export function* filledSlots(
+  tx: Pick<ReadTx, 'seek' | 'next'>,
+  blocks: WaitingBlocks,
+  { address, number }: { readonly address: Uint8Array; readonly number: number },
+): Generator<Uint8Array> {
+  const prefix = concatBytes(SLOT_TAG, address)
+  const changes = new SortedChanges(
+    blocks.filter((block) => block.number <= number),
+    prefix,
+  )
+  for (let change = changes.least(); change && equalBytes(change.key.subarray(0, prefix.length), prefix); ) {
+    const { block, index, key } = change
+    change = changes.next()
+    const isNewest = change === undefined || !equalBytes(change.key, key)
+    if (isNewest && block.after(index).length > 0) yield key
+  }
+  for (let row = tx.seek('storage', address); row && rowIn(address, row); row = tx.next('storage')) {
+    const tagged = concatBytes(SLOT_TAG, row.key)
+    if (row.value.length > 0 && waitingAfter(blocks, tagged, number) === undefined) yield tagged
+  }
 }
 
 export interface Change {
