@@ -36,3 +36,16 @@ test('a short message that a socket has not taken yet is not overwritten by the 
     [0, 4],
   )
 })
+
+test('a short answer that has to wait counts as sent when the system has taken it', async () => {
+  const sender = new ResponseSender(
+    new Writable({ write: (_, __, done) => setImmediate(done) }) as Socket,
+    () => {},
+  )
+  const sent = Promise.withResolvers<void>()
+  sender.put('head', { body: 'body', sent: sent.resolve }, 4)
+  sender.flush()
+  assert.equal(sender.unreadBytes, 8)
+  await sent.promise
+  assert.equal(sender.unreadBytes, 0)
+})

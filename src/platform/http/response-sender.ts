@@ -147,7 +147,7 @@ export class ResponseSender {
     this.#text = ''
     if (this.#closed || text === '') return
     const rest = text.slice(this.#direct.write(text))
-    if (rest !== '' && !this.#socket.write(rest, 'latin1')) this.blocked = true
+    if (rest !== '' && !this.#socket.write(rest, 'latin1', this.#written)) this.blocked = true
   }
 
   /** Messages that wait are joined while they are small: a client that reads nothing can cause any number of them. */
