@@ -15,7 +15,7 @@ import { createLineage } from '#protocol/head/lineage.ts'
 import { openStore } from '#state/open-store.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import type { Store } from '#state/store.ts'
-import { dropRemoved } from '#state/progress/removed-blocks.ts'
+import { dropRemoved, removedFrame } from '#state/progress/removed-blocks.ts'
 import { dumpTables } from '#state/testing/dump.ts'
 import { createChainBuilder } from '#state/testing/frame-builder.ts'
 import { makeAddress } from '#state/testing/frame-builder.ts'
@@ -492,4 +492,20 @@ test('an index that is far behind tells how long a block takes', async () => {
   await take()
   while (applier.tidy()) await clock.advance(100)
   assert.equal(board.indexUs(), 5_000)
+})
+
+test('a fence at once voids the frames that have left the chain', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const { take, see: look } = await replica(feed)
+  const [left, stays] = [feed.block(undefined, 'a', 1), feed.block(undefined, 'b', 2)]
+  for (const frame of [left, stays]) {
+    await feed.say('m1', ...partsOf(frame), headAt(frame))
+    await take()
+  }
+  const isKept = () => look((snapshot) => removedFrame(snapshot, left.block.header.hash) !== undefined)
+  assert.ok(isKept())
+  await feed.say('m2', { kind: 'fence', master: 'm1', from: 1 })
+  await take()
+  assert.ok(!isKept())
 })

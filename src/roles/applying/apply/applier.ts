@@ -284,7 +284,7 @@ export class Applier {
       master,
       from,
     })
-    this.#shelf.discard(blocks)
+    this.#shelf.discard(blocks, from)
     this.#pending.fenced()
     this.#marksMoved = true // so that the void frames leave the store now
     if (this.#halted && from <= this.#halted.number) this.#halted = undefined

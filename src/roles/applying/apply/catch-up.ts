@@ -270,7 +270,7 @@ class Taking {
         return this.#pending.drop(effect.blocks)
       case 'fenced':
         for (const { hash } of effect.blocks) this.#frames.delete(hash)
-        return shelf.discard(effect.blocks)
+        return shelf.discard(effect.blocks, effect.from)
       case 'alarm':
         return this.#tellAlarm(effect.alarm)
       case 'marksMoved': // read from the machine at the end

@@ -19,7 +19,7 @@ test('a feed covers a store for as long as it takes to come as far as the store 
   assert.equal(coverSeconds([at(0, 40, 100), at(10_000, 50, 100)], 80), undefined) // nothing comes
 })
 
-test('somebody is told once when the feed covers too little, and once when it is enough again', async () => {
+test('the log tells once when the feed covers too little, and once when it is enough again', async () => {
   const clock = createVirtualClock()
   const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
   const told: string[] = []

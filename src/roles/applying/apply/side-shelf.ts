@@ -8,6 +8,7 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { assert } from '#kernel/assert.ts'
 import { concatBytes, fromHex, fromUtf8, utf8 } from '#kernel/bytes.ts'
+import { voidRemoved } from '#state/progress/removed-blocks.ts'
 
 /** Where rows can be read: a snapshot or a transaction. */
 interface SideReader {
@@ -30,6 +31,8 @@ export class SideShelf {
   readonly #unfinished = new Map<string, Unfinished>()
   /** Rows that are stored and done with. */
   #stale: Uint8Array[] = []
+  /** Of fences since the last commit. */
+  #voidFrom: number | undefined
   #newBytes = 0
 
   /** @param beside blocks beside the chain that the stored machine knows
@@ -93,7 +96,8 @@ export class SideShelf {
   }
 
   /** Removes void frames. New frames of the same blocks may come before the next commit. */
-  discard(blocks: readonly BlockRef[]): void {
+  discard(blocks: readonly BlockRef[], from: number): void {
+    this.#voidFrom = Math.min(from, this.#voidFrom ?? from)
     for (const { hash } of blocks) {
       this.#frames.delete(hash)
       this.#refused.delete(hash)
@@ -108,6 +112,7 @@ export class SideShelf {
 
   /** Into the transaction, all but the frames in `gone`, which are canonical now or not needed; call `written` once it is committed. */
   write(writer: SideWriter, gone: ReadonlySet<BlockHash>): void {
+    if (this.#voidFrom !== undefined) voidRemoved(writer, this.#voidFrom)
     for (const key of this.#stale) writer.removeSide(key)
     for (const [producer, { parts, stored }] of this.#unfinished)
       for (let index = stored; index < parts.length; index++)
@@ -121,6 +126,7 @@ export class SideShelf {
   written(gone: ReadonlySet<BlockHash>): void {
     for (const hash of gone) this.#refused.delete(hash)
     this.#stale = []
+    this.#voidFrom = undefined
     this.#newBytes = 0
     this.#frames.clear()
     for (const unfinished of this.#unfinished.values()) unfinished.stored = unfinished.parts.length

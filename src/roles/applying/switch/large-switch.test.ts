@@ -129,7 +129,7 @@ function isHalf(kv: KeyValue): boolean {
   return snapshot.catchingUpTo !== undefined
 }
 
-test('whoever reads between two transactions sees what a store without limit shows, or that nothing may be served', async () => {
+test('a reader between two transactions sees what a store without limit shows, or that nothing may be served', async () => {
   let halves = 0
   await fc.assert(
     fc.asyncProperty(plansOf(12), rowsMaxOf, async (plan, rowsMax) => {

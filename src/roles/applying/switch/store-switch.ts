@@ -8,7 +8,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Frame, Level } from '#chain/block/frame.ts'
 import { fromHex } from '#kernel/bytes.ts'
 import type { Compress } from '#ports/compress.ts'
-import { dropRemoved, keepRemoved, voidRemoved } from '#state/progress/removed-blocks.ts'
+import { dropRemoved, keepRemoved } from '#state/progress/removed-blocks.ts'
 import type { StoreWriter } from '#state/store.ts'
 import { encodeFrame } from '#wire/frame.ts'
 import { rowsOf, rowsOfUndone } from './commit-size.ts'
@@ -42,7 +42,6 @@ export function switchBlocks(
 ): Switched {
   let plan = given
   const { voidFrom = Number.POSITIVE_INFINITY } = plan
-  if (plan.voidFrom !== undefined) voidRemoved(writer, plan.voidFrom)
   const dropped = new Set(plan.dropped)
   let verified = begun
   let rows = 0
