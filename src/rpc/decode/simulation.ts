@@ -65,7 +65,7 @@ function requestFields(
   for (const [name, given] of structFields(json ?? {}, REQUEST)) {
     const place = { index, field: fieldName('simOpts', name, { index }) }
     if (name === 'BlockStateCalls')
-      blocks = structList(given, { place, type: 'ethapi.simBlock' }, remembered).map((one) =>
+      blocks = Array.from(structList(given, { place, type: 'ethapi.simBlock' }, remembered), (one) =>
         blockOfCalls(one, place, remembered),
       )
     else if (typeof given === 'boolean') is[name] = given
@@ -88,8 +88,9 @@ function blockOfCalls(json: object, outer: StructPlace, remembered: Remembered):
   for (const [name, given] of structFields(json, BLOCK)) {
     const place = { index: outer.index, field: fieldName('simBlock', name, outer) }
     if (name === 'Calls')
-      out.calls = structList(given, { place, type: 'ethapi.TransactionArgs' }, remembered).map((one) =>
-        transactionArgs(one, place, remembered),
+      out.calls = Array.from(
+        structList(given, { place, type: 'ethapi.TransactionArgs' }, remembered),
+        (one) => transactionArgs(one, place, remembered),
       )
     else if (name === 'BlockOverrides')
       out.block = given === null ? {} : headerOverrides(given, place, remembered)
@@ -98,17 +99,15 @@ function blockOfCalls(json: object, outer: StructPlace, remembered: Remembered):
   return out
 }
 
-/** The structs of a list. As in Go, null is an empty list or struct. */
-function structList(
+/** The structs of a list, one at a time, so that errors are met in Go's order. As in Go, null is an empty list or struct. */
+function* structList(
   value: unknown,
   { place, type }: { readonly place: StructPlace; readonly type: string },
   remembered: Remembered,
-): readonly object[] {
-  if (value === null) return []
-  const list = listOf(value, { ...place, type: `[]${type}` }, remembered) ?? []
-  return list.map((one) => {
-    if (isPlainObject(one)) return one
-    if (one !== null) remembered.error ??= cannot(goKind(one), { ...place, type })
-    return {}
-  })
+): Generator<object> {
+  if (value === null) return
+  for (const one of listOf(value, { ...place, type: `[]${type}` }, remembered) ?? []) {
+    if (one !== null && !isPlainObject(one)) remembered.error ??= cannot(goKind(one), { ...place, type })
+    yield isPlainObject(one) ? one : {}
+  }
 }

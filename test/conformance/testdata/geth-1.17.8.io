@@ -2055,4 +2055,39 @@
 << {"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"EIP-7702 transaction cannot be used to create contract"}}
 >> {"jsonrpc":"2.0","id":1,"method":"debug_getRawTransaction","params":["0xdededededededededededededededededededededededededededededededede"]}
 << {"jsonrpc":"2.0","id":1,"result":"0x"}
-<<
+// A creation by an account with the last nonce.
+>> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"from":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","input":"0x00","gas":"0x30000"},"latest",{"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1":{"nonce":"0xffffffffffffffff"}}]}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"nonce uint64 overflow"}}
+>> {"jsonrpc":"2.0","id":1,"method":"eth_estimateGas","params":[{"from":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","input":"0x00","gas":"0x30000"},"latest",{"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1":{"nonce":"0xffffffffffffffff"}}]}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"nonce uint64 overflow"}}
+>> {"jsonrpc":"2.0","id":1,"method":"eth_createAccessList","params":[{"from":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","input":"0x00","gas":"0x30000"},"latest",{"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1":{"nonce":"0xffffffffffffffff"}}]}
+<< {"jsonrpc":"2.0","id":1,"result":{"accessList":[],"error":"nonce uint64 overflow","gasUsed":"0xcf0e"}}
+>> {"jsonrpc":"2.0","id":1,"method":"debug_traceCall","params":[{"from":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","input":"0x00","gas":"0x30000"},"latest",{"tracer":"callTracer","stateOverrides":{"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1":{"nonce":"0xffffffffffffffff"}}}]}
+<< {"jsonrpc":"2.0","id":1,"result":{"from":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","gas":"0x30000","gasUsed":"0xcf0e","input":"0x00","error":"nonce uint64 overflow","value":"0x0","type":"CREATE"}}
+>> {"jsonrpc":"2.0","id":1,"method":"debug_traceCall","params":[{"from":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","input":"0x00","gas":"0x30000"},"latest",{"tracer":"prestateTracer","stateOverrides":{"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1":{"nonce":"0xffffffffffffffff"}}}]}
+<< {"jsonrpc":"2.0","id":1,"result":{"0x0000000000000000000000000000000000000000":{"balance":"0x7b6fb90bf03f14b9a"},"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1":{"balance":"0x0","nonce":18446744073709551615}}}
+>> {"jsonrpc":"2.0","id":1,"method":"debug_traceCall","params":[{"from":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","input":"0x00","gas":"0x30000"},"latest",{"stateOverrides":{"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1":{"nonce":"0xffffffffffffffff"}}}]}
+<< {"jsonrpc":"2.0","id":1,"result":{"gas":53006,"failed":true,"returnValue":"0x","structLogs":[]}}
+>> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"to":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","gas":"0x30000"},"latest",{"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1":{"nonce":"0xffffffffffffffff","code":"0x5f5f5ff0"}}]}
+<< {"jsonrpc":"2.0","id":1,"result":"0x"}
+>> {"jsonrpc":"2.0","id":1,"method":"eth_estimateGas","params":[{"to":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","gas":"0x30000"},"latest",{"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1":{"nonce":"0xffffffffffffffff","code":"0x5f5f5ff0"}}]}
+<< {"jsonrpc":"2.0","id":1,"result":"0xd227"}
+>> {"jsonrpc":"2.0","id":1,"method":"eth_createAccessList","params":[{"to":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","gas":"0x30000"},"latest",{"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1":{"nonce":"0xffffffffffffffff","code":"0x5f5f5ff0"}}]}
+<< {"jsonrpc":"2.0","id":1,"result":{"accessList":[],"gasUsed":"0xcf0e"}}
+>> {"jsonrpc":"2.0","id":1,"method":"debug_traceCall","params":[{"to":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","gas":"0x30000"},"latest",{"tracer":"callTracer","stateOverrides":{"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1":{"nonce":"0xffffffffffffffff","code":"0x5f5f5ff0"}}}]}
+<< {"jsonrpc":"2.0","id":1,"result":{"from":"0x0000000000000000000000000000000000000000","gas":"0x30000","gasUsed":"0xcf0e","to":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","input":"0x","calls":[{"from":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","gas":"0x2282f","gasUsed":"0x0","input":"0x","error":"nonce uint64 overflow","value":"0x0","type":"CREATE"}],"value":"0x0","type":"CALL"}}
+>> {"jsonrpc":"2.0","id":1,"method":"debug_traceCall","params":[{"to":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","gas":"0x30000"},"latest",{"tracer":"prestateTracer","stateOverrides":{"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1":{"nonce":"0xffffffffffffffff","code":"0x5f5f5ff0"}}}]}
+<< {"jsonrpc":"2.0","id":1,"result":{"0x0000000000000000000000000000000000000000":{"balance":"0x7b6fb90bf03f14b9a"},"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1":{"balance":"0x0","code":"0x5f5f5ff0","codeHash":"0x4074b1cf2da5a36b1c6f8263596e9299b0611b3b770e881906fcccbb8f6b6d12","nonce":18446744073709551615}}}
+>> {"jsonrpc":"2.0","id":1,"method":"debug_traceCall","params":[{"to":"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1","gas":"0x30000"},"latest",{"stateOverrides":{"0xa1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1":{"nonce":"0xffffffffffffffff","code":"0x5f5f5ff0"}}}]}
+<< {"jsonrpc":"2.0","id":1,"result":{"gas":53006,"failed":false,"returnValue":"0x","structLogs":[{"pc":0,"op":"PUSH0","gas":175608,"gasCost":2,"depth":1,"stack":[]},{"pc":1,"op":"PUSH0","gas":175606,"gasCost":2,"depth":1,"stack":["0x0"]},{"pc":2,"op":"PUSH0","gas":175604,"gasCost":2,"depth":1,"stack":["0x0","0x0"]},{"pc":3,"op":"CREATE","gas":175602,"gasCost":32000,"depth":1,"stack":["0x0","0x0","0x0"]},{"pc":4,"op":"STOP","gas":143602,"gasCost":0,"depth":1,"stack":["0x0"]}]}}
+// Of two wrong elements of a list, the first is named.
+>> {"jsonrpc":"2.0","id":1,"method":"eth_simulateV1","params":[{"blockStateCalls":[{"stateOverrides":1},"x"]}]}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: json: cannot unmarshal number into Go struct field simBlock.BlockStateCalls.StateOverrides of type override.StateOverride"}}
+>> {"jsonrpc":"2.0","id":1,"method":"eth_simulateV1","params":[{"blockStateCalls":[{"calls":[{"accessList":1},"x"]}]}]}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: json: cannot unmarshal number into Go struct field TransactionArgs.BlockStateCalls.Calls.accessList of type types.AccessList"}}
+>> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"accessList":[{"address":"0x1111111111111111111111111111111111111111","storageKeys":1},"x"]}]}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: json: cannot unmarshal number into Go struct field TransactionArgs.accessList.storageKeys of type []common.Hash"}}
+>> {"jsonrpc":"2.0","id":1,"method":"eth_simulateV1","params":[{"blockStateCalls":[{"blockOverrides":{"withdrawals":[{"index":1},"x"]}}]}]}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: json: cannot unmarshal non-string into Go struct field BlockOverrides.BlockStateCalls.BlockOverrides.Withdrawals.index of type hexutil.Uint64"}}
+>> {"jsonrpc":"2.0","id":1,"method":"eth_call","params":[{"authorizationList":[{"nonce":1},"x"]}]}
+<< {"jsonrpc":"2.0","id":1,"error":{"code":-32602,"message":"invalid argument 0: json: cannot unmarshal non-string into Go struct field TransactionArgs.authorizationList.nonce of type hexutil.Uint64"}}
