@@ -5,7 +5,7 @@ import { freePort } from '#test/geth/node.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/needs.ts'
 
-test('one picture of a cluster is printed, whoever is asked', {
+test('one picture of a cluster is printed, whichever member is asked', {
   ...needs('anvil'),
   timeout: 400_000,
 }, async () => {

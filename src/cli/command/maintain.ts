@@ -169,7 +169,7 @@ async function end(lease: string, master: Master): Promise<void> {
   await untilThere(() => master.status(lease))
   const ended = await untilThere(() => master.post({ do: 'end' }))
   if (!ended.ok)
-    process.stderr.write(`${ended.why}: somebody else has ended it, or the master was restarted\n`)
+    process.stderr.write(`${ended.why}: another operator has ended it, or the master was restarted\n`)
   for (let told = false; ; told = true) {
     const status = await untilThere(() => master.status())
     if (!status.open.some((one) => one.lease === lease)) return

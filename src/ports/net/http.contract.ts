@@ -105,7 +105,7 @@ export function httpServerContract(name: string, create: () => HttpServer): void
   }
 
   scenario(
-    'whoever sends a body far over the limit to its end hears why it was refused',
+    'a client that sends a body far over the limit to its end hears why it was refused',
     () => plain(''),
     async (port) => {
       const client = converse(port)

@@ -18,7 +18,7 @@ import { watchStanding } from './session/watch-standing.ts'
 import { helpClient } from './aid/engine-help.ts'
 import { createFeedFrames } from './feed/feed-frames.ts'
 import { keepCheckpoints, resume } from './publish/checkpoint.ts'
-import { createStanding, type OwnStanding, type Standing } from './link/standing.ts'
+import { createStanding, type OwnStanding, type OwnFacts } from './link/standing.ts'
 import { openFeedLink } from './feed/feed-link.ts'
 import { controlFlushes } from './aid/flush-control.ts'
 import { joinFeed } from './publish/join.ts'
@@ -55,7 +55,7 @@ export interface Follower {
   /** Undefined until this master has joined its feed. */
   fencing(): Fencing | undefined
   /** For the link to gateways. */
-  readonly standing: Standing
+  readonly standing: OwnFacts
 }
 
 export function createFollower(options: FollowerOptions, given: FollowerCollaborators): Follower {

@@ -77,7 +77,7 @@ Copies from a feed host to Kafka or back. The copy has the same records at the s
       if (positions[0] !== records[0]?.position)
         throw new Fault(
           'feed/copy',
-          `somebody else writes the target: record ${records[0]?.position} is at ${positions[0]}`,
+          `another process writes the target: record ${records[0]?.position} is at ${positions[0]}`,
         )
     }
     const { next } = await readAll(from, 'records copied', put, start)

@@ -37,7 +37,7 @@ test('they are let in in the order in which they came', async () => {
   assert.equal(lane.enter(patient), true, 'the lane is empty again')
 })
 
-test('whoever goes away while it waits makes room and takes no place', async () => {
+test('a client that goes away while it waits makes room and takes no place', async () => {
   const lane = createLane({ runningMax: 1, waitingMax: 1 })
   lane.enter(patient)
   const gone = new AbortController()

@@ -151,7 +151,7 @@ async function payloadOf(
     const answer = await executor.ask('payload', frame)
     if (answer.kind === 'payload') return answer
     if (answer.kind === 'never' || clock.nowMs() > endMs) return { why: answer.why }
-    if (!isMoved && !(await move())) return { why: 'somebody else moves its head' }
+    if (!isMoved && !(await move())) return { why: 'another program moves its head' }
     isMoved = true
     await clock.sleep(OWN_LOOK_MS, signal)
   }

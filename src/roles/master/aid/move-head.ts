@@ -27,7 +27,7 @@ export async function moveHead(
     ['latest', 'safe', 'finalized'].map((tag) => fetchRef(client, tag)),
   )
   if (latest === undefined || !sameBlock(latest, from)) {
-    aids.tell(WHAT, 'waits: somebody else moves the client’s head', 'info')
+    aids.tell(WHAT, 'waits: another program moves the client’s head', 'info')
     return false
   }
   const heads = readBack.heads()

@@ -15,7 +15,7 @@ import type { ClientState, MasterStatus } from '#wire/link-master.ts'
 import type { MasterMetrics } from '#roles/master/metrics.ts'
 import { createForwarder } from './forwarder.ts'
 import { introduceClient } from './introduce.ts'
-import type { Standing } from './standing.ts'
+import type { OwnFacts } from './standing.ts'
 import type { WatchedClient } from './watched-client.ts'
 
 export interface MasterLinkOptions {
@@ -26,7 +26,7 @@ export interface MasterLinkOptions {
 }
 
 export interface MasterLinkParts {
-  readonly standing: Standing
+  readonly standing: OwnFacts
   readonly client: WatchedClient
   readonly transport: Transport
   readonly clock: Clock

@@ -5,7 +5,7 @@ import type { LinkHead } from '#wire/link-head.ts'
 import type { Session } from '#roles/master/session/session.ts'
 import type { ReadBack } from '#roles/master/feed/read-back.ts'
 
-export interface Standing {
+export interface OwnFacts {
   /** Resolves once this master has joined its feed. */
   readonly joined: Promise<StoreIdentity>
   /** Undefined before that. */
@@ -32,7 +32,7 @@ export interface Facts {
   readonly dispute?: Session['dispute']
 }
 
-export interface OwnStanding extends Standing {
+export interface OwnStanding extends OwnFacts {
   join(identity: StoreIdentity, readBack: ReadBack): void
   changed(): void
 }
