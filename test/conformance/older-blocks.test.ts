@@ -12,12 +12,14 @@ import type { KeyValue } from '#ports/storage/key-value.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { linkStatus } from '#roles/answering/serving/link-status.ts'
 import { createServedHeads } from '#roles/answering/view/answer-heads.ts'
-import { copyOlder } from '#roles/applying/older/copy-older.ts'
+import { copyOlder, type OlderParts } from '#roles/applying/older/copy-older.ts'
 import type { Ask } from '#roles/applying/older/fetch-older.ts'
 import { openStore } from '#state/open-store.ts'
 import { BOARD_BYTES, createBoard } from '#state/progress/board.ts'
 import { dumpTables } from '#state/testing/dump.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
+import { giveOlder, olderTaker } from '#roles/copying/give/older-blocks.ts'
+import { answeringState, askingState, type OlderBlock } from '#wire/door/state.ts'
 import { needs } from '#test/support/needs.ts'
 import { SUITE, suiteChain } from './suite-answerer.ts'
 
@@ -65,7 +67,15 @@ function attached() {
   return {
     ...{ kv, store, board, clock, start, whole: chain.kv },
     /** One life of a replica. Gives the last values of its gauges. */
-    async live(ms: number, { blocks = Number.POSITIVE_INFINITY, lies = [truth], hasRoom = true } = {}) {
+    async live(
+      ms: number,
+      {
+        blocks = Number.POSITIVE_INFINITY,
+        lies = [truth],
+        hasRoom = true,
+        members = undefined as OlderParts['members'],
+      } = {},
+    ) {
       const [meter, abort] = [createMeterRegistry(), new AbortController()]
       const parts = {
         store,
@@ -74,6 +84,7 @@ function attached() {
         meter,
         log: silent,
         clients: lies.map(client),
+        members,
         board,
         hasRoom: () => hasRoom,
       }
@@ -153,3 +164,40 @@ for (const [what, lie] of Object.entries(LIES))
     await live(8_000, { lies: [lie, truth] })
     assert.deepEqual(chainOf(kv), chainOf(whole))
   })
+
+/** A replica that takes older blocks from another one. */
+function taking(give: (hash: Uint8Array) => OlderBlock) {
+  const taker = attached()
+  const call = async () => askingState(answeringState({ older: ({ hash }) => give(hash) }))
+  const members = olderTaker(() => ['r1'], { call, clock: taker.clock }, new AbortController().signal)
+  return { ...taker, live: (ms: number, lie: Lie) => taker.live(ms, { members, lies: [lie] }) }
+}
+
+test(
+  'a replica waits for the one that copies, and asks a client only for blocks that will not come',
+  skip,
+  async () => {
+    const giver = attached()
+    let isCopying = true
+    const { kv, whole, live } = taking((hash) => giveOlder(giver.store, hash, isCopying))
+    await giver.live(1_505)
+    assert.equal((await live(5_000, () => assert.fail('the client is asked'))).oldest, 40)
+    isCopying = false
+    await live(8_000, truth)
+    assert.deepEqual(chainOf(kv), chainOf(whole))
+  },
+)
+
+test('a replica proves the blocks of another replica too', skip, async () => {
+  const giver = attached()
+  await giver.live(8_000)
+  let first: OlderBlock | undefined
+  for (const alter of [
+    (given: OlderBlock) => (first ??= given),
+    (given: OlderBlock) => ({ ...given, receipts: given.receipts.toReversed() }),
+  ]) {
+    const { kv, whole, live } = taking((hash) => alter(giveOlder(giver.store, hash, false)))
+    await live(70_000, truth)
+    assert.deepEqual(chainOf(kv), chainOf(whole))
+  }
+})

@@ -7,12 +7,20 @@ import { execFile } from 'node:child_process'
 import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { SHARED } from '#test/support/needs.ts'
 import { copyMutants, type TestedMutant } from './copy-mutants.ts'
 import { type Mutant, mutants } from './mutants.ts'
 import { storeMutants } from './store-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..')
-const COPIED = ['src', 'tools', 'test/support', 'package.json', 'evm-core/drover_evm.wasm']
+const COPIED = [
+  'src',
+  'tools',
+  'test/support',
+  'test/conformance',
+  'package.json',
+  'evm-core/drover_evm.wasm',
+]
 const RUN_MS_MAX = 1_800_000
 
 export interface Chosen {
@@ -40,8 +48,10 @@ export async function runMutants(
   let isStopped = false
   process.once('SIGINT', () => (isStopped = true)).once('SIGTERM', () => (isStopped = true))
   const lane = async (): Promise<void> => {
-    const folder = mkdtempSync(join(tmpdir(), 'drover-mutants-'))
+    const parent = mkdtempSync(join(tmpdir(), 'drover-mutants-'))
+    const folder = join(parent, 'drover')
     try {
+      symlinkSync(SHARED, join(parent, 'shared'))
       for (const path of COPIED) cpSync(join(root, path), join(folder, path), { recursive: true })
       symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'))
       for (let next = waiting.shift(); next !== undefined && !isStopped; next = waiting.shift()) {
@@ -52,7 +62,7 @@ export async function runMutants(
         if (!verdict.isCaught) survivors++
       }
     } finally {
-      rmSync(folder, { recursive: true, force: true })
+      rmSync(parent, { recursive: true, force: true })
     }
   }
   await Promise.all(Array.from({ length: Math.min(jobs, chosen.length) }, lane))
@@ -90,6 +100,8 @@ async function byTest({ name, test: [file, words] }: TestedMutant, folder: strin
     `--test-name-pattern=${words}`,
     file,
   ])
+  const missing = /# SKIP (.*)/.exec(stdout)?.[1]
+  if (missing !== undefined) return { isCaught: false, line: `NOT RUN   ${name}: ${missing}` }
   // A mutant that does not even load fails under the name of the file.
   const failed = new RegExp(`^not ok \\d+ - (.*${words}.*)`, 'm').exec(stdout)?.[1]
   return {

@@ -12,6 +12,7 @@ import type { Applier } from '#roles/applying/apply/applier.ts'
 import { copyOlder, type OlderParts } from '#roles/applying/older/copy-older.ts'
 import { olderBlocksIn, type OlderOptions } from '#roles/applying/older/options.ts'
 import type { CopyOptions } from '#roles/copying/options.ts'
+import { olderFetcher } from '#roles/copying/sources.ts'
 
 /** Answers of masters are collected in these. */
 const CHUNK_BYTES = 65_536
@@ -32,6 +33,7 @@ export function startOlderBlocks(
   const clients = options.masters.map((master) =>
     createMasterLine({ name: options.id, masters: [master], secret: secretIn(options) }, lineParts),
   )
+  const members = olderFetcher({ ...options, secret: secretIn(options) }, lineParts, scope.signal)
   const hasRoom = (): boolean => {
     const { bavail, bsize } = statfsSync(options.dataPath)
     return bavail * bsize > options.copyDiskFreeBytes
@@ -41,7 +43,7 @@ export function startOlderBlocks(
   scope.spawn('copy older blocks', (signal) =>
     copyOlder(
       { blocks, loadPercent: options.copyLoadPercent },
-      { ...parts, clients, commit, hasRoom },
+      { ...parts, clients, members, commit, hasRoom },
       signal,
     ),
   )

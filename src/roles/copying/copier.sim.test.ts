@@ -202,7 +202,9 @@ test('after a fence a replica gives nothing of the void frames, though their blo
     )
   before(voidFrom)
   assert.throws(() => before(voidFrom + 1), /has not applied the parent/)
-  assert.deepEqual(await askingState(giveState(r1.store, r1.copy, 'root'))('prestate', block), { rows: [] })
+  assert.deepEqual(await askingState(giveState(r1.store, r1.copy, { prove: 'root' }))('prestate', block), {
+    rows: [],
+  })
 })
 
 test('a replica that begins later writes no changes to a full disk', async () => {
@@ -323,7 +325,7 @@ class Replica {
     this.store = openStore(memoryKeyValue(), { compress: stored, copy })
     const { header } = world.chain[first] as TestBlock
     this.store.initialise(world.builder.identity, { header, hashesBelow: new Uint8Array(0) })
-    this.ask = askingState(giveState(this.store, copy, 'receipts'))
+    this.ask = askingState(giveState(this.store, copy, { prove: 'receipts' }))
     world.replicas.add(this)
   }
 

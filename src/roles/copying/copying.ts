@@ -52,7 +52,9 @@ export function startCopying(
     if (opened === undefined) throw notNow('the replica is catching up')
     return opened.snapshot()
   }
-  const give = giveState({ snapshot }, parts.copy, options.prove)
+  // Only this kind of replica never waits for another one, so others may wait for it.
+  const isCopyingOlder = (): boolean => options.copyState && (board.history()?.permille ?? 1_000) < 1_000
+  const give = giveState({ snapshot }, parts.copy, { prove: options.prove, isCopyingOlder })
   return async (request) => {
     if (scope.signal.aborted) throw notNow('the replica is stopping')
     return give(request)

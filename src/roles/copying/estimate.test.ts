@@ -28,3 +28,10 @@ test('a large contract near the end counts from the beginning, if its size was a
   assert.ok(Math.max(...errors(240, estimate)) < 3)
   assert.equal(Math.max(...errors(240)), 256)
 })
+
+test('after a restart within a contract, the stored estimate counts down', () => {
+  const estimate = new Estimate()
+  estimate.resume(900)
+  const from = new Uint8Array(64)
+  assert.equal(estimate.after({ from, to: from.with(32, 1), entries: [] }, 5_000), 895)
+})

@@ -6,11 +6,23 @@
 import { compareBytes, equalBytes, type Hex, toHex } from '#kernel/bytes.ts'
 import { isEnd, NO_SLOT, type Range, shareBelow, splitKey } from '#state/base/entries.ts'
 
+/** After a restart, the stored estimate is the better one until so much more is copied. */
+const OWN_SHARE_MIN = 0.01
+/** Later ranges weigh more in the time of a leaf: the last third of them weighs four fifths. */
+const RECENCY = 3
+
 export class Estimate {
   /** Slots by the hash of an address. */
   readonly #sizes = new Map<Hex, { readonly account: Uint8Array; readonly slots: number }>()
   readonly #done = { ms: 0, share: 0, leaves: 0, known: 0, largest: 0 }
+  readonly #pace = { ranges: 0, ms: 0, leaves: 0 }
+  /** Of the process before this one. */
+  #storedSeconds: number | undefined
   #contract = { account: NO_SLOT, isKnown: false, fromShare: 0, slots: 0 }
+
+  resume(storedSeconds: number): void {
+    this.#storedSeconds ??= storedSeconds
+  }
 
   /** A contract that is still to come has about so many slots. */
   expect(account: Uint8Array, slots: number): void {
@@ -24,9 +36,16 @@ export class Estimate {
     done.share += shareBelow(to) - shareBelow(from)
     done.leaves += entries.length
     for (const { account, slot } of entries) if (slot.length > 0) this.#count(account, slot)
-    if (isEnd(to) || done.share === 0 || done.leaves === 0) return 0
+    const pace = this.#pace
+    const weight = (++pace.ranges) ** RECENCY
+    pace.ms += weight * ms
+    pace.leaves += weight * entries.length
+    if (isEnd(to)) return 0
+    const stored = (this.#storedSeconds ?? 0) - done.ms / 1_000
+    if (stored > 0 && done.share < OWN_SHARE_MIN) return Math.ceil(stored)
+    if (done.share === 0 || done.leaves === 0) return 0
     const spread = ((done.leaves - done.known - done.largest) * (1 - shareBelow(to))) / done.share
-    return Math.ceil(((spread + this.#slotsFrom(to)) * done.ms) / done.leaves / 1_000)
+    return Math.max(1, Math.round(((spread + this.#slotsFrom(to)) * pace.ms) / pace.leaves / 1_000))
   }
 
   #count(account: Uint8Array, slot: Uint8Array): void {

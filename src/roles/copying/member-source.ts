@@ -9,7 +9,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
 import { equalBytes, utf8 } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
+import { Fault, faultCode } from '#kernel/fault.ts'
 import { type KeyValue, reading, type ReadTx } from '#ports/storage/key-value.ts'
 import { noteRead, rangeIn } from '#state/base/copy.ts'
 import { FIRST_ROW, overlaid, putOverlay } from '#state/base/overlay.ts'
@@ -40,6 +40,16 @@ export function memberSource(name: string, ask: AskState, parts: Parts): Source 
       await fillOverlay(since, ask, { ...parts, preparing })
       const merged = reading(parts.copy, (tx) => overlaid(tx, range, OVERLAY_ROWS_MAX))
       yield { ...merged, readAt: readAt.number > own.number ? readAt : own }
+    },
+    async slotCount(account) {
+      try {
+        return (await ask('slotCount', { account })).slots
+      } catch (thrown) {
+        // The other replica still copies, or is of an earlier release.
+        if (faultCode(thrown) === 'door/refused-request' || faultCode(thrown) === 'copy/not-now')
+          return undefined
+        throw thrown
+      }
     },
     codes: async (hashes) => (await ask('codes', { hashes })).codes,
   }

@@ -48,6 +48,7 @@ export function createProgress({
   const show = ({ next, secondsLeft }: Pick<CopyMark, 'next' | 'secondsLeft'>): void => {
     ratio.set(shareBelow(next))
     left.set(secondsLeft)
+    estimate.resume(secondsLeft)
   }
   return {
     show,

@@ -5,7 +5,7 @@ import { assert } from '#kernel/assert.ts'
 import type { Range } from '#state/base/entries.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 
-/** Both methods throw a Fault where the source fails. The copier then opens the next one. */
+/** All methods throw a Fault where the source fails. The copier then opens the next one. */
 export interface Source {
   /** For the log. */
   readonly name: string
@@ -14,8 +14,8 @@ export interface Source {
    * @param preparing called before each write that the source needs ahead of its first range; it may throw
    */
   ranges(from: Uint8Array, preparing: () => void): AsyncIterable<Range & { readonly readAt: BlockRef }>
-  /** About how many slots the contract with this hash has. It is not proven. */
-  readonly slotCount?: (account: Uint8Array) => Promise<number>
+  /** About how many slots the contract with this hash has. It is not proven. Undefined where that is not known now. */
+  slotCount(account: Uint8Array): Promise<number | undefined>
   /** Some of the codes, in any order. */
   codes(hashes: readonly Uint8Array[]): Promise<readonly Uint8Array[]>
 }

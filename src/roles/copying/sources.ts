@@ -12,6 +12,7 @@ import { createThrottle } from '#state/progress/throttle.ts'
 import { decodeJoinPoint, type FetchJoinPoint } from '#state/base/join-point.ts'
 import type { Store } from '#state/store.ts'
 import { type AskState, askingState } from '#wire/door/state.ts'
+import { olderTaker } from './give/older-blocks.ts'
 import { memberSource } from './member-source.ts'
 import type { CopyOptions } from './options.ts'
 import { clientSource } from './snap/client-source.ts'
@@ -104,6 +105,17 @@ export function joinPointFetcher(
       throw notNow(`the feed has dropped the join point of ${address ?? 'this replica'}`)
     }).finally(() => done.abort())
   }
+}
+
+/** Undefined for a replica that copies from the client. */
+export function olderFetcher(
+  options: Caller & Pick<CopyOptions, 'stateFrom' | 'copyState'>,
+  parts: CallParts,
+  signal: AbortSignal,
+): ReturnType<typeof olderTaker> | undefined {
+  if (options.copyState) return undefined
+  const call = (address: string, until: AbortSignal) => callMember({ ...options, address }, parts, until)
+  return olderTaker(() => options.stateFrom, { call, clock: parts.clock }, signal)
 }
 
 async function callMember(

@@ -16,22 +16,25 @@ export type Survey = (source: Source, next: Uint8Array) => Promise<void>
 export function createSurvey(store: Pick<Store, 'snapshot'>, estimate: Estimate): Survey {
   const seen = new Set<Hex>()
   let lastNumber = 0
-  const busiest = (snapshot: Snapshot): Hex[] => {
+  const busiest = (snapshot: Snapshot): Uint8Array[] => {
     const { number } = snapshot.heads.head
     if (number === lastNumber || number <= snapshot.historyFrom || snapshot.catchingUpTo !== undefined)
       return []
     lastNumber = number
     return [...Map.groupBy(snapshot.changedBy(number).slots, ({ address }) => toHex(address))]
       .sort(([, a], [, b]) => b.length - a.length)
-      .map(([address]) => address)
-      .filter((address) => !seen.has(address))
+      .map(([address]) => keccak256(fromHex(address)))
   }
-  return async ({ slotCount }, next) => {
-    if (slotCount === undefined || seen.size >= CONTRACTS_MAX) return
-    for (const address of inSnapshot(store, busiest).slice(0, CONTRACTS_A_BLOCK)) {
-      seen.add(address)
-      const account = keccak256(fromHex(address))
-      if (compareBytes(account, next) >= 0) estimate.expect(account, await slotCount(account))
+  return async (source, next) => {
+    if (seen.size >= CONTRACTS_MAX) return
+    const ahead = inSnapshot(store, busiest).filter(
+      (account) => compareBytes(account, next) >= 0 && !seen.has(toHex(account)),
+    )
+    for (const account of ahead.slice(0, CONTRACTS_A_BLOCK)) {
+      const slots = await source.slotCount(account)
+      if (slots === undefined) continue
+      seen.add(toHex(account))
+      estimate.expect(account, slots)
     }
   }
 }

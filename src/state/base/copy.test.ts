@@ -6,7 +6,7 @@ import { compareBytes, concatBytes } from '#kernel/bytes.ts'
 import { createPrng } from '#kernel/prng.ts'
 import { reading } from '#ports/storage/key-value.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
-import { addRange, beginCopy, copiedPacks, copiedValue, rangeIn } from './copy.ts'
+import { addRange, beginCopy, copiedPacks, copiedSlotCount, copiedValue, rangeIn } from './copy.ts'
 import { type CopyMark, MARK_KEY, readMark } from './copy-mark.ts'
 import { compareEntries, END_KEY, type Entry, FIRST_KEY, isEnd, keyOf, nextHash, NO_SLOT } from './entries.ts'
 import { FIRST_ROW, OVERLAY, overlaid, putOverlay } from './overlay.ts'
@@ -103,4 +103,13 @@ test("a member's changed row is refused where its key or value has a wrong lengt
     { key: FIRST_KEY, value: NOTHING },
   ])
     assert.throws(() => memoryKeyValue().write((tx) => putOverlay(tx, [row])), { code: 'copy/malformed' })
+})
+
+test('the packs of a contract tell about its size', () => {
+  const kv = memoryKeyValue()
+  beginCopy(kv, BLOCK)
+  addRange(kv, { from: FIRST_KEY, to: END_KEY, entries: ENTRIES }, { readAt: BLOCK, secondsLeft: 0 })
+  const tx = kv.read()
+  for (const [account, { length }] of Map.groupBy(ENTRIES, (entry) => entry.account))
+    assert.ok(Math.abs(copiedSlotCount(tx, readMark(tx) as CopyMark, account) - length) < 60)
 })

@@ -15,7 +15,16 @@ import { ByteWriter, u32 } from '#state/codec/bytes.ts'
 import { insertParts, partKey } from '#state/parts.ts'
 import { type CopyMark, MARK_KEY, putMark, readMark } from './copy-mark.ts'
 import { emptyTables } from './empty-tables.ts'
-import { compareEntries, type Entry, FIRST_KEY, isKey, keyOf, type Range, splitKey } from './entries.ts'
+import {
+  compareEntries,
+  END_KEY,
+  type Entry,
+  FIRST_KEY,
+  isKey,
+  keyOf,
+  type Range,
+  splitKey,
+} from './entries.ts'
 import { indexPacks, type PackKeys, packNumber } from './pack-index.ts'
 import { findInPack, pack, unpack } from './packs.ts'
 
@@ -75,6 +84,13 @@ export function copiedValue(tx: ReadTx, { next }: CopyMark, key: Uint8Array): Ui
   if (compareBytes(key, next) >= 0) return undefined
   const number = packNumber(tx, key)
   return number === undefined ? ABSENT : findInPack(packAt(tx, number), key)
+}
+
+/** About how many slots a contract has, from the number of its packs. A small one has 0. The copy must cover it. */
+export function copiedSlotCount(tx: ReadTx, { packs }: CopyMark, account: Uint8Array): number {
+  const first = packNumber(tx, account) ?? packs
+  const last = packNumber(tx, keyOf({ account, slot: END_KEY })) ?? packs
+  return last - first < 2 ? 0 : (last - first) * unpack(packAt(tx, first + 1)).length
 }
 
 /** Packs in a row, with all entries up to the key `to`. */

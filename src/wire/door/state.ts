@@ -25,6 +25,10 @@ interface Field<T> {
 const bytes: Field<Uint8Array> = { write: (value) => value, read: rlpBytes }
 const list: Field<readonly Uint8Array[]> = { write: (value) => value, read: rlpStrings }
 const number: Field<number> = { write: rlpOf, read: rlpNumber }
+const flag: Field<boolean> = {
+  write: (is) => rlpOf(Number(is)),
+  read: (item, what) => rlpNumber(item, what) > 0,
+}
 const block: Field<BlockRef> = { write: rlpOfBlockRef, read: rlpBlockRef }
 const text: Field<string> = { write: utf8, read: (item, what) => fromUtf8(rlpBytes(item, what)) }
 const rows: Field<readonly { readonly key: Uint8Array; readonly value: Uint8Array }[]> = {
@@ -42,6 +46,10 @@ const MESSAGES = {
   rows: { request: { from: bytes }, response: { first: number, readAt: block, rows, next: bytes } },
   /** Of a replica: those of the codes that it has. */
   codes: { request: { hashes: list }, response: { codes: list } },
+  /** Of a replica: about how many slots the contract with this hash has. */
+  slotCount: { request: { account: bytes }, response: { slots: number } },
+  /** Of a replica: a block with its receipts, as in their roots. `rlp` is empty where it does not have the block. */
+  older: { request: { hash: bytes }, response: { rlp: bytes, receipts: list, isComing: flag } },
   /** Of a replica: see state/base/join-point.ts. */
   joinPoint: { request: {}, response: { point: bytes } },
   /** Of a replica: what a block reads (evm/rounds/prestate.ts). No rows where it cannot help with a gap. */
@@ -60,6 +68,7 @@ type Fields = Readonly<Record<string, Field<unknown>>>
 type Values<F> = { readonly [K in keyof F]: F[K] extends Field<infer T> ? T : never }
 type Request<N extends Name> = Values<(typeof MESSAGES)[N]['request']>
 type Response<N extends Name> = Values<(typeof MESSAGES)[N]['response']>
+export type OlderBlock = Response<'older'>
 type Exchange = (request: Uint8Array) => Promise<Uint8Array>
 
 /** @throws Fault chain/rlp, chain/malformed, and those of the exchange */

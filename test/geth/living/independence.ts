@@ -97,11 +97,21 @@ async function copyInTrouble({ rig, pool, replicas: [r1] }: Stage, kills: number
     assert.ok((await share((now) => now >= 0)) >= reached, 'a copy goes on where it was')
     shares.push(Math.floor(100 * reached))
     await rig.network.reorg(8 - ((kill - 1) % 8))
+    if (kill === 2) await outwaitState(rig, r1)
   }
   await untilWhole(r1)
   assert.match(pool.master.process.log, /trusts the copying replica/)
   assert.equal(r1.process.log.match(/the copy of the whole state begins|begins again/g)?.length, 1)
   return `killed at ${shares.join(', ')} %`
+}
+
+/** The replica sleeps in the middle of its copy, until the client has forgotten every state that it knows of. */
+async function outwaitState(rig: LivingRig, { metric, process }: PoolMember): Promise<void> {
+  assert.ok((await metric(COPIED)) < 1, 'the copy is under way')
+  process.signal('SIGSTOP')
+  for (const until = rig.network.chain.length + GAP_BLOCKS; rig.network.chain.length < until; )
+    await sleep(100)
+  process.signal('SIGCONT')
 }
 
 async function joinTrimmed(stage: Stage): Promise<string> {
@@ -127,6 +137,7 @@ async function joinTrimmed(stage: Stage): Promise<string> {
   replicas.push(r2)
   await rig.network.reorg(8)
   await untilWhole(r2)
+  await waitFor('older blocks from r1', WAIT_MS, () => /fromReplicas\W+[1-9]/.exec(r2.process.log)?.[0])
   return dropped
 }
 

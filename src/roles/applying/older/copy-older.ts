@@ -3,7 +3,7 @@
  * names the next one. So the copy has no state of its own: it goes on after a kill, and begins again with a store that
  * does. A pause follows each block in proportion to its time, so a busy client or a busy applier gets less of this work.
  */
-import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import { assert } from '#kernel/assert.ts'
 import { Fault } from '#kernel/fault.ts'
@@ -13,7 +13,8 @@ import type { Meter } from '#ports/meter/meter.ts'
 import { pauseAfter } from '#state/progress/throttle.ts'
 import type { Board } from '#state/progress/board.ts'
 import type { Store, StoreWriter } from '#state/store.ts'
-import { type Ask, fetchOlder } from './fetch-older.ts'
+import type { OlderBlock } from '#wire/door/state.ts'
+import { type Ask, fetchOlder, proveGiven } from './fetch-older.ts'
 import { createProgress } from './progress.ts'
 
 /** After a failure, and between looks at a store that needs no block. */
@@ -29,6 +30,8 @@ export interface OlderParts {
   readonly hasRoom: () => boolean
   /** One for each master. After a failure the next one is asked. */
   readonly clients: readonly Ask[]
+  /** Other replicas, which are asked first. Undefined where none has the block or will have it. */
+  readonly members?: ((hash: BlockHash) => Promise<OlderBlock | undefined>) | undefined
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
@@ -46,14 +49,21 @@ export async function copyOlder(
     says: 'an older block cannot be copied: it is tried again, at each master in turn',
     over: 'older blocks are copied again',
   })
+  const giveWay = (): Promise<void> => clock.sleep(0)
   let turn = 0
+  let asksMembers = true
   /** Gives the pause that must follow. */
   const copy = async (block: BlockRef): Promise<number> => {
     const startMs = clock.nowMs()
+    let given: OlderBlock | undefined
     try {
       if (!parts.hasRoom()) throw new Fault('history/no-room', 'the disk has less room than --copy-disk-free')
       const ask = clients[turn % clients.length] as Ask
-      const older = await fetchOlder(block.hash, { ask, config }, () => clock.sleep(0))
+      given = asksMembers ? await parts.members?.(block.hash) : undefined
+      if (given?.isComing) return REST_MS
+      const older = await (given
+        ? proveGiven(block.hash, given, giveWay)
+        : fetchOlder(block.hash, { ask, config }, giveWay))
       // The store may have begun again meanwhile.
       if (signal.aborted || missingIn(store, blocks)?.next?.hash !== block.hash) return 0
       if (!parts.commit((writer) => writer.prepend(older))) return REST_MS
@@ -61,13 +71,16 @@ export async function copyOlder(
       if (!(thrown instanceof Fault)) throw thrown
       if (!signal.aborted)
         trouble.met({ block: describeBlock(block), code: thrown.code, reason: thrown.message })
-      turn++
+      // Members and clients take turns, so that no wrong one stops the copy.
+      if (!asksMembers || parts.members === undefined) turn++
+      asksMembers = !asksMembers
       return REST_MS
     }
     trouble.over()
+    asksMembers = true
     const workMs = clock.nowMs() - startMs
     const pauseMs = pauseAfter(workMs, loadPercent)
-    progress.copied(workMs + pauseMs)
+    progress.copied(workMs + pauseMs, given ? 'replica' : 'client')
     return pauseMs
   }
   while (!signal.aborted) {

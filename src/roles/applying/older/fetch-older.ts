@@ -4,14 +4,18 @@
  */
 import { blockFromJson, receiptFromJson } from '#chain/block/block-json.ts'
 import type { Address, BlockHash } from '#chain/block/block-ref.ts'
+import { blockFromRlp } from '#chain/block/block-rlp.ts'
 import { blobBaseFee } from '#chain/block/fees.ts'
 import type { Block, Frame } from '#chain/block/frame.ts'
 import { blockDifference, type Difference, receiptsDifference } from '#chain/block/verify-block.ts'
 import { jsonBigint, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
+import { decodeRlp } from '#chain/codec/rlp.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import { headerFromJson } from '#chain/header/header-json.ts'
+import { decodeReceipt } from '#chain/transaction/receipt-rlp.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { Fault } from '#kernel/fault.ts'
+import type { OlderBlock } from '#wire/door/state.ts'
 
 /** Yellow Paper §11.1. */
 const OMMERS_MAX = 2
@@ -49,6 +53,20 @@ export async function fetchOlder(
   const receipts = block.transactions.map(({ type }, i) => receiptFromJson(told[i], type))
   refuse(receiptsDifference(block, receipts))
   checkBlobPrice(block, told, config)
+  return { block: { ...block, senders: await recoverSenders(block, giveWay) }, receipts }
+}
+
+/** The same of a block from another replica. @throws Fault history/unproven, chain/* */
+export async function proveGiven(
+  hash: BlockHash,
+  given: OlderBlock,
+  giveWay: () => Promise<void>,
+): Promise<Pick<Frame, 'block' | 'receipts'>> {
+  const block = { ...blockFromRlp(decodeRlp(given.rlp)), senders: [] }
+  if (block.header.hash !== hash)
+    throw new Fault('history/unproven', 'another replica gives a different block')
+  const receipts = given.receipts.map(decodeReceipt)
+  refuse(blockDifference(block) ?? receiptsDifference(block, receipts))
   return { block: { ...block, senders: await recoverSenders(block, giveWay) }, receipts }
 }
 

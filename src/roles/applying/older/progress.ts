@@ -28,11 +28,13 @@ export function createProgress({
     ),
   }
   let count = 0
+  let fromReplicas = 0
   let meanMs = 0
   let logged = { ms: Number.NEGATIVE_INFINITY, count }
   return {
     /** @param ms of one block, with its pause */
-    copied(ms: number): void {
+    copied(ms: number, source: 'replica' | 'client'): void {
+      if (source === 'replica') fromReplicas++
       meanMs += (ms - meanMs) / Math.min(++count, MEAN_BLOCKS)
     },
     show({ oldest, copied, left }: Readonly<Record<'oldest' | 'copied' | 'left', number>>): void {
@@ -43,7 +45,7 @@ export function createProgress({
       gauges.seconds.set(secondsLeft)
       if (count === logged.count || (left > 0 && clock.nowMs() - logged.ms < LOG_EVERY_MS)) return
       logged = { ms: clock.nowMs(), count }
-      if (left === 0) log.info('the older blocks are copied', { oldest })
+      if (left === 0) log.info('the older blocks are copied', { oldest, fromReplicas })
       else log.info('copying older blocks', { oldest, blocksLeft: left, secondsLeft })
     },
   }

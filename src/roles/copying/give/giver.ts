@@ -4,7 +4,7 @@ import type { Exchange } from '#door/exchange.ts'
 import { compareBytes } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import { type KeyValue, reading } from '#ports/storage/key-value.ts'
-import { copiedPacks } from '#state/base/copy.ts'
+import { copiedPacks, copiedSlotCount } from '#state/base/copy.ts'
 import { isTrueFor, readMark } from '#state/base/copy-mark.ts'
 import { HASH_BYTES, isEnd, isKey } from '#state/base/entries.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES } from '#state/rows/rows.ts'
@@ -14,6 +14,7 @@ import { copyingLimits } from '#roles/copying/limits.ts'
 import { blockToRead } from '#roles/copying/source.ts'
 import { notNow, trustIn, withCopy } from '#roles/copying/steady.ts'
 import { offeredJoinPoint } from './join-points.ts'
+import { giveOlder } from './older-blocks.ts'
 import { givePrestates } from './prestates.ts'
 
 const PACKS_MAX = copyingLimits.copyGivenPacksMax.value
@@ -25,7 +26,7 @@ const NOTHING = new Uint8Array(0)
 export function giveState(
   store: Pick<Store, 'snapshot'>,
   copy: Pick<KeyValue, 'read'>,
-  prove: string,
+  { prove, isCopyingOlder }: { readonly prove: string; readonly isCopyingOlder?: () => boolean },
 ): Exchange {
   return answeringState({
     range: ({ from }) =>
@@ -55,6 +56,16 @@ export function giveState(
         const state = snapshot.stateAt(snapshot.heads.head.number)
         return { codes: hashes.slice(0, CODES_MAX).flatMap((hash) => state.code(hash) ?? []) }
       }),
+    slotCount: ({ account }) =>
+      withCopy(store, (_, mark) => {
+        if (account.length !== HASH_BYTES) throw malformed()
+        if (!isEnd(mark.next)) throw notNow('the replica has not copied the whole state yet')
+        return { slots: reading(copy, (tx) => copiedSlotCount(tx, mark, account)) }
+      }),
+    older({ hash }) {
+      if (hash.length !== HASH_BYTES) throw malformed()
+      return giveOlder(store, hash, isCopyingOlder?.() === true)
+    },
     prestate: prove === 'root' || prove === 'hash' ? () => ({ rows: [] }) : givePrestates(store),
     joinPoint: () => ({ point: reading(copy, offeredJoinPoint) }),
   })

@@ -94,12 +94,18 @@ export async function fetchSlots(
   })
 }
 
-/** The size of a contract, from the share of all hashes that its first slots span. @throws those of `ask` */
-export async function guessSlots(ask: AskSnap, at: Header, account: Uint8Array): Promise<number> {
-  const [slots] = await ask('slots', [at.stateRoot, [account], FIRST_KEY, LAST_HASH, SAMPLE_BYTES])
+/**
+ * The size of a contract, from the share of all hashes that some of its slots span. They are taken at the hash of a
+ * block, where the contract's author cannot have crowded them. @throws those of `ask`
+ */
+export async function guessSlots(ask: AskSnap, at: Header, account: Uint8Array): Promise<number | undefined> {
+  const origin = fromHex(at.hash)
+  origin[0] = (origin[0] as number) >> 1
+  const [slots, nodes] = await ask('slots', [at.stateRoot, [account], origin, LAST_HASH, SAMPLE_BYTES])
+  if (rlpStrings(nodes, 'a proof').length === 0) return undefined
   const leaves = rlpPairs(rlpList(slots, 'slots')[0] ?? [], 'a slot')
-  const share = shareBelow(leaves.at(-1)?.key ?? FIRST_KEY)
-  return share === 0 ? 0 : (leaves.length - 1) / share
+  const share = shareBelow(leaves.at(-1)?.key ?? origin) - shareBelow(origin)
+  return share > 0 ? (leaves.length - 1) / share : 0
 }
 
 function stateGone({ number }: Header): Fault<'copy/state-gone'> {
