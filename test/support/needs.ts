@@ -14,6 +14,7 @@ const require = createRequire(import.meta.url)
 export const SHARED = join(root, '..', 'shared')
 export const KAFKA_LIBS = join(root, '.peers', 'kafka')
 export const LIBRARIES = join(root, '.peers', 'libraries')
+export const ETCD = join(root, '.peers', 'bin', 'etcd')
 export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
 
 /** Path of the anvil from the npm package; undefined on platforms without one. */
@@ -30,6 +31,7 @@ export function anvilPath(): string | undefined {
 const there: Record<Need, () => boolean> = {
   shared: () => existsSync(join(SHARED, 'conformance')),
   geth: () => existsSync(GETH),
+  etcd: () => existsSync(ETCD),
   anvil: () => anvilPath() !== undefined,
   kafka: () => existsSync(join(KAFKA_LIBS, '.done')),
   libraries: () => existsSync(join(LIBRARIES, '.done')),
@@ -40,6 +42,7 @@ const there: Record<Need, () => boolean> = {
 const remedy: Record<Need, string> = {
   shared: 'there is no folder ../shared beside the project',
   geth: 'geth is not installed: npm run setup:peers',
+  etcd: 'etcd is not installed: npm run setup:peers',
   anvil: 'anvil has no package for this platform',
   kafka: 'Kafka is not installed: npm run setup:peers',
   libraries: 'web3.js, web3.py, cast and ponder are not installed: npm run setup:peers -- --libraries',
@@ -48,7 +51,16 @@ const remedy: Record<Need, string> = {
   prometheus: 'Prometheus is not installed: apt-get install prometheus',
 }
 
-export type Need = 'shared' | 'geth' | 'anvil' | 'kafka' | 'libraries' | 'chromium' | 'openssl' | 'prometheus'
+export type Need =
+  | 'shared'
+  | 'geth'
+  | 'anvil'
+  | 'kafka'
+  | 'etcd'
+  | 'libraries'
+  | 'chromium'
+  | 'openssl'
+  | 'prometheus'
 
 /** Options for node:test. The test is skipped if a need is missing, unless DROVER_TEST_REQUIRE names it. */
 export function needs(...wanted: readonly Need[]): { skip?: string } {
