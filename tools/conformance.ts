@@ -5,13 +5,14 @@
  *   --traces DIR   geth's vectors of tracers instead, run in this process
  *   --blocks DIR   recorded blocks instead, executed in this process and compared with their headers
  *   --precompiles DIR  vectors of precompiles and --inputs N random changes of them, with and without native code
+ *   --raft DIR     the data-driven files of etcd-io/raft instead, run on the control store's machine
  *   --schema DIR   the OpenRPC description, for files that only check the shape (default: execution-apis-schema beside the suite)
  *   --chain DIR    chain.rlp and genesis.json for that cluster (default: the suite's own, else those in ../shared/conformance)
  *   --only TEXT    only files whose path contains it
  * `npm run conformance -- --streams DIR` plays recorded scenarios to a gateway that follows a geth.
  *   --subject WHO  gateway, replica or geth
  */
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { methodOf } from '#rpc/method-table.ts'
 import { needs, SHARED } from '#test/support/needs.ts'
@@ -20,6 +21,7 @@ import { startSuiteCluster, startSuiteClusterOnGeth } from './conformance/cluste
 import { httpEndpoint } from './conformance/http-endpoint.ts'
 import { comparePrecompiles, vectorFiles } from './conformance/precompiles.ts'
 import { blockFiles } from './conformance/recorded-block.ts'
+import { judgeRaftFile, raftFiles } from './conformance/raft/run.ts'
 import { readResultSchemas } from './conformance/result-schemas.ts'
 import { type Counts, runSuite, type Verdict } from './conformance/run.ts'
 import { suiteFiles } from './conformance/suite.ts'
@@ -39,6 +41,7 @@ const values = readFlags('conformance', {
   blocks: { type: 'string' },
   precompiles: { type: 'string' },
   inputs: { type: 'string' },
+  raft: { type: 'string' },
   streams: { type: 'string' },
   subject: { type: 'string' },
 })
@@ -60,6 +63,10 @@ if (values.precompiles !== undefined) {
   report(
     comparePrecompiles({ ...vectors, vectors: 'all', inputs: wholeFlag(values, 'inputs', 100_000) }, tell),
   )
+  process.exit()
+}
+if (values.raft !== undefined) {
+  judgeRaft(chosen('raft', values.raft, raftFiles, '.txt'))
   process.exit()
 }
 const suite =
@@ -93,6 +100,16 @@ function chosen(flag: string, folder: string, list: (dir: string) => readonly st
   const files = list(dir).filter((file) => file.includes(values.only))
   if (files.length === 0) refuse('conformance', `--${flag}: no ${kind} file in ${dir}`)
   return { dir, files }
+}
+
+function judgeRaft({ dir, files }: ReturnType<typeof chosen>): void {
+  const counts = { passed: 0, failed: 0, skipped: 0 }
+  for (const file of files) {
+    const verdict = judgeRaftFile(readFileSync(join(dir, file), 'utf8'))
+    counts[verdict.kind]++
+    tell(file, verdict)
+  }
+  report(counts)
 }
 
 function tell(file: string, verdict: Verdict): void {

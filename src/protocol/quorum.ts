@@ -30,3 +30,12 @@ export function countVotes<Member, Claim>(
   }
   return { kind: 2 * (most + silent) > members.size ? 'open' : 'tied' }
 }
+
+/** The highest value that more than half of the members have reached. No members set no bound: Infinity. */
+export function reachedByMajority<Member>(
+  members: readonly Member[],
+  reached: (member: Member) => number,
+): number {
+  const descending = members.map(reached).sort((a, b) => b - a)
+  return descending[members.length >> 1] ?? Number.POSITIVE_INFINITY
+}

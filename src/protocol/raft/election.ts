@@ -1,0 +1,93 @@
+/** Elections (paper §5.2, §5.4.1), with a trial before the term rises (thesis §9.6). */
+import { type MemberId, membersOf, NOBODY, seatOf, tally } from './membership.ts'
+import type { BodyOf, Message } from './messages.ts'
+import { lead } from './replication.ts'
+import { become, type Raft, send } from './state.ts'
+
+type Request = BodyOf<'vote' | 'preVote'>
+
+export function campaign(raft: Raft, cause: 'timeout' | 'transfer'): void {
+  const { log, options } = raft
+  if (raft.role.kind === 'leader' || raft.isInstalling) return
+  if (seatOf(raft.membership, options.id) !== 'voter') return
+  // A membership that is two changes old has quorums that miss those of the newest one.
+  if (log.between(log.applied, log.commit).some(({ change }) => change !== undefined)) return
+  askForVotes(raft, cause === 'timeout' && options.hasPreVote ? 'preVote' : 'vote', cause)
+}
+
+function askForVotes(raft: Raft, kind: Request['kind'], cause: 'timeout' | 'transfer'): void {
+  const { log, options, membership } = raft
+  const term = raft.term + 1
+  if (kind === 'preVote') become(raft, { kind: 'preCandidate', votes: new Map() })
+  else {
+    become(raft, { kind: 'candidate', votes: new Map() }, term)
+    raft.vote = options.id
+  }
+  const request = { kind, last: log.idAt(log.lastIndex), isTransfer: cause === 'transfer' }
+  for (const id of membersOf({ ...membership, learners: [] })) {
+    if (id === options.id) reply(raft, id, request, term)
+    else send(raft, id, request, term)
+  }
+}
+
+/** A learner votes too: it may have been promoted without knowing it yet. */
+export function onVoteRequest(raft: Raft, { from, term }: Message, request: Request): void {
+  if (term < raft.term) {
+    if (request.kind === 'preVote') reply(raft, from, request, undefined)
+    return
+  }
+  if (!request.isTransfer && isLoyal(raft, term)) return
+  if (request.kind === 'vote' && term > raft.term) become(raft, { kind: 'follower' }, term)
+  const isFree = term > raft.term || raft.vote === from || (raft.vote === NOBODY && raft.leader === NOBODY)
+  const own = raft.log.idAt(raft.log.lastIndex)
+  const isUpToDate = (request.last.term - own.term || request.last.index - own.index) >= 0
+  if (!isFree || !isUpToDate) return reply(raft, from, request, undefined)
+  reply(raft, from, request, term)
+  if (request.kind === 'preVote') return
+  raft.vote = from
+  raft.elapsedTicks = 0
+}
+
+/** A member that has just heard a leader ignores candidates (thesis §4.2.3, §6.4.1). */
+function isLoyal({ options, leader, elapsedTicks, loyalTicks, term }: Raft, asked: number): boolean {
+  if (options.leaseMs > 0 && loyalTicks > 0) return true
+  return options.checksQuorum && asked > term && leader !== NOBODY && elapsedTicks < options.electionTicks
+}
+
+function reply(raft: Raft, to: MemberId, { kind, last }: Request, grantedTerm: number | undefined): void {
+  const committed = raft.log.idAt(raft.log.commit)
+  send(raft, to, { kind: `${kind}Reply`, isGranted: grantedTerm !== undefined, last, committed }, grantedTerm)
+}
+
+export function onVoteReply(
+  raft: Raft,
+  { from, term }: Message,
+  body: BodyOf<'voteReply' | 'preVoteReply'>,
+): void {
+  const { role, log } = raft
+  if (role.kind !== 'candidate' && role.kind !== 'preCandidate') return
+  const isTrial = role.kind === 'preCandidate'
+  if (isTrial !== (body.kind === 'preVoteReply')) return
+  if (isTrial && body.isGranted && term !== raft.term + 1) return
+  // A request leaves before the sync. An earlier life may have asked in this term, with entries that it then lost.
+  if (!log.has(body.last)) return
+  role.votes.set(from, body.isGranted)
+  const outcome = tally(raft.membership, role.votes)
+  if (outcome === 'lost') become(raft, { kind: 'follower' })
+  // The candidate's own vote proves that its term is on its disk.
+  if (outcome !== 'won' || !role.votes.has(raft.options.id)) return
+  if (isTrial) askForVotes(raft, 'vote', 'timeout')
+  else lead(raft)
+}
+
+/**
+ * A removed leader may have the longest log and be the only member that knows of its removal. It refuses every
+ * vote and never campaigns. So a candidate learns committed changes of membership from refusals.
+ */
+export function learnFromRefusal(raft: Raft, { committed }: BodyOf<'voteReply' | 'preVoteReply'>): void {
+  const { log } = raft
+  if (raft.leader !== NOBODY || !log.has(committed)) return
+  if (log.between(log.commit, committed.index).every(({ change }) => change === undefined)) return
+  log.commitTo(committed.index)
+  become(raft, { kind: 'follower' })
+}

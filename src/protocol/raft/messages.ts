@@ -1,0 +1,61 @@
+/** What members store and send. Messages may be lost, repeated, delayed and reordered. */
+import type { MemberId, Membership, MembershipChange } from './membership.ts'
+
+export interface EntryId {
+  readonly index: number
+  readonly term: number
+}
+
+export interface Entry extends EntryId {
+  /** Raft does not read it. The first entry of a leader has an empty one. */
+  readonly data: string
+  readonly change?: MembershipChange
+}
+
+/** The last entry that a snapshot covers. The driver keeps and moves the content. */
+export interface SnapshotMark extends EntryId {
+  readonly membership: Membership
+}
+
+export interface HardState {
+  readonly term: number
+  readonly vote: MemberId
+  readonly commit: number
+}
+
+export type Body =
+  /** A `preVote` names the term that its sender would begin (thesis §9.6). */
+  | { readonly kind: 'vote' | 'preVote'; readonly last: EntryId; readonly isTransfer: boolean }
+  | {
+      readonly kind: 'voteReply' | 'preVoteReply'
+      readonly isGranted: boolean
+      /** The candidate's last entry, as its request named it. */
+      readonly last: EntryId
+      /** The voter's last committed entry. */
+      readonly committed: EntryId
+    }
+  | {
+      readonly kind: 'append'
+      readonly previous: EntryId
+      readonly entries: readonly Entry[]
+      readonly commit: number
+    }
+  | { readonly kind: 'appended'; readonly index: number }
+  /** The logs differ at `index`. `hint` is the follower's last entry that may still match. */
+  | { readonly kind: 'mismatch'; readonly index: number; readonly hint: EntryId }
+  | { readonly kind: 'heartbeat'; readonly commit: number; readonly round: number; readonly sentMs: number }
+  /** The follower elects no other leader before `loyalUntilMs` of the leader's clock. */
+  | { readonly kind: 'heartbeatReply'; readonly round: number; readonly loyalUntilMs: number }
+  | { readonly kind: 'snapshot'; readonly mark: SnapshotMark }
+  | { readonly kind: 'timeoutNow' }
+  | { readonly kind: 'readIndex'; readonly id: number }
+  | { readonly kind: 'readIndexReply'; readonly id: number; readonly index: number }
+
+export interface Message {
+  readonly from: MemberId
+  readonly to: MemberId
+  readonly term: number
+  readonly body: Body
+}
+
+export type BodyOf<Kind extends Body['kind']> = Body & { readonly kind: Kind }

@@ -1,0 +1,57 @@
+/**
+ * The way of an entry into the log and out of it. A change of membership takes effect when it is applied, not
+ * when it is stored as in the thesis (decision 0022). So it is never undone, and only one may be under way.
+ */
+import { bytesOf } from './log.ts'
+import { changed, type MembershipChange, membersOf, NOBODY, seatOf } from './membership.ts'
+import { seated } from './progress.ts'
+import { advanceCommit, extendLog, fillWindow, type Proposal } from './replication.ts'
+import { become, type Raft } from './state.ts'
+
+/**
+ * Appends an entry and gives its index. The entry is lost if this leader falls before it commits.
+ * A change of membership that may not begin now becomes an empty entry.
+ */
+export function propose(raft: Raft, proposal: Proposal): number | 'notLeader' | 'full' {
+  const { role: leader, options, log } = raft
+  if (leader.kind !== 'leader' || leader.successor !== NOBODY || !leader.progress.has(options.id))
+    return 'notLeader'
+  if (leader.uncommittedBytes >= options.uncommittedBytesMax) return 'full'
+  const { change } = proposal
+  const isTaken =
+    change === undefined ||
+    options.changesCheckedBy === 'driver' ||
+    (leader.changeIndex <= log.applied && typeof changed(raft.membership, change) !== 'string')
+  extendLog(raft, leader, isTaken ? proposal : { data: '' })
+  return log.lastIndex
+}
+
+export function onApplied(raft: Raft, index: number): void {
+  for (const entry of raft.log.between(raft.log.applied, index)) {
+    raft.log.applied = entry.index
+    if (raft.role.kind === 'leader' && entry.term === raft.term)
+      raft.role.uncommittedBytes -= bytesOf([entry])
+    if (entry.change !== undefined) changeMembership(raft, entry.change)
+  }
+  leaveJointIfDue(raft)
+}
+
+export function leaveJointIfDue(raft: Raft): void {
+  const { role, membership, log } = raft
+  if (role.kind === 'leader' && membership.leavesByItself && role.changeIndex <= log.applied)
+    propose(raft, { data: '', change: { way: 'leave', seats: [] } })
+}
+
+function changeMembership(raft: Raft, change: MembershipChange): void {
+  const membership = changed(raft.membership, change)
+  if (typeof membership === 'string') return
+  raft.membership = membership
+  const { role: leader, options } = raft
+  if (leader.kind !== 'leader') return
+  leader.progress = seated(leader.progress, membersOf(membership), raft.log.lastIndex)
+  if (seatOf(membership, leader.successor) !== 'voter') leader.successor = NOBODY
+  if (seatOf(membership, options.id) === 'voter') {
+    advanceCommit(raft, leader)
+    for (const [id, progress] of leader.progress) fillWindow(raft, id, progress)
+  } else if (options.removedLeader === 'stepsDown') become(raft, { kind: 'follower' })
+}

@@ -1,0 +1,128 @@
+/**
+ * Raft as a pure machine, after Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm"
+ * (the paper), and Ongaro, "Consensus: Bridging Theory and Practice" (the thesis).
+ *
+ * A driver makes a member with `createRaft`, calls `step` and `propose` any number of times, and then does
+ * what `takeEffects` says. All members apply the same entries in the same order.
+ */
+import { onStored, type Receipt } from './effects.ts'
+import { campaign, learnFromRefusal, onVoteReply, onVoteRequest } from './election.ts'
+import { follow } from './following.ts'
+import { type MemberId, NOBODY, reachedByQuorum, seatOf } from './membership.ts'
+import type { Message, SnapshotMark } from './messages.ts'
+import { restartFlow } from './progress.ts'
+import { leaveJointIfDue, onApplied } from './proposals.ts'
+import { beginRead, sendHeartbeats } from './reads.ts'
+import { onFollowerReply, transfer } from './replication.ts'
+import { become, type Leader, type Raft, send } from './state.ts'
+
+export type RaftEvent =
+  /** `chance` is uniform in [0, 1). */
+  | { readonly kind: 'tick'; readonly chance: number }
+  | { readonly kind: 'received'; readonly message: Message }
+  | Receipt
+  | { readonly kind: 'applied'; readonly index: number }
+  /** `id` is new, also among the earlier lives of this member. */
+  | { readonly kind: 'read'; readonly id: number }
+  /** The driver has a durable snapshot. */
+  | { readonly kind: 'snapshotted'; readonly mark: SnapshotMark; readonly dropUpTo: number }
+  | { readonly kind: 'transfer' | 'unreachable' | 'snapshotFailed'; readonly member: MemberId }
+  /** For a driver that knows by other means that the leader is dead. Neither breaks a lease. */
+  | { readonly kind: 'campaign' | 'forgetLeader' }
+
+/** @param nowMs of the member's monotonic clock */
+export function step(raft: Raft, event: RaftEvent, nowMs: number): void {
+  const { role, options } = raft
+  switch (event.kind) {
+    case 'tick':
+      raft.elapsedTicks++
+      raft.loyalTicks = Math.max(0, raft.loyalTicks - 1)
+      return role.kind === 'leader' ? tickLeader(raft, role, nowMs) : tickOthers(raft, event.chance)
+    case 'received':
+      return receive(raft, event.message, nowMs)
+    case 'stored':
+      return onStored(raft, event)
+    case 'applied':
+      return onApplied(raft, event.index)
+    case 'read':
+      if (role.kind === 'leader') beginRead(raft, { from: options.id, id: event.id }, nowMs)
+      else if (raft.leader !== NOBODY) send(raft, raft.leader, { kind: 'readIndex', id: event.id })
+      return
+    case 'snapshotted':
+      if (event.mark.index > raft.snapshot.index) raft.snapshot = event.mark
+      return raft.log.dropUpTo(Math.min(event.dropUpTo, event.mark.index))
+    case 'transfer':
+      if (role.kind === 'leader' && seatOf(raft.membership, event.member) === 'voter')
+        transfer(raft, role, event.member)
+      return
+    case 'unreachable':
+    case 'snapshotFailed': {
+      const progress = role.kind === 'leader' ? role.progress.get(event.member) : undefined
+      const broken = event.kind === 'unreachable' ? 'streaming' : 'snapshot'
+      if (progress?.flow.kind === broken) restartFlow(progress, { kind: 'probing' })
+      return
+    }
+    case 'campaign':
+      if (options.leaseMs === 0 || raft.loyalTicks === 0) campaign(raft, 'timeout')
+      return
+    case 'forgetLeader':
+      if (role.kind === 'follower' && options.leaseMs === 0) raft.leader = NOBODY
+  }
+}
+
+function tickOthers(raft: Raft, chance: number): void {
+  raft.timeoutTicks ??= Math.floor(raft.options.electionTicks * (1 + chance))
+  if (raft.elapsedTicks >= raft.timeoutTicks) campaign(raft, 'timeout')
+}
+
+function tickLeader(raft: Raft, leader: Leader, nowMs: number): void {
+  const { options } = raft
+  if (raft.elapsedTicks >= options.electionTicks) {
+    raft.elapsedTicks = 0
+    leader.successor = NOBODY
+    if (options.checksQuorum) {
+      // Thesis §6.2: a leader that is cut off must not hold its clients.
+      const heard = reachedByQuorum(raft.membership, (id) => (leader.progress.get(id)?.isActive ? 1 : 0))
+      if (heard === 0) return become(raft, { kind: 'follower' })
+      for (const [id, progress] of leader.progress) progress.isActive = id === options.id
+    }
+    leaveJointIfDue(raft)
+  }
+  if (++leader.ticksSinceHeartbeat >= options.heartbeatTicks) sendHeartbeats(raft, leader, nowMs)
+}
+
+function receive(raft: Raft, message: Message, nowMs: number): void {
+  const { from, term, body } = message
+  if (body.kind === 'vote' || body.kind === 'preVote') return onVoteRequest(raft, message, body)
+  if ('isGranted' in body && !body.isGranted) learnFromRefusal(raft, body)
+  if (term < raft.term) return tellNewerTerm(raft, message)
+  const isTrialTerm = body.kind === 'preVoteReply' && body.isGranted
+  if (term > raft.term && !isTrialTerm) become(raft, { kind: 'follower' }, term)
+  switch (body.kind) {
+    case 'voteReply':
+    case 'preVoteReply':
+      return onVoteReply(raft, message, body)
+    case 'append':
+    case 'heartbeat':
+    case 'snapshot':
+      return follow(raft, from, body)
+    case 'appended':
+    case 'mismatch':
+    case 'heartbeatReply':
+      return onFollowerReply(raft, from, body)
+    case 'timeoutNow':
+      if (raft.role.kind === 'follower') campaign(raft, 'transfer')
+      return
+    case 'readIndex':
+      return beginRead(raft, { from, id: body.id }, nowMs)
+    case 'readIndexReply':
+      raft.out.reads.push({ id: body.id, index: body.index })
+  }
+}
+
+/** Where requests for votes do not spread a term, a member with a higher term could else never follow again. */
+function tellNewerTerm(raft: Raft, { from, body }: Message): void {
+  const isFromLeader = body.kind === 'append' || body.kind === 'heartbeat'
+  if (isFromLeader && (raft.options.checksQuorum || raft.options.hasPreVote))
+    send(raft, from, { kind: 'appended', index: 0 })
+}

@@ -1,0 +1,62 @@
+/**
+ * Reads without the log (thesis §6.4). A leader's commit index covers every finished write if the leader has
+ * committed in its term and no other leader exists yet. A round of heartbeats after the read proves the
+ * second condition. So does a lease, if the clocks keep their rates.
+ */
+import { type MemberId, reachedByQuorum } from './membership.ts'
+import { type Leader, type Raft, send } from './state.ts'
+
+export function sendHeartbeats(raft: Raft, leader: Leader, sentMs: number): void {
+  const round = ++leader.round
+  leader.ticksSinceHeartbeat = 0
+  for (const [id, progress] of leader.progress) {
+    if (id === raft.options.id) continue
+    // Above `match` the member may still hold entries of another leader.
+    progress.toldCommit = Math.min(progress.match, raft.log.commit)
+    send(raft, id, { kind: 'heartbeat', commit: progress.toldCommit, round, sentMs })
+  }
+}
+
+/** A read may be dropped. Its driver asks again. */
+export function beginRead(
+  raft: Raft,
+  read: { readonly from: MemberId; readonly id: number },
+  nowMs: number,
+): void {
+  const { role: leader } = raft
+  if (leader.kind !== 'leader' || leader.reads.length >= raft.options.waitingReadsMax) return
+  sendHeartbeats(raft, leader, nowMs)
+  leader.reads.push({ ...read, round: leader.round })
+  releaseReads(raft, leader)
+}
+
+export function releaseReads(raft: Raft, leader: Leader): void {
+  if (leader.reads.length === 0 || !hasCommittedInTerm(raft)) return
+  const confirmed = confirmedByQuorum(raft, leader, 'round')
+  const index = raft.log.commit
+  for (const { from, id } of leader.reads.filter(({ round }) => round <= confirmed)) {
+    if (from === raft.options.id) raft.out.reads.push({ id, index })
+    else send(raft, from, { kind: 'readIndexReply', id, index })
+  }
+  leader.reads = leader.reads.filter(({ round }) => round > confirmed)
+}
+
+/**
+ * The index at which a read may be answered without a message; undefined without a lease.
+ * @param nowMs a reading of the clock after the read came
+ */
+export function leasedIndex(raft: Raft, nowMs: number): number | undefined {
+  const { role: leader } = raft
+  if (leader.kind !== 'leader' || leader.hasSentTimeoutNow || !hasCommittedInTerm(raft)) return undefined
+  return nowMs < confirmedByQuorum(raft, leader, 'loyalUntilMs') ? raft.log.commit : undefined
+}
+
+function hasCommittedInTerm({ log, term }: Raft): boolean {
+  return log.termAt(log.commit) === term
+}
+
+function confirmedByQuorum(raft: Raft, leader: Leader, field: 'round' | 'loyalUntilMs'): number {
+  return reachedByQuorum(raft.membership, (id) =>
+    id === raft.options.id ? Number.POSITIVE_INFINITY : (leader.progress.get(id)?.[field] ?? 0),
+  )
+}

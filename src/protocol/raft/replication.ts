@@ -1,0 +1,145 @@
+/** A leader brings its log to the members and commits it (paper §5.3, §5.4.2). */
+import { bytesOf } from './log.ts'
+import { type MemberId, membersOf, NOBODY, reachedByQuorum } from './membership.ts'
+import type { BodyOf, Entry } from './messages.ts'
+import { isWindowFull, type Progress, restartFlow, unknownProgress } from './progress.ts'
+import { releaseReads } from './reads.ts'
+import { become, type Leader, type Raft, send } from './state.ts'
+
+export type Proposal = Pick<Entry, 'data' | 'change'>
+
+export function lead(raft: Raft): void {
+  const { lastIndex } = raft.log
+  const leader: Leader = {
+    kind: 'leader',
+    progress: new Map(membersOf(raft.membership).map((id) => [id, unknownProgress(lastIndex + 1)])),
+    changeIndex: lastIndex,
+    uncommittedBytes: 0,
+    ticksSinceHeartbeat: 0,
+    round: 0,
+    reads: [],
+    successor: NOBODY,
+    hasSentTimeoutNow: false,
+  }
+  const own = { ...unknownProgress(lastIndex + 1), match: lastIndex, isActive: true }
+  leader.progress.set(raft.options.id, { ...own, flow: { kind: 'streaming', inFlight: [] } })
+  become(raft, leader)
+  // Entries of earlier terms commit only below one of this term.
+  extendLog(raft, leader, { data: '' })
+}
+
+export function extendLog(raft: Raft, leader: Leader, proposal: Proposal): void {
+  const index = raft.log.lastIndex + 1
+  raft.log.put({ index, term: raft.term, ...proposal })
+  leader.uncommittedBytes += bytesOf([proposal])
+  if (proposal.change !== undefined) leader.changeIndex = index
+  send(raft, raft.options.id, { kind: 'appended', index })
+  for (const [id, progress] of leader.progress) replicate(raft, id, progress)
+}
+
+/** Sends one append, an empty one too, or a snapshot if the entries are gone. False if nothing may leave. */
+function replicate(raft: Raft, to: MemberId, progress: Progress): boolean {
+  const { log, options, snapshot } = raft
+  const { flow } = progress
+  if (to === options.id || progress.isWaiting || flow.kind === 'snapshot') return false
+  if (progress.next <= log.baseIndex) {
+    if (!progress.isActive) return false
+    restartFlow(progress, { kind: 'snapshot', index: snapshot.index }, snapshot.index + 1)
+    progress.toldCommit = snapshot.index
+    send(raft, to, { kind: 'snapshot', mark: snapshot })
+    return true
+  }
+  const previous = log.idAt(progress.next - 1)
+  // All appends of a full window may be lost. The answer to an empty one shows it.
+  const entries = isWindowFull(progress, options)
+    ? []
+    : log.between(previous.index, log.lastIndex, options.appendBytesMax)
+  send(raft, to, { kind: 'append', previous, entries, commit: log.commit })
+  progress.toldCommit = log.commit
+  if (flow.kind === 'streaming' && entries.length > 0) {
+    progress.next += entries.length
+    flow.inFlight.push({ last: progress.next - 1, bytes: bytesOf(entries) })
+  }
+  progress.isWaiting = flow.kind === 'probing' ? entries.length > 0 : isWindowFull(progress, options)
+  return true
+}
+
+export function fillWindow(raft: Raft, to: MemberId, progress: Progress): void {
+  while (progress.next <= raft.log.lastIndex && !isWindowFull(progress, raft.options))
+    if (!replicate(raft, to, progress)) return
+}
+
+export function advanceCommit(raft: Raft, leader: Leader): void {
+  const index = reachedByQuorum(raft.membership, (id) => leader.progress.get(id)?.match ?? 0)
+  if (index <= raft.log.commit || raft.log.termAt(index) !== raft.term) return
+  raft.log.commitTo(index)
+  releaseReads(raft, leader)
+  for (const [id, progress] of leader.progress) replicate(raft, id, progress)
+}
+
+export function onFollowerReply(
+  raft: Raft,
+  from: MemberId,
+  body: BodyOf<'appended' | 'mismatch' | 'heartbeatReply'>,
+): void {
+  const { role: leader, log } = raft
+  if (leader.kind !== 'leader') return
+  const progress = leader.progress.get(from)
+  if (progress === undefined) return
+  progress.isActive = true
+  if (body.kind === 'mismatch') {
+    if (backOff(raft, progress, body)) replicate(raft, from, progress)
+  } else if (body.kind === 'heartbeatReply') {
+    progress.isWaiting = false
+    progress.round = Math.max(progress.round, body.round)
+    progress.loyalUntilMs = Math.max(progress.loyalUntilMs, body.loyalUntilMs)
+    if (progress.match < log.lastIndex || progress.flow.kind === 'probing') replicate(raft, from, progress)
+    releaseReads(raft, leader)
+  } else if (acknowledge(raft, progress, body.index)) {
+    advanceCommit(raft, leader)
+    if (progress.toldCommit < Math.min(log.commit, progress.next - 1)) replicate(raft, from, progress)
+    fillWindow(raft, from, progress)
+    if (from === leader.successor) handOverIfReady(raft, leader)
+  }
+}
+
+/** False for an answer that tells nothing new. */
+function acknowledge({ log }: Raft, progress: Progress, index: number): boolean {
+  const { flow, match } = progress
+  if (index < match || (index === match && flow.kind !== 'probing')) return false
+  progress.match = index
+  progress.next = Math.max(progress.next, index + 1)
+  progress.isWaiting = false
+  if (flow.kind === 'streaming') flow.inFlight = flow.inFlight.filter(({ last }) => last > index)
+  else if (flow.kind === 'probing' || index >= log.baseIndex)
+    restartFlow(progress, { kind: 'streaming', inFlight: [] })
+  return true
+}
+
+/** False for the answer to an append that a later one has overtaken. */
+function backOff({ log }: Raft, progress: Progress, { index, hint }: BodyOf<'mismatch'>): boolean {
+  const { flow, match } = progress
+  if (flow.kind === 'snapshot' || index <= match) return false
+  if (flow.kind === 'probing' && index !== progress.next - 1) return false
+  const hinted = hint.term === 0 ? hint.index : log.lastPossibleMatch(hint).index
+  const common = flow.kind === 'streaming' ? match : Math.max(match, Math.min(hinted, index - 1))
+  restartFlow(progress, { kind: 'probing' }, common + 1)
+  return true
+}
+
+/** Thesis §3.10. The leader takes no proposals meanwhile, and gives up after an election timeout. */
+export function transfer(raft: Raft, leader: Leader, to: MemberId): void {
+  const progress = leader.progress.get(to)
+  if (progress === undefined || to === leader.successor) return
+  leader.successor = to === raft.options.id ? NOBODY : to
+  if (leader.successor === NOBODY) return
+  raft.elapsedTicks = 0
+  if (progress.match < raft.log.lastIndex) replicate(raft, to, progress)
+  handOverIfReady(raft, leader)
+}
+
+function handOverIfReady(raft: Raft, leader: Leader): void {
+  if (leader.progress.get(leader.successor)?.match !== raft.log.lastIndex) return
+  leader.hasSentTimeoutNow = true
+  send(raft, leader.successor, { kind: 'timeoutNow' })
+}

@@ -1,0 +1,82 @@
+/**
+ * Decides whether a history of operations on keys is linearizable (Herlihy and Wing, 1990). It searches an order
+ * depth first (Wing and Gong, 1993) and never visits a set of placed operations with one value twice (Lowe, 2017).
+ * Keys are independent. Their searches take turns, so that a hard key does not hide a plain violation of another.
+ */
+
+/** Every key begins with the value ''. */
+export interface Operation {
+  readonly key: string
+  readonly calledAt: number
+  /** Undefined without an answer: the operation may take effect at any later time, or never. */
+  readonly returnedAt: number | undefined
+  /** Whether the answer fits this value. Absent: it fits all. */
+  readonly needs?: (value: string) => boolean
+  /** The value afterwards. Absent: the operation only reads. */
+  readonly makes?: (value: string) => string
+}
+
+export type Linearizability<O> =
+  | { readonly kind: 'linearizable' }
+  /** No order explains all operations up to the return of `stuck`. */
+  | { readonly kind: 'violated'; readonly stuck: O }
+  /** The search has reached its limit. */
+  | { readonly kind: 'undecided' }
+
+const STEPS_MAX = 10_000_000
+const TURN_STEPS = 1_000
+
+/** Operations whose times touch count as concurrent. */
+export function checkHistory<O extends Operation>(history: readonly O[]): Linearizability<O> {
+  const searches = new Set([...Map.groupBy(history, ({ key }) => key).values()].map(search))
+  for (let steps = 0; searches.size > 0; steps += searches.size * TURN_STEPS) {
+    if (steps > STEPS_MAX) return { kind: 'undecided' }
+    for (const each of searches) {
+      const { done, value: stuck } = each.next()
+      if (stuck !== undefined) return { kind: 'violated', stuck }
+      if (done) searches.delete(each)
+    }
+  }
+  return { kind: 'linearizable' }
+}
+
+/** All operations below `called` are placed, except those in `open`. */
+interface Position {
+  readonly called: number
+  readonly open: readonly number[]
+  readonly value: string
+}
+
+/** Returns undefined if there is an order. */
+function* search<O extends Operation>(ofKey: readonly O[]): Generator<undefined, O | undefined> {
+  const operations = ofKey.toSorted((a, b) => a.calledAt - b.calledAt)
+  const at = (i: number): O => operations[i] as O
+  const endOf = (i: number): number => at(i).returnedAt ?? Number.MAX_VALUE
+  const seen = new Set<string>()
+  const stack: Position[] = [{ called: 0, open: [], value: '' }]
+  let furthest: number | undefined
+  for (let position = stack.pop(), steps = 1; position !== undefined; position = stack.pop(), steps++) {
+    if (steps % TURN_STEPS === 0) yield
+    const { value } = position
+    const open = [...position.open]
+    let { called } = position
+    // An operation may come next if it was called before any unplaced one returned.
+    let deadline = Math.min(Number.MAX_VALUE, ...open.map(endOf))
+    for (; called < operations.length && at(called).calledAt <= deadline; called++) {
+      open.push(called)
+      deadline = Math.min(deadline, endOf(called))
+    }
+    if (deadline === Number.MAX_VALUE) return undefined
+    const name = `${called} ${open.join()} ${value}`
+    if (seen.has(name)) continue
+    seen.add(name)
+    if (furthest === undefined || deadline > endOf(furthest))
+      furthest = open.find((i) => endOf(i) === deadline)
+    const fitting = open.filter((i) => at(i).needs?.(value) ?? true)
+    // A read that fits now changes nothing for the others, so no other choice can be better.
+    const read = fitting.find((i) => at(i).makes === undefined)
+    for (const i of read === undefined ? fitting.sort((a, b) => endOf(b) - endOf(a)) : [read])
+      stack.push({ called, open: open.filter((other) => other !== i), value: at(i).makes?.(value) ?? value })
+  }
+  return at(furthest ?? 0)
+}

@@ -1,0 +1,20 @@
+/**
+ * `npm run linearizability -- DIR`: checks each history that `DIR/verdicts.json` names, and compares the result
+ * with the verdict there (docs/control.md).
+ */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { judgeHistories } from './conformance/histories.ts'
+import { refuse } from './flags.ts'
+
+const [dir, ...rest] = process.argv.slice(2)
+if (dir === undefined || rest.length > 0 || !existsSync(join(dir, 'verdicts.json')))
+  refuse('linearizability', 'name one folder that has a verdicts.json: npm run linearizability -- DIR')
+
+const counts = { passed: 0, failed: 0, skipped: 0 }
+for (const [file, verdict] of judgeHistories(dir)) {
+  counts[verdict.kind]++
+  if (verdict.kind !== 'passed') console.log(`${verdict.kind} ${file}: ${verdict.why}`)
+}
+console.log(`${counts.passed} passed, ${counts.failed} failed, ${counts.skipped} skipped`)
+process.exitCode = counts.failed > 0 || counts.passed === 0 ? 1 : 0
