@@ -205,17 +205,17 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'the host answers an append before it is synced',
-    file: 'src/roles/feedhost/segmented-log.ts',
+    file: 'src/ports/record-log/segmented-log.ts',
     find: `    await segment.file.write(segment.end, parts)
-    await segment.file.sync()`,
+    await segment.file.sync().catch((thrown: unknown) => this.#break(segment, thrown))`,
     replace: '    await segment.file.write(segment.end, parts)',
     caughtBy: ['P5', 'bug'],
     scenario: 'disk',
   },
   {
     name: 'records can be read before they are synced',
-    file: 'src/roles/feedhost/segmented-log.ts',
-    find: `    await segment.file.sync()
+    file: 'src/ports/record-log/segmented-log.ts',
+    find: `    await segment.file.sync().catch((thrown: unknown) => this.#break(segment, thrown))
     // Only now: no record is read before it is synced.
     for (const offset of offsets) segment.offsets.push(offset)
     segment.next += offsets.length

@@ -15,7 +15,7 @@ import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { recordLogContract } from '#ports/record-log/record-log.contract.ts'
 import '#test/support/core.ts'
 import { startFeedHost } from './host.ts'
-import { openSegmentedLog, type SegmentedLog } from './segmented-log.ts'
+import { openSegmentedLog, type SegmentedLog } from '#ports/record-log/segmented-log.ts'
 
 const open = (dir: string, segmentBytesMax = 1_000_000): Promise<SegmentedLog> =>
   openSegmentedLog(

@@ -12,7 +12,7 @@ import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import '#test/support/core.ts'
 import { startFeedHost } from './host.ts'
 import { feedHostLimits } from './limits.ts'
-import type { SegmentedLog } from './segmented-log.ts'
+import type { SegmentedLog } from '#ports/record-log/segmented-log.ts'
 
 const SECRETS = { secret: 'of all processes', trimSecret: 'of operators alone' }
 const REPLICA: FeedCall = { role: 'replica', name: 'r1', door: 'feed', secret: SECRETS.secret }

@@ -20,7 +20,7 @@ import type { Logger } from '#ports/logger.ts'
 import type { Meter } from '#ports/meter/meter.ts'
 import type { Connection, Listener, Transport } from '#ports/net/transport.ts'
 import { FEED_HOST_VERSIONS } from '#wire/versions.ts'
-import type { SegmentedLog } from './segmented-log.ts'
+import type { SegmentedLog } from '#ports/record-log/segmented-log.ts'
 import { feedHostLimits } from './limits.ts'
 
 const READ_BYTES_MAX = feedHostLimits.readBytesMax.value

@@ -1,26 +1,10 @@
 /** Limits of a feed host that are no option. Its parts read them here, and `drover config show` shows them. */
 import type { LimitTable } from '#kernel/limit.ts'
 import { TAIL_WINDOW_BYTES } from '#door/feed-host-protocol.ts'
+import { segmentLimits } from '#ports/record-log/limits.ts'
 
 export const feedHostLimits = {
-  recordBytesMax: {
-    value: 16 * 1024 * 1024, // frames travel in parts below 1 MB
-    unit: 'bytes',
-    what: 'one record',
-    over: 'the append is refused (`feed/record-too-large`)',
-  },
-  waitingBytesMax: {
-    value: 256 * 1024 * 1024,
-    unit: 'bytes',
-    what: 'appends that wait for the disk',
-    over: 'refused (`feed/overloaded`)',
-  },
-  groupBytesMax: {
-    value: 16 * 1024 * 1024,
-    unit: 'bytes',
-    what: 'written between two syncs',
-    over: 'a further sync',
-  },
+  ...segmentLimits,
   readBytesMax: {
     value: 8 * 1024 * 1024,
     unit: 'bytes',

@@ -1,7 +1,7 @@
 /** GET pages of the feed host for operators: /live, and /metrics with the state of the log at that moment. */
 import type { HttpHandler } from '#ports/net/http.ts'
 import type { MeterRegistry } from '#ports/meter/meter-registry.ts'
-import type { SegmentedLog } from './segmented-log.ts'
+import type { SegmentedLog } from '#ports/record-log/segmented-log.ts'
 
 export function createFeedHostPages(log: SegmentedLog, meter: MeterRegistry): HttpHandler {
   const first = meter.gauge('drover_feedhost_first_position', 'first position that the log still holds')

@@ -14,7 +14,7 @@ import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { mountSmallDisk, smallDisksMissing } from '#test/fire/small-disk.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { checkRetention, keepRetention, type RetentionOptions, whyDropped } from './retention.ts'
-import { openSegmentedLog, type SegmentedLog } from './segmented-log.ts'
+import { openSegmentedLog, type SegmentedLog } from '#ports/record-log/segmented-log.ts'
 
 const WAIT_MS = 30_000
 const HOUR_MS = 3_600_000

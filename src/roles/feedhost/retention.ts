@@ -10,7 +10,7 @@ import type { Logger } from '#ports/logger.ts'
 import type { Meter } from '#ports/meter/meter.ts'
 import type { LogSegment } from '#ports/record-log/record-log.ts'
 import { feedHostLimits } from './limits.ts'
-import type { SegmentedLog } from './segmented-log.ts'
+import type { SegmentedLog } from '#ports/record-log/segmented-log.ts'
 
 const LOOK_EVERY_MS = feedHostLimits.retentionEveryMs.value
 /** The log is kept within a size only as well as segments divide it. */

@@ -1,6 +1,6 @@
 /** The production feed host over a simulated disk. */
 import { startFeedHost } from '#roles/feedhost/host.ts'
-import { openSegmentedLog } from '#roles/feedhost/segmented-log.ts'
+import { openSegmentedLog } from '#ports/record-log/segmented-log.ts'
 import type { Network } from '#sim/net/network.ts'
 import { FEED_SECRETS } from '#sim/net/feed-door.ts'
 import { createTransport } from '#sim/net/transport.ts'
@@ -10,7 +10,6 @@ import { uncounted } from '#sim/world/meter.ts'
 import type { Program } from '#sim/world/life.ts'
 import { FEED } from './addresses.ts'
 import type { FeedWatch } from './feed-watch.ts'
-import { untilStopped } from './until-stopped.ts'
 
 /** Small, so that a run sees several. */
 const SEGMENT_BYTES_MAX = 16 * 1024
@@ -39,7 +38,7 @@ export function feedHostProgram({ disk, network, watch }: FeedHostParts): Progra
         random: life.random,
       },
     )
-    await untilStopped(life.signal)
+    await log.untilBroken(life.signal)
     await host.close()
     await log.close()
   }

@@ -23,7 +23,7 @@ import { feedHostLimits } from '#roles/feedhost/limits.ts'
 import { feedHostOptions } from '#roles/feedhost/options.ts'
 import { createFeedHostPages } from '#roles/feedhost/pages.ts'
 import { checkRetention, keepRetention } from '#roles/feedhost/retention.ts'
-import { openSegmentedLog } from '#roles/feedhost/segmented-log.ts'
+import { openSegmentedLog } from '#ports/record-log/segmented-log.ts'
 import { decodeRecord } from '#wire/record.ts'
 import { defineCommand } from '#cli/command/command.ts'
 import { oneFeedOptions } from './address.ts'
@@ -58,6 +58,7 @@ Masters append to the feed and replicas read it through this process. To listen 
       scope.defer(lockFolder(values.dataPath, { code: 'feed/held', what: 'feed' }))
       const segments = await openSegmentedLog(values, { disk, random, checksum, clock, log })
       scope.defer(() => segments.close())
+      scope.spawn('write the log', (signal) => segments.untilBroken(signal))
       const host = await startFeedHost(
         { listen: values.listen, secret, trimSecret },
         { log: segments, transport, clock, random, logger: log, meter },

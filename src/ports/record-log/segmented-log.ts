@@ -1,5 +1,6 @@
 /**
- * The embedded feed: an append-only log in segments, each record with a checksum, appends grouped into one sync (group commit). A record is
+ * Under the embedded feed and the control store's journal lies this
+ * append-only log in segments, each record with a checksum, appends grouped into one sync (group commit). A record is
  * readable only after it is synced; an append is whole or not there at all. On opening, the last segment is read: a torn tail is cut and
  * reported; damage in what had been synced is an error that names the place, and nothing is cut. Of the others the heads alone are read, and
  * each says how the one before it ended; a reader finds damage in them. Segments are made so that retention can drop whole ones.
@@ -11,8 +12,8 @@ import type { Clock } from '#ports/clock.ts'
 import type { Disk } from '#ports/storage/disk.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Random } from '#ports/random.ts'
-import type { LogBounds, LogRecord, LogSegment } from '#ports/record-log/record-log.ts'
-import { feedHostLimits } from './limits.ts'
+import type { LogBounds, LogRecord, LogSegment } from './record-log.ts'
+import { segmentLimits } from './limits.ts'
 import { type Checksum, decodeRecordAt, encodeAppend, isSegmentName, RECORD_BYTES_MAX } from './segment.ts'
 import { damaged, walkSegment } from './recover.ts'
 import { makeSegment, next, openSegments, type Segment } from './segment-file.ts'
@@ -22,9 +23,9 @@ export interface SegmentedLogOptions {
 }
 
 /** Appends waiting for their sync: over it further ones are refused. */
-const WAITING_BYTES_MAX = feedHostLimits.waitingBytesMax.value
+const WAITING_BYTES_MAX = segmentLimits.waitingBytesMax.value
 /** Of one group: all appends between two syncs. */
-const GROUP_BYTES_MAX = feedHostLimits.groupBytesMax.value
+const GROUP_BYTES_MAX = segmentLimits.groupBytesMax.value
 
 interface Waiting {
   readonly records: readonly Uint8Array[]
@@ -47,6 +48,8 @@ export interface SegmentedLog {
   segments(): readonly LogSegment[]
   /** Milliseconds since 1970 as the log's segments have them: a clock that jumps while the log is open does not move it. */
   nowMs(): number
+  /** Resolves when the signal is aborted. @throws Fault disk/* as soon as a failed sync has closed the log */
+  untilBroken(signal: AbortSignal): Promise<void>
   close(): Promise<void>
 }
 
@@ -86,6 +89,7 @@ class Log implements SegmentedLog {
   /** A failed write may have left bytes behind the end. */
   #dirty = false
   #closed = false
+  readonly #broken = Promise.withResolvers<unknown>()
   #trimming: Promise<unknown> = Promise.resolve()
   readonly #walking = new Map<Segment, Promise<number[]>>()
   /** Names were removed, and that may not be on the disk yet. */
@@ -108,7 +112,7 @@ class Log implements SegmentedLog {
     if (problem !== undefined) return Promise.reject(problem)
     this.#waiting.push({ records, bytes, settle: resolve, fail: reject })
     this.#waitingBytes += bytes
-    this.#writing ??= this.#writeAll().finally(() => (this.#writing = undefined))
+    this.#writing ??= this.#writeAll()
     return promise
   }
 
@@ -158,6 +162,14 @@ class Log implements SegmentedLog {
 
   nowMs(): number {
     return Math.round(this.#epochMs + this.#parts.clock.nowMs())
+  }
+
+  untilBroken(signal: AbortSignal): Promise<void> {
+    return new Promise((resolve, reject) => {
+      if (signal.aborted) resolve()
+      signal.addEventListener('abort', () => resolve(), { once: true })
+      void this.#broken.promise.then(reject)
+    })
   }
 
   async close(): Promise<void> {
@@ -244,6 +256,24 @@ class Log implements SegmentedLog {
         for (const each of group) each.fail(thrown)
       }
     }
+    // Not in a later microtask: an append in between would wait for ever.
+    this.#writing = undefined
+  }
+
+  /**
+   * After a failed sync Linux counts the pages as written, and the next sync succeeds without them (Rebello et al.,
+   * "Can Applications Recover from fsync Failures?"). So the log takes nothing more. It cuts the doubtful bytes off,
+   * because the next process would else find them in the page cache.
+   */
+  async #break(segment: Segment, cause: unknown): Promise<never> {
+    this.#closed = true
+    for (const each of this.#waiting.splice(0)) each.fail(cause)
+    try {
+      await segment.file.truncate(segment.end)
+    } finally {
+      this.#broken.resolve(cause)
+    }
+    throw cause
   }
 
   #takeGroup(): Waiting[] {
@@ -284,7 +314,7 @@ class Log implements SegmentedLog {
       positions.push(records.map((_, i) => first + i))
     }
     await segment.file.write(segment.end, parts)
-    await segment.file.sync()
+    await segment.file.sync().catch((thrown: unknown) => this.#break(segment, thrown))
     // Only now: no record is read before it is synced.
     for (const offset of offsets) segment.offsets.push(offset)
     segment.next += offsets.length
@@ -303,7 +333,9 @@ class Log implements SegmentedLog {
       begunMs: Math.max(last.begunMs, this.nowMs()),
       previous: { first: last.first, end: last.end },
     }
-    const fresh = await makeSegment(head, this.#parts)
+    const fresh = await makeSegment(head, this.#parts).catch((thrown: unknown) =>
+      faultCode(thrown) === 'disk/full' ? Promise.reject(thrown) : this.#break(last, thrown),
+    )
     this.#segments.push(fresh)
     return fresh
   }

@@ -1,0 +1,23 @@
+/** Limits of a log in segments. */
+import type { LimitTable } from '#kernel/limit.ts'
+
+export const segmentLimits = {
+  recordBytesMax: {
+    value: 16 * 1024 * 1024, // frames travel in parts below 1 MB
+    unit: 'bytes',
+    what: 'one record',
+    over: 'the append is refused (`feed/record-too-large`)',
+  },
+  waitingBytesMax: {
+    value: 256 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'appends that wait for the disk',
+    over: 'refused (`feed/overloaded`)',
+  },
+  groupBytesMax: {
+    value: 16 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'written between two syncs',
+    over: 'a further sync',
+  },
+} as const satisfies LimitTable
