@@ -37,7 +37,8 @@ export function renderOptions(): string {
 
 Made from the option tables by \`node tools/docs.ts\`.
 
-The first of these that has a value counts: the flag, the environment variable, the config file, the default.
+The first of these that has a value counts: the flag, the environment variable, the config file, the
+[control store](control.md#settings-generations-and-api-keys), the default.
 \`--config FILE\` names the config file, a JSON object of flag names and values. An unknown name is an error
 that names the nearest known one.
 
@@ -173,7 +174,7 @@ function labelsText(labels: Metric['labels']): string {
     .join('; ')
 }
 
-const FAULT = /(?:new Fault\(\s*|code: )'([a-z-]+\/[a-z-]+)'/g
+const FAULT = /(?:new Fault\(\s*|refusal\(\s*|code: )'([a-z-]+\/[a-z-]+)'/g
 
 /** Error codes thrown and not documented, or documented and thrown nowhere. */
 export function errorCodeDrift(page: string): string[] {

@@ -3,6 +3,7 @@
  *   --seeds N [--from S]   runs N seeds; for a failed one it prints the end of the trace and the command that replays it
  *   --jobs J               runs J seeds or mutants in parallel, each in its own process
  *   --scenario all         rotates through the scenarios; a long run prints its progress and the command that continues it
+ *   --scenario control     the control store instead of the cluster (docs/control.md)
  *   --seed S               runs one seed and prints its full trace
  *   --mutants [--only T]   applies one deliberate bug after another, and fails if no seed detects it; --skip N skips the first N
  */
@@ -10,6 +11,7 @@ import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
 import type { SeedRun } from '#sim/scenario/run-seed.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
+import { runControl } from './sim/run-control.ts'
 import { runHere } from './sim/run-here.ts'
 import { runMany } from './sim/run-many.ts'
 import { runMutants } from './sim/run-mutants.ts'
@@ -32,8 +34,9 @@ const values = readFlags('sim', {
 })
 
 const isAll = values.scenario === 'all'
+const isControl = values.scenario.startsWith('control')
 const options: ScenarioOptions = {
-  scenario: isAll ? 'mixed' : scenarioOf(values.scenario),
+  scenario: isAll || isControl ? 'mixed' : scenarioOf(values.scenario),
   masters: values.masters === undefined ? undefined : wholeFlag(values, 'masters', 1),
   blockMs: values['block-ms'] === undefined ? undefined : wholeFlag(values, 'block-ms', 1),
   replicas: values.replicas === undefined ? undefined : wholeFlag(values, 'replicas', 1),
@@ -49,6 +52,13 @@ if (values.mutants)
   isClean = await runMutants(
     { only: values.only, skip: wholeFlag(values, 'skip', 0, 0) },
     { from, seeds, jobs },
+  )
+else if (isControl)
+  isClean = await runControl(
+    values.scenario,
+    values.seed === undefined
+      ? { from, seeds, verbosity: 'short' }
+      : { from: wholeFlag(values, 'seed', 0, 0), seeds: 1, verbosity: 'full' },
   )
 else if (values.seed !== undefined) isClean = await runOne(wholeFlag(values, 'seed', 0, 0))
 else {

@@ -2,6 +2,11 @@
 import type { Command } from './command/command.ts'
 import { checkCommand } from './command/check.ts'
 import { configShowCommand } from './command/config.ts'
+import { keyCommands } from './command/control/keys.ts'
+import { controlServeCommand } from './command/control/serve.ts'
+import { steeringCommands } from './command/control/steering.ts'
+import { apiKeyCommand, generationCommand, settingCommand } from './command/control/tables.ts'
+import { withControl } from './command/control/with-control.ts'
 import { dashboardCommand } from './command/dashboard/dashboard.ts'
 import { topCommand } from './command/dashboard/top.ts'
 import { devCommand } from './command/dev.ts'
@@ -20,18 +25,23 @@ import { masterCommand } from './command/master.ts'
 import { replicaCommand } from './command/replica.ts'
 import { statusCommand } from './command/status.ts'
 
+const roles = [masterCommand, replicaCommand, gatewayCommand, feedServeCommand]
+
 const others: readonly Command[] = [
   devCommand,
-  masterCommand,
-  replicaCommand,
-  gatewayCommand,
-  feedServeCommand,
+  ...roles.map(withControl),
   feedShowCommand,
   feedInspectCommand,
   feedTrimCommand,
   feedRaiseCommand,
   feedVerifyCommand,
   feedCopyCommand,
+  controlServeCommand,
+  ...keyCommands,
+  ...steeringCommands,
+  settingCommand(roles),
+  generationCommand,
+  apiKeyCommand,
   dashboardCommand,
   topCommand,
   statusCommand,

@@ -1,38 +1,53 @@
 /** `drover`: finds the command, runs it, and says in one clear line what went wrong. Exit codes: 0 done, 1 failed, 2 wrong options, 75 try again later. */
 import { flushCompileCache } from 'node:module'
-import { Fault, messageOf } from '#kernel/fault.ts'
-import { commands } from './commands.ts'
+import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
+import type { Command } from './command/command.ts'
 import { renderHelp } from './options/help.ts'
 import { nearestCommand } from './options/nearest.ts'
 import { dieOf, endSoon } from './process/life/end.ts'
 import { Logged } from './process/life/service.ts'
 
-const NAME_WIDTH = 26
+const NAME_WIDTH = 27
 
 const HELP_WORDS: readonly (string | undefined)[] = ['help', '--help', '-h']
 
 /** @param group the first word of the commands to list, for example `feed`. Undefined: all commands */
-function overview(group?: string): string {
+function overview(commands: readonly Command[], group?: string): string {
   const listed = commands.filter(({ name }) => group === undefined || name.startsWith(`${group} `))
   const lines = listed.map(({ name, summary }) => `  ${`drover ${name}`.padEnd(NAME_WIDTH)}${summary}\n`)
   return `drover: read replicas for EVM nodes
 
 ${lines.join('')}
-  drover COMMAND --help     options of a command
+  drover COMMAND --help      options of a command
 `
 }
 
 async function main(words: readonly string[]): Promise<void> {
+  // The code of all commands takes 50 MB, and a member of the control store must live in 128 MB.
+  if (startsWith(words, ['control', 'serve'])) {
+    try {
+      return await runAmong([(await import('./command/control/serve.ts')).controlServeCommand], words)
+    } catch (thrown) {
+      // A shared environment or config file may hold options of other commands.
+      if (faultCode(thrown) !== 'options/unknown') throw thrown
+    }
+  }
+  await runAmong((await import('./commands.ts')).commands, words)
+}
+
+async function runAmong(commands: readonly Command[], words: readonly string[]): Promise<void> {
+  // Node would write the cache at the exit. At a first start, each child and thread would then compile everything again.
+  flushCompileCache()
   const command = commands.find(({ name }) => startsWith(words, name.split(' ')))
   if (command === undefined) {
     const [first, second] = words
     if (first === undefined || HELP_WORDS.includes(first)) {
-      process.stdout.write(overview())
+      process.stdout.write(overview(commands))
       return
     }
     const isGroup = commands.some(({ name }) => name.startsWith(`${first} `))
     if (isGroup && (second === undefined || HELP_WORDS.includes(second))) {
-      process.stdout.write(overview(first))
+      process.stdout.write(overview(commands, first))
       return
     }
     const close = nearestCommand(
@@ -67,8 +82,6 @@ function endWithParent(): void {
   if (process.listenerCount('disconnect') === 0) dieOf('SIGTERM')
 }
 
-// Node would write the cache at the exit. At a first start, each child and thread would then compile everything again.
-flushCompileCache()
 if (process.connected) process.once('disconnect', endWithParent)
 try {
   await main(process.argv.slice(2))

@@ -14,6 +14,7 @@ const NEWEST = {
   handshake: 1,
   link: 7,
   state: 1,
+  control: 1,
   feedHost: 2,
   feedRecord: 2,
 }
@@ -23,6 +24,7 @@ const FIRST = {
   handshake: 1,
   link: 5,
   state: 1,
+  control: 1,
   feedHost: 2,
   feedRecord: 1,
 }
@@ -38,6 +40,7 @@ export const HANDSHAKE_VERSIONS: Versions = {
 }
 export const LINK_VERSIONS = newestTwo('link')
 export const STATE_VERSIONS = newestTwo('state')
+export const CONTROL_VERSIONS = newestTwo('control')
 export const FEED_HOST_VERSIONS = newestTwo('feedHost')
 /** Records stay on a feed for years, so every release reads all versions since the first. */
 export const RECORD_VERSIONS_READ: Versions = { from: FIRST.feedRecord, to: NEWEST.feedRecord }

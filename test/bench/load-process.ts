@@ -12,7 +12,6 @@ const FAILURE_TEXT_MAX = 300
 
 const HEAD_END = Buffer.from('\r\n\r\n')
 const CHUNKS_END = Buffer.from('0\r\n\r\n')
-const RESULT = Buffer.from('"result"')
 
 process.on('message', (order: LoadOrder) => {
   const tell = (news: LoadNews): void => void process.send?.(news)
@@ -36,11 +35,12 @@ async function run(order: LoadOrder): Promise<LoadReport> {
 }
 
 function exchange(
-  { until, pauseMs = 0 }: LoadOrder,
+  { until, pauseMs = 0, expected = '"result"' }: LoadOrder,
   requests: readonly Buffer[],
   sockets: readonly Socket[],
 ): Promise<LoadReport> {
   const { promise, resolve, reject } = Promise.withResolvers<LoadReport>()
+  const result = Buffer.from(expected)
   const latenciesMs: number[] = []
   const startMs = performance.now()
   const endMs = 'seconds' in until ? startMs + until.seconds * 1_000 : Number.POSITIVE_INFINITY
@@ -81,7 +81,7 @@ function exchange(
       pending = undefined
       answered++
       answerBytes += all.length
-      if (!isResult(all)) {
+      if (!isResult(all, result)) {
         failures++
         firstFailure ??= all.toString('latin1', 0, FAILURE_TEXT_MAX)
       }
@@ -107,14 +107,14 @@ function isWhole(answer: Buffer): boolean {
   return answer.subarray(-CHUNKS_END.length).equals(CHUNKS_END)
 }
 
-function isResult(answer: Buffer): boolean {
-  return answer.toString('latin1', 9, 12) === '200' && answer.includes(RESULT)
+function isResult(answer: Buffer, result: Buffer): boolean {
+  return answer.toString('latin1', 9, 12) === '200' && answer.includes(result)
 }
 
-function render({ host, port, headerLines = [] }: LoadOrder, body: string): Buffer {
+function render({ host, port, path = '/', headerLines = [] }: LoadOrder, body: string): Buffer {
   const bytes = Buffer.from(body)
   const lines = [
-    'POST / HTTP/1.1',
+    `POST ${path} HTTP/1.1`,
     `host: ${host}:${port}`,
     'content-type: application/json',
     `content-length: ${bytes.length}`,

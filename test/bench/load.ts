@@ -11,6 +11,10 @@ const ENTRY = join(import.meta.dirname, 'load-process.ts')
 export interface LoadOrder {
   readonly host: string
   readonly port: number
+  /** Default: `/` */
+  readonly path?: string
+  /** A text in every good answer. Default: `"result"` */
+  readonly expected?: string
   readonly connections: number
   /** Request bodies, which all connections share in rotation. */
   readonly bodies: readonly string[]

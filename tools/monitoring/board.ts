@@ -18,6 +18,7 @@ const ROLES = [
   ['replica', 'Replicas'],
   ['master', 'Masters'],
   ['feedhost', 'Feed host'],
+  ['control', 'Control store'],
   ['events', 'WebSockets and subscriptions'],
   ['process', 'Processes'],
   ['memory', 'Memory'],

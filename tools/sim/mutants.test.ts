@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
+import { controlMutants } from './control-mutants.ts'
 import { copyMutants } from './copy-mutants.ts'
 import { mutants } from './mutants.ts'
 import { storeMutants } from './store-mutants.ts'
@@ -9,7 +10,7 @@ import { storeMutants } from './store-mutants.ts'
 const root = join(import.meta.dirname, '..', '..')
 
 test('the text that a mutant replaces occurs exactly once in its file', () => {
-  const stale = [...mutants, ...copyMutants, ...storeMutants].filter(
+  const stale = [...mutants, ...copyMutants, ...controlMutants, ...storeMutants].filter(
     ({ file, find }) => readFileSync(join(root, file), 'utf8').split(find).length !== 2,
   )
   assert.deepEqual(

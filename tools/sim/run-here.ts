@@ -18,6 +18,16 @@ const TURNS_IN_A_ROW = 64
 
 /** Call it once per process. */
 export function runHere(): RunOne {
+  const host = hostHere()
+  return (seed, options, verbosity) => {
+    // Stack traces of expected faults would take a third of the run time. Only a replay records them.
+    Error.stackTraceLimit = verbosity === 'full' ? 10 : 0
+    return runSeed(seed, options, { host, verbosity })
+  }
+}
+
+/** Call it once per process. */
+export function hostHere(): Host {
   const wasm = readFileSync(new URL('../../evm-core/drover_evm.wasm', import.meta.url))
   installCore(new WebAssembly.Module(wasm))
   /**
@@ -29,7 +39,7 @@ export function runHere(): RunOne {
     if (!(reason instanceof Killed)) unhandled ??= { reason }
   })
   /** Gives each turn its own macrotask, so that all promises of the previous turn have settled. */
-  const host: Host = (turn) => {
+  return (turn) => {
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     let isOver = false
     const next = (): void => {
@@ -47,10 +57,5 @@ export function runHere(): RunOne {
     }
     for (let i = 0; i < TURNS_IN_A_ROW; i++) setImmediate(next)
     return promise
-  }
-  return (seed, options, verbosity) => {
-    // Stack traces of expected faults would take a third of the run time. Only a replay records them.
-    Error.stackTraceLimit = verbosity === 'full' ? 10 : 0
-    return runSeed(seed, options, { host, verbosity })
   }
 }

@@ -8,6 +8,7 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync }
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { SHARED } from '#test/support/needs.ts'
+import { controlMutants } from './control-mutants.ts'
 import { copyMutants, type TestedMutant } from './copy-mutants.ts'
 import { type Mutant, mutants } from './mutants.ts'
 import { storeMutants } from './store-mutants.ts'
@@ -40,7 +41,7 @@ export async function runMutants(
   { only, skip }: Chosen,
   { jobs, ...seeds }: Seeds & { readonly jobs: number },
 ): Promise<boolean> {
-  const chosen = [...mutants, ...copyMutants, ...storeMutants]
+  const chosen = [...mutants, ...copyMutants, ...controlMutants, ...storeMutants]
     .filter(({ name }) => only === undefined || name.includes(only))
     .slice(skip)
   const waiting = [...chosen]

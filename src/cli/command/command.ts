@@ -1,6 +1,6 @@
 /** A subcommand of `drover`: its options as data, and what it does with them. */
 import type { CommandHelp } from '#cli/options/help.ts'
-import { type Parsed, parseOptions } from '#cli/options/parse.ts'
+import { type Parsed, parseOptions, type Written } from '#cli/options/parse.ts'
 import { readConfigFile } from '#cli/process/config-file.ts'
 import type { LimitTable } from '#kernel/limit.ts'
 import type { OptionTable } from '#ports/options.ts'
@@ -8,6 +8,13 @@ import type { OptionTable } from '#ports/options.ts'
 export interface Command extends CommandHelp {
   /** @param everyFlag flags of all commands, so that one config file and environment serve all */
   run(args: readonly string[], everyFlag: readonly string[]): Promise<void>
+  /** Flags and values that it would take from the control store. */
+  stored?(written: Written, everyFlag: readonly string[]): Promise<Readonly<Record<string, string>>>
+}
+
+export interface DefinedCommand extends Command {
+  /** Runs it with options that the caller has parsed from its table, or from a wider one. */
+  start(parsed: Parsed<OptionTable>): Promise<void>
 }
 
 export function defineCommand<const T extends OptionTable>(definition: {
@@ -17,13 +24,16 @@ export function defineCommand<const T extends OptionTable>(definition: {
   readonly options: T
   readonly limits?: LimitTable
   run(parsed: Parsed<T>): Promise<void>
-}): Command {
+}): DefinedCommand {
   return {
     ...definition,
-    async run(args, everyFlag) {
-      const { args: rest, file } = readConfigFile(args, process.env)
-      const written = { args: rest, environment: process.env, ...(file === undefined ? {} : { file }) }
-      await definition.run(parseOptions(definition.options, written, everyFlag))
-    },
+    start: (parsed) => definition.run(parsed as Parsed<T>),
+    run: async (args, everyFlag) =>
+      definition.run(parseOptions(definition.options, writtenIn(args), everyFlag)),
   }
+}
+
+/** @throws Fault options/config-file */
+export function writtenIn(args: readonly string[]): Written {
+  return { ...readConfigFile(args, process.env), environment: process.env }
 }

@@ -60,7 +60,8 @@ Shows the named command with the options after its name, or all commands if none
       const own = command === undefined ? [] : words.slice(command.name.split(' ').length)
       const written = { args: own, environment: process.env, ...(file === undefined ? {} : { file }) }
       const chosen = command === undefined ? others : [command]
-      const shown = chosen.map((each) => showConfig(each, written, everyFlag))
+      const stored = await command?.stored?.(written, everyFlag)
+      const shown = chosen.map((each) => showConfig(each, { ...written, stored }, everyFlag))
       const json = rest.length > words.length
       process.stdout.write(
         json ? `${JSON.stringify({ commands: shown }, null, 2)}\n` : shown.map(render).join('\n'),

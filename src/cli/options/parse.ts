@@ -1,6 +1,7 @@
 /**
  * Parses options into typed values. A flag beats the environment, which beats the config file, which beats
- * the default. The option tables are beside the roles. An unknown name is an error that suggests the nearest
+ * the control store, which beats the default.
+ * The option tables are beside the roles. An unknown name is an error that suggests the nearest
  * known one. Every value records its origin.
  */
 import { Fault } from '#kernel/fault.ts'
@@ -8,7 +9,7 @@ import type { OptionSpec, OptionTable, OptionValues } from '#ports/options.ts'
 import { nearest } from './nearest.ts'
 import { parseBytes, parseDuration, parseHorizon } from './units.ts'
 
-export type Origin = 'flag' | 'environment' | 'config file' | 'default' | 'absent'
+export type Origin = 'flag' | 'environment' | 'config file' | 'control store' | 'default' | 'absent'
 
 export interface Written {
   /** Arguments after the command's name. */
@@ -16,6 +17,8 @@ export interface Written {
   readonly environment: Readonly<Record<string, string | undefined>>
   /** The parsed config file: flag names and values. Undefined if there is no file. */
   readonly file?: Readonly<Record<string, unknown>>
+  /** Flag names and values from the control store. */
+  readonly stored?: Readonly<Record<string, string>> | undefined
 }
 
 export interface Parsed<T extends OptionTable> {
@@ -131,6 +134,8 @@ function lookUp(
     const text = Array.isArray(entry) ? entry.join(',') : String(entry)
     return { text, origin: 'config file' }
   }
+  const stored = written.stored?.[spec.flag]
+  if (stored !== undefined) return { text: stored, origin: 'control store' }
   return spec.default === undefined
     ? { text: undefined, origin: 'absent' }
     : { text: spec.default, origin: 'default' }

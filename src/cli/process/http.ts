@@ -18,11 +18,16 @@ export const httpOptions = {
 
 export interface HttpSettings {
   readonly http: string
+  /** Of a role that must hold fewer connections than the usual limit. */
+  readonly httpConnectionsMax?: number
 }
 
 /** Its long answers are compressed for clients that accept it. */
-export function httpServerFor({ http }: HttpSettings): HttpServer {
-  const server = createHttpServer(http as HttpServerKind)
+export function httpServerFor({
+  http,
+  httpConnectionsMax = httpLimits.connectionsMax.value,
+}: HttpSettings): HttpServer {
+  const server = createHttpServer(http as HttpServerKind, { connectionsMax: httpConnectionsMax })
   const compressing = {
     coder: createContentCoder(),
     bytesMin: httpLimits.compressedBytesMin.value,

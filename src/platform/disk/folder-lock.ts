@@ -22,7 +22,7 @@ interface Holder {
 }
 
 export interface Held {
-  readonly code: 'store/held' | 'feed/held' | 'dev/held'
+  readonly code: 'store/held' | 'control/held' | 'feed/held' | 'dev/held'
   /** What the folder is: a store, a feed, a dev cluster. */
   readonly what: string
 }

@@ -91,18 +91,39 @@ export function keepHeapSmall(): void {
   setFlagsFromString('--heap-growing-percent=50')
 }
 
-let collect: (() => void) | undefined
+const SWEPT_BYTES = 2 * 1024 * 1024
+
+/**
+ * Gives a function that counts bytes of short-lived buffers, and collects the young generation after every 2 MiB.
+ * V8 itself lets tens of megabytes pile up, which the allocator then never returns.
+ */
+export function createBufferSweeper(): (bytes: number) => void {
+  let unswept = 0
+  return (bytes) => {
+    unswept += bytes
+    if (unswept < SWEPT_BYTES) return
+    unswept = 0
+    collector()({ type: 'minor' })
+  }
+}
+
+type Collector = (options?: { readonly type: 'minor' }) => void
+let collect: Collector | undefined
 
 /**
  * Collects this thread's garbage. Bodies and answers are outside V8's heap, so V8 would not collect them
  * before memory runs out.
  */
 export function collectGarbage(): void {
+  collector()()
+}
+
+function collector(): Collector {
   if (collect === undefined) {
     // The flag applies to all threads and is never reset: another thread may be between this line and the
     // next.
     setFlagsFromString('--expose-gc')
-    collect = runInNewContext('gc') as () => void
+    collect = runInNewContext('gc') as Collector
   }
-  collect()
+  return collect
 }

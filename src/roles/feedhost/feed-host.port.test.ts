@@ -166,6 +166,7 @@ function bind(log: SegmentedLog): SegmentedLog {
     trim: (position) => log.trim(position),
     segments: () => log.segments(),
     nowMs: () => log.nowMs(),
+    untilBroken: (signal) => log.untilBroken(signal),
     close: () => log.close(),
   }
 }

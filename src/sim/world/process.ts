@@ -22,6 +22,7 @@ const EXITS: readonly (readonly [process: string, code: string])[] = [
   // The process cannot open its log or create its store, so it has nothing to serve.
   ['feed', 'disk/failed'],
   ['feed', 'disk/full'],
+  ['control', 'disk/failed'],
   ['replica', 'store/disk-low'],
 ]
 

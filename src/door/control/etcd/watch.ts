@@ -1,0 +1,68 @@
+/** A watch on etcd: one stream at a time, which goes on at the next member from the last revision that it gave. */
+import { controlLimits } from '#door/control/limits.ts'
+import { willPass } from '#door/control/retry.ts'
+import { Fault } from '#kernel/fault.ts'
+import { firstOf } from '#ports/abort.ts'
+import type { Clock } from '#ports/clock.ts'
+import { type EtcdAnswer, type EtcdApi, rangeOf, toEtcd } from './api.ts'
+
+const PROBE_MS = controlLimits.controlPollMaxMs.value / 2
+
+interface WatchParts {
+  readonly api: EtcdApi
+  readonly clock: Clock
+}
+
+/** @throws Fault control/too-old, control/etcd */
+export async function* watchEtcd(
+  { prefix, after }: { prefix: string; after: number },
+  parts: WatchParts,
+  signal: AbortSignal,
+): AsyncGenerator<NonNullable<EtcdAnswer['events']>> {
+  while (!signal.aborted) {
+    const stop = new AbortController()
+    const open = firstOf(signal, stop.signal)
+    const broken = { isSo: false }
+    const probing = probe(prefix, parts, { open, broken }).then(() => stop.abort())
+    try {
+      const create_request = { ...rangeOf(prefix), start_revision: String(after + 1), progress_notify: true }
+      for await (const answer of parts.api.stream('watch', { create_request }, open)) {
+        if (answer?.compact_revision !== undefined)
+          throw new Fault(
+            'control/too-old',
+            `etcd has compacted the changes after revision ${after}: list the keys, and watch from there`,
+          )
+        if (answer === undefined || answer.canceled)
+          throw new Fault('control/etcd', 'etcd has cancelled the watch: check the rights of this client')
+        if (answer.created) continue
+        // Without events the answer says that there were none up to its revision.
+        after = Math.max(after, Number(answer.events?.at(-1)?.kv.mod_revision ?? answer.header?.revision))
+        if (answer.events !== undefined) yield answer.events
+      }
+      throw new Fault('net/lost', 'etcd has ended the watch')
+    } catch (thrown) {
+      if (!willPass(thrown)) throw thrown
+      broken.isSo = true
+      await probing
+    } finally {
+      stop.abort()
+    }
+  }
+}
+
+/** A member that is cut off or stopped keeps its streams open and silent. Resolves when it fails a read. */
+async function probe(
+  prefix: string,
+  { api, clock }: WatchParts,
+  { open, broken }: { open: AbortSignal; broken: { isSo: boolean } },
+): Promise<void> {
+  const { turn } = api
+  try {
+    do {
+      await clock.sleep(PROBE_MS, open)
+      await api.call('kv/range', { key: toEtcd(prefix) }, PROBE_MS)
+    } while (api.turn === turn && !broken.isSo)
+  } catch (thrown) {
+    if (!open.aborted && !(thrown instanceof Fault)) throw thrown
+  }
+}

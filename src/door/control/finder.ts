@@ -1,0 +1,105 @@
+/**
+ * Finds the members of the control store and their leader. A refresh asks all known addresses at once, waits a
+ * moment after the first answer, and believes the freshest. So a dead or slow member delays nothing.
+ */
+import { Fault } from '#kernel/fault.ts'
+import { type ControlCall, type LineParts, Lines } from './lines.ts'
+import type { Answers, Request, Topology } from './requests.ts'
+
+const GRACE_MS = 5
+/** A client that meets no failure learns of new members after this time. */
+const TOPOLOGY_AGE_MAX_MS = 30_000
+
+export interface KnownMembers {
+  readonly store: string | undefined
+  readonly addresses: readonly string[]
+}
+
+export interface FinderParts extends LineParts {
+  /** Outlives the process, so that a client starts after all of its first addresses have been replaced. */
+  readonly kept?: { read(): KnownMembers | undefined; write(known: KnownMembers): void }
+}
+
+export type Whom = 'leader' | 'follower'
+
+export class Finder {
+  readonly lines: Lines
+  readonly #seeds: readonly string[]
+  readonly #parts: FinderParts
+  #known: KnownMembers
+  #chosen: Record<Whom, string> | undefined
+  #refreshedMs = 0
+  #refreshing: Promise<Record<Whom, string>> | undefined
+
+  constructor(seeds: readonly string[], call: ControlCall, parts: FinderParts) {
+    this.#seeds = seeds
+    this.#parts = parts
+    this.#known = parts.kept?.read() ?? { store: undefined, addresses: [] }
+    this.lines = new Lines(() => call, parts)
+  }
+
+  /** One attempt. After its failure the next one follows the redirect, or refreshes first. */
+  async ask<R extends Request>(whom: Whom, request: R, timeoutMs: number): Promise<Answers[R['kind']]> {
+    if (this.#parts.clock.nowMs() - this.#refreshedMs > TOPOLOGY_AGE_MAX_MS) this.#chosen = undefined
+    const chosen =
+      this.#chosen ??
+      (await (this.#refreshing ??= this.#refresh(timeoutMs).finally(() => (this.#refreshing = undefined))))
+    try {
+      const answer = await this.lines.ask(chosen[whom], request, timeoutMs)
+      if (request.kind === 'seat') this.#remember(answer as Topology)
+      return answer
+    } catch (thrown) {
+      if (!(thrown instanceof Fault)) throw thrown
+      const { leader } = thrown.detail
+      const isRedirect = typeof leader === 'string' && this.#known.addresses.includes(leader)
+      const isRightMember = thrown.code.startsWith('control/') && thrown.code !== 'control/no-leader'
+      if (this.#chosen === chosen && !isRightMember)
+        this.#chosen = isRedirect ? { ...chosen, leader } : undefined
+      throw thrown
+    }
+  }
+
+  async #refresh(timeoutMs: number): Promise<Record<Whom, string>> {
+    const { clock, random } = this.#parts
+    const heard = await this.#askAll(timeoutMs)
+    const [address, freshest] = heard.reduce((best, next) => (isFresher(next[1], best[1]) ? next : best))
+    const { leader, members } = freshest
+    this.#remember(freshest)
+    const leading = members.find(({ id }) => id === leader)?.address
+    const followers = heard.filter(
+      ([at, its]) => at !== leading && its.leader === leader && this.#known.addresses.includes(at),
+    )
+    const [follower] = followers[Math.floor(random.unit() * followers.length)] ?? [address]
+    this.#refreshedMs = clock.nowMs()
+    this.#chosen = { leader: leading ?? address, follower }
+    return this.#chosen
+  }
+
+  #remember({ store, members }: Topology): void {
+    const known = { store, addresses: members.map(({ address }) => address) }
+    if (JSON.stringify(known) !== JSON.stringify(this.#known)) this.#parts.kept?.write(known)
+    this.#known = known
+  }
+
+  async #askAll(timeoutMs: number): Promise<[address: string, Topology][]> {
+    const heard: [string, Topology][] = []
+    const asking = [...new Set([...this.#seeds, ...this.#known.addresses])].map(async (address) => {
+      const topology = await this.lines.ask(address, { kind: 'members' }, timeoutMs)
+      // A remembered address may belong to another store by now.
+      const isOurs = this.#seeds.includes(address) || topology.store === this.#known.store
+      if (!isOurs || topology.members.length === 0)
+        throw new Fault('control/no-leader', `${address} is no member of this store`)
+      heard.push([address, topology])
+    })
+    await Promise.any(asking).catch(({ errors }: AggregateError) => {
+      // A wrong secret says more than a member that is down.
+      throw (errors as Fault[]).find(({ code }) => code === 'door/secret') ?? errors[0]
+    })
+    await Promise.race([Promise.allSettled(asking), this.#parts.clock.sleep(GRACE_MS)])
+    return heard
+  }
+}
+
+function isFresher(a: Topology, b: Topology): boolean {
+  return (a.commit - b.commit || a.term - b.term || a.leader - b.leader) > 0
+}

@@ -1,0 +1,160 @@
+/** What every engine behind the Control port does. */
+import assert from 'node:assert/strict'
+import type { TestContext } from 'node:test'
+import type { Change, Control, Put, Read } from './control.ts'
+
+const READS: readonly Read[] = ['linearizable', 'lease', 'follower', { staleMs: 60_000 }, 'any']
+const LONG_MS = 600_000
+
+/** @param open gives a further client of one empty store */
+export async function controlContract(t: TestContext, open: () => Control): Promise<void> {
+  const [one, other] = [open(), open()]
+  t.after(() => [one, other].forEach((client) => client.close()))
+  for (const [fact, check] of Object.entries(FACTS)) await t.test(fact, () => check(one, other))
+}
+
+const FACTS: Record<string, (one: Control, other: Control) => Promise<void>> = {
+  async 'a client reads its own write with every kind of read, and a read deletes nothing'(one) {
+    for (const [i, read] of READS.entries()) {
+      const put = { key: 'own/ü 🐑', value: `\ufeff"\n\0${i}` }
+      const revision = await done(one, put)
+      assert.deepEqual(
+        [await one.get(put.key, read), await one.get(put.key, read)],
+        Array(2).fill({ ...put, revision }),
+      )
+    }
+  },
+  async 'another client sees a finished write at once, and an empty value is no deletion'(one, other) {
+    for (const read of ['linearizable', 'lease', 'follower', { staleMs: 0 }] as const) {
+      for (const value of ['', null]) {
+        await done(one, { key: 'seen', value })
+        assert.equal((await other.get('seen', read))?.value, value ?? undefined)
+      }
+    }
+  },
+  async 'a list has exactly the keys of its prefix, sorted, and a batch has one revision'(one) {
+    const revision = await done(one, ...['l/🐑', 'l/b', 'l', 'l0', 'l/'].map((key) => ({ key, value: key })))
+    assert.deepEqual(
+      (await one.list('l/')).items,
+      ['l/', 'l/b', 'l/🐑'].map((key) => ({ key, value: key, revision })),
+    )
+  },
+  async 'of many writes with one guard exactly one is done'(one, other) {
+    for (let round = 0; round < 2; round++) {
+      const guards = [
+        { key: 'cas', revision: (await one.get('cas'))?.revision ?? 0 },
+        { key: 'never', revision: 0 },
+      ]
+      const putsOf = (i: number): Put[] => ['cas', `cas/${round}/${i}`].map((key) => ({ key, value: 'x' }))
+      const all = await Promise.all(
+        [one, other, one, other].map((client, i) => client.write(putsOf(i), guards)),
+      )
+      assert.deepEqual(all.map(({ kind }) => kind).sort(), ['conflict', 'conflict', 'conflict', 'done'])
+      assert.equal((await one.list(`cas/${round}/`)).items.length, 1)
+    }
+  },
+  async "a client's writes take effect in the order of their calls"(one) {
+    const revisions = await Promise.all(
+      Array.from({ length: 80 }, (_, i) => done(one, { key: 'row', value: `${i}` })),
+    )
+    assert.deepEqual(
+      revisions,
+      [...new Set(revisions)].sort((a, b) => a - b),
+    )
+  },
+  async 'a revoked lease takes its keys along, but not one that was written again without it'(one, other) {
+    const { id: lease } = await one.grant(LONG_MS)
+    await done(one, { key: 'held/a', value: '', lease }, { key: 'held/b', value: '', lease })
+    await done(one, { key: 'held/b', value: 'free' })
+    assert.equal(await other.renew(lease), true)
+    await other.revoke(lease)
+    await other.revoke(lease)
+    assert.equal(await one.renew(lease), false)
+    assert.deepEqual(
+      await one.write([
+        { key: 'held/c', value: '' },
+        { key: 'held/d', value: '', lease },
+      ]),
+      { kind: 'noLease' },
+    )
+    assert.deepEqual(
+      (await one.list('held/')).items.map(({ key }) => key),
+      ['held/b'],
+    )
+  },
+  async 'a lease that is not renewed runs out, and a watch sees its key go'(one, other) {
+    // On a slow machine a short lease may end before the write.
+    for (let askedMs = 200; ; askedMs *= 2) {
+      const { id: lease, ttlMs } = await one.grant(askedMs)
+      assert.ok(ttlMs >= askedMs)
+      const written = await one.write([{ key: 'brief', value: 'x', lease }])
+      if (written.kind === 'done')
+        return assert.equal((await watched(other, 'brief', [written.revision, 1]))[0]?.value, null)
+    }
+  },
+  async 'a watch gives past and coming changes of its prefix, once and in order'(one, other) {
+    const before = await done(one, { key: 'w/a', value: '0' })
+    const past = await done(
+      one,
+      { key: 'w/b', value: '1' },
+      { key: 'w/a', value: null },
+      { key: 'x', value: '' },
+    )
+    const watching = watched(other, 'w/', [before, 3])
+    await done(one, { key: 'w/absent', value: null })
+    const coming = await done(one, { key: 'w/b', value: '2' })
+    assert.deepEqual(await watching, [
+      { key: 'w/a', value: null, revision: past },
+      { key: 'w/b', value: '1', revision: past },
+      { key: 'w/b', value: '2', revision: coming },
+    ])
+  },
+  async 'a waiting watch ends when its signal is aborted'(one) {
+    const stop = new AbortController()
+    const next = one
+      .watch('quiet', (await one.list('quiet')).revision, stop.signal)
+      [Symbol.asyncIterator]()
+      .next()
+    await one.get('quiet')
+    stop.abort()
+    assert.equal((await next).done, true)
+  },
+  async 'the largest write is done, and a bad one is refused'(one) {
+    const put = { key: 'bad', value: '' }
+    const many = (length: number): Put[] =>
+      Array.from({ length }, (_, i) => ({ key: `most/${i}`, value: '\0'.repeat(1_000) }))
+    const bad = [{ key: '' }, { key: '\ud800' }, { value: 'x'.repeat(65_536) }, { lease: 'x' }].map(
+      (part) => [{ ...put, ...part }],
+    )
+    for (const puts of [...bad, [put, put], many(65)])
+      await assert.rejects(one.write(puts), { code: 'control/invalid' })
+    await assert.rejects(one.grant(0), { code: 'control/invalid' })
+    await assert.rejects(one.get(''), { code: 'control/invalid' })
+    assert.equal(
+      (
+        await one.write(
+          many(64),
+          many(64).map(({ key }) => ({ key, revision: 0 })),
+        )
+      ).kind,
+      'done',
+    )
+  },
+}
+
+async function done(control: Control, ...puts: Put[]): Promise<number> {
+  const written = await control.write(puts)
+  assert.ok(written.kind === 'done')
+  return written.revision
+}
+
+async function watched(
+  control: Control,
+  prefix: string,
+  [after, count]: [number, number],
+): Promise<Change[]> {
+  const all: Change[] = []
+  for await (const changes of control.watch(prefix, after, new AbortController().signal))
+    if (all.push(...changes) >= count) break
+  return all
+}

@@ -1,0 +1,118 @@
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import type { SeatWish } from '#door/control/requests.ts'
+import { ControlCluster } from '#sim/control/cluster.ts'
+import { stage } from '#sim/control/testing/stage.ts'
+import { createTransport } from '#sim/net/transport.ts'
+import { startControlMember } from './control.ts'
+import { createControlHttp } from './serve/http.ts'
+import { type MemberSettings, usualSizes } from './settings.ts'
+
+async function running(t: TestContext, settings: Partial<MemberSettings> = {}) {
+  const parts = stage(t)
+  const cluster = new ControlCluster(parts.world, 3, { ...usualSizes, snapshotAfterBytes: 1e6, ...settings })
+  const client = cluster.client(parts.life, { timeoutMs: 3_000 })
+  await client.steer({ kind: 'transfer', to: 1 })
+  const set = (key: string, value: string | null = '') => client.write([{ key, value }])
+  const seat = (...seats: SeatWish[]) => client.steer({ kind: 'seat', seats })
+  const process = (id: number) => cluster.machines[id - 1]?.process
+  return { ...parts, cluster, client, set, seat, process, clock: parts.life.clock }
+}
+
+test('a new client does not wait for a member that is stopped', async (t) => {
+  const { cluster, life, process, clock } = await running(t)
+  process(2)?.pause()
+  const begunMs = clock.nowMs()
+  await cluster.client(life).get('k')
+  assert.ok(clock.nowMs() - begunMs < 30)
+})
+
+test('writes that wait in a client leave together', async (t) => {
+  const { client, set } = await running(t)
+  await Promise.all(Array.from({ length: 200 }, (_, i) => set(`${i}`)))
+  assert.ok((await client.steer({ kind: 'members' })).commit < 12)
+})
+
+test('a leader that is asked to stop hands over without an election timeout', async (t) => {
+  const { set, process, clock } = await running(t)
+  await set('k')
+  const begunMs = clock.nowMs()
+  process(1)?.stop()
+  await set('k')
+  assert.ok(clock.nowMs() - begunMs < 75)
+})
+
+test('a client outlives all members that it was started with, and no id is used twice', async (t) => {
+  const { cluster, client, set, seat, process } = await running(t)
+  await set('k', 'kept')
+  for (const id of [1, 2, 3]) {
+    await seat(cluster.addMachine(), { id, as: 'removed' })
+    process(id)?.kill('is retired')
+  }
+  assert.equal((await client.get('k'))?.value, 'kept')
+  await assert.rejects(seat({ id: 1, as: 'voter', address: 'new:1' }), /used before/)
+})
+
+test('no change of members costs the quorum', async (t) => {
+  const { client, set, seat, process } = await running(t)
+  process(3)?.kill('is down')
+  await assert.rejects(seat({ id: 9, as: 'voter', address: 'typo:1' }), /stays a learner/)
+  await assert.rejects(seat({ id: 2, as: 'removed' }), /remove dead members first/)
+  await assert.rejects(client.steer({ kind: 'transfer', to: 9 }), { code: 'control/members' })
+  assert.equal((await set('k')).kind, 'done')
+})
+
+test('without a quorum only reads of an old state are answered', async (t) => {
+  const { client, set, process, clock } = await running(t)
+  await set('k')
+  await client.get('k')
+  for (const id of [2, 3]) process(id)?.kill('is down')
+  await clock.sleep(150)
+  for (const read of ['lease', 'linearizable', 'follower', { staleMs: 100 }] as const)
+    await assert.rejects(client.get('k', read), { code: 'control/unavailable' })
+  for (const read of ['any', { staleMs: 60_000 }] as const) assert.ok(await client.get('k', read))
+})
+
+test('a full store refuses to grow, and takes writes that do not', async (t) => {
+  const { set } = await running(t, { sizeBytesMax: 200 })
+  await set('a', 'x'.repeat(100))
+  await assert.rejects(set('b'), { code: 'control/full' })
+  await set('a', 'y'.repeat(100))
+  await set('a', null)
+  await set('b')
+})
+
+test('a list that is too long and a watch that is too far behind are refused', async (t) => {
+  const { client, set } = await running(t, { sizeBytesMax: 1e7 })
+  for (let i = 0; i < 36; i++) await set(`${i}`, 'x'.repeat(60_000))
+  await assert.rejects(client.list('', 'follower'), { code: 'control/too-many' })
+  await assert.rejects(client.watch('', 0, t.signal)[Symbol.asyncIterator]().next(), {
+    code: 'control/too-old',
+  })
+})
+
+test('HTTP refuses a wrong token, a web page and too many bytes, and a folder refuses another id', async (t) => {
+  const { cluster, life, newDisk } = await running(t)
+  const parts = {
+    ...newDisk(),
+    transport: createTransport(life, cluster.network),
+    isShortOfMemory: () => false,
+    afterTurn: setImmediate,
+  }
+  const settings = { ...(cluster.leader()?.member?.settings as MemberSettings), id: 8, listen: '127.0.0.1:8' }
+  const { driver, close } = await startControlMember(settings, parts)
+  const { gate } = createControlHttp(driver, { arrived() {}, token: 'word', metrics: () => '' })
+  const head = (headers = {}) => ({
+    method: 'POST',
+    target: '/set',
+    remote: '',
+    headers: { authorization: 'Bearer word', 'content-length': '1000000', ...headers },
+  })
+  for (const headers of [{ authorization: 'Bearer ward' }, { authorization: undefined }, { origin: 'null' }])
+    assert.equal(gate.enter(head(headers))?.status, 401)
+  assert.equal(Array.from({ length: 20 }, () => gate.enter(head())).at(-1)?.status, 503)
+  gate.left(head())
+  assert.equal(gate.enter(head()), undefined)
+  await close()
+  await assert.rejects(startControlMember({ ...settings, id: 9 }, parts), /belongs to the member 8/)
+})

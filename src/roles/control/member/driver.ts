@@ -1,0 +1,157 @@
+/** Pumps the machine: ticks and letters go in, and each record of effects is carried out in the order of its fields. */
+import { Fault } from '#kernel/fault.ts'
+import type { Timer } from '#ports/clock.ts'
+import type { Transport } from '#ports/net/transport.ts'
+import { takeEffects } from '#protocol/raft/effects.ts'
+import { NOBODY } from '#protocol/raft/membership.ts'
+import { step } from '#protocol/raft/raft.ts'
+import { REPLACE_MEMBER } from '#roles/control/disk/small-file.ts'
+import type { Letter } from '#wire/control/letters.ts'
+import { Keeper } from './keeper.ts'
+import type { Member } from './member.ts'
+import { Peers } from './peers.ts'
+import { Reads } from './reads.ts'
+import { Watches } from './watches.ts'
+import { Writes } from './writes.ts'
+
+const PROBE_ELECTIONS = 10
+const OFFER_ELECTIONS = 2
+
+export const forgotten = (id: number): Fault =>
+  new Fault(
+    'control/forgotten',
+    `the member ${id} has lost data that it had stored, and must not vote again. ${REPLACE_MEMBER}`,
+  )
+
+export class Driver {
+  readonly member: Member
+  readonly peers: Peers
+  readonly keeper: Keeper
+  readonly writes: Writes
+  readonly reads: Reads
+  readonly watches: Watches
+  #isAwake = false
+  #ticks = 0
+  #timer: Timer | undefined
+  #seen = { term: 0, leader: NOBODY }
+
+  constructor(parts: Omit<Member, 'step' | 'wake'>, transport: Transport) {
+    const { raft, clock } = parts
+    this.member = {
+      ...parts,
+      step: (event) => {
+        step(raft, event, clock.nowMs())
+        this.#wake()
+      },
+      wake: () => this.#wake(),
+    }
+    this.peers = new Peers(this.member, transport)
+    this.keeper = new Keeper(this.member, this.peers)
+    this.writes = new Writes(this.member)
+    this.reads = new Reads(this.member)
+    this.watches = new Watches(this.member)
+  }
+
+  start(): void {
+    this.#tickAt(this.member.clock.nowMs())
+  }
+
+  stop(): void {
+    this.#timer?.cancel()
+    this.peers.lines.close()
+    this.#abandon()
+  }
+
+  receive({ message, address, manifest }: Letter): void {
+    const { raft, settings } = this.member
+    const { from, to, term, body } = message
+    // A new member may stand at the address of an old one.
+    if (to !== settings.id) return
+    if (address !== undefined) this.peers.introduced.set(from, address)
+    this.#guarded(() => {
+      if (body.kind === 'heartbeat' && term >= raft.term && body.commit > raft.log.lastIndex)
+        throw forgotten(to)
+      if (manifest !== undefined) this.keeper.offered(message, manifest)
+      else if (body.kind !== 'append' || !this.keeper.isBehind())
+        this.member.step({ kind: 'received', message })
+    })
+  }
+
+  #wake(): void {
+    if (this.#isAwake) return
+    this.#isAwake = true
+    this.member.afterTurn(() => this.#guarded(() => this.#pump()))
+  }
+
+  #pump(): void {
+    const { raft, store, clock } = this.member
+    for (;;) {
+      this.#noticeLeader()
+      this.reads.advance()
+      if (!this.keeper.isBehind()) this.writes.proposeWaiting()
+      const effects = takeEffects(raft)
+      if (effects === undefined) break
+      this.peers.send(effects.send)
+      this.keeper.store(effects)
+      for (const { index, data } of effects.apply) {
+        this.writes.applied(index, store.apply(data))
+        this.member.step({ kind: 'applied', index })
+      }
+      if (effects.apply.length > 0) this.watches.advance(clock.nowMs())
+      for (const point of effects.reads) this.reads.confirmed(point)
+    }
+    this.#isAwake = false
+  }
+
+  #noticeLeader(): void {
+    const { term, leader } = this.member.raft
+    if (term === this.#seen.term && leader === this.#seen.leader) return
+    this.#seen = { term, leader }
+    if (leader !== NOBODY) this.member.log.info('the control store has a leader', { leader, term })
+    this.#abandon()
+  }
+
+  #abandon(): void {
+    this.writes.abandon()
+    this.reads.abandon()
+    this.watches.advance(Number.POSITIVE_INFINITY)
+  }
+
+  /** Leases rest on the least time between two ticks. So no tick is made up for, and an early timer does not count. */
+  #tickAt(dueMs: number): void {
+    const { clock, settings } = this.member
+    const tickMs = settings.electionMs / settings.electionTicks
+    this.#timer = clock.after(Math.ceil(dueMs - clock.nowMs()), () =>
+      this.#guarded(() => {
+        if (clock.nowMs() < dueMs) return this.#tickAt(dueMs)
+        this.#tick(tickMs)
+        this.#tickAt(clock.nowMs() + tickMs)
+      }),
+    )
+  }
+
+  #tick(tickMs: number): void {
+    const { raft, clock, random, settings, step } = this.member
+    const nowMs = clock.nowMs()
+    const elections = ++this.#ticks / settings.electionTicks
+    step({ kind: 'tick', chance: random.unit() })
+    this.keeper.tick(tickMs)
+    this.writes.expireLeases(nowMs)
+    this.reads.expire(nowMs)
+    this.watches.advance(nowMs)
+    if (elections % PROBE_ELECTIONS === 1) this.peers.probe(PROBE_ELECTIONS * settings.electionMs)
+    // A leader does not learn that a transfer broke off. It offers again, and a member that still fetches ignores that.
+    if (elections % OFFER_ELECTIONS === 0 && raft.role.kind === 'leader')
+      for (const member of raft.role.progress.keys()) step({ kind: 'snapshotFailed', member })
+  }
+
+  /** A failure ends the scope, and nothing runs after that. */
+  #guarded(work: () => void): void {
+    const { scope } = this.member
+    try {
+      if (!scope.signal.aborted) work()
+    } catch (thrown) {
+      scope.spawn('run Raft', () => Promise.reject(thrown))
+    }
+  }
+}

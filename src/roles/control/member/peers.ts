@@ -1,0 +1,82 @@
+/** A member's lines to the others. Each member dials each other one, and sends only on the line that it has dialled. */
+import { Lines } from '#door/control/lines.ts'
+import { Fault } from '#kernel/fault.ts'
+import type { Transport } from '#ports/net/transport.ts'
+import { membersOf } from '#protocol/raft/membership.ts'
+import type { Message } from '#protocol/raft/messages.ts'
+import { frameOf, type Letter } from '#wire/control/letters.ts'
+import type { Member } from './member.ts'
+
+export class Peers {
+  readonly lines: Lines
+  /** As callers named them. A member that is behind does not know the address of a new leader from its store. */
+  readonly introduced = new Map<number, string>()
+  readonly #member: Member
+  readonly #down = new Set<string>()
+
+  constructor(member: Member, transport: Transport) {
+    const {
+      settings: { id, secret },
+      folder: { identity },
+      clock,
+      random,
+    } = member
+    this.#member = member
+    this.lines = new Lines(
+      () => ({ role: 'control', name: `${id} ${identity.journals[id]}`, cluster: identity.store, secret }),
+      { transport, clock, random, lost: (address, fault) => this.#lost(address, fault) },
+    )
+  }
+
+  addressOf(id: number): string | undefined {
+    return this.#member.store.addresses.get(id) ?? this.introduced.get(id)
+  }
+
+  send(messages: readonly Message[]): void {
+    const { settings, step } = this.#member
+    for (const message of messages) {
+      const address = this.addressOf(message.to)
+      if (message.to === settings.id) step({ kind: 'received', message })
+      else if (address !== undefined) this.lines.tell(address, frameOf(this.#letterOf(message)))
+    }
+  }
+
+  /** Ends lines that are silently dead, and keeps those between followers ready for an election. */
+  probe(timeoutMs: number): void {
+    const { log, scope } = this.#member
+    for (const [id, address] of this.#others()) {
+      scope.spawn('probe a member', async () => {
+        try {
+          await this.lines.ask(address, { kind: 'members' }, timeoutMs)
+          if (this.#down.delete(address))
+            log.info('a member of the control store answers again', { id, address })
+        } catch (thrown) {
+          if (!(thrown instanceof Fault) || scope.signal.aborted) throw thrown
+          if (!this.#down.has(address))
+            log.warn('a member of the control store does not answer', { id, error: thrown.message })
+          this.#down.add(address)
+        }
+      })
+    }
+  }
+
+  #letterOf(message: Message): Letter {
+    const { store, folder } = this.#member
+    const address = store.addresses.get(message.from)
+    if (message.body.kind !== 'snapshot') return { message, address }
+    const manifest = folder.snapshots.lend()
+    return { message: { ...message, body: { kind: 'snapshot', mark: manifest.mark } }, address, manifest }
+  }
+
+  #others(): [id: number, address: string][] {
+    const { raft, store, settings } = this.#member
+    const members = membersOf(raft.membership)
+    return [...store.addresses].filter(([id]) => id !== settings.id && members.includes(id))
+  }
+
+  #lost(address: string, fault: Fault): void {
+    const { scope, step } = this.#member
+    if (fault.code === 'control/forgotten') scope.spawn('call a member', () => Promise.reject(fault))
+    for (const [member, its] of this.#others()) if (its === address) step({ kind: 'unreachable', member })
+  }
+}

@@ -1,0 +1,96 @@
+/**
+ * A leader's writes. Requests that come while entries are under way wait, and form one entry. So the cost of
+ * messages and syncs is shared, and a lone write does not wait.
+ */
+import { propose } from '#protocol/raft/proposals.ts'
+import { memberLimits } from '#roles/control/limits.ts'
+import { DRIFT } from '#roles/control/settings.ts'
+import { entryData, type Order, type Quota, type Result } from '#roles/control/store/store.ts'
+import type { Row } from '#roles/control/store/table.ts'
+import { allowed, type Answer, BUSY, type Member, redirect } from './member.ts'
+
+/** One is synced while the next one travels. */
+const ENTRIES_UNDER_WAY_MAX = 2
+
+export function quotaOf({ settings }: Member): Quota {
+  return {
+    bytesMax: settings.sizeBytesMax,
+    sessionsMax: settings.sessionsMax,
+    leasesMax: memberLimits.controlLeasesMax.value,
+  }
+}
+
+export class Writes {
+  readonly #member: Member
+  readonly #waiting: { readonly text: string; readonly answer: Answer }[] = []
+  #waitingBytes = 0
+  /** By index, all of the current leadership. */
+  readonly #proposed = new Map<number, readonly Answer[]>()
+  /** A renewal makes a new row, and so a new deadline. */
+  readonly #leaseEndsMs = new WeakMap<Row, number>()
+
+  constructor(member: Member) {
+    this.#member = member
+  }
+
+  submit(order: Order, answer: Answer): void {
+    if (this.#member.raft.role.kind !== 'leader') return answer(redirect(this.#member))
+    const isFull =
+      this.#waiting.length >= memberLimits.controlWaitingWritesMax.value ||
+      this.#waitingBytes >= allowed(this.#member, 'controlUncommittedBytesMax')
+    if (isFull) return answer(BUSY)
+    const text = JSON.stringify(order)
+    this.#waiting.push({ text, answer })
+    this.#waitingBytes += text.length
+    if (this.#proposed.size < ENTRIES_UNDER_WAY_MAX) this.#member.wake()
+  }
+
+  proposeWaiting(): void {
+    const { raft, settings } = this.#member
+    while (this.#waiting.length > 0 && this.#proposed.size < ENTRIES_UNDER_WAY_MAX) {
+      const texts: string[] = []
+      let bytes = 0
+      for (const { text } of this.#waiting) {
+        if (bytes >= settings.entryBytesMax) break
+        texts.push(text)
+        bytes += text.length
+      }
+      const index = propose(raft, { data: entryData(quotaOf(this.#member), texts) })
+      if (typeof index !== 'number') return
+      this.#waitingBytes -= bytes
+      this.#proposed.set(
+        index,
+        this.#waiting.splice(0, texts.length).map(({ answer }) => answer),
+      )
+    }
+  }
+
+  applied(index: number, results: readonly Result[]): void {
+    this.#proposed.get(index)?.forEach((answer, i) => answer(results[i] as Result))
+    this.#proposed.delete(index)
+  }
+
+  /** Another leader may commit these entries, or put others at their indexes. */
+  abandon(): void {
+    const answers = [
+      ...[...this.#proposed.values()].flat(),
+      ...this.#waiting.splice(0).map(({ answer }) => answer),
+    ]
+    this.#proposed.clear()
+    this.#waitingBytes = 0
+    for (const answer of answers) answer(redirect(this.#member))
+  }
+
+  /** Each member counts from the time at which it first sees a renewal, which is after the holder's call. */
+  expireLeases(nowMs: number): void {
+    const { raft, store, settings } = this.#member
+    for (const row of store.leases.rows.values()) {
+      const endsMs = this.#leaseEndsMs.get(row)
+      if (endsMs === undefined) this.#leaseEndsMs.set(row, nowMs + Number(row.value) * DRIFT)
+      else if (nowMs >= endsMs && raft.role.kind === 'leader') {
+        this.#leaseEndsMs.set(row, nowMs + settings.electionMs) // the next attempt
+        this.submit({ kind: 'expire', lease: row.key, revision: row.revision }, () => {})
+      }
+    }
+  }
+}

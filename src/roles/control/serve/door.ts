@@ -1,0 +1,77 @@
+/** The door `control`: requests of clients, and letters of other members. */
+import { controlLimits } from '#door/control/limits.ts'
+import { checkRequest, refusal, type Reply } from '#door/control/requests.ts'
+import type { Caller, House } from '#door/greeting.ts'
+import { listenAtDoor } from '#door/listen.ts'
+import { Fault } from '#kernel/fault.ts'
+import type { Connection, Listener, Transport } from '#ports/net/transport.ts'
+import { memberLimits } from '#roles/control/limits.ts'
+import { type Driver, forgotten } from '#roles/control/member/driver.ts'
+import type { Member } from '#roles/control/member/member.ts'
+import { decodeControlFrame, encodeControlFrame, TOLD } from '#wire/control/frame.ts'
+import { readLetter } from '#wire/control/letters.ts'
+import { CONTROL_VERSIONS } from '#wire/versions.ts'
+import { answerRequest } from './answer.ts'
+
+const QUEUED_BYTES_MAX = controlLimits.controlQueuedBytesMax.value
+
+/** @throws Fault door/open, net/port-in-use, net/refused */
+export function openDoor(driver: Driver, transport: Transport): Promise<Listener> {
+  const { settings, folder, clock, random, log } = driver.member
+  const house: House = {
+    name: `control ${settings.id}`,
+    get cluster() {
+      return folder.identity.store
+    },
+    doors: { control: { versions: CONTROL_VERSIONS, secret: settings.secret } },
+    about: () => new Uint8Array(),
+  }
+  let callers = 0
+  const take = (connection: Connection, caller: Caller): void => {
+    const peer = caller.role === 'control' ? recognise(driver.member, caller, connection) : undefined
+    if (peer === undefined && callers >= memberLimits.controlCallersMax.value)
+      throw new Fault('control/busy', 'too many clients are connected')
+    callers++
+    connection.onLost(() => callers--)
+    const bytesMax = peer === undefined ? controlLimits.controlRequestBytesMax.value : QUEUED_BYTES_MAX
+    connection.onMessage((bytes) => hear(bytes, connection, peer), 'lent', bytesMax)
+  }
+  const hear = (bytes: Uint8Array, connection: Connection, peer: number | undefined): void => {
+    const frame = decodeControlFrame(bytes)
+    const { id, content } = frame
+    if (id === TOLD) return driver.receive(readLetter(frame, peer))
+    const answer = (reply: Reply): void => {
+      if (connection.queuedBytes() > QUEUED_BYTES_MAX) connection.close()
+      else connection.send(encodeControlFrame({ id, content: reply }))
+    }
+    const request = checkRequest(content)
+    if (request.kind === 'chunk' && peer === undefined)
+      throw new Fault('door/protocol', 'only members fetch snapshots')
+    answerRequest(driver, request, answer)
+  }
+  return listenAtDoor(settings.listen, house, {
+    transport,
+    clock,
+    random,
+    logger: log,
+    take,
+  })
+}
+
+/** The id of a member that calls. Its name is its id and the identity of its journal. @throws Fault control/forgotten, door/protocol */
+function recognise({ folder, scope }: Member, { name, cluster }: Caller, connection: Connection): number {
+  const { identity } = folder
+  const [, digits, journal] = /^(\d{1,15}) ([0-9a-f]{32})$/.exec(name) ?? []
+  if (journal === undefined || cluster === undefined)
+    throw new Fault('door/protocol', `"${name}" is no member of a control store`)
+  const id = Number(digits)
+  if (identity.journals[id] === undefined) {
+    identity.journals[id] = journal
+    identity.store ??= cluster
+    scope.spawn('remember a member', () => folder.saveIdentity())
+  }
+  if (identity.journals[id] === journal) return id
+  const fault = forgotten(id)
+  connection.send(encodeControlFrame({ id: TOLD, content: refusal(fault.code, fault.message) }))
+  throw fault
+}

@@ -1,0 +1,206 @@
+/** Production members of the control store on simulated disks and networks, the faults that they meet, and a look into them. */
+import { type ControlClient, openControlClient } from '#door/control/client.ts'
+import type { SeatWish } from '#door/control/requests.ts'
+import type { Prng } from '#kernel/prng.ts'
+import { membersOf } from '#protocol/raft/membership.ts'
+import { startControlMember } from '#roles/control/control.ts'
+import type { Member } from '#roles/control/member/member.ts'
+import { DRIFT, type MemberSettings } from '#roles/control/settings.ts'
+import { untilStopped } from '#sim/cluster/until-stopped.ts'
+import { createNetwork, type Network } from '#sim/net/network.ts'
+import { createTransport } from '#sim/net/transport.ts'
+import { checksum } from '#sim/storage/checksum.ts'
+import { createSimDisk, type SimDisk } from '#sim/storage/disk.ts'
+import type { Life } from '#sim/world/life.ts'
+import { SimProcess } from '#sim/world/process.ts'
+import type { World } from '#sim/world/world.ts'
+import { RaftChecker } from './raft-checker.ts'
+
+const ELECTION_MS = 150
+const IDS_MAX = 7
+export const PATIENCE = { timeoutMs: 900, attemptMs: 120 }
+const addressOf = (id: number): string => `127.0.0.1:${id}`
+
+interface Machine {
+  readonly process: SimProcess
+  disk: SimDisk
+  member: Member | undefined
+  seenIndex: number
+}
+
+export class ControlCluster {
+  readonly checker: RaftChecker
+  readonly machines: Machine[] = []
+  readonly network: Network
+  readonly #world: World
+  readonly #random: Prng
+  readonly #settings: Omit<MemberSettings, 'id' | 'listen'>
+  /** The content of the store at each index. */
+  readonly #states = new Map<number, string>()
+
+  constructor(world: World, founders: number, chosen: Partial<MemberSettings> = {}) {
+    const random = world.random.child('control')
+    this.#world = world
+    this.#random = random
+    this.network = createNetwork(world)
+    this.checker = new RaftChecker(world)
+    this.#settings = {
+      founders: Array.from({ length: founders }, (_, i) => ({ id: i + 1, address: addressOf(i + 1) })),
+      ...{
+        secret: undefined,
+        electionMs: ELECTION_MS,
+        electionTicks: 5,
+        heartbeatTicks: 2,
+        sizeBytesMax: 1e6,
+      },
+      snapshotAfterBytes: random.pick([300, 800, 4_000]),
+      segmentBytesMax: random.pick([500, 4_000]),
+      chunkBytes: random.pick([200, 1_000]),
+      entryBytesMax: random.pick([1, 4_000]),
+      sessionsMax: random.pick([3, 100, 100]),
+      ...chosen,
+    }
+    for (let i = 0; i < founders; i++) this.addMachine()
+  }
+
+  /** Starts a process with the next id. */
+  addMachine(): SeatWish {
+    const id = this.machines.length + 1
+    const process = new SimProcess(`control${id}`, this.#world, async (life) => {
+      const parts = {
+        ...life,
+        checksum,
+        disk: machine.disk.open(life),
+        transport: createTransport(life, this.network),
+        isShortOfMemory: () => false,
+        // Now and then several events share a turn.
+        afterTurn: (work: () => void) =>
+          void (life.random.chance(0.2) ? life.after(0.5, work) : Promise.resolve().then(work)),
+      }
+      const running = await startControlMember({ ...this.#settings, id, listen: addressOf(id) }, parts)
+      machine.member = running.driver.member
+      life.onEnd(() => Object.assign(machine, { member: undefined, seenIndex: 0 }))
+      await Promise.race([running.failed, untilStopped(life.signal)])
+      await running.close()
+    })
+    const machine: Machine = {
+      process,
+      disk: createSimDisk(this.#random.child(`disk ${id}`)),
+      member: undefined,
+      seenIndex: 0,
+    }
+    this.machines.push(machine)
+    process.setClock(this.#random.pick([1, DRIFT]), this.#random.between(-1e6, 1e6))
+    process.start()
+    return { id, as: 'voter', address: addressOf(id) }
+  }
+
+  client(life: Life, chosen: Partial<typeof PATIENCE> = {}): ControlClient {
+    const addresses = this.machines.map((_, i) => addressOf(i + 1))
+    const call = { role: 'operator', name: life.name, secret: undefined } as const
+    return openControlClient(
+      { ...PATIENCE, ...chosen, addresses, call },
+      { ...life, transport: createTransport(life, this.network) },
+    )
+  }
+
+  /** After each turn. */
+  look(): void {
+    for (const machine of this.machines) {
+      if (machine.member === undefined) continue
+      const { raft, store, clock } = machine.member
+      this.checker.look(raft, clock.nowMs())
+      const { applied } = raft.log
+      if (raft.isInstalling || applied === machine.seenIndex) continue
+      machine.seenIndex = applied
+      const rows = store.tables.map(({ rows }) =>
+        Array.from(rows.values(), (row) => `${row.key} ${row.revision} ${row.lease} ${row.value}`).sort(),
+      )
+      const state = `${store.revision} ${store.addresses.size} ${raft.membership.voters} ${rows.join(';')}`
+      if ((this.#states.get(applied) ?? state) !== state)
+        this.#world.violate('control', `${machine.process.name} has another state at ${applied}: ${state}`)
+      this.#states.set(applied, state)
+    }
+  }
+
+  leader(): Machine | undefined {
+    return this.machines.find(({ member }) => member?.raft.role.kind === 'leader')
+  }
+
+  hasConverged(): boolean {
+    const membership = this.leader()?.member?.raft.membership
+    return (
+      membership !== undefined &&
+      membersOf(membership).every((id) => this.machines[id - 1]?.seenIndex === this.checker.commit)
+    )
+  }
+
+  /** One fault. It ends by itself. */
+  disturb(): void {
+    const [random, network] = [this.#random, this.network]
+    const machine = (random.chance(0.5) ? this.leader() : undefined) ?? random.pick(this.machines)
+    const { process, disk } = machine
+    const lasting = (begin: () => unknown, end: () => unknown) => (): void => {
+      begin()
+      this.#world.scheduler.after(random.pick([10, 300, 900]) * random.unit(), undefined, end)
+    }
+    const powerLoss = (all: readonly Machine[]) =>
+      lasting(
+        () => all.forEach((one) => one.process.kill(`loses its power, and ${one.disk.crash()}`)),
+        () => all.forEach((one) => one.process.start()),
+      )
+    const others = this.machines
+      .filter((other) => other !== machine && random.chance(0.8))
+      .map((other) => other.process.name)
+    const soon = (fault: () => void) => () =>
+      disk.onceWriting(() =>
+        this.#world.scheduler.after(random.unit() * 3 * disk.faults.opMs.max, undefined, fault),
+      )
+    const faults = {
+      kill: lasting(
+        () => process.kill('is killed'),
+        () => process.start(),
+      ),
+      stop: lasting(
+        () => process.stop(),
+        () => process.start(),
+      ),
+      pause: lasting(
+        () => process.pause(),
+        () => process.resume(),
+      ),
+      'power loss': soon(powerLoss([machine])),
+      blackout: soon(powerLoss(this.machines)),
+      partition: lasting(
+        () => others.forEach((other) => network.cut(process.name, other)),
+        () => others.forEach((other) => network.heal(process.name, other)),
+      ),
+      'lost connections': () => this.machines.forEach(() => network.breakOne(random.between(0, 999))),
+      'slow network': lasting(
+        () => network.setLatency({ min: 1, max: 70 }),
+        () => network.setLatency({ min: 0.1, max: 1 }),
+      ),
+      'slow disk': lasting(
+        () => (disk.faults.opMs = { min: 0.5, max: 60 }),
+        () => (disk.faults.opMs = { min: 0.01, max: 0.2 }),
+      ),
+      'failing disk': lasting(
+        () => (disk.faults.failSync = disk.faults.failWrite = 0.2),
+        () => (disk.faults.failSync = disk.faults.failWrite = 0),
+      ),
+    }
+    const [name, fault] = random.pick(Object.entries(faults))
+    this.#world.trace.line('fault', `${name} at ${process.name}`)
+    fault()
+  }
+
+  /** What an operator might ask for next. */
+  wish(): Parameters<ControlClient['steer']>[0] {
+    const random = this.#random
+    const id = random.between(1, this.machines.length)
+    if (random.chance(0.3)) return random.chance(0.7) ? { kind: 'transfer', to: id } : { kind: 'snapshot' }
+    const added = this.machines.length < IDS_MAX && random.chance(0.5) ? [this.addMachine()] : []
+    const moved: SeatWish = { id, as: random.pick(['removed', 'removed', 'learner', 'voter']) }
+    return { kind: 'seat', seats: added.length > 0 && random.chance(0.4) ? added : [...added, moved] }
+  }
+}

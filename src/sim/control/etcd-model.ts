@@ -1,0 +1,160 @@
+/**
+ * An etcd for the simulation: the part of its JSON API that Drover calls, on one map. It loses requests and
+ * answers, delivers requests after their caller has left, and serves old states. The contract test holds it to the real one.
+ */
+import { type EtcdAnswer, type EtcdPair, NOT_FOUND, UNAVAILABLE } from '#door/control/etcd/api.ts'
+import { Fault } from '#kernel/fault.ts'
+import type { Prng } from '#kernel/prng.ts'
+import type { EtcdGateway } from '#ports/control/etcd-gateway.ts'
+import type { World } from '#sim/world/world.ts'
+
+type Range = { readonly key: string; readonly range_end?: string }
+type Pair = EtcdPair & { readonly lease?: string }
+type Event = NonNullable<EtcdAnswer['events']>[number]
+interface Transaction {
+  readonly compare?: readonly { key: string; target: string; value: string; mod_revision: string }[]
+  readonly success?: readonly Step[]
+  readonly failure?: readonly Step[]
+}
+type Step = Partial<{
+  request_put: Pair
+  request_delete_range: Range
+  request_range: Range
+  request_txn: Transaction
+}>
+type Body = Range &
+  Transaction & {
+    serializable: boolean
+    ID: string
+    TTL: number
+    create_request: Range & { start_revision: string }
+  }
+
+const NO_LEASE = { code: NOT_FOUND, message: 'requested lease not found' }
+const TTL_SECONDS_MIN = 2
+const LOOK_MS = 100
+
+export class EtcdModel implements EtcdGateway {
+  /** The chance of each kind of mishap. */
+  trouble = 0
+  readonly #world: World
+  readonly #random: Prng
+  /** The state at each revision. */
+  readonly #states = [new Map<string, Pair>()]
+  readonly #events: Event[] = []
+  readonly #leases = new Map<string, { readonly seconds: number; endsMs: number }>()
+
+  constructor(world: World) {
+    this.#world = world
+    this.#random = world.random.child('etcd')
+  }
+
+  async *post(
+    _address: string,
+    { path, body }: { path: string; body: object },
+    signal: AbortSignal,
+  ): AsyncGenerator<object> {
+    if (path === 'watch') return yield* this.#watch((body as Body).create_request, signal)
+    const delayMs = (): number => this.#random.unit() * (this.#random.chance(this.trouble) ? 600 : 5)
+    const [there, back] = [delayMs(), delayMs()]
+    let answer: object | undefined
+    if (!this.#random.chance(this.trouble))
+      this.#world.scheduler.after(there, undefined, () => (answer = this.#answer(path, body as Body)))
+    await this.#wait(there + back, signal)
+    yield answer === undefined || this.#random.chance(this.trouble)
+      ? { code: UNAVAILABLE, message: 'leader changed' }
+      : answer
+  }
+
+  close(): void {}
+
+  async *#watch(request: Body['create_request'], signal: AbortSignal): AsyncGenerator<object> {
+    yield { result: { header: this.#header(), created: true } }
+    for (let from = Number(request.start_revision); !this.#random.chance(this.trouble); ) {
+      await this.#wait(LOOK_MS, signal)
+      this.#expire()
+      const events = this.#events.filter(({ kv }) => Number(kv.mod_revision) >= from && isIn(kv, request))
+      from = Math.max(from, this.#states.length)
+      yield { result: { header: this.#header(), ...(events.length > 0 && { events }) } }
+    }
+  }
+
+  #answer(path: string, body: Body): object {
+    this.#expire()
+    if (path === 'kv/txn') return this.#commit(this.#stepsOf(body))
+    if (path === 'kv/range') {
+      const revision = Math.max(
+        0,
+        this.#states.length - 1 - (body.serializable ? this.#random.between(0, 8) : 0),
+      )
+      return { header: this.#header(revision), kvs: this.#pairs(revision).filter((pair) => isIn(pair, body)) }
+    }
+    if (path === 'lease/revoke') return this.#revoke(body.ID)
+    if (path === 'lease/grant')
+      this.#leases.set(body.ID, { seconds: Math.max(TTL_SECONDS_MIN, body.TTL), endsMs: 0 })
+    const lease = this.#leases.get(body.ID)
+    if (lease !== undefined) lease.endsMs = this.#world.scheduler.nowMs() + lease.seconds * 1_000
+    return { header: this.#header(), TTL: lease && String(lease.seconds) }
+  }
+
+  #stepsOf({ compare = [], success = [], failure = [] }: Transaction): Step[] {
+    const holds = compare.every(({ key, target, value, mod_revision }) => {
+      const pair = this.#states.at(-1)?.get(key)
+      return target === 'MOD'
+        ? (pair?.mod_revision ?? '0') === mod_revision
+        : pair !== undefined && atob(pair.value ?? '') < atob(value)
+    })
+    return (holds ? success : failure).flatMap((step) =>
+      step.request_txn ? this.#stepsOf(step.request_txn) : step,
+    )
+  }
+
+  #commit(steps: readonly Step[]): object {
+    if (steps.some(({ request_put: put }) => put?.lease !== undefined && !this.#leases.has(put.lease)))
+      return NO_LEASE
+    const [state, mod_revision] = [new Map(this.#states.at(-1)), String(this.#states.length)]
+    const responses = steps.map(({ request_put: put, request_delete_range: gone, request_range: read }) => {
+      if (put) state.set(put.key, { ...put, mod_revision })
+      if (put) this.#events.push({ kv: { ...put, mod_revision } })
+      if (gone && state.delete(gone.key))
+        this.#events.push({ type: 'DELETE', kv: { key: gone.key, mod_revision } })
+      return { response_range: read && { kvs: state.has(read.key) ? [state.get(read.key)] : [] } }
+    })
+    this.#states.push(state)
+    return { header: this.#header(), responses }
+  }
+
+  #expire(): void {
+    for (const [id, { endsMs }] of this.#leases) if (endsMs <= this.#world.scheduler.nowMs()) this.#revoke(id)
+  }
+
+  #revoke(id: string): object {
+    if (!this.#leases.delete(id)) return NO_LEASE
+    return this.#commit(
+      this.#pairs(-1).flatMap((pair) => (pair.lease === id ? { request_delete_range: pair } : [])),
+    )
+  }
+
+  #pairs(revision: number): Pair[] {
+    return [...(this.#states.at(revision)?.values() ?? [])]
+  }
+
+  #header(revision = this.#states.length - 1): EtcdAnswer['header'] {
+    return { revision: String(revision) }
+  }
+
+  #wait(delayMs: number, signal: AbortSignal): Promise<void> {
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    const leave = (): void => reject(new Fault('net/unreachable', 'no answer in time'))
+    if (signal.aborted) leave()
+    signal.addEventListener('abort', leave)
+    this.#world.scheduler.after(delayMs, undefined, resolve)
+    return promise.finally(() => signal.removeEventListener('abort', leave))
+  }
+}
+
+function isIn(pair: EtcdPair, { key, range_end }: Range): boolean {
+  return range_end === undefined
+    ? pair.key === key
+    : atob(pair.key) >= atob(key) && atob(pair.key) < atob(range_end)
+}

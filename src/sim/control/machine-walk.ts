@@ -1,0 +1,296 @@
+/**
+ * A random walk of five bare machines. It is far rougher than any network: each message may come late, twice or
+ * never, and a write may be under way for many terms. Steps are cheap, so rare orders do occur.
+ */
+import type { Prng } from '#kernel/prng.ts'
+import { type Effects, takeEffects } from '#protocol/raft/effects.ts'
+import { type Membership, membersOf, NO_MEMBERS, type Seat } from '#protocol/raft/membership.ts'
+import type { EntryId, Message } from '#protocol/raft/messages.ts'
+import { propose } from '#protocol/raft/proposals.ts'
+import { type RaftEvent, step } from '#protocol/raft/raft.ts'
+import { createRaft, type Raft, type RaftOptions, type Stored } from '#protocol/raft/state.ts'
+import { raftOptionsOf, usualSizes } from '#roles/control/settings.ts'
+import type { World } from '#sim/world/world.ts'
+import { RaftChecker } from './raft-checker.ts'
+
+const IDS = [1, 2, 3, 4, 5]
+const ELECTION_TICKS = 4
+const ROUGH_TICKS = 200
+const CALM_TICKS_MAX = 600
+
+type Mishap = 'loss' | 'delay' | 'crash' | 'split' | 'slow' | 'pause' | 'change' | 'transfer' | 'snapshot'
+
+interface Node {
+  raft: Raft
+  disk: Stored
+  writes: Effects[]
+  /** Nothing passes between the sides 1 and -1. A member at 0 reaches both. */
+  side: number
+  isDiskSlow: boolean
+  pausedUntilMs: number
+}
+
+export class MachineWalk {
+  readonly checker: RaftChecker
+  readonly #world: World
+  readonly #random: Prng
+  readonly #nodes: Node[]
+  readonly #chances: Record<Mishap, number>
+  readonly #flying: Message[] = []
+  readonly #delayed: Message[] = []
+  /** The highest commit at the call of each read, by its id. */
+  readonly #reads: number[] = []
+  readonly #votes = new Map<number, number>()
+  #nowMs = 0
+  #isRough = true
+
+  constructor(world: World) {
+    const random = world.random.child('walk')
+    const some = (most: number): number => random.pick([0, most / 4, most])
+    this.#world = world
+    this.#random = random
+    this.checker = new RaftChecker(world)
+    this.#chances = {
+      loss: some(0.2),
+      delay: some(0.2),
+      crash: some(0.02),
+      split: some(0.3),
+      slow: some(0.2),
+      pause: some(0.1),
+      change: some(0.5),
+      transfer: some(0.2),
+      snapshot: some(0.3),
+    }
+    const voters = IDS.slice(0, random.pick([1, 2, 3, 3, 3, 4, 5, 5]))
+    const sizes = {
+      ...usualSizes,
+      electionMs: ELECTION_TICKS,
+      electionTicks: ELECTION_TICKS,
+      heartbeatTicks: 1,
+      entryBytesMax: random.pick([1, 100]),
+    }
+    // Without these guards elections are more frequent.
+    const manners = random.pick<Partial<RaftOptions>>([
+      {},
+      {},
+      { hasPreVote: false },
+      { leaseMs: 0, checksQuorum: false },
+    ])
+    this.#nodes = IDS.map((id) => {
+      const index = Number(voters.includes(id))
+      const snapshot = {
+        index,
+        term: index,
+        membership: { ...NO_MEMBERS, voters: index === 0 ? [] : voters },
+      }
+      const disk = { hardState: { term: index, vote: 0, commit: 0 }, snapshot, entries: [] }
+      const options = {
+        ...raftOptionsOf({ ...sizes, id }),
+        ...manners,
+        inFlightAppendsMax: random.between(1, 4),
+      }
+      return {
+        raft: createRaft(options, disk),
+        disk,
+        writes: [],
+        side: 0,
+        isDiskSlow: false,
+        pausedUntilMs: 0,
+      }
+    })
+  }
+
+  run(): void {
+    for (let i = 0; i < ROUGH_TICKS && this.#world.violation() === undefined; i++) {
+      this.#disturb()
+      this.#tick()
+    }
+    this.#isRough = false
+    for (const node of this.#nodes) Object.assign(node, { side: 0, isDiskSlow: false })
+    // Without pre-vote a removed member can prevent elections for ever (thesis §4.2.3). Production always has it.
+    for (const { raft } of this.#nodes) Object.assign(raft.options, { hasPreVote: true })
+    const { commit } = this.checker
+    for (let i = 0; i < CALM_TICKS_MAX && this.#world.violation() === undefined; i++) {
+      this.#tick()
+      const { membership } = this.#nodes.reduce((a, b) =>
+        a.raft.log.applied > b.raft.log.applied ? a : b,
+      ).raft
+      if (
+        membership.outgoing.length === 0 &&
+        membersOf(membership).every((id) => this.#node(id).raft.log.applied > commit)
+      )
+        return
+    }
+    const states = this.#nodes.map(({ raft: { term, role, log, membership } }) => [
+      term,
+      role.kind,
+      log.commit,
+      log.idAt(log.lastIndex),
+      membership,
+    ])
+    this.#world.violate('live', `the machines do not recover: ${JSON.stringify(states)}`)
+  }
+
+  #disturb(): void {
+    const random = this.#random
+    if (this.#happens('split')) for (const node of this.#nodes) node.side = random.pick([1, 1, 0, -1])
+    if (this.#happens('slow')) for (const node of this.#nodes) node.isDiskSlow = random.chance(0.25)
+    if (this.#happens('snapshot')) this.#snapshot(random.pick(this.#nodes))
+    if (this.#happens('pause')) random.pick(this.#nodes).pausedUntilMs = this.#nowMs + random.between(1, 25)
+    // A member that wakes up finds a read before it finds any news.
+    for (const node of this.#nodes)
+      if (node.pausedUntilMs > this.#nowMs ? node.pausedUntilMs === this.#nowMs + 1 : random.chance(0.06))
+        this.#step(node, { kind: 'read', id: this.#reads.push(this.checker.commit) - 1 })
+    for (let left = Math.ceil(this.#delayed.length / 8); left > 0; left--)
+      this.#flying.push(this.#draw(this.#delayed))
+  }
+
+  #tick(): void {
+    const random = this.#random
+    this.#nowMs++
+    for (const node of this.#nodes) {
+      if (node.pausedUntilMs > this.#nowMs) continue
+      if (node.raft.role.kind === 'leader') this.#order(node)
+      if (random.chance(0.9)) this.#step(node, { kind: 'tick', chance: random.unit() })
+    }
+    for (let left = this.#isRough ? random.between(5, 70) : 200; left > 0; left--) {
+      const node = random.pick(this.#nodes)
+      if (!node.isDiskSlow) this.#sync(node)
+      if (this.#flying.length > 0) this.#deliver(this.#draw(this.#flying))
+    }
+  }
+
+  #order(node: Node): void {
+    const random = this.#random
+    const seat = (): Seat => ({
+      id: random.pick(IDS),
+      as: random.pick(['voter', 'voter', 'voter', 'learner', 'removed']),
+    })
+    if (random.chance(0.3)) propose(node.raft, { data: String(this.#nowMs) })
+    while (this.#happens('change'))
+      propose(node.raft, {
+        data: '',
+        change: {
+          way: random.pick(['direct', 'through']),
+          seats: Array.from({ length: random.between(1, 4) }, seat),
+        },
+      })
+    const kind = this.#happens('transfer')
+      ? 'transfer'
+      : this.#happens('loss')
+        ? 'unreachable'
+        : 'snapshotFailed'
+    this.#step(node, { kind, member: random.pick(IDS) })
+  }
+
+  #deliver(message: Message): void {
+    const node = this.#node(message.to)
+    if (node.side * this.#node(message.from).side < 0 || this.#happens('loss')) return
+    if (node.pausedUntilMs > this.#nowMs) return void this.#delayed.push(message)
+    if (this.#happens('delay') && this.#delayed.push(message) % 4 > 0) return
+    this.#step(node, { kind: 'received', message })
+    if (!this.#happens('crash')) return
+    node.writes = []
+    node.raft = createRaft(node.raft.options, node.disk)
+  }
+
+  #step(node: Node, event: RaftEvent): void {
+    const { raft } = node
+    const { commit } = this.checker
+    if (this.#world.isVerbose && event.kind === 'received')
+      this.#world.trace.line(`tick ${this.#nowMs}`, JSON.stringify(event.message))
+    step(raft, event, this.#nowMs)
+    this.checker.look(raft, this.#nowMs)
+    if (this.checker.commit > commit && event.kind === 'received')
+      this.#checkSafe(raft.log.idAt(raft.log.commit), raft.membership)
+    const effects = takeEffects(raft)
+    if (effects === undefined) return
+    this.#send(node, effects.send)
+    if (effects.hardState || effects.receipt || effects.afterSync.length > 0) node.writes.push(effects)
+    for (const { id, index } of effects.reads)
+      if (index < (this.#reads[id] ?? 0))
+        this.#world.violate('control', `a read at ${index} misses the commit of ${this.#reads[id]}`)
+    if (effects.apply.length > 0) this.#step(node, { kind: 'applied', index: raft.log.applying })
+  }
+
+  #send(node: Node, messages: readonly Message[]): void {
+    for (const message of messages) {
+      const { from, to, term, body } = message
+      if (body.kind === 'voteReply' && body.isGranted) {
+        const ballot = term * IDS.length + from
+        if ((this.#votes.get(ballot) ?? to) !== to)
+          this.#world.violate('control', `${from} votes twice in term ${term}`)
+        this.#votes.set(ballot, to)
+      }
+      if (to === from) this.#step(node, { kind: 'received', message })
+      else this.#flying.push(message)
+    }
+  }
+
+  #sync(node: Node): void {
+    for (const { install, entries, hardState, mustSync, afterSync, receipt } of node.writes.splice(
+      0,
+      this.#random.between(1, 6),
+    )) {
+      const replaced = install ? 0 : (entries[0]?.index ?? Number.POSITIVE_INFINITY)
+      const { disk } = node
+      node.disk = {
+        hardState: mustSync
+          ? (hardState ?? disk.hardState)
+          : { ...disk.hardState, commit: (hardState ?? disk.hardState).commit },
+        snapshot: install ?? disk.snapshot,
+        entries: Number.isFinite(replaced)
+          ? disk.entries.filter(({ index }) => index < replaced).concat(entries)
+          : disk.entries,
+      }
+      this.#send(node, afterSync)
+      if (receipt !== undefined) this.#step(node, receipt)
+    }
+  }
+
+  #snapshot(node: Node): void {
+    const { log, membership, isInstalling } = node.raft
+    if (isInstalling) return
+    const mark = { ...log.idAt(log.applied), membership }
+    node.disk = {
+      ...node.disk,
+      snapshot: mark,
+      entries: node.disk.entries.filter(({ index }) => index > mark.index),
+    }
+    this.#step(node, { kind: 'snapshotted', mark, dropUpTo: mark.index - this.#random.between(0, 2) })
+  }
+
+  /** If all lost their power now, no member without the entry could be elected. */
+  #checkSafe(entry: EntryId, { voters, outgoing }: Membership): void {
+    const lastOf = ({ disk }: Node): EntryId => disk.entries.at(-1) ?? disk.snapshot
+    for (const node of this.#nodes) {
+      const { snapshot, entries } = node.disk
+      if (snapshot.index >= entry.index || entries[entry.index - snapshot.index - 1]?.term === entry.term)
+        continue
+      const its = lastOf(node)
+      const wouldWin = (half: readonly number[]): boolean =>
+        2 *
+          half
+            .map((id) => lastOf(this.#node(id)))
+            .filter(({ term, index }) => (its.term - term || its.index - index) >= 0).length >
+        half.length
+      if (wouldWin(voters) || wouldWin(outgoing))
+        this.#world.violate(
+          'control',
+          `${node.raft.options.id} could lead without the committed entry ${entry.index}`,
+        )
+    }
+  }
+
+  #happens(what: Mishap): boolean {
+    return this.#isRough && this.#random.chance(this.#chances[what])
+  }
+
+  #draw(messages: Message[]): Message {
+    return messages.splice(this.#random.between(0, messages.length - 1), 1)[0] as Message
+  }
+
+  #node(id: number): Node {
+    return this.#nodes[id - 1] as Node
+  }
+}

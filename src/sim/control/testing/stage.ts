@@ -1,0 +1,21 @@
+/** A simulated world that runs while a test awaits, with one process and one disk for the test's own code. */
+import type { TestContext } from 'node:test'
+import { installCommittedCore } from '#cli/process/core.ts'
+import { lifeIn } from '#sim/control/run-seed.ts'
+import { checksum } from '#sim/storage/checksum.ts'
+import { createSimDisk } from '#sim/storage/disk.ts'
+import { pump } from '#sim/testing/pump.ts'
+import { createWorld } from '#sim/world/world.ts'
+
+installCommittedCore()
+
+export function stage(t: TestContext, seed = 1) {
+  const world = createWorld(seed, 'short')
+  t.after(pump(world).stop)
+  const life = lifeIn(world, 'test')
+  const newDisk = () => {
+    const hardware = createSimDisk(world.random)
+    return { ...life, checksum, hardware, disk: hardware.open(life) }
+  }
+  return { world, life, newDisk }
+}

@@ -1,0 +1,215 @@
+/**
+ * Users of a Control port, and the judge of all that they see. The same code runs in the simulation and against
+ * real processes, on both engines. Each written value is new, so a value names its write.
+ */
+import { faultCode } from '#kernel/fault.ts'
+import type { Prng } from '#kernel/prng.ts'
+import type { Clock } from '#ports/clock.ts'
+import type { Change, Control, Item, Read } from '#ports/control/control.ts'
+import { checkHistory, type Operation } from './linearizability.ts'
+
+export interface User {
+  readonly control: Control
+  readonly clock: Clock
+  readonly random: Prng
+}
+
+interface Memory {
+  readonly items: Map<string, Item | undefined>
+  /** The call of this user's last finished write. None of its later reads may show an earlier state. */
+  wroteAt: number
+}
+
+export interface WorkloadOptions {
+  readonly keys: number
+  /** The longest pause between two operations of a user. */
+  readonly pauseMs: number
+  readonly leaseMs: number
+  /** One clock for all users. */
+  readonly nowMs: () => number
+}
+
+export class Workload {
+  readonly counts = { answered: 0, unavailable: 0, locks: 0, changes: 0 }
+  readonly #options: WorkloadOptions
+  readonly #stop = new AbortController()
+  readonly #history: (Operation & { readonly text: string })[] = []
+  readonly #violations: string[] = []
+  readonly #revisions = new Map<string, number>()
+  readonly #watches: { readonly after: number; last: number; readonly values: Set<string | null> }[] = []
+  #values = 0
+  #lockedUntilMs = 0
+
+  constructor(options: WorkloadOptions) {
+    this.#options = options
+  }
+
+  stop(): void {
+    this.#stop.abort()
+  }
+
+  /** Reads of all kinds, writes, deletions, compare-and-set and batches, two at a time. */
+  async use(user: User): Promise<void> {
+    const { random } = user
+    const memory: Memory = { items: new Map(), wroteAt: 0 }
+    const reads: Read[] = ['linearizable', 'lease', 'follower', 'any', { staleMs: this.#options.pauseMs }]
+    const operate = (): Promise<void> => {
+      const key = `k/${random.between(1, this.#options.keys)}`
+      if (random.chance(0.1)) return this.#usePair(user, random.pick(reads))
+      return random.chance(0.5)
+        ? this.#write(user, memory, key)
+        : this.#read(user, memory, { key, read: random.pick(reads) })
+    }
+    await Promise.all([this.#repeat(user, operate), this.#repeat(user, operate)])
+  }
+
+  /** Only reads. No write of its own leads this user away from a member that is cut off. */
+  observe(user: User): Promise<void> {
+    const memory: Memory = { items: new Map(), wroteAt: 0 }
+    const read = user.random.pick<Read>(['lease', { staleMs: this.#options.pauseMs / 4 }])
+    return this.#repeat(user, () => this.#read(user, memory, { key: 'k/1', read }))
+  }
+
+  /** Takes a lock as a coordinator does, renews it a few times, and lets it run out. */
+  lock(user: User): Promise<void> {
+    const { control, clock, random } = user
+    const { nowMs, leaseMs } = this.#options
+    return this.#repeat(user, async () => {
+      if ((await control.get('lock')) !== undefined) return clock.sleep(leaseMs / 2)
+      let sinceMs = nowMs()
+      const { id, ttlMs } = await control.grant(leaseMs)
+      const { kind } = await control.write(
+        [{ key: 'lock', value: id, lease: id }],
+        [{ key: 'lock', revision: 0 }],
+      )
+      if (kind !== 'done' || nowMs() >= sinceMs + ttlMs) return
+      this.counts.locks++
+      if (nowMs() < this.#lockedUntilMs) this.#violations.push(`the lease ${id} took a lock that was held`)
+      do {
+        this.#lockedUntilMs = Math.max(this.#lockedUntilMs, sinceMs + ttlMs)
+        await clock.sleep(random.unit() * ttlMs * 1.3)
+        const isHeld = (await control.get('lock'))?.value === id
+        const earlyMs = sinceMs + ttlMs - nowMs()
+        if (!isHeld && earlyMs > 0)
+          this.#violations.push(`the lease ${id} ended at least ${earlyMs} ms early`)
+        sinceMs = nowMs()
+      } while (!this.#stop.signal.aborted && random.chance(0.8) && (await control.renew(id)))
+    })
+  }
+
+  watch(user: User): Promise<void> {
+    return this.#repeat(user, async () => {
+      const { revision: after } = await user.control.list('k/')
+      const watch = { after, last: after, values: new Set<string | null>() }
+      this.#watches.push(watch)
+      for await (const changes of user.control.watch('k/', after, this.#stop.signal)) {
+        for (const change of changes) {
+          if (change.revision <= watch.last)
+            this.#violations.push(`a watch gave revision ${change.revision} after ${watch.last}`)
+          watch.last = change.revision
+          watch.values.add(change.value)
+          this.#saw(change)
+          this.counts.changes++
+        }
+      }
+    })
+  }
+
+  /** After the users have ended: reads each key once more. Resolves when a write succeeds and the lock has run out. */
+  async settle(user: User): Promise<void> {
+    for (let isSettled = false; !isSettled; await user.clock.sleep(isSettled ? 0 : this.#options.leaseMs)) {
+      await this.#attempt(async () => {
+        if ((await user.control.get('lock')) !== undefined) return
+        const memory: Memory = { items: new Map(), wroteAt: 0 }
+        for (let i = 1; i <= this.#options.keys; i++)
+          await this.#read(user, memory, { key: `k/${i}`, read: 'linearizable' })
+        await this.#write(user, memory, 'k/1')
+        isSettled = true
+      })
+    }
+  }
+
+  violations(): string[] {
+    const missed = this.#watches.flatMap(({ after, last, values }) =>
+      [...this.#revisions].flatMap(([value, revision]) =>
+        revision > after && revision <= last && !values.has(value) ? `a watch missed ${value}` : [],
+      ),
+    )
+    const verdict = checkHistory(this.#history)
+    if (verdict.kind === 'undecided') missed.push('the history is too tangled to be checked')
+    if (verdict.kind === 'violated') {
+      const { text, key, calledAt, returnedAt } = verdict.stuck
+      missed.push(
+        `not linearizable: ${text} of ${key}, from ${calledAt.toFixed(1)} to ${returnedAt?.toFixed(1)} ms`,
+      )
+    }
+    return [...this.#violations, ...missed]
+  }
+
+  async #read({ control }: User, memory: Memory, { key, read }: { key: string; read: Read }): Promise<void> {
+    const { nowMs } = this.#options
+    const ageMs = typeof read === 'object' ? read.staleMs : read === 'any' ? Number.POSITIVE_INFINITY : 0
+    // A stale read is judged as a linearizable one that was called earlier.
+    const calledAt = Math.max(memory.wroteAt, nowMs() - ageMs)
+    const item = await control.get(key, read)
+    const value = item?.value ?? ''
+    this.#history.push({
+      key,
+      calledAt,
+      returnedAt: nowMs(),
+      needs: (found) => found === value,
+      text: `the read ${JSON.stringify(read)} = "${value}"`,
+    })
+    memory.items.set(key, item)
+    if (item !== undefined) this.#saw(item)
+  }
+
+  async #write({ control, random }: User, memory: Memory, key: string): Promise<void> {
+    const value = random.chance(0.15) ? null : `v${++this.#values}`
+    const [known, isGuarded] = [memory.items.get(key), random.chance(0.4)]
+    const needs = (found: string): boolean => !isGuarded || found === (known?.value ?? '')
+    const call = { key, calledAt: this.#options.nowMs(), text: `the write of ${value}` }
+    const effect = { needs, makes: () => value ?? '' }
+    const at = this.#history.push({ ...call, ...effect, returnedAt: undefined }) - 1
+    const written = await control.write(
+      [{ key, value }],
+      isGuarded ? [{ key, revision: known?.revision ?? 0 }] : [],
+    )
+    const outcome = written.kind === 'done' ? effect : { needs: (found: string) => !needs(found) }
+    this.#history[at] = { ...call, ...outcome, returnedAt: this.#options.nowMs() }
+    if (written.kind !== 'done') return
+    memory.wroteAt = Math.max(memory.wroteAt, call.calledAt)
+    this.#saw({ key, value, revision: written.revision })
+  }
+
+  async #usePair({ control, random }: User, read: Read): Promise<void> {
+    const value = `v${++this.#values}`
+    if (random.chance(0.5))
+      return void (await control.write(['pair/a', 'pair/b'].map((key) => ({ key, value }))))
+    const [a, b] = (await control.list('pair/', read)).items
+    if (a?.value !== b?.value) this.#violations.push(`a batch is torn: ${a?.value} beside ${b?.value}`)
+  }
+
+  #saw({ value, revision }: Change): void {
+    if (value === null) return
+    const first = this.#revisions.get(value) ?? revision
+    if (first !== revision)
+      this.#violations.push(`${value} was written twice, at revisions ${first} and ${revision}`)
+    this.#revisions.set(value, first)
+  }
+
+  async #repeat({ clock, random }: User, work: () => Promise<void>): Promise<void> {
+    for (; !this.#stop.signal.aborted; await clock.sleep(random.unit() * this.#options.pauseMs))
+      await this.#attempt(work)
+  }
+
+  async #attempt(work: () => Promise<void>): Promise<void> {
+    try {
+      await work()
+      this.counts.answered++
+    } catch (thrown) {
+      if (faultCode(thrown) === 'control/unavailable') this.counts.unavailable++
+      else if (faultCode(thrown) !== 'control/too-old') throw thrown
+    }
+  }
+}

@@ -1,0 +1,69 @@
+/** Three members of each engine take turns under one HTTP client. Both sync each write on a majority before they answer. */
+import { loadOf, percentile, type Work } from '#test/control/http-load.ts'
+import { type ControlRig, startControlRig } from '#test/control/rig.ts'
+import { needs } from '#test/support/needs.ts'
+import { refuse, wholeFlag } from '#tools/flags.ts'
+import type { Bench, BenchRow } from './bench.ts'
+import { type LoadOrder, measure, startLoad } from './load.ts'
+
+const CASES: readonly (readonly [Work, connections: number, at: 'leader' | 'follower'])[] = [
+  ['write', 64, 'leader'],
+  ['write', 256, 'leader'],
+  ['write', 1, 'leader'],
+  ['linearizable', 64, 'leader'],
+  ['linearizable', 64, 'follower'],
+  ['lease', 64, 'leader'],
+  ['any', 64, 'follower'],
+]
+
+export const bench: Bench = {
+  name: 'control',
+  summary: 'writes and reads of the control store, beside etcd',
+  flags: ['rounds', 'seconds'],
+  async run({ quick, flags, say }) {
+    const { skip } = needs('etcd')
+    if (skip !== undefined) refuse('bench control', skip)
+    const seconds = wholeFlag(flags, 'seconds', quick ? 1 : 2)
+    // etcd's own defaults, for both: a busy machine must not cause elections.
+    await using drover = await startControlRig('drover', { flags: ['--control-election=1s'] })
+    await using etcd = await startControlRig('etcd', {
+      flags: ['--election-timeout=1000', '--heartbeat-interval=100'],
+    })
+    const load = startLoad({ core: 0 })
+    const rows: BenchRow[] = []
+    for (const [work, connections, at] of CASES) {
+      const what = work === 'write' ? work : `read ${work} at ${at}`
+      const run = async (rig: ControlRig, until: LoadOrder['until']) => {
+        const leader = await rig.leader()
+        const { port } = rig.members.find((member) => (member === leader) === (at === 'leader')) ?? leader
+        const report = await measure(
+          load,
+          { ...loadOf(rig.engine, work), port, connections, until },
+          rig.members.map(({ process }) => process.pid ?? 0),
+        )
+        return { ...report, perSecond: report.requests / report.seconds }
+      }
+      say(`${what}, ${connections} connections`)
+      for (const rig of [drover, etcd]) await run(rig, { seconds: rows.length === 0 ? 4 : 0.5 })
+      const rounds = []
+      for (let left = wholeFlag(flags, 'rounds', quick ? 1 : 5); left > 0; left--)
+        rounds.push({ drover: await run(drover, { seconds }), etcd: await run(etcd, { seconds }) })
+      for (const server of ['drover', 'etcd'] as const) {
+        const reports = rounds.map((round) => ({
+          ...round[server],
+          timesEtcd: round[server].perSecond / round.etcd.perSecond,
+        }))
+        const medians = (['perSecond', 'timesEtcd', 'us', 'p50Ms', 'p99Ms'] as const).map((name) => [
+          name,
+          percentile(
+            reports.map((report) => report[name]),
+            0.5,
+          ),
+        ])
+        rows.push({ what, server, connections, ...Object.fromEntries(medians) })
+      }
+    }
+    await load.close()
+    return { rows }
+  },
+}

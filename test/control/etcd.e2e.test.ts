@@ -1,0 +1,56 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import {
+  addApiKey,
+  addGeneration,
+  apiKeyNames,
+  CONFIG,
+  generationsIn,
+  removeApiKey,
+  useGeneration,
+} from '#door/control/tables.ts'
+import { controlContract } from '#ports/control/control.contract.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { needs } from '#test/support/needs.ts'
+import { postJson, startControlRig } from './rig.ts'
+
+test('a real etcd behind the Control port', needs('etcd'), async (t) => {
+  await using rig = await startControlRig('etcd', {
+    count: 1,
+    flags: ['--election-timeout=1000', '--heartbeat-interval=100'],
+  })
+  const control = rig.client()
+  t.after(() => control.close())
+  await controlContract(t, rig.client)
+
+  await t.test('a short lease is raised to 2 s, and its holder is told', async () => {
+    assert.equal((await control.grant(500)).ttlMs, 2_000)
+  })
+  await t.test('a watch from before a compaction is refused', async () => {
+    await postJson((await rig.leader()).port, '/v3/kv/compaction', {
+      revision: (await control.list('none')).revision,
+    })
+    await assert.rejects(control.watch('', 1, t.signal)[Symbol.asyncIterator]().next(), {
+      code: 'control/too-old',
+    })
+  })
+  await t.test('the tables of a cluster work on it', async () => {
+    await addGeneration(control, { feed: 'old:1' })
+    await useGeneration(control, await addGeneration(control, { feed: 'new:1', agree: 2 }))
+    await assert.rejects(useGeneration(control, 3), { code: 'control/invalid' })
+    assert.equal(generationsIn((await control.list(CONFIG)).items).current, 2)
+    const { output } = await DroverProcess.run(
+      'config',
+      'show',
+      'master',
+      ...rig.flags,
+      '--control-timeout=60s',
+    )
+    assert.match(output, /--feed +new:1 +control store/)
+    assert.match(output, /--agree +2 +control store/)
+    for (const name of ['a', 'b']) await addApiKey(control, name, '0x00')
+    await assert.rejects(addApiKey(control, 'a', '0x01'), { code: 'control/conflict' })
+    await removeApiKey(control, 'a')
+    assert.deepEqual(await apiKeyNames(control), ['b'])
+  })
+})
