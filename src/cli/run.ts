@@ -26,7 +26,10 @@ async function main(words: readonly string[]): Promise<void> {
   // The code of all commands takes 50 MB, and a member of the control store must live in 128 MB.
   if (startsWith(words, ['control', 'serve'])) {
     try {
-      return await runAmong([(await import('./command/control/serve.ts')).controlServeCommand], words)
+      const { controlServeCommand } = await import('./command/control/serve.ts')
+      // With a client's command, whose variables are often set beside a member's.
+      const { keyCommands } = await import('./command/control/keys.ts')
+      return await runAmong([controlServeCommand, ...keyCommands], words)
     } catch (thrown) {
       // A shared environment or config file may hold options of other commands.
       if (faultCode(thrown) !== 'options/unknown') throw thrown

@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { needs, SHARED } from '#test/support/needs.ts'
@@ -10,5 +12,28 @@ test("the checker of linearizability gives each of porcupine's verdicts", needs(
   assert.deepEqual(
     verdicts.filter(([, { kind }]) => kind !== 'passed'),
     [],
+  )
+})
+
+test('twelve concurrent appends are judged in any order, and a wrong verdict is a failure', (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-histories-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  const line = (process: number, type: string, [f, value]: string[]): string =>
+    `{:process ${process}, :type :${type}, :f :${f}, :key "0", :value "${value}"}\n`
+  const appends = ['invoke', 'ok'].flatMap((type) =>
+    'abcdefghijkl'.split('').map((value, i) => line(i, type, ['append', value])),
+  )
+  for (const [file, read] of Object.entries({ whole: 'lkjihgfedcba', short: 'lkjihgfedcb', wrong: 'a' }))
+    writeFileSync(
+      join(dir, file),
+      [...appends, line(0, 'invoke', ['get', '']), line(0, 'ok', ['get', read])].join(''),
+    )
+  writeFileSync(
+    join(dir, 'verdicts.json'),
+    JSON.stringify({ whole: true, short: false, wrong: true, missing: true }),
+  )
+  assert.deepEqual(
+    [...judgeHistories(dir)].map(([, { kind }]) => kind),
+    ['passed', 'passed', 'failed', 'skipped'],
   )
 })

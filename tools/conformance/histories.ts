@@ -7,6 +7,9 @@ import type { Verdict } from './run.ts'
 
 type Line = Record<'process' | 'type' | 'f' | 'key' | 'value', string>
 
+/** Stands for all values with which no answer begins. Else n concurrent appends would make n! values to try. */
+const UNSEEN = '\0'
+
 export function* judgeHistories(dir: string): Generator<[file: string, Verdict]> {
   const verdicts = JSON.parse(readFileSync(join(dir, 'verdicts.json'), 'utf8')) as Record<string, boolean>
   for (const [file, isLinearizable] of Object.entries(verdicts))
@@ -39,8 +42,13 @@ function readHistory(text: string): Operation[] {
     } else if (line.type !== 'info' && line.value !== ':timed-out')
       Object.assign(open.get(line.process) ?? {}, { answer: line, returnedAt: at })
   }
+  const byKey = Map.groupBy(calls, ({ call }) => call.key)
   return calls.flatMap(({ call, calledAt, answer, returnedAt }) => {
-    const effect = effectOf(call, answer)
+    const isEverSeen = (begun: string): boolean =>
+      (byKey.get(call.key) ?? []).some(
+        (other) => other.call.f === 'cas' || other.answer?.value.startsWith(begun),
+      )
+    const effect = effectOf(call, answer, isEverSeen)
     return effect === undefined ? [] : [{ key: call.key, calledAt, returnedAt, ...effect }]
   })
 }
@@ -70,6 +78,7 @@ const valueOf = (word = ''): string => (word === 'nil' ? '' : word)
 function effectOf(
   { f, value }: Line,
   answer: Line | undefined,
+  isEverSeen: (begun: string) => boolean,
 ): Pick<Operation, 'needs' | 'makes'> | undefined {
   const hasFailed = answer?.type === 'fail'
   switch (f) {
@@ -80,7 +89,9 @@ function effectOf(
     case 'put':
       return hasFailed ? undefined : { makes: () => value }
     case 'append':
-      return hasFailed ? undefined : { makes: (state) => state + value }
+      return hasFailed
+        ? undefined
+        : { makes: (state) => (state !== UNSEEN && isEverSeen(state + value) ? state + value : UNSEEN) }
     case 'cas': {
       const [from, to = ''] = value.slice(1, -1).split(/\s+/).map(valueOf)
       return hasFailed

@@ -4,7 +4,7 @@ import { refuse } from '#tools/flags.ts'
 import { hostHere } from './run-here.ts'
 
 const TRACE_LINES = 30
-const PROGRESS_SEEDS = 2_000
+const PROGRESS_SEEDS = 500
 
 /** Stops at the first failure. Returns whether all seeds were clean. */
 export async function runControl(

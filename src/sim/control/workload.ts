@@ -66,7 +66,7 @@ export class Workload {
   /** Only reads. No write of its own leads this user away from a member that is cut off. */
   observe(user: User): Promise<void> {
     const memory: Memory = { items: new Map(), wroteAt: 0 }
-    const read = user.random.pick<Read>(['lease', { staleMs: this.#options.pauseMs / 4 }])
+    const read = user.random.pick<Read>(['lease', { staleMs: Math.round(this.#options.pauseMs / 4) }])
     return this.#repeat(user, () => this.#read(user, memory, { key: 'k/1', read }))
   }
 
