@@ -109,12 +109,8 @@ export function encodeLog(log: Log, transactionIndex: number): Uint8Array {
   const out = shortLived(topicsEnd + data.length)
   out[0] = topics.length
   putU32(out, 1, transactionIndex)
-  // Loops for short parts, because `set` costs more.
-  for (let i = 0, at = LOG_ADDRESS_AT; i < 20; i++, at++) out[at] = address[i] as number
-  for (let topic = 0, at = LOG_FIXED_BYTES; topic < topics.length; topic++) {
-    const word = topics[topic] as Uint8Array
-    for (let i = 0; i < 32; i++, at++) out[at] = word[i] as number
-  }
+  out.set(address, LOG_ADDRESS_AT)
+  topics.forEach((topic, i) => out.set(topic, LOG_FIXED_BYTES + 32 * i))
   out.set(data, topicsEnd)
   return out
 }

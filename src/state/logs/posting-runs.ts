@@ -10,7 +10,7 @@ import { concatBytes } from '#kernel/bytes.ts'
 import type { ReadTx } from '#ports/storage/key-value.ts'
 import { getU32, putU32, u32 } from '#state/codec/bytes.ts'
 import { PART_BYTES } from '#state/parts.ts'
-import { rowIn, type RunLayout } from '#state/runs/runs.ts'
+import { fillingOrder, rowIn, type RunLayout } from '#state/runs/runs.ts'
 
 export const EPOCH_BLOCKS = 128
 /** Blocks of a run, by its level. */
@@ -47,7 +47,8 @@ export const POSTINGS: RunLayout<number> = {
     return postings
   },
   pack(tx, run, postings) {
-    for (let from = 0; from < postings.length; from += ROW_POSTINGS) {
+    for (const row of fillingOrder(Math.ceil(postings.length / ROW_POSTINGS))) {
+      const from = row * ROW_POSTINGS
       const count = Math.min(ROW_POSTINGS, postings.length - from)
       const key = keyOf(run, postings[from + count - 1] as number)
       for (let i = 0; i < count; i++) view.setFloat64(POSTING_BYTES * i, postings[from + i] as number)

@@ -8,7 +8,7 @@ import type { ReadTx, Row } from '#ports/storage/key-value.ts'
 import { getU32, putU32 } from '#state/codec/bytes.ts'
 import { PART_BYTES } from '#state/parts.ts'
 import { taggedBytes } from '#state/rows/rows.ts'
-import type { RunLayout } from './runs.ts'
+import { fillingOrder, type RunLayout } from './runs.ts'
 
 const STRETCH_BYTES = 4
 const BLOCK_BYTES = 4
@@ -27,19 +27,37 @@ export const STATE_HISTORY: RunLayout<Uint8Array> = {
     return entries
   },
   pack(tx, run, entries) {
-    let length = 0
-    entries.forEach((entry, i) => {
-      packed.set(entry, length)
-      length += entry.length
-      if (length + (entries[i + 1]?.length ?? PART_BYTES) <= PART_BYTES) return
+    const rows = inRows(entries)
+    for (const i of fillingOrder(rows.length)) {
+      const row = rows[i] as Uint8Array[]
+      const last = row.at(-1) as Uint8Array
+      let length = 0
+      for (const entry of row) {
+        packed.set(entry, length)
+        length += entry.length
+      }
       tx.put(
         'history',
-        concatBytes(run, entry.subarray(0, lengthAt(entry, 0)), PACKED),
+        concatBytes(run, last.subarray(0, lengthAt(last, 0)), PACKED),
         packed.subarray(0, length),
       )
-      length = 0
-    })
+    }
   },
+}
+
+function inRows(entries: readonly Uint8Array[]): Uint8Array[][] {
+  const rows: Uint8Array[][] = []
+  let row: Uint8Array[] = []
+  let room = 0
+  for (const entry of entries) {
+    if (entry.length > room) {
+      rows.push((row = []))
+      room = PART_BYTES
+    }
+    row.push(entry)
+    room -= entry.length
+  }
+  return rows
 }
 
 /** The trie's history has a row for each entry: `stretch 4 ‖ position ‖ block 4` → reference. */

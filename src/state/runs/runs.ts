@@ -107,6 +107,14 @@ function readStart<Entry>(
   return { rows, cut: row && rows.at(-1)?.entries.at(-1) }
 }
 
+/**
+ * The order in which to write neighbouring full rows. A page holds two, and LMDB leaves one on each page if they come
+ * in ascending order. So every second row is written first, and the others fill those pages.
+ */
+export function* fillingOrder(rows: number): Generator<number> {
+  for (const first of [0, 1]) for (let row = first; row < rows; row += 2) yield row
+}
+
 /** The row, if its key begins with `prefix`. */
 export function rowIn(prefix: Uint8Array, row: Row | undefined): Row | undefined {
   if (row === undefined) return undefined
