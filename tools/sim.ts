@@ -6,15 +6,22 @@
  *   --scenario control     the control store instead of the cluster (docs/control.md)
  *   --seed S               runs one seed and prints its full trace
  *   --mutants [--only T]   applies one deliberate bug after another, and fails if no seed detects it; --skip N skips the first N
+ *   overlay …              runs worlds of thousands of overlay nodes instead (overlay/command.ts)
  */
 import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
 import type { SeedRun } from '#sim/scenario/run-seed.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
 import { runControl } from './sim/run-control.ts'
+import { runOverlay } from './overlay/command.ts'
 import { runHere } from './sim/run-here.ts'
 import { runMany } from './sim/run-many.ts'
 import { runMutants } from './sim/run-mutants.ts'
+
+if (process.argv[2] === 'overlay') {
+  runOverlay(process.argv.slice(3))
+  process.exit()
+}
 
 const values = readFlags('sim', {
   seeds: { type: 'string' },

@@ -1,0 +1,33 @@
+/** Serves web/playground on this machine, with the production machines as they are in src/, less their types. */
+import { once } from 'node:events'
+import { existsSync, readFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { stripTypeScriptTypes } from 'node:module'
+import type { AddressInfo } from 'node:net'
+import { extname, join } from 'node:path'
+
+const ROOT = join(import.meta.dirname, '..', '..')
+const SOURCE = /^\/src(\/[\w-]+)+\.ts$/
+const PAGE = /^\/[\w-]+\.(html|css|js)$/
+const TYPES: Readonly<Record<string, string>> = { '.html': 'text/html', '.css': 'text/css' }
+
+/** @throws if the port is taken */
+export async function servePlayground(port: number): Promise<{ readonly url: string; close(): void }> {
+  const server = createServer((request, response) => {
+    const path = (request.url ?? '/').replace(/^\/(\?.*)?$/, '/index.html')
+    const file = SOURCE.test(path)
+      ? join(ROOT, path)
+      : PAGE.test(path)
+        ? join(ROOT, 'web', 'playground', path)
+        : ''
+    if (!existsSync(file)) return void response.writeHead(404).end()
+    const text = readFileSync(file, 'utf8')
+    response.writeHead(200, { 'content-type': `${TYPES[extname(path)] ?? 'text/javascript'}; charset=utf-8` })
+    response.end(SOURCE.test(path) ? stripTypeScriptTypes(text) : text)
+  })
+  await once(server.listen(port, '127.0.0.1'), 'listening')
+  return {
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    close: () => server.close().closeAllConnections(),
+  }
+}
