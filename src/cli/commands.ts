@@ -22,6 +22,7 @@ import { gatewayCommand } from './command/gateway.ts'
 import { importCommand } from './command/import.ts'
 import { maintainCommand } from './command/maintain.ts'
 import { masterCommand } from './command/master.ts'
+import { membersCommand } from './command/members/members.ts'
 import { replicaCommand } from './command/replica.ts'
 import { statusCommand } from './command/status.ts'
 
@@ -45,6 +46,7 @@ const others: readonly Command[] = [
   dashboardCommand,
   topCommand,
   statusCommand,
+  membersCommand,
   drainCommand,
   maintainCommand,
   fenceCommand,

@@ -16,12 +16,13 @@ import {
 } from '#wire/door/handshake.ts'
 import { isWithin, rangeText, type Versions } from '#wire/versions.ts'
 
-export type Role = 'master' | 'replica' | 'gateway' | 'operator' | 'control'
+export type Role = 'master' | 'replica' | 'gateway' | 'operator' | 'control' | 'member'
 /**
  * `feed`: append to and read a feed. `trim`: drop its oldest records, too. `link`: ask a replica or a master. `state`: take
  * a replica's state, or learn a master's way to it. `control`: use the control store, or be a member of it.
+ * `overlay`: gossip with a member of the overlay.
  */
-export type Door = 'feed' | 'trim' | 'link' | 'state' | 'control'
+export type Door = 'feed' | 'trim' | 'link' | 'state' | 'control' | 'overlay'
 
 /** An end of a conversation as the other end is told. */
 export interface Own {

@@ -15,6 +15,7 @@ const NEWEST = {
   link: 7,
   state: 1,
   control: 1,
+  overlay: 1,
   feedHost: 2,
   feedRecord: 2,
 }
@@ -25,6 +26,7 @@ const FIRST = {
   link: 5,
   state: 1,
   control: 1,
+  overlay: 1,
   feedHost: 2,
   feedRecord: 1,
 }
@@ -41,6 +43,7 @@ export const HANDSHAKE_VERSIONS: Versions = {
 export const LINK_VERSIONS = newestTwo('link')
 export const STATE_VERSIONS = newestTwo('state')
 export const CONTROL_VERSIONS = newestTwo('control')
+export const OVERLAY_VERSIONS = newestTwo('overlay')
 export const FEED_HOST_VERSIONS = newestTwo('feedHost')
 /** Records stay on a feed for years, so every release reads all versions since the first. */
 export const RECORD_VERSIONS_READ: Versions = { from: FIRST.feedRecord, to: NEWEST.feedRecord }

@@ -3,7 +3,7 @@ import { needs } from '#test/support/needs.ts'
 import { playIndependence } from './living/independence.ts'
 
 test('a cluster beside a living geth becomes independent of it', needs('geth'), (t) =>
-  playIndependence({ accounts: 10_000, kills: 1, requests: 400 }, async (name, scene) =>
+  playIndependence({ accounts: 10_000, kills: 1, requests: 400, findsBy: 'overlay' }, async (name, scene) =>
     t.diagnostic(`${name}: ${await scene()}`),
   ),
 )

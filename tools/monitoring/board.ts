@@ -20,6 +20,7 @@ const ROLES = [
   ['feedhost', 'Feed host'],
   ['control', 'Control store'],
   ['events', 'WebSockets and subscriptions'],
+  ['member', 'Overlay'],
   ['process', 'Processes'],
   ['memory', 'Memory'],
 ] as const

@@ -220,6 +220,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       ['gateway', gateway],
       ...roles.replicas.map(({ id, url }) => [id, url] as const),
       ...roles.masters.map(({ id, url }) => [id, `${url} (for operators)`] as const),
+      ['overlay', `${roles.overlay} (for --join)`],
       ['client', anvil === undefined ? client : `${anvil.http} (anvil, with a little traffic)`],
       ['data', values.dataPath === undefined ? `${dir} (removed at the end)` : dir],
     ],
@@ -331,7 +332,13 @@ function print(cluster: DevCluster): void {
 async function untilServing(gateway: string, replicas: number): Promise<void> {
   for (const end = performance.now() + SERVING_MS_MAX; performance.now() < end; ) {
     const status = await fetchStatus(gateway).catch(() => undefined)
-    if (status?.head && status.replicas.filter(({ phase }) => phase === 'ready').length === replicas) return
+    const hasMaster = status?.masters.some(({ client }) => client !== 'unlinked')
+    if (
+      status?.head &&
+      hasMaster &&
+      status.replicas.filter(({ phase }) => phase === 'ready').length === replicas
+    )
+      return
     await new Promise((resolve) => setTimeout(resolve, PROBE_EVERY_MS))
   }
 }

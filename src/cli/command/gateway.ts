@@ -4,6 +4,8 @@ import { createHome } from '#cli/process/life/home.ts'
 import { runService } from '#cli/process/life/service.ts'
 import { logOptions } from '#cli/process/logging.ts'
 import { openDirectory } from '#cli/process/members.ts'
+import { followDirectory, tellTrends } from '#cli/process/overlay/gateway.ts'
+import { joinerFor } from '#cli/process/overlay/join.ts'
 import { secretOptions } from '#cli/process/secret.ts'
 import { tlsOptions } from '#cli/process/tls.ts'
 import { withSockets } from '#events/sockets.ts'
@@ -21,9 +23,11 @@ import { memoryLimits, startMemoryGuard } from '#ports/memory-guard.ts'
 import { offersUpgrade } from '#ports/net/http.ts'
 import { openScope } from '#ports/scope.ts'
 import { traceLimits } from '#ports/trace/tracer.ts'
-import { startGateway } from '#roles/gateway/gateway.ts'
+import { type Gateway, startGateway } from '#roles/gateway/gateway.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 import { gatewayOptions } from '#roles/gateway/options.ts'
+import { overlayLimits } from '#roles/member/limits.ts'
+import { overlayOptions } from '#roles/member/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { defineCommand } from './command.ts'
 
@@ -32,20 +36,30 @@ export const gatewayCommand = defineCommand({
   summary: 'one endpoint before all replicas, whose head never goes backwards',
   text: `
 Asks the replicas that hold the served head, and passes to masters the calls that only an execution client can answer.
-  drover gateway --replicas 127.0.0.1:8556,127.0.0.1:8566 --masters 127.0.0.1:8641 --port 8545`,
+  drover gateway --replicas 127.0.0.1:8556,127.0.0.1:8566 --masters 127.0.0.1:8641 --port 8545
+In an overlay it finds them by itself.
+  drover gateway --join 127.0.0.1:8600`,
   options: {
     ...{ ...gatewayOptions, ...traceOptions, ...secretOptions, ...tlsOptions, ...httpOptions, ...logOptions },
+    ...overlayOptions,
   },
   limits: {
     ...{ ...httpLimits, ...webSocketLimits, ...rpcLimits, ...gatewayLimits, ...memoryLimits, ...traceLimits },
+    ...overlayLimits,
   },
   async run({ values }) {
     const home = createHome(values.id, values)
     const { log, clock, meter, scope } = home
+    const join = joinerFor(values, home)
+    let started: Gateway | undefined
     let readAgain: (() => void) | undefined
     const onHangup = values.membersPath === undefined ? undefined : () => readAgain?.()
     const start = async (): Promise<Readonly<Record<string, unknown>>> => {
-      const opened = openDirectory(values, { clock, log }, scope)
+      const member = await join?.({ name: values.id, role: 'gateway' }, () => {
+        const status = started?.status()
+        return { head: status?.head?.number, load: status?.requestsPerSecond }
+      })
+      const opened = openDirectory(values, { clock, log, found: member && followDirectory(member) }, scope)
       readAgain = opened.readAgain
       const memory = joinMemories(
         createHeapMemory(),
@@ -70,6 +84,8 @@ Asks the replicas that hold the served head, and passes to masters the calls tha
         },
         own,
       )
+      started = gateway
+      if (member !== undefined) tellTrends(member, gateway, home)
       const sockets = createWebSocketServer({ messageBytesMax: values.bodyBytesMax })
       const handle = withSockets(gateway.handle, gateway.sockets, sockets)
       const { host, port } = await home.listen(

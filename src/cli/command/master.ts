@@ -9,6 +9,8 @@ import { createHome } from '#cli/process/life/home.ts'
 import { runService } from '#cli/process/life/service.ts'
 import { logOptions } from '#cli/process/logging.ts'
 import { checkLinkAddress } from '#cli/process/members.ts'
+import { joinerFor } from '#cli/process/overlay/join.ts'
+import { masterMember } from '#cli/process/overlay/master.ts'
 import { startThread } from '#cli/process/threads/worker.ts'
 import { refuseOpen } from '#door/listen.ts'
 import { tryFromHex } from '#kernel/bytes.ts'
@@ -41,6 +43,8 @@ import { type MasterOptions, masterOptions } from '#roles/master/options.ts'
 import { executeSource } from '#roles/master/source/execute.ts'
 import { livingSource } from '#roles/master/source/living.ts'
 import { askingReplicas } from '#roles/master/source/proofs/replica-state.ts'
+import { overlayLimits } from '#roles/member/limits.ts'
+import { overlayOptions } from '#roles/member/options.ts'
 import { defineCommand } from './command.ts'
 
 const JWT_SECRET_BYTES = 32
@@ -56,8 +60,16 @@ Executes the new blocks of the client's chain, publishes what is proven, and pas
   drover master --id m1 --client ipc:/var/lib/geth/geth.ipc --feed 127.0.0.1:8650 --data ./m1
 With --genesis the feed begins at the chain's first block.
   drover master --id m1 --client ws://127.0.0.1:8546 --genesis genesis.json --feed 127.0.0.1:8650 --data ./m1`,
-  options: { ...masterOptions, ...feedOptions, ...httpOptions, ...logOptions },
-  limits: { ...kafkaLimits, ...httpLimits, ...netLimits, ...masterLimits, ...storeLimits, ...waitingLimits },
+  options: { ...masterOptions, ...overlayOptions, ...feedOptions, ...httpOptions, ...logOptions },
+  limits: {
+    ...kafkaLimits,
+    ...httpLimits,
+    ...netLimits,
+    ...masterLimits,
+    ...storeLimits,
+    ...waitingLimits,
+    ...overlayLimits,
+  },
   async run({ values }) {
     const meters = new SharedArrayBuffer(sharedMetersBytes(2))
     const home = createHome(values.id, values, sharedCells(meters, FOLLOWER_REGION))
@@ -72,6 +84,8 @@ With --genesis the feed begins at the chain's first block.
       })
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
     openerFor(0n) // refuses wrong options now; the chain's id may come from the client only
+    const join = joinerFor(values, home)
+    const member = join && masterMember(values, join, home)
     await runService(home, async () => {
       const metrics = createMasterMetrics(home.meter)
       const http = createHttpClient()
@@ -87,7 +101,11 @@ With --genesis the feed begins at the chain's first block.
       const connectBriefly = (): ExecutionClient => connect(masterLimits.accessListTimeMaxMs.value, silent)
       const brief = createBriefCalls(connectBriefly, { isDialled: !isHttp, clock })
       const engine = engineIn(values, { http, clock })
-      const askReplicas = askingReplicas({ ...values, secret }, home, scope.signal)
+      const askReplicas = askingReplicas(
+        { ...values, secret, findGivers: member?.findGivers },
+        home,
+        scope.signal,
+      )
       let started: Follower | undefined
       refuseOpen(`${values.host}:${values.port}`, secret)
       const operators = createOperatorPort(secret, {
@@ -157,6 +175,7 @@ With --genesis the feed begins at the chain's first block.
         { standing: follower.standing, client, transport, clock, random, log, metrics, pending },
         scope,
       )
+      if (member !== undefined) scope.spawn('be a member', (signal) => member.run(follower.standing, signal))
       if (heavy !== undefined) scope.spawn('take witnesses', (signal) => heavy.run(() => {}, signal))
       scope.spawn('follow the client', (signal) => follower.run(signal))
       const url = `http://${listener.host}:${listener.port}`

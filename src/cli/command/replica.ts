@@ -1,12 +1,14 @@
 /** `drover replica`: one process with an applier thread and answer threads. */
 import { configIn } from '#cli/process/genesis-path.ts'
-import { chainIn, feedOpener, feedOptions } from '#cli/process/feed.ts'
+import { chainIn, feedOpener, feedOptions, type FeedSettings } from '#cli/process/feed.ts'
 import { httpOptions } from '#cli/process/http.ts'
 import { createHome } from '#cli/process/life/home.ts'
 import { ownRelease } from '#cli/process/life/release.ts'
 import { runService } from '#cli/process/life/service.ts'
 import { logOptions } from '#cli/process/logging.ts'
 import { checkLinkAddress } from '#cli/process/members.ts'
+import { joinerFor } from '#cli/process/overlay/join.ts'
+import { joinAsReplica } from '#cli/process/overlay/replica.ts'
 import { type ReplicaOrder, takeOrders } from '#cli/process/threads/replica-orders.ts'
 import { startColdState } from '#cli/process/threads/cold-state.ts'
 import { shareThings, startReplicaThreads } from '#cli/process/threads/replica-threads.ts'
@@ -28,10 +30,12 @@ import { memoryLimits } from '#ports/memory-guard.ts'
 import { traceLimits } from '#ports/trace/tracer.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
-import { olderBlocksIn, olderOptions } from '#roles/applying/older/options.ts'
-import { replicaOptions } from '#roles/answering/options.ts'
+import { olderBlocksIn, type OlderOptions, olderOptions } from '#roles/applying/older/options.ts'
+import { type ReplicaOptions, replicaOptions } from '#roles/answering/options.ts'
 import { copyingLimits } from '#roles/copying/limits.ts'
-import { copyOptions } from '#roles/copying/options.ts'
+import { type CopyOptions, copyOptions } from '#roles/copying/options.ts'
+import { overlayLimits } from '#roles/member/limits.ts'
+import { overlayOptions } from '#roles/member/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { defineCommand } from './command.ts'
 
@@ -40,9 +44,12 @@ export const replicaCommand = defineCommand({
   summary: 'applies the feed to a store and answers JSON-RPC',
   text: `
 Follows a feed from where its store stands and answers at one exact block.
-  drover replica --id r1 --genesis genesis.json --feed 127.0.0.1:8650 --data ./r1 --port 8555 --link 127.0.0.1:8556`,
+  drover replica --id r1 --genesis genesis.json --feed 127.0.0.1:8650 --data ./r1 --port 8555 --link 127.0.0.1:8556
+In an overlay it needs one address of any member, and gateways find it.
+  drover replica --id r2 --join 127.0.0.1:8600 --data ./r2 --port 8565 --link 127.0.0.1:8566`,
   options: {
     ...replicaOptions,
+    ...overlayOptions,
     ...copyOptions,
     ...olderOptions,
     ...traceOptions,
@@ -59,6 +66,7 @@ Follows a feed from where its store stands and answers at one exact block.
     ...applyingLimits,
     ...answeringLimits,
     ...copyingLimits,
+    ...overlayLimits,
     ...eventLimits,
     ...storeLimits,
     ...waitingLimits,
@@ -69,23 +77,19 @@ Follows a feed from where its store stands and answers at one exact block.
     const shared = shareThings(values)
     const home = createHome(values.id, values, shared.cells())
     const { log, scope } = home
-    // Read here too, so that a wrong file or feed is one clear line and not a thread's failure.
-    const chainId = configIn(values)?.chainId ?? chainIn(values)
-    feedOpener(values.feed, values, { chainId, mayCreate: false, role: 'replica' })
+    const join = joinerFor(values, home)
+    const whole = join === undefined ? checked(values) : undefined
+    if (whole === undefined) configIn(values)
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
     for (const address of values.masters) checkLinkAddress(address, '--masters')
-    wantsCopier(values)
     refuseOpen(values.link, home.secret)
-    if (olderBlocksIn(values) > 0 && values.masters.length === 0)
-      throw new Fault(
-        'options/invalid',
-        '--history takes its blocks through masters: give their link addresses with --masters',
-      )
     await runService(home, async () => {
       const claim = await claimPort(values.host, values.port)
       scope.defer(() => claim.release())
       if (!claim.canShare)
         log.warn('this system does not share a port among threads: one answer thread', { port: claim.port })
+      const joined = join && (await joinAsReplica(values, { join, shared }, home))
+      const replica = { ...(whole ?? checked({ ...values, ...joined?.options })), found: joined?.found() }
       const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
       const processMemory = createProcessMemory({ maxBytes: values.memoryMaxBytes })
       shareMemory(processMemory, memory)
@@ -96,8 +100,12 @@ Follows a feed from where its store stands and answers at one exact block.
       scope.defer(() => clearInterval(reading))
       const threads = await startReplicaThreads(
         {
-          ...{ replica: values, clientVersion: `drover/v${ownRelease()}`, port: claim },
-          ...{ memory, shared, cold: startColdState(values, home) },
+          ...{ replica, clientVersion: `drover/v${ownRelease()}`, port: claim },
+          ...{
+            memory,
+            shared,
+            cold: startColdState(replica, home, joined && (() => joined.found().masters)),
+          },
         },
         home,
       )
@@ -108,7 +116,28 @@ Follows a feed from where its store stands and answers at one exact block.
         void scope.close().catch(() => {}) // the caller that awaits the service gets the error
       }
       takeOrders(values.dataPath, carryOut, log)
-      return { link: values.link }
+      return { link: values.link, overlay: joined?.overlay }
     })
   },
 })
+
+/** Checked here too, so that a wrong file or feed is one clear line and not a thread's failure. @throws Fault options/* */
+function checked<V extends ReplicaOptions & CopyOptions & OlderOptions & FeedSettings>(
+  values: V,
+): V & { readonly feed: string } {
+  const { feed } = values
+  if (feed === undefined)
+    throw new Fault(
+      'options/missing',
+      '--feed is required: set it with --feed ADDRESS, DROVER_FEED or the config file, or find it with --join',
+    )
+  const chainId = configIn(values)?.chainId ?? chainIn({ ...values, feed })
+  feedOpener(feed, values, { chainId, mayCreate: false, role: 'replica' })
+  wantsCopier(values)
+  if (olderBlocksIn(values) > 0 && values.masters.length === 0)
+    throw new Fault(
+      'options/invalid',
+      '--history takes its blocks through masters: give their link addresses with --masters',
+    )
+  return { ...values, feed }
+}

@@ -34,7 +34,7 @@ export async function startDevDashboard(
   const members = [...roles.masters, ...roles.replicas]
   const dashboard = parts.start(
     ...(['dashboard', 'dashboard', '--port', String(port), '--gateway', place.gateway] as const),
-    ...['--feed', roles.feed, '--client', place.client],
+    ...['--feed', roles.feed, '--client', place.client, '--join', roles.overlay],
     ...['--metrics', members.map(({ id, url }) => `${id}=${url}`).join(',')],
   )
   await dashboard.ready

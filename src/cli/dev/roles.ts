@@ -35,6 +35,8 @@ export interface Started {
 export interface StartedRoles {
   /** As other processes are given it. */
   readonly feed: string
+  /** An address for `--join`. */
+  readonly overlay: string
   readonly masters: readonly Started[]
   readonly replicas: readonly Started[]
 }
@@ -51,22 +53,24 @@ export async function startRoles(
   scope.defer(() => rmSync(sockets, { recursive: true, force: true }))
 
   const feed = `unix:${join(sockets, 'feed')}`
+  const overlayOf = (name: string): string => `unix:${join(sockets, `${name}.overlay`)}`
+  const overlay = overlayOf('feed')
+  const member = (name: string): string[] => ['--join', overlay, '--overlay', overlayOf(name)]
   const hosting = ['--data', join(dir, 'feed'), '--listen', feed, '--metrics-port', '0']
-  await start('feed host', 'feed', 'serve', ...hosting).ready
+  await start('feed host', 'feed', 'serve', ...hosting, '--overlay', overlay).ready
   const genesis = genesisPath === undefined ? [] : ['--genesis', genesisPath]
   const chain = [...genesis, '--feed', feed, ...(plan.trie ? ['--trie'] : [])]
   const copies = plan.keepsOlder && plan.copiesState
-  const fromFirst = copies ? ['--state-from', `unix:${join(sockets, 'r1')}`] : []
   const masters: (Started & { readonly link: string })[] = []
   for (let i = 1; i <= plan.masters; i++) {
     const id = `m${i}`
     const port = String(await anyFreePort())
     const link = `unix:${join(sockets, id)}`
     const place = ['--id', id, '--data', join(dir, id), '--port', port, '--link', link]
-    const child = start(id, 'master', '--client', client, ...chain, ...place, ...fromFirst)
+    const child = start(id, 'master', '--client', client, ...chain, ...place, ...member(id))
     masters.push({ id, link, url: `http://127.0.0.1:${port}`, child })
   }
-  const replicas: (Started & { readonly link: string })[] = []
+  const replicas: Started[] = []
   for (let i = 1; i <= plan.replicas; i++) {
     const id = `r${i}`
     const port = String(await anyFreePort())
@@ -74,18 +78,14 @@ export async function startRoles(
     const place = ['--id', id, '--data', join(dir, id), '--port', port, '--link', link]
     const before = plan.keepsOlder ? ['--masters', masters.map((master) => master.link).join(',')] : []
     if (plan.keepsOlder) before.push(...plan.copying)
-    if (copies) before.push(...(i === 1 ? ['--copy-state'] : fromFirst))
-    const child = start(id, 'replica', ...chain, ...place, ...before, '--answer-threads', '1')
-    replicas.push({ id, link, url: `http://127.0.0.1:${port}`, child })
+    if (!copies) before.push('--skip-state')
+    else if (i === 1) before.push('--copy-state')
+    const child = start(id, 'replica', ...chain, ...place, ...member(id), ...before, '--answer-threads', '1')
+    replicas.push({ id, url: `http://127.0.0.1:${port}`, child })
   }
-  const links = replicas.map(({ link }) => link).join(',')
-  const masterLinks = masters.map(({ link }) => link).join(',')
-  const gateway = start(
-    ...(['gateway', 'gateway', '--port', String(plan.port)] as const),
-    ...['--masters', masterLinks, '--replicas', links],
-  )
+  const gateway = start('gateway', 'gateway', '--port', String(plan.port), ...member('gateway'))
   await Promise.all(
     [gateway, ...[...masters, ...replicas].map(({ child }) => child)].map(({ ready }) => ready),
   )
-  return { feed, masters, replicas }
+  return { feed, overlay, masters, replicas }
 }

@@ -19,15 +19,22 @@ export interface OpenedDirectory {
   readonly readAgain: (() => void) | undefined
 }
 
-/** @throws Fault options/members */
+/** `found` is the overlay's directory, for a role that no option names. @throws Fault options/members */
 export function openDirectory(
   { replicas, masters, membersPath }: Pick<GatewayOptions, 'replicas' | 'masters' | 'membersPath'>,
-  { clock, log }: { readonly clock: Clock; readonly log: Logger },
+  {
+    clock,
+    log,
+    found,
+  }: { readonly clock: Clock; readonly log: Logger; readonly found?: Directory | undefined },
   scope: Scope,
 ): OpenedDirectory {
   if (membersPath === undefined) {
-    const members = checked({ replica: replicas, master: masters }, '--replicas and --masters')
-    return { directory: createDirectory(members), readAgain: undefined }
+    const members = checked({ replica: replicas, master: masters }, '--replicas and --masters', found)
+    const fixed = createDirectory(members)
+    const watch: Directory['watch'] = (role, changed) =>
+      (members[role].length > 0 ? fixed : (found ?? fixed)).watch(role, changed)
+    return { directory: { watch }, readAgain: undefined }
   }
   if (replicas.length + masters.length > 0)
     throw new Fault('options/members', '--members takes the place of --replicas and --masters: give one')
@@ -89,9 +96,10 @@ function wrongShape(path: string): Fault {
   return new Fault('options/members', `${path} must hold lists of link addresses: ${example}`)
 }
 
-function checked(members: Members, from: string): Members {
+function checked(members: Members, from: string, found?: Directory): Members {
   const { replica, master } = members
-  if (replica.length === 0) throw new Fault('options/members', `${from}: a gateway needs a replica`)
+  if (replica.length === 0 && found === undefined)
+    throw new Fault('options/members', `${from}: a gateway needs a replica`)
   for (const address of [...replica, ...master]) checkLinkAddress(address, from)
   return { replica: [...new Set(replica)], master: [...new Set(master)] }
 }

@@ -7,6 +7,7 @@ import { takeAnswerers } from '#cli/process/threads/answerer-ports.ts'
 import { readerStarter } from '#cli/process/threads/reader-thread.ts'
 import { loggerFor, type LogSettings } from '#cli/process/logging.ts'
 import { readGenesis } from '#cli/process/genesis-path.ts'
+import { hearFound } from '#cli/process/overlay/found.ts'
 import { secretIn } from '#cli/process/secret.ts'
 import { transportFor } from '#cli/process/tls.ts'
 import { createClock } from '#platform/clock/clock.ts'
@@ -28,7 +29,7 @@ import { followFeed } from '#roles/applying/apply/follow-feed.ts'
 import type { ReplicaOptions } from '#roles/answering/options.ts'
 import { relayTo } from '#roles/copying/give/relay.ts'
 import type { CopyOptions } from '#roles/copying/options.ts'
-import { joinPointFetcher } from '#roles/copying/sources.ts'
+import { type Found, joinPointFetcher } from '#roles/copying/sources.ts'
 import type { OlderOptions } from '#roles/applying/older/options.ts'
 import { openStore } from '#state/open-store.ts'
 import { storedConfig } from '#state/stored-config.ts'
@@ -36,7 +37,11 @@ import { runThread } from './entry.ts'
 import { startOlderBlocks } from './older-blocks.ts'
 
 export interface ApplierThreadData {
-  readonly options: ReplicaOptions & CopyOptions & OlderOptions & LogSettings & FeedSettings
+  readonly options: ReplicaOptions &
+    CopyOptions &
+    OlderOptions &
+    LogSettings &
+    FeedSettings & { readonly feed: string; readonly found: Found | undefined }
   readonly board: SharedArrayBuffer
   readonly meters: SharedArrayBuffer
   readonly region: number
@@ -99,6 +104,7 @@ await runThread('applier', async ({ scope, onOrder }) => {
             {
               clock,
               random: createRandom(),
+              found: hearFound(options.found, scope),
               transport: transportFor(options),
               copier: relayTo(createMailbox(copier)),
             },

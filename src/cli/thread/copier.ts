@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { workerData } from 'node:worker_threads'
 import { installCommittedCore } from '#cli/process/core.ts'
 import { loggerFor } from '#cli/process/logging.ts'
+import { hearFound } from '#cli/process/overlay/found.ts'
 import { secretIn } from '#cli/process/secret.ts'
 import { takeAnswerers } from '#cli/process/threads/answerer-ports.ts'
 import { copyPath, openCopy } from '#cli/process/threads/state-copy.ts'
@@ -41,6 +42,7 @@ await runThread('copier', async ({ scope, onOrder }) => {
       return openStore(kv, { compress: createZstd(), copy })
     },
     dialer: createPeerDialer(nodeKeyIn(join(options.dataPath, 'node.key')), () => new KeccakStream()),
+    found: hearFound(options.found, scope),
     transport: transportFor(options),
     log: loggerFor(options.id, options),
     meter,

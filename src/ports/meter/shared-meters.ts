@@ -91,6 +91,17 @@ export function renderSharedMeters(buffer: SharedArrayBuffer): string {
   return out
 }
 
+/** Reads all regions once. The result adds up all series of a metric; undefined where it has none. */
+export function sumShared(buffer: SharedArrayBuffer): (name: string) => number | undefined {
+  const sums = new Map<string, number>()
+  for (let region = 0; region * REGION_BYTES < buffer.byteLength; region++) {
+    const { header, cells, names } = viewsOf(buffer, region)
+    for (const { name, series } of readNames(header, names).metrics)
+      for (const { at } of series) sums.set(name, (sums.get(name) ?? 0) + (cells[at] as number))
+  }
+  return (name) => sums.get(name)
+}
+
 class SharedCell implements Cell {
   readonly #cells: Float64Array
   readonly #at: number

@@ -28,9 +28,8 @@ export const replicaOptions = {
   feed: {
     flag: 'feed',
     type: 'text',
-    required: true,
     value: 'ADDRESS',
-    help: 'host:port or unix:PATH of the feed host, or kafka://HOST:PORT[,HOST:PORT]/CLUSTER',
+    help: 'host:port or unix:PATH of the feed host, or kafka://HOST:PORT[,HOST:PORT]/CLUSTER; required without --join',
   },
   host: { flag: 'host', type: 'text', default: '127.0.0.1', help: 'where HTTP listens' },
   port: {

@@ -34,6 +34,7 @@ export function createApplierMetrics(meter: Meter) {
     alarms: meter.counter('drover_replica_feed_alarms_total', 'alarms of the feed machine, by code', {
       code: ['duplicateId', 'dispute', 'conflictsWithFinalized', 'ancestorNotKept', 'producerForgotten'],
     }),
+    generation: meter.gauge('drover_replica_generation', 'generation of the feed that the store follows'),
     head: meter.gauge('drover_replica_head_number', 'number of the head block of the store'),
     finalized: meter.gauge('drover_replica_finalized_number', 'number of the finalized block'),
     verified: meter.gauge('drover_replica_verified_number', 'highest block with every block up to it proven'),

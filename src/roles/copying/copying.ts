@@ -6,6 +6,8 @@ import type { Exchange } from '#door/exchange.ts'
 import { createConditions } from '#ports/conditions.ts'
 import type { LabelledGauge } from '#ports/meter/meter.ts'
 import type { Scope } from '#ports/scope.ts'
+import { reading } from '#ports/storage/key-value.ts'
+import { readMark } from '#state/base/copy-mark.ts'
 import type { Board } from '#state/progress/board.ts'
 import type { Store } from '#state/store.ts'
 import { type CopierParts, runCopier } from './copier.ts'
@@ -42,6 +44,9 @@ export function startCopying(
     while (!board.isReady()) await clock.sleep(LOOK_EVERY_MS, signal)
     const store = (opened = parts.openStore())
     if (!store.hasHoles()) return log.info('the feed begins at the genesis: there is no state to copy')
+    // A cluster in which no member copies the state lacks nothing.
+    const isIdle = (): boolean => parts.found?.().state?.slot.length === 0 && !options.copyState
+    while (isIdle() && reading(parts.copy, readMark) === undefined) await clock.sleep(LOOK_EVERY_MS, signal)
     await runCopier(
       options,
       { ...parts, store, onStalled, sources: sourcesOf(options, { ...parts, store }) },

@@ -12,7 +12,12 @@ export const copyOptions = {
     type: 'list',
     default: '',
     value: 'ADDRESS,…',
-    help: 'link addresses of replicas to take the whole state from, and a place to begin where the feed is trimmed',
+    help: 'link addresses of replicas to take the whole state from, and a place to begin where the feed is trimmed (default: those in the overlay)',
+  },
+  skipsState: {
+    flag: 'skip-state',
+    type: 'switch',
+    help: 'do not take the whole state from replicas that are found in the overlay',
   },
   copyPeer: {
     flag: 'copy-peer',

@@ -32,7 +32,16 @@ export interface SourceOptions
   readonly masters: readonly string[]
 }
 
+/** Link addresses that change while a member of the overlay runs. */
+export interface Found {
+  /** Those of `--masters`, where that is given. */
+  readonly masters: readonly string[]
+  /** Undefined where the options decide. `slot`: the giver that has admitted this replica, or none. */
+  readonly state: { readonly givers: readonly string[]; readonly slot: readonly string[] } | undefined
+}
+
 interface CallParts {
+  readonly found?: (() => Found) | undefined
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
@@ -83,27 +92,55 @@ export function sourcesOf(options: SourceOptions, parts: SourceParts): OpenSourc
       throw new Fault('peer/full', `${messageOf(thrown)}. Run admin.addTrustedPeer("${own}") in its console`)
     })
   const members = options.stateFrom.map((address) => member.bind(undefined, address))
+  const { found } = parts
+  if (found?.().state !== undefined && !copyState)
+    members.push(
+      inTurn(
+        'no replica of the overlay has the state and a free slot',
+        () => found().state?.slot ?? [],
+        member,
+      ),
+    )
   if (!copyState) return members
   if (copyPeer !== undefined) return [...members, namedClient.bind(undefined, copyPeer)]
+  if (found !== undefined)
+    return [...members, inTurn('no master is known', () => found().masters, clientOfMaster)]
   return [...members, ...options.masters.map((address) => clientOfMaster.bind(undefined, address))]
 }
 
-/** Asks the replicas of `--state-from` in order, and then this replica's own copier. */
+/** One source for a list that changes. */
+function inTurn(
+  whyNone: string,
+  addresses: () => readonly string[],
+  open: (address: string, signal: AbortSignal) => Promise<Source>,
+): OpenSource {
+  let turn = 0
+  return async (signal) => {
+    const address = addresses()[turn++ % addresses().length]
+    if (address === undefined) throw notNow(whyNone)
+    return open(address, signal)
+  }
+}
+
+/** Asks the replicas of `--state-from` or of the overlay in order, and then this replica's own copier. */
 export function joinPointFetcher(
   options: Caller & Pick<CopyOptions, 'stateFrom'>,
   parts: CallParts & { readonly copier: Exchange },
 ): FetchJoinPoint {
   return (feedFirst, signal) => {
     const done = new AbortController()
-    return firstAnswer([...options.stateFrom, undefined], async (address) => {
-      const ask =
-        address === undefined
-          ? askingState(parts.copier)
-          : await callMember({ ...options, address }, parts, firstOf(signal, done.signal))
-      const point = decodeJoinPoint((await ask('joinPoint', {})).point)
-      if (point.joined.position >= feedFirst) return point
-      throw notNow(`the feed has dropped the join point of ${address ?? 'this replica'}`)
-    }).finally(() => done.abort())
+    return firstAnswer(
+      [...(parts.found?.().state?.givers ?? options.stateFrom), undefined],
+      async (address) => {
+        const ask =
+          address === undefined
+            ? askingState(parts.copier)
+            : await callMember({ ...options, address }, parts, firstOf(signal, done.signal))
+        const point = decodeJoinPoint((await ask('joinPoint', {})).point)
+        if (point.joined.position >= feedFirst) return point
+        throw notNow(`the feed has dropped the join point of ${address ?? 'this replica'}`)
+      },
+    ).finally(() => done.abort())
   }
 }
 

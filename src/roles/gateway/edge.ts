@@ -22,6 +22,7 @@ import { type Calls, readCalls } from './forward/calls.ts'
 import { type Glance, glanceAt } from './forward/glance.ts'
 import type { GatewayMetrics } from './metrics.ts'
 import type { Rate } from './route/rate.ts'
+import type { Topics } from './route/topics.ts'
 import type { Asker } from '#link/requests.ts'
 import type { Solution, Solver } from './solver.ts'
 import { nameOf } from '#link/traced.ts'
@@ -39,6 +40,7 @@ export interface EdgeParts {
   readonly meter: MeterRegistry
   readonly rate: Rate
   readonly failures: Rate
+  readonly topics: Topics
   readonly clientOf: (request: HttpRequest) => ClientKey
   readonly isReady: () => boolean
   readonly status: () => GatewayStatus
@@ -67,6 +69,7 @@ export function createEdge(
   ): Promise<Solution | string | undefined> => {
     const startMs = clock.nowMs()
     metrics.calls.add(asked.count)
+    parts.topics.see(asked.body)
     const untilMs = startMs + options.requestTimeMaxMs
     const solution = await parts.admission.run({ bodyBytes: asked.body.length, untilMs, asker }, () =>
       parts.solver.solve(asked, { minBlock, untilMs, asker }),

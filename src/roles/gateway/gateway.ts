@@ -44,6 +44,7 @@ import { createPendingEvents } from './pending/pending-events.ts'
 import { createPendingObjects } from './pending/objects.ts'
 import { createPending } from './pending/pending.ts'
 import { createRouter } from './route/router.ts'
+import { type Counts, Topics } from './route/topics.ts'
 import { createSolver } from './solver.ts'
 import { describeGateway, type GatewayStatus } from './status.ts'
 import { createStatusPush, type StatusPush } from './status-push.ts'
@@ -74,6 +75,8 @@ export interface Gateway {
   /** Behind it: an answer broke off. */
   readonly onBroken: (cause: unknown) => void
   status(): GatewayStatus
+  /** What users have asked for since the last call, estimated. */
+  takeTopics(): Counts
   /** For WebSockets at `/status`. */
   readonly pushStatus: StatusPush['add']
   /** True while a replica holds the served head. */
@@ -184,6 +187,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     clock,
   )
   const rate = createRate(clock)
+  const topics = new Topics(parts.random)
   const failures = createRate(clock)
   const transactions = createSend({ submit, rebroadcast, router, clock, metrics })
   const pendingObjects = createPendingObjects({ masters, clock })
@@ -220,6 +224,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
           pendingTransactions: rebroadcast.count(),
         },
       }),
+    takeTopics: () => topics.take(),
     pushStatus: push.add,
     handle: (request) => edge.http(request),
     sockets: {
@@ -241,6 +246,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     meter: parts.meter,
     rate,
     failures,
+    topics,
     clientOf: gate.clientOf,
     isReady: gateway.isReady,
     status: gateway.status,

@@ -48,7 +48,7 @@ export const masterOptions = {
     type: 'list',
     default: '',
     value: 'ADDRESS,…',
-    help: 'link addresses of replicas with the whole state: blocks whose state the client has forgotten are executed on theirs',
+    help: 'link addresses of replicas with the whole state: blocks whose state the client has forgotten are executed on theirs (default: those in the overlay)',
   },
   stateWaitMs: {
     flag: 'state-wait',

@@ -30,6 +30,8 @@ export interface Sizes {
   /** Of the copying replica. */
   readonly kills: number
   readonly requests: number
+  /** How members find the replica with the whole state, and each other. */
+  readonly findsBy: 'options' | 'overlay'
 }
 
 /** Runs one scene, which returns a line about what it saw. */
@@ -41,17 +43,23 @@ interface Stage {
   readonly gateway: PoolMember
   /** The first one copies from the client. */
   readonly replicas: [PoolMember, ...PoolMember[]]
+  /** The options that name the first replica as the giver of state. */
+  readonly fromFirst: readonly string[]
   trimmedTo: number
 }
 
-export async function playIndependence({ accounts, kills, requests }: Sizes, play: Play): Promise<void> {
+export async function playIndependence(
+  { accounts, kills, requests, findsBy }: Sizes,
+  play: Play,
+): Promise<void> {
   await using stack = new AsyncDisposableStack()
   const rig = await startLivingRig({
     ...{ accounts, slots: 3 * accounts, seed: 'whole', history: HISTORY, finalityLag: FINALITY_LAG },
     ...{ blockTimeMs: 400, payments: 1, args: ['--maxpeers', '0'] },
   })
   stack.defer(rig.stop)
-  const pool = await startPool(rig.socket, (linkOf) => ['--state-from', linkOf('r1')])
+  const fromFirst = (linkOf: Pool['linkOf']) => (findsBy === 'options' ? ['--state-from', linkOf('r1')] : [])
+  const pool = await startPool(rig.socket, fromFirst, findsBy)
   stack.defer(pool.stop)
   const gateway = await pool.gateway(['r1', 'r2'])
   const r1 = await pool.replica(
@@ -64,7 +72,7 @@ export async function playIndependence({ accounts, kills, requests }: Sizes, pla
     '--join-point-every',
     '1s',
   )
-  const stage: Stage = { rig, pool, gateway, replicas: [r1], trimmedTo: 0 }
+  const stage: Stage = { rig, pool, gateway, replicas: [r1], fromFirst: fromFirst(pool.linkOf), trimmedTo: 0 }
   const scenes = {
     'the copy ends through kills and reorganisations': () => copyInTrouble(stage, kills),
     'a new replica begins on a trimmed feed': () => joinTrimmed(stage),
@@ -125,15 +133,7 @@ async function joinTrimmed(stage: Stage): Promise<string> {
     const { output } = await DroverProcess.run(...trim, ...before)
     return /^[1-9].*/.exec(output)?.[0]
   })
-  const r2 = await pool.replica(
-    'r2',
-    '--state-from',
-    replicas[0].link,
-    '--history',
-    'all',
-    '--copy-load',
-    '100',
-  )
+  const r2 = await pool.replica('r2', ...stage.fromFirst, '--history', 'all', '--copy-load', '100')
   replicas.push(r2)
   await rig.network.reorg(8)
   await untilWhole(r2)

@@ -30,14 +30,20 @@ export interface Pool {
   stop(): Promise<void>
 }
 
-/** @param masterOptions further options of the master */
+/**
+ * @param masterOptions further options of the master
+ * @param findsBy with `overlay`, replicas and the gateway get only the address of one member
+ */
 export async function startPool(
   socket: string,
   masterOptions: (linkOf: Pool['linkOf']) => readonly string[] = () => [],
+  findsBy: 'options' | 'overlay' = 'options',
 ): Promise<Pool> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-pool-'))
   const linkOf = (id: string): string => `unix:${join(dir, `${id}.link`)}`
   const feed = linkOf('feed')
+  const finding = (...options: string[]): string[] =>
+    findsBy === 'overlay' ? ['--join', linkOf('overlay')] : options
   const processes: DroverProcess[] = []
   const start = async (...words: readonly string[]): Promise<DroverProcess> => {
     const process = new DroverProcess(...words)
@@ -47,7 +53,7 @@ export async function startPool(
   }
   const member = async (role: string, id: string, options: readonly string[]): Promise<PoolMember> => {
     const [port, link, dataPath] = [await freePort(), linkOf(id), join(dir, id)]
-    const place = role === 'gateway' ? [] : ['--id', id, '--data', dataPath, '--link', link, '--feed', feed]
+    const place = role === 'gateway' ? [] : ['--id', id, '--data', dataPath, '--link', link]
     const url = `http://127.0.0.1:${port}`
     const metric = async (name: string): Promise<number> =>
       Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(await (await fetch(`${url}/metrics`)).text())?.[1])
@@ -65,19 +71,32 @@ export async function startPool(
   }
   try {
     const trimmed = ['--segment-max', '64KiB', '--trim-secret', TRIM_SECRET]
-    await start('feed', 'serve', '--data', join(dir, 'feed'), '--listen', feed, ...trimmed)
-    const master = await member('master', 'm1', ['--client', `ipc:${socket}`, ...masterOptions(linkOf)])
-    const common = ['--masters', master.link, '--answer-threads', '1', '--copy-disk-free', '0']
+    const overlay = findsBy === 'overlay' ? ['--overlay', linkOf('overlay')] : []
+    await start('feed', 'serve', '--data', join(dir, 'feed'), '--listen', feed, ...trimmed, ...overlay)
+    const master = await member('master', 'm1', [
+      '--client',
+      `ipc:${socket}`,
+      '--feed',
+      feed,
+      ...finding(),
+      ...masterOptions(linkOf),
+    ])
+    const common = [
+      ...finding('--feed', feed, '--masters', master.link),
+      '--answer-threads',
+      '1',
+      '--copy-disk-free',
+      '0',
+    ]
     return {
       ...{ feed, master, linkOf, stop },
       replica: (id, ...options) => member('replica', id, [...common, ...options]),
       gateway: (replicas) =>
-        member('gateway', 'gateway', [
-          '--masters',
-          master.link,
-          '--replicas',
-          replicas.map(linkOf).join(','),
-        ]),
+        member(
+          'gateway',
+          'gateway',
+          finding('--masters', master.link, '--replicas', replicas.map(linkOf).join(',')),
+        ),
       logs: () => processes.map(({ args, log }) => `${args[0]}:\n${log.slice(-3_000)}`).join('\n'),
     }
   } catch (thrown) {

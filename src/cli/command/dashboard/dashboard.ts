@@ -3,10 +3,13 @@ import { defineCommand } from '#cli/command/command.ts'
 import { takeOffers } from '#cli/dev/orders.ts'
 import { createHome } from '#cli/process/life/home.ts'
 import { runService } from '#cli/process/life/service.ts'
+import { joinerFor } from '#cli/process/overlay/join.ts'
 import { httpLimits } from '#platform/http/limits.ts'
 import { startDashboard } from '#roles/dashboard/dashboard.ts'
 import { dashboardLimits } from '#roles/dashboard/limits.ts'
 import { dashboardOptions } from '#roles/dashboard/options.ts'
+import { overlayLimits } from '#roles/member/limits.ts'
+import { overlayOptions } from '#roles/member/options.ts'
 import { accessIn, accessOptions } from './access.ts'
 import { clusterAccess, clusterIn } from './cluster.ts'
 import { readWebFiles } from './web-files.ts'
@@ -19,15 +22,17 @@ Shows whether the cluster is healthy, the way of each block to users, load and c
   drover dashboard --gateway http://127.0.0.1:8545 --feed 127.0.0.1:8650 --client ws://127.0.0.1:8546
 Other machines can open it only with TLS and a token:
   drover dashboard --host 0.0.0.0 --page-cert page.pem --page-key page.key --page-token-file token`,
-  options: { ...dashboardOptions, ...accessOptions, ...clusterAccess },
-  limits: { ...httpLimits, ...dashboardLimits },
+  options: { ...dashboardOptions, ...accessOptions, ...overlayOptions, ...clusterAccess },
+  limits: { ...httpLimits, ...dashboardLimits, ...overlayLimits },
   async run({ values }) {
     const { token, certificate } = accessIn(values)
     const home = createHome('dashboard', values)
     const cluster = clusterIn(values, home)
+    const join = joinerFor(values, home)
     const dev =
       process.send === undefined ? () => undefined : takeOffers(ofSupervisor(process.send.bind(process)))
     await runService(home, async () => {
+      await join?.({ name: 'dashboard', role: 'dashboard' })
       const parts = { ...cluster.parts(), files: readWebFiles(), dev, token }
       const handler = startDashboard(cluster.settings, parts, home.scope)
       const { host, port } = await home.listen(

@@ -6,6 +6,7 @@ import { httpOptions } from '#cli/process/http.ts'
 import { createHome } from '#cli/process/life/home.ts'
 import { runService } from '#cli/process/life/service.ts'
 import { logOptions } from '#cli/process/logging.ts'
+import { joinerFor } from '#cli/process/overlay/join.ts'
 import { secretOptions, trimSecretIn, trimSecretOptions } from '#cli/process/secret.ts'
 import { tlsOptions } from '#cli/process/tls.ts'
 import { doorLimits } from '#door/limits.ts'
@@ -24,6 +25,8 @@ import { feedHostOptions } from '#roles/feedhost/options.ts'
 import { createFeedHostPages } from '#roles/feedhost/pages.ts'
 import { checkRetention, keepRetention } from '#roles/feedhost/retention.ts'
 import { openSegmentedLog } from '#ports/record-log/segmented-log.ts'
+import { overlayLimits } from '#roles/member/limits.ts'
+import { overlayOptions } from '#roles/member/options.ts'
 import { decodeRecord } from '#wire/record.ts'
 import { defineCommand } from '#cli/command/command.ts'
 import { oneFeedOptions } from './address.ts'
@@ -36,17 +39,19 @@ Masters append to the feed and replicas read it through this process. To listen 
   drover feed serve --data ./feed --listen 0.0.0.0:8650 --secret-file cluster.secret`,
   options: {
     ...feedHostOptions,
+    ...overlayOptions,
     ...secretOptions,
     ...trimSecretOptions,
     ...tlsOptions,
     ...httpOptions,
     ...logOptions,
   },
-  limits: { ...httpLimits, ...doorLimits, ...netLimits, ...feedHostLimits },
+  limits: { ...httpLimits, ...doorLimits, ...netLimits, ...feedHostLimits, ...overlayLimits },
   async run({ values }) {
     checkRetention(values)
     const home = createHome('feed host', values)
     const { log, clock, random, transport, meter, secret, scope } = home
+    const join = joinerFor(values, home)
     const trimSecret = trimSecretIn(values)
     if (secret !== undefined && secret === trimSecret)
       throw new Fault(
@@ -67,6 +72,7 @@ Masters append to the feed and replicas read it through this process. To listen 
       scope.spawn('retention', (signal) =>
         keepRetention(values, { log: segments, clock, logger: log, meter }, signal),
       )
+      await join?.({ name: 'feed', role: 'feed host', link: host.address })
       const { first, next } = segments.bounds()
       log.info('hosting the feed', { address: host.address, first, next })
       if (values.metricsPort === undefined) return { address: host.address }

@@ -31,13 +31,20 @@ export interface ColdState {
 export function startColdState(
   replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters'>,
   { clock, log, meter, random, scope, secret, transport }: Home,
+  mastersNow = (): readonly string[] => replica.masters,
 ): ColdState | undefined {
   if (replica.masters.length === 0) return undefined
   // After a crash of the machine it begins empty: calls fill it again.
   const kv = openRefillable({ path: basePath(replica), mode: 'writer', durable: false })
   scope.defer(() => kv.close())
   const ask = createMasterLine(
-    { name: replica.id, masters: replica.masters, secret },
+    {
+      name: replica.id,
+      secret,
+      get masters() {
+        return mastersNow()
+      },
+    },
     { transport, clock, random, log, chunks: createChunks(CHUNK_BYTES, CHUNKS_MAX), signal: scope.signal },
   )
   const kept = meter.counter(

@@ -81,14 +81,15 @@ export async function startReplicaThreads(
     region,
     memory: options.memory,
   } satisfies ApplierThreadData
-  const copier = wantsCopier(replica)
-    ? holdThread(scope, {
-        name: 'copier',
-        entry: threadFile('copier'),
-        resourceLimits: { maxYoungGenerationSizeMb: COPIER_YOUNG_MB },
-        data: { ...data, region: shared.takeRegion().region },
-      })
-    : undefined
+  const copier =
+    wantsCopier(replica) || replica.found?.state !== undefined
+      ? holdThread(scope, {
+          name: 'copier',
+          entry: threadFile('copier'),
+          resourceLimits: { maxYoungGenerationSizeMb: COPIER_YOUNG_MB },
+          data: { ...data, region: shared.takeRegion().region },
+        })
+      : undefined
   const transfer = copier === undefined ? [] : [portTo(copier)]
   const applier = holdThread(scope, {
     name: 'applier',

@@ -127,6 +127,7 @@ async function begin(
   if (parts.fetchJoinPoint !== undefined)
     await joinTrimmed(store, { feed, fetch: parts.fetchJoinPoint }, signal)
   const { sequence, position } = await startingPointOf(store, genesis, feed, signal)
+  parts.metrics.generation.set(store.identity()?.generation ?? 0)
   board.setSequence(sequence)
   board.setApplied(position)
   board.setFeedEnd((await feed.bounds()).next)

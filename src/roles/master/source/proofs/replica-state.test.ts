@@ -78,3 +78,12 @@ test('a block of a gap is executed for its signers, whatever senders the client 
     block: { senders: [fromHex(signer.address)] },
   })
 })
+
+test('a master asks the replicas of the overlay only without --state-from', async () => {
+  const parts = await beside(COPYING, WHOLE)
+  const options = { id: 'm1', secret: undefined, stateWaitMs: WAIT_MS, findGivers: async () => ['unix:r1'] }
+  const ask = (...stateFrom: string[]) =>
+    askingReplicas({ ...options, stateFrom }, parts, new AbortController().signal)?.(first, 0)
+  assert.equal((await ask())?.accounts.size, 1)
+  assert.equal(await ask('unix:r0'), undefined)
+})

@@ -82,22 +82,25 @@ export interface ReplicasOptions {
   readonly id: string
   readonly secret: string | undefined
   readonly stateFrom: readonly string[]
+  /** Link addresses from the overlay, for an empty `stateFrom`. */
+  readonly findGivers?: (() => Promise<readonly string[]>) | undefined
   readonly stateWaitMs: number
 }
 
-/** Undefined without addresses. The signal ends requests under way. */
+/** Undefined without a way to addresses. The signal ends requests under way. */
 export function askingReplicas(
-  { id: name, secret, stateFrom, stateWaitMs }: ReplicasOptions,
+  { id: name, secret, stateFrom, findGivers, stateWaitMs }: ReplicasOptions,
   parts: { readonly transport: Transport; readonly clock: Clock; readonly random: Random },
   signal: AbortSignal,
 ): AskReplicas | undefined {
-  if (stateFrom.length === 0) return undefined
+  const find = stateFrom.length > 0 ? async () => stateFrom : findGivers
+  if (find === undefined) return undefined
   /** The one that answered last stands first: it knows the blocks before. */
-  let addresses = stateFrom
+  let last: string | undefined
   let waiting: { readonly number: number; readonly untilMs: number } | undefined
   return async ({ block, chainConfig = '' }, revision) => {
     const reasons: string[] = []
-    for (const address of addresses) {
+    for (const address of (await find()).toSorted((a, b) => Number(b === last) - Number(a === last))) {
       const done = new AbortController()
       try {
         const line = await openExchange(
@@ -112,7 +115,7 @@ export function askingReplicas(
           revision,
         })
         if (rows.length === 0) continue
-        addresses = [...new Set([address, ...addresses])]
+        last = address
         return toldOf(rows)
       } catch (thrown) {
         if (!(thrown instanceof Fault)) throw thrown

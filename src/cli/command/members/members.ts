@@ -1,0 +1,80 @@
+/** `drover members` asks one member of the overlay, without becoming one. */
+import { defineCommand } from '#cli/command/command.ts'
+import { installCommittedCore } from '#cli/process/core.ts'
+import { checkOverlayAddress } from '#cli/process/overlay/join.ts'
+import { secretIn, secretOptions } from '#cli/process/secret.ts'
+import { tlsOptions, transportFor } from '#cli/process/tls.ts'
+import { Fault } from '#kernel/fault.ts'
+import { createClock } from '#platform/clock/clock.ts'
+import { createRandom } from '#platform/random/random.ts'
+import type { OptionTable } from '#ports/options.ts'
+import { visit } from '#roles/member/visit.ts'
+import { QUERY_TIME_MAX_MS } from '#wire/overlay/frames.ts'
+import { reportText } from './report-text.ts'
+
+const options = {
+  join: {
+    flag: 'join',
+    type: 'list',
+    required: true,
+    value: 'ADDRESS,…',
+    help: 'the --overlay address of a member; of several, the first that answers is asked',
+  },
+  timeoutMs: {
+    flag: 'query-time',
+    type: 'duration',
+    default: '1s',
+    min: 10,
+    max: QUERY_TIME_MAX_MS,
+    help: 'how long that member waits for the answers of the others',
+  },
+  above: {
+    flag: 'state-above',
+    type: 'integer',
+    min: 0,
+    value: 'BLOCK',
+    help: 'name as holders of the whole state only replicas whose head is above this block',
+  },
+  generation: {
+    flag: 'state-generation',
+    type: 'integer',
+    min: 1,
+    help: 'name as holders only replicas of this generation',
+  },
+  set: {
+    flag: 'set',
+    type: 'text',
+    value: 'NAME=VALUE',
+    help: 'first change a soft setting everywhere: votes, forget-seconds or avoid',
+  },
+  json: { flag: 'json', type: 'switch', help: 'print JSON' },
+} as const satisfies OptionTable
+
+export const membersCommand = defineCommand({
+  name: 'members',
+  summary: 'who is in the overlay, and what users ask for',
+  text: `
+Shows all members with their health, head and load, the holders of the whole state, and the soft settings.
+  drover members --join 127.0.0.1:8600
+  drover members --join 127.0.0.1:8600 --set avoid=r2`,
+  options: { ...options, ...secretOptions, ...tlsOptions },
+  async run({ values }) {
+    installCommittedCore() // hashes of the handshake
+    for (const address of values.join) checkOverlayAddress(address, '--join')
+    const report = await visit(
+      {
+        ...values,
+        secret: secretIn(values),
+        set: values.set === undefined ? undefined : settingIn(values.set),
+      },
+      { transport: transportFor(values), clock: createClock(), random: createRandom() },
+    )
+    process.stdout.write(`${values.json ? JSON.stringify(report, null, 2) : reportText(report)}\n`)
+  },
+})
+
+function settingIn(text: string): { readonly name: string; readonly value: string } {
+  const [, name, value = ''] = /^([\w-]{1,32})=(\P{Cc}{0,1024})$/u.exec(text) ?? []
+  if (name !== undefined) return { name, value }
+  throw new Fault('options/invalid', '--set takes NAME=VALUE, as votes=3, with at most 1,024 characters')
+}

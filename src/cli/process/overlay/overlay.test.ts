@@ -1,0 +1,99 @@
+import assert from 'node:assert/strict'
+import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { installCommittedCore } from '#cli/process/core.ts'
+import type { Home } from '#cli/process/life/home.ts'
+import { openDirectory } from '#cli/process/members.ts'
+import { silent } from '#ports/logger.ts'
+import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
+import { openScope } from '#ports/scope.ts'
+import { createHerd } from '#roles/member/testing/herd.ts'
+import { BOARD_BYTES } from '#state/progress/board.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { followDirectory } from './gateway.ts'
+import { type Join, joinerFor } from './join.ts'
+import { masterMember } from './master.ts'
+import { joinAsReplica } from './replica.ts'
+
+installCommittedCore()
+
+/** A master beside its feed host on one machine, a replica with the state on a second, and this process on a third. */
+async function cluster() {
+  const { clock, network, random, start } = createHerd()
+  const at = (listen: string) => ({ listen, contacts: ['a:1'], secret: 'a secret of this test' })
+  const feed = { address: '127.0.0.1:8650', chainId: 7 }
+  await start(0, { ...at('a:1'), card: { name: 'feed', role: 'feed host', link: 'a:8650' } })
+  await start(1, { ...at('a:2'), card: { name: 'm1', role: 'master', link: 'a:8641', feed } })
+  const { member } = await start(2, {
+    ...at('b:1'),
+    card: { name: 'r1', role: 'replica', link: 'b:8556', state: 'whole' },
+  })
+  await clock.advance(2_000)
+  const scope = openScope('test')
+  const home = {
+    clock,
+    random,
+    scope,
+    transport: network,
+    log: silent,
+    meter: createMeterRegistry(),
+    secret: at('').secret,
+  } as unknown as Home
+  const joiner = joinerFor({ join: ['a:1'], overlay: 'c:1' }, home) as Join
+  return { clock, home, joiner, member, [Symbol.asyncDispose]: () => scope.close() }
+}
+
+async function replicaWith(options: object) {
+  await using stage = await cluster()
+  const given = { id: 'r2', link: '0.0.0.0:8556', masters: [], stateFrom: [], ...options }
+  const shared = { board: new SharedArrayBuffer(BOARD_BYTES), meters: new SharedArrayBuffer(0) }
+  const [joined] = await Promise.all([
+    joinAsReplica(given as never, { join: stage.joiner, shared }, stage.home),
+    stage.clock.advance(1_000),
+  ])
+  assert.equal(stage.member.knowledge.table.rows.get('c:1')?.card.link, 'c:8556')
+  return [joined.options.feed, joined.found().masters, joined.found().state?.givers]
+}
+
+test('a replica finds a feed that its machine reaches, masters and state, and each of its own options wins', async () => {
+  assert.deepEqual(await replicaWith({}), ['a:8650', ['a:8641'], ['b:8556']])
+  assert.deepEqual(await replicaWith({ feed: 'x:1', stateFrom: ['x:2'] }), ['x:1', ['a:8641'], undefined])
+  assert.deepEqual(await replicaWith({ masters: ['x:3'], skipsState: true }), ['a:8650', ['x:3'], undefined])
+})
+
+test('a gateway finds the role that its options do not name', async () => {
+  await using stage = await cluster()
+  const parts = { ...stage.home, found: followDirectory(stage.member) }
+  const { directory } = openDirectory(
+    { replicas: ['x:1'], masters: [], membersPath: undefined },
+    parts,
+    parts.scope,
+  )
+  const seen: string[] = []
+  for (const role of ['replica', 'master'] as const) directory.watch(role, (links) => seen.push(...links))
+  assert.deepEqual(seen, ['x:1', 'a:8641'])
+})
+
+test('a master that starts before all replicas knows the givers of its last life', async (t) => {
+  await using stage = await cluster()
+  const dataPath = mkdtempSync(join(tmpdir(), 'drover-givers-'))
+  t.after(() => rmSync(dataPath, { recursive: true }))
+  const start = () => masterMember({ id: 'm2', feed: 'a:8650', dataPath } as never, stage.joiner, stage.home)
+  const standing = { now: () => ({}), joined: Promise.resolve({ chainId: 7n }) }
+  stage.home.scope.spawn('first life', (signal) => start().run(standing as never, signal))
+  await stage.clock.advance(2_000)
+  await waitFor('the file', 20_000, () => existsSync(join(dataPath, 'state-givers.txt')) || undefined)
+  assert.deepEqual(await start().findGivers(), ['b:8556'])
+})
+
+test('addresses that other members cannot dial are refused', () => {
+  const wrong = [
+    [{ join: ['10.0.0.1:8600'], overlay: undefined }, /add --overlay/],
+    [{ join: ['http://127.0.0.1:8545'], overlay: undefined }, /--join: members cannot dial/],
+    [{ join: [], overlay: '0.0.0.0:8600' }, /--overlay: members cannot dial/],
+    [{ join: [], overlay: '10.0.0.1:8600' }, /secret/],
+  ] as const
+  for (const [options, message] of wrong) assert.throws(() => joinerFor(options, {} as Home), message)
+})

@@ -1,0 +1,157 @@
+/**
+ * A replica as a member. It takes from the overlay what its options leave open: the feed, the genesis, the masters, and
+ * the replicas that give the whole state.
+ */
+import { existsSync, readFileSync } from 'node:fs'
+import { join as joinPath } from 'node:path'
+import type { Home } from '#cli/process/life/home.ts'
+import { utf8 } from '#kernel/bytes.ts'
+import { createDisk } from '#platform/disk/disk.ts'
+import { logTrouble } from '#ports/logger.ts'
+import { sumShared } from '#ports/meter/shared-meters.ts'
+import type { ReplicaOptions } from '#roles/answering/options.ts'
+import type { CopyOptions } from '#roles/copying/options.ts'
+import type { Found } from '#roles/copying/sources.ts'
+import { chainIn, linksOf, stateGivers } from '#roles/member/facts/services.ts'
+import type { Member } from '#roles/member/member.ts'
+import { fetchGenesis, genesisHashOf } from '#roles/member/work/genesis.ts'
+import { holdStateSlot } from '#roles/member/work/state-slot.ts'
+import { createBoard } from '#state/progress/board.ts'
+import type { Pulse } from '#wire/overlay/facts.ts'
+import { tellFound } from './found.ts'
+import type { Join } from './join.ts'
+
+const LOOK_EVERY_MS = 50
+/** After it a wait is logged, and a replica with `--feed` starts without a master's word. */
+const PATIENCE_MS = 10_000
+const GENESIS_FILE = 'fetched-genesis.json'
+
+type Given = ReplicaOptions & CopyOptions
+type Shared = Readonly<Record<'board' | 'meters', SharedArrayBuffer>>
+type Filled = Pick<Given, 'feed' | 'chainId' | 'genesisPath' | 'masters'>
+
+export interface Joined {
+  readonly overlay: string
+  /** The given options, or else the found ones. */
+  readonly options: Filled
+  readonly found: () => Found
+}
+
+/** @throws Fault door/* if all contacts refuse this replica, and those of Join */
+export async function joinAsReplica(
+  given: Given,
+  { join, shared }: { readonly join: Join; readonly shared: Shared },
+  home: Home,
+): Promise<Joined> {
+  const member = await join({ name: given.id, role: 'replica', link: given.link }, pulseOf(shared, home))
+  const { knowledge } = member
+  const options = await fillOptions(given, member, home)
+  if (options.genesisPath !== undefined) member.offerGenesis(readFileSync(options.genesisPath, 'utf8'))
+  const findsState = given.stateFrom.length === 0 && !given.skipsState && options.genesisPath === undefined
+  let slot: readonly string[] = []
+  const found = (): Found => {
+    const masters = given.masters.length > 0 ? [] : mastersOf(member)
+    const state = findsState ? { givers: linksOf(stateGivers(knowledge), knowledge), slot } : undefined
+    return { masters: masters.length > 0 ? masters : options.masters, state }
+  }
+  const tell = tellFound(home.scope)
+  const board = createBoard(shared.board)
+  const copied = (): number => sumShared(shared.meters)('drover_replica_state_copied_ratio') ?? 0
+  const hasCopier = findsState || given.copyState || given.stateFrom.length > 0
+  let share = 0
+  if (hasCopier)
+    member.watch(() => {
+      share = copied()
+      tell(found())
+      member.announce({ state: share === 1 ? 'whole' : given.copyState ? 'copying' : undefined })
+    })
+  const taker = {
+    progress: () => (board.isReady() && share < 1 ? share : undefined),
+    takeFrom: (links: readonly string[]) => (slot = links),
+  }
+  if (findsState && !given.copyState)
+    home.scope.spawn('find a giver of state', (signal) => holdStateSlot(taker, member.work, signal))
+  return { overlay: knowledge.self, options, found }
+}
+
+async function fillOptions(given: Given, member: Member, home: Home): Promise<Filled> {
+  const { feed, chainId, genesisPath, masters } = given
+  const isEnough = feed !== undefined && (genesisPath !== undefined || masters.length > 0)
+  const untilMs = home.clock.nowMs() + PATIENCE_MS
+  const chain = await waitFor(
+    'a master that names a feed which this machine can reach; or give --feed',
+    home,
+    () => {
+      if (isEnough) return 'unknown'
+      const refusal = member.refusal()
+      if (refusal !== undefined) throw refusal
+      const named = chainIn(member.knowledge)
+      if (feed === undefined) return named?.feed === undefined ? undefined : named
+      return named ?? (home.clock.nowMs() < untilMs ? undefined : 'unknown')
+    },
+  )
+  if (chain === 'unknown') return { feed, chainId, genesisPath, masters }
+  const filled = {
+    feed: feed ?? chain.feed,
+    chainId: chainId ?? chain.chainId,
+    genesisPath:
+      genesisPath ?? (chain.genesis && (await keepGenesis({ ...given, hash: chain.genesis }, member, home))),
+    masters: masters.length > 0 || chain.genesis !== undefined ? masters : mastersOf(member),
+  }
+  home.log.info('options are completed from the overlay', filled)
+  return filled
+}
+
+/** Returns the path of the file. */
+async function keepGenesis(
+  { dataPath, hash }: { readonly dataPath: string; readonly hash: string },
+  member: Member,
+  home: Home,
+): Promise<string> {
+  const path = joinPath(dataPath, GENESIS_FILE)
+  if (existsSync(path) && genesisHashOf(readFileSync(path, 'utf8')) === hash) return path
+  const text = await waitFor('a member that gives the genesis; or give --genesis', home, () =>
+    fetchGenesis(chainIn(member.knowledge)?.genesis ?? hash, member.work),
+  )
+  await createDisk(dataPath).replace(GENESIS_FILE, utf8(text))
+  return path
+}
+
+/** A client for development changes its state without a block, so a replica must keep none of it. */
+function mastersOf({ knowledge }: Member): string[] {
+  const masters = knowledge.members().filter(({ card }) => card.role === 'master' && !card.isForDevelopment)
+  const alive = masters.filter(({ health }) => health === 'alive')
+  return linksOf(alive.length > 0 ? alive : masters, knowledge)
+}
+
+async function waitFor<T>(
+  what: string,
+  { clock, log, scope }: Home,
+  look: () => T | undefined | Promise<T | undefined>,
+): Promise<T> {
+  const trouble = logTrouble(log, { says: 'this replica waits for the overlay', over: 'the wait is over' })
+  for (const sinceMs = clock.nowMs(); ; await clock.sleep(LOOK_EVERY_MS, scope.signal)) {
+    const value = await look()
+    if (value !== undefined) {
+      trouble.over()
+      return value
+    }
+    if (clock.nowMs() - sinceMs > PATIENCE_MS) trouble.met({ for: what })
+  }
+}
+
+/** The other threads count in shared meters anyway, so a request costs nothing more. */
+function pulseOf({ meters }: Shared, { clock }: Home): () => Pulse {
+  let last = { atMs: clock.nowMs(), calls: 0, load: 0 }
+  return () => {
+    const sum = sumShared(meters)
+    const [atMs, calls] = [clock.nowMs(), sum('drover_replica_requests_total') ?? 0]
+    const seconds = (atMs - last.atMs) / 1_000
+    if (seconds >= 1) last = { atMs, calls, load: Math.round((calls - last.calls) / seconds) }
+    return {
+      head: sum('drover_replica_head_number'),
+      generation: sum('drover_replica_generation'),
+      load: last.load,
+    }
+  }
+}

@@ -1,0 +1,53 @@
+/**
+ * Who is alive, as a function of the table alone. A member fails if enough distinct members could not reach it, or if
+ * nothing was heard of it for long. No verdict lasts: a later sign of life voids the votes.
+ */
+import { overlayLimits } from '#roles/member/limits.ts'
+import type { Row } from './table.ts'
+
+/** When the votes against a dead member end, its silence is long enough. */
+export const VOTE_WINDOW_MS = overlayLimits.memberSilenceMaxMs.value
+/** A sign of life voids a vote only if it is so much younger. A member that fails again and again thus stays out. */
+const AVOID_MS = 3_000
+/** One liar evicts nobody, however small the cluster is. */
+export const VOTES_MIN = 2
+
+export interface Known extends Row {
+  readonly health: 'alive' | 'failing' | 'left'
+  readonly reporters: ReadonlySet<string>
+}
+
+/** In the order of their names. A member that has started again at another address is listed once. */
+export function judge(rows: ReadonlyMap<string, Row>, votesWanted: number, nowMs: number): Known[] {
+  const all = [...rows.values()].sort((a, b) => a.bornMs - b.bornMs)
+  const isSilent = ({ heardMs }: Row): boolean => nowMs - heardMs > VOTE_WINDOW_MS
+  const present = all.filter((row) => !row.card.hasLeft && !isSilent(row)).length
+  const needed = Math.max(VOTES_MIN, Math.min(votesWanted, present - 1))
+  const against = reportersIn(rows, nowMs)
+  const youngest = new Map(all.map((row) => [placeOf(row), row.owner]))
+  return all
+    .map((row): Known => {
+      const reporters = against.get(row.owner) ?? new Set()
+      const isFailing = reporters.size >= needed || isSilent(row)
+      return { ...row, reporters, health: row.card.hasLeft ? 'left' : isFailing ? 'failing' : 'alive' }
+    })
+    .filter((one) => one.health === 'alive' || youngest.get(placeOf(one)) === one.owner)
+    .sort((a, b) => (`${a.card.name} ${a.owner}` < `${b.card.name} ${b.owner}` ? -1 : 1))
+}
+
+function reportersIn(rows: ReadonlyMap<string, Row>, nowMs: number): Map<string, Set<string>> {
+  const reporters = new Map<string, Set<string>>()
+  for (const { owner, bornMs, heardMs, facts } of rows.values())
+    for (const { against, incarnation, atMs } of facts.votes?.value ?? []) {
+      const target = rows.get(against)
+      const votedMs = Math.min(bornMs + atMs, heardMs)
+      if (target?.incarnation !== incarnation || nowMs - votedMs > VOTE_WINDOW_MS) continue
+      if (target.heardMs < votedMs + AVOID_MS)
+        reporters.set(against, (reporters.get(against) ?? new Set<string>()).add(owner))
+    }
+  return reporters
+}
+
+function placeOf({ card }: Row): string {
+  return `${card.role} ${card.name} ${card.link}`
+}

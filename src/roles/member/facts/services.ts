@@ -1,0 +1,79 @@
+/** Where this member finds what it needs, read from the cards of the others. */
+import type { Members } from '#ports/directory.ts'
+import { isLocal } from '#ports/net/transport.ts'
+import type { Known } from './health.ts'
+import type { Knowledge } from './knowledge.ts'
+
+/**
+ * Failing members stay listed until they are forgotten. A gateway's own link knows better and sooner whether a member
+ * answers, and a wrong vote must not take a working replica from users (docs/decisions/0021).
+ */
+export function directoryIn(knowledge: Knowledge): Members {
+  const listed = knowledge.members().filter(({ health }) => health !== 'left')
+  const withRole = (role: string): string[] =>
+    linksOf(
+      listed.filter(({ card }) => card.role === role),
+      knowledge,
+    )
+  return { replica: withRole('replica'), master: withRole('master') }
+}
+
+/** The replicas that give state: the living first, then the whole ones, then those with less load. One that has left may come back. */
+export function stateGivers(knowledge: Knowledge): Known[] {
+  const load = ({ facts }: Known): number => facts.pulse?.value.load ?? 0
+  const rank = ({ health, card }: Known): number =>
+    (health === 'alive' ? 0 : 2) + (card.state === 'whole' ? 0 : 1)
+  const { link } = knowledge.own.card
+  return knowledge
+    .members()
+    .filter(({ card }) => card.state !== undefined && card.link !== link)
+    .sort((a, b) => rank(a) - rank(b) || load(a) - load(b))
+}
+
+/** The feed and the genesis that masters name. A living master's word comes first. */
+export function chainIn(
+  knowledge: Knowledge,
+):
+  | { readonly feed: string | undefined; readonly chainId: number; readonly genesis: string | undefined }
+  | undefined {
+  const all = (['alive', 'failing', 'left'] as const).flatMap((health) => knowledge.others(health))
+  const masters = all.flatMap(({ owner, card }) =>
+    card.feed === undefined ? [] : { owner, ...card.feed, genesis: card.genesis },
+  )
+  if (masters[0] === undefined) return undefined
+  const named = masters.find(({ address, owner }) => reaches(knowledge.self, owner, address))?.address
+  const [hosted] = linksOf(
+    all.filter(({ card }) => card.role === 'feed host'),
+    knowledge,
+  )
+  return {
+    feed: named ?? hosted,
+    chainId: masters[0].chainId,
+    genesis: masters.find(({ genesis }) => genesis)?.genesis,
+  }
+}
+
+/** Without those that the setting `avoid` names, unless no living member would be left. */
+export function linksOf(members: readonly Known[], { self, settings }: Knowledge): string[] {
+  const avoided = settings.get('avoid').split(',')
+  const reached = members.filter(
+    ({ owner, card }) => card.link !== undefined && reaches(self, owner, card.link),
+  )
+  const wanted = reached.filter(({ card }) => !avoided.includes(card.name))
+  return [
+    ...new Set(
+      (wanted.some(({ health }) => health === 'alive') ? wanted : reached).flatMap(
+        ({ card }) => card.link ?? [],
+      ),
+    ),
+  ]
+}
+
+export function hostOf(address: string): string {
+  return address.startsWith('unix:') ? '127.0.0.1' : address.slice(0, address.lastIndexOf(':'))
+}
+
+/** A local address means something on its owner's machine only. */
+function reaches(self: string, owner: string, address: string): boolean {
+  return !isLocal(address) || isLocal(owner) || hostOf(owner) === hostOf(self)
+}

@@ -1,0 +1,33 @@
+/** Ten million hostile frames at one member, in this process (roles/member/testing/hostile.ts). */
+import { installCommittedCore } from '#cli/process/core.ts'
+import { collectGarbage } from '#platform/memory/memory.ts'
+import { attack } from '#roles/member/testing/hostile.ts'
+import { wholeFlag } from '#tools/flags.ts'
+import type { Fire } from './fire.ts'
+
+/** It catches a table without a limit, which the attack does not know of. */
+const HEAP_GROWTH_MB_MAX = 64
+const WEIGH_EVERY_TICKS = 20
+
+export const fire: Fire = {
+  name: 'overlay-frames',
+  summary: 'peers with the secret send a member random and hostile frames',
+  flags: ['frames', 'seed'],
+  async run({ quick, flags }) {
+    installCommittedCore()
+    const frames = wholeFlag(flags, 'frames', quick ? 500_000 : 10_000_000)
+    const heaps = [heapMb()]
+    let ticks = 0
+    const most = await attack(frames, wholeFlag(flags, 'seed', 1), () => {
+      if (ticks++ % WEIGH_EVERY_TICKS === 0) heaps.push(heapMb())
+    })
+    const heapGrowthMb = Math.max(...heaps) - Math.min(...heaps)
+    const violations = heapGrowthMb > HEAP_GROWTH_MB_MAX ? [`the heap grew: ${heaps.join(', ')} MB`] : []
+    return { verdict: `${frames} frames`, violations, counts: { frames, ...most, heapGrowthMb } }
+  },
+}
+
+function heapMb(): number {
+  collectGarbage()
+  return Math.round(process.memoryUsage().heapUsed / 1e6)
+}
