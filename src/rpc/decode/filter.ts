@@ -35,6 +35,11 @@ export function logFilter(value: unknown, index: number): LogFilter {
   }
 }
 
+/** The values of a filter as the user wrote them, under their usual keys: geth takes `Topics` for `topics`. */
+export function writtenFilter(json: object): Readonly<Record<string, unknown>> {
+  return Object.fromEntries(structFields(json, NAMES))
+}
+
 interface Given {
   readonly blockHash?: BlockHash
   readonly fromBlock?: NumberPlace

@@ -60,3 +60,11 @@ test('a method that takes only numbers names the served head, which the client m
   })
   assert.deepEqual(asked('eth_getLogs', { blockHash: ref(3).hash }), { params: [{ blockHash: ref(3).hash }] })
 })
+
+test('a range is pinned in every spelling that geth takes', () => {
+  const params = [{ FromBlock: '0x1', TOBLOCK: 'safe', blockHash: null, Topics: [] }]
+  const call = { idText: '1', method: 'eth_getLogs', params, requestText: '{}', notification: false }
+  assert.deepEqual(JSON.parse(forwardedRequest(call, { head, snapshot })).params, [
+    { fromBlock: '0x1', toBlock: '0xf', topics: [] },
+  ])
+})

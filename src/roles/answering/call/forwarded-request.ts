@@ -8,6 +8,7 @@
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Call } from '#rpc/envelope.ts'
+import { writtenFilter } from '#rpc/decode/filter.ts'
 import { blockPlace, LATEST, type Tag } from '#rpc/decode/params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
@@ -54,13 +55,14 @@ function pinned(value: unknown, { index, by }: NonNullable<Method['block']>, vie
 
 /** The filter's ends without the tags that move. */
 function pinnedRange(filter: unknown, head: HeadContext): unknown {
-  if (typeof filter !== 'object' || filter === null || 'blockHash' in filter) return undefined
+  if (typeof filter !== 'object' || filter === null) return undefined
+  const { blockHash, fromBlock, toBlock, ...criteria } = writtenFilter(filter)
+  if (blockHash !== undefined && blockHash !== null) return undefined
   const end = (value: unknown): unknown => {
     const block = marked(head, (value ?? 'latest') as Tag)
     return block === undefined ? value : quantityText(block.number)
   }
-  const { fromBlock, toBlock } = filter as Record<string, unknown>
-  return { ...filter, fromBlock: end(fromBlock), toBlock: end(toBlock) }
+  return { ...criteria, fromBlock: end(fromBlock), toBlock: end(toBlock) }
 }
 
 /** Undefined for the first block and the next one, for which a client has its own word. */

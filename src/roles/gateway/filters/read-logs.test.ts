@@ -34,3 +34,20 @@ test('a filter with thousands of topics is read in bodies that a replica accepts
     blocks.map(({ block }) => `"${block.hash}"`),
   )
 })
+
+test('criteria count in every spelling that geth takes', async () => {
+  const blocks = [{ block: { number: 1, hash: '0x1' as BlockHash }, isRemoved: false }]
+  await readLogs(
+    blocks,
+    { Address: '0xa', topics: [], TOPICS: ['0xb'] },
+    {
+      signal: new AbortController().signal,
+      async ask(bytes) {
+        assert.deepEqual(JSON.parse(fromUtf8(bytes))[0].params, [
+          { blockHash: '0x1', address: '0xa', topics: ['0xb'] },
+        ])
+        return { batch: true, items: [{ kind: 'answered', json: resultText('1', '[]') }] }
+      },
+    },
+  )
+})

@@ -4,6 +4,7 @@ import { fromUtf8, utf8 } from '#kernel/bytes.ts'
 import { collectBody } from '#ports/net/http.ts'
 import type { BlockChange } from '#protocol/subscriptions/served-move.ts'
 import type { AnswerItem } from '#rpc/answer.ts'
+import { writtenFilter } from '#rpc/decode/filter.ts'
 import { CODE, failed, type RpcError, RpcFailure } from '#rpc/errors.ts'
 
 /** A replica that came after a reorganisation has no removed blocks, but another one may. */
@@ -45,10 +46,11 @@ async function readHalves(
 
 async function readOnce(
   blocks: readonly BlockChange[],
-  { address, topics }: LogWishes,
+  wishes: LogWishes,
   ask: AskBody,
   signal: AbortSignal,
 ): Promise<readonly string[]> {
+  const { address, topics } = writtenFilter(wishes)
   const calls = blocks.map(({ block }) => ({
     ...{ jsonrpc: '2.0', id: 1, method: 'eth_getLogs' },
     params: [{ blockHash: block.hash, address, topics }],
