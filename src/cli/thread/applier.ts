@@ -78,7 +78,12 @@ await runThread('applier', async ({ scope, onOrder }) => {
   const store = openStore(kv, { compress, trie: options.trie })
   const progress = createBoard(board)
   const config = genesis?.config ?? storedConfig(() => store.identity())
-  const onApplier = startOlderBlocks(options, { store, config, board: progress, clock, log, meter }, scope)
+  const found = hearFound(options.found, scope)
+  const onApplier = startOlderBlocks(
+    options,
+    { found, store, config, board: progress, clock, log, meter },
+    scope,
+  )
   scope.spawn('follow the feed', (signal) =>
     followFeed(
       {
@@ -104,7 +109,7 @@ await runThread('applier', async ({ scope, onOrder }) => {
             {
               clock,
               random: createRandom(),
-              found: hearFound(options.found, scope),
+              found,
               transport: transportFor(options),
               copier: relayTo(createMailbox(copier)),
             },

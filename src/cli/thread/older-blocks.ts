@@ -12,7 +12,7 @@ import type { Applier } from '#roles/applying/apply/applier.ts'
 import { copyOlder, type OlderParts } from '#roles/applying/older/copy-older.ts'
 import { olderBlocksIn, type OlderOptions } from '#roles/applying/older/options.ts'
 import type { CopyOptions } from '#roles/copying/options.ts'
-import { olderFetcher } from '#roles/copying/sources.ts'
+import { type Found, olderFetcher } from '#roles/copying/sources.ts'
 
 /** Answers of masters are collected in these. */
 const CHUNK_BYTES = 65_536
@@ -21,7 +21,7 @@ const CHUNKS_MAX = 64
 /** Returns the function that takes each new applier; undefined without `--history`. */
 export function startOlderBlocks(
   options: ReplicaOptions & OlderOptions & CopyOptions & FeedSettings,
-  parts: Omit<OlderParts, 'commit' | 'clients' | 'hasRoom'>,
+  parts: Omit<OlderParts, 'commit' | 'clients' | 'hasRoom'> & { readonly found: (() => Found) | undefined },
   scope: Scope,
 ): ((applier: Applier) => void) | undefined {
   const blocks = olderBlocksIn(options)

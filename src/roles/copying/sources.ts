@@ -152,7 +152,11 @@ export function olderFetcher(
 ): ReturnType<typeof olderTaker> | undefined {
   if (options.copyState) return undefined
   const call = (address: string, until: AbortSignal) => callMember({ ...options, address }, parts, until)
-  return olderTaker(() => options.stateFrom, { call, clock: parts.clock }, signal)
+  return olderTaker(
+    () => parts.found?.().state?.givers ?? options.stateFrom,
+    { call, clock: parts.clock },
+    signal,
+  )
 }
 
 async function callMember(
