@@ -60,6 +60,7 @@ test(
     await until('its return', async () => (await atGateway())?.routable === true)
     assert.equal(await replica.kill('SIGTERM'), 0)
     await until('its leave', async () => (await atGateway()) === undefined)
+    assert.deepEqual((await fetchStatus(gateway)).unlisted, ['new'])
     await until('the trend', async () => (await look()).trending.methods[0]?.name === 'eth_getBalance')
     isAsking = false
     await Promise.all(users)

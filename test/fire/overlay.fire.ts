@@ -127,7 +127,7 @@ async function away({ living, note }: Stage): Promise<void> {
   const isLevel = async () =>
     'meanwhile' in (await sleeper.order('report')).settingsAtMs && living.every((one) => one.sees(living))
   note('levelAfterAnHourMs', await timeUntil('the sleeper to be level', isLevel))
-  note('copiesAfterAnHour', (await sleeper.order('report')).copies - before.copies, 1)
+  note('copiesOtherThanOne', Math.abs((await sleeper.order('report')).copies - before.copies - 1), 0)
 }
 
 /** The contact of all is among the dead. */

@@ -26,6 +26,7 @@ import { traceLimits } from '#ports/trace/tracer.ts'
 import { type Gateway, startGateway } from '#roles/gateway/gateway.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 import { gatewayOptions } from '#roles/gateway/options.ts'
+import { unlistedReplicas } from '#roles/member/facts/services.ts'
 import { overlayLimits } from '#roles/member/limits.ts'
 import { overlayOptions } from '#roles/member/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
@@ -59,7 +60,8 @@ In an overlay it finds them by itself.
         const status = started?.status()
         return { head: status?.head?.number, load: status?.requestsPerSecond }
       })
-      const opened = openDirectory(values, { clock, log, found: member && followDirectory(member) }, scope)
+      const found = member && followDirectory(member, () => started?.status())
+      const opened = openDirectory(values, { clock, log, found }, scope)
       readAgain = opened.readAgain
       const memory = joinMemories(
         createHeapMemory(),
@@ -75,6 +77,7 @@ In an overlay it finds them by itself.
         {
           transport: home.transport,
           directory: opened.directory,
+          unlisted: member && (() => unlistedReplicas(member.knowledge)),
           clock,
           random: home.random,
           log,

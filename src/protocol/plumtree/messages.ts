@@ -1,5 +1,8 @@
 /** The events and effects of Plumtree. A message is an effect of its sender and an event of its receiver. */
 
+/** Rounds count no further, so that each node can pass on what it has taken. */
+export const ROUND_MAX = 255
+
 /** A broadcast as one node passes it on. */
 export interface Notice {
   /** Names the origin and its count, never the content: two equal payloads are two broadcasts. */

@@ -7,7 +7,14 @@
  * parent: two payloads that overtake each other would else cut a node off. A payload is delivered once while its id is kept.
  */
 import type { Prng } from '#kernel/prng.ts'
-import type { Notice, TreeEffect, TreeEvent, TreeMessage, TreeOptions } from './messages.ts'
+import {
+  type Notice,
+  ROUND_MAX,
+  type TreeEffect,
+  type TreeEvent,
+  type TreeMessage,
+  type TreeOptions,
+} from './messages.ts'
 
 type Effects<P, T> = Pick<TreeEffect<P, T>[], 'push'>
 type Message<P, T, K> = TreeMessage<P, T> & { readonly kind: K }
@@ -94,7 +101,11 @@ export class Trees<P, T> {
     const announcers = this.#missing.get(id)?.announcers ?? []
     this.#missing.delete(id)
     this.#mark(tree, from, 'eager')
-    const next = { id, tree: this.#options.rule(String(this.#self), tree), round: round + 1 }
+    const next = {
+      id,
+      tree: this.#options.rule(String(this.#self), tree),
+      round: Math.min(round + 1, ROUND_MAX),
+    }
     this.#use(next.tree).parent = from
     this.#spread({ notice: next, payload, from }, effects)
     for (const [to, announced] of announcers) {

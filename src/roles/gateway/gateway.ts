@@ -55,6 +55,8 @@ const NONCE_BYTES = 4
 export interface GatewayParts {
   readonly transport: Transport
   readonly directory: Directory
+  /** See GatewayStatus. */
+  readonly unlisted?: (() => readonly string[]) | undefined
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -193,7 +195,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   const pendingObjects = createPendingObjects({ masters, clock })
   const filters = new Filters({
     ...{ known, heads, events, ask, pending, pendingObjects, router, clock, random: parts.random },
-    records: createFilterRecords({ links, clock }),
+    records: createFilterRecords({ links, clock, times }),
   })
   const solver = createSolver({
     ...{ filters, router, forward, lastWord, transactions, links, clock, metrics },
@@ -215,6 +217,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
         served: head.served(),
         times,
         holders: head.holders(),
+        unlisted: parts.unlisted?.(),
         conditions: [...(isShort() ? ['memory/short'] : []), ...conditions.all()],
         traffic: {
           requests: rate.total(),

@@ -28,6 +28,8 @@ export interface GatewayStatus {
   readonly verified: number | null
   readonly replicas: readonly ReplicaLine[]
   readonly masters: readonly MasterLine[]
+  /** In an overlay: names of further replicas, which have stopped lately, are avoided or are out of reach. */
+  readonly unlisted?: readonly string[] | undefined
   /** The master that publishes blocks at once, as the masters judge from the feed. */
   readonly leader: string | null
   /** Present while a dispute of two masters stops the head. */
@@ -89,7 +91,7 @@ export interface MasterLine {
   readonly recordVersion: number | null
 }
 
-export interface StatusFacts {
+export interface StatusFacts extends Pick<GatewayStatus, 'unlisted'> {
   readonly links: Links
   readonly served: HeadContext | undefined
   readonly times: Times
@@ -131,6 +133,7 @@ export function describeGateway(facts: StatusFacts): GatewayStatus {
     verified: verified < 0 ? null : verified,
     replicas: links.members('replica').map((address) => describeReplica(address, facts, highest)),
     masters: links.members('master').map((address) => describeMaster(address, facts)),
+    ...(facts.unlisted && { unlisted: facts.unlisted }),
     leader: masters.find(({ leader }) => leader !== undefined)?.leader ?? null,
     dispute: masters.find(({ dispute }) => dispute !== undefined)?.dispute,
     conditions: facts.conditions,

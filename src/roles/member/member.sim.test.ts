@@ -140,6 +140,50 @@ test('a member that was away for an hour is forgotten, forgets nobody, and is le
   assert.equal(away.count('copies_total'), copies + 1)
 })
 
+test('a partition heals that lasted until both sides forgot each other, although the contact is gone', async () => {
+  const { clock, gather, split } = createHerd()
+  const [contact, ...all] = await gather(5)
+  contact.member.set('forget-seconds', '60')
+  await clock.advance(500)
+  await contact.stop()
+  split(all.slice(2))
+  await clock.advance(65_000)
+  assert.equal(verdicts(all.slice(2), [all[0]]), 'unknown')
+  split([])
+  await clock.advance(10_000)
+  assert.equal(verdicts(all, all), 'alive')
+})
+
+test('a member refutes a leave that it never told, and a setting from the far future is not taken', async () => {
+  const { clock, gather } = createHerd()
+  const [judge, victim] = await gather(3)
+  const { own } = victim.member.knowledge
+  judge.member.knowledge.learn({
+    entries: [
+      { ...own, upMs: 1e12, facts: { card: { version: 1e12, value: { ...own.card, hasLeft: true } } } },
+    ],
+    settings: [{ name: 'avoid', value: 'r1', stamp: Number.MAX_SAFE_INTEGER }],
+  })
+  assert.equal(verdicts([judge], [victim]), 'left')
+  await clock.advance(3_000)
+  assert.ok(directoryIn(judge.member.knowledge).replica.includes('unix:link1'))
+})
+
+test('a replica that only starts takes no other from the directory: neither an avoided one, nor its double', async () => {
+  const { clock, gather, start } = createHerd()
+  const [judge, real, third] = await gather(3)
+  const listed = () => directoryIn(judge.member.knowledge).replica.length
+  const double = await start(3, { card: { ...real.member.knowledge.own.card, isStarting: true } })
+  await clock.advance(500)
+  double.member.leave()
+  for (const { member } of [judge, third]) member.witness.vote(real.address)
+  await clock.advance(500)
+  assert.deepEqual([verdicts([judge], [real]), listed()], ['failing', 3])
+  judge.member.announce({ isStarting: true })
+  judge.member.set('avoid', 'r1,r2')
+  assert.equal(listed(), 3)
+})
+
 test('a member of another cluster is refused by name, also by one that only heard of its own', async () => {
   const { clock, start } = createHerd()
   const host = await start(0)

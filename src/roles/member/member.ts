@@ -222,6 +222,7 @@ export class Member {
     const { pulse } = knowledge.own.facts
     if (pulse === undefined || knowledge.upMs() - pulse.version >= PULSE_EVERY_MS) this.#tellPulse()
     for (const part of [this.links, overlay, this.#antiEntropy, this.witness]) part.tick()
+    if (knowledge.own.card.cluster !== knowledge.cluster) this.announce({ cluster: knowledge.cluster })
     if (knowledge.members() === this.#shown) return
     this.#shown = knowledge.members()
     metrics.neighbours.set(overlay.node.peers.active.length)
@@ -240,12 +241,12 @@ export class Member {
     if (isAccused) overlay.broadcast({ kind: 'entry', entry })
   }
 
+  /** One of the given contacts, and one of the members that were seen. */
   #waysIn(): string[] {
-    const alive = this.knowledge.others('alive')
-    return [
-      ...this.#contacts,
-      ...(alive.length > 0 ? alive : this.knowledge.others('failing')).map(({ owner }) => owner),
-    ]
+    const { knowledge, random } = this.work
+    const owners = (health: Known['health']): string[] => knowledge.others(health).map(({ owner }) => owner)
+    const seen = owners('alive').length > 0 ? owners('alive') : [...owners('failing'), ...knowledge.lost()]
+    return [this.#contacts, seen].flatMap((all) => all[Math.floor(random.unit() * all.length)] ?? [])
   }
 
   /** A member that was alone tells all that it is there. */

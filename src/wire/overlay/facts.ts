@@ -25,6 +25,8 @@ export const card = record({
   genesis: optional(hash),
   /** Of a replica: it has the whole state from before the feed, or copies it from a client. */
   state: optional(oneOf('whole', 'copying')),
+  /** Of a replica that has not caught up yet. */
+  isStarting: optional(oneOf(true)),
   hasLeft: optional(oneOf(true)),
 })
 

@@ -1,7 +1,7 @@
 /** The frames at the door `overlay`: one JSON object each. The connection tells sender and receiver. */
 import { fromUtf8, utf8 } from '#kernel/bytes.ts'
 import { PEER_OPTIONS } from '#protocol/hyparview/messages.ts'
-import { TREE_OPTIONS } from '#protocol/plumtree/messages.ts'
+import { ROUND_MAX, TREE_OPTIONS } from '#protocol/plumtree/messages.ts'
 import { address, entry, hash, MEMBERS_MAX, pulse, setting, settingText, vector } from './facts.ts'
 import { list, malformed, oneOf, pair, record, text, variants, whole } from './shape.ts'
 
@@ -16,7 +16,7 @@ const sample = record({
   ages: list(whole(PEER_OPTIONS.ageCyclesMax), SAMPLE_MAX),
 })
 const id = text(40)
-const notice = record({ id, tree: address, round: whole(2 ** 31) })
+const notice = record({ id, tree: address, round: whole(ROUND_MAX) })
 const timeoutMs = whole(QUERY_TIME_MAX_MS)
 const knowledge = { entries: list(entry, MEMBERS_MAX), settings: list(setting, SETTINGS_MAX) }
 

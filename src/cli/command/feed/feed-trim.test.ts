@@ -42,6 +42,7 @@ test('a feed is trimmed no further than the replica that stands lowest, whicheve
 test('where nobody knows where a replica stands nothing is trimmed, unless it may be lost', () => {
   const away = [status(replica('r1', 200), replica('r2', null))]
   assert.match(why(10, away), /r2 is away/)
+  assert.match(why(10, [{ ...status(replica('r1', 200)), unlisted: ['r1', 'r3'] }]), /r3 is away/)
   assert.match(why(10, []), /name the gateways/)
   assert.equal(why(10, away, { ...SAID, replicasToo: true }), 'may')
   assert.match(why(10, [], { ...SAID, retainWithoutBase: false, replicasToo: true }), /--retain-without-base/)

@@ -99,9 +99,11 @@ function whyNotReplicas(before: number, statuses: readonly GatewayStatus[]): str
   if (statuses.length === 0)
     return 'nobody says where the replicas stand: name the gateways with --gateway, or add --replicas-too'
   const replicas = statuses.flatMap((status) => status.replicas)
-  const unknown = replicas.find(({ position }) => position === null)
+  const unknown =
+    replicas.find(({ position }) => position === null)?.id ??
+    statuses.flatMap(({ unlisted = [] }) => unlisted).find((name) => !replicas.some(({ id }) => id === name))
   if (unknown !== undefined)
-    return `${unknown.id} is away, and nobody knows where it stands: start it, or add --replicas-too and lose it`
+    return `${unknown} is away, and nobody knows where it stands: start it, or add --replicas-too and lose it`
   const behind = replicas.find(({ position }) => nextOf(position) < before)
   if (behind !== undefined)
     return `${behind.id} stands at ${behind.position} and needs what comes after: trim no further than ${nextOf(behind.position)}, or add --replicas-too and lose it`

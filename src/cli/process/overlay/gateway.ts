@@ -1,23 +1,41 @@
 /** A gateway as a member. It finds replicas and masters, and tells what its users ask for. */
 import type { Home } from '#cli/process/life/home.ts'
-import { createDirectory, type Directory } from '#ports/directory.ts'
+import { createDirectory, type Directory, type MemberRole, type Members } from '#ports/directory.ts'
 import type { Gateway } from '#roles/gateway/gateway.ts'
+import type { GatewayStatus } from '#roles/gateway/status.ts'
 import { directoryIn } from '#roles/member/facts/services.ts'
 import { trendOf } from '#roles/member/facts/trending.ts'
 import type { Member } from '#roles/member/member.ts'
 
 const TREND_EVERY_MS = 10_000
+/** A member that the overlay has forgotten stays until its link has been down for so long. */
+const UNLINKED_SECONDS_MAX = 60
 
-export function followDirectory(member: Member): Directory {
-  const directory = createDirectory({ replica: [], master: [] })
-  let before = ''
+/** @param status undefined until the gateway has started */
+export function followDirectory(member: Member, status: () => GatewayStatus | undefined): Directory {
+  const { knowledge } = member
+  let members: Members = { replica: [], master: [] }
+  const directory = createDirectory(members)
   member.watch(() => {
-    const members = directoryIn(member.knowledge)
-    const now = JSON.stringify(members)
-    if (now !== before) directory.set(members)
-    before = now
+    const found = directoryIn(knowledge)
+    const known = new Set(knowledge.members().map(({ card }) => card.link))
+    const listed = (role: MemberRole): string[] => [
+      ...found[role],
+      ...members[role].filter((link) => !known.has(link) && isLinked(link, status())),
+    ]
+    const next = { replica: listed('replica'), master: listed('master') }
+    if (JSON.stringify(next) !== JSON.stringify(members)) directory.set((members = next))
   })
   return directory
+}
+
+function isLinked(link: string, status: GatewayStatus | undefined): boolean {
+  const isRecent = (seconds: number | null): boolean => seconds !== null && seconds < UNLINKED_SECONDS_MAX
+  const { replicas = [], masters = [] } = status ?? {}
+  return [
+    ...replicas.filter(({ phase, phaseSeconds }) => phase !== 'away' || isRecent(phaseSeconds)),
+    ...masters.filter(({ client, clientSeconds }) => client !== 'unlinked' || isRecent(clientSeconds)),
+  ].some(({ address }) => address === link)
 }
 
 export function tellTrends(member: Member, gateway: Gateway, { clock, scope }: Home): void {

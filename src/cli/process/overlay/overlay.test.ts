@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -11,7 +11,6 @@ import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { openScope } from '#ports/scope.ts'
 import { createHerd } from '#roles/member/testing/herd.ts'
 import { BOARD_BYTES } from '#state/progress/board.ts'
-import { waitFor } from '#test/support/wait.ts'
 import { followDirectory } from './gateway.ts'
 import { type Join, joinerFor } from './join.ts'
 import { masterMember } from './master.ts'
@@ -20,12 +19,15 @@ import { joinAsReplica } from './replica.ts'
 installCommittedCore()
 
 /** A master beside its feed host on one machine, a replica with the state on a second, and this process on a third. */
-async function cluster() {
+async function cluster(folder: { dataPath?: string } = {}) {
   const { clock, network, random, start } = createHerd()
   const at = (listen: string) => ({ listen, contacts: ['a:1'], secret: 'a secret of this test' })
   const feed = { address: '127.0.0.1:8650', chainId: 7 }
   await start(0, { ...at('a:1'), card: { name: 'feed', role: 'feed host', link: 'a:8650' } })
-  await start(1, { ...at('a:2'), card: { name: 'm1', role: 'master', link: 'a:8641', feed } })
+  await start(1, {
+    ...at('a:2'),
+    card: { name: 'm1', role: 'master', link: 'a:8641', cluster: 'ours', feed },
+  })
   const { member } = await start(2, {
     ...at('b:1'),
     card: { name: 'r1', role: 'replica', link: 'b:8556', state: 'whole' },
@@ -41,18 +43,29 @@ async function cluster() {
     meter: createMeterRegistry(),
     secret: at('').secret,
   } as unknown as Home
-  const joiner = joinerFor({ join: ['a:1'], overlay: 'c:1' }, home) as Join
-  return { clock, home, joiner, member, [Symbol.asyncDispose]: () => scope.close() }
+  const joiner = joinerFor({ join: ['a:1'], overlay: 'c:1', ...folder }, home) as Join
+  return { clock, network, home, joiner, member, [Symbol.asyncDispose]: () => scope.close() }
 }
 
-async function replicaWith(options: object) {
-  await using stage = await cluster()
+type Stage = Awaited<ReturnType<typeof cluster>>
+
+function cutAll({ network }: Stage): void {
+  for (const address of ['a:1', 'a:2', 'b:1']) network.cut(address)
+}
+
+async function replicaIn(stage: Stage, options: object, withinMs: number) {
   const given = { id: 'r2', link: '0.0.0.0:8556', masters: [], stateFrom: [], ...options }
   const shared = { board: new SharedArrayBuffer(BOARD_BYTES), meters: new SharedArrayBuffer(0) }
   const [joined] = await Promise.all([
     joinAsReplica(given as never, { join: stage.joiner, shared }, stage.home),
-    stage.clock.advance(1_000),
+    stage.clock.advance(withinMs),
   ])
+  return joined
+}
+
+async function replicaWith(options: object) {
+  await using stage = await cluster()
+  const joined = await replicaIn(stage, options, 1_000)
   assert.equal(stage.member.knowledge.table.rows.get('c:1')?.card.link, 'c:8556')
   return [joined.options.feed, joined.found().masters, joined.found().state?.givers]
 }
@@ -65,7 +78,7 @@ test('a replica finds a feed that its machine reaches, masters and state, and ea
 
 test('a gateway finds the role that its options do not name', async () => {
   await using stage = await cluster()
-  const parts = { ...stage.home, found: followDirectory(stage.member) }
+  const parts = { ...stage.home, found: followDirectory(stage.member, () => undefined) }
   const { directory } = openDirectory(
     { replicas: ['x:1'], masters: [], membersPath: undefined },
     parts,
@@ -76,16 +89,44 @@ test('a gateway finds the role that its options do not name', async () => {
   assert.deepEqual(seen, ['x:1', 'a:8641'])
 })
 
-test('a master that starts before all replicas knows the givers of its last life', async (t) => {
+test('a gateway keeps a member that the overlay has forgotten, while its own link to it holds', async () => {
   await using stage = await cluster()
-  const dataPath = mkdtempSync(join(tmpdir(), 'drover-givers-'))
-  t.after(() => rmSync(dataPath, { recursive: true }))
-  const start = () => masterMember({ id: 'm2', feed: 'a:8650', dataPath } as never, stage.joiner, stage.home)
-  const standing = { now: () => ({}), joined: Promise.resolve({ chainId: 7n }) }
-  stage.home.scope.spawn('first life', (signal) => start().run(standing as never, signal))
+  let client = 'serving'
+  let listed: readonly string[] = []
+  const status = () => ({ masters: [{ address: 'a:8641', client, clientSeconds: 900 }] }) as never
+  followDirectory(stage.member, status).watch('master', (links) => (listed = links))
+  cutAll(stage)
+  stage.member.knowledge.table.forget('a:2')
   await stage.clock.advance(2_000)
-  await waitFor('the file', 20_000, () => existsSync(join(dataPath, 'state-givers.txt')) || undefined)
-  assert.deepEqual(await start().findGivers(), ['b:8556'])
+  assert.deepEqual(listed, ['a:8641'])
+  client = 'unlinked'
+  await stage.clock.advance(2_000)
+  assert.deepEqual(listed, [])
+})
+
+test('members that start alone know cluster, peers, feed and givers of state from their last life', async (t) => {
+  const dataPath = mkdtempSync(join(tmpdir(), 'drover-notes-'))
+  t.after(() => rmSync(dataPath, { recursive: true }))
+  const masterIn = ({ joiner, home }: Stage) =>
+    masterMember({ id: 'm2', feed: 'a:8650' } as never, joiner, home)
+  {
+    await using stage = await cluster({ dataPath })
+    const standing = { now: () => ({}), joined: Promise.resolve({ chainId: 7n }) }
+    await masterIn(stage).run(standing as never, stage.home.scope.signal)
+    await stage.clock.advance(2_000)
+  }
+  {
+    await using stage = await cluster({ dataPath })
+    await replicaIn(stage, {}, 2_000)
+  }
+  await using stage = await cluster({ dataPath })
+  cutAll(stage)
+  assert.deepEqual(await masterIn(stage).findGivers(), ['b:8556'])
+  const { feed, masters } = (await replicaIn(stage, {}, 11_000)).options
+  assert.deepEqual([feed, masters, stage.joiner.notes.before.cluster], ['a:8650', ['a:8641'], 'ours'])
+  stage.network.heal('b:1')
+  await stage.clock.advance(30_000)
+  assert.ok(stage.member.knowledge.table.rows.has('c:1'))
 })
 
 test('addresses that other members cannot dial are refused', () => {

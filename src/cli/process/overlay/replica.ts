@@ -20,10 +20,13 @@ import { createBoard } from '#state/progress/board.ts'
 import type { Pulse } from '#wire/overlay/facts.ts'
 import { tellFound } from './found.ts'
 import type { Join } from './join.ts'
+import type { Noted, Notes } from './notes.ts'
 
 const LOOK_EVERY_MS = 50
-/** After it a wait is logged, and a replica with `--feed` starts without a master's word. */
+/** After it a wait is logged, and a replica with notes or `--feed` starts without a master's word. */
 const PATIENCE_MS = 10_000
+/** The best of the givers are asked for a join point, one after the other. */
+const JOIN_POINT_GIVERS_MAX = 4
 const GENESIS_FILE = 'fetched-genesis.json'
 
 type Given = ReplicaOptions & CopyOptions
@@ -43,15 +46,20 @@ export async function joinAsReplica(
   { join, shared }: { readonly join: Join; readonly shared: Shared },
   home: Home,
 ): Promise<Joined> {
-  const member = await join({ name: given.id, role: 'replica', link: given.link }, pulseOf(shared, home))
+  const member = await join(
+    { name: given.id, role: 'replica', link: given.link, isStarting: true },
+    pulseOf(shared, home),
+  )
   const { knowledge } = member
-  const options = await fillOptions(given, member, home)
+  const options = await fillOptions(given, { member, notes: join.notes }, home)
   if (options.genesisPath !== undefined) member.offerGenesis(readFileSync(options.genesisPath, 'utf8'))
   const findsState = given.stateFrom.length === 0 && !given.skipsState && options.genesisPath === undefined
   let slot: readonly string[] = []
   const found = (): Found => {
     const masters = given.masters.length > 0 ? [] : mastersOf(member)
-    const state = findsState ? { givers: linksOf(stateGivers(knowledge), knowledge), slot } : undefined
+    const state = findsState
+      ? { givers: linksOf(stateGivers(knowledge), knowledge).slice(0, JOIN_POINT_GIVERS_MAX), slot }
+      : undefined
     return { masters: masters.length > 0 ? masters : options.masters, state }
   }
   const tell = tellFound(home.scope)
@@ -59,6 +67,7 @@ export async function joinAsReplica(
   const copied = (): number => sumShared(shared.meters)('drover_replica_state_copied_ratio') ?? 0
   const hasCopier = findsState || given.copyState || given.stateFrom.length > 0
   let share = 0
+  member.watch(() => member.announce({ isStarting: board.isReady() ? undefined : true }))
   if (hasCopier)
     member.watch(() => {
       share = copied()
@@ -74,29 +83,37 @@ export async function joinAsReplica(
   return { overlay: knowledge.self, options, found }
 }
 
-async function fillOptions(given: Given, member: Member, home: Home): Promise<Filled> {
+async function fillOptions(
+  given: Given,
+  { member, notes }: { readonly member: Member; readonly notes: Notes },
+  home: Home,
+): Promise<Filled> {
   const { feed, chainId, genesisPath, masters } = given
   const isEnough = feed !== undefined && (genesisPath !== undefined || masters.length > 0)
   const untilMs = home.clock.nowMs() + PATIENCE_MS
-  const chain = await waitFor(
-    'a master that names a feed which this machine can reach; or give --feed',
-    home,
-    () => {
-      if (isEnough) return 'unknown'
-      const refusal = member.refusal()
-      if (refusal !== undefined) throw refusal
-      const named = chainIn(member.knowledge)
-      if (feed === undefined) return named?.feed === undefined ? undefined : named
-      return named ?? (home.clock.nowMs() < untilMs ? undefined : 'unknown')
-    },
-  )
+  const look = (): Noted['chain'] | 'unknown' => {
+    const refusal = member.refusal()
+    if (refusal !== undefined) throw refusal
+    const named = chainIn(member.knowledge)
+    if (named !== undefined && (feed ?? named.feed) !== undefined)
+      return { ...named, masters: mastersOf(member) }
+    if (home.clock.nowMs() < untilMs || (feed ?? notes.before.chain?.feed) === undefined) return undefined
+    home.log.warn(
+      'no master is in the overlay: this replica goes by its options and by its last start, until its next',
+    )
+    return notes.before.chain ?? 'unknown'
+  }
+  const chain = isEnough
+    ? 'unknown'
+    : await waitFor('a master that names a feed which this machine can reach; or give --feed', home, look)
   if (chain === 'unknown') return { feed, chainId, genesisPath, masters }
+  notes.keep({ chain })
   const filled = {
     feed: feed ?? chain.feed,
     chainId: chainId ?? chain.chainId,
     genesisPath:
       genesisPath ?? (chain.genesis && (await keepGenesis({ ...given, hash: chain.genesis }, member, home))),
-    masters: masters.length > 0 || chain.genesis !== undefined ? masters : mastersOf(member),
+    masters: masters.length > 0 || chain.genesis !== undefined ? masters : chain.masters,
   }
   home.log.info('options are completed from the overlay', filled)
   return filled

@@ -9,6 +9,7 @@ import type { Asker } from '#link/requests.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Links } from '#roles/gateway/route/links.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
+import type { Times } from '#roles/gateway/times.ts'
 import { responseText } from '#wire/link-answer.ts'
 
 const COPIES = 2
@@ -30,7 +31,9 @@ export interface FilterRecords {
 export function createFilterRecords({
   links,
   clock,
+  times,
 }: {
+  readonly times: Times
   readonly links: Pick<Links, 'all' | 'members'>
   readonly clock: Clock
 }): FilterRecords {
@@ -55,16 +58,21 @@ export function createFilterRecords({
     const text = outcome.kind === 'answer' ? responseText(outcome.answer) : undefined
     return text === undefined ? undefined : (JSON.parse(text) as { readonly result: FilterWord }).result
   }
+  /** A replica that has been away for longer than a filter lasts has none. */
+  const mayHoldRecords = (group: string): boolean =>
+    times.isHeard(group) ||
+    1_000 * (times.stateSeconds(group) ?? times.upSeconds()) <= gatewayLimits.filterUnreadTimeMaxMs.value
   const askAll = async (asked: FilterAsk, asker: Asker): Promise<FilterWord | 'unknown'> => {
     const streams = alive()
     const words = await Promise.all(streams.map((link) => ask(link, asked, asker)))
     const word = newestOf(words)
     if (word !== null) return word
-    const silent = links.members('replica').filter((group) => {
+    const holders = links.members('replica').filter(mayHoldRecords)
+    const silent = holders.filter((group) => {
       const own = streams.filter((link, i) => link.group === group && words[i] !== undefined)
       return own.length === 0 || own.length < (own[0]?.member.streams ?? 1)
     })
-    return silent.length < Math.min(COPIES, links.members('replica').length) ? null : 'unknown'
+    return silent.length < Math.min(COPIES, holders.length) ? null : 'unknown'
   }
   const keep: FilterRecords['keep'] = async (id, record, asker) => {
     const rest = holdersOf(id, alive())

@@ -24,14 +24,19 @@ export function judge(rows: ReadonlyMap<string, Row>, votesWanted: number, nowMs
   const present = all.filter((row) => !row.card.hasLeft && !isSilent(row)).length
   const needed = Math.max(VOTES_MIN, Math.min(votesWanted, present - 1))
   const against = reportersIn(rows, nowMs)
-  const youngest = new Map(all.map((row) => [placeOf(row), row.owner]))
+  const youngest = new Map(all.map((row) => [placeOf(row), row]))
+  const isReplaced = (row: Row): boolean => {
+    const { owner, bornMs, card } = youngest.get(placeOf(row)) ?? row
+    // A second start by mistake leaves again at once, and says nothing about the first process.
+    return owner !== row.owner && row.heardMs < bornMs && !(card.hasLeft && card.isStarting)
+  }
   return all
     .map((row): Known => {
       const reporters = against.get(row.owner) ?? new Set()
       const isFailing = reporters.size >= needed || isSilent(row)
       return { ...row, reporters, health: row.card.hasLeft ? 'left' : isFailing ? 'failing' : 'alive' }
     })
-    .filter((one) => one.health === 'alive' || youngest.get(placeOf(one)) === one.owner)
+    .filter((one) => one.health === 'alive' || !isReplaced(one))
     .sort((a, b) => (`${a.card.name} ${a.owner}` < `${b.card.name} ${b.owner}` ? -1 : 1))
 }
 

@@ -1,13 +1,17 @@
 /** All that one member knows: the table with its own row, the settings, and its cluster. */
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
-import type { Card, Entry, Facts, Setting, Topic } from '#wire/overlay/facts.ts'
+import { type Card, type Entry, type Facts, type Setting, type Topic, TOPICS } from '#wire/overlay/facts.ts'
 import { judge, type Known } from './health.ts'
 import { Settings } from './settings.ts'
 import { type Row, silenceOf, Table } from './table.ts'
 
 /** Verdicts change with time and with pulses too, but that is not urgent. */
 const JUDGED_FOR_MS = 1_000
+/** Addresses of forgotten members that are still called now and then. */
+const LOST_MAX = 16
+/** No later change could replace a setting from the far future. */
+const STAMP_AHEAD_MAX_MS = 365 * 86_400_000
 const REFUSAL_LOGGED_EVERY_MS = 60_000
 
 export class Knowledge {
@@ -20,6 +24,7 @@ export class Knowledge {
   #cluster: string | undefined
   #incarnation: number
   #version = 0
+  #lost: readonly string[] = []
   #judged: { readonly atMs: number; readonly members: readonly Known[] } | undefined
   #refusedMs = Number.NEGATIVE_INFINITY
 
@@ -70,7 +75,9 @@ export class Knowledge {
     readonly entries?: readonly Entry[]
     readonly settings?: readonly Setting[]
   }): boolean {
-    const changed = settings.filter((setting) => this.settings.merge(setting))
+    const changed = settings.filter(
+      (setting) => setting.stamp < this.#clock.wallMs() + STAMP_AHEAD_MAX_MS && this.settings.merge(setting),
+    )
     for (const { name, value } of changed) this.#log.info('a soft setting has changed', { name, value })
     const isUrgent = entries.filter((entry) => this.#learnEntry(entry)).length + changed.length > 0
     if (isUrgent) this.#judged = undefined
@@ -80,12 +87,24 @@ export class Knowledge {
   /** Call it only while news arrives. A member that is cut off would forget the living. */
   forgetSilent(): void {
     const beforeMs = this.#clock.nowMs() - this.#forgetMs()
-    for (const { owner, heardMs } of this.table.rows.values())
-      if (heardMs < beforeMs && owner !== this.self) this.table.forget(owner)
+    for (const { owner, heardMs, card } of this.table.rows.values()) {
+      if (heardMs >= beforeMs || owner === this.self) continue
+      this.table.forget(owner)
+      if (!card.hasLeft) this.noteLost(owner)
+    }
+  }
+
+  /** Addresses of earlier members that may still run, behind a long partition for example. */
+  lost(): string[] {
+    return this.#lost.filter((address) => !this.table.rows.has(address))
+  }
+
+  noteLost(address: string): void {
+    this.#lost = [...new Set([address, ...this.lost()])].slice(0, LOST_MAX)
   }
 
   #learnEntry(entry: Entry): boolean {
-    if (entry.owner === this.self) return this.#outlive(entry.incarnation)
+    if (entry.owner === this.self) return this.#outlive(entry)
     // A peer that forgets later must not bring a forgotten member back.
     if (!this.table.rows.has(entry.owner) && silenceOf(entry) > this.#forgetMs()) return false
     const cluster = entry.facts.card?.value.cluster
@@ -117,9 +136,12 @@ export class Knowledge {
     return gone !== undefined
   }
 
-  /** An earlier life at this address had a clock that was ahead. */
-  #outlive(incarnation: number): boolean {
-    if (incarnation <= this.#incarnation) return false
+  /** Refutes facts that this life has not told. An earlier life with a clock that was ahead leaves such facts. */
+  #outlive({ incarnation, facts }: Entry): boolean {
+    const isAhead = TOPICS.some(
+      (topic) => (facts[topic]?.version ?? 0) > (this.own.facts[topic]?.version ?? 0),
+    )
+    if (incarnation < this.#incarnation || (incarnation === this.#incarnation && !isAhead)) return false
     this.#incarnation = Math.min(incarnation + 1, Number.MAX_SAFE_INTEGER)
     this.#keep(this.own.facts)
     return true

@@ -9,13 +9,26 @@ import type { Knowledge } from './knowledge.ts'
  * answers, and a wrong vote must not take a working replica from users (docs/decisions/0021).
  */
 export function directoryIn(knowledge: Knowledge): Members {
-  const listed = knowledge.members().filter(({ health }) => health !== 'left')
-  const withRole = (role: string): string[] =>
+  const withRole = (role: string): Known[] => knowledge.members().filter(({ card }) => card.role === role)
+  const present = (role: string): string[] =>
     linksOf(
-      listed.filter(({ card }) => card.role === role),
+      withRole(role).filter(({ health }) => health !== 'left'),
       knowledge,
     )
-  return { replica: withRole('replica'), master: withRole('master') }
+  const master = present('master')
+  // Calls wait for a master that restarts only while one is listed.
+  return {
+    replica: present('replica'),
+    master: master.length > 0 ? master : linksOf(withRole('master'), knowledge),
+  }
+}
+
+/** Names of the known replicas that the directory leaves out. They may still need the feed. */
+export function unlistedReplicas(knowledge: Knowledge): string[] {
+  const listed = new Set<string | undefined>(directoryIn(knowledge).replica)
+  return knowledge
+    .members()
+    .flatMap(({ card }) => (card.role === 'replica' && !listed.has(card.link) ? card.name : []))
 }
 
 /** The replicas that give state: the living first, then the whole ones, then those with less load. One that has left may come back. */
@@ -53,7 +66,7 @@ export function chainIn(
   }
 }
 
-/** Without those that the setting `avoid` names, unless no living member would be left. */
+/** Without those that the setting `avoid` names, unless no member that serves would be left. */
 export function linksOf(members: readonly Known[], { self, settings }: Knowledge): string[] {
   const avoided = settings.get('avoid').split(',')
   const reached = members.filter(
@@ -62,7 +75,7 @@ export function linksOf(members: readonly Known[], { self, settings }: Knowledge
   const wanted = reached.filter(({ card }) => !avoided.includes(card.name))
   return [
     ...new Set(
-      (wanted.some(({ health }) => health === 'alive') ? wanted : reached).flatMap(
+      (wanted.some(({ health, card }) => health === 'alive' && !card.isStarting) ? wanted : reached).flatMap(
         ({ card }) => card.link ?? [],
       ),
     ),
@@ -75,5 +88,6 @@ export function hostOf(address: string): string {
 
 /** A local address means something on its owner's machine only. */
 function reaches(self: string, owner: string, address: string): boolean {
-  return !isLocal(address) || isLocal(owner) || hostOf(owner) === hostOf(self)
+  const firstBroker = /^kafka:\/\/([^,/]+)/.exec(address)?.[1]
+  return !isLocal(firstBroker ?? address) || isLocal(owner) || hostOf(owner) === hostOf(self)
 }

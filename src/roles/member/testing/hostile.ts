@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { faultCode } from '#kernel/fault.ts'
 import type { Prng } from '#kernel/prng.ts'
 import { PEER_OPTIONS } from '#protocol/hyparview/messages.ts'
-import { TREE_OPTIONS } from '#protocol/plumtree/messages.ts'
+import { ROUND_MAX, TREE_OPTIONS } from '#protocol/plumtree/messages.ts'
 import { chainIn, directoryIn } from '#roles/member/facts/services.ts'
 import { trending } from '#roles/member/facts/trending.ts'
 import { overlayLimits } from '#roles/member/limits.ts'
@@ -37,6 +37,10 @@ export async function attack(
 ): Promise<Record<string, number>> {
   const { clock, random, start } = createHerd(seed)
   const { member, stop } = await start(0)
+  // Its peers would end their links to a member that passed on something malformed.
+  const send = member.links.send.bind(member.links)
+  member.links.send = (peer, frame) =>
+    send(peer, random.chance(0.1) ? decodeFrame(encodeFrame(frame)) : frame)
   const draw = drawing(random)
   const most: Record<string, number> = {}
   let decoded = 0
@@ -58,7 +62,6 @@ export async function attack(
   const { knowledge } = member
   for (const read of [directoryIn, chainIn]) read(knowledge)
   trending(knowledge.members())
-  // Its peers would end their links to a member that passed on a malformed fact.
   RESULTS.copy({
     entries: knowledge.table.lackedBy([], 'all', clock.nowMs()),
     settings: knowledge.settings.changes(),
@@ -116,7 +119,7 @@ function drawing({ pick, between, chance, bytes }: Prng) {
     value: `${number()}`,
     stamp: number(),
   })
-  const notice = () => ({ id: id(), tree: peer(), round: number() })
+  const notice = () => ({ id: id(), tree: peer(), round: pick([1, 9, ROUND_MAX, number()]) })
   const sample = () => ({ peers: some(peer), ages: some(number) })
   const vector = () => some(() => [peer(), some(number)] as const)
   const news: (() => News)[] = [

@@ -76,9 +76,13 @@ export class Witness {
 
   /** A member that answers and is not known to be alive is on the other side of a partition that has ended. */
   #callApart(alive: readonly Known[], failing: readonly Known[]): void {
-    const { overlay, admitted } = this.#parts
+    const { overlay, admitted, knowledge } = this.#parts
     const isApart = (peer: string): boolean => !alive.some(({ owner }) => owner === peer)
-    const apart = [...this.#contacts.filter(isApart), ...failing.map(({ owner }) => owner)]
+    const apart = [
+      ...this.#contacts.filter(isApart),
+      ...failing.map(({ owner }) => owner),
+      ...knowledge.lost(),
+    ]
     for (const address of admitted.toScan('probe', apart))
       if (this.#isDrawn(WITNESSES_PER_TICK * apart.length, alive)) void overlay.join(address, isApart)
   }

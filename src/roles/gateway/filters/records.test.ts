@@ -1,0 +1,26 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { gatewayLimits } from '#roles/gateway/limits.ts'
+import { createTimes } from '#roles/gateway/times.ts'
+import { createFilterRecords } from './records.ts'
+
+test('replicas that have been away for longer than a filter lasts leave no doubt that it is gone', async () => {
+  const clock = createVirtualClock()
+  const times = createTimes(clock)
+  const ask = async () => ({
+    kind: 'answer',
+    answer: { items: [{ kind: 'answered', json: '{"result":null}' }] },
+  })
+  const link = { group: 'r3', member: { streams: 1 }, heard: () => undefined, ask } as never
+  const records = createFilterRecords({
+    clock,
+    times,
+    links: { all: () => [link], members: () => ['r1', 'r2', 'r3'] },
+  })
+  const find = () => records.find('0x1', { signal: AbortSignal.abort() })
+  assert.equal(await find(), 'unknown')
+  await clock.advance(gatewayLimits.filterUnreadTimeMaxMs.value + 1_000)
+  times.memberIs('r3', 'ready')
+  assert.equal(await find(), null)
+})
