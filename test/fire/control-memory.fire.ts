@@ -12,7 +12,7 @@ import { groupsMissing, openMemoryGroup } from './memory-group.ts'
 const LIMIT_BYTES = 128_000_000
 const OVERLOAD = 10
 const CONNECTIONS_MAX = 1_000
-const BATCHES = 1_000
+const BATCHES = 250
 
 export const fire: Fire = {
   name: 'control-memory',
@@ -61,11 +61,11 @@ async function overload(rig: ControlRig, seconds: number) {
   return { capacity, times, served, refused, broken: broken + filling.broken, refusedAsFull: filling.full }
 }
 
-/** 256 small keys. A request must cost the store far more than its sender, or one machine could not overload it. */
+/** 1,024 small keys. A request must cost the store far more than its sender, or one machine could not overload it. */
 function batchOf(n: number): Buffer {
   const commands = Array.from({ length: 64 }, (_, i) => ({
     kind: 'write',
-    puts: [0, 1, 2, 3].map((k) => ({ key: `${n}/${i}/${k}`, value: 'value' })),
+    puts: Array.from({ length: 16 }, (_, k) => ({ key: `${n}/${i}/${k}`, value: 'value' })),
   }))
   const body = JSON.stringify({ commands })
   return Buffer.from(`POST /run HTTP/1.1\r\nhost: control\r\ncontent-length: ${body.length}\r\n\r\n${body}`)

@@ -37,21 +37,27 @@ export const fire: Fire = {
     })
     const users = [userOf('a'), userOf('b'), userOf('c')] as const
     const observers = [userOf('d'), userOf('e')]
+    const watching = Promise.all(users.map((user) => workload.watch(user)))
     const [faults] = await Promise.all([
       disturb(rig, random, 1_000 * wholeFlag(flags, 'seconds', quick ? 30 : 600)).finally(() =>
         workload.stop(),
       ),
       ...observers.map((user) => workload.observe(user)),
-      ...users.flatMap((user) => [workload.use(user), workload.lock(user), workload.watch(user)]),
+      ...users.flatMap((user) => [workload.use(user), workload.lock(user)]),
     ])
     const unsettled = await Promise.race([
-      workload.settle(users[0]),
+      workload.settle(users[0]).then(async () => void (await watching)),
       sleep(RECOVERY_MS_MAX, 'the store does not serve again'),
     ])
-    for (const { control } of [...users, ...observers]) control.close()
+    const untried = (['locks', 'changes'] as const).filter((name) => workload.counts[name] === 0)
+    if (!unsettled) for (const { control } of [...users, ...observers]) control.close()
     return {
       verdict: `${workload.counts.answered} operations on ${engine}, ${faults.kills} kills and ${faults.stops} stops`,
-      violations: [...workload.violations(), ...(unsettled ? [unsettled] : [])],
+      violations: [
+        ...workload.violations(),
+        ...untried.map((name) => `there were no ${name}`),
+        ...(unsettled ? [unsettled] : []),
+      ],
       counts: { ...workload.counts, ...faults },
     }
   },

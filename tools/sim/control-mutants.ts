@@ -81,8 +81,8 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     [
       'a leader waits for ever for the answer to a lost append',
       'replication',
-      'progress.isWaiting = false\n    progress.round',
-      'progress.round',
+      "body.cause === 'read'",
+      'true',
     ],
     [
       'an append ignores the term before it',
@@ -123,6 +123,8 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     ],
     ['a watch repeats its last change', 'store/history', 'revision <= after', 'revision < after - 1'],
     ['a watch skips changes that are gone', 'store/history', 'if (after < this.#floor) return undefined', ''],
+    ['a watch stays silent', 'store/history', 'key.startsWith(prefix)', 'false'],
+    ['a watch misses deletions', 'store/store', 'this.history.add(', 'if (value !== null) this.history.add('],
     ['a lease ends early', 'member/writes', 'Number(row.value) * DRIFT', 'Number(row.value) / 2'],
     ['a deposed leader answers with the results of another', 'member/driver', 'this.writes.abandon()', ''],
     [
@@ -145,6 +147,7 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     ['the name of a snapshot is not synced', 'disk/snapshots', 'await this.#parts.disk.syncNames()', ''],
   ]),
   ...mutantsOf('etcd', 'src/door/control/', [
+    ['a client of etcd forgets what it has read', 'etcd/client', 'see(revision)', ''],
     ['a retry takes a new number', 'session', 'number: session.number }', 'number: ++session.number }'],
     ['etcd does not compare the number of a session', 'etcd/writes', 'compare: isNew', 'compare: []'],
     ['each read of etcd may be stale', 'etcd/client', "serializable: read === 'any'", 'serializable: true'],

@@ -69,6 +69,6 @@ function readerOf(read: Read): Whom {
 }
 
 function idOf(outcome: Outcome | undefined): number {
-  assert(outcome?.kind === 'done', 'a lease or a session has no guard')
-  return outcome.revision
+  assert(outcome?.kind === 'done' && outcome.id !== undefined, 'a lease or a session has no guard')
+  return outcome.id
 }

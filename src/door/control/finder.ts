@@ -1,6 +1,6 @@
 /**
- * Finds the members of the control store and their leader. A refresh asks all known addresses at once, waits a
- * moment after the first answer, and believes the freshest. So a dead or slow member delays nothing.
+ * Finds the members of the control store and their leader. A refresh asks all known addresses at once, waits for
+ * a majority and a moment more, and believes the freshest. So neither a dead member nor a near, stale one decides.
  */
 import { Fault } from '#kernel/fault.ts'
 import { type ControlCall, type LineParts, Lines } from './lines.ts'
@@ -20,6 +20,8 @@ export interface FinderParts extends LineParts {
   readonly kept?: { read(): KnownMembers | undefined; write(known: KnownMembers): void }
 }
 
+type Heard = readonly [address: string, Topology]
+
 export type Whom = 'leader' | 'follower'
 
 export class Finder {
@@ -28,6 +30,8 @@ export class Finder {
   readonly #parts: FinderParts
   #known: KnownMembers
   #chosen: Record<Whom, string> | undefined
+  /** Once found, the store never changes for this client. */
+  #store: string | undefined
   #refreshedMs = 0
   #refreshing: Promise<Record<Whom, string>> | undefined
 
@@ -35,7 +39,7 @@ export class Finder {
     this.#seeds = seeds
     this.#parts = parts
     this.#known = parts.kept?.read() ?? { store: undefined, addresses: [] }
-    this.lines = new Lines(() => call, parts)
+    this.lines = new Lines(() => ({ ...call, cluster: this.#store }), parts)
   }
 
   /** One attempt. After its failure the next one follows the redirect, or refreshes first. */
@@ -46,7 +50,7 @@ export class Finder {
       (await (this.#refreshing ??= this.#refresh(timeoutMs).finally(() => (this.#refreshing = undefined))))
     try {
       const answer = await this.lines.ask(chosen[whom], request, timeoutMs)
-      if (request.kind === 'seat') this.#remember(answer as Topology)
+      if (request.kind === 'seat') this.#remember(answer as Topology, [])
       return answer
     } catch (thrown) {
       if (!(thrown instanceof Fault)) throw thrown
@@ -62,9 +66,15 @@ export class Finder {
   async #refresh(timeoutMs: number): Promise<Record<Whom, string>> {
     const { clock, random } = this.#parts
     const heard = await this.#askAll(timeoutMs)
-    const [address, freshest] = heard.reduce((best, next) => (isFresher(next[1], best[1]) ? next : best))
+    const [address, freshest] = freshestOf(heard)
+    if (heard.some(([, { store }]) => store !== freshest.store))
+      throw new Fault(
+        'control/other-store',
+        'the addresses belong to different control stores: check --control',
+      )
+    this.#store = freshest.store
     const { leader, members } = freshest
-    this.#remember(freshest)
+    this.#remember(freshest, hasMajority(heard) ? [] : this.#known.addresses)
     const leading = members.find(({ id }) => id === leader)?.address
     const followers = heard.filter(
       ([at, its]) => at !== leading && its.leader === leader && this.#known.addresses.includes(at),
@@ -75,29 +85,44 @@ export class Finder {
     return this.#chosen
   }
 
-  #remember({ store, members }: Topology): void {
-    const known = { store, addresses: members.map(({ address }) => address) }
+  #remember({ store, members }: Topology, alsoKept: readonly string[]): void {
+    const known = { store, addresses: [...new Set([...alsoKept, ...members.map(({ address }) => address)])] }
     if (JSON.stringify(known) !== JSON.stringify(this.#known)) this.#parts.kept?.write(known)
     this.#known = known
   }
 
-  async #askAll(timeoutMs: number): Promise<[address: string, Topology][]> {
-    const heard: [string, Topology][] = []
+  async #askAll(timeoutMs: number): Promise<Heard[]> {
+    const heard: Heard[] = []
+    const enough = Promise.withResolvers<void>()
     const asking = [...new Set([...this.#seeds, ...this.#known.addresses])].map(async (address) => {
       const topology = await this.lines.ask(address, { kind: 'members' }, timeoutMs)
       // A remembered address may belong to another store by now.
-      const isOurs = this.#seeds.includes(address) || topology.store === this.#known.store
+      const isOurs =
+        (this.#store === undefined && this.#seeds.includes(address)) || topology.store === this.#known.store
       if (!isOurs || topology.members.length === 0)
         throw new Fault('control/no-leader', `${address} is no member of this store`)
       heard.push([address, topology])
+      if (hasMajority(heard)) enough.resolve()
     })
     await Promise.any(asking).catch(({ errors }: AggregateError) => {
       // A wrong secret says more than a member that is down.
       throw (errors as Fault[]).find(({ code }) => code === 'door/secret') ?? errors[0]
     })
-    await Promise.race([Promise.allSettled(asking), this.#parts.clock.sleep(GRACE_MS)])
+    await Promise.race([
+      Promise.allSettled(asking),
+      enough.promise.then(() => this.#parts.clock.sleep(GRACE_MS)),
+    ])
     return heard
   }
+}
+
+function freshestOf(heard: readonly Heard[]): Heard {
+  return heard.reduce((best, next) => (isFresher(next[1], best[1]) ? next : best))
+}
+
+function hasMajority(heard: readonly Heard[]): boolean {
+  const voters = freshestOf(heard)[1].members.filter(({ as }) => as === 'voter')
+  return 2 * voters.filter(({ id }) => heard.some(([, its]) => its.id === id)).length > voters.length
 }
 
 function isFresher(a: Topology, b: Topology): boolean {

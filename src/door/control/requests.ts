@@ -17,12 +17,12 @@ import { controlLimits } from './limits.ts'
 
 export type Command =
   | { readonly kind: 'write'; readonly puts: readonly Put[]; readonly guards?: readonly Guard[] }
-  /** The revision of a new lease or session is its id. */
   | { readonly kind: 'grant'; readonly ttlMs: number }
   | { readonly kind: 'open' }
   | { readonly kind: 'renew' | 'revoke'; readonly lease: string }
 
-export type Outcome = Written | { readonly kind: 'full' }
+/** `id` is that of a new lease or session. */
+export type Outcome = (Written & { readonly id?: number }) | { readonly kind: 'full' }
 
 export interface Run {
   readonly kind: 'run'
@@ -55,6 +55,8 @@ export type Request =
 
 /** As one member sees it. */
 export interface Topology {
+  /** Of the member that answers. */
+  readonly id: number
   /** Tells this store from others; undefined at a new member that no leader has called yet. */
   readonly store: string | undefined
   readonly term: number

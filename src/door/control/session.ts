@@ -77,6 +77,9 @@ export function createSession(
           timeoutMs,
         )
       } catch (cause) {
+        // etcd checks its quota before it looks at the session.
+        if (mayHaveRun && faultCode(cause) === 'control/full')
+          throw new Fault('control/unavailable', 'the store became full during a write', {}, { cause })
         if (faultCode(cause) !== 'control/session') {
           mayHaveRun = true
           throw cause

@@ -37,26 +37,28 @@ export function below(prefix: string, items: readonly Item[]): [name: string, va
     .map(({ key, value }) => [key.slice(prefix.length), value])
 }
 
-/** @throws Fault control/invalid */
+/** Leaves out a row that is no plan, and fields of a later release: neither may stop processes that do not need them. */
 export function generationsIn(config: readonly Item[]): Generations {
   const current = config.find(({ key }) => key === CURRENT)?.value
-  const plans = below(GENERATIONS, config).map(
-    ([name, value]) => [Number(name), planIn(name, value)] as const,
-  )
+  const plans = below(GENERATIONS, config).flatMap(([name, value]) => {
+    const plan = planIn(value)
+    return plan !== undefined && /^\d+$/.test(name) ? [[Number(name), plan] as const] : []
+  })
   return {
     current: current === undefined ? undefined : Number(current),
     plans: new Map(plans.sort(([a], [b]) => a - b)),
   }
 }
 
-function planIn(name: string, value: string): GenerationPlan {
+function planIn(value: string): GenerationPlan | undefined {
   try {
-    const plan: unknown = JSON.parse(value)
-    if (/^\d+$/.test(name) && planShape(plan) === undefined) return plan as GenerationPlan
+    const { feed, agree } = (JSON.parse(value) ?? {}) as GenerationPlan
+    const plan = agree === undefined ? { feed } : { feed, agree }
+    return planShape(plan) === undefined ? plan : undefined
   } catch (thrown) {
-    if (!(thrown instanceof SyntaxError)) throw thrown
+    if (thrown instanceof SyntaxError) return undefined
+    throw thrown
   }
-  throw invalid(`the key ${GENERATIONS}${name} does not describe a generation: delete it`)
 }
 
 /** Gives its number. The first generation becomes the current one. A plan never changes. @throws Fault control/* */

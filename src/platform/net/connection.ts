@@ -75,8 +75,9 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
       lost = next
       if (isLost) queueMicrotask(() => next(cause))
     },
-    close() {
+    close(how) {
       if (isLost) return
+      if (how === 'dropQueued') return void socket.destroy()
       flush()
       socket.end()
       socket.destroySoon() // when all has been taken: never, where the other end has stopped

@@ -36,7 +36,7 @@ export function createEarlyConnection(wire: Socket, peer: string): EarlyConnecti
         onLost = next
         if (loss !== undefined) queueMicrotask(() => next(loss?.cause))
       },
-      close: () => (real === undefined ? wire.destroy() : real.close()),
+      close: (how) => (real === undefined ? wire.destroy() : real.close(how)),
     },
     become(next) {
       real = next

@@ -41,7 +41,8 @@ export interface Connection {
   onMessage(handler: (message: Uint8Array) => void, bytes?: 'lent', bytesMax?: number): void
   /** Called once, however the connection ended, and never before onLost has returned. */
   onLost(handler: (cause: unknown) => void): void
-  close(): void
+  /** Queued messages still leave, for a while. `dropQueued` frees their memory at once. */
+  close(how?: 'dropQueued'): void
 }
 
 /** True for an address (`host:port`, `unix:PATH`) that only processes of this machine reach. */

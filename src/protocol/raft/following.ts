@@ -30,10 +30,10 @@ function onAppend({ log }: Raft, { previous, entries, commit }: BodyOf<'append'>
   return { kind: 'appended', index }
 }
 
-function onHeartbeat(raft: Raft, { commit, round, sentMs }: BodyOf<'heartbeat'>): Body {
+function onHeartbeat(raft: Raft, { commit, round, sentMs, cause }: BodyOf<'heartbeat'>): Body {
   raft.log.commitTo(commit)
   raft.loyalTicks = raft.options.electionTicks
-  return { kind: 'heartbeatReply', round, loyalUntilMs: sentMs + raft.options.leaseMs }
+  return { kind: 'heartbeatReply', round, cause, loyalUntilMs: sentMs + raft.options.leaseMs }
 }
 
 function onSnapshot(raft: Raft, { mark }: BodyOf<'snapshot'>): Body {

@@ -43,9 +43,20 @@ export type Body =
   | { readonly kind: 'appended'; readonly index: number }
   /** The logs differ at `index`. `hint` is the follower's last entry that may still match. */
   | { readonly kind: 'mismatch'; readonly index: number; readonly hint: EntryId }
-  | { readonly kind: 'heartbeat'; readonly commit: number; readonly round: number; readonly sentMs: number }
+  | {
+      readonly kind: 'heartbeat'
+      readonly commit: number
+      readonly round: number
+      readonly sentMs: number
+      readonly cause: 'tick' | 'read'
+    }
   /** The follower elects no other leader before `loyalUntilMs` of the leader's clock. */
-  | { readonly kind: 'heartbeatReply'; readonly round: number; readonly loyalUntilMs: number }
+  | {
+      readonly kind: 'heartbeatReply'
+      readonly round: number
+      readonly loyalUntilMs: number
+      readonly cause: 'tick' | 'read'
+    }
   | { readonly kind: 'snapshot'; readonly mark: SnapshotMark }
   | { readonly kind: 'timeoutNow' }
   | { readonly kind: 'readIndex'; readonly id: number }

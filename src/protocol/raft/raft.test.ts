@@ -98,3 +98,12 @@ test('a leader refuses proposals while too many bytes are uncommitted', () => {
   step(raft, { kind: 'applied', index: 6 }, 0)
   assert.equal(propose(raft, large), 7)
 })
+
+test('only the heartbeats of ticks make a leader repeat an append', () => {
+  const { raft, hear, grant } = started()
+  step(raft, { kind: 'campaign' }, 0)
+  for (const voter of [1, 2]) grant(voter, 4)
+  const sent = (cause: 'read' | 'tick') =>
+    hear(3, 2, { kind: 'heartbeatReply', round: 1, loyalUntilMs: 0, cause })?.send.length
+  assert.deepEqual([sent('read'), sent('tick')], [undefined, 1])
+})

@@ -72,7 +72,10 @@ export function step(raft: Raft, event: RaftEvent, nowMs: number): void {
 
 function tickOthers(raft: Raft, chance: number): void {
   raft.timeoutTicks ??= Math.floor(raft.options.electionTicks * (1 + chance))
-  if (raft.elapsedTicks >= raft.timeoutTicks) campaign(raft, 'timeout')
+  if (raft.elapsedTicks < raft.timeoutTicks) return
+  // A member without a vote never campaigns, and must not name a dead leader for ever.
+  if (raft.options.checksQuorum) raft.leader = NOBODY
+  campaign(raft, 'timeout')
 }
 
 function tickLeader(raft: Raft, leader: Leader, nowMs: number): void {
@@ -88,7 +91,8 @@ function tickLeader(raft: Raft, leader: Leader, nowMs: number): void {
     }
     leaveJointIfDue(raft)
   }
-  if (++leader.ticksSinceHeartbeat >= options.heartbeatTicks) sendHeartbeats(raft, leader, nowMs)
+  if (++leader.ticksSinceHeartbeat >= options.heartbeatTicks)
+    sendHeartbeats(raft, leader, { sentMs: nowMs, cause: 'tick' })
 }
 
 function receive(raft: Raft, message: Message, nowMs: number): void {

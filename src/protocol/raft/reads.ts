@@ -4,16 +4,21 @@
  * second condition. So does a lease, if the clocks keep their rates.
  */
 import { type MemberId, reachedByQuorum } from './membership.ts'
+import type { BodyOf } from './messages.ts'
 import { type Leader, type Raft, send } from './state.ts'
 
-export function sendHeartbeats(raft: Raft, leader: Leader, sentMs: number): void {
+export function sendHeartbeats(
+  raft: Raft,
+  leader: Leader,
+  { sentMs, cause }: Pick<BodyOf<'heartbeat'>, 'sentMs' | 'cause'>,
+): void {
   const round = ++leader.round
-  leader.ticksSinceHeartbeat = 0
+  if (cause === 'tick') leader.ticksSinceHeartbeat = 0
   for (const [id, progress] of leader.progress) {
     if (id === raft.options.id) continue
     // Above `match` the member may still hold entries of another leader.
     progress.toldCommit = Math.min(progress.match, raft.log.commit)
-    send(raft, id, { kind: 'heartbeat', commit: progress.toldCommit, round, sentMs })
+    send(raft, id, { kind: 'heartbeat', commit: progress.toldCommit, round, sentMs, cause })
   }
 }
 
@@ -25,7 +30,7 @@ export function beginRead(
 ): void {
   const { role: leader } = raft
   if (leader.kind !== 'leader' || leader.reads.length >= raft.options.waitingReadsMax) return
-  sendHeartbeats(raft, leader, nowMs)
+  sendHeartbeats(raft, leader, { sentMs: nowMs, cause: 'read' })
   leader.reads.push({ ...read, round: leader.round })
   releaseReads(raft, leader)
 }

@@ -90,11 +90,13 @@ export function onFollowerReply(
   if (body.kind === 'mismatch') {
     if (backOff(raft, progress, body)) replicate(raft, from, progress)
   } else if (body.kind === 'heartbeatReply') {
-    progress.isWaiting = false
     progress.round = Math.max(progress.round, body.round)
     progress.loyalUntilMs = Math.max(progress.loyalUntilMs, body.loyalUntilMs)
-    if (progress.match < log.lastIndex || progress.flow.kind === 'probing') replicate(raft, from, progress)
     releaseReads(raft, leader)
+    // Appends are repeated at the pace of ticks, however many reads there are.
+    if (body.cause === 'read') return
+    progress.isWaiting = false
+    if (progress.match < log.lastIndex || progress.flow.kind === 'probing') replicate(raft, from, progress)
   } else if (acknowledge(raft, progress, body.index)) {
     advanceCommit(raft, leader)
     if (progress.toldCommit < Math.min(log.commit, progress.next - 1)) replicate(raft, from, progress)

@@ -4,6 +4,7 @@ import type { SeatWish } from '#door/control/requests.ts'
 import { ControlCluster } from '#sim/control/cluster.ts'
 import { stage } from '#sim/control/testing/stage.ts'
 import { createTransport } from '#sim/net/transport.ts'
+import { createSimDisk } from '#sim/storage/disk.ts'
 import { startControlMember } from './control.ts'
 import { createControlHttp } from './serve/http.ts'
 import { type MemberSettings, usualSizes } from './settings.ts'
@@ -115,4 +116,48 @@ test('HTTP refuses a wrong token, a web page and too many bytes, and a folder re
   assert.equal(gate.enter(head()), undefined)
   await close()
   await assert.rejects(startControlMember({ ...settings, id: 9 }, parts), /belongs to the member 8/)
+})
+
+test('a client of an earlier store holds no session, lease or revision of a new one', async (t) => {
+  const { cluster, client, set, life } = await running(t)
+  const lease = await client.grant(60_000)
+  await Promise.all(Array.from({ length: 30 }, () => set('old')))
+  for (const { process } of cluster.machines) process.kill('is wiped')
+  for (const machine of cluster.machines)
+    Object.assign(machine, { disk: createSimDisk(life.random) }).process.start()
+  const newer = cluster.client(life, { timeoutMs: 3_000 })
+  await newer.grant(60_000)
+  await assert.rejects(client.get('old'), { code: 'control/other-store' })
+  await assert.rejects(newer.watch('', 99, t.signal)[Symbol.asyncIterator]().next(), {
+    code: 'control/other-store',
+  })
+  await client.steer({ kind: 'transfer', to: 1 }) // after a redirect the outcome would be unknown
+  assert.equal(await client.renew(lease.id), false)
+})
+
+test('a removed member that answers first does not hide the quorum', async (t) => {
+  const { cluster, seat, process, life, clock } = await running(t)
+  await seat(cluster.addMachine())
+  await seat({ id: 4, as: 'removed' })
+  process(1)?.kill('is down')
+  await clock.sleep(1_000)
+  assert.equal(cluster.machines[3]?.member?.raft.leader, 0)
+  for (const id of [2, 3]) process(id)?.pause()
+  life.after(40, () => [2, 3].forEach((id) => process(id)?.resume()))
+  assert.ok([2, 3].includes((await cluster.client(life).steer({ kind: 'members' })).leader))
+})
+
+test('a leader whose disk hangs hands over', async (t) => {
+  const { cluster, set } = await running(t)
+  Object.assign(cluster.leader()?.disk.faults ?? {}, { opMs: { min: 20_000, max: 20_000 } })
+  assert.equal((await set('k')).kind, 'done')
+})
+
+test('deletions shrink the snapshot without further writes', async (t) => {
+  const { cluster, client, set, clock } = await running(t)
+  for (const key of 'ab') await set(key, 'x'.repeat(60_000))
+  await client.steer({ kind: 'snapshot' })
+  for (const key of 'ab') await set(key, null)
+  await clock.sleep(100)
+  assert.ok(cluster.leader()?.member?.folder.snapshots.manifest.files.every(({ bytes }) => bytes < 1_000))
 })

@@ -26,6 +26,30 @@ export const memberLimits = {
     what: 'reads that wait for the leader, and waiting watches',
     over: 'refused (`control/busy`, 503)',
   },
+  controlWaitingListsMax: {
+    value: 256,
+    unit: 'requests',
+    what: 'lists that wait for their turn',
+    over: 'refused (`control/busy`, 503)',
+  },
+  controlWaitingEffectsMax: {
+    value: 256,
+    unit: 'records',
+    what: 'writes and answers that wait for the journal',
+    over: 'the member takes no entries',
+  },
+  controlUnreadBytesMax: {
+    value: 8 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'long answers that all clients together have not taken',
+    over: 'the connection with the most ends',
+  },
+  controlKnownMembersMax: {
+    value: 1_024,
+    unit: 'values',
+    what: 'ids that have ever called as members',
+    over: 'a further one is refused',
+  },
   controlEntryBytesMax: {
     value: 256 * 1024,
     unit: 'bytes',

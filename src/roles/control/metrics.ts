@@ -1,5 +1,6 @@
 /** What a member shows at `/metrics`. */
 import type { MeterRegistry } from '#ports/meter/meter-registry.ts'
+import { totalBytes } from './disk/snapshots.ts'
 import type { Member } from './member/member.ts'
 
 /** Gives a function that reads the member and renders all meters. */
@@ -10,17 +11,15 @@ export function controlMetrics(member: Member, meter: MeterRegistry): () => stri
   const size = meter.gauge('drover_control_size_bytes', 'size of the control store by part', {
     part: ['keys', 'live', 'journal', 'snapshot'],
   })
-  const sum = (parts: readonly { readonly bytes: number }[]): number =>
-    parts.reduce((all, { bytes }) => all + bytes, 0)
   return () => {
     const { raft, store, folder } = member
     leader.set(raft.leader)
     term.set(raft.term)
     applied.set(raft.log.applied)
     size.set(store.bytes, { part: 'keys' })
-    size.set(sum(store.tables), { part: 'live' })
-    size.set(sum(folder.journal.log.segments()), { part: 'journal' })
-    size.set(sum(folder.snapshots.manifest.files), { part: 'snapshot' })
+    size.set(totalBytes(store.tables), { part: 'live' })
+    size.set(totalBytes(folder.journal.log.segments()), { part: 'journal' })
+    size.set(totalBytes(folder.snapshots.manifest.files), { part: 'snapshot' })
     return meter.render()
   }
 }

@@ -181,7 +181,7 @@ export class ControlCluster {
         () => network.setLatency({ min: 0.1, max: 1 }),
       ),
       'slow disk': lasting(
-        () => (disk.faults.opMs = { min: 0.5, max: 60 }),
+        () => (disk.faults.opMs = { min: 0.5, max: random.pick([60, 60, 2_000]) }),
         () => (disk.faults.opMs = { min: 0.01, max: 0.2 }),
       ),
       'failing disk': lasting(

@@ -97,12 +97,13 @@ async function serveUsers(
   }
   const [first, second, third] = [userOf('user1'), userOf('user2'), userOf('user3')]
   let isSettled = false
+  void workload.watch(first)
   void Promise.all([
     workload.use(first),
     workload.use(second),
     workload.lock(first),
     workload.lock(second),
-    workload.watch(first),
+
     workload.observe(third),
   ])
     .then(() => workload.settle(userOf('auditor')))
@@ -115,6 +116,9 @@ async function serveUsers(
   })
   for (const violation of workload.violations()) world.violate('control', violation)
   if (!isOver())
-    world.violate('live', isSettled ? 'a member does not catch up' : 'the store does not serve again')
+    world.violate(
+      'live',
+      isSettled ? 'a member does not catch up' : 'the store does not serve again, or a watch stays behind',
+    )
   return workload.counts
 }

@@ -32,11 +32,15 @@ export interface WorkloadOptions {
 export class Workload {
   readonly counts = { answered: 0, unavailable: 0, locks: 0, changes: 0 }
   readonly #options: WorkloadOptions
-  readonly #stop = new AbortController()
+  #isStopped = false
+  readonly #settled = new AbortController()
+  /** Revisions of writes that are known to have changed a key. */
+  readonly #changed = new Set<number>()
   readonly #history: (Operation & { readonly text: string })[] = []
   readonly #violations: string[] = []
   readonly #revisions = new Map<string, number>()
-  readonly #watches: { readonly after: number; last: number; readonly values: Set<string | null> }[] = []
+  readonly #watches: { readonly after: number; last: number; readonly seen: Set<number>; isOpen: boolean }[] =
+    []
   #values = 0
   #lockedUntilMs = 0
 
@@ -45,7 +49,7 @@ export class Workload {
   }
 
   stop(): void {
-    this.#stop.abort()
+    this.#isStopped = true
   }
 
   /** Reads of all kinds, writes, deletions, compare-and-set and batches, two at a time. */
@@ -93,29 +97,36 @@ export class Workload {
         if (!isHeld && earlyMs > 0)
           this.#violations.push(`the lease ${id} ended at least ${earlyMs} ms early`)
         sinceMs = nowMs()
-      } while (!this.#stop.signal.aborted && random.chance(0.8) && (await control.renew(id)))
+      } while (!this.#isStopped && random.chance(0.8) && (await control.renew(id)))
     })
   }
 
-  watch(user: User): Promise<void> {
-    return this.#repeat(user, async () => {
-      const { revision: after } = await user.control.list('k/')
-      const watch = { after, last: after, values: new Set<string | null>() }
-      this.#watches.push(watch)
-      for await (const changes of user.control.watch('k/', after, this.#stop.signal)) {
+  /** Goes on until `settle` has ended. */
+  async watch({ control }: User): Promise<void> {
+    while (!this.#settled.signal.aborted) await this.#attempt(() => this.#follow(control))
+  }
+
+  async #follow(control: Control): Promise<void> {
+    const { revision: after } = await control.list('k/')
+    const watch = { after, last: after, seen: new Set<number>(), isOpen: true }
+    this.#watches.push(watch)
+    try {
+      for await (const changes of control.watch('k/', after, this.#settled.signal)) {
         for (const change of changes) {
           if (change.revision <= watch.last)
             this.#violations.push(`a watch gave revision ${change.revision} after ${watch.last}`)
           watch.last = change.revision
-          watch.values.add(change.value)
+          watch.seen.add(change.revision)
           this.#saw(change)
           this.counts.changes++
         }
       }
-    })
+    } finally {
+      watch.isOpen = false
+    }
   }
 
-  /** After the users have ended: reads each key once more. Resolves when a write succeeds and the lock has run out. */
+  /** After the users have ended: reads each key once more. Resolves when a write succeeds, the lock has run out, and all watches have caught up. */
   async settle(user: User): Promise<void> {
     for (let isSettled = false; !isSettled; await user.clock.sleep(isSettled ? 0 : this.#options.leaseMs)) {
       await this.#attempt(async () => {
@@ -127,12 +138,17 @@ export class Workload {
         isSettled = true
       })
     }
+    const newest = [...this.#changed].reduce((a, b) => Math.max(a, b), 0)
+    while (this.#watches.some(({ isOpen, last }) => isOpen && last < newest)) await user.clock.sleep(20)
+    this.#settled.abort()
   }
 
   violations(): string[] {
-    const missed = this.#watches.flatMap(({ after, last, values }) =>
-      [...this.#revisions].flatMap(([value, revision]) =>
-        revision > after && revision <= last && !values.has(value) ? `a watch missed ${value}` : [],
+    const missed = this.#watches.flatMap(({ after, last, seen }) =>
+      [...this.#changed].flatMap((revision) =>
+        revision > after && revision <= last && !seen.has(revision)
+          ? `a watch missed revision ${revision}`
+          : [],
       ),
     )
     const verdict = checkHistory(this.#history)
@@ -151,7 +167,10 @@ export class Workload {
     const ageMs = typeof read === 'object' ? read.staleMs : read === 'any' ? Number.POSITIVE_INFINITY : 0
     // A stale read is judged as a linearizable one that was called earlier.
     const calledAt = Math.max(memory.wroteAt, nowMs() - ageMs)
+    const before = memory.items.get(key)
     const item = await control.get(key, read)
+    if (item && before && item.revision < before.revision)
+      this.#violations.push(`a user read ${item.value} after ${before.value}`)
     const value = item?.value ?? ''
     this.#history.push({
       key,
@@ -178,6 +197,7 @@ export class Workload {
     const outcome = written.kind === 'done' ? effect : { needs: (found: string) => !needs(found) }
     this.#history[at] = { ...call, ...outcome, returnedAt: this.#options.nowMs() }
     if (written.kind !== 'done') return
+    if (isGuarded && known !== undefined) this.#changed.add(written.revision)
     memory.wroteAt = Math.max(memory.wroteAt, call.calledAt)
     this.#saw({ key, value, revision: written.revision })
   }
@@ -196,10 +216,11 @@ export class Workload {
     if (first !== revision)
       this.#violations.push(`${value} was written twice, at revisions ${first} and ${revision}`)
     this.#revisions.set(value, first)
+    this.#changed.add(revision)
   }
 
   async #repeat({ clock, random }: User, work: () => Promise<void>): Promise<void> {
-    for (; !this.#stop.signal.aborted; await clock.sleep(random.unit() * this.#options.pauseMs))
+    for (; !this.#isStopped; await clock.sleep(random.unit() * this.#options.pauseMs))
       await this.#attempt(work)
   }
 

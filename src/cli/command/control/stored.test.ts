@@ -33,7 +33,6 @@ test('a process joins the current generation, unless it names another one or a f
   assert.deepEqual(optionsOf(rows, { feed: 'c:1' }), {})
   for (const own of [{ generation: 3 }, { generation: 2, feed: 'a:1' }])
     assert.throws(() => optionsOf(rows, own), { code: 'options/control' })
-  assert.throws(() => optionsOf({ 'generations/1': '{"feed":"a:1","data":"/"}' }), {
-    code: 'control/invalid',
-  })
+  const odd = { generation: '1', 'generations/1': '{"feed":"a:1","data":"/"}', 'generations/x': 'y' }
+  assert.deepEqual(optionsOf(odd), { feed: 'a:1' })
 })

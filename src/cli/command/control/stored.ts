@@ -37,7 +37,7 @@ export function sharedOptions({ options }: Role): OptionSpec[] {
  */
 export async function readConfig(
   settings: ControlSettings,
-  withoutCopy: 'wait' | 'fail',
+  { withoutCopy, check }: { withoutCopy: 'wait' | 'fail'; check(config: readonly Item[]): unknown },
   log: Logger,
 ): Promise<readonly Item[]> {
   const { cacheOf, openControl } = await import('./open.ts')
@@ -47,6 +47,7 @@ export async function readConfig(
     for (let attempt = 0; ; attempt++) {
       try {
         const { items } = await control.list(CONFIG)
+        check(items) // a bad row must not replace a good copy
         copy.write(items)
         return items
       } catch (thrown) {
@@ -79,7 +80,8 @@ export function storedOptions(
   const ofFeed = [...plans].find(([, { feed }]) => feed === own.feed)?.[0]
   const number = own.generation ?? (own.feed === undefined ? current : ofFeed)
   const plan = plans.get(number ?? 0)
-  if (number !== undefined && plan === undefined) throw wrong(`the control store has no generation ${number}`)
+  if (number !== undefined && plan === undefined)
+    throw wrong(`the control store has no valid generation ${number}`)
   if (own.feed !== undefined && number !== ofFeed)
     throw wrong(`--feed is not the feed of the generation ${number}: leave one of the two out`)
   // A flag that this release does not know may be meant for the next one.

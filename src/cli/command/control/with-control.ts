@@ -3,6 +3,7 @@ import { type Command, type DefinedCommand, writtenIn } from '#cli/command/comma
 import { parseOptions, resolveOptions, type Written } from '#cli/options/parse.ts'
 import { loggerFor } from '#cli/process/logging.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'
+import type { Item } from '#ports/control/control.ts'
 import type { OptionTable, OptionValues } from '#ports/options.ts'
 import { memberOptions } from '#roles/control/options.ts'
 import { controlOptions, wrong } from './options.ts'
@@ -27,20 +28,28 @@ export function withControl(role: DefinedCommand): Command {
   const options: OptionTable = { ...role.options, ...added }
   const valuesIn = (written: Written, everyFlag: readonly string[]) =>
     resolveOptions(options, written, everyFlag).values as unknown as Values
-  const storedFor = async (values: Values, withoutCopy: 'wait' | 'fail'): Promise<Record<string, string>> => {
+  const storedFor = async (
+    written: Written,
+    everyFlag: readonly string[],
+    withoutCopy: 'wait' | 'fail',
+  ): Promise<Record<string, string>> => {
+    const values = valuesIn(written, everyFlag)
     const { control, feed, controlGeneration: generation } = values
     if (control === undefined && generation !== undefined) throw wrong('--generation needs --control')
     if (control === undefined) return {}
-    return storedOptions(
-      role,
-      await readConfig({ ...values, control }, withoutCopy, loggerFor(role.name, values)),
-      { feed, generation },
+    const check = (config: readonly Item[]): Record<string, string> => {
+      const stored = storedOptions(role, config, { feed, generation })
+      valuesIn({ ...written, stored }, everyFlag)
+      return stored
+    }
+    return check(
+      await readConfig({ ...values, control }, { withoutCopy, check }, loggerFor(role.name, values)),
     )
   }
   return {
     ...role,
     options,
-    stored: (written, everyFlag) => storedFor(valuesIn(written, everyFlag), 'fail'),
+    stored: (written, everyFlag) => storedFor(written, everyFlag, 'fail'),
     async run(args, everyFlag) {
       const written = writtenIn(args)
       const values = valuesIn(written, everyFlag)
@@ -49,7 +58,11 @@ export function withControl(role: DefinedCommand): Command {
         (values.controlId ?? values.controlDataPath) === undefined ? undefined : await carryMember(values)
       try {
         await role.start(
-          parseOptions(options, { ...written, stored: await storedFor(values, 'wait') }, everyFlag),
+          parseOptions(
+            options,
+            { ...written, stored: await storedFor(written, everyFlag, 'wait') },
+            everyFlag,
+          ),
         )
       } finally {
         await stopMember?.()

@@ -1,6 +1,6 @@
 /** Calls of etcd's JSON API. It writes bytes as base64 and 64-bit numbers as texts, and leaves out empty fields. */
 import { fromUtf8, utf8 } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
+import { Fault, faultCode } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { EtcdGateway } from '#ports/control/etcd-gateway.ts'
 
@@ -56,6 +56,8 @@ export class EtcdApi {
       return answers[0]
     } catch (thrown) {
       if (turn === this.#turn) this.#turn++
+      if (faultCode(thrown) === 'net/response-too-large')
+        throw new Fault('control/too-many', 'the list is too long: ask for a longer prefix')
       throw thrown
     } finally {
       timer.cancel()

@@ -1,7 +1,7 @@
 /** A watch on etcd: one stream at a time, which goes on at the next member from the last revision that it gave. */
 import { controlLimits } from '#door/control/limits.ts'
 import { willPass } from '#door/control/retry.ts'
-import { Fault } from '#kernel/fault.ts'
+import { Fault, faultCode } from '#kernel/fault.ts'
 import { firstOf } from '#ports/abort.ts'
 import type { Clock } from '#ports/clock.ts'
 import { type EtcdAnswer, type EtcdApi, rangeOf, toEtcd } from './api.ts'
@@ -41,6 +41,8 @@ export async function* watchEtcd(
       }
       throw new Fault('net/lost', 'etcd has ended the watch')
     } catch (thrown) {
+      if (faultCode(thrown) === 'net/response-too-large')
+        throw new Fault('control/too-old', 'the watch is too far behind: list the keys again')
       if (!willPass(thrown)) throw thrown
       broken.isSo = true
       await probing

@@ -16,7 +16,9 @@ async function memberIn(t: TestContext, value = 'ü') {
   const [store, snapshots] = [new Store(FIRST), new Snapshots(FIRST, 200, parts)]
   const put = (key: number, value: string | null): void => {
     const order = { kind: 'run', commands: [{ kind: 'write', puts: [{ key: `k${key}`, value }] }] }
-    store.apply(entryData({ bytesMax: 1e9, leasesMax: 1, sessionsMax: 1 }, [JSON.stringify(order)]))
+    store.apply(
+      entryData({ bytesMax: 1e9, leasesMax: 1, sessionsMax: 1, firstId: 0 }, [JSON.stringify(order)]),
+    )
   }
   const take = () => snapshots.take(store, { ...FIRST.mark, index: store.revision, term: 7 })
   const rows = (of = store) => of.list('', 1_000)

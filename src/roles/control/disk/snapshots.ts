@@ -17,6 +17,7 @@ import { CHUNK_HEAD_BYTES, encodeChunks, isChunk, readChunk, rowsOf } from './sn
 export const MANIFEST = 'manifest'
 /** One sync of a whole large file would hold up the journal's syncs on the same disk. */
 const SYNC_EVERY_CHUNKS = 64
+const RESTORE_SHARE_MAX = 1.5
 
 /**
  * Increments may reach half of the full file. That alone does not bound a restore after many deletions,
@@ -29,7 +30,7 @@ export function nextKind(
   const [full, ...increments] = files
   if (full === undefined || files.length >= memberLimits.controlSnapshotFilesMax.value) return 'full'
   const added = increments.reduce((sum, file) => sum + file.bytes, bytes.changed)
-  return added > full.bytes / 2 || full.bytes + added > 1.5 * bytes.live ? 'full' : 'increment'
+  return added > full.bytes / 2 || full.bytes + added > RESTORE_SHARE_MAX * bytes.live ? 'full' : 'increment'
 }
 
 export class Snapshots {
@@ -99,26 +100,33 @@ export class Snapshots {
     await this.#sweep([])
   }
 
+  /** True after deletions, which free much and write little log. One chunk more is not worth a snapshot. */
+  isBloated({ tables }: Store): boolean {
+    return totalBytes(this.manifest.files) > RESTORE_SHARE_MAX * totalBytes(tables) + this.#chunkBytes
+  }
+
   lend(manifest = this.manifest): Manifest {
     this.#lent.set(manifest, this.#parts.clock.nowMs() + memberLimits.controlLentMs.value)
     return manifest
   }
 
-  /** Undefined if the file is not lent. @throws Fault control/damaged, so that a member with a sound disk leads */
+  /** Undefined if the file is not lent, or the offset is wrong. @throws Fault control/damaged, so that a member with a sound disk leads */
   async chunk(name: string, offset: number): Promise<Uint8Array | undefined> {
     const lent = [...this.#lent.keys()].filter(({ files }) => files.some((file) => file.name === name))
     for (const manifest of lent) this.lend(manifest)
     if (lent.length === 0) return undefined
     const chunk = await this.#using(name, (file) => readChunk(file, offset, this.#parts.checksum))
-    if (chunk === undefined) throw damaged(`${name} is damaged at byte ${offset}`)
-    return chunk
+    if (chunk !== undefined) return chunk
+    const end = await this.#scan(name, () => {})
+    if (lent[0]?.files.some((file) => file.name === name && file.bytes === end)) return undefined
+    throw damaged(`${name} is damaged at byte ${end}`)
   }
 
   #sizesOf(tables: readonly Table[]): { changed: number; live: number } {
     let changed = 0
     for (const table of tables) for (const row of table.changed.values()) changed += rowBytes(row)
     changed += CHUNK_HEAD_BYTES * Math.ceil(changed / this.#chunkBytes)
-    return { changed, live: tables.reduce((sum, { bytes }) => sum + bytes, 0) }
+    return { changed, live: totalBytes(tables) }
   }
 
   /** Gives the end of the last good chunk. */
@@ -176,4 +184,8 @@ export class Snapshots {
       await file.close()
     }
   }
+}
+
+export function totalBytes(parts: readonly { readonly bytes: number }[]): number {
+  return parts.reduce((sum, { bytes }) => sum + bytes, 0)
 }

@@ -16,6 +16,7 @@ import { Writes } from './writes.ts'
 
 const PROBE_ELECTIONS = 10
 const OFFER_ELECTIONS = 2
+const STUCK_ELECTIONS_MAX = 4
 
 export const forgotten = (id: number): Fault =>
   new Fault(
@@ -32,6 +33,8 @@ export class Driver {
   readonly watches: Watches
   #isAwake = false
   #ticks = 0
+  /** Since this leader last applied an entry, while it waits for its own disk. */
+  #stuckTicks = 0
   #timer: Timer | undefined
   #seen = { term: 0, leader: NOBODY }
 
@@ -94,6 +97,7 @@ export class Driver {
       this.peers.send(effects.send)
       this.keeper.store(effects)
       for (const { index, data } of effects.apply) {
+        this.#stuckTicks = 0
         this.writes.applied(index, store.apply(data))
         this.member.step({ kind: 'applied', index })
       }
@@ -136,6 +140,7 @@ export class Driver {
     const elections = ++this.#ticks / settings.electionTicks
     step({ kind: 'tick', chance: random.unit() })
     this.keeper.tick(tickMs)
+    this.#handOverIfStuck()
     this.writes.expireLeases(nowMs)
     this.reads.expire(nowMs)
     this.watches.advance(nowMs)
@@ -143,6 +148,25 @@ export class Driver {
     // A leader does not learn that a transfer broke off. It offers again, and a member that still fetches ignores that.
     if (elections % OFFER_ELECTIONS === 0 && raft.role.kind === 'leader')
       for (const member of raft.role.progress.keys()) step({ kind: 'snapshotFailed', member })
+  }
+
+  /** A leader with a hung disk still sends heartbeats, so no follower would replace it. */
+  #handOverIfStuck(): void {
+    const {
+      raft: { role, log, membership },
+      settings,
+      clock,
+      step,
+    } = this.member
+    const isStuck = role.kind === 'leader' && (log.stored < log.commit || this.keeper.isBehind())
+    this.#stuckTicks = isStuck ? this.#stuckTicks + 1 : 0
+    if (!isStuck || this.#stuckTicks < STUCK_ELECTIONS_MAX * settings.electionTicks) return
+    const [member] =
+      [...role.progress].find(
+        ([id, { match, loyalUntilMs }]) =>
+          membership.voters.includes(id) && match === log.lastIndex && loyalUntilMs > clock.nowMs(),
+      ) ?? []
+    if (member !== undefined) step({ kind: 'transfer', member })
   }
 
   /** A failure ends the scope, and nothing runs after that. */

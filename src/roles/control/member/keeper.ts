@@ -43,8 +43,9 @@ export class Keeper {
     this.#member.scope.spawn('write the journal', (signal) => this.#writeAll(signal))
   }
 
-  /** True while the log grows faster than snapshots are written. */
+  /** True while the log grows faster than the journal or snapshots are written. */
   isBehind(): boolean {
+    if (this.#queue.length >= memberLimits.controlWaitingEffectsMax.value) return true
     return (
       this.#backlogBytes >
       (this.#member.settings.snapshotAfterBytes * memberLimits.controlBacklogPercent.value) / 100
@@ -53,7 +54,9 @@ export class Keeper {
 
   /** @throws Fault disk/failed */
   tick(tickMs: number): void {
-    if (this.#backlogBytes >= this.#member.settings.snapshotAfterBytes) void this.snapshot()
+    const { settings, folder, store } = this.#member
+    if (this.#backlogBytes >= settings.snapshotAfterBytes || folder.snapshots.isBloated(store))
+      void this.snapshot()
     if (this.#stalledMs === undefined) return
     this.#stalledMs += tickMs
     if (this.#stalledMs > memberLimits.controlStallMaxMs.value)

@@ -11,17 +11,23 @@ import { DRIFT } from '#roles/control/settings.ts'
 import { type Answer, BUSY, type Member, redirect } from './member.ts'
 
 interface Reader {
+  readonly atLeast: number
   readonly serve: () => void
   readonly refuse: Answer
 }
 
 const UNCONFIRMED = refusal('control/no-leader', 'no leader has confirmed the read')
+const FROM_THE_FUTURE = refusal(
+  'control/other-store',
+  'this store has not reached a revision that the client has seen: it was founded again',
+)
 const QUESTION_ELECTIONS_MAX = 4
 
 export class Reads {
   readonly #member: Member
   readonly #waiting: Reader[] = []
   #question: { readonly readers: Reader[]; readonly askedMs: number; index: number } | undefined
+  readonly #scans: Omit<Reader, 'atLeast'>[] = []
   #id: number
   /** The store holds every write that had finished by this time. */
   #freshMs = Number.NEGATIVE_INFINITY
@@ -36,8 +42,23 @@ export class Reads {
     if (this.#isKnown(reading)) return serve()
     if (this.#member.raft.leader === NOBODY) return refuse(redirect(this.#member))
     if (this.#waiting.length >= memberLimits.controlWaitingReadsMax.value) return refuse(BUSY)
-    this.#waiting.push({ serve, refuse })
+    this.#waiting.push({ serve, refuse, atLeast: reading.atLeast ?? 0 })
     if (this.#question === undefined) this.#member.wake()
+  }
+
+  /** For a read that looks at every key. One runs in each turn, so that a burst of them delays no heartbeat. */
+  inTurn(serve: () => void, refuse: Answer): void {
+    if (this.#scans.length >= memberLimits.controlWaitingListsMax.value) return refuse(BUSY)
+    if (this.#scans.push({ serve, refuse }) === 1) this.#scanSoon()
+  }
+
+  #scanSoon(): void {
+    this.#member.afterTurn(() => {
+      const scan = this.#scans.shift()
+      if (this.#scans.length > 0) this.#scanSoon()
+      if (this.#member.raft.isInstalling) scan?.refuse(BUSY)
+      else scan?.serve()
+    })
   }
 
   #isKnown({ read, atLeast = 0 }: Reading): boolean {
@@ -61,7 +82,10 @@ export class Reads {
       if (raft.isInstalling || raft.log.applied < question.index) return
       this.#question = undefined
       this.#freshMs = question.askedMs
-      for (const { serve } of question.readers) serve()
+      for (const { serve, refuse, atLeast } of question.readers) {
+        if (atLeast > this.#member.store.revision) refuse(FROM_THE_FUTURE)
+        else serve()
+      }
     }
     if (this.#waiting.length === 0) return
     this.#question = {

@@ -11,9 +11,12 @@ import { allowed, type Answer, BUSY, type Member, redirect } from './member.ts'
 
 /** One is synced while the next one travels. */
 const ENTRIES_UNDER_WAY_MAX = 2
+/** An id has at most 15 digits. */
+const ID_RANGE = 2 ** 48
 
-export function quotaOf({ settings }: Member): Quota {
+export function quotaOf({ settings, random }: Member): Quota {
   return {
+    firstId: Math.floor(random.unit() * ID_RANGE),
     bytesMax: settings.sizeBytesMax,
     sessionsMax: settings.sessionsMax,
     leasesMax: memberLimits.controlLeasesMax.value,
@@ -35,9 +38,10 @@ export class Writes {
 
   submit(order: Order, answer: Answer): void {
     if (this.#member.raft.role.kind !== 'leader') return answer(redirect(this.#member))
+    const room = roomFor(order)
     const isFull =
-      this.#waiting.length >= memberLimits.controlWaitingWritesMax.value ||
-      this.#waitingBytes >= allowed(this.#member, 'controlUncommittedBytesMax')
+      this.#waiting.length >= room * memberLimits.controlWaitingWritesMax.value ||
+      this.#waitingBytes >= room * allowed(this.#member, 'controlUncommittedBytesMax')
     if (isFull) return answer(BUSY)
     const text = JSON.stringify(order)
     this.#waiting.push({ text, answer })
@@ -83,14 +87,22 @@ export class Writes {
 
   /** Each member counts from the time at which it first sees a renewal, which is after the holder's call. */
   expireLeases(nowMs: number): void {
-    const { raft, store, settings } = this.#member
+    const { raft, store } = this.#member
     for (const row of store.leases.rows.values()) {
       const endsMs = this.#leaseEndsMs.get(row)
       if (endsMs === undefined) this.#leaseEndsMs.set(row, nowMs + Number(row.value) * DRIFT)
       else if (nowMs >= endsMs && raft.role.kind === 'leader') {
-        this.#leaseEndsMs.set(row, nowMs + settings.electionMs) // the next attempt
-        this.submit({ kind: 'expire', lease: row.key, revision: row.revision }, () => {})
+        this.#leaseEndsMs.set(row, Number.POSITIVE_INFINITY)
+        this.submit({ kind: 'expire', lease: row.key, revision: row.revision }, () =>
+          this.#leaseEndsMs.set(row, endsMs),
+        )
       }
     }
   }
+}
+
+/** Overload must neither keep a dead holder's lock nor take a living one's. At most one expiry waits for each lease. */
+function roomFor(order: Order): number {
+  if (order.kind !== 'run') return Number.POSITIVE_INFINITY
+  return order.commands.every(({ kind }) => kind === 'renew') ? 2 : 1
 }

@@ -24,9 +24,13 @@ export function answerRequest(
         answer,
       )
     case 'list':
-      return reads.when(request, () => answer(listOf(member.store, request.prefix)), answer)
+      return reads.when(
+        request,
+        () => reads.inTurn(() => answer(listOf(member.store, request.prefix)), answer),
+        answer,
+      )
     case 'changes':
-      return reads.when(WATCHING, () => watches.add(request, answer), answer)
+      return reads.when({ ...WATCHING, atLeast: request.after }, () => watches.add(request, answer), answer)
     case 'run':
       return writes.submit(request, answer)
     case 'members':

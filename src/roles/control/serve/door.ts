@@ -14,6 +14,9 @@ import { CONTROL_VERSIONS } from '#wire/versions.ts'
 import { answerRequest } from './answer.ts'
 
 const QUEUED_BYTES_MAX = controlLimits.controlQueuedBytesMax.value
+/** Clients cannot keep members out. */
+const PEER_PLACES = 4 * controlLimits.controlMembersMax.value
+const SHORT_BYTES_MAX = 8 * 1024
 
 /** @throws Fault door/open, net/port-in-use, net/refused */
 export function openDoor(driver: Driver, transport: Transport): Promise<Listener> {
@@ -26,13 +29,13 @@ export function openDoor(driver: Driver, transport: Transport): Promise<Listener
     doors: { control: { versions: CONTROL_VERSIONS, secret: settings.secret } },
     about: () => new Uint8Array(),
   }
-  let callers = 0
+  const callers = new Set<Connection>()
   const take = (connection: Connection, caller: Caller): void => {
     const peer = caller.role === 'control' ? recognise(driver.member, caller, connection) : undefined
-    if (peer === undefined && callers >= memberLimits.controlCallersMax.value)
+    if (callers.size >= memberLimits.controlCallersMax.value + (peer === undefined ? 0 : PEER_PLACES))
       throw new Fault('control/busy', 'too many clients are connected')
-    callers++
-    connection.onLost(() => callers--)
+    callers.add(connection)
+    connection.onLost(() => callers.delete(connection))
     const bytesMax = peer === undefined ? controlLimits.controlRequestBytesMax.value : QUEUED_BYTES_MAX
     connection.onMessage((bytes) => hear(bytes, connection, peer), 'lent', bytesMax)
   }
@@ -41,8 +44,9 @@ export function openDoor(driver: Driver, transport: Transport): Promise<Listener
     const { id, content } = frame
     if (id === TOLD) return driver.receive(readLetter(frame, peer))
     const answer = (reply: Reply): void => {
-      if (connection.queuedBytes() > QUEUED_BYTES_MAX) connection.close()
-      else connection.send(encodeControlFrame({ id, content: reply }))
+      if (!callers.has(connection)) return
+      connection.send(encodeControlFrame({ id, content: reply }))
+      if (connection.queuedBytes() > SHORT_BYTES_MAX) dropSlowest(callers)
     }
     const request = checkRequest(content)
     if (request.kind === 'chunk' && peer === undefined)
@@ -58,6 +62,15 @@ export function openDoor(driver: Driver, transport: Transport): Promise<Listener
   })
 }
 
+function dropSlowest(callers: Set<Connection>): void {
+  const all = [...callers]
+  if (all.reduce((sum, each) => sum + each.queuedBytes(), 0) <= memberLimits.controlUnreadBytesMax.value)
+    return
+  const slowest = all.reduce((a, b) => (a.queuedBytes() < b.queuedBytes() ? b : a))
+  callers.delete(slowest)
+  slowest.close('dropQueued')
+}
+
 /** The id of a member that calls. Its name is its id and the identity of its journal. @throws Fault control/forgotten, door/protocol */
 function recognise({ folder, scope }: Member, { name, cluster }: Caller, connection: Connection): number {
   const { identity } = folder
@@ -66,6 +79,8 @@ function recognise({ folder, scope }: Member, { name, cluster }: Caller, connect
     throw new Fault('door/protocol', `"${name}" is no member of a control store`)
   const id = Number(digits)
   if (identity.journals[id] === undefined) {
+    if (Object.keys(identity.journals).length >= memberLimits.controlKnownMembersMax.value)
+      throw new Fault('control/members', 'too many ids have called as members')
     identity.journals[id] = journal
     identity.store ??= cluster
     scope.spawn('remember a member', () => folder.saveIdentity())

@@ -39,12 +39,13 @@ const REFUSAL_STATUS: Record<string, number> = {
   'control/token': 401,
   'control/session': 409,
   'control/too-old': 410,
+  'control/other-store': 409,
 }
 
 export interface HttpParts {
   /** Each POST must carry it as a bearer token. */
   readonly token: string | undefined
-  /** Called with the size of each request, a refused one too: its buffers will be garbage. */
+  /** Called with the size of each request that has the token: its buffers will be garbage. */
   readonly arrived: (bytes: number) => void
   readonly metrics: () => string
 }
@@ -54,7 +55,6 @@ export function createControlHttp(driver: Driver, parts: HttpParts): { gate: Htt
   const busy = refused(BUSY)
   let heldBytes = 0
   const enter = (head: HttpHead): HttpResponse<string> | undefined => {
-    parts.arrived(bytesOf(head) - REQUEST_BYTES)
     const { authorization = '', origin } = head.headers
     if (head.method !== 'GET' || bytesOf(head) > REQUEST_BYTES) {
       // A browser names the origin of each POST. No page that an operator visits may write here.
@@ -65,6 +65,7 @@ export function createControlHttp(driver: Driver, parts: HttpParts): { gate: Htt
             'send "Authorization: Bearer TOKEN" with the --control-token, and no Origin',
           ),
         )
+      parts.arrived(bytesOf(head) - REQUEST_BYTES)
       if (heldBytes > allowed(driver.member, 'controlHttpBytesMax')) return busy
     }
     heldBytes += bytesOf(head)
@@ -73,7 +74,7 @@ export function createControlHttp(driver: Driver, parts: HttpParts): { gate: Htt
   /** A long answer counts until its client has taken it. An answer to writes is never so long. */
   const held = (response: HttpResponse<string>): HttpResponse => {
     const { length } = response.body
-    if (length <= 2 * REQUEST_BYTES) return response
+    if (length <= 4 * REQUEST_BYTES) return response
     if (heldBytes > 2 * HELD_BYTES_MAX) return busy
     heldBytes += length
     return { ...response, taken: () => (heldBytes -= length) }
@@ -153,8 +154,7 @@ function responseOf(name: string, reply: Reply): HttpResponse<string> {
   if ('error' in reply) return refused(reply)
   if (!COMMANDS.includes(name)) return json(200, reply)
   const [outcome] = reply as readonly [Outcome]
-  if (name === 'grant' && outcome.kind === 'done')
-    return json(200, { ...outcome, lease: String(outcome.revision) })
+  if (name === 'grant' && outcome.kind === 'done') return json(200, { ...outcome, lease: String(outcome.id) })
   return json(OUTCOME_STATUS[outcome.kind], outcome)
 }
 

@@ -25,6 +25,7 @@ export function topologyOf(member: Member): Topology {
       : [{ id, address, as: seatOf(raft.membership, id), ...healthOf(member, id) }]
   })
   return {
+    id: raft.options.id,
     store: folder.identity.store,
     term: raft.term,
     commit: raft.log.commit,

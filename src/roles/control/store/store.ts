@@ -18,6 +18,8 @@ export interface Quota {
   readonly bytesMax: number
   readonly leasesMax: number
   readonly sessionsMax: number
+  /** Random. New ids begin here, so that a client of an earlier store holds no session or lease of this one. */
+  readonly firstId: number
 }
 
 export type Result = readonly Outcome[] | Refusal
@@ -118,17 +120,25 @@ export class Store {
         this.#sessions.put(
           deletion([...this.#sessions.rows.values()].reduce((a, b) => (a.revision < b.revision ? a : b)).key),
         )
-      this.#sessions.put({ key: String(revision), value: '[0,[]]', revision, lease: 0 })
-    } else if (command.kind === 'grant') {
-      if (this.leases.rows.size >= quota.leasesMax) return { kind: 'full' }
-      this.leases.put({ key: String(revision), value: String(command.ttlMs), revision, lease: 0 })
-    } else {
-      const lease = this.leases.rows.get(command.lease)
-      if (lease === undefined) return { kind: 'noLease' }
-      if (command.kind === 'renew') this.leases.put({ ...lease, revision })
-      else this.#endLease(lease.key)
+      return this.#create(this.#sessions, '[0,[]]', quota)
     }
+    if (command.kind === 'grant') {
+      if (this.leases.rows.size >= quota.leasesMax) return { kind: 'full' }
+      return this.#create(this.leases, String(command.ttlMs), quota)
+    }
+    const lease = this.leases.rows.get(command.lease)
+    if (lease === undefined) return { kind: 'noLease' }
+    if (command.kind === 'renew') this.leases.put({ ...lease, revision })
+    else this.#endLease(lease.key)
     return { kind: 'done', revision }
+  }
+
+  #create(table: Table, value: string, { firstId }: Quota): Outcome {
+    const { revision } = this
+    let id = firstId + revision
+    while (table.rows.has(String(id))) id++
+    table.put({ key: String(id), value, revision, lease: 0 })
+    return { kind: 'done', revision, id }
   }
 
   #write({ puts, guards = [] }: Command & { kind: 'write' }, quota: Quota): Outcome {
