@@ -61,7 +61,11 @@ export function openEtcdControl(
     },
     async renew(lease) {
       checkCommand({ kind: 'renew', lease })
-      return Number((await call('lease/keepalive', { ID: lease }))?.TTL) > 0
+      return retry(options, parts, async (timeoutMs) => {
+        // A renewal does not pass through etcd's log. After a read that does ask a quorum, no deposed leader answers it.
+        await api.call('kv/range', { key: toEtcd(spaces.keys) }, timeoutMs)
+        return Number((await api.call('lease/keepalive', { ID: lease }, timeoutMs))?.TTL) > 0
+      })
     },
     async revoke(lease) {
       checkCommand({ kind: 'revoke', lease })
