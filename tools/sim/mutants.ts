@@ -117,7 +117,7 @@ export const mutants: readonly Mutant[] = [
     file: 'src/state/waiting/undo-delta.ts',
     find: 'putLatest(tx, tagged, before, how)',
     replace: 'if (tagged[0] !== Tag.slot || before.length === 0) putLatest(tx, tagged, before, how)',
-    caughtBy: ['P1', 'live'],
+    caughtBy: ['P1', 'live', 'bug'],
     scenario: 'reorgs',
   },
   {

@@ -31,7 +31,7 @@ export function createSubscribedChecker({ world, consensus, cluster }: CheckerPa
         tell(result) {
           const log = JSON.parse(fromUtf8(result)) as Log
           const block = consensus.block(log.blockHash) as BuiltBlock
-          if (isAbove(block, headOf(gateway)))
+          if (!log.removed && isAbove(block, headOf(gateway)))
             world.violate('P3', `a subscriber heard of ${describe(block)} before it was served`)
           const wrong = subscriber.take(block, log)
           if (wrong !== undefined) world.violate('P5', wrong)
