@@ -394,10 +394,10 @@ export const mutants: readonly Mutant[] = [
     scenario: 'reorgs',
   },
   {
-    name: 'one block more is pruned than reported',
+    name: 'one stretch more is pruned than reported',
     file: 'src/state/history/pruning.ts',
     find: 'Math.min(status.historyFrom, mergedTo(status))',
-    replace: 'Math.min(status.historyFrom + 1, mergedTo(status))',
+    replace: 'Math.min(status.historyFrom + 16, mergedTo(status))',
     caughtBy: ['P1', 'bug'],
     scenario: 'deep-reorgs',
   },

@@ -106,6 +106,12 @@ export const applyingLimits = {
     what: 'pause after a new head before the index of logs and the old history are updated',
     over: 'they are updated in small steps',
   },
+  mergeRestMs: {
+    value: 1_000,
+    unit: 'ms',
+    what: 'time after a new head in which only that block’s share of the waiting blocks is merged',
+    over: 'the rest is merged in small steps',
+  },
   untidiedBlocksMax: {
     value: 4,
     unit: 'blocks',

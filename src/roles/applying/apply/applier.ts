@@ -433,7 +433,7 @@ export class Applier {
     tellSwitch(this.#parts, { from, heads, undone: undo.length, applied: apply.length, wasHeld })
     if (wasHeld) this.#hold.released()
     if (this.#parts.board.isReady() && apply.length > 0) this.#hold.applied(heads.head.number)
-    this.#tidying.written(apply.length)
+    this.#tidying.written(apply.length, this.#pendingRows)
     if (heads.head.hash !== from.hash) this.#parts.board.setHeadAtMs(this.#parts.clock.wallMs())
     this.#heads = heads
     this.#servedAt = this.#decidedAt

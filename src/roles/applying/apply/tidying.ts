@@ -8,6 +8,7 @@ import type { Clock } from '#ports/clock.ts'
 import type { Horizon } from '#ports/options.ts'
 import type { Board } from '#state/progress/board.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#state/store.ts'
+import { MERGE_POLICY } from '#state/waiting/limits.ts'
 import { oldestKept } from './horizon.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
 
@@ -17,6 +18,9 @@ const PRUNED_ROWS_MAX = applyingLimits.prunedRowsMax.value
 const WIDENED_ROWS_MAX = applyingLimits.widenedRowsMax.value
 const AFTER_SWITCH_MS = applyingLimits.tidyAfterSwitchMs.value
 const UNTIDIED_BLOCKS_MAX = applyingLimits.untidiedBlocksMax.value
+const MERGE_REST_MS = applyingLimits.mergeRestMs.value
+/** A change counts as two rows, so merging is a fifth faster than new blocks at least. */
+const ROWS_A_MERGE_STEP = (2 * MERGE_POLICY.stepChanges) / 1.2
 
 export class Tidying {
   readonly #horizon: Horizon
@@ -30,6 +34,9 @@ export class Tidying {
   #blocksMs = 0
   /** Nothing is left to do since the last commit of something else. */
   #isDone = false
+  /** Steps of a merge that the new blocks have earned. The rest waits, so that sixteen blocks are not merged between two. */
+  #mergeSteps = 0
+  #isMergeResting = false
 
   constructor(
     horizon: Horizon,
@@ -41,8 +48,10 @@ export class Tidying {
     this.#board = board
   }
 
-  /** Something was written, with so many new blocks. */
-  written(blocks: number): void {
+  /** Something was written, with so many new blocks and rows (commit-size.ts). */
+  written(blocks: number, rows: number): void {
+    this.#isMergeResting = false
+    this.#mergeSteps += Math.ceil(rows / ROWS_A_MERGE_STEP)
     this.#isDone = false
     this.#blocks += blocks
     if (blocks > 0) this.#blocksMs = this.#clock.nowMs()
@@ -50,6 +59,7 @@ export class Tidying {
 
   /** Milliseconds until a step should be made; beats and marks do not prolong it, nor do blocks that come without a pause. */
   waitMs(): number {
+    if (this.#isMergeResting) return Math.max(0, this.#blocksMs + MERGE_REST_MS - this.#clock.nowMs())
     const isLate = this.#blocks === 0 || this.#blocks >= UNTIDIED_BLOCKS_MAX
     return isLate ? 0 : Math.max(0, this.#blocksMs + AFTER_SWITCH_MS - this.#clock.nowMs())
   }
@@ -68,7 +78,8 @@ export class Tidying {
         if (chore === 'widen') writer.widenHistory(WIDENED_ROWS_MAX)
       })
     this.#isDone = !isAny
-    if (this.#isDone) this.#blocks = 0
+    this.#isMergeResting = chore === 'merge' && --this.#mergeSteps <= 0 && this.#behind === undefined
+    if (this.#isDone || this.#isMergeResting) this.#blocks = this.#mergeSteps = 0
     return isAny
   }
 
