@@ -53,6 +53,11 @@ const TABLE_OPTIONS = {
   cache: false,
   compression: false,
 } as const
+/**
+ * By default lmdb keeps its list of free pages from one transaction to the next, and saves only the parts that changed.
+ * That made a valid commit fail with MDB_BAD_TXN (decision 19). A list that was just read is always saved whole.
+ */
+const FREE_PAGES = { maxFreeSpaceToRetain: 0 }
 /** lmdb's flag to commit before returning. An exception in the callback aborts the transaction. */
 const SYNCHRONOUS_COMMIT = 2
 const DAMAGED: ReadonlySet<unknown> = new Set([-30_797, -30_796, -30_795, -30_794, -30_793])
@@ -103,6 +108,7 @@ function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
     useWritemap: !durable,
     overlappingSync: false,
     ...paging,
+    ...FREE_PAGES,
     pageSize: PAGE_BYTES,
     mapSize: MAP_BYTES,
     maxDbs: TABLES_MAX,
