@@ -5,6 +5,7 @@ import { needs } from '#test/support/needs.ts'
 import { refuse, wholeFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { type LoadOrder, measure, startLoad } from './load.ts'
+import { pin } from './pinned-process.ts'
 
 const CASES: readonly (readonly [Work, connections: number, at: 'leader' | 'follower'])[] = [
   ['write', 64, 'leader'],
@@ -43,6 +44,9 @@ export const bench: Bench = {
         )
         return { ...report, perSecond: report.requests / report.seconds }
       }
+      // Reads come last. Only one member works then, and it gets the core that the client does not use.
+      if (work !== 'write')
+        for (const { process } of [...drover.members, ...etcd.members]) pin(process.pid ?? 0, 1)
       say(`${what}, ${connections} connections`)
       for (const rig of [drover, etcd]) await run(rig, { seconds: rows.length === 0 ? 4 : 0.5 })
       const rounds = []

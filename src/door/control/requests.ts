@@ -2,17 +2,7 @@
 import { Fault } from '#kernel/fault.ts'
 import type { Change, Guard, Item, Listing, Put, Read, Written } from '#ports/control/control.ts'
 import { addressShape, type MemberAddress, seatFields, type SnapshotFile } from '#wire/control/letters.ts'
-import {
-  list,
-  matching,
-  oneOf,
-  optional,
-  record,
-  type Shape,
-  text,
-  variants,
-  whole,
-} from '#wire/control/shape.ts'
+import { list, matching, optional, record, type Shape, text, variants, whole } from '#wire/control/shape.ts'
 import { controlLimits } from './limits.ts'
 
 export type Command =
@@ -96,7 +86,10 @@ const VALUE_MAX = controlLimits.controlValueMax.value
 const PUTS_MAX = controlLimits.controlPutsMax.value
 const [key, prefix, valueText] = [text(1, KEY_MAX), text(0, KEY_MAX), text(0, VALUE_MAX)]
 const lease = matching('the id of a lease, as a text', /^[1-9]\d{0,14}$/)
-const [stale, named] = [record({ staleMs: whole() }), oneOf('linearizable', 'lease', 'follower', 'any')]
+const [stale, named] = [
+  record({ staleMs: whole() }),
+  matching('linearizable, lease, follower, any or {"staleMs":N}', /^(linearizable|lease|follower|any)$/),
+]
 const reading = {
   read: optional((read) => (typeof read === 'object' ? stale : named)(read)),
   atLeast: optional(whole()),
@@ -155,6 +148,8 @@ export function charactersOf(command: Command): number {
 export const checkRequest = (request: unknown): Request => checked(request, requestShape) as Request
 /** @throws Fault control/invalid */
 export const checkCommand = (command: unknown): Command => checked(command, commandShape) as Command
+/** @throws Fault control/invalid */
+export const checkPut = (fields: unknown): Put => checked(fields, put) as Put
 
 function checked(value: unknown, shape: Shape): unknown {
   const wrong = shape(value)

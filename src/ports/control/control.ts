@@ -71,7 +71,8 @@ export type Written =
 
 export interface Lease {
   readonly id: string
-  /** May be more than was asked for. The lease lasts so long from the *call* of `grant`, and of each `renew`. */
+  /** May be more than was asked for. The lease lasts so long from the *call* of `grant`, and of each `renew`.
+   *  An etcd whose leader stalls may end it earlier (docs/control.md). */
   readonly ttlMs: number
 }
 

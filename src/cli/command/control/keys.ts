@@ -85,7 +85,7 @@ async function write(control: Control, put: Put, revision: number | undefined): 
   if (written.kind === 'done') return say([`revision ${written.revision}`])
   const why =
     written.kind === 'conflict'
-      ? `"${put.key}" does not have the revision ${revision}`
+      ? `"${put.key}" ${revision === 0 ? 'exists already' : `does not have the revision ${revision}`}`
       : '--ttl was over before the write'
   throw new Fault('control/conflict', `nothing was written: ${why}`)
 }

@@ -53,7 +53,7 @@ export const steeringCommands = [
     summary: 'makes a voter the leader of the control store',
     forms: ['ID'],
     run: async (control, [id]) =>
-      say(linesOf(await own(control).steer({ kind: 'transfer', to: numberIn(id) }))),
+      say([`the member ${(await own(control).steer({ kind: 'transfer', to: numberIn(id) })).leader} leads`]),
   }),
   clientCommand({
     name: 'snapshot',

@@ -3,7 +3,7 @@ import { Fault } from '#kernel/fault.ts'
 import type { Timer } from '#ports/clock.ts'
 import type { Transport } from '#ports/net/transport.ts'
 import { takeEffects } from '#protocol/raft/effects.ts'
-import { NOBODY } from '#protocol/raft/membership.ts'
+import { NOBODY, seatOf } from '#protocol/raft/membership.ts'
 import { step } from '#protocol/raft/raft.ts'
 import { REPLACE_MEMBER } from '#roles/control/disk/small-file.ts'
 import type { Letter } from '#wire/control/letters.ts'
@@ -96,10 +96,11 @@ export class Driver {
       if (effects === undefined) break
       this.peers.send(effects.send)
       this.keeper.store(effects)
-      for (const { index, data } of effects.apply) {
+      for (const { index, data, change } of effects.apply) {
         this.#stuckTicks = 0
         this.writes.applied(index, store.apply(data))
         this.member.step({ kind: 'applied', index })
+        if (change !== undefined) this.#tellSeat()
       }
       if (effects.apply.length > 0) this.watches.advance(clock.nowMs())
       for (const point of effects.reads) this.reads.confirmed(point)
@@ -113,6 +114,13 @@ export class Driver {
     this.#seen = { term, leader }
     if (leader !== NOBODY) this.member.log.info('the control store has a leader', { leader, term })
     this.#abandon()
+  }
+
+  #tellSeat(): void {
+    const { raft, log, settings } = this.member
+    log.info('the members of the control store have changed', {
+      thisMember: seatOf(raft.membership, settings.id),
+    })
   }
 
   #abandon(): void {

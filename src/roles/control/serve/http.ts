@@ -6,6 +6,7 @@ import { keccak256 } from '#core/keccak.ts'
 import { controlLimits } from '#door/control/limits.ts'
 import {
   checkCommand,
+  checkPut,
   checkRequest,
   type Outcome,
   type Refusal,
@@ -58,12 +59,11 @@ export function createControlHttp(driver: Driver, parts: HttpParts): { gate: Htt
     const { authorization = '', origin } = head.headers
     if (head.method !== 'GET' || bytesOf(head) > REQUEST_BYTES) {
       // A browser names the origin of each POST. No page that an operator visits may write here.
-      if (origin !== undefined || (expected && !isSameProof(expected, keccak256(utf8(authorization)))))
+      if (origin !== undefined)
+        return refused(refusal('control/token', 'a web page may not ask: send no Origin'))
+      if (expected && !isSameProof(expected, keccak256(utf8(authorization))))
         return refused(
-          refusal(
-            'control/token',
-            'send "Authorization: Bearer TOKEN" with the --control-token, and no Origin',
-          ),
+          refusal('control/token', 'send "Authorization: Bearer TOKEN" with the --control-token'),
         )
       parts.arrived(bytesOf(head) - REQUEST_BYTES)
       if (heldBytes > allowed(driver.member, 'controlHttpBytesMax')) return busy
@@ -146,7 +146,7 @@ function requestOf(kind: string, fields: Record<string, unknown>): Request {
   if (!COMMANDS.includes(kind)) throw new Fault('control/invalid', usage())
   if (kind === 'delete') fields['value'] = null
   const command =
-    kind === 'set' || kind === 'delete' ? { kind: 'write', puts: [fields] } : { ...fields, kind }
+    kind === 'set' || kind === 'delete' ? { kind: 'write', puts: [checkPut(fields)] } : { ...fields, kind }
   return { kind: 'run', commands: [checkCommand(command)] }
 }
 
