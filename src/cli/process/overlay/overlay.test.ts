@@ -54,7 +54,7 @@ function cutAll({ network }: Stage): void {
 }
 
 async function replicaIn(stage: Stage, options: object, withinMs: number) {
-  const given = { id: 'r2', link: '0.0.0.0:8556', masters: [], stateFrom: [], ...options }
+  const given = { id: 'r2', link: '0.0.0.0:8556', masters: [], stateFrom: [], history: '0', ...options }
   const shared = { board: new SharedArrayBuffer(BOARD_BYTES), meters: new SharedArrayBuffer(0) }
   const [joined] = await Promise.all([
     joinAsReplica(given as never, { join: stage.joiner, shared }, stage.home),
@@ -74,6 +74,14 @@ test('a replica finds a feed that its machine reaches, masters and state, and ea
   assert.deepEqual(await replicaWith({}), ['a:8650', ['a:8641'], ['b:8556']])
   assert.deepEqual(await replicaWith({ feed: 'x:1', stateFrom: ['x:2'] }), ['x:1', ['a:8641'], undefined])
   assert.deepEqual(await replicaWith({ masters: ['x:3'], skipsState: true }), ['a:8650', ['x:3'], undefined])
+})
+
+test('a replica with --history waits for a master, however long that takes', async () => {
+  await using stage = await cluster()
+  cutAll(stage)
+  stage.clock.after(12_000, () => stage.network.heal('a:1'))
+  const { options } = await replicaIn(stage, { feed: 'x:1', history: 'all' }, 15_000)
+  assert.deepEqual(options.masters, ['a:8641'])
 })
 
 test('a gateway finds the role that its options do not name', async () => {

@@ -10,6 +10,7 @@ import { createDisk } from '#platform/disk/disk.ts'
 import { logTrouble } from '#ports/logger.ts'
 import { sumShared } from '#ports/meter/shared-meters.ts'
 import type { ReplicaOptions } from '#roles/answering/options.ts'
+import { olderBlocksIn, type OlderOptions } from '#roles/applying/older/options.ts'
 import type { CopyOptions } from '#roles/copying/options.ts'
 import type { Found } from '#roles/copying/sources.ts'
 import { chainIn, linksOf, stateGivers } from '#roles/member/facts/services.ts'
@@ -29,7 +30,7 @@ const PATIENCE_MS = 10_000
 const JOIN_POINT_GIVERS_MAX = 4
 const GENESIS_FILE = 'fetched-genesis.json'
 
-type Given = ReplicaOptions & CopyOptions
+type Given = ReplicaOptions & CopyOptions & OlderOptions
 type Shared = Readonly<Record<'board' | 'meters', SharedArrayBuffer>>
 type Filled = Pick<Given, 'feed' | 'chainId' | 'genesisPath' | 'masters'>
 
@@ -90,6 +91,7 @@ async function fillOptions(
 ): Promise<Filled> {
   const { feed, chainId, genesisPath, masters } = given
   const isEnough = feed !== undefined && (genesisPath !== undefined || masters.length > 0)
+  const needsMaster = olderBlocksIn(given) > 0 || (given.copyState && given.copyPeer === undefined)
   const untilMs = home.clock.nowMs() + PATIENCE_MS
   const look = (): Noted['chain'] | 'unknown' => {
     const refusal = member.refusal()
@@ -98,6 +100,7 @@ async function fillOptions(
     if (named !== undefined && (feed ?? named.feed) !== undefined)
       return { ...named, masters: mastersOf(member) }
     if (home.clock.nowMs() < untilMs || (feed ?? notes.before.chain?.feed) === undefined) return undefined
+    if (needsMaster && notes.before.chain === undefined) return undefined
     home.log.warn(
       'no master is in the overlay: this replica goes by its options and by its last start, until its next',
     )
@@ -105,7 +108,11 @@ async function fillOptions(
   }
   const chain = isEnough
     ? 'unknown'
-    : await waitFor('a master that names a feed which this machine can reach; or give --feed', home, look)
+    : await waitFor(
+        'a master that names a feed which this machine can reach; or give --feed and --masters',
+        home,
+        look,
+      )
   if (chain === 'unknown') return { feed, chainId, genesisPath, masters }
   notes.keep({ chain })
   const filled = {
