@@ -302,6 +302,21 @@ test('facts beyond the limit of bytes are refused with one line in the log', asy
   assert.match(errors.join('\n'), /^.*member\/full.*$/)
 })
 
+test('in a full table a new member takes the place of one that has left, and of no other', async () => {
+  const { knowledge } = (await createHerd().start(0)).member
+  const entries = Array.from({ length: 2_049 }, (_, n) => {
+    const value = { name: `r${n}`, role: 'replica', hasLeft: n === 7 || undefined }
+    return { owner: `a:${n}`, incarnation: 1, upMs: 5_000 - n, facts: { card: { version: 1, value } } }
+  })
+  knowledge.learn({ entries })
+  assert.equal(knowledge.others('left').length, 1)
+  knowledge.learn({ entries })
+  assert.deepEqual(
+    [7, 2_047, 2_048].map((n) => knowledge.table.rows.has(`a:${n}`)),
+    [false, true, false],
+  )
+})
+
 test('hostile frames throw nothing outside the decoder, and fill tables no further than their limits', async () => {
   assert.equal((await attack(40_000, 1))['payloads'], 1_024)
 })

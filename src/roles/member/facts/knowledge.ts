@@ -24,6 +24,8 @@ export class Knowledge {
   #cluster: string | undefined
   #incarnation: number
   #version = 0
+  /** Not alive at the last verdict, the longest silent last. A full table is not judged again for each newcomer. */
+  #gone: Known[] = []
   #lost: readonly string[] = []
   #judged: { readonly atMs: number; readonly members: readonly Known[] } | undefined
   #refusedMs = Number.NEGATIVE_INFINITY
@@ -52,9 +54,13 @@ export class Knowledge {
   /** The same list until something may have changed. */
   members(): readonly Known[] {
     const atMs = this.#clock.nowMs()
-    if (this.#judged === undefined || atMs - this.#judged.atMs >= JUDGED_FOR_MS)
-      this.#judged = { atMs, members: judge(this.table.rows, Number(this.settings.get('votes')), atMs) }
-    return this.#judged.members
+    if (this.#judged !== undefined && atMs - this.#judged.atMs < JUDGED_FOR_MS) return this.#judged.members
+    const members = judge(this.table.rows, Number(this.settings.get('votes')), atMs)
+    this.#judged = { atMs, members }
+    this.#gone = members
+      .filter(({ health, owner }) => health !== 'alive' && owner !== this.self)
+      .sort((a, b) => b.heardMs - a.heardMs)
+    return members
   }
 
   others(health: Known['health']): Known[] {
@@ -124,16 +130,11 @@ export class Knowledge {
 
   /** Forgets a member that is not alive, for one that was heard later. */
   #makeRoom(entry: Entry): boolean {
-    const heardMs = this.#clock.nowMs() - silenceOf(entry)
-    const gone = this.members().find(
-      (one) =>
-        one.health !== 'alive' &&
-        one.heardMs < heardMs &&
-        one.owner !== this.self &&
-        this.table.rows.has(one.owner),
-    )
-    if (gone !== undefined) this.table.forget(gone.owner)
-    return gone !== undefined
+    const gone = this.#gone.at(-1)
+    if (gone === undefined || gone.heardMs >= this.#clock.nowMs() - silenceOf(entry)) return false
+    this.#gone.pop()
+    if (this.table.rows.get(gone.owner)?.facts === gone.facts) this.table.forget(gone.owner)
+    return true
   }
 
   /** Refutes facts that this life has not told. An earlier life with a clock that was ahead leaves such facts. */

@@ -33,7 +33,7 @@ const CAPS = {
 export async function attack(
   frames: number,
   seed: number,
-  eachTick = (): void => {},
+  eachTick = async (_sent: number): Promise<void> => {},
 ): Promise<Record<string, number>> {
   const { clock, random, start } = createHerd(seed)
   const { member, stop } = await start(0)
@@ -57,7 +57,7 @@ export async function attack(
       most[name] = Math.max(most[name] ?? 0, size)
     }
     await clock.advance(200)
-    eachTick()
+    await eachTick(sent)
   }
   const { knowledge } = member
   for (const read of [directoryIn, chainIn]) read(knowledge)
