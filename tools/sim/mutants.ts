@@ -596,7 +596,7 @@ export const mutants: readonly Mutant[] = [
     file: 'src/roles/answering/call/forwarded-request.ts',
     find: 'return hash === undefined ? quantityText(number) : { blockHash: hash }',
     replace: "return hash === undefined ? quantityText(number) : 'latest'",
-    caughtBy: ['P1'],
+    caughtBy: ['P1', 'P2'],
     scenario: 'living',
   },
   {

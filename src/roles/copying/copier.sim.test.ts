@@ -55,6 +55,9 @@ for (const seed of SEEDS) {
       if (world.prng.chance(0.1)) r1.start()
       if (world.prng.chance(0.1)) r2.start(r1)
     })
+    // Blocks bring the same codes, so only the copy itself shows whether they were fetched.
+    for (const { copy } of [r1, r2])
+      assert.ok(copy.read().seek('code', Uint8Array.of(0)), 'the copy has codes')
     assert.ok(world.forgotten > 0, 'the client forgot a state that was being read')
     assert.deepEqual([...r1.warnings, ...r2.warnings], [], 'no copy began again')
   })
