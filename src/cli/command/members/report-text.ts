@@ -29,7 +29,7 @@ export function reportText({
   const summary = [
     ['replicas', load ? `${bounded(load.count)}, with ${bounded(load.sum)} calls a second` : ''],
     ['their heads', head ? `${bounded(head.min)} to ${bounded(head.max)}` : ''],
-    ['copies of the state', holders.join(', ')],
+    ['copies of the state', holders.join(', ') || 'none'],
     ['methods in 10 s', ranked(trending.methods)],
     ['contracts in 10 s', ranked(trending.contracts)],
     ['distinct contracts', bounded(trending.distinctContracts)],
