@@ -30,7 +30,7 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     ['the longer log wins, whatever its term', 'election', 'request.last.term - own.term || ', ''],
     ['a vote is not remembered', 'election', '  raft.vote = from\n', ''],
     ['a vote is not synced', 'effects', 'mustSync = hasVoted || ', 'mustSync = '],
-    ['a restart forgets the vote', 'state', 'vote: hardState.vote', 'vote: NOBODY'],
+    ['a restart forgets the vote', 'state', 'vote: hardState.vote', 'vote: NO_MEMBER'],
     ['a vote leaves before its sync', 'state', "['voteReply', ", '['],
     ['an append is answered before its sync', 'state', "'appended', 'mismatch'", "'mismatch'"],
     ['a candidate leads before its term is synced', 'election', ' || !role.votes.has(raft.options.id)', ''],

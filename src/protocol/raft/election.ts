@@ -1,5 +1,5 @@
 /** Elections (paper §5.2, §5.4.1), with a trial before the term rises (thesis §9.6). */
-import { type MemberId, membersOf, NOBODY, seatOf, tally } from './membership.ts'
+import { type MemberId, membersOf, NO_MEMBER, seatOf, tally } from './membership.ts'
 import type { BodyOf, Message } from './messages.ts'
 import { lead } from './replication.ts'
 import { become, type Raft, send } from './state.ts'
@@ -38,7 +38,8 @@ export function onVoteRequest(raft: Raft, { from, term }: Message, request: Requ
   }
   if (!request.isTransfer && isLoyal(raft, term)) return
   if (request.kind === 'vote' && term > raft.term) become(raft, { kind: 'follower' }, term)
-  const isFree = term > raft.term || raft.vote === from || (raft.vote === NOBODY && raft.leader === NOBODY)
+  const isFree =
+    term > raft.term || raft.vote === from || (raft.vote === NO_MEMBER && raft.leader === NO_MEMBER)
   const own = raft.log.idAt(raft.log.lastIndex)
   const isUpToDate = (request.last.term - own.term || request.last.index - own.index) >= 0
   if (!isFree || !isUpToDate) return reply(raft, from, request, undefined)
@@ -51,7 +52,7 @@ export function onVoteRequest(raft: Raft, { from, term }: Message, request: Requ
 /** A member that has just heard a leader ignores candidates (thesis §4.2.3, §6.4.1). */
 function isLoyal({ options, leader, elapsedTicks, loyalTicks, term }: Raft, asked: number): boolean {
   if (options.leaseMs > 0 && loyalTicks > 0) return true
-  return options.checksQuorum && asked > term && leader !== NOBODY && elapsedTicks < options.electionTicks
+  return options.checksQuorum && asked > term && leader !== NO_MEMBER && elapsedTicks < options.electionTicks
 }
 
 function reply(raft: Raft, to: MemberId, { kind, last }: Request, grantedTerm: number | undefined): void {
@@ -86,7 +87,7 @@ export function onVoteReply(
  */
 export function learnFromRefusal(raft: Raft, { committed }: BodyOf<'voteReply' | 'preVoteReply'>): void {
   const { log } = raft
-  if (raft.leader !== NOBODY || !log.has(committed)) return
+  if (raft.leader !== NO_MEMBER || !log.has(committed)) return
   if (log.between(log.commit, committed.index).every(({ change }) => change === undefined)) return
   log.commitTo(committed.index)
   become(raft, { kind: 'follower' })

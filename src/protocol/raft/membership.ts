@@ -6,7 +6,7 @@ import { countVotes, reachedByMajority } from '#protocol/quorum.ts'
 
 /** A whole number from 1 on. */
 export type MemberId = number
-export const NOBODY: MemberId = 0
+export const NO_MEMBER: MemberId = 0
 
 /** Each list ascends. */
 export interface Membership {
@@ -83,5 +83,5 @@ export function tally(
 }
 
 function ascending(ids: readonly MemberId[]): MemberId[] {
-  return [...new Set(ids)].filter((id) => id !== NOBODY).sort((a, b) => a - b)
+  return [...new Set(ids)].filter((id) => id !== NO_MEMBER).sort((a, b) => a - b)
 }

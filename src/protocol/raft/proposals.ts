@@ -3,7 +3,7 @@
  * when it is stored as in the thesis (decision 0022). So it is never undone, and only one may be under way.
  */
 import { bytesOf } from './log.ts'
-import { changed, type MembershipChange, membersOf, NOBODY, seatOf } from './membership.ts'
+import { changed, type MembershipChange, membersOf, NO_MEMBER, seatOf } from './membership.ts'
 import { seated } from './progress.ts'
 import { advanceCommit, extendLog, fillWindow, type Proposal } from './replication.ts'
 import { become, type Raft } from './state.ts'
@@ -14,7 +14,7 @@ import { become, type Raft } from './state.ts'
  */
 export function propose(raft: Raft, proposal: Proposal): number | 'notLeader' | 'full' {
   const { role: leader, options, log } = raft
-  if (leader.kind !== 'leader' || leader.successor !== NOBODY || !leader.progress.has(options.id))
+  if (leader.kind !== 'leader' || leader.successor !== NO_MEMBER || !leader.progress.has(options.id))
     return 'notLeader'
   if (leader.uncommittedBytes >= options.uncommittedBytesMax) return 'full'
   const { change } = proposal
@@ -49,7 +49,7 @@ function changeMembership(raft: Raft, change: MembershipChange): void {
   const { role: leader, options } = raft
   if (leader.kind !== 'leader') return
   leader.progress = seated(leader.progress, membersOf(membership), raft.log.lastIndex)
-  if (seatOf(membership, leader.successor) !== 'voter') leader.successor = NOBODY
+  if (seatOf(membership, leader.successor) !== 'voter') leader.successor = NO_MEMBER
   if (seatOf(membership, options.id) === 'voter') {
     advanceCommit(raft, leader)
     for (const [id, progress] of leader.progress) fillWindow(raft, id, progress)

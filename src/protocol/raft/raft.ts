@@ -8,7 +8,7 @@
 import { onStored, type Receipt } from './effects.ts'
 import { campaign, learnFromRefusal, onVoteReply, onVoteRequest } from './election.ts'
 import { follow } from './following.ts'
-import { type MemberId, NOBODY, reachedByQuorum, seatOf } from './membership.ts'
+import { type MemberId, NO_MEMBER, reachedByQuorum, seatOf } from './membership.ts'
 import type { Message, SnapshotMark } from './messages.ts'
 import { restartFlow } from './progress.ts'
 import { leaveJointIfDue, onApplied } from './proposals.ts'
@@ -46,7 +46,7 @@ export function step(raft: Raft, event: RaftEvent, nowMs: number): void {
       return onApplied(raft, event.index)
     case 'read':
       if (role.kind === 'leader') beginRead(raft, { from: options.id, id: event.id }, nowMs)
-      else if (raft.leader !== NOBODY) send(raft, raft.leader, { kind: 'readIndex', id: event.id })
+      else if (raft.leader !== NO_MEMBER) send(raft, raft.leader, { kind: 'readIndex', id: event.id })
       return
     case 'snapshotted':
       if (event.mark.index > raft.snapshot.index) raft.snapshot = event.mark
@@ -66,7 +66,7 @@ export function step(raft: Raft, event: RaftEvent, nowMs: number): void {
       if (options.leaseMs === 0 || raft.loyalTicks === 0) campaign(raft, 'timeout')
       return
     case 'forgetLeader':
-      if (role.kind === 'follower' && options.leaseMs === 0) raft.leader = NOBODY
+      if (role.kind === 'follower' && options.leaseMs === 0) raft.leader = NO_MEMBER
   }
 }
 
@@ -74,7 +74,7 @@ function tickOthers(raft: Raft, chance: number): void {
   raft.timeoutTicks ??= Math.floor(raft.options.electionTicks * (1 + chance))
   if (raft.elapsedTicks < raft.timeoutTicks) return
   // A member without a vote never campaigns, and must not name a dead leader for ever.
-  if (raft.options.checksQuorum) raft.leader = NOBODY
+  if (raft.options.checksQuorum) raft.leader = NO_MEMBER
   campaign(raft, 'timeout')
 }
 
@@ -82,7 +82,7 @@ function tickLeader(raft: Raft, leader: Leader, nowMs: number): void {
   const { options } = raft
   if (raft.elapsedTicks >= options.electionTicks) {
     raft.elapsedTicks = 0
-    leader.successor = NOBODY
+    leader.successor = NO_MEMBER
     if (options.checksQuorum) {
       // Thesis §6.2: a leader that is cut off must not hold its clients.
       const heard = reachedByQuorum(raft.membership, (id) => (leader.progress.get(id)?.isActive ? 1 : 0))

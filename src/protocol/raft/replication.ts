@@ -1,6 +1,6 @@
 /** A leader brings its log to the members and commits it (paper §5.3, §5.4.2). */
 import { bytesOf } from './log.ts'
-import { type MemberId, membersOf, NOBODY, reachedByQuorum } from './membership.ts'
+import { type MemberId, membersOf, NO_MEMBER, reachedByQuorum } from './membership.ts'
 import type { BodyOf, Entry } from './messages.ts'
 import { isWindowFull, type Progress, restartFlow, unknownProgress } from './progress.ts'
 import { releaseReads } from './reads.ts'
@@ -18,7 +18,7 @@ export function lead(raft: Raft): void {
     ticksSinceHeartbeat: 0,
     round: 0,
     reads: [],
-    successor: NOBODY,
+    successor: NO_MEMBER,
     hasSentTimeoutNow: false,
   }
   const own = { ...unknownProgress(lastIndex + 1), match: lastIndex, isActive: true }
@@ -133,8 +133,8 @@ function backOff({ log }: Raft, progress: Progress, { index, hint }: BodyOf<'mis
 export function transfer(raft: Raft, leader: Leader, to: MemberId): void {
   const progress = leader.progress.get(to)
   if (progress === undefined || to === leader.successor) return
-  leader.successor = to === raft.options.id ? NOBODY : to
-  if (leader.successor === NOBODY) return
+  leader.successor = to === raft.options.id ? NO_MEMBER : to
+  if (leader.successor === NO_MEMBER) return
   raft.elapsedTicks = 0
   if (progress.match < raft.log.lastIndex) replicate(raft, to, progress)
   handOverIfReady(raft, leader)

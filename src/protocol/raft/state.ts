@@ -1,6 +1,6 @@
 /** The state of one member, and the few moves that all parts of the machine share. */
 import { Log } from './log.ts'
-import { type MemberId, type Membership, NOBODY } from './membership.ts'
+import { type MemberId, type Membership, NO_MEMBER } from './membership.ts'
 import type { Body, Entry, HardState, Message, SnapshotMark } from './messages.ts'
 import type { Progress, Window } from './progress.ts'
 
@@ -88,7 +88,7 @@ export function createRaft(options: RaftOptions, { hardState, snapshot, entries 
     options,
     term: hardState.term,
     vote: hardState.vote,
-    leader: NOBODY,
+    leader: NO_MEMBER,
     role: { kind: 'follower' },
     log,
     membership: snapshot.membership,
@@ -104,10 +104,10 @@ export function createRaft(options: RaftOptions, { hardState, snapshot, entries 
 }
 
 export function become(raft: Raft, role: Role, term = raft.term): void {
-  if (term > raft.term) raft.vote = NOBODY
+  if (term > raft.term) raft.vote = NO_MEMBER
   raft.term = term
   raft.role = role
-  raft.leader = role.kind === 'leader' ? raft.options.id : NOBODY
+  raft.leader = role.kind === 'leader' ? raft.options.id : NO_MEMBER
   raft.elapsedTicks = 0
   raft.timeoutTicks = undefined
 }

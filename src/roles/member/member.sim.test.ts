@@ -93,7 +93,7 @@ test('members behind a partition fail within three seconds, and both sides becom
   assert.equal(verdicts(all, all), 'alive')
 })
 
-test('one liar evicts nobody; three reporters do, until the member is heard again; gateways keep it all the time', async () => {
+test('one liar evicts no member; three reporters do, until the member is heard again; gateways keep it all the time', async () => {
   const { clock, gather } = createHerd()
   const [target, ...others] = await gather(4)
   for (let i = 0; i < 5; i++) {
@@ -121,7 +121,7 @@ test('a member that leaves is out of the directory at once, and is back with a c
   assert.equal(verdicts([first, third], [again]), 'alive')
 })
 
-test('a member that was away for an hour is forgotten, forgets nobody, and is level after one copy', async () => {
+test('a member that was away for an hour is forgotten, forgets no other, and is level after one copy', async () => {
   const { clock, gather, split, start } = createHerd()
   const [first, away, third] = await gather(3)
   first.member.set('forget-seconds', '60')

@@ -9,7 +9,7 @@ import {
   type SegmentedLog,
   type SegmentedLogOptions,
 } from '#ports/record-log/segmented-log.ts'
-import { NOBODY } from '#protocol/raft/membership.ts'
+import { NO_MEMBER } from '#protocol/raft/membership.ts'
 import type { Entry, EntryId, HardState } from '#protocol/raft/messages.ts'
 import { withData, withoutData } from '#wire/control/entries.ts'
 import { damaged, type DiskParts } from './small-file.ts'
@@ -65,7 +65,7 @@ export class Journal {
   }
 
   async replay(snapshot: EntryId): Promise<JournalRecord> {
-    let hardState: HardState = { term: 0, vote: NOBODY, commit: 0 }
+    let hardState: HardState = { term: 0, vote: NO_MEMBER, commit: 0 }
     const entries: Entry[] = []
     let isOtherBranch = false
     for await (const record of this.#read()) {
@@ -82,7 +82,7 @@ export class Journal {
     if (hardState.commit > snapshot.index + entries.length)
       throw damaged('the journal lacks committed entries')
     // Both happen after a crash between the manifest of a leader's snapshot and the record that follows it.
-    if (hardState.term < snapshot.term) hardState = { ...hardState, term: snapshot.term, vote: NOBODY }
+    if (hardState.term < snapshot.term) hardState = { ...hardState, term: snapshot.term, vote: NO_MEMBER }
     if (!isOtherBranch) return { hardState, entries }
     await this.write({ hardState, isRestart: true, entries: [] })
     return { hardState, entries: [] }

@@ -3,7 +3,7 @@ import { Fault } from '#kernel/fault.ts'
 import type { Timer } from '#ports/clock.ts'
 import type { Transport } from '#ports/net/transport.ts'
 import { takeEffects } from '#protocol/raft/effects.ts'
-import { NOBODY, seatOf } from '#protocol/raft/membership.ts'
+import { NO_MEMBER, seatOf } from '#protocol/raft/membership.ts'
 import { step } from '#protocol/raft/raft.ts'
 import { REPLACE_MEMBER } from '#roles/control/disk/small-file.ts'
 import type { Letter } from '#wire/control/letters.ts'
@@ -36,7 +36,7 @@ export class Driver {
   /** Since this leader last applied an entry, while it waits for its own disk. */
   #stuckTicks = 0
   #timer: Timer | undefined
-  #seen = { term: 0, leader: NOBODY }
+  #seen = { term: 0, leader: NO_MEMBER }
 
   constructor(parts: Omit<Member, 'step' | 'wake'>, transport: Transport) {
     const { raft, clock } = parts
@@ -112,7 +112,7 @@ export class Driver {
     const { term, leader } = this.member.raft
     if (term === this.#seen.term && leader === this.#seen.leader) return
     this.#seen = { term, leader }
-    if (leader !== NOBODY) this.member.log.info('the control store has a leader', { leader, term })
+    if (leader !== NO_MEMBER) this.member.log.info('the control store has a leader', { leader, term })
     this.#abandon()
   }
 

@@ -3,7 +3,7 @@
  * A read that comes after the question has left waits for the next one.
  */
 import { type Reading, refusal } from '#door/control/requests.ts'
-import { NOBODY } from '#protocol/raft/membership.ts'
+import { NO_MEMBER } from '#protocol/raft/membership.ts'
 import { leasedIndex } from '#protocol/raft/reads.ts'
 import type { ReadPoint } from '#protocol/raft/state.ts'
 import { memberLimits } from '#roles/control/limits.ts'
@@ -40,7 +40,7 @@ export class Reads {
 
   when(reading: Reading, serve: () => void, refuse: Answer): void {
     if (this.#isKnown(reading)) return serve()
-    if (this.#member.raft.leader === NOBODY) return refuse(redirect(this.#member))
+    if (this.#member.raft.leader === NO_MEMBER) return refuse(redirect(this.#member))
     if (this.#waiting.length >= memberLimits.controlWaitingReadsMax.value) return refuse(BUSY)
     this.#waiting.push({ serve, refuse, atLeast: reading.atLeast ?? 0 })
     if (this.#question === undefined) this.#member.wake()

@@ -17,7 +17,7 @@ import {
 import { fromUtf8, utf8 } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { HttpGate, HttpHandler, HttpHead, HttpRequest, HttpResponse } from '#ports/net/http.ts'
-import { NOBODY } from '#protocol/raft/membership.ts'
+import { NO_MEMBER } from '#protocol/raft/membership.ts'
 import { memberLimits } from '#roles/control/limits.ts'
 import type { Driver } from '#roles/control/member/driver.ts'
 import { allowed, type Answer, BUSY } from '#roles/control/member/member.ts'
@@ -106,7 +106,7 @@ function page(target: string, { member }: Driver, { metrics }: HttpParts): HttpR
     return { status: 200, headers: { 'content-type': 'text/plain; version=0.0.4' }, body: metrics() }
   if (target === '/live') return json(200, {})
   const { leader } = member.raft
-  if (target === '/ready') return json(leader === NOBODY ? 503 : 200, { leader })
+  if (target === '/ready') return json(leader === NO_MEMBER ? 503 : 200, { leader })
   return json(404, refusal('control/invalid', usage()))
 }
 

@@ -9,7 +9,7 @@ import type { Row } from './table.ts'
 export const VOTE_WINDOW_MS = overlayLimits.memberSilenceMaxMs.value
 /** A sign of life voids a vote only if it is so much younger. A member that fails again and again thus stays out. */
 const AVOID_MS = 3_000
-/** One liar evicts nobody, however small the cluster is. */
+/** One liar evicts no member, however small the cluster is. */
 export const VOTES_MIN = 2
 
 export interface Known extends Row {

@@ -31,7 +31,7 @@ export function createHerd(seed: number | string = 1) {
   const transportOf = (from: string): Transport => ({
     listen: network.listen,
     async connect(to, options) {
-      if (isCut(from, to)) throw new Fault('net/unreachable', `nobody answers at ${to}`)
+      if (isCut(from, to)) throw new Fault('net/unreachable', `no member answers at ${to}`)
       const connection = await network.connect(to, options)
       lines.push({ from, to, connection })
       return connection

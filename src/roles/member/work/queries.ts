@@ -1,6 +1,6 @@
 /**
  * A query asks all members for their pulse as it is now. It travels as a broadcast, and answers come directly. At half
- * time the asker calls the silent members one by one, so a tree under repair hides nobody. Late answers are counted.
+ * time the asker calls the silent members one by one, so a tree under repair hides no member. Late answers are counted.
  */
 import { Fault } from '#kernel/fault.ts'
 import type { Timer } from '#ports/clock.ts'
