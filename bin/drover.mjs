@@ -4,12 +4,16 @@
  * signals on, and its end, also by SIGKILL, closes the channel to the real process, which then stops.
  */
 import { spawn } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 
 const NODE_MAJOR = 24
-const main = join(dirname(fileURLToPath(import.meta.url)), '..', 'src', 'cli', 'main.ts')
+const root = join(dirname(fileURLToPath(import.meta.url)), '..')
+const source = join(root, 'src', 'cli', 'main.ts')
+// A clone runs its sources. The package has only their bundle.
+const main = existsSync(source) ? source : join(root, 'dist', 'main.js')
 
 if (Number(process.versions.node.split('.')[0]) >= NODE_MAJOR) await import(pathToFileURL(main).href)
 else startWith(packagedNode())

@@ -6,6 +6,7 @@ import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Bench, BenchRow } from '#test/bench/bench.ts'
 import { partFlags } from './flags.ts'
+import { startProcessesFromBundle } from './release/bundle.ts'
 
 const dir = join(import.meta.dirname, '..', 'test', 'bench')
 const names = readdirSync(dir).flatMap((file) => (file.endsWith('.bench.ts') ? [file.slice(0, -9)] : []))
@@ -25,6 +26,7 @@ const { bench } = (await import(join(dir, `${name}.bench.ts`))) as { bench: Benc
 const known = { names: bench.flags, switches: ['quick', 'json'] } as const
 const { switches, flags } = partFlags(`bench ${name}`, known, words)
 console.error(`${bench.name}: ${bench.summary}`)
+await startProcessesFromBundle()
 const { rows, more } = await bench.run({
   quick: switches.has('quick'),
   flags,

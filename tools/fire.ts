@@ -7,6 +7,7 @@ import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Fire, FireReport } from '#test/fire/fire.ts'
 import { partFlags } from './flags.ts'
+import { startProcessesFromBundle } from './release/bundle.ts'
 
 /** Maximum number of violations to print. */
 const SHOWN_MAX = 20
@@ -32,6 +33,7 @@ const { switches, flags } = partFlags(`fire ${part}`, known, words)
 // Exit normally on a signal, so that started processes end too.
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
 
+await startProcessesFromBundle()
 let held = true
 for (const fire of parts) {
   const { name } = fire

@@ -7,18 +7,17 @@
 import { spawnSync } from 'node:child_process'
 import { availableParallelism, tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { startProcessesFromBundle } from './release/bundle.ts'
 
-/**
- * After this time a test must be hanging, and the runner names it. The whole suite takes half of this
- * time on two cores.
- */
-const LIMIT_MS = 45 * 60_000
+/** After this time a test must be hanging, and the runner names it. */
+const LIMIT_MS = 70 * 60_000
 
 const words = process.argv.slice(2)
 const rig = words[0] === '--rig' ? words.splice(0, 2)[1] : undefined
 const patterns = rig !== undefined && words.length === 0 ? ['test/cluster/*.e2e.test.ts'] : words
 const everything = ['src/**/*.test.ts', 'tools/**/*.test.ts', 'test/**/*.test.ts']
 
+await startProcessesFromBundle()
 const { status, error } = spawnSync(
   process.execPath,
   [

@@ -5,6 +5,7 @@ import type { Command } from './command/command.ts'
 import { renderHelp } from './options/help.ts'
 import { nearestCommand } from './options/nearest.ts'
 import { dieOf, endSoon } from './process/life/end.ts'
+import { ownRelease } from './process/life/release.ts'
 import { Logged } from './process/life/service.ts'
 
 const NAME_WIDTH = 27
@@ -19,10 +20,12 @@ function overview(commands: readonly Command[], group?: string): string {
 
 ${lines.join('')}
   drover COMMAND --help      options of a command
+  drover --version           the release
 `
 }
 
 async function main(words: readonly string[]): Promise<void> {
+  if (words[0] === '--version') return void process.stdout.write(`drover ${ownRelease()}\n`)
   // The code of all commands takes 50 MB, and a member of the control store must live in 128 MB.
   if (startsWith(words, ['control', 'serve'])) {
     try {

@@ -140,7 +140,8 @@ export class DroverProcess {
 }
 
 function wordsOf(project: string, args: readonly string[]): string[] {
-  return ['--disable-warning=ExperimentalWarning', join(project, 'src', 'cli', 'main.ts'), ...args]
+  const bundled = project === PROJECT ? process.env['TEST_DROVER_MAIN'] : undefined
+  return ['--disable-warning=ExperimentalWarning', bundled ?? join(project, 'src', 'cli', 'main.ts'), ...args]
 }
 
 function endOf(child: ChildProcess, args: readonly string[]): Promise<number | null> {

@@ -5,6 +5,7 @@
 import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
+import { fileURLToPath } from 'node:url'
 import { type Anvil, startAnvil } from '#cli/dev/anvil.ts'
 import { anyFreePort, freePortFrom } from '#cli/dev/free-port.ts'
 import { DEV_ACCOUNTS, devGenesis } from '#cli/dev/genesis.ts'
@@ -236,7 +237,7 @@ async function isForDevelopment(client: string): Promise<boolean> {
 
 /** A role that ends before the cluster is up has wrong options, folders or chains: starting it again would not help, so that is the end. */
 function childStarter(values: DevOptions, log: Logger, scope: Scope) {
-  const main = new URL('../main.ts', import.meta.url).pathname
+  const main = fileURLToPath(new URL('../main.ts', import.meta.url))
   let isUp = false
   return {
     start(name: string, ...args: string[]): Child {

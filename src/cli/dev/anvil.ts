@@ -5,6 +5,7 @@
 import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { delimiter, dirname, join } from 'node:path'
+import { fileURLToPath } from 'node:url'
 import { Fault, messageOf } from '#kernel/fault.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Scope } from '#ports/scope.ts'
@@ -53,7 +54,7 @@ export async function startAnvil(
   refuseLostChain(options.dir, unsavedFile)
   const logFile = join(options.dir, 'anvil.log')
   const argv = [
-    new URL('./keeper.ts', import.meta.url).pathname,
+    fileURLToPath(new URL('./keeper.ts', import.meta.url)),
     logFile,
     findAnvil(),
     // Otherwise anvil would fund accounts that the genesis file does not contain.

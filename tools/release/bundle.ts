@@ -1,0 +1,70 @@
+/**
+ * Builds `dist/`, the JavaScript that the package ships. Node does not run TypeScript below `node_modules`, and a
+ * process starts several times faster from a few files than from hundreds.
+ *
+ * All output lies in one folder. So a source that names the first file of a thread or a process is rewritten to
+ * name its neighbour there. Every other use of `import.meta.url` keeps meaning the place of the source.
+ */
+import { existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { basename, join, relative } from 'node:path'
+import { build, type Plugin } from 'esbuild'
+
+export const ROOT = join(import.meta.dirname, '..', '..')
+export const DIST = join(ROOT, 'dist')
+
+const ENTRIES = [
+  'src/cli/main.ts',
+  'src/cli/thread/*.ts',
+  'src/cli/dev/keeper.ts',
+  'src/platform/disk/life-probe.ts',
+]
+const OWN_URL = /(['`])[\w./-]*\/([\w${}-]+)\.ts\1,\s*import\.meta\.url|import\.meta\.url/g
+
+/** Returns the path of the main file. A file that has not changed is not written, because it may be in use. */
+export async function bundle(): Promise<string> {
+  const entryPoints = globSync(ENTRIES, { cwd: ROOT, exclude: ['**/*.test.ts'] }).sort()
+  const { dependencies } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as {
+    dependencies: object
+  }
+  const { outputFiles } = await build({
+    absWorkingDir: ROOT,
+    entryPoints,
+    entryNames: '[name]',
+    outdir: DIST,
+    bundle: true,
+    splitting: true,
+    format: 'esm',
+    platform: 'node',
+    external: Object.keys(dependencies),
+    plugins: [ownUrls(entryPoints.map((entry) => basename(entry, '.ts')))],
+    write: false,
+  })
+  mkdirSync(DIST, { recursive: true })
+  for (const old of globSync('*', { cwd: DIST }))
+    if (!outputFiles.some(({ path }) => basename(path) === old)) rmSync(join(DIST, old))
+  for (const { path, text } of outputFiles)
+    if (!existsSync(path) || readFileSync(path, 'utf8') !== text) writeFileSync(path, text)
+  return join(DIST, 'main.js')
+}
+
+/** From now on, tests, benches and runs under fire start the code that is shipped (test/support/drover-process.ts). */
+export async function startProcessesFromBundle(): Promise<void> {
+  process.env['TEST_DROVER_MAIN'] ??= await bundle()
+}
+
+function ownUrls(entries: readonly string[]): Plugin {
+  const rewritten = (path: string): string =>
+    readFileSync(path, 'utf8').replaceAll(OWN_URL, (_, quote?: string, name?: string) => {
+      if (name === undefined) return `new URL(${JSON.stringify(relative(DIST, path))}, import.meta.url).href`
+      if (quote === "'" && !entries.includes(name))
+        throw new Error(`${path} starts ${name}.ts: add that file to ENTRIES in tools/release/bundle.ts`)
+      return `${quote}./${name}.js${quote}, import.meta.url`
+    })
+  return {
+    name: 'own-urls',
+    setup: (plugin) =>
+      plugin.onLoad({ filter: /\.ts$/ }, ({ path }) => ({ contents: rewritten(path), loader: 'ts' })),
+  }
+}
+
+if (import.meta.main) await bundle()
