@@ -19,7 +19,7 @@ const IDS = 4_294_967_296
 /** Earlier versions of the link refuse a request that names its client. */
 const VERSION_OF_CLIENTS = 7
 /** After this long we check whether the asker still waits. */
-const PATIENCE_MS = 20
+export const PATIENCE_MS = 20
 
 export type Outcome =
   | { readonly kind: 'answer'; readonly answer: LinkAnswer }
@@ -37,15 +37,28 @@ export interface Asker {
   /** Where the request is traced. */
   readonly traceparent?: string | undefined
   readonly client?: ClientKey
+  /** Present where the user wants to know the way of the request. It takes one step. */
+  readonly explain?: ((step: string) => void) | undefined
+  /** Transactions of this user go to private relays only. */
+  readonly isPrivate?: boolean | undefined
 }
 
 /** Never rejects. A request for a master names no head, and its answer is whole: the gateway reads it. */
 export type Ask = (
-  request: { readonly head?: LinkHead; readonly body: Uint8Array; readonly deadlineMs: number },
+  request: {
+    readonly head?: LinkHead
+    readonly body: Uint8Array
+    readonly deadlineMs: number
+    readonly onSlow?: OnSlow | undefined
+  },
   asker: Asker,
 ) => Promise<Outcome>
 
+/** Called once if a request still waits after PATIENCE_MS. `end` cancels the request and gives it another outcome. */
+type OnSlow = (end: (outcome: Outcome) => void) => void
+
 interface Waiting {
+  readonly onSlow: OnSlow | undefined
   readonly settle: (outcome: Outcome) => void
   readonly asker: Asker
   readonly endsMs: number
@@ -89,6 +102,7 @@ export function createRequests(
     request.gone = () => abandon(id, { kind: 'lost' })
     signal.addEventListener('abort', request.gone)
     deadlines.set(id, request.endsMs)
+    request.onSlow?.((outcome) => abandon(id, outcome))
   }
   const deadlines = createDeadlines(clock, (id) => {
     const request = waiting.get(id)
@@ -107,10 +121,10 @@ export function createRequests(
     const { promise, resolve } = Promise.withResolvers<Outcome>()
     const nowMs = clock.nowMs()
     const endsMs = nowMs + request.deadlineMs
-    waiting.set(id, { settle: resolve, asker, endsMs, takesStream: request.head !== undefined })
+    const { head, body, onSlow } = request
+    waiting.set(id, { settle: resolve, asker, endsMs, onSlow, takesStream: head !== undefined })
     deadlines.set(id, Math.min(endsMs, nowMs + PATIENCE_MS))
     const deadlineMs = Math.ceil(request.deadlineMs)
-    const { head, body } = request
     const { traceparent } = asker
     const client = version < VERSION_OF_CLIENTS ? undefined : asker.client
     connection.send(encodeToPort({ kind: 'request', id, head, body, deadlineMs, traceparent, client }, memo))

@@ -26,6 +26,7 @@ import { traceLimits } from '#ports/trace/tracer.ts'
 import { type Gateway, startGateway } from '#roles/gateway/gateway.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 import { gatewayOptions } from '#roles/gateway/options.ts'
+import { routeLimits } from '#roles/gateway/route/limits.ts'
 import { unlistedReplicas } from '#roles/member/facts/services.ts'
 import { overlayLimits } from '#roles/member/limits.ts'
 import { overlayOptions } from '#roles/member/options.ts'
@@ -46,7 +47,7 @@ In an overlay it finds them by itself.
   },
   limits: {
     ...{ ...httpLimits, ...webSocketLimits, ...rpcLimits, ...gatewayLimits, ...memoryLimits, ...traceLimits },
-    ...overlayLimits,
+    ...{ ...overlayLimits, ...routeLimits },
   },
   async run({ values }) {
     const home = createHome(values.id, values)

@@ -520,7 +520,7 @@ test('a transaction is sent again after a full pool, and no more once its nonce 
 })
 
 test('a request whose user leaves, or whose time ends, in the queue reaches no replica', async () => {
-  const { gateway, replicas, clock, scope } = await rig({ inFlightMax: 1 })
+  const { gateway, replicas, clock, scope } = await rig({ replicas: 1, inFlightMax: 1 })
   for (const replica of replicas)
     replica.answer = (body, { head }) => clock.sleep(8_000).then(() => echoHead(body, head))
   const users = Array.from({ length: 20 }, () => new AbortController())

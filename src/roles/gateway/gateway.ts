@@ -164,7 +164,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   const pending = createPending({ clock, metrics })
   const known = new KnownFilters({ pending, clock })
   const heads = createServedHeads()
-  const router = createRouter({ head, links, clock, metrics })
+  const router = createRouter({ head, links, clock, metrics, log })
   const ask: AskBody = async (body, signal, client) => {
     const untilMs = clock.nowMs() + options.requestTimeMaxMs
     const routed = await router.ask(body, {

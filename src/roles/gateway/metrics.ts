@@ -68,6 +68,16 @@ export function createGatewayMetrics(meter: Meter) {
       'Attempts that were made again elsewhere, by reason.',
       { reason: ['notHeld', 'refused', 'lost', 'silent'] },
     ),
+    hedges: meter.counter('drover_gateway_hedges_total', 'Slow light reads that went to a second replica.'),
+    referrals: meter.counter(
+      'drover_gateway_referrals_total',
+      'Attempts at a replica that holds more than the first one did.',
+    ),
+    breakersOpened: meter.counter(
+      'drover_gateway_breakers_opened_total',
+      'Times that a circuit breaker opened.',
+      { of: ['replica', 'upstream', 'relay'] },
+    ),
     suspects: meter.counter(
       'drover_gateway_suspects_total',
       'Requests refused because two replicas fell silent over them.',

@@ -30,6 +30,7 @@ import { type GatewayMetrics, OWN_CALLS } from './metrics.ts'
 import { atServedHead, isUnknowable } from './forward/not-in-a-block.ts'
 import type { Send } from './forward/send.ts'
 import type { Asker } from '#link/requests.ts'
+import { joinNeeds, type Needs, needsOf } from './route/needs.ts'
 import type { Routed, Router } from './route/router.ts'
 import { gatewayLimits } from './limits.ts'
 
@@ -83,7 +84,7 @@ export function createSolver(parts: Parts): Solver {
     async solve(asked, limits) {
       if (asked.kind === 'calls') return solveCalls(parts, asked, { limits })
       if (parts.lastWord.isWanted()) return solveRead(parts, asked, { limits })
-      const routed = await parts.router.ask(asked.body, asking(limits, true))
+      const routed = await parts.router.ask(asked.body, asking(limits, true, asked.needs))
       // An answer without a block belongs to a body without calls.
       const isRead = routed.kind === 'answer' && routed.answer.block !== undefined
       const passed = isRead ? passOn(asked, routed) : undefined
@@ -110,6 +111,7 @@ async function solveCalls(parts: Parts, calls: Calls, { limits, early }: How): P
   const how = asking(
     limits,
     toReplicas.every((call) => call.repeatable),
+    toReplicas.map(({ method }) => needsOf(method)).reduce(joinNeeds),
   )
   if (toReplicas.length < calls.items.length)
     return solveInParts(parts, calls, {
@@ -122,8 +124,8 @@ async function solveCalls(parts: Parts, calls: Calls, { limits, early }: How): P
   return passed ?? solveInParts(parts, calls, { limits, bound: Promise.resolve(routed), toReplicas })
 }
 
-function asking({ minBlock, untilMs, asker }: Limits, repeatable: boolean) {
-  return { minBlock, untilMs, asker, repeatable }
+function asking({ minBlock, untilMs, asker }: Limits, repeatable: boolean, needs: Needs) {
+  return { minBlock, untilMs, asker, repeatable, needs }
 }
 
 /** The replica's answers, if all of them can be passed on unchanged. */

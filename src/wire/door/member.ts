@@ -3,6 +3,7 @@
  * options with which it decides its head.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
+import { type Part, PARTS } from '#chain/part.ts'
 import { LinkReader, LinkWriter, malformed } from '#wire/link-bytes.ts'
 import { STREAMS_MAX } from '#wire/link.ts'
 
@@ -22,6 +23,9 @@ export interface Member {
   readonly recordVersion: number
   /** Options that change which head it names, by their flags, in the order of the flags. A master has none, or {@link FOR_DEVELOPMENT}. */
   readonly headOptions: Readonly<Record<string, string>>
+  /** Of a replica; undefined means `all`. This and the next field travel among the options, which every release reads. */
+  readonly holds?: Part | undefined
+  readonly keepsTrie?: boolean | undefined
 }
 
 /** Said by a master whose client changes its state without a block: replicas do not learn of it. */
@@ -34,6 +38,8 @@ export type MemberWords = Omit<Member, 'name' | 'cluster'>
 
 export function encodeMember(member: MemberWords): Uint8Array {
   const options = Object.entries(member.headOptions)
+  if (member.holds !== undefined) options.push(['holds', member.holds])
+  if (member.keepsTrie) options.push(['trie', 'true'])
   const out = new LinkWriter().u8(MEMBER_ROLES.indexOf(member.role)).u64(member.chainId)
   out.hash(member.genesisHash).u32(member.generation).u32(member.streams).u32(member.recordVersion)
   out.u8(options.length)
@@ -51,12 +57,18 @@ export function decodeMember(bytes: Uint8Array): MemberWords {
     generation: reader.u32(),
     streams: reader.u32(),
     recordVersion: reader.u32(),
-    headOptions: readOptions(reader),
+    ...sortOptions(readOptions(reader)),
   }
   reader.end()
   if (member.streams === 0 || member.streams > STREAMS_MAX)
     throw malformed(`a member of ${member.streams} streams`)
   return member
+}
+
+function sortOptions({ holds: word, trie, ...headOptions }: Member['headOptions']) {
+  const holds = PARTS.find((part) => part === word)
+  if (holds !== word) throw malformed('a member that holds an unknown part')
+  return { headOptions, ...(holds && { holds }), ...(trie !== undefined && { keepsTrie: true }) }
 }
 
 function readOptions(reader: LinkReader): Readonly<Record<string, string>> {

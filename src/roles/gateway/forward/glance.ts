@@ -6,6 +6,7 @@
 import { utf8 } from '#kernel/bytes.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
+import { joinNeeds, type Needs, needsOf } from '#roles/gateway/route/needs.ts'
 
 /** A longer body is parsed first, so that an invalid one is not sent to a replica. */
 const BODY_BYTES_MAX = gatewayLimits.glanceBytesMax.value
@@ -16,6 +17,9 @@ export interface Glance {
   readonly body: Uint8Array
   readonly batch: boolean
   readonly count: number
+  readonly needs: Needs
+  /** Hash of the last method's name. */
+  readonly nameHash: number
 }
 
 /** Undefined where a call is, or may be, for another role, or may not be repeated. */
@@ -25,14 +29,17 @@ export function glanceAt(body: Uint8Array): Glance | undefined {
   const batch = first === BRACKET
   if (!batch && first !== BRACE) return undefined
   let count = 0
+  let hash = 0
+  let needs: Needs | undefined
   for (let at = nextName(body, 0); at < body.length; at = nextName(body, at)) {
-    let hash = 0
-    for (; at < body.length && body[at] !== QUOTE; at++) hash = hashWith(hash, body[at] as number)
-    if (!REPLICA_METHODS.has(hash)) return undefined
+    for (hash = 0; at < body.length && body[at] !== QUOTE; at++) hash = hashWith(hash, body[at] as number)
+    const own = REPLICA_METHODS.get(hash)
+    if (own === undefined) return undefined
+    needs = joinNeeds(needs ?? own, own)
     count++
     if (!batch) break // the replica checks the rest
   }
-  return count === 0 ? undefined : { kind: 'glance', body, batch, count }
+  return needs && { kind: 'glance', body, batch, count, needs, nameHash: hash }
 }
 
 const QUOTE = '"'.charCodeAt(0)
@@ -64,9 +71,9 @@ function isKey(body: Uint8Array, at: number): boolean {
 }
 
 /** If two names have one hash, a body is sent to a replica in vain. Nothing else goes wrong. */
-const REPLICA_METHODS: ReadonlySet<number> = new Set(
+const REPLICA_METHODS: ReadonlyMap<number, Needs> = new Map(
   Object.entries(METHODS).flatMap(([name, { where, repeatable }]) =>
-    where === 'replica' && repeatable ? [utf8(name).reduce(hashWith, 0)] : [],
+    where === 'replica' && repeatable ? [[utf8(name).reduce(hashWith, 0), needsOf(name)] as const] : [],
   ),
 )
 

@@ -1,15 +1,17 @@
 /**
- * Finds the replica that answers a body of calls. The body is bound to one served head, and goes to the holder of that head with the fewest
- * requests. After a failure another holder is asked. If a replica falls silent over a request, the request is tried once more and then
+ * Finds the replica that answers a body of calls. The body is bound to one served head, and goes to a holder of that head that has what it
+ * needs. After a failure another holder is asked. If a replica falls silent over a request, the request is tried once more and then
  * refused, because it may have stopped the replica. If a reorganisation takes the head away, the body is bound to the new one. The time to
  * wait for a head or a holder is shorter than the request's.
  */
-import type { Clock } from '#ports/clock.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Answer } from '#rpc/answer.ts'
+import type { Answer, AnswerItem } from '#rpc/answer.ts'
 import type { Head } from '#roles/gateway/head.ts'
 import type { Links } from './links.ts'
-import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
+import { type Attempt, type AttemptParts, Attempts, type Errand } from './attempts.ts'
+import { Balancer, type Holder } from './balancer.ts'
+import { BLOCK_READS, type Needs } from './needs.ts'
+import { type Answered, type AskFitting, refer } from './referral.ts'
 import type { Link } from '#link/link.ts'
 import type { Asker, Outcome } from '#link/requests.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
@@ -20,14 +22,10 @@ export const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
 const ATTEMPTS_MAX = gatewayLimits.attemptsMax.value
 const SILENCES_MAX = gatewayLimits.silencesMax.value
 
+const NONE: readonly Link[] = []
+
 export type Routed =
-  | {
-      readonly kind: 'answer'
-      readonly answer: Answer
-      readonly head: HeadContext
-      /** The replica that answered. */
-      readonly from: Link
-    }
+  | (Answered & { readonly kind: 'answer'; readonly head: HeadContext })
   /** No head is served, the head is below `minBlock`, or no holder could be asked in time. */
   | { readonly kind: 'unavailable' }
   | { readonly kind: 'overloaded' }
@@ -44,6 +42,8 @@ export interface Router {
       readonly asker: Asker
       /** False where a call of the body may not run twice. */
       readonly repeatable: boolean
+      /** Undefined for the gateway's own reads of blocks. */
+      readonly needs?: Needs
     },
   ): Promise<Routed>
   /** The served head once it is at least `minBlock`, waited for as long as a request may wait. */
@@ -51,44 +51,32 @@ export interface Router {
 }
 
 interface Chosen {
-  readonly at: HeadContext
-  readonly link: Link
+  readonly head: HeadContext
+  readonly holder: Holder
 }
 
-interface Parts {
+interface Parts extends AttemptParts {
   readonly head: Head
   readonly links: Links
-  readonly clock: Clock
-  readonly metrics: GatewayMetrics
 }
 
 export function createRouter(parts: Parts): Router {
   const { head, clock } = parts
-  let turn = 0
+  const balancer = new Balancer(parts)
+  const attempts = new Attempts(balancer, parts)
 
   const servedFrom = (minBlock: number): HeadContext | undefined => {
     const served = head.served()
     return served !== undefined && served.head.number >= minBlock ? served : undefined
   }
 
-  /** The holder with the fewest requests; equal ones take turns. */
-  const pick = (tried: ReadonlySet<Link>): Link | undefined => {
-    const addresses = head.holders()
-    turn = (turn + 1) % Number.MAX_SAFE_INTEGER
-    let best: Link | undefined
-    for (let i = 0; i < addresses.length; i++) {
-      const link = parts.links.get(addresses[(turn + i) % addresses.length] as string)
-      if (link === undefined || tried.has(link)) continue
-      if (best === undefined || link.inFlight() < best.inFlight()) best = link
-    }
-    return best
-  }
-
   return {
     head: (minBlock, asker) => head.wait(() => servedFrom(minBlock), clock.nowMs() + WAIT_MS, asker.signal),
-    async ask(body, { minBlock, untilMs, asker, repeatable }) {
+    async ask(body, { minBlock, untilMs, asker, repeatable, needs = BLOCK_READS }) {
+      const errand = { body, needs, asker, untilMs }
       const waitUntilMs = Math.min(untilMs, clock.nowMs() + WAIT_MS)
-      const tried = new Set<Link>()
+      let tried: readonly Link[] = NONE
+      let last: Attempt | undefined
       let bound: HeadContext | undefined
       let failure: Routed['kind'] & ('unavailable' | 'overloaded') = 'unavailable'
       let silences = 0
@@ -99,41 +87,74 @@ export function createRouter(parts: Parts): Router {
         if (at.position !== bound?.position) {
           // A later head than the one that failed, or the first: every replica may be asked again.
           bound = at
-          tried.clear()
+          tried = NONE
         }
-        const link = pick(tried)
-        return link && { at, link }
+        const holder = balancer.pick(needs, tried === NONE ? undefined : (link) => !tried.includes(link))
+        return holder && { head: at, holder }
       }
 
-      for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
-        // A later head does not help overloaded replicas, so the user is told at once to retry.
-        const chosen: Chosen | undefined =
-          choose() ??
-          (failure === 'overloaded' ? undefined : await head.wait(choose, waitUntilMs, asker.signal))
-        if (chosen === undefined) return { kind: failure }
-        const { at, link }: Chosen = chosen
-        tried.add(link)
-        // After a pause of the process, the time of a request may be long over.
-        const deadlineMs = untilMs - clock.nowMs()
-        if (deadlineMs <= 0) return { kind: 'late' }
-        const outcome: Outcome = await link.ask({ head: at, body, deadlineMs }, asker)
-        if (outcome.kind === 'late') return { kind: 'late' }
-        if (outcome.kind !== 'answer') {
-          if (asker.signal.aborted) return { kind: 'late' }
-          parts.metrics.attemptsFailed.add(1, { reason: outcome.kind })
-          failure = isOverload(outcome) ? 'overloaded' : 'unavailable'
-          if (outcome.kind === 'silent' && ++silences === SILENCES_MAX) {
-            parts.metrics.suspects.add(1)
-            return { kind: failure }
-          }
-          if (!repeatable && mayHaveRun(outcome)) return { kind: failure }
-          continue
+      for (let count = 0; count < ATTEMPTS_MAX; count++) {
+        let attempt: Attempt | undefined = last?.hedge?.attempt
+        if (attempt === undefined) {
+          // A later head does not help overloaded replicas, so the user is told at once to retry.
+          const chosen: Chosen | undefined =
+            choose() ??
+            (failure === 'overloaded' ? undefined : await head.wait(choose, waitUntilMs, asker.signal))
+          if (chosen === undefined) break
+          attempt = attempts.begin(errand, chosen, repeatable && count === 0 ? 'hedged' : 'alone')
         }
-        if (mayKnowLater(outcome.answer) && (await isLaterServed(at, waitUntilMs, asker.signal))) continue
-        return { kind: 'answer', answer: outcome.answer, head: at, from: link }
+        const outcome: Outcome = await attempt.outcome
+        attempts.end(attempt, outcome)
+        const { head: at, holder } = attempt
+        last = outcome.kind === 'answer' ? undefined : attempt
+        if (outcome.kind === 'answer') {
+          const own = { kind: 'answer', answer: outcome.answer, head: at, from: holder.link } as const
+          const routed = own.answer.items.some(isReferred)
+            ? { ...own, ...(await refer(body, own, askingAt(at, errand))) }
+            : own
+          if (mayKnowLater(routed.answer) && (await isLaterServed(at, waitUntilMs, asker.signal))) continue
+          return routed
+        }
+        if (outcome.kind === 'late' || asker.signal.aborted) {
+          attempt.hedge?.cancel(outcome)
+          return { kind: 'late' }
+        }
+        tried = [...tried, holder.link]
+        parts.metrics.attemptsFailed.add(1, { reason: outcome.kind })
+        failure = isOverload(outcome) ? 'overloaded' : 'unavailable'
+        if (outcome.kind === 'silent' && ++silences === SILENCES_MAX) {
+          parts.metrics.suspects.add(1)
+          break
+        }
+        if (!repeatable && mayHaveRun(outcome)) break
       }
+      asker.explain?.(`no replica with ${needs.part} has answered at the served head`)
       return { kind: failure }
     },
+  }
+
+  /** For the calls that the first replica has left open. They keep its head. */
+  function askingAt(at: HeadContext, errand: Errand): AskFitting {
+    const { asker, untilMs } = errand
+    const needs = { ...errand.needs, part: 'headers' } as const
+    const tried = new Set<Link>()
+    return async (body, fits, wanted) => {
+      const pick = () => balancer.pick(needs, (link) => !tried.has(link) && fits(link))
+      const waitUntilMs = Math.min(untilMs, clock.nowMs() + WAIT_MS)
+      while (tried.size < ATTEMPTS_MAX) {
+        const holder = wanted === 'required' ? await head.wait(pick, waitUntilMs, asker.signal) : pick()
+        if (holder === undefined) break
+        tried.add(holder.link)
+        parts.metrics.referrals.add(1)
+        asker.explain?.(`some calls need more than that replica holds`)
+        const attempt = attempts.begin({ ...errand, body }, { holder, head: at }, 'alone')
+        const outcome = await attempt.outcome
+        attempts.end(attempt, outcome)
+        if (outcome.kind === 'answer') return { answer: outcome.answer, from: holder.link }
+        if (outcome.kind === 'late' || asker.signal.aborted) break
+      }
+      return undefined
+    }
   }
 
   /** True as soon as a later head is served. */
@@ -141,6 +162,10 @@ export function createRouter(parts: Parts): Router {
     const later = (): true | undefined => ((head.served()?.position ?? 0) > at.position ? true : undefined)
     return (await head.wait(later, untilMs, signal)) === true
   }
+}
+
+function isReferred({ kind }: AnswerItem): boolean {
+  return kind === 'forward'
 }
 
 /** A call asked for a block that is announced but not served yet. */

@@ -1,0 +1,43 @@
+/**
+ * A circuit breaker (Nygard, "Release It!", §5.2). Some failures in a row open it, and its server gets no requests.
+ * After each pause one request passes as a probe. A success closes the breaker, and each probe doubles the pause.
+ */
+import { routeLimits } from './limits.ts'
+
+const FAILURES_MAX = routeLimits.breakerFailuresMax.value
+const PAUSE_MS_MAX = routeLimits.breakerPauseMaxMs.value
+const PAUSE_MS_FIRST = 1_000
+
+export class Breaker {
+  #failures = 0
+  #pauseMs = 0
+  #probeAtMs = 0
+
+  get isOpen(): boolean {
+    return this.#failures >= FAILURES_MAX
+  }
+
+  /** True while the breaker is closed, and once after each pause. The caller must then send its request. */
+  admits(nowMs: number): boolean {
+    if (!this.isOpen) return true
+    if (nowMs < this.#probeAtMs) return false
+    this.#pause(nowMs, 2 * this.#pauseMs)
+    return true
+  }
+
+  succeeded(): void {
+    this.#failures = 0
+  }
+
+  /** @returns whether this failure has opened the breaker */
+  failed(nowMs: number): boolean {
+    if (++this.#failures !== FAILURES_MAX) return false
+    this.#pause(nowMs, PAUSE_MS_FIRST)
+    return true
+  }
+
+  #pause(nowMs: number, pauseMs: number): void {
+    this.#pauseMs = Math.min(PAUSE_MS_MAX, pauseMs)
+    this.#probeAtMs = nowMs + this.#pauseMs
+  }
+}

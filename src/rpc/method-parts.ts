@@ -1,0 +1,21 @@
+/** The part of the chain that each method reads. A method that is not named here needs a replica with all of it. */
+import type { NeededPart } from '#chain/part.ts'
+import { METHODS } from './method-table.ts'
+
+const NAMES: readonly (readonly [NeededPart, RegExp])[] = [
+  ['headers', /^(web3_|net_|rpc[_.]|drover_status$|debug_(getRawHeader|traceBadBlock)$|eth_getHeaderBy)/],
+  ['headers', /^eth_(chainId|blockNumber|syncing|capabilities|config|baseFee|blobBaseFee)$/],
+  ['headers', /^eth_(accounts|pendingTransactions|sign|signTransaction|sendTransaction|resend)$/],
+  ['state', /^eth_get(Balance|TransactionCount|Code|StorageAt|StorageValues|Proof)$/],
+  ['state', /^(eth_(call|estimateGas|simulateV1)|trace_call(Many)?|drover_get(BlockDelta|StorageRange))$/],
+  ['index', /^(eth_get(Block|Uncle|TransactionBy|RawTransaction|TransactionReceipt|Logs)|debug_getRaw)/],
+  ['index', /^(eth_(gasPrice|maxPriorityFeePerGas|feeHistory)|drover_(getLogs|transactionStatus))$/],
+]
+
+const BY_METHOD: ReadonlyMap<string, NeededPart | undefined> = new Map(
+  Object.keys(METHODS).map((name) => [name, NAMES.find(([, names]) => names.test(name))?.[0]]),
+)
+
+export function partReadBy(method: string): NeededPart {
+  return BY_METHOD.get(method) ?? 'all'
+}
