@@ -186,6 +186,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the served head stands still though a later one is there"
           description: "Compare the releases and options of the replicas: the log of the gateway has the reason."
+      - alert: DroverGatewayNoGrant
+        expr: drover_gateway_condition{code="gateway/no-grant"} == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: the gateway gets no read grant, so it cannot share the head of the others"
+          description: Check the quorum of the control store, and that each gateway reaches the --front-listen of the others.
       - alert: DroverMaintenanceLong
         expr: drover_master_condition{code="maintenance/long"} == 1
         for: 5m

@@ -5,6 +5,7 @@ import { configShowCommand } from './command/config.ts'
 import { keyCommands } from './command/control/keys.ts'
 import { controlServeCommand } from './command/control/serve.ts'
 import { steeringCommands } from './command/control/steering.ts'
+import { switchCommand } from './command/control/switch.ts'
 import { apiKeyCommand, generationCommand, settingCommand } from './command/control/tables.ts'
 import { withControl } from './command/control/with-control.ts'
 import { dashboardCommand } from './command/dashboard/dashboard.ts'
@@ -48,6 +49,7 @@ const others: readonly Command[] = [
   statusCommand,
   membersCommand,
   drainCommand,
+  switchCommand,
   maintainCommand,
   fenceCommand,
   importCommand,

@@ -20,9 +20,9 @@ export type Role = 'master' | 'replica' | 'gateway' | 'operator' | 'control' | '
 /**
  * `feed`: append to and read a feed. `trim`: drop its oldest records, too. `link`: ask a replica or a master. `state`: take
  * a replica's state, or learn a master's way to it. `control`: use the control store, or be a member of it.
- * `overlay`: gossip with a member of the overlay.
+ * `overlay`: gossip with a member of the overlay. `flip`: get read grants from a gateway.
  */
-export type Door = 'feed' | 'trim' | 'link' | 'state' | 'control' | 'overlay'
+export type Door = 'feed' | 'trim' | 'link' | 'state' | 'control' | 'overlay' | 'flip'
 
 /** An end of a conversation as the other end is told. */
 export interface Own {

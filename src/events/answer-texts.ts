@@ -1,4 +1,5 @@
 /** The response objects to the calls of one message. */
+import type { Burst } from '#chain/block/head-context.ts'
 import { joinParts, type Parts, utf8 } from '#kernel/bytes.ts'
 import { faultCode } from '#kernel/fault.ts'
 import type { ClientKey } from '#kernel/client/room.ts'
@@ -25,7 +26,7 @@ export type SocketAnswer =
 /** Answers a body as over HTTP. */
 export type AnswerBody = (
   body: Uint8Array,
-  asker: { readonly signal: AbortSignal; readonly client?: ClientKey },
+  asker: { readonly signal: AbortSignal; readonly client?: ClientKey; readonly burst?: Burst },
 ) => Promise<SocketAnswer> | SocketAnswer
 
 /** Each text is whole, and its bytes do not change. */

@@ -63,7 +63,7 @@ export function createBlockReader(ask: AskBody, clock: Clock, signal: AbortSigna
 }
 
 /** The result's JSON text; undefined for an error. What a replica leaves to execution clients is no block of its own. */
-async function resultOf(answer: Answer | undefined): Promise<string | undefined> {
+export async function resultOf(answer: Answer | undefined): Promise<string | undefined> {
   const [item] = answer?.items ?? []
   try {
     if (item?.kind === 'forward') return 'null'

@@ -3,6 +3,7 @@
  * may also subscribe. Messages do not wait for each other. A client that does not read its notifications is
  * closed, so that nothing is kept for it without end.
  */
+import type { Burst } from '#chain/block/head-context.ts'
 import { type Parts, sizeOf } from '#kernel/bytes.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
@@ -60,6 +61,8 @@ export class SocketSession {
   readonly #gone = new AbortController()
   /** Of answers that the system may not have taken yet. */
   #sent: (() => void)[] = []
+  /** Of the messages of this turn. */
+  #burst: Burst | undefined
   #underWay = 0
   #isDraining = false
   #isClosed = false
@@ -132,11 +135,12 @@ export class SocketSession {
       if (item.kind === 'refused') return { json: item.json, granted: undefined }
       return isSubscriptionCall(item.call) ? this.#subscriptions.answer(item.call) : undefined
     })
+    const burst = this.#burstNow()
     const own = await Promise.all(begun)
     const granted = own.flatMap((answer) => answer?.granted ?? [])
     const others = callsIn(items.filter((_, i) => own[i] === undefined))
     const body = others.length === items.length ? bytes : bodyOf(others, batch)
-    const asker = { signal: this.#gone.signal, client: this.#gate.client }
+    const asker = { signal: this.#gone.signal, client: this.#gate.client, burst }
     const answer = others.length === 0 ? { jsons: [] } : await this.#parts.answer(body, asker)
     const texts = await textsOf(answer, others)
     const joined = items.flatMap((item, i): readonly Parts[] => {
@@ -162,6 +166,12 @@ export class SocketSession {
     } finally {
       this.#gate.left(body.length)
     }
+  }
+
+  /** A message of a later turn must not join it: its client may have seen a later head elsewhere. */
+  #burstNow(): Burst {
+    if (this.#burst === undefined) void Promise.resolve().then(() => (this.#burst = undefined))
+    return (this.#burst ??= { head: undefined })
   }
 
   #confirm(): void {

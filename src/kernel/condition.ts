@@ -107,6 +107,14 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'error',
   },
+  'gateway/no-grant': {
+    says: 'the gateway gets no read grant, so it cannot share the head of the others',
+    over: 'the gateway gets read grants again',
+    remedy:
+      'check the quorum of the control store, and that each gateway reaches the --front-listen of the others',
+    ready: 'away',
+    level: 'error',
+  },
   'maintenance/long': {
     says: 'maintenance of an execution client goes on for longer than was said',
     over: 'no maintenance takes too long any more',

@@ -40,9 +40,9 @@ export interface LinkEvents {
   /** After the handshake and before anything else of this stream. Throws a Fault to refuse it. */
   readonly onOpen: (link: Link) => void
   readonly onStatus: (link: Link, status: Status) => void
-  readonly onFeedEnd: (nonce: number, next: number) => void
+  readonly onFeedEnd: (nonce: number, next: number, link: Link) => void
   /** Where it is given, the member is asked for moves of the cluster's head. */
-  readonly onMove?: (move: HeadMove) => void
+  readonly onMove?: (move: HeadMove, link: Link) => void
   readonly onPending?: (link: Link, transactions: readonly PendingTransaction[]) => void
 }
 
@@ -102,8 +102,8 @@ function begin(
     if (message.kind === 'status' || message.kind === 'masterStatus') {
       heard = { status: message, atMs: parts.clock.nowMs() }
       parts.onStatus(link, message)
-    } else if (message.kind === 'feedEnd') parts.onFeedEnd(message.nonce, message.next)
-    else if (message.kind === 'headMoved') parts.onMove?.(message)
+    } else if (message.kind === 'feedEnd') parts.onFeedEnd(message.nonce, message.next, link)
+    else if (message.kind === 'headMoved') parts.onMove?.(message, link)
     else if (message.kind === 'pending') parts.onPending?.(link, message.transactions)
     else requests.take(message)
   }, 'lent')

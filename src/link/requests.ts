@@ -2,6 +2,7 @@
  * The requests under way on one stream, at the end that asks. Each ends with exactly one outcome, also when its deadline passes, its asker
  * leaves or the stream is lost.
  */
+import type { Burst } from '#chain/block/head-context.ts'
 import type { Chunks } from '#kernel/chunks.ts'
 import type { ClientKey } from '#kernel/client/room.ts'
 import type { Clock } from '#ports/clock.ts'
@@ -33,6 +34,7 @@ export type Outcome =
 
 /** The one who waits for an answer. The signal costs something to make, so it is asked for only where the answer takes its time. */
 export interface Asker {
+  readonly burst?: Burst
   readonly signal: AbortSignal
   /** Where the request is traced. */
   readonly traceparent?: string | undefined

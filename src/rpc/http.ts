@@ -32,7 +32,7 @@ export const RETRY_AFTER = { 'retry-after': '1' }
 const CORS = {
   'access-control-allow-origin': '*',
   'access-control-expose-headers':
-    'X-Block-Number, X-Block-Hash, X-Verified-Number, X-Drover-Forwarded, Retry-After',
+    'X-Block-Number, X-Block-Hash, X-Verified-Number, X-Session, X-Consistency, X-Drover-Forwarded, Retry-After',
 }
 const JSON_HEADERS = { 'content-type': 'application/json', ...CORS }
 const PREFLIGHT = {
@@ -133,6 +133,9 @@ export interface AnswerFacts extends Pick<RpcHttpResponse, 'taken' | 'sent'> {
   readonly jsons: readonly ResponseText[]
   /** True where all calls failed with an error that clients should retry. */
   readonly retry: boolean
+  /** Other gateways may serve another head. */
+  readonly isOwnHead?: boolean | undefined
+  readonly session?: string | undefined
   readonly block?: { readonly number: number; readonly hash: string } | undefined
   readonly verifiedNumber?: number | undefined
   readonly forwarded?: boolean | undefined
@@ -150,7 +153,7 @@ export function createAnswerRenderer(): AnswerRenderer {
   return (facts) => {
     const { batch, jsons, retry, block, verifiedNumber, forwarded, taken, sent } = facts
     if (last === undefined || !isSame(last, facts)) {
-      last = { retry, block, verifiedNumber, forwarded }
+      last = { retry, block, verifiedNumber, forwarded, isOwnHead: facts.isOwnHead, session: facts.session }
       headers = headersOf(last)
     }
     // As in geth, a body with only notifications gets an empty response.
@@ -160,9 +163,10 @@ export function createAnswerRenderer(): AnswerRenderer {
 }
 
 /** The facts that appear in headers. */
-type Said = Pick<AnswerFacts, 'retry' | 'block' | 'verifiedNumber' | 'forwarded'>
+type Said = Pick<AnswerFacts, 'retry' | 'block' | 'verifiedNumber' | 'forwarded' | 'isOwnHead' | 'session'>
 
 function isSame(a: Said, b: Said): boolean {
+  if (a.isOwnHead !== b.isOwnHead || a.session !== b.session) return false
   const sameBlock =
     a.block === b.block || (a.block?.number === b.block?.number && a.block?.hash === b.block?.hash)
   return (
@@ -170,13 +174,22 @@ function isSame(a: Said, b: Said): boolean {
   )
 }
 
-function headersOf({ block, verifiedNumber, forwarded, retry }: Said): Record<string, string> {
+function headersOf({
+  block,
+  verifiedNumber,
+  forwarded,
+  retry,
+  isOwnHead,
+  session,
+}: Said): Record<string, string> {
   return {
     ...JSON_HEADERS,
     ...(block && { 'x-block-number': String(block.number), 'x-block-hash': block.hash }),
     ...(verifiedNumber !== undefined && { 'x-verified-number': String(verifiedNumber) }),
     ...(forwarded && { 'x-drover-forwarded': '1' }),
     ...(retry && RETRY_AFTER),
+    ...(isOwnHead && { 'x-consistency': 'session' }),
+    ...(session && { 'x-session': session }),
     'cache-control': 'no-store',
   }
 }

@@ -16,6 +16,7 @@ const NEWEST = {
   state: 1,
   control: 1,
   overlay: 1,
+  flip: 1,
   feedHost: 2,
   feedRecord: 2,
 }
@@ -27,6 +28,7 @@ const FIRST = {
   state: 1,
   control: 1,
   overlay: 1,
+  flip: 1,
   feedHost: 2,
   feedRecord: 1,
 }
@@ -44,6 +46,7 @@ export const LINK_VERSIONS = newestTwo('link')
 export const STATE_VERSIONS = newestTwo('state')
 export const CONTROL_VERSIONS = newestTwo('control')
 export const OVERLAY_VERSIONS = newestTwo('overlay')
+export const FLIP_VERSIONS = newestTwo('flip')
 export const FEED_HOST_VERSIONS = newestTwo('feedHost')
 /** Records stay on a feed for years, so every release reads all versions since the first. */
 export const RECORD_VERSIONS_READ: Versions = { from: FIRST.feedRecord, to: NEWEST.feedRecord }

@@ -331,8 +331,8 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'requests stay with a replica that stands still',
-    file: 'src/roles/gateway/head.ts',
-    find: 'if (able.length > 0 && silent.size > 0) leaveSilent()',
+    file: 'src/roles/gateway/feed-view.ts',
+    find: 'if (silent.size > 0) leaveSilent()',
     replace: 'if (able.length < 0) leaveSilent()',
     caughtBy: ['P7'],
     scenario: 'strays',

@@ -7,3 +7,8 @@ export interface HeadContext {
   readonly safe: BlockRef
   readonly finalized: BlockRef
 }
+
+/** Requests that were read from one connection at once. The first one that is bound sets the head of all. */
+export interface Burst {
+  head: HeadContext | undefined
+}

@@ -56,6 +56,14 @@ const options = {
     help: 'how many masters; all follow the same client',
   },
   replicas: { flag: 'replicas', type: 'integer', default: '2', min: 1, max: 16, help: 'how many replicas' },
+  gateways: {
+    flag: 'gateways',
+    type: 'integer',
+    default: '1',
+    min: 1,
+    max: 8,
+    help: 'how many gateways; they show one head, on the next free ports',
+  },
   trie: {
     flag: 'trie',
     type: 'switch',
@@ -176,9 +184,8 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   }
   const dir = dataFolder(values.dataPath, scope)
   process.stdout.write('starting the cluster …\n')
-  const port = await freePortFrom(values.port)
-  if (port === undefined)
-    throw new Fault('net/port-in-use', `no port from ${values.port} on is free; choose another with --port`)
+  const ports = await gatewayPorts(values)
+  const [port] = ports
   const isOwn = values.clientUrl === undefined
   const genesisPath = isOwn ? writeGenesis(dir) : values.genesisPath
   const anvil = isOwn ? await startOwnAnvil(values, { dir, log }, scope) : undefined
@@ -189,7 +196,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     replicas: values.replicas,
     trie: values.trie,
     dir,
-    port,
+    ports,
     genesisPath,
     client,
     copying: [
@@ -202,13 +209,14 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   const roles = await startRoles(plan, starter, scope)
 
   const gateway = `http://127.0.0.1:${port}`
+  const gateways = ports.map((each) => `http://127.0.0.1:${each}`)
   const holder = DEV_ACCOUNTS[anvil === undefined ? 0 : 1]
   const example = `curl -s ${gateway} -H 'content-type: application/json' -d '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["${holder}","latest"]}'`
   const page = await startDevDashboard(
     { port: values.dashboardPort, gateway, client, request: example },
     { start: starter.start, roles, replaceBlocks: anvil?.replaceBlocks },
   )
-  await untilServing(gateway, values.replicas)
+  await Promise.all(gateways.map((url) => untilServing(url, values.replicas)))
   starter.isUp()
   if (anvil !== undefined) {
     const traffic = await startTraffic(anvil.http, gateway, { blockTimeMs: values.blockTimeMs, log })
@@ -218,7 +226,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     ...{ page, gateway, example },
     note: port === values.port ? undefined : `port ${values.port} is taken, so the gateway is on ${port}`,
     addresses: [
-      ['gateway', gateway],
+      ...gateways.map((url) => ['gateway', url] as const),
       ...roles.replicas.map(({ id, url }) => [id, url] as const),
       ...roles.masters.map(({ id, url }) => [id, `${url} (for operators)`] as const),
       ['overlay', `${roles.overlay} (for --join)`],
@@ -226,6 +234,17 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       ['data', values.dataPath === undefined ? `${dir} (removed at the end)` : dir],
     ],
   }
+}
+
+async function gatewayPorts({ port, gateways }: DevOptions): Promise<number[]> {
+  const ports: number[] = []
+  while (ports.length < gateways) {
+    const free = await freePortFrom((ports.at(-1) ?? port - 1) + 1)
+    if (free === undefined)
+      throw new Fault('net/port-in-use', `no port from ${port} on is free; choose another with --port`)
+    ports.push(free)
+  }
+  return ports
 }
 
 /** Such a client changes its state without a block. A replica that kept older state would not notice. */
@@ -322,7 +341,7 @@ function writeGenesis(dir: string): string {
 }
 
 function print(cluster: DevCluster): void {
-  const rows = cluster.addresses.map(([what, where]) => `  ${what.padEnd(9)}${where}`)
+  const rows = cluster.addresses.map(([what, where]) => `  ${what.padEnd(8)}${where}`)
   const note = cluster.note === undefined ? '' : `\n  ${cluster.note}\n`
   process.stdout.write(
     `\nlook at ${cluster.page}\n\n  drover dev is running; ctrl-C stops it\n\n${rows.join('\n')}\n${note}\n  try       ${cluster.example}\n\n`,

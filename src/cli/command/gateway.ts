@@ -24,6 +24,7 @@ import { offersUpgrade } from '#ports/net/http.ts'
 import { openScope } from '#ports/scope.ts'
 import { traceLimits } from '#ports/trace/tracer.ts'
 import { type Gateway, startGateway } from '#roles/gateway/gateway.ts'
+import { frontOptions } from '#roles/gateway/front/options.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 import { gatewayOptions } from '#roles/gateway/options.ts'
 import { routeLimits } from '#roles/gateway/route/limits.ts'
@@ -32,6 +33,7 @@ import { overlayLimits } from '#roles/member/limits.ts'
 import { overlayOptions } from '#roles/member/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { defineCommand } from './command.ts'
+import { sharingFor } from './control/front.ts'
 
 export const gatewayCommand = defineCommand({
   name: 'gateway',
@@ -40,10 +42,13 @@ export const gatewayCommand = defineCommand({
 Asks the replicas that hold the served head, and passes to masters the calls that only an execution client can answer.
   drover gateway --replicas 127.0.0.1:8556,127.0.0.1:8566 --masters 127.0.0.1:8641 --port 8545
 In an overlay it finds them by itself.
-  drover gateway --join 127.0.0.1:8600`,
+  drover gateway --join 127.0.0.1:8600
+Gateways with one control store show one head (docs/gateways.md).
+  drover gateway --join 127.0.0.1:8600 --control 127.0.0.1:8670`,
   options: {
     ...{ ...gatewayOptions, ...traceOptions, ...secretOptions, ...tlsOptions, ...httpOptions, ...logOptions },
     ...overlayOptions,
+    ...frontOptions,
   },
   limits: {
     ...{ ...httpLimits, ...webSocketLimits, ...rpcLimits, ...gatewayLimits, ...memoryLimits, ...traceLimits },
@@ -69,6 +74,7 @@ In an overlay it finds them by itself.
         createProcessMemory({ maxBytes: values.memoryMaxBytes }),
       )
       collectLessOften(memory)
+      const sharing = await sharingFor(values, home)
       // It ends after the listener, which first lets it answer what is under way.
       const own = openScope('gateway')
       scope.spawn('stand between users and replicas', () => own.failed)
@@ -76,6 +82,7 @@ In an overlay it finds them by itself.
       const gateway = startGateway(
         { ...values, secret: home.secret },
         {
+          sharing,
           transport: home.transport,
           directory: opened.directory,
           unlisted: member && (() => unlistedReplicas(member.knowledge)),

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { MessageChannel } from 'node:worker_threads'
 import { clientIdIn, hostOf, socketsByAddress } from '#cli/process/client-address.ts'
 import { readGenesis } from '#cli/process/genesis-path.ts'
-import { clusterIn, type FeedOpener, feedOpener, feedOptions } from '#cli/process/feed.ts'
+import { clusterIn, type FeedOpener, feedOpener, feedOptions, generationIn } from '#cli/process/feed.ts'
 import { httpOptions } from '#cli/process/http.ts'
 import { createHome } from '#cli/process/life/home.ts'
 import { runService } from '#cli/process/life/service.ts'
@@ -136,6 +136,7 @@ With --genesis the feed begins at the chain's first block.
         {
           id: values.id,
           cluster: clusterIn(values),
+          generation: generationIn(values),
           agree: values.agree,
           beatMs: values.beatMs,
           clientId: clientIdIn(values),

@@ -11,8 +11,8 @@ export interface RolesPlan {
   readonly replicas: number
   readonly trie: boolean
   readonly dir: string
-  /** Port of the gateway. */
-  readonly port: number
+  /** One for each gateway. */
+  readonly ports: readonly number[]
   /** Undefined beside a living client, whose chain is followed from a recent block on. */
   readonly genesisPath: string | undefined
   /** Address of the execution client that all masters follow. */
@@ -41,7 +41,7 @@ export interface StartedRoles {
   readonly replicas: readonly Started[]
 }
 
-/** Starts feed host, masters, replicas and gateway. Resolves when all are ready. */
+/** Starts feed host, masters, replicas and gateways. Resolves when all are ready. */
 export async function startRoles(
   plan: RolesPlan,
   { start }: { start(name: string, ...args: string[]): Child },
@@ -83,9 +83,38 @@ export async function startRoles(
     const child = start(id, 'replica', ...chain, ...place, ...member(id), ...before, '--answer-threads', '1')
     replicas.push({ id, url: `http://127.0.0.1:${port}`, child })
   }
-  const gateway = start('gateway', 'gateway', '--port', String(plan.port), ...member('gateway'))
+  const gateways = await startGateways(plan.ports, { sockets, start, member })
   await Promise.all(
-    [gateway, ...[...masters, ...replicas].map(({ child }) => child)].map(({ ready }) => ready),
+    [...gateways, ...[...masters, ...replicas].map(({ child }) => child)].map(({ ready }) => ready),
   )
   return { feed, overlay, masters, replicas }
+}
+
+/** Several gateways get a control store of one member. It holds only their head record, so it is not kept. */
+async function startGateways(
+  ports: readonly number[],
+  {
+    sockets,
+    start,
+    member,
+  }: { sockets: string; start(name: string, ...args: string[]): Child; member(name: string): string[] },
+): Promise<Child[]> {
+  const gateway = (name: string, port: number, ...more: string[]): Child =>
+    start(name, 'gateway', '--port', String(port), ...member(name), ...more)
+  if (ports.length === 1) return ports.map((port) => gateway('gateway', port))
+  const control = `unix:${join(sockets, 'control')}`
+  const founder = ['--control-id', '1', '--control-founders', `1=${control}`]
+  await start('control store', 'control', 'serve', ...founder, '--control-data', join(sockets, 'c1')).ready
+  return ports.map((port, i) =>
+    gateway(
+      `gateway-${i + 1}`,
+      port,
+      '--id',
+      `gateway-${i + 1}`,
+      '--control',
+      control,
+      '--control-cache',
+      sockets,
+    ),
+  )
 }

@@ -147,6 +147,17 @@ export function chainIn({
   return chainId ?? 0
 }
 
+/** The number that a new feed gets: that in the control store, or that in the address of a feed on Kafka. */
+export function generationIn({
+  feed,
+  controlGeneration,
+}: {
+  readonly feed: string
+  readonly controlGeneration?: number
+}): number {
+  return controlGeneration ?? (isKafkaAddress(feed) ? parseKafkaAddress(feed).generation : 1)
+}
+
 /** The cluster that an address names; undefined where it names none. */
 function clusterOf(address: string): string | undefined {
   return isKafkaAddress(address) ? parseKafkaAddress(address).cluster : undefined

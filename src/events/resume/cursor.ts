@@ -30,7 +30,7 @@ export function cursorText({ from, to, block, isRemoved, logIndex }: Cursor): st
 }
 
 const BLOCK = '(\\d{1,15})(0x[0-9a-f]{64})'
-const TEXT = new RegExp(`^(\\d{1,15})-(\\d{1,15})-([01])-(\\d{1,9})-${BLOCK}-${BLOCK}-${BLOCK}$`)
+const TEXT = new RegExp(`^(\\d{1,16})-(\\d{1,16})-([01])-(\\d{1,9})-${BLOCK}-${BLOCK}-${BLOCK}$`)
 
 /** Undefined for any other text. */
 export function cursorIn(text: string): Cursor | undefined {

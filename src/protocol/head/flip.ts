@@ -3,8 +3,7 @@
  * nothing is served below the feed's end that was read after this gateway started (an earlier life of it served nothing above); the
  * served position never decreases; the finalized number never decreases.
  *
- * This gateway is alone, so a proposed head is served at once. Several gateways need one more state: `propose` closes the served head,
- * `served` is undefined while read grants on it are out, and `serve` follows when the last grant is back.
+ * A gateway alone serves such a head at once. Among several gateways it is only a proposal, and `grants/` moves all of them together.
  */
 import { type DecidedHead, sameHead } from './decided-head.ts'
 
@@ -35,7 +34,6 @@ export function stepFlip(view: Flip, input: FlipInput): readonly FlipEffect[] {
     return []
   }
   if (!mayFollow(view, input.head)) return []
-  // Here read grants are called back, and the rest happens when none is out.
   view.served = input.head
   return [{ kind: 'serve', head: input.head }]
 }

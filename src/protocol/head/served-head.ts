@@ -33,6 +33,8 @@ export type HeadInput =
   | { readonly kind: 'lost'; readonly id: string; readonly nowMs: number }
   /** One past the feed's last position, read after the ask with this nonce. */
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number; readonly nowMs: number }
+  /** Reads the feed's end again, as after a start. No later head is served until it is applied. */
+  | { readonly kind: 'readEnd'; readonly nonce: number; readonly nowMs: number }
   | { readonly kind: 'tick'; readonly nowMs: number }
 
 export type HeadEffect =
@@ -57,7 +59,7 @@ export type HeadEffect =
 export type HeldWhy = 'disputed' | 'unconfirmed' | 'refused'
 
 export interface ServedHead extends Streams {
-  readonly nonce: number
+  nonce: number
   readonly flip: Flip
   readonly pace: Pace
   /** The feed's end at the start; nothing is served before it is known. */
@@ -88,6 +90,11 @@ export function servedHead(view: ServedHead): DecidedHead | undefined {
   return view.flip.served
 }
 
+/** Whether the served head is not before any head that a replica had when the feed's end was asked for. */
+export function hasReachedEnd({ flip: { from, served } }: ServedHead): boolean {
+  return from !== undefined && served !== undefined && served.position >= from
+}
+
 /** Streams that may be asked at the served head; none while nothing is served. */
 export function holders(view: ServedHead): string[] {
   const served = servedHead(view)
@@ -114,6 +121,10 @@ export function step(view: ServedHead, input: HeadInput): HeadEffect[] {
       break
     case 'feedEnd':
       if (input.nonce === view.nonce) view.startEnd ??= input.next
+      break
+    case 'readEnd':
+      Object.assign(view, { nonce: input.nonce, startEnd: undefined, askedMs: Number.NEGATIVE_INFINITY })
+      view.flip.from = undefined
       break
     case 'tick':
       view.armedMs = Number.POSITIVE_INFINITY

@@ -18,13 +18,14 @@ import {
   type RpcHttpResponse,
 } from '#rpc/http.ts'
 import type { Admission } from './route/admission.ts'
-import { type Calls, readCalls } from './forward/calls.ts'
+import { type Calls, failure, isSettled, readCalls } from './forward/calls.ts'
 import { type Glance, glanceAt } from './forward/glance.ts'
+import { type Pin, pinIn, type Pins } from './front/pins.ts'
 import type { GatewayMetrics } from './metrics.ts'
 import type { Rate } from './route/rate.ts'
 import type { Topics } from './route/topics.ts'
 import type { Asker } from '#link/requests.ts'
-import type { Solution, Solver } from './solver.ts'
+import type { Limits, Solution, Solver } from './solver.ts'
 import { nameOf } from '#link/traced.ts'
 import type { GatewayStatus } from './status.ts'
 
@@ -33,6 +34,7 @@ const UNAVAILABLE = { outcome: 'unavailable' } as const
 const OVERLOADED = { outcome: 'overloaded' } as const
 
 export interface EdgeParts {
+  readonly pins: Pins
   readonly solver: Solver
   readonly admission: Admission
   readonly clock: Clock
@@ -48,6 +50,11 @@ export interface EdgeParts {
 }
 
 const TOO_MANY: RpcError = { code: CODE.limit, message: 'too many requests, try again' }
+
+const TOO_OLD: RpcError = {
+  code: CODE.limit,
+  message: 'the served head is older than X-Session or X-Max-Lag allows, try again',
+}
 
 export interface Edge {
   readonly http: HttpHandler
@@ -65,14 +72,16 @@ export function createEdge(
   const solve = async (
     asked: Glance | Calls,
     minBlock: number,
-    asker: Asker,
+    asker: PinnedAsker,
   ): Promise<Solution | string | undefined> => {
     const startMs = clock.nowMs()
     metrics.calls.add(asked.count)
     parts.topics.see(asked.body)
     const untilMs = startMs + options.requestTimeMaxMs
     const solution = await parts.admission.run({ bodyBytes: asked.body.length, untilMs, asker }, () =>
-      parts.solver.solve(asked, { minBlock, untilMs, asker }),
+      asker.pin === undefined
+        ? parts.solver.solve(asked, { minBlock, untilMs, asker })
+        : solvePinned(asked, { minBlock, untilMs, asker, pin: asker.pin }, parts),
     )
     metrics.requestSeconds.observe((clock.nowMs() - startMs) / 1_000)
     if (solution === undefined) metrics.requests.add(1, OVERLOADED)
@@ -82,7 +91,11 @@ export function createEdge(
       parts.failures.count()
     return solution
   }
-  const post = async (asked: Glance | Calls, minBlock: number, asker: Asker): Promise<RpcHttpResponse> => {
+  const post = async (
+    asked: Glance | Calls,
+    minBlock: number,
+    asker: PinnedAsker,
+  ): Promise<RpcHttpResponse> => {
     const solution = await solve(asked, minBlock, asker)
     if (solution === undefined) return json(503, errorText('null', TOO_MANY), RETRY_AFTER)
     if (typeof solution === 'string') return json(200, solution)
@@ -95,6 +108,8 @@ export function createEdge(
       forwarded,
       block,
       verifiedNumber,
+      isOwnHead: head !== undefined && 'isOwn' in head,
+      session: asker.pin && head && parts.pins.sessionAt(head),
       taken: free,
       sent,
     })
@@ -119,12 +134,16 @@ export function createEdge(
       parts.rate.count()
       const asked = glanceAt(request.body) ?? readCalls(request.body)
       if (typeof asked === 'string') return json(200, asked)
+      const pin = pinIn(request.headers['x-session'], request.headers['x-max-lag'])
+      if (typeof pin === 'string')
+        return json(400, errorText('null', { code: CODE.invalidRequest, message: pin }))
       const span = parts.tracer?.begin(request.headers['traceparent'])
       const asker = new HttpAsker(request, parts.clientOf(request), span?.traceparent)
+      asker.pin = pin
       return span === undefined ? post(asked, minBlock, asker) : follow(span, asked, minBlock, asker)
     },
     isReady: parts.isReady,
-    notReady: 'no replica holds a head to serve',
+    notReady: 'no replica holds a head to serve, or the gateway has no read grant',
     metrics: () => parts.meter.render(),
     more: { '/status': () => json(200, JSON.stringify(parts.status())) },
   }
@@ -140,7 +159,27 @@ export function createEdge(
   }
 }
 
+type PinnedAsker = Asker & { readonly pin?: Pin | undefined }
+
+async function solvePinned(
+  asked: Glance | Calls,
+  limits: Limits & { readonly pin: Pin },
+  { pins, solver }: EdgeParts,
+): Promise<Solution | string> {
+  if (await pins.reach(limits.pin, limits.asker.signal)) return solver.solve(asked, limits)
+  const calls = readCalls(asked.body)
+  if (typeof calls === 'string') return calls
+  const refusals = calls.items.map((item) => (isSettled(item) ? item : failure(item, TOO_OLD)).json)
+  return {
+    batch: calls.batch,
+    jsons: refusals.filter((text) => text !== undefined),
+    retryLater: true,
+    forwarded: false,
+  }
+}
+
 class HttpAsker implements Asker {
+  pin: Pin | undefined
   readonly client: ClientKey
   readonly traceparent: string | undefined
   readonly #request: HttpRequest

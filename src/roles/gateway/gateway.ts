@@ -11,12 +11,14 @@ import { createChunks } from '#kernel/chunks.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import { createConditions } from '#ports/conditions.ts'
+import type { FrontStore } from '#door/control/front.ts'
 import type { Directory } from '#ports/directory.ts'
 import type { HttpGate, HttpHandler } from '#ports/net/http.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { MemoryGuard } from '#ports/memory-guard.ts'
 import type { MeterRegistry } from '#ports/meter/meter-registry.ts'
 import type { Random } from '#ports/random.ts'
+import type { FrontHead } from '#protocol/head/grants/messages.ts'
 import type { Scope } from '#ports/scope.ts'
 import type { Tracer } from '#ports/trace/tracer.ts'
 import type { Transport } from '#ports/net/transport.ts'
@@ -32,10 +34,14 @@ import { Filters } from './filters/filters.ts'
 import { KnownFilters } from './filters/known-filters.ts'
 import { createFilterRecords } from './filters/records.ts'
 import { createServedHeads } from './filters/served-heads.ts'
-import { createHead } from './head.ts'
+import { Front } from './front/front.ts'
+import type { FrontSettings } from './front/options.ts'
+import { Pins } from './front/pins.ts'
+import { readHash } from './front/read-hash.ts'
+import { createHead, type HeadParts } from './head.ts'
 import { createEdge } from './edge.ts'
 import { gatewayLimits } from './limits.ts'
-import { openLinks } from './route/links.ts'
+import { feedOf, type Identity, type Links, openLinks } from './route/links.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from './metrics.ts'
 import type { GatewayOptions } from './options.ts'
 import { createRate } from './route/rate.ts'
@@ -52,7 +58,14 @@ import { createTimes } from './times.ts'
 
 const NONCE_BYTES = 4
 
+export interface Sharing {
+  readonly settings: Omit<FrontSettings, 'id' | 'secret'>
+  readonly control: FrontStore
+}
+
 export interface GatewayParts {
+  /** Undefined for a gateway that is alone. */
+  readonly sharing?: Sharing | undefined
   readonly transport: Transport
   readonly directory: Directory
   /** See GatewayStatus. */
@@ -109,13 +122,14 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   const isShort = (): boolean => parts.memory?.isShort() === true
 
   const nonce = parts.random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
-  const head = createHead(nonce, {
+  const headParts: HeadParts = {
     clock,
     log,
     metrics,
     conditions,
     askFeedEnd: (address, asked) => links.get(address)?.askFeedEnd(asked),
     giveUp: (address) => links.get(address)?.giveUp(),
+    learn: (move) => events.learn(move),
     moved(decided) {
       times.headMoved(decided.head)
       push.changed()
@@ -124,9 +138,22 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
       known.sweep()
       rebroadcast.headMoved()
     },
-  })
-  const links = openLinks(
-    { gateway: options.id, secret: options.secret },
+  }
+  const front =
+    parts.sharing &&
+    new Front(
+      { ...parts.sharing.settings, id: options.id, secret: options.secret },
+      {
+        ...parts,
+        ...headParts,
+        control: parts.sharing.control,
+        hashAt: (address, at, number) => readHash(links.get(address), at, number),
+      },
+      scope,
+    )
+  const head = front ?? createHead(nonce, headParts)
+  const links: Links = openLinks(
+    { gateway: options.id, secret: options.secret, feeds: front ? 'several' : 'one' },
     {
       ...parts,
       chunks: createChunks(CHUNK_BYTES, gatewayLimits.keptChunksMax.value),
@@ -136,26 +163,30 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
         if (status.kind === 'masterStatus') pending.linked(link)
         // A master that was started a moment ago has judged no head yet.
         if (status.head === undefined) return
-        head.take({
-          kind: 'status',
-          id: link.address,
-          group: link.group,
-          role: link.member.role,
-          servesProven: link.member.headOptions['serve'] === 'verified',
-          applied: status.applied,
-          passed: status.passed,
-          head: status.head,
-          routable: status.phase === 'ready',
-        })
+        head.take(
+          {
+            kind: 'status',
+            id: link.address,
+            group: link.group,
+            role: link.member.role,
+            servesProven: link.member.headOptions['serve'] === 'verified',
+            applied: status.applied,
+            passed: status.passed,
+            head: status.head,
+            routable: status.phase === 'ready',
+          },
+          feedOf(link.member),
+        )
       },
-      onMove: (move) => events.learn(move),
+      onMove: (move, { member }) => head.takeMove(move, feedOf(member)),
       onPending: (link, transactions) => pending.heard(link, transactions),
-      onFeedEnd: (asked, next) => head.take({ kind: 'feedEnd', nonce: asked, next }),
+      onFeedEnd: (asked, next, { member }) =>
+        head.take({ kind: 'feedEnd', nonce: asked, next }, feedOf(member)),
       onLost(link) {
         const { address, group, member } = link
         lastWord.lost(link)
         pending.lost(link)
-        head.take({ kind: 'lost', id: address })
+        head.take({ kind: 'lost', id: address }, feedOf(member))
         if (!links.all(member.role).some((link) => link.group === group)) times.memberLeft(group)
       },
     },
@@ -201,6 +232,16 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     ...{ filters, router, forward, lastWord, transactions, links, clock, metrics },
   })
 
+  const servedLinks = () => {
+    const feed = front?.served()?.feed
+    return feed === undefined ? links : links.within(feed)
+  }
+  const pins = new Pins({
+    ...{ head, ask, clock },
+    members: () => [...links.all('replica'), ...links.all('master')],
+    feedOf: (at) => (front ? (at as FrontHead).feed : feedOf(links.identity() as Identity)),
+  })
+
   scope.defer(() => head.close())
   const gate = createGate(options, {
     isShort: () => parts.memory?.isShort() === true,
@@ -210,10 +251,11 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     },
   })
   const gateway: Gateway = {
-    isReady: () => head.holders().length > 0,
+    isReady: () => head.isReady(),
     status: () =>
       describeGateway({
-        links,
+        links: servedLinks(),
+        front: front?.status(),
         served: head.served(),
         times,
         holders: head.holders(),
@@ -242,6 +284,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     },
   }
   const edge = createEdge(options, {
+    pins,
     solver,
     admission,
     clock,

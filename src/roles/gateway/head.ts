@@ -1,166 +1,98 @@
 /**
- * Drives the served head: gives it the statuses of replicas and masters and the time, carries out its effects, and lets requests wait for
- * a head or a holder. It reads the time when something happens and never keeps it.
+ * The served head, and how a request is bound to it. A gateway alone serves what its view of the feed proposes. Gateways that share a head
+ * serve what their coordinator grants (`front/`).
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import { unreachable } from '#kernel/assert.ts'
-import type { Clock, Timer } from '#ports/clock.ts'
+import type { Burst } from '#chain/block/head-context.ts'
+import type { HeadMove } from '#chain/block/head-move.ts'
 import type { Logger } from '#ports/logger.ts'
-import type { DecidedHead } from '#protocol/head/decided-head.ts'
-import {
-  countHoldingReplicas,
-  createServedHead,
-  type HeadEffect,
-  type HeadInput,
-  type HeldWhy,
-  holders,
-  servedHead,
-  step,
-} from '#protocol/head/served-head.ts'
-import type { GatewayConditions, GatewayMetrics } from './metrics.ts'
+import { type DecidedHead, sameHead } from '#protocol/head/decided-head.ts'
+import { servedHead } from '#protocol/head/served-head.ts'
+import { type Entry, groupsOf, holdersOf } from '#protocol/head/streams.ts'
+import { createFeedView, type FeedInput, type FeedViewParts } from './feed-view.ts'
+import type { GatewayMetrics } from './metrics.ts'
+import { createWaits, type Waits } from './waits.ts'
 
 export interface Head {
-  /** Undefined means "not now": `wait` for it. */
+  /**
+   * The head at which a request may be answered. Undefined means "not now": `wait` for it.
+   * @param arrivedMs a reading of the clock that was made after the request came
+   */
+  bind(arrivedMs: number, minBlock: number, burst?: Burst): DecidedHead | undefined
+  /** The newest head that this gateway has served. Other gateways may have left it, so it is not for answers. */
   served(): DecidedHead | undefined
   /** Addresses of the streams that may be asked at the served head. */
   holders(): readonly string[]
-  take(input: Timeless<HeadInput>): void
-  /**
-   * The first value that `ready` gives. It is called at once, and again when the served head or its holders change. Undefined after
-   * `untilMs`, or when the signal is aborted.
-   */
-  wait<T>(ready: () => T | undefined, untilMs: number, signal: AbortSignal): Promise<T | undefined>
+  isReady(): boolean
+  /** @param feed of the member that the input is about */
+  take(input: FeedInput, feed?: string): void
+  takeMove(move: HeadMove, feed: string): void
+  /** `ready` is called again when a grant comes, and when the served head or its holders change. */
+  readonly wait: Waits['wait']
   close(): void
 }
 
-type Timeless<T> = T extends { readonly nowMs: number } ? Omit<T, 'nowMs'> : never
-
-export interface HeadParts {
-  readonly clock: Clock
-  readonly log: Logger
-  readonly metrics: GatewayMetrics
-  readonly conditions: GatewayConditions
-  readonly askFeedEnd: (address: string, nonce: number) => void
-  /** Requests under way at this address are asked elsewhere. */
-  readonly giveUp: (address: string) => void
+export interface HeadParts extends FeedViewParts {
   readonly moved: (head: DecidedHead) => void
+  /** Hears the moves of the served feed. */
+  readonly learn?: (move: HeadMove) => void
 }
 
-const WHY_HELD = {
-  disputed:
-    'replicas name different heads for one feed position, and no master confirms one: compare their releases and options',
-  unconfirmed: 'too few replicas have reached it, and no master confirms it: see why the others lag',
-  refused: 'its finalized block is below the one that was served, or no trusted replica holds it',
-} satisfies Record<HeldWhy, string>
-
+/** The head of a gateway that is alone. */
 export function createHead(nonce: number, parts: HeadParts): Head {
-  const { clock } = parts
-  const view = createServedHead(nonce)
-  const waiting = new Set<() => void>()
-  /** Silent, and perhaps only slow: their requests stay with them until another replica can be asked. */
-  const silent = new Set<string>()
-  let able: readonly string[] = []
-  let timer: Timer | undefined
-
-  const perform = createEffects(parts, {
-    evicted: (address) => silent.add(address),
-    arm(atMs) {
-      timer?.cancel()
-      timer = clock.after(atMs - clock.nowMs(), () => take({ kind: 'tick' }))
-    },
+  const waits = createWaits(parts.clock)
+  const shown = new Shown(parts)
+  const view = createFeedView(nonce, parts, () => {
+    const head = servedHead(view.state)
+    if (head !== undefined && shown.set(head, holdersOf(view.state, head))) waits.wake()
   })
-  const leaveSilent = (): void => {
-    for (const address of silent) if (!able.includes(address)) parts.giveUp(address)
-    silent.clear()
-  }
-  const take: Head['take'] = (input) => {
-    const before = servedHead(view)
-    for (const effect of step(view, { ...input, nowMs: clock.nowMs() })) perform(effect)
-    const now = holders(view)
-    const isSame = before === servedHead(view) && areEqual(now, able)
-    able = now
-    if (able.length > 0 && silent.size > 0) leaveSilent()
-    // Statuses come ten times a second from each stream, and most change nothing that a request waits for.
-    if (isSame) return
-    parts.metrics.routable.set(countHoldingReplicas(view))
-    for (const again of [...waiting]) again()
-  }
-
   return {
-    served: () => servedHead(view),
-    holders: () => able,
-    take,
-    async wait(ready, untilMs, signal) {
-      const now = ready()
-      const leftMs = untilMs - clock.nowMs()
-      if (now !== undefined || signal.aborted || leftMs <= 0) return now
-      const found = Promise.withResolvers<ReturnType<typeof ready>>()
-      const look = (): void => {
-        const value = ready()
-        if (value !== undefined) found.resolve(value)
-      }
-      const stop = (): void => found.resolve(undefined)
-      const deadline = clock.after(leftMs, stop)
-      waiting.add(look)
-      signal.addEventListener('abort', stop)
-      try {
-        return await found.promise
-      } finally {
-        deadline.cancel()
-        waiting.delete(look)
-        signal.removeEventListener('abort', stop)
-      }
-    },
-    close() {
-      timer?.cancel()
-    },
+    bind: (_arrivedMs, minBlock, burst) => bindTo(shown.head, minBlock, burst),
+    served: () => shown.head,
+    holders: () => shown.holders,
+    isReady: () => shown.holders.length > 0,
+    take: view.take,
+    takeMove: (move) => parts.learn?.(move),
+    wait: waits.wait,
+    close: view.close,
   }
 }
 
-/** Carries out one effect: logs and counts it, and tells the parts of the gateway that it concerns. */
-function createEffects(
-  { log, metrics, conditions, ...parts }: HeadParts,
-  own: { readonly evicted: (address: string) => void; readonly arm: (atMs: number) => void },
-): (effect: HeadEffect) => void {
-  let shown: BlockRef | undefined
-  return (effect) => {
-    switch (effect.kind) {
-      case 'serve':
-        countMove(metrics, log, shown, effect.head.head)
-        shown = effect.head.head
-        return parts.moved(effect.head)
-      case 'askFeedEnd':
-        return parts.askFeedEnd(effect.id, effect.nonce)
-      case 'evict':
-        log.warn('a replica is silent and is not asked any more', { address: effect.id })
-        metrics.evicted.add(1)
-        return own.evicted(effect.id)
-      case 'distrust':
-        log.error('a replica or master names another head than most replicas', {
-          code: 'gateway/wrong-replica',
-          address: effect.group,
-          position: effect.position,
-        })
-        metrics.distrusted.add(1)
-        return effect.streams.forEach(parts.giveUp)
-      case 'trust':
-        log.info('a replica or master has agreed for long enough and is trusted again', {
-          address: effect.group,
-        })
-        return
-      case 'held':
-        conditions.set('gateway/head-held', true, { position: effect.position, why: WHY_HELD[effect.why] })
-        metrics.headHeld.set(1)
-        return
-      case 'released':
-        conditions.set('gateway/head-held', false)
-        metrics.headHeld.set(0)
-        return
-      case 'arm':
-        return own.arm(effect.atMs)
-      default:
-        return unreachable(effect, 'effects of the served head')
-    }
+/** The head of the request's burst, or else the one that is allowed now. */
+export function bindTo(
+  allowed: DecidedHead | undefined,
+  minBlock: number,
+  burst: Burst | undefined,
+): DecidedHead | undefined {
+  if (burst?.head !== undefined && burst.head.head.number >= minBlock) return burst.head
+  if (allowed === undefined || allowed.head.number < minBlock) return undefined
+  if (burst !== undefined) burst.head = allowed
+  return allowed
+}
+
+/** The served head and its holders. The rest of the gateway hears of each change. */
+export class Shown<H extends DecidedHead = DecidedHead> {
+  head: H | undefined
+  holders: readonly string[] = []
+  readonly #parts: HeadParts
+
+  constructor(parts: HeadParts) {
+    this.#parts = parts
+  }
+
+  /** Whether anything has changed. Statuses come ten times a second from each stream, and most change nothing. */
+  set(head: H, streams: readonly Entry[]): boolean {
+    const { metrics, log, moved } = this.#parts
+    const before = this.head
+    const holders = streams.map(([address]) => address)
+    if (head === before && areEqual(holders, this.holders)) return false
+    this.head = head
+    this.holders = holders
+    metrics.routable.set(groupsOf(streams).size)
+    if (before !== undefined && sameHead(head, before)) return true
+    countMove(metrics, log, before?.head, head.head)
+    moved(head)
+    return true
   }
 }
 

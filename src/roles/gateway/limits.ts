@@ -4,6 +4,7 @@ import { eventLimits } from '#events/limits.ts'
 import { filterLimits } from '#link/filter-records.ts'
 import { callerLimits } from '#link/limits.ts'
 import { CLAIMS_KEPT_MAX, WORD_WITHIN_MS } from '#protocol/head/claims.ts'
+import { GATEWAYS_MAX } from '#protocol/head/grants/coordinator.ts'
 import { SILENT_MS } from '#protocol/head/liveness.ts'
 import { PATIENCE_MS_MAX } from '#protocol/head/patience.ts'
 import { ASK_AGAIN_MS } from '#protocol/head/served-head.ts'
@@ -44,6 +45,24 @@ export const gatewayLimits = {
     unit: 'ms',
     what: "time that a starting gateway waits for a replica to tell the feed's end",
     over: 'it asks again; nothing is served before',
+  },
+  frontGatewaysMax: {
+    value: GATEWAYS_MAX,
+    unit: 'connections',
+    what: 'gateways of one front',
+    over: 'a further one gets no read grant',
+  },
+  frontQueuedBytesMax: {
+    value: 64 * 1024,
+    unit: 'bytes',
+    what: 'messages that wait for another gateway',
+    over: 'further ones are dropped',
+  },
+  standbyMovesMax: {
+    value: 256,
+    unit: 'blocks',
+    what: 'newest heads of each feed that are kept for a switch to it',
+    over: 'subscribers of new heads do not hear of older ones',
   },
   bodiesBytesMax: {
     value: 64 * 1024 * 1024,

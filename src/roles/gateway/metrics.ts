@@ -14,6 +14,7 @@ export const OWN_CALLS = Object.fromEntries(
 /** Those that a gateway can be in. */
 export const GATEWAY_CONDITIONS = [
   'gateway/head-held',
+  'gateway/no-grant',
   'client/state-changed',
 ] as const satisfies readonly ConditionCode[]
 export type GatewayConditions = Conditions<(typeof GATEWAY_CONDITIONS)[number]>
@@ -57,6 +58,20 @@ export function createGatewayMetrics(meter: Meter) {
     headHeld: meter.gauge(
       'drover_gateway_head_held',
       '1 while a later head is there and cannot be served: replicas disagree, or too few have it.',
+    ),
+    flipHoldSeconds: meter.histogram(
+      'drover_gateway_flip_hold_seconds',
+      'Time for which new requests were held while the gateways moved to the next head.',
+      [0.00025, 0.0005, 0.001, 0.002, 0.003, 0.005, 0.01, 0.025, 0.1, 0.5, 2.5],
+    ),
+    shortGrants: meter.counter(
+      'drover_gateway_short_grants_total',
+      'Read grants of no length: this gateway has delayed two flips within a minute.',
+    ),
+    coordinator: meter.gauge('drover_gateway_coordinator', '1 while this gateway gives the read grants.'),
+    switches: meter.counter(
+      'drover_gateway_switches_total',
+      'Switches to another feed that this gateway began.',
     ),
     distrusted: meter.counter(
       'drover_gateway_distrusts_total',

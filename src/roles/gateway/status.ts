@@ -3,6 +3,8 @@ import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Status } from '#link/link.ts'
 import type { ReplicaStatus } from '#wire/link.ts'
 import type { ClientState, DisputeReport, MasterStatus } from '#wire/link-master.ts'
+import { feedPositionOf } from '#protocol/head/grants/messages.ts'
+import type { FrontStatus } from './front/front.ts'
 import { masterStatus } from './forward/masters.ts'
 import type { Identity, Links } from './route/links.ts'
 import type { ServedHead, Times } from './times.ts'
@@ -13,6 +15,8 @@ export interface GatewayStatus {
   readonly cluster: string | null
   readonly chainId: number | null
   readonly generation: number | null
+  /** Present if the gateway shares its head. All other fields speak of the served feed. */
+  readonly front?: FrontStatus | undefined
   readonly head: {
     readonly number: number
     readonly hash: string
@@ -91,8 +95,8 @@ export interface MasterLine {
   readonly recordVersion: number | null
 }
 
-export interface StatusFacts extends Pick<GatewayStatus, 'unlisted'> {
-  readonly links: Links
+export interface StatusFacts extends Pick<GatewayStatus, 'unlisted' | 'front'> {
+  readonly links: Omit<Links, 'within'>
   readonly served: HeadContext | undefined
   readonly times: Times
   readonly holders: readonly string[]
@@ -124,9 +128,10 @@ export function describeGateway(facts: StatusFacts): GatewayStatus {
         ? null
         : {
             ...served.head,
-            position: served.position,
+            position: feedPositionOf(served),
             ageSeconds: Math.floor((heads[0]?.ageMs ?? 0) / 1_000),
           },
+    ...(facts.front && { front: facts.front }),
     heads,
     safe: served?.safe.number ?? null,
     finalized: served?.finalized.number ?? null,

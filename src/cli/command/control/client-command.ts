@@ -9,7 +9,7 @@ import type { OptionTable, OptionValues } from '#ports/options.ts'
 import type { ControlSettings } from './open.ts'
 import { controlOptions, DEFAULT_ADDRESS, wrong } from './options.ts'
 
-const common = {
+export const clientOptions = {
   ...controlOptions,
   control: { ...controlOptions.control, default: DEFAULT_ADDRESS },
   ...secretOptions,
@@ -30,7 +30,7 @@ export function clientCommand<const T extends OptionTable>(definition: {
     name,
     summary: definition.summary,
     text: `\nSee docs/control.md.\n  ${usage.join('\n  ')}`,
-    options: { ...definition.options, ...common } as OptionTable,
+    options: { ...definition.options, ...clientOptions } as OptionTable,
     async run({ values, operands }) {
       if (!definition.forms.some((form) => fits(operands, form))) throw wrong(`write ${usage.join(', or ')}`)
       const { openControl } = await import('./open.ts')

@@ -63,3 +63,10 @@ export function memberIn(word: string): MemberAddress {
   if (address === undefined) throw wrong(`"${word}" is not ID=HOST:PORT`)
   return { id: numberIn(id), address: addressIn(address) }
 }
+
+/** @throws Fault options/control */
+export function frontIn(word: string): string {
+  if (!/^[\w.-]{1,64}$/.test(word))
+    throw wrong('--front is 1 to 64 letters, digits, dots, dashes or underscores')
+  return word
+}

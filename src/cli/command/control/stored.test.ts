@@ -27,12 +27,12 @@ test('a process joins the current generation, unless it names another one or a f
     'generations/1': '{"feed":"a:1"}',
     'generations/2': '{"feed":"b:1","agree":2}',
   }
-  assert.deepEqual(optionsOf(rows), { feed: 'b:1', agree: '2' })
+  assert.deepEqual(optionsOf(rows), { feed: 'b:1', agree: '2', generation: '2' })
   for (const own of [{ generation: 1 }, { feed: 'a:1' }])
-    assert.deepEqual(optionsOf(rows, own), { feed: 'a:1' })
+    assert.deepEqual(optionsOf(rows, own), { feed: 'a:1', generation: '1' })
   assert.deepEqual(optionsOf(rows, { feed: 'c:1' }), {})
   for (const own of [{ generation: 3 }, { generation: 2, feed: 'a:1' }])
     assert.throws(() => optionsOf(rows, own), { code: 'options/control' })
   const odd = { generation: '1', 'generations/1': '{"feed":"a:1","data":"/"}', 'generations/x': 'y' }
-  assert.deepEqual(optionsOf(odd), { feed: 'a:1' })
+  assert.deepEqual(optionsOf(odd), { feed: 'a:1', generation: '1' })
 })

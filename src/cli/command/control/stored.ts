@@ -1,6 +1,6 @@
 /**
  * The options that a starting process takes from the control store. It keeps a copy on its disk, and starts from
- * that copy while the store is down. A running process does not need the store.
+ * that copy while the store is down. Of running processes only gateways need the store.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { below, CONFIG, generationsIn, SETTINGS } from '#door/control/tables.ts'
@@ -89,6 +89,9 @@ export function storedOptions(
   const settings = below(`${SETTINGS}${roleName(role)}/`, config).filter(([flag]) => flags.includes(flag))
   return Object.fromEntries([
     ...settings,
-    ...Object.entries(plan ?? {}).map(([flag, value]) => [flag, String(value)]),
+    ...Object.entries(plan ? { ...plan, generation: number } : {}).map(([flag, value]) => [
+      flag,
+      String(value),
+    ]),
   ])
 }

@@ -90,6 +90,8 @@ export class Filters {
     const { known, records } = this.#parts
     const [id] = readParams(params, subscriptionId)
     const filter = await this.#find(id, limits.asker)
+    // A gateway without a read grant cannot know that nothing has changed.
+    if ((await this.#parts.router.head(limits.minBlock, limits.asker)) === undefined) throw tryAgain()
     const held = await records.keep(id, this.#record(filter), limits.asker)
     if (held === 'unknown') throw tryAgain()
     // Another gateway has answered meanwhile.

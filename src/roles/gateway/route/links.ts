@@ -3,7 +3,7 @@
  * pauses. A member's first stream is at its address in the directory; its greeting says how many more there are. A draining stream is
  * given up at once, because its replacement listens at the same address; requests under way may still finish on it. The first member
  * decides cluster, chain, genesis and generation. Feed positions of another cluster mean nothing here, so its members are refused by name.
- * A replica with another option that decides its head is refused, too.
+ * Only the gateways of a front take several feeds of one chain. A replica with another option that decides its head is refused, too.
  */
 import type { Chunks } from '#kernel/chunks.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
@@ -37,6 +37,13 @@ export interface Links {
   nameOf(address: string): string
   /** Cluster, chain, genesis and generation of the first member that was linked. */
   identity(): Identity | undefined
+  /** Without the members that belonged to another feed when they were linked last. */
+  within(feed: string): Omit<Links, 'within'>
+}
+
+/** The name of a member's feed. */
+export function feedOf({ cluster, generation }: Identity): string {
+  return `${cluster}/${generation}`
 }
 
 export type Identity = Pick<Member, 'cluster' | 'chainId' | 'genesisHash' | 'generation'>
@@ -63,7 +70,11 @@ interface Stream {
 }
 
 export function openLinks(
-  options: { readonly gateway: string; readonly secret: string | undefined },
+  options: {
+    readonly gateway: string
+    readonly secret: string | undefined
+    readonly feeds?: 'one' | 'several'
+  },
   parts: LinksParts,
   scope: Scope,
 ): Links {
@@ -75,7 +86,8 @@ export function openLinks(
   }
   const members: Record<MemberRole, readonly string[]> = { replica: [], master: [] }
   /** By the address of the member. */
-  const names = new Map<string, string>()
+  const greeted = new Map<string, Member>()
+  const isOneFeed = options.feeds !== 'several'
   let identity: Identity | undefined
 
   /** A restarted member may have more streams than before, or fewer. */
@@ -98,20 +110,23 @@ export function openLinks(
     for (const address of before) {
       if (next.includes(address)) continue
       keepStreams(role, address, 0)
-      names.delete(address)
+      greeted.delete(address)
     }
     for (const address of next) if (!before.includes(address)) keepStreams(role, address, 1)
   }
 
   const accept = (link: Link, { role, left }: Stream): void => {
     const ours = identity ?? link.member
-    const why = foreign(link.member, ours, role) ?? otherOption(link, links.values())
+    const why =
+      foreign(link.member, ours, role) ??
+      (isOneFeed ? otherFeed(link.member, ours) : undefined) ??
+      otherOption(link, links.values())
     if (why !== undefined)
       throw new Fault('gateway/foreign-member', `${link.member.name} at ${link.address} ${why}`)
     if (left.aborted) return // the address may have another stream already
     identity = ours
     links.set(link.address, link)
-    names.set(link.group, link.member.name)
+    greeted.set(link.group, link.member)
     parts.log.info(`a ${role} is linked`, { address: link.address, name: link.member.name })
     if (link.address === link.group) keepStreams(role, link.group, link.member.streams)
   }
@@ -132,7 +147,13 @@ export function openLinks(
     try {
       link = await openLink(
         connection,
-        { address, group, name: options.gateway, cluster: identity?.cluster, secret: options.secret },
+        {
+          address,
+          group,
+          name: options.gateway,
+          cluster: isOneFeed ? identity?.cluster : undefined,
+          secret: options.secret,
+        },
         {
           ...parts,
           onOpen: (opened) => accept(opened, stream),
@@ -208,7 +229,7 @@ export function openLinks(
 
   for (const role of ['replica', 'master'] as const)
     scope.defer(parts.directory.watch(role, (addresses) => follow(role, addresses)))
-  return {
+  const whole: Omit<Links, 'within'> = {
     get: (address) => links.get(address),
     all: (role) =>
       members[role]
@@ -217,8 +238,23 @@ export function openLinks(
         )
         .filter(({ member }) => member.role === role),
     members: (role) => members[role],
-    nameOf: (address) => names.get(address) ?? address,
+    nameOf: (address) => greeted.get(address)?.name ?? address,
     identity: () => identity,
+  }
+  return { ...whole, within: (feed) => within(whole, greeted, feed) }
+}
+
+function within(
+  whole: Omit<Links, 'within'>,
+  greeted: ReadonlyMap<string, Member>,
+  feed: string,
+): typeof whole {
+  const fits = (member: Member | undefined): boolean => member === undefined || feedOf(member) === feed
+  return {
+    ...whole,
+    all: (role) => whole.all(role).filter(({ member }) => fits(member)),
+    members: (role) => whole.members(role).filter((address) => fits(greeted.get(address))),
+    identity: () => [...greeted.values()].find(fits),
   }
 }
 
@@ -227,9 +263,13 @@ function foreign(member: Member, ours: Identity, role: MemberRole): string | und
   if (member.chainId !== ours.chainId)
     return `is of chain ${member.chainId}, the others of chain ${ours.chainId}`
   if (member.genesisHash !== ours.genesisHash) return 'stands on another genesis than the others'
+  return undefined
+}
+
+function otherFeed(member: Member, ours: Identity): string | undefined {
   if (member.cluster !== ours.cluster) return `is of cluster ${member.cluster}, the others of ${ours.cluster}`
   if (member.generation !== ours.generation)
-    return `is of generation ${member.generation}, the others of ${ours.generation}`
+    return `is of generation ${member.generation}, the others of ${ours.generation}: a gateway needs --control for two`
   return undefined
 }
 
@@ -241,6 +281,7 @@ function foreign(member: Member, ours: Identity, role: MemberRole): string | und
 function otherOption({ group, member }: Link, linked: Iterable<Link>): string | undefined {
   for (const other of linked) {
     if (member.role !== 'replica' || other.member.role !== 'replica' || other.group === group) continue
+    if (feedOf(other.member) !== feedOf(member)) continue
     const theirs = other.member.headOptions
     for (const [flag, value] of Object.entries(member.headOptions))
       if (theirs[flag] !== undefined && theirs[flag] !== value)

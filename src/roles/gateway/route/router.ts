@@ -65,16 +65,17 @@ export function createRouter(parts: Parts): Router {
   const balancer = new Balancer(parts)
   const attempts = new Attempts(balancer, parts)
 
-  const servedFrom = (minBlock: number): HeadContext | undefined => {
-    const served = head.served()
-    return served !== undefined && served.head.number >= minBlock ? served : undefined
-  }
-
   return {
-    head: (minBlock, asker) => head.wait(() => servedFrom(minBlock), clock.nowMs() + WAIT_MS, asker.signal),
+    async head(minBlock, asker) {
+      const startMs = clock.nowMs()
+      const bind = (): HeadContext | undefined => head.bind(startMs, minBlock, asker.burst)
+      return bind() ?? head.wait(bind, startMs + WAIT_MS, asker.signal)
+    },
     async ask(body, { minBlock, untilMs, asker, repeatable, needs = BLOCK_READS }) {
       const errand = { body, needs, asker, untilMs }
-      const waitUntilMs = Math.min(untilMs, clock.nowMs() + WAIT_MS)
+      const startMs = clock.nowMs()
+      const waitUntilMs = Math.min(untilMs, startMs + WAIT_MS)
+      let { burst } = asker
       let tried: readonly Link[] = NONE
       let last: Attempt | undefined
       let bound: HeadContext | undefined
@@ -82,7 +83,7 @@ export function createRouter(parts: Parts): Router {
       let silences = 0
 
       const choose = (): Chosen | undefined => {
-        const at = servedFrom(minBlock)
+        const at = head.bind(startMs, minBlock, burst)
         if (at === undefined) return undefined
         if (at.position !== bound?.position) {
           // A later head than the one that failed, or the first: every replica may be asked again.
@@ -106,6 +107,8 @@ export function createRouter(parts: Parts): Router {
         const outcome: Outcome = await attempt.outcome
         attempts.end(attempt, outcome)
         const { head: at, holder } = attempt
+        // Another attempt after these needs a later head than that of the burst.
+        if (outcome.kind === 'notHeld' || outcome.kind === 'answer') burst = undefined
         last = outcome.kind === 'answer' ? undefined : attempt
         if (outcome.kind === 'answer') {
           const own = { kind: 'answer', answer: outcome.answer, head: at, from: holder.link } as const

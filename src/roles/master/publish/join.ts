@@ -17,7 +17,11 @@ const CLUSTER_ID_BYTES = 8
 
 /** @throws Fault master/foreign-generation, master/foreign-cluster, master/old-schema, master/other-agreement, and those of the chain and the log */
 export async function joinFeed(
-  options: { readonly cluster: string | undefined; readonly agree?: number | undefined },
+  options: {
+    readonly cluster: string | undefined
+    readonly generation?: number
+    readonly agree?: number | undefined
+  },
   {
     link,
     readBack,
@@ -32,7 +36,7 @@ export async function joinFeed(
 ): Promise<StoreIdentity> {
   if (readBack.generation() === undefined) {
     const cluster = options.cluster ?? toHex(random.bytes(CLUSTER_ID_BYTES)).slice(2)
-    const feed = await chain.newFeed()
+    const feed = { ...(await chain.newFeed()), generation: options.generation ?? 1 }
     const settings = { ...feed.settings, agree: options.agree ?? 1 }
     await link.append([encodeRecord(readBack.envelope({ ...feed, settings }, cluster))])
     await link.readToEnd()

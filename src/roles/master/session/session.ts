@@ -23,6 +23,8 @@ export interface FollowerOptions {
   readonly cluster: string | undefined
   /** Masters that must derive each block. Undefined: the feed's number, or 1 for an empty feed. */
   readonly agree?: number | undefined
+  /** Of a feed that this master begins; 1 by default. */
+  readonly generation?: number
   readonly beatMs: number
   /** Names the execution client. It is the same for all its masters, and different for other clients. */
   readonly clientId: string

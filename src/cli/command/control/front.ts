@@ -1,0 +1,31 @@
+/** A gateway with `--control` shares its head with the other gateways of that store. */
+import type { Home } from '#cli/process/life/home.ts'
+import { checkOverlayAddress } from '#cli/process/overlay/join.ts'
+import { refuseOpen } from '#door/listen.ts'
+import type { OptionValues } from '#ports/options.ts'
+import type { frontOptions } from '#roles/gateway/front/options.ts'
+import type { Sharing } from '#roles/gateway/gateway.ts'
+import { hostOf } from '#roles/member/facts/services.ts'
+import type { OverlayOptions } from '#roles/member/options.ts'
+import type { ControlSettings } from './open.ts'
+import { frontIn, wrong } from './options.ts'
+
+/** Undefined for a gateway that is alone. @throws Fault options/*, door/open */
+export async function sharingFor(
+  values: OptionValues<typeof frontOptions> & OverlayOptions & Partial<ControlSettings>,
+  { log, scope, secret }: Home,
+): Promise<Sharing | undefined> {
+  if (values.control === undefined) {
+    if (values.frontListen !== undefined)
+      throw wrong('--front-listen needs --control: gateways find each other there')
+    return undefined
+  }
+  const frontListen = values.frontListen ?? `${hostOf(values.overlay ?? '127.0.0.1:0')}:0`
+  checkOverlayAddress(frontListen, '--front-listen')
+  refuseOpen(frontListen, secret)
+  const settings = { ...values, front: frontIn(values.front), frontListen }
+  const { openControl } = await import('./open.ts')
+  const control = openControl(values as ControlSettings, log)
+  scope.defer(() => control.close())
+  return { settings, control }
+}

@@ -1,0 +1,172 @@
+/**
+ * The coordinator's choice of a feed: on an operator's order, or when the served feed has stopped. The served head
+ * stands still while a replica of the other feed is asked whether its chain has the served blocks.
+ */
+import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
+import { SWITCHED, type SwitchOrder } from '#door/control/front.ts'
+import type { Clock } from '#ports/clock.ts'
+import type { Logger } from '#ports/logger.ts'
+import type { Random } from '#ports/random.ts'
+import type { Scope } from '#ports/scope.ts'
+import type { Coordinator, CoordinatorInput } from '#protocol/head/grants/coordinator.ts'
+import { type FrontHead, switchesOf } from '#protocol/head/grants/messages.ts'
+import { type Objection, objectionByNumbers, objectionTo } from '#protocol/head/grants/succession.ts'
+import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
+import { type Feeds, partsOfFeed } from './feeds.ts'
+import type { FrontSettings } from './options.ts'
+
+/** A feed that is always a moment late never reaches a moving head. So the head waits for a feed that is this near. */
+const NEAR_BLOCKS = 4
+/** It waits for one grant time, once in so many. */
+const WAIT_EVERY_GRANTS = 10
+
+const WHY = {
+  behind: 'has not reached the served block',
+  lessFinal: 'has not reached the served safe and finalized blocks',
+  unknown: 'cannot tell whether its chain has the served blocks',
+  beside: 'has another block at the served height',
+  conflict: 'does not have the served finalized block: it follows another chain',
+} satisfies Record<Objection, string>
+
+export interface SwitcherParts {
+  readonly feeds: Feeds
+  /** The hash of a block on the chain of `at`, by the replica at `address`; undefined if that does not tell in time. */
+  readonly hashAt: (address: string, at: FrontHead, number: number) => Promise<BlockHash | undefined>
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly metrics: GatewayMetrics
+  readonly scope: Scope
+}
+
+type Switch = CoordinatorInput & { kind: 'switch' }
+
+export class Switcher {
+  readonly #state: Coordinator
+  readonly #settings: FrontSettings
+  readonly #parts: SwitcherParts
+  /** A comparison under way, or its good result. */
+  #attempt: 'comparing' | Switch | undefined
+  #refused: { readonly why: string; readonly untilMs: number } | undefined
+  #waitsSinceMs = -Infinity
+  #stopped: { readonly at: BlockRef; readonly sinceMs: number } | undefined
+
+  constructor(state: Coordinator, settings: FrontSettings, parts: SwitcherParts) {
+    this.#state = state
+    this.#settings = settings
+    this.#parts = parts
+  }
+
+  holdsHead(): boolean {
+    return (
+      this.#attempt !== undefined || this.#parts.clock.nowMs() < this.#waitsSinceMs + this.#settings.grantMs
+    )
+  }
+
+  /** Once a tick. @returns the answer to the order, if there is a new one */
+  steer(order: SwitchOrder | undefined, take: (input: Switch) => void): string | undefined {
+    const { phase, ledger, writing } = this.#state
+    const attempt = this.#attempt
+    if (attempt === 'comparing' || writing !== undefined) return undefined
+    if (attempt !== undefined) return void this.#finish(attempt, take)
+    const served = phase.kind === 'taking' ? undefined : phase.served
+    if (served !== undefined && switchesOf(served) < switchesOf(ledger.floor)) return undefined
+    if (order !== undefined && order.answer !== SWITCHED) {
+      const answer = this.#obey(order, served)
+      if (served !== undefined && this.#attempt === undefined && answer !== SWITCHED) this.#failOver(served)
+      return answer
+    }
+    if (served !== undefined) this.#failOver(served)
+    return undefined
+  }
+
+  #obey(order: SwitchOrder, served: FrontHead | undefined): string | undefined {
+    const { clock } = this.#parts
+    const isWanted = ({ feed }: FrontHead): boolean => {
+      const { cluster, generation } = partsOfFeed(feed)
+      return cluster === (order.cluster ?? cluster) && generation === (order.generation ?? generation)
+    }
+    if (isWanted(this.#state.ledger.floor)) return served && SWITCHED
+    const [to, second] = this.#others().filter(isWanted)
+    if (to === undefined) return 'the coordinator has no link to a ready replica of that feed'
+    if (second !== undefined) return `${to.feed} and ${second.feed} both fit: give --cluster and --generation`
+    if (order.isForced) return void (this.#attempt = { kind: 'switch', from: 'any', to })
+    if (served === undefined) return 'the served head is unknown while the old feed cannot be read'
+    const early = objectionByNumbers(served, to)
+    if (early === undefined) return this.#compare(served, to)
+    const isDue = clock.nowMs() >= this.#waitsSinceMs + WAIT_EVERY_GRANTS * this.#settings.grantMs
+    if (isDue && served.head.number - to.head.number <= NEAR_BLOCKS) this.#waitsSinceMs = clock.nowMs()
+    return `${to.feed} ${WHY[early]}`
+  }
+
+  #failOver(served: FrontHead): void {
+    const { feeds, clock, random } = this.#parts
+    const { failoverMs } = this.#settings
+    // By the feed's own head: the served one also stands still for a dead gateway.
+    const own = feeds.ready(served.feed, switchesOf(served)) ?? served
+    const isBetter = (to: FrontHead): boolean =>
+      to.head.number > own.head.number || feeds.holders(own).length === 0
+    const better = this.#others().filter((to) => isBetter(to) && objectionByNumbers(served, to) === undefined)
+    if (failoverMs === 0 || better.length === 0) this.#stopped = undefined
+    else if (this.#stopped === undefined || !sameBlock(this.#stopped.at, own.head))
+      this.#stopped = { at: own.head, sinceMs: clock.nowMs() }
+    else if (clock.nowMs() >= this.#stopped.sinceMs + failoverMs) this.#compare(served, anyOf(better, random))
+  }
+
+  /** The heads of the other feeds that have a replica, with the index that a switch would give them. */
+  #others(): FrontHead[] {
+    const { feeds } = this.#parts
+    const { floor } = this.#state.ledger
+    const others = feeds.lines().filter(({ feed, replicas }) => feed !== floor.feed && replicas > 0)
+    return others.flatMap(({ feed }) => feeds.ready(feed, switchesOf(floor) + 1) ?? [])
+  }
+
+  /** @returns why the last comparison failed, if that was a moment ago */
+  #compare(from: FrontHead, to: FrontHead): string | undefined {
+    const { feeds, hashAt, clock, random, log, scope } = this.#parts
+    if (this.#refused !== undefined && clock.nowMs() < this.#refused.untilMs) return this.#refused.why
+    const [address] = anyOf(feeds.holders(to), random)
+    const known = [to.head, to.safe, to.finalized]
+    const hashOf = async ({ number }: BlockRef) =>
+      [
+        number,
+        known.find((block) => block.number === number)?.hash ?? (await hashAt(address, to, number)),
+      ] as const
+    this.#attempt = 'comparing'
+    scope.spawn('compare two feeds', async () => {
+      const hashes = new Map(await Promise.all([from.head, from.safe, from.finalized].map(hashOf)))
+      const objection = objectionTo(
+        from,
+        to,
+        ({ number, hash }) => hashes.get(number) && hashes.get(number) === hash,
+      )
+      this.#attempt = objection === undefined ? { kind: 'switch', from, to } : undefined
+      if (objection === undefined) return
+      const why = `${to.feed} ${WHY[objection]}`
+      if (why !== this.#refused?.why) log.warn('another feed cannot be served yet', { why })
+      this.#refused = { why, untilMs: clock.nowMs() + this.#settings.grantMs }
+    })
+    return undefined
+  }
+
+  #finish(attempt: Switch, take: (input: Switch) => void): void {
+    const { log, metrics } = this.#parts
+    const { to } = attempt
+    this.#attempt = undefined
+    take(attempt)
+    if (this.#state.writing?.floor !== to) return // the served head has moved meanwhile
+    log.warn('the gateways switch to another feed', {
+      from: this.#state.ledger.floor.feed,
+      to: to.feed,
+      block: to.head.number,
+    })
+    metrics.switches.add(1)
+    this.#waitsSinceMs = -Infinity
+    this.#stopped = undefined
+  }
+}
+
+/** So that one that always fails does not hide the others. */
+function anyOf<T>(some: readonly T[], random: Random): T {
+  return some[Math.floor(random.unit() * some.length)] as T
+}
