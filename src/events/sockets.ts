@@ -1,12 +1,25 @@
 /** WebSockets on the port of HTTP: a request to upgrade opens a session, any other one goes to the HTTP handler. */
-import { type HttpHandler, type HttpResponse, type HttpUpgrade, offersUpgrade } from '#ports/net/http.ts'
-import type { WebSocketServer } from '#ports/net/web-socket.ts'
+import {
+  type HttpHandler,
+  type HttpRequest,
+  type HttpResponse,
+  type HttpUpgrade,
+  offersUpgrade,
+} from '#ports/net/http.ts'
+import type { ServedWebSocket, WebSocketServer } from '#ports/net/web-socket.ts'
 import { type SocketParts, SocketSession } from './socket-session.ts'
+
+/** Gives the socket and the parts that a session uses in place of these. */
+type SocketGuard = (
+  request: HttpRequest,
+  ...own: [ServedWebSocket, SocketParts]
+) => [ServedWebSocket, SocketParts]
 
 export function withSockets(
   http: HttpHandler,
   parts: SocketParts,
   server: WebSocketServer,
+  guard: SocketGuard = (_request, ...own) => own,
 ): HttpHandler<HttpResponse | HttpUpgrade> {
   const { sockets } = parts.metrics
   let open = 0
@@ -15,7 +28,8 @@ export function withSockets(
     return server.accept(request, (socket) => {
       sockets.set(++open)
       const gate = parts.gate.messagesOf(request)
-      new SocketSession(socket, gate, parts, () => sockets.set(--open))
+      const [guarded, own] = guard(request, socket, parts)
+      new SocketSession(guarded, gate, own, () => sockets.set(--open))
     })
   }
 }

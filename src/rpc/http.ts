@@ -138,7 +138,7 @@ export interface AnswerFacts extends Pick<RpcHttpResponse, 'taken' | 'sent'> {
   readonly session?: string | undefined
   readonly block?: { readonly number: number; readonly hash: string } | undefined
   readonly verifiedNumber?: number | undefined
-  readonly forwarded?: boolean | undefined
+  readonly forwarded?: boolean | 'upstream' | undefined
 }
 
 export type AnswerRenderer = (facts: AnswerFacts) => RpcHttpResponse
@@ -186,7 +186,7 @@ function headersOf({
     ...JSON_HEADERS,
     ...(block && { 'x-block-number': String(block.number), 'x-block-hash': block.hash }),
     ...(verifiedNumber !== undefined && { 'x-verified-number': String(verifiedNumber) }),
-    ...(forwarded && { 'x-drover-forwarded': '1' }),
+    ...(forwarded && { 'x-drover-forwarded': forwarded === true ? '1' : forwarded }),
     ...(retry && RETRY_AFTER),
     ...(isOwnHead && { 'x-consistency': 'session' }),
     ...(session && { 'x-session': session }),
@@ -218,4 +218,18 @@ function text(status: number, body: string, headers: Readonly<Record<string, str
 function minBlockOf(header: string | undefined): number | undefined {
   if (header === undefined) return 0
   return /^(\d{1,15}|0x[0-9a-fA-F]{1,13})$/.test(header) ? Number(header) : undefined
+}
+
+/** The response with a further header, which scripts in browsers may read. */
+export function withHeader<R extends Pick<RpcHttpResponse, 'headers'>>(
+  response: R,
+  name: string,
+  value: string,
+): R {
+  const exposed = response.headers['access-control-expose-headers']
+  const names = exposed === undefined ? name : `${exposed}, ${name}`
+  return {
+    ...response,
+    headers: { ...response.headers, 'access-control-expose-headers': names, [name]: value },
+  }
 }

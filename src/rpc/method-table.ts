@@ -286,6 +286,16 @@ export const METHODS = {
     about:
       'filter, cursor:text?, limit:quantity? → object: a page of `logs` of any range, its `cursor`, and whether `more` follow',
   },
+  drover_transactionStatus: {
+    ...light,
+    about: 'hash → object: whether a transaction is included, pending, replaced, dropped or unknown',
+  },
+  drover_sendPrivateRawTransaction: {
+    ...submission,
+    forwarded: false,
+    about:
+      "transaction:bytes → hash: gives a signed transaction to the gateway's private relays, and to no public pool",
+  },
   rpc_modules: { ...own, about: '→ object: namespaces with their versions' },
   'rpc.discover': { ...own, about: '→ object: this list as an OpenRPC document' },
 } as const satisfies Record<string, Method>

@@ -1,14 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  addApiKey,
-  addGeneration,
-  apiKeyNames,
-  CONFIG,
-  generationsIn,
-  removeApiKey,
-  useGeneration,
-} from '#door/control/tables.ts'
+import { addApiKey, listApiKeys, removeApiKey } from '#door/control/api-keys.ts'
+import { addGeneration, CONFIG, generationsIn, useGeneration } from '#door/control/tables.ts'
 import { controlContract } from '#ports/control/control.contract.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/needs.ts'
@@ -48,9 +41,10 @@ test('a real etcd behind the Control port', needs('etcd'), async (t) => {
     )
     assert.match(output, /--feed +new:1 +control store/)
     assert.match(output, /--agree +2 +control store/)
-    for (const name of ['a', 'b']) await addApiKey(control, name, '0x00')
-    await assert.rejects(addApiKey(control, 'a', '0x01'), { code: 'control/conflict' })
+    const key = { digest: `0x${'00'.repeat(32)}`, rate: 5 }
+    for (const name of ['a', 'b']) await addApiKey(control, name, key)
+    await assert.rejects(addApiKey(control, 'a', key), { code: 'control/conflict' })
     await removeApiKey(control, 'a')
-    assert.deepEqual(await apiKeyNames(control), ['b'])
+    assert.deepEqual(await listApiKeys(control, assert.fail), new Map([['b', key]]))
   })
 })

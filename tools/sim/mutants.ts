@@ -419,7 +419,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'a transaction that nobody took is said to be taken',
-    file: 'src/roles/gateway/forward/submit.ts',
+    file: 'src/roles/gateway/transactions/submit.ts',
     find: 'return ofLeading() ?? best(answers)',
     replace:
       "return ofLeading() ?? best(answers) ?? { kind: 'result', json: JSON.stringify(transactionHash(params)) }",
@@ -428,7 +428,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'a transaction that a client knows already is refused',
-    file: 'src/roles/gateway/forward/submit.ts',
+    file: 'src/roles/gateway/transactions/submit.ts',
     find: "const isKnown = typeof message === 'string' && ALREADY_KNOWN.test(message)",
     replace: "const isKnown = typeof message !== 'string' && ALREADY_KNOWN.test('')",
     caughtBy: ['P4'],

@@ -8,7 +8,6 @@ import { followDirectory, tellTrends } from '#cli/process/overlay/gateway.ts'
 import { joinerFor } from '#cli/process/overlay/join.ts'
 import { secretOptions } from '#cli/process/secret.ts'
 import { tlsOptions } from '#cli/process/tls.ts'
-import { withSockets } from '#events/sockets.ts'
 import { traceOptions, tracerFor } from '#cli/process/life/traces.ts'
 import { httpLimits } from '#platform/http/limits.ts'
 import {
@@ -18,20 +17,23 @@ import {
   joinMemories,
 } from '#platform/memory/memory.ts'
 import { webSocketLimits } from '#platform/web-socket/limits.ts'
-import { createWebSocketServer } from '#platform/web-socket/server.ts'
 import { memoryLimits, startMemoryGuard } from '#ports/memory-guard.ts'
-import { offersUpgrade } from '#ports/net/http.ts'
 import { openScope } from '#ports/scope.ts'
 import { traceLimits } from '#ports/trace/tracer.ts'
 import { type Gateway, startGateway } from '#roles/gateway/gateway.ts'
 import { frontOptions } from '#roles/gateway/front/options.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 import { gatewayOptions } from '#roles/gateway/options.ts'
+import { accessLimits } from '#roles/gateway/access/limits.ts'
+import { routeOptions } from '#roles/gateway/forward/options.ts'
 import { routeLimits } from '#roles/gateway/route/limits.ts'
 import { unlistedReplicas } from '#roles/member/facts/services.ts'
 import { overlayLimits } from '#roles/member/limits.ts'
 import { overlayOptions } from '#roles/member/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
+import { edgeOptions } from './edge/options.ts'
+import { outsideFor } from './edge/outside.ts'
+import { openPorts } from './edge/ports.ts'
 import { defineCommand } from './command.ts'
 import { sharingFor } from './control/front.ts'
 
@@ -46,18 +48,20 @@ In an overlay it finds them by itself.
 Gateways with one control store show one head (docs/gateways.md).
   drover gateway --join 127.0.0.1:8600 --control 127.0.0.1:8670`,
   options: {
-    ...{ ...gatewayOptions, ...traceOptions, ...secretOptions, ...tlsOptions, ...httpOptions, ...logOptions },
+    ...{ ...gatewayOptions, ...routeOptions, ...edgeOptions },
+    ...{ ...traceOptions, ...secretOptions, ...tlsOptions, ...httpOptions, ...logOptions },
     ...overlayOptions,
     ...frontOptions,
   },
   limits: {
     ...{ ...httpLimits, ...webSocketLimits, ...rpcLimits, ...gatewayLimits, ...memoryLimits, ...traceLimits },
-    ...{ ...overlayLimits, ...routeLimits },
+    ...{ ...overlayLimits, ...routeLimits, ...accessLimits },
   },
   async run({ values }) {
     const home = createHome(values.id, values)
     const { log, clock, meter, scope } = home
     const join = joinerFor(values, home)
+    const outside = outsideFor(values, scope)
     let started: Gateway | undefined
     let readAgain: (() => void) | undefined
     const onHangup = values.membersPath === undefined ? undefined : () => readAgain?.()
@@ -87,6 +91,7 @@ Gateways with one control store show one head (docs/gateways.md).
           directory: opened.directory,
           unlisted: member && (() => unlistedReplicas(member.knowledge)),
           clock,
+          outside,
           random: home.random,
           log,
           meter,
@@ -97,20 +102,9 @@ Gateways with one control store show one head (docs/gateways.md).
       )
       started = gateway
       if (member !== undefined) tellTrends(member, gateway, home)
-      const sockets = createWebSocketServer({ messageBytesMax: values.bodyBytesMax })
-      const handle = withSockets(gateway.handle, gateway.sockets, sockets)
-      const { host, port } = await home.listen(
-        {
-          ...{ host: values.host, port: values.port, bodyBytesMax: values.bodyBytesMax },
-          ...{ gate: gateway.gate, onBroken: gateway.onBroken },
-        },
-        (request) =>
-          request.target === '/status' && offersUpgrade(request, 'websocket')
-            ? sockets.accept(request, gateway.pushStatus)
-            : handle(request),
-      )
-      log.info('answering', { http: `http://${host}:${port}` })
-      return { http: `http://${host}:${port}` }
+      const urls = await openPorts(values, gateway, home)
+      log.info('answering', urls)
+      return urls
     }
     await runService(home, start, { onHangup })
   },

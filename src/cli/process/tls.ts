@@ -1,9 +1,11 @@
 /** The TLS identity of a process at the inner doors of its cluster, from three files. */
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
+import { createSecureContext } from 'node:tls'
 import { Fault, messageOf } from '#kernel/fault.ts'
 import type { TlsIdentity } from '#platform/net/secured.ts'
 import { createTransport } from '#platform/net/transport.ts'
+import type { ServerCertificate } from '#ports/net/http.ts'
 import type { Transport } from '#ports/net/transport.ts'
 import type { OptionTable } from '#ports/options.ts'
 
@@ -45,6 +47,23 @@ function identityIn({ tlsCertPath, tlsKeyPath, tlsCaPath }: TlsSettings): TlsIde
   if (!cert.parsed.checkPrivateKey(key.parsed))
     throw wrong(`--tls-key ${tlsKeyPath} is not the key of --tls-cert ${tlsCertPath}`)
   return { cert: cert.pem, key: key.pem, ca: ca.pem }
+}
+
+/** Of a server for users, from the flags `--NAME-cert` and `--NAME-key`. @throws Fault options/tls */
+export function certificateFrom(
+  name: string,
+  certPath: string | undefined,
+  keyPath: string | undefined,
+): ServerCertificate {
+  const together = `--${name}-cert and --${name}-key belong together`
+  const parse = (pem: string): X509Certificate => {
+    createSecureContext({ cert: pem }) // reads the whole chain
+    return new X509Certificate(pem)
+  }
+  const cert = readPem(`${name}-cert`, certPath, { parse, together })
+  const key = readPem(`${name}-key`, keyPath, { parse: createPrivateKey, together })
+  if (cert.parsed.checkPrivateKey(key.parsed)) return { cert: cert.pem, key: key.pem }
+  throw wrong(`--${name}-key ${keyPath} is not the key of --${name}-cert ${certPath}`)
 }
 
 /** @param options.together for a person, where `flag` is missing. @throws Fault options/tls */

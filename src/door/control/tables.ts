@@ -3,18 +3,17 @@
  *   config/settings/ROLE/FLAG   an option of all processes of a role
  *   config/generations/N        the feed of a generation, and the settings that its first record gets
  *   config/generation           the number of the generation that starting processes join
- *   keys/NAME                   an API key. Only its digest is stored
+ *   keys/NAME                   an API key (api-keys.ts)
  */
 import { Fault } from '#kernel/fault.ts'
 import type { Control, Item } from '#ports/control/control.ts'
-import { matching, optional, record, text, whole } from '#wire/control/shape.ts'
+import { optional, record, text, whole } from '#wire/control/shape.ts'
 
 /** One list reads all of it at one revision. */
 export const CONFIG = 'config/'
 export const SETTINGS = `${CONFIG}settings/`
 const GENERATIONS = `${CONFIG}generations/`
 const CURRENT = `${CONFIG}generation`
-const KEYS = 'keys/'
 
 export interface GenerationPlan {
   readonly feed: string
@@ -28,7 +27,6 @@ export interface Generations {
 }
 
 const planShape = record({ feed: text(1, 4_096), agree: optional(whole(1)) })
-const nameShape = matching('1 to 64 letters, digits, dots, dashes or underscores', /^[\w.-]{1,64}$/)
 
 /** The values below a prefix, by the rest of their keys. */
 export function below(prefix: string, items: readonly Item[]): [name: string, value: string][] {
@@ -89,25 +87,6 @@ export async function useGeneration(control: Control, number: number): Promise<v
       [{ key: plan.key, revision: plan.revision }],
     ))
   if (written?.kind !== 'done') throw invalid(`there is no generation ${number}`)
-}
-
-/** @param digest keccak-256 of the key, as hex. @throws Fault control/* */
-export async function addApiKey(control: Control, name: string, digest: string): Promise<void> {
-  const wrong = nameShape(name)
-  if (wrong !== undefined) throw invalid(`the name of an API key${wrong}`)
-  const key = KEYS + name
-  const { kind } = await control.write([{ key, value: JSON.stringify({ digest }) }], [{ key, revision: 0 }])
-  if (kind !== 'done') throw conflict(`there is an API key "${name}" already: remove it first`)
-}
-
-/** @throws Fault control/* */
-export async function removeApiKey(control: Control, name: string): Promise<void> {
-  if ((await control.get(KEYS + name)) === undefined) throw invalid(`there is no API key "${name}"`)
-  await control.write([{ key: KEYS + name, value: null }])
-}
-
-export async function apiKeyNames(control: Control): Promise<string[]> {
-  return below(KEYS, (await control.list(KEYS)).items).map(([name]) => name)
 }
 
 const invalid = (message: string): Fault => new Fault('control/invalid', message)

@@ -355,7 +355,7 @@ export class HttpConnection implements TurnTaker {
       broke: (cause, begun) => {
         this.#host.onBroken(cause)
         if (!begun) this.#answer(FAILED)
-        else if (isChunked) this.cut()
+        else if (isChunked || 'encrypted' in this.#socket) this.cut()
         else this.#socket.resetAndDestroy() // after an orderly end, the part would pass for the whole
       },
     })

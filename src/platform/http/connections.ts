@@ -1,13 +1,21 @@
 /**
- * The connections of one listener, counted by client. When there are too many, the client that holds most of them loses the one that has
- * been quiet longest: one host can fill the listener, but it cannot keep the others out.
+ * The connections of one listener, counted by client. When there are too many, a client that holds most of them loses one that has
+ * been quiet for long: one host can fill the listener, but it cannot keep the others out. The choice looks at a few connections
+ * in turn, because a flood causes it thousands of times a second.
  */
 import { clientOf } from '#kernel/client/client-of.ts'
 import type { HttpConnection } from './connection.ts'
 
+const CANDIDATES_MAX = 8
+
+type OfClient = Set<HttpConnection>
+
 export class Connections {
   readonly #connectionsMax: number
-  readonly #byClient = new Map<string, Set<HttpConnection>>()
+  readonly #byClient = new Map<string, OfClient>()
+  /** Clients by the number of their connections, and the highest such number. */
+  readonly #bySize = new Map<number, Set<OfClient>>()
+  #most = 0
   #count = 0
 
   constructor(connectionsMax: number) {
@@ -16,11 +24,13 @@ export class Connections {
 
   add(connection: HttpConnection): void {
     const client = clientOf(connection.remote)
-    const others = this.#byClient.get(client)
-    if (others === undefined) this.#byClient.set(client, new Set([connection]))
-    else others.add(connection)
+    const own = this.#byClient.get(client) ?? new Set()
+    this.#byClient.set(client, own.add(connection))
+    this.#resized(own, own.size - 1)
     if (++this.#count <= this.#connectionsMax) return
-    const loser = this.#quietest() ?? connection
+    const quietest = this.#candidates().reduce((a, b) => (b.quietSinceMs < a.quietSinceMs ? b : a))
+    // A request that is being answered gives way only to a client with fewer connections.
+    const loser = Number.isFinite(quietest.quietSinceMs) || own.size + 1 < this.#most ? quietest : connection
     // Not when its socket reports it: until then further connections would choose the same one.
     this.delete(loser)
     loser.cut()
@@ -31,6 +41,7 @@ export class Connections {
     const own = this.#byClient.get(client)
     if (own?.delete(connection) !== true) return
     this.#count--
+    this.#resized(own, own.size + 1)
     if (own.size === 0) this.#byClient.delete(client)
   }
 
@@ -38,20 +49,30 @@ export class Connections {
     for (const own of this.#byClient.values()) yield* own
   }
 
-  /** Of the clients that hold most connections. Undefined where all of theirs are being answered. */
-  #quietest(): HttpConnection | undefined {
-    let most = 0
-    for (const { size } of this.#byClient.values()) most = Math.max(most, size)
-    let found: HttpConnection | undefined
-    let sinceMs = Number.POSITIVE_INFINITY
-    for (const own of this.#byClient.values()) {
-      if (own.size < most) continue
-      for (const connection of own) {
-        if (connection.quietSinceMs >= sinceMs) continue
-        found = connection
-        sinceMs = connection.quietSinceMs
-      }
-    }
-    return found
+  /** @param before one more or less than now */
+  #resized(own: OfClient, before: number): void {
+    const equals = this.#bySize.get(before)
+    if (equals?.delete(own) && equals.size === 0) this.#bySize.delete(before)
+    if (own.size > 0) this.#bySize.set(own.size, (this.#bySize.get(own.size) ?? new Set()).add(own))
+    if (own.size > this.#most || !this.#bySize.has(this.#most)) this.#most = own.size
   }
+
+  #candidates(): HttpConnection[] {
+    const greediest = takeTurn(
+      this.#bySize.get(this.#most) as Set<OfClient>,
+      Math.ceil(CANDIDATES_MAX / this.#most),
+    )
+    return greediest.flatMap((own) => takeTurn(own, CANDIDATES_MAX))
+  }
+}
+
+/** The first members, which move to the end. */
+function takeTurn<T>(set: Set<T>, count: number): T[] {
+  const first: T[] = []
+  for (const member of set) if (first.push(member) === count) break
+  for (const member of first) {
+    set.delete(member)
+    set.add(member)
+  }
+  return first
 }

@@ -57,6 +57,7 @@ export function createNodeHttpServer(limits: Partial<HttpLimits> = {}): HttpServ
       return {
         host,
         port: bound,
+        renew: (renewed) => 'setSecureContext' in server && server.setSecureContext(renewed),
         async close({ graceMs, idleGraceMs = 0 }) {
           const closed = Promise.withResolvers<void>()
           draining = true

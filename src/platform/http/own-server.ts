@@ -2,9 +2,11 @@
  * The HttpServer port on node:net with a parser of our own: stricter than node:http and cheaper (test/bench/http.bench.ts). One sweep
  * looks after the deadlines of all connections, so that none needs a timer.
  */
-import { createServer } from 'node:net'
+import { constants } from 'node:crypto'
+import { createServer, type Socket } from 'node:net'
+import { createSecureContext, type SecureContext, TLSSocket } from 'node:tls'
 import { Turns } from './message/turns.ts'
-import type { HttpListener, HttpServer } from '#ports/net/http.ts'
+import type { HttpListener, HttpServer, ServerCertificate } from '#ports/net/http.ts'
 import { HttpConnection, type ConnectionHost } from './connection.ts'
 import { Connections } from './connections.ts'
 import { createHeadReader } from './message/head-reader.ts'
@@ -20,7 +22,7 @@ const UNSENT_BYTES_MAX = 16_384
 export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServer {
   const all = { ...limitValues(), ...limits }
   return {
-    async listen({ host, port, bodyBytesMax, shared, gate, onBroken }, handler) {
+    async listen({ host, port, bodyBytesMax, shared, gate, certificate, onBroken }, handler) {
       const connections = new Connections(all.connectionsMax)
       let unreadBytes = 0
       let heldBytes = 0
@@ -47,7 +49,10 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
         onGone: (connection) => connections.delete(connection),
       }
       const options = { noDelay: true, allowHalfOpen: true, highWaterMark: UNSENT_BYTES_MAX }
-      const server = createServer(options, (socket) => connections.add(new HttpConnection(socket, shares)))
+      let context = certificate && contextOf(certificate)
+      const server = createServer(options, (socket) =>
+        connections.add(new HttpConnection(context ? secured(socket, context) : socket, shares)),
+      )
       // One more than the limit: the listener accepts a newcomer and then chooses the connection that goes.
       server.maxConnections = all.connectionsMax + 1
       const place = { host, port, ...(shared !== undefined && { shared }) }
@@ -61,6 +66,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
       const listener: HttpListener = {
         host,
         port: bound,
+        renew: (renewed) => void (context &&= contextOf(renewed)),
         async close({ graceMs, idleGraceMs = 0 }) {
           const closed = Promise.withResolvers<void>()
           server.close(() => closed.resolve())
@@ -83,6 +89,16 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
       return listener
     },
   }
+}
+
+/** Not `tls.createServer`: here a handshake counts as a connection of its client, and has the time of a head. */
+function secured(socket: Socket, secureContext: SecureContext): TLSSocket {
+  const options = { isServer: true, secureContext, highWaterMark: UNSENT_BYTES_MAX }
+  return new TLSSocket(socket, options)
+}
+
+function contextOf(certificate: ServerCertificate): SecureContext {
+  return createSecureContext({ ...certificate, secureOptions: constants.SSL_OP_NO_RENEGOTIATION })
 }
 
 function greediest(

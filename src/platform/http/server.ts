@@ -7,11 +7,5 @@ import { createOwnHttpServer } from './own-server.ts'
 export type HttpServerKind = 'own' | 'node'
 
 export function createHttpServer(kind: HttpServerKind = 'own', limits: Partial<HttpLimits> = {}): HttpServer {
-  const node = createNodeHttpServer(limits)
-  if (kind === 'node') return node
-  const own = createOwnHttpServer(limits)
-  // Only Node's speaks HTTPS.
-  return {
-    listen: (options, handler) => (options.certificate === undefined ? own : node).listen(options, handler),
-  }
+  return kind === 'node' ? createNodeHttpServer(limits) : createOwnHttpServer(limits)
 }

@@ -14,4 +14,10 @@ export const webSocketLimits = {
     what: 'messages that have not arrived whole, of all WebSockets together',
     over: 'the WebSocket that holds most is cut',
   },
+  controlFramesMax: {
+    value: 16,
+    unit: 'requests',
+    what: 'pings and pongs of one WebSocket in a second',
+    over: 'it is not read for one to two seconds',
+  },
 } as const satisfies LimitTable

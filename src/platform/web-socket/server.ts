@@ -11,6 +11,7 @@ import { keepHeapSmall } from '#platform/memory/memory.ts'
 import { type HttpResponse, offersUpgrade, type WholeBody } from '#ports/net/http.ts'
 import type { SocketOwner, UpgradedSocket } from '#ports/net/upgraded-socket.ts'
 import type { ServedWebSocket, WebSocketServer } from '#ports/net/web-socket.ts'
+import { Intake } from './intake.ts'
 import { webSocketLimits } from './limits.ts'
 import { hear, type QuietClient, sweep } from './quiet-clients.ts'
 
@@ -70,7 +71,14 @@ export function createWebSocketServer(options: {
     key: string,
     onConnection: (connection: ServedWebSocket) => void,
   ): SocketOwner {
-    const stream = streamOver(socket)
+    const intake = new Intake(socket, (bytes) => {
+      if (watched !== undefined) {
+        hear(watched, performance.now())
+        hold(watched, bytes.length)
+      }
+      return stream.push(bytes)
+    })
+    const stream: Duplex = streamOver(socket, intake)
     // All that `ws` reads of a request. It would refuse a list of protocols, or choose a subprotocol that the client does not hear of.
     const headers = { upgrade: 'websocket', 'sec-websocket-key': key, 'sec-websocket-version': '13' }
     const request = { method: 'GET', headers } as unknown as IncomingMessage
@@ -91,22 +99,20 @@ export function createWebSocketServer(options: {
       if (open.size === CROWD) keepHeapSmall()
       made.on('message', () => hold(one, -one.unfinishedBytes))
       // These may come in the middle of a message.
-      const onControl = ({ length }: Buffer): void =>
+      const onControl = ({ length }: Buffer): void => {
         hold(one, -Math.min(one.unfinishedBytes, FRAME_BYTES + length))
+        intake.controlFrame(one.heardMs)
+      }
       made.on('ping', onControl).on('pong', onControl)
-      onConnection(servedSocket(made, socket, (handler) => (leave = handler)))
+      const served = servedSocket(made, socket, (handler) => (leave = handler))
+      onConnection({ ...served, rest: (delayMs) => intake.rest(delayMs) })
     })
     return {
-      onBytes(bytes) {
-        if (watched !== undefined) {
-          hear(watched, performance.now())
-          hold(watched, bytes.length)
-        }
-        if (!stream.push(bytes)) socket.pause()
-      },
+      onBytes: (bytes) => intake.take(bytes),
       onRoom() {},
       onDraining: () => leave(),
       onClosed() {
+        intake.close()
         if (watched !== undefined) {
           hold(watched, -watched.unfinishedBytes)
           open.delete(watched)
@@ -171,10 +177,10 @@ function frameHead(message: Parts): Uint8Array {
 }
 
 /** Writes pass at once: bytes that the client does not take are counted by the HTTP server, which cuts the connection that has too many. */
-function streamOver(socket: UpgradedSocket): Duplex {
+function streamOver(socket: UpgradedSocket, intake: Intake): Duplex {
   let begun = false
   return new Duplex({
-    read: () => socket.resume(),
+    read: () => intake.wanted(),
     write(bytes: Uint8Array, _encoding, done) {
       // First, `ws` writes the head of the answer. The client has it already.
       if (begun) socket.write([bytes])

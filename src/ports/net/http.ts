@@ -137,6 +137,8 @@ export async function collectBody(
 export interface HttpListener {
   readonly host: string
   readonly port: number
+  /** New connections of a listener with HTTPS get this certificate. */
+  renew?(certificate: ServerCertificate): void
   /**
    * Stops accepting, lets open requests end for at most `graceMs`, then cuts. Connections on which nothing is asked are ended after
    * `idleGraceMs` (0 where it is not given): until then their clients may be in the middle of sending.

@@ -16,7 +16,10 @@ import {
   type Pages,
   RETRY_AFTER,
   type RpcHttpResponse,
+  withHeader,
 } from '#rpc/http.ts'
+import { Admitted } from './access/caller.ts'
+import { Explanation } from './route/explanation.ts'
 import type { Admission } from './route/admission.ts'
 import { type Calls, failure, isSettled, readCalls } from './forward/calls.ts'
 import { type Glance, glanceAt } from './forward/glance.ts'
@@ -140,7 +143,11 @@ export function createEdge(
       const span = parts.tracer?.begin(request.headers['traceparent'])
       const asker = new HttpAsker(request, parts.clientOf(request), span?.traceparent)
       asker.pin = pin
-      return span === undefined ? post(asked, minBlock, asker) : follow(span, asked, minBlock, asker)
+      const way = request.headers['x-drover-explain'] === '1' ? new Explanation() : undefined
+      asker.explain = way?.add
+      const response =
+        span === undefined ? post(asked, minBlock, asker) : follow(span, asked, minBlock, asker)
+      return way ? response.then((made) => withHeader(made, 'x-drover-explain', way.text())) : response
     },
     isReady: parts.isReady,
     notReady: 'no replica holds a head to serve, or the gateway has no read grant',
@@ -180,6 +187,7 @@ async function solvePinned(
 
 class HttpAsker implements Asker {
   pin: Pin | undefined
+  explain: Asker['explain']
   readonly client: ClientKey
   readonly traceparent: string | undefined
   readonly #request: HttpRequest
@@ -188,6 +196,10 @@ class HttpAsker implements Asker {
     this.#request = request
     this.client = client
     this.traceparent = traceparent
+  }
+
+  get isPrivate(): boolean {
+    return this.#request instanceof Admitted && this.#request.isPrivate
   }
 
   /** Not copied: the signal costs something to make. */

@@ -1,7 +1,7 @@
 /**
  * A gateway stands between users and replicas. It decides one served head (`head.ts` drives the machine), keeps a link to each member
  * (`links.ts`), asks a holder of that head (`router.ts`), passes on to masters the calls that replicas cannot answer (`forward.ts`,
- * `submit.ts`, `rebroadcast.ts`) and answers users over HTTP and WebSockets (`edge.ts`). It owns no state of the chain.
+ * `transactions.ts`) and answers users over HTTP and WebSockets (`edge.ts`). It owns no state of the chain.
  */
 import type { AskBody } from '#events/read-block.ts'
 import { createChainEvents } from '#events/chain-events.ts'
@@ -13,7 +13,7 @@ import type { Clock } from '#ports/clock.ts'
 import { createConditions } from '#ports/conditions.ts'
 import type { FrontStore } from '#door/control/front.ts'
 import type { Directory } from '#ports/directory.ts'
-import type { HttpGate, HttpHandler } from '#ports/net/http.ts'
+import type { HttpClient, HttpGate, HttpHandler } from '#ports/net/http.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { MemoryGuard } from '#ports/memory-guard.ts'
 import type { MeterRegistry } from '#ports/meter/meter-registry.ts'
@@ -28,8 +28,9 @@ import { createAdmission } from './route/admission.ts'
 import { createForward } from './forward/forward.ts'
 import { createLastWord } from './forward/last-word.ts'
 import { createMasters } from './forward/masters.ts'
-import { createSend } from './forward/send.ts'
-import { createSubmit } from './forward/submit.ts'
+import { AnswerCache } from './cache/cache.ts'
+import { Endpoint } from './forward/endpoint.ts'
+import { createUpstreams } from './forward/upstreams.ts'
 import { Filters } from './filters/filters.ts'
 import { KnownFilters } from './filters/known-filters.ts'
 import { createFilterRecords } from './filters/records.ts'
@@ -42,10 +43,10 @@ import { createHead, type HeadParts } from './head.ts'
 import { createEdge } from './edge.ts'
 import { gatewayLimits } from './limits.ts'
 import { feedOf, type Identity, type Links, openLinks } from './route/links.ts'
-import { createGatewayMetrics, GATEWAY_CONDITIONS } from './metrics.ts'
+import { createGatewayMetrics, GATEWAY_CONDITIONS, type GatewayMetrics } from './metrics.ts'
 import type { GatewayOptions } from './options.ts'
 import { createRate } from './route/rate.ts'
-import { createRebroadcast } from './forward/rebroadcast.ts'
+import { startTransactions } from './transactions/transactions.ts'
 import { createPendingEvents } from './pending/pending-events.ts'
 import { createPendingObjects } from './pending/objects.ts'
 import { createPending } from './pending/pending.ts'
@@ -74,6 +75,10 @@ export interface GatewayParts {
   readonly random: Random
   readonly log: Logger
   readonly meter: MeterRegistry
+  /** URLs of servers outside the cluster, and the way to them. */
+  readonly outside?:
+    | Readonly<Record<'upstream' | 'relay', readonly string[]> & { http: HttpClient }>
+    | undefined
   /** Where there is none, memory is never short. */
   readonly memory?: MemoryGuard
   /** Undefined where nothing is traced. */
@@ -89,6 +94,7 @@ export interface Gateway {
   readonly gate: HttpGate
   /** Behind it: an answer broke off. */
   readonly onBroken: (cause: unknown) => void
+  readonly metrics: GatewayMetrics
   status(): GatewayStatus
   /** What users have asked for since the last call, estimated. */
   takeTopics(): Counts
@@ -103,6 +109,8 @@ export interface GatewaySettings
     GatewayOptions,
     'host' | 'port' | 'memoryMaxBytes' | 'replicas' | 'masters' | 'membersPath' | 'trustedProxies'
   > {
+  /** No cache where it is not given. */
+  readonly cacheBytes?: number
   readonly trustedProxies?: readonly string[]
   /** Of the cluster; undefined where all its members are on this machine. */
   readonly secret: string | undefined
@@ -136,7 +144,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
       events.served(decided)
       heads.served(decided)
       known.sweep()
-      rebroadcast.headMoved()
+      transactions.headMoved()
     },
   }
   const front =
@@ -209,12 +217,14 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   const eventMetrics = createEventMetrics(parts.meter)
   const events = createChainEvents({ ask, clock, log, metrics: eventMetrics }, scope)
   const masters = createMasters({ links, clock, served: () => head.served()?.head.number ?? 0 })
-  const forward = createForward({ masters, clock, metrics })
+  const { outside } = parts
+  const endpoints = (kind: 'upstream' | 'relay'): Endpoint[] =>
+    outside?.[kind].map(
+      (url, index) => new Endpoint(url, { kind, index }, { http: outside.http, clock, log, metrics }),
+    ) ?? []
+  const upstreams = createUpstreams(endpoints('upstream'), { links, clock, log })
+  const forward = createForward({ masters, upstreams, clock, metrics })
   const lastWord = createLastWord({ forward, clock, conditions })
-  const submit = createSubmit({ masters, clock })
-  const rebroadcast = createRebroadcast({ submit, router, clock, metrics }, (task) =>
-    scope.spawn('send transactions again', task),
-  )
   const admission = createAdmission(
     { inFlightMax: options.requestsInFlightMax, queuedMax: options.requestsQueuedMax },
     clock,
@@ -222,7 +232,10 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   const rate = createRate(clock)
   const topics = new Topics(parts.random)
   const failures = createRate(clock)
-  const transactions = createSend({ submit, rebroadcast, router, clock, metrics })
+  const transactions = startTransactions(
+    { masters, relays: endpoints('relay'), forward, router, clock, metrics },
+    scope,
+  )
   const pendingObjects = createPendingObjects({ masters, clock })
   const filters = new Filters({
     ...{ known, heads, events, ask, pending, pendingObjects, router, clock, random: parts.random },
@@ -230,6 +243,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   })
   const solver = createSolver({
     ...{ filters, router, forward, lastWord, transactions, links, clock, metrics },
+    cache: new AnswerCache(options.cacheBytes ?? 0, { router, head, metrics }),
   })
 
   const servedLinks = () => {
@@ -266,9 +280,10 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
           inFlight: admission.inFlight(),
           requestsPerSecond: rate.perSecond(),
           failedInLastMinute: failures.inLastMinute(),
-          pendingTransactions: rebroadcast.count(),
+          pendingTransactions: transactions.waitingCount(),
         },
       }),
+    metrics,
     takeTopics: () => topics.take(),
     pushStatus: push.add,
     handle: (request) => edge.http(request),

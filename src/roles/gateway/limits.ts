@@ -154,6 +154,12 @@ export const gatewayLimits = {
     what: 'time that a transaction is kept',
     over: 'it is forgotten',
   },
+  endedTransactionsMax: {
+    value: 4_096,
+    unit: 'transactions',
+    what: 'replaced and dropped transactions that drover_transactionStatus remembers',
+    over: 'the oldest becomes unknown',
+  },
   keptPendingMax: {
     value: 16_384,
     unit: 'transactions',
@@ -189,6 +195,12 @@ export const gatewayLimits = {
     unit: 'characters',
     what: 'criteria of these filters',
     over: 'the same',
+  },
+  bodyCriteriaCharactersMax: {
+    value: 1024 * 1024,
+    unit: 'characters',
+    what: 'criteria of the filters whose logs one batch asks for',
+    over: 'further such calls are refused with -32003',
   },
   filterChangesBytesMax: {
     value: 16 * 1024 * 1024,

@@ -33,6 +33,15 @@ export function createGatewayMetrics(meter: Meter) {
       'HTTP requests refused before their body was read, by reason.',
       { reason: ['memory', 'client', 'bodies'] },
     ),
+    denied: meter.counter(
+      'drover_gateway_requests_denied_total',
+      'Requests and messages that their API key does not allow, by reason.',
+      { reason: ['key', 'method', 'rate', 'sockets'] },
+    ),
+    auditLost: meter.counter(
+      'drover_gateway_audit_lines_lost_total',
+      'Lines of the audit log that could not be written.',
+    ),
     answersBroken: meter.counter(
       'drover_gateway_answers_broken_total',
       'Long answers that broke off before their end.',
@@ -82,6 +91,16 @@ export function createGatewayMetrics(meter: Meter) {
       'drover_gateway_attempts_failed_total',
       'Attempts that were made again elsewhere, by reason.',
       { reason: ['notHeld', 'refused', 'lost', 'silent'] },
+    ),
+    sharedAnswers: meter.counter(
+      'drover_gateway_shared_answers_total',
+      'Calls that got the answer of an identical one: from the cache, or from a call in flight.',
+      { by: ['cache', 'flight'] },
+    ),
+    outsideCalls: meter.counter(
+      'drover_gateway_outside_calls_total',
+      'Calls sent to servers outside the cluster.',
+      { to: ['upstream', 'relay'] },
     ),
     hedges: meter.counter('drover_gateway_hedges_total', 'Slow light reads that went to a second replica.'),
     referrals: meter.counter(

@@ -4,7 +4,8 @@
  * the calls. A batch is read at one block (P8), ids come back as they were written, and an unknown object is
  * never called absent (P4).
  */
-import { fromUtf8, joinParts, utf8 } from '#kernel/bytes.ts'
+import { bodyOf } from '#events/answer-texts.ts'
+import { fromUtf8, joinParts } from '#kernel/bytes.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { AnswerItem, ResponseText } from '#rpc/answer.ts'
@@ -20,15 +21,16 @@ import {
 import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { readParams } from '#rpc/decode/params.ts'
 import type { Filters } from './filters/filters.ts'
-import { settleFilterCall } from './filters/settle.ts'
-import type { Forwarded } from './forward/ask-master.ts'
-import type { Forward, ToForward } from './forward/forward.ts'
+import { createLogCallMaker, readsFilterLogs, settleFilterCall } from './filters/settle.ts'
+import type { Forwarded, ToForward } from './forward/ask-master.ts'
+import type { Forward } from './forward/forward.ts'
 import type { Glance } from './forward/glance.ts'
 import type { LastWord } from './forward/last-word.ts'
 import type { Links } from './route/links.ts'
 import { type GatewayMetrics, OWN_CALLS } from './metrics.ts'
 import { atServedHead, isUnknowable } from './forward/not-in-a-block.ts'
-import type { Send } from './forward/send.ts'
+import type { AnswerCache } from './cache/cache.ts'
+import type { Transactions } from './transactions/transactions.ts'
 import type { Asker } from '#link/requests.ts'
 import { joinNeeds, type Needs, needsOf } from './route/needs.ts'
 import type { Routed, Router } from './route/router.ts'
@@ -54,7 +56,7 @@ export interface Solution {
   readonly jsons: readonly ResponseText[]
   /** Every call failed with an error that clients should retry. */
   readonly retryLater: boolean
-  readonly forwarded: boolean
+  readonly forwarded: boolean | 'upstream'
   readonly head?: HeadContext | undefined
   readonly verifiedNumber?: number | undefined
   /** Releases the memory of the responses. Call it when they have been read. */
@@ -73,7 +75,8 @@ interface Parts {
   readonly router: Router
   readonly forward: Forward
   readonly lastWord: LastWord
-  readonly transactions: Send
+  readonly transactions: Transactions
+  readonly cache: AnswerCache
   readonly links: Links
   readonly clock: Clock
   readonly metrics: GatewayMetrics
@@ -84,7 +87,7 @@ export function createSolver(parts: Parts): Solver {
     async solve(asked, limits) {
       if (asked.kind === 'calls') return solveCalls(parts, asked, { limits })
       if (parts.lastWord.isWanted()) return solveRead(parts, asked, { limits })
-      const routed = await parts.router.ask(asked.body, asking(limits, true, asked.needs))
+      const routed = await parts.cache.ask(asked, asking(limits, true, asked.needs))
       // An answer without a block belongs to a body without calls.
       const isRead = routed.kind === 'answer' && routed.answer.block !== undefined
       const passed = isRead ? passOn(asked, routed) : undefined
@@ -105,6 +108,8 @@ interface How {
 }
 
 async function solveCalls(parts: Parts, calls: Calls, { limits, early }: How): Promise<Solution> {
+  if (calls.items.some(readsFilterLogs))
+    return solveCalls(parts, await withLogCalls(parts, calls, limits), { limits })
   const toReplicas = calls.items.filter((item): item is Call => !isSettled(item) && item.where === 'replica')
   if (toReplicas.length === 0)
     return await solveInParts(parts, calls, { limits, bound: undefined, toReplicas })
@@ -116,12 +121,19 @@ async function solveCalls(parts: Parts, calls: Calls, { limits, early }: How): P
   if (toReplicas.length < calls.items.length)
     return solveInParts(parts, calls, {
       limits,
-      bound: parts.router.ask(subBody(calls, toReplicas), how),
+      bound: parts.router.ask(bodyOf(toReplicas, calls.batch), how),
       toReplicas,
     })
   const routed = early ?? (await parts.router.ask(calls.body, how))
   const passed = toReplicas.some(parts.lastWord.isWanted) ? undefined : passOn(calls, routed)
   return passed ?? solveInParts(parts, calls, { limits, bound: Promise.resolve(routed), toReplicas })
+}
+
+async function withLogCalls({ filters }: Parts, calls: Calls, limits: Limits): Promise<Calls> {
+  const logCallOf = createLogCallMaker({ ...limits, filters })
+  const items = await inTurns(calls.items, (item) => (readsFilterLogs(item) ? logCallOf(item) : item))
+  const open = items.filter((item): item is Call => !isSettled(item))
+  return { ...calls, items, body: open.length === 0 ? calls.body : bodyOf(open, calls.batch) }
 }
 
 function asking({ minBlock, untilMs, asker }: Limits, repeatable: boolean, needs: Needs) {
@@ -184,16 +196,9 @@ async function solveInParts(
   }
 }
 
-/** The body for replicas: the original one if all its calls are for them. */
-function subBody(calls: Calls, toReplicas: readonly Call[]): Uint8Array {
-  if (toReplicas.length === calls.items.length) return calls.body
-  const texts = toReplicas.map((call) => call.requestText)
-  return utf8(calls.batch ? `[${texts.join(',')}]` : (texts[0] as string))
-}
-
 /** The state of one body until all its calls are answered. */
 class Run {
-  forwarded = false
+  forwarded: Solution['forwarded'] = false
   readonly #parts: Parts
   readonly #limits: Limits
   readonly #bound: Promise<Routed> | undefined
@@ -210,13 +215,16 @@ class Run {
   settle(call: Call): Promise<Settled> | Settled {
     if (call.where === 'replica') return this.#fromReplica(call)
     if (call.where === 'gateway') return this.#ownAnswer(call)
-    if (call.where === 'filter') return this.#aboutFilter(call)
+    if (call.where === 'filter')
+      return settleFilterCall(call, { ...this.#limits, filters: this.#parts.filters })
     const { transactions } = this.#parts
     switch (call.method) {
       case 'eth_sendRawTransaction':
         return this.#fromMaster(call, transactions.send)
       case 'eth_sendRawTransactionSync':
         return this.#fromMaster(call, transactions.sendSync)
+      case 'drover_sendPrivateRawTransaction':
+        return this.#fromMaster(call, transactions.sendPrivate)
       default:
         return this.#fromMaster(call)
     }
@@ -268,7 +276,7 @@ class Run {
     const own = typeof json === 'string' ? json : fromUtf8(joinParts(json))
     const said = await lastWord.against(own, call, { ...this.#limits, head })
     if (said === undefined) return { json }
-    this.forwarded = true
+    this.forwarded ||= true
     return success(call, said)
   }
 
@@ -278,6 +286,12 @@ class Run {
     item: AnswerItem & { kind: 'forward' },
     { head, from }: Routed & { kind: 'answer' },
   ): Promise<Settled> {
+    const status = from.heard()?.status
+    const searched = { head, chainFrom: status?.kind === 'status' ? status.chainFrom : 0 }
+    if (call.method === 'drover_transactionStatus')
+      return this.#fromMaster(call, (params, limits) =>
+        this.#parts.transactions.status((params as [string])[0], searched, limits),
+      )
     const request = JSON.parse(item.request) as ToForward
     let answer = await this.#ask(request)
     if (answer === undefined && isUnknowable(call.method)) return failure(call, NO_MASTER)
@@ -287,36 +301,29 @@ class Run {
     // No client has a block that the replica has: it comes there, or the replica will know the state.
     if (answer === undefined || answer.isUnknown || (answer.isElsewhere && isHeld))
       return { json: item.otherwise, retryLater: asksToRetry(item.otherwise) }
-    const status = from.heard()?.status
-    const chainFrom = status?.kind === 'status' ? status.chainFrom : 0
-    return success(call, atServedHead(call.method, answer, { head, chainFrom }))
+    return success(call, atServedHead(call.method, answer, searched))
   }
 
-  #aboutFilter(call: Call): Promise<Settled> {
-    const { filters } = this.#parts
-    const getLogs = async (calls: Calls): Promise<Settled> => {
-      const { jsons, retryLater } = await solveCalls(this.#parts, calls, { limits: this.#limits })
-      return { json: jsons[0] as ResponseText, retryLater }
-    }
-    return settleFilterCall(call, { ...this.#limits, filters, getLogs })
-  }
-
-  async #fromMaster(call: Call, send?: Send['send']): Promise<Settled> {
+  async #fromMaster(call: Call, send?: Transactions['send']): Promise<Settled> {
     const answer = await (send?.(call.params, this.#limits) ?? this.#parts.forward.ask(call, this.#limits))
     if (answer === undefined) return failure(call, NO_MASTER)
-    this.forwarded = true
+    this.forwarded ||= true
     return success(call, answer)
   }
 
   async #ask(call: ToForward): Promise<Forwarded | undefined> {
-    const answer = await this.#parts.forward.ask(call, this.#limits)
-    if (answer !== undefined) this.forwarded = true
+    const [address, tag] = call.method === 'eth_getTransactionCount' ? (call.params as [string, unknown]) : []
+    const answer = await (address !== undefined && tag === 'pending'
+      ? this.#parts.transactions.pendingNonce(address, this.#limits)
+      : this.#parts.forward.ask(call, this.#limits))
+    if (answer !== undefined) this.forwarded = answer.isUpstream ? 'upstream' : this.forwarded || true
     return answer
   }
 
   /** The answer that a replica would give, at the head of the rest of the body. */
   async #ownAnswer(call: Call): Promise<Settled> {
     this.#parts.metrics.ownCalls.add(1, OWN_CALLS[call.method] as { method: string })
+    this.#limits.asker.explain?.(`the gateway knows ${call.method} itself`)
     const refused = refusalOfAny(call.params)
     if (refused !== undefined) return failure(call, refused)
     const identity = this.#parts.links.identity()

@@ -164,18 +164,15 @@ for (const [name, trouble] of Object.entries(TROUBLES))
     const done = user().finally(() => (over = true))
     for (let blocks = 0; !over; blocks++) {
       if (blocks === TROUBLE_FROM) {
-        // The master that answers the reads is the one that matters.
-        const place = clients.findIndex(({ pendingReads }) => pendingReads > 0)
-        assert.equal(clients[1 - place]?.pendingReads, 0, 'one client answers the reads')
-        troubled = { client: clients[place] as PoolClient, address: MASTERS[place] as string }
+        assert(
+          clients.every(({ pendingReads }) => pendingReads > 0),
+          'all clients are asked for the nonce',
+        )
+        troubled = { client: clients[0] as PoolClient, address: MASTERS[0] as string }
         trouble.begin(troubled.client, transport, troubled.address)
       }
       if (blocks === TROUBLE_TO && troubled !== undefined) {
         trouble.end(troubled.client, transport, troubled.address)
-        assert(
-          clients.every(({ pendingReads }) => pendingReads > 0),
-          'the other master has taken over',
-        )
         troubled = undefined
       }
       await clock.advance(BLOCK_MS)

@@ -21,6 +21,7 @@ export interface GatewayParts {
 export const IN_FLIGHT_MAX = 6
 export const QUEUED_MAX = 4
 const CLIENT_REQUESTS_MAX = 64
+const CACHE_BYTES = 8 * 1024
 const BODY_BYTES_MAX = 64 * 1024
 const REQUEST_MS_MAX = 2_000
 
@@ -35,6 +36,7 @@ export function gatewayProgram({ replicas, masters, network, started }: GatewayP
         requestTimeMaxMs: REQUEST_MS_MAX,
         requestsInFlightMax: IN_FLIGHT_MAX,
         requestsQueuedMax: QUEUED_MAX,
+        cacheBytes: CACHE_BYTES,
         clientRequestsMax: CLIENT_REQUESTS_MAX,
       },
       {

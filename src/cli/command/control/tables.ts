@@ -1,30 +1,14 @@
-/** `drover control setting | generation | key`: the tables of a cluster, with their checks. */
-import { randomBytes } from 'node:crypto'
+/** `drover control setting | generation`: the tables of a cluster, with their checks. */
 import type { Command } from '#cli/command/command.ts'
 import { nearest } from '#cli/options/nearest.ts'
 import { resolveOptions } from '#cli/options/parse.ts'
 import { columns } from '#cli/options/shown.ts'
-import { installCommittedCore } from '#cli/process/core.ts'
-import { keccak256 } from '#core/keccak.ts'
-import {
-  addApiKey,
-  addGeneration,
-  apiKeyNames,
-  below,
-  CONFIG,
-  generationsIn,
-  removeApiKey,
-  SETTINGS,
-  useGeneration,
-} from '#door/control/tables.ts'
-import { toHex, utf8 } from '#kernel/bytes.ts'
+import { addGeneration, below, CONFIG, generationsIn, SETTINGS, useGeneration } from '#door/control/tables.ts'
 import { isKafkaAddress, parseKafkaAddress } from '#platform/kafka/address.ts'
 import { masterOptions } from '#roles/master/options.ts'
 import { clientCommand, say } from './client-command.ts'
 import { addressIn, numberIn, wrong } from './options.ts'
 import { type Role, roleName, sharedOptions } from './stored.ts'
-
-const KEY_BYTES = 24
 
 export function settingCommand(roles: readonly Role[]): Command {
   return clientCommand({
@@ -88,19 +72,5 @@ export const generationCommand = clientCommand({
         ]),
       ),
     )
-  },
-})
-
-export const apiKeyCommand = clientCommand({
-  name: 'key',
-  summary: 'the table of API keys; a new key is printed once',
-  forms: ['', 'add NAME', 'remove NAME'],
-  async run(control, [verb, name = '']) {
-    if (verb === 'remove') await removeApiKey(control, name)
-    if (verb !== 'add') return say(await apiKeyNames(control))
-    installCommittedCore()
-    const key = randomBytes(KEY_BYTES).toString('hex')
-    await addApiKey(control, name, toHex(keccak256(utf8(key))))
-    say([key])
   },
 })

@@ -1,7 +1,6 @@
 /** Who can open the page: every user of this machine, or, with TLS and a token, everyone who knows the token. */
-import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { secretFrom } from '#cli/process/secret.ts'
-import { readPem } from '#cli/process/tls.ts'
+import { certificateFrom } from '#cli/process/tls.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { ServerCertificate } from '#ports/net/http.ts'
 import { isLocal } from '#ports/net/transport.ts'
@@ -48,18 +47,10 @@ export function accessIn(
       `the page would be open to every machine that reaches ${host}: add --page-cert, --page-key and --page-token-file, or leave --host out and put a proxy with a login before http://127.0.0.1:${port}`,
       { host },
     )
-  return { token, certificate: hasTls ? certificateFrom(pageCertPath, pageKeyPath) : undefined }
+  return { token, certificate: hasTls ? certificateFrom('page', pageCertPath, pageKeyPath) : undefined }
 }
 
 /** @throws Fault options/secret */
 export function tokenIn(values: OptionValues<typeof tokenOptions>): string | undefined {
   return secretFrom('page-token', values.pageToken, values.pageTokenPath)
-}
-
-function certificateFrom(certPath: string | undefined, keyPath: string | undefined): ServerCertificate {
-  const together = '--page-cert and --page-key belong together'
-  const cert = readPem('page-cert', certPath, { parse: (pem) => new X509Certificate(pem), together })
-  const key = readPem('page-key', keyPath, { parse: createPrivateKey, together })
-  if (cert.parsed.checkPrivateKey(key.parsed)) return { cert: cert.pem, key: key.pem }
-  throw new Fault('options/tls', `--page-key ${keyPath} is not the key of --page-cert ${certPath}`)
 }

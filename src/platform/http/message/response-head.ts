@@ -63,9 +63,7 @@ export function createResponseHeadWriter(): ResponseHeadWriter {
   return (facts) => {
     const { status, headers, bodyBytes, connection } = facts
     if (!sameAsLast(headers)) {
-      names = [] // where a value is refused, nothing is kept
-      lastHeaders = undefined
-      lines = linesOf(headers)
+      lines = linesOf(headers, { names, values })
       names = Object.keys(headers)
       values = Object.values(headers)
     }
@@ -86,10 +84,21 @@ function lengthLineOf(bodyBytes: ResponseFacts['bodyBytes']): string {
   return bodyBytes === 'chunked' ? 'transfer-encoding: chunked\r\n' : `content-length: ${bodyBytes}\r\n`
 }
 
-function linesOf(headers: Readonly<Record<string, string>>): string {
+/** @param checked the last fields; often only a request id differs from them */
+function linesOf(
+  headers: Readonly<Record<string, string>>,
+  checked: Record<'names' | 'values', readonly string[]>,
+): string {
   let lines = ''
-  for (const [name, value] of Object.entries(headers)) {
-    if (!/^[!#$%&'*+\-.^_`|~0-9A-Za-z]+$/.test(name) || !/^[\t\x20-\x7e\x80-\xff]*$/.test(value))
+  let i = 0
+  for (const name in headers) {
+    const value = headers[name] as string
+    const isChecked = checked.names[i] === name && checked.values[i] === value
+    i++
+    if (
+      !isChecked &&
+      (!/^[!#$%&'*+\-.^_`|~0-9A-Za-z]+$/.test(name) || !/^[\t\x20-\x7e\x80-\xff]*$/.test(value))
+    )
       throw new TypeError(`the header ${JSON.stringify(name)} cannot be sent: ${JSON.stringify(value)}`)
     lines += `${name}: ${value}\r\n`
   }

@@ -2,7 +2,7 @@
 import { keccak256 } from '#core/keccak.ts'
 import { toHex } from '#kernel/bytes.ts'
 import { EncodedResult } from '#rpc/answer.ts'
-import type { Json } from '#rpc/encode/encode.ts'
+import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { jsonBytes } from '#rpc/encode/json-bytes.ts'
 import { type BlockPlace, hash32, hexUint, numberPlace, readParams, required } from '#rpc/decode/params.ts'
 import { transactionPlace, writeTransaction } from '#rpc/encode/transaction-bytes.ts'
@@ -10,6 +10,8 @@ import {
   type AnswerContext,
   findNumber,
   ForwardWanted,
+  headerAt,
+  NO_CLIENT,
   isUnmarked,
   prunedHistory,
 } from '#roles/answering/view/answer-context.ts'
@@ -37,6 +39,12 @@ export const transactionMethods = {
     // Whatever is in a block of this view is here, so that there is none; unless it is older than all that is here.
     if (context.snapshot.chainFrom > 0) throw prunedHistory(context)
     return null
+  },
+  drover_transactionStatus: (params, { snapshot, head }) => {
+    const { number = Infinity } = snapshot.transaction(...readParams(params, TRANSACTION)) ?? {}
+    if (number > head.head.number) throw new ForwardWanted({ error: NO_CLIENT })
+    const block = { blockNumber: quantityText(number), blockHash: headerAt({ snapshot }, number).hash }
+    return { status: 'included', ...block, finalized: number <= head.finalized.number }
   },
   eth_getTransactionByBlockHashAndIndex: byPlace(HASH, whole, null),
   eth_getTransactionByBlockNumberAndIndex: byPlace(NUMBER, whole, null),

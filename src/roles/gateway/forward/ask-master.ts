@@ -6,6 +6,15 @@ import type { Asker } from '#link/requests.ts'
 import { CODE } from '#rpc/errors.ts'
 import { type LinkAnswer, responseText } from '#wire/link-answer.ts'
 
+export interface ToForward {
+  readonly method: string
+  readonly params?: unknown
+  /** The client's chain must have this block: the call names others by number alone. */
+  readonly at?: { readonly number: string; readonly hash: string }
+  /** The replica has the block that the call names. */
+  readonly held?: unknown
+}
+
 /** `json` is the text of the result or of the error object, without the id. */
 export interface Forwarded {
   readonly kind: 'result' | 'error'
@@ -14,6 +23,8 @@ export interface Forwarded {
   readonly isElsewhere?: true
   /** The client does not know the method. Replicas may. */
   readonly isUnknown?: true
+  /** It comes from outside the cluster. */
+  readonly isUpstream?: true
 }
 
 export async function askMaster(
@@ -43,16 +54,20 @@ export function wellFormed(json: string): string {
 
 /** geth's words for that. */
 const NOT_THERE =
-  /^(header (for hash )?not found$|unknown block$|missing trie node|historical state|pruned history|state .* is not available)/
+  /^(header (for hash )?not found$|unknown block$|missing trie node|(required )?historical state|pruned history|state .* is not available)/
 
 /** Undefined where the master says `retry`: its client is away, slow or under maintenance. */
 function readAnswer(response: LinkAnswer): Forwarded | undefined {
   const text = responseText(response)
-  if (text === undefined) return undefined
-  const answer = JSON.parse(text) as {
-    readonly result?: unknown
-    readonly error?: { readonly code?: number; readonly message?: string }
-  }
+  return text === undefined ? undefined : forwardedOf(JSON.parse(text))
+}
+
+export interface ClientResponse {
+  readonly result?: unknown
+  readonly error?: { readonly code?: number; readonly message?: string; readonly data?: unknown }
+}
+
+export function forwardedOf(answer: ClientResponse): Forwarded {
   return answer.error === undefined
     ? { kind: 'result', json: JSON.stringify(answer.result ?? null) }
     : {

@@ -1,26 +1,21 @@
 /**
  * Asks masters for the reads that no replica can answer: transactions on their way, pending state, history below the horizon. The first
  * master of the order is asked, the next one after 250 ms or at once where the first fails, and the first answer counts.
+ * Upstreams are asked only for a call about the chain that no master has answered.
  */
-import type { Clock } from '#ports/clock.ts'
+import { firstOf } from '#ports/abort.ts'
+import type { Clock, Timer } from '#ports/clock.ts'
 import type { Link } from '#link/link.ts'
 import type { Asker } from '#link/requests.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
-import { askMaster, bodyOf, type Forwarded } from './ask-master.ts'
+import { askMaster, bodyOf, type Forwarded, type ToForward } from './ask-master.ts'
+import type { CallLimits } from './endpoint.ts'
 import type { Masters } from './masters.ts'
+import type { AskUpstreams } from './upstreams.ts'
 
 const HEDGE_MS = gatewayLimits.forwardHedgeMs.value
-
-export interface ToForward {
-  readonly method: string
-  readonly params?: unknown
-  /** The client's chain must have this block: the call names others by number alone. */
-  readonly at?: unknown
-  /** The replica has the block that the call names. */
-  readonly held?: unknown
-}
 
 export interface Forward {
   /** The first answer; undefined where no master can be asked. A read of `pending` goes to no client below the served head. */
@@ -28,27 +23,57 @@ export interface Forward {
     call: ToForward,
     limits: { readonly untilMs: number; readonly asker: Asker },
   ): Promise<Forwarded | undefined>
+  /** The answers of all clients at the head. After the first one, the others have HEDGE_MS. */
+  askAll(call: ToForward, limits: CallLimits): Promise<readonly Forwarded[]>
 }
 
 export function createForward(parts: {
   readonly masters: Masters
+  readonly upstreams: AskUpstreams
   readonly clock: Clock
   readonly metrics: GatewayMetrics
 }): Forward {
   const { masters, clock, metrics } = parts
 
   return {
-    async ask({ method, params, at }, { untilMs, asker }) {
-      const choose = readsPending(method, params) ? masters.atHead : masters.ordered
-      const chosen = await masters.wait(choose, untilMs, asker.signal)
+    async ask(call, { untilMs, asker }) {
+      const { method, params, at } = call
+      const isPending = readsPending(method, params)
+      const chosen = await masters.wait(isPending ? masters.atHead : masters.ordered, untilMs, asker.signal)
       const body = bodyOf(method, params, at)
-      const answer = await hedged(chosen, { asker, clock }, (link, each) =>
-        askMaster(link, body, { untilMs, asker: each, clock }),
-      )
+      const answer = await hedged(chosen, { asker, clock }, (link, each) => {
+        asker.explain?.(`asked ${link.member.name} (no replica can answer ${method})`)
+        return askMaster(link, body, { untilMs, asker: each, clock })
+      })
       if (answer !== undefined) metrics.forwarded.add(1)
-      return answer
+      if (isPending || (answer !== undefined && !answer.isElsewhere && !answer.isUnknown)) return answer
+      return (await parts.upstreams(call, { untilMs, asker })) ?? answer
+    },
+    async askAll({ method, params }, { untilMs, asker }) {
+      const chosen = await masters.wait(masters.atHead, untilMs, asker.signal)
+      asker.explain?.(`asked the pools of ${chosen.length} masters`)
+      const answers = await gathered(chosen, { asker, clock }, (link, each) =>
+        askMaster(link, bodyOf(method, params), { untilMs, asker: each, clock }),
+      )
+      if (answers.length > 0) metrics.forwarded.add(1)
+      return answers
     },
   }
+}
+
+async function gathered(...[links, { asker, clock }, ask]: Parameters<typeof hedged>): Promise<Forwarded[]> {
+  const over = new AbortController()
+  const each = { signal: firstOf(asker.signal, over.signal) }
+  let timer: Timer | undefined
+  const asked = links.map(async (link) => {
+    const answer = await ask(link, each)
+    if (answer !== undefined) timer ??= clock.after(HEDGE_MS, () => over.abort())
+    return answer ?? []
+  })
+  const answers = await Promise.all(asked)
+  timer?.cancel()
+  over.abort()
+  return answers.flat()
 }
 
 /** The pool, or any state with the tag `pending`. No other parameter has this text. */
@@ -85,7 +110,7 @@ async function hedged(
       else found.resolve(answer)
     }, found.reject)
   }
-  let timer: ReturnType<Clock['after']> | undefined
+  let timer: Timer | undefined
   asker.signal.addEventListener('abort', cancel)
   next()
   try {

@@ -44,7 +44,7 @@ export interface LastWord {
 }
 
 export function createLastWord(parts: {
-  readonly forward: Forward
+  readonly forward: Pick<Forward, 'ask'>
   readonly clock: Clock
   readonly conditions: GatewayConditions
 }): LastWord {

@@ -46,6 +46,8 @@ export interface Router {
       readonly needs?: Needs
     },
   ): Promise<Routed>
+  /** The head that `ask` would bind to now; undefined where it would wait. */
+  boundNow(limits: { readonly minBlock: number; readonly asker: Asker }): HeadContext | undefined
   /** The served head once it is at least `minBlock`, waited for as long as a request may wait. */
   head(minBlock: number, asker: Asker): Promise<HeadContext | undefined>
 }
@@ -66,6 +68,7 @@ export function createRouter(parts: Parts): Router {
   const attempts = new Attempts(balancer, parts)
 
   return {
+    boundNow: ({ minBlock, asker }) => head.bind(clock.nowMs(), minBlock, asker.burst),
     async head(minBlock, asker) {
       const startMs = clock.nowMs()
       const bind = (): HeadContext | undefined => head.bind(startMs, minBlock, asker.burst)

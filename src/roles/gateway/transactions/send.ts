@@ -2,10 +2,9 @@
  * Transactions of users: `send` gives one to all masters and keeps it until a block has it, `sendSync` also waits for that block. The
  * receipt comes from a replica at the served head, so the user's next request sees the block too.
  */
-import { fromUtf8, joinParts, utf8 } from '#kernel/bytes.ts'
+import { utf8 } from '#kernel/bytes.ts'
 import { Room } from '#kernel/client/room.ts'
 import type { Clock } from '#ports/clock.ts'
-import type { AnswerItem } from '#rpc/answer.ts'
 import { anyBytes, cannot, goKind } from '#rpc/decode/geth-hex.ts'
 import { optional, readParams, required } from '#rpc/decode/params.ts'
 import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
@@ -13,8 +12,10 @@ import type { Asker } from '#link/requests.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
 import type { Router } from '#roles/gateway/route/router.ts'
-import type { Forwarded } from './ask-master.ts'
-import type { Rebroadcast } from './rebroadcast.ts'
+import type { Forwarded } from '#roles/gateway/forward/ask-master.ts'
+import type { Lane, Ledger } from './ledger.ts'
+import { resultIn } from './rebroadcast.ts'
+import { placeOf } from './signed.ts'
 import type { Submit } from './submit.ts'
 
 /** geth's, without its options. */
@@ -33,13 +34,15 @@ interface Limits {
 export interface Send {
   /** The hash, or the refusal of a client; undefined where no master can be asked. */
   send(params: unknown, limits: Limits): Promise<Forwarded | undefined>
+  /** The same through the private relays. `send` does this too for a private user. */
+  sendPrivate(params: unknown, limits: Limits): Promise<Forwarded | undefined>
   /** The receipt instead of the hash. After the timeout it is an error with the hash as its data. */
   sendSync(params: unknown, limits: Limits): Promise<Forwarded | undefined>
 }
 
 export function createSend(parts: {
-  readonly submit: Submit
-  readonly rebroadcast: Rebroadcast
+  readonly lanes: Readonly<Record<Lane, Submit>>
+  readonly ledger: Ledger
   readonly router: Router
   readonly clock: Clock
   readonly metrics: GatewayMetrics
@@ -47,15 +50,17 @@ export function createSend(parts: {
   const { clock, router } = parts
   const waiting = new Room(WAITING_MAX)
 
-  const send: Send['send'] = async (params, { untilMs }) => {
-    const answer = await parts.submit(params, untilMs)
+  const sendIn = async (lane: Lane, params: unknown, { untilMs, asker: { client } }: Limits) => {
+    const answer = await parts.lanes[lane](params, untilMs)
     const outcome = answer === undefined ? 'unavailable' : answer.kind === 'result' ? 'accepted' : 'refused'
     parts.metrics.transactionsSent.add(1, { outcome })
     const raw: unknown = Array.isArray(params) ? params[0] : undefined
     if (answer?.kind === 'result' && typeof raw === 'string')
-      parts.rebroadcast.keep(JSON.parse(answer.json) as string, raw)
+      parts.ledger.accept({ hash: JSON.parse(answer.json), place: placeOf(params), lane, client }, raw)
     return answer
   }
+  const send: Send['send'] = (params, limits) =>
+    sendIn(limits.asker.isPrivate ? 'private' : 'public', params, limits)
 
   /** JSON text of the receipt; undefined where no served block has the transaction in time. */
   const receiptOf = async (hash: string, limits: Limits): Promise<string | undefined> => {
@@ -65,7 +70,7 @@ export function createSend(parts: {
       const routed = await router.ask(body, { ...limits, minBlock: 0, repeatable: true })
       const found = routed.kind === 'answer' ? resultIn(routed.answer.items[0]) : undefined
       if (routed.kind === 'answer') routed.answer.free?.()
-      if (found !== undefined) return found
+      if (found !== undefined) return JSON.stringify(found)
       // For the next block, or half a second: after a reorganisation the next one may have the same number.
       const next = routed.kind === 'answer' ? routed.head.head.number + 1 : Number.MAX_SAFE_INTEGER
       await router.head(next, limits.asker)
@@ -75,6 +80,7 @@ export function createSend(parts: {
 
   return {
     send,
+    sendPrivate: (params, limits) => sendIn('private', params, limits),
     async sendSync(params, { untilMs, asker }) {
       const wanted = timeoutIn(params)
       if (typeof wanted === 'object') return refusal(wanted)
@@ -120,11 +126,4 @@ function timeoutIn(params: unknown): number | RpcError {
 function wholeNumber(value: unknown, index: number): number {
   if (typeof value === 'number' && Number.isInteger(value) && value >= 0) return value
   throw cannot(typeof value === 'number' ? `number ${value}` : goKind(value), { index, type: 'uint64' })
-}
-
-function resultIn(item: AnswerItem | undefined): string | undefined {
-  if (item?.kind !== 'answered' && item?.kind !== 'encoded') return undefined
-  const text = item.kind === 'answered' ? item.json : fromUtf8(joinParts(item.parts))
-  const { result } = JSON.parse(text) as { readonly result?: unknown }
-  return result == null ? undefined : JSON.stringify(result)
 }

@@ -3,17 +3,25 @@
  * block. The answer is that of the clients at the head. A client that lags accepts nonces that are used already,
  * so its acceptance counts only where no client at the head answers.
  */
-import { keccak256 } from '#core/keccak.ts'
-import { toHex, tryFromHex } from '#kernel/bytes.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Asker } from '#link/requests.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
-import { askMaster, bodyOf, type Forwarded } from './ask-master.ts'
-import type { Masters } from './masters.ts'
+import { askMaster, bodyOf, type Forwarded, forwardedOf } from '#roles/gateway/forward/ask-master.ts'
+import type { Masters } from '#roles/gateway/forward/masters.ts'
+import type { Endpoint } from '#roles/gateway/forward/endpoint.ts'
+import { CODE } from '#rpc/errors.ts'
+import { transactionHash } from './signed.ts'
 
 const HEDGE_MS = gatewayLimits.forwardHedgeMs.value
 const ALREADY_KNOWN = /^already known|already imported|AlreadyKnown/i
-const BLOB_TYPE = 3
+/** The only final refusal: a block has this transaction, or another one with its nonce. */
+export const NONCE_USED = /nonce too low/i
+/** Refusals that describe one client's pool or settings, and say little about the transaction. */
+const OF_ONE_POOL =
+  /txpool is full|^transaction underpriced|below minimum|limit (exceeded|reached)|configured cap|not supported/i
+const NO_RELAY = forwardedOf({
+  error: { code: CODE.server, message: 'this gateway has no private relay: the transaction was not sent' },
+})
 
 /** Undefined where no master can be asked. A transaction that was known before is a success. */
 export type Submit = (params: unknown, untilMs: number) => Promise<Forwarded | undefined>
@@ -60,8 +68,40 @@ export function createSubmit({
   }
 }
 
+/** Gives a raw transaction to all relays, and never to a master's client. The first acceptance is the answer. */
+export function createPrivateSubmit(relays: readonly Endpoint[]): Submit {
+  return async (params, untilMs) => {
+    if (relays.length === 0) return NO_RELAY
+    const accepted = Promise.withResolvers<Forwarded>()
+    const hash = JSON.stringify(transactionHash(params))
+    const answers = relays.map(async (relay) => {
+      const said = await relay.ask('eth_sendRawTransaction', params, {
+        untilMs,
+        asker: new AbortController(),
+      })
+      const answer = said && knownIsAccepted(said, params)
+      if (answer?.kind !== 'result') return answer
+      if (answer.json.toLowerCase() !== hash) return undefined
+      accepted.resolve(answer)
+      return answer
+    })
+    return Promise.race([accepted.promise, Promise.all(answers).then(best)])
+  }
+}
+
+/** An acceptance, or else the refusal that tells the user most. */
 function best(answers: readonly (Forwarded | undefined)[]): Forwarded | undefined {
-  return answers.find((answer) => answer?.kind === 'result') ?? answers.find((answer) => answer !== undefined)
+  const rank = (answer: Forwarded): number => {
+    const message = messageIn(answer)
+    if (message === undefined) return 0
+    return NONCE_USED.test(message) ? 1 : OF_ONE_POOL.test(message) ? 3 : 2
+  }
+  return answers.filter((answer) => answer !== undefined).sort((a, b) => rank(a) - rank(b))[0]
+}
+
+/** Undefined for an acceptance. */
+export function messageIn({ kind, json }: Forwarded): string | undefined {
+  return kind === 'error' ? String(JSON.parse(json).message) : undefined
 }
 
 /** Resolves as soon as `isSo`, asked again at each change, or when the time is over. */
@@ -82,17 +122,8 @@ async function until(
 }
 
 function knownIsAccepted(answer: Forwarded, params: unknown): Forwarded {
-  if (answer.kind === 'result') return answer
-  const { message } = JSON.parse(answer.json) as { message?: unknown }
+  const message = messageIn(answer)
   const isKnown = typeof message === 'string' && ALREADY_KNOWN.test(message)
   const hash = isKnown ? transactionHash(params) : undefined
   return hash === undefined ? answer : { kind: 'result', json: JSON.stringify(hash) }
-}
-
-/** The hash of a raw transaction; undefined for blob transactions, which travel with sidecars that their hash leaves out. */
-function transactionHash(params: unknown): string | undefined {
-  const raw: unknown = Array.isArray(params) ? params[0] : undefined
-  const bytes = typeof raw === 'string' ? tryFromHex(raw) : undefined
-  if (bytes === undefined || bytes.length === 0 || bytes[0] === BLOB_TYPE) return undefined
-  return toHex(keccak256(bytes))
 }

@@ -1,0 +1,56 @@
+/**
+ * Gives the bytes of a client to the framing in slices. One read may hold thousands of small frames, so a client that
+ * floods must be stopped within a read. It then rests: nothing of it is read, and TCP makes it wait.
+ */
+import type { UpgradedSocket } from '#ports/net/upgraded-socket.ts'
+import { webSocketLimits } from './limits.ts'
+
+const CONTROL_FRAMES_MAX = webSocketLimits.controlFramesMax.value
+const SECOND_MS = 1_000
+/** The slices double, so that a long message comes in few pieces. */
+const SLICE_BYTES_FIRST = 256
+
+export class Intake {
+  readonly #socket: Pick<UpgradedSocket, 'pause' | 'resume'>
+  readonly #give: (bytes: Uint8Array) => boolean
+  readonly #waiting: Uint8Array[] = []
+  #resting: NodeJS.Timeout | undefined
+  #controlFrames = 0
+  #countedSinceMs = 0
+
+  /** @param give false where the framing has enough; it then calls `wanted` */
+  constructor(socket: Pick<UpgradedSocket, 'pause' | 'resume'>, give: (bytes: Uint8Array) => boolean) {
+    this.#socket = socket
+    this.#give = give
+  }
+
+  take(bytes: Uint8Array): void {
+    let at = 0
+    for (let length = SLICE_BYTES_FIRST; at < bytes.length && this.#resting === undefined; length *= 2)
+      if (!this.#give(bytes.subarray(at, (at += length)))) this.#socket.pause()
+    if (at < bytes.length) this.#waiting.push(bytes.subarray(at))
+  }
+
+  wanted(): void {
+    if (this.#resting === undefined) this.#socket.resume()
+  }
+
+  /** Counts a ping or a pong, which no limit of messages sees. */
+  controlFrame(nowMs: number): void {
+    if (nowMs - this.#countedSinceMs > SECOND_MS) [this.#controlFrames, this.#countedSinceMs] = [0, nowMs]
+    if (++this.#controlFrames > CONTROL_FRAMES_MAX) this.rest(SECOND_MS * (1 + Math.random()))
+  }
+
+  rest(delayMs: number): void {
+    this.#socket.pause()
+    this.#resting ??= setTimeout(() => {
+      this.#resting = undefined
+      for (const bytes of this.#waiting.splice(0)) this.take(bytes)
+      this.wanted()
+    }, delayMs).unref()
+  }
+
+  close(): void {
+    clearTimeout(this.#resting)
+  }
+}

@@ -1,0 +1,76 @@
+/** A call on its way to a replica, for all callers that wait for it. It is cancelled only when the last one has left. */
+import type { Asker } from '#link/requests.ts'
+import type { KeyedCall, SharedAnswer } from './shared-answer.ts'
+
+/** Undefined: the caller must ask for itself. */
+type Landing = SharedAnswer | undefined | 'left'
+
+interface Caller {
+  readonly asker: Asker
+  readonly settle?: (landing: Landing) => void
+}
+
+export class Flight implements Asker {
+  readonly body: Uint8Array
+  /** Present where the call is known to be repeated. */
+  call: KeyedCall | undefined
+  readonly #first: Asker
+  #joined: Set<Caller> | undefined
+  /** Signals cost something to make, so callers are watched only once the answer takes its time. */
+  #watched: { readonly all: AbortController; readonly listeners: Map<Caller, () => void> } | undefined
+
+  constructor(body: Uint8Array, first: Asker, call: KeyedCall | undefined) {
+    this.body = body
+    this.#first = first
+    this.call = call
+  }
+
+  get burst(): Asker['burst'] {
+    return this.#first.burst
+  }
+  get client(): Asker['client'] {
+    return this.#first.client
+  }
+  get traceparent(): Asker['traceparent'] {
+    return this.#first.traceparent
+  }
+  get explain(): Asker['explain'] {
+    return this.#first.explain
+  }
+  get signal(): AbortSignal {
+    if (this.#watched === undefined) {
+      this.#watched = { all: new AbortController(), listeners: new Map() }
+      this.#watch([{ asker: this.#first }, ...(this.#joined ?? [])])
+    }
+    return this.#watched.all.signal
+  }
+
+  join(asker: Asker): Promise<Landing> {
+    const { promise, resolve } = Promise.withResolvers<Landing>()
+    const caller = { asker, settle: resolve }
+    ;(this.#joined ??= new Set()).add(caller)
+    this.#watch([caller])
+    return promise
+  }
+
+  land(shared: SharedAnswer | undefined): void {
+    this.#watched?.listeners.forEach((leave, { asker }) => asker.signal.removeEventListener('abort', leave))
+    this.#joined?.forEach(({ settle }) => settle?.(shared))
+  }
+
+  #watch(callers: readonly Caller[]): void {
+    if (this.#watched === undefined) return
+    const { all, listeners } = this.#watched
+    for (const caller of callers) {
+      const leave = (): void => {
+        listeners.delete(caller)
+        this.#joined?.delete(caller)
+        caller.settle?.('left')
+        if (listeners.size === 0) all.abort('all callers have left')
+      }
+      listeners.set(caller, leave)
+      caller.asker.signal.addEventListener('abort', leave)
+    }
+    for (const caller of callers) if (caller.asker.signal.aborted) listeners.get(caller)?.()
+  }
+}

@@ -1,0 +1,120 @@
+/**
+ * A JSON-RPC server outside the cluster: an upstream or a private relay. Its URL may hold a key, so users see only its
+ * number, and logs only its host.
+ */
+import { Room } from '#kernel/client/room.ts'
+import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
+import { goText } from '#kernel/go-text.ts'
+import { HIDDEN, withoutSecrets } from '#kernel/shown-url.ts'
+import type { Asker } from '#link/requests.ts'
+import type { Clock } from '#ports/clock.ts'
+import { type Logger, logTrouble, type Trouble } from '#ports/logger.ts'
+import type { HttpClient } from '#ports/net/http.ts'
+import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
+import { Breaker } from '#roles/gateway/route/breaker.ts'
+import { routeLimits } from '#roles/gateway/route/limits.ts'
+import { CODE } from '#rpc/errors.ts'
+import { bodyOf, type ClientResponse, type Forwarded, forwardedOf } from './ask-master.ts'
+
+const TIME_MAX_MS = routeLimits.endpointTimeMaxMs.value
+const TOO_LARGE = forwardedOf({ error: { code: CODE.tooLarge, message: 'response too large' } })
+/** Providers say with these that their own quota is used up. */
+const THROTTLED: readonly unknown[] = [CODE.limit, 429]
+
+export interface EndpointParts {
+  readonly http: HttpClient
+  readonly clock: Clock
+  readonly log: Logger
+  readonly metrics: GatewayMetrics
+}
+
+export interface CallLimits {
+  readonly untilMs: number
+  readonly asker: Asker
+}
+
+type Kind = 'upstream' | 'relay'
+
+export class Endpoint {
+  readonly name: string
+  readonly #url: string
+  readonly #kind: Kind
+  readonly #parts: EndpointParts
+  readonly #breaker = new Breaker()
+  readonly #room = new Room(routeLimits.endpointCallsMax.value)
+  readonly #trouble: Trouble
+
+  constructor(url: string, { kind, index }: { kind: Kind; index: number }, parts: EndpointParts) {
+    this.name = `${kind} ${index + 1}`
+    this.#url = url
+    this.#kind = kind
+    this.#parts = parts
+    this.#trouble = logTrouble(parts.log.with({ [kind]: withoutSecrets(url) }), {
+      says: 'a server outside the cluster fails',
+      over: 'a server outside the cluster answers again',
+    })
+  }
+
+  /** Undefined where the server fails, is full, or its circuit breaker is open. */
+  async ask(method: string, params: unknown, { untilMs, asker }: CallLimits): Promise<Forwarded | undefined> {
+    const { http, clock, metrics } = this.#parts
+    const { client, signal } = asker
+    const timeoutMs = Math.min(TIME_MAX_MS, untilMs - clock.nowMs())
+    if (timeoutMs <= 0 || !this.#room.admits(client) || !this.#breaker.admits(clock.nowMs())) return undefined
+    this.#room.enter(client)
+    metrics.outsideCalls.add(1, { to: this.#kind })
+    try {
+      const response = await http.request(this.#url, {
+        ...{ method: 'POST', headers: { 'content-type': 'application/json' }, body: bodyOf(method, params) },
+        ...{ timeoutMs, signal, responseBytesMax: routeLimits.endpointAnswerBytesMax.value },
+      })
+      const answer = forwardedOf(responseIn(response))
+      this.#breaker.succeeded()
+      this.#trouble.over()
+      return answer.kind === 'error' ? { ...answer, json: this.#withoutKeys(answer.json) } : answer
+    } catch (thrown) {
+      if (signal.aborted) return undefined
+      if (faultCode(thrown) === undefined) throw thrown
+      if (faultCode(thrown) === 'net/response-too-large') return TOO_LARGE
+      this.#trouble.met({ error: messageOf(thrown) })
+      if (this.#breaker.failed(clock.nowMs())) metrics.breakersOpened.add(1, { of: this.#kind })
+      return undefined
+    } finally {
+      this.#room.leave(client)
+    }
+  }
+
+  /** An error may quote the URL. Its long words count as keys. */
+  #withoutKeys(json: string): string {
+    return [...this.#url.matchAll(/[\w-]{12,}/g)].reduce(
+      (text, [word]) => text.replaceAll(word, HIDDEN),
+      json,
+    )
+  }
+}
+
+/** @throws Fault gateway/endpoint */
+function responseIn({
+  status,
+  body,
+}: {
+  readonly status: number
+  readonly body: Uint8Array
+}): ClientResponse {
+  const wrong = (what: string) => new Fault('gateway/endpoint', `it answers ${what}`)
+  // Some providers refuse a call with 400 and a proper error.
+  if (status !== 200 && status !== 400) throw wrong(`with HTTP ${status}`)
+  let parsed: ClientResponse | null
+  try {
+    parsed = JSON.parse(goText(body))
+  } catch {
+    throw wrong('with a body that is not JSON')
+  }
+  const { result, error } = parsed ?? {}
+  // With `data`, the same code names a smaller range of logs.
+  if (THROTTLED.includes(error?.code) && error?.data === undefined)
+    throw wrong('that it gets too many requests')
+  if (typeof error?.code === 'number' && typeof error.message === 'string') return { error }
+  if (result === undefined || error != null) throw wrong('with neither a result nor an error')
+  return { result }
+}

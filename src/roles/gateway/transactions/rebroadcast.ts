@@ -1,0 +1,104 @@
+/**
+ * Sends waiting transactions again as the head moves, each in its own lane, until a served block has the transaction or
+ * another one with its nonce. So a client that restarted, was away, or dropped them from a full pool gets them again.
+ */
+import { fromUtf8, joinParts, utf8 } from '#kernel/bytes.ts'
+import type { Clock } from '#ports/clock.ts'
+import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
+import type { Router } from '#roles/gateway/route/router.ts'
+import type { AnswerItem } from '#rpc/answer.ts'
+import type { Lane, Ledger, Waiting } from './ledger.ts'
+import { messageIn, NONCE_USED, type Submit } from './submit.ts'
+
+/** Least time between two rounds. A fast chain has more blocks than that. */
+const EVERY_MS = 1_000
+/** Relays keep a transaction for several blocks, and limit their callers. */
+const PRIVATE_EVERY_MS = 12_000
+/** Transactions looked up and sent again at once; the others have their turn at the next move. */
+const ROUND_MAX = 64
+const ROUND_MS = 10_000
+const REFUSAL_CHARACTERS_MAX = 256
+
+interface Parts {
+  readonly ledger: Ledger
+  readonly lanes: Readonly<Record<Lane, Submit>>
+  readonly router: Router
+  readonly clock: Clock
+  readonly metrics: GatewayMetrics
+}
+
+/** @returns the function to call when the served head has moved */
+export function createRebroadcast(
+  parts: Parts,
+  spawn: (task: (signal: AbortSignal) => Promise<void>) => void,
+): () => void {
+  const { clock, ledger } = parts
+  let isRunning = false
+  let lastMs = clock.nowMs()
+  return () => {
+    if (isRunning || ledger.count === 0 || clock.nowMs() - lastMs < EVERY_MS) return
+    isRunning = true
+    lastMs = clock.nowMs()
+    spawn((signal) => round(parts, signal).finally(() => (isRunning = false)))
+  }
+}
+
+async function round(parts: Parts, signal: AbortSignal): Promise<void> {
+  const { ledger, clock } = parts
+  const due = ledger
+    .waiting()
+    .filter(({ lane, sentMs }) => lane === 'public' || clock.nowMs() - sentMs >= PRIVATE_EVERY_MS)
+    .sort((a, b) => a.sentMs - b.sentMs)
+    .slice(0, ROUND_MAX)
+  const fates = due.length === 0 ? undefined : await lookUp(due, parts, signal)
+  if (fates === undefined) return
+  for (const [i, one] of due.entries()) {
+    if (signal.aborted) return
+    const fate = fates[i]
+    if (fate !== undefined) ledger.end(one.hash, fate)
+    // Its user may have replaced it during this round.
+    else if (ledger.find(one.hash, one.client) === one) {
+      one.sentMs = clock.nowMs()
+      parts.metrics.rebroadcast.add(1)
+      const sending = again(one, parts)
+      if (one.lane === 'public') await sending
+      else await Promise.race([sending, clock.sleep(RELAY_PATIENCE_MS)])
+    }
+  }
+}
+/** A relay that hangs must not hold up the public transactions. */
+const RELAY_PATIENCE_MS = 50
+
+async function again(one: Waiting, { lanes, clock }: Parts): Promise<void> {
+  const answer = await lanes[one.lane]([one.raw], clock.nowMs() + ROUND_MS)
+  if (answer !== undefined) one.refusal = messageIn(answer)?.slice(0, REFUSAL_CHARACTERS_MAX)
+}
+
+/** The end that each transaction has found at the served head. Undefined where no replica answers. */
+async function lookUp(due: readonly Waiting[], { router, clock }: Parts, signal: AbortSignal) {
+  const senders = [...new Set(due.flatMap(({ place }) => place?.from ?? []))]
+  const calls = [
+    ...due.map(({ hash }) => ({ method: 'eth_getTransactionReceipt', params: [hash] })),
+    ...senders.map((from) => ({ method: 'eth_getTransactionCount', params: [from, 'latest'] })),
+  ]
+  const body = utf8(JSON.stringify(calls.map((call, id) => ({ jsonrpc: '2.0', id, ...call }))))
+  const untilMs = clock.nowMs() + ROUND_MS
+  const routed = await router.ask(body, { minBlock: 0, repeatable: true, untilMs, asker: { signal } })
+  if (routed.kind !== 'answer') return undefined
+  const { items } = routed.answer
+  return due.map(({ place, refusal }, i) => {
+    if (resultIn(items[i]) !== undefined) return 'included'
+    if (items[i]?.kind === 'retry') return undefined
+    const count = place && resultIn(items[due.length + senders.indexOf(place.from)])
+    // Where replicas lack the sender's nonce, a client's word of the last round counts.
+    const isUsed = place && count !== undefined ? Number(count) > place.nonce : NONCE_USED.test(refusal ?? '')
+    return isUsed ? 'replaced' : undefined
+  })
+}
+
+/** Undefined also for `null` and for an error. */
+export function resultIn(item: AnswerItem | undefined): unknown {
+  if (item?.kind !== 'answered' && item?.kind !== 'encoded') return undefined
+  const text = item.kind === 'answered' ? item.json : fromUtf8(joinParts(item.parts))
+  return (JSON.parse(text) as { readonly result?: unknown }).result ?? undefined
+}

@@ -1,0 +1,39 @@
+/** Transactions of users, from their sending to their block (docs/transactions.md). */
+import type { Clock } from '#ports/clock.ts'
+import type { Scope } from '#ports/scope.ts'
+import type { CallLimits, Endpoint } from '#roles/gateway/forward/endpoint.ts'
+import type { Forward } from '#roles/gateway/forward/forward.ts'
+import type { Masters } from '#roles/gateway/forward/masters.ts'
+import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
+import type { Router } from '#roles/gateway/route/router.ts'
+import { pendingNonce, type Searched, transactionStatus } from './knowledge.ts'
+import { Ledger } from './ledger.ts'
+import { createRebroadcast } from './rebroadcast.ts'
+import { createSend } from './send.ts'
+import { createPrivateSubmit, createSubmit } from './submit.ts'
+
+export type Transactions = ReturnType<typeof startTransactions>
+
+export function startTransactions(
+  parts: {
+    readonly masters: Masters
+    readonly relays: readonly Endpoint[]
+    readonly forward: Forward
+    readonly router: Router
+    readonly clock: Clock
+    readonly metrics: GatewayMetrics
+  },
+  scope: Scope,
+) {
+  const ledger = new Ledger(parts.clock)
+  const lanes = { public: createSubmit(parts), private: createPrivateSubmit(parts.relays) }
+  const all = { ...parts, ledger, lanes }
+  return {
+    ...createSend(all),
+    pendingNonce: (address: string, limits: CallLimits) => pendingNonce(address, limits, all),
+    status: (hash: string, searched: Searched, limits: CallLimits) =>
+      transactionStatus(hash, { ...limits, searched }, all),
+    headMoved: createRebroadcast(all, (task) => scope.spawn('send transactions again', task)),
+    waitingCount: () => ledger.count,
+  }
+}
