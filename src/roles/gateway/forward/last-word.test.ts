@@ -65,7 +65,14 @@ test('the client is asked at the block of the replica, and at its own head where
       ['0xaa', '0x0'],
     ],
     ['0xaa', '0x9'],
+    ['0xaa', '0x9'],
   ])
+})
+
+test('a difference that the client does not repeat does not count', async () => {
+  const balances = ['"0x6"', '"0x5"']
+  const { read } = beside(() => ({ kind: 'result', json: balances.shift() as string }))
+  assert.equal(await read('"result":"0x5"', 'eth_getBalance', '0xaa'), undefined)
 })
 
 test('a revert of the client counts, its other errors do not, nor does its silence', async () => {

@@ -75,6 +75,9 @@ export function createLastWord(parts: {
       const { method, params } = call
       const pinned = pinnedTo(head, call)
       let said = await forward.ask({ method, params: pinned }, limits)
+      // While anvil mines, it may answer for its newest block with the state of the next (see findings/).
+      if (said !== undefined && isWord(said, own, call) && success(call, said).json !== own)
+        said = await forward.ask({ method, params: pinned }, limits)
       // The client may have gone back to a block before this head (`evm_revert`).
       if (said?.isElsewhere && pinned !== params) said = await forward.ask({ method, params }, limits)
       if (said === undefined || !isWord(said, own, call)) return undefined
