@@ -4,6 +4,7 @@
  *   --jobs J               runs J seeds or mutants in parallel, each in its own process
  *   --scenario all         rotates through the scenarios; a long run prints its progress and the command that continues it
  *   --scenario control     the control store instead of the cluster (docs/control.md)
+ *   --scenario flip        the read grants of several gateways alone (docs/gateways.md)
  *   --seed S               runs one seed and prints its full trace
  *   --mutants [--only T]   applies one deliberate bug after another, and fails if no seed detects it; --skip N skips the first N
  *   overlay …              runs worlds of thousands of overlay nodes instead (overlay/command.ts)
@@ -12,7 +13,7 @@ import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
 import type { SeedRun } from '#sim/scenario/run-seed.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
-import { runControl } from './sim/run-control.ts'
+import { runWorlds } from './sim/run-worlds.ts'
 import { runOverlay } from './overlay/command.ts'
 import { runHere } from './sim/run-here.ts'
 import { runMany } from './sim/run-many.ts'
@@ -41,9 +42,9 @@ const values = readFlags('sim', {
 })
 
 const isAll = values.scenario === 'all'
-const isControl = values.scenario.startsWith('control')
+const isSubject = /^(control|flip)/.test(values.scenario)
 const options: ScenarioOptions = {
-  scenario: isAll || isControl ? 'mixed' : scenarioOf(values.scenario),
+  scenario: isAll || isSubject ? 'mixed' : scenarioOf(values.scenario),
   masters: values.masters === undefined ? undefined : wholeFlag(values, 'masters', 1),
   blockMs: values['block-ms'] === undefined ? undefined : wholeFlag(values, 'block-ms', 1),
   replicas: values.replicas === undefined ? undefined : wholeFlag(values, 'replicas', 1),
@@ -60,8 +61,8 @@ if (values.mutants)
     { only: values.only, skip: wholeFlag(values, 'skip', 0, 0) },
     { from, seeds, jobs },
   )
-else if (isControl)
-  isClean = await runControl(
+else if (isSubject)
+  isClean = await runWorlds(
     values.scenario,
     values.seed === undefined
       ? { from, seeds, verbosity: 'short' }

@@ -186,6 +186,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the served head stands still though a later one is there"
           description: "Compare the releases and options of the replicas: the log of the gateway has the reason."
+      - alert: DroverGatewayFeedMissing
+        expr: drover_gateway_condition{code="gateway/feed-missing"} == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: the linked replicas do not have the head that the gateways serve"
+          description: Give all gateways the same replicas. If that feed is gone for good, run drover switch --force.
       - alert: DroverGatewayNoGrant
         expr: drover_gateway_condition{code="gateway/no-grant"} == 1
         for: 15s

@@ -107,6 +107,13 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'error',
   },
+  'gateway/feed-missing': {
+    says: 'the linked replicas do not have the head that the gateways serve',
+    over: 'the served head is no longer missing among the linked replicas',
+    remedy: 'give all gateways the same replicas. If that feed is gone for good, run drover switch --force',
+    ready: 'away',
+    level: 'error',
+  },
   'gateway/no-grant': {
     says: 'the gateway gets no read grant, so it cannot share the head of the others',
     over: 'the gateway gets read grants again',

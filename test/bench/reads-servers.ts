@@ -9,6 +9,7 @@ import { join, resolve } from 'node:path'
 import { devGenesis } from '#cli/dev/genesis.ts'
 import { type Alloc, DEVNET_CHAIN_ID, Devnet, type Hex, toHex } from '#test/geth/devnet.ts'
 import { fund, Wallet } from '#test/geth/wallet.ts'
+import { startFront } from '#test/cluster/front.ts'
 import { Anvil } from '#test/master/anvil.ts'
 import { freePort } from '#test/geth/node.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
@@ -239,7 +240,15 @@ async function startOurs(source: Source, stops: Stops): Promise<ReadsServer[]> {
   )
   stops.push(() => bare.stop())
   await bare.start()
-  return [...serversOf(cluster), { server: NOTHING_KEPT, port: barePort, pids: [bare.pid as number] }]
+  const front = await startFront([cluster], { gateways: [[]] })
+  stops.push(front[Symbol.asyncDispose])
+  const pids = [front.gateways[0]?.pid, cluster.replicas[0]?.process.pid] as number[]
+  const granted = { server: 'gateway with grants', port: Number(new URL(front.urls[0] as string).port), pids }
+  return [
+    ...serversOf(cluster),
+    granted,
+    { server: NOTHING_KEPT, port: barePort, pids: [bare.pid as number] },
+  ]
 }
 
 async function inStep(servers: readonly ReadsServer[], source: Source): Promise<void> {

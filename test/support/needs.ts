@@ -36,6 +36,7 @@ const there: Record<Need, () => boolean> = {
   kafka: () => existsSync(join(KAFKA_LIBS, '.done')),
   libraries: () => existsSync(join(LIBRARIES, '.done')),
   chromium: () => chromiumPath() !== undefined,
+  haproxy: () => spawnSync('haproxy', ['-v']).status === 0,
   openssl: () => spawnSync('openssl', ['version']).status === 0,
   prometheus: () => spawnSync('promtool', ['--version']).status === 0,
 }
@@ -47,6 +48,7 @@ const remedy: Record<Need, string> = {
   kafka: 'Kafka is not installed: npm run setup:peers',
   libraries: 'web3.js, web3.py, cast and ponder are not installed: npm run setup:peers -- --libraries',
   chromium: 'there is no browser: install chromium (apt-get install chromium), or name one with CHROMIUM',
+  haproxy: 'HAProxy is not installed: apt-get install haproxy',
   openssl: 'the program openssl is not installed',
   prometheus: 'Prometheus is not installed: apt-get install prometheus',
 }
@@ -59,6 +61,7 @@ export type Need =
   | 'etcd'
   | 'libraries'
   | 'chromium'
+  | 'haproxy'
   | 'openssl'
   | 'prometheus'
 

@@ -5,12 +5,13 @@ import test from 'node:test'
 import { controlMutants } from './control-mutants.ts'
 import { copyMutants } from './copy-mutants.ts'
 import { mutants } from './mutants.ts'
+import { flipMutants } from './flip-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 
 test('the text that a mutant replaces occurs exactly once in its file', () => {
-  const stale = [...mutants, ...copyMutants, ...controlMutants, ...storeMutants].filter(
+  const stale = [...mutants, ...copyMutants, ...controlMutants, ...flipMutants, ...storeMutants].filter(
     ({ file, find }) => readFileSync(join(root, file), 'utf8').split(find).length !== 2,
   )
   assert.deepEqual(

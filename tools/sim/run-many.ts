@@ -15,7 +15,7 @@ export interface ManyOptions {
 const PROGRESS_MS = 60_000
 /** What `all` is: those whose seeds take about as long as each other. */
 const ALL = SCENARIOS.filter(
-  (name) => !['deep-reorgs', 'maintenance', 'sleepers', 'strays', 'liars'].includes(name),
+  (name) => !['deep-reorgs', 'maintenance', 'sleepers', 'strays', 'liars', 'gateways'].includes(name),
 )
 
 /** Returns whether all seeds ran and none failed. */

@@ -11,6 +11,7 @@ import { SHARED } from '#test/support/needs.ts'
 import { controlMutants } from './control-mutants.ts'
 import { copyMutants, type TestedMutant } from './copy-mutants.ts'
 import { type Mutant, mutants } from './mutants.ts'
+import { flipMutants } from './flip-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..')
@@ -41,7 +42,7 @@ export async function runMutants(
   { only, skip }: Chosen,
   { jobs, ...seeds }: Seeds & { readonly jobs: number },
 ): Promise<boolean> {
-  const chosen = [...mutants, ...copyMutants, ...controlMutants, ...storeMutants]
+  const chosen = [...mutants, ...copyMutants, ...controlMutants, ...flipMutants, ...storeMutants]
     .filter(({ name }) => only === undefined || name.includes(only))
     .slice(skip)
   const waiting = [...chosen]

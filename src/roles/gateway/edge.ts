@@ -143,6 +143,8 @@ export function createEdge(
       const span = parts.tracer?.begin(request.headers['traceparent'])
       const asker = new HttpAsker(request, parts.clientOf(request), span?.traceparent)
       asker.pin = pin
+      // The calls of a mixed batch take several ways.
+      if (asked.batch) asker.burst = { head: undefined }
       const way = request.headers['x-drover-explain'] === '1' ? new Explanation() : undefined
       asker.explain = way?.add
       const response =
@@ -187,6 +189,7 @@ async function solvePinned(
 
 class HttpAsker implements Asker {
   pin: Pin | undefined
+  burst: Asker['burst']
   explain: Asker['explain']
   readonly client: ClientKey
   readonly traceparent: string | undefined

@@ -15,6 +15,7 @@ export const OWN_CALLS = Object.fromEntries(
 export const GATEWAY_CONDITIONS = [
   'gateway/head-held',
   'gateway/no-grant',
+  'gateway/feed-missing',
   'client/state-changed',
 ] as const satisfies readonly ConditionCode[]
 export type GatewayConditions = Conditions<(typeof GATEWAY_CONDITIONS)[number]>

@@ -40,17 +40,21 @@ export function createBoundedChecker({ world, network, cluster }: CheckerParts):
   function leftBehind(): string | undefined {
     const masters = cluster.masters.length
     const replicas = cluster.replicas.length
+    const gateways = cluster.gateways.length
     const expected = new Map<string, number>([
       ['feed', masters + replicas + 1],
-      ['gateway', replicas * cluster.streams + masters],
+      ...cluster.gateways.map(({ name }): [string, number] => [
+        name,
+        replicas * cluster.streams + masters + gateways - 1,
+      ]),
       // Client, feed, gateway; where the cluster is attached, witnesses and replicas too.
       ...cluster.masters.map(({ process }): [string, number] => [
         process.name,
-        3 + (cluster.isAttached ? 1 + replicas : 0),
+        2 + gateways + (cluster.isAttached ? 1 + replicas : 0),
       ]),
       ...cluster.replicas.map(({ process }): [string, number] => [
         process.name,
-        1 + cluster.streams + Number(cluster.isAttached),
+        1 + gateways * cluster.streams + Number(cluster.isAttached),
       ]),
     ])
     for (const [name, count] of expected) {

@@ -1,6 +1,5 @@
 /** Who listens where. */
 export const FEED = 'feed:8650'
-export const GATEWAY_HOST = 'gateway'
 export const GATEWAY_PORT = 8545
 export const OPERATOR_PORT = 8640
 /** Of all processes: their addresses are not on loopback. */
@@ -15,4 +14,6 @@ export function masterLinkAddress(master: string): string {
 export function operatorUrl(master: string): string {
   return `http://${master}:${OPERATOR_PORT}`
 }
-export const GATEWAY_URL = `http://${GATEWAY_HOST}:${GATEWAY_PORT}/`
+export function gatewayUrl(gateway: string): string {
+  return `http://${gateway}:${GATEWAY_PORT}/`
+}

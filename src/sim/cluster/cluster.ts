@@ -1,9 +1,10 @@
-/** One cluster: execution clients, masters, feed host, replicas and a gateway, each a process of the world. */
+/** One cluster: execution clients, masters, feed host, replicas and gateways, each a process of the world. */
 import type { Gateway } from '#roles/gateway/gateway.ts'
 import type { BlockBuilder } from '#sim/client/block-builder.ts'
 import { createSimClient, type SimClient } from '#sim/client/client.ts'
 import type { Consensus } from '#sim/client/consensus.ts'
 import { KEPT_STATES } from '#sim/client/state-answers.ts'
+import { SimStore } from '#sim/flip/store.ts'
 import type { Network } from '#sim/net/network.ts'
 import { createSimDisk, type SimDisk } from '#sim/storage/disk.ts'
 import { createStoreDisk, type StoreDisk, type StoreFaults } from '#sim/storage/key-value.ts'
@@ -22,7 +23,9 @@ import type { Lying } from '#sim/fault/liar.ts'
 
 export interface Cluster {
   readonly feed: SimProcess
-  readonly gateway: SimProcess
+  readonly gateways: readonly SimProcess[]
+  /** Only several gateways use it. */
+  readonly store: SimStore
   readonly masters: readonly Machine[]
   readonly replicas: readonly Replica[]
   readonly clients: readonly { readonly process: SimProcess; readonly client: SimClient }[]
@@ -35,8 +38,8 @@ export interface Cluster {
   readonly horizonBlocks: number
   readonly isAttached: boolean
   readonly lying: Lying | undefined
-  /** The gateway's life that runs now. */
-  runningGateway(): Gateway | undefined
+  /** The life that runs now; by default of the first gateway. */
+  runningGateway(place?: number): Gateway | undefined
   start(): void
 }
 
@@ -58,6 +61,7 @@ export interface Replica extends Machine {
 export interface ClusterOptions {
   readonly lying: Lying | undefined
   readonly tries: Tries | undefined
+  readonly gateways: number
   readonly masters: number
   readonly replicas: number
   readonly beatMs: number
@@ -144,18 +148,24 @@ export function createCluster(
     )
     return { ...made, base, wrongness }
   })
-  let running: Gateway | undefined
-  const gateway = new SimProcess(
-    'gateway',
-    world,
-    gatewayProgram({
-      replicas: replicas.map(({ process }) => process.name),
-      masters: masters.map(({ process }) => process.name),
-      network,
-      started: (started) => {
-        running = started
-      },
-    }),
+  const running: Gateway[] = []
+  const store = new SimStore(world)
+  const gateways = numbered(
+    options.gateways,
+    (i) =>
+      new SimProcess(
+        i === 0 ? 'gateway' : `gateway-${i}`,
+        world,
+        gatewayProgram({
+          replicas: replicas.map(({ process }) => process.name),
+          masters: masters.map(({ process }) => process.name),
+          network,
+          store: options.gateways > 1 ? store : undefined,
+          started: (started) => {
+            running[i] = started
+          },
+        }),
+      ),
   )
   const auditor = new SimProcess('auditor', world, auditorProgram({ network, watch }))
   const processes = [
@@ -163,11 +173,12 @@ export function createCluster(
     ...clients.map(({ process }) => process),
     ...masters.map(({ process }) => process),
     ...replicas.map(({ process }) => process),
-    gateway,
+    ...gateways,
   ]
   return {
     feed,
-    gateway,
+    gateways,
+    store,
     masters,
     replicas,
     clients,
@@ -178,7 +189,7 @@ export function createCluster(
     horizonBlocks: options.horizonBlocks,
     isAttached: options.isAttached,
     lying,
-    runningGateway: () => (gateway.isUp() ? running : undefined),
+    runningGateway: (place = 0) => (gateways[place]?.isUp() ? running[place] : undefined),
     start() {
       auditor.start()
       for (const process of processes) process.start()

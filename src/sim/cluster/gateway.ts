@@ -2,18 +2,21 @@
 import { createDirectory } from '#ports/directory.ts'
 import { openScope } from '#ports/scope.ts'
 import { type Gateway, startGateway } from '#roles/gateway/gateway.ts'
+import type { SimStore } from '#sim/flip/store.ts'
 import { createHttpServer } from '#sim/net/http.ts'
 import type { Network } from '#sim/net/network.ts'
 import { createTransport } from '#sim/net/transport.ts'
 import { uncounted } from '#sim/world/meter.ts'
 import type { Program } from '#sim/world/life.ts'
-import { GATEWAY_HOST, GATEWAY_PORT, linkAddress, masterLinkAddress, SECRET } from './addresses.ts'
+import { GATEWAY_PORT, linkAddress, masterLinkAddress, SECRET } from './addresses.ts'
 import { untilStopped } from './until-stopped.ts'
 
 export interface GatewayParts {
   readonly replicas: readonly string[]
   readonly masters: readonly string[]
   readonly network: Network
+  /** Undefined for a gateway that is alone. */
+  readonly store: SimStore | undefined
   readonly started: (gateway: Gateway) => void
 }
 
@@ -24,8 +27,9 @@ const CLIENT_REQUESTS_MAX = 64
 const CACHE_BYTES = 8 * 1024
 const BODY_BYTES_MAX = 64 * 1024
 const REQUEST_MS_MAX = 2_000
+const FRONT = { front: 'main', consistency: 'strict', grantMs: 400, failoverMs: 0 }
 
-export function gatewayProgram({ replicas, masters, network, started }: GatewayParts): Program {
+export function gatewayProgram({ replicas, masters, network, store, started }: GatewayParts): Program {
   return async (life) => {
     const scope = openScope('gateway')
     const gateway = startGateway(
@@ -40,6 +44,10 @@ export function gatewayProgram({ replicas, masters, network, started }: GatewayP
         clientRequestsMax: CLIENT_REQUESTS_MAX,
       },
       {
+        sharing: store && {
+          settings: { ...FRONT, frontListen: `${life.name}:8660` },
+          control: store.client(life),
+        },
         transport: createTransport(life, network),
         directory: createDirectory({
           replica: replicas.map(linkAddress),
@@ -54,7 +62,7 @@ export function gatewayProgram({ replicas, masters, network, started }: GatewayP
     )
     started(gateway)
     const listener = await createHttpServer(life, network).listen(
-      { host: GATEWAY_HOST, port: GATEWAY_PORT, bodyBytesMax: BODY_BYTES_MAX },
+      { host: life.name, port: GATEWAY_PORT, bodyBytesMax: BODY_BYTES_MAX },
       gateway.handle,
     )
     scope.defer(() => listener.close({ graceMs: 0 }))

@@ -8,7 +8,7 @@ import type { Control } from '#ports/control/control.ts'
 import type { Host } from '#sim/scenario/run-seed.ts'
 import type { Life } from '#sim/world/life.ts'
 import { SimProcess } from '#sim/world/process.ts'
-import { createWorld, type World } from '#sim/world/world.ts'
+import type { World } from '#sim/world/world.ts'
 import { ControlCluster, PATIENCE } from './cluster.ts'
 import { EtcdModel } from './etcd-model.ts'
 import { MachineWalk } from './machine-walk.ts'
@@ -20,20 +20,6 @@ const RECOVERY_MS_MAX = 30_000
 type Counts = Readonly<Record<string, number>>
 
 export const CONTROL_WORLDS = { machines: walkMachines, members: runMembers, etcd: runEtcd }
-
-export async function runControlSeed(
-  seed: number,
-  name: keyof typeof CONTROL_WORLDS,
-  { host, verbosity }: { readonly host: Host; readonly verbosity: 'short' | 'full' },
-): Promise<{ readonly world: World; readonly counts: Counts }> {
-  const world = createWorld(seed, verbosity)
-  try {
-    return { world, counts: await CONTROL_WORLDS[name](world, host) }
-  } catch (thrown) {
-    world.violate('bug', thrown instanceof Error ? String(thrown.stack) : String(thrown))
-    return { world, counts: {} }
-  }
-}
 
 /** A process that only gives its clock and its place in the network to the caller's code. */
 export function lifeIn(world: World, name: string): Life {

@@ -90,13 +90,16 @@ function processFaults({ world, network, cluster }: Parts, isOver: () => boolean
       })
     },
     gatewayRestart(random) {
-      cluster.gateway.kill('is killed')
-      later(random, 200, () => cluster.gateway.start())
+      const { gateways } = cluster
+      // One gateway needs no draw, which keeps the meaning of older seeds.
+      const gateway = gateways.length === 1 ? (gateways[0] as SimProcess) : random.pick(gateways)
+      gateway.kill('is killed')
+      later(random, 200, () => gateway.start())
       if (random.chance(0.5)) return
       const { process } = random.pick(cluster.replicas)
-      world.trace.line('network', `cuts gateway from ${process.name}`)
-      network.cut('gateway', process.name)
-      later(random, 900, () => network.heal('gateway', process.name))
+      world.trace.line('network', `cuts ${gateway.name} from ${process.name}`)
+      network.cut(gateway.name, process.name)
+      later(random, 900, () => network.heal(gateway.name, process.name))
     },
     pause(random) {
       const process = random.pick(cluster.processes)
@@ -131,7 +134,12 @@ function processFaults({ world, network, cluster }: Parts, isOver: () => boolean
     },
     clockRate(random) {
       const process = random.pick(drovers)
-      process.setClock(0.9 + random.unit() * 0.2, process.clockFacts().wallOffsetMs)
+      // Read grants are safe only within 5 %.
+      const holdsGrants = cluster.gateways.length > 1 && cluster.gateways.includes(process)
+      process.setClock(
+        holdsGrants ? 1 + random.unit() * 0.05 : 0.9 + random.unit() * 0.2,
+        process.clockFacts().wallOffsetMs,
+      )
     },
     clockJump(random) {
       const process = random.pick(drovers)
@@ -168,6 +176,13 @@ function networkFaults({ world, network, cluster }: Parts): Effects {
       const alone = random.pick(cluster.processes)
       world.trace.line('network', `cuts ${alone.name} from all`)
       for (const other of cluster.processes) if (other !== alone) cutFor(random, alone, other)
+    },
+    storeAway(random) {
+      if (cluster.gateways.length === 1) return
+      const { name } = random.pick(cluster.gateways)
+      world.trace.line('network', `cuts ${name} from the control store`)
+      cluster.store.cutOff.add(name)
+      world.scheduler.after(random.between(30, 1_200), undefined, () => cluster.store.cutOff.delete(name))
     },
     replicaLags(random) {
       const { process } = random.pick(cluster.replicas)
@@ -245,6 +260,7 @@ function clientFaults({ world, cluster }: Parts): Effects {
 
 function healAll({ network, cluster }: Parts): void {
   network.healAll()
+  cluster.store.cutOff.clear()
   network.setLatency(LATENCY_MS)
   Object.assign(cluster.feedDisk.faults, {
     opMs: { min: 0.01, max: 0.2 },

@@ -7,7 +7,7 @@ import type { Prng } from '#kernel/prng.ts'
 export const FAULTS = [
   'kill', 'stop', 'killAtCommit', 'powerLoss', 'pause', 'breakConnection', 'partition', 'isolate', 'slowNetwork', 'slowDisk', 'fullDisk',
   'failingDisk', 'fullStore', 'clockRate', 'clockJump', 'clientRestart', 'clientSlow', 'clientSilent', 'reorg', 'split',
-  'gatewayRestart', 'replicaLags', 'killInSwitch', 'sleep', 'wrongReplica', 'stall',
+  'gatewayRestart', 'replicaLags', 'killInSwitch', 'sleep', 'wrongReplica', 'stall', 'storeAway',
 ] as const // biome-ignore format: one table
 export type Fault = (typeof FAULTS)[number]
 
@@ -30,6 +30,7 @@ export const SCENARIOS = [
   'strays',
   'living',
   'liars',
+  'gateways',
 ] as const
 export type ScenarioName = (typeof SCENARIOS)[number]
 
@@ -61,9 +62,10 @@ const OFTEN: Probabilities = {
   sleep: 0.06,
   wrongReplica: 0.05,
   stall: 0.05,
+  storeAway: 0.04,
 }
 
-const NAMED: Readonly<Record<Exclude<ScenarioName, 'mixed'>, readonly Fault[]>> = {
+const NAMED: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways'>, readonly Fault[]>> = {
   calm: [],
   crashes: ['kill', 'stop', 'killAtCommit', 'powerLoss', 'clientRestart', 'reorg'],
   network: ['breakConnection', 'partition', 'isolate', 'slowNetwork', 'pause', 'reorg'],
@@ -102,7 +104,8 @@ export function probabilitiesOf(name: ScenarioName, random: Prng): Probabilities
     // Drawn for every fault and scenario, so that a new scenario shifts nothing.
     const isOn = random.chance(MIXED_CHANCE)
     const intensity = random.unit()
-    if (name === 'mixed') return isOn && !NEVER_MIXED.includes(fault) ? OFTEN[fault] * intensity : 0
+    if (name === 'mixed' || name === 'gateways')
+      return isOn && !NEVER_MIXED.includes(fault) ? OFTEN[fault] * intensity : 0
     return NAMED[name].includes(fault) ? OFTEN[fault] : 0
   }
   return Object.fromEntries(FAULTS.map((fault) => [fault, of(fault)])) as Record<Fault, number>

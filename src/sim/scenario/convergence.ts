@@ -25,8 +25,13 @@ export function atRest(cluster: Cluster, consensus: Consensus): string | undefin
     if (!isSafe || heads.finalized.hash !== finalized.hash)
       return `${process.name} knows safe ${heads.safe.number} and finalized ${heads.finalized.number}, not ${safe.number} and ${finalized.number}`
   }
-  const status = cluster.runningGateway()?.status()
-  if (status?.head?.hash !== head.hash) return `the gateway serves block ${status?.head?.number ?? 'none'}`
+  return cluster.gateways.map((_, place) => gatewayAtRest(cluster, place, head.hash)).find(Boolean)
+}
+
+function gatewayAtRest(cluster: Cluster, place: number, hash: string): string | undefined {
+  const status = cluster.runningGateway(place)?.status()
+  if (status?.conditions.includes('gateway/no-grant')) return 'the gateway has no read grant'
+  if (status?.head?.hash !== hash) return `the gateway serves block ${status?.head?.number ?? 'none'}`
   if (status.replicas.some(({ routable }) => !routable)) return 'the gateway does not ask every replica'
   const unlinked = status.masters.find(({ client }, i) => client === 'unlinked' && i !== cluster.lying?.liar)
   if (unlinked !== undefined) return `the gateway has no link to ${unlinked.address}`

@@ -105,7 +105,7 @@ export async function runSeed(
   )
   const horizonBlocks = isDeep ? HORIZON_BLOCKS_DEEP : HORIZON_BLOCKS
   const cluster = createCluster(
-    { ...sizes, tries, horizonBlocks, isAttached, lying },
+    { ...sizes, tries, horizonBlocks, isAttached, lying, gateways: options.scenario === 'gateways' ? 3 : 1 },
     { world, network, consensus, builder },
   )
   const checkers = createCheckers({ world, network, consensus, cluster }, builder.genesis, options.scenario)
@@ -118,6 +118,7 @@ export async function runSeed(
         world,
         userProgram({
           network,
+          gateways: cluster.gateways.map(({ name }) => name),
           block: consensus.block,
           newest: () => consensus.canonical().head,
           nowMs: () => world.scheduler.nowMs(),

@@ -8,7 +8,7 @@ import type { Prng } from '#kernel/prng.ts'
 import { encodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { address, notebook, sender, SENDERS } from '#sim/client/genesis.ts'
-import { GATEWAY_URL } from '#sim/cluster/addresses.ts'
+import { gatewayUrl } from '#sim/cluster/addresses.ts'
 import { createHttpClient } from '#sim/net/http.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { Life, Program } from '#sim/world/life.ts'
@@ -16,6 +16,8 @@ import { asText, type Exchange, itemsOf, type Place, type Question } from './exc
 
 export interface UserParts {
   readonly network: Network
+  /** They are asked in turn. */
+  readonly gateways: readonly string[]
   readonly block: (hash: string) => BuiltBlock | undefined
   /**
    * The newest block, which some clients may not know yet. The user asks about its transactions, as it would
@@ -44,6 +46,7 @@ export function userProgram(parts: UserParts): Program {
     const random = life.random.child('questions')
     const shown: BuiltBlock[] = []
     let asked = 0
+    let turn = 0
     const ask = async (isInBurst: boolean): Promise<void> => {
       const questions = draw(random, shown, parts.newest())
       if (parts.asksForProofs) questions.push(proof(life.random.child(`proof ${asked++}`), shown))
@@ -51,6 +54,7 @@ export function userProgram(parts: UserParts): Program {
       const exchange = await askOnce(life, parts, questions, {
         minBlock: minBlockOf(random, shown),
         isInBurst,
+        gateway: parts.gateways[turn++ % parts.gateways.length] as string,
       })
       remember(exchange, shown, parts)
       parts.told(exchange)
@@ -138,12 +142,12 @@ async function askOnce(
   life: Life,
   { network, nowMs }: UserParts,
   questions: readonly Question[],
-  { minBlock, isInBurst }: Pick<Exchange, 'minBlock' | 'isInBurst'>,
+  { minBlock, isInBurst, gateway }: Pick<Exchange, 'minBlock' | 'isInBurst'> & { readonly gateway: string },
 ): Promise<Exchange> {
   const sentMs = nowMs()
   const facts = { user: life.name, sentMs, minBlock, isInBurst, questions }
   try {
-    const { status, headers, body } = await createHttpClient(life, network).request(GATEWAY_URL, {
+    const { status, headers, body } = await createHttpClient(life, network).request(gatewayUrl(gateway), {
       method: 'POST',
       headers: {
         'content-type': 'application/json',

@@ -21,6 +21,8 @@ export interface FromGateway {
   readonly message: ToCoordinator
   /** The index that the sender would serve by its own replicas. A coordinator that stays behind it resigns. */
   readonly ready: number | undefined
+  /** Those of which the sender has a ready replica. An operator's switch waits for all gateways. */
+  readonly feeds: readonly string[]
 }
 
 /** The head record of a front in the control store. It is not written for a block, nor to keep a term. */
@@ -47,6 +49,7 @@ export const headRecordShape = record({
 
 const fromGateway = record({
   ready: optional(whole()),
+  feeds: list(text(1, 512)),
   message: variants<ToCoordinator['kind']>({
     ask: { round, nonce: whole(1) },
     report: { round, nonce: whole(1), valid: optional(head), high: optional(head) },

@@ -110,12 +110,15 @@ export class Election {
     const { grantMs } = this.#settings
     const { writing, inheritedUntilMs } = lead.state
     const grantMsMax = sentMs < inheritedUntilMs ? record.grantMsMax : grantMs
+    const authority = { kind: 'authority', untilMs: sentMs + timesOf(grantMs).authorityMs } as const
+    // Before the write, so that grants go on while the store is full.
+    if (!record.isDoubted) lead.take(authority)
     if (record.isDoubted || writing !== undefined || grantMsMax !== record.grantMsMax) {
       if (!(await stored.writeRecord({ ...record, ...writing, grantMsMax, isDoubted: false }))) return
       if (this.#hasLeft) return
       if (writing !== undefined) lead.take({ kind: 'recorded' })
+      lead.take(authority)
     }
-    lead.take({ kind: 'authority', untilMs: sentMs + timesOf(grantMs).authorityMs })
     const answer = lead.steer(order)
     if (order !== undefined && answer !== undefined && answer !== order.answer)
       await stored.writeOrder({ ...order, answer })

@@ -89,6 +89,11 @@ export class Feeds {
     })).sort((a, b) => partsOfFeed(a.feed).generation - partsOfFeed(b.feed).generation)
   }
 
+  /** The feeds whose heads have a replica. */
+  held(): string[] {
+    return [...this.#feeds].flatMap(([feed, { view }]) => (countHoldingReplicas(view.state) > 0 ? feed : []))
+  }
+
   close(): void {
     for (const { view } of this.#feeds.values()) view.close()
   }

@@ -85,7 +85,7 @@ export class Front implements Head {
     const lines = (this.#lines = new Lines(settings, { ...parts, ...this.#lineEvents() }, scope))
     this.#grant = new ReadGrant(settings.grantMs, {
       ...parts,
-      send: (message) => lines.toCoordinator({ message, ready: this.#own()?.position }),
+      send: (message) => lines.toCoordinator({ message, ready: this.#own()?.position, feeds: feeds.held() }),
       suspended: () => this.#election.lead?.take({ kind: 'authority', untilMs: -Infinity }),
     })
     this.#election = new Election(settings, {
@@ -161,6 +161,7 @@ export class Front implements Head {
       const timer = clock.after(this.#settings.grantMs, late.resolve)
       await Promise.race([this.#tolerate(this.#election.leave(this.#grant.head())), late.promise])
       timer.cancel()
+      await clock.sleep(this.#times.tickMs) // lets the last message leave
       this.#lines.follow(undefined)
       await listener.close()
     }
@@ -203,6 +204,13 @@ export class Front implements Head {
     this.#election.lead?.take({ kind: 'tick' })
     this.#judgeCutOff()
     this.#refresh()
+    const { head } = this.#shown
+    const unheldMs = this.#parts.clock.nowMs() - Math.max(this.#heldMs, this.#fitMs)
+    const isMissing = head !== undefined && unheldMs > this.#times.recoveryMs && this.#feeds.held().length > 0
+    this.#parts.conditions.set('gateway/feed-missing', isMissing, {
+      feed: head?.feed,
+      block: head?.head.number,
+    })
   }
 
   #judgeCutOff(): void {
@@ -229,8 +237,9 @@ export class Front implements Head {
     if (head === undefined) return false
     if (before === undefined || switchesOf(before) !== switchesOf(head))
       for (const move of this.#feeds.moves(head.feed)) this.#learn(move, head)
-    if (this.#shown.holders.length > 0) this.#heldMs = this.#parts.clock.nowMs()
-    return this.#shown.set(head, this.#feeds.holders(head))
+    const holders = this.#feeds.holders(head)
+    if (holders.length > 0) this.#heldMs = this.#parts.clock.nowMs()
+    return this.#shown.set(head, holders)
   }
 
   /** A gateway that has gone ahead alone keeps its own head until the front has reached it. */

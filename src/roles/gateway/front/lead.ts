@@ -41,11 +41,12 @@ export class Lead {
       lines.toGateway(to, message)
   }
 
-  hear(from: string, { message, ready = -1 }: FromGateway): void {
+  hear(from: string, { message, ready = -1, feeds }: FromGateway): void {
     if (ready > this.#ownIndex()) this.#missed ??= { index: ready, sinceMs: this.#parts.clock.nowMs() }
     // After the loss of the head record, terms begin again. Gateways are deaf to those below their own.
     if (message.kind !== 'leave' && message.round.term > this.state.round.term) this.#isOutranked = true
     this.take({ kind: 'message', from, message })
+    this.#switcher.hear(from, feeds)
   }
 
   /** To be called when a feed may have a new head. */

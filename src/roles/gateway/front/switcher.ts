@@ -48,6 +48,9 @@ export class Switcher {
   /** A comparison under way, or its good result. */
   #attempt: 'comparing' | Switch | undefined
   #refused: { readonly why: string; readonly untilMs: number } | undefined
+  readonly #linked = new Map<string, readonly string[]>()
+  /** The lease of the last forced order. Force also works on the served feed, which may have been begun again. */
+  #forced: string | undefined
   #waitsSinceMs = -Infinity
   #stopped: { readonly at: BlockRef; readonly sinceMs: number } | undefined
 
@@ -66,18 +69,19 @@ export class Switcher {
   /** Once a tick. @returns the answer to the order, if there is a new one */
   steer(order: SwitchOrder | undefined, take: (input: Switch) => void): string | undefined {
     const { phase, ledger, writing } = this.#state
-    const attempt = this.#attempt
-    if (attempt === 'comparing' || writing !== undefined) return undefined
-    if (attempt !== undefined) return void this.#finish(attempt, take)
+    if (typeof this.#attempt === 'object' && writing === undefined) this.#finish(this.#attempt, take)
+    if (this.#attempt !== undefined || this.#state.writing !== undefined) return undefined
     const served = phase.kind === 'taking' ? undefined : phase.served
     if (served !== undefined && switchesOf(served) < switchesOf(ledger.floor)) return undefined
-    if (order !== undefined && order.answer !== SWITCHED) {
-      const answer = this.#obey(order, served)
-      if (served !== undefined && this.#attempt === undefined && answer !== SWITCHED) this.#failOver(served)
-      return answer
-    }
-    if (served !== undefined) this.#failOver(served)
-    return undefined
+    const answer = order === undefined || order.answer === SWITCHED ? undefined : this.#obey(order, served)
+    if (served !== undefined && this.#attempt === undefined) this.#failOver(served)
+    return answer
+  }
+
+  /** Notes the feeds of which a gateway has ready replicas. */
+  hear(gateway: string, feeds: readonly string[]): void {
+    this.#linked.set(gateway, feeds)
+    for (const id of this.#linked.keys()) if (!this.#state.seats.has(id)) this.#linked.delete(id)
   }
 
   #obey(order: SwitchOrder, served: FrontHead | undefined): string | undefined {
@@ -86,11 +90,18 @@ export class Switcher {
       const { cluster, generation } = partsOfFeed(feed)
       return cluster === (order.cluster ?? cluster) && generation === (order.generation ?? generation)
     }
-    if (isWanted(this.#state.ledger.floor)) return served && SWITCHED
-    const [to, second] = this.#others().filter(isWanted)
+    const isForced = order.isForced === true && order.lease !== this.#forced
+    if (!isForced && isWanted(this.#state.ledger.floor)) return served && SWITCHED
+    const [to, second] = this.#candidates().filter(isWanted)
     if (to === undefined) return 'the coordinator has no link to a ready replica of that feed'
     if (second !== undefined) return `${to.feed} and ${second.feed} both fit: give --cluster and --generation`
-    if (order.isForced) return void (this.#attempt = { kind: 'switch', from: 'any', to })
+    if (isForced) {
+      this.#forced = order.lease
+      this.#attempt = { kind: 'switch', from: 'any', to }
+      return undefined
+    }
+    const [unlinked] = [...this.#linked].find(([, feeds]) => !feeds.includes(to.feed)) ?? []
+    if (unlinked !== undefined) return `${unlinked} has no link to a ready replica of ${to.feed}`
     if (served === undefined) return 'the served head is unknown while the old feed cannot be read'
     const early = objectionByNumbers(served, to)
     if (early === undefined) return this.#compare(served, to)
@@ -106,19 +117,20 @@ export class Switcher {
     const own = feeds.ready(served.feed, switchesOf(served)) ?? served
     const isBetter = (to: FrontHead): boolean =>
       to.head.number > own.head.number || feeds.holders(own).length === 0
-    const better = this.#others().filter((to) => isBetter(to) && objectionByNumbers(served, to) === undefined)
+    const better = this.#candidates().filter(
+      (to) => to.feed !== served.feed && isBetter(to) && objectionByNumbers(served, to) === undefined,
+    )
     if (failoverMs === 0 || better.length === 0) this.#stopped = undefined
     else if (this.#stopped === undefined || !sameBlock(this.#stopped.at, own.head))
       this.#stopped = { at: own.head, sinceMs: clock.nowMs() }
     else if (clock.nowMs() >= this.#stopped.sinceMs + failoverMs) this.#compare(served, anyOf(better, random))
   }
 
-  /** The heads of the other feeds that have a replica, with the index that a switch would give them. */
-  #others(): FrontHead[] {
+  /** The heads of the feeds that have a replica, with the index that a switch would give them. */
+  #candidates(): FrontHead[] {
     const { feeds } = this.#parts
     const { floor } = this.#state.ledger
-    const others = feeds.lines().filter(({ feed, replicas }) => feed !== floor.feed && replicas > 0)
-    return others.flatMap(({ feed }) => feeds.ready(feed, switchesOf(floor) + 1) ?? [])
+    return feeds.held().flatMap((feed) => feeds.ready(feed, switchesOf(floor) + 1) ?? [])
   }
 
   /** @returns why the last comparison failed, if that was a moment ago */

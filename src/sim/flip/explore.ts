@@ -1,0 +1,125 @@
+/** Two ways through the model: every order of actions within small bounds, and random walks within large ones. */
+import type { World } from '#sim/world/world.ts'
+import { act, type Action, actionsOf, type Bounds, copyOf, createModel, type Model } from './model.ts'
+
+const SMALL: Bounds = {
+  gateways: 2,
+  granted: 2,
+  short: [],
+  terms: 1,
+  heads: 1,
+  ticks: 2,
+  grantTicks: 1,
+  asks: 1,
+  reopenings: 0,
+  inFlight: 2,
+  isCoarse: true,
+}
+
+/** The cheapest first. */
+export const SEARCHES: readonly (readonly [name: string, bounds: Bounds])[] = [
+  ['one flip', SMALL],
+  ['flip, reopening, flip', { ...SMALL, heads: 2, reopenings: 1, asks: 0 }],
+  ['no grant has a length', { ...SMALL, short: [0, 1], heads: 2, asks: 2, ticks: 1 }],
+  ['one gateway with grants of no length', { ...SMALL, short: [1], reopenings: 1 }],
+  ['a third gateway joins', { ...SMALL, gateways: 3 }],
+  ['two terms', { ...SMALL, terms: 2, ticks: 3 }],
+  ['a cold start and two terms', { ...SMALL, granted: 0, terms: 2, asks: 2, ticks: 2 }],
+  ['two terms, both gateways report', { ...SMALL, terms: 2, asks: 2, ticks: 1 }],
+]
+
+/** Depth first. Two states count as one if their hashes of 53 bits are equal. */
+export function search(world: World, bounds: Bounds): { readonly states: number } {
+  const seen = new Set<number>()
+  const path: Action[] = []
+  const visit = (model: Model): string | undefined => {
+    for (const action of actionsOf(model, bounds)) {
+      const next = copyOf(model)
+      const known = seen.size
+      path.push(action)
+      const wrong =
+        act(next, action, bounds) ?? (seen.add(hashOf(next)).size > known ? visit(next) : undefined)
+      if (wrong !== undefined) return wrong
+      path.pop()
+    }
+    return undefined
+  }
+  tell(world, path, visit(createModel(bounds)))
+  return { states: seen.size }
+}
+
+const WALK_STEPS = 250
+/** For so many steps each actor stays busy, slow or stopped. */
+const MOOD_STEPS = 25
+const MOODS = [0.001, 0.1, 1, 1, 1]
+/** By the first word of an action. Most of a walk should be messages that arrive. */
+const WEIGHTS: Readonly<Record<string, number>> = {
+  passes: 0.3,
+  asks: 0.15,
+  sees: 0.2,
+  loses: 0.3,
+  begins: 0.5,
+  'repeats:': 0.05,
+}
+
+export function walk(world: World): { readonly steps: number; readonly terms: number } {
+  const { random } = world
+  const bounds: Bounds = {
+    ...{
+      gateways: random.pick([2, 3, 3, 4]),
+      granted: random.pick([0, 2]),
+      short: random.pick([[], [], [1]]),
+    },
+    ...{ terms: random.pick([1, 8, 8]), grantTicks: random.between(1, 2), inFlight: 10, isCoarse: false },
+    ...{ heads: WALK_STEPS, ticks: WALK_STEPS, asks: WALK_STEPS, reopenings: WALK_STEPS },
+  }
+  const model = createModel(bounds)
+  const moods = new Map<string, number>()
+  const weightOf = ({ actor, what }: Action): number => {
+    if (!moods.has(actor)) moods.set(actor, random.pick(MOODS))
+    return (moods.get(actor) as number) * (WEIGHTS[what.split(' ', 1)[0] as string] ?? 1)
+  }
+  const path: Action[] = []
+  let wrong: string | undefined
+  while (wrong === undefined && path.length < WALK_STEPS) {
+    if (path.length % MOOD_STEPS === 0) moods.clear()
+    const actions = actionsOf(model, bounds)
+    const weights = actions.map(weightOf)
+    let left = random.unit() * weights.reduce((sum, weight) => sum + weight)
+    const action = actions.at(weights.findIndex((weight) => (left -= weight) < 0)) as Action
+    path.push(action)
+    wrong = act(model, action, bounds)
+  }
+  tell(world, path, wrong)
+  return { steps: path.length, terms: model.terms.length }
+}
+
+function tell(world: World, path: readonly Action[], wrong: string | undefined): void {
+  if (wrong !== undefined || world.isVerbose)
+    for (const { actor, what } of path) world.trace.line(actor, what)
+  if (wrong !== undefined) world.violate('P3', wrong)
+}
+
+/** Leaves out the order of the messages, and coordinators whose terms are over. Walks cover what those might do. */
+function hashOf(model: Model): number {
+  const letters = model.letters.map(hashOfValue).sort((a, b) => a - b)
+  return hashOfValue({ ...model, letters: letters.join(), terms: model.terms.at(-1) })
+}
+
+function hashOfValue(root: unknown): number {
+  let [low, high] = [0x811c9dc5, 0x9747b28c]
+  const mix = (word: number): void => {
+    low = Math.imul(low ^ word, 0x85ebca6b) ^ (low >>> 15)
+    high = Math.imul(high ^ word, 0x5bd1e995) ^ (high >>> 13)
+  }
+  const visit = (value: unknown): void => {
+    if (typeof value === 'number') mix(Math.round(100 * Math.max(value, -1)))
+    else if (typeof value === 'string') for (let i = 0; i < value.length; i++) mix(value.charCodeAt(i))
+    else if (typeof value !== 'object' || value === null) mix(value ? -2 : -3)
+    else if ('position' in value) visit(value.position)
+    else for (const part of value instanceof Map ? value : Object.values(value)) visit(part)
+    mix(-4)
+  }
+  visit(root)
+  return (high >>> 11) * 2 ** 32 + (low >>> 0)
+}

@@ -1,0 +1,188 @@
+/**
+ * Judges a history of requests and answers, entry by entry. It reads no header, so it fits any JSON-RPC endpoint. All
+ * clients count as one: an answer is compared with all that any client had received before the request was sent.
+ * It assumes that the chain never goes to a shorter branch, or back to a head that it has left.
+ */
+export interface Block {
+  readonly number: number
+  readonly hash: string
+}
+
+/** One call and its result. Null: the endpoint denies the block, by `null` or by an error that clients do not retry. */
+export type Said =
+  | { readonly of: 'number'; readonly number: number }
+  | { readonly of: 'latest' | 'finalized'; readonly block: Block | null }
+  | { readonly of: 'byNumber' | 'byHash'; readonly asked: Block; readonly block: Block | null }
+  /** Of one account, at `latest` or at the number of a block that was shown. */
+  | { readonly of: 'balance'; readonly asked?: Block; readonly value: string | null }
+  /** The number of its logs, asked for by its hash. */
+  | { readonly of: 'logs'; readonly asked: Block; readonly value: string | null }
+
+/** The order of the entries is the order in time. A client has one request under way. */
+export type Entry =
+  | { readonly kind: 'sent' | 'failed'; readonly client: number }
+  | { readonly kind: 'answered'; readonly client: number; readonly said: readonly Said[] }
+  | { readonly kind: 'notified'; readonly block: Block }
+  /** What a reference node says of a block. */
+  | { readonly kind: 'truth'; readonly hash: string; readonly fact: Fact; readonly value: string }
+  /** At the end, the reference has another block at that height. */
+  | { readonly kind: 'removed'; readonly hash: string }
+
+export type Fact = 'number' | 'balance' | 'logs'
+
+export const VIOLATIONS = ['stepsBack', 'shownButUnknown', 'tornBatches', 'invented'] as const
+export type Violation = (typeof VIOLATIONS)[number]
+
+export interface Verdict {
+  readonly counts: Readonly<
+    Record<Violation | 'requests' | 'answers' | 'failed' | 'notifications' | 'blocks', number>
+  >
+  /** The first of each kind. */
+  readonly violations: readonly string[]
+}
+
+/** What the clients know at one moment. */
+interface Known {
+  readonly entry: number
+  readonly number: number
+  readonly finalized: number
+  readonly head: Block | undefined
+}
+
+export class HistoryChecker {
+  /** Every block that was shown. */
+  readonly blocks = new Map<string, Block>()
+  readonly counts = {
+    requests: 0,
+    answers: 0,
+    failed: 0,
+    notifications: 0,
+    stepsBack: 0,
+    shownButUnknown: 0,
+    tornBatches: 0,
+    invented: 0,
+  }
+  readonly #now: { -readonly [K in keyof Known]: Known[K] } = {
+    entry: 0,
+    number: -1,
+    finalized: -1,
+    head: undefined,
+  }
+  readonly #sent = new Map<number, Known>()
+  /** For each head, the entry from which on a later head is known. */
+  readonly #leftAt = new Map<string, number>()
+  readonly #facts = new Map<string, Set<string>>()
+  /** Denials by hash. They are right if the block has left the chain. */
+  readonly #denied = new Map<string, number>()
+  readonly #first = new Map<Violation, string>()
+
+  /** The newest head that a client has seen. */
+  head(): Block | undefined {
+    return this.#now.head
+  }
+
+  take(entry: Entry): void {
+    this.#now.entry++
+    switch (entry.kind) {
+      case 'sent':
+        return void this.#sent.set(entry.client, { ...this.#now })
+      case 'failed':
+        return void this.counts.failed++
+      case 'answered':
+        return this.#answered(entry.said, this.#sent.get(entry.client) as Known)
+      case 'notified': // it may be late, but what it shows must be there for all later requests
+        this.counts.notifications++
+        return this.#show(entry.block)
+      case 'truth':
+        return this.#fact(entry.hash, entry.fact, entry.value)
+      case 'removed':
+        return void this.#denied.delete(entry.hash)
+    }
+  }
+
+  /** At the end of the history. */
+  verdict(): Verdict {
+    for (const [hash, times] of this.#denied)
+      this.#violate('shownButUnknown', `block ${hash} is denied`, times)
+    this.#denied.clear()
+    const violations = Array.from(
+      this.#first,
+      ([kind, text]) => `${this.counts[kind]} ${kind}, first: ${text}`,
+    )
+    return { counts: { ...this.counts, blocks: this.blocks.size }, violations }
+  }
+
+  #answered(said: readonly Said[], before: Known): void {
+    this.counts.requests++
+    this.counts.answers += said.length
+    const heads = said.flatMap((one) => (one.of === 'latest' && one.block) || [])
+    const numbers = [...heads, ...said.filter((one) => one.of === 'number')].map(({ number }) => number)
+    const balances = said.flatMap((one) => (one.of === 'balance' && !one.asked && one.value) || [])
+    const differ = (values: readonly unknown[]): boolean => values.some((value) => value !== values[0])
+    if (differ(numbers) || differ(heads.map(({ hash }) => hash)) || differ(balances))
+      this.#violate(
+        'tornBatches',
+        `a batch has the blocks ${numbers.join()} and the balances ${[...new Set(balances)].join()}`,
+      )
+    else if (heads[0] && balances[0]) this.#fact(heads[0].hash, 'balance', balances[0])
+
+    const left = heads.find(({ hash }) => (this.#leftAt.get(hash) ?? Infinity) < before.entry)
+    if (Math.min(...numbers) < before.number)
+      this.#violate('stepsBack', `block ${Math.min(...numbers)} after block ${before.number}`)
+    else if (left) this.#violate('stepsBack', `block ${left.number} ${left.hash} after its replacement`)
+    else if (
+      heads[0] &&
+      before.head &&
+      heads[0].hash !== before.head.hash &&
+      !this.#leftAt.has(before.head.hash)
+    )
+      this.#leftAt.set(before.head.hash, this.#now.entry)
+    this.#now.number = Math.max(this.#now.number, ...numbers)
+    for (const one of said) this.#read(one, before)
+  }
+
+  #read(said: Said, before: Known): void {
+    if (said.of === 'number') return
+    if (said.of === 'finalized') {
+      const number = said.block?.number ?? -1
+      if (number < before.finalized)
+        this.#violate('stepsBack', `finalized ${number} after ${before.finalized}`)
+      this.#now.finalized = Math.max(this.#now.finalized, number)
+    } else if (('block' in said ? said.block : said.value) === null) {
+      if (said.of === 'byHash' || said.of === 'logs')
+        this.#denied.set(said.asked.hash, (this.#denied.get(said.asked.hash) ?? 0) + 1)
+      else this.#violate('shownButUnknown', JSON.stringify(said))
+    } else if (said.of === 'logs') this.#fact(said.asked.hash, 'logs', said.value as string)
+    else if (said.of === 'latest') this.#show(said.block as Block)
+    else if (said.of === 'byHash' || said.of === 'byNumber') {
+      const key = said.of === 'byHash' ? 'hash' : 'number'
+      if (said.block?.[key] !== said.asked[key]) this.#violate('invented', JSON.stringify(said))
+      this.#note(said.block as Block)
+    }
+  }
+
+  #show(block: Block): void {
+    if (block.number >= (this.#now.head?.number ?? 0) && !this.#leftAt.has(block.hash)) this.#now.head = block
+    this.#now.number = Math.max(this.#now.number, block.number)
+    this.#note(block)
+  }
+
+  #note(block: Block): void {
+    this.blocks.set(block.hash, block)
+    this.#fact(block.hash, 'number', String(block.number))
+  }
+
+  /** A block's hash fixes all else about it. */
+  #fact(hash: string, fact: Fact, value: string): void {
+    const key = `${fact} of ${hash}`
+    const values = this.#facts.get(key) ?? new Set()
+    if (values.has(value)) return
+    this.#facts.set(key, values.add(value))
+    if (values.size > 1) this.#violate('invented', `the ${key} is ${[...values].join(' and ')}`)
+  }
+
+  #violate(kind: Violation, text: string, times = 1): void {
+    this.counts[kind] += times
+    if (!this.#first.has(kind)) this.#first.set(kind, `${text} (entry ${this.#now.entry})`)
+  }
+}

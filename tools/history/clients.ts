@@ -1,0 +1,191 @@
+/** Many clients that ask as fast as they can, and an auditor that asks a reference node about each block that they see. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { answer, type RpcAnswer } from '#test/support/json-rpc.ts'
+import { type Block, type Entry, HistoryChecker, type Said, type Verdict } from './checker.ts'
+import { overHttp, overWebSocket, type Way } from './ways.ts'
+
+const WEB_SOCKET_EVERY = 4
+const RETRY_MS = 20
+const AUDIT_MS = 250
+const RETRIED: readonly (number | undefined)[] = [-32005, -32002]
+
+export interface ClientsOptions {
+  readonly urls: readonly string[]
+  /** Each fourth client uses these. Default: those of HTTP. */
+  readonly webSocketUrls?: readonly string[] | undefined
+  /** A node that has each block before the endpoints, and keeps those that leave the chain. */
+  readonly reference: string
+  /** Its balance should change in most blocks. */
+  readonly account: string
+  readonly clients: number
+  /** Balances in a batch; 4 by default. A long batch gives the head time to move in its middle. */
+  readonly balances?: number
+  readonly pauseMs?: number
+  readonly record?: ((entry: Entry) => void) | undefined
+}
+
+type Question = readonly [method: string, params: readonly unknown[], read: (result: unknown) => Said]
+
+export class Clients {
+  readonly checker = new HistoryChecker()
+  /** Why the newest request failed. */
+  failure = ''
+  readonly #options: ClientsOptions
+  readonly #audited = new Set<string>()
+  readonly #tasks: Promise<unknown>
+  #isOver = false
+
+  constructor(options: ClientsOptions) {
+    const { urls, webSocketUrls = urls.map((url) => url.replace(/^http/, 'ws')) } = options
+    const notified = (header: unknown): void =>
+      this.#take({ kind: 'notified', block: blockIn(header) as Block })
+    this.#options = options
+    const clients = Array.from({ length: options.clients }, (_, i) => {
+      const hasSocket = (i + 1) % WEB_SOCKET_EVERY === 0 && webSocketUrls.length > 0
+      return this.#run(i, hasSocket ? overWebSocket(webSocketUrls, i, notified) : overHttp(urls, i))
+    })
+    this.#tasks = Promise.all([...clients, this.#keepAuditing()])
+  }
+
+  async stop(): Promise<Verdict> {
+    this.#isOver = true
+    await this.#tasks
+    await this.#audit()
+    for (const { number, hash } of this.checker.blocks.values()) {
+      if (!this.#audited.has(hash))
+        this.#take({ kind: 'truth', hash, fact: 'number', value: 'unknown to the reference' })
+      const canonical = blockIn(await this.#refer('eth_getBlockByNumber', hex(number), false))
+      if (canonical !== null && canonical.hash !== hash) this.#take({ kind: 'removed', hash })
+    }
+    return this.checker.verdict()
+  }
+
+  #take(entry: Entry): void {
+    this.#options.record?.(entry)
+    this.checker.take(entry)
+  }
+
+  async #run(client: number, way: Way): Promise<void> {
+    const { pauseMs } = this.#options
+    for (let turn = client; !this.#isOver; turn++) {
+      const questions = questionsAt(turn, this.#options, this.checker.head())
+      const calls = questions.map(([method, params], id) => ({ jsonrpc: '2.0', id, method, params }))
+      this.#take({ kind: 'sent', client })
+      const response = await way.send(JSON.stringify(calls.length === 1 ? calls[0] : calls))
+      const said = saidIn([response ?? []].flat() as RpcAnswer[], questions)
+      this.#take(said ? { kind: 'answered', client, said } : { kind: 'failed', client })
+      if (!said) this.failure = JSON.stringify(response)?.slice(0, 200) ?? 'the connection failed'
+      if (!said || pauseMs) await sleep(pauseMs ?? RETRY_MS)
+    }
+    way.close()
+  }
+
+  /** During the run, because a node soon forgets the state of a block. */
+  async #keepAuditing(): Promise<void> {
+    for (; !this.#isOver; await sleep(AUDIT_MS)) await this.#audit()
+  }
+
+  async #audit(): Promise<void> {
+    for (const hash of [...this.checker.blocks.keys()].filter((one) => !this.#audited.has(one))) {
+      const [block, balance, logs] = await Promise.all([
+        this.#refer('eth_getBlockByHash', hash, false).then(blockIn),
+        this.#refer('eth_getBalance', this.#options.account, { blockHash: hash }),
+        this.#refer('eth_getLogs', { blockHash: hash }).then(countOf),
+      ])
+      if (block === null) continue
+      this.#audited.add(hash)
+      this.#take({ kind: 'truth', hash, fact: 'number', value: String(block.number) })
+      if (balance !== null) this.#take({ kind: 'truth', hash, fact: 'balance', value: balance as string })
+      if (logs !== null) this.#take({ kind: 'truth', hash, fact: 'logs', value: logs })
+    }
+  }
+
+  /** Null also if the reference cannot be reached: a block that it never confirms is a violation. */
+  async #refer(method: string, ...params: unknown[]): Promise<unknown> {
+    return (await answer(this.#options.reference, method, params).catch(() => undefined))?.result ?? null
+  }
+}
+
+const NUMBER: Question = ['eth_blockNumber', [], (result) => ({ of: 'number', number: Number(result) })]
+const tagged = (of: 'latest' | 'finalized'): Question => [
+  'eth_getBlockByNumber',
+  [of, false],
+  (result) => ({ of, block: blockIn(result) }),
+]
+
+/** @param asked the newest head that any client has seen */
+function questionsAt(
+  turn: number,
+  { account, balances = 4 }: ClientsOptions,
+  asked: Block | undefined,
+): readonly Question[] {
+  if (asked === undefined) return [tagged('latest')]
+  switch (turn % 7) {
+    case 0:
+      return [NUMBER]
+    case 1:
+      return [
+        [
+          'eth_getBlockByNumber',
+          [hex(asked.number), false],
+          (result) => ({ of: 'byNumber', asked, block: blockIn(result) }),
+        ],
+      ]
+    case 2:
+      return [
+        [
+          'eth_getBlockByHash',
+          [asked.hash, false],
+          (result) => ({ of: 'byHash', asked, block: blockIn(result) }),
+        ],
+      ]
+    case 3:
+      return [
+        [
+          'eth_getBalance',
+          [account, hex(asked.number)],
+          (value) => ({ of: 'balance', asked, value: value as string }),
+        ],
+      ]
+    case 4:
+      return [tagged('latest')]
+    case 5:
+      return [
+        [
+          'eth_getLogs',
+          [{ blockHash: asked.hash }],
+          (result) => ({ of: 'logs', asked, value: countOf(result) }),
+        ],
+      ]
+    default: {
+      const balance: Question = [
+        'eth_getBalance',
+        [account, 'latest'],
+        (value) => ({ of: 'balance', value: value as string }),
+      ]
+      return [
+        tagged('latest'),
+        ...Array<Question>(balances).fill(balance),
+        tagged('finalized'),
+        NUMBER,
+        tagged('latest'),
+      ]
+    }
+  }
+}
+
+/** Undefined if a call has no answer, or an error that clients retry. */
+function saidIn(answers: readonly RpcAnswer[], questions: readonly Question[]): Said[] | undefined {
+  const byId = new Map(answers.map((one) => [one.id, one]))
+  if (questions.some((_, id) => !byId.has(id) || RETRIED.includes(byId.get(id)?.error?.code)))
+    return undefined
+  return questions.map(([, , read], id) => read(byId.get(id)?.result ?? null))
+}
+
+function blockIn(result: unknown): Block | null {
+  const block = result as { number: string; hash: string } | null
+  return block && { number: Number(block.number), hash: block.hash }
+}
+
+const countOf = (logs: unknown): string | null => (Array.isArray(logs) ? String(logs.length) : null)
+const hex = (number: number): string => `0x${number.toString(16)}`
