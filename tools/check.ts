@@ -5,6 +5,7 @@ import { checkGeneratedDocs } from './docs.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
 import { checkFolderSizes } from './folder-sizes.ts'
 import { brokenLinks } from './links.ts'
+import { checkRuleSetBorders } from './rule-set-borders.ts'
 
 interface Verdict {
   readonly name: string
@@ -47,6 +48,7 @@ const verdicts = await Promise.all([
   said('docs drift', checkGeneratedDocs),
   said('links', async () => brokenLinks()),
   said('folder cycles', async () => checkFolderCycles()),
+  said('rule sets', async () => checkRuleSetBorders()),
   said('folder sizes', async () => checkFolderSizes()),
 ])
 

@@ -4,7 +4,7 @@
  * command that repeats the request (docs/conformance.md).
  *   --blocks N          length of the generated chain
  *   --moves N           changes of head under subscriptions and filters; default: one for 1,000 requests
- *   --fork FORK         osaka or amsterdam
+ *   --fork FORK         osaka or amsterdam; op-stack: op-geth, on a chain with all forks from Bedrock to Jovian
  *   --young             the chain was never told what is safe or final
  *   --suite DIR         uses the chain of a conformance suite instead, which covers all forks
  *   --from N            number of the first request of the seed
@@ -60,7 +60,12 @@ const requests = wholeFlag(values, 'requests', 2_000)
 const from = wholeFlag(values, 'from', 0, 0)
 const blocks = wholeFlag(values, 'blocks', 60)
 /** What geth lacks, and events, need a chain of this command's own. They are left out where requests are repeated. */
-const isWhole = values.suite === undefined && values.url === undefined && values.only === '' && from === 0
+const isWhole =
+  values.fork !== 'op-stack' &&
+  values.suite === undefined &&
+  values.url === undefined &&
+  values.only === '' &&
+  from === 0
 const moves = wholeFlag(values, 'moves', isWhole ? Math.ceil(requests / 1_000) : 0, 0)
 
 if (values.living) {
@@ -136,7 +141,8 @@ function tell(all: readonly Judged[], what: string): void {
 
 async function judged(): Promise<JudgedCluster> {
   const { fork, url, replica, gateway = replica } = values
-  if (fork !== 'osaka' && fork !== 'amsterdam') refuse('differential', '--fork is osaka or amsterdam')
+  if (fork !== 'osaka' && fork !== 'amsterdam' && fork !== 'op-stack')
+    refuse('differential', '--fork is osaka, amsterdam or op-stack')
   if (values.suite !== undefined) return startJudgedSuite(resolve(values.suite))
   if (url === undefined) return startJudgedCluster({ seed: values.seed, blocks, fork, isYoung: values.young })
   if (replica === undefined || gateway === undefined)

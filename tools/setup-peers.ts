@@ -2,6 +2,7 @@
  * `npm run setup:peers`: fetches the real programs that tests need (geth, Kafka, etcd) into .peers/, which is
  * not committed. With `-- --system` it also installs Chromium and Prometheus with apt-get, which needs root.
  * With `-- --libraries` it also fetches the programs of users that `npm run fire` runs.
+ * With `-- --op-stack` it also builds op-geth, and fetches the OP stack's extension of ethers.
  * It only uses package registries, and skips programs that are installed already.
  */
 import { spawnSync } from 'node:child_process'
@@ -11,6 +12,8 @@ import { parseArgs } from 'node:util'
 
 /** The newest version that builds from the module proxy. */
 const GETH = 'github.com/ethereum/go-ethereum/cmd/geth@v1.17.8'
+const OP_GETH = 'github.com/ethereum-optimism/op-geth v1.101702.3'
+const OP_LIBRARIES = ['@eth-optimism/sdk@3.3.3', 'ethers@5.8.0']
 const ETCD = { module: 'go.etcd.io/etcd/server/v3', version: 'v3.6.7' }
 const KAFKA = '4.3.1'
 /** All that a broker with logging needs. */
@@ -32,13 +35,16 @@ const NPM_LIBRARIES = [
 ]
 const WEB3_PY = 'web3==8.0.0'
 
-const { values } = parseArgs({ options: { system: { type: 'boolean' }, libraries: { type: 'boolean' } } })
+const { values } = parseArgs({
+  options: { system: { type: 'boolean' }, libraries: { type: 'boolean' }, 'op-stack': { type: 'boolean' } },
+})
 if (values.system) setUpSystem()
 const peers = resolve('.peers')
 setUpGeth(join(peers, 'bin'))
 setUpEtcd(join(peers, 'etcd'), join(peers, 'bin', 'etcd'))
 setUpKafka(join(peers, 'kafka'))
 if (values.libraries) setUpLibraries(join(peers, 'libraries'))
+if (values['op-stack']) setUpOpStack(join(peers, 'op-stack'))
 
 function setUpSystem(): void {
   const wanted = SYSTEM_PACKAGES.filter((name) => spawnSync(name, ['--version']).status !== 0)
@@ -75,6 +81,22 @@ function setUpEtcd(dir: string, program: string): void {
   writeFileSync(join(dir, 'go.mod'), `${lines.join('\n')}\n`)
   const missing = 'etcd was not built: `go` is not on the PATH. Install Go 1.24 or newer'
   run('go', ['build', '-C', dir, '-mod=mod', '-o', program, ETCD.module], {}, missing)
+}
+
+/** op-geth keeps geth's module path, so it builds only as a replacement of geth. */
+function setUpOpStack(dir: string): void {
+  if (existsSync(join(dir, '.done'))) return console.log('op-geth is already installed')
+  mkdirSync(dir, { recursive: true })
+  console.log(`building ${OP_GETH} (about four minutes)`)
+  const geth = 'github.com/ethereum/go-ethereum'
+  const lines = ['module peers', 'go 1.26', `require ${geth} v1.17.2`, `replace ${geth} => ${OP_GETH}`]
+  writeFileSync(join(dir, 'go.mod'), `${lines.join('\n')}\n`)
+  const go = ['build', '-C', dir, '-mod=mod', '-buildvcs=false', '-o', 'op-geth', `${geth}/cmd/geth`]
+  const npm = ['install', '--prefix', dir, '--save-exact', '--ignore-scripts', '--no-audit', ...OP_LIBRARIES]
+  const isDone =
+    run('go', go, {}, 'op-geth was not built: `go` is not on the PATH. Install Go 1.26 or newer') &&
+    run('npm', npm, {}, 'the libraries were not fetched: `npm` is not on the PATH')
+  if (isDone) writeFileSync(join(dir, '.done'), `${OP_GETH}\n`)
 }
 
 function setUpKafka(dir: string): void {

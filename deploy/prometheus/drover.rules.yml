@@ -226,6 +226,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the execution client is behind the cluster's head"
           description: Look at its consensus client and its peers; --engine and --peer-clients help it.
+      - alert: DroverForkAhead
+        expr: drover_replica_condition{code="fork/ahead"} == 1 or drover_master_condition{code="fork/ahead"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: the chain has scheduled a fork that this release does not know"
+          description: Upgrade drover before the fork, replicas first; drover status has its name and date.
+      - alert: DroverForkStopped
+        expr: drover_replica_condition{code="fork/stopped"} == 1 or drover_master_condition{code="fork/stopped"} == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: a master has stopped before a fork that its release does not know: the last block before it is served"
+          description: Upgrade drover, replicas first; stores and feed are kept.
+      - alert: DroverForkPassed
+        expr: drover_replica_condition{code="fork/passed"} == 1
+        for: 15s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }}: the head is past a fork that this release does not know: execution clients answer calls, fees, transactions and receipts"
+          description: Upgrade this replica; its store is kept.
       - alert: DroverClientStateChanged
         expr: drover_gateway_condition{code="client/state-changed"} == 1
         for: 15m

@@ -3,7 +3,12 @@
 //!
 //! And stacks: revm takes the operands of some instructions in two steps; the count that geth's `stack underflow (3 <=> 7)` tells is
 //! that before the first, so those are checked as a whole.
-use crate::{global::Global, host, sprint::sprint};
+use crate::{
+    global::Global,
+    host,
+    rules::{Chain, RuleSet},
+    sprint::sprint,
+};
 use revm::{
     context::{BlockEnv, CfgEnv, Context, Journal, TxEnv},
     context_interface::context::ContextError,
@@ -17,7 +22,7 @@ use revm::{
     Database,
 };
 
-pub type Ctx<DB> = Context<BlockEnv, TxEnv, CfgEnv, DB, Journal<DB>, ()>;
+pub type Ctx<DB> = Context<BlockEnv, TxEnv, CfgEnv, DB, Journal<DB>, Chain>;
 
 /// Jumps between two looks at the clock.
 const TANK: u32 = 8192;
@@ -26,6 +31,8 @@ const CALL: u32 = 256;
 const JUMPDEST: u8 = 0x5b;
 const JUMPDEST_GAS: u16 = 1;
 const CREATE2: u8 = 0xf5;
+const BLOBHASH: u8 = 0x49;
+const BLOBBASEFEE: u8 = 0x4a;
 
 static FUEL: Global<u32> = Global::new(TANK);
 static ABORTED: Global<bool> = Global::new(false);
@@ -123,7 +130,7 @@ fn log<const TOPICS: usize, DB: Database>(at: At<'_, DB>) -> Result<(), Instruct
 }
 
 /// The instructions of a fork, with those that burn fuel or begin a sprint.
-pub fn instructions<DB: Database>(spec: SpecId) -> EthInstructions<EthInterpreter, Ctx<DB>> {
+pub fn instructions<DB: Database>(spec: SpecId, set: RuleSet) -> EthInstructions<EthInterpreter, Ctx<DB>> {
     let mut table = EthInstructions::new_mainnet_with_spec(spec);
     table.insert_instruction(JUMPDEST, Instruction::new(jumpdest::<DB>), JUMPDEST_GAS);
     let gas = *table.gas_table();
@@ -147,6 +154,11 @@ pub fn instructions<DB: Database>(spec: SpecId) -> EthInstructions<EthInterprete
     }
     if spec.is_enabled_in(SpecId::PETERSBURG) {
         table.insert_instruction(CREATE2, Instruction::new(create2::<DB>), gas[CREATE2 as usize]);
+    }
+    if set == RuleSet::Bor {
+        for opcode in [BLOBHASH, BLOBBASEFEE] {
+            table.insert_instruction(opcode, Instruction::unknown(), 0);
+        }
     }
     table
 }

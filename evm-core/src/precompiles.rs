@@ -8,7 +8,7 @@ use revm::{
     },
     handler::{precompile_output_to_interpreter_result, EthPrecompiles, PrecompileProvider},
     interpreter::{CallInputs, InterpreterResult},
-    precompile::PrecompileOutput,
+    precompile::{self, secp256r1::P256VERIFY, u64_to_address, Precompile, PrecompileHalt, PrecompileOutput},
     primitives::{hardfork::SpecId, Address, AddressSet, U256},
 };
 
@@ -19,14 +19,61 @@ const ECRECOVER: u16 = 1;
 /// A copy: not worth a call of the embedder.
 const IDENTITY: u16 = 4;
 
+/// A precompile in which a chain differs from Ethereum at the same fork.
+#[derive(Clone, PartialEq)]
+pub struct PrecompileRule {
+    pub number: u16,
+    pub version: Version,
+    pub input_bytes_max: usize,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Version {
+    Absent,
+    Fork,
+    Osaka,
+    /// P256VERIFY at half of Osaka's price.
+    Rip7212,
+}
+
+static RIP_7212: Precompile = P256VERIFY;
+
+struct Found {
+    precompile: &'static Precompile,
+    /// The fork under which the embedder has the same one.
+    spec: Option<SpecId>,
+    input_bytes_max: usize,
+}
+
 pub struct Precompiles {
     fork: EthPrecompiles,
+    rules: Vec<PrecompileRule>,
+    warm: AddressSet,
     changes: Vec<PrecompileChange>,
 }
 
 impl Precompiles {
-    pub fn new(spec: SpecId, changes: Vec<PrecompileChange>) -> Self {
-        Self { fork: EthPrecompiles::new(spec), changes }
+    pub fn new(spec: SpecId, rules: Vec<PrecompileRule>, changes: Vec<PrecompileChange>) -> Self {
+        let fork = EthPrecompiles::new(spec);
+        let mut warm = fork.warm_addresses().clone();
+        for rule in &rules {
+            let address = u64_to_address(rule.number.into());
+            match rule.version {
+                Version::Absent => warm.remove(&address),
+                _ => warm.insert(address),
+            };
+        }
+        Self { fork, rules, warm, changes }
+    }
+    fn find(&self, address: Address) -> Option<Found> {
+        let rule = self.rules.iter().find(|rule| u64_to_address(rule.number.into()) == address);
+        let (precompile, spec) = match rule.map_or(Version::Fork, |rule| rule.version) {
+            Version::Absent => return None,
+            Version::Fork => (self.fork.precompiles.get(&address)?, Some(self.fork.spec)),
+            Version::Osaka => (precompile::Precompiles::osaka().get(&address)?, Some(SpecId::OSAKA)),
+            Version::Rip7212 => (&RIP_7212, None),
+        };
+        Some(Found { precompile, spec, input_bytes_max: rule.map_or(usize::MAX, |rule| rule.input_bytes_max) })
     }
     pub fn change(&mut self, changes: Vec<PrecompileChange>) {
         self.changes = changes;
@@ -49,12 +96,16 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
 
     fn run(&mut self, context: &mut CTX, inputs: &CallInputs) -> Result<Option<InterpreterResult>, String> {
         let known = self.known_as(inputs.bytecode_address);
-        let Some(precompile) = known.and_then(|address| self.fork.precompiles.get(&address)) else { return Ok(None) };
-        let output = {
+        let Some(Found { precompile, spec, input_bytes_max }) = known.and_then(|address| self.find(address)) else {
+            return Ok(None);
+        };
+        let [.., high, low] = precompile.address().into_array();
+        let number = u16::from_be_bytes([high, low]);
+        let output = if inputs.input.len() > input_bytes_max {
+            PrecompileOutput::halt(PrecompileHalt::other(format!("input of precompile {number} is too long")), inputs.reservoir)
+        } else {
             let input = inputs.input.as_bytes(context);
-            let [.., high, low] = precompile.address().into_array();
-            let number = Some(u16::from_be_bytes([high, low])).filter(|number| *number != IDENTITY);
-            match number.and_then(|number| host::precompile(self.fork.spec, number, inputs.gas_limit, &input)) {
+            match spec.filter(|_| number != IDENTITY).and_then(|spec| host::precompile(spec, number, inputs.gas_limit, &input)) {
                 Some((gas_used, bytes)) => PrecompileOutput::new(gas_used, bytes, inputs.reservoir),
                 None => precompile.execute(&input, inputs.gas_limit, inputs.reservoir).map_err(|error| error.to_string())?,
             }
@@ -71,7 +122,7 @@ impl<CTX: ContextTr> PrecompileProvider<CTX> for Precompiles {
 
     /// The fork's, also where they were moved: as in geth, a move changes what runs and not what is warm.
     fn warm_addresses(&self) -> &AddressSet {
-        self.fork.warm_addresses()
+        &self.warm
     }
 }
 

@@ -8,6 +8,7 @@ use crate::{
     host::{report_panics, HostDb},
     instructions::{aborted, instructions, refill, single_steps, Ctx},
     precompiles::Precompiles,
+    rules::{handler, system_call},
     watch::{Wanted, Watch, OPERATIONS, STEPS},
 };
 use alloy_rlp::encode_list;
@@ -17,42 +18,44 @@ use revm::{
             ExecutionResult,
             HaltReason::{CreateContractSizeLimit, CreateInitCodeSizeLimit, OutOfGas, OutOfOffset},
         },
-        Context, FrameStack, TxEnv,
+        Context, FrameStack,
     },
-    context_interface::{ContextTr, JournalTr},
+    context_interface::{journaled_state::account::JournaledAccountTr, ContextTr, JournalTr},
     database::{
         states::{bundle_state::BundleRetention, BundleAccount, BundleState},
         State,
     },
     database_interface::DatabaseCommitExt,
-    handler::{instructions::EthInstructions, EthFrame, SystemCallEvm, SYSTEM_ADDRESS},
+    handler::{instructions::EthInstructions, EthFrame, Handler, SYSTEM_ADDRESS},
+    inspector::InspectorHandler,
     interpreter::{
         interpreter::EthInterpreter,
         interpreter_types::{Jumps, LegacyBytecode},
     },
     primitives::{hardfork::SpecId, Address, Bytes, B256, KECCAK_EMPTY, U256},
-    state::{bal::BlockAccessIndex, AccountInfo},
-    Database, ExecuteCommitEvm, ExecuteEvm, InspectEvm,
+    state::{bal::BlockAccessIndex, AccountInfo, Bytecode},
+    Database, ExecuteCommitEvm, ExecuteEvm,
 };
 
-type Evm<DB> =
+pub type Evm<DB> =
     revm::context::Evm<Ctx<DB>, Watch, EthInstructions<EthInterpreter, Ctx<DB>>, Precompiles, EthFrame<EthInterpreter>>;
 
 static ENVIRONMENT: Global<Option<Environment>> = Global::new(None);
 static CALL: Global<Option<Evm<HostDb>>> = Global::new(None);
 static BLOCK: Global<Option<Evm<State<HostDb>>>> = Global::new(None);
 
-fn build<DB: Database>(db: DB, Environment { cfg, block, precompiles }: Environment) -> Evm<DB> {
+fn build<DB: Database>(db: DB, Environment { cfg, block, precompiles, rules }: Environment) -> Evm<DB> {
     let spec = cfg.spec;
     let mut context: Ctx<DB> = Context::new(db, spec);
     context.cfg = cfg;
     context.block = block;
+    context.chain.rules = rules.clone();
     context.journaled_state.set_spec_id(spec);
     Evm {
         ctx: context,
         inspector: Watch::default(),
-        instruction: instructions(spec),
-        precompiles: Precompiles::new(spec, precompiles),
+        instruction: instructions(spec, rules.set),
+        precompiles: Precompiles::new(spec, rules.precompiles, precompiles),
         frame_stack: FrameStack::new_prealloc(8),
     }
 }
@@ -64,8 +67,8 @@ pub extern "C" fn set_env(length: usize) -> i32 {
     let Ok(environment) = read_environment(input(length)) else { return Status::Malformed as i32 };
     let slot = CALL.get();
     match slot {
-        Some(evm) if evm.ctx.cfg.spec == environment.cfg.spec => {
-            let Environment { cfg, block, precompiles } = environment.clone();
+        Some(evm) if evm.ctx.cfg.spec == environment.cfg.spec && evm.ctx.chain.rules == environment.rules => {
+            let Environment { cfg, block, precompiles, .. } = environment.clone();
             evm.ctx.cfg = cfg;
             evm.ctx.block = block;
             evm.precompiles.change(precompiles);
@@ -123,13 +126,15 @@ fn wrap_nonce<DB: Database>(evm: &mut Evm<DB>) {
 fn run<DB: Database>(evm: &mut Option<Evm<DB>>, length: usize, wanted: Wanted, settle: impl FnOnce(&mut Evm<DB>)) {
     let out = output();
     let Some(evm) = evm else { return write_failure(out, Status::Unready, "no environment is set, or no block is begun") };
-    let Ok(transaction) = read_transaction(input(length)) else {
+    let Ok((transaction, terms)) = read_transaction(input(length)) else {
         return write_failure(out, Status::Malformed, "the transaction is not of its layout");
     };
     refill();
     // revm leaves a failed read of the code here if the fee's payment fails too, and would end this run with it.
     evm.ctx.error = Ok(());
-    let ran = if wanted.kinds == 0 { evm.transact_one(transaction) } else { watched(evm, transaction, wanted) };
+    evm.ctx.tx = transaction;
+    evm.ctx.chain.terms = terms;
+    let ran = if wanted.kinds == 0 { handler().run(evm) } else { watched(evm, wanted) };
     match ran {
         Ok(_) => settle(evm),
         Err(_) => drop(evm.finalize()),
@@ -143,12 +148,12 @@ fn run<DB: Database>(evm: &mut Option<Evm<DB>>, length: usize, wanted: Wanted, s
     write_outcome(out, &ran, aborted(), stopped);
 }
 
-fn watched<DB: Database>(evm: &mut Evm<DB>, transaction: TxEnv, wanted: Wanted) -> Ran<DB::Error> {
+fn watched<DB: Database>(evm: &mut Evm<DB>, wanted: Wanted) -> Ran<DB::Error> {
     if wanted.kinds & (STEPS | OPERATIONS) != 0 {
         single_steps();
     }
-    let watch = Watch::new(wanted, evm.instruction.gas_table());
-    let ran = evm.inspect_one(transaction, watch)?;
+    evm.inspector = Watch::new(wanted, evm.instruction.gas_table());
+    let ran = handler().inspect_run(evm)?;
     evm.inspector.finish(&mut evm.ctx)?;
     Ok(ran)
 }
@@ -199,7 +204,7 @@ pub extern "C" fn block_system_call(length: usize) {
     let Ok(address) = reader.address() else { return write_failure(out, Status::Malformed, "no address") };
     refill();
     evm.ctx.error = Ok(());
-    let ran = evm.system_call_one(address, Bytes::copy_from_slice(reader.0));
+    let ran = system_call(evm, address, Bytes::copy_from_slice(reader.0));
     let mut changes = evm.ctx.journal_mut().finalize();
     if ran.is_ok() {
         // As every client does: the system address is not part of what changed.
@@ -237,6 +242,31 @@ pub extern "C" fn block_account() -> i32 {
         Ok(None) => 0,
         Err(_) => -1,
     }
+}
+
+/// address 20 | slot 32 -> its 32 bytes as the session has them, as the output. <0 the host does not have it.
+#[no_mangle]
+pub extern "C" fn block_slot() -> i32 {
+    let out = output();
+    let Some(evm) = BLOCK.get() else { return -1 };
+    let mut reader = Reader(input(20 + 32));
+    let (Ok(address), Ok(slot)) = (reader.address(), reader.u256()) else { return -1 };
+    let state = evm.ctx.journaled_state.db_mut();
+    let Ok(value) = state.basic(address).and_then(|_| state.storage(address, slot)) else { return -1 };
+    out.extend_from_slice(&value.to_be_bytes::<32>());
+    1
+}
+
+/// address 20 | code. A fork replaces the code of an account.
+#[no_mangle]
+pub extern "C" fn block_set_code(length: usize) -> i32 {
+    let Some(evm) = BLOCK.get() else { return Status::Unready as i32 };
+    let mut reader = Reader(input(length));
+    let Ok(address) = reader.address() else { return Status::Malformed as i32 };
+    let Ok(mut account) = evm.ctx.journaled_state.load_account_mut(address) else { return Status::Host as i32 };
+    account.set_code_and_hash_slow(Bytecode::new_legacy(Bytes::copy_from_slice(reader.0)));
+    evm.commit_inner();
+    Status::Success as i32
 }
 
 /// Forgets the session.

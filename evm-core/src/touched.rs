@@ -3,6 +3,7 @@
 use crate::{
     codec::put_bytes,
     instructions::Ctx,
+    rules::RuleSet,
     watch::{Record, ACCOUNT},
 };
 use revm::{
@@ -45,6 +46,10 @@ impl Touched {
     pub fn start<DB: Database>(&mut self, context: &mut Ctx<DB>, to: Address) {
         for address in [context.tx.caller, to, context.block.beneficiary] {
             self.mark(address, REACHED);
+        }
+        // op-geth's tracer names this vault, and not the two others.
+        if let (RuleSet::OpStack, Some(vault)) = (context.chain.rules.set, context.chain.rules.base_fee_recipient) {
+            self.mark(vault, REACHED);
         }
         let before = context.journaled_state.inner.state.get(&to).map(Account::original_info).unwrap_or_default();
         // A read that fails does so again in the run, and ends it there.

@@ -6,6 +6,7 @@ use crate::{
     instructions::{abort, Ctx},
     operations::Operations,
     precompiles::REFUSAL,
+    rules::Terms,
     steps::Steps,
     touched::Touched,
 };
@@ -109,6 +110,7 @@ impl Watch {
     }
 
     /// From Amsterdam on a transaction may run out of gas before its code begins (EIP-2780). geth tells its frame all the same.
+    /// A deposit may fail there too.
     fn tell_unbegun<DB: Database>(&mut self, context: &mut Ctx<DB>) {
         let TxEnv { caller, kind, value, gas_limit, nonce, data, .. } = context.tx.clone();
         let (opcode, to) = match kind {
@@ -120,7 +122,10 @@ impl Watch {
         }
         if self.kinds & FRAMES != 0 {
             self.enter(opcode, caller, to, Some(value), gas_limit, &data);
-            self.exit(InstructionResult::OutOfGas, gas_limit, &[]);
+            match context.chain.terms {
+                Terms::Deposit(_) => self.put_exit(2, "FailedDeposit", gas_limit, &[]),
+                _ => self.exit(InstructionResult::OutOfGas, gas_limit, &[]),
+            }
         }
         if self.kinds & OPERATIONS != 0 {
             self.operations.enter_frame();
@@ -163,6 +168,10 @@ impl Watch {
             SuccessOrHalt::Halt(reason) => (2, format!("{reason:?}")),
             other => (2, format!("{other:?}")),
         };
+        self.put_exit(status, &reason, gas_used, output);
+    }
+
+    fn put_exit(&mut self, status: u8, reason: &str, gas_used: u64, output: &[u8]) {
         let out = &mut self.record.bytes;
         out.extend_from_slice(&[EXIT, status]);
         out.extend_from_slice(&gas_used.to_le_bytes());

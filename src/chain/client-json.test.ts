@@ -63,7 +63,7 @@ test(
       const unsigned = transactionFromJson({ ...json, r: '0x0', s: '0x0' })
       assert.notEqual(toHex(unsigned.hash), json['hash'], 'a client made up the hash of what nobody signed')
       assert.throws(
-        () => transactionFromJson({ ...json, type: '0x7e' }),
+        () => transactionFromJson({ ...json, type: '0x6a' }),
         (thrown) => faultCode(thrown) === 'chain/unknown-transaction-type',
       )
     }

@@ -13,6 +13,7 @@ import { decodeRlpAt } from './codec/rlp.ts'
 import { recoverSender } from './transaction/sender.ts'
 import { encodeTransaction } from './transaction/transaction-rlp.ts'
 import { blockDifference } from './block/verify-block.ts'
+import { isSystem } from '#chain/transaction/transaction.ts'
 
 const dir = join(SHARED, 'conformance', 'execution-apis')
 const load = () => {
@@ -42,7 +43,7 @@ test(
       assert.equal(blockSize(block), rlp.length)
       assert.ok(equalBytes(headerFromFields(block.header).rlp, block.header.rlp))
       for (const transaction of block.transactions)
-        assert.ok(equalBytes(encodeTransaction(transaction), transaction.raw))
+        assert.ok(!isSystem(transaction) && equalBytes(encodeTransaction(transaction), transaction.raw))
       parent = block.header
     }
     assert.equal(blocks.length, 54)

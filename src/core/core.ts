@@ -29,6 +29,8 @@ export interface CoreExports {
   block_system_call(length: number): void
   block_credit(length: number): number
   block_account(): number
+  block_slot(): number
+  block_set_code(length: number): number
   block_finish(): number
   block_abandon(): void
 }

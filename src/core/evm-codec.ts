@@ -1,13 +1,16 @@
 /** EVM values in the flat layouts of `evm-core/src/codec.rs` and `run.rs`. */
 import { bigintFrom } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
-import type {
-  BlockChanges,
-  EvmEnvironment,
-  EvmLog,
-  EvmOutcome,
-  EvmTransaction,
-  MissingKey,
+import {
+  type BlockChanges,
+  type CoreRules,
+  type EvmEnvironment,
+  type EvmLog,
+  type EvmOutcome,
+  type EvmTransaction,
+  type MissingKey,
+  type Payment,
+  PRECOMPILE_VERSIONS,
 } from './evm-values.ts'
 import { FlatReader, FlatWriter } from './flat-bytes.ts'
 import { readLog } from './run-watcher.ts'
@@ -20,6 +23,8 @@ const FLAG = {
   hasTo: 1,
   hasChainId: 2,
   hasPriorityFee: 4,
+  deposit: 8,
+  surcharge: 16,
   exists: 1,
   wiped: 2,
   existed: 4,
@@ -60,7 +65,7 @@ export function encodeEnvironment(e: EvmEnvironment): Uint8Array {
   w.u64(e.blob?.fraction ?? 0n)
   w.u64(e.blob === undefined ? NO_LIMIT : BigInt(e.blob.blobsPerTransactionMax))
   // 0 means the fork's own gas cap for a transaction (EIP-7825). geth does not apply that cap to calls.
-  w.u64(isCall ? (e.executionGasMax ?? NO_LIMIT) : 0n)
+  w.u64(isCall ? (e.executionGasMax ?? NO_LIMIT) : (e.chain?.transactionGasMax ?? 0n))
   w.u64(RUN_MEMORY_BYTES)
   w.u64(e.slot ?? 0n)
   w.u32(e.precompiles?.length ?? 0)
@@ -70,7 +75,21 @@ export function encodeEnvironment(e: EvmEnvironment): Uint8Array {
     if (runs === undefined) w.zeros(20)
     else w.bytes(runs, 20)
   }
+  w.u8(e.chain?.ruleSet ?? 0)
+  if (e.chain !== undefined) encodeRules(w, e.chain)
   return w.written()
+}
+
+function encodeRules(w: FlatWriter, { baseFeeRecipient, codeBytesMax = 0, precompiles }: CoreRules): void {
+  w.u8(baseFeeRecipient === undefined ? 0 : 1)
+  w.bytes(baseFeeRecipient ?? new Uint8Array(20), 20)
+  w.u32(codeBytesMax)
+  w.u32(precompiles.length)
+  for (const { number, version, inputBytesMax = 2 ** 32 - 1 } of precompiles) {
+    w.u32(number)
+    w.u8(PRECOMPILE_VERSIONS.indexOf(version))
+    w.u32(inputBytesMax)
+  }
 }
 
 export function encodeTransaction(w: FlatWriter, t: EvmTransaction): Uint8Array {
@@ -80,7 +99,8 @@ export function encodeTransaction(w: FlatWriter, t: EvmTransaction): Uint8Array 
   w.u8(
     (to === undefined ? 0 : FLAG.hasTo) |
       (chainId === undefined ? 0 : FLAG.hasChainId) |
-      (priorityFee === undefined ? 0 : FLAG.hasPriorityFee),
+      (priorityFee === undefined ? 0 : FLAG.hasPriorityFee) |
+      (t.payment === undefined ? 0 : FLAG[t.payment.kind]),
   )
   w.bytes(t.from, 20)
   if (to === undefined) w.zeros(20)
@@ -111,13 +131,21 @@ export function encodeTransaction(w: FlatWriter, t: EvmTransaction): Uint8Array 
   }
   w.u32(t.data.length)
   w.bytes(t.data)
+  if (t.payment !== undefined) encodePayment(w, t.payment)
   return w.written()
+}
+
+function encodePayment(w: FlatWriter, payment: Payment): void {
+  if (payment.kind === 'deposit') return w.u256(payment.mint)
+  w.u256(payment.l1Fee)
+  w.u64(payment.operatorPerMillionGas)
+  w.u64(payment.operatorConstant)
 }
 
 const NONE: readonly never[] = []
 
-/** Address, then call data. */
-export function encodeSystemCall(w: FlatWriter, address: Uint8Array, data: Uint8Array): Uint8Array {
+/** An address, then call data, a code or a slot. */
+export function encodeAddressed(w: FlatWriter, address: Uint8Array, data: Uint8Array): Uint8Array {
   w.restart()
   w.bytes(address, 20)
   w.bytes(data)
@@ -155,9 +183,9 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
     case 'success':
       return { kind, gasUsed, gasSpent, blockGas, output, logs: decodeLogs(r), ...(created && { created }) }
     case 'revert':
-      return { kind, ...ran }
+      return { kind, ...ran, logs: decodeLogs(r) }
     case 'halt':
-      return { kind, ...ran, reason, opcode, stackItems, operands }
+      return { kind, ...ran, logs: decodeLogs(r), reason, opcode, stackItems, operands }
     case 'invalid':
       return { kind, reason }
     default:

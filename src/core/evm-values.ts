@@ -54,7 +54,45 @@ export interface EvmEnvironment {
   }
   /** Precompiles that are not at their fork's address. What is warm stays the fork's, as in geth. */
   readonly precompiles?: readonly PrecompileChange[]
+  /** Absent: Ethereum's. */
+  readonly chain?: CoreRules
 }
+
+/** `RuleSet` of evm-core/src/rules. Ethereum's number is 0. */
+export const RULE_SET = { opStack: 1, bor: 2 } as const
+
+/** What a chain does otherwise than Ethereum inside a transaction. */
+export interface CoreRules {
+  readonly ruleSet: (typeof RULE_SET)[keyof typeof RULE_SET]
+  /** 20 bytes. Undefined: the base fee is burnt. */
+  readonly baseFeeRecipient: Uint8Array | undefined
+  /** In place of EIP-170's limit. */
+  readonly codeBytesMax?: number
+  /** In place of EIP-7825's limit. */
+  readonly transactionGasMax?: bigint
+  readonly precompiles: readonly PrecompileRule[]
+}
+
+/** `fork` is Ethereum's precompile at the same fork. `rip7212` is P256VERIFY at half of Osaka's price. */
+export const PRECOMPILE_VERSIONS = ['absent', 'fork', 'osaka', 'rip7212'] as const
+
+export interface PrecompileRule {
+  /** The address as a number. */
+  readonly number: number
+  readonly version: (typeof PRECOMPILE_VERSIONS)[number]
+  /** A longer input fails. */
+  readonly inputBytesMax?: number
+}
+
+/** How a transaction pays, where it does not pay for its gas alone. Amounts are wei. */
+export type Payment =
+  | { readonly kind: 'deposit'; readonly mint: bigint }
+  | {
+      readonly kind: 'surcharge'
+      readonly l1Fee: bigint
+      readonly operatorPerMillionGas: bigint
+      readonly operatorConstant: bigint
+    }
 
 export interface PrecompileChange {
   readonly at: Uint8Array
@@ -90,6 +128,7 @@ export interface EvmTransaction {
   readonly blobHashes?: readonly Uint8Array[] | undefined
   readonly maxFeePerBlobGas?: bigint | undefined
   readonly authorizationList?: readonly EvmAuthorization[] | undefined
+  readonly payment?: Payment | undefined
 }
 
 export interface EvmLog {
@@ -109,6 +148,8 @@ interface Ran {
    */
   readonly blockGas: { readonly regular: bigint; readonly state: bigint }
   readonly output: Uint8Array
+  /** A run that failed has none, unless its chain logs fees. */
+  readonly logs: readonly EvmLog[]
 }
 
 /** State that the run read and the host does not have. */
@@ -136,7 +177,7 @@ export interface Halted extends Ran {
 }
 
 export type EvmOutcome =
-  | (Ran & { readonly kind: 'success'; readonly created?: Uint8Array; readonly logs: readonly EvmLog[] })
+  | (Ran & { readonly kind: 'success'; readonly created?: Uint8Array })
   | (Ran & { readonly kind: 'revert' })
   | Halted
   /** The transaction cannot be in this block; `reason` is in revm's words. */

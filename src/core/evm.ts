@@ -10,9 +10,9 @@ import { type CoreInstance, newInstance } from './core.ts'
 import {
   decodeChanges,
   decodeOutcome,
+  encodeAddressed,
   encodeCredit,
   encodeEnvironment,
-  encodeSystemCall,
   encodeTransaction,
 } from './evm-codec.ts'
 import { FlatWriter } from './flat-bytes.ts'
@@ -42,9 +42,13 @@ export interface Evm {
   /** A call by the system address, kept in the session. */
   systemCall(address: Uint8Array, data: Uint8Array): EvmOutcome
   /** Adds wei to an account in the session. 'missing' where the host does not have the account's state. */
-  credit(address: Uint8Array, wei: bigint): 'credited' | Extract<EvmOutcome, { kind: 'missing' }>
+  credit(address: Uint8Array, wei: bigint): Changed
+  /** Replaces the code of an account in the session. */
+  setCode(address: Uint8Array, code: Uint8Array): Changed
   /** An account as the session has it, in the form of {@link HostState}. */
   account(address: Uint8Array, out: Uint8Array): number
+  /** The same of a slot. */
+  slot(address: Uint8Array, slot: Uint8Array, out: Uint8Array): number
   /** Ends the session and returns its net changes. */
   finish(): BlockChanges
   /** Ends the session and discards its changes. */
@@ -52,6 +56,8 @@ export interface Evm {
   /** Frees the instance's memory, unless a session is open. */
   drop(): void
 }
+
+type Changed = 'done' | Extract<EvmOutcome, { kind: 'missing' }>
 
 // Part of the one singleton that a thread may have (core.ts): an instance costs 9 MB, and its code cache is
 // reused between runs.
@@ -158,6 +164,26 @@ export function createEvm(): Evm {
     if (by instanceof WebAssembly.RuntimeError) throw trapped(by)
     throw by
   }
+  const change = (name: 'block_credit' | 'block_set_code', input: Uint8Array): Changed => {
+    const status = enter((entered) => {
+      entered.input(input)
+      return entered.exports[name](input.length)
+    })
+    rethrow()
+    if (host.missing.length > 0) return { kind: 'missing', keys: host.missing }
+    expectDone(status)
+    return 'done'
+  }
+  const read = (name: 'block_account' | 'block_slot', key: Uint8Array, out: Uint8Array): number => {
+    const found = enter((entered) => {
+      entered.input(key)
+      const status = entered.exports[name]()
+      if (status === 1) out.set(entered.outputView())
+      return status
+    })
+    rethrow()
+    return found
+  }
 
   const evm: Evm = {
     bind(state, bound, pace = unpaced) {
@@ -187,30 +213,13 @@ export function createEvm(): Evm {
       )
     },
     systemCall(address, data) {
-      const input = encodeSystemCall(writer, address, data)
+      const input = encodeAddressed(writer, address, data)
       return outcomeOf(input, ({ exports }) => exports.block_system_call(input.length))
     },
-    credit(address, wei) {
-      const input = encodeCredit(writer, address, wei)
-      const status = enter((entered) => {
-        entered.input(input)
-        return entered.exports.block_credit(input.length)
-      })
-      rethrow()
-      if (host.missing.length > 0) return { kind: 'missing', keys: host.missing }
-      expectDone(status)
-      return 'credited'
-    },
-    account(address, out) {
-      const found = enter((entered) => {
-        entered.input(address)
-        const status = entered.exports.block_account()
-        if (status === 1) out.set(entered.outputView())
-        return status
-      })
-      rethrow()
-      return found
-    },
+    credit: (address, wei) => change('block_credit', encodeCredit(writer, address, wei)),
+    setCode: (address, code) => change('block_set_code', encodeAddressed(writer, address, code)),
+    account: (address, out) => read('block_account', address, out),
+    slot: (address, slot, out) => read('block_slot', encodeAddressed(writer, address, slot), out),
     finish() {
       session = false
       return decodeChanges(

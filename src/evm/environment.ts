@@ -36,7 +36,7 @@ export function environmentOf(
   rules: Rules,
   checks: EvmEnvironment['checks'],
 ): EvmEnvironment {
-  const { blob } = rules
+  const { blob, set } = rules
   return {
     checks,
     spec: SPEC_OF[rules.fork],
@@ -46,10 +46,11 @@ export function environmentOf(
     gasLimit: header.gasLimit,
     baseFee: header.baseFeePerGas ?? 0n,
     ...(header.baseFeePerGas === undefined && { legacyFees: true }),
-    beneficiary: header.beneficiary,
+    beneficiary: set.feeRecipient(header),
+    ...(set.core && { chain: set.core }),
     difficulty: header.difficulty,
     ...(header.slotNumber !== undefined && { slot: header.slotNumber }),
-    ...(isActive(rules, 'merge') ? { prevRandao: header.mixHash } : {}),
+    ...(isActive(rules, 'merge') ? { prevRandao: set.randomness(header) } : {}),
     // A call may pretend that an older block is under rules with blobs: its header has no blob price.
     ...(blob && (header.excessBlobGas !== undefined || checks === 'call')
       ? {
@@ -59,7 +60,7 @@ export function environmentOf(
             fraction: blob.baseFeeUpdateFraction,
             blobsPerTransactionMax: isActive(rules, 'osaka')
               ? Math.min(BLOBS_PER_TRANSACTION_MAX, blob.max)
-              : blob.max,
+              : blob.max || Number.MAX_SAFE_INTEGER, // a call may name blobs where no block has any
           },
         }
       : {}),

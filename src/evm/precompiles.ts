@@ -1,5 +1,5 @@
 /** The addresses of a fork's precompiles. */
-import { SPEC, type Spec } from '#core/evm-values.ts'
+import { type CoreRules, SPEC, type Spec } from '#core/evm-values.ts'
 import type { Hex } from '#kernel/bytes.ts'
 
 /** Precompiles have the addresses from 1 to this, by the fork that added the last of them; P256VERIFY (EIP-7951) is apart. */
@@ -8,12 +8,22 @@ const LAST: readonly (readonly [from: Spec, last: number])[] = [
 ] // biome-ignore format: one table
 const P256_VERIFY = 0x100
 
+/** What decides about the precompiles. */
+export interface EvmVersion {
+  readonly spec: Spec
+  readonly chain?: CoreRules | undefined
+}
+
 const known = new Map<Spec, ReadonlySet<Hex>>()
 
-export function precompilesOf(spec: Spec): ReadonlySet<Hex> {
-  const made = known.get(spec) ?? new Set(numbersOf(spec).map(addressOf))
-  known.set(spec, made)
-  return made
+export function precompilesOf({ spec, chain }: EvmVersion): ReadonlySet<Hex> {
+  const ofFork = known.get(spec) ?? new Set(numbersOf(spec).map(addressOf))
+  known.set(spec, ofFork)
+  if (chain === undefined) return ofFork
+  const own = new Set(ofFork)
+  for (const { number, version } of chain.precompiles)
+    own[version === 'absent' ? 'delete' : 'add'](addressOf(number))
+  return own
 }
 
 function numbersOf(spec: Spec): number[] {

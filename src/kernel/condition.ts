@@ -157,6 +157,27 @@ export const CONDITIONS = {
     ready: 'ready',
     level: 'warn',
   },
+  'fork/ahead': {
+    says: 'the chain has scheduled a fork that this release does not know',
+    over: 'no unknown fork is ahead any more',
+    remedy: 'upgrade drover before the fork, replicas first; drover status has its name and date',
+    ready: 'ready',
+    level: 'warn',
+  },
+  'fork/stopped': {
+    says: 'a master has stopped before a fork that its release does not know: the last block before it is served',
+    over: 'blocks no longer wait at a fork',
+    remedy: 'upgrade drover, replicas first; stores and feed are kept',
+    ready: 'ready',
+    level: 'error',
+  },
+  'fork/passed': {
+    says: 'the head is past a fork that this release does not know: execution clients answer calls, fees, transactions and receipts',
+    over: 'the rules of the head are known again',
+    remedy: 'upgrade this replica; its store is kept',
+    ready: 'ready',
+    level: 'error',
+  },
   'client/state-changed': {
     says: 'a client for development has changed its state without a block: it answers the reads that differ',
     over: 'the state of the client for development is that of its blocks again, as far as it was read',
@@ -169,6 +190,9 @@ export const CONDITIONS = {
 export type ConditionCode = keyof typeof CONDITIONS
 
 const CODES = Object.keys(CONDITIONS) as readonly ConditionCode[]
+
+/** Users see the first of these that holds: in `/ready`, and in the header X-Drover-Condition of each answer. */
+export const SHOWN_CONDITIONS: readonly ConditionCode[] = ['fork/stopped', 'fork/passed']
 
 /** Undefined for a code of another release. */
 export function conditionOf(code: string): Condition | undefined {
@@ -199,4 +223,20 @@ export function whyAway(codes: readonly string[]): string | undefined {
   if (!codes.some(isAway)) return undefined
   const all = new Set([...codes.filter(isAway), ...codes])
   return [...all].map(conditionText).join('\n')
+}
+
+/** The condition that a gateway shows: the first that any of its replicas shows. */
+export function createShownCondition() {
+  const members = new Map<string, ConditionCode>()
+  let shown: ConditionCode | undefined
+  return {
+    now: () => shown,
+    heard(member: string, codes: readonly string[] = []): void {
+      const own = SHOWN_CONDITIONS.find((code) => codes.includes(code))
+      if (own === members.get(member)) return
+      if (own === undefined) members.delete(member)
+      else members.set(member, own)
+      shown = SHOWN_CONDITIONS.find((code) => [...members.values()].includes(code))
+    },
+  }
 }

@@ -7,6 +7,7 @@ import { type ByteStream, inARow } from '#kernel/byte-stream.ts'
 import type { Parts } from '#kernel/bytes.ts'
 import type { ResponseText } from './answer.ts'
 import { CODE, errorText } from './errors.ts'
+import { conditionText } from '#kernel/condition.ts'
 
 /** The fields of requests and responses that this layer uses. They match the types of the HTTP port. */
 export interface RpcHttpRequest {
@@ -32,7 +33,7 @@ export const RETRY_AFTER = { 'retry-after': '1' }
 const CORS = {
   'access-control-allow-origin': '*',
   'access-control-expose-headers':
-    'X-Block-Number, X-Block-Hash, X-Verified-Number, X-Session, X-Consistency, X-Drover-Forwarded, Retry-After',
+    'X-Block-Number, X-Block-Hash, X-Verified-Number, X-Session, X-Consistency, X-Drover-Forwarded, X-Drover-Condition, Retry-After',
 }
 const JSON_HEADERS = { 'content-type': 'application/json', ...CORS }
 const PREFLIGHT = {
@@ -42,12 +43,16 @@ const PREFLIGHT = {
   vary: 'Access-Control-Request-Headers',
 }
 
+/** Gives the code of a condition in which the process serves on, and of which users should know. */
+export type ShownCondition = () => string | undefined
+
 export interface Pages<R extends RpcHttpRequest> {
   /** Answers POST / with a body. `minBlock` is the minimum block (0: any). */
   post(request: R, minBlock: number): RpcHttpResponse | Promise<RpcHttpResponse>
   readonly isReady: () => boolean
   /** The reason why the process is not ready. */
   readonly notReady: string
+  readonly condition?: ShownCondition | undefined
   /** Prometheus text. */
   readonly metrics: () => string
   /** Further GET pages by path. */
@@ -76,14 +81,14 @@ function preflight({ headers }: RpcHttpRequest): RpcHttpResponse {
 
 type GetPages = Omit<Pages<RpcHttpRequest>, 'post'>
 
-function answerGet(path: string, { isReady, notReady, metrics, more }: GetPages): RpcHttpResponse {
+function answerGet(path: string, { isReady, notReady, condition, metrics, more }: GetPages): RpcHttpResponse {
   switch (path) {
     case '/': // health checks of load balancers
       return text(200, '')
     case '/live':
       return text(200, 'live')
     case '/ready':
-      return isReady() ? text(200, 'ready') : text(503, notReady, RETRY_AFTER)
+      return isReady() ? ready(condition?.()) : text(503, notReady, RETRY_AFTER)
     case '/metrics':
       return { status: 200, headers: { 'content-type': 'text/plain; version=0.0.4' }, body: metrics() }
     default:
@@ -91,6 +96,11 @@ function answerGet(path: string, { isReady, notReady, metrics, more }: GetPages)
         ? (more[path] as () => RpcHttpResponse)()
         : text(404, 'not found')
   }
+}
+
+function ready(code: string | undefined): RpcHttpResponse {
+  if (code === undefined) return text(200, 'ready')
+  return text(200, `ready, but ${conditionText(code)}`, { 'x-drover-condition': code })
 }
 
 function answerPost<R extends RpcHttpRequest>(
@@ -147,13 +157,22 @@ export type AnswerRenderer = (facts: AnswerFacts) => RpcHttpResponse
  * Consecutive answers are usually at the same block. They share one headers object, so a server can cache by
  * its identity.
  */
-export function createAnswerRenderer(): AnswerRenderer {
+export function createAnswerRenderer(shown?: ShownCondition): AnswerRenderer {
   let last: Said | undefined
   let headers: Readonly<Record<string, string>> = {}
   return (facts) => {
     const { batch, jsons, retry, block, verifiedNumber, forwarded, taken, sent } = facts
-    if (last === undefined || !isSame(last, facts)) {
-      last = { retry, block, verifiedNumber, forwarded, isOwnHead: facts.isOwnHead, session: facts.session }
+    const condition = shown?.()
+    if (last === undefined || last.condition !== condition || !isSame(last, facts)) {
+      last = {
+        condition,
+        retry,
+        block,
+        verifiedNumber,
+        forwarded,
+        isOwnHead: facts.isOwnHead,
+        session: facts.session,
+      }
       headers = headersOf(last)
     }
     // As in geth, a body with only notifications gets an empty response.
@@ -163,7 +182,10 @@ export function createAnswerRenderer(): AnswerRenderer {
 }
 
 /** The facts that appear in headers. */
-type Said = Pick<AnswerFacts, 'retry' | 'block' | 'verifiedNumber' | 'forwarded' | 'isOwnHead' | 'session'>
+type Said = Pick<
+  AnswerFacts,
+  'retry' | 'block' | 'verifiedNumber' | 'forwarded' | 'isOwnHead' | 'session'
+> & { readonly condition?: string | undefined }
 
 function isSame(a: Said, b: Said): boolean {
   if (a.isOwnHead !== b.isOwnHead || a.session !== b.session) return false
@@ -181,12 +203,14 @@ function headersOf({
   retry,
   isOwnHead,
   session,
+  condition,
 }: Said): Record<string, string> {
   return {
     ...JSON_HEADERS,
     ...(block && { 'x-block-number': String(block.number), 'x-block-hash': block.hash }),
     ...(verifiedNumber !== undefined && { 'x-verified-number': String(verifiedNumber) }),
     ...(forwarded && { 'x-drover-forwarded': forwarded === true ? '1' : forwarded }),
+    ...(condition !== undefined && { 'x-drover-condition': condition }),
     ...(retry && RETRY_AFTER),
     ...(isOwnHead && { 'x-consistency': 'session' }),
     ...(session && { 'x-session': session }),

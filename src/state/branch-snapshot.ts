@@ -20,6 +20,7 @@ import { groupOf } from './rows/body-rows.ts'
 import { encodeLog, LOG_ADDRESS_AT, LOG_FIXED_BYTES } from './codec/receipt.ts'
 import type { ChangedKeys, RawBlock, Snapshot, StoredLog, StoredReceipt } from './snapshot.ts'
 import { proofsOf } from './trie/proofs.ts'
+import { effectiveNonce } from '#chain/transaction/system-types.ts'
 
 const TOPIC_BYTES = 32
 const ADDRESS_BYTES = 20
@@ -236,7 +237,7 @@ function receiptsOf({ block: { transactions, senders }, receipts }: Frame): read
     const transaction = transactions[i]
     assert(transaction !== undefined, 'a receipt has its transaction')
     const created = transaction.to === undefined && {
-      contractAddress: createdAddress(senders[i] as Address, transaction.nonce),
+      contractAddress: createdAddress(senders[i] as Address, effectiveNonce(transaction, receipt.extra)),
     }
     const stored = { ...receipt, ...created, gasUsed: receipt.cumulativeGasUsed - before, firstLogIndex }
     before = receipt.cumulativeGasUsed

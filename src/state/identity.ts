@@ -2,6 +2,7 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Row } from '#ports/storage/key-value.ts'
+import type { ToldFork } from '#chain/fork/rules.ts'
 
 /** The cluster, chain, generation and feed of a store. A store is never used with another identity. */
 export interface StoreIdentity {
@@ -30,6 +31,12 @@ export interface LivingStart {
   readonly hashesBelow: Uint8Array
   /** Present where the store begins in the middle of a feed, too. */
   readonly joined?: FeedPlace
+}
+
+/** A fork that a master has told. */
+export interface StoredFork extends ToldFork {
+  /** The master's id. Empty for a passed fork that its master no longer tells. */
+  readonly by: string
 }
 
 /** What a store knows of its feed at one position. */

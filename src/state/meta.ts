@@ -10,9 +10,10 @@ import { equalBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#kernel/by
 import { Fault } from '#kernel/fault.ts'
 import type { ReadTx, WriteTx } from '#ports/storage/key-value.ts'
 import { ByteReader, ByteWriter } from './codec/bytes.ts'
-import type { Heads, LivingStart, StoreIdentity } from './identity.ts'
+import type { Heads, LivingStart, StoredFork, StoreIdentity } from './identity.ts'
 import { getParts, removeParts, replaceParts } from './parts.ts'
 import { NOT_WIDENED, type Widening } from './bulk/stretches.ts'
+import { configText } from '#chain/fork/later-forks.ts'
 
 /** Version of the byte layouts in this folder. */
 export const SCHEMA = 7
@@ -24,6 +25,7 @@ export const INITIALISING_KEY = utf8('initialising')
 const STATUS_KEY = utf8('status')
 const MACHINE_PREFIX = utf8('machine')
 const TRIE_KEY = utf8('trie')
+const FORKS_KEY = utf8('forks')
 const HOLES_KEY = utf8('holes')
 const RESTART_KEY = utf8('restart')
 
@@ -100,6 +102,16 @@ export function putIdentity(tx: WriteTx, identity: StoreIdentity): void {
 
 export function encodeIdentity(identity: StoreIdentity, schema = SCHEMA): Uint8Array {
   return utf8(JSON.stringify({ schema, ...identity, chainId: identity.chainId.toString() }))
+}
+
+export function readForks(tx: Pick<ReadTx, 'get'>): readonly StoredFork[] {
+  const row = getParts(tx, 'meta', FORKS_KEY)
+  const revive = (key: string, value: number) => (key === 'baseFeeUpdateFraction' ? BigInt(value) : value)
+  return row === undefined ? [] : (JSON.parse(fromUtf8(row), revive) as StoredFork[])
+}
+
+export function putForks(tx: WriteTx, forks: readonly StoredFork[]): void {
+  replaceParts(tx, 'meta', FORKS_KEY, utf8(configText(forks)))
 }
 
 export function readStatus(tx: Pick<ReadTx, 'get'>): Status {

@@ -37,6 +37,7 @@ import { LogRow, visitLogs, visitSomeLogs } from './logs/log-rows.ts'
 import {
   createStatusReader,
   putStatus,
+  readForks,
   readIdentity,
   readHasHoles,
   readKeepsTrie,
@@ -78,6 +79,7 @@ export function openStore(
   identity()
   return {
     identity,
+    forks: () => reading(kv, readForks),
     initialise(wanted, start) {
       const stored = identity()
       if (trie && !('accounts' in start)) throw noStateForTrie()

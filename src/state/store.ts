@@ -7,12 +7,14 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import type { BlockRows } from './rows/block-rows.ts'
-import type { Heads, LivingStart, StoreIdentity } from './identity.ts'
+import type { Heads, LivingStart, StoredFork, StoreIdentity } from './identity.ts'
 import type { Snapshot } from './snapshot.ts'
 
 export interface Store {
   /** Undefined until `initialise`. */
   identity(): StoreIdentity | undefined
+  /** Forks that masters have told since the store's config was written, the newest word last. */
+  forks(): readonly StoredFork[]
   /**
    * Writes the first block, the state of a genesis and the identity, in several transactions if needed. An
    * interrupted attempt is repeated from the start.
@@ -84,6 +86,7 @@ export interface StoreWriter {
   undo(): Frame
   /** Stores and indexes the proven parent of the oldest block, without its changes of the state. */
   prepend(older: Pick<Frame, 'block' | 'receipts'>): void
+  setForks(forks: readonly StoredFork[]): void
   /** Sets the safe, finalized and verified blocks. Only apply and undo move the head. */
   setMarks(marks: Omit<Heads, 'head'>): void
   /** Stores the feed machine's state, of any size, and the next feed position to read. */

@@ -73,7 +73,7 @@ export function readStoredReceipt(
   const found = decodeReceipt(list, index)
   if (found === undefined) return undefined
   const { row, gasBefore, firstLogIndex } = found
-  const { type, outcome, cumulativeGasUsed, logCount, contractAddress } = row
+  const { type, outcome, cumulativeGasUsed, logCount, contractAddress, extra } = row
   const logs: Log[] = []
   const indexes: number[] = []
   for (let i = 0; i < logCount; i++) indexes.push(firstLogIndex + i)
@@ -86,7 +86,8 @@ export function readStoredReceipt(
     gasUsed: cumulativeGasUsed - gasBefore,
     firstLogIndex,
   }
-  return contractAddress === undefined ? receipt : { ...receipt, contractAddress }
+  if (contractAddress === undefined && extra === undefined) return receipt
+  return { ...receipt, ...(contractAddress && { contractAddress }), ...(extra && { extra }) }
 }
 
 /** The frame of a stored block. `delta` is called last. */
@@ -100,7 +101,13 @@ export function readFrame(
   const stored = readStoredReceipts(tx, number, { compress })
   assert(found !== undefined && stored !== undefined, 'a block above the base is stored whole')
   const receipts = stored.map(
-    ({ type, outcome, cumulativeGasUsed, logs }): Receipt => ({ type, outcome, cumulativeGasUsed, logs }),
+    ({ type, outcome, cumulativeGasUsed, logs, extra }): Receipt => ({
+      type,
+      outcome,
+      cumulativeGasUsed,
+      logs,
+      ...(extra && { extra }),
+    }),
   )
   return { block: found.block, receipts, ...delta(), ...found.provenance }
 }

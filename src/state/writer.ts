@@ -21,7 +21,7 @@ import type { Heads } from './identity.ts'
 import { flatState, placeOf } from './flat-state.ts'
 import { restartAt } from './initialise.ts'
 import { indexBlock, runsToJoin, unindexBlock } from './logs/log-postings.ts'
-import { mergedTo, putMachine, readKeepsTrie, type Status } from './meta.ts'
+import { mergedTo, putForks, putMachine, readKeepsTrie, type Status } from './meta.ts'
 import { getParts, removeParts, replaceParts } from './parts.ts'
 import { prune } from './history/pruning.ts'
 import type { StoreWriter } from './store.ts'
@@ -78,6 +78,7 @@ export function storeWriter(tx: WriteTx, status: Status, how: Writing): StoreWri
       indexBlock(tx, number)
       status.olderBlocks += 1
     },
+    setForks: (forks) => putForks(tx, forks),
     setMarks(marks: Omit<Heads, 'head'>) {
       status.heads = { ...marks, head: status.heads.head }
     },

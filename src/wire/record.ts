@@ -21,12 +21,14 @@ import { digest, fixed, hash, level, malformed, name, number, place, ref, refFie
 import {
   type HeadEvent as HeadEventMessage,
   type LivingBase as LivingBaseMessage,
+  type ScheduledFork as ForkMessage,
   type Rebase as RebaseMessage,
   type Record as RecordMessage,
   RecordSchema,
 } from './gen/drover/feed/v1/feed_pb.js'
 import { create, fromBinary, toBinary } from './protobuf.ts'
 import { isWithin, rangeText, RECORD_VERSIONS_READ } from './versions.ts'
+import { FORK_KEY, type ToldFork } from '#chain/fork/rules.ts'
 
 const KINDS: readonly string[] = [
   'generation',
@@ -178,6 +180,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
           ...{ id: value.clientId, version: value.clientVersion },
           ...(value.clientEnode !== '' && { enode: value.clientEnode }),
         },
+        ...(value.forks.length > 0 && { forks: value.forks.slice(-BEAT_FORKS_MAX).map(decodeFork) }),
       }
     }
     case 'maintenanceLease': {
@@ -310,5 +313,26 @@ function encodeBeat(body: Beat): object {
     clientId: body.client.id,
     clientVersion: body.client.version,
     clientEnode: body.client.enode ?? '',
+    forks: (body.forks ?? []).map(({ key, at, blob, isRefused = false }) => ({
+      ...{ key, at: BigInt(at), refused: isRefused },
+      ...(blob && {
+        blobTarget: blob.target,
+        blobMax: blob.max,
+        blobBaseFeeUpdateFraction: blob.baseFeeUpdateFraction,
+      }),
+    })),
+  }
+}
+
+const BEAT_FORKS_MAX = 64
+
+function decodeFork({ key, at, refused, ...blob }: ForkMessage): ToldFork {
+  if (!FORK_KEY.test(key) || at === 0n) throw malformed('a beat names a fork that is none')
+  const { blobTarget: target, blobMax: max, blobBaseFeeUpdateFraction: baseFeeUpdateFraction } = blob
+  return {
+    key,
+    at: Number(at),
+    ...(max > 0 && { blob: { target, max, baseFeeUpdateFraction } }),
+    ...(refused && { isRefused: true }),
   }
 }

@@ -11,13 +11,7 @@ const NEWEST = /(?<=const NEWEST = \{)[^}]*/
  * @param releases how many releases later: each raises every version by one
  */
 export function makeLaterRelease(folder: string, releases: number): string {
-  mkdirSync(folder)
-  cpSync(join(PROJECT, 'src'), join(folder, 'src'), {
-    recursive: true,
-    filter: (path) => !path.endsWith('.test.ts'),
-  })
-  cpSync(join(PROJECT, 'package.json'), join(folder, 'package.json'))
-  for (const name of ['node_modules', 'evm-core']) symlinkSync(join(PROJECT, name), join(folder, name))
+  copySource(folder)
   const versions = join(folder, 'src', 'wire', 'versions.ts')
   const text = readFileSync(versions, 'utf8')
   const raised = text.replace(NEWEST, (table) =>
@@ -26,4 +20,15 @@ export function makeLaterRelease(folder: string, releases: number): string {
   if (raised === text) throw new Error('src/wire/versions.ts has no table of the newest versions')
   writeFileSync(versions, raised)
   return folder
+}
+
+/** Copies what a process needs into `folder`, which must not exist. */
+export function copySource(folder: string): void {
+  mkdirSync(folder)
+  cpSync(join(PROJECT, 'src'), join(folder, 'src'), {
+    recursive: true,
+    filter: (path) => !path.endsWith('.test.ts'),
+  })
+  cpSync(join(PROJECT, 'package.json'), join(folder, 'package.json'))
+  for (const name of ['node_modules', 'evm-core']) symlinkSync(join(PROJECT, name), join(folder, name))
 }

@@ -191,7 +191,7 @@ test('random programs end like in geth', needs('geth'), async () => {
     const overridden = overrideState(
       context.view,
       new Map([[FROM, { code: bytes }]]),
-      environmentOf(context.header, context.rules, 'call').spec,
+      environmentOf(context.header, context.rules, 'call'),
     )
     if ('kind' in overridden) assert.fail(overridden.kind)
     const ours = callSays(caller.call(callObject(call, 0), { ...context, view: overridden.view }))
@@ -220,7 +220,7 @@ test('overrides of state and block work like geth’s', needs('geth'), async () 
   ]
   for (const [state, block] of cases) {
     const call = { from: FROM, to }
-    const overridden = overrideState(context.view, stateOverrides(state, 2), environment.spec)
+    const overridden = overrideState(context.view, stateOverrides(state, 2), environment)
     const ours =
       'kind' in overridden
         ? callSays(overridden)

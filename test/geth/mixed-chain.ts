@@ -5,25 +5,28 @@
 import { createPrng, type Prng } from '#kernel/prng.ts'
 import { mixture, together } from './adversarial/mixture.ts'
 import { createVectors, type Part } from './adversarial/vectors.ts'
-import { type Alloc, type BuiltBlock, type Devnet, type Hex, toHex } from './devnet.ts'
+import { type Alloc, type BuiltBlock, type BlockMaker, type Hex, toHex } from './devnet.ts'
 import { fund, Wallet } from './wallet.ts'
 
 export interface MixedChain {
   readonly alloc: Alloc
   readonly chain: readonly BuiltBlock[]
   /** Adds a block to the head of the devnet. */
-  block(net: Devnet): Promise<void>
+  block(net: BlockMaker): Promise<void>
   /** Replaces the last `depth` blocks with `depth + 1` others, in one change of head. */
-  reorg(net: Devnet, depth: number): Promise<void>
+  reorg(net: BlockMaker, depth: number): Promise<void>
 }
 
 const SAFE_BEHIND = 4
 const FINALIZED_BEHIND = 9
 
 /** @param options.isYoung no block is ever called safe or final */
-export function createMixedChain(seed: number | string, { isYoung = false } = {}): MixedChain {
+export function createMixedChain(
+  seed: number | string,
+  { isYoung = false, hasBlobs = true } = {},
+): MixedChain {
   const prng = createPrng(seed)
-  let net: Devnet | undefined
+  let net: BlockMaker | undefined
   const rpc = async (method: string, ...params: unknown[]): Promise<unknown> => {
     const [node] = net?.nodes ?? []
     if (node === undefined) throw new Error('a devnet has a node')
@@ -32,24 +35,24 @@ export function createMixedChain(seed: number | string, { isYoung = false } = {}
   const vectors = createVectors(prng.child('vectors'), async (address) =>
     Number(await rpc('eth_getTransactionCount', address, 'latest')),
   )
+  const names = vectors.names.filter((name) => hasBlobs || name !== 'blobs')
   const users = createUsers(prng.child('users'))
   const chain: BuiltBlock[] = []
   const before: (() => void)[] = []
-  let genesis: Hex | undefined
+  let base: Hex | undefined
   let made = 0
 
   const parts = async (first: boolean): Promise<Part[]> => {
     if (first) return [await vectors.setup(), await users.setup()]
     const drawn: Part[] = []
-    for (const name of mixture(vectors.names, prng.child(`block ${++made}`)))
-      drawn.push(await vectors.make(name))
+    for (const name of mixture(names, prng.child(`block ${++made}`))) drawn.push(await vectors.make(name))
     return [...drawn, await users.traffic()]
   }
   const add = async (): Promise<void> => {
-    genesis ??= ((await rpc('eth_getBlockByNumber', '0x0', false)) as { hash: Hex }).hash
+    base ??= ((await rpc('eth_getBlockByNumber', 'latest', false)) as { hash: Hex }).hash
     const undo = [vectors.mark(), users.mark()]
     before.push(() => undo.forEach((each) => each()))
-    const parent = chain.at(-1)?.hash ?? genesis
+    const parent = chain.at(-1)?.hash ?? base
     if (net === undefined) throw new Error('a block is made on a devnet')
     const block = together(await parts(chain.length === 0))
     const marks = { safe: chain.at(-SAFE_BEHIND)?.hash, finalized: chain.at(-FINALIZED_BEHIND)?.hash }

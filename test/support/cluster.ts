@@ -50,6 +50,10 @@ export async function startCluster(options: {
   /** The execution client of all masters, or one for each. */
   readonly client: string | readonly string[]
   readonly genesisFile: string
+  /** No process gets the genesis file, so the cluster begins at a recent block of the client. */
+  readonly isAttached?: boolean
+  /** The folder of another release, for masters and replicas. */
+  readonly release?: string
   readonly masters?: number
   readonly replicas?: number
   readonly horizon?: number
@@ -76,6 +80,7 @@ export async function startCluster(options: {
   const genesis = JSON.parse(readFileSync(options.genesisFile, 'utf8')) as { config: { chainId: number } }
   const { chainId } = genesis.config
   const gatewayPort = await freePort()
+  const fromGenesis = options.isAttached ? [] : ['--genesis', options.genesisFile]
   const common = ['--log-format', 'people']
   const openFeed = (mayCreate: boolean) => feedOpener(feedAddress, NO_SECURITY, { chainId, mayCreate })
 
@@ -94,7 +99,7 @@ export async function startCluster(options: {
     const place = ['--id', `m${i}`, '--data', join(dir, `m${i}`), '--port', port, '--link', link]
     const client = typeof options.client === 'string' ? options.client : options.client[i - 1]
     if (client === undefined) throw new Error(`m${i} has no execution client`)
-    const chain = ['--client', client, '--genesis', options.genesisFile, '--feed', feedAddress]
+    const chain = ['--client', client, ...fromGenesis, '--feed', feedAddress]
     const more = options.masterOptions?.(`m${i}`) ?? []
     masters.push(new DroverProcess('master', ...place, ...chain, ...more, ...common))
   }
@@ -104,17 +109,9 @@ export async function startCluster(options: {
     const link = `unix:${join(dir, `r${i}.sock`)}`
     const process = new DroverProcess(
       'replica',
-      ...[
-        '--id',
-        `r${i}`,
-        '--genesis',
-        options.genesisFile,
-        '--feed',
-        feedAddress,
-        '--data',
-        join(dir, `r${i}`),
-      ],
+      ...['--id', `r${i}`, ...fromGenesis, '--feed', feedAddress, '--data', join(dir, `r${i}`)],
       ...['--port', String(port), '--link', link, '--horizon', String(options.horizon ?? 128), ...common],
+      ...(options.isAttached ? ['--masters', masterLinks.join(',')] : []),
       ...(options.replicaOptions ?? []),
       ...(i === (options.replicas ?? 2) ? (options.lastReplica ?? []) : []),
     )
@@ -127,6 +124,8 @@ export async function startCluster(options: {
     ...(options.gatewayOptions ?? []),
   )
   const all = [gateway, ...replicas.map((replica) => replica.process), ...masters, feed]
+  if (options.release !== undefined)
+    for (const one of [...masters, ...replicas.map(({ process }) => process)]) one.from(options.release)
 
   const stop = async (): Promise<void> => {
     for (const process of all) await process.stop()

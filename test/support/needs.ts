@@ -14,6 +14,7 @@ const require = createRequire(import.meta.url)
 export const SHARED = join(root, '..', 'shared')
 export const KAFKA_LIBS = join(root, '.peers', 'kafka')
 export const LIBRARIES = join(root, '.peers', 'libraries')
+export const OP_STACK = join(root, '.peers', 'op-stack')
 export const ETCD = join(root, '.peers', 'bin', 'etcd')
 export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
 
@@ -31,6 +32,7 @@ export function anvilPath(): string | undefined {
 const there: Record<Need, () => boolean> = {
   shared: () => existsSync(join(SHARED, 'conformance')),
   geth: () => existsSync(GETH),
+  'op-geth': () => existsSync(join(OP_STACK, '.done')),
   etcd: () => existsSync(ETCD),
   anvil: () => anvilPath() !== undefined,
   kafka: () => existsSync(join(KAFKA_LIBS, '.done')),
@@ -43,6 +45,7 @@ const there: Record<Need, () => boolean> = {
 const remedy: Record<Need, string> = {
   shared: 'there is no folder ../shared beside the project',
   geth: 'geth is not installed: npm run setup:peers',
+  'op-geth': 'op-geth is not installed: npm run setup:peers -- --op-stack',
   etcd: 'etcd is not installed: npm run setup:peers',
   anvil: 'anvil has no package for this platform',
   kafka: 'Kafka is not installed: npm run setup:peers',
@@ -56,6 +59,7 @@ const remedy: Record<Need, string> = {
 export type Need =
   | 'shared'
   | 'geth'
+  | 'op-geth'
   | 'anvil'
   | 'kafka'
   | 'etcd'

@@ -1,5 +1,5 @@
 /** Executes recorded blocks and compares the results with their headers. */
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import '#test/support/core.ts'
 import { commitToReceipts } from '#chain/block/roots.ts'
 import { blockDifference, type Difference, executionDifference } from '#chain/block/verify-block.ts'
@@ -13,13 +13,15 @@ import { toHex } from '#kernel/bytes.ts'
 import { messageOf } from '#kernel/fault.ts'
 import { type Codes, readBlock, readCodes, type RecordedBlock } from './recorded-block.ts'
 import type { Counts, Verdict } from './run.ts'
+import { readRecord } from './chains/configs.ts'
+import { judgeRpcRecord, type RpcRecord } from './chains/rpc-records.ts'
 
 export function runBlocks(
   { dir, files }: { readonly dir: string; readonly files: readonly string[] },
   report: (file: string, verdict: Verdict) => void,
 ): Counts {
   const counts = { passed: 0, failed: 0, skipped: 0 }
-  const codes = readCodes(dir)
+  const codes = new Map<string, Codes>()
   for (const file of files) {
     const verdict = judge(join(dir, file), codes)
     counts[verdict.kind]++
@@ -28,9 +30,15 @@ export function runBlocks(
   return counts
 }
 
-function judge(path: string, codes: Codes): Verdict {
+/** @param codes by folder, as far as they have been read */
+function judge(path: string, codes: Map<string, Codes>): Verdict {
   try {
-    const recorded = readBlock(path, codes)
+    const dir = dirname(path)
+    const record = readRecord<RpcRecord>(path)
+    if (typeof record.block !== 'string') return judgeRpcRecord(record, dir)
+    const own = codes.get(dir) ?? readCodes(dir)
+    codes.set(dir, own)
+    const recorded = readBlock(path, own)
     const { file, block, parent, rules } = recorded
     const found =
       differs('hash', file.hash, block.header.hash) ??

@@ -1,14 +1,11 @@
 /** Reads a folder of recorded blocks, each with the state that its execution needs (docs/conformance.md). */
 import assert from 'node:assert/strict'
-import { readdirSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { brotliDecompressSync } from 'node:zlib'
+import { globSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import { blockFromRlp } from '#chain/block/block-rlp.ts'
 import type { Block } from '#chain/block/frame.ts'
 import type { Witness } from '#chain/block/witness.ts'
 import { decodeRlp } from '#chain/codec/rlp.ts'
-import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
-import { presetConfig } from '#chain/fork/presets.ts'
 import type { Rules } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
 import { type Ancestors, ancestorsOf } from '#chain/proven/ancestors.ts'
@@ -18,6 +15,7 @@ import { recoverSender } from '#chain/transaction/sender.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { MapState } from '#evm/testing/map-state.ts'
 import { bigintTo, fromHex, type Hex, toHex } from '#kernel/bytes.ts'
+import { readRecord, recordedConfig } from './chains/configs.ts'
 
 export interface RecordedAccount {
   readonly nonce: string
@@ -49,21 +47,23 @@ export interface RecordedBlock {
 /** By their hashes. */
 export type Codes = ReadonlyMap<Hex, Uint8Array>
 
-/** Oldest first. */
+/** Oldest first, also from subfolders. */
 export function blockFiles(dir: string): string[] {
-  const files = readdirSync(dir).filter((name) => /^\d+\.json\.br$/.test(name))
-  return files.sort((a, b) => Number.parseInt(a) - Number.parseInt(b))
+  const files = globSync(['*.json.br', '*/*.json.br'], { cwd: dir }).filter(
+    (name) => !/(codes|genesis)\./.test(name),
+  )
+  return files.sort((a, b) => a.localeCompare(b, 'en', { numeric: true }))
 }
 
 export function readCodes(dir: string): Codes {
-  const codes = read<Hex[]>(join(dir, 'codes.json.br')).map(fromHex)
+  const codes = readRecord<Hex[]>(join(dir, 'codes.json.br')).map(fromHex)
   return new Map(codes.map((code) => [toHex(keccak256(code)), code]))
 }
 
 export function readBlock(path: string, codes: Codes): RecordedBlock {
-  const file = read<BlockFile>(path)
+  const file = readRecord<BlockFile>(path)
   const { header, ...body } = blockFromRlp(decodeRlp(fromHex(file.block)))
-  const rules = parseChainConfig(presetConfig(file.chain ?? 'mainnet')).rulesAt(
+  const rules = recordedConfig(file.chain ?? 'mainnet', dirname(path)).rulesAt(
     header.number,
     header.timestamp,
   )
@@ -104,8 +104,4 @@ function prestate(
     if (hash !== undefined) state.hashes.set(number, hash)
   }
   return state
-}
-
-function read<T>(path: string): T {
-  return JSON.parse(brotliDecompressSync(readFileSync(path)).toString()) as T
 }

@@ -11,6 +11,7 @@ import { startGethOnSuite } from '#test/conformance/geth-on-suite.ts'
 import { startSuiteCluster, type SuiteCluster } from '#tools/conformance/cluster.ts'
 import type { Urls } from './ask-both.ts'
 import { type Facts, readFacts } from './facts.ts'
+import { OpDevnet } from '#test/chains/op-devnet.ts'
 
 const HEAD_WAIT_MS = 60_000
 const REORG_EVERY = 15
@@ -30,13 +31,16 @@ export interface JudgedCluster {
 export async function startJudgedCluster(options: {
   readonly seed: number | string
   readonly blocks: number
-  readonly fork: 'osaka' | 'amsterdam'
+  readonly fork: 'osaka' | 'amsterdam' | 'op-stack'
   /** The chain was never told what is safe or final. */
   readonly isYoung?: boolean
 }): Promise<JudgedCluster> {
   Wallet.gasScale = options.fork === 'amsterdam' ? 5n : 1n
-  const mixed = createMixedChain(options.seed, options)
-  const net = await Devnet.start({ alloc: mixed.alloc, fork: options.fork })
+  const { fork, seed } = options
+  const mixed = createMixedChain(seed, { ...options, hasBlobs: fork !== 'op-stack' })
+  const net = await (fork === 'op-stack'
+    ? OpDevnet.start(mixed.alloc, seed)
+    : Devnet.start({ alloc: mixed.alloc, fork }))
   const [node] = net.nodes
   let cluster: Cluster | undefined
   const stop = async (): Promise<void> => {
@@ -66,7 +70,7 @@ export async function startJudgedCluster(options: {
       await mixed.reorg(net, depth)
       await inStep(urls, options)
     }
-    const facts = await readFacts(node.http, mixed.chain.length, {
+    const facts = await readFacts(node.http, mixed.chain.at(-1)?.number ?? 0, {
       addresses: await accountsAtHead(node),
       sides,
     })

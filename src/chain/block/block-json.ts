@@ -10,19 +10,35 @@ import {
 import type { Header } from '#chain/header/header.ts'
 import { headerFromJson } from '#chain/header/header-json.ts'
 import type { Log, Receipt } from '#chain/transaction/receipt.ts'
-import { transactionFromJson } from '#chain/transaction/transaction-json.ts'
+import { transactionFromEither } from '#chain/transaction/transaction-json.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { BlockHash } from './block-ref.ts'
 import type { Block, Withdrawal } from './frame.ts'
+import { blockFromRlp } from './block-rlp.ts'
+import { decodeRlp } from '#chain/codec/rlp.ts'
+import { systemTypeOf } from '#chain/transaction/system-types.ts'
 
-/** With the senders that the client claims, and without ommers: JSON has only their hashes. @throws Fault chain/* */
-export function blockFromJson(value: unknown, hash: BlockHash): Block {
+/** True where the JSON of a block does not show all bytes of a transaction. @throws Fault chain/malformed */
+export function needsRawBlock(value: unknown): boolean {
+  return jsonList(jsonObject(value, 'block')['transactions'], 'transactions').some((one) => {
+    const system = systemTypeOf(Number(jsonObject(one, 'a transaction')['type']))
+    return system !== undefined && system.fromJson === undefined
+  })
+}
+
+/**
+ * With the senders that the client claims, and without ommers: JSON has only their hashes.
+ * @param rawBlock the result of debug_getRawBlock, where {@link needsRawBlock} says so
+ * @throws Fault chain/*
+ */
+export function blockFromJson(value: unknown, hash: BlockHash, rawBlock?: unknown): Block {
+  const raw = rawBlock === undefined ? undefined : blockFromRlp(decodeRlp(jsonBytes(rawBlock, 'a raw block')))
   const json = jsonObject(value, 'block')
   const transactions = jsonList(json['transactions'], 'transactions')
   const withdrawals = json['withdrawals'] ?? undefined
   return {
     header: headerOf(json, hash),
-    transactions: transactions.map(transactionFromJson),
+    transactions: transactions.map((one, i) => transactionFromEither(one, raw?.transactions[i]?.raw)),
     senders: transactions.map((one) => jsonFixed(jsonObject(one, 'transaction')['from'], 20, 'from')),
     ommers: [],
     ...(withdrawals && { withdrawals: jsonList(withdrawals, 'withdrawals').map(withdrawalFromJson) }),
@@ -51,6 +67,7 @@ function withdrawalFromJson(value: unknown): Withdrawal {
 export function receiptFromJson(value: unknown, type: number): Receipt {
   const json = jsonObject(value, 'receipt')
   const root = json['root'] ?? '0x'
+  const names = systemTypeOf(type)?.receiptExtra.filter((name) => (json[name] ?? null) !== null) ?? []
   return {
     type,
     outcome:
@@ -59,6 +76,7 @@ export function receiptFromJson(value: unknown, type: number): Receipt {
         : { stateRoot: jsonFixed(root, 32, 'root') },
     cumulativeGasUsed: jsonBigint(json['cumulativeGasUsed'], 'cumulativeGasUsed'),
     logs: jsonList(json['logs'], 'logs').map(logFromJson),
+    ...(names.length > 0 && { extra: names.map((name) => BigInt(jsonNumber(json[name], name))) }),
   }
 }
 

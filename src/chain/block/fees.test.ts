@@ -5,10 +5,11 @@ import { faultCode } from '#kernel/fault.ts'
 import { blobBaseFee, fakeExponential, nextBaseFee, nextExcessBlobGas } from './fees.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { BlobParameters, Rules } from '#chain/fork/rules.ts'
+import { ETHEREUM } from '#chain/ethereum/rule-set.ts'
 
 const parent = (fields: Partial<Header>): Header => fields as Header
 const osaka: BlobParameters = { target: 6, max: 9, baseFeeUpdateFraction: 5_007_716n }
-const rules = (fork: Rules['fork']): Rules => ({ chainId: 1n, fork })
+const rules = (fork: Rules['fork']): Rules => ({ chainId: 1n, fork, set: ETHEREUM })
 
 test('the approximation of the exponential equals that of EIP-4844, including its rounding', () => {
   const cases = [

@@ -10,8 +10,6 @@ import { GAS_PER_BLOB } from './verify-block.ts'
 const MIN_BLOB_BASE_FEE = 1n
 /** EIP-7918. */
 const BLOB_BASE_COST = 8_192n
-const ELASTICITY = 2n
-const BASE_FEE_CHANGE_DENOMINATOR = 8n
 const INITIAL_BASE_FEE = 1_000_000_000n
 
 /**
@@ -45,6 +43,7 @@ export function blobBaseFee(excessBlobGas: bigint, { baseFeeUpdateFraction }: Bl
 
 /** The excess blob gas of the block after `parent`, under the rules of the new block. */
 export function nextExcessBlobGas(parent: Header, rules: Rules, blob: BlobParameters): bigint {
+  if (blob.max === 0) return 0n
   const excess = parent.excessBlobGas ?? 0n
   const used = parent.blobGasUsed ?? 0n
   const target = BigInt(blob.target) * GAS_PER_BLOB
@@ -58,16 +57,19 @@ export function nextExcessBlobGas(parent: Header, rules: Rules, blob: BlobParame
   return excess + used - target
 }
 
-/** EIP-1559: wei per gas of the block after `parent`. */
-export function nextBaseFee(parent: Header): bigint {
+/** EIP-1559: wei per gas of the block after `parent`, by default with Ethereum's parameters. */
+export function nextBaseFee(
+  parent: Pick<Header, 'baseFeePerGas' | 'gasLimit' | 'gasUsed'>,
+  { elasticity = 2n, denominator = 8n } = {},
+): bigint {
   const baseFee = parent.baseFeePerGas
   if (baseFee === undefined) return INITIAL_BASE_FEE
-  const target = parent.gasLimit / ELASTICITY
+  const target = parent.gasLimit / elasticity
   if (parent.gasUsed === target) return baseFee
   if (parent.gasUsed > target) {
-    const delta = (baseFee * (parent.gasUsed - target)) / target / BASE_FEE_CHANGE_DENOMINATOR
+    const delta = (baseFee * (parent.gasUsed - target)) / target / denominator
     return baseFee + (delta > 1n ? delta : 1n)
   }
-  const next = baseFee - (baseFee * (target - parent.gasUsed)) / target / BASE_FEE_CHANGE_DENOMINATOR
+  const next = baseFee - (baseFee * (target - parent.gasUsed)) / target / denominator
   return next > 0n ? next : 0n
 }

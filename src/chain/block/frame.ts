@@ -24,6 +24,14 @@ export interface Block {
   readonly ommers: readonly Header[]
   /** From Shanghai on. */
   readonly withdrawals?: readonly Withdrawal[]
+  /** Calls that the chain's consensus has made without a record in the block. No frame has them. */
+  readonly systemCalls?: readonly SystemCall[]
+}
+
+/** A call by the system address 0xff…fe. */
+export interface SystemCall {
+  readonly to: Address
+  readonly data: Uint8Array
 }
 
 /** How a frame's delta was proven (architecture §8), weakest first. */

@@ -10,7 +10,8 @@ import { encodeReceiptWith } from '#chain/transaction/receipt-rlp.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
-import { orderedTrieRoot, type TrieEntry, trieRoot } from '#chain/trie/trie-root.ts'
+import { orderedTrieRoot, trieRoot } from '#chain/trie/trie-root.ts'
+import { systemTypeOf } from '#chain/transaction/system-types.ts'
 
 export function transactionsRoot(transactions: readonly Transaction[]): Uint8Array {
   return orderedTrieRoot(transactions.map(({ raw }) => raw))
@@ -23,9 +24,15 @@ export function commitToReceipts(receipts: readonly Receipt[]): { root: Uint8Arr
   const encoded = receipts.map((receipt) => {
     const own = logsBloom(receipt.logs, hash)
     orInto(bloom, own)
-    return encodeReceiptWith(receipt, own)
+    return encodeReceiptWith(committed(receipt), own)
   })
   return { root: orderedTrieRoot(encoded), bloom }
+}
+
+function committed(receipt: Receipt): Receipt {
+  if (receipt.extra === undefined || systemTypeOf(receipt.type)?.isInRoot?.(receipt.extra) !== false)
+    return receipt
+  return { ...receipt, extra: [] }
 }
 
 /** EIP-4895. */
@@ -48,19 +55,22 @@ export function requestsHash(requests: readonly Uint8Array[]): Uint8Array {
 
 /** The state root of a small, complete state (a genesis). Slots with the value zero are left out. */
 export function stateRoot(accounts: readonly AccountChange[], slots: readonly SlotChange[]): Uint8Array {
-  const storage = new Map<string, TrieEntry[]>()
-  for (const { address, key, value } of slots) {
-    const trimmed = trimZeros(value)
-    if (trimmed.length === 0) continue
-    const of = storage.get(toHex(address)) ?? []
-    of.push({ key: keccak256(key), value: encodeRlp(trimmed) })
-    storage.set(toHex(address), of)
-  }
+  const storage = Map.groupBy(slots, ({ address }) => toHex(address))
   const entries = accounts.flatMap(({ address, after }) => {
     if (after === undefined) return []
-    const root = trieRoot(storage.get(toHex(address)) ?? [])
+    const root = storageRoot(storage.get(toHex(address)) ?? [])
     const value = encodeRlp([rlpOf(after.nonce), rlpOf(after.balance), root, after.codeHash])
     return [{ key: keccak256(address), value }]
   })
   return trieRoot(entries)
+}
+
+/** The root of all slots of one account. */
+export function storageRoot(slots: readonly SlotChange[]): Uint8Array {
+  return trieRoot(
+    slots.flatMap(({ key, value }) => {
+      const trimmed = trimZeros(value)
+      return trimmed.length === 0 ? [] : [{ key: keccak256(key), value: encodeRlp(trimmed) }]
+    }),
+  )
 }

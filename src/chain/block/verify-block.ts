@@ -7,31 +7,28 @@ import { equalBytes, toHex } from '#kernel/bytes.ts'
 import type { Block } from './frame.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import { commitToReceipts, ommersHash, requestsHash, transactionsRoot, withdrawalsRoot } from './roots.ts'
+import type { Difference } from './difference.ts'
+import { systemTypeOf } from '#chain/transaction/system-types.ts'
 
-export interface Difference {
-  /** The header's field. */
-  readonly field: string
-  /** The value in the header. */
-  readonly expected: string
-  readonly computed: string
-}
+export type { Difference }
 
 /** Gas of one blob (EIP-4844). */
 export const GAS_PER_BLOB = 131_072n
 
 /** Checks the lists of a block, before its execution. */
-export function blockDifference({
-  header,
-  transactions,
-  ommers,
-  withdrawals,
-}: Block): Difference | undefined {
+export function blockDifference(block: Block): Difference | undefined {
+  const { header, transactions, ommers, withdrawals } = block
+  const own = systemTypeOf(transactions[0]?.type ?? 0)?.commitments?.(block)
+  // No genesis has withdrawals, whatever its chain keeps in their root.
+  const isGenesis = header.number === 0 && withdrawals?.length === 0
+  const credited =
+    (isGenesis ? header : own)?.withdrawalsRoot ?? (withdrawals && withdrawalsRoot(withdrawals))
   const blobs = transactions.reduce((n, t) => n + (t.type === 3 ? t.blobVersionedHashes.length : 0), 0)
   return (
     bytesDiffer('transactionsRoot', header.transactionsRoot, transactionsRoot(transactions)) ??
     bytesDiffer('ommersHash', header.ommersHash, ommersHash(ommers)) ??
-    bytesDiffer('withdrawalsRoot', header.withdrawalsRoot, withdrawals && withdrawalsRoot(withdrawals)) ??
-    numbersDiffer('blobGasUsed', header.blobGasUsed ?? 0n, BigInt(blobs) * GAS_PER_BLOB)
+    bytesDiffer('withdrawalsRoot', header.withdrawalsRoot, credited) ??
+    numbersDiffer('blobGasUsed', header.blobGasUsed ?? 0n, own?.blobGasUsed ?? BigInt(blobs) * GAS_PER_BLOB)
   )
 }
 

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { faultCode, messageOf } from '#kernel/fault.ts'
-import { checkForkOrder, parseChainConfig } from './fork-schedule.ts'
+import { checkForkOrder } from '#chain/ethereum/schedule.ts'
+import { parseChainConfig } from './fork-schedule.ts'
 
 const MAINNET = {
   chainId: 1, homesteadBlock: 1_150_000, daoForkBlock: 1_920_000, daoForkSupport: true, eip150Block: 2_463_000, eip155Block: 2_675_000,
@@ -74,7 +75,7 @@ test('the Merge is at the block in the config, and is never guessed', () => {
 })
 
 test('chains with rules of their own are refused by name', () => {
-  for (const key of ['optimism', 'bor', 'arbitrum', 'clique', 'parlia']) {
+  for (const key of ['arbitrum', 'clique', 'parlia']) {
     assert.match(
       refusal({ ...TEN, [key]: {} }),
       new RegExp(`^chain/unsupported-rules: .*config\\.${key}`),
@@ -83,9 +84,12 @@ test('chains with rules of their own are refused by name', () => {
   }
 })
 
-test('an unknown fork is refused by name if it is scheduled, and ignored if not', () => {
+test('an unknown fork is refused by name from its first block on, and ignored if it is not scheduled', () => {
   assert.match(refusal({ ...TEN, regolithTime: 0 }), /^chain\/unsupported-rules: .*config\.regolithTime/)
-  assert.match(refusal({ ...TEN, moonBlock: 7 }), /^chain\/unsupported-rules: .*config\.moonBlock/)
+  const { rulesAt, pretendedRules } = parseChainConfig({ ...TEN, moonBlock: 7, sunTime: 900 })
+  assert.equal(rulesAt(6, 899).fork, parseChainConfig(TEN).rulesAt(6, 899).fork)
+  assert.throws(() => rulesAt(7, 0), { code: 'chain/unknown-fork', message: /moonBlock 7/ })
+  assert.throws(() => pretendedRules({ number: 1, timestamp: 900, merged: true }), /sunTime 900/)
   assert.equal(refusal({ ...TEN, verkleTime: null }), 'accepted')
 })
 

@@ -3,11 +3,12 @@
  * builds.
  */
 import { keccak256 } from '#core/keccak.ts'
-import { bigintTo, fromHex, toHex, trimZeros } from '#kernel/bytes.ts'
+import { bigintTo, equalBytes, fromHex, toHex, trimZeros } from '#kernel/bytes.ts'
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import type { Address, BlockHash } from '#chain/block/block-ref.ts'
 import type { AccountChange, Code, SlotChange } from '#chain/delta/delta.ts'
-import { checkForkOrder, parseChainConfig } from './fork-schedule.ts'
+import { checkForkOrder } from '#chain/ethereum/schedule.ts'
+import { parseChainConfig } from './fork-schedule.ts'
 import type { Genesis } from './genesis.ts'
 import { headerFromFields, type HeaderFields } from '#chain/header/header-rlp.ts'
 import {
@@ -21,7 +22,7 @@ import {
   type JsonObject,
 } from '#chain/codec/json-fields.ts'
 import { presetConfig } from './presets.ts'
-import { ommersHash, requestsHash, stateRoot } from '#chain/block/roots.ts'
+import { ommersHash, requestsHash, stateRoot, storageRoot } from '#chain/block/roots.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { type ChainConfig, isActive, type Rules } from './rules.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
@@ -92,10 +93,10 @@ function genesisFromJson(value: unknown): Genesis {
     gasLimit: jsonBigint(json['gasLimit'] ?? DEFAULT_GAS_LIMIT, 'gasLimit') || DEFAULT_GAS_LIMIT,
     gasUsed: jsonBigint(json['gasUsed'] ?? 0, 'gasUsed'),
     timestamp,
-    extraData: optional(json, 'extraData', (v) => jsonBytes(v, 'extraData')) ?? new Uint8Array(0),
+    extraData: optional(json, 'extraData', (v) => jsonBytes(v || '0x', 'extraData')) ?? new Uint8Array(0),
     mixHash: optional(json, 'mixHash', (v) => jsonFixed(v, 32, 'mixHash')) ?? new Uint8Array(32),
     nonce: bigintTo(jsonUint64(json['nonce'] ?? 0, 'nonce'), 8),
-    ...laterFields(json, rules),
+    ...ownFields(laterFields(json, rules), rules, { accounts, slots }),
   })
   return { config, header, accounts, slots, codes }
 }
@@ -130,6 +131,24 @@ function laterFields(json: JsonObject, rules: Rules): Partial<HeaderFields> {
     ...(isActive(rules, 'amsterdam')
       ? { blockAccessListHash: keccak256(encodeRlp([])), slotNumber: 0n }
       : {}),
+  }
+}
+
+/** The same under the chain's rule set. */
+function ownFields(
+  fields: Partial<HeaderFields>,
+  { set: { absentFields, withdrawalsAccount } }: Rules,
+  { accounts, slots }: Pick<Genesis, 'accounts' | 'slots'>,
+): Partial<HeaderFields> {
+  const kept = Object.fromEntries(
+    Object.entries(fields).filter(([name]) => !absentFields.some((absent) => absent === name)),
+  )
+  if (withdrawalsAccount === undefined) return kept
+  const isOwn = ({ address }: { readonly address: Address }): boolean =>
+    equalBytes(address, withdrawalsAccount)
+  return {
+    ...kept,
+    withdrawalsRoot: accounts.some(isOwn) ? storageRoot(slots.filter(isOwn)) : new Uint8Array(32),
   }
 }
 

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { parseChainConfig } from './fork-schedule.ts'
-import { reportedConfig } from './reported-rules.ts'
+import { withForks } from './later-forks.ts'
+import { reportedConfig, reportedForks } from './reported-rules.ts'
 
 const BLOBS = { target: 6, max: 9, baseFeeUpdateFraction: 5_007_716 }
 const MORE = { target: 10, max: 15, baseFeeUpdateFraction: 8_346_193 }
@@ -18,11 +19,24 @@ const osakaAt = (activationTime: number, blobSchedule = BLOBS) => ({
   ...{ activationTime, blobSchedule, precompiles: { ...PRAGUE.precompiles, P256VERIFY: '0x0100' } },
 })
 
+function reported(current: object, ...later: readonly object[]) {
+  const config = parseChainConfig(reportedConfig({ current }))
+  return withForks(config, reportedForks([current, ...later], config, 0))
+}
+
+test('a reported fork is unknown if it has a new name, or if nothing shows what it changes', () => {
+  const now = osakaAt(500)
+  const named = { ...osakaAt(900, MORE), precompiles: { ...now.precompiles, FALCON: '0x12' } }
+  assert.deepEqual(reported(now).unknownForks, [])
+  for (const next of [named, osakaAt(900)])
+    assert.deepEqual(reported(now, next, osakaAt(2_000, MORE)).unknownForks, [
+      { key: 'unnamedTime', at: 900 },
+    ])
+})
+
 test('the rules that a client reports are those of its chain, now and after its next forks', () => {
   const next = osakaAt(1_000)
-  const { chainId, rulesAt } = parseChainConfig(
-    reportedConfig({ current: PRAGUE, next, last: osakaAt(2_000, MORE) }),
-  )
+  const { chainId, rulesAt } = reported(PRAGUE, next, osakaAt(2_000, MORE))
   assert.equal(chainId, 1_337n)
   const at = (timestamp: number) => {
     const { fork, blob, depositContract } = rulesAt(1, timestamp)
@@ -37,7 +51,7 @@ test('the rules that a client reports are those of its chain, now and after its 
       ['osaka', 15],
     ],
   )
-  const alone = parseChainConfig(reportedConfig({ current: PRAGUE, next, last: next })).rulesAt(1, 2_000)
+  const alone = reported(PRAGUE, next, next).rulesAt(1, 2_000)
   assert.deepEqual([alone.fork, alone.blob?.max], ['osaka', 9])
 })
 

@@ -4,6 +4,11 @@
  */
 import { jsonNumber, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
 import { Fault } from '#kernel/fault.ts'
+import { PRECOMPILES, SYSTEM_CONTRACTS } from '#chain/ethereum/reported-names.ts'
+import { blobParameters } from '#chain/ethereum/blob-schedule.ts'
+import { forksIn } from './fork-schedule.ts'
+import { NAMELESS, withForks } from './later-forks.ts'
+import { type ChainConfig, isActive, type Rules, type ScheduledFork } from './rules.ts'
 
 /** What each fork adds, newest first. */
 const SIGNS = [
@@ -26,43 +31,75 @@ export function configOf(fork: ReportedFork, chainId: unknown): Record<string, u
 }
 
 /**
- * Forks before the current one count from the genesis on, because a report does not say when they came.
+ * The current rules. They count from the genesis on, because a report does not say what came before them.
  * @throws Fault chain/malformed, chain/unsupported-rules
  */
 export function reportedConfig(report: unknown): JsonObject {
-  const { current, next, last } = jsonObject(report, 'eth_config')
-  const now = jsonObject(current, 'current')
+  const now = jsonObject(jsonObject(report, 'eth_config')['current'], 'current')
   const fork = forkOf(now)
-  const config = configOf(fork, now['chainId'])
-  const blobSchedule: Record<string, unknown> = {}
-  const contracts = jsonObject(now['systemContracts'] ?? {}, 'systemContracts')
-  const deposits = contracts['DEPOSIT_CONTRACT_ADDRESS']
-  if (deposits !== undefined) config['depositContractAddress'] = deposits
-  blobSchedule[fork] = now['blobSchedule']
-
-  const known = new Set([fork])
-  const times = new Set<number>()
-  let blobForks = 0
-  for (const later of [next, last]) {
-    if (later === undefined || later === null) continue
-    const entry = jsonObject(later, 'next')
-    const at = jsonNumber(entry['activationTime'], 'activationTime')
-    if (times.has(at)) continue // the next fork is the last one that is scheduled
-    times.add(at)
-    const its = forkOf(entry)
-    const key = known.has(its) ? `bpo${++blobForks}` : its
-    known.add(its)
-    config[`${key}Time`] = at
-    blobSchedule[key] = entry['blobSchedule']
+  return {
+    ...configOf(fork, now['chainId']),
+    depositContractAddress: namesIn(now)[DEPOSITS],
+    blobSchedule: { [fork]: now['blobSchedule'] },
+    reportedSince: now['activationTime'],
   }
-  return { ...config, blobSchedule }
 }
 
-function forkOf(entry: JsonObject): ReportedFork {
-  const names = {
+/**
+ * The forks of a report that a config lacks, up to the first that this release does not know.
+ * @param entries `current`, `next` and `last` of a report, or some of them
+ * @param since seconds; the config is right until then
+ * @throws Fault chain/malformed, chain/unsupported-rules
+ */
+export function reportedForks(
+  entries: readonly unknown[],
+  config: ChainConfig,
+  since: number,
+): ScheduledFork[] {
+  const forks: ScheduledFork[] = []
+  for (const value of entries.filter((one) => one !== undefined && one !== null)) {
+    const entry = jsonObject(value, 'a fork of eth_config')
+    const at = jsonNumber(entry['activationTime'], 'activationTime')
+    if (at <= Math.max(since, Number(config.json['reportedSince'] ?? 0))) continue
+    const { json, unknownForks, pretendedRules } = withForks(config, forks)
+    if (unknownForks.some((fork) => fork.at <= at)) break
+    if (forksIn(json).some((fork) => fork.at === at)) continue
+    forks.push(
+      changeOf(entry, at, pretendedRules({ number: Number.MAX_SAFE_INTEGER, timestamp: at, merged: true })),
+    )
+  }
+  return forks
+}
+
+const DEPOSITS = 'DEPOSIT_CONTRACT_ADDRESS'
+const KNOWN_NAMES = [
+  DEPOSITS,
+  ...PRECOMPILES.map(([, , name]) => name),
+  ...SYSTEM_CONTRACTS.map(([, name]) => name),
+]
+
+/** A fork is unknown where it brings a new name, and also where it changes nothing that a report shows. */
+function changeOf(entry: JsonObject, at: number, before: Rules): ScheduledFork {
+  if (Object.keys(namesIn(entry)).some((name) => !KNOWN_NAMES.includes(name)))
+    return { key: NAMELESS.unknown, at }
+  const fork = forkOf(entry)
+  const blob = entry['blobSchedule'] ? blobParameters(entry['blobSchedule'], fork) : undefined
+  if (!isActive(before, fork)) return { key: `${fork}Time`, at, ...(blob && { blob }) }
+  const isSame = (['target', 'max', 'baseFeeUpdateFraction'] as const).every(
+    (key) => blob?.[key] === before.blob?.[key],
+  )
+  return blob === undefined || isSame ? { key: NAMELESS.unknown, at } : { key: NAMELESS.blobs, at, blob }
+}
+
+function namesIn(entry: JsonObject): JsonObject {
+  return {
     ...jsonObject(entry['precompiles'] ?? {}, 'precompiles'),
     ...jsonObject(entry['systemContracts'] ?? {}, 'systemContracts'),
   }
+}
+
+function forkOf(entry: JsonObject): ReportedFork {
+  const names = namesIn(entry)
   const found = SIGNS.find(([, sign]) => sign in names)
   if (found !== undefined) return found[0]
   throw new Fault(

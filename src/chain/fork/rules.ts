@@ -1,4 +1,6 @@
 /** The rules of a chain at a block: which forks are active, from a genesis `config` in geth's format. */
+import type { JsonObject } from '#chain/codec/json-fields.ts'
+import type { RuleSet } from './rule-set.ts'
 
 /** Forks that change execution, oldest first. Blob-parameter forks (EIP-7892) are values, not forks. */
 export const FORKS = [
@@ -17,8 +19,10 @@ export interface BlobParameters {
 /** The rules of one block. */
 export interface Rules {
   readonly chainId: bigint
+  /** On another chain, the Ethereum fork whose EVM it has. */
   readonly fork: Fork
-  /** From Cancun on. */
+  readonly set: RuleSet
+  /** From Cancun on. `max` is 0 on a chain that has the fields of blobs, but no blobs. */
   readonly blob?: BlobParameters
   /** True only for the block in which the DAO fork moves balances (EIP-779). */
   readonly isDaoFork?: boolean
@@ -41,10 +45,40 @@ export interface TimeFork {
   readonly blob?: BlobParameters
 }
 
+export const FORK_KEY = /^.{1,100}(Time|Block)$/
+
+/** A fork as a config names it. */
+export interface ScheduledFork {
+  /** Its path in the config: `osakaTime`, `bor.rioBlock`. */
+  readonly key: string
+  /** Seconds where the key ends in `Time`, else a block number. */
+  readonly at: number
+  /** Present where the fork sets blob parameters. */
+  readonly blob?: BlobParameters
+}
+
+/** A fork in the beat of a master. */
+export interface ToldFork extends ScheduledFork {
+  /** The master's client has reached it, and the master does not know its rules. */
+  readonly isRefused?: true
+}
+
+/** Chains whose configs are read alike. */
+export interface ChainFamily {
+  /** All forks that this release knows, as in {@link ScheduledFork}. */
+  readonly forkKeys: readonly string[]
+  /** @throws Fault chain/malformed */
+  read(config: JsonObject): ChainConfig
+}
+
 export interface ChainConfig {
+  /** The `config` that was read. */
+  readonly json: JsonObject
+  /** Forks that are scheduled, and that this release does not know. */
+  readonly unknownForks: readonly ScheduledFork[]
   readonly chainId: bigint
   readonly schedule: Schedule
-  /** The rules of the block of this number and timestamp (seconds). */
+  /** The rules of the block of this number and timestamp (seconds). @throws Fault chain/unknown-fork */
   rulesAt(number: number, timestamp: number): Rules
   /**
    * The rules of a simulated block. The caller says whether the block comes after the Merge; later forks need
@@ -60,4 +94,12 @@ export interface ChainConfig {
 /** True where `rules` are those of `fork` or later. */
 export function isActive(rules: Rules, fork: Fork): boolean {
   return FORKS.indexOf(rules.fork) >= FORKS.indexOf(fork)
+}
+
+/** True where the block is the fork's first or a later one. */
+export function hasReached(
+  block: { readonly number: number; readonly timestamp: number },
+  { key, at }: ScheduledFork,
+): boolean {
+  return (key.endsWith('Time') ? block.timestamp : block.number) >= at
 }

@@ -16,9 +16,9 @@ const FIXED_FIELDS = 15
 const FIELDS_MAX = 23
 /**
  * Ethereum's limit is 32 and geth's is 1,024 on some chains, but the genesis blocks of proof-of-authority
- * chains have more.
+ * chains have more. Polygon lists validators and the dependencies of transactions there.
  */
-const EXTRA_BYTES_MAX = 4_096
+const EXTRA_BYTES_MAX = 102_400
 
 /** @throws Fault chain/rlp, chain/malformed */
 export function headerFromRlp(rlp: Uint8Array): Header {

@@ -133,7 +133,7 @@ test('bytes that are not a header are refused', () => {
     [...list, new Uint8Array(0)],
     list.with(0, new Uint8Array(31)),
     list.with(8, new Uint8Array(8).fill(255)),
-    list.with(12, new Uint8Array(4_097)),
+    list.with(12, new Uint8Array(102_401)),
     list.with(17, new Uint8Array(9).fill(1)),
     new Uint8Array(60),
   ]

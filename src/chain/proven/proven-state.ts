@@ -7,7 +7,7 @@ import type { Witness } from '#chain/block/witness.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBytes } from '#chain/codec/rlp-fields.ts'
 import type { Delta } from '#chain/delta/delta.ts'
-import { Lookup, type StateView } from '#chain/state-view.ts'
+import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { slotLeaf } from '#chain/trie/state-trie.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { keccak256 } from '#core/keccak.ts'
@@ -118,6 +118,12 @@ export class ProvenState implements StateView {
     }
     this.#trie.change(changes)
     return this.#trie.root()
+  }
+
+  /** With the changes of {@link rootAfter}. Undefined where the witness does not show that the account exists. */
+  storageRoot(address: Address): Uint8Array | undefined {
+    const isThere = this.account(address, new Uint8Array(ACCOUNT_BYTES)) === Lookup.found
+    return isThere ? this.#account(address).storage.root() : undefined
   }
 
   /** What {@link rootAfter} took for branches without knowing it. If one was not, the root is wrong. */

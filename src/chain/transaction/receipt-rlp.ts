@@ -6,6 +6,7 @@ import { splitEnvelope } from '#chain/block/envelope.ts'
 import type { Log, Receipt } from './receipt.ts'
 import { decodeRlp, type RlpItem, shortLivedRlp } from '#chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#chain/codec/rlp-fields.ts'
+import { systemTypeOf } from './system-types.ts'
 
 /** LOG4. */
 const TOPICS_MAX = 4
@@ -17,12 +18,14 @@ export function encodeReceipt(receipt: Receipt): Uint8Array {
 /** Encodes a receipt whose bloom is already known. */
 export function encodeReceiptWith(receipt: Receipt, bloom: Uint8Array): Uint8Array {
   const { outcome, logs } = receipt
-  const rlp = shortLivedRlp([
+  const fields: RlpItem[] = [
     'status' in outcome ? rlpOf(outcome.status) : outcome.stateRoot,
     rlpOf(receipt.cumulativeGasUsed),
     bloom,
     logs.map((log) => [log.address, log.topics, log.data]),
-  ])
+  ]
+  if (receipt.extra !== undefined) fields.push(...receipt.extra.map(rlpOf))
+  const rlp = shortLivedRlp(fields)
   return receipt.type === 0 ? rlp.slice() : concatBytes(Uint8Array.of(receipt.type), rlp)
 }
 
@@ -34,14 +37,18 @@ export function encodeReceiptWith(receipt: Receipt, bloom: Uint8Array): Uint8Arr
 export function decodeReceipt(bytes: Uint8Array): Receipt {
   const { type, payload } = splitEnvelope(bytes, 'a receipt')
   const list = rlpList(decodeRlp(payload), 'a receipt')
-  if (list.length !== 4) throw new Fault('chain/malformed', `a receipt has 4 fields, not ${list.length}`)
+  const fieldsMax = 4 + (systemTypeOf(type)?.receiptExtra.length ?? 0)
+  if (list.length < 4 || list.length > fieldsMax)
+    throw new Fault('chain/malformed', `a receipt has ${fieldsMax} fields, not ${list.length}`)
   rlpFixed(list[2], BLOOM_BYTES, 'logsBloom')
-  return {
+  const receipt = {
     type,
     outcome: decodeOutcome(rlpBytes(list[0], 'status')),
     cumulativeGasUsed: rlpBigint(list[1], 'cumulativeGasUsed', 8),
     logs: rlpList(list[3], 'logs').map(decodeLog),
   }
+  if (list.length === 4) return receipt
+  return { ...receipt, extra: list.slice(4).map((item) => rlpBigint(item, 'a field after the logs', 8)) }
 }
 
 /** A status (EIP-658), or a state root before Byzantium. */

@@ -6,7 +6,7 @@ import type { Address } from '#chain/block/block-ref.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
 import type { Fork } from '#chain/fork/rules.ts'
-import type { Authorization, Transaction } from './transaction.ts'
+import { type Authorization, isSystem, type Transaction } from './transaction.ts'
 import { signingHash, yParityOf } from './transaction-rlp.ts'
 
 /**
@@ -16,6 +16,7 @@ const S_MAX = 0x7fffffffffffffffffffffffffffffff5d576e7357a4501ddfe92f46681b20a0
 
 /** Undefined where the signature is invalid under the rules of `fork`. */
 export function recoverSender(transaction: Transaction, fork: Fork = 'homestead'): Address | undefined {
+  if (isSystem(transaction)) return transaction.from
   if (transaction.s > S_MAX && fork !== 'frontier') return undefined
   return recoverAddress(signingHash(transaction), yParityOf(transaction), transaction.r, transaction.s)
 }

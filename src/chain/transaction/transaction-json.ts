@@ -14,19 +14,24 @@ import {
   jsonObject,
   type JsonObject,
 } from '#chain/codec/json-fields.ts'
-import type { AccessListItem, Authorization, Transaction } from './transaction.ts'
+import { systemTypeOf } from './system-types.ts'
+import { type AccessListItem, type Authorization, isSystem, type Transaction } from './transaction.ts'
 import { assertKnownType, decodeTransaction, encodeTransaction, type Unencoded } from './transaction-rlp.ts'
 
 /** @throws Fault chain/malformed, chain/unknown-transaction-type, chain/transaction-mismatch */
 export function transactionFromJson(value: unknown): Transaction {
+  return transactionFromEither(value, undefined)
+}
+
+/** The same, but from the canonical bytes `raw` where they are given. */
+export function transactionFromEither(value: unknown, raw: Uint8Array | undefined): Transaction {
   const json = jsonObject(value, 'a transaction')
   const type = json['type'] === undefined ? 0 : jsonNumber(json['type'], 'type')
-  assertKnownType(type)
-  const transaction = decodeTransaction(encodeTransaction({ type, ...fieldsOf(type, json) } as Unencoded))
+  const transaction = decodeTransaction(raw ?? bytesOf(type, json))
   const computed = toHex(transaction.hash)
   const claimed = jsonHash(json['hash'], 'hash')
   // anvil gives a hash of its own to a transaction that it has sent for an account without its key.
-  const isUnsigned = transaction.r === 0n && transaction.s === 0n
+  const isUnsigned = !isSystem(transaction) && transaction.r === 0n && transaction.s === 0n
   if (computed !== claimed && !isUnsigned) {
     throw new Fault(
       'chain/transaction-mismatch',
@@ -35,6 +40,13 @@ export function transactionFromJson(value: unknown): Transaction {
     )
   }
   return transaction
+}
+
+function bytesOf(type: number, json: JsonObject): Uint8Array {
+  const own = systemTypeOf(type)?.fromJson?.(json)
+  if (own !== undefined) return own
+  assertKnownType(type)
+  return encodeTransaction({ type, ...fieldsOf(type, json) } as Unencoded)
 }
 
 function fieldsOf(type: number, json: JsonObject): object {

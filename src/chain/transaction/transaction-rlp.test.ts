@@ -47,7 +47,8 @@ test('decoding the bytes of any transaction returns the same transaction', () =>
 
 test('the example of EIP-155 has its signing hash and its sender', () => {
   const transaction = decodeTransaction(EIP155)
-  assert.equal(transaction.type === 0 && transaction.chainId, 1n)
+  assert.equal(transaction.type, 0)
+  assert.equal(transaction.chainId, 1n)
   assert.equal(
     toHex(signingHash(transaction)),
     '0xdaf5a779ae972f972197303d7b574746c7ef83eadac0f2791ad23db92e4c8e53',
@@ -57,6 +58,7 @@ test('the example of EIP-155 has its signing hash and its sender', () => {
 
 test('the form of a signature with the higher s is valid only under the rules of Frontier (EIP-2)', () => {
   const transaction = decodeTransaction(EIP155)
+  assert.equal(transaction.type, 0)
   const other = { ...transaction, s: ORDER - transaction.s, v: transaction.v ^ 3n }
   assert.equal(yParityOf(other), 1 - yParityOf(transaction))
   assert.equal(recoverSender(other), undefined)
@@ -83,7 +85,7 @@ test('a v without a parity is refused', () => {
 })
 
 test('unknown transaction types are refused by name', () => {
-  for (const type of [5, 0x7e, 0x7f]) {
+  for (const type of [5, 0x6a, 0x7d]) {
     assert.throws(
       () => decodeTransaction(Uint8Array.of(type, 0xc0)),
       (thrown) =>

@@ -6,10 +6,12 @@ import type { Address } from '#chain/block/block-ref.ts'
 import { splitEnvelope } from '#chain/block/envelope.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#chain/codec/rlp-fields.ts'
-import type { AccessListItem, Authorization, Transaction } from './transaction.ts'
+import type { AccessListItem, Authorization, SignedTransaction, Transaction } from './transaction.ts'
+import { systemTypeOf } from './system-types.ts'
 
 /** Fields of each type's list. */
-const FIELDS: Record<Transaction['type'], number> = { 0: 9, 1: 11, 2: 12, 3: 14, 4: 13 }
+const FIELDS: Record<SignedTransaction['type'], number> = { 0: 9, 1: 11, 2: 12, 3: 14, 4: 13 }
+const UNSIGNED = { nonce: 0n, gasPrice: 0n, v: 0n, r: 0n, s: 0n }
 
 /**
  * Reads the canonical bytes. The network form of a blob transaction, with its sidecar, is refused by name.
@@ -17,6 +19,9 @@ const FIELDS: Record<Transaction['type'], number> = { 0: 9, 1: 11, 2: 12, 3: 14,
  */
 export function decodeTransaction(raw: Uint8Array): Transaction {
   const { type, payload } = splitEnvelope(raw, 'a transaction')
+  const system = systemTypeOf(type)
+  if (system !== undefined)
+    return { raw, hash: keccak256(raw), type: system.type, ...UNSIGNED, ...system.decode(raw) }
   assertKnownType(type)
   const list = rlpList(decodeRlp(payload), 'a transaction')
   if (type === 3 && list[0] !== undefined && !(list[0] instanceof Uint8Array)) {
@@ -35,11 +40,11 @@ export function decodeTransaction(raw: Uint8Array): Transaction {
 }
 
 /** @throws Fault chain/unknown-transaction-type */
-export function assertKnownType(type: number): asserts type is Transaction['type'] {
+export function assertKnownType(type: number): asserts type is SignedTransaction['type'] {
   if (type in FIELDS) return
   throw new Fault(
     'chain/unknown-transaction-type',
-    `unknown transaction type ${type}: only types 0 to 4 are supported`,
+    `unknown transaction type ${type}: no rule set of this release has it`,
     { type },
   )
 }
@@ -48,7 +53,7 @@ export function assertKnownType(type: number): asserts type is Transaction['type
 export function encodeTransaction(transaction: Unencoded): Uint8Array {
   return wrap(transaction.type, [...signedFields(transaction), ...signature(transaction)])
 }
-export type Unencoded = Transaction extends infer T
+export type Unencoded = SignedTransaction extends infer T
   ? T extends Transaction
     ? Omit<T, 'raw' | 'hash'>
     : never
@@ -75,7 +80,7 @@ function wrap(type: number, fields: RlpItem[]): Uint8Array {
   return type === 0 ? rlp : concatBytes(Uint8Array.of(type), rlp)
 }
 
-function fieldsOf(type: Transaction['type'], list: readonly RlpItem[]): object {
+function fieldsOf(type: SignedTransaction['type'], list: readonly RlpItem[]): object {
   let i = 0
   const bigint = (what: string, bytesMax = 32): bigint => rlpBigint(list[i++], what, bytesMax)
   const chainId = type === 0 ? undefined : bigint('chainId')
@@ -117,7 +122,7 @@ function fieldsOf(type: Transaction['type'], list: readonly RlpItem[]): object {
 }
 
 /** Other values of v have no y parity. For example, 29 is not valid on any chain (EIP-155). */
-function checkedV(type: Transaction['type'], v: bigint): bigint {
+function checkedV(type: SignedTransaction['type'], v: bigint): bigint {
   const isParity = type === 0 ? v === 27n || v === 28n || v >= 35n : v <= 1n
   if (!isParity)
     throw new Fault('chain/malformed', `a transaction of type ${type} cannot have a signature with v ${v}`)

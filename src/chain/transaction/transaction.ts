@@ -1,4 +1,4 @@
-/** Transactions of types 0 to 4 (EIP-2718, 2930, 1559, 4844, 7702), decoded from their canonical bytes. */
+/** Transactions of types 0 to 4 (EIP-2718, 2930, 1559, 4844, 7702) and of other chains, from their canonical bytes. */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 
 export interface AccessListItem {
@@ -68,9 +68,22 @@ export interface SetCodeTransaction extends DynamicFee {
   readonly to: Address
   readonly authorizationList: readonly Authorization[]
 }
-export type Transaction =
+export type SignedTransaction =
   | LegacyTransaction
   | AccessListTransaction
   | DynamicFeeTransaction
   | BlobTransaction
   | SetCodeTransaction
+
+/** Made by the protocol of another chain (system-type.ts). Its nonce, price and signature are 0. */
+export interface SystemTransaction extends Common {
+  readonly type: 0x7e | 0x7f
+  readonly from: Address
+  readonly gasPrice: bigint
+  readonly chainId?: never
+}
+export type Transaction = SignedTransaction | SystemTransaction
+
+export function isSystem(transaction: Transaction): transaction is SystemTransaction {
+  return transaction.type > 4
+}

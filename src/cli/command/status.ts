@@ -11,6 +11,7 @@ import type { GatewayStatus, MasterLine, ReplicaLine } from '#roles/gateway/stat
 import { defineCommand } from './command.ts'
 import { independenceText } from './dashboard/picture-text.ts'
 import { fetchMasterPlaces, type MasterPlace, mastersOptions, unheardMasters } from './feed/master-place.ts'
+import type { ScheduledFork } from '#chain/fork/rules.ts'
 
 const options = {
   gatewayUrl: {
@@ -29,6 +30,7 @@ const options = {
 } as const satisfies OptionTable
 
 const TIMEOUT_MS = 5_000
+const FORKS_TIMEOUT_MS = 2_000
 
 export const statusCommand = defineCommand({
   name: 'status',
@@ -41,10 +43,11 @@ export const statusCommand = defineCommand({
     installCommittedCore() // hashes of the proof
     const status = await fetchStatus(values.gatewayUrl)
     const places = values.masters && (await fetchMasterPlaces(values.masters, secretIn(values)))
+    const nextForks = await fetchNextForks(values.gatewayUrl)
     process.stdout.write(
       values.json
-        ? `${JSON.stringify({ ...documentOf(status, Date.now()), ...(places && { places }) }, null, 2)}\n`
-        : `${renderStatus(status)}${places === undefined ? '' : `\n${renderMasters(places)}`}`,
+        ? `${JSON.stringify({ ...documentOf(status, Date.now()), ...(places && { places }), ...(nextForks.length > 0 && { nextForks }) }, null, 2)}\n`
+        : `${renderStatus(status, nextForks)}${places === undefined ? '' : `\n${renderMasters(places)}`}`,
     )
   },
 })
@@ -65,7 +68,23 @@ export async function fetchStatus(url: string): Promise<GatewayStatus> {
   }
 }
 
-export function renderStatus(status: GatewayStatus): string {
+/** Empty where no replica answers, which the status itself explains. */
+async function fetchNextForks(url: string): Promise<readonly ScheduledFork[]> {
+  const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' })
+  const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body }
+  const answer = await fetch(url, { ...request, signal: AbortSignal.timeout(FORKS_TIMEOUT_MS) })
+    .then((response) => response.json() as Promise<{ result?: { nextForks?: ScheduledFork[] } }>)
+    .catch(() => undefined)
+  return answer?.result?.nextForks ?? []
+}
+
+function forkLine({ key, at }: ScheduledFork): string {
+  const days = Math.floor((at - Date.now() / 1_000) / 86_400)
+  const date = `${new Date(at * 1_000).toUTCString()}${days > 1 ? `, in ${days} days` : ''}`
+  return `next fork  ${key.replace(/(Time|Block)$/, '')}, ${key.endsWith('Time') ? date : `block ${at}`}`
+}
+
+export function renderStatus(status: GatewayStatus, nextForks: readonly ScheduledFork[] = []): string {
   const first = Math.max(0, ...status.replicas.map(({ feedFirst }) => feedFirst ?? 0))
   const head =
     status.head === null
@@ -80,6 +99,7 @@ export function renderStatus(status: GatewayStatus): string {
     `finalized  ${status.finalized ?? '–'}`,
     `verified   ${status.verified ?? '–'}`,
     `requests   ${status.requests}`,
+    ...nextForks.map(forkLine),
     ...conditionLines('gateway', status.conditions),
     '',
     ...(first > 0 ? [`feed       begins at position ${first}: no new master can be started on it`, ''] : []),
@@ -110,6 +130,12 @@ export function renderStatus(status: GatewayStatus): string {
         address,
       ]),
     ]),
+    ...status.masters.flatMap(({ id, conditions }) =>
+      conditionLines(
+        id,
+        conditions.filter((code) => code.startsWith('fork/')),
+      ),
+    ),
   ]
   return `${lines.join('\n')}\n`
 }

@@ -77,7 +77,7 @@ await runThread('applier', async ({ scope, onOrder }) => {
   const clock = createClock()
   const store = openStore(kv, { compress, trie: options.trie })
   const progress = createBoard(board)
-  const config = genesis?.config ?? storedConfig(() => store.identity())
+  const config = storedConfig(genesis?.config, () => store, progress)
   const found = hearFound(options.found, scope)
   const onApplier = startOlderBlocks(
     options,

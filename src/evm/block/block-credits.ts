@@ -1,10 +1,10 @@
-/** What a block adds to balances after its transactions: withdrawals, or the rewards of proof of work. */
+/** What a block does after its transactions: withdrawals or the rewards of proof of work, and the steps of its rule set. */
 import type { Address } from '#chain/block/block-ref.ts'
 import type { Block } from '#chain/block/frame.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Evm } from '#core/evm.ts'
 import { toHex } from '#kernel/bytes.ts'
-import { type Failure, failureOf } from './system-calls.ts'
+import { type Failure, failureOf, takeSteps } from './system-calls.ts'
 
 const GWEI = 1_000_000_000n
 const ETHER = 10n ** 18n
@@ -19,9 +19,10 @@ export function creditBlock(evm: Evm, block: Block, rules: Rules): Failure | und
   for (const { address, wei } of byAccount(credits)) {
     if (wei === 0n && !isActive(rules, 'amsterdam')) continue
     const outcome = evm.credit(address, wei)
-    if (outcome !== 'credited') return failureOf('a withdrawal or reward', outcome)
+    if (outcome !== 'done') return failureOf('a withdrawal or reward', outcome)
   }
-  return undefined
+  const steps = rules.set.after?.(block) ?? []
+  return 'reason' in steps ? steps : takeSteps(evm, steps)
 }
 
 interface Credit {
@@ -45,6 +46,7 @@ function withdrawals({ withdrawals: list = [] }: Block): Credit[] {
 
 /** Of the block, then of each ommer. Proof of work: Yellow Paper §11.3, EIP-649, EIP-1234. */
 export function rewardsOf({ header, ommers }: Pick<Block, 'header' | 'ommers'>, rules: Rules): Credit[] {
+  if (rules.set.sealing !== 'work') return []
   const reward = ETHER * (isActive(rules, 'constantinople') ? 2n : isActive(rules, 'byzantium') ? 3n : 5n)
   return [
     { address: header.beneficiary, wei: reward + (reward / 32n) * BigInt(ommers.length) },

@@ -19,6 +19,7 @@ import { transact } from './block-transaction.ts'
 import { daoTransition } from './dao-fork.ts'
 import { environmentOf } from '#evm/environment.ts'
 import type { Failure } from './system-calls.ts'
+import { transactionRunner } from './transaction-runner.ts'
 
 /** What a block has done. */
 export interface Run {
@@ -72,10 +73,11 @@ export function runInSteps(
     take(deltaFrom(evm.finish(), state, rules))
     return undefined
   }
+  const run = transactionRunner(evm, block, rules)
   const receipts: Receipt[] = []
   for (const [i] of block.transactions.entries()) {
     pace()
-    const failure = step(() => transact(evm, block, i, { receipts, gas: { regular: 0n, state: 0n } }, rules))
+    const failure = step(() => transact(run, block, i, { receipts, gas: { regular: 0n, state: 0n } }, rules))
     if (failure !== undefined) return failure
     if (root !== undefined) receipts.push({ ...(receipts.pop() as Receipt), outcome: { stateRoot: root } })
   }

@@ -5,7 +5,7 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { type Block, type Frame, refOf, type Source } from '#chain/block/frame.ts'
-import type { Difference } from '#chain/block/verify-block.ts'
+import { type Difference, differs } from '#chain/block/difference.ts'
 import type { Witness } from '#chain/block/witness.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { valuesBefore } from '#chain/delta/values-before.ts'
@@ -38,7 +38,7 @@ export function deriveBlock(
   }
   const frame = frameOf(block, checked, { view, source: 'witness' })
   const difference = rootDifference(block, view, checked.delta)
-  if (difference === undefined) return { frame }
+  if (difference === undefined) return withdrawalsDifference(block, rules, view) ?? { frame }
   const [assumed] = view.assumed()
   return { difference: assumed === undefined ? difference : lack(`the trie node ${assumed.hash}`) }
 }
@@ -77,6 +77,18 @@ export function rootDifference({ header }: Block, view: ProvenState, delta: Delt
     if (thrown instanceof MissingNode) return lack(`the trie node ${thrown.hash}`)
     throw thrown
   }
+}
+
+/** @param view after `rootDifference`. A witness need not have the account, if the block leaves it alone. */
+export function withdrawalsDifference(
+  { header }: Block,
+  { set }: Rules,
+  view: ProvenState,
+): { readonly difference: Difference } | undefined {
+  const root = set.withdrawalsAccount && view.storageRoot(set.withdrawalsAccount)
+  const difference =
+    root && differs('withdrawalsRoot', toHex(root), header.withdrawalsRoot && toHex(header.withdrawalsRoot))
+  return difference && { difference }
 }
 
 function lack(what: string): Difference {

@@ -20,6 +20,7 @@ import { transact } from './block-transaction.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { collectRequests } from './requests.ts'
 import { callBeforeTransactions, type Failure } from './system-calls.ts'
+import { transactionRunner } from './transaction-runner.ts'
 
 export interface ExecutedBlock {
   readonly kind: 'executed'
@@ -87,12 +88,13 @@ function runAtOnce(block: Block, rules: Rules, view: StateView, pace: Pace): Fai
 function runBlock(evm: Evm, block: Block, rules: Rules, pace: Pace): Failure | Omit<Run, 'delta'> {
   const before = callBeforeTransactions(evm, block.header, rules)
   if (before !== undefined) return before
+  const run = transactionRunner(evm, block, rules)
   const receipts: Receipt[] = []
   const gas = { regular: 0n, state: 0n }
   for (const [i] of block.transactions.entries()) {
     pace()
     evm.accessIndex(i + 1)
-    const failure = transact(evm, block, i, { receipts, gas }, rules)
+    const failure = transact(run, block, i, { receipts, gas }, rules)
     if (failure !== undefined) return failure
   }
   evm.accessIndex(block.transactions.length + 1)
@@ -111,6 +113,7 @@ export function impossibleHeader({ header }: Pick<Block, 'header'>, { blob }: Ru
   if (blob === undefined) return undefined
   if (excessBlobGas > blob.baseFeeUpdateFraction * BLOB_FEE_EXPONENT_MAX)
     return { reason: 'the header has a blob base fee above 128 bits' }
-  if (blobGasUsed <= BigInt(blob.max) * GAS_PER_BLOB) return undefined
+  // A chain without blobs may count something else in this field.
+  if (blob.max === 0 || blobGasUsed <= BigInt(blob.max) * GAS_PER_BLOB) return undefined
   return { reason: `the block has more than ${blob.max} blobs` }
 }

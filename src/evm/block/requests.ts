@@ -27,7 +27,8 @@ export function collectRequests(
   evm: Evm,
   receipts: readonly Receipt[],
   rules: Rules,
-): Uint8Array[] | Failure {
+): Uint8Array[] | Failure | undefined {
+  if (rules.set.requests !== 'collected') return rules.set.requests === 'empty' ? [] : undefined
   const deposits = depositsIn(
     receipts.flatMap(({ logs }) => logs),
     rules,

@@ -1,9 +1,11 @@
-/** What happens in a block before its first transaction: EIP-4788 and EIP-2935. */
+/** What happens in a block before its first transaction: the steps of its rule set, EIP-4788 and EIP-2935. */
 import type { Header } from '#chain/header/header.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Evm } from '#core/evm.ts'
 import type { EvmOutcome, MissingKey } from '#core/evm-values.ts'
 import { fromHex } from '#kernel/bytes.ts'
+import type { Step } from '#chain/fork/rule-set.ts'
+import { balanceOf } from '#evm/pre-check.ts'
 
 /** Why a block cannot be executed; with the keys where it is for want of state. */
 export interface Failure {
@@ -16,6 +18,8 @@ const BLOCK_HASHES = fromHex('0x0000f90827f1c53a10cb7a02335b175320002935')
 
 /** A call to an address without code does nothing, as both EIPs want. */
 export function callBeforeTransactions(evm: Evm, header: Header, rules: Rules): Failure | undefined {
+  const failure = takeSteps(evm, rules.set.before?.(header) ?? [])
+  if (failure !== undefined) return failure
   const calls: (readonly [what: string, address: Uint8Array, data: Uint8Array])[] = []
   if (header.parentBeaconBlockRoot !== undefined)
     calls.push(['beacon roots (EIP-4788)', BEACON_ROOTS, header.parentBeaconBlockRoot])
@@ -26,6 +30,19 @@ export function callBeforeTransactions(evm: Evm, header: Header, rules: Rules): 
     // Both EIPs ignore what the contract says; only an unfinished call is a failure.
     if (outcome.kind === 'missing' || outcome.kind === 'invalid')
       return failureOf(`the system call for ${what}`, outcome)
+  }
+  return undefined
+}
+
+/** Makes the changes that a rule set wants outside transactions. A call that fails changes nothing, and the block goes on. */
+export function takeSteps(evm: Evm, steps: readonly Step[]): Failure | undefined {
+  for (const step of steps) {
+    const outcome =
+      step.kind === 'call' ? evm.systemCall(step.to, step.data) : evm.setCode(step.address, step.code)
+    if (outcome !== 'done' && (outcome.kind === 'missing' || outcome.kind === 'invalid'))
+      return failureOf(`a ${step.kind} of the chain's protocol`, outcome)
+    if (step.kind === 'code' && step.balance > 0n && balanceOf(step.address, evm) === 0n)
+      evm.credit(step.address, step.balance)
   }
   return undefined
 }

@@ -43,9 +43,9 @@ export function findAccessList(caller: CallRunner, input: CallInput, context: Ca
 }
 
 /** Sender, recipient, precompiles, and the accounts that authorize code. */
-function warmAddresses(input: CallInput, { spec, chainId: own }: EvmEnvironment): ReadonlySet<Hex> {
+function warmAddresses(input: CallInput, { chainId: own, ...version }: EvmEnvironment): ReadonlySet<Hex> {
   const { from = NOBODY, to, nonce = 0n, authorizationList = [] } = input
-  const out = new Set<Hex>(precompilesOf(spec))
+  const out = new Set<Hex>(precompilesOf(version))
   out.add(toHex(from)).add(toHex(to ?? createdAddress(from, nonce)))
   for (const authorization of authorizationList) {
     const { chainId } = authorization

@@ -101,7 +101,7 @@ function upperBound(
 ): bigint | Missing | Extract<Estimate, { kind: 'noFunds' }> {
   const { rules, view, gasMax, isTransactionCapped = isCapped(rules) } = context
   let high = input.gas !== undefined && input.gas >= TRANSACTION_GAS ? input.gas : blockGas(context)
-  if (isTransactionCapped) high = smaller(high, TRANSACTION_GAS_MAX)
+  if (isTransactionCapped) high = smaller(high, rules.set.core?.transactionGasMax ?? TRANSACTION_GAS_MAX)
   const feeCap = input.gasPrice ?? (legacyFees === true ? 0n : (input.maxFeePerGas ?? 0n))
   if (feeCap > 0n) {
     const balance = balanceOf(input.from ?? new Uint8Array(20), view)
@@ -120,6 +120,7 @@ function upperBound(
 
 /** EIP-7825; from Amsterdam on the cap is of execution alone (EIP-8037). */
 export function isCapped(rules: Rules): boolean {
+  if (rules.set.core?.transactionGasMax !== undefined) return true
   return isActive(rules, 'osaka') && !isActive(rules, 'amsterdam')
 }
 

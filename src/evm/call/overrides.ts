@@ -8,12 +8,12 @@ import { makeDelta } from '#chain/delta/delta-builder.ts'
 import type { AccountChange, Code, Delta, SlotChange } from '#chain/delta/delta.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
-import { type EvmEnvironment, type PrecompileChange, SPEC, type Spec } from '#core/evm-values.ts'
+import { type EvmEnvironment, type PrecompileChange, SPEC } from '#core/evm-values.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { bigintFrom, fromHex, type Hex, toHex } from '#kernel/bytes.ts'
 import { refused, type Refusal } from '#evm/message.ts'
 import type { Missing } from '#evm/pre-check.ts'
-import { precompilesOf } from '#evm/precompiles.ts'
+import { type EvmVersion, precompilesOf } from '#evm/precompiles.ts'
 
 export interface AccountOverride {
   readonly nonce?: bigint
@@ -67,18 +67,19 @@ export interface Overridden {
 
 /**
  * The overrides as changes of the state and of the fork's precompiles, or why that cannot be.
- * @param spec absent: precompiles stay as they are, whatever is overridden of their accounts
+ * @param version absent: precompiles stay as they are, whatever is overridden of their accounts
  */
 export function readOverrides(
   view: StateView,
   overrides: StateOverrides,
-  spec: Spec | undefined,
+  version: EvmVersion | undefined,
 ): Overridden | Refusal | Missing {
   const precompiles: PrecompileChange[] = []
+  const addresses = version && precompilesOf(version)
   const name = (address: Uint8Array): string => `account ${checksumText(address)}`
   for (const [address, override] of [...overrides].sort(([a], [b]) => (a < b ? -1 : 1))) {
     const at = fromHex(address)
-    const isPrecompile = spec !== undefined && precompilesOf(spec).has(address)
+    const isPrecompile = addresses?.has(address) === true
     const to = override.movePrecompileTo
     if (to !== undefined) {
       if (!isPrecompile) return refused(`${name(at)} is not a precompile`)
@@ -101,9 +102,9 @@ export interface OverriddenState extends Pick<Overridden, 'precompiles'> {
 export function overrideState(
   view: StateView,
   overrides: StateOverrides,
-  spec: Spec | undefined,
+  version: EvmVersion | undefined,
 ): OverriddenState | Refusal | Missing {
-  const overridden = readOverrides(view, overrides, spec)
+  const overridden = readOverrides(view, overrides, version)
   if ('kind' in overridden) return overridden
   const staged = new StagedState(view)
   staged.apply(overridden.delta)

@@ -10,7 +10,7 @@ import { formerNodes } from '#chain/proven/lifted-nodes.ts'
 import type { ProvenState } from '#chain/proven/proven-state.ts'
 import { KeySet } from '#chain/proven/state-keys.ts'
 import { checkBlock } from '#evm/block/check-block.ts'
-import { frameOf, rootDifference, stateBefore } from '#evm/block/derive-block.ts'
+import { frameOf, rootDifference, stateBefore, withdrawalsDifference } from '#evm/block/derive-block.ts'
 import { GuessedState, type MissingState } from './guessed-state.ts'
 
 export interface Proofs extends Witness {
@@ -39,7 +39,7 @@ export function deriveByProofs(
   if (missing !== undefined) return { missing }
   if (checked.kind === 'different') return { difference: checked.difference }
   const difference = rootDifference(block, view, checked.delta)
-  if (difference === undefined) return { frame: frame as Frame }
+  if (difference === undefined) return withdrawalsDifference(block, rules, view) ?? { frame: frame as Frame }
   const removed = removedBeside(view)
   return after === undefined && removed.size > 0
     ? { missing: { keys: new KeySet(), codes: [], removed } }

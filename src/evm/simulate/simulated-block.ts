@@ -55,7 +55,7 @@ export function simulateBlock(wanted: NumberedBlock, run: Run): SimulatedBlock |
   const own = overrideEnvironment(environmentOf(header, rules, 'call'), {
     ...(blobBaseFee !== undefined && { blobBaseFee }),
   })
-  const overridden = readOverrides(chain.state, wanted.state, own.spec)
+  const overridden = readOverrides(chain.state, wanted.state, own)
   if ('kind' in overridden) return overridden.kind === 'refused' ? failureOf(overridden) : overridden
   chain.change(overridden.delta)
   const isCapped = run.manner.validation && own.spec >= SPEC.amsterdam

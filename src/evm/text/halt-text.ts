@@ -8,6 +8,8 @@ const RETURN = 0xf3
 const CALLS = [0xf1, 0xf2, 0xf4, 0xfa]
 
 const WRITE_PROTECTION = 'write protection'
+/** Of a transaction that is in its block, though it could not begin. */
+export const FAILED_DEPOSIT = 'failed deposit transaction'
 
 const TEXTS: Record<string, string> = {
   InvalidFEOpcode: 'invalid opcode: INVALID',
@@ -22,6 +24,7 @@ const TEXTS: Record<string, string> = {
   CallNotAllowedInsideStatic: WRITE_PROTECTION,
   OutOfFunds: 'insufficient balance for transfer',
   OverflowPayment: 'insufficient balance for transfer',
+  FailedDeposit: FAILED_DEPOSIT,
   CallTooDeep: 'max call depth exceeded',
   'OutOfGas(ReentrancySentry)': 'out of gas: not enough gas for reentrancy sentry',
 }

@@ -17,6 +17,10 @@ const TEXTS: readonly (readonly [revms: RegExp, geths: string])[] = [
   [/^mismatched blob version$/, 'mismatched versioned hash'],
   [/^verifying blob kzg proof failed$/, 'error verifying kzg proof'],
   [/^Modexp limit all input sizes/, MODEXP_TOO_LONG],
+  [/^input of precompile 8 is too long$/, 'bad elliptic curve pairing input size'],
+  [/^input of precompile 12 is too long$/, 'g1 msm input size exceeds maximum'],
+  [/^input of precompile 14 is too long$/, 'g2 msm input size exceeds maximum'],
+  [/^input of precompile 15 is too long$/, 'pairing input size exceeds maximum'],
 ] // biome-ignore format: one table
 
 export function precompileText(revms: string): string {

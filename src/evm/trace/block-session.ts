@@ -3,17 +3,15 @@
  * does before them, then one after the other. Each may be watched. What they change is dropped at the end,
  * unless the caller takes the state.
  */
-import type { Address } from '#chain/block/block-ref.ts'
 import type { Block } from '#chain/block/frame.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
 import type { Rules } from '#chain/fork/rules.ts'
 import type { StateView } from '#chain/state-view.ts'
-import type { Transaction } from '#chain/transaction/transaction.ts'
 import { type Evm, threadEvm } from '#core/evm.ts'
 import type { EvmOutcome } from '#core/evm-values.ts'
 import type { RunWatcher } from '#core/run-watcher.ts'
 import { deltaFrom } from '#evm/block/block-changes.ts'
-import { transactionFor } from '#evm/block/block-transaction.ts'
+import { transactionRunner } from '#evm/block/transaction-runner.ts'
 import { callBeforeTransactions, type Failure } from '#evm/block/system-calls.ts'
 import { environmentOf } from '#evm/environment.ts'
 import type { Pace } from '#kernel/pace.ts'
@@ -39,7 +37,7 @@ export function replayBlock<T>(replay: Replay, run: (next: NextTransaction) => T
   const evm = threadEvm()
   const failure = begin(evm, replay)
   try {
-    return failure ?? run(inOrder(evm, replay.block))
+    return failure ?? run(inOrder(evm, replay))
   } finally {
     evm.abandon()
   }
@@ -52,7 +50,7 @@ export function stateBeforeTransaction(replay: Replay, index: number): StateView
   let failure = begin(evm, replay)
   let isWhole = false
   try {
-    const next = inOrder(evm, replay.block)
+    const next = inOrder(evm, replay)
     for (let i = 0; i < index && failure === undefined; i++) {
       pace()
       const outcome = next()
@@ -74,11 +72,11 @@ function begin(evm: Evm, { block, rules, view, pace }: Replay): Failure | undefi
   return callBeforeTransactions(evm, block.header, rules)
 }
 
-function inOrder(evm: Evm, { transactions, senders }: ReplayedBlock): NextTransaction {
+function inOrder(evm: Evm, { block, rules }: Replay): NextTransaction {
+  const run = transactionRunner(evm, block, rules)
   let i = 0
   return (watcher) => {
-    const transaction = transactionFor(transactions[i] as Transaction, senders[i] as Address)
-    evm.accessIndex(++i)
-    return evm.transact(transaction, watcher)
+    evm.accessIndex(i + 1)
+    return run(i++, watcher)
   }
 }

@@ -131,7 +131,7 @@ test('a precompile answers where it was moved, and its own address runs ordinary
   const moved = overrideState(
     world.view,
     new Map([[toHex(identity), { movePrecompileTo: address(77) }]]),
-    environment.spec,
+    environment,
   )
   assert.ok('view' in moved)
   const rules = { ...environment, precompiles: moved.precompiles }

@@ -13,6 +13,9 @@ export const REPLICA_CONDITIONS = [
   'feed/away',
   'feed/silent',
   'feed/short',
+  'fork/stopped',
+  'fork/passed',
+  'fork/ahead',
   'chain/stalled',
   'copy/stalled',
 ] as const satisfies readonly ConditionCode[]

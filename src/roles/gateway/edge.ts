@@ -47,6 +47,7 @@ export interface EdgeParts {
   readonly failures: Rate
   readonly topics: Topics
   readonly clientOf: (request: HttpRequest) => ClientKey
+  readonly condition?: () => string | undefined
   readonly isReady: () => boolean
   readonly status: () => GatewayStatus
   readonly tracer: Tracer | undefined
@@ -69,7 +70,7 @@ export function createEdge(
   parts: EdgeParts,
 ): Edge {
   const { clock, metrics } = parts
-  const renderAnswer = createAnswerRenderer()
+  const renderAnswer = createAnswerRenderer(parts.condition)
 
   /** Undefined where there is no room for it. */
   const solve = async (
@@ -152,6 +153,7 @@ export function createEdge(
       return way ? response.then((made) => withHeader(made, 'x-drover-explain', way.text())) : response
     },
     isReady: parts.isReady,
+    condition: parts.condition,
     notReady: 'no replica holds a head to serve, or the gateway has no read grant',
     metrics: () => parts.meter.render(),
     more: { '/status': () => json(200, JSON.stringify(parts.status())) },

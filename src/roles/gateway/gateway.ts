@@ -56,6 +56,7 @@ import { createSolver } from './solver.ts'
 import { describeGateway, type GatewayStatus } from './status.ts'
 import { createStatusPush, type StatusPush } from './status-push.ts'
 import { createTimes } from './times.ts'
+import { createShownCondition } from '#kernel/condition.ts'
 
 const NONCE_BYTES = 4
 
@@ -127,6 +128,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     gauge: metrics.condition,
     changed: push.changed,
   })
+  const shown = createShownCondition()
   const isShort = (): boolean => parts.memory?.isShort() === true
 
   const nonce = parts.random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
@@ -168,6 +170,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
       onStatus(link, status) {
         times.memberIs(link.group, status.kind === 'status' ? status.phase : status.client.state)
         lastWord.heard(link, status)
+        if (status.kind === 'status') shown.heard(link.address, status.conditions)
         if (status.kind === 'masterStatus') pending.linked(link)
         // A master that was started a moment ago has judged no head yet.
         if (status.head === undefined) return
@@ -193,6 +196,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
       onLost(link) {
         const { address, group, member } = link
         lastWord.lost(link)
+        shown.heard(address, [])
         pending.lost(link)
         head.take({ kind: 'lost', id: address }, feedOf(member))
         if (!links.all(member.role).some((link) => link.group === group)) times.memberLeft(group)
@@ -300,6 +304,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   }
   const edge = createEdge(options, {
     pins,
+    condition: shown.now,
     solver,
     admission,
     clock,

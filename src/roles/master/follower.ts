@@ -41,6 +41,7 @@ import { createWalk } from './client/walk.ts'
 import { type Fencing, fencingBy } from './trust/fence-page.ts'
 import { backToTrusted, ceilingOf, obeyFences } from './trust/obey.ts'
 import { watchTrust } from './trust/watch.ts'
+import { watchForks } from './session/next-fork.ts'
 
 /** Time that a stopping master waits until its last records are on the feed. */
 const FAREWELL_MS_MAX = 2_000
@@ -161,6 +162,7 @@ async function follow(
   const joined = { identity, readBack }
   const linedUp = await patiently(session, () => chain.open(joined, parts.executor), signal)
   session.clientHead = linedUp
+  session.rules = chain.rules()
   standing.join(identity, readBack)
   session.clusterHead = () => readBack.heads()?.head.number
   session.beatNow = () => publisher.beat(beatOf(session, chain.version))
@@ -199,6 +201,7 @@ async function follow(
     fromFeed: (own, upTo, until) => chain.takeFromFeed(own, upTo, feed, until),
   })
   scope.spawn('poll', (until) => poll(session, publisher, blockTime, until))
+  scope.spawn('watch forks', (until) => watchForks(session, until))
   scope.spawn('peer clients', (until) => peerClients(session, readBack.clients, until))
   scope.spawn('help the client', (until) => helpClient(session, { readBack, frames, blockTime }, until))
   scope.spawn('control flushes', (until) => controlFlushes(session, maintenance, until))

@@ -14,6 +14,7 @@ import type { Publisher } from './publish/publisher.ts'
 import { isClientTrouble, type Session, setPhase } from './session/session.ts'
 import { isOutOfReach } from './source/dev-client.ts'
 import type { Walk } from './client/walk.ts'
+import { lastKnownBlock } from './session/next-fork.ts'
 
 /** Least time between two beats, even with a shorter block time, and between two polls, which take three calls each. */
 const BEAT_MS_MIN = masterLimits.beatPauseMinMs.value
@@ -43,7 +44,9 @@ export async function followHeads(
       session.clientHead = latest
       session.clientHeadAtMs = Math.floor(clock.wallMs())
       session.standingChanged()
-      const outcome = await walk.advance(latest, signal)
+      const known = await lastKnownBlock(session, latest)
+      const reached = await walk.advance(known, signal)
+      const outcome = reached === 'reached' && known !== latest ? 'refused' : reached
       if (outcome === 'left') continue // the client went elsewhere meanwhile: the poll sees another head
       if (outcome === 'gap' || outcome === 'held') {
         setPhase(session, 'syncing') // so that no peer waits for this master
@@ -98,7 +101,10 @@ export function beatOf(session: Session, version: string): Beat {
   const head = session.clientHead as BlockRef
   const { enode } = session
   const client = { id: session.options.clientId, version, ...(enode !== undefined && { enode }) }
-  return { kind: 'beat', phase, head, client }
+  const forks = (session.rules?.now().forks ?? []).map((fork) =>
+    fork.at === session.refusedFork?.at ? { ...fork, isRefused: true as const } : fork,
+  )
+  return { kind: 'beat', phase, head, client, ...(forks.length > 0 && { forks }) }
 }
 
 export async function poll(

@@ -9,6 +9,8 @@ export const MASTER_CONDITIONS = [
   'master/client-away',
   'master/client-behind',
   'master/block-refused',
+  'fork/stopped',
+  'fork/ahead',
   'store/disk-low',
   'feed/disputed',
   'feed/unagreed',
@@ -38,6 +40,14 @@ export function createMasterMetrics(meter: Meter) {
       { code: MASTER_CONDITIONS },
     ),
     ownHead: meter.gauge('drover_master_head_block', 'Number of the last block executed.'),
+    unknownForkSeconds: meter.gauge(
+      'drover_master_unknown_fork_timestamp_seconds',
+      "Time of the client's first fork that this release does not know; 0 without one.",
+    ),
+    unknownForkBlock: meter.gauge(
+      'drover_master_unknown_fork_block',
+      'Number of the first block of such a fork, on a chain that forks by number; 0 without one.',
+    ),
     executed: meter.counter('drover_master_executed_blocks_total', 'Blocks executed and proven.'),
     taken: meter.counter('drover_master_taken_blocks_total', 'Blocks taken from the feed, not executed.'),
     executeSeconds: meter.histogram(

@@ -9,7 +9,7 @@ import { type Pace, unpaced } from '#kernel/pace.ts'
 import { headerJson, quantityText, withdrawalJson } from './encode.ts'
 import type { EncodedResult } from '#rpc/answer.ts'
 import { encodedJson, JSON_TEXT, type JsonBytes } from './json-bytes.ts'
-import { transactionPlace, writeTransaction } from './transaction-bytes.ts'
+import { type TransactionPlace, transactionPlace, writeTransaction } from './transaction-bytes.ts'
 
 /** A block whose transactions are still in their canonical bytes. */
 export interface RawBlockParts {
@@ -21,6 +21,7 @@ export interface RawBlockParts {
   readonly ommers: readonly Header[]
   readonly withdrawals?: readonly Withdrawal[]
   readonly size: number
+  readonly extraOf?: TransactionPlace['extraOf']
 }
 
 /** @param pace asked before each transaction */
@@ -51,10 +52,10 @@ function writeBlock(
 
 function writeAll(
   out: JsonBytes,
-  { header, hashes, transactions, senders }: RawBlockParts,
+  { header, hashes, transactions, senders, extraOf }: RawBlockParts,
   pace: Pace,
 ): void {
-  const place = transactionPlace(header)
+  const place = transactionPlace(header, extraOf)
   for (let index = 0; index < transactions.length; index++) {
     pace()
     if (index > 0) out.put(JSON_TEXT.comma)

@@ -4,7 +4,9 @@ import { logsBloom } from '#chain/transaction/bloom.ts'
 import type { Withdrawal } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Log, Receipt } from '#chain/transaction/receipt.ts'
-import type { AccessListItem, Transaction } from '#chain/transaction/transaction.ts'
+import type { RpcFields } from '#chain/transaction/system-type.ts'
+import { effectiveNonce, systemTypeOf } from '#chain/transaction/system-types.ts'
+import { type AccessListItem, isSystem, type Transaction } from '#chain/transaction/transaction.ts'
 import { yParityOf } from '#chain/transaction/transaction-rlp.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { type Hex, toHex } from '#kernel/bytes.ts'
@@ -116,13 +118,18 @@ export function withdrawalJson({ index, validatorIndex, address, amount }: Withd
 
 /** The price per gas that the sender paid in a block with this base fee. */
 export function effectiveGasPrice(t: Transaction, baseFee: bigint | undefined): bigint {
-  if (t.type < 2) return (t as { gasPrice: bigint }).gasPrice
-  const { maxFeePerGas, maxPriorityFeePerGas } = t as { maxFeePerGas: bigint; maxPriorityFeePerGas: bigint }
+  if ('gasPrice' in t) return t.gasPrice
+  const { maxFeePerGas, maxPriorityFeePerGas } = t
   const price = (baseFee ?? 0n) + maxPriorityFeePerGas
   return price < maxFeePerGas ? price : maxFeePerGas
 }
 
-export function transactionJson(t: Transaction, sender: Uint8Array, header: Header, index: number): Json {
+export function transactionJson(
+  t: Transaction,
+  sender: Uint8Array,
+  header: Header,
+  index: number,
+): Record<string, Json> {
   return {
     blockHash: header.hash,
     blockNumber: quantityText(header.number),
@@ -141,8 +148,20 @@ export function transactionJson(t: Transaction, sender: Uint8Array, header: Head
     v: quantityText(t.v),
     r: quantityText(t.r),
     s: quantityText(t.s),
-    ...(t.type === 0 ? {} : { yParity: quantityText(yParityOf(t)) }),
+    ...(t.type === 0 || isSystem(t) ? {} : { yParity: quantityText(yParityOf(t)) }),
   }
+}
+
+/** The members that a system transaction has beside those of `transactionJson`, or in their place. */
+export function systemFields(t: Transaction, extra: readonly bigint[] = []): Record<string, Json> {
+  return fieldsJson({ nonce: effectiveNonce(t, extra), ...systemTypeOf(t.type)?.rpcFields?.(t.raw, extra) })
+}
+
+export function fieldsJson(fields: RpcFields): Record<string, Json> {
+  const json: Record<string, Json> = {}
+  for (const [name, value] of Object.entries(fields))
+    json[name] = typeof value === 'bigint' ? quantityText(value) : value
+  return json
 }
 
 export function accessListJson(list: readonly AccessListItem[]): Json {
@@ -156,7 +175,7 @@ export function accessListJson(list: readonly AccessListItem[]): Json {
 export function typedFields(t: Transaction): { [key: string]: Json } {
   const out: { [key: string]: Json } = {}
   if (t.chainId !== undefined) out['chainId'] = quantityText(t.chainId)
-  if (t.type === 0) return out
+  if (t.type === 0 || isSystem(t)) return out
   out['accessList'] = accessListJson(t.accessList)
   if (t.type === 1) return out
   out['maxFeePerGas'] = quantityText(t.maxFeePerGas)
@@ -202,6 +221,7 @@ export function receiptJson({
 }: ReceiptParts): Json {
   const transactionHash = toHex(transaction.hash)
   const place = placeOf(header)
+  const names = systemTypeOf(receipt.type)?.receiptExtra ?? []
   return {
     blockHash: header.hash,
     blockNumber: quantityText(header.number),
@@ -227,6 +247,7 @@ export function receiptJson({
           blobGasPrice: quantityText(blobGasPrice),
         }
       : {}),
+    ...Object.fromEntries((receipt.extra ?? []).map((value, i) => [names[i], quantityText(value)])),
   }
 }
 

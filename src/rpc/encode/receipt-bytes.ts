@@ -6,9 +6,12 @@ import { BLOOM_BYTES, logsBloom, rememberingHash } from '#chain/transaction/bloo
 import type { Header } from '#chain/header/header.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
-import type { ReceiptParts } from './encode.ts'
+import { fieldsJson, receiptJson, type ReceiptParts } from './encode.ts'
 import { JSON_TEXT, type JsonBytes, type Literal, literal, memberNames } from './json-bytes.ts'
 import { blobCount, writePriceOf, writeRecipientOf } from './transaction-bytes.ts'
+import type { RpcFields } from '#chain/transaction/system-type.ts'
+import { systemTypeOf } from '#chain/transaction/system-types.ts'
+import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 
 const N = memberNames(
   'transactionIndex',
@@ -43,6 +46,9 @@ export interface LogPlace {
 export interface ReceiptPlace extends LogPlace {
   readonly receipt: Literal
   readonly baseFee: bigint
+  readonly header: Header
+  /** The fields that the chain's rule set adds, by the bytes of a transaction. */
+  readonly fieldsOf: ((raw: Uint8Array) => RpcFields | undefined) | undefined
   readonly bloom: (logs: readonly Log[]) => Uint8Array
 }
 
@@ -58,9 +64,7 @@ export function logPlace({
   }
 }
 
-export function receiptPlace(
-  header: Pick<Header, 'hash' | 'number' | 'timestamp' | 'baseFeePerGas'>,
-): ReceiptPlace {
+export function receiptPlace(header: Header, fieldsOf?: ReceiptPlace['fieldsOf']): ReceiptPlace {
   const hash = rememberingHash()
   return {
     ...logPlace(header),
@@ -68,6 +72,8 @@ export function receiptPlace(
       `{"blockHash":"${header.hash}","blockNumber":"0x${header.number.toString(16)}","transactionHash":`,
     ),
     baseFee: header.baseFeePerGas ?? 0n,
+    header,
+    fieldsOf,
     bloom: (logs) => (logs.length === 0 ? NO_BLOOM : logsBloom(logs, hash)),
   }
 }
@@ -138,6 +144,10 @@ export type ReceiptSource = Omit<ReceiptParts, 'header' | 'transaction'> & {
 
 export function writeReceipt(out: JsonBytes, place: ReceiptPlace, source: ReceiptSource): void {
   const { raw, hash, sender, index, receipt, blobGasPrice } = source
+  if (systemTypeOf(receipt.type)) {
+    const parts = { ...source, header: place.header, transaction: decodeTransaction(raw) }
+    return void out.text(JSON.stringify(receiptJson(parts)))
+  }
   out.put(place.receipt).hex(hash).put(N.transactionIndex).integer(index)
   out.put(N.from).hex(sender).put(N.to)
   writeRecipientOf(out, raw)
@@ -156,6 +166,8 @@ export function writeReceipt(out: JsonBytes, place: ReceiptPlace, source: Receip
     out.put(N.blobGasUsed).integer(BigInt(blobs) * GAS_PER_BLOB)
     out.put(N.blobGasPrice).integer(blobGasPrice)
   }
+  const own = place.fieldsOf?.(raw)
+  if (own !== undefined) out.put(JSON_TEXT.comma).text(JSON.stringify(fieldsJson(own)).slice(1, -1))
   out.put(JSON_TEXT.close)
 }
 

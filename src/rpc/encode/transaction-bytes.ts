@@ -8,20 +8,27 @@ import { assert } from '#kernel/assert.ts'
 import { bigintFrom } from '#kernel/bytes.ts'
 import { JSON_TEXT, type JsonBytes, type Literal, literal, memberNames } from './json-bytes.ts'
 import { RlpPlaces } from './rlp-places.ts'
+import { systemFields, transactionJson } from './encode.ts'
+import type { Receipt } from '#chain/transaction/receipt.ts'
+import { systemTypeOf } from '#chain/transaction/system-types.ts'
+import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 
 /** Values that all transactions of a block share. */
 export interface TransactionPlace {
   readonly start: Literal
   readonly baseFee: bigint
+  readonly header: Header
+  /** Reads a receipt. Only system transactions need theirs. */
+  readonly extraOf: ((index: number) => Receipt['extra']) | undefined
 }
 
-export function transactionPlace(
-  header: Pick<Header, 'hash' | 'number' | 'timestamp' | 'baseFeePerGas'>,
-): TransactionPlace {
+export function transactionPlace(header: Header, extraOf?: TransactionPlace['extraOf']): TransactionPlace {
   const [number, time] = [header.number, header.timestamp].map((n) => `"0x${n.toString(16)}"`)
   return {
     start: literal(`{"blockHash":"${header.hash}","blockNumber":${number},"blockTimestamp":${time},"from":`),
     baseFee: header.baseFeePerGas ?? 0n,
+    header,
+    extraOf,
   }
 }
 
@@ -101,6 +108,7 @@ export function writeTransaction(
   place: TransactionPlace,
   { raw, hash, sender, index }: StoredTransaction,
 ): void {
+  if (systemTypeOf(raw[0] as number)) return writeSystemTransaction(out, place, { raw, hash, sender, index })
   const { type, layout } = scanTransaction(raw)
   out.put(place.start).hex(sender).put(N.gas)
   writeField(out, raw, layout.gas).put(N.gasPrice)
@@ -132,6 +140,17 @@ export function writeTransaction(
     writeField(out, raw, v)
   }
   out.put(JSON_TEXT.close)
+}
+
+/** A block has few of them, so the slow twin writes them. */
+function writeSystemTransaction(
+  out: JsonBytes,
+  { header, extraOf }: TransactionPlace,
+  { raw, sender, index }: StoredTransaction,
+): void {
+  const transaction = decodeTransaction(raw)
+  const own = systemFields(transaction, extraOf?.(index))
+  out.text(JSON.stringify({ ...transactionJson(transaction, sender, header, index), ...own }))
 }
 
 function scanTransaction(raw: Uint8Array, at = 0): { type: number; layout: Layout } {
@@ -288,6 +307,7 @@ export function writePriceOf(out: JsonBytes, raw: Uint8Array, baseFee: bigint): 
 
 /** What the transaction whose bytes begin at `at` paid per gas above the base fee: a number where it is a safe integer. */
 export function tipOf(bytes: Uint8Array, at: number, baseFee: bigint): number | bigint {
+  if (systemTypeOf(bytes[at] as number)) return 0
   const price = priceIn(bytes, scanTransaction(bytes, at).layout, baseFee)
   return typeof price === 'number' ? price - Number(baseFee) : price - baseFee
 }

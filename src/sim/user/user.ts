@@ -5,7 +5,6 @@
 import { messageOf } from '#kernel/fault.ts'
 import { fromUtf8, toHex } from '#kernel/bytes.ts'
 import type { Prng } from '#kernel/prng.ts'
-import { encodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { address, notebook, sender, SENDERS } from '#sim/client/genesis.ts'
 import { gatewayUrl } from '#sim/cluster/addresses.ts'
@@ -94,7 +93,7 @@ function draw(random: Prng, shown: readonly BuiltBlock[], newest: BuiltBlock): Q
   // This transaction is in a block already. The gateway either finds it there or keeps sending it to every
   // client.
   if (sent !== undefined && random.chance(0.08))
-    questions.push({ kind: 'send', raw: toHex(encodeTransaction(sent)), transaction: toHex(sent.hash) })
+    questions.push({ kind: 'send', raw: toHex(sent.raw), transaction: toHex(sent.hash) })
   if (shown.length > 0 && random.chance(0.7)) questions.push(about(random.pick(shown), random, stateAt))
   if (shown.length > 0 && random.chance(0.1))
     questions.push({

@@ -20,6 +20,7 @@ export interface ReceiptRow {
   readonly cumulativeGasUsed: bigint
   readonly logCount: number
   readonly contractAddress?: Address
+  readonly extra?: readonly bigint[]
 }
 
 export function encodeReceipts(
@@ -34,8 +35,9 @@ export function encodeReceipts(
     out.u64(receipt.cumulativeGasUsed)
     out.u32(receipt.logs.length)
     const address = created[i]
-    out.u8(address === undefined ? 0 : 1)
+    out.u8((address === undefined ? 0 : 1) + 2 * (receipt.extra?.length ?? 0))
     if (address !== undefined) out.raw(address)
+    if (receipt.extra !== undefined) for (const value of receipt.extra) out.u64(value)
   })
   return out.done()
 }
@@ -55,7 +57,7 @@ export function decodeReceipt(
   for (let i = 0; i < index; i++) {
     gasAt = at + (bytes[at + 1] === STATE_ROOT ? 34 : 2)
     firstLogIndex += getU32(bytes, gasAt + 8)
-    at = gasAt + (bytes[gasAt + 12] === 0 ? 13 : 33)
+    at = gasAt + 13 + tailBytes(bytes[gasAt + 12] as number)
   }
   const gasBefore = gasAt === undefined ? 0n : new ByteReader(bytes, gasAt).u64()
   return { row: readRow(new ByteReader(bytes, at)), gasBefore, firstLogIndex }
@@ -70,7 +72,7 @@ export function decodeGasUsed(bytes: Uint8Array): number[] {
     const sum = getU32(bytes, gasAt) * 2 ** 32 + getU32(bytes, gasAt + 4)
     gasUsed.push(sum - before)
     before = sum
-    at = gasAt + (bytes[gasAt + 12] === 0 ? 13 : 33)
+    at = gasAt + 13 + tailBytes(bytes[gasAt + 12] as number)
   }
   return gasUsed
 }
@@ -87,7 +89,18 @@ function readRow(from: ByteReader): ReceiptRow {
   const type = from.u8()
   const outcome = readOutcome(from)
   const row = { type, outcome, cumulativeGasUsed: from.u64(), logCount: from.u32() }
-  return from.u8() === 0 ? row : { ...row, contractAddress: from.raw(20) }
+  const tail = from.u8()
+  if (tail === 0) return row
+  return {
+    ...row,
+    ...((tail & 1) === 1 && { contractAddress: from.raw(20) }),
+    ...(tail > 1 && { extra: Array.from({ length: tail >> 1 }, () => from.u64()) }),
+  }
+}
+
+/** The lowest bit of `tail` says that a created address follows. The others count the integers after it. */
+function tailBytes(tail: number): number {
+  return 20 * (tail & 1) + 8 * (tail >> 1)
 }
 
 function writeOutcome(out: ByteWriter, outcome: Receipt['outcome']): void {

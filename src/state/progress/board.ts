@@ -4,11 +4,17 @@
  * the applier raises it *before* it commits, so that a reader who sees an older one in its snapshot knows that a newer one may be there.
  */
 import type { HeadMove } from '#chain/block/head-move.ts'
-import { type ConditionCode, conditionBits, conditionsIn, whyAway } from '#kernel/condition.ts'
+import {
+  type ConditionCode,
+  conditionBits,
+  conditionsIn,
+  SHOWN_CONDITIONS,
+  whyAway,
+} from '#kernel/condition.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 
 /** Bytes of the shared buffer. */
-export const BOARD_BYTES = 14 * 8
+export const BOARD_BYTES = 15 * 8
 
 const FIELDS = {
   sequence: 0,
@@ -25,6 +31,7 @@ const FIELDS = {
   historyPermille: 11,
   historySeconds: 12,
   indexUs: 13,
+  forks: 14,
 } as const
 
 export interface Board {
@@ -48,6 +55,11 @@ export interface Board {
   setReady(): void
   /** What is wrong with this replica, as its applier and its copier see it. */
   conditions(): readonly ConditionCode[]
+  /** The one that users see. Cheap enough for each request. */
+  shownCondition(): ConditionCode | undefined
+  /** Raised after each commit that changes the store's forks. */
+  forksRevision(): number
+  raiseForksRevision(): void
   setConditions(codes: readonly ConditionCode[]): void
   setCopyConditions(codes: readonly ConditionCode[]): void
   /** The feed has been silent for longer than is allowed: blocks here may be old, and gateways ask other replicas. */
@@ -88,6 +100,8 @@ export interface FeedCover {
   readonly seconds: number | undefined
 }
 
+const SHOWN_BITS = conditionBits(SHOWN_CONDITIONS)
+
 /** 0 means not set. */
 const COVER_UNKNOWN = 1
 const COVER_WHOLE = 2
@@ -115,6 +129,12 @@ export function createBoard(buffer: SharedArrayBuffer): Board {
     isReady: () => get('ready') === 1,
     setReady: () => set('ready', 1),
     conditions,
+    shownCondition() {
+      const bits = get('conditions') & SHOWN_BITS
+      return bits === 0 ? undefined : conditionsIn(bits)[0]
+    },
+    forksRevision: () => get('forks'),
+    raiseForksRevision: () => set('forks', get('forks') + 1),
     setConditions: (codes) => set('conditions', conditionBits(codes)),
     setCopyConditions: (codes) => set('copyConditions', conditionBits(codes)),
     isStale: () => conditions().includes('feed/stale'),

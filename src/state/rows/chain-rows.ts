@@ -16,6 +16,7 @@ import { getU32, putU32, u32 } from '#state/codec/bytes.ts'
 import { decodeReceipts, encodeLog, encodeReceipts, type ReceiptRow } from '#state/codec/receipt.ts'
 import { getParts, getRange, PART_BYTES, partKey, appendParts, removeParts } from '#state/parts.ts'
 import { bodyValue, pack, unpack } from './body-rows.ts'
+import { effectiveNonce } from '#chain/transaction/system-types.ts'
 
 type Gets = Pick<ReadTx, 'get'>
 
@@ -48,7 +49,9 @@ export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress:
   )
   appendParts(into, 'bodies', block, bodyValue(frame, compress))
   const created = transactions.map((transaction, i) =>
-    transaction.to === undefined ? createdAddress(senders[i] as Address, transaction.nonce) : undefined,
+    transaction.to === undefined
+      ? createdAddress(senders[i] as Address, effectiveNonce(transaction, frame.receipts[i]?.extra))
+      : undefined,
   )
   // Not compressed: a receipt has 15 bytes here, and expanding the list costs more than the rest of an answer.
   appendParts(into, 'receipts', block, pack(encodeReceipts(frame.receipts, created)))

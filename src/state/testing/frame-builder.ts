@@ -18,6 +18,7 @@ import type { Transaction } from '#chain/transaction/transaction.ts'
 import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import { bigintTo, toHex, trimZeros, utf8 } from '#kernel/bytes.ts'
 import type { StoreIdentity } from '#state/identity.ts'
+import { ETHEREUM } from '#chain/ethereum/rule-set.ts'
 
 const CHAIN_ID = 31_337n
 const GAS = 21_000n
@@ -58,8 +59,10 @@ export function createChainBuilder(state: FirstBlock = {}): ChainBuilder {
     config: {
       chainId: CHAIN_ID,
       schedule: { blocks: [], times: [] },
-      rulesAt: () => ({ chainId: CHAIN_ID, fork: 'shanghai' }),
-      pretendedRules: () => ({ chainId: CHAIN_ID, fork: 'shanghai' }),
+      json: {},
+      unknownForks: [],
+      rulesAt: () => ({ chainId: CHAIN_ID, fork: 'shanghai', set: ETHEREUM }),
+      pretendedRules: () => ({ chainId: CHAIN_ID, fork: 'shanghai', set: ETHEREUM }),
     },
     header: makeHeader(NO_PARENT, state.number ?? 0, 'genesis', [], state.stateRoot),
     accounts: state.accounts ?? [],

@@ -29,6 +29,7 @@ import { stored } from '#state/testing/stored.ts'
 import { buildTrie } from '#state/trie/build.ts'
 import { firstHeader } from './blocks.ts'
 import { addressOf, codeHashOf, createWorld, inOrder, slotKey, slotValue, type World } from './world.ts'
+import { ETHEREUM } from '#chain/ethereum/rule-set.ts'
 
 export const CHAIN_ID = 31_337n
 /** Size of a block in the result of `stat`. */
@@ -39,12 +40,14 @@ const ROWS_PER_TRANSACTION = 30_000
 /** Increase this when the world's content changes. */
 const WORLD_VERSION = 1
 
-const RULES = { chainId: CHAIN_ID, fork: 'shanghai' } as const
+const RULES = { chainId: CHAIN_ID, fork: 'shanghai', set: ETHEREUM } as const
 
 export const genesis: Genesis = {
   config: {
     chainId: CHAIN_ID,
     schedule: { blocks: [], times: [] },
+    json: {},
+    unknownForks: [],
     rulesAt: () => RULES,
     pretendedRules: () => RULES,
   },

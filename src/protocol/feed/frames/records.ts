@@ -5,6 +5,7 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Level } from '#chain/block/frame.ts'
 import type { Hex } from '#kernel/bytes.ts'
+import type { ToldFork } from '#chain/fork/rules.ts'
 
 export type FeedRecord = Envelope & { readonly body: RecordBody }
 
@@ -150,6 +151,8 @@ export interface Beat {
     /** The address for other clients (enode://…), as configured at its master. */
     readonly enode?: string
   }
+  /** The forks that the client has scheduled after the feed's first block. Never empty. */
+  readonly forks?: readonly ToldFork[]
 }
 
 /** A master requests a maintenance lease, during which its client may stall. `leases.ts` decides. */

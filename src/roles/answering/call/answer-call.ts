@@ -1,5 +1,5 @@
 /** One call in the view of its body: which handler, and how what it returns or throws becomes an answer. */
-import { Fault, messageOf } from '#kernel/fault.ts'
+import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import type { Logger } from '#ports/logger.ts'
 import { type AnswerItem, EncodedResult } from '#rpc/answer.ts'
 import type { Json } from '#rpc/encode/encode.ts'
@@ -63,7 +63,8 @@ export function runCall(call: Call, context: AnswerContext, methods: Methods, lo
     const result = inItsBranch(handler, call, context)
     if (result instanceof SpooledResult) return { item: SILENT, spool: result.name }
     return result instanceof ResultPage ? page(call, result, context.paging) : success(call, result)
-  } catch (thrown) {
+  } catch (caught) {
+    const thrown = faultCode(caught) === 'chain/unknown-fork' ? unknownRules(caught) : caught
     if (thrown instanceof RpcFailure) return failure(call, thrown.error)
     if (thrown instanceof ForwardWanted) {
       const isOwn = methodOf(call.method)?.forwarded === false
@@ -82,6 +83,11 @@ export function runCall(call: Call, context: AnswerContext, methods: Methods, lo
     })
     return failure(call, { code: CODE.internal, message: 'internal error' })
   }
+}
+
+/** The execution client knows the rules that this release lacks. */
+function unknownRules(fault: unknown): ForwardWanted {
+  return new ForwardWanted({ error: { code: CODE.server, message: messageOf(fault) } })
 }
 
 function elsewhere(call: Call): Answered {

@@ -62,7 +62,7 @@ export interface ComputerParts {
 
 export function startComputer(options: CallOptions, parts: ComputerParts): void {
   const { board, clock, cancelled, log, queue } = parts
-  const config = parts.config ?? storedConfig(() => store?.identity())
+  const config = storedConfig(parts.config, () => store, board)
   const methods = parts.methods ?? createMethods(options.clientVersion)
   const metrics = declareAnswerMetrics(parts.meter)
   const cacheAt = emptiedAfterFences(createResultCache(answeringLimits.heavyCacheBytesMax.value, parts.meter))

@@ -1,12 +1,10 @@
 /** What methods that run code have in common: the block and state that the code sees, its time, and the words for its failures. */
 import type { Header } from '#chain/header/header.ts'
-import type { Rules } from '#chain/fork/rules.ts'
 import type { CallContext, CallOutcome } from '#evm/call/call.ts'
 import { isCapped } from '#evm/call/estimate-gas.ts'
 import { overrideEnvironment, overrideState } from '#evm/call/overrides.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { toHex } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
 import type { Pace } from '#kernel/pace.ts'
 import type { BlockOverrides, StateOverrides } from '#rpc/decode/overrides.ts'
 import { revertMessage } from '#rpc/encode/revert.ts'
@@ -45,28 +43,14 @@ export function callContext(
   const number = block.number ?? header.number
   const timestamp = block.timestamp ?? header.timestamp
   const merged = merges(header)
-  const rules = pretendedRules(context, { number, timestamp, merged })
+  const rules = context.config.pretendedRules({ number, timestamp, merged })
   // geth asks for this one by number and time alone.
-  const isTransactionCapped = isCapped(pretendedRules(context, { number, timestamp, merged: true }))
+  const isTransactionCapped = isCapped(context.config.pretendedRules({ number, timestamp, merged: true }))
   const environment = overrideEnvironment(environmentOf(header, rules, 'call'), block)
-  const overridden = overrideState(view, state, environment.spec)
+  const overridden = overrideState(view, state, environment)
   if ('kind' in overridden) throw callFailure(overridden, context)
   const { view: over, precompiles } = overridden
   return { ...at, rules, environment: { ...environment, precompiles }, view: over, isTransactionCapped }
-}
-
-/** @throws RpcFailure where the rules are of a fork that is not supported yet */
-export function pretendedRules(
-  { config }: Pick<AnswerContext, 'config'>,
-  block: { readonly number: number; readonly timestamp: number; readonly merged: boolean },
-): Rules {
-  try {
-    const rules = config.pretendedRules(block)
-    return rules
-  } catch (thrown) {
-    if (thrown instanceof Fault) throw failed('server', thrown.message)
-    throw thrown
-  }
 }
 
 /** geth has words of its own for code whose time is over. */

@@ -11,8 +11,8 @@ import { type SimulationRequest, simulationRequest } from '#rpc/decode/simulatio
 import { type CODE, failed } from '#rpc/errors.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import type { Handler } from '#roles/answering/call/handler.ts'
-import { missingState, noTrie, stateAt } from '#roles/answering/view/answer-context.ts'
-import { paceOfCode, pretendedRules } from './call-context.ts'
+import { forwardByRules, missingState, noTrie, stateAt } from '#roles/answering/view/answer-context.ts'
+import { paceOfCode } from './call-context.ts'
 
 const CODE_OF = {
   nonceTooLow: 'nonceTooLow',
@@ -38,6 +38,7 @@ export const simulateV1: Handler = (params, context) => {
     optional<BlockPlace>(blockPlace, LATEST),
   )
   checkSize(request)
+  forwardByRules(context, 'eth_simulateV1')
   const { view, header } = stateAt(context, where)
   const pace = paceOfCode(context)
   const trie = context.snapshot.trieRows(header.number, pace)
@@ -45,7 +46,7 @@ export const simulateV1: Handler = (params, context) => {
   const { config, gasMax } = context
   const simulated = simulate(request, {
     base: { header, view, trie },
-    config: { ...config, pretendedRules: (block) => pretendedRules(context, block) },
+    config,
     blocksMax: rpcLimits.simulatedBlocksMax.value,
     gasMax,
     bytesMax: rpcLimits.simulatedBytesMax.value,

@@ -100,7 +100,7 @@ export function transactionAt(
     const block = {
       header,
       receipts,
-      place: receiptPlace(header),
+      place: placeOfReceipts(context, header),
       blobGasPrice: blobPriceOf(context, header),
     }
     return { senders, transactions, block, heldBytes }
@@ -146,6 +146,25 @@ function receiptsOf(context: AnswerContext, number: number): EncodedResult | und
   })
 }
 
+function placeOfReceipts({ config, snapshot }: AnswerContext, header: Header): ReceiptPlace {
+  const { receiptFields } = config.rulesAt(header.number, header.timestamp).set
+  const first = receiptFields && snapshot.transactionGroup(header.number, 0)?.transactions[0]
+  return receiptPlace(header, first && receiptFields?.(first))
+}
+
+/** Reads `extra` of a block's receipts by index, and nothing until it is called. */
+export function extraReader(
+  { snapshot }: AnswerContext,
+  number: number,
+): (index: number) => StoredReceipt['extra'] {
+  let list: Uint8Array | undefined
+  return (index) => {
+    list ??= snapshot.receiptList(number)
+    if (list === undefined) throw missingReceipts(number)
+    return snapshot.receipt(number, index, list)?.extra
+  }
+}
+
 function blobPriceOf({ config }: AnswerContext, header: Header): bigint | undefined {
   const { blob } = config.rulesAt(header.number, header.timestamp)
   return blob && header.excessBlobGas !== undefined ? blobBaseFee(header.excessBlobGas, blob) : undefined
@@ -156,7 +175,7 @@ function receiptWriter(
   context: AnswerContext,
   { header, hashes, transactions, senders }: RawBlock,
 ): (receipt: StoredReceipt, index: number) => void {
-  const [place, blobGasPrice] = [receiptPlace(header), blobPriceOf(context, header)]
+  const [place, blobGasPrice] = [placeOfReceipts(context, header), blobPriceOf(context, header)]
   return (receipt, index) => {
     const [raw, hash, sender] = [transactions[index], hashes[index], senders[index]]
     assert(raw !== undefined && hash !== undefined && sender !== undefined, 'a receipt has its transaction')
@@ -170,7 +189,9 @@ function wholeBlock(context: AnswerContext, place: BlockPlace, full: boolean): J
   const transactions = full ? 'full' : 'hashes'
   const encoded = context.cache.encoded(`${transactions} ${context.snapshot.hashAt(number)}`, () => {
     const block = context.snapshot.rawBlock(number)
-    return block && encodedBlock(block, transactions, context.pace)
+    return (
+      block && encodedBlock({ ...block, extraOf: extraReader(context, number) }, transactions, context.pace)
+    )
   })
   return encoded ?? null
 }

@@ -134,7 +134,9 @@ function feesAt(context: AnswerContext, number: number): BlockFees {
       gasLimit: Number(gasLimit),
       blobFee: quantityText(blob && excessBlobGas !== undefined ? blobBaseFee(excessBlobGas, blob) : 0n),
       blobGasUsedRatio:
-        blob && blobGasUsed !== undefined ? Number(blobGasUsed) / Number(BigInt(blob.max) * GAS_PER_BLOB) : 0,
+        blob?.max && blobGasUsed !== undefined
+          ? Number(blobGasUsed) / Number(BigInt(blob.max) * GAS_PER_BLOB)
+          : 0,
       heldBytes: FEES_BYTES,
     }
   }

@@ -1,10 +1,15 @@
 /** Fee methods: geth's gas price oracle (eth/gasprice) and the fees of the next block, computed from stored blocks. */
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { blobBaseFee, nextBaseFee, nextExcessBlobGas } from '#chain/block/fees.ts'
+import { blobBaseFee, nextExcessBlobGas } from '#chain/block/fees.ts'
 import type { Header } from '#chain/header/header.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { readParams } from '#rpc/decode/params.ts'
-import { type AnswerContext, headerAt, prunedHistory } from '#roles/answering/view/answer-context.ts'
+import {
+  type AnswerContext,
+  headerAt,
+  onlyClient,
+  prunedHistory,
+} from '#roles/answering/view/answer-context.ts'
 import type { Handlers } from '#roles/answering/call/handler.ts'
 import { type Tip, tipsAt } from './block-tips.ts'
 
@@ -53,6 +58,23 @@ export function feeMethods(suggestedTip: TipOracle) {
 }
 
 function suggestTip(context: AnswerContext): bigint {
+  const header = headerAt(context, context.head.head.number)
+  const { by, min } = context.config.rulesAt(header.number, header.timestamp).set.tips
+  const tip = by === 'capacity' ? tipByCapacity(context, header) : tipByPercentile(context)
+  return tip > ORACLE.max ? ORACLE.max : tip < min ? min : tip
+}
+
+/** op-geth's oracle: any tip will do, unless the block had no room for its largest transaction once more. */
+function tipByCapacity(context: AnswerContext, { number, gasUsed, gasLimit }: Header): bigint {
+  if (number < context.snapshot.chainFrom) throw prunedHistory(context)
+  const largest = (context.snapshot.gasUsed(number) ?? []).reduce((most, gas) => Math.max(most, gas), 0)
+  if (gasUsed + BigInt(largest) <= gasLimit) return 0n
+  const { tips } = tipsAt(context, number)
+  const median = BigInt(tips[tips.length >> 1] ?? 0)
+  return median + median / 10n
+}
+
+function tipByPercentile(context: AnswerContext): bigint {
   const results: Tip[] = []
   let number = context.head.head.number
   let asked = 0
@@ -69,16 +91,17 @@ function suggestTip(context: AnswerContext): bigint {
   }
   if (results.length === 0) return ORACLE.start
   results.sort((a, b) => (a < b ? -1 : a > b ? 1 : 0))
-  const price = BigInt(results[Math.floor(((results.length - 1) * ORACLE.percentile) / 100)] as Tip)
-  return price > ORACLE.max ? ORACLE.max : price
+  return BigInt(results[Math.floor(((results.length - 1) * ORACLE.percentile) / 100)] as Tip)
 }
 
 /** Base fee of the block after this header's. */
 export function nextFee({ config }: AnswerContext, header: Header): bigint {
-  const { fork } = config.rulesAt(header.number + 1, header.timestamp)
+  const { fork, set } = config.rulesAt(header.number + 1, header.timestamp)
   const beforeLondon =
     header.baseFeePerGas === undefined && !['london', 'arrowGlacier', 'grayGlacier', 'merge'].includes(fork)
-  return beforeLondon ? 0n : nextBaseFee(header)
+  const fee = beforeLondon ? 0n : set.nextBaseFee(header)
+  if (fee === undefined) throw onlyClient('the next base fee')
+  return fee
 }
 
 /** Blob base fee of the same block; undefined before blobs. */

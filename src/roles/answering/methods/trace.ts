@@ -97,13 +97,13 @@ export function traceMethods() {
           : placeBefore(context, number, txIndex)
       const at = callContext(context, place, { state, block, merges: mergesAsInCalls(block) })
       const environment = at.environment ?? environmentOf(at.header, at.rules, 'call')
-      const { spec } = environment
+      const { spec, chain } = environment
       // geth looks at the call before it looks at the tracer's options.
       const refusal = contradiction(call, environment)
       if (refusal !== undefined) throw failed('server', refusal.reason)
       const gas = call.gas === undefined || call.gas > at.gasMax ? at.gasMax : call.gas
       return writeTrace(context, (output) => {
-        const tracer = createTracer(config, { traced: { gas, spec }, ...output })
+        const tracer = createTracer(config, { traced: { gas, spec, chain }, ...output })
         const { pace, start } = createDeadline(context)
         start(config.timeout)
         tracer.write(endOfCall(caller.call(call, { ...at, pace, watcher: tracer.watcher }), context))

@@ -16,7 +16,7 @@ import {
   prunedHistory,
 } from '#roles/answering/view/answer-context.ts'
 import type { Handler, Handlers } from '#roles/answering/call/handler.ts'
-import { HASH, type OneTransaction, receiptOf, transactionAt } from './block.ts'
+import { extraReader, HASH, type OneTransaction, receiptOf, transactionAt } from './block.ts'
 
 const NUMBER = required<BlockPlace>(numberPlace)
 const TRANSACTION = required(hash32)
@@ -28,7 +28,7 @@ export const transactionMethods = {
     const found = findTransaction(context, hash)
     // It may wait in a pool, or in a block that is not here yet: only a client can say.
     if (found === undefined) throw new ForwardWanted({ result: null })
-    return whole(found, hash)
+    return whole(found, context, hash)
   },
   eth_getRawTransactionByHash: (params, context) =>
     rawTransaction(context, ...readParams(params, TRANSACTION)),
@@ -70,22 +70,25 @@ function findTransaction(context: AnswerContext, hash: Uint8Array): OneTransacti
 
 function byPlace(
   place: typeof NUMBER,
-  answer: (one: OneTransaction) => Json | EncodedResult,
+  answer: (one: OneTransaction, context: AnswerContext) => Json | EncodedResult,
   none: Json,
 ): Handler {
   return (params, context) => {
     const [where, index] = readParams(params, place, required(hexUint))
     const number = findNumber(context, where)
     const found = number === undefined ? undefined : transactionAt(context, number, index)
-    return found === undefined ? none : answer(found)
+    return found === undefined ? none : answer(found, context)
   }
 }
 
-function whole({ block, raw: bytes, sender, index }: OneTransaction, hash = keccak256(bytes)): EncodedResult {
+function whole(
+  { block, raw: bytes, sender, index }: OneTransaction,
+  context: AnswerContext,
+  hash = keccak256(bytes),
+): EncodedResult {
+  const place = transactionPlace(block.header, extraReader(context, block.header.number))
   return new EncodedResult(
-    jsonBytes((out) =>
-      writeTransaction(out, transactionPlace(block.header), { raw: bytes, hash, sender, index }),
-    ),
+    jsonBytes((out) => writeTransaction(out, place, { raw: bytes, hash, sender, index })),
   )
 }
 

@@ -9,20 +9,23 @@ import { failed } from '#rpc/errors.ts'
 import type { ChangedKeys } from '#state/snapshot.ts'
 import type { Handlers } from '#roles/answering/call/handler.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
-import { findNumber, viewAt } from '#roles/answering/view/answer-context.ts'
+import { findNumber, headerAt, viewAt } from '#roles/answering/view/answer-context.ts'
 import { storageRange } from './storage-range.ts'
+import { forksAfter } from '#chain/fork/later-forks.ts'
 
 const KEYS_MAX = answeringLimits.deltaKeysMax.value
 
 export const droverMethods = {
-  drover_status(params, { head, snapshot }) {
+  drover_status(params, { head, snapshot, config }) {
     readParams(params)
     const { cluster, generation } = snapshot.identity()
+    const forks = forksAfter(config.json, headerAt({ snapshot }, head.head.number))
     const verified = snapshot.heads.verified.number < head.head.number ? snapshot.heads.verified : head.head
     return {
       ...{ cluster, generation, position: head.position },
       ...{ head: refJson(head.head), safe: refJson(head.safe), finalized: refJson(head.finalized) },
       ...{ verified: refJson(verified), stateFrom: quantityText(snapshot.historyFrom) },
+      ...(forks.length > 0 && { nextForks: forks.map(({ key, at }) => ({ key, at })) }),
     }
   },
   drover_getBlockDelta(params, context) {

@@ -103,7 +103,7 @@ export function parityMethods() {
       calls.map(([, , call]) => ({ call })),
     )
     const view = new StagedState(base)
-    const { spec } = environmentOf(header, rules, 'call')
+    const { spec, chain } = environmentOf(header, rules, 'call')
     const { gasMax } = context
     const { pace, start } = createDeadline(context)
     const at: CallContext = { view, header, rules, gasMax, pace }
@@ -111,7 +111,7 @@ export function parityMethods() {
       if (i > 0) output.out.text(',')
       const gas = call.gas === undefined || call.gas > gasMax ? gasMax : call.gas
       const touched: TouchedAccount[] = []
-      const tracer = createReplayTracer(types, { traced: { gas, spec }, ...output }, { touched })
+      const tracer = createReplayTracer(types, { traced: { gas, spec, chain }, ...output }, { touched })
       start()
       tracer.write(endOfCall(caller.call(call, { ...at, watcher: tracer.watcher }), context))
       output.budget.ended()

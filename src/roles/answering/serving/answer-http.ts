@@ -13,6 +13,7 @@ import {
   json,
   type Pages,
   type RpcHttpResponse,
+  type ShownCondition,
 } from '#rpc/http.ts'
 import type { RequestContext } from '#roles/answering/answer/answer-body.ts'
 import type { Answered, Answerer } from '#roles/answering/answer/answerer.ts'
@@ -24,6 +25,7 @@ export interface AnswerHttpParts {
   readonly clientOf?: (request: HttpRequest) => ClientKey
   /** Undefined where it is ready. */
   readonly whyNotReady: () => string | undefined
+  readonly condition?: ShownCondition
   /** Prometheus text. */
   readonly metrics: () => string
 }
@@ -33,9 +35,10 @@ export function createAnswerHttp({
   log,
   clientOf,
   whyNotReady,
+  condition,
   metrics,
 }: AnswerHttpParts): HttpHandler {
-  const renderAnswer = createAnswerRenderer()
+  const renderAnswer = createAnswerRenderer(condition)
   const pages: Pages<HttpRequest> = {
     post: (request, minBlock) =>
       post(request, new UserContext(request, minBlock, clientOf?.(request)), { answerer, log, renderAnswer }),
@@ -44,6 +47,7 @@ export function createAnswerHttp({
       return whyNotReady() ?? ''
     },
     metrics,
+    condition,
   }
   return (request) => answerHttp(request, undefined, pages)
 }

@@ -163,6 +163,7 @@ export async function startServing(
   const answerer = createAnswerer(options, {
     store: {
       identity: () => lateStore().identity(),
+      forks: () => lateStore().forks(),
       keepsTrie: () => lateStore().keepsTrie(),
       hasHoles: () => lateStore().hasHoles(),
       snapshot: () => lateStore().snapshot(),
@@ -175,7 +176,7 @@ export async function startServing(
     },
     board,
     missed: parts.missed,
-    config: parts.config ?? storedConfig(() => lateStore().identity()),
+    config: storedConfig(parts.config, lateStore, board),
     clock: parts.clock,
     log: parts.log,
     meter: parts.meter,
@@ -218,6 +219,7 @@ export async function startServing(
       answerer,
       log: parts.log,
       clientOf: gate.clientOf,
+      condition: board.shownCondition,
       whyNotReady: () => whyNotReady(board, { draining, opened: store !== undefined }),
       metrics: parts.renderMetrics,
     }),

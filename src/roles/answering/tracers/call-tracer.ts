@@ -4,6 +4,7 @@ import { revertReason } from '#rpc/encode/revert.ts'
 import { type Frame, type FrameLog, isCreation, REVERTED, watchFrames } from './call-frames.ts'
 import { nameOf } from './frame-names.ts'
 import type { Tracer, TracerParts } from './tracer.ts'
+import { FAILED_DEPOSIT } from '#evm/text/halt-text.ts'
 
 const N = memberNames(
   'gas', 'gasUsed', 'to', 'input', 'output', 'error', 'revertReason', 'calls', 'logs', 'value', 'topics', 'data', 'index', 'position',
@@ -25,9 +26,16 @@ export function createCallTracer(
       const root = tree.root()
       if (root === undefined) return void out.put(JSON_TEXT.null)
       root.gasUsed = gasUsed
-      writeFrame(out, root)
+      if (root.error === FAILED_DEPOSIT) writeUnbegun(out, root)
+      else writeFrame(out, root)
     },
   }
+}
+
+/** op-geth tells nothing of such a transaction but its gas. */
+function writeUnbegun(out: JsonBytes, { gasUsed, error }: Frame): void {
+  out.text('{"from":').hex(new Uint8Array(20)).put(N.gas).integer(0).put(N.gasUsed).integer(gasUsed)
+  out.text(`,"input":"0x","error":"${error}","type":"STOP"}`)
 }
 
 function writeFrame(out: JsonBytes, frame: Frame): void {

@@ -36,7 +36,7 @@ export function watchFlatFrames(
 ): FlatFrames {
   const isHidden = ({ opcode, to }: Frame): boolean =>
     (opcode === FRAME_OPCODE.call || opcode === FRAME_OPCODE.staticCall) &&
-    precompilesOf(traced.spec).has(toHex(to))
+    precompilesOf(traced).has(toHex(to))
   const keeps = (frame: Frame): boolean => includePrecompiles || !isHidden(frame)
   const tree = watchFrames(traced, { hasCalls: true, hasLogs: false, keeps }, budget)
   return {

@@ -16,7 +16,7 @@ const NAME_BYTES = 200
 /** Counts the calls by selector and length of their arguments. */
 export function createFourByteTracer({ traced, budget, out }: TracerParts): Tracer {
   const counts: Record<string, number> = {}
-  const precompiles = precompilesOf(traced.spec)
+  const precompiles = precompilesOf(traced)
   return {
     watcher: {
       frames: {

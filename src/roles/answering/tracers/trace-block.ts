@@ -5,10 +5,11 @@ import type { RunWatcher } from '#core/run-watcher.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { type Replay, replayBlock } from '#evm/trace/block-session.ts'
 import { failed } from '#rpc/errors.ts'
-import { type AnswerContext, missingState } from '#roles/answering/view/answer-context.ts'
+import { type AnswerContext, missingState, onlyClient } from '#roles/answering/view/answer-context.ts'
 import { createDeadline } from './deadline.ts'
 import type { TraceOutput } from '#roles/answering/view/trace-output.ts'
 import type { Ended, Tracer, TracerParts } from './tracer.ts'
+import { systemTypeOf } from '#chain/transaction/system-types.ts'
 
 export interface TracedRange {
   /** Makes the tracer of each transaction. */
@@ -35,14 +36,16 @@ export function traceTransactions(
 ): void {
   const { block, rules } = replay
   const { header, transactions } = block
-  const { spec } = environmentOf(header, rules, 'transaction')
+  if (systemTypeOf(transactions[last]?.type ?? 0)?.isUntraced)
+    throw onlyClient('the trace of this transaction')
+  const { spec, chain } = environmentOf(header, rules, 'transaction')
   const { pace, start } = createDeadline(context)
   const failure = replayBlock({ ...replay, pace }, (next) => {
     let logsBefore = 0
     const run = (watcher?: RunWatcher): Ended => {
       pace()
       const outcome = next(watcher)
-      if (outcome.kind === 'success') logsBefore += outcome.logs.length
+      if ('logs' in outcome) logsBefore += outcome.logs.length
       return endOf(outcome, context)
     }
     for (let i = 0; i <= last; i++) {
@@ -50,7 +53,7 @@ export function traceTransactions(
       else
         around(i, () => {
           const { hash, gasLimit: gas } = transactions[i] as Transaction
-          const traced = { gas, spec, place: { header, hash, index: i, logsBefore } }
+          const traced = { gas, spec, chain, place: { header, hash, index: i, logsBefore } }
           const tracer = create({ traced, budget, out })
           start(timeout)
           tracer.write(run(tracer.watcher))

@@ -4,14 +4,13 @@
  * error, never a shorter trace.
  */
 import type { Header } from '#chain/header/header.ts'
-import type { Spec } from '#core/evm-values.ts'
+import type { EvmVersion } from '#evm/precompiles.ts'
 import type { RunWatcher } from '#core/run-watcher.ts'
 import type { TraceOutput } from '#roles/answering/view/trace-output.ts'
 
 /** The transaction that is traced, and its place. A call has no place. */
-export interface Traced {
+export interface Traced extends EvmVersion {
   readonly gas: bigint
-  readonly spec: Spec
   readonly place?: {
     readonly header: Header
     readonly hash: Uint8Array

@@ -246,6 +246,17 @@ export function headerAt({ snapshot }: Pick<AnswerContext, 'snapshot'>, number: 
   return header
 }
 
+export function onlyClient(what: string): ForwardWanted {
+  const message = `on this chain only an execution client has ${what}: ask a gateway that is linked to a master`
+  return new ForwardWanted({ error: { code: CODE.server, message } })
+}
+
+/** @throws ForwardWanted where the chain's rule set leaves the method to the execution client */
+export function forwardByRules(context: AnswerContext, method: Rules['set']['forwarded'][number]): void {
+  const { number, timestamp } = headerAt(context, context.head.head.number)
+  if (context.config.rulesAt(number, timestamp).set.forwarded.includes(method)) throw onlyClient(method)
+}
+
 export interface StatePlace {
   readonly view: StateView
   readonly header: Header

@@ -45,6 +45,7 @@ import { WholeFrames } from './whole-frames.ts'
 import { UntoldMoves } from '#roles/applying/switch/untold-moves.ts'
 import { keptAbove } from '#protocol/feed/tree.ts'
 import { Fault } from '#kernel/fault.ts'
+import type { ToldForks } from '#roles/applying/switch/told-forks.ts'
 
 /** Of one transaction. */
 const BLOCKS_PER_COMMIT_MAX = applyingLimits.commitBlocksMax.value
@@ -68,6 +69,7 @@ export interface ApplierParts {
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: ApplierMetrics
+  readonly forks?: ToldForks | undefined
   /**
    * Tells the answer threads that something changed, the heads that were decided since the last call, and the
    * moves that led to them. A move is told once it is in the store.
@@ -218,6 +220,8 @@ export class Applier {
 
   #step(position: number, bytes: Uint8Array): void {
     const { body, ...envelope } = decodeRecord(bytes)
+    if (body.kind === 'beat')
+      this.#parts.forks?.hear(envelope.producer, body.forks ?? [], (change) => this.commitAside(change))
     const effects = this.#machine.step(position, { ...envelope, body })
     if (body.kind === 'beat' || body.kind === 'headEvent') this.#parts.board.announce(body.head.number)
     for (const effect of effects)

@@ -21,6 +21,7 @@ import { catchUp } from './catch-up.ts'
 import type { StartReader } from '#roles/applying/read-ahead/ready-frame.ts'
 import { joinTrimmed, matchFeed, type StartingPoint, startingPointOf } from './starting-point.ts'
 import { describeDispute } from '#protocol/feed/trust/disputes.ts'
+import { createToldForks, type ToldForks } from '#roles/applying/switch/told-forks.ts'
 
 const RECONNECT_MS_MIN = 100
 const RECONNECT_MS_MAX = 5_000
@@ -64,6 +65,7 @@ export async function followFeed(
   const parts: FollowWork = { ...given, conditions }
   let current: RecordLog | undefined
   let applier: Applier | undefined
+  let forks: ToldForks | undefined
   let pauseMs = RECONNECT_MS_MIN
   conditions.set('replica/catching-up', true)
   const health = createFeedHealth(options, {
@@ -90,14 +92,16 @@ export async function followFeed(
       current = await parts.openLog()
       if (applier === undefined) {
         const standing = await begin(options, parts, current, signal)
-        applier = new Applier(options, { ...parts, moved }, standing)
+        forks = createToldForks(genesis?.config, parts)
+        forks.tell()
+        applier = new Applier(options, { ...parts, moved, forks }, standing)
         board.setSequence(standing.sequence)
         parts.onApplier?.(applier)
       } else await matchFeed(store, genesis, current)
       board.setFeedEnd((await current.bounds()).next)
       conditions.set('feed/away', false)
       pauseMs = RECONNECT_MS_MIN
-      await consume(applier, current, { ...parts, heard: health.heard }, signal)
+      await consume(applier, current, { ...parts, forks, heard: health.heard }, signal)
       if (applier.isOver()) applier = undefined // begins as after a restart
     } catch (thrown) {
       if (signal.aborted) break
@@ -171,6 +175,7 @@ async function consume(
       await whenRoom(() => (isEndFar ? applier.gather(records) : applier.take(records)), parts, signal)
       if (applier.isOver()) return
       tellStops(applier, conditions)
+      parts.forks?.tell()
       if (applier.isHaltedForGood()) return await aborted(signal)
       progress.readyIfThere()
       progress.tell()

@@ -2,7 +2,7 @@
  * Fetches a block from before the feed, and believes nothing of it. Its hash comes from its child. The header must have
  * that hash, body and receipts must have the header's roots, and senders are recovered from the signatures.
  */
-import { blockFromJson, receiptFromJson } from '#chain/block/block-json.ts'
+import { blockFromJson, needsRawBlock, receiptFromJson } from '#chain/block/block-json.ts'
 import type { Address, BlockHash } from '#chain/block/block-ref.ts'
 import { blockFromRlp } from '#chain/block/block-rlp.ts'
 import { blobBaseFee } from '#chain/block/fees.ts'
@@ -47,7 +47,8 @@ export async function fetchOlder(
   const json = await need('eth_getBlockByHash', true)
   const named = jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
   const ommers = await Promise.all(named.map((_, i) => need('eth_getUncleByBlockHashAndIndex', `0x${i}`)))
-  const block = { ...blockFromJson(json, hash), ommers: ommers.map((ommer) => headerFromJson(ommer)) }
+  const raw = needsRawBlock(json) ? await need('debug_getRawBlock') : undefined
+  const block = { ...blockFromJson(json, hash, raw), ommers: ommers.map((ommer) => headerFromJson(ommer)) }
   refuse(blockDifference(block))
   const told = block.transactions.length === 0 ? [] : jsonList(await need('eth_getBlockReceipts'), 'receipts')
   const receipts = block.transactions.map(({ type }, i) => receiptFromJson(told[i], type))

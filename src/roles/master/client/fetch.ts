@@ -2,7 +2,7 @@
  * Blocks from the execution client, by hash where it is known: two answers about one number may be of two branches. What comes back is
  * only decoded here; the executor proves all of it against the header, and the header's hash is the hash that was asked for.
  */
-import { blockFromJson, headerOf } from '#chain/block/block-json.ts'
+import { blockFromJson, headerOf, needsRawBlock } from '#chain/block/block-json.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Block } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -16,7 +16,10 @@ import type { ExecutionClient } from './client.ts'
 export async function fetchBlock(client: ExecutionClient, hash: BlockHash): Promise<Block | undefined> {
   const json = await client.call('eth_getBlockByHash', [hash, true])
   if (json === null) return undefined
-  const block = decode(hash, () => blockFromJson(json, hash))
+  const raw = decode(hash, () => needsRawBlock(json))
+    ? await client.call('debug_getRawBlock', [hash])
+    : undefined
+  const block = decode(hash, () => blockFromJson(json, hash, raw))
   const ommers = decode(hash, () => jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').length)
   return ommers === 0 ? block : { ...block, ommers: await fetchOmmers(client, hash, ommers) }
 }
@@ -39,13 +42,15 @@ function refIn(json: ReturnType<typeof jsonObject>): BlockRef {
   return { number: jsonNumber(json['number'], 'number'), hash: jsonHash(json['hash'], 'hash') as BlockHash }
 }
 
-/** The client's newest block, with its timestamp in seconds; undefined where it has none. */
+/** The client's newest block or that at a number, with its timestamp in seconds; undefined where it has none. */
 export async function fetchHead(
   client: ExecutionClient,
+  number?: number,
 ): Promise<(BlockRef & { readonly timestamp: number }) | undefined> {
-  const outcome = await client.ask('eth_getBlockByNumber', ['latest', false])
+  const place = number === undefined ? 'latest' : `0x${number.toString(16)}`
+  const outcome = await client.ask('eth_getBlockByNumber', [place, false])
   if ('error' in outcome || outcome.result === null) return undefined
-  return decode('latest', () => {
+  return decode(place, () => {
     const json = jsonObject(outcome.result, 'block')
     return { ...refIn(json), timestamp: jsonNumber(json['timestamp'], 'timestamp') }
   })

@@ -2,7 +2,7 @@
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
 import { requestsHash } from '#chain/block/roots.ts'
-import type { ChainConfig } from '#chain/fork/rules.ts'
+import { type ChainConfig, hasReached } from '#chain/fork/rules.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import { depositsIn } from '#evm/block/requests.ts'
 import { concatBytes, equalBytes, toHex } from '#kernel/bytes.ts'
@@ -14,6 +14,7 @@ import { checkFrame } from '#wire/frame-check.ts'
 import { newPayload, type OutsideFrame, whyNoPayload } from './engine-payload.ts'
 import type { EncodedFrame, FeedFrame, PayloadAnswer, Refusal } from './messages.ts'
 import { type DeltaDifference, firstDifference } from '#chain/delta/delta-difference.ts'
+import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 
 export function encodedFrame(frame: Frame, compress: Compress): EncodedFrame {
   const { header } = frame.block
@@ -75,10 +76,14 @@ export function payloadOf(
   const verdict = checkFrame(named.bytes, named, 'strict', parts.compress)
   if (verdict.kind === 'bad') return { kind: 'never', why: verdict.why }
   const { block, receipts } = verdict.frame
-  const why = whyNoPayload(block)
+  const isUnknown = parts.config.unknownForks.some((fork) => hasReached(block.header, fork))
+  const why = isUnknown ? 'this release does not know its fork' : whyNoPayload(block)
   if (why !== undefined) return { kind: 'never', why }
   const outside = withoutExecution(block, receipts, parts.config) ?? parts.execute(block)
-  return outside === undefined ? parts.unknown : { kind: 'payload', ...newPayload(block, outside) }
+  if (outside === undefined) return parts.unknown
+  const { number, timestamp, withdrawalsRoot } = block.header
+  const isOwnRoot = parts.config.rulesAt(number, timestamp).set.withdrawalsAccount !== undefined
+  return { kind: 'payload', ...newPayload(block, { ...outside, ...(isOwnRoot && { withdrawalsRoot }) }) }
 }
 
 /** Requests (EIP-7685) are mostly none, or deposits, which the logs tell. The header's hash shows if these are all. */
@@ -95,4 +100,13 @@ function withoutExecution(
   )
   const requests = deposits instanceof Uint8Array ? [concatBytes(Uint8Array.of(0), deposits)] : []
   return equalBytes(requestsHash(requests), header.requestsHash) ? { requests } : undefined
+}
+
+/** Each block says the rules of its client, which nearly always are those of the block before. */
+export function rememberConfig(): (text: string) => ChainConfig {
+  let last: { readonly text: string; readonly config: ChainConfig } | undefined
+  return (text) => {
+    if (last?.text !== text) last = { text, config: parseChainConfig(JSON.parse(text)) }
+    return last.config
+  }
 }

@@ -21,11 +21,16 @@ export interface OutsideFrame {
   readonly requests?: readonly Uint8Array[] | undefined
   /** RLP, from Amsterdam on (EIP-7928). */
   readonly accessList?: Uint8Array
+  /** On a chain where it does not follow from the withdrawals. */
+  readonly withdrawalsRoot?: Uint8Array | undefined
 }
 
-export function newPayload(block: Block, { requests, accessList }: OutsideFrame): EngineCall {
+export function newPayload(
+  block: Block,
+  { requests, accessList, withdrawalsRoot }: OutsideFrame,
+): EngineCall {
   const { header } = block
-  const payload = payloadOf(block)
+  const payload = { ...payloadOf(block), ...(withdrawalsRoot && { withdrawalsRoot: toHex(withdrawalsRoot) }) }
   const { parentBeaconBlockRoot } = header
   if (parentBeaconBlockRoot === undefined) return { method: 'engine_newPayloadV2', params: [payload] }
   const params = [payload, versionedHashes(block), toHex(parentBeaconBlockRoot)]

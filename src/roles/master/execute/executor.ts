@@ -18,7 +18,7 @@ import type { Logger } from '#ports/logger.ts'
 import type { Mailbox } from '#ports/mailbox.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import type { Store } from '#state/store.ts'
-import { compareFrames, encodedFrame, payloadOf, provenFrame, refuse } from './answers.ts'
+import { compareFrames, encodedFrame, payloadOf, provenFrame, refuse, rememberConfig } from './answers.ts'
 import type { OutsideFrame } from './engine-payload.ts'
 import { executeTold } from './execute-told.ts'
 import { type ExecutorReply, type ExecutorRequest, type Refusal, serveExecutor } from './messages.ts'
@@ -49,8 +49,11 @@ const NEEDS_PARENT = {
 /** Answers the follower's requests until the thread ends. */
 export function createExecutor(
   mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
-  parts: ExecutorCollaborators,
+  given: ExecutorCollaborators,
 ): void {
+  // Its config gets the forks that the client has scheduled since the file was written.
+  const parts = { ...given, genesis: { ...given.genesis } }
+  const configOf = rememberConfig()
   const { store, genesis, metrics } = parts
   let finalNumber = 0
   serveExecutor(mailbox, {
@@ -58,7 +61,8 @@ export function createExecutor(
       store.initialise(identity, { ...genesis, header: headerFromRlp(baseHeader) })
       return headOf(store)
     },
-    execute({ block, told, mayBeTold, ...more }) {
+    execute({ block, told, mayBeTold, chainConfig, ...more }) {
+      genesis.config = chainConfig === undefined ? given.genesis.config : configOf(chainConfig)
       const startedMs = parts.clock.nowMs()
       const outcome =
         told === undefined

@@ -50,7 +50,7 @@ export interface ToExecute {
   readonly told?: Told
   /** As in {@link LivingStart}, where the client's rules may have changed since. */
   readonly chainConfig?: string
-  /** Where the own state does not fit the block, the client is asked for its state. So a refusal is no trouble yet. */
+  /** Where the own state or the witness does not fit the block, the client is asked for its state. So a refusal is no trouble yet. */
   readonly mayBeTold?: true
 }
 

@@ -3,7 +3,6 @@
  * only the hashes of the newest ones are kept, so a restart or a long absence costs nothing: the follower names the chain on which it goes on.
  */
 import { refOf } from '#chain/block/frame.ts'
-import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
 import { deriveBlock } from '#evm/block/derive-block.ts'
 import { deriveByProofs } from '#evm/rounds/derive-by-proofs.ts'
@@ -14,7 +13,7 @@ import type { Compress } from '#ports/compress.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Mailbox } from '#ports/mailbox.ts'
 import type { MasterMetrics } from '#roles/master/metrics.ts'
-import { compareFrames, encodedFrame, payloadOf, provenFrame, refuse } from './answers.ts'
+import { compareFrames, encodedFrame, payloadOf, provenFrame, refuse, rememberConfig } from './answers.ts'
 import { type ExecutorReply, type ExecutorRequest, serveExecutor, type ToExecute } from './messages.ts'
 import { RecentChain } from './recent-chain.ts'
 
@@ -59,7 +58,10 @@ export function createStatelessExecutor(
       const startedMs = clock.nowMs()
       const outcome = derive(asked, config.rulesAt(header.number, header.timestamp))
       if ('missing' in outcome) return outcome
-      if ('difference' in outcome) return refuse({ block: refOf(header), ...outcome.difference }, parts)
+      if ('difference' in outcome) {
+        const refusal = { block: refOf(header), ...outcome.difference }
+        return asked.mayBeTold && refusal.field === 'witness' ? { refusal } : refuse(refusal, parts)
+      }
       const frame = encodedFrame(outcome.frame, compress)
       chain.add(frame.block)
       metrics.executed.add(1)
@@ -103,13 +105,4 @@ function derive({ block, witness, told, source }: ToExecute, rules: Rules) {
   return source === 'bal' || source === 'proofs'
     ? deriveByProofs(block, rules, { ...witness, source })
     : deriveBlock(block, rules, witness)
-}
-
-/** Each block says the rules of its client, which nearly always are those of the block before. */
-function rememberConfig(): (text: string) => ChainConfig {
-  let last: { readonly text: string; readonly config: ChainConfig } | undefined
-  return (text) => {
-    if (last?.text !== text) last = { text, config: parseChainConfig(JSON.parse(text)) }
-    return last.config
-  }
 }

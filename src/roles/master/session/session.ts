@@ -16,6 +16,8 @@ import type { ExecutorDoor } from '#roles/master/execute/messages.ts'
 import type { Source } from '#roles/master/source/source.ts'
 import type { MasterConditions, MasterMetrics } from '#roles/master/metrics.ts'
 import type { DisputeReport } from '#wire/link-master.ts'
+import type { ScheduledFork } from '#chain/fork/rules.ts'
+import type { FollowedRules } from '#roles/master/source/chain-config.ts'
 
 export interface FollowerOptions {
   readonly id: string
@@ -84,6 +86,10 @@ export interface Session {
   enode?: string
   /** The last head that was dealt with: reached, or refused. */
   settledHead?: BlockRef | undefined
+  /** The chain's rules, once the feed is open. */
+  rules?: FollowedRules
+  /** The unknown fork that the client has reached. */
+  refusedFork?: ScheduledFork | undefined
   /** The dispute that stops the head. */
   dispute?: DisputeReport | undefined
   /** Says on the feed at once how this master stands, once there is a line to it. */
@@ -106,6 +112,7 @@ export function isClientTrouble(thrown: unknown): boolean {
   return CLIENT_TROUBLE.has(faultCode(thrown) ?? '')
 }
 const CLIENT_TROUBLE: ReadonlySet<string> = new Set([
+  'chain/unknown-fork', // learned in the middle of a branch: the next attempt ends before it
   'master/client-lost',
   'master/client-timeout',
   'master/client-busy',

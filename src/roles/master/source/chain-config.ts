@@ -1,77 +1,133 @@
-/** The rules of a client's chain, without its genesis file: as the client says them, or those of a public chain. */
+/**
+ * The rules of a client's chain, kept up to date, because an upgraded client may schedule a further fork. The best source
+ * is the client's own config. Without it, `eth_config` adds forks to the config of the feed, the genesis file or a public chain.
+ */
+import type { BlockHash } from '#chain/block/block-ref.ts'
 import { jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
+import { configText, forksAfter, withForks } from '#chain/fork/later-forks.ts'
 import { presetOf } from '#chain/fork/presets.ts'
-import { reportedConfig } from '#chain/fork/reported-rules.ts'
+import { reportedConfig, reportedForks } from '#chain/fork/reported-rules.ts'
+import type { ChainConfig, ScheduledFork } from '#chain/fork/rules.ts'
+import type { Header } from '#chain/header/header.ts'
+import { systemTypeOf } from '#chain/transaction/system-types.ts'
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import { type Logger, logTrouble } from '#ports/logger.ts'
-import type { BlockHash } from '#chain/block/block-ref.ts'
-import { shownConfig } from './dev-client.ts'
 import type { ExecutionClient } from '#roles/master/client/client.ts'
+import { shownConfig } from './dev-client.ts'
 
-interface Chain {
-  readonly chainId: bigint
-  readonly genesisHash: BlockHash
-  /** The client is for development (dev-client.ts). */
-  readonly isDev: boolean
+export interface ClientRules {
+  readonly config: ChainConfig
+  /** The same as JSON, for an executor. */
+  readonly text: string
+  /** Those after the feed's first block, for beats. */
+  readonly forks: readonly ScheduledFork[]
 }
 
-/**
- * Gives the rules that the client has now, because an upgraded client may schedule a further fork. A fork that this release does not know is
- * left out until the master is restarted, and then refused.
- * @throws those of fetchChainConfig
- */
-export async function followChainConfig(
-  client: ExecutionClient,
-  chain: Chain,
-  log: Logger,
-): Promise<() => Promise<string>> {
-  let known = await fetchChainConfig(client, chain)
+export interface FollowedRules {
+  now(): ClientRules
+  /** Asks the client. @throws those of ExecutionClient.ask */
+  refresh(): Promise<ClientRules>
+}
+
+interface Start {
+  /** Right at `base`, the feed's first block. */
+  readonly config: ChainConfig
+  readonly base: Header
+  /** What is taken from a client's own config. A genesis file stays as it is, and a client for development has no forks. */
+  readonly takes: 'config' | 'forks' | 'nothing'
+}
+
+export function followRules(client: Pick<ExecutionClient, 'ask'>, start: Start, log: Logger): FollowedRules {
+  const { config, base, takes } = start
   const trouble = logTrouble(log, {
-    says: 'the execution client has rules that this release does not know: upgrade drover before they are active',
-    over: 'the rules of the execution client are known',
+    says: 'the forks of the execution client cannot be read: the last known ones count',
+    over: 'the forks of the execution client are read again',
   })
-  return async () => {
-    try {
-      known = await fetchChainConfig(client, chain)
-      trouble.over()
-    } catch (thrown) {
-      if (faultCode(thrown) !== 'chain/unsupported-rules') throw thrown
-      trouble.met({ reason: messageOf(thrown) })
-    }
-    return known
+  const isReported = !config.rulesAt(base.number, base.timestamp).set.forwarded.includes('eth_config')
+  const read = createReader(start)
+  let rules = read(undefined, undefined)
+  let heard = ''
+  return {
+    now: () => rules,
+    async refresh() {
+      if (takes === 'nothing') return rules
+      try {
+        const own = await ownConfig(client)
+        const report = own === undefined && isReported ? await objectFrom(client, 'eth_config') : undefined
+        const text = JSON.stringify(own ?? report) ?? heard
+        if (text !== heard) rules = read(own, report)
+        heard = text
+        trouble.over()
+      } catch (thrown) {
+        if (!faultCode(thrown)?.startsWith('chain/')) throw thrown
+        trouble.met({ reason: messageOf(thrown) })
+      }
+      return rules
+    },
   }
 }
 
-/** `config` of the genesis in geth's format, as JSON text.
- *  @throws Fault master/no-chain-config, chain/unsupported-rules, chain/malformed, and those of ExecutionClient.ask */
-async function fetchChainConfig(
+function createReader({ config, base, takes }: Start) {
+  /** A report forgets a fork when the next one has come. */
+  const settled = forksAfter(config.json, base)
+  const reported = (...entries: unknown[]) =>
+    reportedForks(entries, withForks(config, settled), base.timestamp)
+  return (own: JsonObject | undefined, report: JsonObject | undefined): ClientRules => {
+    settled.push(...reported(report?.['current']))
+    const forks = own ? forksAfter(own, base) : [...settled, ...reported(report?.['next'], report?.['last'])]
+    const whole = own && takes === 'config' ? parseChainConfig(own) : withForks(config, forks)
+    return { config: whole, text: configText(whole.json), forks }
+  }
+}
+
+/**
+ * The rules of a chain without its genesis file.
+ * @param chain.isDev the client is for development (dev-client.ts)
+ * @throws Fault master/no-chain-config, chain/unsupported-rules, chain/malformed, and those of ExecutionClient.ask
+ */
+export async function fetchChainConfig(
   client: ExecutionClient,
-  { chainId, genesisHash, isDev }: Chain,
-): Promise<string> {
-  const said = (await ownConfig(client)) ?? presetOf(genesisHash) ?? (await reported(client))
-  const config = said ?? (isDev ? await shownConfig(client, chainId) : undefined)
-  if (config === undefined || parseChainConfig(config).chainId !== chainId)
-    throw new Fault(
-      'master/no-chain-config',
-      `the execution client does not say the rules of chain ${chainId} with genesis ${genesisHash}: give its socket (--client ipc:PATH), or the chain's genesis file (--genesis FILE)`,
-      { chainId: String(chainId), genesis: genesisHash },
-    )
-  // Only mainnet's total difficulty is beyond exact numbers, and only its being zero counts.
-  return JSON.stringify(config, (_, value: unknown) => (typeof value === 'bigint' ? Number(value) : value))
+  chain: { readonly chainId: bigint; readonly genesisHash: BlockHash; readonly isDev: boolean },
+): Promise<ChainConfig> {
+  const { chainId, genesisHash, isDev } = chain
+  const said = (await ownConfig(client)) ?? presetOf(genesisHash) ?? (await currentConfig(client))
+  const json = said ?? (isDev ? await shownConfig(client, chainId) : undefined)
+  const config = json && parseChainConfig(json)
+  if (config?.chainId === chainId) return config
+  throw new Fault(
+    'master/no-chain-config',
+    `the execution client does not say the rules of chain ${chainId} with genesis ${genesisHash}: give its socket (--client ipc:PATH), or the chain's genesis file (--genesis FILE)`,
+    { chainId: String(chainId), genesis: genesisHash },
+  )
 }
 
-/** geth's, where `admin` is open. */
-async function ownConfig(client: ExecutionClient): Promise<JsonObject | undefined> {
-  const outcome = await client.ask('admin_nodeInfo', [])
-  if ('error' in outcome) return undefined
-  const info = outcome.result as { protocols?: { eth?: { config?: unknown } } } | null
+/** geth and bor have it where `admin` is open, op-geth also where `debug` is. */
+async function ownConfig(client: Pick<ExecutionClient, 'ask'>): Promise<JsonObject | undefined> {
+  const info = (await objectFrom(client, 'admin_nodeInfo')) as
+    | { protocols?: { eth?: { config?: unknown } } }
+    | undefined
   const config = info?.protocols?.eth?.config
-  return config === undefined ? undefined : jsonObject(config, 'config')
+  return config === undefined ? objectFrom(client, 'debug_chainConfig') : jsonObject(config, 'config')
 }
 
-/** By a standard method, which clients offer on default flags. */
-async function reported(client: ExecutionClient): Promise<JsonObject | undefined> {
-  const outcome = await client.ask('eth_config', [])
-  return 'error' in outcome || outcome.result === null ? undefined : reportedConfig(outcome.result)
+/** By a standard method, which clients offer on default flags. It has words for Ethereum's rules only. */
+async function currentConfig(client: ExecutionClient): Promise<JsonObject | undefined> {
+  const head = await objectFrom(client, 'eth_getBlockByNumber', ['latest', true])
+  const [first] = Array.isArray(head?.['transactions']) ? (head['transactions'] as JsonObject[]) : []
+  const isSealed = String(head?.['extraData']).length > EXTRA_DIGITS_MAX && Number(head?.['difficulty']) > 0
+  if (isSealed || systemTypeOf(Number(first?.['type']))) return undefined
+  const report = await objectFrom(client, 'eth_config')
+  return report && reportedConfig(report)
+}
+/** 0x and Ethereum's 32 bytes. */
+const EXTRA_DIGITS_MAX = 66
+
+async function objectFrom(
+  client: Pick<ExecutionClient, 'ask'>,
+  method: string,
+  params: readonly unknown[] = [],
+): Promise<JsonObject | undefined> {
+  const outcome = await client.ask(method, params)
+  return 'error' in outcome || outcome.result === null ? undefined : jsonObject(outcome.result, method)
 }

@@ -19,16 +19,21 @@ import { withNetworkId } from './network-id.ts'
 import type { RoundParts } from './proofs/rounds.ts'
 import { wordWay } from './proofs/word-way.ts'
 import type { KnownChain, Source } from './source.ts'
+import { type FollowedRules, followRules } from './chain-config.ts'
 
 export function executeSource(genesis: Genesis, parts: Omit<RoundParts, 'executor'>): Source {
   return {
     async identify(client) {
       const { baseHeader, version } = await identify(client, genesis)
       const { newFeed, accept } = feedFromGenesis(genesis, baseHeader, version)
+      const takes = isForDevelopment(version) ? 'nothing' : 'forks'
+      const rules = followRules(client, { config: genesis.config, base: baseHeader, takes }, parts.log)
+      await rules.refresh()
       return {
         ...{ chainId: genesis.config.chainId, version, source: 'execute' },
         newFeed: async () => withNetworkId(await newFeed(), client),
         accept,
+        rules: () => rules,
         async open({ identity, readBack }, executor) {
           return lineUp(
             await executor.ask('open', { identity, baseHeader: baseHeader.rlp }),
@@ -36,7 +41,7 @@ export function executeSource(genesis: Genesis, parts: Omit<RoundParts, 'executo
             readBack,
           )
         },
-        ...(isForDevelopment(version) ? ownOrTold(client, parts) : ownWay(client)),
+        ...(isForDevelopment(version) ? ownOrTold(client, parts) : ownWay(client, rules)),
         takeFromFeed,
       }
     },
@@ -45,11 +50,12 @@ export function executeSource(genesis: Genesis, parts: Omit<RoundParts, 'executo
 
 type OwnWay = Pick<KnownChain, 'fetch' | 'execute'>
 
-function ownWay(client: ExecutionClient): OwnWay {
+function ownWay(client: ExecutionClient, rules?: FollowedRules): OwnWay {
   return {
     async fetch(hash) {
       const block = await fetchBlock(client, hash)
-      return block && { block }
+      const now = rules?.now()
+      return block && (now?.forks.length ? { block, chainConfig: now.text } : { block })
     },
     execute: executeWhole,
   }

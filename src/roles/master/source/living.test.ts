@@ -56,6 +56,7 @@ function living({ head, finalized }: { head: number; finalized?: number }, other
     }),
     admin_nodeInfo: () => ({ result: { protocols: { eth: { config: CONFIG } } } }),
     eth_config: () => noMethod(),
+    debug_chainConfig: () => noMethod(),
     debug_executionWitness: ([hash]) =>
       numberOf(hash) > Math.max(0, head + 1 - KEPT_STATES)
         ? { result: WITNESS }
@@ -84,6 +85,17 @@ function living({ head, finalized }: { head: number; finalized?: number }, other
 
 async function newFeed(client: ReturnType<typeof living>): Promise<Generation> {
   return (await client.identify()).newFeed()
+}
+
+/** The chain after its master has begun a feed. */
+async function opened(client: ReturnType<typeof living>) {
+  const [chain, body] = [await client.identify(), await newFeed(client)]
+  const readBack = { canonical: () => [body.base], base: () => body, generation: () => ({ body }) }
+  await chain.open(
+    { readBack } as unknown as OpenFeed,
+    { ask: async () => body.base } as unknown as ExecutorDoor,
+  )
+  return chain
 }
 
 const noMethod = (): RpcOutcome => ({ error: { code: -32601, message: 'the method does not exist' } })
@@ -132,8 +144,8 @@ test('a client without state or without the rules of its chain is refused with w
     code: 'master/no-chain-config',
     message: /--genesis FILE/,
   })
-  const optimism = () => ({ result: { protocols: { eth: { config: { ...CONFIG, optimism: {} } } } } })
-  await assert.rejects(living({ head: 5 }, { admin_nodeInfo: optimism }).identify(), {
+  const arbitrum = () => ({ result: { protocols: { eth: { config: { ...CONFIG, arbitrum: {} } } } } })
+  await assert.rejects(living({ head: 5 }, { admin_nodeInfo: arbitrum }).identify(), {
     code: 'chain/unsupported-rules',
   })
 })
@@ -156,7 +168,7 @@ test('a block whose witness is too large comes with proofs', async () => {
     { head: 5 },
     { debug_executionWitness: tooLarge, eth_getProof: () => ({ result: proof }) },
   )
-  const chain = await client.identify()
+  const chain = await opened(client)
   assert.equal(chain.source, 'witness')
   const fetched = await chain.fetch(client.headers[5]?.hash ?? assert.fail())
   assert(typeof fetched === 'object')
@@ -203,7 +215,7 @@ test('a feed of another chain, of another branch or from the genesis is refused'
 
 test('a block comes with its witness, and one whose state is gone is a gap', async () => {
   const client = living({ head: 300 })
-  const chain = await client.identify()
+  const chain = await opened(client)
   const hash = (number: number) => client.headers[number]?.hash ?? assert.fail()
   const fetched = await chain.fetch(hash(174))
   assert(typeof fetched === 'object')
@@ -213,13 +225,13 @@ test('a block comes with its witness, and one whose state is gone is a gap', asy
   assert.equal(await chain.fetch(`0x${'ab'.repeat(32)}` as BlockHash), undefined)
 })
 
-test('a client that was upgraded tells a new fork with the next block, and one too new for this release changes nothing', async () => {
+test('a client that was upgraded tells a new fork with the next block, also one that is too new for this release', async () => {
   let config: object = CONFIG
   const client = living(
     { head: 10 },
     { admin_nodeInfo: () => ({ result: { protocols: { eth: { config } } } }) },
   )
-  const chain = await client.identify()
+  const chain = await opened(client)
   const said = async (): Promise<unknown> => {
     const fetched = await chain.fetch(client.headers[10]?.hash ?? assert.fail())
     assert(typeof fetched === 'object')
@@ -230,7 +242,11 @@ test('a client that was upgraded tells a new fork with the next block, and one t
   config = upgraded
   assert.deepEqual(await said(), upgraded)
   config = { ...upgraded, unheardOfTime: 2_000_000_000 }
-  assert.deepEqual(await said(), upgraded)
+  assert.deepEqual(await said(), config)
+  assert.deepEqual(chain.rules().now().config.unknownForks, [{ key: 'unheardOfTime', at: 2_000_000_000 }])
+  assert.deepEqual(JSON.parse((await chain.newFeed()).living?.chainConfig ?? ''), upgraded)
+  config = { ...upgraded, unheardOfBlock: 9 }
+  await assert.rejects(chain.newFeed(), { code: 'chain/unsupported-rules', message: /unheardOfBlock 9/ })
 })
 
 test("the executor begins at the end of the cluster's chain, and again where others have gone further", async () => {
@@ -245,7 +261,11 @@ test("the executor begins at the end of the cluster's chain, and again where oth
   } as unknown as ExecutorDoor
   const canonical: BlockRef[] = [generation.base]
   const feed = {
-    readBack: { canonical: () => canonical, base: () => generation } as unknown as ReadBack,
+    readBack: {
+      canonical: () => canonical,
+      base: () => generation,
+      generation: () => ({ body: generation }),
+    } as unknown as ReadBack,
   } as OpenFeed
   assert.deepEqual(await chain.open(feed, executor), generation.base)
   assert.deepEqual(starts[0]?.chain, [generation.base])

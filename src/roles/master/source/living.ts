@@ -6,10 +6,10 @@ import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Generation } from '#protocol/feed/frames/records.ts'
 import type { ExecutionClient } from '#roles/master/client/client.ts'
-import { fetchHeaderAt, fetchRef } from '#roles/master/client/fetch.ts'
+import { fetchHead, fetchHeaderAt, fetchRef } from '#roles/master/client/fetch.ts'
 import type { ExecutorDoor } from '#roles/master/execute/messages.ts'
 import { masterLimits } from '#roles/master/limits.ts'
-import { followChainConfig } from './chain-config.ts'
+import { fetchChainConfig, type FollowedRules, followRules } from './chain-config.ts'
 import { chooseWay, type WayParts } from './choose-way.ts'
 import { isForDevelopment } from './dev-client.ts'
 import { foreign, refuseOtherChain } from './foreign.ts'
@@ -17,6 +17,11 @@ import { newLivingFeed } from './living-base.ts'
 import { withNetworkId } from './network-id.ts'
 import { type AskReplicas, fillingGaps } from './proofs/replica-state.ts'
 import type { OpenFeed, Source } from './source.ts'
+import { assert } from '#kernel/assert.ts'
+import { parseConfigText } from '#chain/fork/genesis-file.ts'
+import { configText, describeFork, knownPart } from '#chain/fork/later-forks.ts'
+import { type ChainConfig, hasReached } from '#chain/fork/rules.ts'
+import { headerFromRlp } from '#chain/header/header-rlp.ts'
 
 /** Blocks that the executor knows by hash: as deep as the walk goes. */
 const CHAIN_BLOCKS_MAX = masterLimits.walkBlocksMax.value
@@ -36,11 +41,22 @@ export function livingSource(parts: WayParts & { readonly askReplicas?: AskRepli
       const revision = (): number => opened?.readBack.trust().revision() ?? 0
       const way = askReplicas === undefined ? own : fillingGaps(own, { client, askReplicas, revision, log })
       const chain = { chainId, genesisHash, isDev }
-      const rules = await followChainConfig(client, chain, log)
+      const said = await fetchChainConfig(client, chain)
+      let followed: FollowedRules | undefined
+      const follow = (): FollowedRules => {
+        assert(opened !== undefined, 'the rules are followed from the base of an open feed')
+        followed ??= followRules(client, startOf(opened, said, isDev), log)
+        return followed
+      }
+      const rules = async (): Promise<string> => (await follow().refresh()).text
       return {
         ...{ chainId, version, source: way.source },
         newFeed: async () =>
-          withNetworkId(await newLivingFeed(client, { ...chain, chainConfig: await rules() }, log), client),
+          withNetworkId(
+            await newLivingFeed(client, { ...chain, chainConfig: await firstConfig(client, chain) }, log),
+            client,
+          ),
+        rules: follow,
         accept: (feed) => accept(feed, chain, client),
         open: async (feed, executor) => open((opened = feed), executor, await rules()),
         async fetch(hash) {
@@ -56,6 +72,28 @@ export function livingSource(parts: WayParts & { readonly askReplicas?: AskRepli
       }
     },
   }
+}
+
+/** @throws Fault chain/unsupported-rules where the client is past a fork that this release does not know */
+async function firstConfig(
+  client: ExecutionClient,
+  chain: Parameters<typeof fetchChainConfig>[1],
+): Promise<string> {
+  const [config, head] = await Promise.all([fetchChainConfig(client, chain), fetchHead(client)])
+  const passed = head && config.unknownForks.find((fork) => hasReached(head, fork))
+  if (passed === undefined) return configText(knownPart(config))
+  throw new Fault(
+    'chain/unsupported-rules',
+    `the chain is past a fork that this release does not know (${describeFork(passed)}): upgrade drover`,
+    { key: passed.key },
+  )
+}
+
+/** @param said the config at this master's start. One from `eth_config` is wrong for blocks before the current fork. */
+function startOf({ readBack }: OpenFeed, said: ChainConfig, isDev: boolean) {
+  const { baseHeader, living } = readBack.generation()?.body ?? readBack.base()
+  const config = 'reportedSince' in said.json && living && !isDev ? parseConfigText(living.chainConfig) : said
+  return { config, base: headerFromRlp(baseHeader), takes: isDev ? 'nothing' : 'config' } as const
 }
 
 /** @throws Fault master/foreign-generation, and those of ExecutionClient.ask */

@@ -10,6 +10,7 @@ import type { Executed, ExecutorDoor, ToExecute } from '#roles/master/execute/me
 import type { FromFeedParts } from '#roles/master/feed/from-feed.ts'
 import type { ReadBack } from '#roles/master/feed/read-back.ts'
 import type { StoreIdentity } from '#state/identity.ts'
+import type { FollowedRules } from './chain-config.ts'
 
 /** How a master without a store gets what a block reads of the state before it. */
 export interface Way extends Pick<KnownChain, 'fetch' | 'execute'> {
@@ -34,6 +35,8 @@ export interface KnownChain {
   /** Checks that this source can go on with a feed that another master began, or an earlier life.
    *  @throws Fault master/foreign-generation, and those of ExecutionClient.call */
   accept(feed: Generation): Promise<void>
+  /** To be called once the feed is open. */
+  rules(): FollowedRules
   /** Opens the executor on the feed, the first time or again, and gives its head. The feed has all blocks up to there. */
   open(feed: OpenFeed, executor: ExecutorDoor): Promise<BlockRef>
   /** A block with all that its execution needs. Undefined where the client does not have it (any more), `gap` where

@@ -1,6 +1,7 @@
 /**
  * What blocks read, as witnesses: the client gives the part of the state before a block in one answer (`debug_executionWitness`). A block that
- * reads many large contracts has a witness over the limit of an answer. It is proven by many small answers instead.
+ * reads many large contracts has a witness over the limit of an answer. It is proven by many small answers instead. Such answers also complete
+ * a witness: op-geth's do not prove that an account is absent.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { Fault } from '#kernel/fault.ts'
@@ -17,7 +18,7 @@ import type { Way } from './source.ts'
 export interface WitnessParts {
   /** A connection of its own for witnesses, so that no light call waits behind megabytes. */
   readonly heavy: ExecutionClient
-  /** For blocks whose witness is too large. */
+  /** For blocks whose witness is too large or incomplete. */
   readonly proofs: Way
   readonly log: Logger
 }
@@ -37,8 +38,14 @@ export function witnessWay(client: ExecutionClient, { heavy, proofs, log }: Witn
       }
       return orGap(block.header.number, client, () => Promise.reject(noWitness(outcome.error)))
     },
-    execute: (fetched, executor) =>
-      (fetched.source === undefined ? executeWhole : proofs.execute)(fetched, executor),
+    async execute(fetched, executor) {
+      if (fetched.source !== undefined) return proofs.execute(fetched, executor)
+      const outcome = await executeWhole({ ...fetched, mayBeTold: true }, executor)
+      if (!('refusal' in outcome) || outcome.refusal.field !== 'witness') return outcome
+      const { block, expected } = outcome.refusal
+      log.debug('a witness is completed by eth_getProof', { block: block.number, lacks: expected })
+      return proofs.execute({ ...fetched, source: 'proofs' }, executor)
+    },
   }
 }
 

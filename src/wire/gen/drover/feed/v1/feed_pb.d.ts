@@ -441,6 +441,13 @@ export declare type Beat = Message<"drover.feed.v1.Beat"> & {
    * @generated from field: string client_enode = 5;
    */
   clientEnode: string;
+
+  /**
+   * The forks that the client has scheduled after the feed's first block, passed ones too.
+   *
+   * @generated from field: repeated drover.feed.v1.ScheduledFork forks = 6;
+   */
+  forks: ScheduledFork[];
 };
 
 /**
@@ -448,6 +455,56 @@ export declare type Beat = Message<"drover.feed.v1.Beat"> & {
  * Use `create(BeatSchema)` to create a new message.
  */
 export declare const BeatSchema: GenMessage<Beat>;
+
+/**
+ * @generated from message drover.feed.v1.ScheduledFork
+ */
+export declare type ScheduledFork = Message<"drover.feed.v1.ScheduledFork"> & {
+  /**
+   * Its path in a genesis config, such as "osakaTime". Forks from eth_config may have no name: "bpoTime"
+   * changes only the blob parameters, and "unnamedTime" is unknown to the master.
+   *
+   * @generated from field: string key = 1;
+   */
+  key: string;
+
+  /**
+   * Seconds where the key ends in "Time", else a block number.
+   *
+   * @generated from field: uint64 at = 2;
+   */
+  at: bigint;
+
+  /**
+   * All three are 0 where the fork sets no blob parameters.
+   *
+   * @generated from field: uint32 blob_target = 3;
+   */
+  blobTarget: number;
+
+  /**
+   * @generated from field: uint32 blob_max = 4;
+   */
+  blobMax: number;
+
+  /**
+   * @generated from field: uint64 blob_base_fee_update_fraction = 5;
+   */
+  blobBaseFeeUpdateFraction: bigint;
+
+  /**
+   * The client has reached the fork, and the master does not know its rules.
+   *
+   * @generated from field: bool refused = 6;
+   */
+  refused: boolean;
+};
+
+/**
+ * Describes the message drover.feed.v1.ScheduledFork.
+ * Use `create(ScheduledForkSchema)` to create a new message.
+ */
+export declare const ScheduledForkSchema: GenMessage<ScheduledFork>;
 
 /**
  * Requests that the producer's client may stall. Granted if, at this record's position, no other lease is

@@ -1,7 +1,7 @@
 /** The limits and price parameters of blobs, by time (EIP-4844, EIP-7840, EIP-7892). */
 import { Fault } from '#kernel/fault.ts'
 import { jsonBigint, jsonNumber, jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
-import type { BlobParameters } from './rules.ts'
+import type { BlobParameters } from '#chain/fork/rules.ts'
 
 /** Keys of forks that may set blob parameters, oldest first. */
 export const BLOB_FORKS = [
@@ -42,10 +42,11 @@ export function parseBlobSchedule(
       )
     }
     return [{ at: jsonNumber(at, `config.${key}`), key, parameters }]
-  })
+  }).sort((a, b) => a.at - b.at)
 }
 
-function blobParameters(value: unknown, fork: string): BlobParameters {
+/** @throws Fault chain/malformed */
+export function blobParameters(value: unknown, fork: string): BlobParameters {
   const where = `config.blobSchedule.${fork}`
   const json = jsonObject(value, where)
   const parameters = {

@@ -1,0 +1,80 @@
+//! Deposits and the fees of a rollup (OP stack specification: "Deposits", and "Fees" of the execution engine).
+use super::Failure;
+use crate::{codec::Ran, instructions::Ctx};
+use revm::{
+    context::result::{ExecutionResult, HaltReason, InvalidTransaction, ResultGas},
+    context_interface::{journaled_state::account::JournaledAccountTr, Cfg, JournalTr},
+    primitives::{address, hardfork::SpecId, Address, U256},
+    Database,
+};
+
+const L1_FEE_VAULT: Address = address!("420000000000000000000000000000000000001a");
+const OPERATOR_FEE_VAULT: Address = address!("420000000000000000000000000000000000001b");
+
+/// What a transaction pays beside its gas, in wei.
+#[derive(Clone, Copy)]
+pub struct Surcharge {
+    pub l1_fee: U256,
+    pub operator_per_million_gas: u64,
+    pub operator_constant: u64,
+}
+
+impl Surcharge {
+    fn operator_fee(&self, gas: u64) -> U256 {
+        U256::from(u128::from(gas) * u128::from(self.operator_per_million_gas) / 1_000_000 + u128::from(self.operator_constant))
+    }
+
+    /// The sender pays for all its gas limit in advance.
+    #[inline(never)]
+    pub fn take<DB: Database>(&self, context: &mut Ctx<DB>) -> Result<(), Failure<DB>> {
+        let fee = self.l1_fee.saturating_add(self.operator_fee(context.tx.gas_limit));
+        let mut sender = context.journaled_state.load_account_mut(context.tx.caller)?.data;
+        let left = without(*sender.balance(), fee)?;
+        sender.set_balance(left);
+        Ok(())
+    }
+
+    pub fn settle<DB: Database>(&self, context: &mut Ctx<DB>, gas_used: u64) -> Result<(), DB::Error> {
+        let journal = &mut context.journaled_state;
+        journal.balance_incr(L1_FEE_VAULT, self.l1_fee)?;
+        // The operator fee came with Isthmus. Witnesses of earlier blocks do not have its vault.
+        if context.cfg.spec.is_enabled_in(SpecId::PRAGUE) {
+            let fee = self.operator_fee(gas_used);
+            journal.balance_incr(context.tx.caller, self.operator_fee(context.tx.gas_limit) - fee)?;
+            journal.balance_incr(OPERATOR_FEE_VAULT, fee)?;
+        }
+        Ok(())
+    }
+}
+
+/// A deposit has no price and no nonce to check, and its sender may have code.
+#[inline(never)]
+pub fn begin_deposit<DB: Database>(context: &mut Ctx<DB>, mint: U256) -> Result<(), Failure<DB>> {
+    let (tx, cfg) = (&context.tx, &context.cfg);
+    if tx.kind.is_create() && cfg.spec.is_enabled_in(SpecId::SHANGHAI) && tx.data.len() > cfg.max_initcode_size() {
+        return Err(InvalidTransaction::CreateInitCodeSizeLimit.into());
+    }
+    let mut sender = context.journaled_state.load_account_mut(tx.caller)?.data;
+    sender.incr_balance(mint);
+    without(*sender.balance(), tx.value)?;
+    // The frame of a creation raises the nonce itself.
+    if tx.kind.is_call() {
+        sender.bump_nonce();
+    }
+    Ok(())
+}
+
+/// A deposit that cannot begin stays in its block: it mints, raises the nonce and uses all its gas.
+#[inline(never)]
+pub fn fail_deposit<DB: Database>(context: &mut Ctx<DB>, mint: U256) -> Ran<DB::Error> {
+    let mut sender = context.journaled_state.load_account_mut(context.tx.caller)?.data;
+    sender.incr_balance(mint);
+    sender.bump_nonce();
+    context.journaled_state.commit_tx();
+    let gas = ResultGas::default().with_total_gas_spent(context.tx.gas_limit);
+    Ok(ExecutionResult::Halt { reason: HaltReason::OutOfFunds, gas, logs: Vec::new() })
+}
+
+fn without(balance: U256, wei: U256) -> Result<U256, InvalidTransaction> {
+    balance.checked_sub(wei).ok_or_else(|| InvalidTransaction::LackOfFundForMaxFee { fee: wei.into(), balance: balance.into() })
+}

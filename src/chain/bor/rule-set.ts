@@ -1,0 +1,103 @@
+/**
+ * The rule set of Polygon PoS, up to Giugliano. It follows bor's source and is judged by recorded blocks. It has not run
+ * beside a real bor.
+ */
+import type { Address } from '#chain/block/block-ref.ts'
+import { differs } from '#chain/block/difference.ts'
+import { nextBaseFee } from '#chain/block/fees.ts'
+import type { Block } from '#chain/block/frame.ts'
+import { gasLimitDifference } from '#chain/ethereum/rule-set.ts'
+import type { RuleSet, Step } from '#chain/fork/rule-set.ts'
+import type { Header } from '#chain/header/header.ts'
+import { type CoreRules, type PrecompileRule, RULE_SET } from '#core/evm-values.ts'
+import { bigintTo } from '#kernel/bytes.ts'
+import { sealerOf } from './seal.ts'
+import { commitStateCalls, STATE_SYNC } from './state-sync.ts'
+
+/** Ethereum's forks that came by time there, and come by number here. */
+export const SHARED_FORKS = ['shanghai', 'cancun', 'prague'] as const
+export const BOR_FORKS = [
+  'jaipur', 'delhi', 'indore', 'ahmedabad', 'bhilai', 'rio', 'madhugiri', 'madhugiriPro', 'dandeli', 'lisovo',
+  'lisovoPro', 'giugliano',
+] as const // biome-ignore format: one table
+export type BorFork = (typeof SHARED_FORKS | typeof BOR_FORKS)[number]
+
+/** The values of `config.bor` in a range of blocks in which none changes. */
+export interface BorParameters {
+  /** True where the fork is active: in this range, or at another number. */
+  has(fork: BorFork, number?: number): boolean
+  readonly sprintBlocks: number
+  readonly burntContract: Address | undefined
+  readonly coinbase: Address | undefined
+  readonly stateReceiver: Address
+  /** Replaced contracts, by the number of their block. */
+  readonly blockAlloc: ReadonlyMap<number, readonly Step[]>
+}
+
+export function borRuleSet(parameters: BorParameters): RuleSet {
+  const { has, coinbase, stateReceiver: to } = parameters
+  const sealer = (header: Header): Address | undefined => sealerOf(header, has('jaipur') ? 16 : 15)
+  const configured = has('rio') && coinbase?.some((byte) => byte !== 0) ? coinbase : undefined
+  return {
+    absentFields: [
+      'withdrawalsRoot',
+      'blobGasUsed',
+      'excessBlobGas',
+      'parentBeaconBlockRoot',
+      'requestsHash',
+    ],
+    headerDifference: (header, parent) =>
+      sealer(header) === undefined
+        ? differs('extraData', 'a seal', 'none')
+        : gasLimitDifference(header, parent),
+    nextBaseFee(parent) {
+      // From Dandeli on the target is not half of the limit, and later the producer chooses it.
+      if (has('dandeli', parent.number)) return undefined
+      const denominator = has('bhilai', parent.number) ? 64n : has('delhi', parent.number) ? 16n : 8n
+      return nextBaseFee(parent, { denominator })
+    },
+    sealing: 'authority',
+    feeRecipient: (header) => configured ?? sealer(header) ?? header.beneficiary,
+    randomness: ({ difficulty }) => bigintTo(difficulty, 32),
+    core: coreRules(parameters),
+    transactionTypes: [0, 1, 2, 4, ...(has('madhugiri') ? [STATE_SYNC.type] : [])],
+    terms:
+      ({ timestamp }) =>
+      ({ type, raw }) =>
+        type === STATE_SYNC.type
+          ? { calls: commitStateCalls(raw, timestamp).map((data) => ({ to, data })) }
+          : {},
+    after: (block) => lastSteps(block, parameters),
+    requests: 'absent',
+    tips: { by: 'percentile', min: 25_000_000_000n }, // PIP-35
+    forwarded: ['eth_config', 'eth_simulateV1'],
+  }
+}
+
+/** Before Madhugiri the first block of a sprint may commit a span and state syncs. No root but the state's shows them. */
+function lastSteps({ header, systemCalls }: Block, { has, sprintBlocks, blockAlloc }: BorParameters) {
+  const mayCommit = !(has('rio') && has('madhugiri')) && header.number % sprintBlocks === 0
+  if (mayCommit && systemCalls === undefined)
+    return {
+      reason:
+        'before bor.madhugiriBlock a sprint begins with calls that its block does not contain: attach at a later block',
+    }
+  const calls = (systemCalls ?? []).map((call): Step => ({ kind: 'call', ...call }))
+  return [...calls, ...(blockAlloc.get(header.number) ?? [])]
+}
+
+function coreRules({ has, burntContract }: BorParameters): CoreRules {
+  const precompiles: PrecompileRule[] = []
+  if (has('madhugiri')) precompiles.push({ number: 5, version: 'osaka' })
+  // Madhugiri took Osaka's list of its day: with the KZG point evaluation, and without P256VERIFY.
+  if (!has('madhugiri') || has('lisovoPro')) precompiles.push({ number: 10, version: 'absent' })
+  if (has('cancun') && (!has('madhugiri') || has('madhugiriPro')))
+    precompiles.push({ number: 0x100, version: has('lisovo') ? 'osaka' : 'rip7212' })
+  return {
+    ruleSet: RULE_SET.bor,
+    baseFeeRecipient: burntContract,
+    ...(has('ahmedabad') && { codeBytesMax: 32_768 }), // PIP-30
+    ...(has('madhugiri') && { transactionGasMax: 2n ** 25n }),
+    precompiles,
+  }
+}

@@ -1,0 +1,29 @@
+/** The producer of a Polygon block. `extraData` begins with 32 free bytes, and ends with the producer's signature. */
+import type { Address } from '#chain/block/block-ref.ts'
+import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
+import { rlpList } from '#chain/codec/rlp-fields.ts'
+import type { Header } from '#chain/header/header.ts'
+import { keccak256 } from '#core/keccak.ts'
+import { recoverAddress } from '#core/recover.ts'
+import { bigintFrom } from '#kernel/bytes.ts'
+
+const VANITY_BYTES = 32
+const SEAL_BYTES = 65
+const EXTRA_FIELD = 12
+
+/**
+ * Undefined where the header has no valid seal, as in block 0.
+ * @param signedFields the number of the header's first fields that the seal covers
+ */
+export function sealerOf({ rlp, extraData }: Header, signedFields: number): Address | undefined {
+  if (extraData.length < VANITY_BYTES + SEAL_BYTES) return undefined
+  const seal = extraData.subarray(-SEAL_BYTES)
+  const fields = rlpList(decodeRlp(rlp), 'a header').slice(0, signedFields)
+  const hash = keccak256(encodeRlp(fields.with(EXTRA_FIELD, extraData.subarray(0, -SEAL_BYTES))))
+  return recoverAddress(
+    hash,
+    seal[64] as number,
+    bigintFrom(seal.subarray(0, 32)),
+    bigintFrom(seal.subarray(32, 64)),
+  )
+}

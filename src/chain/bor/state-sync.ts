@@ -1,0 +1,48 @@
+/**
+ * State syncs, type 0x7f (PIP-74): from Madhugiri on, the events of the bridge are the last transaction of their
+ * block. Its bytes are a list of `[id, receiver, data, hash of the transaction on Ethereum]`.
+ */
+import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
+import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#chain/codec/rlp-fields.ts'
+import type { SystemType } from '#chain/transaction/system-type.ts'
+import { bigintTo, concatBytes, fromHex } from '#kernel/bytes.ts'
+import { Fault } from '#kernel/fault.ts'
+
+const NO_BYTES = new Uint8Array(0)
+/** `commitState(uint256 syncTime, bytes record)` of the state receiver. */
+const COMMIT_STATE = fromHex('0x19494a17')
+
+export const STATE_SYNC: SystemType = {
+  type: 0x7f,
+  decode(raw) {
+    eventsIn(raw)
+    return { from: new Uint8Array(20), to: new Uint8Array(20), gasLimit: 0n, value: 0n, data: NO_BYTES }
+  },
+  isUntraced: true,
+  receiptExtra: [],
+}
+
+/**
+ * The call data for each event. The transaction lacks an event's time, log index and chain id. The state receiver
+ * reads none of them, so they are filled in as bor does for traces.
+ */
+export function commitStateCalls(raw: Uint8Array, timestamp: number): Uint8Array[] {
+  return eventsIn(raw).map((event) => {
+    const record = encodeRlp([...event, NO_BYTES, NO_BYTES])
+    const words = [timestamp, 64, record.length].map((value) => bigintTo(BigInt(value), 32))
+    return concatBytes(COMMIT_STATE, ...words, record, new Uint8Array(-record.length & 31))
+  })
+}
+
+function eventsIn(raw: Uint8Array): Uint8Array[][] {
+  return rlpList(decodeRlp(raw.subarray(1)), 'a state sync').map((event) => {
+    const [id, receiver, data, hash, ...rest] = rlpList(event, 'an event')
+    if (rest.length > 0) throw new Fault('chain/malformed', 'an event of a state sync has four fields')
+    return [
+      rlpOf(rlpBigint(id, 'id', 8)),
+      rlpFixed(receiver, 20, 'receiver'),
+      rlpBytes(data, 'data'),
+      rlpFixed(hash, 32, 'hash'),
+    ]
+  })
+}

@@ -1,0 +1,41 @@
+/** Ethereum's rule set. Those of other chains begin with it, and replace what differs. */
+import { type Difference, differs } from '#chain/block/difference.ts'
+import { nextBaseFee } from '#chain/block/fees.ts'
+import type { RuleSet } from '#chain/fork/rule-set.ts'
+import type { Header } from '#chain/header/header.ts'
+
+const EXTRA_BYTES_MAX = 32
+const GAS_LIMIT_MIN = 5_000n
+const GAS_LIMIT_DIVISOR = 1_024n
+/** EIP-1559: the gas limit doubles at the first block under it. */
+const ELASTICITY = 2n
+
+export const ETHEREUM: RuleSet = {
+  absentFields: [],
+  headerDifference: (header, parent) => extraDifference(header) ?? gasLimitDifference(header, parent),
+  nextBaseFee,
+  sealing: 'work',
+  feeRecipient: ({ beneficiary }) => beneficiary,
+  randomness: ({ mixHash }) => mixHash,
+  transactionTypes: [0, 1, 2, 3, 4],
+  requests: 'collected',
+  tips: { by: 'percentile', min: 0n },
+  forwarded: [],
+}
+
+function extraDifference({ extraData: { length } }: Header): Difference | undefined {
+  if (length <= EXTRA_BYTES_MAX) return undefined
+  return differs('extraData', `at most ${EXTRA_BYTES_MAX} bytes`, `${length} bytes`)
+}
+
+export function gasLimitDifference(
+  { gasLimit, baseFeePerGas }: Header,
+  parent: Header,
+): Difference | undefined {
+  const isFirst = baseFeePerGas !== undefined && parent.baseFeePerGas === undefined
+  const before = isFirst ? parent.gasLimit * ELASTICITY : parent.gasLimit
+  const step = before / GAS_LIMIT_DIVISOR
+  const apart = gasLimit > before ? gasLimit - before : before - gasLimit
+  if (gasLimit >= GAS_LIMIT_MIN && apart < step) return undefined
+  return differs('gasLimit', `at least ${GAS_LIMIT_MIN} and less than ${step} from ${before}`, gasLimit)
+}

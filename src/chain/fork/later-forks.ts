@@ -1,0 +1,80 @@
+/**
+ * Forks that are scheduled after a cluster has begun. A feed or a genesis file has the config of its day. Masters learn
+ * later forks from their clients and tell them in their beats, and each process adds them to that config.
+ */
+import { type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
+import { blobParameters } from '#chain/ethereum/blob-schedule.ts'
+import { ethereumFamily } from '#chain/ethereum/schedule.ts'
+import { faultCode } from '#kernel/fault.ts'
+import { forksIn, parseChainConfig } from './fork-schedule.ts'
+import { type ChainConfig, hasReached, type ScheduledFork } from './rules.ts'
+
+/** Keys for forks from `eth_config`, which has no names. A named fork at the same time replaces such a one. */
+export const NAMELESS = { blobs: 'bpoTime', unknown: 'unnamedTime' } as const
+
+/** The forks of a config after a block. Ethereum's forks by number are history on every chain. @throws Fault chain/malformed */
+export function forksAfter(
+  json: JsonObject,
+  block: { readonly number: number; readonly timestamp: number },
+): ScheduledFork[] {
+  const blobs = jsonObject(json['blobSchedule'] ?? {}, 'config.blobSchedule')
+  const isHistory = (key: string): boolean => key.endsWith('Block') && ethereumFamily.forkKeys.includes(key)
+  return forksIn(json)
+    .filter((fork) => !hasReached(block, fork) && !isHistory(fork.key))
+    .map((fork) => {
+      const name = fork.key.replace(/Time$/, '')
+      return blobs[name] ? { ...fork, blob: blobParameters(blobs[name], name) } : fork
+    })
+}
+
+/** Of two forks with one name the later in the list counts. Forks that need more than the config has are unknown. */
+export function withForks(config: ChainConfig, forks: readonly ScheduledFork[]): ChainConfig {
+  if (forks.length === 0) return config
+  const withKey = (key: string) => forks.filter((fork) => fork.key === key).sort((a, b) => a.at - b.at)
+  const nameless = [...withKey(NAMELESS.blobs), ...withKey(NAMELESS.unknown)]
+  const named = forks.filter((fork) => !nameless.includes(fork))
+  try {
+    return parseChainConfig(nameless.reduce(addNameless, named.reduce(add, config.json)))
+  } catch (thrown) {
+    if (faultCode(thrown) !== 'chain/malformed') throw thrown
+    const unusable = forks
+      .filter(({ key, at }) => config.json[key] !== at)
+      .map(({ key, at }) => [`incomplete ${key}`, at])
+    return parseChainConfig({ ...config.json, ...Object.fromEntries(unusable) })
+  }
+}
+
+/** The config without the forks that this release does not know. They may still be moved or cancelled. */
+export function knownPart({ json, unknownForks }: ChainConfig): JsonObject {
+  return unknownForks.reduce((rest, { key }) => withValue(rest, key, undefined), json)
+}
+
+/** Only mainnet's total difficulty is beyond exact numbers, and only its being zero counts. */
+export function configText(value: JsonObject | readonly ScheduledFork[]): string {
+  return JSON.stringify(value, (_, field: unknown) => (typeof field === 'bigint' ? Number(field) : field))
+}
+
+/** `osakaTime 1764798551`, for logs. */
+export function describeFork({ key, at }: ScheduledFork): string {
+  return `${key} ${at}`
+}
+
+function add(json: JsonObject, { key, at, blob }: ScheduledFork): JsonObject {
+  const added = withValue(json, key, at)
+  return blob === undefined ? added : withValue(added, `blobSchedule.${key.replace(/Time$/, '')}`, blob)
+}
+
+function addNameless(json: JsonObject, fork: ScheduledFork): JsonObject {
+  const times = forksIn(json).filter(({ key }) => key.endsWith('Time'))
+  if (times.some(({ key, at }) => at === fork.at || key === fork.key)) return json
+  const last = Math.max(0, ...times.map(({ key }) => Number(/^bpo(\d+)/.exec(key)?.[1] ?? 0)))
+  return add(json, fork.key === NAMELESS.blobs ? { ...fork, key: `bpo${last + 1}Time` } : fork)
+}
+
+function withValue(json: JsonObject, path: string, value: unknown): JsonObject {
+  const [key = '', inner] = path.split('.')
+  return {
+    ...json,
+    [key]: inner === undefined ? value : { ...jsonObject(json[key] ?? {}, key), [inner]: value },
+  }
+}

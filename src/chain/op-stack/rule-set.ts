@@ -1,0 +1,116 @@
+/** The OP stack's rule set at each fork from Bedrock to Jovian, as op-geth 1.101702.3 has it. */
+import { type Difference, differs } from '#chain/block/difference.ts'
+import { nextBaseFee } from '#chain/block/fees.ts'
+import { ETHEREUM } from '#chain/ethereum/rule-set.ts'
+import type { BlockState, RuleSet, Terms } from '#chain/fork/rule-set.ts'
+import type { Header } from '#chain/header/header.ts'
+import type { Transaction } from '#chain/transaction/transaction.ts'
+import { type PrecompileRule, RULE_SET } from '#core/evm-values.ts'
+import { bigintFrom, fromHex, toHex } from '#kernel/bytes.ts'
+import { create2Deployer } from './create2-deployer.ts'
+import { DEPOSIT, decodeDeposit } from './deposit.ts'
+import { isFrom, type OpFork } from './forks.ts'
+import { feeFields, surcharges } from './l1-fee.ts'
+
+const L1_BLOCK = fromHex('0x4200000000000000000000000000000000000015')
+const MESSAGE_PASSER = fromHex('0x4200000000000000000000000000000000000016')
+const BASE_FEE_VAULT = fromHex('0x4200000000000000000000000000000000000019')
+
+export interface OpParameters {
+  /** EIP-1559's parameters, until Holocene's headers have their own. */
+  readonly elasticity: bigint
+  readonly denominator: bigint
+  readonly canyonTime: number | undefined
+}
+
+export function opRuleSet(fork: OpFork, parameters: OpParameters): RuleSet {
+  return {
+    ...ETHEREUM,
+    // The gas limit is set on L1, and may change at once.
+    headerDifference: (header) => extraDifference(header, fork),
+    nextBaseFee: (parent) =>
+      baseFeeAfter(parent, (isFrom(fork, 'holocene') && marketOf(parent)) || parameters),
+    ...(isFrom(fork, 'isthmus') && { withdrawalsAccount: MESSAGE_PASSER }),
+    core: { ruleSet: RULE_SET.opStack, baseFeeRecipient: BASE_FEE_VAULT, precompiles: precompilesAt(fork) },
+    transactionTypes: [0, 1, 2, 4, DEPOSIT.type],
+    terms: (_header, state) => termsOfBlock(fork, state),
+    before: ({ timestamp }) => (timestamp === parameters.canyonTime ? [create2Deployer()] : []),
+    requests: 'empty',
+    receiptFields(first) {
+      const fieldsOf = first[0] === DEPOSIT.type ? feeFields(fork, DEPOSIT.decode(first).data) : undefined
+      return (raw) => (raw[0] === DEPOSIT.type ? undefined : fieldsOf?.(raw))
+    },
+    tips: { by: 'capacity', min: 1_000_000n },
+    forwarded: ['eth_config', 'eth_simulateV1'],
+  }
+}
+
+/** Prices are read once, after the deposits that set them. */
+function termsOfBlock(fork: OpFork, state: BlockState): (transaction: Transaction) => Terms {
+  let surchargeOf: ReturnType<typeof surcharges> | undefined
+  return ({ type, raw }) => {
+    if (type !== DEPOSIT.type) {
+      surchargeOf ??= surcharges(fork, (key) => state.slot(L1_BLOCK, key))
+      return { payment: surchargeOf(raw) }
+    }
+    const { mint, isSystemTx, message } = decodeDeposit(raw)
+    const payment = { kind: 'deposit', mint } as const
+    if (!isFrom(fork, 'regolith')) return { payment, gasUsed: isSystemTx ? 0n : message.gasLimit }
+    const nonce = state.nonce(message.from)
+    return { payment, receiptExtra: isFrom(fork, 'canyon') ? [nonce, 1n] : [nonce] }
+  }
+}
+
+interface FeeMarket {
+  readonly denominator: bigint
+  readonly elasticity: bigint
+  readonly baseFeeMin?: bigint
+}
+
+/** By version: Holocene's is `0 ‖ denominator 4 ‖ elasticity 4`, and Jovian's is 1 with the least base fee (8) added. */
+const EXTRA_BYTES = [9, 17]
+
+function marketOf({ extraData }: Header): FeeMarket | undefined {
+  if (extraData.length !== EXTRA_BYTES[extraData[0] ?? 0]) return undefined
+  const [denominator, elasticity] = [
+    bigintFrom(extraData.subarray(1, 5)),
+    bigintFrom(extraData.subarray(5, 9)),
+  ]
+  if (denominator === 0n || elasticity === 0n) return undefined
+  return { denominator, elasticity, baseFeeMin: bigintFrom(extraData.subarray(9)) }
+}
+
+function extraDifference(header: Header, fork: OpFork): Difference | undefined {
+  const { extraData } = header
+  if (!isFrom(fork, 'holocene')) return differs('extraData', '0x', toHex(extraData))
+  const version = isFrom(fork, 'jovian') ? 1 : 0
+  if (extraData[0] === version && marketOf(header) !== undefined) return undefined
+  return differs('extraData', `EIP-1559's parameters in version ${version}`, toHex(extraData))
+}
+
+/** From Jovian on `blobGasUsed` is the block's footprint on L1, which counts where it exceeds the gas. */
+function baseFeeAfter(parent: Header, { baseFeeMin = 0n, ...market }: FeeMarket): bigint {
+  const { gasUsed, blobGasUsed = 0n } = parent
+  const fee = nextBaseFee({ ...parent, gasUsed: gasUsed > blobGasUsed ? gasUsed : blobGasUsed }, market)
+  return fee > baseFeeMin ? fee : baseFeeMin
+}
+
+/** Longest inputs in bytes, by address: the BN254 pairing, and BLS12-381's two multiplications and pairing. */
+const INPUT_BYTES_MAX: readonly (readonly [OpFork, Readonly<Record<number, number>>])[] = [
+  ['jovian', { 8: 81_984, 12: 288_960, 14: 278_784, 15: 156_672 }],
+  ['isthmus', { 8: 112_687, 12: 513_760, 14: 488_448, 15: 235_008 }],
+  ['granite', { 8: 112_687 }],
+]
+
+function precompilesAt(fork: OpFork): PrecompileRule[] {
+  if (!isFrom(fork, 'fjord')) return []
+  const limits = Object.entries(INPUT_BYTES_MAX.find(([first]) => isFrom(fork, first))?.[1] ?? {})
+  return [
+    { number: 0x100, version: 'rip7212' },
+    ...limits.map(([number, inputBytesMax]) => ({
+      number: Number(number),
+      version: 'fork' as const,
+      inputBytesMax,
+    })),
+  ]
+}

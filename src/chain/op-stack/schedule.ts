@@ -1,0 +1,66 @@
+/** The forks of an OP-stack chain, from a genesis `config` in op-geth's format. */
+import { jsonBigint, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
+import { ethereumFamily, whenOf } from '#chain/ethereum/schedule.ts'
+import type { BlobParameters, ChainConfig, ChainFamily, Rules } from '#chain/fork/rules.ts'
+import { Fault } from '#kernel/fault.ts'
+import { EVM_OF, isFrom, OP_FORKS, type OpFork } from './forks.ts'
+import { type OpParameters, opRuleSet } from './rule-set.ts'
+
+/** Each of Ethereum's forks by time comes with one of the OP stack's. */
+const TWINS = { shanghaiTime: 'canyonTime', cancunTime: 'ecotoneTime', pragueTime: 'isthmusTime' }
+/** Headers have the fields of blobs, and BLOBBASEFEE reads 1. */
+const NO_BLOBS: BlobParameters = { target: 0, max: 0, baseFeeUpdateFraction: 1n }
+
+export const opStackFamily: ChainFamily = {
+  forkKeys: [
+    ...ethereumFamily.forkKeys.filter((key) => key.endsWith('Block')),
+    ...Object.keys(TWINS),
+    'bedrockBlock',
+    'deltaTime', // changes only the batches on L1
+    ...OP_FORKS.map((fork) => `${fork}Time`),
+  ],
+  read,
+}
+
+function read(json: JsonObject): ChainConfig {
+  const chainId = jsonBigint(json['chainId'], 'config.chainId')
+  const bedrock = whenOf(json, 'bedrockBlock') ?? 0
+  const forks = OP_FORKS.flatMap((fork) => {
+    const at = fork === 'bedrock' ? 0 : whenOf(json, `${fork}Time`)
+    if (at === undefined) return []
+    const set = opRuleSet(fork, parametersAt(fork, json))
+    return [
+      { at, rules: { chainId, fork: EVM_OF[fork], set, ...(isFrom(fork, 'ecotone') && { blob: NO_BLOBS }) } },
+    ]
+  })
+  for (const [theirs, ours] of Object.entries(TWINS))
+    if (whenOf(json, theirs) !== whenOf(json, ours))
+      throw new Fault('chain/malformed', `config.${theirs} must equal config.${ours}`)
+  const rulesAt = (number: number, timestamp: number): Rules => {
+    const found = number < bedrock ? undefined : forks.findLast(({ at }) => timestamp >= at)
+    if (found !== undefined) return found.rules
+    throw new Fault('chain/unknown-fork', `drover does not know the rules before bedrockBlock ${bedrock}`)
+  }
+  const blocks = opStackFamily.forkKeys.flatMap((key) =>
+    key.endsWith('Block') ? (whenOf(json, key) ?? []) : [],
+  )
+  return {
+    ...{ json, chainId, unknownForks: [], rulesAt },
+    schedule: { blocks: [...new Set(blocks)].sort((a, b) => a - b), times: forks.map(({ at }) => ({ at })) },
+    pretendedRules: ({ number, timestamp }) => rulesAt(number, timestamp),
+  }
+}
+
+function parametersAt(fork: OpFork, json: JsonObject): OpParameters {
+  const own = jsonObject(json['optimism'], 'config.optimism')
+  const positive = (key: string): bigint => {
+    const value = jsonBigint(own[key], `config.optimism.${key}`)
+    if (value === 0n) throw new Fault('chain/malformed', `config.optimism.${key} must not be 0`)
+    return value
+  }
+  return {
+    elasticity: positive('eip1559Elasticity'),
+    denominator: positive(isFrom(fork, 'canyon') ? 'eip1559DenominatorCanyon' : 'eip1559Denominator'),
+    canyonTime: whenOf(json, 'canyonTime'),
+  }
+}

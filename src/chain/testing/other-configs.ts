@@ -1,0 +1,37 @@
+/** Genesis configs of chains with other rules, for tests. */
+import { BOR_FORKS, SHARED_FORKS } from '#chain/bor/rule-set.ts'
+import { OP_FORKS } from '#chain/op-stack/forks.ts'
+
+const atGenesis = (forks: readonly string[]) => Object.fromEntries(forks.map((fork) => [`${fork}Block`, 0]))
+const TO_LONDON = atGenesis(
+  'homestead eip150 eip155 eip158 byzantium constantinople petersburg istanbul berlin london'.split(' '),
+)
+
+/** @param times of Regolith and the forks after it; by default all are active from the genesis on */
+export function opConfig(
+  chainId: number,
+  times: readonly number[] = OP_FORKS.map(() => 0),
+): Record<string, unknown> {
+  const own = Object.fromEntries(OP_FORKS.slice(1).map((fork, i) => [`${fork}Time`, times[i]]))
+  return {
+    ...{
+      chainId,
+      ...TO_LONDON,
+      ...atGenesis(['mergeNetsplit', 'bedrock']),
+      terminalTotalDifficulty: 0,
+      ...own,
+    },
+    ...{ shanghaiTime: own['canyonTime'], cancunTime: own['ecotoneTime'], pragueTime: own['isthmusTime'] },
+    optimism: { eip1559Elasticity: 6, eip1559Denominator: 50, eip1559DenominatorCanyon: 250 },
+  }
+}
+
+/** @param bor changes of `config.bor`, in which all forks are active from the genesis on */
+export function borConfig(chainId: number, bor: object = {}): Record<string, unknown> {
+  return {
+    chainId,
+    ...TO_LONDON,
+    ...atGenesis(SHARED_FORKS),
+    bor: { ...atGenesis(BOR_FORKS), sprint: { 0: 16 }, ...bor },
+  }
+}

@@ -1,0 +1,109 @@
+/** Runs the transactions of a block in the open session of the EVM, each on the terms that the chain's rule set gives it. */
+import type { Address } from '#chain/block/block-ref.ts'
+import type { Block, SystemCall } from '#chain/block/frame.ts'
+import type { BlockState } from '#chain/fork/rule-set.ts'
+import type { Rules } from '#chain/fork/rules.ts'
+import { Lookup } from '#chain/state-view.ts'
+import type { Log } from '#chain/transaction/receipt.ts'
+import { isSystem, type Transaction } from '#chain/transaction/transaction.ts'
+import type { Evm } from '#core/evm.ts'
+import type { EvmOutcome, EvmTransaction, MissingKey } from '#core/evm-values.ts'
+import type { RunWatcher } from '#core/run-watcher.ts'
+import { nonceOf } from '#evm/pre-check.ts'
+import { bigintFrom, bigintTo, equalBytes, toHex } from '#kernel/bytes.ts'
+
+const U64_MAX = (1n << 64n) - 1n
+const U128_MAX = (1n << 128n) - 1n
+
+/** Runs the transaction at an index. Indexes must come in order. */
+export type TransactionRunner = (
+  index: number,
+  watcher?: RunWatcher,
+) => EvmOutcome & { readonly receiptExtra?: readonly bigint[] }
+
+export function transactionRunner(
+  evm: Evm,
+  { header, transactions, senders }: Pick<Block, 'header' | 'transactions' | 'senders'>,
+  { set }: Rules,
+): TransactionRunner {
+  const missing: MissingKey[] = []
+  const termsOf = set.terms?.(header, stateOf(evm, missing))
+  return (index, watcher) => {
+    const transaction = transactions[index] as Transaction
+    const wanted = transactionFor(transaction, senders[index] as Address)
+    if (!set.transactionTypes.includes(wanted.type))
+      return {
+        kind: 'invalid',
+        reason: `the rules of this chain have no transactions of type ${wanted.type}`,
+      }
+    if (isImpossible(wanted))
+      return { kind: 'invalid', reason: 'it has a price or chain id beyond all bounds' }
+    if (termsOf === undefined) return evm.transact(wanted, watcher)
+    if (isSystem(transaction) && !equalBytes(transaction.from, wanted.from))
+      return { kind: 'invalid', reason: 'its bytes name another sender' }
+    const { payment, calls, ...counted } = termsOf(transaction)
+    if (missing.length > 0) return { kind: 'missing', keys: missing }
+    return calls === undefined
+      ? { ...evm.transact({ ...wanted, payment }, watcher), ...counted }
+      : callAll(evm, calls)
+  }
+}
+
+/** @param missing gets the keys that the host does not have */
+function stateOf(evm: Evm, missing: MissingKey[]): BlockState {
+  return {
+    nonce(address) {
+      const nonce = nonceOf(address, evm)
+      if (typeof nonce === 'bigint') return nonce
+      missing.push(...nonce.keys)
+      return 0n
+    },
+    slot(address, slot) {
+      const [key, value] = [bigintTo(slot, 32), new Uint8Array(32)]
+      if (evm.slot(address, key, value) === Lookup.missing)
+        missing.push({ kind: 'slot', address: toHex(address), slot: toHex(key) })
+      return bigintFrom(value)
+    },
+  }
+}
+
+function callAll(evm: Evm, calls: readonly SystemCall[]): EvmOutcome {
+  const logs: (readonly Log[])[] = []
+  for (const { to, data } of calls) {
+    const outcome = evm.systemCall(to, data)
+    if (outcome.kind === 'missing' || outcome.kind === 'invalid') return outcome
+    logs.push(outcome.logs)
+  }
+  const noGas = { gasUsed: 0n, gasSpent: 0n, blockGas: { regular: 0n, state: 0n } }
+  return { kind: 'success', ...noGas, output: new Uint8Array(0), logs: logs.flat() }
+}
+
+function isImpossible({
+  gasPrice,
+  priorityFee = 0n,
+  maxFeePerBlobGas = 0n,
+  chainId = 0n,
+}: EvmTransaction): boolean {
+  return [gasPrice, priorityFee, maxFeePerBlobGas].some((price) => price > U128_MAX) || chainId > U64_MAX
+}
+
+/** A block's transaction as the core takes it. */
+export function transactionFor(t: Transaction, from: Address): EvmTransaction {
+  const { type, to, gasLimit: gas, value, nonce, chainId, data } = t
+  return {
+    type,
+    from,
+    to,
+    gas,
+    gasPrice: 'gasPrice' in t ? t.gasPrice : t.maxFeePerGas,
+    priorityFee: 'gasPrice' in t ? undefined : t.maxPriorityFeePerGas,
+    value,
+    nonce,
+    chainId,
+    data,
+    accessList: 'accessList' in t ? t.accessList : undefined,
+    blobHashes: t.type === 3 ? t.blobVersionedHashes : undefined,
+    maxFeePerBlobGas: t.type === 3 ? t.maxFeePerBlobGas : undefined,
+    authorizationList: t.type === 4 ? t.authorizationList : undefined,
+  }
+}

@@ -1,0 +1,14 @@
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import test from 'node:test'
+import { needs, SHARED } from '#test/support/needs.ts'
+import { runBlocks } from '#tools/conformance/blocks.ts'
+import { blockFiles } from '#tools/conformance/recorded-block.ts'
+
+test('recorded blocks of the OP stack and of Polygon give what their headers say', needs('shared'), () => {
+  const dir = join(SHARED, 'conformance', 'other-chains')
+  const { passed } = runBlocks({ dir, files: blockFiles(dir) }, (file, verdict) =>
+    assert.notEqual(verdict.kind, 'failed', `${file}: ${JSON.stringify(verdict)}`),
+  )
+  assert.ok(passed >= 22)
+})

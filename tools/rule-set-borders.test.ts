@@ -1,0 +1,17 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { crossedBorders } from './rule-set-borders.ts'
+
+test("only a chain's own folder may ask which chain it is on", () => {
+  for (const text of [
+    "import { DEPOSIT } from '#chain/op-stack/deposit.ts'",
+    'if (rules.set !== ETHEREUM) return',
+    'if (chain.ruleSet === 2) return',
+    'if (transaction.type === 0x7e) return',
+    'if (rules.chainId === 137n) return',
+    "if ('bor' in config.json) return",
+  ]) {
+    assert.equal(crossedBorders({ path: 'src/evm/call/call.ts', text }).length, 1, text)
+    assert.deepEqual(crossedBorders({ path: 'src/chain/bor/seal.ts', text }), [])
+  }
+})
