@@ -22,6 +22,7 @@ const BLOCK_MS = { fast: 250, slow: 2_000 }
 const REORG_EVERY_BLOCKS = 8
 const DEPTH_MAX = 5
 const BATCH_BALANCES = 60
+const FAULTS_MIN = 3
 const PAUSE_MS = 2_500
 /** It gets a withdrawal in each block. */
 const ACCOUNT = '0x00000000000000000000000000000000000051c4'
@@ -29,7 +30,7 @@ const ACCOUNT = '0x00000000000000000000000000000000000051c4'
 export const fire: Fire = {
   name: 'gateways',
   summary: 'clients hop between three gateways while processes fail, beside two geth behind HAProxy',
-  flags: ['answers', 'clients', 'geth-seconds', 'logs'],
+  flags: ['answers', 'seconds', 'clients', 'geth-seconds', 'logs'],
   missing: () => needs('geth', 'kafka', 'haproxy').skip,
   async run(options) {
     const { quick, flags, say } = options
@@ -119,7 +120,7 @@ async function askGeth(
   return clients.stop()
 }
 
-/** One fault after the other until there are enough answers: the first half of them with fast blocks. */
+/** One fault after the other until there are enough answers, or the time is over. The first half has fast blocks. */
 async function disturb(
   { rig, front, chain, clients }: { rig: KafkaRig; front: TestFront; chain: Chain; clients: Clients },
   { quick, flags, say }: FireOptions,
@@ -128,11 +129,13 @@ async function disturb(
   const { counts } = clients.checker
   const all = faultsOf(rig, front)
   const wrongs: string[] = []
+  const [startMs, maxMs] = [performance.now(), 1_000 * wholeFlag(flags, 'seconds', 7_200)]
+  const progress = (): number => Math.max(counts.answers / wanted, (performance.now() - startMs) / maxMs)
   let faults = 0
-  for (; counts.answers < wanted || faults < (quick ? 3 : all.length); faults++) {
+  for (; progress() < 1 || faults < FAULTS_MIN; faults++) {
     const [name, strike] = all[faults % all.length] as Fault
     const before = counts.failed
-    chain.blockMs = counts.answers < wanted / 2 ? BLOCK_MS.fast : BLOCK_MS.slow
+    chain.blockMs = progress() < 0.5 ? BLOCK_MS.fast : BLOCK_MS.slow
     await strike(Math.floor(faults / all.length))
     await Promise.all(front.urls.map((url) => grows(url, 2)))
     const failed = counts.failed - before

@@ -107,7 +107,13 @@ export class Stage {
   }
 
   coordinator(): StageGateway | undefined {
-    return this.gateways.find(({ front }) => front?.status().isCoordinator)
+    return this.gateways.find(({ front }) => front?.hasAuthority())
+  }
+
+  /** After each turn. */
+  look(): void {
+    if (this.gateways.filter(({ front }) => front?.hasAuthority()).length > 1)
+      this.#world.violate('P3', 'two coordinators have authority')
   }
 
   stored(): ReturnType<typeof readFront> {

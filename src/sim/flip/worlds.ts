@@ -44,9 +44,10 @@ async function runGateways(world: World, host: Host): Promise<Readonly<Record<st
     for (const gateway of left === 0 ? behind : [])
       void stage.ask(gateway).then((at) => at && at.head.number > healedAt && behind.delete(gateway))
   })
-  await host(
-    () => world.violation() === undefined && behind.size > 0 && scheduler.turn(FAULTS_MS + RECOVERY_MS_MAX),
-  )
+  await host(() => {
+    stage.look()
+    return world.violation() === undefined && behind.size > 0 && scheduler.turn(FAULTS_MS + RECOVERY_MS_MAX)
+  })
   for (const { process } of behind) world.violate('live', `${process.name} does not follow the chain again`)
   return {
     ...stage.counts,

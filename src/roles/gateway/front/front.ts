@@ -129,12 +129,18 @@ export class Front implements Head {
     if (this.#shown.head?.feed === feed) this.#learn(move, this.#shown.head)
   }
 
+  /** True for at most one gateway of the front at any moment. */
+  hasAuthority(): boolean {
+    const { lead } = this.#election
+    return lead !== undefined && this.#parts.clock.nowMs() < lead.state.authorityUntilMs
+  }
+
   status(): FrontStatus {
-    const { record, lead } = this.#election
+    const { record } = this.#election
     return {
       name: this.#settings.front,
       coordinator: record?.holder?.id ?? null,
-      isCoordinator: lead !== undefined,
+      isCoordinator: this.hasAuthority(),
       term: record?.term ?? null,
       feed: this.#shown.head?.feed ?? null,
       feeds: this.#feeds.lines(),

@@ -49,8 +49,10 @@ export class ReadGrant {
   bind(arrivedMs: number): FrontHead | undefined {
     if (this.#parts.clock.wallMs() - arrivedMs > this.#wallAheadMs + JUMP_MS) this.checkClock()
     const head = bind(this.#holder, arrivedMs)
-    if (head === undefined && !this.#isAsking) this.ask()
-    return head
+    if (head !== undefined || this.#isAsking) return head
+    this.#isAsking = true
+    void Promise.resolve().then(() => this.ask()) // after the other requests of this turn have read the clock
+    return undefined
   }
 
   isAsking(): boolean {
