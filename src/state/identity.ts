@@ -19,6 +19,8 @@ export interface StoreIdentity {
    * genesis file has it.
    */
   readonly chainConfig?: string
+  /** Present where the store holds only this part of the chain. */
+  readonly holds?: 'state' | 'index'
 }
 
 /**

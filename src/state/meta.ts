@@ -78,7 +78,8 @@ export function readIdentity(tx: Pick<ReadTx, 'get'>): StoreIdentity | undefined
 /** @throws Fault store/schema */
 export function decodeIdentity(row: Uint8Array): StoreIdentity {
   const stored = JSON.parse(fromUtf8(row)) as Record<string, unknown>
-  if (stored['schema'] !== SCHEMA && stored['schema'] !== OLDEST_SCHEMA) {
+  const holds = (['state', 'index'] as const).find((part) => stored['schema'] === `${SCHEMA} ${part}`)
+  if (holds === undefined && stored['schema'] !== SCHEMA && stored['schema'] !== OLDEST_SCHEMA) {
     throw new Fault(
       'store/schema',
       `the store has schema ${String(stored['schema'])}, but this version reads ${OLDEST_SCHEMA} and ${SCHEMA}: remove its directory and start again; it is filled from the feed`,
@@ -91,6 +92,7 @@ export function decodeIdentity(row: Uint8Array): StoreIdentity {
     genesisHash: String(stored['genesisHash']) as BlockHash,
     generation: Number(stored['generation']),
     feed: String(stored['feed']),
+    ...(holds && { holds }),
     ...(stored['networkId'] !== undefined && { networkId: String(stored['networkId']) }),
     ...(stored['chainConfig'] !== undefined && { chainConfig: String(stored['chainConfig']) }),
   }
@@ -100,7 +102,9 @@ export function putIdentity(tx: WriteTx, identity: StoreIdentity): void {
   replaceParts(tx, 'meta', IDENTITY_KEY, encodeIdentity(identity))
 }
 
-export function encodeIdentity(identity: StoreIdentity, schema = SCHEMA): Uint8Array {
+/** A part is named in the schema, so that a release without parts refuses the store and does not take it for whole. */
+export function encodeIdentity({ holds, ...identity }: StoreIdentity, version = SCHEMA): Uint8Array {
+  const schema = holds === undefined ? version : `${version} ${holds}`
   return utf8(JSON.stringify({ schema, ...identity, chainId: identity.chainId.toString() }))
 }
 

@@ -2,6 +2,7 @@
  * The store over any KeyValue. Each commit is one transaction and stores a sequence number, one higher than
  * the last. A snapshot therefore shows which commit it belongs to.
  */
+import type { Part } from '#chain/part.ts'
 import type { BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { assert } from '#kernel/assert.ts'
@@ -59,6 +60,8 @@ export interface StoreOptions extends Layers {
   readonly compress: Compress
   /** Keep a state trie. Only used when the store is created; an existing store keeps its setting. */
   readonly trie?: boolean
+  /** The part that a new store gets, and that an existing one must have. Readers leave it out. */
+  readonly holds?: Part
   readonly policy?: MergePolicy
 }
 
@@ -67,20 +70,29 @@ const HISTORY_TABLES = ['history', 'changes', 'trieHistory', 'trieChanges'] as c
 /** @throws Fault store/schema where `kv` contains a store with the layout of another version */
 export function openStore(
   kv: KeyValue,
-  { compress, trie = false, policy = MERGE_POLICY, ...layers }: StoreOptions,
+  { compress, trie = false, holds, policy = MERGE_POLICY, ...layers }: StoreOptions,
 ): Store {
   const identity = (): StoreIdentity | undefined => reading(kv, readIdentity)
   const statusOf = createStatusReader()
   /** Decided when the store is created, and asked only of one that is. */
   let holes: boolean | undefined
   const hasHoles = (tx: Pick<ReadTx, 'get'>): boolean => (holes ??= readHasHoles(tx))
+  let part: Part | undefined
+  const partIn = (tx: Pick<ReadTx, 'get'>): Part => (part ??= readIdentity(tx)?.holds ?? 'all')
   const cache = new WaitingCache()
-  const how = (tx: Pick<ReadTx, 'get'>): Writing => ({ compress, policy, cache, hasHoles: hasHoles(tx) })
-  identity()
+  const how = (tx: Pick<ReadTx, 'get'>): Writing => ({
+    compress,
+    policy,
+    cache,
+    hasHoles: hasHoles(tx),
+    holds: partIn(tx),
+  })
+  refuseOtherPart(identity(), holds)
   return {
     identity,
     forks: () => reading(kv, readForks),
-    initialise(wanted, start) {
+    initialise(given, start) {
+      const wanted = holds === undefined || holds === 'all' ? given : { ...given, holds }
       const stored = identity()
       if (trie && !('accounts' in start)) throw noStateForTrie()
       if (stored === undefined) return initialiseStore(kv, wanted, checked(wanted, start), { compress, trie })
@@ -144,6 +156,16 @@ function refuseForeign(stored: StoreIdentity, wanted: StoreIdentity): void {
   }
 }
 
+function refuseOtherPart(identity: StoreIdentity | undefined, wanted: Part | undefined): void {
+  const stored = identity && (identity.holds ?? 'all')
+  if (stored === undefined || wanted === undefined || stored === wanted) return
+  throw new Fault(
+    'store/part',
+    `the store was made with --serve ${stored}, but ${wanted} is needed here: use a store with that part, or remove this one to fill it again`,
+    { stored, wanted },
+  )
+}
+
 function noTrie(): Fault {
   return new Fault(
     'store/no-trie',
@@ -154,7 +176,7 @@ function noTrie(): Fault {
 function bindSnapshot(
   tx: ReadTx,
   status: Readonly<Status>,
-  { hasHoles, compress, cache, policy }: Writing,
+  { hasHoles, holds, compress, cache, policy }: Writing,
   layers: Layers,
 ): Snapshot {
   const { head } = status.heads
@@ -183,6 +205,7 @@ function bindSnapshot(
     chainFrom,
     headersFrom,
     hasHoles,
+    holds,
     machine: () => readMachine(tx),
     stateAt(number) {
       assert(number >= status.historyFrom && number <= head.number, 'state is read within the horizon')

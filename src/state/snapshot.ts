@@ -1,4 +1,5 @@
 /** A stable snapshot of the store: the state of each block within the horizon, and the canonical chain. */
+import type { Part } from '#chain/part.ts'
 import type { Address, BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
 import type { Withdrawal } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -37,6 +38,8 @@ export interface Snapshot {
   readonly chainFrom: number
   /** The store began without a state, so keys may be missing. */
   readonly hasHoles: boolean
+  /** Reads outside this part find nothing, and must not be made. */
+  readonly holds: Part
   /** The block that the store began at. The store has every change of the state since then. */
   first(): BlockRef
   /** How far the holes are filled. Undefined without a copy of the state that is true for this chain. */

@@ -3,6 +3,7 @@
  * state get them later (waiting/README.md). Undoing also rebuilds the block's frame from its rows. After undo the
  * store answers as before apply, except that code is never removed.
  */
+import type { Part } from '#chain/part.ts'
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { StateView } from '#chain/state-view.ts'
@@ -12,6 +13,7 @@ import { Fault } from '#kernel/fault.ts'
 import type { Compress } from '#ports/compress.ts'
 import type { WriteTx } from '#ports/storage/key-value.ts'
 import { putBlock, readHeader, removeBlock, sinkInto } from './rows/chain-rows.ts'
+import { heldOf } from './rows/held-frame.ts'
 import { applyDelta } from './waiting/apply-delta.ts'
 import { isToMerge, mergeStep, type Merging } from './waiting/merge.ts'
 import { undoDelta } from './waiting/undo-delta.ts'
@@ -40,13 +42,15 @@ const WITHOUT_DELTA = {
 
 export interface Writing extends Merging {
   readonly compress: Compress
+  readonly holds: Part
 }
 
 export function storeWriter(tx: WriteTx, status: Status, how: Writing): StoreWriter {
   const { compress, hasHoles, cache, policy } = how
   return {
     head: () => status.heads.head,
-    apply(frame) {
+    apply(whole) {
+      const frame = heldOf(whole, how.holds)
       const { header } = frame.block
       const { head } = status.heads
       assert(header.parentHash === head.hash, 'a block extends the head it is applied to')

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { DEV_ACCOUNTS, devGenesis } from '#cli/dev/genesis.ts'
 import { freePort } from '#test/geth/node.ts'
 import { Anvil } from '#test/master/anvil.ts'
-import { startCluster } from '#test/support/cluster.ts'
+import { startCluster, UNCACHED } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -116,7 +116,7 @@ async function startServers(): Promise<{ readonly servers: readonly Server[]; st
     rmSync(dir, { recursive: true, force: true })
   }
   try {
-    const cluster = await startCluster({ client: anvil.webSocket, genesisFile, replicas: 1 })
+    const cluster = await startCluster({ ...UNCACHED, client: anvil.webSocket, genesisFile, replicas: 1 })
     stops.push(() => cluster.stop())
     const port = await freePort()
     const alone = new DroverProcess(

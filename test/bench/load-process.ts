@@ -22,13 +22,22 @@ process.on('message', (order: LoadOrder) => {
 })
 process.on('disconnect', () => process.exit(0))
 
+/** By server and list: a long list of bodies goes on where the last run has ended. */
+const sentBefore = new Map<string, number>()
+
 async function run(order: LoadOrder): Promise<LoadReport> {
-  const requests = order.bodies.map((body) => render(order, body))
+  const list = `${order.port} ${order.bodies.length}`
+  const from = (sentBefore.get(list) ?? 0) % order.bodies.length
+  const requests = [...order.bodies.slice(from), ...order.bodies.slice(0, from)].map((body) =>
+    render(order, body),
+  )
   const sockets = await Promise.all(
     Array.from({ length: order.connections }, () => open(order.host, order.port)),
   )
   try {
-    return await exchange(order, requests, sockets)
+    const report = await exchange(order, requests, sockets)
+    sentBefore.set(list, from + report.requests)
+    return report
   } finally {
     for (const socket of sockets) socket.destroy()
   }

@@ -12,7 +12,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { devGenesis } from '#cli/dev/genesis.ts'
 import { readGenesis } from '#cli/process/genesis-path.ts'
-import { type Cluster, startCluster } from '#test/support/cluster.ts'
+import { type Cluster, startCluster, UNCACHED } from '#test/support/cluster.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
@@ -53,6 +53,7 @@ async function startWithLogs(genesisFile: string, blocks: number, logBytes: numb
   const profile = { transactions: LOGS_PER_BLOCK, accounts: 10, slots: 10, logs: LOGS_PER_BLOCK, logBytes }
   const feed = generateFeed(readGenesis(genesisFile), profile, { slots: 1_000 })
   const cluster = await startCluster({
+    ...UNCACHED,
     ...{ client: 'ws://127.0.0.1:9', genesisFile, masters: 0, replicas: 1 },
     async onFeed(log) {
       await log.append([feed.generation])

@@ -12,7 +12,7 @@ import { fund, Wallet } from '#test/geth/wallet.ts'
 import { startFront } from '#test/cluster/front.ts'
 import { Anvil } from '#test/master/anvil.ts'
 import { freePort } from '#test/geth/node.ts'
-import { type Cluster, startCluster } from '#test/support/cluster.ts'
+import { type Cluster, startCluster, UNCACHED } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
@@ -199,8 +199,14 @@ async function startAnvil(script: Script, stops: Stops): Promise<Source> {
   }
 }
 
-async function follow(source: Source, stops: Stops, start = startCluster): Promise<Cluster> {
+async function follow(
+  source: Source,
+  stops: Stops,
+  start = startCluster,
+  gateway: object = UNCACHED,
+): Promise<Cluster> {
   const cluster = await start({
+    ...gateway,
     client: source.webSocket,
     genesisFile: source.genesisFile,
     replicas: 1,
@@ -224,8 +230,9 @@ function serversOf({ gateway, replicas: [replica] }: Cluster): ReadsServer[] {
 async function startOther(project: string, source: Source, stops: Stops): Promise<ReadsServer[]> {
   const other = (await import(resolve(project, 'test/support/cluster.ts'))) as {
     startCluster: typeof startCluster
+    UNCACHED?: object
   }
-  const cluster = await follow(source, stops, other.startCluster)
+  const cluster = await follow(source, stops, other.startCluster, other.UNCACHED ?? {})
   return serversOf(cluster).map((one) => ({ ...one, server: `other ${one.server}` }))
 }
 
@@ -240,12 +247,19 @@ async function startOurs(source: Source, stops: Stops): Promise<ReadsServer[]> {
   )
   stops.push(() => bare.stop())
   await bare.start()
-  const front = await startFront([cluster], { gateways: [[]] })
+  const front = await startFront([cluster], { gateways: [UNCACHED.gatewayOptions] })
   stops.push(front[Symbol.asyncDispose])
   const pids = [front.gateways[0]?.pid, cluster.replicas[0]?.process.pid] as number[]
   const granted = { server: 'gateway with grants', port: Number(new URL(front.urls[0] as string).port), pids }
+  const cachePort = await freePort()
+  const links = ['--replicas', `unix:${join(cluster.dir, 'r1.sock')}`]
+  const caching = new DroverProcess('gateway', '--port', String(cachePort), ...links)
+  stops.push(() => caching.stop())
+  await caching.start()
+  const both = [caching.pid, cluster.replicas[0]?.process.pid] as number[]
   return [
     ...serversOf(cluster),
+    { server: 'gateway with cache', port: cachePort, pids: both },
     granted,
     { server: NOTHING_KEPT, port: barePort, pids: [bare.pid as number] },
   ]

@@ -30,6 +30,8 @@ const WARM_SECONDS = { quick: 0.6, full: 4 }
 const VARIANTS = 256
 /** A request that takes longer is measured once. anvil takes seconds for the traces of a block. */
 const SLOW_US = 500_000
+/** So many different calls that a gateway has forgotten each before it comes again. */
+const UNREPEATED = 100_000
 const BATCH = 100
 
 interface Case {
@@ -185,6 +187,12 @@ function casesOf(chain: ReadsChain): Case[] {
   return [
     { what: 'eth_blockNumber', bodies: many((i) => call(i, 'eth_blockNumber', [])) },
     { what: 'eth_getBalance', bodies: many((i) => call(i, 'eth_getBalance', balance(i))) },
+    {
+      what: 'eth_getBalance never repeated',
+      bodies: Array.from({ length: UNREPEATED }, (_, i) =>
+        JSON.stringify(call(i, 'eth_getBalance', [`0x${i.toString(16).padStart(40, '0')}`, 'latest'])),
+      ),
+    },
     {
       what: 'eth_call balanceOf',
       bodies: many((i) =>

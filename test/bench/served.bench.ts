@@ -15,7 +15,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { devGenesis } from '#cli/dev/genesis.ts'
 import { readGenesis } from '#cli/process/genesis-path.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
-import { type Cluster, startCluster } from '#test/support/cluster.ts'
+import { type Cluster, startCluster, UNCACHED } from '#test/support/cluster.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { refuse, wholeFlag } from '#tools/flags.ts'
@@ -169,6 +169,7 @@ async function measure(shape: Shape): Promise<BenchRow> {
     const kafka = shape.feed === 'kafka' ? await startKafka() : undefined
     if (kafka !== undefined) stops.push(() => kafka.stop())
     const cluster = await startCluster({
+      ...UNCACHED,
       ...{ client: 'ws://127.0.0.1:9', genesisFile, masters: 0, replicas: shape.replicas },
       ...(kafka?.address !== undefined && { feed: kafka.address }),
       onFeed: (log) => log.append([blocks.generation]),

@@ -12,6 +12,7 @@ const WAIT_MS = 60_000
 
 export interface TokenChain extends AsyncDisposable {
   readonly geth: GethNode
+  readonly genesisFile: string
   readonly cluster: Cluster
   /** The present branch, from block 1 on. */
   readonly blocks: readonly BuiltBlock[]
@@ -26,6 +27,7 @@ export interface TokenChain extends AsyncDisposable {
 export async function startTokenChain(options: {
   readonly replicas: number
   readonly replicaOptions?: readonly string[]
+  readonly gatewayOptions?: readonly string[]
   readonly funded?: readonly Wallet[]
 }): Promise<TokenChain> {
   const minter = new Wallet('minter')
@@ -65,7 +67,7 @@ export async function startTokenChain(options: {
   await served()
   const running = started.move()
   return {
-    ...{ geth, cluster, blocks, served },
+    ...{ geth, cluster, blocks, served, genesisFile: net.genesisFile },
     grow: (more) => extend(1, more),
     reorg: (depth) => extend(blocks.splice(-depth).length + 1),
     [Symbol.asyncDispose]: () => running.disposeAsync(),

@@ -9,6 +9,7 @@ import test from 'node:test'
 import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import { answer, post, result, type RpcAnswer } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
+import { UNCACHED } from '#test/support/cluster.ts'
 import { openRig, rigNeeds } from './rig.ts'
 
 const ANSWER = `0x${'2a'.padStart(64, '0')}`
@@ -26,6 +27,7 @@ const ENDLESS = { data: '0x5b5f56' }
 
 test('heavy calls', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
   const rig = await openRig({
+    ...UNCACHED,
     blockTimeMs: 200,
     replicas: 1,
     lastReplica: ['--call-time-max', '30s'], // threads of low priority get little time on a busy machine

@@ -19,7 +19,7 @@ import { type GeneratedFeed, generateFeed } from '#test/bench/m1/generated-feed.
 import { type LoadOrder, type LoadReport, startLoad } from '#test/bench/load.ts'
 import { rootAfter } from '#test/bench/m1/root-after.ts'
 import { addressOf, slotKey } from '#test/bench/m1/world.ts'
-import { type Cluster, startCluster } from '#test/support/cluster.ts'
+import { type Cluster, startCluster, UNCACHED } from '#test/support/cluster.ts'
 import { post, type RpcAnswer } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { numberFlag, wholeFlag } from '#tools/flags.ts'
@@ -234,6 +234,7 @@ async function openRig(
   }
   try {
     const cluster = await startCluster({
+      ...UNCACHED,
       ...{ client: 'ws://127.0.0.1:9', genesisFile, masters: 0, replicas, horizon: HORIZON },
       // A slow machine must not decide: calls may take as long as a gateway waits.
       replicaOptions: ['--trie', '--call-time-max', '30s'],

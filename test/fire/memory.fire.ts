@@ -13,6 +13,7 @@ import { numberFlag } from '#tools/flags.ts'
 import type { Fire } from './fire.ts'
 import { startFlood } from './flood.ts'
 import { groupsMissing, type MemoryGroup, openMemoryGroup } from './memory-group.ts'
+import { UNCACHED } from '#test/support/cluster.ts'
 import { openRig } from './rig.ts'
 
 const MB = 1_000_000
@@ -32,6 +33,7 @@ export const fire: Fire = {
   async run({ quick, flags, say }) {
     const seconds = numberFlag(flags, 'seconds', quick ? 10 : 120)
     const rig = await openRig({
+      ...UNCACHED,
       blockTimeMs: 500,
       replicas: 1,
       genesis: (genesis) => {

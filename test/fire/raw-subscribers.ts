@@ -8,6 +8,8 @@ import { clientFrame, frameReader, OPCODE } from '#platform/web-socket/frames.ts
 
 export interface Client {
   readonly socket: Socket
+  /** Of its subscriptions. */
+  readonly ids: readonly string[]
   /** Notifications, with the `performance.now()` at which their last byte was read. */
   readonly inbox: { readonly text: string; readonly atMs: number }[]
 }
@@ -53,9 +55,10 @@ export class RawSubscribers {
       .on('end', () => answered.reject(new Error(`${url} has closed a WebSocket`)))
     socket.write(UPGRADE)
     await answered.promise
-    const answer = inbox.pop()?.text ?? ''
-    if (answer.includes('"error"')) throw new Error(`a subscription was refused: ${answer}`)
-    return { socket, inbox }
+    const answer = inbox.shift()?.text ?? ''
+    if (!answer.includes('"error"')) return { socket, inbox, ids: JSON.parse(answer).map(({ result }: { result: string }) => result) }
+    socket.destroy()
+    throw new Error(`a subscription was refused: ${answer}`)
   }
 
   /**

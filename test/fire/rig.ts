@@ -38,6 +38,7 @@ export async function openRig(options: {
   readonly replicas?: number
   readonly genesis?: (genesis: { readonly alloc: Record<string, unknown> }) => void
   readonly clientFlags?: readonly string[]
+  readonly gatewayOptions?: readonly string[]
   readonly hostOptions?: readonly string[]
   /** Creates folders of the cluster before its start, such as `feed`, `m1` or `r1`. */
   readonly prepare?: (dir: string) => void
@@ -70,6 +71,7 @@ export async function openRig(options: {
       genesisFile,
       masters: options.masters ?? 1,
       replicas: options.replicas ?? 2,
+      gatewayOptions: options.gatewayOptions ?? [],
       hostOptions: options.hostOptions ?? [],
       dir,
     })

@@ -25,6 +25,9 @@ export const NO_SECURITY: FeedSettings = {
   kafkaPassword: undefined,
 }
 
+/** For a gateway whose identical calls must all reach a replica. */
+export const UNCACHED = { gatewayOptions: ['--cache-bytes', '0'] }
+
 /** Replicas that start at the same time. With twenty at once, none would be ready in time. */
 const STARTING_AT_ONCE = 4
 

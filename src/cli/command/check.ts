@@ -49,6 +49,8 @@ Merges the newest blocks into the tables of the state, and reads every account a
     const store = openStore(kv, { compress: createZstd(), copy })
     if (store.identity() === undefined)
       throw new Fault('check/empty', `the store in ${values.dataPath} has not been filled yet`)
+    if (store.identity()?.holds === 'index')
+      throw new Fault('store/part', 'a store of --serve index has no state to check')
     if (!store.hasHoles()) store.settle()
     const progress = startProgress(process.stderr)
     const startedMs = performance.now()

@@ -47,6 +47,8 @@ Writes the blocks as RLP, without the genesis block, as drover import and execut
     const file = await createDisk(dirname(path)).open(basename(path))
     try {
       const store = openStore(kv, { compress: createZstd() })
+      if (store.identity()?.holds === 'state')
+        throw new Fault('store/part', 'a store of --serve state has no transactions: export another one')
       const { first, head } = reach(store)
       const to = Math.min(values.to ?? head, head)
       const whole = await lastIn(file, store)

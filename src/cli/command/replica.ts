@@ -31,7 +31,7 @@ import { traceLimits } from '#ports/trace/tracer.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
 import { olderBlocksIn, type OlderOptions, olderOptions } from '#roles/applying/older/options.ts'
-import { type ReplicaOptions, replicaOptions } from '#roles/answering/options.ts'
+import { type ReplicaOptions, replicaOptions, servingOf } from '#roles/answering/options.ts'
 import { copyingLimits } from '#roles/copying/limits.ts'
 import { type CopyOptions, copyOptions } from '#roles/copying/options.ts'
 import { overlayLimits } from '#roles/member/limits.ts'
@@ -74,6 +74,7 @@ In an overlay it needs one address of any member, and gateways find it.
     ...traceLimits,
   },
   async run({ values }) {
+    checkPart(values)
     const shared = shareThings(values)
     const home = createHome(values.id, values, shared.cells())
     const { log, scope } = home
@@ -120,6 +121,22 @@ In an overlay it needs one address of any member, and gateways find it.
     })
   },
 })
+
+/** @throws Fault options/invalid where an option needs a part that the replica does not hold */
+function checkPart(values: ReplicaOptions & CopyOptions & OlderOptions): void {
+  const { holds } = servingOf(values)
+  const given = {
+    all: {},
+    state: { history: olderBlocksIn(values) > 0 },
+    index: { trie: values.trie, 'copy-state': values.copyState, 'state-from': values.stateFrom.length > 0 },
+  }[holds]
+  const [flag] = Object.entries(given).find(([, isGiven]) => isGiven) ?? []
+  if (flag !== undefined)
+    throw new Fault(
+      'options/invalid',
+      `--${flag} needs more than --serve ${holds} holds: leave one of the two out`,
+    )
+}
 
 /** Checked here too, so that a wrong file or feed is one clear line and not a thread's failure. @throws Fault options/* */
 function checked<V extends ReplicaOptions & CopyOptions & OlderOptions & FeedSettings>(

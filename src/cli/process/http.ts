@@ -1,6 +1,7 @@
 /** The option for the HTTP server, shared by all commands that serve HTTP. */
 import { createContentCoder } from '#platform/compress/content-coder.ts'
 import { httpLimits } from '#platform/http/limits.ts'
+import { openFilesMax } from '#platform/process/use.ts'
 import { compressAnswers } from '#ports/net/content-coding.ts'
 import type { HttpServer } from '#ports/net/http.ts'
 import type { OptionTable } from '#ports/options.ts'
@@ -27,7 +28,9 @@ export function httpServerFor({
   http,
   httpConnectionsMax = httpLimits.connectionsMax.value,
 }: HttpSettings): HttpServer {
-  const server = createHttpServer(http as HttpServerKind, { connectionsMax: httpConnectionsMax })
+  // Without a free descriptor, the system drops each new connection, and no link to a member can be opened.
+  const connectionsMax = Math.min(httpConnectionsMax, Math.floor(0.9 * openFilesMax()))
+  const server = createHttpServer(http as HttpServerKind, { connectionsMax })
   const compressing = {
     coder: createContentCoder(),
     bytesMin: httpLimits.compressedBytesMin.value,

@@ -30,7 +30,7 @@ import { renderSharedMeters, sharedCells } from '#ports/meter/shared-meters.ts'
 import { type AnswererAsks, type ApplierNews, createBoard } from '#state/progress/board.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 import type { ComputeAsk, ComputeReply } from '#roles/answering/compute/compute-messages.ts'
-import type { ReplicaOptions } from '#roles/answering/options.ts'
+import { type ReplicaOptions, servingOf } from '#roles/answering/options.ts'
 import type { HttpListener } from '#ports/net/http.ts'
 import { type Serving, startServing } from '#roles/answering/serving/serving.ts'
 import { relayTo } from '#roles/copying/give/relay.ts'
@@ -107,7 +107,7 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
       link: link.address,
       streams: link.streams,
       clientVersion: data.clientVersion,
-      ...{ serve: options.serve as 'eager' | 'verified', prove: options.prove, secret: secretIn(options) },
+      ...{ serve: servingOf(options).serve, prove: options.prove, secret: secretIn(options) },
       callGasMax: options.callGasMax,
       callTimeMaxMs: options.callTimeMaxMs,
       cacheBytes: options.cacheBytes,

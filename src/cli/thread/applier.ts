@@ -26,7 +26,7 @@ import { joinAnswerers } from '#roles/answering/serving/answerers.ts'
 import { createApplierMetrics } from '#roles/applying/metrics.ts'
 import { type AnswererAsks, type ApplierNews, createBoard } from '#state/progress/board.ts'
 import { followFeed } from '#roles/applying/apply/follow-feed.ts'
-import type { ReplicaOptions } from '#roles/answering/options.ts'
+import { type ReplicaOptions, servingOf } from '#roles/answering/options.ts'
 import { relayTo } from '#roles/copying/give/relay.ts'
 import type { CopyOptions } from '#roles/copying/options.ts'
 import { type Found, joinPointFetcher } from '#roles/copying/sources.ts'
@@ -75,7 +75,7 @@ await runThread('applier', async ({ scope, onOrder }) => {
   )
 
   const clock = createClock()
-  const store = openStore(kv, { compress, trie: options.trie })
+  const store = openStore(kv, { compress, trie: options.trie, holds: servingOf(options).holds })
   const progress = createBoard(board)
   const config = storedConfig(genesis?.config, () => store, progress)
   const found = hearFound(options.found, scope)

@@ -5,8 +5,8 @@ export const httpLimits = {
   connectionsMax: {
     value: 20_000,
     unit: 'connections',
-    what: 'open connections of users',
-    over: 'the client that holds most of them loses the one that is quiet for longest',
+    what: "open connections of users, and at most nine tenths of the system's limit of open files",
+    over: 'the client that holds most of them loses one that has been quiet for long',
   },
   backlogMax: {
     value: 4_096,

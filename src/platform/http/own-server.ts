@@ -11,6 +11,7 @@ import { HttpConnection, type ConnectionHost } from './connection.ts'
 import { Connections } from './connections.ts'
 import { createHeadReader } from './message/head-reader.ts'
 import { type HttpLimits, limitValues } from './limits.ts'
+import { createSweeper } from './sweeper.ts'
 import { listenAt } from './listening.ts'
 import { createResponseHeadWriter } from './message/response-head.ts'
 
@@ -57,10 +58,11 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
       server.maxConnections = all.connectionsMax + 1
       const place = { host, port, ...(shared !== undefined && { shared }) }
       const bound = await listenAt(server, place)
+      const sweepAll = createSweeper(connections)
       const sweep = setInterval(() => {
         shares.nowMs = performance.now()
         shares.dateSeconds = Math.floor(Date.now() / 1_000)
-        for (const connection of connections) connection.sweep()
+        sweepAll()
       }, SWEEP_MS).unref()
 
       const listener: HttpListener = {

@@ -34,6 +34,11 @@ export function useOf(pid: number): ProcessUse | undefined {
   return { cpuSeconds: ticks / TICKS_PER_SECOND, memoryBytes }
 }
 
+/** Files and sockets that this process may have open. Infinity where the system does not tell. */
+export function openFilesMax(): number {
+  return Number(/^Max open files +(\d+)/m.exec(text('/proc/self/limits') ?? '')?.[1] ?? Infinity)
+}
+
 function memoryOf(pid: number | 'self'): number | undefined {
   const kilobytes = fields(text(`/proc/${pid}/status`))
   const bytes = (kilobytes('RssAnon') + kilobytes('RssShmem')) * 1_024

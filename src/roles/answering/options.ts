@@ -1,4 +1,5 @@
 /** Options of `drover replica`. */
+import { type Part, PARTS } from '#chain/part.ts'
 import { memoryOptions } from '#ports/memory-guard.ts'
 import type { OptionTable, OptionValues } from '#ports/options.ts'
 import { gateOptions } from '#rpc/gate.ts'
@@ -122,9 +123,10 @@ export const replicaOptions = {
   serve: {
     flag: 'serve',
     type: 'choice',
-    choices: ['eager', 'verified'],
-    default: 'eager',
-    help: 'verified: serve only blocks up to the verified one; eager: serve newer ones too (X-Verified-Number shows the verified one)',
+    choices: ['all', 'state', 'index', 'eager', 'verified', 'verified,state', 'verified,index'],
+    default: 'all',
+    value: 'WHAT',
+    help: 'the part that it holds: all, state (accounts, calls) or index (blocks, receipts, logs). With verified, alone or as verified,PART, it serves no block above the verified one; eager means all',
   },
   callGasMax: {
     flag: 'call-gas-max',
@@ -166,3 +168,15 @@ export const replicaOptions = {
 } as const satisfies OptionTable
 
 export type ReplicaOptions = OptionValues<typeof replicaOptions>
+
+/** The two things that `--serve` says. */
+export function servingOf({ serve }: { readonly serve: string }): {
+  serve: 'eager' | 'verified'
+  holds: Part
+} {
+  const words = serve.split(',')
+  return {
+    serve: words.includes('verified') ? 'verified' : 'eager',
+    holds: PARTS.find((part) => words.includes(part)) ?? 'all',
+  }
+}

@@ -47,6 +47,7 @@ export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
   const [identity, header, machine] = [readIdentity(tx), readHeader(tx, head.number), readMachine(tx)]
   if (!identity || !header || !machine || head.number - marks.finalized.number > HASHES_BELOW)
     return undefined
+  if (identity.holds !== undefined) return undefined // its side frames are not whole
   const side: Row[] = []
   for (let row = tx.seek('side', new Uint8Array(1)); row; row = tx.next('side')) {
     if (isRowOfRemoved(row.key)) continue

@@ -9,7 +9,7 @@ import { utf8 } from '#kernel/bytes.ts'
 import { createDisk } from '#platform/disk/disk.ts'
 import { logTrouble } from '#ports/logger.ts'
 import { sumShared } from '#ports/meter/shared-meters.ts'
-import type { ReplicaOptions } from '#roles/answering/options.ts'
+import { type ReplicaOptions, servingOf } from '#roles/answering/options.ts'
 import { olderBlocksIn, type OlderOptions } from '#roles/applying/older/options.ts'
 import type { CopyOptions } from '#roles/copying/options.ts'
 import type { Found } from '#roles/copying/sources.ts'
@@ -54,7 +54,11 @@ export async function joinAsReplica(
   const { knowledge } = member
   const options = await fillOptions(given, { member, notes: join.notes }, home)
   if (options.genesisPath !== undefined) member.offerGenesis(readFileSync(options.genesisPath, 'utf8'))
-  const findsState = given.stateFrom.length === 0 && !given.skipsState && options.genesisPath === undefined
+  const findsState =
+    servingOf(given).holds !== 'index' &&
+    given.stateFrom.length === 0 &&
+    !given.skipsState &&
+    options.genesisPath === undefined
   let slot: readonly string[] = []
   const found = (): Found => {
     const masters = given.masters.length > 0 ? [] : mastersOf(member)

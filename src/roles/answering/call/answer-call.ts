@@ -1,4 +1,5 @@
 /** One call in the view of its body: which handler, and how what it returns or throws becomes an answer. */
+import { covers } from '#chain/part.ts'
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import type { Logger } from '#ports/logger.ts'
 import { type AnswerItem, EncodedResult } from '#rpc/answer.ts'
@@ -6,6 +7,7 @@ import type { Json } from '#rpc/encode/encode.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { CODE, errorText, resultParts, resultText, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { unknownMethod } from '#rpc/unknown-method.ts'
+import { partReadBy } from '#rpc/method-parts.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import {
   type AnswerContext,
@@ -60,6 +62,8 @@ export function runCall(call: Call, context: AnswerContext, methods: Methods, lo
   const handler = methods.get(call.method)?.handler
   if (handler === undefined) return elsewhere(call)
   try {
+    const { holds } = context.snapshot
+    if (holds !== 'all' && !covers(holds, partReadBy(call.method))) return outsideItsPart(call, context)
     const result = inItsBranch(handler, call, context)
     if (result instanceof SpooledResult) return { item: SILENT, spool: result.name }
     return result instanceof ResultPage ? page(call, result, context.paging) : success(call, result)
@@ -88,6 +92,17 @@ export function runCall(call: Call, context: AnswerContext, methods: Methods, lo
 /** The execution client knows the rules that this release lacks. */
 function unknownRules(fault: unknown): ForwardWanted {
   return new ForwardWanted({ error: { code: CODE.server, message: messageOf(fault) } })
+}
+
+/** A gateway asks a replica with that part. @throws RpcFailure for an invalid block */
+function outsideItsPart(call: Call, context: AnswerContext): Answered {
+  const part = partReadBy(call.method)
+  const message = `${call.method} needs a replica with --serve ${part}, and none has answered`
+  return forward(
+    call,
+    { error: { code: CODE.limit, message } },
+    part === 'all' ? forwardedRequest(call, context) : call.requestText,
+  )
 }
 
 function elsewhere(call: Call): Answered {

@@ -260,7 +260,7 @@ async function openLink(
   const member: LinkPortOptions['member'] = {
     ...{ cluster, chainId: Number(chainId), genesisHash, generation },
     ...{ role: 'replica', name: options.id, streams: options.streams ?? 1 },
-    headOptions: headOptions(options),
+    ...{ headOptions: headOptions(options), holds: identity.holds, keepsTrie: store.keepsTrie() },
   }
   const { served } = answerer
   const isShort = (): boolean => memory?.isShort() === true

@@ -64,6 +64,7 @@ function fieldsOf(from: Snapshot) {
     historyFrom,
     chainFrom,
     hasHoles,
+    holds: from.holds,
     headersFrom,
     catchingUpTo,
     indexed,

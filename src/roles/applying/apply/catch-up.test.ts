@@ -3,6 +3,7 @@ import test from 'node:test'
 import fc from 'fast-check'
 import '#test/support/core.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
+import type { Part } from '#chain/part.ts'
 import type { KeyValue } from '#ports/storage/key-value.ts'
 import { type Logger, silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
@@ -33,6 +34,7 @@ interface Circumstances {
   /** The feed's end. */
   readonly until?: number
   readonly reader?: ReaderFaults | undefined
+  readonly holds?: Part
   readonly trie?: boolean
   readonly log?: Logger
 }
@@ -42,10 +44,10 @@ async function live(
   feed: Feed,
   kv: KeyValue,
   limits: CatchUpLimits | 'block by block',
-  { until, reader, trie = false, log: logger = silent }: Circumstances = {},
+  { until, reader, trie = false, holds = 'all', log: logger = silent }: Circumstances = {},
 ): Promise<Applier> {
   const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-  const store = openStore(kv, { compress: stored, trie })
+  const store = openStore(kv, { compress: stored, trie, holds })
   const parts = {
     ...{ compress: stored, log: logger, clock: createVirtualClock(), moved: () => {} },
     ...{ store: announcedStore(store, board), board },
@@ -268,4 +270,26 @@ test('with a state trie blocks are taken many at once too; where their root is a
     assert.deepEqual(snapshot.heads.head, refOf(last))
     assert.equal(snapshot.catchingUpTo, undefined)
   }
+})
+
+test('a store with one part has the rows of that part, through reorganisations and catching up, and no others', async () => {
+  const tables = { state: /^(accounts|storage|history)/, index: /^(logs|postings|transactions)/ }
+  const parts = fc.constantFrom(['state', 'index'] as const, ['index', 'state'] as const)
+  const ways = fc.oneof(limitsOf, fc.constant('block by block' as const))
+  await fc.assert(
+    fc.asyncProperty(plansOf(30), ways, parts, async (plan, limits, [holds, other]) => {
+      const feed = new Feed()
+      const whole = await historyOf(feed, plan)
+      const kv = memoryKeyValue()
+      await live(feed, kv, 'block by block', { holds, until: 1 })
+      const first = allRows(kv)
+      await live(feed, kv, limits, { holds })
+      const of = (part: 'state' | 'index', rows: typeof whole) => Object.entries(rows).filter(([table]) => tables[part].test(table))
+      assert.ok(of(holds, whole).length >= 3)
+      assert.deepEqual(of(holds, allRows(kv)), of(holds, whole))
+      assert.deepEqual(of(other, allRows(kv)), of(other, first))
+      assert.throws(() => openStore(kv, { compress: stored, holds: 'all' }), { code: 'store/part' })
+    }),
+    { numRuns: 12 },
+  )
 })

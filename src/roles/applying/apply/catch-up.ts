@@ -5,6 +5,8 @@
  * store, machine and position agree, from a thread that reads ahead where there is one (reader.ts). The rest is the applier's. A kill leaves the store at such a place, or with its mark on the way to one:
  * then the same blocks, or more, are taken again.
  */
+import type { Part } from '#chain/part.ts'
+import { heldOf } from '#state/rows/held-frame.ts'
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { isProven } from '#chain/block/frame.ts'
 import { keccak256 } from '#core/keccak.ts'
@@ -102,7 +104,13 @@ async function takeAll(
   let standing = standingIn(store)
   const end = (left.at(-1)?.position ?? 0) + 1
   const { aheadBytesMax } = catchUpRoom(memory)
-  const stretch = { from: standing.position, end, verify: options.verify, aheadBytesMax }
+  const stretch = {
+    from: standing.position,
+    end,
+    verify: options.verify,
+    holds: store.identity()?.holds,
+    aheadBytesMax,
+  }
   const records = new ReadyRecords(
     stretch,
     { feed, log, reader: await startReader?.(stretch, signal) },
@@ -304,7 +312,10 @@ class Taking {
     const frame = this.#frames.get(hash)
     // From before this batch: it was checked then.
     if (frame === undefined)
-      return blockRows(decodeFrame(this.#bytesOf(hash), this.#parts.compress), this.#parts.compress)
+      return blockRows(
+        heldOf(decodeFrame(this.#bytesOf(hash), this.#parts.compress), this.#holds()),
+        this.#parts.compress,
+      )
     const ready = this.#ready(hash, frame)
     return ready.kind === 'good' ? ready.rows : undefined
   }
@@ -313,7 +324,19 @@ class Taking {
     hash: BlockHash,
     { named, ready }: { named: WholeFrame; ready: ReadyFrame | undefined },
   ): ReadyFrame {
-    return ready ?? readyFrame(this.#bytesOf(hash), named, this.#options.verify, this.#parts.compress)
+    return (
+      ready ??
+      readyFrame(
+        this.#bytesOf(hash),
+        named,
+        { verify: this.#options.verify, holds: this.#holds() },
+        this.#parts.compress,
+      )
+    )
+  }
+
+  #holds(): Part {
+    return this.#parts.store.identity()?.holds ?? 'all'
   }
 
   #bytesOf(hash: BlockHash): Uint8Array {

@@ -38,7 +38,7 @@ export async function readAhead(
   },
   signal: AbortSignal,
 ): Promise<void> {
-  const { verify, share } = stretch
+  const { share } = stretch
   const { feed, compress, box } = parts
   const aheadBytesMax = stretch.aheadBytesMax / (share?.of ?? 1)
   let aheadBytes = 0
@@ -56,7 +56,7 @@ export async function readAhead(
     }
   }
   for await (const records of recordsOf(feed, stretch, signal))
-    for (const message of messagesOf(records, (record) => readyRecord(record, verify, compress))) {
+    for (const message of messagesOf(records, (record) => readyRecord(record, stretch, compress))) {
       await hasRoom()
       if (signal.aborted) return
       aheadBytes += message.bytes

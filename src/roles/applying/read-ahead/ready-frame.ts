@@ -2,11 +2,13 @@
  * A frame of the final past, looked into: the rows that it leaves in the store, or why it is no good. And the feed with its frames looked
  * into, where a reader thread reads it ahead of the applier.
  */
+import type { Part } from '#chain/part.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Compress } from '#ports/compress.ts'
 import type { LogRecord } from '#ports/record-log/record-log.ts'
 import type { WholeFrame } from '#protocol/feed/effects.ts'
 import { type BlockRows, blockRows } from '#state/rows/block-rows.ts'
+import { heldOf } from '#state/rows/held-frame.ts'
 import { decodeRecord } from '#wire/record.ts'
 import { checkFrame, type Verify } from '#wire/frame-check.ts'
 
@@ -32,31 +34,37 @@ export interface Stretch {
   readonly from: number
   readonly end: number
   readonly verify: Verify
+  /** Of the store; undefined means `all`. */
+  readonly holds?: Part | undefined
   /** What was read and is not taken yet, of all readers. */
   readonly aheadBytesMax: number
   /** Of several readers, which this is: runs of so many records are theirs in turn. */
   readonly share?: { readonly index: number; readonly of: number; readonly runRecords: number }
 }
 
+type Wishes = Pick<Stretch, 'verify' | 'holds'>
+
 export type StartReader = (stretch: Stretch, signal: AbortSignal) => Promise<Reader>
 
 export function readyFrame(
   bytes: Uint8Array,
   named: WholeFrame,
-  verify: Verify,
+  { verify, holds = 'all' }: Wishes,
   compress: Compress,
 ): ReadyFrame {
   const verdict = checkFrame(bytes, named, verify, compress)
-  return verdict.kind === 'good' ? { kind: 'good', rows: blockRows(verdict.frame, compress) } : verdict
+  return verdict.kind === 'good'
+    ? { kind: 'good', rows: blockRows(heldOf(verdict.frame, holds), compress) }
+    : verdict
 }
 
 /** A record of a frame that is whole in one part, looked into; every other as it is. */
-export function readyRecord(record: LogRecord, verify: Verify, compress: Compress): ReadyRecord {
+export function readyRecord(record: LogRecord, wishes: Wishes, compress: Compress): ReadyRecord {
   const { producer, body } = decoded(record) ?? {}
   if (producer === undefined || body?.kind !== 'framePart' || body.count !== 1) return record
   const { block, parent, frameDigest, deltaHash, level } = body
   const named = { block, parent, producer, frameDigest, deltaHash, level }
-  return { ...record, frame: readyFrame(body.bytes, named, verify, compress) }
+  return { ...record, frame: readyFrame(body.bytes, named, wishes, compress) }
 }
 
 /** Undefined where the applier will not be able to read it either, and says so at its place. */

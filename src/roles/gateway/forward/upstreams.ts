@@ -66,7 +66,8 @@ class Upstream {
     if (answer.isUnknown) learned.unknownMethods.add(method)
     if (answer.isUnknown) return 'lacks the method'
     // A pruned node says null too, so null does not show that an object is absent.
-    if (answer.isElsewhere || answer.json === 'null') return 'lacks the data'
+    const isAbsent = answer.json === 'null' || (answer.json === '"0x"' && method.includes('RawTransaction'))
+    if (answer.isElsewhere || isAbsent) return 'lacks the data'
     return (await this.#has(at, limits)) ? answer : 'lacks the served head'
   }
 

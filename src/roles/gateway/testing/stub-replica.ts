@@ -56,6 +56,9 @@ export async function startStubReplica(
     readonly at: HeadContext
     readonly feedEnd?: number
     readonly chainId?: number
+    readonly holds?: 'state' | 'index'
+    readonly keepsTrie?: boolean
+    readonly historyFrom?: number
     readonly streams?: number
     readonly headOptions?: Readonly<Record<string, string>>
     readonly forward?: LinkPortParts['forward']
@@ -85,6 +88,7 @@ export async function startStubReplica(
         generation: 1,
         role: 'replica',
         name: `replica at ${options.address}`,
+        ...{ holds: options.holds, keepsTrie: options.keepsTrie },
         streams: options.streams ?? 1,
         headOptions: options.headOptions ?? { serve: 'eager' },
       },
@@ -105,7 +109,7 @@ export async function startStubReplica(
         head: now,
         announcedNumber: now.head.number,
         verifiedNumber: now.head.number,
-        historyFrom: 0,
+        historyFrom: options.historyFrom ?? 0,
         chainFrom: 0,
         passed: [],
       }),

@@ -8,7 +8,7 @@ import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
 import type { Router } from '#roles/gateway/route/router.ts'
 import type { AnswerItem } from '#rpc/answer.ts'
 import type { Lane, Ledger, Waiting } from './ledger.ts'
-import { messageIn, NONCE_USED, type Submit } from './submit.ts'
+import { messageIn, NONCE_USED, RELAYS_AWAY, type Submit } from './submit.ts'
 
 /** Least time between two rounds. A fast chain has more blocks than that. */
 const EVERY_MS = 1_000
@@ -71,7 +71,8 @@ const RELAY_PATIENCE_MS = 50
 
 async function again(one: Waiting, { lanes, clock }: Parts): Promise<void> {
   const answer = await lanes[one.lane]([one.raw], clock.nowMs() + ROUND_MS)
-  if (answer !== undefined) one.refusal = messageIn(answer)?.slice(0, REFUSAL_CHARACTERS_MAX)
+  if (answer !== undefined && answer !== RELAYS_AWAY)
+    one.refusal = messageIn(answer)?.slice(0, REFUSAL_CHARACTERS_MAX)
 }
 
 /** The end that each transaction has found at the served head. Undefined where no replica answers. */

@@ -19,6 +19,9 @@ export const NONCE_USED = /nonce too low/i
 /** Refusals that describe one client's pool or settings, and say little about the transaction. */
 const OF_ONE_POOL =
   /txpool is full|^transaction underpriced|below minimum|limit (exceeded|reached)|configured cap|not supported/i
+export const RELAYS_AWAY = forwardedOf({
+  error: { code: CODE.limit, message: 'no private relay has answered, try again' },
+})
 const NO_RELAY = forwardedOf({
   error: { code: CODE.server, message: 'this gateway has no private relay: the transaction was not sent' },
 })
@@ -85,7 +88,7 @@ export function createPrivateSubmit(relays: readonly Endpoint[]): Submit {
       accepted.resolve(answer)
       return answer
     })
-    return Promise.race([accepted.promise, Promise.all(answers).then(best)])
+    return Promise.race([accepted.promise, Promise.all(answers).then((all) => best(all) ?? RELAYS_AWAY)])
   }
 }
 

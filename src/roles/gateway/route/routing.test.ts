@@ -1,0 +1,138 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/core.ts'
+import { openStage, PROVIDER_KEY, rpc, type Server } from '#roles/gateway/testing/stage.ts'
+import { headAt } from '#roles/gateway/testing/stub-replica.ts'
+import { partReadBy } from '#rpc/method-parts.ts'
+
+const BALANCE = rpc('eth_getBalance', ['0x1', 'latest'])
+const OLD_BALANCE = rpc('eth_getBalance', ['0x1', '0x7'])
+const EXPLAIN = { headers: { 'x-drover-explain': '1' } }
+const saying = (result: unknown) => ({ says: () => ({ result }) })
+const cannot = { says: () => undefined }
+const ofChain =
+  (chainId: string, says: Server): Server =>
+  (method, params) =>
+    method === 'eth_chainId' ? { result: chainId } : says(method, params)
+
+test('a slow replica delays five light reads by the hedge, then gets only probes, and is used again when it is well', async () => {
+  let delayMs = 250
+  const slow: Server = () => stage.clock.sleep(delayMs).then(() => ({ result: 'slow' }))
+  await using stage = await openStage({ replicas: [{ says: slow }, saying('fast')] })
+  const answers = []
+  for (let i = 0; i < 40; i++) answers.push(await stage.post(BALANCE))
+  assert.ok(answers.every(({ json, ms }) => json.result === 'fast' && ms < 25))
+  assert.equal(stage.replicas[0]?.asked.length, 5)
+  delayMs = 0
+  await stage.clock.advance(1_000)
+  for (let i = 0; i < 20; i++) await stage.post(BALANCE)
+  assert.equal(stage.replicas[0]?.asked.length, 15)
+})
+
+test('where all replicas are slow, hedges stay within their budget, and heavy calls get none', async () => {
+  const says: Server = () => stage.clock.sleep(100).then(() => ({ result: 1 }))
+  await using stage = await openStage({ replicas: [{ says }, { says }] })
+  const askedFor = async (body: unknown): Promise<number> => {
+    const answers = Promise.all(Array.from({ length: 200 }, () => stage.begin(body)))
+    await stage.clock.advance(200)
+    assert.ok((await answers).every(({ json }) => json.result === 1))
+    return stage.replicas.flatMap(({ asked }) => asked.splice(0)).length
+  }
+  assert.equal(await askedFor(rpc('eth_call')), 200)
+  assert.equal(await askedFor(BALANCE), 300)
+  assert.equal(await askedFor(BALANCE), 210)
+})
+
+test('the only replica is asked although its breaker is open', async () => {
+  let isBroken = true
+  await using stage = await openStage({
+    replicas: [{ says: () => (isBroken ? assert.fail() : { result: 1 }) }],
+  })
+  for (let i = 0; i < 5; i++) assert.equal((await stage.post(BALANCE)).status, 503)
+  isBroken = false
+  assert.equal((await stage.post(BALANCE)).json.result, 1)
+})
+
+test('old state is read at the archive and a proof at the replica with a trie, and neither at a master', async () => {
+  const prover: Server = (method) => (method === 'eth_getProof' ? { result: 'proof' } : undefined)
+  const archive: Server = (method) => (method === 'eth_getProof' ? undefined : { result: 'old' })
+  await using stage = await openStage({
+    replicas: [
+      { ...cannot, historyFrom: 90 },
+      { says: prover, historyFrom: 90, keepsTrie: true },
+      { says: archive },
+    ],
+    masters: [() => ({ result: 'master' })],
+  })
+  const byHash = rpc('eth_getBalance', ['0x1', { blockHash: headAt(0).head.hash }])
+  for (let i = 0; i < 6; i++) {
+    const { json } = await stage.post([OLD_BALANCE, rpc('eth_getProof', ['0x1', [], 'latest'])])
+    assert.deepEqual([json[0].result, json[1].result], ['old', 'proof'])
+    assert.equal((await stage.post(byHash)).json.result, 'old')
+  }
+})
+
+test('replicas with one part each share a batch at one head, and a missing part is an error to retry', async () => {
+  const holding = (holds: 'state' | 'index') => ({
+    holds,
+    says: (method: string) =>
+      stage.clock.sleep(10).then(() => (partReadBy(method) === holds ? { result: holds } : undefined)),
+  })
+  await using stage: Awaited<ReturnType<typeof openStage>> = await openStage({
+    replicas: [holding('state'), holding('index')],
+    masters: [() => ({ result: 'master' })],
+  })
+  const batch = [BALANCE, rpc('eth_getLogs'), rpc('debug_traceTransaction')]
+  const asked = stage.begin(batch)
+  await stage.grow(5)
+  assert.deepEqual(
+    (await asked).json.map(({ result }: { result: unknown }) => result),
+    ['state', 'index', 'master'],
+  )
+  assert.deepEqual(
+    stage.replicas.flatMap((replica) => replica.asked.map(({ head }) => head.position)),
+    [5, 5],
+  )
+  const { headers } = await stage.post(BALANCE, EXPLAIN)
+  assert.equal(
+    headers['x-drover-explain'],
+    'asked replica at r0:1 (needs state, light, holders 1, open breakers 0, its load 0)',
+  )
+  await stage.replicas[1]?.port.close()
+  assert.equal((await stage.post(rpc('eth_getLogs'))).status, 503)
+  const { json } = await stage.post(batch)
+  assert.deepEqual([json[0].result, json[1].error.message], ['state', 'not here'])
+})
+
+test('a call that no client can answer goes to the first capable upstream, and is marked', async () => {
+  const pruned = { error: { code: -32000, message: 'missing trie node' } }
+  await using stage = await openStage({
+    replicas: [cannot],
+    masters: [() => pruned],
+    upstream: [
+      ofChain('0x1', () => ({ result: 'foreign' })),
+      () => undefined,
+      ofChain('0x539', () => ({ result: null })),
+      ofChain('0x539', () => ({ result: 'old' })),
+    ],
+  })
+  const { json, headers } = await stage.post(OLD_BALANCE, EXPLAIN)
+  assert.deepEqual([json.result, headers['x-drover-forwarded']], ['old', 'upstream'])
+  assert.match(
+    String(headers['x-drover-explain']),
+    /asked master .*; upstream 1: of another chain; upstream 2: no answer; upstream 3: lacks the data; upstream 4: answered$/,
+  )
+  assert.deepEqual((await stage.post(rpc('eth_getBalance', ['0x1', 'pending']))).json.error, pruned.error)
+})
+
+test('an upstream that leaves the served chain during a call by numbers gives no answer, and its errors show no key', async () => {
+  const hashes = [5, 5, 5, 6].map((position) => headAt(position).head.hash)
+  const says: Server = (method) =>
+    method === 'eth_getBalance'
+      ? { error: { code: -32000, message: `no plan for ${PROVIDER_KEY}` } }
+      : { result: method === 'eth_getLogs' ? [] : { hash: hashes.shift() } }
+  await using stage = await openStage({ replicas: [cannot], upstream: [ofChain('0x539', says)] })
+  assert.deepEqual((await stage.post(rpc('eth_getLogs'))).json.result, [])
+  assert.equal((await stage.post(rpc('eth_getLogs'))).json.error.message, 'not here')
+  assert.equal((await stage.post(OLD_BALANCE)).json.error.message, 'no plan for ••••')
+})

@@ -1,0 +1,117 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/core.ts'
+import { keccak256 } from '#core/keccak.ts'
+import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
+import { fromHex, toHex } from '#kernel/bytes.ts'
+import { openStage, rpc, type Server } from '#roles/gateway/testing/stage.ts'
+import { Wallet } from '#test/geth/wallet.ts'
+import { transactionHash } from './signed.ts'
+
+const wallet = new Wallet('sender')
+const hashOf = (raw: unknown) => toHex(keccak256(fromHex(String(raw))))
+const refusing = (message: string) => () => ({ error: { code: -32000, message } })
+
+function signed(nonce: number, value = 1n): Promise<string> {
+  wallet.nonce = nonce
+  return wallet.sign({ to: wallet.address, value })
+}
+
+/** A client that accepts each transaction and loses it at once. */
+function forgetful(got: unknown[], pendingNonce = '0x0'): Server {
+  return (method, [raw]) => {
+    if (method === 'eth_sendRawTransaction') return got.push(raw) ? { result: hashOf(raw) } : undefined
+    return { result: method === 'eth_getTransactionCount' ? pendingNonce : null }
+  }
+}
+
+async function rig(masters: Server[], relay: Server[] = []) {
+  const chain = { nonce: '0x0' }
+  const says: Server = (method, [, tag]) =>
+    method === 'eth_getTransactionReceipt'
+      ? { result: null }
+      : tag === 'latest'
+        ? { result: chain.nonce }
+        : undefined
+  const stage = await openStage({ replicas: [{ says }], masters, relay })
+  const call = async (method: string, params: unknown[], remote = '192.0.2.1') => {
+    const { json } = await stage.post(rpc(method, params), { remote })
+    return json.result ?? json.error.message
+  }
+  return {
+    ...stage,
+    chain,
+    call,
+    nonce: (remote?: string) => call('eth_getTransactionCount', [wallet.address, 'pending'], remote),
+    status: (raw: string, remote?: string) => call('drover_transactionStatus', [hashOf(raw)], remote),
+  }
+}
+
+test('the pending nonce is the highest of all pools, and counts waiting transactions up to the first gap', async () => {
+  await using stage = await rig([forgetful([], '0x1'), forgetful([], '0x3')])
+  assert.equal(await stage.nonce(), '0x3')
+  for (const nonce of [3, 4, 6]) await stage.call('eth_sendRawTransaction', [await signed(nonce)])
+  assert.equal(await stage.nonce(), '0x5')
+  for (const master of stage.masters)
+    master.answer = (method) =>
+      method === 'eth_getTransactionCount' ? { result: '0x3' } : refusing('insufficient funds')()
+  await stage.grow(1_000)
+  assert.equal(await stage.nonce(), '0x3', 'a transaction that all clients refuse leaves its nonce free')
+})
+
+test('a transaction is sent again until it is replaced, by its sender or by a block', async () => {
+  const got: unknown[] = []
+  await using stage = await rig([forgetful(got)])
+  const [first, second] = [await signed(0), await signed(0, 2n)]
+  assert.deepEqual(await stage.status(first), { status: 'unknown' })
+  for (const raw of [first, second]) await stage.call('eth_sendRawTransaction', [raw])
+  await stage.grow(1_000)
+  assert.deepEqual(await stage.status(first), {
+    status: 'replaced',
+    lane: 'public',
+    replacedBy: hashOf(second),
+  })
+  assert.deepEqual(await stage.status(second), { status: 'pending', lane: 'public' })
+  stage.chain.nonce = '0x1'
+  await stage.grow(1_000)
+  assert.equal((await stage.status(second)).status, 'replaced')
+  assert.deepEqual(got, [first, second, second])
+})
+
+test('of several refusals the user gets the one about the transaction, and without a client no status is made up', async () => {
+  await using stage = await rig([refusing('txpool is full'), refusing('insufficient funds')])
+  const raw = await signed(0)
+  assert.equal(await stage.call('eth_sendRawTransaction', [raw]), 'insufficient funds')
+  for (const master of stage.masters) master.answer = () => undefined
+  assert.match(await stage.status(raw), /try again/)
+})
+
+test('a private transaction reaches relays only, also later, and only its sender learns of it', async () => {
+  const [atMaster, atRelay]: [unknown[], unknown[]] = [[], []]
+  await using stage = await rig([forgetful(atMaster)], [() => undefined, forgetful(atRelay)])
+  const raw = await signed(0)
+  assert.equal(await stage.call('drover_sendPrivateRawTransaction', [raw]), hashOf(raw))
+  await stage.grow(12_000)
+  assert.deepEqual([atMaster, atRelay], [[], [raw, raw]])
+  assert.deepEqual(
+    [await stage.nonce(), await stage.status(raw)],
+    ['0x1', { status: 'pending', lane: 'private' }],
+  )
+  assert.deepEqual(
+    [await stage.nonce('192.0.2.2'), await stage.status(raw, '192.0.2.2')],
+    ['0x0', { status: 'unknown' }],
+  )
+})
+
+test('without a working relay a private transaction is refused, and not sent in public', async () => {
+  for (const relays of [[], [() => undefined]]) {
+    await using stage = await rig([forgetful([])], relays)
+    assert.match(await stage.call('drover_sendPrivateRawTransaction', [await signed(0)]), /no private relay/)
+    assert.deepEqual(stage.masters[0]?.asked, [])
+  }
+})
+
+test('the hash of a transaction with blobs leaves out its sidecar', () => {
+  const sidecar = encodeRlp([decodeRlp(fromHex('0xc20102')), [new Uint8Array(64)], [], []])
+  assert.equal(transactionHash([`0x03${toHex(sidecar).slice(2)}`]), hashOf('0x03c20102'))
+})
