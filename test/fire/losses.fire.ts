@@ -3,17 +3,15 @@
  * may fail. Then a gateway is killed while it sends a block to its third of a crowd of WebSockets. The chain grows and is
  * reorganised before these clients resume elsewhere. Each client and each filter must end with exactly the logs of geth.
  */
-import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#kernel/fault.ts'
-import type { GatewayStatus } from '#roles/gateway/status.ts'
 import { rpc } from '#roles/gateway/testing/stage.ts'
 import { startLoad } from '#test/bench/load.ts'
 import { HOLDERS, startTokenChain, TOKEN, type TokenChain } from '#test/clients/token-chain.ts'
-import { startControlRig } from '#test/control/rig.ts'
+import { startFront, statusAt } from '#test/cluster/front.ts'
 import { callData } from '#test/geth/wallet.ts'
 import { UNCACHED } from '#test/support/cluster.ts'
-import { DroverProcess } from '#test/support/drover-process.ts'
+import type { DroverProcess } from '#test/support/drover-process.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -46,24 +44,19 @@ interface Rig {
 
 export const fire: Fire = {
   name: 'losses',
-  summary: 'replicas are killed under load, and one of three gateways under WebSockets (--kills N, --clients N)',
+  summary:
+    'replicas are killed under load, and one of three gateways under WebSockets (--kills N, --clients N)',
   flags: ['kills', 'clients'],
   missing: () => needs('geth').skip,
   async run({ quick, flags, say }) {
     const kills = wholeFlag(flags, 'kills', quick ? 1 : 6, 0)
     const clients = wholeFlag(flags, 'clients', quick ? 300 : 10_000)
     await using chain = await startTokenChain({ replicas: 3 })
-    await using control = await startControlRig('drover', { count: 1 })
-    await using running = new AsyncDisposableStack()
     await chain.cluster.gateway.process.stop()
-    const links = (...ids: string[]) => ids.map((id) => `unix:${join(chain.cluster.dir, `${id}.sock`)}`).join()
-    const words = ['--replicas', links('r1', 'r2', 'r3'), '--masters', links('m1'), ...control.flags, ...UNCACHED.gatewayOptions]
-    const gateways = await Promise.all(
-      ['g1', 'g2', 'g3'].map(async (id) => {
-        const process = running.adopt(new DroverProcess('gateway', '--id', id, '--port', '0', ...words), (one) => one.stop())
-        return { process, url: String((await process.start())['http']) }
-      }),
-    )
+    await using front = await startFront([chain.cluster], {
+      gateways: Array(3).fill(UNCACHED.gatewayOptions),
+    })
+    const gateways = front.gateways.map((process, i) => ({ process, url: front.urls[i] as string }))
     const rig: Rig = { chain, gateways, violations: [], say }
     const load = await loseReplicas(kills, rig)
     const crowd = await loseGateway(clients, rig)
@@ -83,7 +76,7 @@ async function loseReplicas(kills: number, { chain, gateways, violations, say }:
     const { url } = gateways[round % gateways.length] as Gateway
     const [killed, paused] = [0, 1].map((i) => chain.cluster.replicas[(round + i) % 3]?.process)
     await waitFor('three routable replicas', WAIT_MS, async () => {
-      const { replicas } = (await (await fetch(`${url}/status`)).json()) as GatewayStatus
+      const { replicas } = await statusAt(url)
       return replicas.every(({ routable }) => routable) ? result(url, 'eth_blockNumber') : undefined
     })
     const order = { host: '127.0.0.1', port: Number(new URL(url).port), connections: 64, bodies: READS }
@@ -115,35 +108,50 @@ async function loseGateway(clients: number, { chain, gateways, violations, say }
   const first = chain.blocks.length + 1
   await joinAll(crowd, gateways, sockets)
   const filters = await resultsOf(victim.url, Array(FILTERS).fill(['eth_newFilter', [{ address: TOKEN }]]))
-  const poll = (url: string) => resultsOf(url, filters.map((id) => ['eth_getFilterChanges', [id]])) as Promise<Log[][]>
+  const poll = (url: string) =>
+    resultsOf(
+      url,
+      filters.map((id) => ['eth_getFilterChanges', [id]]),
+    ) as Promise<Log[][]>
   await chain.grow()
   await servedAt(gateways)
   const polled = await poll(victim.url)
 
   const orphans = crowd.filter((_, i) => i % gateways.length === 0)
   await chain.grow()
-  for (const endMs = Date.now() + WAIT_MS; orphans[0]?.read().heads.length !== 2 && Date.now() < endMs; ) await sleep(1)
+  for (const endMs = Date.now() + WAIT_MS; orphans[0]?.read().heads.length !== 2 && Date.now() < endMs; )
+    await sleep(1)
   await victim.process.kill('SIGKILL')
   await servedAt(others)
   await chain.reorg(1)
   await servedAt(others)
   const skipped = chain.blocks.at(-2)?.hash // never a head
-  say(`killed when ${orphans.filter((one) => one.read().logs.length === 4).length} of its ${orphans.length} clients had all of the block`)
+  say(
+    `killed when ${orphans.filter((one) => one.read().logs.length === 4).length} of its ${orphans.length} clients had all of the block`,
+  )
   const startMs = performance.now()
   await Promise.all([joinAll(orphans, others, sockets), chain.grow()])
   const resumeMs = Math.round(performance.now() - startMs)
   await chain.grow()
   await servedAt(others)
 
-  const logs = kept((await result(chain.geth.http, 'eth_getLogs', [{ fromBlock: `0x${first.toString(16)}` }])) as Log[])
-  const heads = chain.blocks.slice(first - 1).map(({ hash }) => hash as string).filter((hash) => hash !== skipped)
+  const logs = kept(
+    (await result(chain.geth.http, 'eth_getLogs', [{ fromBlock: `0x${first.toString(16)}` }])) as Log[],
+  )
+  const heads = chain.blocks
+    .slice(first - 1)
+    .map(({ hash }) => hash as string)
+    .filter((hash) => hash !== skipped)
   const isExact = (one: Follower): boolean =>
     kept(one.read().logs) === logs && one.heads.filter((hash) => heads.includes(hash)).join() === heads.join()
-  await waitFor('all events at each client', WAIT_MS, () => crowd.every(isExact) || undefined).catch((thrown) => say(messageOf(thrown)))
+  await waitFor('all events at each client', WAIT_MS, () => crowd.every(isExact) || undefined).catch(
+    (thrown) => say(messageOf(thrown)),
+  )
   const wrong = crowd.filter((one) => !isExact(one))
   violations.push(...wrong.map((one) => `a client has the heads ${one.heads} and the logs ${kept(one.logs)}`))
   for (const [i, later] of (await poll(others[0].url)).entries())
-    if (kept([...(polled[i] ?? []), ...later]) !== logs) violations.push(`filter ${i} has other logs than geth`)
+    if (kept([...(polled[i] ?? []), ...later]) !== logs)
+      violations.push(`filter ${i} has other logs than geth`)
   for (const { client } of crowd) client?.socket.destroy()
   return { resumed: orphans.length, resumeMs, wrong: wrong.length, filters: FILTERS }
 }
@@ -155,7 +163,10 @@ async function joinAll(crowd: readonly Follower[], gateways: readonly Gateway[],
     for (const [i, one] of rest) {
       const { url } = gateways[i % gateways.length] as Gateway
       const { heads, logs } = one.read().cursors
-      const wishes = [['newHeads', { cursor: heads }], ['logs', { address: TOKEN, cursor: logs }]]
+      const wishes = [
+        ['newHeads', { cursor: heads }],
+        ['logs', { address: TOKEN, cursor: logs }],
+      ]
       one.client = await waitFor('a subscription', WAIT_MS, () => sockets.join(url, wishes))
     }
   }

@@ -56,7 +56,8 @@ export class RawSubscribers {
     socket.write(UPGRADE)
     await answered.promise
     const answer = inbox.shift()?.text ?? ''
-    if (!answer.includes('"error"')) return { socket, inbox, ids: JSON.parse(answer).map(({ result }: { result: string }) => result) }
+    if (!answer.includes('"error"'))
+      return { socket, inbox, ids: JSON.parse(answer).map(({ result }: { result: string }) => result) }
     socket.destroy()
     throw new Error(`a subscription was refused: ${answer}`)
   }

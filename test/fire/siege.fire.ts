@@ -19,7 +19,11 @@ import { anonymousBytes } from './rig.ts'
 import { ATTACKS, CALL, CONNECTIONS_PER_SECOND, FREE_KEY, postHead } from './siege/attacks.ts'
 
 const PAID_KEY = 'the-key-of-the-paid-plan'
-const KEYS = { paid: { key: PAID_KEY, rate: 100_000 }, free: { key: FREE_KEY, rate: 100 }, anonymous: { rate: 100 } }
+const KEYS = {
+  paid: { key: PAID_KEY, rate: 100_000 },
+  free: { key: FREE_KEY, rate: 100 },
+  anonymous: { rate: 100 },
+}
 const REQUEST = postHead(PAID_KEY, CALL.length) + CALL
 /** The paying client opens a new connection after so many requests, so it must also get in during an attack. */
 const REQUESTS_PER_CONNECTION = 200
@@ -29,7 +33,8 @@ const RATIO_BAR = 2
 
 export const fire: Fire = {
   name: 'siege',
-  summary: 'attacks on the public port of a gateway, beside a paying client (--seconds N each, --connections N, --only TEXT)',
+  summary:
+    'attacks on the public port of a gateway, beside a paying client (--seconds N each, --connections N, --only TEXT)',
   flags: ['seconds', 'connections', 'only'],
   missing: () => needs('geth').skip,
   async run({ quick, flags, say }) {
@@ -38,11 +43,20 @@ export const fire: Fire = {
     using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-siege-'))
     const keys = join(dir.path, 'keys.json')
     writeFileSync(keys, JSON.stringify(KEYS))
-    await using chain = await startTokenChain({ replicas: 1, gatewayOptions: ['--keys', keys, ...UNCACHED.gatewayOptions] })
-    const { url, process: { pid = 0 } } = chain.cluster.gateway
+    await using chain = await startTokenChain({
+      replicas: 1,
+      gatewayOptions: ['--keys', keys, ...UNCACHED.gatewayOptions],
+    })
+    const {
+      url,
+      process: { pid = 0 },
+    } = chain.cluster.gateway
     const port = Number(new URL(url).port)
     await using stack = new AsyncDisposableStack()
-    const attacker = stack.adopt(spawnNode(join(import.meta.dirname, 'siege', 'attacker-process.ts'), [String(port)], 1), endProcess)
+    const attacker = stack.adopt(
+      spawnNode(join(import.meta.dirname, 'siege', 'attacker-process.ts'), [String(port)], 1),
+      endProcess,
+    )
     const turnTo = (name: string) => {
       attacker.send(name)
       return nextMessage<Record<string, number>>(attacker)
@@ -51,22 +65,29 @@ export const fire: Fire = {
     const counts: Record<string, number> = {}
     await pay(port, seconds, violations) // for the compiler
     let before = await pay(port, seconds / 2, violations)
-    for (const [name, { meets }] of Object.entries(ATTACKS).filter(([one]) => one.includes(flags['only'] ?? ''))) {
+    for (const [name, { meets }] of Object.entries(ATTACKS).filter(([one]) =>
+      one.includes(flags['only'] ?? ''),
+    )) {
       const lasts = name === 'connections' ? connections / CONNECTIONS_PER_SECOND : seconds
       await turnTo(name)
       const cpuBefore = cpuSeconds(pid)
       const under = await pay(port, lasts, violations)
       const use = `${Math.round((100 * (cpuSeconds(pid) - cpuBefore)) / lasts)} % of a core, ${anonymousBytes(pid) >> 20} MiB`
       const met = await turnTo('none')
-      if (met[meets ?? 'connections'] === undefined) violations.push(`${name} has not met the gateway: ${JSON.stringify(met)}`)
+      if (met[meets ?? 'connections'] === undefined)
+        violations.push(`${name} has not met the gateway: ${JSON.stringify(met)}`)
       await sleep(SETTLE_MS)
       const after = await pay(port, seconds / 2, violations)
       const [attackedMs, quietMs] = [p99Of(under), p99Of([...before, ...after])]
       counts[name] = Number((attackedMs / quietMs).toFixed(2))
-      say(`${name}: p99 ${attackedMs.toFixed(2)} ms of ${under.length}, quiet ${quietMs.toFixed(2)} ms; ${use}; ${JSON.stringify(met)}`)
+      say(
+        `${name}: p99 ${attackedMs.toFixed(2)} ms of ${under.length}, quiet ${quietMs.toFixed(2)} ms; ${use}; ${JSON.stringify(met)}`,
+      )
       before = after
     }
-    const ratios = Object.entries(counts).map(([name, ratio]) => `${name} ${ratio} ×${ratio > RATIO_BAR ? ` (OVER ${RATIO_BAR})` : ''}`)
+    const ratios = Object.entries(counts).map(
+      ([name, ratio]) => `${name} ${ratio} ×${ratio > RATIO_BAR ? ` (OVER ${RATIO_BAR})` : ''}`,
+    )
     return { verdict: `p99 of the paying client: ${ratios.join(', ')}`, violations, counts }
   },
 }
@@ -87,7 +108,8 @@ async function pay(port: number, seconds: number, violations: string[]): Promise
       if (answered === REQUESTS_PER_CONNECTION) socket.destroy()
     })
     const judge = (): void => {
-      if (answered < REQUESTS_PER_CONNECTION) violations.push(`${REQUESTS_PER_CONNECTION - answered} paid requests failed: ${rest.slice(-200)}`)
+      if (answered < REQUESTS_PER_CONNECTION)
+        violations.push(`${REQUESTS_PER_CONNECTION - answered} paid requests failed: ${rest.slice(-200)}`)
     }
     conversations.push(once(socket, 'close').then(judge, judge))
     for (; sentMs.length < REQUESTS_PER_CONNECTION; await sleep(1)) {

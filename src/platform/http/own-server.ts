@@ -7,11 +7,12 @@ import { createServer, type Socket } from 'node:net'
 import { createSecureContext, type SecureContext, TLSSocket } from 'node:tls'
 import { Turns } from './message/turns.ts'
 import type { HttpListener, HttpServer, ServerCertificate } from '#ports/net/http.ts'
-import { HttpConnection, type ConnectionHost } from './connection.ts'
-import { Connections } from './connections.ts'
+import type { ConnectionHost } from './connection/host.ts'
+import { HttpConnection } from './connection/connection.ts'
+import { Connections } from './connection/connections.ts'
 import { createHeadReader } from './message/head-reader.ts'
 import { type HttpLimits, limitValues } from './limits.ts'
-import { createSweeper } from './sweeper.ts'
+import { createSweeper } from './connection/sweeper.ts'
 import { listenAt } from './listening.ts'
 import { createResponseHeadWriter } from './message/response-head.ts'
 
@@ -47,13 +48,15 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
           if (changeBytes > 0 && unreadBytes > all.unreadBytesMax)
             greediest(connections, 'unreadBytes')?.cut()
         },
-        onGone: (connection) => connections.delete(connection),
       }
       const options = { noDelay: true, allowHalfOpen: true, highWaterMark: UNSENT_BYTES_MAX }
       let context = certificate && contextOf(certificate)
-      const server = createServer(options, (socket) =>
-        connections.add(new HttpConnection(context ? secured(socket, context) : socket, shares)),
-      )
+      const server = createServer(options, (plain) => {
+        const socket = context ? secured(plain, context) : plain
+        const connection = new HttpConnection(socket, shares)
+        socket.on('close', () => connections.delete(connection))
+        connections.add(connection)
+      })
       // One more than the limit: the listener accepts a newcomer and then chooses the connection that goes.
       server.maxConnections = all.connectionsMax + 1
       const place = { host, port, ...(shared !== undefined && { shared }) }

@@ -31,7 +31,10 @@ export class Attacker {
   }
 
   /** Opens connections at this rate while fewer than `openMax` are open, until the attack is stopped. */
-  async open({ perSecond, openMax = Infinity }: { perSecond: number; openMax?: number }, use: (socket: Socket) => void) {
+  async open(
+    { perSecond, openMax = Infinity }: { perSecond: number; openMax?: number },
+    use: (socket: Socket) => void,
+  ) {
     for (let due = 0, lastMs = performance.now(); !this.#isOver; await sleep(1)) {
       due += ((performance.now() - lastMs) * perSecond) / 1_000
       lastMs = performance.now()
@@ -50,7 +53,10 @@ export class Attacker {
     this.#count('connections')
     this.#open.add(socket)
     socket.once('data', (bytes: Buffer) => this.#count(bytes.toString('latin1', 9, 12)))
-    socket.on('error', () => {}).on('close', () => this.#open.delete(socket)).resume()
+    socket
+      .on('error', () => {})
+      .on('close', () => this.#open.delete(socket))
+      .resume()
   }
 
   #count(name: string): void {
@@ -79,7 +85,10 @@ export const ATTACKS: Record<string, { readonly meets?: string; run(attacker: At
     meets: '429',
     run(attacker) {
       const body = Buffer.concat(Array(256).fill(gzipSync(Buffer.alloc(1024 * 1024, ' '))))
-      const bomb = Buffer.concat([Buffer.from(postHead(FREE_KEY, body.length, 'Content-Encoding: gzip\r\n')), body])
+      const bomb = Buffer.concat([
+        Buffer.from(postHead(FREE_KEY, body.length, 'Content-Encoding: gzip\r\n')),
+        body,
+      ])
       return attacker.open({ perSecond: 100, openMax: 256 }, (socket) => socket.write(bomb))
     },
   },
@@ -90,7 +99,9 @@ export const ATTACKS: Record<string, { readonly meets?: string; run(attacker: At
       const floods = frames.map((frame) => Buffer.concat(Array(4_000).fill(frame)))
       let opened = 0
       return attacker.open({ perSecond: 1_000, openMax: 16 }, (socket) => {
-        socket.write(`GET /${FREE_KEY} HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${'A'.repeat(22)}==\r\n\r\n`)
+        socket.write(
+          `GET /${FREE_KEY} HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${'A'.repeat(22)}==\r\n\r\n`,
+        )
         // Not at once: the first flood would take the units that the other connections need.
         setTimeout(() => flood(socket, floods[opened++ % floods.length] as Buffer), 200)
       })

@@ -284,7 +284,8 @@ test('a store with one part has the rows of that part, through reorganisations a
       await live(feed, kv, 'block by block', { holds, until: 1 })
       const first = allRows(kv)
       await live(feed, kv, limits, { holds })
-      const of = (part: 'state' | 'index', rows: typeof whole) => Object.entries(rows).filter(([table]) => tables[part].test(table))
+      const of = (part: 'state' | 'index', rows: typeof whole) =>
+        Object.entries(rows).filter(([table]) => tables[part].test(table))
       assert.ok(of(holds, whole).length >= 3)
       assert.deepEqual(of(holds, allRows(kv)), of(holds, whole))
       assert.deepEqual(of(other, allRows(kv)), of(other, first))

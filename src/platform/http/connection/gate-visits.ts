@@ -1,6 +1,6 @@
 /** The requests of one connection that the gate let in and that have not left. The last one may still be in hand. */
 import type { HttpGate, HttpResponse, WholeBody } from '#ports/net/http.ts'
-import type { Request } from './message/request.ts'
+import type { Request } from '#platform/http/message/request.ts'
 
 export class GateVisits {
   readonly #gate: HttpGate | undefined

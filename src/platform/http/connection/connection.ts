@@ -10,54 +10,26 @@
 import type { Socket } from 'node:net'
 import type { ByteStream } from '#kernel/byte-stream.ts'
 import type { Parts } from '#kernel/bytes.ts'
-import {
-  type HttpGate,
-  type HttpHandler,
-  type HttpResponse,
-  type HttpUpgrade,
-  type WholeBody,
-  isStream,
-  offersUpgrade,
-} from '#ports/net/http.ts'
+import { viewOf } from '#platform/http/message/kept-bytes.ts'
+import { Request } from '#platform/http/message/request.ts'
+import type { RequestHead } from '#platform/http/message/request-head.ts'
+import { Refusal, RequestReader } from '#platform/http/message/request-reader.ts'
+import type { TurnTaker } from '#platform/http/message/turns.ts'
+import { type HttpResponse, type HttpUpgrade, isStream, type WholeBody } from '#ports/net/http.ts'
 import type { StreamPump } from '#ports/net/stream-pump.ts'
 import { Upgraded } from '#ports/net/upgraded.ts'
-import type { UpgradedSocket } from '#ports/net/upgraded-socket.ts'
-import type { Turns, TurnTaker } from './message/turns.ts'
-import { AnswerWriter, FAILED, isBodiless } from './answer-writer.ts'
+import { AnswerWriter, FAILED } from './answer-writer.ts'
+import { Deadline } from './deadline.ts'
 import { GateVisits } from './gate-visits.ts'
-import type { HeadReader } from './message/head-reader.ts'
+import type { ConnectionHost, HttpAnswer } from './host.ts'
+import { ReadAhead } from './read-ahead.ts'
 import { ResponseSender } from './response-sender.ts'
-import { Request } from './message/request.ts'
-import { viewOf } from './message/kept-bytes.ts'
-import type { RequestHead } from './message/request-head.ts'
-import { type ReaderLimits, Refusal, RequestReader } from './message/request-reader.ts'
-import type { ResponseHeadWriter } from './message/response-head.ts'
+import { giveUp, sendStreamed } from './streamed-answer.ts'
+import { upgradedSocket, upgradeHead } from './upgrade.ts'
 
-/** The part that all connections of one listener share. */
-export interface ConnectionHost {
-  readonly handler: HttpHandler<HttpAnswer>
-  readonly gate: HttpGate | undefined
-  readonly limits: ReaderLimits
-  readonly turns: Turns
-  readonly readHead: HeadReader
-  readonly writeHead: ResponseHeadWriter
-  /** Monotonic. The sweep moves it: a deadline is late by at most one sweep, and no request reads a clock. */
-  nowMs: number
-  dateSeconds: number
-  /** The listener closes: each answer is the last of its connection. */
-  draining: boolean
-  onBroken(cause: unknown): void
-  onHeld(changeBytes: number): void
-  onUnread(changeBytes: number): void
-  onGone(connection: HttpConnection): void
-}
-
-type HttpAnswer = HttpResponse | HttpUpgrade
 type Phase = 'head' | 'body' | 'answering' | 'upgraded' | 'ended' | 'gone'
 
 const CONTINUE = 'HTTP/1.1 100 Continue\r\n\r\n'
-/** An ended connection is cut when neither side has sent bytes for this long. */
-const LINGER_MS = 2_000
 /** More is taken at once, because bytes that wait for a turn are not counted as held. */
 const TURN_BYTES_MAX = 4_096
 const LATE = new Refusal(408, 'the request took too long')
@@ -68,6 +40,7 @@ export class HttpConnection implements TurnTaker {
   readonly #host: ConnectionHost
   #phase: Phase = 'head'
   readonly #reader: RequestReader
+  readonly #ahead: ReadAhead
   #head: RequestHead | undefined
   #request: Request | undefined
   readonly #visits: GateVisits
@@ -79,25 +52,24 @@ export class HttpConnection implements TurnTaker {
   #pumping = false
   /** The client has said that it sends no more. */
   #sentAll = false
-  #deadlineMs: number
+  readonly #deadline: Deadline
   #endedMs = 0
   #heardMs: number
   /** The answer in hand is the last: what followed its request has been dropped. */
   #droppedRest = false
-  /** Read and given to no handler: memory, not length. */
-  heldBytes = 0
 
   constructor(socket: Socket, host: ConnectionHost) {
     this.#socket = socket
     this.#host = host
     this.#visits = new GateVisits(host.gate)
     this.#reader = new RequestReader(host.limits, host.readHead)
+    this.#ahead = new ReadAhead(socket, this.#reader, host)
     this.#outbox = new ResponseSender(socket, (changeBytes) => {
       host.onUnread(changeBytes)
       if (this.#outbox.unreadBytes === 0) this.#onTaken()
     })
     this.#writer = new AnswerWriter(this.#outbox, host)
-    this.#deadlineMs = host.nowMs + host.limits.headTimeMaxMs
+    this.#deadline = new Deadline(host)
     this.#heardMs = host.nowMs
     socket.on('data', (bytes: Buffer) => this.#onData(bytes))
     socket.on('drain', () => this.#onDrain())
@@ -109,6 +81,9 @@ export class HttpConnection implements TurnTaker {
   get remote(): string {
     this.#remote ??= (this.#socket.remoteAddress ?? '').replace(/^::ffff:(?=\d+\.)/i, '')
     return this.#remote
+  }
+  get heldBytes(): number {
+    return this.#ahead.heldBytes
   }
   /** Bytes of answers that the client has not taken. */
   get unreadBytes(): number {
@@ -125,8 +100,8 @@ export class HttpConnection implements TurnTaker {
 
   /** Refuses a request that takes too long to arrive, and cuts a connection that is silent for too long. */
   sweep(): void {
-    if (this.#socket.isPaused()) this.#countHeld() // the socket itself may have read on
-    if (this.#host.nowMs < this.#deadlineMs) return
+    if (this.#socket.isPaused()) this.#ahead.count() // the socket itself may have read on
+    if (!this.#deadline.isOver) return
     const asking = this.#phase === 'body' || (this.#phase === 'head' && this.#reader.waitingBytes > 0)
     if (asking && !this.#outbox.blocked) this.#refuse(LATE)
     else this.cut()
@@ -138,9 +113,7 @@ export class HttpConnection implements TurnTaker {
     if (this.#phase !== 'answering') return void this.#refuse(TOO_MUCH)
     // The client learns that this answer is the last, and may send the rest again elsewhere (RFC 9112 §9.6).
     this.#droppedRest = true
-    this.#reader.clear()
-    this.#countHeld()
-    this.#socket.resume()
+    this.#ahead.drop()
   }
 
   /** The listener closes: an answer says so by itself, an upgraded connection has to be told. */
@@ -153,12 +126,10 @@ export class HttpConnection implements TurnTaker {
     this.#flush()
     if (this.#phase === 'gone' || this.#phase === 'ended') return
     this.#phase = 'ended'
-    this.#reader.clear()
     this.#head = undefined
-    this.#countHeld()
+    this.#ahead.close()
     this.#endedMs = this.#host.nowMs
-    if (!this.#outbox.blocked) this.#deadlineMs = this.#endedMs + LINGER_MS
-    if (this.#socket.isPaused()) this.#socket.resume()
+    if (!this.#outbox.blocked) this.#deadline.forClose()
     if (this.#outbox.written) this.#socket.end()
   }
 
@@ -171,36 +142,15 @@ export class HttpConnection implements TurnTaker {
     this.#heardMs = this.#host.nowMs
     if (this.#phase === 'ended') {
       // Bytes after the end are dropped for a while, because a reset would take the refusal away from the client.
-      const lastMs = this.#endedMs + this.#host.limits.refusedTimeMaxMs
-      if (!this.#outbox.blocked) this.#deadlineMs = Math.min(lastMs, this.#host.nowMs + LINGER_MS)
+      if (!this.#outbox.blocked) this.#deadline.forClose(this.#endedMs)
       return
     }
     if (this.#phase === 'upgraded') return this.#upgraded?.heard(viewOf(bytes))
-    if (this.#droppedRest) return this.#countHeld()
+    if (this.#droppedRest) return this.#ahead.count()
     this.#reader.add(bytes)
-    if (this.#phase === 'answering' || this.#outbox.blocked) this.#keepUnparsed()
+    if (this.#phase === 'answering' || this.#outbox.blocked) this.#ahead.keep('answer')
     else if (this.#reader.waitingBytes > TURN_BYTES_MAX) this.#pump()
     else this.#host.turns.add(this)
-  }
-
-  /** What is left waits for more bytes, or for the answer in hand. */
-  #keepUnparsed(): void {
-    this.#reader.keep()
-    const waits = this.#phase === 'answering' || this.#outbox.blocked
-    if (waits && this.#reader.waitingBytes > this.#host.limits.pipelinedBytesMax) this.#socket.pause()
-    this.#countHeld()
-  }
-
-  #countHeld(): void {
-    const change = this.#holdsBytes() - this.heldBytes
-    if (change === 0) return
-    this.heldBytes += change
-    this.#host.onHeld(change)
-  }
-
-  #holdsBytes(): number {
-    if (this.#phase === 'ended' || this.#phase === 'gone') return 0
-    return this.#reader.heldBytes + this.#socket.readableLength
   }
 
   #pump(): void {
@@ -212,38 +162,28 @@ export class HttpConnection implements TurnTaker {
   /** Takes requests until one has to wait for its answer or for more bytes. */
   take(): void {
     this.#pumping = true
-    while (this.#canTake() && this.#step());
+    while (!this.#outbox.blocked && this.#step());
     this.#pumping = false
   }
 
   send(): void {
-    this.#keepUnparsed()
+    this.#ahead.keep(this.#phase === 'answering' || this.#outbox.blocked ? 'answer' : 'moreBytes')
     if (this.#phase === 'gone' || this.#phase === 'ended') return
     if (this.#phase === 'answering') this.#outbox.flushSoon()
-    else {
-      this.#flush()
-      if (this.#outbox.blocked) return
-      if (this.#sentAll) this.end()
-      else if (this.#socket.isPaused()) this.#socket.resume()
-    }
+    else this.#settle()
   }
 
-  #canTake(): boolean {
-    return (this.#phase === 'head' || this.#phase === 'body') && !this.#outbox.blocked
-  }
-
-  /** @returns false where more bytes are needed */
+  /** @returns false where more bytes are needed, or no request can be taken */
   #step(): boolean {
-    return this.#phase === 'head' ? this.#takeHead() : this.#takeBody()
+    return this.#phase === 'head' ? this.#takeHead() : this.#phase === 'body' && this.#takeBody()
   }
 
   #takeHead(): boolean {
-    const { nowMs, limits } = this.#host
     const wasInHead = this.#reader.isInHead
     const head = this.#reader.takeHead()
     if (head === undefined) {
       // The time of a head begins with its first byte.
-      if (!wasInHead && this.#reader.isInHead) this.#deadlineMs = nowMs + limits.headTimeMaxMs
+      if (!wasInHead && this.#reader.isInHead) this.#deadline.forHead()
       return false
     }
     if (head instanceof Refusal) return this.#refuse(head)
@@ -254,7 +194,7 @@ export class HttpConnection implements TurnTaker {
     this.#head = head
     this.#phase = 'body'
     if (this.#reader.hasBody(head)) return true
-    this.#deadlineMs = nowMs + limits.requestTimeMaxMs
+    this.#deadline.forBody()
     if (head.expectsContinue && this.#reader.waitingBytes === 0) this.#outbox.putText(CONTINUE)
     return true
   }
@@ -263,12 +203,9 @@ export class HttpConnection implements TurnTaker {
   #turnAway(head: RequestHead, response: HttpResponse<WholeBody>): boolean {
     const stays = this.#reader.hasBody(head) && head.keepAlive && !this.#host.draining
     this.#writer.put(response, head, stays)
-    if (!stays) {
-      this.end()
-      return false
-    }
+    if (!stays) return this.#endUnread()
     this.#reader.skipBody(head)
-    this.#deadlineMs = this.#host.nowMs + this.#host.limits.idleTimeMaxMs
+    this.#deadline.forClient()
     return true
   }
 
@@ -292,7 +229,7 @@ export class HttpConnection implements TurnTaker {
 
   #ask(request: Request): void {
     this.#phase = 'answering'
-    this.#deadlineMs = Number.POSITIVE_INFINITY // how long an answer may take is its handler's to limit
+    this.#deadline.clear()
     try {
       const answer = this.#host.handler(request)
       if (answer instanceof Promise) answer.then(this.#answer, this.#fail)
@@ -308,7 +245,7 @@ export class HttpConnection implements TurnTaker {
     if (this.#phase !== 'answering') return giveUp(answer) // the client has gone meanwhile
     const head = this.#head as RequestHead
     if ('upgrade' in answer) return this.#upgrade(answer, head)
-    if (isStream(answer.body)) return this.#stream(answer, answer.body, head)
+    if (isStream(answer.body)) return this.#stream(answer as HttpResponse<ByteStream>, head)
     const stays = this.#staysAfter(head)
     this.#finish()
     this.#writer.put(answer as HttpResponse<WholeBody>, head, stays)
@@ -321,7 +258,7 @@ export class HttpConnection implements TurnTaker {
     this.#streamed = undefined
     this.#head = undefined
     this.#phase = 'head'
-    this.#deadlineMs = this.#host.nowMs + this.#host.limits.idleTimeMaxMs
+    this.#deadline.forClient()
   }
 
   #staysAfter({ keepAlive }: RequestHead): boolean {
@@ -334,60 +271,34 @@ export class HttpConnection implements TurnTaker {
     else if (!this.#pumping) this.#settle()
   }
 
-  /** The request stays in hand until the stream has ended. HTTP/1.0 knows no chunks: there the connection ends with the body. */
-  #stream(response: HttpResponse, stream: ByteStream, head: RequestHead): void {
-    const isChunked = head.minorVersion === 1
-    const stays = isChunked && this.#staysAfter(head)
-    const text = this.#writer.headOf(response, isChunked ? 'chunked' : undefined, stays ? undefined : 'close')
-    if (text === undefined || isBodiless(response.status, head)) {
-      giveUp(response)
-      if (text === undefined) return this.#answer(FAILED)
-      this.#outbox.putText(text)
-      this.#finish()
-      return this.#goOn(stays)
-    }
-    this.#streamed = this.#writer.stream(stream, {
-      ...{ head: text, isChunked, sent: () => this.#limitTaking(), over: () => response.taken?.() },
-      end: () => {
+  /** The request stays in hand until the stream has ended. */
+  #stream(response: HttpResponse<ByteStream>, head: RequestHead): void {
+    sendStreamed(response, head, {
+      ...{ socket: this.#socket, host: this.#host, writer: this.#writer, outbox: this.#outbox },
+      ...{ stays: () => this.#staysAfter(head), sent: () => this.#limitTaking(), failed: this.#fail },
+      begun: (pump) => (this.#streamed = pump),
+      ended: (stays) => {
         this.#finish()
-        this.#goOn(stays && this.#staysAfter(head))
-      },
-      broke: (cause, begun) => {
-        this.#host.onBroken(cause)
-        if (!begun) this.#answer(FAILED)
-        else if (isChunked || 'encrypted' in this.#socket) this.cut()
-        else this.#socket.resetAndDestroy() // after an orderly end, the part would pass for the whole
+        this.#goOn(stays)
       },
     })
-    this.#streamed.ask()
   }
 
   /** While the client has bytes to take, it has so long to take some. */
   #limitTaking(): void {
-    if (this.#outbox.unreadBytes > 0) this.#deadlineMs = this.#host.nowMs + this.#host.limits.idleTimeMaxMs
+    if (this.#outbox.unreadBytes > 0) this.#deadline.forClient()
   }
 
   #upgrade(answer: HttpUpgrade, head: RequestHead): void {
-    const headers = { ...answer.headers, upgrade: answer.protocol }
-    const text = offersUpgrade(head, answer.protocol)
-      ? this.#writer.headOf({ status: 101, headers }, undefined, 'upgrade')
-      : undefined
+    const text = upgradeHead(answer, head, this.#writer)
     if (text === undefined) return this.#answer(FAILED)
     this.#outbox.putText(text)
     this.#finish()
     this.#phase = 'upgraded'
-    this.#deadlineMs = Number.POSITIVE_INFINITY
+    this.#deadline.clear()
     const early = this.#reader.clear()
     this.#socket.resume()
-    const socket: UpgradedSocket = {
-      remote: this.remote,
-      write: (parts) => this.#sendUpgraded(parts),
-      unreadBytes: () => this.unreadBytes,
-      pause: () => void this.#socket.pause(),
-      resume: () => void this.#socket.resume(),
-      end: () => this.end(),
-      cut: () => this.cut(),
-    }
+    const socket = upgradedSocket(this.#socket, this, (parts) => this.#sendUpgraded(parts))
     this.#upgraded = new Upgraded(socket, (cause) => this.#host.onBroken(cause))
     this.#upgraded.start(answer.upgrade)
     this.#flush()
@@ -402,17 +313,16 @@ export class HttpConnection implements TurnTaker {
     return !this.#outbox.blocked
   }
 
-  /** After an answer with nothing read ahead. */
   #settle(): void {
     this.#flush()
     if (this.#sentAll && !this.#outbox.blocked) this.end()
-    else if (!this.#outbox.blocked && this.#socket.isPaused()) this.#socket.resume()
+    else if (!this.#outbox.blocked) this.#ahead.readOn()
   }
 
   #flush(): void {
     this.#outbox.flush()
     // The client's time to take its answer begins anew each time that it takes some.
-    if (this.#outbox.blocked) this.#deadlineMs = this.#host.nowMs + this.#host.limits.idleTimeMaxMs
+    if (this.#outbox.blocked) this.#deadline.forClient()
     else this.#leave()
   }
 
@@ -422,7 +332,7 @@ export class HttpConnection implements TurnTaker {
 
   /** The client has all that was written. A handler or an owner may take its time for more. */
   #onTaken(): void {
-    if (this.#phase === 'answering' || this.#phase === 'upgraded') this.#deadlineMs = Number.POSITIVE_INFINITY
+    if (this.#phase === 'answering' || this.#phase === 'upgraded') this.#deadline.clear()
     this.#leave()
   }
 
@@ -437,14 +347,13 @@ export class HttpConnection implements TurnTaker {
       this.#outbox.drained()
       return this.#leave()
     }
-    const { nowMs, limits } = this.#host
-    this.#deadlineMs = nowMs + limits.idleTimeMaxMs
+    this.#deadline.forClient()
     if (!this.#outbox.drained()) return
     this.#leave()
     if (this.#phase === 'ended') {
-      this.#deadlineMs = nowMs + LINGER_MS
+      this.#deadline.forClose()
       this.#socket.end()
-    } else if (this.#phase === 'answering') this.#deadlineMs = Number.POSITIVE_INFINITY
+    } else if (this.#phase === 'answering') this.#deadline.clear()
     else this.#pump()
   }
 
@@ -460,13 +369,11 @@ export class HttpConnection implements TurnTaker {
     this.#phase = 'gone'
     this.#streamed?.cancel()
     this.#outbox.close()
-    this.#reader.clear()
-    this.#countHeld()
+    this.#ahead.close()
     this.#request?.abort()
     this.#request = undefined
     this.#leave()
     this.#upgraded?.closed()
-    this.#host.onGone(this)
   }
 
   /** Nothing that follows on this connection can be trusted to be a request. */
@@ -481,11 +388,4 @@ export class HttpConnection implements TurnTaker {
     this.end()
     return false
   }
-}
-
-/** Of an answer that is not sent, nothing is read. */
-function giveUp(answer: HttpAnswer): void {
-  if ('upgrade' in answer) return
-  if (isStream(answer.body)) answer.body.cancel()
-  answer.taken?.()
 }

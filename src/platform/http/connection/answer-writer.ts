@@ -3,9 +3,9 @@ import type { ByteStream } from '#kernel/byte-stream.ts'
 import type { Parts } from '#kernel/bytes.ts'
 import type { HttpResponse, WholeBody } from '#ports/net/http.ts'
 import { StreamPump, type StreamSink } from '#ports/net/stream-pump.ts'
-import type { RequestHead } from './message/request-head.ts'
-import type { Refusal } from './message/request-reader.ts'
-import type { ResponseFacts, ResponseHeadWriter } from './message/response-head.ts'
+import type { RequestHead } from '#platform/http/message/request-head.ts'
+import type { Refusal } from '#platform/http/message/request-reader.ts'
+import type { ResponseFacts, ResponseHeadWriter } from '#platform/http/message/response-head.ts'
 import { lengthOf, type ResponseSender } from './response-sender.ts'
 
 const PLAIN = { 'content-type': 'text/plain' }
