@@ -1,4 +1,4 @@
-# Written by tools/deploy.ts; not tested with Docker. Needs genesis.json beside this file, and `npm install` in the project's folder, on Linux with glibc.
+# Written by tools/deploy.ts; not tested with Docker. Run it in a clone, with genesis.json beside this file.
 services:
   kafka1:
     image: apache/kafka:4.1.0
@@ -64,11 +64,10 @@ services:
     restart: always
     stop_grace_period: 30s
   master1:
-    image: node:24-slim
-    working_dir: /opt/drover
+    build:
+      context: ..
+      dockerfile: Containerfile
     command:
-      - node
-      - src/cli/main.ts
       - master
       - --id
       - m1
@@ -87,7 +86,6 @@ services:
       - --link
       - 0.0.0.0:8641
     volumes:
-      - ..:/opt/drover:ro
       - ./genesis.json:/etc/drover/genesis.json:ro
       - master1:/data
     restart: always
@@ -107,11 +105,10 @@ services:
       - client1:${CLIENT1:?address of execution client 1}
     mem_limit: 1g
   master2:
-    image: node:24-slim
-    working_dir: /opt/drover
+    build:
+      context: ..
+      dockerfile: Containerfile
     command:
-      - node
-      - src/cli/main.ts
       - master
       - --id
       - m2
@@ -130,7 +127,6 @@ services:
       - --link
       - 0.0.0.0:8641
     volumes:
-      - ..:/opt/drover:ro
       - ./genesis.json:/etc/drover/genesis.json:ro
       - master2:/data
     restart: always
@@ -149,11 +145,10 @@ services:
       - client2:${CLIENT2:?address of execution client 2}
     mem_limit: 1g
   replica1:
-    image: node:24-slim
-    working_dir: /opt/drover
+    build:
+      context: ..
+      dockerfile: Containerfile
     command:
-      - node
-      - src/cli/main.ts
       - replica
       - --id
       - r1
@@ -170,7 +165,6 @@ services:
       - --link
       - 0.0.0.0:8556
     volumes:
-      - ..:/opt/drover:ro
       - ./genesis.json:/etc/drover/genesis.json:ro
       - replica1:/data
     restart: always
@@ -187,11 +181,10 @@ services:
     environment: *a1
     mem_limit: 2g
   replica2:
-    image: node:24-slim
-    working_dir: /opt/drover
+    build:
+      context: ..
+      dockerfile: Containerfile
     command:
-      - node
-      - src/cli/main.ts
       - replica
       - --id
       - r2
@@ -208,7 +201,6 @@ services:
       - --link
       - 0.0.0.0:8556
     volumes:
-      - ..:/opt/drover:ro
       - ./genesis.json:/etc/drover/genesis.json:ro
       - replica2:/data
     restart: always
@@ -225,11 +217,10 @@ services:
     environment: *a1
     mem_limit: 2g
   gateway:
-    image: node:24-slim
-    working_dir: /opt/drover
+    build:
+      context: ..
+      dockerfile: Containerfile
     command:
-      - node
-      - src/cli/main.ts
       - gateway
       - --host
       - 0.0.0.0
@@ -239,8 +230,7 @@ services:
       - replica1:8556,replica2:8556
       - --masters
       - master1:8641,master2:8641
-    volumes:
-      - ..:/opt/drover:ro
+    volumes: []
     restart: always
     stop_grace_period: 30s
     healthcheck:

@@ -12,16 +12,14 @@ import { parseYaml } from './conformance/yaml.ts'
 
 const deploy = join(import.meta.dirname, '..', 'deploy')
 const read = (name: string): string => readFileSync(join(deploy, name), 'utf8')
-const MAIN = 'src/cli/main.ts'
-/** Units start with any Node from 20 on. */
-const BIN = 'bin/drover.mjs'
+const BIN = '/usr/bin/env drover'
 /** The folder in the official image that its user can write to. A volume elsewhere would belong to root. */
 const KAFKA_DATA = '/var/lib/kafka/data'
 /** `HOST:PORT`, also in a URL or a list. */
 const ADDRESSES = /(?<=^|[/,@])([a-z][\w.-]*):\d+/g
 
 interface Service {
-  readonly image: string
+  readonly image?: string
   readonly command?: readonly string[]
   readonly environment?: Readonly<Record<string, string>>
   readonly volumes?: readonly string[]
@@ -34,7 +32,7 @@ const { services, volumes } = parseYaml(read('compose.yaml')) as {
 }
 const everyFlag = commands.flatMap(({ options }) => Object.values(options).map(({ flag }) => flag))
 
-/** Checks the words after main.ts. @throws Fault if an option is unknown, invalid or missing */
+/** Checks the words after `drover`. @throws Fault if an option is unknown, invalid or missing */
 function checkCommand(words: readonly string[], environment: Readonly<Record<string, string>>): Command {
   const command = commands.find(({ name }) => name === words[0])
   assert.ok(command !== undefined, `there is no command ${words[0]}`)
@@ -45,15 +43,14 @@ function checkCommand(words: readonly string[], environment: Readonly<Record<str
   return command
 }
 
-const isDrover = ({ command }: Service): boolean => command?.includes(MAIN) === true
+const isDrover = ({ image }: Service): boolean => image === undefined
 const hostsIn = (texts: readonly string[]): string[] =>
   texts.flatMap((text) => [...text.matchAll(ADDRESSES)].map(([, host]) => host as string))
 
 test('the command of each compose service knows its options and variables', () => {
   const drover = Object.values(services).filter(isDrover)
   assert.equal(drover.length, 5)
-  for (const { command = [], environment = {} } of drover)
-    checkCommand(command.slice(command.indexOf(MAIN) + 1), environment)
+  for (const { command = [], environment = {} } of drover) checkCommand(command, environment)
 })
 
 test('each host, volume and dependency of the compose services exists', () => {
@@ -88,7 +85,7 @@ test('each host, volume and dependency of the compose services exists', () => {
 })
 
 test('each compose broker is in the quorum, advertises its own name, and writes its log to a writable volume', () => {
-  const brokers = Object.entries(services).filter(([, { image }]) => image.startsWith('apache/kafka:'))
+  const brokers = Object.entries(services).filter(([, { image }]) => image?.startsWith('apache/kafka:'))
   assert.equal(brokers.length, 3)
   for (const [name, { environment = {}, volumes: mounted = [] }] of brokers) {
     const { CLUSTER_ID, KAFKA_NODE_ID, KAFKA_CONTROLLER_QUORUM_VOTERS, KAFKA_ADVERTISED_LISTENERS } =

@@ -1,0 +1,19 @@
+# docker build -f Containerfile -t drover .    (or podman, or buildah)
+# The base needs Node 24, npm, a shell and glibc.
+ARG BASE=node:24-slim
+
+FROM ${BASE} AS build
+WORKDIR /build
+COPY package.json package-lock.json .npmrc ./
+RUN npm install
+COPY . .
+# The base has Node already, and anvil serves only `drover dev` without a client.
+RUN node tools/release/bundle.ts && npm prune --omit=dev \
+ && rm -rf src tools node_modules/node-linux-* node_modules/@foundry-rs node_modules/.bin && mkdir /data
+
+FROM ${BASE}
+COPY --from=build /build /opt/drover
+COPY --from=build --chown=1000:1000 /data /data
+USER 1000:1000
+WORKDIR /data
+ENTRYPOINT ["node", "/opt/drover/bin/drover.mjs"]

@@ -1,0 +1,79 @@
+/**
+ * Runs the Containerfile with buildah, as root, and starts a feed host and a gateway from the image. No registry of
+ * images is asked: the base is made of this machine's Node, npm and shell.
+ */
+import assert from 'node:assert/strict'
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { chmodSync, cpSync, mkdirSync, realpathSync, symlinkSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { freePort } from '#test/geth/node.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { ROOT } from '#tools/release/bundle.ts'
+
+const WAIT_MS = 60_000
+const CHROOT = '--isolation=chroot'
+
+export async function buildAndStartImage(dir: string): Promise<void> {
+  chmodSync(dir, 0o755)
+  const storage = [`--root=${dir}/images`, `--runroot=${dir}/run`, '--storage-driver=vfs']
+  const buildah = (...words: readonly string[]): string => run('buildah', ...storage, ...words)
+  const base = buildah('from', 'scratch')
+  const variables = fillBase(buildah('mount', base))
+  buildah('config', ...variables.map((variable) => `--env=${variable}`), base)
+  buildah('commit', '--rm', base, 'base')
+  buildah('build', CHROOT, '--pull-never', '--build-arg=BASE=localhost/base', '--tag=drover', ROOT)
+
+  const container = buildah('from', '--pull-never', 'drover')
+  const { OCIv1 } = JSON.parse(buildah('inspect', container)) as {
+    OCIv1: { config: { Entrypoint: string[] } }
+  }
+  const drover = ['run', CHROOT, container, '--', ...OCIv1.config.Entrypoint]
+  const [feed, port] = [`127.0.0.1:${await freePort()}`, await freePort()]
+  const started = [
+    ['feed', 'serve', '--data=feed', `--listen=${feed}`],
+    ['gateway', `--port=${port}`, `--replicas=127.0.0.1:${await freePort()}`],
+  ].map((words) =>
+    spawn('buildah', [...storage, ...drover, ...words], { stdio: ['ignore', 'ignore', 'inherit'] }),
+  )
+  const ended = Promise.all(started.map((child) => once(child, 'exit')))
+  try {
+    const live = await waitFor('the gateway', WAIT_MS, () => fetch(`http://127.0.0.1:${port}/live`))
+    assert.equal(live.status, 200)
+    await waitFor('the feed host', WAIT_MS, () => buildah(...drover, 'feed', 'inspect', `--feed=${feed}`))
+  } finally {
+    for (const child of started) child.kill('SIGTERM')
+    await ended
+  }
+}
+
+/** Returns the variables of the base, by which its npm reaches the same registry as this machine's. */
+function fillBase(root: string): string[] {
+  const copy = (from: string, to = from): void =>
+    cpSync(from, join(root, to), { recursive: true, dereference: true })
+  const libraries = [process.execPath, '/bin/sh', '/usr/bin/env', '/bin/rm', '/bin/mkdir'].flatMap(
+    (program) => {
+      copy(program, `/usr/bin/${basename(program)}`)
+      return run('ldd', program).match(/\/\S+/g) ?? []
+    },
+  )
+  // Addons also need librt, which lies beside libc.
+  const librt = libraries.map((library) => library.replace('libc.so.6', 'librt.so.1'))
+  for (const library of new Set([...libraries, ...librt])) copy(library)
+  copy(join(realpathSync(run('sh', '-c', 'command -v npm')), '..', '..'), '/opt/npm')
+  symlinkSync('/opt/npm/bin/npm-cli.js', join(root, 'usr/bin/npm'))
+  symlinkSync('usr/bin', join(root, 'bin'))
+  mkdirSync(join(root, 'tmp'))
+  chmodSync(join(root, 'tmp'), 0o1777)
+  const authorities = process.env['NODE_EXTRA_CA_CERTS'] ?? ''
+  if (authorities !== '') copy(authorities)
+  return [
+    'PATH=/usr/bin',
+    `NODE_EXTRA_CA_CERTS=${authorities}`,
+    `npm_config_registry=${run('npm', 'config', 'get', 'registry')}`,
+  ]
+}
+
+function run(command: string, ...words: readonly string[]): string {
+  return execFileSync(command, words, { encoding: 'utf8', stdio: 'pipe' }).trim()
+}

@@ -1,0 +1,18 @@
+/** Command lines for deployments. Each is parsed with its command's own option table, so it has no unknown option. */
+import { commands } from '#cli/commands.ts'
+import { parseOptions } from '#cli/options/parse.ts'
+
+export const CLUSTER = 'mainnet'
+
+/** `NAME --flag value …` @throws Fault if an option is unknown or a required one is missing */
+export function commandOf(name: string, options: Readonly<Record<string, string | true>>): string[] {
+  const command = commands.find((each) => each.name === name)
+  if (command === undefined) throw new Error(`there is no command ${name}`)
+  const words = Object.entries(options).flatMap(([flag, value]) =>
+    value === true ? [`--${flag}`] : [`--${flag}`, value],
+  )
+  // The variables of systemd and Kubernetes get a value that every option accepts.
+  const concrete = words.map((word) => word.replaceAll(/\$[{(][A-Z_]+[})]|%i/g, '1'))
+  parseOptions(command.options, { args: concrete, environment: {} })
+  return [...name.split(' '), ...words]
+}

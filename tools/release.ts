@@ -1,0 +1,93 @@
+/**
+ * `npm run release -- --out FOLDER`: the files of a release (docs/releasing.md). Unlike `npm pack` it needs cargo,
+ * and puts the licences of the compiled crates into the package. It publishes nothing.
+ */
+import { execFileSync } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { ownRelease } from '#cli/process/life/release.ts'
+import { checkCoreHashes } from './core-hashes.ts'
+import { readFlags, refuse } from './flags.ts'
+import { bundle, DIST, ROOT } from './release/bundle.ts'
+import { BINARIES, type Crate, licenceTexts, linkedCrates } from './release/crates.ts'
+import { isPermissive, spdxOf } from './release/licences.ts'
+
+const out = resolve(readFlags('release', { out: { type: 'string', default: '.drover/release' } }).out)
+const version = ownRelease()
+const crates = linkedCrates()
+const objections = objectionsTo(crates)
+if (objections.length > 0) refuse('release', objections.join('\n'))
+
+await bundle()
+writeFileSync(join(DIST, 'third-party-licences.txt'), licenceTexts(crates))
+mkdirSync(out, { recursive: true })
+const files = [
+  run('npm', 'pack', '--ignore-scripts', '--pack-destination', out),
+  write(`drover-${version}.cdx.json`, billOfMaterials(crates)),
+  write(`drover-${version}.provenance.json`, provenance()),
+]
+const sums = files.map(
+  (name) =>
+    `${createHash('sha256')
+      .update(readFileSync(join(out, name)))
+      .digest('hex')}  ${name}\n`,
+)
+writeFileSync(join(out, 'SHA256SUMS'), sums.join(''))
+console.log(`${out}\n${sums.join('')}`)
+
+function objectionsTo(linked: readonly Crate[]): string[] {
+  const found = [...checkCoreHashes()]
+  if (run('git', 'status', '--porcelain') !== '') found.push('commit your changes first')
+  if (/^## (\S+)/m.exec(readFileSync(join(ROOT, 'CHANGELOG.md'), 'utf8'))?.[1] !== version)
+    found.push(`begin CHANGELOG.md with a section "## ${version}"`)
+  for (const { name, license } of linked)
+    if (!isPermissive(spdxOf(license))) found.push(`replace the crate ${name}: its licence is ${license}`)
+  return found
+}
+
+/** CycloneDX. npm lists its packages, and the crates are added. */
+function billOfMaterials(linked: readonly Crate[]): object {
+  const bill = JSON.parse(
+    run(
+      'npm',
+      'sbom',
+      '--sbom-format=cyclonedx',
+      '--sbom-type=application',
+      '--omit=dev',
+      '--package-lock-only',
+    ),
+  ) as { metadata: { component: { name: string } }; components: object[] }
+  bill.metadata.component.name = 'drover' // npm takes the name of the folder
+  for (const crate of linked) {
+    const purl = `pkg:cargo/${crate.name}@${crate.version}`
+    const licenses = [{ expression: spdxOf(crate.license) }]
+    bill.components.push({
+      'bom-ref': purl,
+      type: 'library',
+      name: crate.name,
+      version: crate.version,
+      purl,
+      licenses,
+    })
+  }
+  return bill
+}
+
+function provenance(): object {
+  const binaries = BINARIES.map(({ folder, file, target }) => ({
+    file: `${folder}/${file}`,
+    target,
+    ...(JSON.parse(readFileSync(join(ROOT, folder, 'manifest.json'), 'utf8')) as object),
+  }))
+  return { version, commit: run('git', 'rev-parse', 'HEAD'), node: process.version, binaries }
+}
+
+function write(name: string, content: object): string {
+  writeFileSync(join(out, name), `${JSON.stringify(content, null, 2)}\n`)
+  return name
+}
+
+function run(command: string, ...words: readonly string[]): string {
+  return execFileSync(command, words, { cwd: ROOT, encoding: 'utf8' }).trim()
+}
