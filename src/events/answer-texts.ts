@@ -1,16 +1,16 @@
 /** The response objects to the calls of one message. */
 import type { Burst } from '#chain/block/head-context.ts'
 import { joinParts, type Parts, utf8 } from '#kernel/bytes.ts'
-import { faultCode } from '#kernel/fault.ts'
-import type { ClientKey } from '#kernel/client/room.ts'
-import { collectBody } from '#ports/net/http.ts'
+import type { ByteStream } from '#kernel/byte-stream.ts'
+import type { ClientKey, Room } from '#kernel/client/room.ts'
 import type { ResponseText } from '#rpc/answer.ts'
 import type { BodyItem, Call } from '#rpc/envelope.ts'
-import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
+import { CODE, errorText, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { eventLimits } from './limits.ts'
 
 const ANSWER_BYTES_MAX = eventLimits.socketAnswerBytesMax.value
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
+const CROWDED: RpcError = { code: CODE.limit, message: 'too many long answers at once, try again' }
 const BROKEN: RpcError = { code: CODE.limit, message: 'the answer broke off, try again' }
 
 /** Response objects in the order of the calls, without notifications; or the error of every call. */
@@ -29,23 +29,54 @@ export type AnswerBody = (
   asker: { readonly signal: AbortSignal; readonly client?: ClientKey; readonly burst?: Burst },
 ) => Promise<SocketAnswer> | SocketAnswer
 
+/** The reader of an answer, and the bytes that the long answers of all WebSockets share until they are whole. */
+export interface Collector {
+  readonly signal: AbortSignal
+  readonly client: ClientKey
+  readonly room: Room
+}
+
 /** Each text is whole, and its bytes do not change. */
-export async function textsOf(answer: SocketAnswer, calls: readonly Call[]): Promise<Parts[]> {
+export async function textsOf(
+  answer: SocketAnswer,
+  calls: readonly Call[],
+  collector: Collector,
+): Promise<Parts[]> {
   if ('error' in answer) return errorTexts(calls, answer.error)
-  const isLent = answer.free !== undefined
+  const wholeText = async (json: ResponseText): Promise<Parts> => {
+    if (typeof json === 'string') return [json]
+    if ('next' in json) return collect(json, collector)
+    return answer.free === undefined ? json : [joinParts(json)]
+  }
   try {
-    return await Promise.all(answer.jsons.map((json) => wholeText(json, isLent)))
+    return await Promise.all(answer.jsons.map(wholeText))
   } catch (thrown) {
-    return errorTexts(calls, faultCode(thrown) === 'net/response-too-large' ? TOO_LARGE : BROKEN)
+    return errorTexts(calls, thrown instanceof RpcFailure ? thrown.error : BROKEN)
   } finally {
     answer.free?.()
   }
 }
 
-async function wholeText(json: ResponseText, isLent: boolean): Promise<Parts> {
-  if (typeof json === 'string') return [json]
-  if ('next' in json) return [await collectBody({ body: json }, ANSWER_BYTES_MAX)]
-  return isLent ? [joinParts(json)] : json
+/** @throws RpcFailure, and what the stream throws */
+async function collect(stream: ByteStream, { signal, client, room }: Collector): Promise<Parts> {
+  const pieces: Uint8Array[] = []
+  let bytes = 0
+  try {
+    for (let parts = await stream.next(); parts !== undefined; parts = await stream.next()) {
+      const piece = joinParts(parts)
+      const isTooLarge = bytes + piece.length > ANSWER_BYTES_MAX
+      if (isTooLarge || signal.aborted || !room.admits(client, piece.length)) {
+        stream.cancel()
+        throw new RpcFailure(isTooLarge ? TOO_LARGE : CROWDED)
+      }
+      room.enter(client, piece.length)
+      bytes += piece.length
+      pieces.push(piece)
+    }
+    return [joinParts(pieces)]
+  } finally {
+    room.leave(client, bytes)
+  }
 }
 
 /** For a message that is not let in. An invalid item keeps its own error. */

@@ -43,7 +43,11 @@ function rig(...heads: readonly string[]) {
         const { method, params } = JSON.parse(fromUtf8(body))
         if (cluster.isAway) return undefined
         asked.push(`${method} ${params[0]}`)
-        const json = JSON.stringify({ hash: params[0], parentHash: parents.get(params[0]) })
+        const json = JSON.stringify({
+          hash: params[0],
+          number: Number.parseInt(params[0], 10),
+          parentHash: parents.get(params[0]),
+        })
         return { batch: false, items: [{ kind: 'answered', json: resultText('1', json) }] }
       },
     },

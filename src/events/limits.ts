@@ -33,6 +33,12 @@ export const eventLimits = {
     what: 'notifications of one WebSocket that wait for the answer to their eth_subscribe',
     over: 'it is closed with code 1013',
   },
+  socketCollectedBytesMax: {
+    value: 128 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'long answers over all WebSockets that are not whole yet; one client gets four fifths',
+    over: 'refused with -32005',
+  },
   socketAnswerBytesMax: {
     value: 64 * 1024 * 1024,
     unit: 'bytes',

@@ -57,7 +57,9 @@ export function createBlockReader(ask: AskBody, clock: Clock, signal: AbortSigna
     },
     async parentOf({ number, hash }) {
       const found = await header(hash)
-      return found && { number: number - 1, hash: found['parentHash'] as BlockHash }
+      // A user's cursor may name a real hash with another number, and all users share what is learned here.
+      if (found === undefined || Number(found['number']) !== number) return undefined
+      return { number: number - 1, hash: found['parentHash'] as BlockHash }
     },
   }
 }

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Room } from '#kernel/client/room.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { fromUtf8, utf8 } from '#kernel/bytes.ts'
 import { createPrng } from '#kernel/prng.ts'
@@ -55,7 +56,12 @@ function rig({ answer = echo, clientRequestsMax = 10_000, extraData = '0x' } = {
   let ended = 0
   const open = () => {
     const socket = createTestSocket()
-    new SocketSession(socket, gate.messagesOf(UPGRADE), parts, () => ended++)
+    new SocketSession(
+      socket,
+      gate.messagesOf(UPGRADE),
+      { ...parts, collected: new Room(2 ** 27) },
+      () => ended++,
+    )
     return socket
   }
   let position = 1

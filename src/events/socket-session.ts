@@ -5,6 +5,7 @@
  */
 import type { Burst } from '#chain/block/head-context.ts'
 import { type Parts, sizeOf } from '#kernel/bytes.ts'
+import type { Room } from '#kernel/client/room.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
@@ -49,6 +50,7 @@ export interface SocketParts {
   readonly metrics: EventMetrics
 }
 
+type SessionParts = SocketParts & { readonly collected: Room }
 type Calls = Extract<Body, { kind: 'calls' }>
 /** What is answered without asking others. */
 type Own = SubscriptionAnswer | undefined
@@ -56,7 +58,7 @@ type Own = SubscriptionAnswer | undefined
 export class SocketSession {
   readonly #socket: ServedWebSocket
   readonly #gate: MessageGate
-  readonly #parts: SocketParts
+  readonly #parts: SessionParts
   readonly #subscriptions: SocketSubscriptions
   readonly #gone = new AbortController()
   /** Of answers that the system may not have taken yet. */
@@ -72,7 +74,7 @@ export class SocketSession {
   #unsent: Parts[] | undefined
 
   /** @param ended called once, when the connection is closed */
-  constructor(socket: ServedWebSocket, gate: MessageGate, parts: SocketParts, ended: () => void) {
+  constructor(socket: ServedWebSocket, gate: MessageGate, parts: SessionParts, ended: () => void) {
     this.#socket = socket
     this.#gate = gate
     this.#parts = parts
@@ -142,7 +144,7 @@ export class SocketSession {
     const body = others.length === items.length ? bytes : bodyOf(others, batch)
     const asker = { signal: this.#gone.signal, client: this.#gate.client, burst }
     const answer = others.length === 0 ? { jsons: [] } : await this.#parts.answer(body, asker)
-    const texts = await textsOf(answer, others)
+    const texts = await textsOf(answer, others, { ...asker, room: this.#parts.collected })
     const joined = items.flatMap((item, i): readonly Parts[] => {
       const mine = own[i]
       if (mine !== undefined) return mine.json === undefined ? [] : [[mine.json]]
@@ -161,8 +163,9 @@ export class SocketSession {
     const error = this.#gate.enter(body.length)
     if (error !== undefined) return [errorText(call.idText, error)]
     try {
-      const answer = await this.#parts.answer(body, { signal, client: this.#gate.client })
-      return asMessage(await textsOf(answer, [call]), false)
+      const asker = { signal, client: this.#gate.client }
+      const answer = await this.#parts.answer(body, asker)
+      return asMessage(await textsOf(answer, [call], { ...asker, room: this.#parts.collected }), false)
     } finally {
       this.#gate.left(body.length)
     }

@@ -1,4 +1,5 @@
 /** WebSockets on the port of HTTP: a request to upgrade opens a session, any other one goes to the HTTP handler. */
+import { Room } from '#kernel/client/room.ts'
 import {
   type HttpHandler,
   type HttpRequest,
@@ -7,6 +8,7 @@ import {
   offersUpgrade,
 } from '#ports/net/http.ts'
 import type { ServedWebSocket, WebSocketServer } from '#ports/net/web-socket.ts'
+import { eventLimits } from './limits.ts'
 import { type SocketParts, SocketSession } from './socket-session.ts'
 
 /** Gives the socket and the parts that a session uses in place of these. */
@@ -22,6 +24,7 @@ export function withSockets(
   guard: SocketGuard = (_request, ...own) => own,
 ): HttpHandler<HttpResponse | HttpUpgrade> {
   const { sockets } = parts.metrics
+  const shared = { ...parts, collected: new Room(eventLimits.socketCollectedBytesMax.value) }
   let open = 0
   return (request) => {
     if (request.target !== '/' || !offersUpgrade(request, 'websocket')) return http(request)
@@ -29,7 +32,9 @@ export function withSockets(
       sockets.set(++open)
       const gate = parts.gate.messagesOf(request)
       const [guarded, own] = guard(request, socket, parts)
-      new SocketSession(guarded, gate, own, () => sockets.set(--open))
+      new SocketSession(guarded, gate, own === parts ? shared : { ...shared, ...own }, () =>
+        sockets.set(--open),
+      )
     })
   }
 }

@@ -15,7 +15,7 @@ import {
   type ToCaller,
   type ToPort,
 } from '#wire/link.ts'
-import { COLLECTED_BYTES_MAX, encodeAnswer } from '#wire/link-answer.ts'
+import { COLLECTED_BYTES_MAX, encodeAnswer, PIECE_BYTES_MAX } from '#wire/link-answer.ts'
 import { BlockMemo } from '#wire/link-bytes.ts'
 import { createHeadMemo } from '#wire/link-head.ts'
 import { portLimits } from './limits.ts'
@@ -81,8 +81,7 @@ export function createLinkCaller(
 
   const refusal = (id: number): Refusal | undefined => {
     if (parts.isDraining()) return 'draining'
-    const full =
-      running.size + outbox.answers() >= REQUESTS_PER_LINK_MAX || outbox.bytes() >= OUTBOX_BYTES_MAX
+    const full = running.size + outbox.answers() >= REQUESTS_PER_LINK_MAX
     return full || running.has(id) || parts.isShort?.() === true ? 'overloaded' : undefined
   }
 
@@ -98,7 +97,8 @@ export function createLinkCaller(
     // More than the caller collects would end the stream, and every answer on it. It collects batches, and what masters answer: no block.
     const isCollected = answer.items.length > 1 || answer.block === undefined
     if (isCollected && length > COLLECTED_BYTES_MAX) return tell({ kind: 'refused', id, why: 'failed' })
-    if (outbox.answers() > 0 && outbox.bytes() + length > OUTBOX_BYTES_MAX)
+    // A short answer always leaves. Otherwise one user who reads a long one slowly would close the link to all.
+    if (length > PIECE_BYTES_MAX && outbox.answers() > 0 && outbox.bytes() + length > OUTBOX_BYTES_MAX)
       return tell({ kind: 'refused', id, why: 'overloaded' })
     outbox.add(id, { parts, length }, work?.takePlace())
   }

@@ -20,7 +20,7 @@ export const portLimits = {
     value: 48 * 1024 * 1024, // below what the other end collects
     unit: 'bytes',
     what: 'answers on one link that wait to leave',
-    over: 'further requests are refused as overloaded',
+    over: 'further answers of more than one piece are refused as overloaded',
   },
   linkSocketBytesMax: {
     value: 256 * 1024, // a light answer waits behind no more
@@ -63,7 +63,7 @@ export const callerLimits = {
     over: 'one such answer is refused; where several together are longer, the connection is made anew',
   },
   linkPauseTimeMaxMs: {
-    value: 10_000,
+    value: 30_000, // a page may wait 20 s for a compute thread
     unit: 'ms',
     what: 'time in which a replica must send more of a long answer that its reader waits for',
     over: "the user's connection ends without the last chunk",

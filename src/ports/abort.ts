@@ -16,3 +16,19 @@ export function firstOf(...signals: readonly AbortSignal[]): AbortSignal {
   if (signals.some(({ aborted }) => aborted)) abort()
   return controller.signal
 }
+
+/**
+ * The result of `work`, or undefined as soon as the signal is aborted. Use it in loops: a `Promise.race` with one
+ * lasting promise keeps the result of every round in memory.
+ */
+export async function orAborted<T>(work: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
+  const { promise, resolve } = Promise.withResolvers<undefined>()
+  const onAbort = (): void => resolve(undefined)
+  signal.addEventListener('abort', onAbort, { once: true })
+  if (signal.aborted) onAbort()
+  try {
+    return await Promise.race([work, promise])
+  } finally {
+    signal.removeEventListener('abort', onAbort)
+  }
+}

@@ -24,7 +24,7 @@ import { readGroup, readGroups } from './rows/body-rows.ts'
 import { Below, type Layers } from './base/below.ts'
 import { readJoinPoint } from './base/join-point.ts'
 import { readTopRows } from './base/overlay.ts'
-import { bulkApply } from './bulk/bulk-apply.ts'
+import { bulkApply, dropAboveHead } from './bulk/bulk-apply.ts'
 import { visitTransactions } from './codec/body.ts'
 import { decodeGasUsed } from './codec/receipt.ts'
 import { flatState, placeOf } from './flat-state.ts'
@@ -122,6 +122,7 @@ export function openStore(
     },
     settle: () => settle(kv, reading(kv, how)),
     historyBytes: () => HISTORY_TABLES.reduce((sum, table) => sum + kv.bytes(table), 0),
+    dropAboveHead: () => dropAboveHead(kv, compress),
     bulk(bytesMax = Number.POSITIVE_INFINITY) {
       const { heads, catchingUpTo } = reading(kv, readStatus)
       const parts = reading(kv, (tx) => ({ kv, keepsTrie: readKeepsTrie(tx), ...how(tx) }))

@@ -46,6 +46,11 @@ export interface Store {
    * @param bytesMax approximate limit of the changes held in memory
    */
   bulk(bytesMax?: number): BulkApply
+  /**
+   * Removes the blocks that an unfinished `bulk` left above the head, because `apply` may put other blocks at their
+   * numbers. Does nothing where that run has changed the state, since only `bulk` can go on there.
+   */
+  dropAboveHead(): void
 }
 
 export interface BulkApply {

@@ -1,6 +1,7 @@
 /** A feed on a real Kafka broker: the contract of every feed, and faults that only Kafka has. */
 import assert from 'node:assert/strict'
 import { after, before, suite, test } from 'node:test'
+import { queryObjects } from 'node:v8'
 import { utf8 } from '#kernel/bytes.ts'
 import { faultCode } from '#kernel/fault.ts'
 import { openKafkaClient } from '#platform/kafka/client.ts'
@@ -41,6 +42,20 @@ suite('a feed on Kafka', needs('kafka'), () => {
     const topic = newTopic()
     const log = await open(topic)
     return { log, again: () => open(topic, false), end: () => log.close() }
+  })
+
+  test('a tail does not keep the records that it has given', async () => {
+    const log = await open(newTopic())
+    const tail = log.tail(0, new AbortController().signal)[Symbol.asyncIterator]()
+    const arraysAfter = async (records: number): Promise<number> => {
+      for (let i = 0; i < records; i++) await Promise.all([log.append([utf8('x')]), tail.next()])
+      return queryObjects(Uint8Array, { format: 'count' })
+    }
+    const before = await arraysAfter(10)
+    const grown = (await arraysAfter(100)) - before
+    await tail.return?.()
+    await log.close()
+    assert.ok(grown < 50, `${grown} more arrays after 100 records`)
   })
 
   test('a reader waits for the topic, which a master creates with the right settings', async () => {

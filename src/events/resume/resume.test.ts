@@ -71,7 +71,13 @@ function gatewayOf(
           logIndex: `0x${i}`,
         }))
         const result =
-          method === 'eth_getBlockReceipts' ? [{ logs }] : { hash, parentHash: parents.get(hash) }
+          method === 'eth_getBlockReceipts'
+            ? [{ logs }]
+            : {
+                hash,
+                number: chains.flat().find((block) => block.hash === hash)?.number,
+                parentHash: parents.get(hash),
+              }
         return { batch: false, items: [{ kind: 'answered', json: resultText('1', JSON.stringify(result)) }] }
       },
     },

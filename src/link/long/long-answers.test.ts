@@ -11,7 +11,7 @@ import { createMemoryTransport } from '#ports/testing/memory-transport.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import type { AnswerItem } from '#rpc/answer.ts'
 import { CHUNK_BYTES } from '#wire/link-answer.ts'
-import { portLimits } from '#link/limits.ts'
+import { callerLimits, portLimits } from '#link/limits.ts'
 import { type Link, openLink } from '#link/link.ts'
 import { openLinkPort } from '#link/port.ts'
 
@@ -170,7 +170,19 @@ test('a replica that does not go on with an answer ends it', async () => {
   const { clock, link } = await rig(() => ({ kind: 'streamed', stream: stuck }))
   const stream = await ask(link, () => clock.advance(20))
   await assert.rejects(
-    readAll(stream, () => clock.advance(11_000)),
+    readAll(stream, () => clock.advance(callerLimits.linkPauseTimeMaxMs.value + 1)),
     /does not go on/,
   )
+})
+
+test('short answers pass while an answer that fills the outbox is not read', async () => {
+  const items: AnswerItem[] = [
+    { kind: 'encoded', parts: [new Uint8Array(portLimits.linkOutboxBytesMax.value)] },
+    { kind: 'answered', json: '1' },
+  ]
+  const { clock, link } = await rig(() => items.shift() as AnswerItem)
+  await ask(link, () => clock.advance(20))
+  const short = link.ask({ head, body: utf8('{}'), deadlineMs: 1_000 }, new AbortController())
+  await clock.advance(20)
+  assert.equal((await short).kind, 'answer')
 })

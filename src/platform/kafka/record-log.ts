@@ -6,6 +6,7 @@
  * unknown.
  */
 import { Fault } from '#kernel/fault.ts'
+import { orAborted } from '#ports/abort.ts'
 import { checksum } from '#platform/checksum/crc32c.ts'
 import type { LogBounds, LogRecord, LogSegment, TrimmableLog } from '#ports/record-log/record-log.ts'
 import type { KafkaSecurity } from './address.ts'
@@ -100,23 +101,18 @@ class KafkaLog implements TrimmableLog {
 
   async *tail(from: number, signal: AbortSignal): AsyncGenerator<readonly LogRecord[]> {
     const reader = this.#client.reader(this.#name, this.#topic)
-    const aborted = Promise.withResolvers<[]>()
-    const stop = (): void => aborted.resolve([])
-    signal.addEventListener('abort', stop)
     let next = from
     try {
       while (!signal.aborted) {
         const fetching = this.#orNothingYet(next, false, () =>
           reader.fetch(next, { maxBytes: FETCH_BYTES_MAX, waitMs: WAIT_MS }),
         )
-        const fetched = await Promise.race([fetching, aborted.promise])
-        fetching.catch(() => {}) // after an abort nothing waits for this result
+        const fetched = (await orAborted(fetching, signal)) ?? []
         if (fetched.length === 0) continue
         next = (fetched.at(-1) as KafkaRecord).position + 1
         yield fetched.map(checked)
       }
     } finally {
-      signal.removeEventListener('abort', stop)
       await reader.close().catch(() => {}) // it may be broken already
     }
   }

@@ -9,6 +9,8 @@ import { acceptSecured, callSecured, noTls, takeHost, type TlsIdentity } from '.
 
 /** A Unix socket that has not answered after this time counts as alive. */
 const STALE_PROBE_MS = 500
+/** A machine that is reset sends nothing. Without TCP's keep-alive, a process that waits for it would wait for ever. */
+const KEEP_ALIVE_MS = 5_000
 
 /** @param identity without it nothing is encrypted */
 export function createTransport(identity?: TlsIdentity): Transport {
@@ -20,6 +22,7 @@ export function createTransport(identity?: TlsIdentity): Transport {
       await removeStaleSocket(address)
       const sockets = new Set<net.Socket>()
       const server = net.createServer({ noDelay: true }, (socket) => {
+        socket.setKeepAlive(true, KEEP_ALIVE_MS)
         sockets.add(socket)
         socket.on('close', () => sockets.delete(socket))
         onConnection(own === undefined ? accepted(socket) : acceptSecured(socket, own))
@@ -55,7 +58,7 @@ export function createTransport(identity?: TlsIdentity): Transport {
       }
       const secured = own === undefined ? undefined : callSecured(place, own)
       const socket: net.Socket = secured ?? net.connect(place)
-      socket.setNoDelay(true)
+      socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS)
       const timer = setTimeout(() => socket.destroy(new Error(`no answer within ${timeoutMs} ms`)), timeoutMs)
       let isReached = false
       socket.once('connect', () => (isReached = true))

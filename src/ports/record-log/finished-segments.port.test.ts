@@ -11,6 +11,7 @@ import { createDisk } from '#platform/disk/disk.ts'
 import { createRandom } from '#platform/random/random.ts'
 import { silent } from '#ports/logger.ts'
 import type { Disk } from '#ports/storage/disk.ts'
+import { segmentLimits } from './limits.ts'
 import { decodeSegmentHead, encodeSegmentHead, SEGMENT_HEAD_BYTES } from './segment.ts'
 import { openSegmentedLog, type SegmentedLog } from './segmented-log.ts'
 
@@ -178,6 +179,25 @@ test('segments of older releases, which do not say how the one before them ended
     const log = await open(disk)
     assert.ok(bytes() >= files.reduce((sum, file) => sum + readFileSync(file).length, 0))
     await isWhole(log)
+    await log.close()
+  })
+})
+
+test('a long log forgets the offsets of old segments, and finds them again', async () => {
+  await withSegments(async (dir) => {
+    const { disk, bytes } = counted(createDisk(dir))
+    const log = await open(disk)
+    const costOfFirst = async (): Promise<number> => {
+      const before = bytes()
+      await log.read(0, { maxBytes: 1 })
+      return bytes() - before
+    }
+    const cold = await costOfFirst()
+    assert.ok((await costOfFirst()) < cold)
+    for (let i = 0; i <= segmentLimits.indexedSegmentsMax.value; i++)
+      await log.append(Array.from({ length: 20 }, (_, j) => utf8(textOf(log.bounds().next + j))))
+    assert.equal(await costOfFirst(), cold)
+    await isWhole(log, log.bounds().next)
     await log.close()
   })
 })

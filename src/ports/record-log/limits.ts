@@ -8,6 +8,12 @@ export const segmentLimits = {
     what: 'one record',
     over: 'the append is refused (`feed/record-too-large`)',
   },
+  indexedSegmentsMax: {
+    value: 32,
+    unit: 'values',
+    what: 'finished segments whose offsets of records are in memory',
+    over: 'those of one are dropped, and its next reader finds them again',
+  },
   waitingBytesMax: {
     value: 256 * 1024 * 1024,
     unit: 'bytes',

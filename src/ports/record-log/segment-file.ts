@@ -21,7 +21,7 @@ export interface Segment {
   /** One past its last position. */
   next: number
   end: number
-  /** Of each record, from `first` on; undefined in one that was finished before this host was started, until it is read. */
+  /** Of each record, from `first` on; undefined in a finished one that was not read lately. */
   offsets: number[] | undefined
 }
 
@@ -143,9 +143,14 @@ export async function makeSegment(
   const { first, begunMs } = head
   const name = segmentName(first)
   const file = await disk.open(name)
-  await file.truncate(0)
-  await file.write(0, [encodeSegmentHead(head, checksum)])
-  await file.sync()
-  await disk.syncNames()
+  try {
+    await file.truncate(0)
+    await file.write(0, [encodeSegmentHead(head, checksum)])
+    await file.sync()
+    await disk.syncNames()
+  } catch (thrown) {
+    await file.close()
+    throw thrown
+  }
   return { file, name, first, begunMs, next: first, end: SEGMENT_HEAD_BYTES, offsets: [] }
 }

@@ -92,6 +92,7 @@ class Log implements SegmentedLog {
   readonly #broken = Promise.withResolvers<unknown>()
   #trimming: Promise<unknown> = Promise.resolve()
   readonly #walking = new Map<Segment, Promise<number[]>>()
+  readonly #withOffsets = new Set<Segment>()
   /** Names were removed, and that may not be on the disk yet. */
   #namesUnsynced = false
   /** Of the wall clock to the monotonic one when the log was opened. */
@@ -208,8 +209,17 @@ class Log implements SegmentedLog {
       walking = walkSegment(segment).finally(() => this.#walking.delete(segment))
       this.#walking.set(segment, walking)
     }
-    segment.offsets = await this.#reading(segment, from, () => walking)
-    return segment.offsets
+    const offsets = await this.#reading(segment, from, () => walking)
+    segment.offsets = offsets
+    this.#keepOffsets(segment)
+    return offsets
+  }
+
+  #keepOffsets(finished: Segment): void {
+    const [oldest] = this.#withOffsets.add(finished)
+    if (oldest === undefined || this.#withOffsets.size <= segmentLimits.indexedSegmentsMax.value) return
+    this.#withOffsets.delete(oldest)
+    oldest.offsets = undefined
   }
 
   async #reading<T>(segment: Segment, from: number, read: () => Promise<T>): Promise<T> {
@@ -337,6 +347,7 @@ class Log implements SegmentedLog {
       faultCode(thrown) === 'disk/full' ? Promise.reject(thrown) : this.#break(last, thrown),
     )
     this.#segments.push(fresh)
+    this.#keepOffsets(last)
     return fresh
   }
 }

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Room } from '#kernel/client/room.ts'
 import '#test/support/core.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#core/keccak.ts'
@@ -590,7 +591,12 @@ test('subscribers hear of each head that the cluster had, and never before it is
   const { clock, gateway, replicas, scope } = await rig({ replicas: 2 })
   const [base, b106, b107, other107] = [block(105), block(106), block(107), block(107, 1)]
   const socket = createTestSocket()
-  new SocketSession(socket, gateway.sockets.gate.messagesOf(UPGRADE), gateway.sockets, () => {})
+  new SocketSession(
+    socket,
+    gateway.sockets.gate.messagesOf(UPGRADE),
+    { ...gateway.sockets, collected: new Room(2 ** 27) },
+    () => {},
+  )
   const subscribe = { jsonrpc: '2.0', id: 1, method: 'eth_subscribe', params: ['newHeads'] }
   socket.say([subscribe, { jsonrpc: '2.0', id: 2, method: 'eth_blockNumber' }])
   await clock.advance(10)

@@ -2,6 +2,8 @@
 
 /** Calls in flight at once; further ones wait their turn. */
 export const CALLS_IN_FLIGHT_MAX = 32
+/** Of those, calls of users. The other places stay free for following the chain. */
+export const USERS_IN_FLIGHT_MAX = 24
 /** Calls waiting for their turn; over it a call is refused, so that a stuck client fills no memory. */
 export const CALLS_WAITING_MAX = 1_024
 /** One message or HTTP response: the worst legal block as JSON is under 32 MB. */

@@ -49,6 +49,12 @@ export const masterLimits = {
     what: 'body of an HTTP request',
     over: 'refused with 413',
   },
+  followTroubleTimeMaxMs: {
+    value: 15_000,
+    unit: 'ms',
+    what: "time in which every attempt to follow the client's head fails",
+    over: 'the beats say `syncing`, so that no other master waits for this one',
+  },
   forwardBodyBytesMax: {
     value: 4 * 1024 * 1024, // a raw transaction with blobs is under 3 MB as hex
     unit: 'bytes',

@@ -8,6 +8,7 @@ import { faultCode, messageOf } from '#kernel/fault.ts'
 import { logTrouble } from '#ports/logger.ts'
 import type { Beat } from '#protocol/feed/frames/records.ts'
 import type { BlockTime } from './block-time.ts'
+import { isTimeout } from './client/calls.ts'
 import { fetchHead, fetchRef } from './client/fetch.ts'
 import { masterLimits } from './limits.ts'
 import type { Publisher } from './publish/publisher.ts'
@@ -31,9 +32,12 @@ export async function followHeads(
     says: 'a new head could not be followed: the next poll tries again',
     over: 'heads are followed again',
   })
+  let failingSinceMs: number | undefined
   for (let target: BlockRef | undefined; ; ) {
     await session.news.hear(signal)
     if (signal.aborted) return
+    const sinceMs = failingSinceMs ?? clock.nowMs()
+    failingSinceMs = undefined
     try {
       const latest = await fetchHead(client)
       target = latest
@@ -61,6 +65,10 @@ export async function followHeads(
       if (!isClientTrouble(thrown)) throw thrown
       if (faultCode(thrown) !== 'master/client-garbled') {
         trouble.met({ reason: messageOf(thrown) })
+        failingSinceMs = sinceMs
+        if (clock.nowMs() - sinceMs < masterLimits.followTroubleTimeMaxMs.value) continue
+        session.settledHead = undefined // so that the same head makes it `serving` again
+        setPhase(session, 'syncing')
         continue
       }
       // A block that cannot be decoded stays so (anvil's impersonated transactions have no signature): wait for another head.
@@ -128,6 +136,7 @@ export async function poll(
     } catch (thrown) {
       if (signal.aborted || !isClientTrouble(thrown)) throw thrown
       log.debug('the client could not be polled', { reason: messageOf(thrown) })
+      if (isTimeout(thrown)) session.news.ring() // a client that hangs announces no head
     }
     // Only a call shows that a client hangs. Two polls a beat show it within two seconds on a slow chain too.
     const halfBeatMs = Math.max(POLL_MS_MIN, session.options.beatMs / 2)

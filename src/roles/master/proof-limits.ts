@@ -21,7 +21,7 @@ export const proofLimits = {
     over: 'further calls',
   },
   proofCallsMax: {
-    value: 256, // a quarter of the calls that may wait for the client
+    value: 96, // eight blocks are fetched at once, and 1,024 calls may wait for the client
     unit: 'calls',
     what: 'calls for proofs, codes or headers that one block makes at once',
     over: 'further ones wait for all of these',

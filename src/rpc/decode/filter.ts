@@ -40,6 +40,16 @@ export function writtenFilter(json: object): Readonly<Record<string, unknown>> {
   return Object.fromEntries(structFields(json, NAMES))
 }
 
+/** A valid filter without the values that decoding skips. Those may take twenty times their text in memory. */
+export function bareFilter(json: object): Readonly<Record<string, unknown>> {
+  const { topics, ...rest } = writtenFilter(json)
+  if (!Array.isArray(topics)) return rest
+  return {
+    ...rest,
+    topics: topics.map((topic) => (Array.isArray(topic) && topic.includes(null) ? null : topic)),
+  }
+}
+
 interface Given {
   readonly blockHash?: BlockHash
   readonly fromBlock?: NumberPlace

@@ -13,7 +13,10 @@ import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
 import { concatBytes, equalBytes, fromHex, release, toHex } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
-import type { KeyValue, WriteTx } from '#ports/storage/key-value.ts'
+import type { Compress } from '#ports/compress.ts'
+import { type KeyValue, reading, type WriteTx } from '#ports/storage/key-value.ts'
+import { readBlockHash, readHeader, removeBlock } from '#state/rows/chain-rows.ts'
+import { readStoredReceipts } from '#state/stored-block.ts'
 import { ACCOUNT_KEY, SLOT_KEY } from '#state/rows/block-rows.ts'
 import { CHANGES_MAX, type LatestValue, LatestValues } from './latest-values.ts'
 import { putStatus, readStatus } from '#state/meta.ts'
@@ -145,6 +148,20 @@ export function bulkApply(
       return kv.write((tx) => moveHead(tx, last, how, change))
     },
   }
+}
+
+/** The newest first, so that an interruption leaves no hole. */
+export function dropAboveHead(kv: KeyValue, compress: Compress): void {
+  const { heads, catchingUpTo } = reading(kv, readStatus)
+  if (catchingUpTo !== undefined) return
+  let last = heads.head.number
+  while (reading(kv, (tx) => readBlockHash(tx, last + 1)) !== undefined) last++
+  for (; last > heads.head.number; last--)
+    kv.write((tx) => {
+      const [header, receipts] = [readHeader(tx, last), readStoredReceipts(tx, last, { compress })]
+      assert(header !== undefined && receipts !== undefined, 'the rows of a block are written together')
+      removeBlock(tx, header, receipts)
+    })
 }
 
 function moveHead(tx: WriteTx, last: BlockRef, how: Writing, change: (writer: StoreWriter) => void): number {

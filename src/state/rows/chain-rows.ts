@@ -82,7 +82,7 @@ export function putHeader(into: BlockSink, header: Header, transactionHashes: re
 }
 
 /** Removes all rows of a block. The caller has already read its header and receipts. */
-export function removeBlock(tx: WriteTx, header: Header, receipts: readonly Receipt[]): void {
+export function removeBlock(tx: WriteTx, header: Header, receipts: readonly Pick<Receipt, 'logs'>[]): void {
   const block = u32(header.number)
   readTransactionHashes(tx, header.number)?.forEach((hash, index) => {
     removePlace(tx, hash, header.number, index)

@@ -191,3 +191,13 @@ test('a compute thread that does not come back is ended', async () => {
   next.finish()
   assert.equal((await stuck).kind, 'answered')
 })
+
+test('a full queue takes the next page of an answer that has begun', async () => {
+  const { answerer, computer } = world()
+  const [a, c] = [answerer(), computer()]
+  for (let i = 0; i < answeringLimits.heavyCallsMax.value; i++) void a.aside(call(i), HEAD, forEver)
+  const page = a.aside({ ...call(999, 'eth_getLogs'), paging: { from: {} as never } }, HEAD, forEver)
+  c.finish()
+  c.finish()
+  assert.equal((await page).kind, 'answered')
+})

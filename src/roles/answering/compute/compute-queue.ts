@@ -159,7 +159,8 @@ export function createComputeQueue(
         const { id } = ask
         if (ask.kind === 'cancel') return cancel((job) => job.isOf(answerer, id))
         const settle = (outcome: AsideOutcome): void => answerer.post({ id, outcome }, buffersOf(outcome))
-        if (!room.admits(ask.client)) {
+        // Refusing a later page would cut an answer that has begun.
+        if (ask.call.paging?.from === undefined && !room.admits(ask.client)) {
           metrics.calls.add(1, { outcome: 'full' })
           return settle({ kind: 'full' })
         }

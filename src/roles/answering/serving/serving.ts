@@ -170,6 +170,7 @@ export async function startServing(
       initialise: refuseWrites,
       commit: refuseWrites,
       bulk: refuseWrites,
+      dropAboveHead: refuseWrites,
       settle: refuseWrites,
       finishRestart: refuseWrites,
       historyBytes: () => lateStore().historyBytes(),

@@ -292,6 +292,23 @@ test('a frame that fails its checks stops the applier at its parent, also after 
   }
 })
 
+test('a halt ends when its bad frame is reorganised away, and begins again when the head returns', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const [bad, child, grandchild] = feed.branch(undefined, 'bad', 3) as [Frame, Frame, Frame]
+  const [a, b] = feed.branch(undefined, '', 2) as [Frame, Frame]
+  const { take, head, applier, kv } = await replica(feed)
+  await feed.say('m1', ...damaged(partsOf(bad)), headAt(bad), ...partsOf(child), headAt(child))
+  await feed.say('m1', ...partsOf(a), ...partsOf(b), headAt(b))
+  await take()
+  assert.deepEqual([head(), applier.halted()], [refAt(b), undefined])
+  await feed.say('m1', ...partsOf(grandchild), headAt(grandchild))
+  const restarted = await replica(feed, kv)
+  await restarted.take()
+  assert.deepEqual(restarted.head(), refAt(b))
+  assert.match(restarted.applier.halted() ?? '', /^block 1 /)
+})
+
 test('strict verification recomputes the roots of the header, which digests cannot vouch for', async () => {
   const feed = new Feed()
   await feed.begin()

@@ -5,7 +5,7 @@
  * that is too large for one transaction is written as a plan first, and made in several, while nothing is served (switch-plan.ts). What
  * decides nothing is not written at all: after a restart those records are read again and say the same. A transaction that fails changes
  * nothing here either, and can be tried again. It never decides anything itself: a decision with a frame that fails its checks stops it.
- * A stopped applier reads on without writing, as long as a fence can still make that frame void.
+ * A stopped applier reads on without writing, as long as a fence or a reorganisation can still take that frame away.
  */
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
@@ -17,7 +17,7 @@ import type { Compress } from '#ports/compress.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Horizon } from '#ports/options.ts'
 import type { LogRecord } from '#ports/record-log/record-log.ts'
-import type { Dispute, FeedEffect } from '#protocol/feed/effects.ts'
+import type { Dispute, FeedEffect, WholeFrame } from '#protocol/feed/effects.ts'
 import type { FeedHeads, FeedMachine } from '#protocol/feed/machine.ts'
 import type { RecordBody } from '#protocol/feed/frames/records.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -254,12 +254,11 @@ export class Applier {
         this.#shelf.dropParts(effect.producer)
         return
       case 'frameWhole':
-        // The fence that ends a halt makes this frame void.
-        if (this.#halted && effect.frame.block.number >= this.#halted.number)
-          this.#shelf.dropParts(effect.frame.producer)
+        if (this.#isBehindHalt(effect.frame)) this.#frames.skip(effect.frame)
         else this.#frames.keep(effect.frame)
         return
       case 'headMoved':
+        if (effect.undo.some(({ number }) => number === this.#halted?.number)) this.#halted = undefined
         this.#pending.move(effect.undo, effect.apply, effect.voidFrom)
         this.#moves.keep(position, effect)
         for (const block of [...effect.undo, ...effect.apply])
@@ -294,6 +293,12 @@ export class Applier {
     if (this.#halted && from <= this.#halted.number) this.#halted = undefined
   }
 
+  #isBehindHalt({ block, parent }: WholeFrame): boolean {
+    if (this.#halted === undefined || block.number <= this.#halted.number) return false
+    return (
+      this.#shelf.whyRefused(parent) !== undefined || this.#pending.apply.some(({ hash }) => hash === parent)
+    )
+  }
   /** The next commit would need a frame that is bad or void. */
   #isStopped(): boolean {
     const voidFrom = this.#machine.voidFrom() ?? Number.POSITIVE_INFINITY
@@ -317,7 +322,8 @@ export class Applier {
   #isFull(): boolean {
     return (
       this.#pending.apply.length >= BLOCKS_PER_COMMIT_MAX ||
-      this.#pendingRows >= this.#rowsMax() ||
+      // Half, so that the next block still fits. A larger commit would need a plan, and that stops serving.
+      2 * this.#pendingRows >= this.#rowsMax() ||
       this.#isMuchUnwritten()
     )
   }

@@ -18,7 +18,7 @@ import { BOARD_BYTES, createBoard } from '#state/progress/board.ts'
 import { catchUp, type CatchUpLimits } from './catch-up.ts'
 import { startingPointOf } from './starting-point.ts'
 import { announcedStore } from '#roles/applying/testing/announced-store.ts'
-import { damaged, Feed, headAt, partsOf, stored } from '#roles/applying/testing/feed.ts'
+import { address, damaged, Feed, headAt, partsOf, stored } from '#roles/applying/testing/feed.ts'
 import { allRows, plansOf, tell } from '#roles/applying/testing/history.ts'
 import { dying, Killed } from '#state/testing/dying.ts'
 import { type ReaderFaults, readerHere } from '#roles/applying/testing/reader.ts'
@@ -37,6 +37,7 @@ interface Circumstances {
   readonly holds?: Part
   readonly trie?: boolean
   readonly log?: Logger
+  readonly commitRowsMax?: number
 }
 
 /** One life of a replica: it catches up, applies the rest record by record, and tidies up. */
@@ -44,7 +45,7 @@ async function live(
   feed: Feed,
   kv: KeyValue,
   limits: CatchUpLimits | 'block by block',
-  { until, reader, trie = false, holds = 'all', log: logger = silent }: Circumstances = {},
+  { until, reader, trie = false, holds = 'all', log: logger = silent, ...more }: Circumstances = {},
 ): Promise<Applier> {
   const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
   const store = openStore(kv, { compress: stored, trie, holds })
@@ -58,7 +59,7 @@ async function live(
   let standing = await startingPointOf(store, feed.chain.genesis, log, signal)
   if (limits !== 'block by block') {
     const startReader = reader && readerHere(log, reader)
-    standing = await catchUp(options, { ...parts, feed: log, startReader }, signal, limits)
+    standing = await catchUp({ ...options, ...more }, { ...parts, feed: log, startReader }, signal, limits)
   }
   const applier = new Applier(options, parts, standing)
   while (applier.position() < next) {
@@ -293,4 +294,42 @@ test('a store with one part has the rows of that part, through reorganisations a
     }),
     { numRuns: 12 },
   )
+})
+
+test('blocks of an interrupted batch do not mix with an orphan that is then applied at their number', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const logOf = (bytes: number) => ({
+    address: address(2),
+    topics: [],
+    data: new Uint8Array(bytes).fill(200),
+  })
+  const parent = feed.chain.genesis
+  const orphan = feed.chain.next({ parent, extra: 'o', logs: [[logOf(32)]] })
+  const kept = feed.chain.next({ parent, extra: 'k', logs: [[logOf(2_048), logOf(32)]] })
+  for (const one of [orphan, kept]) await feed.say('m1', ...partsOf(one), headAt(one))
+  for (const one of feed.branch(kept, 'k', 8)) await feed.say('m1', ...partsOf(one), headAt(one, one))
+  const expected = memoryKeyValue()
+  await live(feed, expected, 'block by block')
+  for (let transactions = 0; transactions < 10; transactions++) {
+    const kv = memoryKeyValue()
+    await assert.rejects(live(feed, dying(kv, transactions), { blocksAtOnce: 99, blocksMin: 1 }), Killed)
+    await live(feed, kv, { blocksAtOnce: 99, blocksMin: 256 })
+    assert.deepEqual(allRows(kv), allRows(expected), `killed after ${transactions} transactions`)
+  }
+})
+
+test('a store on a branch that grows and is then replaced by a shorter one catches up', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const kv = memoryKeyValue()
+  const [doomed, kept] = [feed.branch(undefined, 'd', 3), feed.branch(undefined, 'k', 9)]
+  for (const [i, one] of doomed.entries()) {
+    await feed.say('m1', ...partsOf(one), headAt(one))
+    if (i === 0) await live(feed, kv, 'block by block')
+  }
+  for (const [i, one] of kept.entries())
+    await feed.say('m1', ...partsOf(one), ...(i === 0 ? [] : [headAt(one, i > 1 ? one : undefined)]))
+  await live(feed, kv, { blocksAtOnce: 99, blocksMin: 1 }, { commitRowsMax: 50 })
+  assert.equal(openStore(kv, { compress: stored }).snapshot().heads.head.number, 9)
 })

@@ -66,6 +66,7 @@ export async function catchUp(
 ): Promise<StartingPoint> {
   const { feed, store, log } = parts
   finishSwitch(options, parts)
+  store.dropAboveHead()
   const marked = mark(parts)
   const { next } = await feed.bounds()
   const found = standingIn(store)
@@ -89,6 +90,7 @@ export async function catchUp(
   if (survey.undoneAt !== undefined) left = await passReorganisation(options, parts, survey, signal)
   if (left.length > 0 && !signal.aborted)
     await takeAll(options, parts, { left, to, begun, blocksAtOnce }, signal)
+  if (!signal.aborted) store.dropAboveHead()
   return standingIn(store)
 }
 
@@ -162,7 +164,8 @@ async function passReorganisation(
   for await (const records of readTo(parts.feed, applier.position(), target.position + 1, signal))
     applier.gather(records)
   applier.flush()
-  return applier.halted() === undefined ? settled.slice(end + 1) : []
+  // A halt, or the hold of a shorter branch, leaves the store elsewhere.
+  return standingIn(parts.store).position === target.position + 1 ? settled.slice(end + 1) : []
 }
 
 function halfWay(begun: number): Fault {

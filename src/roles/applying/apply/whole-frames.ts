@@ -50,6 +50,12 @@ export class WholeFrames {
     log.error('a frame failed its checks and will not be applied', facts)
   }
 
+  /** For a frame above a bad one. Nothing is written during a halt, so keeping such frames would fill the memory. */
+  skip({ block, producer }: WholeFrame): void {
+    this.#shelf.dropParts(producer)
+    this.#shelf.refuse(block.hash, 'it descends from a block that failed them')
+  }
+
   /** Undefined where it came before the last commit. */
   decoded({ hash }: BlockRef): Frame | undefined {
     return this.#decoded.get(hash)

@@ -239,3 +239,16 @@ for (const kind of ['wrong', 'damaged'] as const)
         assert.deepEqual(rowsOf(kv), rowsOf(expected), JSON.stringify({ ...life, transactions }))
       }
   })
+
+test('a burst of blocks that each have a head event never takes the replica out of service', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  for (const frame of feed.branch(undefined, '', 20)) await feed.say('m1', ...partsOf(frame), headAt(frame))
+  const marks = new Set<number | undefined>()
+  await live(feed, memoryKeyValue(), {
+    rowsMax: 150,
+    atOnce: 1_000,
+    look: ({ catchingUpTo }) => void marks.add(catchingUpTo),
+  })
+  assert.deepEqual([...marks], [undefined])
+})

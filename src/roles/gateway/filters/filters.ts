@@ -9,7 +9,7 @@ import type { ServedPlace } from '#protocol/subscriptions/served-move.ts'
 import type { Asker } from '#link/requests.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Random } from '#ports/random.ts'
-import { logFilter } from '#rpc/decode/filter.ts'
+import { bareFilter, logFilter } from '#rpc/decode/filter.ts'
 import { boolean, optional, readParams, required } from '#rpc/decode/params.ts'
 import { deliveredLogs, subscriptionId } from '#rpc/decode/subscription.ts'
 import { failed } from '#rpc/errors.ts'
@@ -169,7 +169,7 @@ function wantedBy(method: string, params: unknown): Pick<FilterRecord, 'kind' | 
   if (method === 'eth_newPendingTransactionFilter')
     return { kind: 'transactions', param: readParams(params, optional(boolean, false))[0] }
   deliveredLogs(readParams(params, required(logFilter))[0])
-  return { kind: 'logs', param: (params as readonly unknown[])[0] }
+  return { kind: 'logs', param: bareFilter((params as readonly (object | null)[])[0] ?? {}) }
 }
 
 function notFound(): Error {

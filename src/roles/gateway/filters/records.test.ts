@@ -24,3 +24,22 @@ test('replicas that have been away for longer than a filter lasts leave no doubt
   times.memberIs('r3', 'ready')
   assert.equal(await find(), null)
 })
+
+test('a replica whose answer was late is asked again', async () => {
+  const clock = createVirtualClock()
+  const ask = async () => {
+    if (clock.nowMs() > 0)
+      return { kind: 'answer', answer: { items: [{ kind: 'answered', json: '{"result":"ended"}' }] } }
+    await clock.sleep(2_000)
+    return { kind: 'late' }
+  }
+  const link = { group: 'r1', member: { streams: 1 }, heard: () => undefined, ask } as never
+  const records = createFilterRecords({
+    clock,
+    times: createTimes(clock),
+    links: { all: () => [link], members: () => ['r1'] },
+  })
+  const finding = records.find('0x1', new AbortController())
+  await clock.advance(3_000)
+  assert.equal(await finding, 'ended')
+})

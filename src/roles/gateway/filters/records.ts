@@ -17,6 +17,8 @@ const ASK_MS_MAX = gatewayLimits.filterRecordTimeMaxMs.value
 const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
 /** Pause between two looks for replicas that can be asked. */
 const LOOK_MS = 20
+/** One pause of the gateway itself can make all answers of a look late. */
+const LOOKS_MIN = 3
 const SILENT_MS = gatewayLimits.linkSilenceMaxMs.value
 
 export interface FilterRecords {
@@ -46,9 +48,10 @@ export function createFilterRecords({
   /** A gateway that was started a moment ago is not linked to all replicas yet. */
   const patiently = async <T>(look: () => Promise<T>, { signal }: Asker): Promise<T> => {
     const untilMs = clock.nowMs() + WAIT_MS
-    for (;;) {
+    for (let looks = 1; ; looks++) {
       const word = await look()
-      if (word !== 'unknown' || clock.nowMs() >= untilMs || signal.aborted) return word
+      if (word !== 'unknown' || (looks >= LOOKS_MIN && clock.nowMs() >= untilMs) || signal.aborted)
+        return word
       await clock.sleep(LOOK_MS)
     }
   }

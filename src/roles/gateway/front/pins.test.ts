@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Room } from '#kernel/client/room.ts'
 import '#test/support/core.ts'
 import { SocketSession } from '#events/socket-session.ts'
 import { createTestSocket, UPGRADE } from '#events/testing/test-socket.ts'
@@ -58,7 +59,12 @@ async function rig() {
   /** Sends two messages at once, and gives the blocks of their answers. */
   const burst = async (): Promise<unknown[]> => {
     const socket = createTestSocket()
-    new SocketSession(socket, gateway.sockets.gate.messagesOf(UPGRADE), gateway.sockets, () => {})
+    new SocketSession(
+      socket,
+      gateway.sockets.gate.messagesOf(UPGRADE),
+      { ...gateway.sockets, collected: new Room(2 ** 27) },
+      () => {},
+    )
     for (const id of [1, 2]) socket.say({ jsonrpc: '2.0', id, method: 'eth_getBalance', params: [id] })
     await clock.advance(200)
     return socket.got.map((one) => (one as { result: unknown }).result)

@@ -2,9 +2,10 @@
  * JSON-RPC calls in flight to one execution client. They are numbered and limited, and each has a deadline. Answers may come in any order. An
  * answer after the deadline is ignored.
  */
-import { Fault } from '#kernel/fault.ts'
+import { Fault, faultCode } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import { CALLS_IN_FLIGHT_MAX, CALLS_WAITING_MAX } from '#roles/master/client-limits.ts'
+import { Places } from './places.ts'
 
 export interface RpcError {
   readonly code: number
@@ -33,32 +34,17 @@ export function createCalls(
   send: (text: string, id: number) => Promise<void>,
 ): Calls {
   const pending = new Map<number, Pending>()
-  const waiting: (() => void)[] = []
+  const places = new Places(CALLS_IN_FLIGHT_MAX)
   let lastId = 0
-  let inFlight = 0
-
-  const turn = async (): Promise<void> => {
-    if (inFlight < CALLS_IN_FLIGHT_MAX) {
-      inFlight++
-      return
-    }
-    if (waiting.length >= CALLS_WAITING_MAX)
-      throw new Fault(
-        'master/client-busy',
-        `${CALLS_WAITING_MAX} calls already wait for the execution client`,
-      )
-    await new Promise<void>((start) => waiting.push(start))
-  }
-  /** A call that ends gives its place to the first that waits. */
-  const done = (): void => {
-    const next = waiting.shift()
-    if (next === undefined) inFlight--
-    else next()
-  }
 
   return {
     async ask(method, params) {
-      await turn()
+      if (places.waiting >= CALLS_WAITING_MAX)
+        throw new Fault(
+          'master/client-busy',
+          `${CALLS_WAITING_MAX} calls already wait for the execution client`,
+        )
+      await places.enter()
       const id = ++lastId
       const { promise, resolve, reject } = Promise.withResolvers<RpcOutcome>()
       pending.set(id, { settle: resolve, fail: reject })
@@ -79,7 +65,7 @@ export function createCalls(
       } finally {
         timer.cancel()
         pending.delete(id)
-        done()
+        places.leave()
       }
     },
     receive(text, id) {
@@ -97,6 +83,10 @@ export function createCalls(
       for (const call of pending.values()) call.fail(fault)
     },
   }
+}
+
+export function isTimeout(thrown: unknown): boolean {
+  return faultCode(thrown) === 'master/client-timeout' || faultCode(thrown) === 'net/timeout'
 }
 
 function parse(text: string): { id?: number; result?: unknown; error?: RpcError } | undefined {

@@ -14,6 +14,7 @@ class HttpOnly implements AsyncDisposable {
   readonly clock = createVirtualClock()
   readonly stop = new AbortController()
   isUp = true
+  proxyPage: string | undefined
   socket: 'none' | 'heads' | 'no subscriptions'
   /** Virtual times. */
   readonly newsMs: number[] = []
@@ -32,6 +33,8 @@ class HttpOnly implements AsyncDisposable {
           const { id, method } = JSON.parse(String(body)) as { id: number; method: string }
           if (method === 'eth_blockNumber') this.pollsMs.push(this.clock.nowMs())
           if (!this.isUp) throw new Fault('net/unreachable', 'nobody there')
+          if (this.proxyPage !== undefined)
+            return { status: 502, headers: {}, body: new TextEncoder().encode(this.proxyPage) }
           const result = `0x${Math.floor(this.clock.nowMs() / BLOCK_MS).toString(16)}`
           return {
             status: 200,
@@ -141,4 +144,15 @@ test('a connection that is made after the end is closed', async () => {
   await life[Symbol.asyncDispose]()
   assert.equal(life.subscribed, undefined)
   assert.ok(!life.client.connected())
+})
+
+test("a proxy's error page counts as a lost connection, and is not quoted", async () => {
+  await using rig = new HttpOnly('heads')
+  for (const page of ['<h1>/v1/KEY is down</h1>', '{"message":"KEY is over its quota"}']) {
+    rig.proxyPage = page
+    await assert.rejects(rig.client.call('eth_chainId', []), {
+      code: 'master/client-lost',
+      message: /: HTTP status 502$/,
+    })
+  }
 })

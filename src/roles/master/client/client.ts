@@ -229,7 +229,11 @@ async function post(http: HttpClient, options: ClientOptions, text: string): Pro
     timeoutMs: options.timeoutMs,
     responseBytesMax: limits.RESPONSE_BYTES_MAX,
   })
-  return new TextDecoder().decode(response.body)
+  const body = new TextDecoder().decode(response.body)
+  // The page of a proxy says nothing about a block. It is not quoted, because it may repeat a key from the URL.
+  if (response.status !== 200 && !body.includes('"jsonrpc"'))
+    throw lost(withoutSecrets(options.url), `HTTP status ${response.status}`)
+  return body
 }
 
 /** A cheap look before the whole text is parsed: answers to calls carry no method. */

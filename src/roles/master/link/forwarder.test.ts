@@ -4,7 +4,8 @@ import { utf8 } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import type { ClientState } from '#wire/link-master.ts'
-import type { RpcOutcome } from '#roles/master/client/calls.ts'
+import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { createCalls, type RpcOutcome } from '#roles/master/client/calls.ts'
 import { masterLimits } from '#roles/master/limits.ts'
 import { createMasterMetrics } from '#roles/master/metrics.ts'
 import { createForwarder } from './forwarder.ts'
@@ -109,4 +110,16 @@ test("a replica without the state gets it from the client, at a block's hash", a
     )
   for (const method of methods)
     assert.deepEqual((await forward(call(`eth_${method}`, [block]))).result, [`eth_${method}`, block])
+})
+
+test("slow calls of users leave places for the master's own", async () => {
+  const clock = createVirtualClock()
+  const sent: string[] = []
+  const calls = createCalls(10_000, clock, async (text) => void sent.push(text))
+  const ask = forwarderTo((method, params) => calls.ask(method, params))
+  for (let i = 0; i < 200; i++) void ask(call('eth_call'))
+  await clock.advance(1)
+  void calls.ask('eth_getBlockByHash', [])
+  await clock.advance(1)
+  assert.match(sent.at(-1) ?? '', /eth_getBlockByHash/)
 })

@@ -13,6 +13,8 @@ import type { ClientState } from '#wire/link-master.ts'
 import type { RpcError } from '#roles/master/client/calls.ts'
 import type { ExecutionClient } from '#roles/master/client/client.ts'
 import { methodNotFound, toGethDialect } from '#roles/master/client/dialect.ts'
+import { Places } from '#roles/master/client/places.ts'
+import { USERS_IN_FLIGHT_MAX } from '#roles/master/client-limits.ts'
 import { masterLimits } from '#roles/master/limits.ts'
 import type { MasterMetrics } from '#roles/master/metrics.ts'
 
@@ -33,6 +35,7 @@ export function createForwarder(parts: {
   readonly metrics: MasterMetrics
 }): Answering<undefined> {
   const { client, clientState, metrics } = parts
+  const places = new Places(USERS_IN_FLIGHT_MAX)
   let running = 0
   return async (body) => {
     const call = body.length > BODY_BYTES_MAX ? undefined : parse(body)
@@ -49,6 +52,7 @@ export function createForwarder(parts: {
     if (running >= CALLS_MAX) return { kind: 'overloaded' }
     metrics.forwarded.add(1)
     running++
+    await places.enter()
     try {
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
       const outcome = await client.ask(method, list)
@@ -61,6 +65,7 @@ export function createForwarder(parts: {
       if (faultCode(thrown) === 'net/response-too-large') return failure(TOO_LARGE)
       return retryLater(messageOf(thrown)) // the client is away or slow
     } finally {
+      places.leave()
       running--
     }
   }

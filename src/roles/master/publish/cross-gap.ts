@@ -7,7 +7,7 @@
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
 import { type Logger, logTrouble } from '#ports/logger.ts'
-import { orAborted } from '#roles/master/bell.ts'
+import { orAborted } from '#ports/abort.ts'
 import type { Walk } from '#roles/master/client/walk.ts'
 import type { ExecutorDoor } from '#roles/master/execute/messages.ts'
 import type { KnownChain, OpenFeed } from '#roles/master/source/source.ts'

@@ -6,6 +6,7 @@ import { refOf } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { fromHex, toHex } from '#kernel/bytes.ts'
+import { Fault } from '#kernel/fault.ts'
 import { silent } from '#ports/logger.ts'
 import type { Generation } from '#protocol/feed/frames/records.ts'
 import { blockJson } from '#rpc/encode/encode.ts'
@@ -161,20 +162,26 @@ test('a client without witnesses gives proofs, if they lead to the state root of
   })
 })
 
-test('a block whose witness is too large comes with proofs', async () => {
-  const proof = { accountProof: [ROOT_NODE], storageProof: [], codeHash: `0x${'00'.repeat(32)}` }
-  const tooLarge = (): RpcOutcome => ({ error: { code: -32003, message: 'response too large' } })
-  const client = living(
-    { head: 5 },
-    { debug_executionWitness: tooLarge, eth_getProof: () => ({ result: proof }) },
-  )
-  const chain = await opened(client)
-  assert.equal(chain.source, 'witness')
-  const fetched = await chain.fetch(client.headers[5]?.hash ?? assert.fail())
-  assert(typeof fetched === 'object')
-  assert.equal(fetched.source, 'proofs')
-  assert.deepEqual(fetched.witness?.state, [fromHex(ROOT_NODE)])
-})
+for (const trouble of ['large', 'slow'])
+  test(`a block whose witness is too ${trouble} comes with proofs`, async () => {
+    let isLate = false
+    const proof = { accountProof: [ROOT_NODE], storageProof: [], codeHash: `0x${'00'.repeat(32)}` }
+    const tooLarge = (): RpcOutcome => {
+      if (isLate) throw new Fault('master/client-timeout', 'no answer')
+      return { error: { code: -32003, message: 'response too large' } }
+    }
+    const client = living(
+      { head: 5 },
+      { debug_executionWitness: tooLarge, eth_getProof: () => ({ result: proof }) },
+    )
+    const chain = await opened(client)
+    assert.equal(chain.source, 'witness')
+    isLate = trouble === 'slow'
+    const fetched = await chain.fetch(client.headers[5]?.hash ?? assert.fail())
+    assert(typeof fetched === 'object')
+    assert.equal(fetched.source, 'proofs')
+    assert.deepEqual(fetched.witness?.state, [fromHex(ROOT_NODE)])
+  })
 
 test('beside a client for development a feed begins deeper, in the blocks of its own, and nothing is final', async () => {
   const others: Answers = {

@@ -7,7 +7,7 @@ import type { BlockHash } from '#chain/block/block-ref.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Logger } from '#ports/logger.ts'
 import { CODE } from '#rpc/errors.ts'
-import type { RpcError } from '#roles/master/client/calls.ts'
+import { isTimeout, type RpcError } from '#roles/master/client/calls.ts'
 import type { ExecutionClient } from '#roles/master/client/client.ts'
 import { fetchBlock } from '#roles/master/client/fetch.ts'
 import { fetchWitness } from '#roles/master/client/fetch-witness.ts'
@@ -18,7 +18,7 @@ import type { Way } from './source.ts'
 export interface WitnessParts {
   /** A connection of its own for witnesses, so that no light call waits behind megabytes. */
   readonly heavy: ExecutionClient
-  /** For blocks whose witness is too large or incomplete. */
+  /** For blocks whose witness is too large, too slow or incomplete. */
   readonly proofs: Way
   readonly log: Logger
 }
@@ -27,11 +27,15 @@ export function witnessWay(client: ExecutionClient, { heavy, proofs, log }: Witn
   return {
     source: 'witness',
     async fetch(hash: BlockHash) {
-      const [block, outcome] = await Promise.all([fetchBlock(client, hash), fetchWitness(heavy, hash)])
+      const witnessing = fetchWitness(heavy, hash).catch((thrown: unknown) => {
+        if (!isTimeout(thrown)) throw thrown
+        return undefined
+      })
+      const [block, outcome] = await Promise.all([fetchBlock(client, hash), witnessing])
       if (block === undefined) return undefined
-      if ('witness' in outcome) return { block, witness: outcome.witness }
-      if (outcome.error.code === CODE.tooLarge) {
-        log.warn('the witness of a block is too large: the block is proven by eth_getProof', {
+      if (outcome !== undefined && 'witness' in outcome) return { block, witness: outcome.witness }
+      if (outcome === undefined || outcome.error.code === CODE.tooLarge) {
+        log.warn('the witness of a block is too large or too slow: the block is proven by eth_getProof', {
           block: block.header.number,
         })
         return proofs.fetch(hash)

@@ -1,0 +1,33 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { sizeOf } from '#kernel/bytes.ts'
+import { Room } from '#kernel/client/room.ts'
+import type { Call } from '#rpc/envelope.ts'
+import { textsOf } from './answer-texts.ts'
+
+/** Collects an answer of 60 pieces of 10 bytes. */
+async function outcomeOf(room: Room, signal = new AbortController().signal): Promise<string> {
+  let left = 60
+  let isCancelled = false
+  const stream = {
+    next: () => (left-- > 0 ? ['0123456789'] : undefined),
+    cancel: () => void (isCancelled = true),
+  }
+  const [text = []] = await textsOf({ jsons: [stream] }, [{ idText: '1' } as Call], {
+    room,
+    signal,
+    client: 7,
+  })
+  return isCancelled ? `error ${JSON.parse(String(text[0])).error.code}` : `${sizeOf(text)} bytes`
+}
+
+test('long answers share their memory: some of a crowd are refused, and the room is free afterwards', async () => {
+  const room = new Room(1_000)
+  const crowd = await Promise.all([1, 2, 3].map(() => outcomeOf(room)))
+  assert.deepEqual(crowd.sort(), ['600 bytes', 'error -32005', 'error -32005'])
+  assert.equal(await outcomeOf(room), '600 bytes')
+})
+
+test('an answer is not collected for a connection that is lost', async () => {
+  assert.equal(await outcomeOf(new Room(1_000), AbortSignal.abort()), 'error -32005')
+})

@@ -1,0 +1,39 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { Fault } from '#kernel/fault.ts'
+import { silent } from '#ports/logger.ts'
+import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
+import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { createBell } from './bell.ts'
+import { followHeads, poll } from './loops.ts'
+import { createMasterMetrics } from './metrics.ts'
+import type { Session } from './session/session.ts'
+
+const HASH = `0x${'11'.repeat(32)}`
+
+test('a master whose client hangs stops saying that it serves, until the client answers again', async () => {
+  const clock = createVirtualClock()
+  let hangs = false
+  const call = async (): Promise<unknown> => {
+    if (!hangs) return { number: '0x1', timestamp: '0x1', hash: HASH, parentHash: HASH }
+    await clock.sleep(10_000)
+    throw new Fault('master/client-timeout', 'no answer')
+  }
+  const client = { call, ask: async () => ({ result: await call() }) }
+  const session = {
+    options: { beatMs: 1_000 },
+    parts: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+    ...{ news: createBell(), conditions: new Map(), isForDevelopment: true, phase: 'syncing' },
+    ...{ beatNow() {}, standingChanged() {} },
+  } as unknown as Session
+  const blockTime = { headArrived() {}, ms: () => undefined } as never
+  const { signal } = new AbortController()
+  void followHeads(session, { advance: async () => 'reached' }, blockTime, signal)
+  void poll(session, { marks() {} } as never, blockTime, signal)
+  const phases = []
+  for (hangs of [false, true, false]) {
+    await clock.advance(45_000)
+    phases.push(session.phase)
+  }
+  assert.deepEqual(phases, ['serving', 'syncing', 'serving'])
+})

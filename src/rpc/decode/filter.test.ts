@@ -1,0 +1,10 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { bareFilter, logFilter } from './filter.ts'
+
+test('a filter that is kept means the same without the values that decoding skips', () => {
+  const topic = `0x${'11'.repeat(32)}`
+  const given = { FromBlock: '0x1', unknown: [[]], topics: [[topic], [topic, null, [[]]]] }
+  assert.deepEqual(bareFilter(given), { fromBlock: '0x1', topics: [[topic], null] })
+  assert.deepEqual(logFilter(bareFilter(given), 0), logFilter(given, 0))
+})
