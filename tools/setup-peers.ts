@@ -3,6 +3,7 @@
  * not committed. With `-- --system` it also installs Chromium and Prometheus with apt-get, which needs root.
  * With `-- --libraries` it also fetches the programs of users that `npm run fire` runs.
  * With `-- --op-stack` it also builds op-geth, and fetches the OP stack's extension of ethers.
+ * With `-- --s3` it also builds versitygw, an S3 server for the tests of snapshots.
  * It only uses package registries, and skips programs that are installed already.
  */
 import { spawnSync } from 'node:child_process'
@@ -15,6 +16,7 @@ const GETH = 'github.com/ethereum/go-ethereum/cmd/geth@v1.17.8'
 const OP_GETH = 'github.com/ethereum-optimism/op-geth v1.101702.3'
 const OP_LIBRARIES = ['@eth-optimism/sdk@3.3.3', 'ethers@5.8.0']
 const ETCD = { module: 'go.etcd.io/etcd/server/v3', version: 'v3.6.7' }
+const VERSITYGW = 'github.com/versity/versitygw/cmd/versitygw@v1.8.0'
 const KAFKA = '4.3.1'
 /** All that a broker with logging needs. */
 const KAFKA_ARTIFACTS = [
@@ -36,7 +38,12 @@ const NPM_LIBRARIES = [
 const WEB3_PY = 'web3==8.0.0'
 
 const { values } = parseArgs({
-  options: { system: { type: 'boolean' }, libraries: { type: 'boolean' }, 'op-stack': { type: 'boolean' } },
+  options: {
+    system: { type: 'boolean' },
+    libraries: { type: 'boolean' },
+    'op-stack': { type: 'boolean' },
+    s3: { type: 'boolean' },
+  },
 })
 if (values.system) setUpSystem()
 const peers = resolve('.peers')
@@ -45,6 +52,13 @@ setUpEtcd(join(peers, 'etcd'), join(peers, 'bin', 'etcd'))
 setUpKafka(join(peers, 'kafka'))
 if (values.libraries) setUpLibraries(join(peers, 'libraries'))
 if (values['op-stack']) setUpOpStack(join(peers, 'op-stack'))
+if (values.s3 && !existsSync(join(peers, 'bin', 'versitygw')))
+  run(
+    'go',
+    ['install', VERSITYGW],
+    { GOBIN: join(peers, 'bin') },
+    'versitygw was not built: `go` is not on the PATH',
+  )
 
 function setUpSystem(): void {
   const wanted = SYSTEM_PACKAGES.filter((name) => spawnSync(name, ['--version']).status !== 0)

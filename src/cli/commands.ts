@@ -27,6 +27,14 @@ import { masterCommand } from './command/master.ts'
 import { membersCommand } from './command/members/members.ts'
 import { replicaCommand } from './command/replica.ts'
 import { statusCommand } from './command/status.ts'
+import { clientCommand } from './command/snapshot/client.ts'
+import { createCommand } from './command/snapshot/create.ts'
+import { planCommand } from './command/snapshot/plan.ts'
+import { refreshCommand } from './command/snapshot/refresh.ts'
+import { listCommand, pruneCommand, verifyCommand } from './command/snapshot/repository.ts'
+import { restoreCommand } from './command/snapshot/restore.ts'
+import { retainCommand } from './command/snapshot/retain.ts'
+import { serveCommand } from './command/snapshot/serve.ts'
 
 const roles = [masterCommand, replicaCommand, gatewayCommand, feedServeCommand]
 
@@ -39,6 +47,18 @@ const others: readonly Command[] = [
   feedRaiseCommand,
   feedVerifyCommand,
   feedCopyCommand,
+  ...[
+    createCommand,
+    listCommand,
+    verifyCommand,
+    pruneCommand,
+    restoreCommand,
+    retainCommand,
+    clientCommand,
+    serveCommand,
+  ],
+  refreshCommand,
+  planCommand,
   controlServeCommand,
   ...keyCommands,
   ...steeringCommands,

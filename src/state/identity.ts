@@ -47,6 +47,8 @@ export interface FeedPlace {
   readonly position: number
   readonly machine: Uint8Array
   readonly marks: Pick<Heads, 'safe' | 'finalized'>
+  /** The store's row of the forks that masters have told. */
+  readonly forks?: Uint8Array
   /** All rows of side frames. */
   readonly side: readonly Row[]
 }

@@ -16,6 +16,8 @@ import { emptyTables } from './base/empty-tables.ts'
 import { putBlock, putHash, putHeader, sinkInto } from './rows/chain-rows.ts'
 import type { FeedPlace, LivingStart, StoreIdentity } from './identity.ts'
 import {
+  FORKS_KEY,
+  IDENTITY_KEY,
   INITIALISING_KEY,
   putHasHoles,
   putIdentity,
@@ -32,10 +34,11 @@ import {
   SCHEMA,
 } from './meta.ts'
 import { removeValues } from './waiting/waiting-block.ts'
-import { putParts } from './parts.ts'
+import { putParts, removeParts } from './parts.ts'
 import { encodeAccount, encodeSlot } from './rows/rows.ts'
 import { buildTrie } from './trie/build.ts'
 import { NOT_WIDENED } from './bulk/stretches.ts'
+import { BASE_KEY } from './chunks/base-mark.ts'
 
 /** Limit of rows in one transaction, because LMDB's list of dirty pages is bounded. */
 const ROWS_MAX = 30_000
@@ -47,24 +50,22 @@ export function initialiseStore(
   start: Genesis | LivingStart,
   options: { readonly compress: Compress; readonly trie: boolean },
 ): void {
-  empty(kv)
+  emptyStore(kv)
   if ('accounts' in start) writeGenesis(kv, identity, start, options)
-  else beginInTheMiddle(kv, identity, start)
+  else kv.write((tx) => beginInTheMiddle(tx, identity, start))
 }
 
 /** The chain's rows begin with the block after this one, because the body of this one is not on the feed. */
-function beginInTheMiddle(kv: KeyValue, identity: StoreIdentity, start: LivingStart): void {
-  kv.write((tx) => {
-    putFirstBlock(tx, start)
-    putStatus(tx, statusInTheMiddle(start))
-    if (start.joined !== undefined) putFeedPlace(tx, start.joined)
-    putHasHoles(tx)
-    putIdentity(tx, identity)
-    tx.remove('meta', INITIALISING_KEY)
-  })
+export function beginInTheMiddle(tx: WriteTx, identity: StoreIdentity, start: LivingStart): void {
+  putFirstBlock(tx, start)
+  putStatus(tx, statusInTheMiddle(start))
+  if (start.joined !== undefined) putFeedPlace(tx, start.joined)
+  putHasHoles(tx)
+  putIdentity(tx, identity)
+  tx.remove('meta', INITIALISING_KEY)
 }
 
-function putFeedPlace(tx: WriteTx, { position, machine, marks, side }: FeedPlace): void {
+export function putFeedPlace(tx: WriteTx, { position, machine, marks, side, forks }: FeedPlace): void {
   const status = readStatus(tx)
   putStatus(tx, {
     ...status,
@@ -72,6 +73,7 @@ function putFeedPlace(tx: WriteTx, { position, machine, marks, side }: FeedPlace
     heads: { ...status.heads, safe: marks.safe, finalized: marks.finalized },
   })
   putMachine(tx, machine)
+  if (forks !== undefined) putParts(tx, 'meta', FORKS_KEY, forks)
   for (const { key, value } of side) tx.put('side', key, value)
 }
 
@@ -104,6 +106,7 @@ export function restartAt(tx: WriteTx, status: Status, start: LivingStart): void
     waiting,
     catchingUpTo: number,
   })
+  tx.remove('meta', BASE_KEY)
   putRestart(tx, start)
 }
 
@@ -141,7 +144,7 @@ function writeGenesis(
   })
 }
 
-function firstStatus(head: BlockRef): Status {
+export function firstStatus(head: BlockRef): Status {
   return {
     sequence: 1,
     position: 0,
@@ -158,7 +161,7 @@ function firstStatus(head: BlockRef): Status {
 }
 
 /** @throws Fault store/state-root */
-function refuseOtherRoot(root: Uint8Array, { header }: Genesis): void {
+export function refuseOtherRoot(root: Uint8Array, { header }: Pick<Genesis, 'header'>): void {
   // anvil's block 0 always has the root of the empty state. Its block 1 has a correct root.
   if (equalBytes(root, header.stateRoot) || toHex(header.stateRoot) === EMPTY_TRIE_ROOT) return
   const [expected, computed] = [toHex(header.stateRoot), toHex(root)]
@@ -170,8 +173,11 @@ function refuseOtherRoot(root: Uint8Array, { header }: Genesis): void {
 }
 
 /** Removes everything except the mark. */
-function empty(kv: KeyValue): void {
-  kv.write((tx) => tx.put('meta', INITIALISING_KEY, utf8('the genesis state is being written')))
+export function emptyStore(kv: KeyValue): void {
+  kv.write((tx) => {
+    removeParts(tx, 'meta', IDENTITY_KEY)
+    tx.put('meta', INITIALISING_KEY, utf8('the first state is being written'))
+  })
   emptyTables(kv, INITIALISING_KEY)
 }
 

@@ -14,18 +14,21 @@ import type { Heads, LivingStart, StoredFork, StoreIdentity } from './identity.t
 import { getParts, removeParts, replaceParts } from './parts.ts'
 import { NOT_WIDENED, type Widening } from './bulk/stretches.ts'
 import { configText } from '#chain/fork/later-forks.ts'
+import { BASE_KEY } from './chunks/base-mark.ts'
 
 /** Version of the byte layouts in this folder. */
 export const SCHEMA = 7
 /** Its rows are still read. The first commit gives such a store the new schema. */
 export const OLDEST_SCHEMA = 6
+/** Of a store that stands on a snapshot. A release that does not know its mark would take swept keys for unchanged ones. */
+export const BASED_SCHEMA = 8
 
 export const IDENTITY_KEY = utf8('identity')
 export const INITIALISING_KEY = utf8('initialising')
 const STATUS_KEY = utf8('status')
 const MACHINE_PREFIX = utf8('machine')
 const TRIE_KEY = utf8('trie')
-const FORKS_KEY = utf8('forks')
+export const FORKS_KEY = utf8('forks')
 const HOLES_KEY = utf8('holes')
 const RESTART_KEY = utf8('restart')
 
@@ -78,11 +81,13 @@ export function readIdentity(tx: Pick<ReadTx, 'get'>): StoreIdentity | undefined
 /** @throws Fault store/schema */
 export function decodeIdentity(row: Uint8Array): StoreIdentity {
   const stored = JSON.parse(fromUtf8(row)) as Record<string, unknown>
-  const holds = (['state', 'index'] as const).find((part) => stored['schema'] === `${SCHEMA} ${part}`)
-  if (holds === undefined && stored['schema'] !== SCHEMA && stored['schema'] !== OLDEST_SCHEMA) {
+  const [, version, part] = /^(\d+)(?: (state|index))?$/.exec(String(stored['schema'])) ?? []
+  const [schema, holds] = [Number(version), part as 'state' | 'index' | undefined]
+  if (!(schema >= OLDEST_SCHEMA && schema <= BASED_SCHEMA)) {
+    const newer = schema > BASED_SCHEMA ? 'a downgrade is refused. Start the release that wrote it, or ' : ''
     throw new Fault(
       'store/schema',
-      `the store has schema ${String(stored['schema'])}, but this version reads ${OLDEST_SCHEMA} and ${SCHEMA}: remove its directory and start again; it is filled from the feed`,
+      `the store has schema ${String(stored['schema'])}, but this version reads ${OLDEST_SCHEMA} to ${BASED_SCHEMA}: ${newer}remove its directory and start again; it is filled from a snapshot or the feed`,
       { stored: stored['schema'], read: SCHEMA },
     )
   }
@@ -99,7 +104,8 @@ export function decodeIdentity(row: Uint8Array): StoreIdentity {
 }
 
 export function putIdentity(tx: WriteTx, identity: StoreIdentity): void {
-  replaceParts(tx, 'meta', IDENTITY_KEY, encodeIdentity(identity))
+  const schema = tx.get('meta', BASE_KEY) === undefined ? SCHEMA : BASED_SCHEMA
+  replaceParts(tx, 'meta', IDENTITY_KEY, encodeIdentity(identity, schema))
 }
 
 /** A part is named in the schema, so that a release without parts refuses the store and does not take it for whole. */

@@ -55,6 +55,7 @@ import { sidePrefix, storeWriter, wideningOf, type Writing } from './writer.ts'
 import { MERGE_POLICY, type MergePolicy } from './waiting/limits.ts'
 import { isToMerge, settle } from './waiting/merge.ts'
 import { type WaitingBlocks, WaitingCache } from './waiting/waiting.ts'
+import { readBaseMark } from './chunks/base-mark.ts'
 
 export interface StoreOptions extends Layers {
   readonly compress: Compress
@@ -196,7 +197,7 @@ function bindSnapshot(
   let blocks: WaitingBlocks | undefined
   const waiting = (): WaitingBlocks => (blocks ??= cache.at(tx, status))
   let below: Below | undefined
-  const readBelow = (): Below => (below ??= new Below(layers, { first, hashAt }))
+  const readBelow = (): Below => (below ??= new Below(layers, { first, hashAt }, readBaseMark(tx)))
   return {
     sequence: status.sequence,
     heads: status.heads,
@@ -229,6 +230,7 @@ function bindSnapshot(
       return trieAt(tx, { number, head: head.number, widening: status.widening }, pace)
     },
     first,
+    baseMark: () => readBaseMark(tx),
     copied: () => (hasHoles && status.catchingUpTo === undefined ? readBelow().copied : undefined),
     topRows(number, wanted) {
       return readTopRows(tx, { state: this.stateAt(number), waiting: waiting() }, wanted)

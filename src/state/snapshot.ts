@@ -16,6 +16,7 @@ import type { TransactionVisit } from './codec/body.ts'
 import type { Heads, StoreIdentity } from './identity.ts'
 import type { LogSearch } from './logs/log-search.ts'
 import type { StateProofs } from './trie/proofs.ts'
+import type { BaseMark } from './chunks/base-mark.ts'
 
 export type Chore = 'prune' | 'merge' | 'joinPostings' | 'widen'
 
@@ -42,6 +43,8 @@ export interface Snapshot {
   readonly holds: Part
   /** The block that the store began at. The store has every change of the state since then. */
   first(): BlockRef
+  /** Names the chunks under the store. With them, `copied` is undefined. */
+  baseMark(): BaseMark | undefined
   /** How far the holes are filled. Undefined without a copy of the state that is true for this chain. */
   copied(): CopyMark | undefined
   /** Keys that blocks have changed, from a tagged key on, with their values after block `number`. */

@@ -9,6 +9,7 @@ import type { Genesis } from '#chain/fork/genesis.ts'
 import type { BlockRows } from './rows/block-rows.ts'
 import type { Heads, LivingStart, StoredFork, StoreIdentity } from './identity.ts'
 import type { Snapshot } from './snapshot.ts'
+import type { ReadKey } from './chunks/lookup.ts'
 
 export interface Store {
   /** Undefined until `initialise`. */
@@ -92,6 +93,10 @@ export interface StoreWriter {
   /** Stores and indexes the proven parent of the oldest block, without its changes of the state. */
   prepend(older: Pick<Frame, 'block' | 'receipts'>): void
   setForks(forks: readonly StoredFork[]): void
+  /** Puts the snapshot of a final block of this chain under a store with holes (chunks/sweep.ts). */
+  standOn(snapshot: { readonly id: string; readonly block: BlockRef }): void
+  /** Removes rows whose values that snapshot has too, as long as `goesOn` is true. */
+  sweep(chunks: (id: string) => ReadKey, goesOn: () => boolean): void
   /** Sets the safe, finalized and verified blocks. Only apply and undo move the head. */
   setMarks(marks: Omit<Heads, 'head'>): void
   /** Stores the feed machine's state, of any size, and the next feed position to read. */

@@ -30,6 +30,7 @@ import type { StoreWriter } from './store.ts'
 import { readFrame } from './stored-block.ts'
 import { keyedTo, nextWidening, widen, type Widening } from './bulk/stretches.ts'
 import { applyToTrie, keyLayers, undoInTrie } from './trie/block-trie.ts'
+import { standOn, sweep } from './chunks/sweep.ts'
 
 export const SIDE_KEY_BYTES_MAX = 64
 /** Only undo reads these, and it never reaches a block from before the feed. */
@@ -83,6 +84,8 @@ export function storeWriter(tx: WriteTx, status: Status, how: Writing): StoreWri
       status.olderBlocks += 1
     },
     setForks: (forks) => putForks(tx, forks),
+    standOn: (snapshot) => standOn(tx, snapshot),
+    sweep: (chunks, goesOn) => sweep(tx, { status, cache }, { chunks, goesOn }),
     setMarks(marks: Omit<Heads, 'head'>) {
       status.heads = { ...marks, head: status.heads.head }
     },

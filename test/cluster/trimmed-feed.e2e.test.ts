@@ -135,7 +135,7 @@ test('retention and killed masters', { ...needs('anvil'), timeout: 300_000 }, as
         })
         assert.ok((replica?.feedCoverSeconds ?? 0) > 0, String(replica?.feedCoverSeconds))
         const { output } = await DroverProcess.run('status', '--gateway', gateway.url)
-        assert.match(output, new RegExp(`begins at position ${first}: no new master can be started on it`))
+        assert.match(output, new RegExp(`begins at position ${first}: a new master needs a snapshot`))
         assert.match(output, /^r1 .* \d+ (s|min|h|d) /m)
       },
     )

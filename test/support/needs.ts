@@ -16,6 +16,7 @@ export const KAFKA_LIBS = join(root, '.peers', 'kafka')
 export const LIBRARIES = join(root, '.peers', 'libraries')
 export const OP_STACK = join(root, '.peers', 'op-stack')
 export const ETCD = join(root, '.peers', 'bin', 'etcd')
+export const VERSITYGW = join(root, '.peers', 'bin', 'versitygw')
 export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
 
 /** Path of the anvil from the npm package; undefined on platforms without one. */
@@ -33,6 +34,7 @@ const there: Record<Need, () => boolean> = {
   shared: () => existsSync(join(SHARED, 'conformance')),
   geth: () => existsSync(GETH),
   'op-geth': () => existsSync(join(OP_STACK, '.done')),
+  s3: () => existsSync(VERSITYGW),
   etcd: () => existsSync(ETCD),
   anvil: () => anvilPath() !== undefined,
   kafka: () => existsSync(join(KAFKA_LIBS, '.done')),
@@ -46,6 +48,7 @@ const remedy: Record<Need, string> = {
   shared: 'there is no folder ../shared beside the project',
   geth: 'geth is not installed: npm run setup:peers',
   'op-geth': 'op-geth is not installed: npm run setup:peers -- --op-stack',
+  s3: 'versitygw is not installed: npm run setup:peers -- --s3',
   etcd: 'etcd is not installed: npm run setup:peers',
   anvil: 'anvil has no package for this platform',
   kafka: 'Kafka is not installed: npm run setup:peers',
@@ -63,6 +66,7 @@ export type Need =
   | 'anvil'
   | 'kafka'
   | 'etcd'
+  | 's3'
   | 'libraries'
   | 'chromium'
   | 'haproxy'

@@ -12,6 +12,7 @@ import { controlMutants } from './control-mutants.ts'
 import { copyMutants, type TestedMutant } from './copy-mutants.ts'
 import { type Mutant, mutants } from './mutants.ts'
 import { flipMutants } from './flip-mutants.ts'
+import { snapshotMutants } from './snapshot-mutants.ts'
 import { storeMutants } from './store-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..')
@@ -42,7 +43,14 @@ export async function runMutants(
   { only, skip }: Chosen,
   { jobs, ...seeds }: Seeds & { readonly jobs: number },
 ): Promise<boolean> {
-  const chosen = [...mutants, ...copyMutants, ...controlMutants, ...flipMutants, ...storeMutants]
+  const chosen = [
+    ...mutants,
+    ...copyMutants,
+    ...controlMutants,
+    ...flipMutants,
+    ...storeMutants,
+    ...snapshotMutants,
+  ]
     .filter(({ name }) => only === undefined || name.includes(only))
     .slice(skip)
   const waiting = [...chosen]

@@ -1,5 +1,5 @@
 /** `drover check`: is a store's state what its block's header says? */
-import { existsSync, rmSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { installCommittedCore } from '#cli/process/core.ts'
 import { bar, startProgress, timeLeft } from '#cli/process/progress.ts'
@@ -8,14 +8,21 @@ import { toHex } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import { openLmdb } from '#platform/lmdb/key-value.ts'
 import type { OptionTable } from '#ports/options.ts'
-import { openScope, type Scope } from '#ports/scope.ts'
-import { type KeyValue, reading } from '#ports/storage/key-value.ts'
+import { openScope } from '#ports/scope.ts'
+import { reading } from '#ports/storage/key-value.ts'
 import { checkCopy } from '#state/base/check-copy.ts'
-import { inSnapshot } from '#state/store.ts'
+import { inSnapshot, type Store } from '#state/store.ts'
 import { openStore } from '#state/open-store.ts'
 import { createZstd } from '#platform/compress/zstd.ts'
 import { type CheckParts, checkState, type Verdict } from '#state/trie/check.ts'
 import { defineCommand } from './command.ts'
+import type { Header } from '#chain/header/header.ts'
+import { openOwnChunks } from '#cli/process/snapshots/places.ts'
+import { createSteps } from '#cli/process/snapshots/steps.ts'
+import { openScratch } from '#platform/lmdb/scratch.ts'
+import { stepped } from '#roles/snapshots/repository/verify.ts'
+import { readState, type StateParts } from '#roles/snapshots/take/read-state.ts'
+import { proveRows } from '#state/chunks/state-root.ts'
 
 const options = {
   dataPath: {
@@ -59,19 +66,37 @@ Merges the newest blocks into the tables of the state, and reads every account a
       onProgress: (done, of) =>
         progress.show(() => `${bar(done, of)}  ${timeLeft(done, of, performance.now() - startedMs)} left`),
     }
-    const verdict = store.hasHoles()
-      ? inSnapshot(store, (snapshot) => checkCopy(snapshot, copy, parts))
-      : reading(kv, (tx) => checkState(tx, parts))
+    const verdict = inSnapshot(store, (view) => view.baseMark())
+      ? await checkOnChunks(
+          store,
+          { kv, base: openOwnChunks(values), scratch: parts.scratch() },
+          scope.signal,
+        )
+      : store.hasHoles()
+        ? inSnapshot(store, (snapshot) => checkCopy(snapshot, copy, parts))
+        : reading(kv, (tx) => checkState(tx, parts))
     report(verdict, (performance.now() - startedMs) / 1_000)
   },
 })
 
-function openScratch(path: string, scope: Scope): KeyValue {
-  const remove = (): void => rmSync(path, { recursive: true, force: true })
-  remove()
-  const scratch = openLmdb({ path, mode: 'writer', durable: false })
-  scope.defer(() => scratch.close().finally(remove))
-  return scratch
+/** For a store that stands on a snapshot. @throws Fault snapshot/* */
+async function checkOnChunks(
+  store: Store,
+  parts: Omit<StateParts, 'copy' | 'step'>,
+  signal: AbortSignal,
+): Promise<Verdict> {
+  const step = createSteps(signal)
+  const { number, stateRoot } = inSnapshot(store, (view) => view.header(view.heads.head.number)) as Header
+  const state = await readState(number, (read) => inSnapshot(store, read), {
+    ...parts,
+    copy: undefined,
+    step,
+  })
+  const counts = await proveRows(stepped('checking', state(), step), {
+    stateRoot: toHex(stateRoot),
+    hasPlainKeys: false,
+  })
+  return { kind: 'equal', block: number, root: stateRoot, ...counts }
 }
 
 function report(verdict: Verdict, seconds: number): void {

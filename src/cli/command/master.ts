@@ -46,6 +46,8 @@ import { askingReplicas } from '#roles/master/source/proofs/replica-state.ts'
 import { overlayLimits } from '#roles/member/limits.ts'
 import { overlayOptions } from '#roles/member/options.ts'
 import { defineCommand } from './command.ts'
+import { masterSnapshotOptions, restoreMaster, restoreMastersClient } from '#cli/process/snapshots/master.ts'
+import { kindOfPlace } from '#cli/process/snapshots/places.ts'
 
 const JWT_SECRET_BYTES = 32
 /** Of the meters that the two threads share. */
@@ -60,7 +62,14 @@ Executes the new blocks of the client's chain, publishes what is proven, and pas
   drover master --id m1 --client ipc:/var/lib/geth/geth.ipc --feed 127.0.0.1:8650 --data ./m1
 With --genesis the feed begins at the chain's first block.
   drover master --id m1 --client ws://127.0.0.1:8546 --genesis genesis.json --feed 127.0.0.1:8650 --data ./m1`,
-  options: { ...masterOptions, ...overlayOptions, ...feedOptions, ...httpOptions, ...logOptions },
+  options: {
+    ...masterOptions,
+    ...masterSnapshotOptions,
+    ...overlayOptions,
+    ...feedOptions,
+    ...httpOptions,
+    ...logOptions,
+  },
   limits: {
     ...kafkaLimits,
     ...httpLimits,
@@ -83,6 +92,7 @@ With --genesis the feed begins at the chain's first block.
         warn: (message) => log.warn(message),
       })
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
+    for (const place of values.snapshots) kindOfPlace(place)
     openerFor(0n) // refuses wrong options now; the chain's id may come from the client only
     const join = joinerFor(values, home)
     const member = join && masterMember(values, join, home)
@@ -125,12 +135,17 @@ With --genesis the feed begins at the chain's first block.
 
       const channel = new MessageChannel()
       const entry = new URL('../thread/executor.ts', import.meta.url)
-      await startThread(scope, {
-        name: 'executor',
-        entry,
-        data: { options: values, follower: channel.port2, meters, region: EXECUTOR_REGION },
-        transfer: [channel.port2],
-      })
+      const startExecutor = () =>
+        startThread(scope, {
+          name: 'executor',
+          entry,
+          data: { options: values, follower: channel.port2, meters, region: EXECUTOR_REGION },
+          transfer: [channel.port2],
+        })
+      // With snapshots it waits for the feed, which says whether the store must be restored first.
+      let isRestored = values.snapshots.length === 0
+      if (isRestored) await startExecutor()
+      await restoreMastersClient(values, home)
       scope.defer(() => channel.port1.close())
       const follower = createFollower(
         {
@@ -154,8 +169,13 @@ With --genesis the feed begins at the chain's first block.
             genesis === undefined
               ? livingSource({ heavy: heavy ?? client, brief, engine, askReplicas, clock, log })
               : executeSource(genesis, { clock, log }),
-          openLog(chainId) {
+          async openLog(chainId) {
             openLog ??= openerFor(chainId)
+            if (!isRestored) {
+              await restoreMaster(values, openLog, home)
+              await startExecutor()
+              isRestored = true
+            }
             return openLog()
           },
           folder: createDisk(values.dataPath),

@@ -38,6 +38,12 @@ import { overlayLimits } from '#roles/member/limits.ts'
 import { overlayOptions } from '#roles/member/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { defineCommand } from './command.ts'
+import { claimOwnChunks, kindOfPlace, usesSnapshots } from '#cli/process/snapshots/places.ts'
+import { baseOptions } from '#roles/snapshots/options.ts'
+import { chunkLimits } from '#state/chunks/limits.ts'
+
+/** Mostly for the sync of the store, without which a reboot loses it. */
+const STOP_MS = storeLimits.closeTimeMaxMs.value + 6_000
 
 export const replicaCommand = defineCommand({
   name: 'replica',
@@ -51,6 +57,7 @@ In an overlay it needs one address of any member, and gateways find it.
     ...replicaOptions,
     ...overlayOptions,
     ...copyOptions,
+    ...baseOptions,
     ...olderOptions,
     ...traceOptions,
     ...feedOptions,
@@ -66,6 +73,7 @@ In an overlay it needs one address of any member, and gateways find it.
     ...applyingLimits,
     ...answeringLimits,
     ...copyingLimits,
+    ...chunkLimits,
     ...overlayLimits,
     ...eventLimits,
     ...storeLimits,
@@ -83,12 +91,15 @@ In an overlay it needs one address of any member, and gateways find it.
     if (whole === undefined) configIn(values)
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
     for (const address of values.masters) checkLinkAddress(address, '--masters')
+    for (const place of values.snapshots) kindOfPlace(place)
     refuseOpen(values.link, home.secret)
-    await runService(home, async () => {
+    const start = async () => {
       const claim = await claimPort(values.host, values.port)
       scope.defer(() => claim.release())
       if (!claim.canShare)
         log.warn('this system does not share a port among threads: one answer thread', { port: claim.port })
+      if (values.snapshots.length > 0 || values.basePath || usesSnapshots(values))
+        claimOwnChunks(values, scope)
       const joined = join && (await joinAsReplica(values, { join, shared }, home))
       const replica = { ...(whole ?? checked({ ...values, ...joined?.options })), found: joined?.found() }
       const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
@@ -118,7 +129,8 @@ In an overlay it needs one address of any member, and gateways find it.
       }
       takeOrders(values.dataPath, carryOut, log)
       return { link: values.link, overlay: joined?.overlay }
-    })
+    }
+    await runService(home, start, { stopMs: STOP_MS })
   },
 })
 

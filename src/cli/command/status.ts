@@ -1,7 +1,7 @@
 /** `drover status`: the state of a cluster for people, as a gateway and its masters tell it. The masters know which records of the feed they still need. */
 import { columns } from '#cli/options/shown.ts'
 import { installCommittedCore } from '#cli/process/core.ts'
-import { secretIn, secretOptions } from '#cli/process/secret.ts'
+import { secretIn } from '#cli/process/secret.ts'
 import { conditionText, whyAway } from '#kernel/condition.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
 import type { OptionTable } from '#ports/options.ts'
@@ -12,6 +12,10 @@ import { defineCommand } from './command.ts'
 import { independenceText } from './dashboard/picture-text.ts'
 import { fetchMasterPlaces, type MasterPlace, mastersOptions, unheardMasters } from './feed/master-place.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
+import { feedOptions } from '#cli/process/feed.ts'
+import { repositoryOptions } from '#roles/snapshots/options.ts'
+import { snapshotLines } from './snapshot/standing.ts'
+import { someOptions } from './snapshot/task.ts'
 
 const options = {
   gatewayUrl: {
@@ -36,19 +40,21 @@ export const statusCommand = defineCommand({
   name: 'status',
   summary: 'what a gateway knows of its cluster',
   text: `
---master asks masters which record of the feed each would need when it is started again: a gateway does not know it.
+--master asks masters which record of the feed each would need when it is started again: a gateway does not know it. With --snapshots and --feed it says how long new members can still join.
   drover status --gateway http://127.0.0.1:8545 --master http://127.0.0.1:8640`,
-  options: { ...options, ...secretOptions },
+  options: { ...options, ...repositoryOptions, feed: someOptions.feed, ...feedOptions },
   async run({ values }) {
     installCommittedCore() // hashes of the proof
     const status = await fetchStatus(values.gatewayUrl)
     const places = values.masters && (await fetchMasterPlaces(values.masters, secretIn(values)))
+    const snapshots = values.snapshots.length > 0 ? await snapshotLines(values) : undefined
     const nextForks = await fetchNextForks(values.gatewayUrl)
     process.stdout.write(
       values.json
-        ? `${JSON.stringify({ ...documentOf(status, Date.now()), ...(places && { places }), ...(nextForks.length > 0 && { nextForks }) }, null, 2)}\n`
+        ? `${JSON.stringify({ ...documentOf(status, Date.now()), ...(places && { places }), ...(nextForks.length > 0 && { nextForks }), snapshots }, null, 2)}\n`
         : `${renderStatus(status, nextForks)}${places === undefined ? '' : `\n${renderMasters(places)}`}`,
     )
+    if (snapshots && !values.json) process.stdout.write(`\n${snapshots.join('\n')}\n`)
   },
 })
 
@@ -102,7 +108,7 @@ export function renderStatus(status: GatewayStatus, nextForks: readonly Schedule
     ...nextForks.map(forkLine),
     ...conditionLines('gateway', status.conditions),
     '',
-    ...(first > 0 ? [`feed       begins at position ${first}: no new master can be started on it`, ''] : []),
+    ...(first > 0 ? [`feed       begins at position ${first}: a new master needs a snapshot`, ''] : []),
     ...columns([
       ['replica', 'state', 'head', 'behind', 'feed heard', 'in flight', 'feed covers', 'address'],
       ...status.replicas.map((replica) => [

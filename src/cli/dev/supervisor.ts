@@ -31,6 +31,8 @@ export function superviseChild(
   argv: readonly string[],
   options: {
     readonly log: Logger
+    /** Added to the child's environment. */
+    readonly variables?: Readonly<Record<string, string>>
     /** Decides whether to restart a child that ended unexpectedly. */
     readonly restart: () => boolean
     /**
@@ -53,6 +55,7 @@ export function superviseChild(
     child = spawn(process.execPath, ['--disable-warning=ExperimentalWarning', ...argv], {
       stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
       detached: true,
+      env: { ...process.env, ...options.variables },
     })
     child.on('message', (message) => {
       if ((message as { kind?: unknown }).kind === 'ready') ready.resolve(message)

@@ -36,9 +36,17 @@ import { type Serving, startServing } from '#roles/answering/serving/serving.ts'
 import { relayTo } from '#roles/copying/give/relay.ts'
 import { openStore } from '#state/open-store.ts'
 import { runThread } from './entry.ts'
+import { openChunkReads } from '#cli/process/snapshots/places.ts'
+import type { RepositoryOptions } from '#roles/snapshots/options.ts'
 
 export interface AnswererThreadData {
-  readonly options: ReplicaOptions & HttpSettings & LogSettings & SecretSettings & TlsSettings & TraceSettings
+  readonly options: ReplicaOptions &
+    RepositoryOptions &
+    HttpSettings &
+    LogSettings &
+    SecretSettings &
+    TlsSettings &
+    TraceSettings
   readonly clientVersion: string
   readonly board: SharedArrayBuffer
   readonly memory: SharedArrayBuffer
@@ -82,7 +90,7 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
     data.cold?.close()
   })
   const compress = createZstd()
-  const copy = openCopyReads(options, scope)
+  const [copy, chunks] = [openCopyReads(options, scope), openChunkReads(options, scope)]
   const clock = createClock()
   const guard = startMemoryGuard(
     {
@@ -119,7 +127,12 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
       openStore: () => {
         const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
         scope.defer(() => kv.close())
-        return openStore(kv, { compress, copy, base: data.cold && openBaseReads(options, scope.defer) })
+        return openStore(kv, {
+          compress,
+          copy,
+          chunks,
+          base: data.cold && openBaseReads(options, scope.defer),
+        })
       },
       spools: traceSpools(options),
       missed: (cold) => data.cold?.postMessage(cold),

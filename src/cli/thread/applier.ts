@@ -35,10 +35,14 @@ import { openStore } from '#state/open-store.ts'
 import { storedConfig } from '#state/stored-config.ts'
 import { runThread } from './entry.ts'
 import { startOlderBlocks } from './older-blocks.ts'
+import { startApplierPart } from '#cli/process/snapshots/replica.ts'
+import type { Applier } from '#roles/applying/apply/applier.ts'
+import type { BaseOptions } from '#roles/snapshots/options.ts'
 
 export interface ApplierThreadData {
   readonly options: ReplicaOptions &
     CopyOptions &
+    BaseOptions &
     OlderOptions &
     LogSettings &
     FeedSettings & { readonly feed: string; readonly found: Found | undefined }
@@ -79,11 +83,11 @@ await runThread('applier', async ({ scope, onOrder }) => {
   const progress = createBoard(board)
   const config = storedConfig(genesis?.config, () => store, progress)
   const found = hearFound(options.found, scope)
-  const onApplier = startOlderBlocks(
-    options,
-    { found, store, config, board: progress, clock, log, meter },
-    scope,
-  )
+  let applier: Applier | undefined
+  const commit: Applier['commitAside'] = (change) => applier?.commitAside(change) === true
+  const aside = { store, commit, board: progress, clock, log }
+  startOlderBlocks(options, { ...aside, found, config, meter }, scope)
+  const restore = startApplierPart(options, { ...aside, kv }, scope)
   scope.spawn('follow the feed', (signal) =>
     followFeed(
       {
@@ -96,7 +100,8 @@ await runThread('applier', async ({ scope, onOrder }) => {
       {
         store,
         board: progress,
-        onApplier,
+        onApplier: (next) => (applier = next),
+        restore,
         compress,
         clock,
         log,
@@ -128,10 +133,15 @@ await runThread('applier', async ({ scope, onOrder }) => {
   )
 })
 
-/** The feed fills a store that was discarded. */
+/** A snapshot or the feed fills a store that was discarded. */
 function openTrusted(path: string, log: Logger): LmdbKeyValue {
   const cacheBytes = Math.max(0, freeBytes(readShared(memory)))
-  return openRefillable({ path, mode: 'writer', durable: false, cacheBytes }, () =>
+  const onUnsynced = (): void =>
+    log.warn(
+      'the store was not synced in time: start and stop the replica again before a reboot, or it is rebuilt',
+      { path },
+    )
+  return openRefillable({ path, mode: 'writer', durable: false, cacheBytes, onUnsynced }, () =>
     log.warn('the machine crashed while the store was being written: the store is rebuilt from the feed', {
       code: 'store/unclean',
       path,

@@ -27,9 +27,11 @@ import { startComputer } from '#roles/answering/compute/computer.ts'
 import type { ReplicaOptions } from '#roles/answering/options.ts'
 import { openStore } from '#state/open-store.ts'
 import { runThread } from './entry.ts'
+import { openChunkReads } from '#cli/process/snapshots/places.ts'
+import type { RepositoryOptions } from '#roles/snapshots/options.ts'
 
 export interface ComputerThreadData {
-  readonly options: ReplicaOptions & LogSettings
+  readonly options: ReplicaOptions & RepositoryOptions & LogSettings
   readonly clientVersion: string
   readonly board: SharedArrayBuffer
   readonly meters: SharedArrayBuffer
@@ -59,7 +61,7 @@ await runThread('computer', async ({ scope }) => {
     data.cold?.close()
   })
   const compress = createZstd()
-  const copy = openCopyReads(options, scope)
+  const [copy, chunks] = [openCopyReads(options, scope), openChunkReads(options, scope)]
   startComputer(
     {
       clientVersion: data.clientVersion,
@@ -70,7 +72,12 @@ await runThread('computer', async ({ scope }) => {
       openStore: () => {
         const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
         scope.defer(() => kv.close())
-        return openStore(kv, { compress, copy, base: data.cold && openBaseReads(options, scope.defer) })
+        return openStore(kv, {
+          compress,
+          copy,
+          chunks,
+          base: data.cold && openBaseReads(options, scope.defer),
+        })
       },
       giveWay: () => void Atomics.wait(neverSet, 0, 0, GIVE_WAY_MS),
       missed: (cold) => data.cold?.postMessage(cold),

@@ -1,4 +1,4 @@
-/** Entry file of a replica's copier thread, the only writer of its copy of the state. */
+/** Entry file of a replica's copier thread, which writes its copy of the state and the chunks of its snapshot. */
 import { statfsSync } from 'node:fs'
 import { join } from 'node:path'
 import { workerData } from 'node:worker_threads'
@@ -21,12 +21,15 @@ import { createMailbox } from '#platform/thread/mailbox.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { sharedCells } from '#ports/meter/shared-meters.ts'
 import { createApplierMetrics } from '#roles/applying/metrics.ts'
-import { startCopying } from '#roles/copying/copying.ts'
+import { type CopyingParts, startCopying } from '#roles/copying/copying.ts'
 import { answerRelayed } from '#roles/copying/give/relay.ts'
 import { openStore } from '#state/open-store.ts'
 import { createBoard } from '#state/progress/board.ts'
 import type { ApplierThreadData } from './applier.ts'
 import { runThread } from './entry.ts'
+import { openChunkReads } from '#cli/process/snapshots/places.ts'
+import { startCopierPart } from '#cli/process/snapshots/replica.ts'
+import type { Store } from '#state/store.ts'
 
 const { options, board, meters, region } = workerData as ApplierThreadData
 
@@ -34,12 +37,14 @@ await runThread('copier', async ({ scope, onOrder }) => {
   installCommittedCore()
   const copy = openCopy(options, 'writer', scope)
   const meter = createMeterRegistry(sharedCells(meters, region))
+  let store: Store | undefined
   const parts = {
     ...{ copy, requireRoom, board: createBoard(board), clock: createClock(), random: createRandom() },
     openStore() {
+      if (store !== undefined) return store
       const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
       scope.defer(() => kv.close())
-      return openStore(kv, { compress: createZstd(), copy })
+      return (store = openStore(kv, { compress: createZstd(), copy, chunks: openChunkReads(options, scope) }))
     },
     dialer: createPeerDialer(nodeKeyIn(join(options.dataPath, 'node.key')), () => new KeccakStream()),
     found: hearFound(options.found, scope),
@@ -48,7 +53,9 @@ await runThread('copier', async ({ scope, onOrder }) => {
     meter,
     condition: createApplierMetrics(meter).condition,
   }
-  const give = startCopying({ ...options, secret: secretIn(options) }, parts, scope)
+  const keepChunks: CopyingParts['keepChunks'] = (onStalled) =>
+    startCopierPart(options, { ...parts, onStalled }, scope)
+  const give = startCopying({ ...options, secret: secretIn(options) }, { ...parts, keepChunks }, scope)
   onOrder(takeAnswerers((port) => answerRelayed(createMailbox(port), give), scope))
 })
 

@@ -8,7 +8,6 @@ import { createRandom } from '#platform/random/random.ts'
 import type { Scope } from '#ports/scope.ts'
 import { createMasterLine } from '#roles/answering/cold/master-line.ts'
 import type { ReplicaOptions } from '#roles/answering/options.ts'
-import type { Applier } from '#roles/applying/apply/applier.ts'
 import { copyOlder, type OlderParts } from '#roles/applying/older/copy-older.ts'
 import { olderBlocksIn, type OlderOptions } from '#roles/applying/older/options.ts'
 import type { CopyOptions } from '#roles/copying/options.ts'
@@ -18,14 +17,13 @@ import { type Found, olderFetcher } from '#roles/copying/sources.ts'
 const CHUNK_BYTES = 65_536
 const CHUNKS_MAX = 64
 
-/** Returns the function that takes each new applier; undefined without `--history`. */
 export function startOlderBlocks(
   options: ReplicaOptions & OlderOptions & CopyOptions & FeedSettings,
-  parts: Omit<OlderParts, 'commit' | 'clients' | 'hasRoom'> & { readonly found: (() => Found) | undefined },
+  parts: Omit<OlderParts, 'clients' | 'hasRoom'> & { readonly found: (() => Found) | undefined },
   scope: Scope,
-): ((applier: Applier) => void) | undefined {
+): void {
   const blocks = olderBlocksIn(options)
-  if (blocks === 0) return undefined
+  if (blocks === 0) return
   const lineParts = {
     ...{ ...parts, transport: transportFor(options), random: createRandom() },
     ...{ chunks: createChunks(CHUNK_BYTES, CHUNKS_MAX), signal: scope.signal },
@@ -38,16 +36,11 @@ export function startOlderBlocks(
     const { bavail, bsize } = statfsSync(options.dataPath)
     return bavail * bsize > options.copyDiskFreeBytes
   }
-  let applier: Applier | undefined
-  const commit: OlderParts['commit'] = (change) => applier?.commitAside(change) === true
   scope.spawn('copy older blocks', (signal) =>
     copyOlder(
       { blocks, loadPercent: options.copyLoadPercent },
-      { ...parts, clients, members, commit, hasRoom },
+      { ...parts, clients, members, hasRoom },
       signal,
     ),
   )
-  return (next) => {
-    applier = next
-  }
 }

@@ -39,13 +39,20 @@ export function markWriting(directory: string): void {
   writeSync(file, utf8(boot))
   fsyncSync(file)
   closeSync(file)
-  syncDirectory(directory)
+  syncPath(directory)
 }
 
 /** Call this when everything is on disk. */
 export function markClean(directory: string): void {
   rmSync(markFile(directory), { force: true })
-  syncDirectory(directory)
+  syncPath(directory)
+}
+
+/** Syncs what a killed process of this boot has left. Call `checkMark` first. */
+export function syncMarked(directory: string): void {
+  if (!existsSync(markFile(directory))) return
+  if (existsSync(dataFile(directory))) syncPath(dataFile(directory))
+  markClean(directory)
 }
 
 /** Removes an untrusted store, but not the lock of the process that holds it. */
@@ -69,8 +76,8 @@ function readOrNone(path: string): string | undefined {
   }
 }
 
-function syncDirectory(directory: string): void {
-  const folder = openSync(directory, 'r')
-  fsyncSync(folder)
-  closeSync(folder)
+function syncPath(path: string): void {
+  const opened = openSync(path, 'r')
+  fsyncSync(opened)
+  closeSync(opened)
 }

@@ -9,7 +9,7 @@ import { assert } from '#kernel/assert.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
 import { type KeyValue, type ReadTx, TABLES, type Table, type WriteTx } from '#ports/storage/key-value.ts'
 import { lockFolder } from '#platform/disk/folder-lock.ts'
-import { checkMark, markClean, markWriting } from './clean-mark.ts'
+import { checkMark, markClean, markWriting, syncMarked } from './clean-mark.ts'
 import { bytesOnDisk, checkDataFile, dataFile, PAGE_BYTES } from './data-file.ts'
 import { Buffers, Instructions, type NativeTable } from './native.ts'
 import { diskLow, openReserve, type Reserve } from './reserve.ts'
@@ -30,6 +30,8 @@ export interface LmdbOptions {
    * needed. Undefined: the file fits into memory.
    */
   readonly cacheBytes?: number
+  /** Called where `close` could not sync the store in time. */
+  readonly onUnsynced?: () => void
 }
 
 export interface LmdbKeyValue extends KeyValue {
@@ -97,6 +99,7 @@ function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
   const bytes = bytesOnDisk(path)
   if (isWriter) checkMark(path)
   if (isWriter && !durable) markWriting(path)
+  if (isWriter && durable) syncMarked(path)
   // lmdb supports this option, but its types lack it.
   const paging = { noReadAhead: cacheBytes !== undefined && (bytes === 0 || bytes > cacheBytes) }
   const root = open({
@@ -117,7 +120,7 @@ function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
   const tables = Object.fromEntries(TABLES.map((name) => [name, openTable(root, name, path)])) as Tables
   root.readerCheck()
   const reserve = isWriter && !durable ? openReserve(dataFile(path)) : undefined
-  return keyValue({ root, tables, path, isWriter, durable, reserve, unlock })
+  return keyValue({ root, tables, path, isWriter, durable, reserve, unlock, onUnsynced: options.onUnsynced })
 }
 
 function openTable(root: RootDatabase, name: Table, path: string): NativeTable {
@@ -137,9 +140,19 @@ interface Opened {
   readonly durable: boolean
   readonly reserve: Reserve | undefined
   readonly unlock: () => void
+  readonly onUnsynced: LmdbOptions['onUnsynced']
 }
 
-function keyValue({ root, tables, path, isWriter, durable, reserve, unlock }: Opened): LmdbKeyValue {
+function keyValue({
+  root,
+  tables,
+  path,
+  isWriter,
+  durable,
+  reserve,
+  unlock,
+  onUnsynced,
+}: Opened): LmdbKeyValue {
   const buffers = new Buffers(tables.meta)
   const { env: environment } = root as unknown as {
     env: { readonly address: number; info(): { lastPageNumber: number } }
@@ -175,6 +188,7 @@ function keyValue({ root, tables, path, isWriter, durable, reserve, unlock }: Op
       const isClean = isWriter && !durable && (await isSynced(root, path))
       // Never close LMDB during its own sync. Leave it open: the end of the process is as safe as a kill.
       if (isClean || !isWriter || durable) await root.close()
+      else onUnsynced?.()
       reserve?.close()
       if (isClean) markClean(path)
       unlock()

@@ -9,10 +9,10 @@ export const storeLimits = {
     over: 'writing stops (`store/disk-low`) until there is room; stored data is still served',
   },
   closeTimeMaxMs: {
-    value: 3_000, // a process has eight seconds to stop
+    value: 22_000, // a replica has 28 s to stop, and systemd's unit gives it 30
     unit: 'ms',
     what: 'time to sync a store that is not durable when it is closed',
-    over: 'the store is left as after a kill: intact unless the machine crashes',
+    over: 'the store is left as after a kill: it is filled again if the machine restarts first',
   },
   readersMax: {
     value: 512, // one for each live read transaction of every thread and process

@@ -26,6 +26,7 @@ import type { CopyOptions } from './options.ts'
 import { createProgress, type Progress } from './progress.ts'
 import type { OpenSource, Source } from './source.ts'
 import { notNow, requireApplied } from './steady.ts'
+import type { Board } from '#state/progress/board.ts'
 
 const CODES_MAX = copyingLimits.copyCodesMax.value
 const RETRY_MS_MIN = 250
@@ -38,8 +39,9 @@ export interface CopierParts {
   /** Has caught up with its feed, and reads `copy`. */
   readonly store: Pick<Store, 'snapshot'>
   readonly copy: KeyValue
-  /** At least one. */
   readonly sources: readonly OpenSource[]
+  /** How far the chunks of a snapshot have come. A store that stands on one needs no copy. */
+  readonly fetched?: Board['base']
   /** @throws Fault where the disk of the copy has too little room for a range */
   readonly requireRoom: () => void
   /** Told when no source helps any more, and when one does again. */
@@ -65,6 +67,11 @@ export async function runCopier(
     parts.onStalled(undefined)
   }
   for (let turn = 0; ; turn++) {
+    while (sources.length === 0 || inSnapshot(parts.store, (snapshot) => snapshot.baseMark())) {
+      progress.showChunks(parts.fetched?.())
+      succeeded()
+      await clock.sleep(RETRY_MS_MIN, signal)
+    }
     const attempt = new AbortController()
     try {
       const mark = fittingMark(parts)
@@ -95,6 +102,7 @@ export async function runCopier(
 function fittingMark({ store, copy, log }: CopierParts): CopyMark {
   const { fitting, first, head } = inSnapshot(store, (snapshot) => {
     if (snapshot.catchingUpTo !== undefined) throw notNow('the store is between two blocks')
+    if (snapshot.baseMark() !== undefined) throw notNow('the store stands on a snapshot')
     return { fitting: snapshot.copied(), first: snapshot.first(), head: snapshot.heads.head }
   })
   if (fitting !== undefined) return fitting

@@ -15,6 +15,7 @@ import { giveState } from './give/giver.ts'
 import type { CopyOptions } from './options.ts'
 import { type SourceOptions, type SourceParts, sourcesOf } from './sources.ts'
 import { notNow } from './steady.ts'
+import type { StateHandlers } from '#wire/door/state.ts'
 
 const LOOK_EVERY_MS = 250
 
@@ -23,6 +24,8 @@ export interface CopyingParts extends Omit<CopierParts & SourceParts, 'store' | 
   readonly condition: LabelledGauge<{ code: ['copy/stalled'] }>
   /** Called once the applier has caught up. The store reads `copy`. */
   readonly openStore: () => Store
+  /** Starts the keeper of a snapshot's chunks, which shares the condition. Returns its answers to members. */
+  readonly keepChunks?: (onStalled: CopierParts['onStalled']) => StateHandlers
 }
 
 /** Returns the function that answers other members. */
@@ -37,8 +40,11 @@ export function startCopying(
     gauge: parts.condition,
     changed: board.setCopyConditions,
   })
-  const onStalled = (reason: string | undefined): void =>
-    conditions.set('copy/stalled', reason !== undefined, { reason })
+  const reasons: Record<string, string | undefined> = {}
+  const stalls = (who: string) => (reason: string | undefined) => {
+    reasons[who] = reason
+    conditions.set('copy/stalled', Object.values(reasons).some(Boolean), { reason })
+  }
   let opened: Store | undefined
   scope.spawn('copy the state', async (signal) => {
     while (!board.isReady()) await clock.sleep(LOOK_EVERY_MS, signal)
@@ -46,10 +52,15 @@ export function startCopying(
     if (!store.hasHoles()) return log.info('the feed begins at the genesis: there is no state to copy')
     // A cluster in which no member copies the state lacks nothing.
     const isIdle = (): boolean => parts.found?.().state?.slot.length === 0 && !options.copyState
-    while (isIdle() && reading(parts.copy, readMark) === undefined) await clock.sleep(LOOK_EVERY_MS, signal)
+    const sources = sourcesOf(options, { ...parts, store })
+    while (
+      !board.base() &&
+      (sources.length === 0 || (isIdle() && reading(parts.copy, readMark) === undefined))
+    )
+      await clock.sleep(LOOK_EVERY_MS, signal)
     await runCopier(
       options,
-      { ...parts, store, onStalled, sources: sourcesOf(options, { ...parts, store }) },
+      { ...parts, store, sources, onStalled: stalls('copier'), fetched: board.base },
       signal,
     )
   })
@@ -59,7 +70,11 @@ export function startCopying(
   }
   // Only this kind of replica never waits for another one, so others may wait for it.
   const isCopyingOlder = (): boolean => options.copyState && (board.history()?.permille ?? 1_000) < 1_000
-  const give = giveState({ snapshot }, parts.copy, { prove: options.prove, isCopyingOlder })
+  const give = giveState({ snapshot }, parts.copy, {
+    prove: options.prove,
+    isCopyingOlder,
+    more: parts.keepChunks?.(stalls('chunks')),
+  })
   return async (request) => {
     if (scope.signal.aborted) throw notNow('the replica is stopping')
     return give(request)

@@ -52,6 +52,10 @@ export function createProgress({
   }
   return {
     show,
+    showChunks({ permille, secondsLeft } = { permille: 0, secondsLeft: 0 }): void {
+      ratio.set(permille / 1_000)
+      left.set(secondsLeft)
+    },
     survey: createSurvey(store, estimate),
     resume(): void {
       if (isInterrupted) lastMs = clock.nowMs()

@@ -16,6 +16,10 @@ export function withCopy<T>(
   read: (snapshot: Snapshot, mark: CopyMark) => T,
 ): T {
   return inSnapshot(store, (snapshot) => {
+    if (snapshot.baseMark() !== undefined)
+      throw notNow(
+        'the replica stands on a snapshot: take that with --snapshots peer:ADDRESS, not with --state-from',
+      )
     const mark = snapshot.copied()
     if (mark === undefined) throw notNow('the replica has no copy of the state that fits its chain')
     return read(snapshot, mark)

@@ -1,7 +1,7 @@
 /**
  * Drops old segments of the embedded log, the oldest first, over a number of bytes or an age. Off unless asked for, and asked for only
- * together with an option that accepts the price: this release has no snapshots, so that masters, new replicas and replicas that
- * have fallen behind need the feed from where they stand, or from its first record. Age is counted by the times at which segments were begun,
+ * together with an option that accepts the price: it does not ask whether a snapshot could take the place of the
+ * records, as `drover snapshot retain` does. Age is counted by the times at which segments were begun,
  * and one segment a look may go for it: a wall clock that was wrong when the host was started is seen before much is gone.
  */
 import { Fault, messageOf } from '#kernel/fault.ts'
@@ -32,7 +32,7 @@ export function checkRetention(options: RetentionOptions & { readonly retainWith
   if (!retainWithoutBase)
     throw new Fault(
       'options/retention',
-      'a feed that drops its oldest records can start no new replica and no new master, and one of either that was away for longer than it keeps is lost: there are no snapshots to begin from in this release. Add --retain-without-base if that is what you want',
+      'a feed that drops its oldest records can start no new replica and no new master, and one of either that was away for longer than it keeps is lost. Let drover snapshot retain trim it safely, or add --retain-without-base if that is what you want',
     )
   if (retainBytes !== undefined && retainBytes < SEGMENTS_MIN * segmentBytesMax)
     throw new Fault(

@@ -1,6 +1,7 @@
 /**
  * The layers under one snapshot of a store that began without a state. A key without a row in the store is looked
  * up in the copy of the whole state, and where that does not reach yet, among the keys that calls have asked for.
+ * The chunks of a snapshot take the place of the copy.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { Lookup } from '#chain/state-view.ts'
@@ -11,28 +12,34 @@ import { decodeAccount, decodeSlot } from '#state/rows/rows.ts'
 import { type BaseReader, type BaseReads, slotKey } from './base.ts'
 import { copiedValue } from './copy.ts'
 import { type CopyMark, isTrueFor, readMark, type StoreChain } from './copy-mark.ts'
+import type { BaseMark } from '#state/chunks/base-mark.ts'
+import { codeKey } from '#state/chunks/keys.ts'
+import type { ReadKey } from '#state/chunks/lookup.ts'
 
 export interface Layers {
   readonly copy?: Pick<KeyValue, 'read'> | undefined
   readonly base?: BaseReads | undefined
+  readonly chunks?: ((id: string) => ReadKey) | undefined
 }
 
 export class Below implements BaseReader {
   /** Undefined without a copy that is true for this chain. */
   readonly copied: CopyMark | undefined
   readonly #copy: ReadTx | undefined
+  readonly #chunks: ReadKey | undefined
   readonly #openBase: () => BaseReader | undefined
   #base: BaseReader | undefined
 
-  constructor({ copy, base }: Layers, chain: StoreChain) {
-    this.#copy = copy?.read()
+  constructor({ copy, base, chunks }: Layers, chain: StoreChain, snapshot?: BaseMark) {
+    this.#chunks = snapshot && chunks?.(snapshot.id)
+    this.#copy = snapshot ? undefined : copy?.read()
     const mark = this.#copy && readMark(this.#copy)
     this.copied = mark && isTrueFor(mark, chain) ? mark : undefined
-    this.#openBase = () => (this.#base ??= base?.reader(chain.first().hash))
+    this.#openBase = () => (this.#base ??= base?.reader((snapshot?.block ?? chain.first()).hash))
   }
 
   account(address: Address, out: Uint8Array): Lookup {
-    const row = this.#copy && this.copied && copiedValue(this.#copy, this.copied, keccak256(address))
+    const row = this.#value(keccak256(address))
     if (row === undefined) return this.#openBase()?.account(address, out) ?? Lookup.missing
     if (row.length === 0) return Lookup.absent
     decodeAccount(row, out)
@@ -40,7 +47,7 @@ export class Below implements BaseReader {
   }
 
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
-    const row = this.#copy && this.copied && copiedValue(this.#copy, this.copied, slotKey(address, slot))
+    const row = this.#value(slotKey(address, slot))
     if (row === undefined) return this.#openBase()?.slot(address, slot, out) ?? Lookup.missing
     decodeSlot(row, out)
     return row.length === 0 ? Lookup.absent : Lookup.found
@@ -48,11 +55,18 @@ export class Below implements BaseReader {
 
   /** A code is named by its hash, so it is true on every chain. */
   code(codeHash: Hash32): Uint8Array | undefined {
-    return (this.#copy && getParts(this.#copy, 'code', codeHash)) ?? this.#openBase()?.code(codeHash)
+    const code = this.#copy
+      ? getParts(this.#copy, 'code', codeHash)
+      : this.#chunks?.(codeKey(codeHash))?.slice()
+    return code?.length ? code : this.#openBase()?.code(codeHash)
   }
 
   release(): void {
     this.#copy?.release()
     this.#base?.release()
+  }
+
+  #value(key: Uint8Array): Uint8Array | undefined {
+    return this.#copy && this.copied ? copiedValue(this.#copy, this.copied, key) : this.#chunks?.(key)
   }
 }

@@ -66,7 +66,7 @@ function* entriesAtHead(snapshot: Snapshot, copy: Layers['copy'], parts: CheckPa
   }
 }
 
-function leafOf(row: Uint8Array, storageRoot: Uint8Array): Uint8Array {
+export function leafOf(row: Uint8Array, storageRoot: Uint8Array): Uint8Array {
   const account = new Uint8Array(ACCOUNT_BYTES)
   decodeAccount(row, account)
   const [nonce, balance] = [account.subarray(0, 8), account.subarray(8, 40)]

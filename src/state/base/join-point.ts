@@ -20,6 +20,7 @@ import type { LivingStart, StoreIdentity } from '#state/identity.ts'
 import {
   decodeIdentity,
   encodeIdentity,
+  FORKS_KEY,
   OLDEST_SCHEMA,
   readIdentity,
   readMachine,
@@ -27,6 +28,7 @@ import {
 } from '#state/meta.ts'
 import { isRowOfRemoved } from '#state/progress/removed-blocks.ts'
 import { readBlockHash, readHeader } from '#state/rows/chain-rows.ts'
+import { getParts } from '#state/parts.ts'
 
 /** 32 MB, half of a message. Side frames go when their numbers are final, so a later join point is smaller. */
 const SIDE_ROWS_MAX = 16_384
@@ -59,22 +61,25 @@ export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
     if (hash === undefined) break
     hashes.unshift(hash.slice())
   }
-  return { identity, header, hashesBelow: concatBytes(...hashes), joined: { position, machine, marks, side } }
+  const forks = getParts(tx, 'meta', FORKS_KEY)
+  const joined = { position, machine, marks, side, ...(forks && { forks }) }
+  return { identity, header, hashesBelow: concatBytes(...hashes), joined }
 }
 
 export function encodeJoinPoint({ identity, header, hashesBelow, joined }: JoinPoint): Uint8Array {
-  const { position, machine, marks, side } = joined
+  const { position, machine, marks, side, forks } = joined
   return encodeRlp([
     // Nothing in a join point has changed since that schema, so the release before can join too.
     ...[encodeIdentity(identity, OLDEST_SCHEMA), header.rlp, hashesBelow, rlpOf(position), machine],
     ...[marks.safe, marks.finalized].map(rlpOfBlockRef),
     side.map(({ key, value }) => [key, value]),
+    ...(forks ? [forks] : []),
   ])
 }
 
 /** @throws Fault chain/rlp, chain/malformed, store/schema */
 export function decodeJoinPoint(bytes: Uint8Array): JoinPoint {
-  const [identity, header, hashesBelow, position, machine, safe, finalized, side] = rlpList(
+  const [identity, header, hashesBelow, position, machine, safe, finalized, side, forks] = rlpList(
     decodeRlp(bytes),
     'a join point',
   )
@@ -90,6 +95,7 @@ export function decodeJoinPoint(bytes: Uint8Array): JoinPoint {
         finalized: rlpBlockRef(finalized, 'finalized'),
       },
       side: rlpPairs(side, 'side frames'),
+      ...(forks && { forks: rlpBytes(forks, 'forks') }),
     },
   }
 }

@@ -57,7 +57,8 @@ export function readTopRows(
   }
 }
 
-function valueIn(state: StateView, tagged: Uint8Array): Uint8Array {
+/** As it is stored; empty where the key is absent. */
+export function valueIn(state: StateView, tagged: Uint8Array): Uint8Array {
   const address = tagged.slice(1, ACCOUNT_KEY_BYTES)
   const out = new Uint8Array(ACCOUNT_BYTES)
   if (tagged[0] === Tag.slot) {

@@ -8,6 +8,7 @@
 import { type ReadTx, VALUE_BYTES_MAX, type WriteTx } from '#ports/storage/key-value.ts'
 import { getU32, u32 } from '#state/codec/bytes.ts'
 import { HASH_BYTES } from './entries.ts'
+import { sharedBytes } from '#state/chunks/page.ts'
 
 const INDEX = 'hashes'
 const PACKS_MAX = 32
@@ -56,10 +57,4 @@ export function packNumber(tx: ReadTx, key: Uint8Array): number | undefined {
     at = end
   }
   return number
-}
-
-function sharedBytes(a: Uint8Array, b: Uint8Array): number {
-  let count = 0
-  while (count < a.length && a[count] === b[count]) count++
-  return count
 }

@@ -39,6 +39,10 @@ export class ByteWriter {
     this.#bytes = new Uint8Array(expectedBytes)
   }
 
+  get length(): number {
+    return this.#length
+  }
+
   u8(value: number): void {
     const at = this.#claim(1)
     this.#bytes[at] = value

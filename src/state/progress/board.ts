@@ -14,7 +14,7 @@ import {
 import type { HeadContext } from '#chain/block/head-context.ts'
 
 /** Bytes of the shared buffer. */
-export const BOARD_BYTES = 15 * 8
+export const BOARD_BYTES = 18 * 8
 
 const FIELDS = {
   sequence: 0,
@@ -32,6 +32,9 @@ const FIELDS = {
   historySeconds: 12,
   indexUs: 13,
   forks: 14,
+  basePermille: 15,
+  baseSeconds: 16,
+  heldFrom: 17,
 } as const
 
 export interface Board {
@@ -73,6 +76,12 @@ export interface Board {
   /** How far the copy of older blocks is; undefined without one. */
   history(): HistoryProgress | undefined
   setHistory(progress: HistoryProgress): void
+  /** How much of the snapshot under the store is on this machine; undefined without one. */
+  base(): HistoryProgress | undefined
+  setBase(progress: HistoryProgress | undefined): void
+  /** While a snapshot is taken, the state of this block must stay readable. Else Infinity. */
+  heldFrom(): number
+  setHeldFrom(number: number | undefined): void
   /** Mean time in which the logs of a block come into the index; 0 where it is not known. */
   indexUs(): number
   setIndexUs(us: number): void
@@ -148,6 +157,16 @@ export function createBoard(buffer: SharedArrayBuffer): Board {
       set('historySeconds', Math.min(secondsLeft, 0xffff_ffff)) // the link has four bytes for it
       set('historyPermille', permille + 1)
     },
+    base() {
+      const permille = get('basePermille') - 1
+      return permille < 0 ? undefined : { permille, secondsLeft: get('baseSeconds') }
+    },
+    setBase({ permille, secondsLeft } = { permille: -1, secondsLeft: 0 }) {
+      set('baseSeconds', Math.min(secondsLeft, 0xffff_ffff))
+      set('basePermille', permille + 1)
+    },
+    heldFrom: () => (get('heldFrom') || Number.POSITIVE_INFINITY) - 1,
+    setHeldFrom: (number = -1) => set('heldFrom', number + 1),
     indexUs: () => get('indexUs'),
     setIndexUs: (us) => set('indexUs', Math.round(us)),
     feedCover() {

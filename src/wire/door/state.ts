@@ -36,6 +36,14 @@ const rows: Field<readonly { readonly key: Uint8Array; readonly value: Uint8Arra
   read: rlpPairs,
 }
 
+const listed: Field<
+  readonly { readonly file: string; readonly bytes: number; readonly writtenAtMs: number }[]
+> = {
+  write: (all) => all.map((one) => write(LISTED, one)),
+  read: (item, what) => rlpList(item, what).map((one) => read(LISTED, one) as Values<typeof LISTED>),
+}
+const LISTED = { file: text, bytes: number, writtenAtMs: number }
+
 const MESSAGES = {
   /** Of a replica: packs of its copy from a hashed key on, and the blocks between which they were read. */
   range: { request: { from: bytes }, response: { since: block, readAt: block, packs: bytes, to: bytes } },
@@ -57,6 +65,12 @@ const MESSAGES = {
     request: { rlp: bytes, senders: list, chainConfig: text, revision: number },
     response: { rows },
   },
+  /** Of a replica or of `drover snapshot serve`: see ports/storage/objects.ts. An absent object is empty. */
+  listObjects: { request: { folder: text }, response: { listed } },
+  getObject: { request: { name: text, offset: number }, response: { piece: bytes, isLast: flag } },
+  /** Of `drover snapshot serve` only. */
+  putObject: { request: { name: text, content: bytes }, response: {} },
+  removeObject: { request: { name: text }, response: {} },
   /** Of a master: the peer port of its client. */
   enode: { request: {}, response: { enode: text } },
   /** Of a master: its client shall take the peer with this public key, although it has enough peers. */

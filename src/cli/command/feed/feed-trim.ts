@@ -88,7 +88,7 @@ export function whyNotTrim(
   said: { readonly retainWithoutBase: boolean; readonly replicasToo: boolean; readonly mastersToo: boolean },
 ): string | undefined {
   if (!said.retainWithoutBase)
-    return 'a new master begins at the first record, and so does a new replica without a join point: once it is gone they cannot be started. Add --retain-without-base if that is what you want'
+    return 'a new master begins at the first record, and so does a new replica without a join point: once it is gone they cannot be started. Add --retain-without-base if that is what you want, or let drover snapshot retain trim the feed safely'
   return (
     (said.replicasToo ? undefined : whyNotReplicas(before, statuses)) ??
     (said.mastersToo ? undefined : whyNotMasters(before, masters))

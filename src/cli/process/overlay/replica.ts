@@ -100,7 +100,7 @@ async function fillOptions(
   const look = (): Noted['chain'] | 'unknown' => {
     const refusal = member.refusal()
     if (refusal !== undefined) throw refusal
-    const named = chainIn(member.knowledge)
+    const named = chainIn(member.knowledge, notes.before.chain?.feed)
     if (named !== undefined && (feed ?? named.feed) !== undefined)
       return { ...named, masters: mastersOf(member) }
     if (home.clock.nowMs() < untilMs || (feed ?? notes.before.chain?.feed) === undefined) return undefined

@@ -33,6 +33,7 @@ import { holdThread, openThread, type Thread, type ThreadPlan } from './worker.t
 import type { TraceSettings } from '#cli/process/life/traces.ts'
 import type { HttpSettings } from '#cli/process/http.ts'
 import type { Home } from '#cli/process/life/home.ts'
+import { usesSnapshots } from '#cli/process/snapshots/places.ts'
 
 const ANSWER_THREADS_MAX = 8
 const COMPUTER_HEAP_MB = 512
@@ -81,8 +82,9 @@ export async function startReplicaThreads(
     region,
     memory: options.memory,
   } satisfies ApplierThreadData
+  const takesState = wantsCopier(replica) || replica.found?.state !== undefined
   const copier =
-    wantsCopier(replica) || replica.found?.state !== undefined
+    takesState || usesSnapshots(replica)
       ? holdThread(scope, {
           name: 'copier',
           entry: threadFile('copier'),
@@ -90,7 +92,7 @@ export async function startReplicaThreads(
           data: { ...data, region: shared.takeRegion().region },
         })
       : undefined
-  const transfer = copier === undefined ? [] : [portTo(copier)]
+  const transfer = copier && takesState ? [portTo(copier)] : []
   const applier = holdThread(scope, {
     name: 'applier',
     entry: threadFile('applier'),

@@ -39,7 +39,7 @@ export function linkStatus({
     const seconds = cover?.seconds
     const headAtMs = board.headAtMs()
     const copied = snapshot.copied()
-    const history = board.history()
+    const [history, base] = [board.history(), board.base()]
     const chainFrom = snapshot.hasHoles ? snapshot.headersFrom + 1 : snapshot.chainFrom
     return {
       kind: 'status',
@@ -61,7 +61,7 @@ export function linkStatus({
       headAgeMs: headAtMs === 0 ? undefined : Math.max(0, Math.floor(clock.wallMs() - headAtMs)),
       hasHoles: snapshot.hasHoles,
       fills: [
-        copied && stateFill(copied),
+        copied ? stateFill(copied) : base && { what: 'state', ...base },
         history && { what: 'history', ...history },
         indexFill(snapshot, board),
       ].filter((fill) => fill !== undefined),

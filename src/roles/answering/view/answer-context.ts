@@ -293,7 +293,7 @@ export function coldPlace(context: AnswerContext): Omit<ColdKeys, 'keys'> | unde
   const { hash: block, stateRoot } = headerAt(context, head.head.number)
   // anvil's block 0 names the root of an empty state, which proves nothing.
   if (equalBytes(stateRoot, EMPTY_ROOT)) return undefined
-  return { first: headerAt(context, snapshot.headersFrom).hash, block, stateRoot }
+  return { first: (snapshot.baseMark()?.block ?? snapshot.first()).hash, block, stateRoot }
 }
 
 function stateNumber(context: AnswerContext, place: BlockPlace): number {

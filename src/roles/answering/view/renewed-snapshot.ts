@@ -88,6 +88,7 @@ function facade(below: Below): Omit<Snapshot, keyof ReturnType<typeof fieldsOf>>
   return {
     identity: () => below.current.identity(),
     first: () => below.current.first(),
+    baseMark: () => below.current.baseMark(),
     copied: () => below.current.copied(),
     topRows: (number, wanted) => below.current.topRows(kept(below, number), wanted),
     joinPoint: () => below.current.joinPoint(),

@@ -35,6 +35,8 @@ const DISK_LOW_PAUSE_MS = 1_000
 export interface FollowParts extends Omit<ApplierParts, 'moved'> {
   /** Not needed where the feed began at a living client's block. */
   readonly genesis: Genesis | undefined
+  /** May replace the store by a snapshot, before any reader has opened it. */
+  readonly restore?: ((feed: RecordLog) => Promise<void>) | undefined
   /** For an empty store whose feed has dropped its beginning. */
   readonly fetchJoinPoint?: FetchJoinPoint | undefined
   readonly openLog: () => Promise<RecordLog>
@@ -128,6 +130,7 @@ async function begin(
   signal: AbortSignal,
 ): Promise<StartingPoint> {
   const { answerers, board, store, genesis } = parts
+  await parts.restore?.(feed)
   if (parts.fetchJoinPoint !== undefined)
     await joinTrimmed(store, { feed, fetch: parts.fetchJoinPoint }, signal)
   const { sequence, position } = await startingPointOf(store, genesis, feed, signal)
@@ -145,7 +148,7 @@ function isPassing(thrown: unknown): boolean {
 }
 
 const PASSING: readonly string[] = [
-  ...['feed/lost', 'net/unreachable', 'net/timeout', 'copy/no-source'],
+  ...['feed/lost', 'net/unreachable', 'net/timeout', 'copy/no-source', 'snapshot/storage'],
   // Of brokers and topics: an operator mends them.
   ...['feed/refused', 'feed/topic-missing', 'feed/topic-settings'],
 ]

@@ -93,7 +93,7 @@ async function makeStore(
   if (first > 0) {
     throw new Fault(
       'feed/too-old',
-      `the feed begins at position ${first}: its beginning is gone, and this store is empty. Beside a running node, name a replica with the whole state (--state-from)`,
+      `the feed begins at position ${first}: its beginning is gone, and this store is empty. Start it with --snapshots, or beside a running node name a replica with the whole state (--state-from)`,
       { first },
     )
   }
@@ -183,7 +183,7 @@ export async function matchFeed(store: Store, genesis: Genesis | undefined, log:
   if (first > position) {
     throw new Fault(
       'feed/too-old',
-      `the store has read the feed to ${position}, which now begins at ${first}: remove the store's folder and start from a newer copy`,
+      `the store has read the feed to ${position}, which now begins at ${first}: remove the store's folder and start from a newer copy, or start with --snapshots`,
       { first, position },
     )
   }

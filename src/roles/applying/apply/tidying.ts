@@ -96,7 +96,8 @@ export class Tidying {
       const chore = snapshot.chore()
       // The size of history counts only after the old rows are gone.
       if (chore === 'prune') return { chore, from: historyFrom, isAny: true }
-      const kept = oldestKept(this.#horizon, snapshot, () => this.#store.historyBytes())
+      const wanted = oldestKept(this.#horizon, snapshot, () => this.#store.historyBytes())
+      const kept = Math.min(wanted, this.#board.heldFrom())
       const from = kept > historyFrom ? kept : undefined
       return { chore, from, isAny: chore !== undefined || from !== undefined || indexed < heads.head.number }
     })

@@ -9,7 +9,7 @@ import { isTrueFor, readMark } from '#state/base/copy-mark.ts'
 import { HASH_BYTES, isEnd, isKey } from '#state/base/entries.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES } from '#state/rows/rows.ts'
 import type { Store } from '#state/store.ts'
-import { answeringState } from '#wire/door/state.ts'
+import { answeringState, type StateHandlers } from '#wire/door/state.ts'
 import { copyingLimits } from '#roles/copying/limits.ts'
 import { blockToRead } from '#roles/copying/source.ts'
 import { notNow, trustIn, withCopy } from '#roles/copying/steady.ts'
@@ -26,9 +26,18 @@ const NOTHING = new Uint8Array(0)
 export function giveState(
   store: Pick<Store, 'snapshot'>,
   copy: Pick<KeyValue, 'read'>,
-  { prove, isCopyingOlder }: { readonly prove: string; readonly isCopyingOlder?: () => boolean },
+  {
+    prove,
+    isCopyingOlder,
+    more,
+  }: {
+    readonly prove: string
+    readonly isCopyingOlder?: () => boolean
+    readonly more?: StateHandlers | undefined
+  },
 ): Exchange {
   return answeringState({
+    ...more,
     range: ({ from }) =>
       withCopy(store, (snapshot) =>
         reading(copy, (tx) => {

@@ -13,11 +13,11 @@ import { recordPrestate } from '#evm/rounds/prestate.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
 import { unpaced } from '#kernel/pace.ts'
 import { copyingLimits } from '#roles/copying/limits.ts'
-import { notNow, trustIn, withCopy } from '#roles/copying/steady.ts'
+import { notNow, trustIn } from '#roles/copying/steady.ts'
 import { isEnd } from '#state/base/entries.ts'
 import { type BlockChanges, stateAfter } from '#state/branch-snapshot.ts'
 import type { Snapshot } from '#state/snapshot.ts'
-import type { Store } from '#state/store.ts'
+import { inSnapshot, type Store } from '#state/store.ts'
 import type { StateHandlers } from '#wire/door/state.ts'
 
 const AHEAD_BLOCKS_MAX = copyingLimits.gapAheadBlocksMax.value
@@ -26,8 +26,11 @@ export function givePrestates(store: Pick<Store, 'snapshot'>): NonNullable<State
   const recent = new Map<BlockHash, BlockChanges>()
   let recentRevision = 0
   return ({ rlp, senders, chainConfig, revision }) =>
-    withCopy(store, (snapshot, mark) => {
-      if (!isEnd(mark.next)) return { rows: [] }
+    inSnapshot(store, (snapshot) => {
+      const mark = snapshot.copied()
+      if (snapshot.catchingUpTo !== undefined || !(mark ?? snapshot.baseMark()))
+        throw notNow('the replica has no copy of the state that fits its chain')
+      if (snapshot.holds === 'index' || (mark && !isEnd(mark.next))) return { rows: [] }
       if (trustIn(snapshot).revision !== revision)
         throw notNow('the replica and the master have not read the same fences')
       if (recentRevision !== revision) recent.clear()

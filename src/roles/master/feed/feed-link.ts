@@ -83,7 +83,7 @@ export async function openFeedLink(
     if (bounds.first > next)
       throw new Fault(
         'feed/too-old',
-        `the feed begins at position ${bounds.first}, and a master needs it from ${next} on: what it says of the cluster is gone. Copy the folder of a master that is well, or begin a new cluster`,
+        `the feed begins at position ${bounds.first}, and a master needs it from ${next} on: what it says of the cluster is gone. Copy the folder of a master that is well, or start it with --snapshots`,
         { from: next, first: bounds.first },
       )
     while (next < bounds.next) takeNew(await log().read(next, { maxBytes: READ_BYTES_MAX }))

@@ -15,7 +15,7 @@ import type { MasterMetrics } from '#roles/master/metrics.ts'
 import type { WhereFrom } from '#roles/master/feed/feed-link.ts'
 import type { ReadBack, ReadBackState } from '#roles/master/feed/read-back.ts'
 
-const FILE = 'feed-checkpoint'
+export const CHECKPOINT_FILE = 'feed-checkpoint'
 const VERSION = 1
 const EVERY_MS = masterLimits.checkpointEveryMs.value
 
@@ -57,7 +57,7 @@ interface Parts {
 /** Loads the checkpoint of the folder, if it was made from this log. */
 export function resume({ folder, readBack, log }: Parts): WhereFrom {
   return async (feed: RecordLog, identity: string) => {
-    const bytes = await folder.readAll(FILE)
+    const bytes = await folder.readAll(CHECKPOINT_FILE)
     if (bytes === undefined) return 0
     const found = decodeCheckpoint(bytes)
     const why =
@@ -99,11 +99,11 @@ export async function keepCheckpoints(
   signal: AbortSignal,
 ): Promise<void> {
   for (let kept: number | undefined; !signal.aborted; await clock.sleep(EVERY_MS, signal)) {
-    const [last, state] = [readBack.last(), readBack.state()]
-    if (last === undefined || state === undefined || last.position === kept) continue
+    const checkpoint = checkpointOf(identity, readBack)
+    if (checkpoint === undefined || checkpoint.position === kept) continue
     try {
-      const { position, bytes } = last
-      await folder.replace(FILE, encodeCheckpoint({ identity, position, digest: digestOf(bytes), state }))
+      const { position } = checkpoint
+      await folder.replace(CHECKPOINT_FILE, encodeCheckpoint(checkpoint))
       kept = position
       metrics.checkpoint.set(position)
     } catch (thrown) {
@@ -112,6 +112,12 @@ export async function keepCheckpoints(
       })
     }
   }
+}
+
+/** Undefined until a record was read. */
+export function checkpointOf(identity: string, readBack: ReadBack): Checkpoint | undefined {
+  const [last, state] = [readBack.last(), readBack.state()]
+  return last && state && { identity, position: last.position, digest: digestOf(last.bytes), state }
 }
 
 function digestOf(bytes: Uint8Array): Hex {

@@ -43,9 +43,11 @@ export function stateGivers(knowledge: Knowledge): Known[] {
     .sort((a, b) => rank(a) - rank(b) || load(a) - load(b))
 }
 
-/** The feed and the genesis that masters name. A living master's word comes first. */
+/** The feed and the genesis that masters name. A living master's word comes first.
+ * @param own the feed that the store has read. It stays while a master names it, also beside a new generation. */
 export function chainIn(
   knowledge: Knowledge,
+  own?: string,
 ):
   | { readonly feed: string | undefined; readonly chainId: number; readonly genesis: string | undefined }
   | undefined {
@@ -54,7 +56,9 @@ export function chainIn(
     card.feed === undefined ? [] : { owner, ...card.feed, genesis: card.genesis },
   )
   if (masters[0] === undefined) return undefined
-  const named = masters.find(({ address, owner }) => reaches(knowledge.self, owner, address))?.address
+  const reached = masters.filter(({ address, owner }) => reaches(knowledge.self, owner, address))
+  const isOwn = knowledge.others('alive').some(({ card }) => own !== undefined && card.feed?.address === own)
+  const named = isOwn ? own : reached[0]?.address
   const [hosted] = linksOf(
     all.filter(({ card }) => card.role === 'feed host'),
     knowledge,

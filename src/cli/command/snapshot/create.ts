@@ -1,0 +1,167 @@
+/** `drover snapshot create`: a process of its own beside a replica, so that the replica's threads and memory stay its own. */
+import { readFile } from 'node:fs/promises'
+import { getPriority, setPriority } from 'node:os'
+import { join } from 'node:path'
+import { defineCommand } from '#cli/command/command.ts'
+import { anyFreePort } from '#cli/dev/free-port.ts'
+import { holdReplica } from '#cli/process/snapshots/hold.ts'
+import { readAsMaster } from '#cli/process/snapshots/master.ts'
+import { openOwnChunks } from '#cli/process/snapshots/places.ts'
+import { say, sizeText, timeText } from '#cli/process/snapshots/steps.ts'
+import { openCopyReads } from '#cli/process/threads/state-copy.ts'
+import { Fault } from '#kernel/fault.ts'
+import { createZstd } from '#platform/compress/zstd.ts'
+import { openLmdb } from '#platform/lmdb/key-value.ts'
+import { openScratch } from '#platform/lmdb/scratch.ts'
+import { objectLimits } from '#platform/objects/limits.ts'
+import type { OptionTable, OptionValues } from '#ports/options.ts'
+import { decodeCheckpoint } from '#roles/master/publish/checkpoint.ts'
+import { snapshotLimits } from '#roles/snapshots/limits.ts'
+import { lockRepository } from '#roles/snapshots/repository/lock.ts'
+import { noting } from '#roles/snapshots/repository/repository.ts'
+import { notNow } from '#roles/snapshots/take/still.ts'
+import { type TakeParts, takeSnapshot } from '#roles/snapshots/take/take.ts'
+import { blobsOf, bytesOf } from '#state/chunks/manifest.ts'
+import { openStore } from '#state/open-store.ts'
+import { passedOn, startRole, untilWhole } from '#cli/process/snapshots/children.ts'
+import { keepOption, pruneAndSay } from './repository.ts'
+import { commonOptions, openFeed, runRounds, shortId, someOptions, type Task } from './task.ts'
+
+const LOWEST_PRIORITY = 19
+
+const options = {
+  dataPath: {
+    flag: 'data',
+    type: 'text',
+    required: true,
+    value: 'DIR',
+    help: 'the folder of a replica with the whole state',
+  },
+  ...someOptions,
+  keep: { ...keepOption, help: 'prune afterwards, and keep so many snapshots (default: prune nothing)' },
+  loadPercent: {
+    flag: 'load',
+    type: 'integer',
+    default: '50',
+    min: 1,
+    max: 100,
+    value: 'PERCENT',
+    help: 'share of the time in which it works',
+  },
+  waitMs: {
+    flag: 'wait',
+    type: 'duration',
+    default: '1h',
+    help: "how long to wait until the snapshot's block is final",
+  },
+  checkpointPath: {
+    flag: 'checkpoint',
+    type: 'text',
+    value: 'FILE',
+    help: "a master's file feed-checkpoint, for the first snapshot of a feed that was trimmed before",
+  },
+  sync: {
+    flag: 'sync',
+    type: 'switch',
+    help: 'run a replica on --data for the time of each snapshot; further options for it follow after --',
+  },
+  ...commonOptions,
+} as const satisfies OptionTable
+
+type Values = OptionValues<typeof options>
+
+export const createCommand = defineCommand({
+  name: 'snapshot create',
+  summary: 'takes a verified snapshot of a replica that keeps serving',
+  text: `
+Run it on the replica's machine, as the replica's user. With --feed, new masters can begin at the snapshot too.
+  drover snapshot create --data ./r1 --feed 127.0.0.1:8650 --snapshots s3://backups/mainnet --every 6h --keep 3`,
+  options,
+  limits: { ...snapshotLimits, ...objectLimits },
+  run: ({ values, operands }) =>
+    runRounds(values, async (task) => {
+      if (values.sync) await syncReplica(values, operands, task)
+      else setPriority(Math.max(LOWEST_PRIORITY, getPriority()))
+      await create(values, task)
+      if (values.keep !== undefined) await pruneAndSay({ keep: values.keep }, task)
+    }),
+})
+
+async function create(values: Values, task: Task): Promise<void> {
+  const { repository, scope, clock } = task
+  const startedMs = clock.nowMs()
+  const kv = openLmdb({ path: join(values.dataPath, 'store'), mode: 'reader', durable: false })
+  scope.defer(() => kv.close())
+  const copy = openCopyReads(values, scope)
+  const store = openStore(kv, { compress: createZstd(), copy })
+  if (store.identity() === undefined) throw notNow('the store is still empty')
+  const { feed } = values
+  await using lock = await lockRepository(repository.first, 'write', task)
+  const wasThere = await repository.stock()
+  const snapshot = await takeSnapshot(values, {
+    ...{ ...task, lock, kv, copy, store, base: openOwnChunks(values).before(repository) },
+    scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope),
+    holdHistory: holdReplica(values.dataPath, scope),
+    checkpointAt: feed === undefined ? undefined : checkpoints({ ...values, feed }, task),
+  })
+  const blobs = blobsOf(snapshot)
+  const sizes = `${sizeText(bytesOf(blobs))}, of which ${sizeText(bytesOf(blobs.filter((one) => !wasThere(one))))} are new`
+  say(
+    `snapshot ${shortId(snapshot)} of block ${snapshot.block.number} is verified: ${sizes} (${timeText(clock.nowMs() - startedMs)})`,
+  )
+  if (feed === undefined) say('without --feed it serves new replicas only, and does not count for retention')
+}
+
+function checkpoints(
+  values: Values & { readonly feed: string },
+  { repository, scope, step }: Task,
+): TakeParts['checkpointAt'] {
+  return async ({ identity, joined }, earlier) => {
+    const feed = await openFeed(values, identity, scope)
+    if ((await feed.identity()) !== identity.feed)
+      throw new Fault('feed/foreign', 'the replica follows another feed than --feed')
+    const { first } = await feed.bounds()
+    const { checkpointPath: path } = values
+    const sources = [
+      ...earlier.map(
+        ({ checkpoint }) =>
+          async () =>
+            checkpoint && noting([], repository.get(checkpoint)),
+      ),
+      async () => (path === undefined ? undefined : readFile(path).catch(() => undefined)),
+    ]
+    for (const read of sources) {
+      const from = await read().then((bytes) => bytes && decodeCheckpoint(bytes))
+      if (from?.identity === identity.feed && from.position + 1 >= first)
+        return readAsMaster({ from, end: joined.position }, { feed, step })
+    }
+    if (first === 0) return readAsMaster({ from: undefined, end: joined.position }, { feed, step })
+    throw notNow(
+      'the feed has dropped its beginning: give --checkpoint with the file feed-checkpoint of a running master',
+    )
+  }
+}
+
+/** The replica stops with the round. No gateway knows it. */
+async function syncReplica(values: Values, more: readonly string[], task: Task): Promise<void> {
+  const [port, link] = [await anyFreePort(), await anyFreePort()]
+  const place = [
+    '--id',
+    'snapshotter',
+    '--data',
+    values.dataPath,
+    '--host',
+    '127.0.0.1',
+    '--port',
+    `${port}`,
+    '--link',
+    `127.0.0.1:${link}`,
+  ]
+  const variables = passedOn({ ...commonOptions, feed: someOptions.feed }, values)
+  const child = startRole('snapshotter', ['replica', ...place, '--answer-threads', '1', ...more], {
+    ...task,
+    variables,
+  })
+  await child.ready
+  await untilWhole(`http://127.0.0.1:${port}`, (what, share) => task.step(what, share).then(child.check))
+}

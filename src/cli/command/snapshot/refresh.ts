@@ -1,0 +1,135 @@
+/**
+ * `drover refresh`: starts the next generation beside the served one, and switches to it. The operator's supervisor owns
+ * the new processes, so a killed refresh takes nothing with it. Each step can be repeated, and the feed names the refresh.
+ */
+import { defineCommand } from '#cli/command/command.ts'
+import { clientOptions } from '#cli/command/control/client-command.ts'
+import { frontIn } from '#cli/command/control/options.ts'
+import { loggerFor } from '#cli/process/logging.ts'
+import { untilWhole } from '#cli/process/snapshots/children.ts'
+import { runShell } from '#cli/process/snapshots/client-files.ts'
+import { createSteps, say } from '#cli/process/snapshots/steps.ts'
+import { readFront, switchFeed } from '#door/control/front.ts'
+import { addGeneration, CONFIG, generationsIn } from '#door/control/tables.ts'
+import { Fault } from '#kernel/fault.ts'
+import { createClock } from '#platform/clock/clock.ts'
+import type { Control } from '#ports/control/control.ts'
+import type { OptionTable, OptionValues } from '#ports/options.ts'
+import { frontOptions } from '#roles/gateway/front/options.ts'
+
+const options = {
+  newFeed: {
+    flag: 'new-feed',
+    type: 'text',
+    required: true,
+    value: 'ADDRESS',
+    help: 'the feed of the new generation',
+  },
+  start: {
+    flag: 'start',
+    type: 'text',
+    required: true,
+    value: 'COMMAND',
+    help: 'shell command that starts the processes of $DROVER_GENERATION and returns; it must be safe to repeat',
+  },
+  stop: {
+    flag: 'stop',
+    type: 'text',
+    value: 'COMMAND',
+    help: 'the same to stop the old generation after the switch (default: it keeps running)',
+  },
+  readyUrls: {
+    flag: 'ready',
+    type: 'list',
+    default: '',
+    value: 'URL,…',
+    help: 'HTTP addresses of new replicas that must be ready, with all the state that they copy (default: any one at the head)',
+  },
+  agree: {
+    flag: 'agree',
+    type: 'integer',
+    min: 1,
+    value: 'N',
+    help: 'of the new generation (default: that of the served one)',
+  },
+  front: { ...frontOptions.front, help: 'the --front of the gateways' },
+  timeoutMs: {
+    flag: 'timeout',
+    type: 'duration',
+    default: '1d',
+    min: 1,
+    max: 14 * 86_400_000,
+    help: 'how long to wait for the new replicas, and then for the switch',
+  },
+  ...clientOptions,
+} as const satisfies OptionTable
+
+type Values = OptionValues<typeof options>
+
+export const refreshCommand = defineCommand({
+  name: 'refresh',
+  summary: 'starts a new generation beside the served one, and switches to it',
+  text: `
+The new generation has its own feed and its own stores. After a failure or a kill, run the same command again (docs/recovery.md).
+  drover refresh --control 127.0.0.1:8670 --new-feed 10.0.0.1:8651 \\
+    --start 'systemctl start drover-$DROVER_GENERATION.target' --stop 'systemctl stop drover-$DROVER_GENERATION.target'`,
+  options,
+  async run({ values }) {
+    const wrong = values.readyUrls.find((url) => !/^https?:\/\//.test(url))
+    if (wrong !== undefined)
+      throw new Fault('options/invalid', `--ready: ${wrong} is no URL of a replica's --port`)
+    const front = frontIn(values.front)
+    const { openControl } = await import('#cli/command/control/open.ts')
+    const control = openControl(values, loggerFor('refresh', { logLevel: 'warn', logFormat: 'auto' }))
+    await refresh({ ...values, front }, control).finally(() => control.close())
+  },
+})
+
+async function refresh(values: Values, control: Control): Promise<void> {
+  const { cluster, old, generation, feeds } = await planned(values, control)
+  const variablesOf = (number: number) => ({
+    ...{ DROVER_CONTROL: values.control, DROVER_CLUSTER: cluster },
+    ...{ DROVER_GENERATION: `${number}`, DROVER_FEED: feeds.get(number)?.feed ?? values.newFeed },
+  })
+  say(`starting generation ${generation} beside ${old}`)
+  await runShell(values.start, variablesOf(generation))
+  const step = createSteps(AbortSignal.timeout(values.timeoutMs))
+  for (const url of values.readyUrls) await untilWhole(url, step)
+  const waits = (why: string): void => say(`waiting: ${why}`)
+  const { feed } = await switchFeed(
+    { ...values, cluster, generation },
+    { control, clock: createClock(), waits },
+  )
+  say(`the gateways serve ${feed}`)
+  if (values.stop !== undefined) await runShell(values.stop, variablesOf(old))
+}
+
+/** Adds the generation, unless an earlier run has. @throws Fault switch/no-front, control/* */
+async function planned({ front, newFeed, agree }: Values, control: Control) {
+  const [, cluster, number] =
+    /^(.*)\/(\d+)$/.exec((await readFront(control, front)).record?.floor.feed ?? '') ?? []
+  if (cluster === undefined)
+    throw new Fault(
+      'switch/no-front',
+      `no gateway has served the front "${front}": start the gateways with this --control`,
+    )
+  const [served, { plans: feeds }] = [Number(number), generationsIn((await control.list(CONFIG)).items)]
+  const plan = feeds.get(served)
+  if (plan === undefined)
+    throw new Fault(
+      'control/invalid',
+      `the control store lacks the served generation ${served}: add its feed with drover control generation add`,
+    )
+  const generation =
+    [...feeds].find(([, { feed }]) => feed === newFeed)?.[0] ??
+    (await addGeneration(control, { feed: newFeed, agree: agree ?? plan.agree }))
+  const key = `fronts/${front}/before/${generation}`
+  if (generation > served) await control.write([{ key, value: `${served}` }])
+  const old = generation >= served ? await control.get(key) : undefined
+  if (old === undefined)
+    throw new Fault(
+      'control/invalid',
+      `${newFeed} is the feed of generation ${generation}, and ${served} is served: name a new feed`,
+    )
+  return { cluster, old: Number(old.value), generation, feeds }
+}

@@ -1,0 +1,78 @@
+/** `drover snapshot restore`: fills a replica's folder before its start. `drover replica --snapshots` does the same while it serves. */
+import { join } from 'node:path'
+import { defineCommand } from '#cli/command/command.ts'
+import { claimOwnChunks, FREE_BYTES_MIN, openOwnChunks } from '#cli/process/snapshots/places.ts'
+import { say } from '#cli/process/snapshots/steps.ts'
+import { Fault } from '#kernel/fault.ts'
+import { createZstd } from '#platform/compress/zstd.ts'
+import { openRefillable } from '#platform/lmdb/open-refillable.ts'
+import type { KeyValue } from '#ports/storage/key-value.ts'
+import { baseOptions } from '#roles/snapshots/options.ts'
+import type { Repository } from '#roles/snapshots/repository/repository.ts'
+import { fetchChunks } from '#roles/snapshots/restore/fetch.ts'
+import { storeBlocks } from '#roles/snapshots/restore/fold.ts'
+import { restoreStore } from '#roles/snapshots/restore/restore.ts'
+import type { Manifest } from '#state/chunks/manifest.ts'
+import { openStore } from '#state/open-store.ts'
+import { inSnapshot, type Store, type StoreWriter } from '#state/store.ts'
+import { chooseSnapshot, commonOptions, runRounds, shortId, type Task } from './task.ts'
+
+export const restoreCommand = defineCommand({
+  name: 'snapshot restore',
+  summary: "fills a replica's folder from a snapshot",
+  text: `
+Takes the beginning of an id, or else the newest snapshot. After a kill, run the same command again. A replica with --snapshots needs no such step.
+  drover snapshot restore --snapshots ./snapshots --data ./r3`,
+  options: {
+    dataPath: {
+      flag: 'data',
+      type: 'text',
+      required: true,
+      value: 'DIR',
+      help: 'the folder of the new replica',
+    },
+    basePath: baseOptions.basePath,
+    trie: { flag: 'trie', type: 'switch', help: 'build a state trie, for a replica with --trie' },
+    ...commonOptions,
+  },
+  run: ({ values, operands: [id] }) =>
+    runRounds(values, async (task) => {
+      const snapshot = await chooseSnapshot(task.repository, id)
+      const kv = openRefillable({ path: join(values.dataPath, 'store'), mode: 'writer', durable: false })
+      task.scope.defer(() => kv.close())
+      if (!snapshot.hasPlainKeys) claimOwnChunks(values, task.scope)
+      await restoreWhole(snapshot, values, { ...task, kv, base: openOwnChunks(values, FREE_BYTES_MIN) })
+      say(
+        `${values.dataPath} has snapshot ${shortId(snapshot)}: a replica goes on there after block ${snapshot.block.number}`,
+      )
+    }),
+})
+
+/** With all chunks and blocks. @throws Fault snapshot/*, store/* */
+export async function restoreWhole(
+  snapshot: Manifest,
+  options: { readonly trie: boolean },
+  task: Task & { readonly kv: KeyValue; readonly base: Repository },
+): Promise<Store> {
+  const parts = { ...task, compress: createZstd() }
+  const store = openStore(task.kv, { compress: parts.compress })
+  const feed = store.identity()?.feed
+  if (
+    feed !== undefined &&
+    (feed !== snapshot.feed || inSnapshot(store, ({ position }) => position) !== snapshot.position)
+  )
+    throw new Fault('snapshot/not-empty', 'the folder has another store: remove it, or choose another --data')
+  if (!snapshot.hasPlainKeys) await fetchChunks(snapshot, parts)
+  if (feed === undefined) await restoreStore(snapshot, options, parts)
+  const commit = (change: (writer: StoreWriter) => void): boolean => store.commit(change) > 0
+  for (const [i, chunk] of snapshot.blocks.toReversed().entries()) {
+    await task.step('restoring blocks', i / snapshot.blocks.length)
+    const missing = await storeBlocks(
+      { blocks: [chunk] },
+      { ...parts, store, commit, base: task.base.before(task.repository) },
+      task.scope.signal,
+    )
+    if (missing !== undefined) throw new Fault('snapshot/damaged', `${missing} cannot be read`)
+  }
+  return store
+}

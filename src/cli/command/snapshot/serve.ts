@@ -1,0 +1,82 @@
+/** `drover snapshot serve`: a folder of snapshots for other machines of the cluster, where there is no S3. */
+import { defineCommand } from '#cli/command/command.ts'
+import { installCommittedCore } from '#cli/process/core.ts'
+import { runService } from '#cli/process/life/service.ts'
+import { loggerFor, logOptions } from '#cli/process/logging.ts'
+import { secretIn, secretOptions } from '#cli/process/secret.ts'
+import { FREE_BYTES_MIN } from '#cli/process/snapshots/places.ts'
+import { tlsOptions, transportFor } from '#cli/process/tls.ts'
+import { serveExchange } from '#door/exchange.ts'
+import { doorLimits } from '#door/limits.ts'
+import { listenAtDoor } from '#door/listen.ts'
+import { createClock } from '#platform/clock/clock.ts'
+import { openFolder, openFolderFiles } from '#platform/objects/folder.ts'
+import { createRandom } from '#platform/random/random.ts'
+import type { Connection } from '#ports/net/transport.ts'
+import { openScope } from '#ports/scope.ts'
+import { snapshotLimits } from '#roles/snapshots/limits.ts'
+import { giveObjects, takeObjects } from '#roles/snapshots/repository/peer.ts'
+import { answeringState } from '#wire/door/state.ts'
+import { STATE_VERSIONS } from '#wire/versions.ts'
+
+export const serveCommand = defineCommand({
+  name: 'snapshot serve',
+  summary: 'keeps snapshots in a folder for other machines',
+  text: `
+Other commands and roles name it with --snapshots peer:HOST:PORT. To listen for other machines it needs the secret.
+  drover snapshot serve --data ./snapshots --listen 10.0.0.9:8660 --secret-file cluster.secret`,
+  options: {
+    dataPath: {
+      flag: 'data',
+      type: 'text',
+      required: true,
+      value: 'DIR',
+      help: 'the folder of the snapshots',
+    },
+    listen: {
+      flag: 'listen',
+      type: 'text',
+      default: '127.0.0.1:8660',
+      value: 'ADDRESS',
+      help: 'host:port or unix:PATH',
+    },
+    ...secretOptions,
+    ...tlsOptions,
+    ...logOptions,
+  },
+  limits: doorLimits,
+  async run({ values }) {
+    installCommittedCore()
+    const [log, scope] = [loggerFor('snapshots', values), openScope('snapshots')]
+    const parts = {
+      transport: transportFor(values),
+      clock: createClock(),
+      random: createRandom(),
+      logger: log,
+    }
+    const doors = { state: { versions: STATE_VERSIONS, secret: secretIn(values) } }
+    const folder = openFolder(values.dataPath, FREE_BYTES_MIN)
+    const answer = answeringState({
+      ...giveObjects(folder, openFolderFiles(values.dataPath, 'briefly')),
+      ...takeObjects(folder),
+    })
+    const open = new Set<Connection>()
+    const take = (connection: Connection): void => {
+      if (open.size >= snapshotLimits.peerConnectionsMax.value) return connection.close()
+      open.add(connection)
+      connection.onLost(() => open.delete(connection))
+      serveExchange(connection, answer)
+    }
+    await runService({ log, scope }, async () => {
+      const listener = await listenAtDoor(
+        values.listen,
+        { name: 'snapshots', doors, about: () => new Uint8Array(0) },
+        { ...parts, take },
+      )
+      scope.defer(() => listener.close())
+      scope.defer(() => open.forEach((connection) => connection.close()))
+      log.info('keeping snapshots', { address: listener.address })
+      return { address: listener.address }
+    })
+  },
+})

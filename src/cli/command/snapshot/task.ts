@@ -1,0 +1,103 @@
+/** What the commands of `drover snapshot` share: options, the repository, the feed, and schedules. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { FEED_FORMS } from '#cli/command/feed/address.ts'
+import { installCommittedCore } from '#cli/process/core.ts'
+import { feedOpener, feedOptions, type FeedSettings } from '#cli/process/feed.ts'
+import { runTask } from '#cli/process/life/task.ts'
+import { loggerFor, logOptions, type LogSettings } from '#cli/process/logging.ts'
+import { openOnePlace, type PlaceSettings } from '#cli/process/snapshots/places.ts'
+import { createSteps } from '#cli/process/snapshots/steps.ts'
+import { Fault } from '#kernel/fault.ts'
+import { createClock } from '#platform/clock/clock.ts'
+import { createRandom } from '#platform/random/random.ts'
+import type { Clock } from '#ports/clock.ts'
+import type { Logger } from '#ports/logger.ts'
+import type { OptionTable } from '#ports/options.ts'
+import type { Random } from '#ports/random.ts'
+import type { TrimmableLog } from '#ports/record-log/record-log.ts'
+import { openScope, type Scope } from '#ports/scope.ts'
+import { repositoryOptions } from '#roles/snapshots/options.ts'
+import type { Repository } from '#roles/snapshots/repository/repository.ts'
+import type { Step } from '#roles/snapshots/repository/verify.ts'
+import type { Manifest } from '#state/chunks/manifest.ts'
+
+const RETRY_MS = 600_000
+
+export const commonOptions = { ...repositoryOptions, ...feedOptions, ...logOptions }
+
+export const someOptions = {
+  feed: { flag: 'feed', type: 'text', value: 'ADDRESS', help: FEED_FORMS },
+  everyMs: {
+    flag: 'every',
+    type: 'duration',
+    min: 1_000,
+    max: 14 * 86_400_000,
+    value: 'TIME',
+    help: 'keep running, and repeat at this interval; a failure is logged and tried again within ten minutes',
+  },
+} as const satisfies OptionTable
+
+export interface Task {
+  readonly repository: Repository
+  /** Ends with one round. */
+  readonly scope: Scope
+  readonly step: Step
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+}
+
+type Settings = PlaceSettings &
+  LogSettings & { readonly everyMs?: number | undefined; readonly loadPercent?: number }
+
+/** Runs one round, or with `--every` one after another until it is told to stop. */
+export function runRounds(values: Settings, round: (task: Task) => Promise<void>): Promise<void> {
+  installCommittedCore()
+  const { everyMs, loadPercent = 100 } = values
+  const parts = { clock: createClock(), random: createRandom(), log: loggerFor('snapshot', values) }
+  return runTask('snapshot', async ({ signal }, stop) => {
+    const repository = await openOnePlace(values, signal)
+    const step = createSteps(stop, { loadPercent, log: everyMs === undefined ? undefined : parts.log })
+    while (!stop.aborted) {
+      let nextMs = performance.now() + (everyMs ?? 0)
+      try {
+        await using scope = openScope('round')
+        await round({ ...parts, repository, scope, step })
+      } catch (thrown) {
+        if (everyMs === undefined || !(thrown instanceof Fault) || thrown.code.startsWith('options/'))
+          throw thrown
+        if (!stop.aborted)
+          parts.log.error('this round has failed', { code: thrown.code, error: thrown.message })
+        nextMs = performance.now() + Math.min(everyMs, RETRY_MS)
+      }
+      if (everyMs === undefined) return
+      await sleep(Math.max(0, nextMs - performance.now()), undefined, { signal: stop }).catch(() => {}) // stopped
+    }
+  })
+}
+
+/** It is closed with the scope. */
+export async function openFeed(
+  { feed, ...settings }: FeedSettings & { readonly feed: string },
+  { chainId, trimSecret }: { readonly chainId: bigint | string; readonly trimSecret?: string | undefined },
+  scope: Scope,
+): Promise<TrimmableLog> {
+  const log = await feedOpener(feed, settings, { chainId: BigInt(chainId), mayCreate: false, trimSecret })()
+  scope.defer(() => log.close())
+  return log
+}
+
+/** The snapshot whose id begins so, or else the newest. @throws Fault snapshot/* */
+export async function chooseSnapshot(repository: Repository, id = ''): Promise<Manifest> {
+  const { found, faults } = await repository.list('manifests')
+  const chosen = found.find((one) => one.id.startsWith(id))
+  // The manifest that cannot be read may be the newest.
+  if (faults[0] !== undefined && (id === '' || chosen === undefined)) throw faults[0]
+  if (chosen !== undefined) return chosen
+  throw new Fault(
+    'snapshot/none',
+    `${repository.first.address} has no snapshot${id && ` ${id}`}: see drover snapshot list, or create one`,
+  )
+}
+
+export const shortId = ({ id }: { readonly id: string }): string => id.slice(0, 12)

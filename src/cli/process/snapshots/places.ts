@@ -1,0 +1,157 @@
+/** The places of `--snapshots`, and a replica's own folder of chunks (`snapshot` in its data folder). */
+import { existsSync, mkdirSync, readdirSync, realpathSync, symlinkSync, writeFileSync } from 'node:fs'
+import { hostname } from 'node:os'
+import { join, resolve } from 'node:path'
+import { BroadcastChannel } from 'node:worker_threads'
+import { checkLinkAddress } from '#cli/process/members.ts'
+import { secretIn, type SecretSettings } from '#cli/process/secret.ts'
+import { type TlsSettings, transportFor } from '#cli/process/tls.ts'
+import { openExchange } from '#door/exchange.ts'
+import { Fault, messageOf } from '#kernel/fault.ts'
+import { checksum } from '#platform/checksum/crc32c.ts'
+import { sha256 } from '#platform/checksum/sha256.ts'
+import { createClock } from '#platform/clock/clock.ts'
+import { lockFolder } from '#platform/disk/folder-lock.ts'
+import { openFolder, openFolderFiles } from '#platform/objects/folder.ts'
+import { createRandom } from '#platform/random/random.ts'
+import type { Scope } from '#ports/scope.ts'
+import type { Objects } from '#ports/storage/objects.ts'
+import type { BaseOptions, RepositoryOptions } from '#roles/snapshots/options.ts'
+import { peerObjects } from '#roles/snapshots/repository/peer.ts'
+import { Repository } from '#roles/snapshots/repository/repository.ts'
+import { openLookups, type ReadKey } from '#state/chunks/lookup.ts'
+import { askingState } from '#wire/door/state.ts'
+
+/** A replica removes all other snapshots from a folder with this file. */
+const OWN_MARK = 'of-a-replica'
+const WANTED_CHANNEL = 'wanted chunks'
+const WANTED_AGAIN_MS = 1_000
+/** A folder of snapshots may share its disk with a store. */
+export const FREE_BYTES_MIN = 64 << 20
+
+export type PlaceSettings = RepositoryOptions & SecretSettings & TlsSettings
+type Owner = { readonly dataPath: string }
+
+/** @throws Fault options/* */
+export function kindOfPlace(place: string): 'folder' | 's3' | 'peer' {
+  if (/^s3:\/\/[^/]/.test(place)) return 's3'
+  if (/^\w+:\/\/|^unix:|^[^/:]+:\d+$/.test(place))
+    throw new Fault(
+      'options/invalid',
+      `--snapshots: ${place} is no folder, s3://BUCKET/PREFIX or peer:ADDRESS`,
+    )
+  if (!place.startsWith('peer:')) return 'folder'
+  checkLinkAddress(place.slice('peer:'.length), '--snapshots')
+  return 'peer'
+}
+
+/** Its connections end with the signal. @throws Fault options/* */
+export async function openRepository(settings: PlaceSettings, signal: AbortSignal): Promise<Repository> {
+  const open = async (place: string): Promise<Objects> => {
+    const kind = kindOfPlace(place)
+    if (kind === 'folder') return openFolder(place, FREE_BYTES_MIN)
+    if (kind === 's3')
+      return (await import('#platform/objects/s3.ts')).openS3(place, settings.s3Endpoint, signal)
+    const call = {
+      address: place.slice('peer:'.length),
+      name: `${hostname()}/${process.pid}`,
+      secret: secretIn(settings),
+    }
+    const parts = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
+    const dial = (until: AbortSignal) =>
+      openExchange({ ...call, role: 'replica' }, parts, until).then(askingState)
+    return peerObjects(place, { dial, clock: parts.clock }, signal)
+  }
+  return new Repository(await Promise.all(settings.snapshots.map(open)), { sha256, checksum })
+}
+
+/** For a command that changes or judges a repository. @throws Fault options/* */
+export function openOnePlace(settings: PlaceSettings, signal: AbortSignal): Promise<Repository> {
+  const [place, other] = settings.snapshots
+  if (place === undefined || other !== undefined)
+    throw new Fault(
+      'options/missing',
+      '--snapshots must name one place: a folder, s3://BUCKET/PREFIX or peer:ADDRESS',
+    )
+  if (existsSync(join(place, OWN_MARK)))
+    throw new Fault(
+      'options/invalid',
+      `--snapshots: ${place} belongs to a replica, which removes other snapshots there`,
+    )
+  return openRepository(settings, signal)
+}
+
+export const ownChunksPath = ({ dataPath }: Owner): string => join(dataPath, 'snapshot')
+
+/** Also where the option has been taken away again. */
+export const usesSnapshots = (owner: Owner): boolean => existsSync(ownChunksPath(owner))
+
+export function openOwnChunks(owner: Owner, freeBytesMin = 0): Repository {
+  return new Repository([openFolder(ownChunksPath(owner), freeBytesMin)], { sha256, checksum })
+}
+
+/**
+ * Makes and locks the folder. `--base-data` becomes a link, so that other commands need only `--data`.
+ * @throws Fault options/invalid, store/held
+ */
+export function claimOwnChunks(
+  owner: Owner & Pick<BaseOptions, 'basePath' | 'snapshots'>,
+  scope: Scope,
+): void {
+  const link = ownChunksPath(owner)
+  const path = resolve(owner.basePath ?? link)
+  try {
+    for (const folder of [owner.dataPath, path]) mkdirSync(folder, { recursive: true })
+    const isShared = owner.snapshots.some((place) => resolve(place) === path)
+    if (isShared || (readdirSync(path).includes('chunks') && !existsSync(join(path, OWN_MARK))))
+      throw new Error('it is a repository. Give each replica an empty folder')
+    if (!existsSync(link)) symlinkSync(path, link)
+    if (realpathSync(link) !== realpathSync(path))
+      throw new Error(`move the files of ${link} there, and remove that folder or link`)
+    writeFileSync(join(path, OWN_MARK), '')
+  } catch (cause) {
+    throw new Fault(
+      'options/invalid',
+      `${path} cannot hold the replica's snapshot: ${messageOf(cause)}`,
+      {},
+      { cause },
+    )
+  }
+  scope.defer(lockFolder(path, { code: 'store/held', what: 'snapshot' }))
+}
+
+/** For a thread that reads state. A chunk that has not come yet is read in place, where `--snapshots` is a folder. */
+export function openChunkReads(
+  owner: Owner & Pick<RepositoryOptions, 'snapshots'>,
+  scope: Pick<Scope, 'defer'>,
+): (id: string) => ReadKey {
+  const folders = [
+    ownChunksPath(owner),
+    ...owner.snapshots.filter((place) => kindOfPlace(place) === 'folder'),
+  ]
+  const places = folders.map((folder) => openFolderFiles(folder, 'for a while'))
+  for (const place of places) scope.defer(place.close)
+  return openLookups({ places, checksum, wanted: tellWanted(scope) })
+}
+
+export function tellWanted(scope: Pick<Scope, 'defer'>): (name: string) => void {
+  let channel: BroadcastChannel | undefined = new BroadcastChannel(WANTED_CHANNEL)
+  scope.defer(() => {
+    channel?.close()
+    channel = undefined
+  })
+  let told = { names: new Set<string>(), untilMs: 0 }
+  return (name) => {
+    if (performance.now() > told.untilMs)
+      told = { names: new Set(), untilMs: performance.now() + WANTED_AGAIN_MS }
+    if (!told.names.has(name)) channel?.postMessage(name)
+    told.names.add(name)
+  }
+}
+
+export function hearWanted(scope: Scope): Set<string> {
+  const [wanted, channel] = [new Set<string>(), new BroadcastChannel(WANTED_CHANNEL)]
+  channel.onmessage = ({ data }) => wanted.add(data as string)
+  scope.defer(() => channel.close())
+  return wanted
+}

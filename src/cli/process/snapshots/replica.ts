@@ -1,0 +1,91 @@
+/** Snapshots in the threads of a replica. The applier restores and folds, and the copier keeps and gives the chunks. */
+import { createZstd } from '#platform/compress/zstd.ts'
+import { openFolderFiles } from '#platform/objects/folder.ts'
+import type { Clock } from '#ports/clock.ts'
+import type { Logger } from '#ports/logger.ts'
+import type { RecordLog } from '#ports/record-log/record-log.ts'
+import type { Scope } from '#ports/scope.ts'
+import type { KeyValue } from '#ports/storage/key-value.ts'
+import { type ReplicaOptions, servingOf } from '#roles/answering/options.ts'
+import type { CopyOptions } from '#roles/copying/options.ts'
+import type { BaseOptions } from '#roles/snapshots/options.ts'
+import { giveObjects } from '#roles/snapshots/repository/peer.ts'
+import { type FoldParts, keepFolding } from '#roles/snapshots/restore/fold.ts'
+import { type BaseParts, keepBase } from '#roles/snapshots/restore/keep-base.ts'
+import { restoreIfNeeded, restoreStore } from '#roles/snapshots/restore/restore.ts'
+import type { Manifest } from '#state/chunks/manifest.ts'
+import type { Board } from '#state/progress/board.ts'
+import { inSnapshot, type Store } from '#state/store.ts'
+import type { StateHandlers } from '#wire/door/state.ts'
+import { obeyHolds } from './hold.ts'
+import {
+  hearWanted,
+  openChunkReads,
+  openOwnChunks,
+  openRepository,
+  ownChunksPath,
+  type PlaceSettings,
+  tellWanted,
+  usesSnapshots,
+} from './places.ts'
+import { createSteps } from './steps.ts'
+
+const LOOK_EVERY_MS = 50
+
+type Settings = ReplicaOptions & CopyOptions & BaseOptions & PlaceSettings
+
+interface Parts {
+  readonly board: Board
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+/** Returns what the applier does with its feed before it opens the store to readers. */
+export function startApplierPart(
+  options: Settings,
+  parts: Parts & Pick<FoldParts, 'commit'> & { readonly kv: KeyValue; readonly store: Store },
+  scope: Scope,
+): ((feed: RecordLog) => Promise<void>) | undefined {
+  const { store, board, clock, log } = parts
+  const isHeld = obeyHolds(options.dataPath, parts, scope)
+  if (!usesSnapshots(options)) return undefined
+  const all = { ...parts, isHeld, base: openOwnChunks(options), compress: createZstd() }
+  const reads = { chunks: openChunkReads(options, scope), wanted: tellWanted(scope) }
+  scope.spawn('fold the top', async (signal) => {
+    while (!board.isReady()) await clock.sleep(LOOK_EVERY_MS, signal)
+    if (store.hasHoles()) await keepFolding({ ...all, ...reads }, signal)
+  })
+  return async (feed) => {
+    if (board.sequence() > 0) return
+    const done = new AbortController()
+    const repository = all.base.before(await openRepository(options, done.signal))
+    const identity = store.identity()
+    const place = identity && { feed: identity.feed, position: inSnapshot(store, ({ position }) => position) }
+    const step = createSteps(scope.signal, { log })
+    const restore = (snapshot: Manifest) =>
+      restoreStore(snapshot, { ...options, ...servingOf(options) }, { ...all, repository, step })
+    await restoreIfNeeded({ place, restore }, { feed, repository, log }).finally(() => done.abort())
+  }
+}
+
+/** Returns the answers to peers. */
+export function startCopierPart(
+  options: Settings,
+  parts: Parts & Pick<BaseParts, 'onStalled'> & { readonly openStore: () => Store },
+  scope: Scope,
+): StateHandlers {
+  const [base, files] = [
+    openOwnChunks(options, options.copyDiskFreeBytes),
+    openFolderFiles(ownChunksPath(options), 'briefly'),
+  ]
+  scope.defer(files.close)
+  if (usesSnapshots(options))
+    scope.spawn('keep the snapshot', async (signal) => {
+      const [wanted, repository] = [hearWanted(scope), await openRepository(options, signal)]
+      do await parts.clock.sleep(LOOK_EVERY_MS, signal)
+      while (parts.board.sequence() === 0)
+      const store = parts.openStore()
+      if (store.hasHoles()) await keepBase(options, { ...parts, store, base, repository, wanted }, signal)
+    })
+  return giveObjects(base.first, files)
+}

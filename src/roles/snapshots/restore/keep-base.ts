@@ -1,0 +1,123 @@
+/**
+ * Keeps a replica's own folder of chunks. It completes and repairs the snapshot under the store, fetches a newer one to
+ * fold into, and removes the rest. The newer one's manifest comes last, and tells the applier that it is whole (fold.ts).
+ */
+import { describeBlock } from '#chain/block/block-ref.ts'
+import { type Fault, faultCode } from '#kernel/fault.ts'
+import type { Clock } from '#ports/clock.ts'
+import type { Logger } from '#ports/logger.ts'
+import { removeOtherChunks } from '#roles/snapshots/repository/prune.ts'
+import { noting, type Repository } from '#roles/snapshots/repository/repository.ts'
+import { blobsOf, chunkName, type Manifest, manifestName } from '#state/chunks/manifest.ts'
+import type { Board } from '#state/progress/board.ts'
+import { inSnapshot, type Store } from '#state/store.ts'
+import { fetchChunks } from './fetch.ts'
+import { canFoldInto } from './fold.ts'
+
+const LOOK_EVERY_MS = 250
+const RETRY_MS = 5_000
+/** No reader is on the old snapshot so long after a fold. */
+const READERS_GONE_MS = 5_000
+
+export interface BaseParts {
+  readonly store: Pick<Store, 'snapshot'>
+  readonly repository: Repository
+  readonly base: Repository
+  /** Names of objects that readers could not use. The keeper removes those that it has dealt with. */
+  readonly wanted: Set<string>
+  readonly board: Pick<Board, 'setBase'>
+  /** Told why chunks do not come, and undefined when they do. */
+  readonly onStalled: (reason: string | undefined) => void
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+/** Runs until the signal is aborted, and then throws its reason. */
+export async function keepBase(
+  { foldEveryMs }: { readonly foldEveryMs: number },
+  parts: BaseParts,
+  signal: AbortSignal,
+): Promise<never> {
+  const { store, clock, wanted } = parts
+  let [lastId, wholeId]: (string | undefined)[] = []
+  for (let lookAtMs = clock.nowMs(); ; ) {
+    const id = inSnapshot(store, (view) => view.baseMark()?.id)
+    if (id !== lastId) lookAtMs = clock.nowMs() + READERS_GONE_MS
+    lastId = id
+    const faults: Fault[] = []
+    if (id === undefined) parts.board.setBase(undefined)
+    else if (id !== wholeId || wanted.size > 0) {
+      await noting(faults, complete(id, parts, signal))
+      if (faults.length === 0 && id !== wholeId)
+        parts.log.info('this replica has all chunks of its snapshot', { snapshot: id })
+      wholeId = faults.length === 0 ? id : undefined
+    }
+    if (clock.nowMs() >= lookAtMs) {
+      await noting(faults, prepareFold(id, parts, signal))
+      if (faults.length === 0) lookAtMs = clock.nowMs() + foldEveryMs
+    }
+    signal.throwIfAborted()
+    parts.onStalled(faults[0]?.message)
+    await clock.sleep(faults.length === 0 ? LOOK_EVERY_MS : RETRY_MS, signal)
+  }
+}
+
+async function complete(id: string, parts: BaseParts, signal: AbortSignal): Promise<void> {
+  const { base, repository, board, clock } = parts
+  const manifest =
+    (await noting([], base.manifest('manifests', id))) ??
+    (await base.publish('manifests', await repository.manifest('manifests', id)))
+  await mendDamaged(manifest, parts)
+  let start: { readonly share: number; readonly atMs: number } | undefined
+  const step = async (_: string, share: number): Promise<void> => {
+    signal.throwIfAborted()
+    start ??= { share, atMs: clock.nowMs() }
+    const leftMs =
+      share > start.share ? ((clock.nowMs() - start.atMs) * (1 - share)) / (share - start.share) : 0
+    board.setBase({ permille: Math.floor(1_000 * share), secondsLeft: Math.ceil(leftMs / 1_000) })
+  }
+  await fetchChunks(manifest, { ...parts, step })
+  board.setBase({ permille: 1_000, secondsLeft: 0 })
+}
+
+/** Afterwards `wanted` has only chunks of the snapshot that are not here. */
+async function mendDamaged(manifest: Manifest, { base, repository, wanted, log }: BaseParts): Promise<void> {
+  const isThere = await base.stock()
+  const blobs = new Map(blobsOf(manifest).map((blob) => [chunkName(blob.hash), blob]))
+  for (const name of Array.from(wanted)) {
+    const blob = blobs.get(name)
+    if (blob !== undefined && !isThere(blob)) continue
+    // Not removed first: until a good copy comes, the other pages still serve.
+    if (blob !== undefined && (await noting([], base.get(blob))) === undefined) {
+      await base.first.put(name, await repository.get(blob))
+      log.warn('a damaged chunk was fetched again: check this disk', { chunk: blob.hash })
+    }
+    wanted.delete(name)
+  }
+}
+
+async function prepareFold(id: string | undefined, parts: BaseParts, signal: AbortSignal): Promise<void> {
+  const { store, base, repository } = parts
+  const [own, offered] = [await base.list('manifests'), await repository.list('manifests')]
+  const now = inSnapshot(store, (view) => ({
+    isSteady: view.baseMark()?.id === id && view.catchingUpTo === undefined,
+    next: [...own.found, ...offered.found].find((one) => canFoldInto(one, view)),
+  }))
+  const { next } = now
+  const current = own.found.filter((one) => one.id === id)
+  const away = offered.faults.find((fault) => faultCode(fault) === 'snapshot/storage')
+  if (next === undefined && away !== undefined) throw away
+  if (!now.isSteady) return
+  // Without its manifest, the chunks under the store cannot be told from the others.
+  if (id === undefined || current.length > 0) await keepOnly([...current, ...(next ? [next] : [])], base)
+  if (next === undefined || own.found.includes(next)) return
+  parts.log.info('fetching a newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
+  await fetchChunks(next, { ...parts, step: async () => signal.throwIfAborted() })
+  await base.publish('manifests', next)
+}
+
+async function keepOnly(kept: readonly Manifest[], base: Repository): Promise<void> {
+  for (const { file } of await base.first.list('manifests'))
+    if (!kept.some(({ id }) => id === file)) await base.first.remove(manifestName(file))
+  await removeOtherChunks(base, kept.flatMap(blobsOf))
+}

@@ -1,0 +1,112 @@
+/**
+ * Begins a store at a snapshot. Beside a running node that is one transaction: an empty top on the chunks. A cluster that
+ * began at the genesis gets all rows into its tables, because its frames and its tries need them there.
+ */
+import { describeBlock } from '#chain/block/block-ref.ts'
+import type { Frame } from '#chain/block/frame.ts'
+import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
+import type { Compress } from '#ports/compress.ts'
+import type { Logger } from '#ports/logger.ts'
+import type { RecordLog } from '#ports/record-log/record-log.ts'
+import type { KeyValue } from '#ports/storage/key-value.ts'
+import { judgeByBounds } from '#roles/snapshots/repository/joining.ts'
+import type { Repository } from '#roles/snapshots/repository/repository.ts'
+import { type Step, stepped } from '#roles/snapshots/repository/verify.ts'
+import { decodeJoinPoint } from '#state/base/join-point.ts'
+import { beginOnSnapshot, fillFromSnapshot } from '#state/chunks/fill-store.ts'
+import type { Manifest, Run } from '#state/chunks/manifest.ts'
+import type { Snapshot } from '#state/snapshot.ts'
+import { decodeFrame } from '#wire/frame.ts'
+
+/** Of one transaction: about 20,000 rows on mainnet. */
+const BLOCKS_AT_ONCE = 16
+
+export interface RestoreParts {
+  readonly kv: KeyValue
+  readonly repository: Repository
+  /** The store's own folder of chunks. */
+  readonly base: Repository
+  readonly compress: Compress
+  readonly step: Step
+}
+
+/** Replaces all that the store has. @throws Fault snapshot/*, store/* */
+export async function restoreStore(
+  manifest: Manifest,
+  { trie, holds = 'all' }: { readonly trie: boolean; readonly holds?: Snapshot['holds'] },
+  parts: RestoreParts,
+): Promise<void> {
+  const { kv, repository, compress, step } = parts
+  const whole = decodeJoinPoint(await repository.get(manifest.joinPoint))
+  const point = holds === 'all' ? whole : { ...whole, identity: { ...whole.identity, holds } }
+  if (manifest.hasPlainKeys) {
+    const state = stepped('restoring the state', repository.state(manifest.layers), step)
+    return fillFromSnapshot(
+      kv,
+      { point, state, blocks: framesIn(manifest.blocks, parts) },
+      { compress, trie },
+    )
+  }
+  if (trie)
+    throw new Fault(
+      'store/no-state',
+      'the snapshot has no plain keys, so no state trie can be kept: leave --trie out',
+    )
+  await parts.base.publish('manifests', manifest)
+  beginOnSnapshot(kv, manifest.id, point)
+}
+
+async function* framesIn(blocks: Run, { repository, compress, step }: RestoreParts): AsyncGenerator<Frame[]> {
+  const count = Number(blocks.at(-1)?.last) + 1 - Number(blocks[0]?.first)
+  let done = 0
+  for await (const rows of repository.rows(blocks))
+    while (rows.length > 0) {
+      await step('restoring blocks', done / count)
+      const frames = rows
+        .splice(0, BLOCKS_AT_ONCE)
+        .map(({ value }) => decodeFrame(value, compress, 'covered'))
+      done += frames.length
+      yield frames
+    }
+}
+
+export interface Starter {
+  /** How far it has read which feed; undefined where its folder is empty. */
+  readonly place: Pick<Manifest, 'feed' | 'position'> | undefined
+  readonly fits?: (snapshot: Manifest) => boolean
+  readonly restore: (snapshot: Manifest) => Promise<void>
+}
+
+/**
+ * Restores a starting process that is empty, or whose next record the feed has dropped. Without a snapshot that fits,
+ * the process goes its usual way. @throws Fault snapshot/* where there may be one that cannot be read
+ */
+export async function restoreIfNeeded(
+  { place, fits = () => true, restore }: Starter,
+  {
+    feed,
+    repository,
+    log,
+  }: { readonly feed: RecordLog; readonly repository: Repository; readonly log: Logger },
+): Promise<void> {
+  if (place && (place.feed !== (await feed.identity()) || place.position >= (await feed.bounds()).first))
+    return
+  const { found, faults } = await repository.list('manifests')
+  const whyNot = await judgeByBounds(feed)
+  for (const snapshot of found.filter((one) => fits(one) && whyNot(one) === undefined)) {
+    const facts = { snapshot: snapshot.id, block: describeBlock(snapshot.block) }
+    log.info(
+      place ? 'the feed has dropped what this folder needs: restoring a snapshot' : 'restoring a snapshot',
+      facts,
+    )
+    try {
+      return await restore(snapshot)
+    } catch (thrown) {
+      if (faultCode(thrown) !== 'snapshot/damaged') throw thrown
+      log.error('a snapshot is damaged: the one before it is tried', { ...facts, reason: messageOf(thrown) })
+      faults.push(thrown as Fault)
+    }
+  }
+  if (faults[0] !== undefined) throw faults[0]
+  log.info('there is no snapshot to join this feed at')
+}

@@ -1,0 +1,57 @@
+/** The blocks of a snapshot are frames without a delta, because every release reads all versions of those. */
+import { makeDelta } from '#chain/delta/delta-builder.ts'
+import { deltaHash } from '#chain/delta/delta-hash.ts'
+import { assert } from '#kernel/assert.ts'
+import { snapshotLimits } from '#roles/snapshots/limits.ts'
+import type { Run } from '#state/chunks/manifest.ts'
+import type { SortedRows } from '#state/chunks/sorted-rows.ts'
+import { u32 } from '#state/codec/bytes.ts'
+import type { Snapshot } from '#state/snapshot.ts'
+import { encodeFrame } from '#wire/frame.ts'
+import type { LayerParts } from './layers.ts'
+import type { Still } from './still.ts'
+
+/** A last chunk of this size is written again, or frequent snapshots would leave many small ones. */
+const SMALL_BYTES = snapshotLimits.chunkBytesMax.value / 4
+
+/** Adds the store's blocks at both ends of those of an earlier snapshot of the same chain. */
+export async function writeBlocks(
+  { point, read }: Still,
+  before: Run,
+  { repository, step }: Omit<LayerParts, 'base'>,
+): Promise<Run> {
+  const [oldest, newest] = [read(({ chainFrom }) => chainFrom), point.header.number]
+  async function* rows(from: number, to: number): SortedRows {
+    for (let number = from; number <= to; number++) {
+      await step('writing blocks', (number - from) / (to + 1 - from))
+      yield [{ key: u32(number), value: read((view) => frameOf(view, number)) }]
+    }
+  }
+  const last = before.at(-1)
+  const kept = last && last.bytes < SMALL_BYTES && Number(last.first) >= oldest ? before.slice(0, -1) : before
+  const [from, to] = [Number(kept[0]?.first), Number(kept.at(-1)?.last)]
+  if (kept.length === 0 || to + 1 < oldest) return repository.writeRun(rows(oldest, newest), 'none')
+  return [
+    ...(await repository.writeRun(rows(oldest, from - 1), 'none')),
+    ...kept,
+    ...(await repository.writeRun(rows(to + 1, newest), 'none')),
+  ]
+}
+
+function frameOf(view: Snapshot, number: number): Uint8Array {
+  const [block, receipts] = [view.block(number), view.receipts(number)]
+  assert(block !== undefined && receipts !== undefined, 'a store has its blocks from chainFrom on')
+  const delta = makeDelta({ accounts: [], slots: [], cleared: [], codes: [] })
+  return encodeFrame(
+    {
+      block,
+      receipts,
+      delta,
+      deltaHash: deltaHash(delta),
+      senders: 'claimed',
+      source: 'file',
+      level: 'none',
+    },
+    view.compress,
+  )
+}

@@ -1,0 +1,130 @@
+/**
+ * Takes a snapshot of a live store. It reads the store's own rows at the head, waits until that block is final, writes
+ * what differs from the last snapshot, and reads everything back. Only then it publishes the manifest.
+ */
+import { refOf } from '#chain/block/frame.ts'
+import { toHex } from '#kernel/bytes.ts'
+import { faultCode, messageOf } from '#kernel/fault.ts'
+import type { Clock } from '#ports/clock.ts'
+import type { Logger } from '#ports/logger.ts'
+import { snapshotLimits } from '#roles/snapshots/limits.ts'
+import type { Lock } from '#roles/snapshots/repository/lock.ts'
+import { verify } from '#roles/snapshots/repository/verify.ts'
+import { encodeJoinPoint, type JoinPoint } from '#state/base/join-point.ts'
+import { hashedKey } from '#state/chunks/keys.ts'
+import { chunkFinder } from '#state/chunks/lookup.ts'
+import type { Manifest, Run } from '#state/chunks/manifest.ts'
+import type { SortedRows } from '#state/chunks/sorted-rows.ts'
+import { inSnapshot, type Store } from '#state/store.ts'
+import { writeBlocks } from './blocks.ts'
+import { type LayerParts, writeLayers } from './layers.ts'
+import { changedKeys, readState, type StateParts } from './read-state.ts'
+import { notNow, type Still, stillOfHead } from './still.ts'
+
+const LOOK_EVERY_MS = 200
+const [HOT_BLOCKS, HOT_CHUNKS_MAX] = [32, 1_024]
+
+export interface TakeParts extends StateParts, LayerParts {
+  readonly store: Pick<Store, 'snapshot'>
+  /** Asks the replica to keep the state of this block and of all later ones. Undefined ends that. */
+  readonly holdHistory: (from: number | undefined) => Promise<void>
+  /** What a master knows of the feed at the point. `earlier` are the snapshots of that feed, newest first. */
+  readonly checkpointAt?:
+    | ((point: JoinPoint, earlier: readonly Manifest[]) => Promise<Uint8Array>)
+    | undefined
+  readonly lock: Pick<Lock, 'check'>
+  readonly clock: Pick<Clock, 'nowMs' | 'wallMs' | 'sleep'>
+  readonly log: Logger
+}
+
+/** @param waitMs for the finality of the block @throws Fault snapshot/* */
+export async function takeSnapshot(
+  { waitMs }: { readonly waitMs: number },
+  parts: TakeParts,
+): Promise<Manifest> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      await parts.holdHistory(inSnapshot(parts.store, ({ historyFrom }) => historyFrom))
+      const [still, takenAtMs] = [stillOfHead(parts.store), Math.floor(parts.clock.wallMs())]
+      const state = await readState(still.point.header.number, still.read, parts)
+      await parts.holdHistory(undefined)
+      await untilFinal(still, waitMs, parts)
+      return await publish({ still, state, takenAtMs }, parts)
+    } catch (thrown) {
+      if (faultCode(thrown) !== 'snapshot/moved' || attempt === snapshotLimits.snapshotAttemptsMax.value)
+        throw thrown
+      parts.log.warn('the snapshot begins again', { reason: messageOf(thrown) })
+    }
+  }
+}
+
+async function untilFinal({ point, read }: Still, waitMs: number, { clock, step }: TakeParts): Promise<void> {
+  const { number } = point.header
+  const left = (): number => number - read(({ heads }) => heads.finalized.number)
+  for (
+    const [untilMs, all] = [clock.nowMs() + waitMs, left()];
+    left() > 0;
+    await clock.sleep(LOOK_EVERY_MS)
+  ) {
+    if (clock.nowMs() >= untilMs)
+      throw notNow(
+        `block ${number} did not become final within --wait. The replica must run, and its chain must go on`,
+      )
+    await step(`waiting until block ${number} is final`, 1 - left() / all)
+  }
+}
+
+interface Taken {
+  readonly still: Still
+  readonly state: () => SortedRows
+  readonly takenAtMs: number
+}
+
+async function publish({ still, state, takenAtMs }: Taken, parts: TakeParts): Promise<Manifest> {
+  const { repository } = parts
+  const { header, joined, identity } = still.point
+  const { cluster, chainId, generation, feed } = identity
+  const earlier = (await repository.list('manifests')).found.filter(
+    (one) => one.feed === feed && one.position <= joined.position,
+  )
+  const checkpoint = await parts.checkpointAt?.(still.point, earlier)
+  const fields = {
+    ...{ cluster, chainId: String(chainId), generation, feed, position: joined.position },
+    ...{ block: refOf(header), stateRoot: toHex(header.stateRoot), takenAtMs },
+    hasPlainKeys: still.read(({ hasHoles }) => !hasHoles),
+    joinPoint: await repository.put(encodeJoinPoint(still.point)),
+    checkpoint: checkpoint && (await repository.put(checkpoint)),
+  }
+  const writeOn = async (last: Manifest | undefined): Promise<Omit<Manifest, 'id'>> => {
+    const layers = await writeLayers(state(), last?.layers ?? [], parts)
+    const blocks = await writeBlocks(still, last?.blocks ?? [], parts)
+    const draft = { ...fields, layers, blocks, hot: hotChunks(still, layers) }
+    await verify(draft, repository, parts.step)
+    return draft
+  }
+  const draft = await writeOn(earlier[0]).catch((thrown: unknown) => {
+    if (faultCode(thrown) !== 'snapshot/damaged' || earlier.length === 0) throw thrown
+    parts.log.warn('the last snapshot is damaged: this one gets a new base', { reason: messageOf(thrown) })
+    return writeOn(undefined)
+  })
+  parts.lock.check()
+  return repository.publish('manifests', draft)
+}
+
+/** Users read the contracts that blocks write. */
+function hotChunks({ read }: Still, layers: readonly Run[]): string[] {
+  const finders = layers.map(chunkFinder)
+  const uses = new Map<string, number>()
+  for (let depth = 0; depth < HOT_BLOCKS; depth++) {
+    const keys = read((view) => {
+      const number = view.heads.head.number - depth
+      return number > view.historyFrom ? changedKeys(view, number) : []
+    })
+    for (const { hash } of keys.map(hashedKey).flatMap((key) => finders.flatMap((find) => find(key) ?? [])))
+      uses.set(hash, (uses.get(hash) ?? 0) + 1)
+  }
+  return [...uses]
+    .sort(([, a], [, b]) => b - a)
+    .slice(0, HOT_CHUNKS_MAX)
+    .map(([hash]) => hash)
+}

@@ -1,0 +1,210 @@
+/**
+ * From an empty folder to the first right answer, and to everything, beside a plain copy of the same files. The blocks
+ * are M1's. The state is one account between filler: a restore moves chunks as bytes, and never looks at their rows.
+ */
+import { execFileSync } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { existsSync, mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { feedOpener } from '#cli/process/feed.ts'
+import { openOwnChunks } from '#cli/process/snapshots/places.ts'
+import { keccak256 } from '#core/keccak.ts'
+import { bigintTo, concatBytes, fromHex, toHex } from '#kernel/bytes.ts'
+import { createZstd } from '#platform/compress/zstd.ts'
+import { openLmdb } from '#platform/lmdb/key-value.ts'
+import type { RecordLog } from '#ports/record-log/record-log.ts'
+import { writeBlocks } from '#roles/snapshots/take/blocks.ts'
+import { encodeJoinPoint, type JoinPoint } from '#state/base/join-point.ts'
+import { overlay, type SortedRows } from '#state/chunks/sorted-rows.ts'
+import { u32 } from '#state/codec/bytes.ts'
+import { openStore } from '#state/open-store.ts'
+import { encodeAccount } from '#state/rows/rows.ts'
+import { inSnapshot } from '#state/store.ts'
+import { freePort } from '#test/geth/node.ts'
+import { NO_SECURITY } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { wholeFlag } from '#tools/flags.ts'
+import type { Bench, BenchRow } from './bench.ts'
+import { createBlocks } from './m1/blocks.ts'
+import { CHAIN_ID, genesis } from './m1/preload.ts'
+import { record, recordsOf } from './m1/replica.ts'
+import { createWorld } from './m1/world.ts'
+
+const OWNER = new Uint8Array(20).fill(7)
+const FILLER_BYTES = 10_000
+const LOOKS_MAX = 20_000
+const FORKS = 'homestead eip150 eip155 eip158 byzantium constantinople petersburg istanbul berlin london'
+
+export const bench: Bench = {
+  name: 'restore',
+  summary: 'a new replica from a snapshot in a folder and at a peer, beside a plain copy of its files',
+  // `blocks` are in the snapshot, and `behind` after it. `keep` names a folder whose snapshot later runs reuse.
+  flags: ['megabytes', 'blocks', 'behind', 'keep'],
+  async run({ quick, flags, say }) {
+    await using stack = new AsyncDisposableStack()
+    const dir = flags['keep'] ?? mkdtempSync(join(tmpdir(), 'drover-bench-'))
+    if (flags['keep'] === undefined) stack.defer(() => rmSync(dir, { recursive: true }))
+    mkdirSync(dir, { recursive: true })
+    const [folder, peer] = [join(dir, 'snapshot'), `unix:${join(dir, 'peer.link')}`]
+    for (const words of [
+      ['feed', 'serve', '--data', join(dir, 'feed'), '--listen', feedIn(dir)],
+      ['snapshot', 'serve', '--data', folder, '--listen', peer],
+    ])
+      await stack.adopt(new DroverProcess(...words), (one) => one.stop()).start()
+    if (!existsSync(join(folder, 'manifests'))) {
+      const feed = await feedOpener(feedIn(dir), NO_SECURITY, { chainId: CHAIN_ID, mayCreate: false })()
+      const grow = await beginFeed(feed)
+      await grow(wholeFlag(flags, 'blocks', quick ? 30 : 300))
+      await writeSnapshot(dir, wholeFlag(flags, 'megabytes', quick ? 200 : 10_000))
+      await grow(wholeFlag(flags, 'behind', 64)).then(() => feed.close())
+      say('the snapshot is written')
+    }
+    const rows = [await restore(dir, 'folder', folder), await restore(dir, 'peer', `peer:${peer}`)]
+    const startedMs = performance.now()
+    execFileSync('sh', ['-c', 'cp -r --reflink=never snapshot plain && sync -f plain'], { cwd: dir })
+    rows.push({ what: 'folder', server: 'cp and sync', 'chunks s': (performance.now() - startedMs) / 1_000 })
+    rmSync(join(dir, 'plain'), { recursive: true })
+    return { rows }
+  },
+}
+
+const feedIn = (dir: string): string => `unix:${join(dir, 'feed.link')}`
+
+async function restore(dir: string, what: string, place: string): Promise<BenchRow> {
+  await using replica = await replicaIn(dir, '--snapshots', place)
+  const { url, process, secondsUntil } = replica
+  const [first, chunks, blocks] = await Promise.all([
+    secondsUntil(async () => (await result(url, 'eth_getBalance', [toHex(OWNER), 'latest'])) === '0x2a'),
+    secondsUntil(async () => process.log.includes('has all chunks')),
+    secondsUntil(() => result(url, 'eth_getBlockTransactionCountByNumber', ['0x1'])),
+  ])
+  return {
+    what,
+    server: 'replica',
+    'first answer s': first,
+    'chunks s': chunks,
+    'everything s': Math.max(chunks, blocks),
+  }
+}
+
+async function replicaIn(dir: string, ...more: readonly string[]) {
+  const [port, data] = [await freePort(), join(dir, 'replica')]
+  const own = [
+    '--id',
+    'r',
+    '--data',
+    data,
+    '--port',
+    `${port}`,
+    '--link',
+    `unix:${data}.link`,
+    '--feed',
+    feedIn(dir),
+  ]
+  rmSync(data, { recursive: true, force: true })
+  const [process, startedMs] = [
+    new DroverProcess('replica', ...own, '--copy-disk-free', '0', ...more),
+    performance.now(),
+  ]
+  await process.start()
+  return {
+    ...{ process, data, url: `http://127.0.0.1:${port}` },
+    async secondsUntil(isSo: () => Promise<unknown>): Promise<number> {
+      for (let i = 0; i < LOOKS_MAX && process.isRunning; i++, await sleep(100))
+        if (await isSo().catch(() => false)) return (performance.now() - startedMs) / 1_000
+      throw new Error(process.log)
+    },
+    [Symbol.asyncDispose]: () => process.kill('SIGKILL').then(() => rmSync(data, { recursive: true })),
+  }
+}
+
+/** Returns the function that appends blocks. */
+async function beginFeed(feed: RecordLog): Promise<(blocks: number) => Promise<void>> {
+  const { header } = genesis
+  const forks = Object.fromEntries(FORKS.split(' ').map((fork) => [`${fork}Block`, 0]))
+  const chainConfig = JSON.stringify({
+    chainId: Number(CHAIN_ID),
+    ...forks,
+    terminalTotalDifficulty: 0,
+    shanghaiTime: 0,
+  })
+  await feed.append([
+    record({
+      ...{
+        kind: 'generation',
+        chainId: CHAIN_ID,
+        genesisHash: header.hash,
+        generation: 1,
+        settings: { agree: 1 },
+      },
+      ...{ base: refOf(header), baseHeader: header.rlp, baseStateRoot: toHex(header.stateRoot) },
+      living: { chainConfig, hashesBelow: new Uint8Array(0) },
+    }),
+  ])
+  const [next, compress, recent] = [createBlocks(createWorld(1_000_000), header), createZstd(), [] as Frame[]]
+  return async (blocks) => {
+    for (let i = 0; i < blocks; i++) {
+      const frame = next()
+      const { accounts, slots } = frame.delta
+      const before = {
+        ...accounts,
+        balances: accounts.balances.map((byte) => byte >> 1),
+        slotValues: new Uint8Array(slots.values.length),
+      }
+      await feed.append(
+        recordsOf({ ...frame, before }, recent.push(frame) > 64 ? recent.shift() : undefined, compress),
+      )
+    }
+  }
+}
+
+async function writeSnapshot(dir: string, megabytes: number): Promise<void> {
+  await using replica = await replicaIn(dir)
+  await replica.secondsUntil(async () => (await fetch(`${replica.url}/ready`)).ok)
+  const kv = openLmdb({ path: join(replica.data, 'store'), mode: 'reader', durable: false })
+  const [store, repository] = [openStore(kv, { compress: createZstd() }), openOwnChunks({ dataPath: dir })]
+  const point = inSnapshot(store, (view) => view.joinPoint()) as JoinPoint
+  const owner = {
+    key: keccak256(OWNER),
+    value: encodeAccount(new Uint8Array(8), bigintTo(42n, 32), fromHex(EMPTY_CODE_HASH)),
+  }
+  await repository.publish('manifests', {
+    ...{
+      cluster: 'bench',
+      chainId: `${CHAIN_ID}`,
+      generation: 1,
+      feed: point.identity.feed,
+      position: point.joined.position,
+    },
+    ...{
+      block: refOf(point.header),
+      stateRoot: toHex(point.header.stateRoot),
+      takenAtMs: Date.now(),
+      hasPlainKeys: false,
+      hot: [],
+    },
+    blocks: await writeBlocks({ point, read: (read) => inSnapshot(store, read) }, [], {
+      repository,
+      step: async () => {},
+    }),
+    layers: [await repository.writeRun(overlay([filler(megabytes), [[owner]]]), 'none')],
+    joinPoint: await repository.put(encodeJoinPoint(point)),
+  })
+  await kv.close()
+}
+
+function* filler(megabytes: number): SortedRows {
+  const value = new Uint8Array(randomBytes(FILLER_BYTES))
+  for (let at = 0; at < megabytes; at++) {
+    const prefix = u32(Math.floor((2 ** 32 * at) / megabytes))
+    yield Array.from({ length: 1e6 / FILLER_BYTES }, (_, i) => ({
+      key: concatBytes(prefix, bigintTo(BigInt(i), 29)),
+      value,
+    }))
+  }
+}

@@ -1,0 +1,95 @@
+/** What snapshots cost a replica under full load. One follows another in a process that is paused in every second round. */
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { devGenesis } from '#cli/dev/genesis.ts'
+import { readGenesis } from '#cli/process/genesis-path.ts'
+import { createWorld } from '#test/geth/living/world.ts'
+import { untilLogged } from '#test/snapshots/commands.ts'
+import { type Cluster, startCluster } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import type { Bench } from './bench.ts'
+import { measure, median, startLoad } from './load.ts'
+import { M1 } from './m1/blocks.ts'
+import { generateFeed } from './m1/generated-feed.ts'
+import { cpuSeconds } from './pinned-process.ts'
+
+const SIZES = { accounts: 20_000, slots: 80_000 }
+const CONNECTIONS = 64
+
+export const bench: Bench = {
+  name: 'snapshot',
+  summary: "a replica's p99 and memory under full load, with and without snapshots being taken",
+  flags: [],
+  async run({ quick, say }) {
+    await using stack = new AsyncDisposableStack()
+    const [dir, world] = [mkdtempSync(join(tmpdir(), 'drover-bench-')), createWorld(SIZES)]
+    stack.defer(() => rmSync(dir, { recursive: true }))
+    const genesisFile = join(dir, 'genesis.json')
+    writeFileSync(genesisFile, JSON.stringify({ ...(devGenesis(1) as object), alloc: world.alloc }))
+    const { generation } = generateFeed(readGenesis(genesisFile), M1)
+    const cluster = await startCluster({
+      dir,
+      genesisFile,
+      client: [],
+      masters: 0,
+      replicas: 1,
+      onFeed: (log) => log.append([generation]),
+    })
+    stack.defer(cluster.stop)
+    const { process: replica, url } = cluster.replicas[0] as Cluster['replicas'][number]
+    await untilLogged(replica, 'at the end of the feed')
+    const taker = new DroverProcess(
+      'snapshot',
+      'create',
+      '--data',
+      join(dir, 'r1'),
+      '--snapshots',
+      join(dir, 'snapshots'),
+      '--every',
+      '1s',
+    )
+    stack.defer(async () => void (await taker.kill('SIGKILL')))
+    void taker.start().catch(() => {}) // it never says that it is ready
+    await untilLogged(taker, 'is verified')
+    const load = stack.adopt(startLoad({ core: 1 }), (one) => one.close())
+    const bodies = Array.from({ length: 5_000 }, (_, id) =>
+      JSON.stringify({ jsonrpc: '2.0', id, method: 'eth_getBalance', params: [world.holder(id), 'latest'] }),
+    )
+    const order = {
+      host: '127.0.0.1',
+      port: Number(new URL(url).port),
+      connections: CONNECTIONS,
+      bodies,
+      until: { seconds: 1 },
+    }
+    const rounds = []
+    for (let round = -2; round < (quick ? 10 : 30); round++) {
+      const [isTaking, before] = [round % 2 === 0, cpuSeconds(taker.pid ?? 0)]
+      taker.signal(isTaking ? 'SIGCONT' : 'SIGSTOP')
+      const report = await measure(load, order, [replica.pid ?? 0])
+      const mb =
+        Number(/VmRSS:\s*(\d+)/.exec(readFileSync(`/proc/${replica.pid}/status`, 'utf8'))?.[1]) / 1_000
+      if (round >= 0) rounds.push({ ...report, mb, isTaking, cores: cpuSeconds(taker.pid ?? 0) - before })
+    }
+    say(taker.log)
+    const rows = [...Map.groupBy(rounds, ({ isTaking }) => isTaking)].map(([isTaking, some]) => {
+      const of = (name: 'us' | 'p99Ms' | 'mb' | 'requests' | 'cores'): number =>
+        median(some.map((round) => round[name]))
+      const figures = {
+        us: of('us'),
+        'requests/s': of('requests'),
+        'p99 ms': of('p99Ms'),
+        'resident MB': of('mb'),
+        "snapshot's cores": of('cores'),
+      }
+      return {
+        what: 'eth_getBalance',
+        server: isTaking ? 'during a snapshot' : 'replica',
+        connections: CONNECTIONS,
+        ...figures,
+      }
+    })
+    return { rows }
+  },
+}

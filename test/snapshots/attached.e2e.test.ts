@@ -1,0 +1,156 @@
+/** The life of snapshots beside a living geth. New replicas get no master, so all their answers come from chunks. */
+import assert from 'node:assert/strict'
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import test from 'node:test'
+import type { Manifest } from '#state/chunks/manifest.ts'
+import { startPool, TRIM_SECRET, untilWhole } from '#test/geth/living/pool.ts'
+import { type LivingRig, startLivingRig } from '#test/geth/living/rig.ts'
+import { freePort } from '#test/geth/node.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { result, resultsOf } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { drover, flipLastByte, untilLogged, WAIT_MS } from './commands.ts'
+
+test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, async (t) => {
+  const rig = await startLivingRig({
+    accounts: 500,
+    slots: 1_500,
+    seed: 'snapshots',
+    history: 4,
+    finalityLag: 2,
+  })
+  t.after(rig.stop)
+  const pool = await startPool(rig.socket)
+  const added: DroverProcess[] = []
+  t.after(() => Promise.all(added.map((one) => one.kill('SIGKILL'))).then(pool.stop))
+  const r1 = await pool.replica('r1', '--copy-state', '--copy-load', '100')
+  const path = (...names: string[]): string => join(dirname(r1.dataPath), ...names)
+  const place = ['--snapshots', path('snapshots'), '--feed', pool.feed]
+  const create = async (id: string): Promise<void> => {
+    rig.network.begin()
+    await drover('snapshot', 'create', '--data', path(id), '--keep', '1', '--load', '100', ...place)
+    await rig.network.quiet()
+  }
+  const replica = async (id: string, ...more: string[]) => {
+    const port = await freePort()
+    const own = [
+      '--id',
+      id,
+      '--data',
+      path(id),
+      '--port',
+      `${port}`,
+      '--link',
+      pool.linkOf(id),
+      '--feed',
+      pool.feed,
+    ]
+    const process = new DroverProcess(
+      'replica',
+      ...own,
+      '--answer-threads',
+      '1',
+      '--compute-threads',
+      '0',
+      '--copy-disk-free',
+      '0',
+      ...more,
+    )
+    added.push(process)
+    return { process, url: `http://127.0.0.1:${port}` }
+  }
+  const baseChunk = (folder: string): string => {
+    const [id = ''] = readdirSync(path(folder, 'manifests'))
+    const { layers } = JSON.parse(readFileSync(path(folder, 'manifests', id), 'utf8')) as Manifest
+    return path(folder, 'chunks', layers[0]?.[0]?.hash ?? '')
+  }
+  const r2 = await replica(
+    'r2',
+    '--snapshots',
+    path('snapshots'),
+    '--base-data',
+    path('slow'),
+    '--fold-every',
+    '1s',
+  )
+  const r3 = await replica('r3', '--snapshots', `peer:${pool.linkOf('r2')}`)
+  for (let i = 0; i < 16; i++) await rig.network.block()
+  await untilWhole(r1)
+  await create('r1')
+  await r1.process.stop()
+
+  await t.test('the feed is trimmed only after a snapshot was restored', async () => {
+    const retain = [
+      'snapshot',
+      'retain',
+      ...place,
+      '--data',
+      path('trial'),
+      '--retain-age',
+      '0s',
+      '--trim-secret',
+      TRIM_SECRET,
+    ]
+    flipLastByte(baseChunk('snapshots'))
+    assert.match((await DroverProcess.run(...retain)).output, /^drover: .*snapshot\/damaged/m)
+    flipLastByte(baseChunk('snapshots'))
+    assert.match(await drover(...retain), /^([1-9]\d*) records are dropped; the feed begins at \1,/m)
+  })
+  await t.test('a new master and a new replica begin on the trimmed feed', async () => {
+    await pool.master.process.kill('SIGKILL')
+    rmSync(pool.master.dataPath, { recursive: true })
+    added.push(new DroverProcess(...pool.master.process.args, '--snapshots', path('snapshots')))
+    await Promise.all([added.at(-1)?.start(), r2.process.start(), rig.network.block()])
+    await assertAsTwin(r2.url, rig)
+  })
+  await t.test('so does a replica that holds a part', async () => {
+    for (const [part, methods] of [
+      ['state', /Balance|Storage|Code/],
+      ['index', /Block|Logs/],
+    ] as const) {
+      const { process, url } = await replica(part, '--snapshots', path('snapshots'), '--serve', part)
+      await process.start()
+      await assertAsTwin(url, rig, methods)
+      await process.stop()
+    }
+  })
+  await t.test('the replica folds its top into a snapshot of itself', async () => {
+    await create('r2')
+    await untilLogged(r2.process, 'the top is folded')
+    await rig.network.reorg(1)
+    await assertAsTwin(r2.url, rig)
+  })
+  await t.test('a replica begins at a peer, and recovers from a power loss and a damaged chunk', async () => {
+    await r3.process.start()
+    await untilLogged(r3.process, 'has all chunks')
+    await r3.process.kill('SIGKILL')
+    writeFileSync(path('r3', 'store', 'writing-since-boot'), 'another boot')
+    flipLastByte(baseChunk('r3/snapshot'))
+    await r3.process.start()
+    await assertAsTwin(r3.url, rig)
+    await untilLogged(r3.process, 'a damaged chunk was fetched again')
+    await r3.process.stop()
+    assert.match(await drover('check', '--data', path('r3')), /have the state root of the header/)
+  })
+})
+
+/** A refusal is asked again, and any answer must be right. */
+async function assertAsTwin(url: string, { world, twin, network }: LivingRig, methods = /./): Promise<void> {
+  const at = network.chain.at(-1)?.hash
+  const calls = [
+    ...Array.from({ length: 40 }, (_, i) => world.holder(23 * i)).flatMap((holder) => [
+      ['eth_getBalance', [holder, at]] as const,
+      ['eth_getStorageAt', [world.token, world.balanceSlot(holder), at]] as const,
+    ]),
+    ['eth_getCode', [world.token, at]] as const,
+    ['eth_getBlockByNumber', ['0x5', true]] as const,
+    ['eth_getBlockReceipts', ['0x5']] as const,
+    ['eth_getLogs', [{ address: world.token, fromBlock: '0x3', toBlock: '0x12' }]] as const,
+  ].filter(([method]) => methods.test(method))
+  const ours: unknown[] = []
+  for (const [method, params] of calls)
+    ours.push(await waitFor(method, WAIT_MS, () => result(url, method, params)))
+  assert.deepEqual(ours, await resultsOf(twin, calls))
+}

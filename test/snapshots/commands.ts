@@ -1,0 +1,65 @@
+/** What the runs of real processes with snapshots share. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { freePort } from '#test/geth/node.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+export const WAIT_MS = 120_000
+
+/** Returns the output of a command that must succeed. */
+export async function drover(...words: readonly string[]): Promise<string> {
+  const { code, output } = await DroverProcess.run(...words)
+  assert.equal(code, 0, `drover ${words.join(' ')}:\n${output}`)
+  return output
+}
+
+export async function untilLogged(process: DroverProcess, words: string): Promise<void> {
+  await waitFor(
+    `"${words}" in the log`,
+    WAIT_MS,
+    () => process.log.includes(words) || !process.isRunning || undefined,
+  )
+  assert.ok(process.log.includes(words), process.log)
+}
+
+/** In place, as a bad disk would. A second call mends it. */
+export function flipLastByte(path: string): void {
+  const bytes = readFileSync(path)
+  writeFileSync(path, bytes.with(-1, (bytes.at(-1) as number) ^ 1), { flag: 'r+' })
+}
+
+/** A shell command that runs `act` in this process, with its $DROVER_GENERATION and $DROVER_CLUSTER. */
+export async function shellCommandFor(
+  act: (words: string[]) => Promise<unknown>,
+  stack: AsyncDisposableStack,
+): Promise<string> {
+  const server = createServer(({ url = '' }, response) => {
+    void act(url.split('/').slice(1)).then(
+      () => response.end(),
+      (thrown: unknown) => {
+        console.error(thrown)
+        response.destroy()
+      },
+    )
+  })
+  const port = await freePort()
+  await once(server.listen(port, '127.0.0.1'), 'listening')
+  stack.defer(() => server.close().closeAllConnections())
+  return `'${process.execPath}' -e "fetch('http://127.0.0.1:${port}/$DROVER_GENERATION/$DROVER_CLUSTER')"`
+}
+
+/** Starts a command, and kills it when `isTime` is true. False where it had ended before. */
+export async function killedWhen(
+  isTime: (log: string) => boolean,
+  ...words: readonly string[]
+): Promise<boolean> {
+  const command = new DroverProcess(...words)
+  const ended = command.start(WAIT_MS).catch(() => {}) // it never says that it is ready
+  while (command.isRunning && !isTime(command.log)) await sleep(2)
+  await Promise.all([command.kill('SIGKILL'), ended])
+  return command.ending === 'SIGKILL'
+}

@@ -1,0 +1,59 @@
+/** A folder, a peer and a real S3 server keep objects alike. */
+import assert from 'node:assert/strict'
+import { getRandomValues } from 'node:crypto'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type TestContext } from 'node:test'
+import { openRepository } from '#cli/process/snapshots/places.ts'
+import { openFolder } from '#platform/objects/folder.ts'
+import { NO_SECURITY } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { needs } from '#test/support/needs.ts'
+import { startS3 } from './s3-server.ts'
+
+function folderFor(t: TestContext): string {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-places-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  return dir
+}
+
+async function assertKeeps(t: TestContext, place: string, s3Endpoint?: string): Promise<void> {
+  const repository = await openRepository({ ...NO_SECURITY, snapshots: [place], s3Endpoint }, t.signal)
+  const { first } = repository
+  assert.deepEqual([await first.list('chunks'), await first.get('chunks/none')], [[], undefined])
+  const content = new Uint8Array(9 << 20)
+  getRandomValues(content.subarray(-100))
+  const blob = await repository.put(content)
+  assert.deepEqual(new Uint8Array(await repository.get(blob)), content)
+  assert.ok((await repository.stock())(blob))
+  await first.put(`chunks/${blob.hash}`, Uint8Array.of(1))
+  await assert.rejects(repository.get(blob), { code: 'snapshot/damaged' })
+  for (let i = 0; i < 2; i++) await first.remove(`chunks/${blob.hash}`)
+  assert.deepEqual(await first.list('chunks'), [])
+}
+
+test('a folder keeps objects', (t) => assertKeeps(t, join(folderFor(t), 'new')))
+
+test('a folder on a full disk refuses a chunk, and still takes the lock of a prune', async (t) => {
+  const folder = openFolder(folderFor(t), Number.MAX_SAFE_INTEGER)
+  await assert.rejects(folder.put('chunks/a', new Uint8Array(1 << 20)), {
+    code: 'snapshot/storage',
+    message: /make room/,
+  })
+  await folder.put('locks/a', Uint8Array.of(1))
+  assert.deepEqual(await folder.list('chunks'), [])
+})
+
+test('a peer keeps objects', async (t) => {
+  const peer = new DroverProcess('snapshot', 'serve', '--data', folderFor(t), '--listen', '127.0.0.1:0')
+  t.after(() => peer.stop())
+  await assertKeeps(t, `peer:${(await peer.start())['address']}`)
+})
+
+test('S3 keeps objects', needs('s3'), async (t) => {
+  const { place, endpoint, stop } = await startS3(folderFor(t))
+  t.after(stop)
+  await assertKeeps(t, place, endpoint)
+  await assert.rejects(assertKeeps(t, 's3://no-such-bucket', endpoint), { code: 'snapshot/storage' })
+})

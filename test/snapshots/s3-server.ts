@@ -1,0 +1,26 @@
+/** versitygw on a folder, with one bucket. This process and its later children get its keys. */
+import { spawn } from 'node:child_process'
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { freePort } from '#test/geth/node.ts'
+import { VERSITYGW } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+/** The objects of `place` are the files under `dir/bucket/snapshots`. */
+export async function startS3(dir: string) {
+  const address = `127.0.0.1:${await freePort()}`
+  mkdirSync(join(dir, 'bucket'), { recursive: true })
+  const [access, secret] = ['tests', 'not a secret']
+  Object.assign(process.env, {
+    AWS_ACCESS_KEY_ID: access,
+    AWS_SECRET_ACCESS_KEY: secret,
+    AWS_REGION: 'us-east-1',
+  })
+  const server = spawn(VERSITYGW, ['--access', access, '--secret', secret, '--port', address, 'posix', dir], {
+    stdio: 'ignore',
+  })
+  const stop = (): void => void server.kill('SIGKILL')
+  process.once('exit', stop)
+  await waitFor('the S3 server', 60_000, () => fetch(`http://${address}`))
+  return { place: 's3://bucket/snapshots', endpoint: `http://${address}`, stop }
+}

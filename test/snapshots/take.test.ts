@@ -1,0 +1,288 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { ACCOUNT_BYTES } from '#chain/state-view.ts'
+import { keccak256 } from '#core/keccak.ts'
+import { bigintTo } from '#kernel/bytes.ts'
+import { createPrng } from '#kernel/prng.ts'
+import { createRandom } from '#platform/random/random.ts'
+import { silent } from '#ports/logger.ts'
+import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { startingPointOf } from '#roles/applying/apply/starting-point.ts'
+import { Feed } from '#roles/applying/testing/feed.ts'
+import { createChangingChain, KEYS, type TestBlock, viewOf } from '#roles/copying/testing/changing-chain.ts'
+import { planOf } from '#roles/snapshots/plan.ts'
+import { judgeByRecords } from '#roles/snapshots/repository/joining.ts'
+import { lockRepository } from '#roles/snapshots/repository/lock.ts'
+import { giveObjects } from '#roles/snapshots/repository/peer.ts'
+import { prune } from '#roles/snapshots/repository/prune.ts'
+import { verify } from '#roles/snapshots/repository/verify.ts'
+import { fetchChunks } from '#roles/snapshots/restore/fetch.ts'
+import { restoreStore } from '#roles/snapshots/restore/restore.ts'
+import { type TakeParts, takeSnapshot } from '#roles/snapshots/take/take.ts'
+import type { Chunk } from '#state/chunks/chunk.ts'
+import { blobsOf, chunkName, decodeManifest, encodeManifest, type Manifest } from '#state/chunks/manifest.ts'
+import { openStore } from '#state/open-store.ts'
+import { inSnapshot, type Store } from '#state/store.ts'
+import { dying, Killed } from '#state/testing/dying.ts'
+import { EAGER_MERGES } from '#state/testing/eager-merges.ts'
+import { createChainBuilder } from '#state/testing/frame-builder.ts'
+import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
+import { stored } from '#state/testing/stored.ts'
+import '#test/support/core.ts'
+import { memoryRepository } from './memory-objects.ts'
+
+const step = async (): Promise<void> => {}
+const lock = { check() {} }
+
+/** A flat store on a chain with true state roots. Blocks are final at a depth of 3. */
+async function liveStore(seed: number) {
+  const chain = createChangingChain(createPrng(seed))
+  const feed = new Feed(
+    createChainBuilder({ stateRoot: chain.first.header.stateRoot, ...allocOf(chain.first) }),
+  )
+  await feed.begin()
+  const [kv, blocks, place] = [memoryKeyValue(), [chain.first], memoryRepository()]
+  const store = openStore(kv, { compress: stored, policy: EAGER_MERGES })
+  await startingPointOf(store, feed.chain.genesis, feed.log, new AbortController().signal)
+  const grow = async (): Promise<void> => {
+    blocks.push(chain.next(blocks.at(-1) as TestBlock))
+    const mark = refOf((blocks.at(-4) ?? chain.first).header)
+    store.commit((writer) => {
+      writer.apply(blocks.at(-1)?.frame as Frame)
+      writer.setMarks({ safe: mark, finalized: mark, verified: mark })
+    })
+  }
+  const { repository } = place
+  const take = (more: Partial<TakeParts> = {}): Promise<Manifest> =>
+    takeSnapshot(
+      { waitMs: 1 },
+      {
+        ...{
+          store,
+          kv,
+          repository,
+          step,
+          lock,
+          base: repository,
+          copy: undefined,
+          scratch: memoryKeyValue(),
+        },
+        ...{ holdHistory: step, log: silent, clock: { nowMs: () => 0, wallMs: () => 1, sleep: grow } },
+        ...more,
+      },
+    )
+  await grow()
+  return { ...place, feed, kv, store, blocks, grow, take }
+}
+
+function allocOf({ accounts }: TestBlock) {
+  const all = accounts
+    .map((one, i) => ({ ...one, address: KEYS[i]?.address as Uint8Array }))
+    .filter(({ balance }) => balance > 0n)
+  return {
+    accounts: all.map(({ address, balance, code }) => ({
+      address,
+      after: { nonce: 1n, balance, codeHash: keccak256(code) },
+    })),
+    slots: all.flatMap(({ address, slots }) =>
+      slots.map((value, i) => ({ address, key: bigintTo(BigInt(i), 32), value: bigintTo(value, 32) })),
+    ),
+    codes: all.flatMap(({ code }) => (code.length > 0 ? { hash: keccak256(code), code } : [])),
+  }
+}
+
+function assertState(store: Store, block: TestBlock): void {
+  const read = (view: ReturnType<typeof viewOf>, out = new Uint8Array(ACCOUNT_BYTES)): string[] =>
+    KEYS.flatMap(({ address, slots }) => [
+      `${view.account(address, out.fill(0))} ${out}`,
+      ...slots.map((slot) => `${view.slot(address, slot, out)} ${out}`),
+    ])
+  assert.deepEqual(
+    inSnapshot(store, (view) => read(view.stateAt(block.header.number))),
+    read(viewOf(block)),
+  )
+}
+
+/** Calls `work` with more and more steps to live, until it ends by itself. */
+async function killedEverywhere(
+  work: (steps: number) => Promise<unknown>,
+  afterKill: () => unknown,
+): Promise<void> {
+  for (let steps = 0; ; steps++) {
+    try {
+      await work(steps)
+      return assert.ok(steps > 1, 'it was killed')
+    } catch (thrown) {
+      if (!(thrown instanceof Killed)) throw thrown
+      await afterKill()
+    }
+  }
+}
+
+test('a snapshot has the state of its block, although blocks come between its reads', async () => {
+  const { take, grow, blocks, repository } = await liveStore(1)
+  const snapshot = await take({ rowsMax: 2, step: grow })
+  const kv = memoryKeyValue()
+  await restoreStore(snapshot, { trie: true }, { kv, repository, base: repository, compress: stored, step })
+  assert.ok(blocks.length > snapshot.block.number + 30)
+  assertState(openStore(kv, { compress: stored }), blocks[snapshot.block.number] as TestBlock)
+})
+
+test('a snapshot begins again when its block is reorganised away', async () => {
+  const { take, grow, blocks, store } = await liveStore(2)
+  const lost = blocks.at(-1)
+  const reorganise = async (): Promise<void> => {
+    if (blocks.at(-1) !== lost) return
+    store.commit((writer) => writer.undo())
+    blocks.pop()
+    await grow()
+  }
+  assert.deepEqual((await take({ step: reorganise })).block, refOf((blocks[1] as TestBlock).header))
+})
+
+test('a store with a wrong row or without a code is not published', async () => {
+  for (const table of ['storage', 'code'] as const) {
+    const { take, kv, repository } = await liveStore(3)
+    kv.clear(table)
+    await assert.rejects(take(), { code: 'snapshot/unproven' })
+    assert.deepEqual((await repository.list('manifests')).found, [])
+  }
+})
+
+test('a snapshot is a layer on the last one, unless that is damaged', async () => {
+  const { take, objects, repository } = await liveStore(4)
+  const [first, second] = [await take(), await take()]
+  assert.deepEqual([second.layers.length, second.layers[0]], [2, first.layers[0]])
+  objects.readAll(chunkName(first.layers[0]?.[1]?.hash ?? ''))?.reverse()
+  const third = await take()
+  assert.equal(third.layers.length, 1)
+  await verify(third, repository, step)
+})
+
+test('a kill at any write of create or prune leaves only whole snapshots, and prune then leaves no garbage', async () => {
+  const { take, life, repository, all, store } = await liveStore(5)
+  const allWhole = async (): Promise<void> => {
+    const { found } = await repository.list('manifests')
+    assert.ok(found.length > 0)
+    for (const one of found) await verify(one, repository, step)
+  }
+  await take()
+  store.commit((writer) =>
+    writer.setMarks({ safe: writer.head(), finalized: writer.head(), verified: writer.head() }),
+  )
+  for (const work of [take, () => prune(repository, { keep: 1 }, lock)])
+    await killedEverywhere((steps) => {
+      life.writesLeft = steps
+      return work()
+    }, allWhole)
+  await allWhole()
+  const { found } = await repository.list('manifests')
+  assert.deepEqual([found.length, all.size], [1, 1 + found.flatMap(blobsOf).length])
+})
+
+test('a restore over an old store that is killed at any transaction leaves that store or none', async () => {
+  const { take, repository, blocks, kv, store } = await liveStore(6)
+  const snapshot = await take()
+  await killedEverywhere(
+    (steps) =>
+      restoreStore(
+        snapshot,
+        { trie: false },
+        { kv: dying(kv, steps), repository, base: repository, compress: stored, step },
+      ),
+    () => store.identity() && assertState(store, blocks.at(-1) as TestBlock),
+  )
+  assertState(openStore(kv, { compress: stored }), blocks[snapshot.block.number] as TestBlock)
+})
+
+test('missed chunks are fetched first, hot ones before the rest, and a second place mends a damaged one', async () => {
+  const { take, repository, objects } = await liveStore(7)
+  const snapshot = await take()
+  const [cold, hot, missed] = snapshot.layers[0] as [Chunk, Chunk, Chunk]
+  const [near, own] = [memoryRepository(), memoryRepository()]
+  await fetchChunks(
+    { ...snapshot, hot: [hot.hash] },
+    { repository, base: near.repository, wanted: new Set([chunkName(missed.hash)]), step },
+  )
+  const order = [missed, hot, cold].map(({ hash }) => chunkName(hash))
+  assert.deepEqual(
+    [...near.all.keys()].filter((name) => order.includes(name)),
+    order,
+  )
+  objects.readAll(chunkName(hot.hash))?.reverse()
+  await assert.rejects(fetchChunks(snapshot, { repository, base: own.repository, step }), {
+    code: 'snapshot/damaged',
+  })
+  assert.equal(own.all.size, near.all.size - 1)
+  await fetchChunks(snapshot, { repository: repository.before(near.repository), base: own.repository, step })
+  await verify(snapshot, own.repository, step)
+})
+
+test('prune keeps the newest snapshot that starts masters, and does not count one that lacks a chunk', async () => {
+  const { take, repository, objects } = await liveStore(8)
+  const forMasters = await take({ checkpointAt: async () => Uint8Array.of(1) })
+  const [, whole, broken] = [await take(), await take(), await take()]
+  await objects.remove(chunkName(broken.joinPoint.hash))
+  await prune(repository, { keep: 1, dropGeneration: 1 }, lock)
+  assert.deepEqual((await repository.list('manifests')).found, [broken, whole, forMasters])
+})
+
+test('a prune and a writer exclude each other, until the lock of a killed one has lapsed', async () => {
+  let nowMs = 0
+  const { objects } = memoryRepository(1, () => nowMs)
+  const parts = { clock: { ...createVirtualClock(), nowMs: () => nowMs }, random: createRandom() }
+  const [writer] = [
+    await lockRepository(objects, 'write', parts),
+    await lockRepository(objects, 'write', parts),
+  ]
+  await assert.rejects(lockRepository(objects, 'prune', parts), { code: 'snapshot/busy' })
+  nowMs = 121_000
+  await lockRepository(objects, 'prune', parts)
+  assert.throws(writer.check, { code: 'snapshot/busy' })
+  await assert.rejects(lockRepository(objects, 'write', parts), { code: 'snapshot/busy' })
+})
+
+test('a snapshot from before a rebase, or of another feed, cannot be joined', async () => {
+  const { take, feed, blocks } = await liveStore(9)
+  const snapshot = await take()
+  assert.equal((await judgeByRecords(feed.log, [snapshot]))(snapshot), undefined)
+  const { header } = blocks.at(-1) as TestBlock
+  const living = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
+  await feed.say('m1', {
+    kind: 'rebase',
+    after: snapshot.block,
+    base: refOf(header),
+    baseHeader: header.rlp,
+    living,
+  })
+  const whyNot = await judgeByRecords(feed.log, [snapshot])
+  assert.match(whyNot(snapshot) ?? '', /newer block/)
+  assert.match(whyNot({ ...snapshot, feed: 'another' }) ?? '', /another feed/)
+  assert.equal(whyNot({ ...snapshot, position: snapshot.position + 1 }), undefined)
+})
+
+test('a snapshot of a later release is refused by name', () => {
+  const { id, bytes } = encodeManifest({ schema: 2 })
+  assert.throws(() => decodeManifest(id, bytes), { code: 'snapshot/schema' })
+})
+
+test('a peer gives no file outside its repository', () => {
+  const { objects } = memoryRepository()
+  for (const name of ['../node.key', 'chunks/../../node.key', '/etc/passwd', 'chunks/..'])
+    assert.throws(() => giveObjects(objects, objects).getObject?.({ name, offset: 0 }), {
+      code: 'snapshot/storage',
+    })
+})
+
+test('two clusters that are each down a tenth of the time are both down a hundredth', () => {
+  const sizes = { clientBytes: 1e12, snapshotBytes: 1e11, feedBytes: 0, machineCost: 100, terabyteCost: 10 }
+  const { availability, machines, cost } = planOf({
+    mtbfMs: 9,
+    mttrMs: 1,
+    clusters: 2,
+    replicas: 2,
+    ...sizes,
+  })
+  assert.deepEqual([availability, machines, cost], [0.99, 6, 640])
+})
