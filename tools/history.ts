@@ -1,6 +1,7 @@
 /**
  * `npm run check:history`: many clients ask over HTTP and WebSockets, and every answer is judged (docs/gateways.md).
  *   without --url           starts a cluster with three gateways, kills their coordinator, and then plants violations
+ *   --control ADDRESSES     an empty control store for that cluster, such as etcd://127.0.0.1:2379/history
  *   --url A,B [--ws C,D]    any endpoints, asked in turn; --ws '' for HTTP alone
  *   --reference URL         the node that knows the truth (default: the first endpoint)
  *   --record FILE           writes the history, a JSON entry a line; --file FILE judges such a history
@@ -23,6 +24,7 @@ const TOOL = 'check:history'
 const PLANTED_ENTRIES_MAX = 20_000
 
 const flags = readFlags(TOOL, {
+  control: { type: 'string' },
   url: { type: 'string' },
   ws: { type: 'string' },
   reference: { type: 'string' },
@@ -84,7 +86,7 @@ async function ofOwnCluster(): Promise<Verdict> {
   await startProcessesFromBundle()
   await using ends = new AsyncDisposableStack()
   const rig = ends.adopt(await openRig({ blockTimeMs: 250 }), (one) => one.close())
-  const front = ends.use(await startFront([rig.cluster]))
+  const front = ends.use(await startFront([rig.cluster], { store: flags.control }))
   const clients = new Clients({ ...common, urls: front.urls, reference: rig.reference.http })
   await sleep(runMs / 2)
   await (await front.coordinator()).kill('SIGKILL')

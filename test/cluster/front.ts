@@ -24,6 +24,8 @@ export interface FrontPlan {
   /** Further options, one list for each gateway. Default: three gateways. */
   readonly gateways?: readonly (readonly string[])[]
   readonly members?: number
+  /** A running control store, in place of members. */
+  readonly store?: string | undefined
 }
 
 export async function startFront(
@@ -31,7 +33,10 @@ export async function startFront(
   plan: FrontPlan = {},
 ): Promise<TestFront> {
   const [{ dir }] = clusters
-  const addresses = Array.from({ length: plan.members ?? 1 }, (_, i) => `unix:${join(dir, `c${i + 1}.sock`)}`)
+  const addresses = Array.from(
+    { length: plan.store ? 0 : (plan.members ?? 1) },
+    (_, i) => `unix:${join(dir, `c${i + 1}.sock`)}`,
+  )
   const founders = ['--control-founders', addresses.map((address, i) => `${i + 1}=${address}`).join()]
   const members = addresses.map(
     (_, i) =>
@@ -45,7 +50,7 @@ export async function startFront(
         ...founders,
       ),
   )
-  const control = ['--control', addresses.join(), '--control-cache', dir]
+  const control = ['--control', plan.store ?? addresses.join(), '--control-cache', dir]
   const links = ['--replicas', '--masters'].flatMap((flag) => [
     flag,
     clusters

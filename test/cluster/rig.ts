@@ -12,6 +12,7 @@ import { parseKafkaAddress, topicOf } from '#platform/kafka/address.ts'
 import { DEVNET_CHAIN_ID } from '#test/geth/devnet.ts'
 import type { FedClient } from '#test/geth/fed-client.ts'
 import { Network } from '#test/geth/network.ts'
+import { createScenario } from '#test/geth/scenario.ts'
 import { Anvil } from '#test/master/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
@@ -35,6 +36,7 @@ export interface RigOptions {
 export interface KafkaRigOptions extends RigOptions {
   /** With 3 brokers each record is on all of them, and is acknowledged when two have it. */
   readonly brokers?: 1 | 3
+  readonly blocks?: 'full' | 'light'
 }
 
 /** The process that stores the feed: the feed host or the broker. */
@@ -127,6 +129,7 @@ export async function openKafkaRig(options: KafkaRigOptions): Promise<KafkaRig> 
     const [network] = await Promise.all([
       Network.start({
         clients: masters,
+        scenario: createScenario(options.blocks),
         blockTimeMs: Math.max(options.blockTimeMs, GETH_BLOCK_TIME_MS_MIN),
         alloc: Object.fromEntries(DEV_ACCOUNTS.map((account) => [account, { balance: RICH }])),
       }),

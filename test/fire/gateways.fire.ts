@@ -35,7 +35,9 @@ export const fire: Fire = {
   async run(options) {
     const { quick, flags, say } = options
     await using ends = new AsyncDisposableStack()
-    const rig = ends.adopt(await openKafkaRig({ blockTimeMs: BLOCK_MS.slow }), (one) => one.close())
+    const rig = ends.adopt(await openKafkaRig({ blockTimeMs: BLOCK_MS.slow, blocks: 'light' }), (one) =>
+      one.close(),
+    )
     await rig.cluster.gateway.process.stop()
     const front = ends.use(await startFront([rig.cluster], { members: 3 }))
     ends.defer(() => keepAllLogs(rig, front, flags['logs']))

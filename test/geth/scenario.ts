@@ -19,7 +19,8 @@ export interface Scenario {
 const SAFE_BEHIND = 8
 const FINALIZED_BEHIND = 16
 
-export function createScenario(): Scenario {
+/** @param weight `light`: only one transfer of tokens in a block, for a fast chain on a busy machine */
+export function createScenario(weight: 'full' | 'light' = 'full'): Scenario {
   const main = new Wallet('main')
   const other = new Wallet('other')
   const delegator = new Wallet('delegator')
@@ -99,6 +100,7 @@ export function createScenario(): Scenario {
 
   const transactions = async (number: number): Promise<Hex[]> => {
     if (number === 1) return deployments()
+    if (weight === 'light') return [await main.call('Token', token, 'transfer', [other.address, 1n])]
     const out: Hex[] = []
     for (let i = 0; i < 6; i++) {
       const maker = makers[(number * 5 + i * 7) % makers.length]

@@ -154,6 +154,16 @@ test('with session consistency a gateway goes on alone while the store is down, 
   assert.deepEqual([await isMarked(), isAtTip(second), stage.counts.refusals], [false, true, 0])
 })
 
+test('a gateway that was paused asks for a grant before it goes on alone', async () => {
+  const { world, stage, second, run, done } = await rig({ consistency: 'session' })
+  second.process.pause()
+  await run(4)
+  const answer = stage.ask(second)
+  second.process.resume()
+  assert.deepEqual(await done(answer), stage.shown)
+  assert.doesNotMatch(world.trace.lines().join(), /gateway\/no-grant/)
+})
+
 test('a switch waits until the other feed has reached the served head, and outlasts all gateways', async () => {
   const { stage, feeds, run, done, stored } = await rig()
   feeds[1].isStopped = true

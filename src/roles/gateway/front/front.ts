@@ -66,6 +66,8 @@ export class Front implements Head {
   #fitMs = Infinity
   /** When the served head last had a holder. */
   #heldMs = -Infinity
+  /** Counted in ticks, so that a gateway that was paused first tries to get a grant. */
+  #ungrantedMs = 0
   /** No grant has come for longer than a change of coordinator takes. */
   #isCutOff = false
   #failure: Fault | undefined
@@ -190,7 +192,7 @@ export class Front implements Head {
       },
       gatewayLost: (from) => this.#election.lead?.take({ kind: 'lost', from }),
       fromCoordinator: (message) => {
-        this.#grant.hear(message)
+        if (this.#grant.hear(message)) this.#ungrantedMs = 0
         if (message.kind !== 'grant') return
         this.#failure = undefined
         if (this.#isCutOff) this.#judgeCutOff()
@@ -206,6 +208,7 @@ export class Front implements Head {
   #tick(): void {
     if (this.#fitMs === Infinity && this.#feeds.lines().some(({ head }) => head !== null))
       this.#fitMs = this.#parts.clock.nowMs()
+    if (this.#fitMs < Infinity) this.#ungrantedMs += this.#times.tickMs
     this.#grant.tick()
     this.#election.lead?.take({ kind: 'tick' })
     this.#judgeCutOff()
@@ -220,9 +223,8 @@ export class Front implements Head {
   }
 
   #judgeCutOff(): void {
-    const { clock, conditions } = this.#parts
-    const sinceMs = this.#grant.grantedMs === -Infinity ? this.#fitMs : this.#grant.grantedMs
-    this.#isCutOff = clock.nowMs() >= sinceMs + this.#times.recoveryMs
+    const { conditions } = this.#parts
+    this.#isCutOff = this.#ungrantedMs >= this.#times.recoveryMs
     const { holder, floor } = this.#election.record ?? {}
     conditions.set('gateway/no-grant', this.#isCutOff, {
       coordinator: holder?.address,

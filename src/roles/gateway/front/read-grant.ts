@@ -24,8 +24,6 @@ export interface ReadGrantParts {
 export class ReadGrant {
   /** Since when an ask waits for any word of the coordinator; Infinity if none does. */
   silentSinceMs = -Infinity
-  /** When the last grant came. */
-  grantedMs = -Infinity
   readonly #holder = createHolder()
   readonly #times: ReturnType<typeof timesOf>
   readonly #parts: ReadGrantParts
@@ -63,22 +61,23 @@ export class ReadGrant {
     if (!this.#hasLeft) this.#send(ask(this.#holder, this.#parts.clock.nowMs()))
   }
 
-  hear(message: ToHolder): void {
+  /** @returns whether the message has answered an ask */
+  hear(message: ToHolder): boolean {
     const { clock, metrics } = this.#parts
-    if (this.#hasLeft || compareRounds(message.round, this.#holder.round) < 0) return
+    if (this.#hasLeft || compareRounds(message.round, this.#holder.round) < 0) return false
     this.checkClock()
     const nowMs = clock.nowMs()
     const reply = stepHolder(this.#holder, message, nowMs)
     this.silentSinceMs = Infinity
     if (reply !== undefined) this.#send(reply)
     if (message.kind === 'close') this.#closedMs ??= nowMs
-    if (message.kind !== 'grant' || message.nonce === 0) return
-    this.grantedMs = nowMs
+    if (message.kind !== 'grant' || message.nonce === 0) return false
     // Otherwise each late grant would cause one more ask, and a backlog would never shrink.
     this.#isAsking = message.nonce < this.#holder.nonce
     if (message.forMs === 0) metrics.shortGrants.add(1)
     if (this.#closedMs !== undefined) metrics.flipHoldSeconds.observe((nowMs - this.#closedMs) / 1_000)
     this.#closedMs = undefined
+    return true
   }
 
   tick(): void {
