@@ -14,6 +14,7 @@ import { startS3 } from '#test/snapshots/s3-server.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
+import { makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import type { Fire } from './fire.ts'
@@ -32,15 +33,17 @@ export const fire: Fire = {
   name: 'recovery',
   summary:
     'killed snapshots and restores, a trimmed feed, and a master that has lost its machine with its client',
-  flags: [],
+  // `--feed kafka` takes a broker in place of the feed host.
+  flags: ['feed'],
   missing: () => needs('geth', 's3').skip,
-  async run({ quick, say }) {
+  async run({ quick, flags, say }) {
     await using stack = new AsyncDisposableStack()
     const network = await Network.start({ clients: 1, blockTimeMs: 500, kind: 'ordinary' })
     stack.defer(() => network.stop())
     const cluster = await startCluster({
       client: [network.builder.webSocket, `ipc:${network.clients[0]?.node.ipc}`],
       ...{ genesisFile: network.net.genesisFile, masters: 2, replicas: 1 },
+      ...(flags['feed'] === 'kafka' && { feed: await startKafka(stack) }),
       hostOptions: ['--segment-max', '64KiB', '--trim-secret', TRIM_SECRET],
     })
     stack.defer(cluster.stop)
@@ -188,6 +191,13 @@ async function replaceReplicas({ network, cluster, place, stack }: Stage): Promi
   }
   await untilLogged(tooOld, 'the feed has dropped what this folder needs')
   return compared
+}
+
+async function startKafka(stack: AsyncDisposableStack): Promise<string> {
+  const { brokers, end } = await makeBrokers(1)
+  stack.defer(end)
+  await brokers[0]?.start()
+  return `kafka://${brokers[0]?.address}/recovery`
 }
 
 async function untilAtHead(url: string, { chain }: Network): Promise<void> {

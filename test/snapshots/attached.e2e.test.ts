@@ -3,14 +3,24 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'node:test'
+import { transportFor } from '#cli/process/tls.ts'
+import { openExchange } from '#door/exchange.ts'
+import { fromHex } from '#kernel/bytes.ts'
+import { createClock } from '#platform/clock/clock.ts'
+import { openLmdb } from '#platform/lmdb/key-value.ts'
+import { createRandom } from '#platform/random/random.ts'
+import { reading } from '#ports/storage/key-value.ts'
+import { readBaseMark } from '#state/chunks/base-mark.ts'
 import type { Manifest } from '#state/chunks/manifest.ts'
 import { startPool, TRIM_SECRET, untilWhole } from '#test/geth/living/pool.ts'
 import { type LivingRig, startLivingRig } from '#test/geth/living/rig.ts'
 import { freePort } from '#test/geth/node.ts'
+import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
+import { askingState } from '#wire/door/state.ts'
 import { drover, flipLastByte, untilLogged, WAIT_MS } from './commands.ts'
 
 test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, async (t) => {
@@ -116,12 +126,45 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, a
       await process.stop()
     }
   })
-  await t.test('the replica folds its top into a snapshot of itself', async () => {
-    await create('r2')
-    await untilLogged(r2.process, 'the top is folded')
-    await rig.network.reorg(1)
-    await assertAsTwin(r2.url, rig)
-  })
+  await t.test(
+    'the replica folds its top into a snapshot of itself, across a kill, and so does one with a copy',
+    async () => {
+      const copier = await replica('r1', '--snapshots', path('snapshots'), '--fold-every', '1s')
+      await Promise.all([
+        create('r2'),
+        untilLogged(r2.process, 'fetching a newer').then(() => r2.process.kill('SIGKILL')),
+      ])
+      await Promise.all([r2.process.start(), copier.process.start()])
+      for (const id of ['r1', 'r2'])
+        await untilFolded(path(id), readdirSync(path('snapshots', 'manifests'))[0])
+      await rig.network.reorg(1)
+      for (const { url } of [r2, copier]) await assertAsTwin(url, rig)
+      await copier.process.stop()
+    },
+  )
+  await t.test(
+    'it executes a block for a master whose client has forgotten the state',
+    async ({ signal }) => {
+      const parts = { transport: transportFor(NO_SECURITY), clock: createClock(), random: createRandom() }
+      const ask = askingState(
+        await openExchange(
+          { address: pool.linkOf('r2'), role: 'master', name: 'm', secret: undefined },
+          parts,
+          signal,
+        ),
+      )
+      const { transactions } = (await result(rig.twin, 'eth_getBlockByNumber', ['latest', true])) as {
+        transactions: { from: string }[]
+      }
+      const { rows } = await ask('prestate', {
+        rlp: fromHex(String(await result(rig.twin, 'debug_getRawBlock', ['latest']))),
+        senders: transactions.map(({ from }) => fromHex(from)),
+        chainConfig: JSON.stringify(JSON.parse(readFileSync(rig.genesisFile, 'utf8')).config),
+        revision: 0,
+      })
+      assert.ok(rows.length > 0)
+    },
+  )
   await t.test('a replica begins at a peer, and recovers from a power loss and a damaged chunk', async () => {
     await r3.process.start()
     await untilLogged(r3.process, 'has all chunks')
@@ -135,6 +178,15 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, a
     assert.match(await drover('check', '--data', path('r3')), /have the state root of the header/)
   })
 })
+
+async function untilFolded(dataPath: string, id: string | undefined): Promise<void> {
+  const kv = openLmdb({ path: join(dataPath, 'store'), mode: 'reader', durable: false })
+  await waitFor(`the fold of ${dataPath}`, WAIT_MS, () => {
+    const mark = reading(kv, readBaseMark)
+    return (mark?.id === id && mark?.next.length === 0) || undefined
+  })
+  await kv.close()
+}
 
 /** A refusal is asked again, and any answer must be right. */
 async function assertAsTwin(url: string, { world, twin, network }: LivingRig, methods = /./): Promise<void> {

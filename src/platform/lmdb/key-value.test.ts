@@ -166,6 +166,14 @@ test('a store whose writer was killed is opened again in the same boot', async (
   await openLmdb({ path, mode: 'writer', durable: false }).close()
 })
 
+test('a durable open syncs what a killed writer has left, so that a reboot keeps it', async () => {
+  const path = join(directory, 'checked')
+  await openLmdb({ path, mode: 'writer', durable: false }).close()
+  markWriting(path)
+  await openLmdb({ path, mode: 'writer', durable: true }).close()
+  assert.ok(!existsSync(join(path, 'writing-since-boot')))
+})
+
 test('a transaction that outgrows the reserve is rolled back before the disk is full', async () => {
   const path = join(directory, 'outgrows')
   mkdirSync(path)

@@ -9,7 +9,7 @@ import { readAsMaster } from '#cli/process/snapshots/master.ts'
 import { openOwnChunks } from '#cli/process/snapshots/places.ts'
 import { say, sizeText, timeText } from '#cli/process/snapshots/steps.ts'
 import { openCopyReads } from '#cli/process/threads/state-copy.ts'
-import { Fault } from '#kernel/fault.ts'
+import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import { createZstd } from '#platform/compress/zstd.ts'
 import { openLmdb } from '#platform/lmdb/key-value.ts'
 import { openScratch } from '#platform/lmdb/scratch.ts'
@@ -83,7 +83,11 @@ Run it on the replica's machine, as the replica's user. With --feed, new masters
       if (values.sync) await syncReplica(values, operands, task)
       else setPriority(Math.max(LOWEST_PRIORITY, getPriority()))
       await create(values, task)
-      if (values.keep !== undefined) await pruneAndSay({ keep: values.keep }, task)
+      if (values.keep === undefined) return
+      await pruneAndSay({ keep: values.keep }, task).catch((thrown: unknown) => {
+        if (faultCode(thrown) !== 'snapshot/busy') throw thrown
+        say(`nothing is pruned this time: ${messageOf(thrown)}`)
+      })
     }),
 })
 
