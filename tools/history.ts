@@ -13,6 +13,7 @@ import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import { messageOf } from '#kernel/fault.ts'
 import { startFront } from '#test/cluster/front.ts'
 import { openRig, rigNeeds } from '#test/cluster/rig.ts'
+import { waitFor } from '#test/support/wait.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
 import { type Entry, HistoryChecker, type Verdict } from './history/checker.ts'
 import { Clients } from './history/clients.ts'
@@ -22,6 +23,8 @@ import { startProcessesFromBundle } from './release/bundle.ts'
 const TOOL = 'check:history'
 /** Violations are planted in so many first entries, and in what the reference says. */
 const PLANTED_ENTRIES_MAX = 20_000
+
+const BLOCKS_AFTER_KILL = 8
 
 const flags = readFlags(TOOL, {
   control: { type: 'string' },
@@ -91,7 +94,13 @@ async function ofOwnCluster(): Promise<Verdict> {
   await sleep(runMs / 2)
   await (await front.coordinator()).kill('SIGKILL')
   console.log('the coordinator is killed: requests to its address fail from now on')
+  const wanted = (clients.checker.head()?.number ?? 0) + BLOCKS_AFTER_KILL
   await sleep(runMs / 2)
+  await waitFor(
+    'new blocks after the kill',
+    60_000,
+    () => (clients.checker.head()?.number ?? 0) >= wanted || undefined,
+  )
   const verdict = await clients.stop()
   const plants = tryPlants(kept)
   for (const { name, isFound } of plants) console.log(`planted ${name}: ${isFound ? 'found' : 'MISSED'}`)

@@ -43,6 +43,8 @@ export interface SocketParts {
   readonly events: ChainEvents
   /** Undefined at a replica, which does not hear of them. */
   readonly pending?: PendingEvents | undefined
+  /** Of a gateway that shares its head: whether it gets a read grant in time. */
+  readonly isCurrent?: ((signal: AbortSignal) => Promise<boolean>) | undefined
   readonly gate: RpcGate
   readonly clock: Clock
   readonly random: Random
@@ -82,6 +84,9 @@ export class SocketSession {
       ...parts,
       gate,
       send: (notification) => this.#notify(notification),
+      mayBegin:
+        parts.isCurrent &&
+        (async () => (await parts.isCurrent?.(this.#gone.signal)) === true && !this.#isClosed),
       lost: () => this.#close('missed'),
       traces: {
         clock: parts.clock,

@@ -50,6 +50,8 @@ interface Granted {
 export interface SocketSubscriptionsParts {
   readonly events: ChainEvents
   readonly pending?: PendingEvents | undefined
+  /** False if other gateways may have shown later heads: the first events would then be a step back. */
+  readonly mayBegin?: (() => Promise<boolean>) | undefined
   readonly random: Random
   readonly gate: Pick<MessageGate, 'client' | 'subscribe' | 'ended'>
   readonly send: (notification: Parts) => void
@@ -61,6 +63,7 @@ export interface SocketSubscriptionsParts {
 export function createSocketSubscriptions({
   events,
   pending,
+  mayBegin,
   random,
   gate,
   send,
@@ -91,6 +94,8 @@ export function createSocketSubscriptions({
     const wanted = subscribed(method, params)
     if (wanted.kind === 'newPendingTransactions' && pending === undefined)
       throw failed('methodNotFound', 'a replica hears of no pending transactions: subscribe at a gateway')
+    if (mayBegin !== undefined && wanted.kind !== 'newPendingTransactions' && !(await mayBegin()))
+      throw failed('limit', 'this gateway does not know the current head now, try again')
     if (open.size >= SUBSCRIPTIONS_MAX)
       throw failed('limit', `too many subscriptions on this connection (max ${SUBSCRIPTIONS_MAX})`)
     if (wanted.kind === 'traceChain' && tracing.size >= TRACE_CHAINS_MAX)

@@ -7,6 +7,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { post } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Clients } from '#tools/history/clients.ts'
+import { overWebSocket } from '#tools/history/ways.ts'
 import { startFront, statusAt } from './front.ts'
 import { grows } from './judge.ts'
 import { openRig, rigNeeds } from './rig.ts'
@@ -79,6 +80,12 @@ test('gateways with one control store', { ...rigNeeds(), timeout: 400_000 }, asy
   await t.test('refuse without the store, or mark their answers', async () => {
     await front.members[0]?.kill('SIGKILL')
     await waitFor('a refusal', 60_000, async () => (await post(first, NUMBER)).status === 503 || undefined)
+    const socket = overWebSocket([first.replace('http', 'ws')], 0, { subscribing() {}, notified() {} })
+    const refusal = await socket.send(
+      JSON.stringify({ ...NUMBER, method: 'eth_subscribe', params: ['newHeads'] }),
+    )
+    socket.close()
+    assert.match(JSON.stringify(refusal), /-32005/)
     await grows(lenient, 1)
     assert.equal((await post(lenient, NUMBER)).headers.get('x-consistency'), 'session')
   })

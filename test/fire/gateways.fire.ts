@@ -13,7 +13,7 @@ import { type KafkaRig, keepLogs, openKafkaRig } from '#test/cluster/rig.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { startHaproxy } from '#test/support/haproxy.ts'
 import { needs } from '#test/support/needs.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { numberFlag, wholeFlag } from '#tools/flags.ts'
 import type { Verdict } from '#tools/history/checker.ts'
 import { Clients, type ClientsOptions } from '#tools/history/clients.ts'
 import type { Fire, FireOptions } from './fire.ts'
@@ -22,7 +22,7 @@ const BLOCK_MS = { fast: 250, slow: 2_000 }
 const REORG_EVERY_BLOCKS = 8
 const DEPTH_MAX = 5
 const BATCH_BALANCES = 60
-const FAULTS_MIN = 3
+const QUICK_FAULTS = 3
 const PAUSE_MS = 2_500
 /** It gets a withdrawal in each block. */
 const ACCOUNT = '0x00000000000000000000000000000000000051c4'
@@ -131,10 +131,10 @@ async function disturb(
   const { counts } = clients.checker
   const all = faultsOf(rig, front)
   const wrongs: string[] = []
-  const [startMs, maxMs] = [performance.now(), 1_000 * wholeFlag(flags, 'seconds', 7_200)]
+  const [startMs, maxMs] = [performance.now(), 1_000 * numberFlag(flags, 'seconds', Infinity)]
   const progress = (): number => Math.max(counts.answers / wanted, (performance.now() - startMs) / maxMs)
   let faults = 0
-  for (; progress() < 1 || faults < FAULTS_MIN; faults++) {
+  for (; progress() < 1 || faults < (quick ? QUICK_FAULTS : all.length); faults++) {
     const [name, strike] = all[faults % all.length] as Fault
     const before = counts.failed
     chain.blockMs = progress() < 0.5 ? BLOCK_MS.fast : BLOCK_MS.slow
@@ -143,7 +143,8 @@ async function disturb(
     const failed = counts.failed - before
     const line = `${name}: ${failed} requests failed${failed > 0 ? ` (${clients.failure})` : ''}`
     say(`${line}; ${counts.answers} answers, ${counts.stepsBack} steps back`)
-    if (failed > 0 && name.includes('replica')) wrongs.push(line)
+    // Only a gateway takes requests with it: those on its connections.
+    if (failed > 0 && !/gateway|coordinator/.test(name)) wrongs.push(line)
   }
   return { faults, wrongs }
 }

@@ -13,6 +13,7 @@ const asks = (...said: Said[]): Entry[] => [
   { kind: 'sent', client: 0 },
   { kind: 'answered', client: 0, said },
 ]
+const told = (block: Block): Entry => ({ kind: 'notified', client: 1, block })
 const denial = asks({ of: 'byHash', asked: six, block: null })
 
 const CASES: readonly (readonly [string, Violation | undefined, ...(Entry | Entry[])[]])[] = [
@@ -24,8 +25,8 @@ const CASES: readonly (readonly [string, Violation | undefined, ...(Entry | Entr
     asks(latest(six)),
     { kind: 'answered', client: 1, said: [latest(five)] },
   ],
-  ['a head below a notification', 'stepsBack', { kind: 'notified', block: six }, asks(latest(five))],
-  ['a late notification', undefined, asks(latest(six)), { kind: 'notified', block: five }, asks(latest(six))],
+  ['a head below a notification', 'stepsBack', told(six), asks(latest(five))],
+  ['a late notification', undefined, asks(latest(six)), told(five), asks(latest(six))],
   ['a reorganisation', undefined, asks(latest(six)), asks(latest(sibling)), asks(latest(sibling))],
   [
     'the old branch after the new one',
@@ -48,6 +49,36 @@ const CASES: readonly (readonly [string, Violation | undefined, ...(Entry | Entr
   ],
   ['null for a shown hash', 'shownButUnknown', asks(latest(six)), denial],
   ['null for a removed block', undefined, asks(latest(six)), denial, { kind: 'removed', hash: six.hash }],
+  ['a head that a subscription has passed', 'stepsBack', told(six), told(sibling), asks(latest(six))],
+  [
+    'a subscription that begins in the past',
+    'stepsBack',
+    asks(latest(five)),
+    asks(latest(six)),
+    { kind: 'subscribing', client: 1 },
+    told(five),
+  ],
+  [
+    'the old branch by number',
+    'stepsBack',
+    asks(latest(six)),
+    asks(latest(sibling)),
+    asks({ of: 'byNumber', asked: six, block: six }),
+  ],
+  [
+    'null for a block that is removed only later',
+    'shownButUnknown',
+    asks(latest(six)),
+    denial,
+    asks(latest(six)),
+    { kind: 'removed', hash: six.hash },
+  ],
+  [
+    'a wrong balance at a number',
+    'invented',
+    asks(latest(six), balance('0x1')),
+    asks({ of: 'balance', asked: six, value: '0x2' }),
+  ],
   ['a batch on two branches', 'tornBatches', asks(latest(six), latest(sibling))],
   ['a batch with two states', 'tornBatches', asks(balance('0x1'), balance('0x2'))],
   [

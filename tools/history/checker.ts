@@ -20,9 +20,9 @@ export type Said =
 
 /** The order of the entries is the order in time. A client has one request under way. */
 export type Entry =
-  | { readonly kind: 'sent' | 'failed'; readonly client: number }
+  | { readonly kind: 'sent' | 'failed' | 'subscribing'; readonly client: number }
   | { readonly kind: 'answered'; readonly client: number; readonly said: readonly Said[] }
-  | { readonly kind: 'notified'; readonly block: Block }
+  | { readonly kind: 'notified'; readonly client: number; readonly block: Block }
   /** What a reference node says of a block. */
   | { readonly kind: 'truth'; readonly hash: string; readonly fact: Fact; readonly value: string }
   /** At the end, the reference has another block at that height. */
@@ -50,7 +50,7 @@ interface Known {
 }
 
 export class HistoryChecker {
-  /** Every block that was shown. */
+  /** Every block that was shown, and those between them. */
   readonly blocks = new Map<string, Block>()
   readonly counts = {
     requests: 0,
@@ -72,8 +72,14 @@ export class HistoryChecker {
   /** For each head, the entry from which on a later head is known. */
   readonly #leftAt = new Map<string, number>()
   readonly #facts = new Map<string, Set<string>>()
-  /** Denials by hash. They are right if the block has left the chain. */
-  readonly #denied = new Map<string, number>()
+  /** The same for a block and another one at its height. */
+  readonly #replacedAt = new Map<string, number>()
+  readonly #heights = new Map<number, { readonly hash: string; readonly entry: number }>()
+  readonly #subscriptions = new Map<number, { readonly entry: number; last?: Block }>()
+  /** The entries with denials by hash. They are right if the block has left the chain. */
+  readonly #denied = new Map<string, number[]>()
+  /** Balances by the block number that was asked for. */
+  readonly #balances = new Map<number, Set<string>>()
   readonly #first = new Map<Violation, string>()
 
   /** The newest head that a client has seen. */
@@ -90,10 +96,13 @@ export class HistoryChecker {
         return void this.counts.failed++
       case 'answered':
         return this.#answered(entry.said, this.#sent.get(entry.client) as Known)
-      case 'notified': // it may be late, but what it shows must be there for all later requests
-        this.counts.notifications++
-        return this.#show(entry.block)
+      case 'subscribing':
+        return void this.#subscriptions.set(entry.client, { entry: this.#now.entry })
+      case 'notified':
+        return this.#notified(entry)
       case 'truth':
+        if (entry.fact === 'number' && !this.blocks.has(entry.hash))
+          this.blocks.set(entry.hash, { number: Number(entry.value), hash: entry.hash })
         return this.#fact(entry.hash, entry.fact, entry.value)
       case 'removed':
         return void this.#denied.delete(entry.hash)
@@ -102,9 +111,8 @@ export class HistoryChecker {
 
   /** At the end of the history. */
   verdict(): Verdict {
-    for (const [hash, times] of this.#denied)
-      this.#violate('shownButUnknown', `block ${hash} is denied`, times)
-    this.#denied.clear()
+    for (const hash of this.#denied.keys()) this.#blameDenials(hash, Infinity)
+    this.#judgeBalances()
     const violations = Array.from(
       this.#first,
       ([kind, text]) => `${this.counts[kind]} ${kind}, first: ${text}`,
@@ -141,24 +149,78 @@ export class HistoryChecker {
     for (const one of said) this.#read(one, before)
   }
 
+  /** A notification may be late, but not older than its subscription. What it shows must be there for later requests. */
+  #notified({ client, block }: Entry & { kind: 'notified' }): void {
+    const { entry = 0, last } = this.#subscriptions.get(client) ?? {}
+    this.counts.notifications++
+    if ((this.#leftAt.get(block.hash) ?? Infinity) < entry)
+      this.#violate(
+        'stepsBack',
+        `a subscription tells block ${block.number}, which was passed before it began`,
+      )
+    if (last && last.hash !== block.hash && !this.#leftAt.has(last.hash))
+      this.#leftAt.set(last.hash, this.#now.entry)
+    this.#subscriptions.set(client, { entry, last: block })
+    this.#show(block)
+  }
+
   #read(said: Said, before: Known): void {
     if (said.of === 'number') return
+    if ('block' in said && said.of !== 'byHash' && said.block) this.#onChain(said.block, said.of, before)
     if (said.of === 'finalized') {
       const number = said.block?.number ?? -1
       if (number < before.finalized)
         this.#violate('stepsBack', `finalized ${number} after ${before.finalized}`)
       this.#now.finalized = Math.max(this.#now.finalized, number)
+      if (said.block) this.#note(said.block)
     } else if (('block' in said ? said.block : said.value) === null) {
       if (said.of === 'byHash' || said.of === 'logs')
-        this.#denied.set(said.asked.hash, (this.#denied.get(said.asked.hash) ?? 0) + 1)
+        this.#denied.set(said.asked.hash, [...(this.#denied.get(said.asked.hash) ?? []), this.#now.entry])
       else this.#violate('shownButUnknown', JSON.stringify(said))
     } else if (said.of === 'logs') this.#fact(said.asked.hash, 'logs', said.value as string)
+    else if (said.of === 'balance' && said.asked)
+      this.#balances.set(
+        said.asked.number,
+        (this.#balances.get(said.asked.number) ?? new Set<string>()).add(said.value as string),
+      )
     else if (said.of === 'latest') this.#show(said.block as Block)
     else if (said.of === 'byHash' || said.of === 'byNumber') {
       const key = said.of === 'byHash' ? 'hash' : 'number'
       if (said.block?.[key] !== said.asked[key]) this.#violate('invented', JSON.stringify(said))
       this.#note(said.block as Block)
     }
+  }
+
+  /** An answer says that this block is on the chain. */
+  #onChain({ number, hash }: Block, of: Said['of'], before: Known): void {
+    this.#blameDenials(hash, before.entry)
+    const other = this.#heights.get(number)
+    const replacedAt = this.#replacedAt.get(hash) ?? Infinity
+    if (replacedAt < before.entry && of !== 'latest')
+      this.#violate('stepsBack', `block ${number} is ${hash} again`)
+    if (replacedAt < Infinity || (other && (other.hash === hash || other.entry > before.entry))) return
+    if (other) this.#replacedAt.set(other.hash, this.#now.entry)
+    this.#heights.set(number, { hash, entry: this.#now.entry })
+  }
+
+  #blameDenials(hash: string, beforeEntry: number): void {
+    const entries = this.#denied.get(hash) ?? []
+    const { length } = entries.splice(0, entries.findLastIndex((entry) => entry < beforeEntry) + 1)
+    if (length > 0) this.#violate('shownButUnknown', `block ${hash} is denied`, length)
+  }
+
+  /** A balance at a number is that of some block at this height. A block with an unknown balance excuses any. */
+  #judgeBalances(): void {
+    const heights = Map.groupBy(this.blocks.values(), ({ number }) => number)
+    for (const [number, values] of this.#balances)
+      for (const value of values)
+        if (
+          heights
+            .get(number)
+            ?.every(({ hash }) => this.#facts.get(`balance of ${hash}`)?.has(value) === false)
+        )
+          this.#violate('invented', `no block ${number} has the balance ${value}`)
+    this.#balances.clear()
   }
 
   #show(block: Block): void {

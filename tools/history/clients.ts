@@ -33,16 +33,20 @@ export class Clients {
   readonly #options: ClientsOptions
   readonly #audited = new Set<string>()
   readonly #tasks: Promise<unknown>
+  #firstNumber: number | undefined
   #isOver = false
 
   constructor(options: ClientsOptions) {
     const { urls, webSocketUrls = urls.map((url) => url.replace(/^http/, 'ws')) } = options
-    const notified = (header: unknown): void =>
-      this.#take({ kind: 'notified', block: blockIn(header) as Block })
     this.#options = options
     const clients = Array.from({ length: options.clients }, (_, i) => {
+      const events = {
+        subscribing: () => this.#take({ kind: 'subscribing', client: i }),
+        notified: (header: unknown) =>
+          this.#take({ kind: 'notified', client: i, block: blockIn(header) as Block }),
+      }
       const hasSocket = (i + 1) % WEB_SOCKET_EVERY === 0 && webSocketUrls.length > 0
-      return this.#run(i, hasSocket ? overWebSocket(webSocketUrls, i, notified) : overHttp(urls, i))
+      return this.#run(i, hasSocket ? overWebSocket(webSocketUrls, i, events) : overHttp(urls, i))
     })
     this.#tasks = Promise.all([...clients, this.#keepAuditing()])
   }
@@ -86,13 +90,19 @@ export class Clients {
   }
 
   async #audit(): Promise<void> {
-    for (const hash of [...this.checker.blocks.keys()].filter((one) => !this.#audited.has(one))) {
-      const [block, balance, logs] = await Promise.all([
-        this.#refer('eth_getBlockByHash', hash, false).then(blockIn),
+    const hashes = new Set(this.checker.blocks.keys())
+    for (const hash of hashes) {
+      if (this.#audited.has(hash)) continue
+      const [whole, balance, logs] = await Promise.all([
+        this.#refer('eth_getBlockByHash', hash, false),
         this.#refer('eth_getBalance', this.#options.account, { blockHash: hash }),
         this.#refer('eth_getLogs', { blockHash: hash }).then(countOf),
       ])
+      const block = blockIn(whole)
       if (block === null) continue
+      // A reorganisation brings blocks that were never the head.
+      this.#firstNumber ??= block.number
+      if (block.number >= this.#firstNumber) hashes.add((whole as { parentHash: string }).parentHash)
       this.#audited.add(hash)
       this.#take({ kind: 'truth', hash, fact: 'number', value: String(block.number) })
       if (balance !== null) this.#take({ kind: 'truth', hash, fact: 'balance', value: balance as string })

@@ -9,6 +9,12 @@ const PLANTS: readonly (readonly [
   where: 'single' | 'batch',
   spoil: Spoil,
 ])[] = [
+  [
+    'a wrong balance at a number',
+    'invented',
+    'single',
+    (said) => said.of === 'balance' && { ...said, value: '0xdead' },
+  ],
   ['an older block number', 'stepsBack', 'single', (said) => said.of === 'number' && { ...said, number: 0 }],
   [
     'null for a shown number',

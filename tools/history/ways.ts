@@ -36,7 +36,7 @@ export function overHttp(urls: readonly string[], first: number): Way {
 export function overWebSocket(
   urls: readonly string[],
   first: number,
-  notified: (header: unknown) => void,
+  { subscribing, notified }: { subscribing(): void; notified(header: unknown): void },
 ): Way {
   let turn = first
   let socket: WebSocket | undefined
@@ -44,13 +44,15 @@ export function overWebSocket(
   const connect = (body: string): WebSocket => {
     const made = new WebSocket(urls[turn++ % urls.length] as string)
     made.onopen = () => {
+      subscribing()
       made.send('{"jsonrpc":"2.0","id":"heads","method":"eth_subscribe","params":["newHeads"]}')
       made.send(body)
     }
     made.onmessage = ({ data }) => {
       const message = parsed(String(data)) as { id?: unknown; params?: { result: unknown } } | undefined
+      if (socket !== made) return
       if (message?.params) notified(message.params.result)
-      else if (message?.id !== 'heads' && socket === made) settle(message)
+      else if (message?.id !== 'heads') settle(message)
     }
     made.onclose = () => socket === made && close()
     return made

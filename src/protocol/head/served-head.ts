@@ -7,6 +7,7 @@
  * A replica at a later position holds every earlier head as well, from its history. After a reorganisation away from a head the replica
  * says that it does not hold it, and another one is asked.
  */
+import { covers } from '#chain/part.ts'
 import { type ClaimsEffect, stepClaims, WORD_WITHIN_MS } from './claims.ts'
 import type { DecidedHead } from './decided-head.ts'
 import { createFlip, type Flip, stepFlip } from './flip.ts'
@@ -18,6 +19,7 @@ import {
   groupsOf,
   holdersOf,
   loseStream,
+  partOf,
   type Status,
   type Streams,
   streamsOf,
@@ -177,6 +179,7 @@ function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effect
     const held = groupsOf(holdersOf(view, one.head)).size
     const isEnough = 2 * held >= weight || nowMs >= one.sinceMs + patienceMs(view.pace)
     if (held === 0 || !isEnough) continue
+    if (nowMs < one.sinceMs + WORD_WITHIN_MS && losesPart(view, one.head)) continue
     const served = stepFlip(view.flip, { kind: 'propose', head: one.head })
     if (served.length === 0) continue
     effects.push(...served)
@@ -184,6 +187,12 @@ function propose(view: ServedHead, heads: readonly Head[], nowMs: number, effect
     learnPace(view.pace, one.head.head.number, nowMs)
     return
   }
+}
+
+/** Replicas with `--serve state` or `--serve index` cannot stand in for each other. */
+function losesPart(view: ServedHead, next: DecidedHead): boolean {
+  const served = servedHead(view)
+  return served !== undefined && !covers(partOf(holdersOf(view, next)), partOf(holdersOf(view, served)))
 }
 
 /** An operator must know when a later head waits for longer than groups need to agree. */

@@ -1,4 +1,5 @@
 /** The streams to replicas and masters: which have a vote, and which may be asked. */
+import { type NeededPart, type Part, unionOf } from '#chain/part.ts'
 import { type Claims, createClaims, isTrusted, type Role, stepClaims, vouchesFor } from './claims.ts'
 import { type DecidedHead, sameHead } from './decided-head.ts'
 import { createLiveness, isAlive, type Liveness, stepLiveness } from './liveness.ts'
@@ -15,6 +16,8 @@ export interface Status {
   readonly role: Role
   /** Of a replica: it names no head above its newest proven block. */
   readonly servesProven?: boolean
+  /** Undefined for all. */
+  readonly holds?: Part | undefined
   /** Every head decided before this feed position is applied. */
   readonly applied: number
   readonly head: DecidedHead
@@ -28,6 +31,7 @@ export interface Status {
 export interface Stream {
   readonly group: string
   readonly role: Role
+  readonly holds: Part
   readonly applied: number
   readonly head: DecidedHead
   /** It has a vote while it serves. */
@@ -58,7 +62,14 @@ export function takeStatus(view: Streams, status: Status): boolean {
     before?.applied === applied &&
     sameHead(before.head, head) &&
     passed.length === 0
-  view.streams.set(id, { group, role, applied, head, votesUntilMs: isVoter ? nowMs + VOTE_KEPT_MS : 0 })
+  view.streams.set(id, {
+    group,
+    role,
+    holds: status.holds ?? 'all',
+    applied,
+    head,
+    votesUntilMs: isVoter ? nowMs + VOTE_KEPT_MS : 0,
+  })
   stepLiveness(view.liveness, { kind: isVoter ? 'heard' : 'left', id, nowMs })
   if (routable && !isRepeated)
     for (const one of [...passed, head])
@@ -90,6 +101,11 @@ export function streamsOf({ streams }: Streams, group: string): readonly string[
 
 export function groupsOf(entries: readonly Entry[]): ReadonlySet<string> {
   return new Set(entries.map(([, { group }]) => group))
+}
+
+/** What these replicas hold together. */
+export function partOf(entries: readonly Entry[]): NeededPart {
+  return entries.reduce<NeededPart>((sum, [, { holds }]) => unionOf(sum, holds), 'headers')
 }
 
 /** Living replicas that can answer at this head, and do not contradict it. */

@@ -144,8 +144,6 @@ export function createEdge(
       const span = parts.tracer?.begin(request.headers['traceparent'])
       const asker = new HttpAsker(request, parts.clientOf(request), span?.traceparent)
       asker.pin = pin
-      // The calls of a mixed batch take several ways.
-      if (asked.batch) asker.burst = { head: undefined }
       const way = request.headers['x-drover-explain'] === '1' ? new Explanation() : undefined
       asker.explain = way?.add
       const response =
@@ -191,7 +189,6 @@ async function solvePinned(
 
 class HttpAsker implements Asker {
   pin: Pin | undefined
-  burst: Asker['burst']
   explain: Asker['explain']
   readonly client: ClientKey
   readonly traceparent: string | undefined

@@ -181,6 +181,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
             group: link.group,
             role: link.member.role,
             servesProven: link.member.headOptions['serve'] === 'verified',
+            holds: link.member.holds,
             applied: status.applied,
             passed: status.passed,
             head: status.head,
@@ -242,7 +243,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   )
   const pendingObjects = createPendingObjects({ masters, clock })
   const filters = new Filters({
-    ...{ known, heads, events, ask, pending, pendingObjects, router, clock, random: parts.random },
+    ...{ known, heads, events, ask, pending, pendingObjects, clock, random: parts.random },
     records: createFilterRecords({ links, clock, times }),
   })
   const solver = createSolver({
@@ -292,6 +293,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     pushStatus: push.add,
     handle: (request) => edge.http(request),
     sockets: {
+      isCurrent: front && (async (signal) => (await router.head(0, { signal })) !== undefined),
       answer: (body, asker) => edge.socket(body, asker),
       pending: createPendingEvents({ pending, objects: pendingObjects, clock, metrics }),
       ...{ events, gate, clock, random: parts.random, log, metrics: eventMetrics },

@@ -121,3 +121,31 @@ test('a replica with many answer threads counts once among those that can be ask
   head.take({ kind: 'lost', id: 'r2/1' })
   assert.match(meter.render(), /^drover_gateway_routable_replicas 1$/m)
 })
+
+test('the head waits a second for the only replica with the index', async () => {
+  const clock = createVirtualClock()
+  const { head } = rig(clock)
+  const run = async (ms: number, position: number): Promise<number | undefined> => {
+    for (let passedMs = 0; passedMs < ms; passedMs += 100) {
+      for (const [id, holds, at] of [
+        ['a', 'state', position],
+        ['b', 'state', position],
+        ['c', 'index', 5],
+      ] as const)
+        head.take({
+          kind: 'status',
+          id,
+          group: id,
+          role: 'replica',
+          holds,
+          applied: at + 1,
+          head: headAt(at),
+          routable: true,
+        })
+      await clock.advance(100)
+    }
+    return head.served()?.position
+  }
+  head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
+  assert.deepEqual([await run(100, 5), await run(900, 6), await run(200, 6), await run(100, 7)], [5, 5, 6, 7])
+})

@@ -216,7 +216,11 @@ class Run {
     if (call.where === 'replica') return this.#fromReplica(call)
     if (call.where === 'gateway') return this.#ownAnswer(call)
     if (call.where === 'filter')
-      return settleFilterCall(call, { ...this.#limits, filters: this.#parts.filters })
+      return settleFilterCall(call, {
+        ...this.#limits,
+        filters: this.#parts.filters,
+        bound: () => this.#headOfBody(),
+      })
     const { transactions } = this.#parts
     switch (call.method) {
       case 'eth_sendRawTransaction':
@@ -329,10 +333,15 @@ class Run {
     const identity = this.#parts.links.identity()
     if (identity === undefined) return failure(call, NO_REPLICA)
     if (call.method === 'eth_chainId') return result(call, `0x${identity.chainId.toString(16)}`)
-    const routed = this.#bound && (await this.#bound)
-    this.#head ??= this.#parts.router.head(this.#limits.minBlock, this.#limits.asker)
-    const head = routed?.kind === 'answer' ? routed.head : await this.#head
+    const head = await this.#headOfBody()
     return head === undefined ? failure(call, NO_REPLICA) : result(call, `0x${head.head.number.toString(16)}`)
+  }
+
+  /** That of the replica's answers, if there are any. */
+  #headOfBody(): Promise<HeadContext | undefined> {
+    const bind = () => this.#parts.router.head(this.#limits.minBlock, this.#limits.asker)
+    this.#head ??= this.#bound?.then((routed) => (routed.kind === 'answer' ? routed.head : bind())) ?? bind()
+    return this.#head
   }
 }
 

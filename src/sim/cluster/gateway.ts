@@ -27,7 +27,7 @@ const CLIENT_REQUESTS_MAX = 64
 const CACHE_BYTES = 8 * 1024
 const BODY_BYTES_MAX = 64 * 1024
 const REQUEST_MS_MAX = 2_000
-const FRONT = { front: 'main', consistency: 'strict', grantMs: 400, failoverMs: 0 }
+const FRONT = { front: 'main', consistency: 'strict', switchFrom: 'certain', grantMs: 400, failoverMs: 0 }
 
 export function gatewayProgram({ replicas, masters, network, store, started }: GatewayParts): Program {
   return async (life) => {

@@ -1,5 +1,6 @@
 /** A chain of empty blocks with reorganisations, and feeds that follow it, each with its own positions and delays. */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { Part } from '#chain/part.ts'
 import type { Prng } from '#kernel/prng.ts'
 import type { DecidedHead } from '#protocol/head/decided-head.ts'
 
@@ -12,6 +13,7 @@ export interface SimFeed {
   head: DecidedHead
   /** Its masters are dead. */
   isStopped: boolean
+  holds?: Part
 }
 
 export class SimChain {

@@ -231,3 +231,76 @@ test('a feed of another chain is served only by force', async () => {
   await pass(GRANT_MS)
   assert.equal(stage.shown?.feed, 'herd/3')
 })
+
+test('a coordinator without a link to the spare feed leaves the failover to another gateway', async () => {
+  const { coordinator, third, feeds, run, isAtTip } = await rig()
+  coordinator.lost.add(feeds[1])
+  feeds[0].isStopped = true
+  await run(6)
+  assert.ok(isAtTip(third))
+})
+
+test('a coordinator that alone has lost the served feed does not move the others', async () => {
+  const { stage, coordinator, feeds, pass } = await rig()
+  coordinator.lost.add(feeds[0])
+  await pass(6 * GRANT_MS)
+  assert.deepEqual([stage.counts.switches, stage.coordinator() === coordinator], [0, false])
+})
+
+test('a feed without an index is not switched to, and is left', async () => {
+  const { stage, feeds, run, done } = await rig()
+  feeds[0].holds = 'state'
+  await run(3)
+  await done(stage.order({ generation: 1 }))
+  await run(3)
+  assert.deepEqual([stage.shown?.feed, stage.counts.switches], ['herd/2', 1])
+})
+
+for (const switchFrom of ['certain', 'known'])
+  test(`after the loss of a site, --switch-from ${switchFrom} ${switchFrom === 'known' ? 'fails over' : 'waits'}`, async () => {
+    const { stage, coordinator, third, feeds, run, isAtTip } = await rig({ switchFrom })
+    coordinator.process.kill('is killed')
+    for (const { lost, process } of stage.gateways) {
+      lost.add(feeds[0])
+      stage.store.cutOff.add(process.name)
+    }
+    await run(2)
+    stage.store.cutOff.clear()
+    await run(5)
+    assert.equal(isAtTip(third), switchFrom === 'known')
+  })
+
+test('a store that is restored from before a switch does not bring the old feed back', async () => {
+  const { stage, coordinator, third, feeds, run, done, stored, isAtTip } = await rig({ failoverMs: 0 })
+  const { record } = await stored()
+  assert.ok(record)
+  feeds[0].isStopped = true
+  await done(stage.order({ generation: 2 }))
+  await run(2)
+  coordinator.process.kill('is killed')
+  for (const { process } of stage.gateways) stage.store.cutOff.add(process.name)
+  await run(2)
+  assert.ok(await done((await stored()).writeRecord(record)))
+  stage.store.cutOff.clear()
+  await run(4)
+  assert.ok(isAtTip(third))
+})
+
+test('restarted gateways do not lower the finalized block', async () => {
+  const { stage, feeds, pass, third } = await rig({ failoverMs: 0 })
+  const { head } = feeds[0]
+  feeds[0].head = { ...head, position: head.position + 1, finalized: { ...head.finalized, number: 0 } }
+  for (const { process } of stage.gateways) {
+    process.killAndRestart('is killed')
+    await pass(6 * GRANT_MS)
+  }
+  assert.equal(third.front?.served()?.position, head.position)
+})
+
+test('a correction of the served position reaches all gateways', async () => {
+  const { stage, feeds, pass } = await rig()
+  const { head } = feeds[0]
+  feeds[0].head = { ...head, safe: head.finalized }
+  await pass(2 * GRANT_MS)
+  for (const { front } of stage.gateways) assert.deepEqual(front?.served()?.safe, head.finalized)
+})

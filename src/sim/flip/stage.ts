@@ -31,6 +31,8 @@ export interface StageGateway {
   settings: Partial<FrontSettings>
   /** Its replicas do not read their feeds. */
   isLagging: boolean
+  /** It has no link to their replicas. */
+  readonly lost: Set<SimFeed>
   readonly applied: Map<SimFeed, SimFeed['head']>
 }
 
@@ -61,6 +63,7 @@ export class Stage {
         front: undefined,
         settings: {},
         isLagging: false,
+        lost: new Set(),
         applied: new Map(),
       }
       return gateway
@@ -134,6 +137,7 @@ export class Stage {
         front: 'main',
         frontListen,
         consistency: 'strict',
+        switchFrom: 'certain',
         secret: undefined,
         ...times,
         ...gateway.settings,
@@ -165,7 +169,8 @@ export class Stage {
     await scope.close()
   }
 
-  #tell({ front, isLagging, applied }: StageGateway, feed: SimFeed): void {
+  #tell({ front, isLagging, applied, lost }: StageGateway, feed: SimFeed): void {
+    if (lost.has(feed)) return front?.take({ kind: 'lost', id: feed.name }, feed.name)
     const head = (isLagging ? applied.get(feed) : undefined) ?? feed.head
     applied.set(feed, head)
     const { name } = feed
@@ -175,6 +180,7 @@ export class Stage {
         id: name,
         group: name,
         role: 'replica',
+        holds: feed.holds,
         applied: head.position + 1,
         head,
         routable: true,

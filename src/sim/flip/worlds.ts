@@ -79,6 +79,7 @@ function processFaults(stage: Stage, victim: StageGateway, random: Prng): Record
     blackout: [() => all.forEach((one) => one.kill('is killed')), () => all.forEach((one) => one.start())],
     'clock jump': [() => process.setClock(process.clockFacts().rate, random.between(-1e6, 1e6))],
     'lagging replicas': [() => (victim.isLagging = true), () => (victim.isLagging = false)],
+    'lost replicas': [() => victim.lost.add(feed), () => victim.lost.delete(feed)],
     'dead masters': [() => (feed.isStopped = true), () => (feed.isStopped = false)],
     switch: [() => stage.order({ generation: feed === stage.feeds[0] ? 2 : 1 })],
   }

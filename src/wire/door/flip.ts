@@ -21,8 +21,14 @@ export interface FromGateway {
   readonly message: ToCoordinator
   /** The index that the sender would serve by its own replicas. A coordinator that stays behind it resigns. */
   readonly ready: number | undefined
-  /** Those of which the sender has a ready replica. An operator's switch waits for all gateways. */
-  readonly feeds: readonly string[]
+  /** Those that the sender could serve. An operator's switch waits for all gateways. */
+  readonly feeds: readonly WholeFeed[]
+}
+
+export interface WholeFeed {
+  readonly feed: string
+  /** A block number. */
+  readonly head: number
 }
 
 /** The head record of a front in the control store. It is not written for a block, nor to keep a term. */
@@ -49,7 +55,7 @@ export const headRecordShape = record({
 
 const fromGateway = record({
   ready: optional(whole()),
-  feeds: list(text(1, 512)),
+  feeds: list(record({ feed: text(1, 512), head: whole() })),
   message: variants<ToCoordinator['kind']>({
     ask: { round, nonce: whole(1) },
     report: { round, nonce: whole(1), valid: optional(head), high: optional(head) },

@@ -2,6 +2,7 @@
 import type { Home } from '#cli/process/life/home.ts'
 import { checkOverlayAddress } from '#cli/process/overlay/join.ts'
 import { refuseOpen } from '#door/listen.ts'
+import { isLocal } from '#ports/net/transport.ts'
 import type { OptionValues } from '#ports/options.ts'
 import type { frontOptions } from '#roles/gateway/front/options.ts'
 import type { Sharing } from '#roles/gateway/gateway.ts'
@@ -22,6 +23,14 @@ export async function sharingFor(
   }
   const frontListen = values.frontListen ?? `${hostOf(values.overlay ?? '127.0.0.1:0')}:0`
   checkOverlayAddress(frontListen, '--front-listen')
+  const isStoreLocal = values.control
+    .replace(/^etcds?:\/\/([^/]+).*/, '$1')
+    .split(',')
+    .every(isLocal)
+  if (values.frontListen === undefined && isLocal(frontListen) && !isStoreLocal)
+    throw wrong(
+      'gateways on other machines could not reach this one: add --front-listen HOST:PORT with an address of this machine, or 127.0.0.1:0 if all gateways run here',
+    )
   refuseOpen(frontListen, secret)
   const settings = { ...values, front: frontIn(values.front), frontListen }
   const { openControl } = await import('./open.ts')

@@ -82,7 +82,7 @@ export type CoordinatorInput =
   | { readonly kind: 'authority'; readonly untilMs: number }
   /** Enough replicas hold this head. `isEnd`: it has reached an end of the feed that was read in this term. */
   | { readonly kind: 'ready'; readonly head: FrontHead; readonly isEnd: boolean }
-  /** To a head of another feed, which was compared with `from`. Ignored unless `from` is still served. */
+  /** To a head of another feed, which was compared with `from`. Ignored unless `from` is still `lastKnown`. */
   | { readonly kind: 'switch'; readonly from: FrontHead | 'any'; readonly to: FrontHead }
   | { readonly kind: 'recorded' | 'tick' }
 
@@ -165,7 +165,7 @@ function note(view: Coordinator, input: CoordinatorInput, nowMs: number): void {
       if (input.isEnd) view.end = input.head
       return
     case 'switch':
-      if (input.from === 'any' || (phase.kind === 'open' && sameHead(phase.served, input.from)))
+      if (input.from === 'any' || (phase.kind !== 'closing' && sameHead(lastKnown(view), input.from)))
         view.writing ??= { ...view.ledger, floor: input.to }
       return
     case 'recorded':
@@ -199,14 +199,29 @@ function hear(
 function takeOver(view: Coordinator, nowMs: number): void {
   if (view.phase.kind !== 'taking') return
   const { seats, ledger, ready, end } = view
-  const reports = [...seats.values()].flatMap(({ report }) => report ?? [])
-  const valid = reports.find((report) => report.valid !== undefined)?.valid
+  const known = lastKnown(view)
+  const valid = [...seats.values()].find(({ report }) => report?.valid !== undefined)?.report?.valid
   if (valid !== undefined) view.phase = { kind: 'open', served: valid }
   else if (ledger.members.every((id) => seats.get(id)?.report !== undefined)) {
     for (const seat of seats.values()) seat.untilMs = -Infinity
-    view.phase = { kind: 'open', served: latest(ledger.floor, ready, ...reports.map(({ high }) => high)) }
-  } else if (nowMs >= view.inheritedUntilMs && end !== undefined)
-    view.phase = { kind: 'open', served: latest(ledger.floor, end) }
+    view.phase = { kind: 'open', served: nextAfter(known, ready) }
+  } else if (nowMs >= view.inheritedUntilMs && end !== undefined && switchesOf(end) === switchesOf(known))
+    view.phase = { kind: 'open', served: nextAfter(known, end) }
+}
+
+/** The served head. During a takeover, a gateway that has not reported may have served a later one. */
+export function lastKnown({ phase, ledger, seats }: Coordinator): FrontHead {
+  if (phase.kind !== 'taking') return phase.served
+  return latest(ledger.floor, ...Array.from(seats.values(), ({ report }) => report?.high))
+}
+
+/** As in ../flip.ts: the finalized block never goes down, and replicas may correct the head of the served position. */
+export function nextAfter(served: FrontHead, proposed: FrontHead | undefined): FrontHead {
+  const mayFollow =
+    proposed !== undefined &&
+    !isLater(served, proposed) &&
+    proposed.finalized.number >= served.finalized.number
+  return mayFollow ? proposed : served
 }
 
 /** C2: a gateway that asks may have missed the `take` or the `close`. */
@@ -238,9 +253,10 @@ function isRecorded({ ledger, writing = ledger }: Coordinator, id: string): bool
 /** C3. */
 function beginFlip(view: Coordinator, nowMs: number): Send[] {
   const { phase, ledger, writing = ledger } = view
-  const target = latest(ledger.floor, view.ready)
   const isSwitching = switchesOf(writing.floor) > switchesOf(ledger.floor)
-  if (phase.kind !== 'open' || isSwitching || !isLater(target, phase.served)) return []
+  if (phase.kind !== 'open' || isSwitching) return []
+  const target = nextAfter(latest(phase.served, ledger.floor), view.ready)
+  if (sameHead(target, phase.served)) return []
   const holders = holdersAt(view, nowMs)
   if (holders.some(([, { isSuspect }]) => isSuspect)) return []
   enter(view, { kind: 'closing', served: phase.served, target, ticks: 0 })
@@ -275,7 +291,10 @@ function enter(view: Coordinator, phase: Coordinator['phase']): void {
 }
 
 /** C1 and C6: adds the gateways that ask, and removes those that are gone. Undefined if nothing changes. */
-function nextLedger({ phase, seats, ledger, grantMs }: Coordinator, nowMs: number): Ledger | undefined {
+function nextLedger(view: Coordinator, nowMs: number): Ledger | undefined {
+  const { phase, seats, ledger, grantMs } = view
+  // A record that was lost or restored may be from before a switch.
+  if (switchesOf(lastKnown(view)) > switchesOf(ledger.floor)) return { ...ledger, floor: lastKnown(view) }
   if (phase.kind === 'taking') return undefined
   for (const [id, { untilMs, heardMs }] of seats)
     if (nowMs >= Math.max(untilMs, heardMs + grantMs)) seats.delete(id)

@@ -22,6 +22,9 @@ export interface Changes {
   readonly end: ServedPlace
 }
 
+/** From the end of the last answer to the head of this request. */
+type Stretch = Readonly<Record<'from' | 'until', ServedPlace>>
+
 export interface ChangesParts {
   readonly heads: ServedHeads
   readonly events: Pick<ChainEvents, 'way'>
@@ -30,12 +33,12 @@ export interface ChangesParts {
 
 /** Hashes of the blocks that became the head. Undefined where the way to a later head is unknown. */
 export async function blockChanges(
-  from: ServedPlace,
+  { from, until }: Stretch,
   { heads, events }: ChangesParts,
 ): Promise<Changes | undefined> {
   const texts: string[] = []
   let end = from
-  for (const next of heads.after(from)) {
+  for (const next of heads.after(from, until)) {
     const way = await events.way(end, next)
     if (way === undefined) return undefined
     texts.push(...toldOf(way).heads.map(({ hash }) => JSON.stringify(hash)))
@@ -46,7 +49,7 @@ export async function blockChanges(
 
 /** Logs that came or went. Undefined as above, or where a removed block cannot be read any more. @throws RpcFailure */
 export async function logChanges(
-  from: ServedPlace,
+  { from, until }: Stretch,
   wanted: { readonly wishes: LogWishes; readonly bounds: Pick<DeliveredLogs, 'fromBlock' | 'toBlock'> },
   { heads, events, ask }: ChangesParts,
   { signal, client }: Asker,
@@ -56,7 +59,7 @@ export async function logChanges(
   let characters = 0
   let end = from
   let blocks: BlockChange[] = []
-  const route = heads.after(from)
+  const route = heads.after(from, until)
   for (const next of route) {
     const way = await events.way(end, next)
     if (way === undefined) return undefined

@@ -241,3 +241,11 @@ test('a filter of pending transactions misses none while its gateway is replaced
   )
   await second.close()
 })
+
+test('changes end at the head of their request, though the head moves while they are read', async () => {
+  const { open, grow } = await rig()
+  const user = await open()
+  const { result: id } = await user.call('eth_newBlockFilter')
+  const [during] = await Promise.all([user.poll(id), grow()])
+  assert.deepEqual([during, await user.poll(id)], [[], [106]])
+})

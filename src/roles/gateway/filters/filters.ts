@@ -15,7 +15,6 @@ import { deliveredLogs, subscriptionId } from '#rpc/decode/subscription.ts'
 import { failed } from '#rpc/errors.ts'
 import type { PendingObjects } from '#roles/gateway/pending/objects.ts'
 import type { Pending } from '#roles/gateway/pending/pending.ts'
-import type { Router } from '#roles/gateway/route/router.ts'
 import { blockChanges, type Changes, type ChangesParts, logChanges } from './changes.ts'
 import type { KnownFilter, KnownFilters, Place } from './known-filters.ts'
 import type { FilterRecords } from './records.ts'
@@ -26,7 +25,8 @@ const LATE_MS_MAX = 1_000
 const ID = /^0x[1-9a-f][0-9a-f]{0,31}$/
 
 export interface FilterLimits {
-  readonly minBlock: number
+  /** The head of the whole body; undefined if there is none in time. */
+  readonly bound: () => Promise<ServedPlace | undefined>
   readonly untilMs: number
   readonly asker: Asker
 }
@@ -36,7 +36,6 @@ export interface FiltersParts extends ChangesParts {
   readonly records: FilterRecords
   readonly pending: Pick<Pending, 'want' | 'begun' | 'from' | 'end'>
   readonly pendingObjects: PendingObjects
-  readonly router: Pick<Router, 'head'>
   readonly clock: Clock
   readonly random: Random
 }
@@ -50,13 +49,13 @@ export class Filters {
   }
 
   /** @returns the id of the new filter */
-  async make(method: string, params: unknown, { minBlock, asker }: FilterLimits): Promise<string> {
-    const { known, records, router, pending, random } = this.#parts
+  async make(method: string, params: unknown, { bound, asker }: FilterLimits): Promise<string> {
+    const { known, records, pending, random } = this.#parts
     const wanted = wantedBy(method, params)
     const leave = wanted.kind === 'transactions' ? pending.want() : () => {}
     try {
       await pending.begun()
-      const at = await router.head(minBlock, asker)
+      const at = await bound()
       if (at === undefined) throw tryAgain()
       const from = { position: at.position, head: at.head }
       const filter = { ...wanted, reads: 0, place: this.#placeNow(from, this.#parts.clock.nowMs()) }
@@ -79,7 +78,7 @@ export class Filters {
   }
 
   /** The criteria of a filter of logs, as its user gave them. */
-  async criteria(params: unknown, { asker }: FilterLimits): Promise<unknown> {
+  async criteria(params: unknown, { asker }: Pick<FilterLimits, 'asker'>): Promise<unknown> {
     const { kind, param } = await this.#find(readParams(params, subscriptionId)[0], asker)
     if (kind !== 'logs') throw notFound()
     return param
@@ -91,14 +90,15 @@ export class Filters {
     const [id] = readParams(params, subscriptionId)
     const filter = await this.#find(id, limits.asker)
     // A gateway without a read grant cannot know that nothing has changed.
-    if ((await this.#parts.router.head(limits.minBlock, limits.asker)) === undefined) throw tryAgain()
+    const at = await limits.bound()
+    if (at === undefined) throw tryAgain()
     const held = await records.keep(id, this.#record(filter), limits.asker)
     if (held === 'unknown') throw tryAgain()
     // Another gateway has answered meanwhile.
     if (held !== 'ended' && held.reads > filter.reads)
       Object.assign(filter, { reads: held.reads, place: this.#placeOf(held) })
     const place = this.#placeNow(filter.place.from, filter.place.sinceMs)
-    const changes = held === 'ended' ? undefined : await this.#read(filter, limits)
+    const changes = held === 'ended' ? undefined : await this.#read(filter, at, limits)
     if (changes === undefined) {
       known.drop(id)
       throw notFound()
@@ -130,13 +130,17 @@ export class Filters {
   }
 
   /** Undefined where it cannot be known any more what has changed. */
-  async #read({ kind, param, place }: KnownFilter, limits: FilterLimits): Promise<Changes | undefined> {
+  async #read(
+    { kind, param, place }: KnownFilter,
+    until: ServedPlace,
+    limits: FilterLimits,
+  ): Promise<Changes | undefined> {
     const { pending, pendingObjects } = this.#parts
     const { from, transaction, sinceMs } = place
-    if (kind === 'blocks') return blockChanges(from, this.#parts)
+    if (kind === 'blocks') return blockChanges({ from, until }, this.#parts)
     if (kind === 'logs') {
       const bounds = deliveredLogs(logFilter(param, 0))
-      return logChanges(from, { wishes: param as LogWishes, bounds }, this.#parts, limits.asker)
+      return logChanges({ from, until }, { wishes: param as LogWishes, bounds }, this.#parts, limits.asker)
     }
     const news = pending.from(transaction).filter(({ atMs }) => atMs >= sinceMs)
     const texts =

@@ -10,17 +10,19 @@ const KEPT_MAX = gatewayLimits.servedHeadsMax.value
 
 export interface ServedHeads {
   served(head: HeadContext): void
-  /** Those that were served after this place, oldest first. */
-  after(place: ServedPlace): readonly ServedPlace[]
+  /** Those that were served after one place and up to another, oldest first. */
+  after(place: ServedPlace, until: ServedPlace): readonly ServedPlace[]
 }
 
 export function createServedHeads(): ServedHeads {
   let heads: ServedPlace[] = []
+  const behind = ({ position }: ServedPlace): number =>
+    heads.findLastIndex((one) => one.position <= position) + 1
   return {
     served({ position, head }) {
       heads.push({ position, head })
       if (heads.length > 2 * KEPT_MAX) heads = heads.slice(-KEPT_MAX) // seldom, because it copies them all
     },
-    after: ({ position }) => heads.slice(heads.findLastIndex((one) => one.position <= position) + 1),
+    after: (place, until) => heads.slice(behind(place), behind(until)),
   }
 }

@@ -17,7 +17,10 @@ export function readsFilterLogs(item: Call | Settled): item is Call {
 }
 
 /** Turns each eth_getFilterLogs of one body into the eth_getLogs of its criteria. So they share its head and its limits. */
-export function createLogCallMaker({ filters, ...limits }: Parts): (call: Call) => Promise<Call | Settled> {
+export function createLogCallMaker({
+  filters,
+  ...limits
+}: Omit<Parts, 'bound'>): (call: Call) => Promise<Call | Settled> {
   let characters = 0
   return async (call) => {
     if (call.notification) return {}

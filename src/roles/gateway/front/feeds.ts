@@ -1,10 +1,11 @@
 /** The feeds behind a front: one view for each cluster and generation of which a member is linked. */
 import type { HeadMove } from '#chain/block/head-move.ts'
+import { covers, type NeededPart, unionOf } from '#chain/part.ts'
 import type { Random } from '#ports/random.ts'
 import type { DecidedHead } from '#protocol/head/decided-head.ts'
 import { feedPositionOf, type FrontHead, indexOf } from '#protocol/head/grants/messages.ts'
 import { countHoldingReplicas, hasReachedEnd, servedHead } from '#protocol/head/served-head.ts'
-import { type Entry, holdersOf } from '#protocol/head/streams.ts'
+import { type Entry, holdersOf, partOf } from '#protocol/head/streams.ts'
 import {
   createFeedView,
   type FeedInput,
@@ -12,6 +13,7 @@ import {
   type FeedViewParts,
 } from '#roles/gateway/feed-view.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
+import type { WholeFeed } from '#wire/door/flip.ts'
 
 export interface FeedLine {
   readonly feed: string
@@ -32,6 +34,7 @@ export class Feeds {
   readonly #feeds = new Map<string, { readonly view: FeedView; readonly moves: HeadMove[] }>()
   readonly #parts: Parts
   readonly #changed: () => void
+  #servedPart: NeededPart = 'headers'
 
   constructor(parts: Parts, changed: () => void) {
     this.#parts = parts
@@ -89,9 +92,20 @@ export class Feeds {
     })).sort((a, b) => partsOfFeed(a.feed).generation - partsOfFeed(b.feed).generation)
   }
 
-  /** The feeds whose heads have a replica. */
-  held(): string[] {
-    return [...this.#feeds].flatMap(([feed, { view }]) => (countHoldingReplicas(view.state) > 0 ? feed : []))
+  /** From now on a feed is whole only with the parts of the chain that these replicas hold. */
+  noteServed(holders: readonly Entry[]): void {
+    this.#servedPart = unionOf(this.#servedPart, partOf(holders))
+  }
+
+  /** The feeds whose heads have replicas for every part of the chain that this gateway has served. */
+  whole(): WholeFeed[] {
+    return [...this.#feeds].flatMap(([feed, { view }]) => {
+      const head = servedHead(view.state)
+      const holders = head === undefined ? [] : holdersOf(view.state, head)
+      return head && holders.length > 0 && covers(partOf(holders), this.#servedPart)
+        ? { feed, head: head.head.number }
+        : []
+    })
   }
 
   close(): void {

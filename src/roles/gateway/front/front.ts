@@ -10,6 +10,7 @@ import { Fault } from '#kernel/fault.ts'
 import type { FrontStore } from '#door/control/front.ts'
 import type { Scope } from '#ports/scope.ts'
 import type { DecidedHead } from '#protocol/head/decided-head.ts'
+import { nextAfter } from '#protocol/head/grants/coordinator.ts'
 import { objectionByNumbers } from '#protocol/head/grants/succession.ts'
 import {
   feedPositionOf,
@@ -87,7 +88,8 @@ export class Front implements Head {
     const lines = (this.#lines = new Lines(settings, { ...parts, ...this.#lineEvents() }, scope))
     this.#grant = new ReadGrant(settings.grantMs, {
       ...parts,
-      send: (message) => lines.toCoordinator({ message, ready: this.#own()?.position, feeds: feeds.held() }),
+      send: (message) =>
+        lines.toCoordinator({ message, ready: this.#proposal()?.position, feeds: feeds.whole() }),
       suspended: () => this.#election.lead?.take({ kind: 'authority', untilMs: -Infinity }),
     })
     this.#election = new Election(settings, {
@@ -215,7 +217,10 @@ export class Front implements Head {
     this.#refresh()
     const { head } = this.#shown
     const unheldMs = this.#parts.clock.nowMs() - Math.max(this.#heldMs, this.#fitMs)
-    const isMissing = head !== undefined && unheldMs > this.#times.recoveryMs && this.#feeds.held().length > 0
+    const isMissing =
+      head !== undefined &&
+      unheldMs > this.#times.recoveryMs &&
+      this.#feeds.lines().some(({ replicas }) => replicas > 0)
     this.#parts.conditions.set('gateway/feed-missing', isMissing, {
       feed: head?.feed,
       block: head?.head.number,
@@ -247,6 +252,7 @@ export class Front implements Head {
       for (const move of this.#feeds.moves(head.feed)) this.#learn(move, head)
     const holders = this.#feeds.holders(head)
     if (holders.length > 0) this.#heldMs = this.#parts.clock.nowMs()
+    this.#feeds.noteServed(holders)
     return this.#shown.set(head, holders)
   }
 
@@ -268,6 +274,12 @@ export class Front implements Head {
     if (known !== undefined) return this.#feeds.ready(known.feed, switchesOf(known))
     const first = this.#feeds.lines().find(({ head }) => head !== null)
     return first && this.#feeds.ready(first.feed, 0)
+  }
+
+  /** The same, unless no coordinator would go there. */
+  #proposal(): FrontHead | undefined {
+    const [own, granted] = [this.#own(), this.#grant.head()]
+    return own && granted && nextAfter(granted, own) !== own ? undefined : own
   }
 
   /** A starting gateway first gives the replicas of the recorded feed, or of the oldest generation, time to be linked. */

@@ -7,7 +7,8 @@ import {
   stepCoordinator,
   type Term,
 } from '#protocol/head/grants/coordinator.ts'
-import { isLater, switchesOf } from '#protocol/head/grants/messages.ts'
+import { sameHead } from '#protocol/head/decided-head.ts'
+import { switchesOf } from '#protocol/head/grants/messages.ts'
 import type { FromGateway } from '#wire/door/flip.ts'
 import type { Lines } from './lines.ts'
 import { type FrontSettings, timesOf } from './options.ts'
@@ -56,8 +57,8 @@ export class Lead {
     const head = feeds.ready(ledger.floor.feed, switchesOf(ledger.floor))
     if (head === undefined || this.#switcher.holdsHead()) return
     const isEnd = feeds.hasReachedEnd(head.feed)
-    if (ready === undefined || isLater(head, ready) || (isEnd && end === undefined))
-      this.take({ kind: 'ready', head, isEnd })
+    const told = isEnd ? end : ready
+    if (told === undefined || !sameHead(head, told)) this.take({ kind: 'ready', head, isEnd })
   }
 
   /** Works on a switch or a failover. @returns the answer to the order, if there is a new one */
@@ -69,7 +70,9 @@ export class Lead {
   isFit(): boolean {
     if (this.#missed !== undefined && this.#missed.index <= this.#ownIndex()) this.#missed = undefined
     const behindMs = this.#parts.clock.nowMs() - (this.#missed?.sinceMs ?? Infinity)
-    return !this.#isOutranked && behindMs < timesOf(this.state.grantMs).recoveryMs
+    return (
+      !this.#isOutranked && !this.#switcher.lacksFeed && behindMs < timesOf(this.state.grantMs).recoveryMs
+    )
   }
 
   end(): void {
@@ -80,9 +83,7 @@ export class Lead {
   }
 
   #ownIndex(): number {
-    const { phase, ready, end } = this.state
-    return phase.kind === 'taking'
-      ? (end?.position ?? -1)
-      : Math.max(phase.served.position, ready?.position ?? -1)
+    const { phase, ready } = this.state
+    return Math.max(phase.kind === 'taking' ? -1 : phase.served.position, ready?.position ?? -1)
   }
 }

@@ -37,6 +37,13 @@ export const frontOptions = {
     min: 0,
     help: 'another feed is served when the served one has stood behind it, or has had no replica, for so long (0s: never)',
   },
+  switchFrom: {
+    flag: 'switch-from',
+    type: 'choice',
+    choices: ['certain', 'known'],
+    default: 'certain',
+    help: 'when a feed and a gateway are lost together: wait, or leave that feed from the last head that the living gateways know',
+  },
 } as const satisfies OptionTable
 
 export interface FrontSettings extends OptionValues<typeof frontOptions> {

@@ -8,10 +8,11 @@ import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Random } from '#ports/random.ts'
 import type { Scope } from '#ports/scope.ts'
-import type { Coordinator, CoordinatorInput } from '#protocol/head/grants/coordinator.ts'
+import { type Coordinator, type CoordinatorInput, lastKnown } from '#protocol/head/grants/coordinator.ts'
 import { type FrontHead, switchesOf } from '#protocol/head/grants/messages.ts'
 import { type Objection, objectionByNumbers, objectionTo } from '#protocol/head/grants/succession.ts'
 import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
+import type { WholeFeed } from '#wire/door/flip.ts'
 import { type Feeds, partsOfFeed } from './feeds.ts'
 import type { FrontSettings } from './options.ts'
 
@@ -42,13 +43,15 @@ export interface SwitcherParts {
 type Switch = CoordinatorInput & { kind: 'switch' }
 
 export class Switcher {
+  /** The feed that should be served is one that only other gateways reach. */
+  lacksFeed = false
   readonly #state: Coordinator
   readonly #settings: FrontSettings
   readonly #parts: SwitcherParts
   /** A comparison under way, or its good result. */
   #attempt: 'comparing' | Switch | undefined
   #refused: { readonly why: string; readonly untilMs: number } | undefined
-  readonly #linked = new Map<string, readonly string[]>()
+  readonly #linked = new Map<string, readonly WholeFeed[]>()
   /** The lease of the last forced order. Force also works on the served feed, which may have been begun again. */
   #forced: string | undefined
   #waitsSinceMs = -Infinity
@@ -71,7 +74,9 @@ export class Switcher {
     const { phase, ledger, writing } = this.#state
     if (typeof this.#attempt === 'object' && writing === undefined) this.#finish(this.#attempt, take)
     if (this.#attempt !== undefined || this.#state.writing !== undefined) return undefined
-    const served = phase.kind === 'taking' ? undefined : phase.served
+    const mayGuess =
+      this.#settings.switchFrom === 'known' && this.#parts.clock.nowMs() >= this.#state.inheritedUntilMs
+    const served = phase.kind !== 'taking' || mayGuess ? lastKnown(this.#state) : undefined
     if (served !== undefined && switchesOf(served) < switchesOf(ledger.floor)) return undefined
     const answer = order === undefined || order.answer === SWITCHED ? undefined : this.#obey(order, served)
     if (served !== undefined && this.#attempt === undefined) this.#failOver(served)
@@ -79,7 +84,7 @@ export class Switcher {
   }
 
   /** Notes the feeds of which a gateway has ready replicas. */
-  hear(gateway: string, feeds: readonly string[]): void {
+  hear(gateway: string, feeds: readonly WholeFeed[]): void {
     this.#linked.set(gateway, feeds)
     for (const id of this.#linked.keys()) if (!this.#state.seats.has(id)) this.#linked.delete(id)
   }
@@ -100,9 +105,12 @@ export class Switcher {
       this.#attempt = { kind: 'switch', from: 'any', to }
       return undefined
     }
-    const [unlinked] = [...this.#linked].find(([, feeds]) => !feeds.includes(to.feed)) ?? []
-    if (unlinked !== undefined) return `${unlinked} has no link to a ready replica of ${to.feed}`
-    if (served === undefined) return 'the served head is unknown while the old feed cannot be read'
+    const [unlinked] =
+      [...this.#linked].find(([, feeds]) => feeds.every(({ feed }) => feed !== to.feed)) ?? []
+    if (unlinked !== undefined)
+      return `${unlinked} has no link to ready replicas of ${to.feed} for all that it serves`
+    if (served === undefined)
+      return 'the served head is unknown while the old feed cannot be read: see --switch-from'
     const early = objectionByNumbers(served, to)
     if (early === undefined) return this.#compare(served, to)
     const isDue = clock.nowMs() >= this.#waitsSinceMs + WAIT_EVERY_GRANTS * this.#settings.grantMs
@@ -115,22 +123,33 @@ export class Switcher {
     const { failoverMs } = this.#settings
     // By the feed's own head: the served one also stands still for a dead gateway.
     const own = feeds.ready(served.feed, switchesOf(served)) ?? served
-    const isBetter = (to: FrontHead): boolean =>
-      to.head.number > own.head.number || feeds.holders(own).length === 0
+    const mine = new Set(feeds.whole().map(({ feed }) => feed))
+    const isBetter = (number: number): boolean => number > own.head.number || !mine.has(served.feed)
     const better = this.#candidates().filter(
-      (to) => to.feed !== served.feed && isBetter(to) && objectionByNumbers(served, to) === undefined,
+      (to) => mine.has(to.feed) && isBetter(to.head.number) && objectionByNumbers(served, to) === undefined,
     )
-    if (failoverMs === 0 || better.length === 0) this.#stopped = undefined
-    else if (this.#stopped === undefined || !sameBlock(this.#stopped.at, own.head))
+    const isBetterElsewhere = [...this.#linked.values()].flat().some(({ feed, head }) => {
+      const beatsOwn = better.every((to) => feed === served.feed && head >= to.head.number)
+      return !mine.has(feed) && head >= served.head.number && isBetter(head) && beatsOwn
+    })
+    // A feed that has lost a part of the chain may still move, and be ahead of the others for moments.
+    const isWell = mine.has(served.feed) && better.length === 0 && !isBetterElsewhere
+    if (failoverMs === 0 || isWell) this.#stopped = undefined
+    else if (this.#stopped === undefined || (mine.has(served.feed) && !sameBlock(this.#stopped.at, own.head)))
       this.#stopped = { at: own.head, sinceMs: clock.nowMs() }
-    else if (clock.nowMs() >= this.#stopped.sinceMs + failoverMs) this.#compare(served, anyOf(better, random))
+    if (this.#stopped === undefined || clock.nowMs() < this.#stopped.sinceMs + failoverMs) return
+    if (isBetterElsewhere) this.lacksFeed = true
+    else if (better.length > 0) this.#compare(served, anyOf(better, random))
   }
 
   /** The heads of the feeds that have a replica, with the index that a switch would give them. */
   #candidates(): FrontHead[] {
     const { feeds } = this.#parts
     const { floor } = this.#state.ledger
-    return feeds.held().flatMap((feed) => feeds.ready(feed, switchesOf(floor) + 1) ?? [])
+    return feeds
+      .lines()
+      .filter(({ replicas }) => replicas > 0)
+      .flatMap(({ feed }) => feeds.ready(feed, switchesOf(floor) + 1) ?? [])
   }
 
   /** @returns why the last comparison failed, if that was a moment ago */
