@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { firstDifference, parseExactly, shown } from '#tools/conformance/judge.ts'
 import { httpEndpoint } from '#tools/conformance/http-endpoint.ts'
-import { type Answer, type Deviation, deviationOf, NO_ANSWER } from './deviations.ts'
+import { type Answer, type Deviation, type Deviations, deviationOf, NO_ANSWER } from './deviations.ts'
 import { batchText, type Request, requestText } from './requests.ts'
 
 export type By = 'replica' | 'gateway'
@@ -28,7 +28,7 @@ export interface Pair {
   askAll(requests: readonly Request[], by: By): Promise<Outcome>
 }
 
-export function askBoth(urls: Urls, sides: readonly string[]): Pair {
+export function askBoth(urls: Urls, sides: readonly string[], more?: Deviations): Pair {
   const endpoints = {
     geth: httpEndpoint(urls.geth),
     replica: httpEndpoint(urls.replica),
@@ -37,7 +37,7 @@ export function askBoth(urls: Urls, sides: readonly string[]): Pair {
   const judge = (request: Request, [theirs, own]: readonly [unknown, unknown], by: By): Outcome => {
     const what = firstDifference(theirs, own, { words: 'count' })
     if (what === undefined) return { kind: 'same' }
-    const deviation = deviationOf({ request, geth: theirs as Answer, ours: own as Answer, by, sides })
+    const deviation = deviationOf({ request, geth: theirs as Answer, ours: own as Answer, by, sides }, more)
     return deviation === undefined
       ? { kind: 'different', what, geth: shown(theirs), ours: shown(own) }
       : { kind: 'allowed', deviation }

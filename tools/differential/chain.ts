@@ -76,7 +76,7 @@ export async function startJudgedCluster(options: {
     })
     const { master, replicas, gateway, feed } = cluster
     const processes = [master, gateway.process, feed, ...replicas.map(({ process }) => process)]
-    return { urls, facts, processes, stop }
+    return { urls, facts: { ...facts, isOpGeth: fork === 'op-stack' }, processes, stop }
   } catch (thrown) {
     await stop()
     throw thrown

@@ -37,6 +37,8 @@ export const DEVIATIONS = {
   'client-only': ({ ours, by }) =>
     by === 'replica' &&
     ours.error?.message === 'only an execution client can do this, and none can be asked here',
+  /** The chain's rule set leaves the method to a client, which a replica alone does not have. */
+  'client-rules': ({ ours, by }) => by === 'replica' && (ours.error?.message ?? '').startsWith('on this chain only an execution client has'),
   /** The trie only covers the canonical chain, so a replica alone has no proofs for reorganised blocks. */
   'side-proof': ({ request, ours, by, sides }) => {
     const text = jsonText(request.params).toLowerCase()
@@ -106,10 +108,13 @@ export const DEVIATIONS = {
   'repeated-key': ({ request }) => hasRepeatedKey(request.params),
 } satisfies Record<string, (answers: Answers) => boolean>
 
-export type Deviation = keyof typeof DEVIATIONS
+/** The name of an intended difference. */
+export type Deviation = string
+export type Deviations = Readonly<Record<Deviation, (answers: Answers) => boolean>>
 
-export function deviationOf(answers: Answers): Deviation | undefined {
-  return (Object.keys(DEVIATIONS) as Deviation[]).find((name) => DEVIATIONS[name](answers))
+/** @param more those of another client than geth */
+export function deviationOf(answers: Answers, more: Deviations = {}): Deviation | undefined {
+  return Object.entries({ ...DEVIATIONS, ...more }).find(([, applies]) => applies(answers))?.[0]
 }
 
 /** Of the answer, or of the calls inside it. */

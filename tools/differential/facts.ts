@@ -3,6 +3,7 @@ import type { Hex } from '#kernel/bytes.ts'
 import { resultsOf } from '#test/support/json-rpc.ts'
 
 export interface Facts {
+  readonly isOpGeth?: boolean
   /** Block hashes, by number. */
   readonly blocks: readonly Hex[]
   /** RLP of the same blocks. */

@@ -84,12 +84,15 @@ const METHODS: Readonly<
   txpool_inspect: { takes: [] },
   eth_getLogs: { takes: [draw.logFilter], weight: 10 },
 }
+/** op-geth 1.101702.3 stands on geth 1.17.2, and has no answer to these. */
+const NOT_OF_OP_GETH = ['eth_config', 'eth_baseFee', 'eth_capabilities']
+
 const NAMES = Object.entries(METHODS).flatMap(([name, { weight = 1 }]) => Array<string>(weight).fill(name))
 
 /** @param only part of the names of methods that are drawn; of all, where none has it */
 export function randomRequest(hand: Hand, only = ''): Request {
   const { prng } = hand
-  const names = NAMES.filter((name) => name.includes(only))
+  const names = NAMES.filter((name) => name.includes(only) && !(hand.facts.isOpGeth && NOT_OF_OP_GETH.includes(name)))
   const method = prng.pick(names.length === 0 ? NAMES : names)
   const { takes, required = takes.length } = METHODS[method] as { takes: readonly Draw[]; required?: number }
   const given = prng.chance(0.8) ? takes.length : prng.between(required, takes.length)

@@ -8,6 +8,7 @@ import type { Deviation } from './deviations.ts'
 import type { Facts } from './facts.ts'
 import { batchText, randomRequest, type Request, requestText } from './requests.ts'
 import { shrunk } from './shrink.ts'
+import { OP_GETH_DEVIATIONS } from './older/op-geth.ts'
 
 export interface DifferentialOptions {
   readonly requests: number
@@ -37,7 +38,7 @@ export async function runDifferential(
   { requests, seed, from = 0, only, urls, facts }: DifferentialOptions,
   say: (line: string) => void,
 ): Promise<DifferentialReport> {
-  const pair = askBoth(urls, facts.sides)
+  const pair = askBoth(urls, facts.sides, facts.isOpGeth ? OP_GETH_DEVIATIONS : {})
   const allowed = new Map<Deviation, number>()
   const shown = new Map<string, number>()
   let different = 0
