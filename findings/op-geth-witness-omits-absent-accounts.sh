@@ -3,7 +3,8 @@
 # which prove that a read account does not exist. A block that reads such an account cannot be verified from its witness.
 #
 # Seen:
-#   SEEN
+#   existing accounts: 9 read, 0 without their proof in the witness
+#   absent accounts: 20 read, 13 without their proof in the witness
 #
 # Needs Go 1.26 and Python 3. Fails if the behaviour changes.
 set -euo pipefail
@@ -12,7 +13,7 @@ trap 'kill ${node:-} 2>/dev/null; wait; rm -rf "$dir"' EXIT
 geth=github.com/ethereum/go-ethereum
 printf '%s\n' 'module finding' 'go 1.26' "require $geth v1.17.2" \
   "replace $geth => github.com/ethereum-optimism/op-geth v1.101702.3" > "$dir/go.mod"
-go build -C "$dir" -mod=mod -o geth $geth/cmd/geth
+go build -C "$dir" -mod=mod -buildvcs=false -o geth $geth/cmd/geth
 "$dir/geth" --dev --datadir "$dir/data" --ipcpath "$dir/ipc" --verbosity 0 &
 node=$!
 for _ in $(seq 600); do [ -S "$dir/ipc" ] && break || sleep 0.1; done

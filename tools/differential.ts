@@ -88,7 +88,9 @@ const cluster = await judged()
 try {
   const ready = performance.now()
   // Envelopes do not depend on the chain, and op-geth's older server ignores bytes after a body.
-  const envelopes = cluster.facts.isOpGeth ? 0 : await compareEnvelopes(cluster.urls, (text) => console.log(`${text}\n`))
+  const envelopes = cluster.facts.isOpGeth
+    ? 0
+    : await compareEnvelopes(cluster.urls, (text) => console.log(`${text}\n`))
   const { asked, different, allowed } = await runDifferential(
     {
       requests,

@@ -2,13 +2,14 @@
 //! abandoned, or another is begun.
 use crate::{
     codec::{
-        put_bytes, read_environment, read_transaction, write_failure, write_outcome, Environment, Ran, Reader, Status, Stopped,
+        put_bytes, read_environment, read_system_calls, read_transaction, write_failure, write_outcome, Environment, Ran, Reader,
+        Status, Stopped,
     },
     global::{input, output, Global},
     host::{report_panics, HostDb},
     instructions::{aborted, instructions, refill, single_steps, Ctx},
     precompiles::Precompiles,
-    rules::{handler, system_call},
+    rules::{handler, system_calls},
     watch::{Wanted, Watch, OPERATIONS, STEPS},
 };
 use alloy_rlp::encode_list;
@@ -195,16 +196,16 @@ fn operands<DB: Database>(evm: &mut Evm<DB>, opcode: u8) -> Vec<U256> {
     operands
 }
 
-/// address 20 | data. A call by the system address; its outcome is the output.
+/// Calls by the system address, at least one; their outcome is the output.
 #[no_mangle]
 pub extern "C" fn block_system_call(length: usize) {
     let out = output();
     let Some(evm) = BLOCK.get() else { return write_failure(out, Status::Unready, "no block is begun") };
-    let mut reader = Reader(input(length));
-    let Ok(address) = reader.address() else { return write_failure(out, Status::Malformed, "no address") };
+    let mut calls = read_system_calls(input(length)).unwrap_or_default();
+    let Some(last) = calls.pop() else { return write_failure(out, Status::Malformed, "no call") };
     refill();
     evm.ctx.error = Ok(());
-    let ran = system_call(evm, address, Bytes::copy_from_slice(reader.0));
+    let ran = system_calls(evm, calls, last);
     let mut changes = evm.ctx.journal_mut().finalize();
     if ran.is_ok() {
         // As every client does: the system address is not part of what changed.

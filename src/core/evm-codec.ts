@@ -10,6 +10,7 @@ import {
   type EvmTransaction,
   type MissingKey,
   type Payment,
+  type SystemCall,
   PRECOMPILE_VERSIONS,
 } from './evm-values.ts'
 import { FlatReader, FlatWriter } from './flat-bytes.ts'
@@ -144,7 +145,18 @@ function encodePayment(w: FlatWriter, payment: Payment): void {
 
 const NONE: readonly never[] = []
 
-/** An address, then call data, a code or a slot. */
+export function encodeSystemCalls(w: FlatWriter, calls: readonly SystemCall[]): Uint8Array {
+  w.restart()
+  w.u32(calls.length)
+  for (const { to, data } of calls) {
+    w.bytes(to, 20)
+    w.u32(data.length)
+    w.bytes(data)
+  }
+  return w.written()
+}
+
+/** An address, then a code or a slot. */
 export function encodeAddressed(w: FlatWriter, address: Uint8Array, data: Uint8Array): Uint8Array {
   w.restart()
   w.bytes(address, 20)

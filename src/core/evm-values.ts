@@ -131,6 +131,12 @@ export interface EvmTransaction {
   readonly payment?: Payment | undefined
 }
 
+/** A call by the system address 0xff…fe. */
+export interface SystemCall {
+  readonly to: Uint8Array
+  readonly data: Uint8Array
+}
+
 export interface EvmLog {
   readonly address: Uint8Array
   readonly topics: readonly Uint8Array[]

@@ -13,10 +13,18 @@ import {
   encodeAddressed,
   encodeCredit,
   encodeEnvironment,
+  encodeSystemCalls,
   encodeTransaction,
 } from './evm-codec.ts'
 import { FlatWriter } from './flat-bytes.ts'
-import type { BlockChanges, EvmEnvironment, EvmOutcome, EvmTransaction, HostState } from './evm-values.ts'
+import type {
+  BlockChanges,
+  EvmEnvironment,
+  EvmOutcome,
+  EvmTransaction,
+  HostState,
+  SystemCall,
+} from './evm-values.ts'
 import { createHost } from './host-imports.ts'
 import { kindsOf, type RunWatcher } from './run-watcher.ts'
 
@@ -41,6 +49,8 @@ export interface Evm {
   transact(transaction: EvmTransaction, watcher?: RunWatcher): EvmOutcome
   /** A call by the system address, kept in the session. */
   systemCall(address: Uint8Array, data: Uint8Array): EvmOutcome
+  /** One or more that share warm keys and transient storage. The outcome is the last one's, with the logs of all. */
+  systemCalls(calls: readonly SystemCall[]): EvmOutcome
   /** Adds wei to an account in the session. 'missing' where the host does not have the account's state. */
   credit(address: Uint8Array, wei: bigint): Changed
   /** Replaces the code of an account in the session. */
@@ -212,8 +222,9 @@ export function createEvm(): Evm {
         outcomeOf(input, ({ exports }) => exports.block_tx(input.length, kinds, stepsBytesMax)),
       )
     },
-    systemCall(address, data) {
-      const input = encodeAddressed(writer, address, data)
+    systemCall: (to, data) => evm.systemCalls([{ to, data }]),
+    systemCalls(calls) {
+      const input = encodeSystemCalls(writer, calls)
       return outcomeOf(input, ({ exports }) => exports.block_system_call(input.length))
     },
     credit: (address, wei) => change('block_credit', encodeCredit(writer, address, wei)),

@@ -9,13 +9,16 @@ import { bigintFrom, fromHex, type Hex, toHex } from '#kernel/bytes.ts'
 import { executeBlock } from './block/execute-block.ts'
 import { MapState } from './testing/map-state.ts'
 import { address, nextBlock } from './testing/world.ts'
+import type { Transaction } from '#chain/transaction/transaction.ts'
+import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
+import { encodeRlp } from '#chain/codec/rlp.ts'
 
 const [USER, CONTRACT, PRODUCER, BURNT] = [1, 2, 3, 4].map((n) => toHex(address(n))) as [Hex, Hex, Hex, Hex]
 const FUNDS = 10n ** 18n
 const [BASE_FEE, TIP] = [7n, 2n]
 
 /** Block 1, in which the user sends 100 wei to a contract with this code. */
-function execute(code: string, bor: object = {}) {
+function execute(code: string, bor: object = {}, last: readonly Transaction[] = []) {
   const config = borConfig(137, { coinbase: { 0: PRODUCER }, burntContract: { 0: BURNT }, ...bor })
   const alloc = { [USER]: { balance: String(FUNDS) }, [CONTRACT]: { code: `0x${code}` } }
   const genesis = parseGenesis(
@@ -26,12 +29,23 @@ function execute(code: string, bor: object = {}) {
     { from: fromHex(USER), to: fromHex(CONTRACT), nonce: 0, value: 100n, gas: 30_000_000n },
   ])
   const transactions = block.transactions.map((one) => ({ ...one, maxPriorityFeePerGas: TIP }))
-  const executed = executeBlock({ ...block, transactions }, rules, view)
+  const executed = executeBlock(
+    { ...block, transactions: [...transactions, ...last], senders: [...block.senders, new Uint8Array(20)] },
+    rules,
+    view,
+  )
   if (executed.kind === 'refused') throw new Error(executed.reason)
   view.applyDelta(executed.delta)
   const { logs, outcome, cumulativeGasUsed: gas } = executed.receipts[0] ?? assert.fail()
   const [stored] = view.slots.get(CONTRACT)?.values() ?? []
-  return { view, gas, outcome, logs: logs.map(wordsOf), stored: stored && bigintFrom(stored) }
+  return {
+    receipts: executed.receipts,
+    view,
+    gas,
+    outcome,
+    logs: logs.map(wordsOf),
+    stored: stored && bigintFrom(stored),
+  }
 }
 
 /** The amount, both balances before, both after. */
@@ -110,5 +124,21 @@ test("before Madhugiri a sprint's first block is refused, because no receipt sho
   assert.throws(
     () => execute('00', { madhugiriBlock: 2, lisovoBlock: 2, sprint: { 0: 1 } }),
     /before bor.madhugiriBlock/,
+  )
+})
+
+test('state syncs find the warm keys and transient storage of the runs before them, and share original values', () => {
+  const events = [1, 2].map((id) => [Uint8Array.of(id), address(9), new Uint8Array(0), new Uint8Array(32)])
+  const sync = decodeTransaction(Uint8Array.of(0x7f, ...encodeRlp(events)))
+  // Raises a transient counter, stores it, and logs the gas of the SSTORE with 7 more, and the counter.
+  const { receipts } = execute('5f5c600101805f5d5a815f555a90035f5fa2', { stateReceiverContract: CONTRACT }, [
+    sync,
+  ])
+  assert.deepEqual(
+    receipts[1]?.logs.map(({ topics }) => topics.map(bigintFrom)),
+    [
+      [2_907n, 2n],
+      [107n, 3n],
+    ],
   )
 })

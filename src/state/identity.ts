@@ -37,7 +37,7 @@ export interface LivingStart {
 
 /** A fork that a master has told. */
 export interface StoredFork extends ToldFork {
-  /** The master's id. Empty for a passed fork that its master no longer tells. */
+  /** The master's id. Empty for a fork that the chain has passed. */
   readonly by: string
 }
 

@@ -313,8 +313,8 @@ function encodeBeat(body: Beat): object {
     clientId: body.client.id,
     clientVersion: body.client.version,
     clientEnode: body.client.enode ?? '',
-    forks: (body.forks ?? []).map(({ key, at, blob, isRefused = false }) => ({
-      ...{ key, at: BigInt(at), refused: isRefused },
+    forks: (body.forks ?? []).map(({ key, at, blob, value = '', isRefused = false }) => ({
+      ...{ key, at: BigInt(at), value, refused: isRefused },
       ...(blob && {
         blobTarget: blob.target,
         blobMax: blob.max,
@@ -326,13 +326,14 @@ function encodeBeat(body: Beat): object {
 
 const BEAT_FORKS_MAX = 64
 
-function decodeFork({ key, at, refused, ...blob }: ForkMessage): ToldFork {
+function decodeFork({ key, at, value, refused, ...blob }: ForkMessage): ToldFork {
   if (!FORK_KEY.test(key) || at === 0n) throw malformed('a beat names a fork that is none')
   const { blobTarget: target, blobMax: max, blobBaseFeeUpdateFraction: baseFeeUpdateFraction } = blob
   return {
     key,
     at: Number(at),
     ...(max > 0 && { blob: { target, max, baseFeeUpdateFraction } }),
+    ...(value !== '' && { value }),
     ...(refused && { isRefused: true }),
   }
 }

@@ -15,7 +15,11 @@ import { startSimulatedBor } from './simulated-bor.ts'
 const RECEIVER = '0x0000000000000000000000000000000000001001'
 const [user, producer] = [new Wallet('bor user'), new Wallet('bor producer')]
 const GENESIS = JSON.stringify({
-  config: borConfig(DEVNET_CHAIN_ID, { burntContract: { 0: pad('0xdead', { size: 20 }) } }),
+  config: borConfig(DEVNET_CHAIN_ID, {
+    madhugiriBlock: 3,
+    lisovoBlock: 3,
+    burntContract: { 0: pad('0xdead', { size: 20 }) },
+  }),
   ...{ difficulty: 1, gasLimit: 45_000_000 },
   // The receiver counts its calls, and logs CALLER and ORIGIN.
   alloc: { ...fund(user), [RECEIVER]: { code: '0x5f546001015f5532335f5fa2' } },
@@ -32,25 +36,26 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
   t.after(() => rmSync(dir, { recursive: true }))
   const genesisFile = join(dir, 'genesis.json')
   writeFileSync(genesisFile, GENESIS)
+  for (let number = 1; number <= 79; number++) await bor.produce([])
   const cluster = await startCluster({
     client: bor.url,
     genesisFile,
     isAttached: true,
     replicas: 1,
-    replicaOptions: ['--verify', 'strict'],
+    replicaOptions: ['--verify', 'strict', '--history', 'all'],
   })
   t.after(cluster.stop)
-  for (let number = 1; number <= 17; number++)
+  for (let number = 80; number <= 96; number++)
     await bor.produce([
       await user.sign({ to: pad('0xaa', { size: 20 }), value: 1n, tip: 3n }),
-      ...(number === 16 ? [STATE_SYNC] : []),
+      ...(number === 80 ? [STATE_SYNC] : []),
     ])
   const { url } = cluster.gateway
   await waitFor(
-    'block 17',
+    'block 96',
     120_000,
     async () =>
-      (await result(url, 'eth_blockNumber').catch(String)) === '0x11' ||
+      (await result(url, 'eth_blockNumber').catch(String)) === '0x60' ||
       assert.fail(`${cluster.master.log}${cluster.replicas[0]?.process.log}`),
   )
 
@@ -58,7 +63,7 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
   assert.equal(Number(await ask('eth_getBalance', producer.address, 'latest')), 17 * 21_000 * 3)
   assert.equal(Number(await ask('eth_getStorageAt', RECEIVER, '0x0', 'latest')), 2)
   const fees = {
-    fromBlock: '0x1',
+    fromBlock: '0x50',
     address: pad('0x1010', { size: 20 }),
     topics: [null, null, null, pad(producer.address)],
   }
@@ -88,4 +93,10 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
     await waitFor('a master', 60_000, () => result(url, 'bor_getAuthor', ['0x10'])),
     producer.address,
   )
+  await waitFor(
+    'the end of --history',
+    60_000,
+    () => /ends here.*block="2 /.exec(cluster.replicas[0]?.process.log ?? '') ?? undefined,
+  )
+  assert.deepEqual(await ask('eth_getBlockReceipts', '0x3'), [])
 })

@@ -38,7 +38,8 @@ export const DEVIATIONS = {
     by === 'replica' &&
     ours.error?.message === 'only an execution client can do this, and none can be asked here',
   /** The chain's rule set leaves the method to a client, which a replica alone does not have. */
-  'client-rules': ({ ours, by }) => by === 'replica' && (ours.error?.message ?? '').startsWith('on this chain only an execution client has'),
+  'client-rules': ({ ours, by }) =>
+    by === 'replica' && (ours.error?.message ?? '').startsWith('on this chain only an execution client has'),
   /** The trie only covers the canonical chain, so a replica alone has no proofs for reorganised blocks. */
   'side-proof': ({ request, ours, by, sides }) => {
     const text = jsonText(request.params).toLowerCase()

@@ -92,7 +92,9 @@ const NAMES = Object.entries(METHODS).flatMap(([name, { weight = 1 }]) => Array<
 /** @param only part of the names of methods that are drawn; of all, where none has it */
 export function randomRequest(hand: Hand, only = ''): Request {
   const { prng } = hand
-  const names = NAMES.filter((name) => name.includes(only) && !(hand.facts.isOpGeth && NOT_OF_OP_GETH.includes(name)))
+  const names = NAMES.filter(
+    (name) => name.includes(only) && !(hand.facts.isOpGeth && NOT_OF_OP_GETH.includes(name)),
+  )
   const method = prng.pick(names.length === 0 ? NAMES : names)
   const { takes, required = takes.length } = METHODS[method] as { takes: readonly Draw[]; required?: number }
   const given = prng.chance(0.8) ? takes.length : prng.between(required, takes.length)

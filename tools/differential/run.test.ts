@@ -11,6 +11,7 @@ import { Fields, jsonText, Raw } from './json-text.ts'
 import { randomRequest, requestText } from './requests.ts'
 import { runDifferential } from './run.ts'
 import { shrunk } from './shrink.ts'
+import { OP_GETH_DEVIATIONS } from './older/op-geth.ts'
 
 const facts: Facts = {
   blocks: [`0x${'b0'.repeat(32)}`, `0x${'b1'.repeat(32)}`],
@@ -101,6 +102,11 @@ test('the same seed gives the same requests, and every request is valid JSON', (
   const texts = drawn()
   assert.deepEqual(drawn(), texts)
   for (const text of texts) JSON.parse(text)
+})
+
+test('docs/chains.md describes every named difference from op-geth', () => {
+  const page = readFileSync(new URL('../../docs/chains.md', import.meta.url), 'utf8')
+  for (const name of Object.keys(OP_GETH_DEVIATIONS)) assert.ok(page.includes(`| \`${name}\` |`), name)
 })
 
 test('docs/errors.md describes every intended difference', () => {

@@ -1,10 +1,12 @@
 //! Polygon PoS: each transfer of value and each fee is a log of the token contract 0x…1010, and so part of the receipts root.
 use crate::instructions::Ctx;
 use revm::{
+    context::TxEnv,
     context_interface::{JournalTr, Transaction},
     handler::{FrameResult, SYSTEM_ADDRESS},
     interpreter::{CallScheme, FrameInput},
-    primitives::{address, b256, Address, Log, B256, U256},
+    primitives::{address, b256, Address, AddressMap, HashSet, Log, B256, U256},
+    state::TransientStorage,
     Database,
 };
 
@@ -66,11 +68,43 @@ pub fn log_fee<DB: Database>(context: &mut Ctx<DB>, gas_used: u64) {
     fee.emit(context, LOG_FEE_TRANSFER, [wei, from, to, from - wei, to + wei]);
 }
 
-/// Bor makes system calls outside any transaction, so ORIGIN and COINBASE read zero.
-pub fn prepare_system_call<DB: Database>(context: &mut Ctx<DB>) {
-    context.tx.gas_limit = u64::MAX / 2;
-    context.tx.caller = Address::ZERO;
+/// Bor resets warm keys and transient storage only when a transaction begins. So system calls find those of the run before them.
+#[derive(Default)]
+pub struct Leftovers {
+    warm: AddressMap<HashSet<U256>>,
+    transient: TransientStorage,
+}
+
+impl Leftovers {
+    /// At the end of a run's code, before fees load further accounts.
+    #[inline(never)]
+    pub fn of<DB: Database>(context: &Ctx<DB>) -> Self {
+        let journal = &context.journaled_state.inner;
+        let id = journal.transaction_id;
+        let mut warm = journal.warm_addresses.access_list().clone();
+        if let Some(coinbase) = journal.warm_addresses.coinbase() {
+            warm.entry(coinbase).or_default();
+        }
+        for (address, account) in journal.state.iter().filter(|(_, account)| !account.is_cold_transaction_id(id)) {
+            let slots = account.storage.iter().filter(|(_, slot)| !slot.is_cold_transaction_id(id));
+            warm.entry(*address).or_default().extend(slots.map(|(key, _)| *key));
+        }
+        Self { warm, transient: journal.transient_storage.clone() }
+    }
+}
+
+/// COINBASE reads the header's own field there, which is zero.
+pub fn begin_system_calls<DB: Database>(context: &mut Ctx<DB>) {
+    let Leftovers { warm, transient } = core::mem::take(&mut context.chain.leftovers);
+    context.journaled_state.warm_access_list(warm);
+    context.journaled_state.inner.transient_storage = transient;
     context.block.beneficiary = Address::ZERO;
+}
+
+/// A system call is no transaction, so ORIGIN reads zero.
+pub fn prepare_system_call(call: &mut TxEnv) {
+    call.gas_limit = u64::MAX / 2;
+    call.caller = Address::ZERO;
 }
 
 /// CALLER is the system address all the same.

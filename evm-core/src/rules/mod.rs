@@ -12,7 +12,7 @@ use revm::{
         result::{EVMError, HaltReason},
         TxEnv,
     },
-    context_interface::{JournalTr, LocalContextTr},
+    context_interface::{context::take_error, JournalTr, LocalContextTr},
     handler::{post_execution, pre_execution, validation, EvmTr, FrameResult, Handler, ItemOrResult, SystemCallTx},
     inspector::{InspectorEvmTr, InspectorHandler},
     interpreter::{interpreter::EthInterpreter, interpreter_action::FrameInit, InitialAndFloorGas},
@@ -53,6 +53,7 @@ pub enum Terms {
 pub struct Chain {
     pub rules: ChainRules,
     pub terms: Terms,
+    leftovers: bor::Leftovers,
 }
 
 type Failure<DB> = EVMError<<DB as Database>::Error>;
@@ -63,16 +64,41 @@ pub fn handler<DB>() -> Rules<DB> {
     Rules(PhantomData)
 }
 
-pub fn system_call<DB: Database>(evm: &mut Evm<DB>, address: Address, data: Bytes) -> Ran<DB::Error> {
-    evm.ctx.tx = TxEnv::new_system_tx(address, data);
+/// Calls that share one journal, like the frames of a transaction. The result is the last one's, with the logs of all.
+pub fn system_calls<DB: Database>(evm: &mut Evm<DB>, first: Vec<SystemCall>, last: SystemCall) -> Ran<DB::Error> {
     evm.ctx.chain.terms = Terms::System;
     let beneficiary = evm.ctx.block.beneficiary;
     if evm.ctx.chain.rules.set == RuleSet::Bor {
-        bor::prepare_system_call(&mut evm.ctx);
+        bor::begin_system_calls(&mut evm.ctx);
     }
-    let ran = handler().run_system_call(evm);
+    let ran = match first.into_iter().try_for_each(|call| call_and_go_on(evm, call)) {
+        Ok(()) => {
+            set_call(&mut evm.ctx, last);
+            handler().run_system_call(evm)
+        }
+        Err(error) => handler().catch_error(evm, error),
+    };
     evm.ctx.block.beneficiary = beneficiary;
     ran
+}
+
+pub type SystemCall = (Address, Bytes);
+
+fn set_call<DB: Database>(context: &mut Ctx<DB>, (address, data): SystemCall) {
+    context.tx = TxEnv::new_system_tx(address, data);
+    if context.chain.rules.set == RuleSet::Bor {
+        bor::prepare_system_call(&mut context.tx);
+    }
+}
+
+fn call_and_go_on<DB: Database>(evm: &mut Evm<DB>, call: SystemCall) -> Result<(), Failure<DB>> {
+    set_call(&mut evm.ctx, call);
+    let mut gas = handler().tx_gas(evm, &InitialAndFloorGas::new(0, 0));
+    let checkpoint = evm.ctx.journaled_state.checkpoint();
+    handler().execution(evm, checkpoint, &mut gas)?;
+    evm.ctx.local.clear();
+    evm.frame_stack.clear();
+    take_error(&mut evm.ctx.error)
 }
 
 impl<DB: Database> Handler for Rules<DB> {
@@ -146,11 +172,20 @@ fn pay_other_fees<DB: Database>(context: &mut Ctx<DB>, gas_used: u64) -> Result<
     Ok(())
 }
 
-/// Runs a frame and all that it calls. revm's own loop has no place between a transfer and the code that receives it.
 fn run_frames<const WATCHED: bool, DB: Database>(evm: &mut Evm<DB>, mut first: FrameInit) -> Result<FrameResult, Failure<DB>> {
-    if evm.ctx.chain.rules.set == RuleSet::Bor && matches!(evm.ctx.chain.terms, Terms::System) {
+    let is_bor = evm.ctx.chain.rules.set == RuleSet::Bor;
+    if is_bor && matches!(evm.ctx.chain.terms, Terms::System) {
         bor::call_as_system(&mut first.frame_input);
     }
+    let result = frame_loop::<WATCHED, DB>(evm, first);
+    if is_bor {
+        evm.ctx.chain.leftovers = bor::Leftovers::of(&evm.ctx);
+    }
+    result
+}
+
+/// Runs a frame and all that it calls. revm's own loop has no place between a transfer and the code that receives it.
+fn frame_loop<const WATCHED: bool, DB: Database>(evm: &mut Evm<DB>, first: FrameInit) -> Result<FrameResult, Failure<DB>> {
     if let Some(result) = begin_frame::<WATCHED, DB>(evm, first)? {
         return Ok(result);
     }

@@ -4,6 +4,7 @@ import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
+import type { SystemCall } from '#core/evm-values.ts'
 
 /** EIP-4895. */
 export interface Withdrawal {
@@ -26,12 +27,6 @@ export interface Block {
   readonly withdrawals?: readonly Withdrawal[]
   /** Calls that the chain's consensus has made without a record in the block. No frame has them. */
   readonly systemCalls?: readonly SystemCall[]
-}
-
-/** A call by the system address 0xff…fe. */
-export interface SystemCall {
-  readonly to: Address
-  readonly data: Uint8Array
 }
 
 /** How a frame's delta was proven (architecture §8), weakest first. */

@@ -68,6 +68,7 @@ export function borRuleSet(parameters: BorParameters): RuleSet {
           ? { calls: commitStateCalls(raw, timestamp).map((data) => ({ to, data })) }
           : {},
     after: (block) => lastSteps(block, parameters),
+    hasUnprovenTransactions: !has('madhugiri'),
     requests: 'absent',
     tips: { by: 'percentile', min: 25_000_000_000n }, // PIP-35
     forwarded: ['eth_config', 'eth_simulateV1'],
@@ -82,7 +83,7 @@ function lastSteps({ header, systemCalls }: Block, { has, sprintBlocks, blockAll
       reason:
         'before bor.madhugiriBlock a sprint begins with calls that its block does not contain: attach at a later block',
     }
-  const calls = (systemCalls ?? []).map((call): Step => ({ kind: 'call', ...call }))
+  const calls: Step[] = systemCalls?.length ? [{ kind: 'calls', calls: systemCalls }] : []
   return [...calls, ...(blockAlloc.get(header.number) ?? [])]
 }
 

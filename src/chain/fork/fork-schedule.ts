@@ -37,13 +37,32 @@ export function parseChainConfig(value: unknown): ChainConfig {
 
 /** All forks of a config, known or not, the lowest number or time first. @throws Fault chain/malformed */
 export function forksIn(json: JsonObject): ScheduledFork[] {
-  const family = familyKey(json)
-  const inner = family === undefined ? [] : Object.entries(jsonObject(json[family], `config.${family}`))
-  return [...Object.entries(json), ...inner.map(([key, at]) => [`${family}.${key}`, at] as const)]
+  return [...Object.entries(json), ...ownEntries(json)]
     .filter(([key, at]) => FORK_KEY.test(key) && at !== null && at !== undefined)
     .map(([key, at]) => ({ key, at: Number(at) }))
     .filter(({ at }) => Number.isSafeInteger(at)) // some clients write 2^64 − 1 for never
     .sort((a, b) => a.at - b.at)
+}
+
+/** Addresses that a chain's own parameters set from a block on, such as `bor.coinbase`. */
+export function scheduledValuesIn(json: JsonObject): ScheduledFork[] {
+  return ownEntries(json).flatMap(([path, values]) =>
+    Object.entries(typeof values === 'object' ? (values ?? {}) : {}).flatMap(([at, value]) =>
+      /^\d{1,15}$/.test(at) && typeof value === 'string'
+        ? { key: `${path}Block`, at: Number(at), value }
+        : [],
+    ),
+  )
+}
+
+/** The members of the family's own part of a config, by their paths. */
+function ownEntries(json: JsonObject): (readonly [path: string, value: unknown])[] {
+  const family = familyKey(json)
+  if (family === undefined) return []
+  return Object.entries(jsonObject(json[family], `config.${family}`)).map(([key, value]) => [
+    `${family}.${key}`,
+    value,
+  ])
 }
 
 function familyKey(json: JsonObject): string | undefined {

@@ -6,7 +6,7 @@ import { type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
 import { blobParameters } from '#chain/ethereum/blob-schedule.ts'
 import { ethereumFamily } from '#chain/ethereum/schedule.ts'
 import { faultCode } from '#kernel/fault.ts'
-import { forksIn, parseChainConfig } from './fork-schedule.ts'
+import { forksIn, parseChainConfig, scheduledValuesIn } from './fork-schedule.ts'
 import { type ChainConfig, hasReached, type ScheduledFork } from './rules.ts'
 
 /** Keys for forks from `eth_config`, which has no names. A named fork at the same time replaces such a one. */
@@ -19,7 +19,7 @@ export function forksAfter(
 ): ScheduledFork[] {
   const blobs = jsonObject(json['blobSchedule'] ?? {}, 'config.blobSchedule')
   const isHistory = (key: string): boolean => key.endsWith('Block') && ethereumFamily.forkKeys.includes(key)
-  return forksIn(json)
+  return [...forksIn(json), ...scheduledValuesIn(json)]
     .filter((fork) => !hasReached(block, fork) && !isHistory(fork.key))
     .map((fork) => {
       const name = fork.key.replace(/Time$/, '')
@@ -44,9 +44,12 @@ export function withForks(config: ChainConfig, forks: readonly ScheduledFork[]):
   }
 }
 
-/** The config without the forks that this release does not know. They may still be moved or cancelled. */
-export function knownPart({ json, unknownForks }: ChainConfig): JsonObject {
-  return unknownForks.reduce((rest, { key }) => withValue(rest, key, undefined), json)
+/** The config without the forks after a block. Those may still be moved or cancelled. */
+export function configUpTo(
+  json: JsonObject,
+  block: { readonly number: number; readonly timestamp: number },
+): JsonObject {
+  return forksAfter(json, block).reduce((rest, fork) => withValue(rest, pathOf(fork), undefined), json)
 }
 
 /** Only mainnet's total difficulty is beyond exact numbers, and only its being zero counts. */
@@ -59,8 +62,9 @@ export function describeFork({ key, at }: ScheduledFork): string {
   return `${key} ${at}`
 }
 
-function add(json: JsonObject, { key, at, blob }: ScheduledFork): JsonObject {
-  const added = withValue(json, key, at)
+function add(json: JsonObject, fork: ScheduledFork): JsonObject {
+  const { key, at, blob, value = at } = fork
+  const added = withValue(json, pathOf(fork), value)
   return blob === undefined ? added : withValue(added, `blobSchedule.${key.replace(/Time$/, '')}`, blob)
 }
 
@@ -71,10 +75,14 @@ function addNameless(json: JsonObject, fork: ScheduledFork): JsonObject {
   return add(json, fork.key === NAMELESS.blobs ? { ...fork, key: `bpo${last + 1}Time` } : fork)
 }
 
+function pathOf({ key, at, value }: ScheduledFork): string {
+  return value === undefined ? key : key.replace(/Block$/, `.${at}`)
+}
+
 function withValue(json: JsonObject, path: string, value: unknown): JsonObject {
-  const [key = '', inner] = path.split('.')
+  const [key = '', ...inner] = path.split('.')
   return {
     ...json,
-    [key]: inner === undefined ? value : { ...jsonObject(json[key] ?? {}, key), [inner]: value },
+    [key]: inner.length === 0 ? value : withValue(jsonObject(json[key] ?? {}, key), inner.join('.'), value),
   }
 }

@@ -5,11 +5,11 @@
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import type { Difference } from '#chain/block/difference.ts'
-import type { Block, SystemCall } from '#chain/block/frame.ts'
+import type { Block } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { RpcFields } from '#chain/transaction/system-type.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
-import type { CoreRules, Payment } from '#core/evm-values.ts'
+import type { CoreRules, Payment, SystemCall } from '#core/evm-values.ts'
 
 export interface RuleSet {
   /** Fields that headers lack, though Ethereum's have them at the same fork. */
@@ -37,6 +37,8 @@ export interface RuleSet {
   before?(header: Header): readonly Step[]
   /** What a block does after its transactions, or why it cannot be executed. */
   after?(block: Block): readonly Step[] | { readonly reason: string }
+  /** The client shows transactions that no block contains, so older blocks cannot be copied from it. */
+  readonly hasUnprovenTransactions?: boolean
   /** From Prague on (EIP-7685): `empty` has a hash of no requests, `absent` has no hash. */
   readonly requests: 'collected' | 'empty' | 'absent'
 
@@ -57,6 +59,8 @@ export interface BlockState {
 /** How one transaction runs. */
 export interface Terms {
   readonly payment?: Payment
+  /** The sender's, for a transaction that has none. */
+  readonly nonce?: bigint
   /** Counts in place of the gas that the run used. */
   readonly gasUsed?: bigint
   /** See `Receipt.extra`. */
@@ -67,6 +71,6 @@ export interface Terms {
 
 /** A change of state outside any transaction. */
 export type Step =
-  | ({ readonly kind: 'call' } & SystemCall)
+  | { readonly kind: 'calls'; readonly calls: readonly SystemCall[] }
   /** `balance` is given only to an account that has none. */
   | { readonly kind: 'code'; readonly address: Address; readonly code: Uint8Array; readonly balance: bigint }

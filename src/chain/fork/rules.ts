@@ -53,6 +53,8 @@ export interface ScheduledFork {
   readonly key: string
   /** Seconds where the key ends in `Time`, else a block number. */
   readonly at: number
+  /** Present where only a parameter changes: `bor.coinbaseBlock` is the entry of `bor.coinbase` for block `at`. */
+  readonly value?: string
   /** Present where the fork sets blob parameters. */
   readonly blob?: BlobParameters
 }

@@ -55,9 +55,9 @@ function termsOfBlock(fork: OpFork, state: BlockState): (transaction: Transactio
     }
     const { mint, isSystemTx, message } = decodeDeposit(raw)
     const payment = { kind: 'deposit', mint } as const
-    if (!isFrom(fork, 'regolith')) return { payment, gasUsed: isSystemTx ? 0n : message.gasLimit }
     const nonce = state.nonce(message.from)
-    return { payment, receiptExtra: isFrom(fork, 'canyon') ? [nonce, 1n] : [nonce] }
+    if (!isFrom(fork, 'regolith')) return { payment, nonce, gasUsed: isSystemTx ? 0n : message.gasLimit }
+    return { payment, nonce, receiptExtra: isFrom(fork, 'canyon') ? [nonce, 1n] : [nonce] }
   }
 }
 

@@ -37,10 +37,9 @@ export function callBeforeTransactions(evm: Evm, header: Header, rules: Rules): 
 /** Makes the changes that a rule set wants outside transactions. A call that fails changes nothing, and the block goes on. */
 export function takeSteps(evm: Evm, steps: readonly Step[]): Failure | undefined {
   for (const step of steps) {
-    const outcome =
-      step.kind === 'call' ? evm.systemCall(step.to, step.data) : evm.setCode(step.address, step.code)
+    const outcome = step.kind === 'calls' ? evm.systemCalls(step.calls) : evm.setCode(step.address, step.code)
     if (outcome !== 'done' && (outcome.kind === 'missing' || outcome.kind === 'invalid'))
-      return failureOf(`a ${step.kind} of the chain's protocol`, outcome)
+      return failureOf(`the ${step.kind} of the chain's protocol`, outcome)
     if (step.kind === 'code' && step.balance > 0n && balanceOf(step.address, evm) === 0n)
       evm.credit(step.address, step.balance)
   }

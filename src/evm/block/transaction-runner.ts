@@ -1,13 +1,12 @@
 /** Runs the transactions of a block in the open session of the EVM, each on the terms that the chain's rule set gives it. */
 import type { Address } from '#chain/block/block-ref.ts'
-import type { Block, SystemCall } from '#chain/block/frame.ts'
+import type { Block } from '#chain/block/frame.ts'
 import type { BlockState } from '#chain/fork/rule-set.ts'
 import type { Rules } from '#chain/fork/rules.ts'
 import { Lookup } from '#chain/state-view.ts'
-import type { Log } from '#chain/transaction/receipt.ts'
 import { isSystem, type Transaction } from '#chain/transaction/transaction.ts'
 import type { Evm } from '#core/evm.ts'
-import type { EvmOutcome, EvmTransaction, MissingKey } from '#core/evm-values.ts'
+import type { EvmOutcome, EvmTransaction, MissingKey, SystemCall } from '#core/evm-values.ts'
 import type { RunWatcher } from '#core/run-watcher.ts'
 import { nonceOf } from '#evm/pre-check.ts'
 import { bigintFrom, bigintTo, equalBytes, toHex } from '#kernel/bytes.ts'
@@ -41,10 +40,10 @@ export function transactionRunner(
     if (termsOf === undefined) return evm.transact(wanted, watcher)
     if (isSystem(transaction) && !equalBytes(transaction.from, wanted.from))
       return { kind: 'invalid', reason: 'its bytes name another sender' }
-    const { payment, calls, ...counted } = termsOf(transaction)
+    const { payment, nonce = wanted.nonce, calls, ...counted } = termsOf(transaction)
     if (missing.length > 0) return { kind: 'missing', keys: missing }
     return calls === undefined
-      ? { ...evm.transact({ ...wanted, payment }, watcher), ...counted }
+      ? { ...evm.transact({ ...wanted, payment, nonce }, watcher), ...counted }
       : callAll(evm, calls)
   }
 }
@@ -68,14 +67,10 @@ function stateOf(evm: Evm, missing: MissingKey[]): BlockState {
 }
 
 function callAll(evm: Evm, calls: readonly SystemCall[]): EvmOutcome {
-  const logs: (readonly Log[])[] = []
-  for (const { to, data } of calls) {
-    const outcome = evm.systemCall(to, data)
-    if (outcome.kind === 'missing' || outcome.kind === 'invalid') return outcome
-    logs.push(outcome.logs)
-  }
+  const outcome = calls.length === 0 ? { logs: [] } : evm.systemCalls(calls)
+  if (!('logs' in outcome)) return outcome
   const noGas = { gasUsed: 0n, gasSpent: 0n, blockGas: { regular: 0n, state: 0n } }
-  return { kind: 'success', ...noGas, output: new Uint8Array(0), logs: logs.flat() }
+  return { kind: 'success', ...noGas, output: new Uint8Array(0), logs: outcome.logs }
 }
 
 function isImpossible({

@@ -15,7 +15,7 @@ const NAME_BYTES = 200
 
 /** Counts the calls by selector and length of their arguments. */
 export function createFourByteTracer({ traced, budget, out }: TracerParts): Tracer {
-  const counts: Record<string, number> = {}
+  let counts: Record<string, number> = {}
   const precompiles = precompilesOf(traced)
   return {
     watcher: {
@@ -26,7 +26,9 @@ export function createFourByteTracer({ traced, budget, out }: TracerParts): Trac
           if (counts[name] === undefined) budget.take(NAME_BYTES)
           counts[name] = (counts[name] ?? 0) + 1
         },
-        exit() {},
+        exit({ reason }) {
+          if (reason === 'FailedDeposit') counts = {} // it has called nothing
+        },
       },
     },
     write: () => void out.text(JSON.stringify(counts)),

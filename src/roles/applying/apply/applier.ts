@@ -221,7 +221,7 @@ export class Applier {
   #step(position: number, bytes: Uint8Array): void {
     const { body, ...envelope } = decodeRecord(bytes)
     if (body.kind === 'beat')
-      this.#parts.forks?.hear(envelope.producer, body.forks ?? [], (change) => this.commitAside(change))
+      this.#parts.forks?.hear(envelope.producer, body, (change) => this.commitAside(change))
     const effects = this.#machine.step(position, { ...envelope, body })
     if (body.kind === 'beat' || body.kind === 'headEvent') this.#parts.board.announce(body.head.number)
     for (const effect of effects)

@@ -69,6 +69,14 @@ export async function copyOlder(
       if (!parts.commit((writer) => writer.prepend(older))) return REST_MS
     } catch (thrown) {
       if (!(thrown instanceof Fault)) throw thrown
+      if (thrown.code === 'chain/unknown-fork') {
+        blocks = missingIn(store, blocks)?.copied ?? blocks
+        parts.log.warn('the copy of older blocks ends here: the execution client answers for the rest', {
+          block: describeBlock(block),
+          reason: thrown.message,
+        })
+        return REST_MS
+      }
       if (!signal.aborted)
         trouble.met({ block: describeBlock(block), code: thrown.code, reason: thrown.message })
       // Members and clients take turns, so that no wrong one stops the copy.

@@ -2,7 +2,7 @@
  * Fetches a block from before the feed, and believes nothing of it. Its hash comes from its child. The header must have
  * that hash, body and receipts must have the header's roots, and senders are recovered from the signatures.
  */
-import { blockFromJson, needsRawBlock, receiptFromJson } from '#chain/block/block-json.ts'
+import { blockFromJson, headerOf, needsRawBlock, receiptFromJson } from '#chain/block/block-json.ts'
 import type { Address, BlockHash } from '#chain/block/block-ref.ts'
 import { blockFromRlp } from '#chain/block/block-rlp.ts'
 import { blobBaseFee } from '#chain/block/fees.ts'
@@ -45,6 +45,9 @@ export async function fetchOlder(
     )
   }
   const json = await need('eth_getBlockByHash', true)
+  const { number, timestamp } = headerOf(json, hash)
+  if (config.rulesAt(number, timestamp).set.hasUnprovenTransactions)
+    throw new Fault('chain/unknown-fork', 'its client shows transactions that no root proves')
   const named = jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
   const ommers = await Promise.all(named.map((_, i) => need('eth_getUncleByBlockHashAndIndex', `0x${i}`)))
   const raw = needsRawBlock(json) ? await need('debug_getRawBlock') : undefined

@@ -14,11 +14,13 @@ import { createChainBuilder } from '#state/testing/frame-builder.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { stored } from '#state/testing/stored.ts'
 import { createToldForks, MISSED_BEATS_MAX } from './told-forks.ts'
+import { forksAfter } from '#chain/fork/later-forks.ts'
+import { borConfig } from '#chain/testing/other-configs.ts'
 
 const LATER = 4_000_000_000
 const blobs = (max: number) => ({ target: 1, max, baseFeeUpdateFraction: 9n })
 
-function replica() {
+function replica(json = configOf('prague', 1)) {
   const chain = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
   const identity = {
@@ -31,14 +33,12 @@ function replica() {
   store.initialise(identity, chain.genesis)
   const first = chain.next({})
   store.commit((writer) => writer.apply(first))
-  const [given, board] = [
-    parseChainConfig(configOf('prague', 1)),
-    createBoard(new SharedArrayBuffer(BOARD_BYTES)),
-  ]
+  const [given, board] = [parseChainConfig(json), createBoard(new SharedArrayBuffer(BOARD_BYTES))]
   const conditions = createConditions(REPLICA_CONDITIONS, { log: silent, gauge: { set() {} } })
   const forks = createToldForks(given, { store, board, conditions })
   const hear = (by: string, ...told: ToldFork[]) => {
-    forks.hear(by, told, (change) => store.commit(change) > 0)
+    const head = { number: 1, hash: by === 'astray' ? chain.genesis.header.hash : first.block.header.hash }
+    forks.hear(by, { head, forks: told }, (change) => store.commit(change) > 0)
     forks.tell()
     return conditions.all()
   }
@@ -88,4 +88,21 @@ test('a fork without the values that it needs is unknown', () => {
   const { hear, config, now } = replica()
   assert.deepEqual(hear('m1', { key: 'bpo1Time', at: now }), ['fork/passed'])
   assert.throws(() => config.rulesAt(1, now), { code: 'chain/unknown-fork' })
+})
+
+test('a cancelled fork does not stay because one client has passed it alone', () => {
+  const { hear, now } = replica()
+  assert.deepEqual(hear('astray', { key: 'unnamedTime', at: now, isRefused: true }), ['fork/passed'])
+  assert.deepEqual(hear('astray'), [])
+})
+
+test('an address that bor schedules by number travels like a fork', () => {
+  const [first, second] = ['11', '22'].map((byte) => `0x${byte.repeat(20)}`)
+  const { hear, config } = replica(borConfig(137, { burntContract: { 0: first } }))
+  const upgraded = borConfig(137, { burntContract: { 0: first, 50: second } })
+  assert.deepEqual(hear('m1', ...forksAfter(upgraded, { number: 0, timestamp: 0 })), [])
+  assert.deepEqual(
+    [49, 50].map((number) => config.rulesAt(number, 0).set.core?.baseFeeRecipient?.[0]),
+    [0x11, 0x22],
+  )
 })

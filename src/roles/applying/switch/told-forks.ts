@@ -1,15 +1,18 @@
 /**
  * Keeps the forks that masters tell in their beats, so that a replica has the rules of a fork that was scheduled after its
- * feed began. A fork that is ahead counts while a living master tells it. A fork that the head has reached stays.
+ * feed began. A fork counts while a living master tells it. It stays for good once that master's client has passed it on
+ * the cluster's chain. A client that missed a fork's cancellation is on another chain by then.
  */
 import { configText, describeFork } from '#chain/fork/later-forks.ts'
-import { type ChainConfig, hasReached, type ScheduledFork, type ToldFork } from '#chain/fork/rules.ts'
+import { type ChainConfig, hasReached, type ScheduledFork } from '#chain/fork/rules.ts'
 import type { Conditions } from '#ports/conditions.ts'
 import type { ReplicaCondition } from '#roles/applying/metrics.ts'
 import type { StoredFork } from '#state/identity.ts'
 import type { Board } from '#state/progress/board.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#state/store.ts'
 import { storedConfig } from '#state/stored-config.ts'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { Beat } from '#protocol/feed/frames/records.ts'
 
 /** A master that has missed so many beats of the others is gone. */
 export const MISSED_BEATS_MAX = 600
@@ -19,7 +22,7 @@ export interface ToldForks {
   /** Takes a beat. @param commit returns false where nothing can be written now; the next beat tries again */
   hear(
     by: string,
-    told: readonly ToldFork[],
+    beat: Pick<Beat, 'head' | 'forks'>,
     commit: (change: (writer: StoreWriter) => void) => boolean,
   ): void
   /** Sets the conditions for the store's head. */
@@ -39,22 +42,35 @@ export function createToldForks(
   let forks = store.forks()
   let beats = 0
   const heardAt = new Map<string, number>()
-  const isReached = (fork: ScheduledFork): boolean => {
-    const head = inSnapshot(store, (snapshot) => snapshot.header(snapshot.heads.head.number))
-    return head !== undefined && hasReached(head, fork)
-  }
+  /** True where the block, by default the head, is on the store's chain and has reached the fork. */
+  const isReached = (fork: ScheduledFork, block?: BlockRef): boolean =>
+    inSnapshot(store, (snapshot) => {
+      const { number, hash } = block ?? snapshot.heads.head
+      const header = number <= snapshot.heads.head.number ? snapshot.header(number) : undefined
+      return header?.hash === hash && hasReached(header, fork)
+    })
   const set = (code: ReplicaCondition, fork: ScheduledFork | undefined): void =>
     conditions.set(code, fork !== undefined, fork && { fork: describeFork(fork) })
   return {
-    hear(by, told, commit) {
+    hear(by, { head, forks: told = [] }, commit) {
       heardAt.set(by, ++beats)
       const own = told.map((fork) => ({ ...fork, by }))
-      const old = forks.filter(
-        (fork) =>
-          fork.by === by || (fork.by !== '' && beats - (heardAt.get(fork.by) ?? 0) > MISSED_BEATS_MAX),
+      const isGone = (master: string): boolean => beats - (heardAt.get(master) ?? 0) > MISSED_BEATS_MAX
+      const {
+        old = [],
+        others = [],
+        passed = [],
+      } = Object.groupBy(forks, (fork) =>
+        fork.by === '' ? 'passed' : fork.by === by || isGone(fork.by) ? 'old' : 'others',
       )
-      if (configText(old) === configText(own)) return
-      const next = replaced(forks, { old, own }, isReached)
+      const confirmed = told
+        .filter(
+          (fork) =>
+            !passed.some(({ key, at }) => key === fork.key && at === fork.at) && isReached(fork, head),
+        )
+        .map(({ isRefused: _, ...fork }) => ({ ...fork, by: '' }))
+      if (confirmed.length === 0 && configText(old) === configText(own)) return
+      const next = [...others, ...own, ...passed, ...confirmed].slice(-FORKS_MAX)
       if (!commit((writer) => writer.setForks(next))) return
       forks = next
       board.raiseForksRevision()
@@ -63,23 +79,11 @@ export function createToldForks(
       const unknown = (forks.length > 0 ? config : given)?.unknownForks ?? []
       const [stopped, passed] = [
         forks.find((fork) => fork.isRefused && !isReached(fork)),
-        unknown.find(isReached),
+        unknown.find((fork) => isReached(fork)),
       ]
       set('fork/ahead', stopped || passed ? undefined : unknown[0])
       set('fork/stopped', stopped)
       set('fork/passed', passed)
     },
   }
-}
-
-function replaced(
-  forks: readonly StoredFork[],
-  { old, own }: Record<'old' | 'own', readonly StoredFork[]>,
-  isReached: (fork: ScheduledFork) => boolean,
-): StoredFork[] {
-  const living = [...forks.filter((fork) => !old.includes(fork)), ...own]
-  const passed = old.filter(
-    (fork) => !living.some(({ key, at }) => key === fork.key && at === fork.at) && isReached(fork),
-  )
-  return [...passed.map(({ isRefused: _, ...fork }) => ({ ...fork, by: '' })), ...living].slice(-FORKS_MAX)
 }

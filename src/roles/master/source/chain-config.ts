@@ -20,6 +20,8 @@ export interface ClientRules {
   readonly config: ChainConfig
   /** The same as JSON, for an executor. */
   readonly text: string
+  /** False while it is the config of the start. */
+  readonly isChanged: boolean
   /** Those after the feed's first block, for beats. */
   readonly forks: readonly ScheduledFork[]
 }
@@ -41,11 +43,12 @@ interface Start {
 export function followRules(client: Pick<ExecutionClient, 'ask'>, start: Start, log: Logger): FollowedRules {
   const { config, base, takes } = start
   const trouble = logTrouble(log, {
-    says: 'the forks of the execution client cannot be read: the last known ones count',
+    says: 'the forks of the execution client cannot be read: a new one would come without a warning',
     over: 'the forks of the execution client are read again',
   })
   const isReported = !config.rulesAt(base.number, base.timestamp).set.forwarded.includes('eth_config')
-  const read = createReader(start)
+  // Other chains schedule more than forks, such as the contracts that bor replaces.
+  const read = createReader(isReported ? start : { ...start, takes: 'config' })
   let rules = read(undefined, undefined)
   let heard = ''
   return {
@@ -58,7 +61,8 @@ export function followRules(client: Pick<ExecutionClient, 'ask'>, start: Start, 
         const text = JSON.stringify(own ?? report) ?? heard
         if (text !== heard) rules = read(own, report)
         heard = text
-        trouble.over()
+        if (own ?? report) trouble.over()
+        else trouble.met({ reason: 'it does not tell them: give its socket (--client ipc:PATH)' })
       } catch (thrown) {
         if (!faultCode(thrown)?.startsWith('chain/')) throw thrown
         trouble.met({ reason: messageOf(thrown) })
@@ -77,7 +81,7 @@ function createReader({ config, base, takes }: Start) {
     settled.push(...reported(report?.['current']))
     const forks = own ? forksAfter(own, base) : [...settled, ...reported(report?.['next'], report?.['last'])]
     const whole = own && takes === 'config' ? parseChainConfig(own) : withForks(config, forks)
-    return { config: whole, text: configText(whole.json), forks }
+    return { config: whole, text: configText(whole.json), isChanged: whole !== config, forks }
   }
 }
 

@@ -62,7 +62,9 @@ async function whyNoWitness(client: ExecutionClient, heavy: ExecutionClient): Pr
   const head = await newest(client)
   const outcome = await fetchWitness(heavy, head.hash)
   if ('witness' in outcome) return undefined
-  if (outcome.error.code === NO_METHOD) return outcome.error.message
+  // bor's method of this name takes no hash.
+  if (outcome.error.code === NO_METHOD || outcome.error.code === CODE.invalidParams)
+    return outcome.error.message
   // The method is there. The genesis has no parent, so it has no witness.
   if (head.number === 0 || outcome.error.code === CODE.tooLarge) return undefined
   throw noWitness(outcome.error)

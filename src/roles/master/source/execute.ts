@@ -55,7 +55,7 @@ function ownWay(client: ExecutionClient, rules?: FollowedRules): OwnWay {
     async fetch(hash) {
       const block = await fetchBlock(client, hash)
       const now = rules?.now()
-      return block && (now?.forks.length ? { block, chainConfig: now.text } : { block })
+      return block && (now?.isChanged ? { block, chainConfig: now.text } : { block })
     },
     execute: executeWhole,
   }

@@ -251,7 +251,7 @@ test('a client that was upgraded tells a new fork with the next block, also one 
   config = { ...upgraded, unheardOfTime: 2_000_000_000 }
   assert.deepEqual(await said(), config)
   assert.deepEqual(chain.rules().now().config.unknownForks, [{ key: 'unheardOfTime', at: 2_000_000_000 }])
-  assert.deepEqual(JSON.parse((await chain.newFeed()).living?.chainConfig ?? ''), upgraded)
+  assert.deepEqual(JSON.parse((await chain.newFeed()).living?.chainConfig ?? ''), CONFIG)
   config = { ...upgraded, unheardOfBlock: 9 }
   await assert.rejects(chain.newFeed(), { code: 'chain/unsupported-rules', message: /unheardOfBlock 9/ })
 })

@@ -19,7 +19,7 @@ import { type AskReplicas, fillingGaps } from './proofs/replica-state.ts'
 import type { OpenFeed, Source } from './source.ts'
 import { assert } from '#kernel/assert.ts'
 import { parseConfigText } from '#chain/fork/genesis-file.ts'
-import { configText, describeFork, knownPart } from '#chain/fork/later-forks.ts'
+import { configText, describeFork, configUpTo } from '#chain/fork/later-forks.ts'
 import { type ChainConfig, hasReached } from '#chain/fork/rules.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 
@@ -80,8 +80,9 @@ async function firstConfig(
   chain: Parameters<typeof fetchChainConfig>[1],
 ): Promise<string> {
   const [config, head] = await Promise.all([fetchChainConfig(client, chain), fetchHead(client)])
-  const passed = head && config.unknownForks.find((fork) => hasReached(head, fork))
-  if (passed === undefined) return configText(knownPart(config))
+  if (head === undefined) throw new Fault('master/client-error', 'the execution client has no newest block')
+  const passed = config.unknownForks.find((fork) => hasReached(head, fork))
+  if (passed === undefined) return configText(configUpTo(config.json, head))
   throw new Fault(
     'chain/unsupported-rules',
     `the chain is past a fork that this release does not know (${describeFork(passed)}): upgrade drover`,

@@ -498,6 +498,13 @@ export declare type ScheduledFork = Message<"drover.feed.v1.ScheduledFork"> & {
    * @generated from field: bool refused = 6;
    */
   refused: boolean;
+
+  /**
+   * Set where only a parameter changes: "bor.coinbaseBlock" is the entry of "bor.coinbase" for block `at`.
+   *
+   * @generated from field: string value = 7;
+   */
+  value: string;
 };
 
 /**

@@ -1,0 +1,82 @@
+/** Compares the time of mainnet's blocks between two checkouts, in turns and in one process. Each has its own core. */
+import assert from 'node:assert/strict'
+import { join, resolve } from 'node:path'
+import { SHARED } from '#test/support/needs.ts'
+import type { Bench } from './bench.ts'
+
+const PROJECT = join(import.meta.dirname, '..', '..')
+const BLOCKS = join(SHARED, 'conformance', 'mainnet-blocks')
+/** Rounds in which V8 optimises. */
+const WARM_ROUNDS = 2
+
+export const bench: Bench = {
+  name: 'against',
+  summary:
+    'time of real mainnet blocks beside another checkout (--project DIR; default: this one, which shows the noise)',
+  flags: ['project'],
+  async run({ quick, flags }) {
+    const sides = [await workOf(PROJECT), await workOf(resolve(flags['project'] ?? PROJECT))]
+    const rounds = WARM_ROUNDS + (quick ? 1 : 8)
+    const rows = (['execute', 'blockJson', 'receiptsJson'] as const).map((name) => {
+      const least = sides.map((blocks) => blocks.map(() => Number.POSITIVE_INFINITY))
+      for (let round = 0; round < rounds; round++)
+        for (const block of sides[0]?.keys() ?? [])
+          for (const side of round % 2 === 0 ? [0, 1] : [1, 0]) {
+            const [own, us] = [least[side] as number[], timeUs(sides[side]?.[block]?.[name] ?? assert.fail())]
+            if (round >= WARM_ROUNDS) own[block] = Math.min(own[block] as number, us)
+          }
+      const [us = 0, other = 0] = least.map((times) => Math.round(times.reduce((sum, one) => sum + one)))
+      return { what: name, server: 'drover', us, other_us: other, ratio: Number((us / other).toFixed(3)) }
+    })
+    return { rows }
+  },
+}
+
+function timeUs(work: () => unknown): number {
+  const started = performance.now()
+  work()
+  return (performance.now() - started) * 1_000
+}
+
+async function workOf(project: string) {
+  const load = <T>(path: string) => import(join(project, path)) as Promise<T>
+  await load('test/support/core.ts')
+  const recorded = await load<typeof import('#tools/conformance/recorded-block.ts')>(
+    'tools/conformance/recorded-block.ts',
+  )
+  const { executeBlock } = await load<typeof import('#evm/block/execute-block.ts')>(
+    'src/evm/block/execute-block.ts',
+  )
+  const { encodedBlock } = await load<typeof import('#rpc/encode/block-bytes.ts')>(
+    'src/rpc/encode/block-bytes.ts',
+  )
+  const { encodedJson } = await load<typeof import('#rpc/encode/json-bytes.ts')>(
+    'src/rpc/encode/json-bytes.ts',
+  )
+  const { receiptPlace, writeReceipt } = await load<typeof import('#rpc/encode/receipt-bytes.ts')>(
+    'src/rpc/encode/receipt-bytes.ts',
+  )
+  const codes = recorded.readCodes(BLOCKS)
+  const all = recorded.blockFiles(BLOCKS).map((file) => recorded.readBlock(join(BLOCKS, file), codes))
+  return all
+    .filter(({ file, block }) => file.chain === undefined && block.header.difficulty === 0n)
+    .map(({ block, rules, state }) => {
+      const execute = () => executeBlock(block, rules, state)
+      const executed = execute()
+      assert.equal(executed.kind, 'executed')
+      const sources = block.transactions.map(({ raw, hash }, index) => ({
+        ...{ raw, hash, index, sender: block.senders[index] as Uint8Array, blobGasPrice: 1n },
+        receipt: { ...(executed.receipts[index] ?? assert.fail()), gasUsed: 1n, firstLogIndex: 0 },
+      }))
+      const stored = {
+        ...block,
+        size: 0,
+        transactions: sources.map(({ raw }) => raw),
+        hashes: sources.map(({ hash }) => hash),
+      }
+      const place = receiptPlace(block.header)
+      const receiptsJson = () =>
+        encodedJson((out) => sources.forEach((one) => writeReceipt(out, place, one))).free?.()
+      return { execute, receiptsJson, blockJson: () => encodedBlock(stored, 'full').free?.() }
+    })
+}
