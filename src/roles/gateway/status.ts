@@ -1,5 +1,6 @@
 /** The page GET /status: the served head, and every replica and master of the directory. `drover status` and `drover dev` read it. */
 import type { HeadContext } from '#chain/block/head-context.ts'
+import type { Part } from '#chain/part.ts'
 import type { Status } from '#link/link.ts'
 import type { ReplicaStatus } from '#wire/link.ts'
 import type { ClientState, DisputeReport, MasterStatus } from '#wire/link-master.ts'
@@ -76,6 +77,8 @@ export interface ReplicaLine extends Partial<Pick<ReplicaStatus, 'chainFrom' | '
   readonly recordVersion: number | null
   /** Its store began beside a running node (docs/attach.md). */
   readonly hasHoles: boolean
+  /** Present where it holds only this part. */
+  readonly holds?: Part
 }
 
 export interface MasterLine {
@@ -167,6 +170,7 @@ function describeReplica(address: string, facts: StatusFacts, highest: number): 
     feedSilentSeconds: status?.feedSilentSeconds ?? null,
     conditions: status?.conditions ?? [],
     recordVersion: link?.member.recordVersion ?? null,
+    ...(link?.member.holds && { holds: link.member.holds }),
     hasHoles: status?.hasHoles === true,
     ...(status?.hasHoles && {
       chainFrom: status.olderFrom ?? status.chainFrom,
