@@ -27,6 +27,7 @@ import { createMachine } from './machine.ts'
 import type { EventMetrics } from './metrics.ts'
 import { type AskBody, createBlockReader } from './read-block.ts'
 import { replay } from './resume/replay.ts'
+import { shareReads } from './resume/shared-reads.ts'
 import { createWays } from './ways.ts'
 
 const RESUMING_MAX = eventLimits.resumingMax.value
@@ -91,6 +92,7 @@ type Waiting =
 
 export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts, scope: Scope): ChainEvents {
   const blocks = createBlockReader(ask, clock, scope.signal)
+  const missedBlocks = shareReads(blocks, clock)
   const ways = createWays(blocks)
   const consumers = new Map<string, Entry>()
   let last: ServedPlace | undefined
@@ -219,7 +221,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
       const now = await open(id, interest, { ...consumer, tell })
       const isEarly = now === undefined || now.position < cursor.to.position
       const missed = { interest, cursor, until: now ?? cursor.to }
-      const isTold = !isEarly && (await replay(missed, consumer.tell, { blocks, ways, scope }))
+      const isTold = !isEarly && (await replay(missed, consumer.tell, { blocks: missedBlocks, ways, scope }))
       resuming.leave(consumer.client)
       if (!isTold) {
         close(id)

@@ -10,7 +10,7 @@ import { sameBlock } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Glance } from '#roles/gateway/forward/glance.ts'
 import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
-import type { Routed, Router } from '#roles/gateway/route/router.ts'
+import type { Asking, Routed, Router } from '#roles/gateway/route/router.ts'
 import { Flight } from './flight.ts'
 import {
   answerFor,
@@ -28,8 +28,6 @@ const FINGERPRINT_BYTES_MAX = 512
 const ENTRY_BYTES = 256
 const HIT = { by: 'cache' } as const
 const JOINED = { by: 'flight' } as const
-
-type Asking = Parameters<Router['ask']>[1]
 
 export interface CacheParts {
   readonly router: Pick<Router, 'ask' | 'boundNow'>

@@ -32,22 +32,21 @@ export type Routed =
   /** The request's own time is over. */
   | { readonly kind: 'late' }
 
+export interface Asking {
+  readonly minBlock: number
+  readonly untilMs: number
+  readonly asker: Asker
+  /** False where a call of the body may not run twice. */
+  readonly repeatable: boolean
+  /** Undefined for the gateway's own reads of blocks. */
+  readonly needs?: Needs
+}
+
 export interface Router {
   /** Answers the body at one head whose number is at least `minBlock`. */
-  ask(
-    body: Uint8Array,
-    limits: {
-      readonly minBlock: number
-      readonly untilMs: number
-      readonly asker: Asker
-      /** False where a call of the body may not run twice. */
-      readonly repeatable: boolean
-      /** Undefined for the gateway's own reads of blocks. */
-      readonly needs?: Needs
-    },
-  ): Promise<Routed>
+  ask(body: Uint8Array, limits: Asking): Promise<Routed>
   /** The head that `ask` would bind to now; undefined where it would wait. */
-  boundNow(limits: { readonly minBlock: number; readonly asker: Asker }): HeadContext | undefined
+  boundNow(limits: Asking): HeadContext | undefined
   /** The served head once it is at least `minBlock`, waited for as long as a request may wait. */
   head(minBlock: number, asker: Asker): Promise<HeadContext | undefined>
 }
@@ -65,7 +64,7 @@ interface Parts extends AttemptParts {
 export function createRouter(parts: Parts): Router {
   const { head, clock } = parts
   const balancer = new Balancer(parts)
-  const attempts = new Attempts(balancer, parts)
+  const all = { ...parts, balancer, attempts: new Attempts(balancer, parts) }
 
   return {
     boundNow: ({ minBlock, asker }) => head.bind(clock.nowMs(), minBlock, asker.burst),
@@ -74,99 +73,136 @@ export function createRouter(parts: Parts): Router {
       const bind = (): HeadContext | undefined => head.bind(startMs, minBlock, asker.burst)
       return bind() ?? head.wait(bind, startMs + WAIT_MS, asker.signal)
     },
-    async ask(body, { minBlock, untilMs, asker, repeatable, needs = BLOCK_READS }) {
-      const errand = { body, needs, asker, untilMs }
-      const startMs = clock.nowMs()
-      const waitUntilMs = Math.min(untilMs, startMs + WAIT_MS)
-      let { burst } = asker
-      let tried: readonly Link[] = NONE
-      let last: Attempt | undefined
-      let bound: HeadContext | undefined
-      let failure: Routed['kind'] & ('unavailable' | 'overloaded') = 'unavailable'
-      let silences = 0
+    ask: (body, limits) => new Journey(body, limits, all).run(),
+  }
+}
 
-      const choose = (): Chosen | undefined => {
-        const at = head.bind(startMs, minBlock, burst)
-        if (at === undefined) return undefined
-        if (at.position !== bound?.position) {
-          // A later head than the one that failed, or the first: every replica may be asked again.
-          bound = at
-          tried = NONE
-        }
-        const holder = balancer.pick(needs, tried === NONE ? undefined : (link) => !tried.includes(link))
-        return holder && { head: at, holder }
-      }
+type JourneyParts = Parts & { readonly balancer: Balancer; readonly attempts: Attempts }
 
-      for (let count = 0; count < ATTEMPTS_MAX; count++) {
-        let attempt: Attempt | undefined = last?.hedge?.attempt
-        if (attempt === undefined) {
-          // A later head does not help overloaded replicas, so the user is told at once to retry.
-          const chosen: Chosen | undefined =
-            choose() ??
-            (failure === 'overloaded' ? undefined : await head.wait(choose, waitUntilMs, asker.signal))
-          if (chosen === undefined) break
-          attempt = attempts.begin(errand, chosen, repeatable && count === 0 ? 'hedged' : 'alone')
-        }
-        const outcome: Outcome = await attempt.outcome
-        attempts.end(attempt, outcome)
-        const { head: at, holder } = attempt
-        // Another attempt after these needs a later head than that of the burst.
-        if (outcome.kind === 'notHeld' || outcome.kind === 'answer') burst = undefined
-        last = outcome.kind === 'answer' ? undefined : attempt
-        if (outcome.kind === 'answer') {
-          const own = { kind: 'answer', answer: outcome.answer, head: at, from: holder.link } as const
-          const routed = own.answer.items.some(isReferred)
-            ? { ...own, ...(await refer(body, own, askingAt(at, errand))) }
-            : own
-          if (mayKnowLater(routed.answer) && (await isLaterServed(at, waitUntilMs, asker.signal))) continue
-          return routed
-        }
-        if (outcome.kind === 'late' || asker.signal.aborted) {
-          attempt.hedge?.cancel(outcome)
-          return { kind: 'late' }
-        }
-        tried = [...tried, holder.link]
-        parts.metrics.attemptsFailed.add(1, { reason: outcome.kind })
-        failure = isOverload(outcome) ? 'overloaded' : 'unavailable'
-        if (outcome.kind === 'silent' && ++silences === SILENCES_MAX) {
-          parts.metrics.suspects.add(1)
-          break
-        }
-        if (!repeatable && mayHaveRun(outcome)) break
+/** One body, through all its attempts. */
+class Journey implements Errand {
+  readonly body: Uint8Array
+  readonly needs: Needs
+  readonly asker: Asker
+  readonly untilMs: number
+  readonly #limits: Asking
+  readonly #parts: JourneyParts
+  readonly #startMs: number
+  #burst: Asker['burst']
+  /** The position of its head, and the holders that have failed there. */
+  #position: number | undefined
+  #tried = NONE
+  #failure: 'unavailable' | 'overloaded' | 'late' = 'unavailable'
+  #silences = 0
+
+  constructor(body: Uint8Array, limits: Asking, parts: JourneyParts) {
+    this.body = body
+    this.needs = limits.needs ?? BLOCK_READS
+    this.asker = limits.asker
+    this.untilMs = limits.untilMs
+    this.#limits = limits
+    this.#parts = parts
+    this.#startMs = parts.clock.nowMs()
+    this.#burst = limits.asker.burst
+  }
+
+  async run(): Promise<Routed> {
+    const { attempts, head } = this.#parts
+    let attempt: Attempt | undefined
+    for (let count = 0; count < ATTEMPTS_MAX; count++) {
+      if (attempt === undefined) {
+        // A later head does not help overloaded replicas, so the user is told at once to retry.
+        const chosen =
+          this.#choose() ?? (this.#failure !== 'overloaded' && (await this.#wait(() => this.#choose())))
+        if (!chosen) break
+        attempt = attempts.begin(this, chosen, this.#limits.repeatable && count === 0 ? 'hedged' : 'alone')
       }
-      asker.explain?.(`no replica with ${needs.part} has answered at the served head`)
-      return { kind: failure }
-    },
+      const outcome = await attempt.outcome
+      attempts.end(attempt, outcome)
+      // Another attempt after these needs a later head than that of the burst.
+      if (outcome.kind === 'notHeld' || outcome.kind === 'answer') this.#burst = undefined
+      if (outcome.kind !== 'answer') {
+        if (!this.#goesOnAfter(attempt, outcome)) break
+        attempt = attempt.hedge?.attempt
+        continue
+      }
+      const own = {
+        kind: 'answer',
+        answer: outcome.answer,
+        head: attempt.head,
+        from: attempt.holder.link,
+      } as const
+      const routed = own.answer.items.some(isReferred)
+        ? { ...own, ...(await refer(this.body, own, this.#askingAt(own.head))) }
+        : own
+      if (!mayKnowLater(routed.answer)) return routed
+      const isLaterServed = () => (head.served()?.position ?? 0) > own.head.position || undefined
+      if (!(await this.#wait(isLaterServed))) return routed
+      attempt = undefined
+    }
+    this.asker.explain?.(`no replica with ${this.needs.part} has answered at the served head`)
+    return { kind: this.#failure }
+  }
+
+  #choose(): Chosen | undefined {
+    const at = this.#parts.head.bind(this.#startMs, this.#limits.minBlock, this.#burst)
+    if (at === undefined) return undefined
+    // At a later head than the one that failed, every replica may be asked again.
+    if (at.position !== this.#position) this.#tried = NONE
+    this.#position = at.position
+    const tried = this.#tried
+    const holder = this.#parts.balancer.pick(
+      this.needs,
+      tried === NONE ? undefined : (link) => !tried.includes(link),
+    )
+    return holder && { head: at, holder }
+  }
+
+  #wait<T>(ready: () => T | undefined, sinceMs = this.#startMs): Promise<T | undefined> {
+    return this.#parts.head.wait(ready, Math.min(this.untilMs, sinceMs + WAIT_MS), this.asker.signal)
+  }
+
+  /** Notes a failure. */
+  #goesOnAfter({ holder, hedge }: Attempt, outcome: Exclude<Outcome, { kind: 'answer' }>): boolean {
+    const { metrics } = this.#parts
+    if (outcome.kind === 'late' || this.asker.signal.aborted) {
+      hedge?.cancel(outcome)
+      this.#failure = 'late'
+      return false
+    }
+    this.#tried = [...this.#tried, holder.link]
+    this.#failure = isOverload(outcome) ? 'overloaded' : 'unavailable'
+    metrics.attemptsFailed.add(1, { reason: outcome.kind })
+    if (outcome.kind === 'silent' && ++this.#silences === SILENCES_MAX) {
+      metrics.suspects.add(1)
+      return false
+    }
+    return this.#limits.repeatable || !mayHaveRun(outcome)
   }
 
   /** For the calls that the first replica has left open. They keep its head. */
-  function askingAt(at: HeadContext, errand: Errand): AskFitting {
-    const { asker, untilMs } = errand
-    const needs = { ...errand.needs, part: 'headers' } as const
+  #askingAt(head: HeadContext): AskFitting {
+    const { balancer, attempts, clock, metrics } = this.#parts
+    const { asker, untilMs, needs } = this
     const tried = new Set<Link>()
     return async (body, fits, wanted) => {
-      const pick = () => balancer.pick(needs, (link) => !tried.has(link) && fits(link))
-      const waitUntilMs = Math.min(untilMs, clock.nowMs() + WAIT_MS)
+      const pick = () =>
+        balancer.pick({ ...needs, part: 'headers' }, (link) => !tried.has(link) && fits(link))
+      const sinceMs = clock.nowMs()
       while (tried.size < ATTEMPTS_MAX) {
-        const holder = wanted === 'required' ? await head.wait(pick, waitUntilMs, asker.signal) : pick()
+        const holder = wanted === 'required' ? await this.#wait(pick, sinceMs) : pick()
         if (holder === undefined) break
         tried.add(holder.link)
-        parts.metrics.referrals.add(1)
-        asker.explain?.(`some calls need more than that replica holds`)
-        const attempt = attempts.begin({ ...errand, body }, { holder, head: at }, 'alone')
+        metrics.referrals.add(1)
+        asker.explain?.('some calls need more than that replica holds')
+        const attempt = attempts.begin({ body, needs, asker, untilMs }, { holder, head }, 'alone')
         const outcome = await attempt.outcome
         attempts.end(attempt, outcome)
         if (outcome.kind === 'answer') return { answer: outcome.answer, from: holder.link }
-        if (outcome.kind === 'late' || asker.signal.aborted) break
+        if (outcome.kind === 'late' || outcome.kind === 'silent' || asker.signal.aborted) break
       }
       return undefined
     }
-  }
-
-  /** True as soon as a later head is served. */
-  async function isLaterServed(at: HeadContext, untilMs: number, signal: AbortSignal): Promise<boolean> {
-    const later = (): true | undefined => ((head.served()?.position ?? 0) > at.position ? true : undefined)
-    return (await head.wait(later, untilMs, signal)) === true
   }
 }
 
