@@ -12,7 +12,7 @@ import type { Logger } from '#ports/logger.ts'
 import type { ServedWebSocket } from '#ports/net/web-socket.ts'
 import type { Random } from '#ports/random.ts'
 import { type Body, type Call, readBody } from '#rpc/envelope.ts'
-import { CODE, errorText } from '#rpc/errors.ts'
+import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import type { MessageGate, RpcGate } from '#rpc/gate.ts'
 import { type AnswerBody, asMessage, bodyOf, callsIn, refusalTexts, textsOf } from './answer-texts.ts'
 import type { ChainEvents } from './chain-events.ts'
@@ -40,6 +40,8 @@ const FAREWELLS = {
 
 export interface SocketParts {
   readonly answer: AnswerBody
+  /** Charges a call that a subscription makes for its user. An error refuses it. */
+  readonly charge?: (body: Uint8Array) => RpcError | undefined
   readonly events: ChainEvents
   /** Undefined at a replica, which does not hear of them. */
   readonly pending?: PendingEvents | undefined
@@ -165,7 +167,7 @@ export class SocketSession {
   /** A request that a subscription makes counts as its client's, until its answer is whole. */
   async #askFor(call: Call, signal: AbortSignal): Promise<Parts> {
     const body = bodyOf([call], false)
-    const error = this.#gate.enter(body.length)
+    const error = this.#parts.charge?.(body) ?? this.#gate.enter(body.length)
     if (error !== undefined) return [errorText(call.idText, error)]
     try {
       const asker = { signal, client: this.#gate.client }

@@ -116,6 +116,14 @@ test('the edge', { ...needs('geth', 'openssl'), timeout: 600_000 }, async (t) =>
     const response = await post(edge.admin, call)
     assert.equal(response.headers.get('x-drover-forwarded'), 'upstream')
     assert.deepEqual(await response.json(), await (await post(whole.url, call)).json())
+    for (const [method, unserved] of Object.entries({
+      debug_traceBlockByNumber: '0xffff',
+      debug_traceTransaction: `0x${'ee'.repeat(32)}`,
+    })) {
+      const refused = await post(edge.admin, rpc(method, [unserved]))
+      assert.equal(refused.headers.get('x-drover-forwarded'), null)
+      assert.match(await refused.text(), /not found/)
+    }
   })
 
   await t.test(

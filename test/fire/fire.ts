@@ -1,7 +1,7 @@
 /**
  * The interface of a part of `npm run fire`: a stress test for real processes that is too long or too rough
  * for the test suite. It checks conditions during and after the stress. The verdict depends on counts, not
- * on the speed of the machine; only `verdicts` and `overlay` judge times.
+ * on the speed of the machine; only `verdicts`, `siege` and `overlay` judge times.
  */
 export interface Fire {
   readonly name: string

@@ -1,7 +1,7 @@
 /**
  * A paying client reads balances from a gateway with API keys, while another process attacks that gateway. None of its
- * requests may fail. Its p99 under each attack is printed beside that of the quiet times before and after. That ratio
- * depends on the machine, so it does not change the verdict.
+ * requests may fail. Its p99 under each attack is printed beside that of the quiet times before and after. In a full run
+ * that ratio may be at most 2, which needs a machine without other work.
  */
 import { once } from 'node:events'
 import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
@@ -83,6 +83,8 @@ export const fire: Fire = {
       say(
         `${name}: p99 ${attackedMs.toFixed(2)} ms of ${under.length}, quiet ${quietMs.toFixed(2)} ms; ${use}; ${JSON.stringify(met)}`,
       )
+      if (!quick && attackedMs > RATIO_BAR * quietMs)
+        violations.push(`${name} has raised the p99 ${counts[name]} times`)
       before = after
     }
     const ratios = Object.entries(counts).map(

@@ -59,7 +59,11 @@ function gatewayOf(
   const clock = createVirtualClock()
   const events = createChainEvents(
     {
-      ...{ clock, log: silent, metrics: createEventMetrics(createMeterRegistry()) },
+      ...{
+        clock: { ...clock, sleep: async (ms, signal) => (ms > 0 ? clock.sleep(ms, signal) : undefined) },
+        log: silent,
+        metrics: createEventMetrics(createMeterRegistry()),
+      },
       async ask(body) {
         const { method, params } = JSON.parse(fromUtf8(body))
         const [hash] = params

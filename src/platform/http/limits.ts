@@ -89,6 +89,12 @@ export const httpLimits = {
     what: 'time in which what follows a refusal is read and dropped, so that its sender can hear it',
     over: 'the connection is cut',
   },
+  droppedBytesMax: {
+    value: 32 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'bytes that are read and dropped after refusals, of all connections in half a minute',
+    over: 'refused connections are not read, and are cut after two seconds',
+  },
 } as const satisfies LimitTable
 
 export type HttpLimits = { readonly [Name in keyof typeof httpLimits]: number }

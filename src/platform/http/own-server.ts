@@ -17,6 +17,7 @@ import { listenAt } from './listening.ts'
 import { createResponseHeadWriter } from './message/response-head.ts'
 
 const SWEEP_MS = 500
+const REFILL_SWEEPS = 60
 /** A socket that holds more unsent bytes gets no further answer. */
 const UNSENT_BYTES_MAX = 16_384
 
@@ -38,6 +39,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
         nowMs: performance.now(),
         dateSeconds: Math.floor(Date.now() / 1_000),
         draining: false,
+        droppableBytes: all.droppedBytesMax,
         onBroken: onBroken ?? (() => {}),
         onHeld(changeBytes) {
           heldBytes += changeBytes
@@ -65,6 +67,10 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
       const sweep = setInterval(() => {
         shares.nowMs = performance.now()
         shares.dateSeconds = Math.floor(Date.now() / 1_000)
+        shares.droppableBytes = Math.min(
+          all.droppedBytesMax,
+          Math.max(0, shares.droppableBytes) + all.droppedBytesMax / REFILL_SWEEPS,
+        )
         sweepAll()
       }, SWEEP_MS).unref()
 

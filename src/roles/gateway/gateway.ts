@@ -29,6 +29,7 @@ import { createForward } from './forward/forward.ts'
 import { createLastWord } from './forward/last-word.ts'
 import { createMasters } from './forward/masters.ts'
 import { AnswerCache } from './cache/cache.ts'
+import { joinForwards } from './cache/forwards.ts'
 import { Endpoint } from './forward/endpoint.ts'
 import { createUpstreams } from './forward/upstreams.ts'
 import { Filters } from './filters/filters.ts'
@@ -227,8 +228,9 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     outside?.[kind].map(
       (url, index) => new Endpoint(url, { kind, index }, { http: outside.http, clock, log, metrics }),
     ) ?? []
-  const upstreams = createUpstreams(endpoints('upstream'), { links, clock, log })
-  const forward = createForward({ masters, upstreams, clock, metrics })
+  const upstreams = createUpstreams(endpoints('upstream'), { links, clock, log, metrics })
+  const direct = createForward({ masters, upstreams, clock, metrics })
+  const forward = options.cacheBytes ? joinForwards(direct, metrics) : direct
   const lastWord = createLastWord({ forward, clock, conditions })
   const admission = createAdmission(
     { inFlightMax: options.requestsInFlightMax, queuedMax: options.requestsQueuedMax },

@@ -140,13 +140,13 @@ export const gatewayLimits = {
     value: 1_024,
     unit: 'transactions',
     what: 'transactions kept to be sent again until a block has them',
-    over: 'the oldest is forgotten',
+    over: 'the client that has most of them loses its oldest',
   },
   keptTransactionsBytesMax: {
     value: 16 * 1024 * 1024,
     unit: 'bytes',
     what: 'the same, in bytes',
-    over: 'the oldest is forgotten',
+    over: 'the client that has most of them loses its oldest',
   },
   keptTransactionTimeMaxMs: {
     value: 30 * 60_000,

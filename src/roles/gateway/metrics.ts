@@ -111,7 +111,7 @@ export function createGatewayMetrics(meter: Meter) {
     breakersOpened: meter.counter(
       'drover_gateway_breakers_opened_total',
       'Times that a circuit breaker opened.',
-      { of: ['replica', 'upstream', 'relay'] },
+      { of: ['replica', 'upstream'] },
     ),
     suspects: meter.counter(
       'drover_gateway_suspects_total',

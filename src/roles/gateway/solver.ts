@@ -299,7 +299,7 @@ class Run {
     const request = JSON.parse(item.request) as ToForward
     let answer = await this.#ask(request)
     if (answer === undefined && isUnknowable(call.method)) return failure(call, NO_MASTER)
-    const isHeld = request.held === true
+    const isHeld = request.held === true || request.isAtReplica === true
     // A client for development may have gone back to a block before the served head.
     if (answer?.isElsewhere && isHeld && this.#parts.lastWord.isWanted(call)) answer = await this.#ask(call)
     // No client has a block that the replica has: it comes there, or the replica will know the state.

@@ -143,6 +143,7 @@ export class HttpConnection implements TurnTaker {
     if (this.#phase === 'ended') {
       // Bytes after the end are dropped for a while, because a reset would take the refusal away from the client.
       if (!this.#outbox.blocked) this.#deadline.forClose(this.#endedMs)
+      if ((this.#host.droppableBytes -= bytes.length) < 0) this.#socket.pause()
       return
     }
     if (this.#phase === 'upgraded') return this.#upgraded?.heard(viewOf(bytes))

@@ -17,6 +17,8 @@ export interface ConnectionHost {
   dateSeconds: number
   /** The listener closes: each answer is the last of its connection. */
   draining: boolean
+  /** Left for the bytes that follow refusals. */
+  droppableBytes: number
   onBroken(cause: unknown): void
   onHeld(changeBytes: number): void
   onUnread(changeBytes: number): void

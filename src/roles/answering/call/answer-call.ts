@@ -22,6 +22,7 @@ import {
   TooHeavy,
 } from '#roles/answering/view/answer-context.ts'
 import { forwardedRequest } from './forwarded-request.ts'
+import { refuseUnserved } from './outside-part.ts'
 import type { Handler, Methods } from './handler.ts'
 import { type Cursor, type Paging, ResultPage } from '#roles/answering/view/result-page.ts'
 import { SpooledResult } from '#roles/answering/view/trace-output.ts'
@@ -94,9 +95,10 @@ function unknownRules(fault: unknown): ForwardWanted {
   return new ForwardWanted({ error: { code: CODE.server, message: messageOf(fault) } })
 }
 
-/** A gateway asks a replica with that part. @throws RpcFailure for an invalid block */
+/** A gateway asks a replica with that part. @throws as refuseUnserved */
 function outsideItsPart(call: Call, context: AnswerContext): Answered {
   const part = partReadBy(call.method)
+  if (part === 'all') refuseUnserved(call, context)
   const message = `${call.method} needs a replica with --serve ${part}, and none has answered`
   return forward(
     call,

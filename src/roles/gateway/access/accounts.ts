@@ -24,7 +24,7 @@ export class Accounts {
   readonly #byKey = new Map<string, Account>()
   readonly #byAddress = new Map<string, Account>()
 
-  /** A key that is removed, or replaced by another of its name, loses its WebSockets. */
+  /** A key that is removed, replaced, or given other methods loses its WebSockets. */
   set(keys: ApiKeys): readonly KeyChange[] {
     const changes = [...new Set([...this.#keys.keys(), ...keys.keys()])].flatMap(
       (name) => this.#update(name, this.#keys.get(name), keys.get(name)) ?? [],
@@ -67,11 +67,13 @@ export class Accounts {
       this.#byName.get(name) ?? [],
       name === ANONYMOUS ? [...this.#byAddress.values()] : [],
     ].flat()
+    const rights = (key?: ApiKey) => JSON.stringify(key && [key.digest, key.allow, key.deny])
+    if (rights(before) !== rights(after))
+      for (const { sockets } of accounts) for (const close of sockets) close()
     if (before !== undefined && after !== undefined && before.digest === after.digest) {
       for (const account of accounts) account.terms = after
       return { event: 'key changed', key: name }
     }
-    for (const { sockets } of accounts) for (const close of sockets) close()
     if (name === ANONYMOUS) this.#byAddress.clear()
     if (after === undefined) this.#byName.delete(name)
     else this.#byName.set(name, new Account(name, after))

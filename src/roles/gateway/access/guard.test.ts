@@ -123,7 +123,7 @@ test('guesses are slowed down, and a valid key from the same address is not', as
 test('a WebSocket has the methods, the rate and the lane of its key, and ends with it', async () => {
   await using edge = await rig({ rate: 1, burst: 21, sockets: 1, deny: ['eth_subscribe'], lane: 'private' })
   assert.deepEqual([await edge.status('', UPGRADE), await edge.status('', UPGRADE)], [101, 429])
-  for (const call of [rpc('eth_subscribe'), rpc('eth_sendRawTransaction', ['0x01']), BALANCE, BALANCE]) {
+  for (const call of [rpc('eth_x_subscribe'), rpc('eth_sendRawTransaction', ['0x01']), BALANCE, BALANCE]) {
     edge.socket.say(call)
     await edge.clock.advance(1)
   }

@@ -121,7 +121,7 @@ export class Guard {
     let isRevoked = false
     const revoke = (): void => {
       isRevoked = true
-      socket.close(POLICY_VIOLATION, 'the API key was removed')
+      socket.close(POLICY_VIOLATION, 'the API key was removed or changed')
     }
     const passes = (message: Uint8Array): boolean => {
       const bill = this.#charge(message, request.caller)
@@ -145,7 +145,10 @@ export class Guard {
     }
     const answer: SocketParts['answer'] = (body, asker) =>
       parts.answer(body, Object.assign(asker, { isPrivate: request.isPrivate }))
-    return [guarded, { ...parts, answer }]
+    return [
+      guarded,
+      { ...parts, answer, charge: (body) => this.#charge(body, request.caller).refusal?.error },
+    ]
   }
 
   #admit(request: HttpRequest, id: string | undefined, inner: HttpHandler<Answer>): Answer | Promise<Answer> {

@@ -46,7 +46,7 @@ export function charge(
 ): Bill {
   const body = readBody(bytes)
   const items = body.kind === 'calls' ? body.items : []
-  const calls = callsIn(items)
+  const calls = callsIn(items).map(withUsualName)
   const ofBytes = Math.floor(bytes.length / UNIT_BYTES)
   let units = ofBytes + Math.max(1, items.length)
   for (const { method } of calls) units += (costs.get(method) ?? 1) - 1
@@ -55,6 +55,13 @@ export function charge(
   if (refusal !== undefined) units = ofBytes
   account?.pay(units, refusal === undefined ? calls.length : 0)
   return { body, calls, units, refusal }
+}
+
+/** As in geth, only the first and the last word of a subscribing method count. */
+function withUsualName(call: Call): Call {
+  if (!call.method.endsWith('subscribe')) return call
+  const words = call.method.split('_')
+  return { ...call, method: `${words[0]}_${words.at(-1)}` }
 }
 
 function forbidden(calls: readonly Call[], account: Account): Refusal | undefined {

@@ -98,3 +98,18 @@ test('over its bytes the cache drops the answers that are not asked for', async 
   }
   assert.equal(await stage.askedOf(rpc('eth_call', [0])), 1)
 })
+
+test('identical calls that only a client can answer reach it once, unless they read its pool', async () => {
+  const client: Server = () => stage.clock.sleep(50).then(() => ({ result: [] }))
+  await using stage = await openStage({
+    replicas: [{ says: () => undefined }],
+    masters: [client],
+    cacheBytes: 1,
+  })
+  const answers = Promise.all(
+    ['eth_getLogs', 'txpool_status'].flatMap((method) => [1, 2].map(() => stage.begin(rpc(method)))),
+  )
+  await stage.clock.advance(100)
+  for (const { json } of await answers) assert.deepEqual(json.result, [])
+  assert.deepEqual(stage.masters[0]?.asked.toSorted(), ['eth_getLogs', 'txpool_status', 'txpool_status'])
+})

@@ -29,6 +29,13 @@ const ENTRY_BYTES = 256
 const HIT = { by: 'cache' } as const
 const JOINED = { by: 'flight' } as const
 
+interface UnderWay {
+  readonly flight: Flight<SharedAnswer>
+  readonly body: Uint8Array
+  /** Present where the call is known to be repeated. */
+  call: KeyedCall | undefined
+}
+
 export interface CacheParts {
   readonly router: Pick<Router, 'ask' | 'boundNow'>
   readonly head: { holders(): readonly string[] }
@@ -39,7 +46,7 @@ export class AnswerCache {
   readonly #bytesMax: number
   readonly #parts: CacheParts
   readonly #seen = new Int32Array(FINGERPRINTS)
-  readonly #flights = new Map<number, Flight>()
+  readonly #flights = new Map<number, UnderWay>()
   #head: HeadContext | undefined
   /** Each half has at most half of the bytes. When the young one is full, the old one is dropped. */
   #young = new Map<string, SharedAnswer>()
@@ -59,10 +66,10 @@ export class AnswerCache {
     if (head === undefined) return router.ask(asked.body, asking)
     if (!isSameHead(head, this.#head)) this.#moveTo(head)
     const print = fingerprint(asked, head)
-    const flight = this.#flights.get(print)
-    const isRepeated = flight !== undefined || this.#seen[print % FINGERPRINTS] === print
+    const first = this.#flights.get(print)
+    const isRepeated = first !== undefined || this.#seen[print % FINGERPRINTS] === print
     this.#seen[print % FINGERPRINTS] = print
-    if (!isRepeated) return this.#fly(print, new Flight(asked.body, asking.asker, undefined), asking)
+    if (!isRepeated) return this.#fly(print, { body: asked.body, call: undefined }, asking)
 
     const call = keyedCall(asked.body)
     if (call === undefined) return router.ask(asked.body, asking)
@@ -72,17 +79,19 @@ export class AnswerCache {
       asking.asker.explain?.(`from the cache, as ${kept.from.member.name} answered at this head`)
       return answerFor(call, kept, head)
     }
-    if (flight === undefined) return this.#fly(print, new Flight(asked.body, asking.asker, call), asking)
-    flight.call ??= keyedCall(flight.body)
-    if (flight.call?.key !== call.key) return router.ask(asked.body, asking)
-    return this.#join(flight, { call, body: asked.body, head }, asking)
+    if (first === undefined) return this.#fly(print, { body: asked.body, call }, asking)
+    first.call ??= keyedCall(first.body)
+    if (first.call?.key !== call.key) return router.ask(asked.body, asking)
+    return this.#join(first.flight, { call, body: asked.body, head }, asking)
   }
 
-  #fly(print: number, flight: Flight, asking: Asking): Promise<Routed> {
-    this.#flights.set(print, flight)
-    return this.#parts.router.ask(flight.body, { ...asking, asker: flight }).then((routed) => {
-      if (this.#flights.get(print) === flight) this.#flights.delete(print)
-      const { call } = flight
+  #fly(print: number, known: Omit<UnderWay, 'flight'>, asking: Asking): Promise<Routed> {
+    const flight = new Flight<SharedAnswer>(asking.asker)
+    const own = { flight, body: known.body, call: known.call }
+    this.#flights.set(print, own)
+    return this.#parts.router.ask(own.body, { ...asking, asker: flight }).then((routed) => {
+      if (this.#flights.get(print) === own) this.#flights.delete(print)
+      const { call } = own
       const shared = call && share(call, routed)
       if (call && shared?.isLasting && isSameHead(shared.head, this.#head)) this.#keep(call.key, shared)
       flight.land(shared)
@@ -91,7 +100,7 @@ export class AnswerCache {
   }
 
   async #join(
-    flight: Flight,
+    flight: Flight<SharedAnswer>,
     { call, body, head }: { call: KeyedCall; body: Uint8Array; head: HeadContext },
     asking: Asking,
   ): Promise<Routed> {

@@ -1,28 +1,22 @@
-/** A call on its way to a replica, for all callers that wait for it. It is cancelled only when the last one has left. */
+/** A call under way, for all callers that wait for it. It is cancelled only when the last one has left. */
 import type { Asker } from '#link/requests.ts'
-import type { KeyedCall, SharedAnswer } from './shared-answer.ts'
 
 /** Undefined: the caller must ask for itself. */
-type Landing = SharedAnswer | undefined | 'left'
+type Landing<T> = T | undefined | 'left'
 
-interface Caller {
+interface Caller<T> {
   readonly asker: Asker
-  readonly settle?: (landing: Landing) => void
+  readonly settle?: (landing: Landing<T>) => void
 }
 
-export class Flight implements Asker {
-  readonly body: Uint8Array
-  /** Present where the call is known to be repeated. */
-  call: KeyedCall | undefined
+export class Flight<T> implements Asker {
   readonly #first: Asker
-  #joined: Set<Caller> | undefined
+  #joined: Set<Caller<T>> | undefined
   /** Signals cost something to make, so callers are watched only once the answer takes its time. */
-  #watched: { readonly all: AbortController; readonly listeners: Map<Caller, () => void> } | undefined
+  #watched: { readonly all: AbortController; readonly listeners: Map<Caller<T>, () => void> } | undefined
 
-  constructor(body: Uint8Array, first: Asker, call: KeyedCall | undefined) {
-    this.body = body
+  constructor(first: Asker) {
     this.#first = first
-    this.call = call
   }
 
   get burst(): Asker['burst'] {
@@ -45,20 +39,20 @@ export class Flight implements Asker {
     return this.#watched.all.signal
   }
 
-  join(asker: Asker): Promise<Landing> {
-    const { promise, resolve } = Promise.withResolvers<Landing>()
+  join(asker: Asker): Promise<Landing<T>> {
+    const { promise, resolve } = Promise.withResolvers<Landing<T>>()
     const caller = { asker, settle: resolve }
     ;(this.#joined ??= new Set()).add(caller)
     this.#watch([caller])
     return promise
   }
 
-  land(shared: SharedAnswer | undefined): void {
+  land(shared: T | undefined): void {
     this.#watched?.listeners.forEach((leave, { asker }) => asker.signal.removeEventListener('abort', leave))
     this.#joined?.forEach(({ settle }) => settle?.(shared))
   }
 
-  #watch(callers: readonly Caller[]): void {
+  #watch(callers: readonly Caller<T>[]): void {
     if (this.#watched === undefined) return
     const { all, listeners } = this.#watched
     for (const caller of callers) {

@@ -55,7 +55,7 @@ export function share({ method, start }: KeyedCall, routed: Routed): SharedAnswe
   if (rest === undefined) return undefined
   const told = typeof rest === 'string' ? rest : String.fromCharCode(...rest.subarray(0, TELLING_CHARACTERS))
   const failsWith = (code: number): boolean => told.startsWith(`,"error":{"code":${code},`)
-  if (failsWith(CODE.limit) || failsWith(CODE.internal)) return undefined
+  if ([CODE.limit, CODE.timeout, CODE.internal].some(failsWith)) return undefined
   // A block that is absent now is waited for as soon as a master announces it.
   const mayCome = told === ',"result":null}' && method !== 'eth_getTransactionReceipt'
   const isLasting = told.startsWith(',"result":') ? !mayCome : failsWith(CODE.reverted)

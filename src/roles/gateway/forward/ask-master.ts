@@ -13,6 +13,8 @@ export interface ToForward {
   readonly at?: { readonly number: string; readonly hash: string }
   /** The replica has the block that the call names. */
   readonly held?: unknown
+  /** A replica that cannot be asked now has the answer. */
+  readonly isAtReplica?: unknown
 }
 
 /** `json` is the text of the result or of the error object, without the id. */

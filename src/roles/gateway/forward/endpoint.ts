@@ -11,7 +11,6 @@ import type { Clock } from '#ports/clock.ts'
 import { type Logger, logTrouble, type Trouble } from '#ports/logger.ts'
 import type { HttpClient } from '#ports/net/http.ts'
 import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
-import { Breaker } from '#roles/gateway/route/breaker.ts'
 import { routeLimits } from '#roles/gateway/route/limits.ts'
 import { CODE } from '#rpc/errors.ts'
 import { bodyOf, type ClientResponse, type Forwarded, forwardedOf } from './ask-master.ts'
@@ -40,7 +39,6 @@ export class Endpoint {
   readonly #url: string
   readonly #kind: Kind
   readonly #parts: EndpointParts
-  readonly #breaker = new Breaker()
   readonly #room = new Room(routeLimits.endpointCallsMax.value)
   readonly #trouble: Trouble
 
@@ -55,12 +53,16 @@ export class Endpoint {
     })
   }
 
-  /** Undefined where the server fails, is full, or its circuit breaker is open. */
+  hasRoomFor({ client }: Asker): boolean {
+    return this.#room.admits(client)
+  }
+
+  /** Undefined where the server fails or is full. */
   async ask(method: string, params: unknown, { untilMs, asker }: CallLimits): Promise<Forwarded | undefined> {
     const { http, clock, metrics } = this.#parts
     const { client, signal } = asker
     const timeoutMs = Math.min(TIME_MAX_MS, untilMs - clock.nowMs())
-    if (timeoutMs <= 0 || !this.#room.admits(client) || !this.#breaker.admits(clock.nowMs())) return undefined
+    if (timeoutMs <= 0 || !this.hasRoomFor(asker)) return undefined
     this.#room.enter(client)
     metrics.outsideCalls.add(1, { to: this.#kind })
     try {
@@ -69,7 +71,6 @@ export class Endpoint {
         ...{ timeoutMs, signal, responseBytesMax: routeLimits.endpointAnswerBytesMax.value },
       })
       const answer = forwardedOf(responseIn(response))
-      this.#breaker.succeeded()
       this.#trouble.over()
       return answer.kind === 'error' ? { ...answer, json: this.#withoutKeys(answer.json) } : answer
     } catch (thrown) {
@@ -77,7 +78,6 @@ export class Endpoint {
       if (faultCode(thrown) === undefined) throw thrown
       if (faultCode(thrown) === 'net/response-too-large') return TOO_LARGE
       this.#trouble.met({ error: messageOf(thrown) })
-      if (this.#breaker.failed(clock.nowMs())) metrics.breakersOpened.add(1, { of: this.#kind })
       return undefined
     } finally {
       this.#room.leave(client)

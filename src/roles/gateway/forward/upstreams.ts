@@ -6,6 +6,8 @@
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
+import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
+import { Breaker } from '#roles/gateway/route/breaker.ts'
 import type { Links } from '#roles/gateway/route/links.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { Forwarded, ToForward } from './ask-master.ts'
@@ -14,6 +16,7 @@ import type { CallLimits, Endpoint } from './endpoint.ts'
 /** After so long an upstream is asked again for its chain, and for methods that it did not know. */
 const LEARNED_MS_MAX = 600_000
 const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
+const QUESTION_MS_MAX = 3_000
 const LOOK_MS = 250
 
 /** Undefined where no upstream knows the answer. */
@@ -29,6 +32,7 @@ interface Parts {
   readonly links: Pick<Links, 'identity'>
   readonly clock: Clock
   readonly log: Logger
+  readonly metrics: GatewayMetrics
 }
 
 export function createUpstreams(endpoints: readonly Endpoint[], parts: Parts): AskUpstreams {
@@ -47,6 +51,8 @@ export function createUpstreams(endpoints: readonly Endpoint[], parts: Parts): A
 class Upstream {
   readonly endpoint: Endpoint
   readonly #parts: Parts
+  /** It counts only the gateway's own question, which follows each failure. So no user's heavy calls can open it. */
+  readonly #breaker = new Breaker()
   #learned: Learned | undefined
 
   constructor(endpoint: Endpoint, parts: Parts) {
@@ -56,12 +62,13 @@ class Upstream {
 
   /** A text says why there is no answer. */
   async ask({ method, params, at }: ToForward, limits: CallLimits): Promise<Forwarded | string> {
+    if (!this.endpoint.hasRoomFor(limits.asker)) return 'too many calls'
     const learned = await this.#learn(limits)
     if (learned === undefined) return 'no answer'
     if (!learned.isOurChain) return 'of another chain'
     if (learned.unknownMethods.has(method)) return 'lacks the method'
     if (!(await this.#has(at, limits))) return 'lacks the served head'
-    const answer = await this.endpoint.ask(method, params, limits)
+    const answer = await this.#call(method, params, limits)
     if (answer === undefined) return 'no answer'
     if (answer.isUnknown) learned.unknownMethods.add(method)
     if (answer.isUnknown) return 'lacks the method'
@@ -71,11 +78,26 @@ class Upstream {
     return (await this.#has(at, limits)) ? answer : 'lacks the served head'
   }
 
+  async #call(...call: Parameters<Endpoint['ask']>): Promise<Forwarded | undefined> {
+    const answer = await this.endpoint.ask(...call)
+    if (answer === undefined) this.#learned = undefined
+    return answer
+  }
+
   async #learn(limits: CallLimits): Promise<Learned | undefined> {
-    const { clock, links, log } = this.#parts
+    const { clock, links, log, metrics } = this.#parts
     if (this.#learned && clock.nowMs() - this.#learned.atMs < LEARNED_MS_MAX) return this.#learned
-    const said = await this.endpoint.ask('eth_chainId', [], limits)
-    if (said?.kind !== 'result') return undefined
+    if (!this.#breaker.admits(clock.nowMs())) return undefined
+    const asker = { signal: new AbortController().signal, client: limits.asker.client }
+    const said = await this.endpoint.ask('eth_chainId', [], {
+      untilMs: clock.nowMs() + QUESTION_MS_MAX,
+      asker,
+    })
+    if (said?.kind !== 'result') {
+      if (this.#breaker.failed(clock.nowMs())) metrics.breakersOpened.add(1, { of: 'upstream' })
+      return undefined
+    }
+    this.#breaker.succeeded()
     const chainId = Number(said.json.replaceAll('"', ''))
     const isOurChain = chainId === links.identity()?.chainId
     if (!isOurChain)
@@ -88,7 +110,7 @@ class Upstream {
     if (at === undefined) return true
     const { clock } = this.#parts
     for (const untilMs = clock.nowMs() + WAIT_MS; ; await clock.sleep(LOOK_MS)) {
-      const block = await this.endpoint.ask('eth_getBlockByNumber', [at.number, false], limits)
+      const block = await this.#call('eth_getBlockByNumber', [at.number, false], limits)
       if (block?.json === 'null' && clock.nowMs() < untilMs) continue
       return block?.kind === 'result' && JSON.parse(block.json)?.hash === at.hash
     }

@@ -104,7 +104,11 @@ export class Attempts {
     }
     first.hedge = { attempt, cancel }
     void Promise.race([first.outcome.then(() => undefined), attempt.outcome]).then((won) => {
-      if (won?.kind !== 'answer') return
+      if (
+        won?.kind !== 'answer' ||
+        won.answer.items.some(({ kind }) => kind === 'forward' || kind === 'retry')
+      )
+        return
       this.#blame(slow)
       first.holder = holder
       end(won)

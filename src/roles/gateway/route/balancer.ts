@@ -40,8 +40,10 @@ export class Balancer {
   pick({ part, lane }: Needs, fits?: (link: Link) => boolean): Holder | undefined {
     const all = this.holding(part)
     const able = fits === undefined ? all : all.filter(({ link }) => fits(link))
-    // Replicas with one part each share such a body (referral.ts).
-    if (able.length === 0) return part === 'all' ? this.pick({ part: 'headers', lane }, fits) : undefined
+    // Replicas with one part each share such a body (referral.ts). The index is first: it can check the hash of a transaction.
+    if (able.length === 0 && part === 'all')
+      return this.pick({ part: 'index', lane }, fits) ?? this.pick({ part: 'state', lane }, fits)
+    if (able.length === 0) return undefined
     const chosen = this.#ofTwo(able, lane)
     if (!chosen.breaker.isOpen || chosen.breaker.admits(this.#parts.clock.nowMs())) return chosen
     const closed = able.filter(({ breaker }) => !breaker.isOpen)

@@ -8,6 +8,7 @@ import { utf8 } from '#kernel/bytes.ts'
 import type { Link } from '#link/link.ts'
 import type { Answer, AnswerItem } from '#rpc/answer.ts'
 import { type Call, readBody } from '#rpc/envelope.ts'
+import { CODE, errorText } from '#rpc/errors.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import { routeLimits } from './limits.ts'
@@ -23,15 +24,11 @@ export interface Answered {
   readonly from: Link
 }
 
-/**
- * Asks a holder that fits. Undefined where there is none, or none answers.
- * @param wanted `required` waits for such a holder
- */
+/** Asks a holder that fits. `none`: there is no such replica. `away`: there is one, and it has not answered. */
 export type AskFitting = (
   body: Uint8Array,
   fits: (link: Link) => boolean,
-  wanted: 'required' | 'preferred',
-) => Promise<Answered | undefined>
+) => Promise<Answered | 'none' | 'away'>
 
 /** A call without an answer. */
 interface Open {
@@ -49,12 +46,12 @@ export async function refer(body: Uint8Array, first: Answered, ask: AskFitting):
   let { from } = first
   for (let round = 0; round < REFERRALS_MAX && open.length > 0; round++) {
     const texts = open.map(({ call }) => call.requestText).join()
-    const next = await ask(
-      utf8(batch ? `[${texts}]` : texts),
-      (link) => open.some((one) => mayKnowMore(link, one)),
-      open.some(lacksItsPart) ? 'required' : 'preferred',
+    const next = await ask(utf8(batch ? `[${texts}]` : texts), (link) =>
+      open.some((one) => mayKnowMore(link, one)),
     )
-    if (next?.answer.items.length !== open.length) break
+    if (next === 'away')
+      for (const { index, call } of open) items[index] = toRetry(items[index] as Referred, call)
+    if (typeof next === 'string' || next.answer.items.length !== open.length) break
     for (const [i, one] of open.entries()) {
       if (!covers(reachOf(next.from).holds, one.part)) continue
       items[one.index] = next.answer.items[i] as AnswerItem
@@ -65,8 +62,20 @@ export async function refer(body: Uint8Array, first: Answered, ask: AskFitting):
   }
   // Not to a master: no replica has checked these calls against the served chain, and the client would get all reads.
   for (const { index } of open.filter(lacksItsPart))
-    items[index] = { kind: 'retry', json: (items[index] as AnswerItem & { kind: 'forward' }).otherwise }
+    items[index] = { kind: 'retry', json: (items[index] as Referred).otherwise }
   return { answer: { ...first.answer, items }, from }
+}
+
+type Referred = AnswerItem & { kind: 'forward' }
+
+/** A client may still answer. If it lacks the block, the user must retry, and must not hear that the block is gone. */
+function toRetry({ request }: Referred, { idText }: Call): Referred {
+  const error = { code: CODE.limit, message: 'the replica that holds this cannot be asked now, try again' }
+  return {
+    kind: 'forward',
+    request: JSON.stringify({ ...JSON.parse(request), isAtReplica: true }),
+    otherwise: errorText(idText, error),
+  }
 }
 
 function openCalls(body: Uint8Array, { answer, from }: Answered): Open[] {

@@ -22,6 +22,9 @@ export const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
 const ATTEMPTS_MAX = gatewayLimits.attemptsMax.value
 const SILENCES_MAX = gatewayLimits.silencesMax.value
 
+const SILENT_MS = gatewayLimits.linkSilenceMaxMs.value
+/** A replica that lags by more is not waited for. */
+const NEAR_BLOCKS = 2
 const NONE: readonly Link[] = []
 
 export type Routed =
@@ -182,15 +185,23 @@ class Journey implements Errand {
 
   /** For the calls that the first replica has left open. They keep its head. */
   #askingAt(head: HeadContext): AskFitting {
-    const { balancer, attempts, clock, metrics } = this.#parts
+    const { balancer, attempts, links, clock, metrics } = this.#parts
     const { asker, untilMs, needs } = this
     const tried = new Set<Link>()
-    return async (body, fits, wanted) => {
+    /** An archive is often the last to have a new head. */
+    const mayCome = (link: Link): boolean => {
+      const { status, atMs = 0 } = link.heard() ?? {}
+      const isNear = (status?.head?.head.number ?? -Infinity) + NEAR_BLOCKS >= head.head.number
+      return !tried.has(link) && status?.phase === 'ready' && isNear && clock.nowMs() - atMs <= SILENT_MS
+    }
+    return async (body, fits) => {
+      const fitting = links.all('replica').filter(fits)
+      if (fitting.length === 0) return 'none'
       const pick = () =>
         balancer.pick({ ...needs, part: 'headers' }, (link) => !tried.has(link) && fits(link))
       const sinceMs = clock.nowMs()
       while (tried.size < ATTEMPTS_MAX) {
-        const holder = wanted === 'required' ? await this.#wait(pick, sinceMs) : pick()
+        const holder = fitting.some(mayCome) ? await this.#wait(pick, sinceMs) : pick()
         if (holder === undefined) break
         tried.add(holder.link)
         metrics.referrals.add(1)
@@ -201,7 +212,7 @@ class Journey implements Errand {
         if (outcome.kind === 'answer') return { answer: outcome.answer, from: holder.link }
         if (outcome.kind === 'late' || outcome.kind === 'silent' || asker.signal.aborted) break
       }
-      return undefined
+      return 'away'
     }
   }
 }

@@ -136,3 +136,46 @@ test('an upstream that leaves the served chain during a call by numbers gives no
   assert.equal((await stage.post(rpc('eth_getLogs'))).json.error.message, 'not here')
   assert.equal((await stage.post(OLD_BALANCE)).json.error.message, 'no plan for ••••')
 })
+
+test('an archive that is slow, or late with the head, is waited for; one that lags far is a reason to retry', async () => {
+  const archive: Server = () => stage.clock.sleep(30).then(() => ({ result: 'old' }))
+  const small = { ...cannot, historyFrom: 90 }
+  await using stage = await openStage({
+    replicas: [{ says: archive }, small, small],
+    masters: [() => ({ error: { code: -32000, message: 'missing trie node' } })],
+  })
+  for (let i = 0; i < 6; i++) assert.equal((await stage.post(OLD_BALANCE)).json.result, 'old')
+  assert.equal(stage.replicas[0]?.asked.length, 6, 'a replica that cannot answer wins no hedge')
+  const others = async (position: number): Promise<void> => {
+    for (const replica of stage.replicas.slice(1)) replica.apply(headAt(position))
+    await stage.clock.advance(150)
+  }
+  await others(6)
+  stage.clock.after(100, () => stage.replicas[0]?.apply(headAt(6)))
+  assert.equal((await stage.post(OLD_BALANCE)).json.result, 'old')
+  await others(20)
+  assert.equal((await stage.post(OLD_BALANCE)).status, 503)
+})
+
+test('the breaker of an upstream opens when it is down, and not over the calls of one user', async () => {
+  let [isDown, asked] = [false, 0]
+  const says: Server = (method) => (
+    asked++, isDown || method === 'eth_call' ? undefined : { result: '0x539' }
+  )
+  await using stage = await openStage({ replicas: [cannot], upstream: [says] })
+  for (let i = 0; i < 10; i++) await stage.post(rpc('eth_call'))
+  assert.equal((await stage.post(OLD_BALANCE)).json.result, '0x539')
+  ;[isDown, asked] = [true, 0]
+  for (let i = 0; i < 20; i++) await stage.post(OLD_BALANCE)
+  assert.equal(asked, 6)
+})
+
+test('a new head waits for a replica of each part, but only for a second', async () => {
+  const state = { ...saying('state'), holds: 'state' } as const
+  await using stage = await openStage({ replicas: [state, state, { ...saying('index'), holds: 'index' }] })
+  for (const replica of stage.replicas.slice(0, 2)) replica.apply(headAt(6))
+  await stage.clock.advance(900)
+  assert.equal((await stage.post(rpc('eth_getLogs'))).headers['x-block-number'], '105')
+  await stage.clock.advance(200)
+  assert.equal((await stage.post(BALANCE)).headers['x-block-number'], '106')
+})

@@ -1,6 +1,6 @@
 /**
  * The transactions that this gateway has accepted: those that wait for a block, and the newest of the others. Number,
- * bytes and age are limited, and the oldest go first. A private transaction is shown only to the client that sent it.
+ * bytes and age are limited. A private transaction is shown only to the client that sent it.
  */
 import type { ClientKey } from '#kernel/client/room.ts'
 import type { Clock } from '#ports/clock.ts'
@@ -51,9 +51,12 @@ export class Ledger {
     return this.#waiting.size
   }
 
-  /** An earlier transaction of the same place and lane is replaced. */
+  /** An earlier transaction of the same place is replaced, in either lane. */
   accept(accepted: Accepted, raw: string): void {
     const { hash, place, lane } = accepted
+    // Any stranger can send a public transaction again. That must not take it over, or bring back a replaced one.
+    const known = this.#waiting.get(hash) ?? this.#ended.get(hash)
+    if (known?.lane === 'public' && known.status !== 'dropped' && known.client !== accepted.client) return
     const nowMs = this.#clock.nowMs()
     const one: Waiting = {
       ...accepted,
@@ -65,9 +68,10 @@ export class Ledger {
     }
     this.#remove(hash)
     this.#ended.delete(hash)
-    const rival = place && this.#byPlace.get(keyOf(place, lane))
-    if (rival !== undefined) this.end(rival.hash, 'replaced', hash)
-    if (place !== undefined) this.#byPlace.set(keyOf(place, lane), one)
+    const rival = place && this.#byPlace.get(keyOf(place))
+    if (rival !== undefined)
+      this.end(rival.hash, 'replaced', lane === 'public' || rival.lane === lane ? hash : undefined)
+    if (place !== undefined) this.#byPlace.set(keyOf(place), one)
     this.#waiting.set(hash, one)
     this.#bytes += raw.length
     this.#trim()
@@ -95,11 +99,10 @@ export class Ledger {
   /** The first nonce from this place on without a waiting transaction. A refused one leaves its nonce free. */
   nextNonce({ from, nonce }: Place, client: ClientKey): number {
     let next = nonce
-    const isTaken = (lane: Lane): boolean => {
-      const one = this.#byPlace.get(keyOf({ from, nonce: next }, lane))
-      return one !== undefined && one.refusal === undefined && isShown(one, client)
+    for (; Number.isSafeInteger(next); next++) {
+      const one = this.#byPlace.get(keyOf({ from, nonce: next }))
+      if (one === undefined || one.refusal !== undefined || !isShown(one, client)) break
     }
-    while (Number.isSafeInteger(next) && (isTaken('public') || isTaken('private'))) next++
     return next
   }
 
@@ -107,21 +110,31 @@ export class Ledger {
     const one = this.#waiting.get(hash)
     this.#waiting.delete(hash)
     this.#bytes -= one?.raw.length ?? 0
-    if (one?.place !== undefined) this.#byPlace.delete(keyOf(one.place, one.lane))
+    if (one?.place !== undefined) this.#byPlace.delete(keyOf(one.place))
     return one
   }
 
   #trim(): void {
     for (const { hash, sinceMs } of this.#waiting.values()) {
-      const fits = this.#waiting.size <= WAITING_MAX && this.#bytes <= BYTES_MAX
-      if (fits && this.#clock.nowMs() - sinceMs <= AGE_MS_MAX) return
+      if (this.#clock.nowMs() - sinceMs <= AGE_MS_MAX) break
       this.end(hash, 'dropped')
     }
+    while (this.#waiting.size > WAITING_MAX || this.#bytes > BYTES_MAX)
+      this.end(this.#ofGreediest().hash, 'dropped')
+  }
+
+  /** The oldest transaction of the client that takes most of both limits. */
+  #ofGreediest(): Waiting {
+    const shares = [...Map.groupBy(this.#waiting.values(), ({ client }) => client).values()].map((own) => ({
+      oldest: own[0] as Waiting,
+      share: own.reduce((sum, { raw }) => sum + 1 / WAITING_MAX + raw.length / BYTES_MAX, 0),
+    }))
+    return shares.reduce((a, b) => (b.share > a.share ? b : a)).oldest
   }
 }
 
-function keyOf({ from, nonce }: Place, lane: Lane): string {
-  return `${lane} ${from} ${nonce}`
+function keyOf({ from, nonce }: Place): string {
+  return `${from} ${nonce}`
 }
 
 function isShown(one: Accepted, client: ClientKey): boolean {

@@ -51,7 +51,7 @@ export function createSend(parts: {
   const waiting = new Room(WAITING_MAX)
 
   const sendIn = async (lane: Lane, params: unknown, { untilMs, asker: { client } }: Limits) => {
-    const answer = await parts.lanes[lane](params, untilMs)
+    const answer = await parts.lanes[lane](params, untilMs, client)
     const outcome = answer === undefined ? 'unavailable' : answer.kind === 'result' ? 'accepted' : 'refused'
     parts.metrics.transactionsSent.add(1, { outcome })
     const raw: unknown = Array.isArray(params) ? params[0] : undefined

@@ -3,6 +3,7 @@
  * block. The answer is that of the clients at the head. A client that lags accepts nonces that are used already,
  * so its acceptance counts only where no client at the head answers.
  */
+import type { ClientKey } from '#kernel/client/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Asker } from '#link/requests.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
@@ -10,7 +11,7 @@ import { askMaster, bodyOf, type Forwarded, forwardedOf } from '#roles/gateway/f
 import type { Masters } from '#roles/gateway/forward/masters.ts'
 import type { Endpoint } from '#roles/gateway/forward/endpoint.ts'
 import { CODE } from '#rpc/errors.ts'
-import { transactionHash } from './signed.ts'
+import { placeOf, transactionHash } from './signed.ts'
 
 const HEDGE_MS = gatewayLimits.forwardHedgeMs.value
 const ALREADY_KNOWN = /^already known|already imported|AlreadyKnown/i
@@ -22,12 +23,13 @@ const OF_ONE_POOL =
 export const RELAYS_AWAY = forwardedOf({
   error: { code: CODE.limit, message: 'no private relay has answered, try again' },
 })
+const UNSIGNED = forwardedOf({ error: { code: CODE.invalidParams, message: 'not a signed transaction' } })
 const NO_RELAY = forwardedOf({
   error: { code: CODE.server, message: 'this gateway has no private relay: the transaction was not sent' },
 })
 
 /** Undefined where no master can be asked. A transaction that was known before is a success. */
-export type Submit = (params: unknown, untilMs: number) => Promise<Forwarded | undefined>
+export type Submit = (params: unknown, untilMs: number, client?: ClientKey) => Promise<Forwarded | undefined>
 
 export function createSubmit({
   masters,
@@ -44,12 +46,14 @@ export function createSubmit({
     const answers = links.map((): Forwarded | undefined => undefined)
     const changed = new Set<() => void>()
     let open = links.length
+    let leadingOpen = leading.length
     // Not the user's signal: every master gets the transaction even if the user goes away.
     const asker: Asker = new AbortController()
     for (const [i, link] of links.entries())
       void askMaster(link, body, { untilMs, asker, clock }).then((answer) => {
         answers[i] = answer && knownIsAccepted(answer, params)
         open--
+        if (i < leading.length) leadingOpen--
         for (const look of changed) look()
       })
 
@@ -61,26 +65,28 @@ export function createSubmit({
       clock,
       timeMs: HEDGE_MS,
     })
-    if (ofLeading() === undefined)
-      await until(() => open === 0 || ofLeading() !== undefined || best(answers)?.kind === 'result', {
-        changed,
-        clock,
-        timeMs: Math.max(0, untilMs - clock.nowMs()),
-      })
+    // A refusal waits for the other clients at the head: a user who hears it must not find the transaction in a block.
+    const isDecided = (): boolean => {
+      const said = ofLeading()
+      if (said === undefined) return open === 0 || best(answers)?.kind === 'result'
+      return said.kind === 'result' || leadingOpen === 0 || NONCE_USED.test(said.json)
+    }
+    await until(isDecided, { changed, clock, timeMs: Math.max(0, untilMs - clock.nowMs()) })
     return ofLeading() ?? best(answers)
   }
 }
 
 /** Gives a raw transaction to all relays, and never to a master's client. The first acceptance is the answer. */
 export function createPrivateSubmit(relays: readonly Endpoint[]): Submit {
-  return async (params, untilMs) => {
+  return async (params, untilMs, client) => {
     if (relays.length === 0) return NO_RELAY
+    if (placeOf(params) === undefined) return UNSIGNED
     const accepted = Promise.withResolvers<Forwarded>()
     const hash = JSON.stringify(transactionHash(params))
     const answers = relays.map(async (relay) => {
       const said = await relay.ask('eth_sendRawTransaction', params, {
         untilMs,
-        asker: new AbortController(),
+        asker: { signal: new AbortController().signal, client },
       })
       const answer = said && knownIsAccepted(said, params)
       if (answer?.kind !== 'result') return answer

@@ -6,6 +6,8 @@ import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { fromHex, toHex } from '#kernel/bytes.ts'
 import { openStage, rpc, type Server } from '#roles/gateway/testing/stage.ts'
 import { Wallet } from '#test/geth/wallet.ts'
+import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { Ledger } from './ledger.ts'
 import { transactionHash } from './signed.ts'
 
 const wallet = new Wallet('sender')
@@ -114,4 +116,23 @@ test('without a working relay a private transaction is refused, and not sent in 
 test('the hash of a transaction with blobs leaves out its sidecar', () => {
   const sidecar = encodeRlp([decodeRlp(fromHex('0xc20102')), [new Uint8Array(64)], [], []])
   assert.equal(transactionHash([`0x03${toHex(sidecar).slice(2)}`]), hashOf('0x03c20102'))
+})
+
+test('a quick refusal does not hide a slow acceptance', async () => {
+  const slow: Server = (_, [raw]) => stage.clock.sleep(400).then(() => ({ result: hashOf(raw) }))
+  await using stage = await rig([slow, refusing('txpool is full')])
+  const raw = await signed(0)
+  assert.equal(await stage.call('eth_sendRawTransaction', [raw]), hashOf(raw))
+})
+
+test('a public transaction replaces a private one, and a stranger can neither take it over nor push it out', () => {
+  const ledger = new Ledger(createVirtualClock())
+  const place = { from: wallet.address, nonce: 0 }
+  ledger.accept({ hash: 'swap', place, lane: 'private', client: 1 }, '0x')
+  ledger.accept({ hash: 'cancel', place, lane: 'public', client: 1 }, '0x')
+  assert.equal(ledger.find('swap', 1)?.status, 'replaced')
+  ledger.accept({ hash: 'cancel', place, lane: 'private', client: 2 }, '0x')
+  for (let i = 0; i < 1_100; i++)
+    ledger.accept({ hash: `${i}`, place: undefined, lane: 'public', client: 2 }, '0x')
+  assert.deepEqual([ledger.find('cancel', 1)?.status, ledger.count], ['pending', 1_024])
 })
