@@ -34,7 +34,7 @@ export type Outcome =
 
 /** The one who waits for an answer. The signal costs something to make, so it is asked for only where the answer takes its time. */
 export interface Asker {
-  readonly burst?: Burst | undefined | undefined
+  readonly burst?: Burst | undefined
   readonly signal: AbortSignal
   /** Where the request is traced. */
   readonly traceparent?: string | undefined

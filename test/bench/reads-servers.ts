@@ -3,7 +3,7 @@
  * a block with 200 of its transfers. A cluster (feed, master, replica, gateway) follows geth, or anvil if
  * geth is not installed. Missing peers are skipped with a message.
  */
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { devGenesis } from '#cli/dev/genesis.ts'
@@ -232,7 +232,13 @@ async function startOther(project: string, source: Source, stops: Stops): Promis
     startCluster: typeof startCluster
     UNCACHED?: object
   }
+  // Its processes would start from this checkout's bundle.
+  const ours = process.env['TEST_DROVER_MAIN']
+  delete process.env['TEST_DROVER_MAIN']
+  const bundler = resolve(project, 'tools/release/bundle.ts')
+  if (existsSync(bundler)) await (await import(bundler)).startProcessesFromBundle()
   const cluster = await follow(source, stops, other.startCluster, other.UNCACHED ?? {})
+  if (ours !== undefined) process.env['TEST_DROVER_MAIN'] = ours
   return serversOf(cluster).map((one) => ({ ...one, server: `other ${one.server}` }))
 }
 

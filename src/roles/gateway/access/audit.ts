@@ -29,7 +29,7 @@ export function createAudit(
   { clock, append }: { readonly clock: Clock; readonly append: (line: string) => void },
 ): Audit {
   const write = (fields: object): void =>
-    append(`${JSON.stringify({ time: new Date(clock.wallMs()).toISOString(), ...fields })}\n`)
+    append(`${JSON.stringify({ timeMs: clock.wallMs(), ...fields })}\n`)
   return {
     keyChanged: write,
     request(visit, { calls, units, refusal }) {
