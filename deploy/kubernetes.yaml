@@ -506,6 +506,10 @@ spec:
             - drover-master-1.drover-master:8600,drover-master-2.drover-master:8600,drover-gateway-1.drover-gateway:8600
             - --port
             - "8545"
+            - --admin-host
+            - 0.0.0.0
+            - --admin-port
+            - "8547"
             - --control
             - drover-control-1.drover-control:8670,drover-control-2.drover-control:8670,drover-control-3.drover-control:8670
             - --control-cache

@@ -14,7 +14,7 @@ import type { Fire } from './fire.ts'
 const PARTS: Record<string, { programs: readonly string[]; run(dir: string): unknown }> = {
   systemd: { programs: ['systemd-analyze'], run: verifyUnits },
   image: { programs: ['buildah'], run: buildAndStartImage },
-  manifests: { programs: ['kube-apiserver', 'kubectl', 'openssl', ETCD], run: applyManifests },
+  manifests: { programs: ['kube-apiserver', 'kubectl', ETCD], run: applyManifests },
   pods: { programs: [anvilPath() ?? 'anvil'], run: runPods },
 }
 

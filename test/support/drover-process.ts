@@ -140,7 +140,8 @@ export class DroverProcess {
 }
 
 function wordsOf(project: string, args: readonly string[]): string[] {
-  const bundled = project === PROJECT ? process.env['TEST_DROVER_MAIN'] : undefined
+  // Only this project's bundle: a run may also load this file from the clone of another release.
+  const bundled = [process.env['TEST_DROVER_MAIN']].find((main) => main === join(project, 'dist', 'main.js'))
   return ['--disable-warning=ExperimentalWarning', bundled ?? join(project, 'src', 'cli', 'main.ts'), ...args]
 }
 

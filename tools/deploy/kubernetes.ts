@@ -84,7 +84,14 @@ export const WORKLOADS: readonly Workload[] = [
   {
     role: 'gateway',
     pods: 3,
-    args: commandOf('gateway', { ...MEMBER, port: '8545', control: CONTROL.join(), 'control-cache': DATA }),
+    args: commandOf('gateway', {
+      ...MEMBER,
+      port: '8545',
+      'admin-host': '0.0.0.0',
+      'admin-port': '8547',
+      control: CONTROL.join(),
+      'control-cache': DATA,
+    }),
     probePort: 8545,
     memory: '512Mi',
   },

@@ -1,12 +1,12 @@
 /** The manifests without a kubelet: a real API server validates them, and their command lines run on loopback. */
 import { execFileSync, spawn } from 'node:child_process'
+import { generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { startControlRig } from '#test/control/rig.ts'
 import { freePort } from '#test/geth/node.ts'
 import { Anvil } from '#test/master/anvil.ts'
-import { makeAuthority } from '#test/support/certificates.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -20,7 +20,9 @@ export async function applyManifests(dir: string): Promise<void> {
   await using etcd = await startControlRig('etcd', {
     flags: ['--election-timeout=2000', '--heartbeat-interval=200'],
   })
-  const { key } = makeAuthority(dir, 'ca').issue('accounts')
+  const key = join(dir, 'accounts.key')
+  const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
+  writeFileSync(key, privateKey.export({ type: 'sec1', format: 'pem' }))
   const [port, token] = [await freePort(), crypto.randomUUID()]
   writeFileSync(join(dir, 'tokens'), `${token},operator,1,system:masters\n`)
   const options = {

@@ -1,0 +1,55 @@
+/**
+ * A cluster of an earlier release becomes one of this release, process by process, on the same data folders. Clients
+ * ask all the time, and the history checker judges their answers. Only the restart of the gateway may fail a request.
+ */
+import { join, resolve } from 'node:path'
+import { grows } from '#test/cluster/judge.ts'
+import { type openRig, rigNeeds } from '#test/cluster/rig.ts'
+import { wholeFlag } from '#tools/flags.ts'
+import { Clients } from '#tools/history/clients.ts'
+import { ROOT } from '#tools/release/bundle.ts'
+import type { Fire } from './fire.ts'
+
+export const fire: Fire = {
+  name: 'upgrade',
+  summary: 'the release in the clone --from runs beside this one under load, and is replaced by it',
+  flags: ['from', 'clients'],
+  missing: () => rigNeeds().skip,
+  async run({ flags, say }) {
+    const { from } = flags
+    if (from === undefined)
+      return { verdict: 'nothing was run', violations: [], counts: {}, missing: ['--from DIR'] }
+    // That release knows the options of its own processes.
+    const earlier = (await import(join(resolve(from), 'test/cluster/rig.ts'))) as { openRig: typeof openRig }
+    await using ends = new AsyncDisposableStack()
+    const rig = ends.adopt(await earlier.openRig({ blockTimeMs: 1_000, masters: 2, replicas: 2 }), (it) =>
+      it.close(),
+    )
+    const { feed, gateway, masters, replicas } = rig.cluster
+    await grows(gateway.url, 2)
+    const clients = new Clients({
+      urls: [gateway.url],
+      reference: rig.reference.http,
+      account: rig.accounts[1] as string,
+      clients: wholeFlag(flags, 'clients', 16),
+    })
+    const wrongs: string[] = []
+    // In this order each role meets both releases of the others.
+    const order = [replicas[0]?.process, masters[0], gateway.process, feed, masters[1], replicas[1]?.process]
+    for (const one of order.filter((each) => each !== undefined)) {
+      const before = clients.checker.counts.failed
+      await one.stop()
+      await one.from(ROOT).start()
+      await grows(gateway.url, 5)
+      const failed = clients.checker.counts.failed - before
+      say(`${one.args[0]} upgraded: ${failed} requests failed`)
+      if (failed > 0 && one !== gateway.process) wrongs.push(`${one.args[0]}: ${clients.failure}`)
+    }
+    const { counts, violations } = await clients.stop()
+    return {
+      verdict: `${counts.answers} answers`,
+      violations: [...violations, ...wrongs],
+      counts: { ...counts },
+    }
+  },
+}
