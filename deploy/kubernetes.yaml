@@ -510,6 +510,8 @@ spec:
             - 0.0.0.0
             - --admin-port
             - "8547"
+            - --front-listen
+            - $(POD_IP):8660
             - --control
             - drover-control-1.drover-control:8670,drover-control-2.drover-control:8670,drover-control-3.drover-control:8670
             - --control-cache
