@@ -22,7 +22,10 @@ export type Exchange = (request: Uint8Array) => Promise<Uint8Array>
  * @throws Fault door/*, net/unreachable, net/timeout, net/lost; so does the exchange
  */
 export async function openExchange(
-  { address, ...call }: Omit<Call, 'door' | 'versions'> & { readonly address: string },
+  {
+    address,
+    ...call
+  }: Omit<Call, 'door' | 'versions'> & { readonly address: string; readonly door?: 'trim' },
   parts: GreetParts & { readonly transport: Transport },
   signal: AbortSignal,
 ): Promise<Exchange> {
@@ -41,7 +44,7 @@ export async function openExchange(
     connection.onMessage((response) => waiting?.resolve(response))
     connection.onLost(lose)
   }
-  await greetHost(connection, { ...call, door: 'state', versions: STATE_VERSIONS }, { ...parts, take })
+  await greetHost(connection, { door: 'state', ...call, versions: STATE_VERSIONS }, { ...parts, take })
   return async (request) => {
     if (ended !== undefined) throw ended
     waiting = Promise.withResolvers()

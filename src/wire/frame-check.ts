@@ -45,7 +45,8 @@ function notAsNamed({ block: { header }, deltaHash }: Frame, named: NamedFrame):
     : 'its delta differs from the one in the feed records'
 }
 
-function notAsCommitted({ block, receipts }: Frame): string | undefined {
+/** Names the first root of the header that body or receipts do not have. */
+export function notAsCommitted({ block, receipts }: Frame): string | undefined {
   const difference = blockDifference(block) ?? receiptsDifference(block, receipts)
   return (
     difference && `${difference.field} is ${difference.computed}, but its header has ${difference.expected}`

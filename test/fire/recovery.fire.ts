@@ -131,7 +131,12 @@ async function replaceMaster({ network, cluster, place, stack, say }: Stage, blo
   const { node } = client
   const folder = [...place, '--client-data', node.settings.dir]
   const start = ['--client-start', await shellCommandFor(() => node.start(), stack)]
-  const stop = ['--client-stop', await shellCommandFor(() => node.stop(), stack)]
+  const stop = [
+    '--client',
+    `ipc:${node.ipc}`,
+    '--client-stop',
+    await shellCommandFor(() => node.stop(), stack),
+  ]
   assert.match((await DroverProcess.run('snapshot', 'client', ...folder)).output, /stop the client first/)
   client.hold()
   say(

@@ -36,14 +36,14 @@ test('a replica keeps history for a snapshot up to a limit, and forgets the hold
   }
   const until = (isSo: () => boolean) => waitFor(String(isSo), 60_000, () => isSo() || undefined)
   let bytes = 0
-  const isHeld = obeyHolds(dir, { store: { historyBytes: () => bytes }, board, log: silent }, scope)
+  const held = obeyHolds(dir, { store: { historyBytes: () => bytes }, board, log: silent }, scope)
   await holdReplica(dir, scope)(3)
-  await until(isHeld)
+  await until(() => held() === 'top')
   assert.equal(keptFrom(), 3)
   bytes = snapshotLimits.snapshotHistoryBytesMax.value + 1
   await until(() => keptFrom() === 9)
   await until(() => {
     utimesSync(join(dir, 'snapshot.hold'), 0, 0)
-    return !isHeld()
+    return held() === undefined
   })
 })

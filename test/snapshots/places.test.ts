@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
-import { openRepository } from '#cli/process/snapshots/places.ts'
+import { openRepository, type PlaceSettings } from '#cli/process/snapshots/places.ts'
 import { openFolder } from '#platform/objects/folder.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
@@ -18,8 +18,11 @@ function folderFor(t: TestContext): string {
   return dir
 }
 
-async function assertKeeps(t: TestContext, place: string, s3Endpoint?: string): Promise<void> {
-  const repository = await openRepository({ ...NO_SECURITY, snapshots: [place], s3Endpoint }, t.signal)
+async function assertKeeps(t: TestContext, place: string, more: Partial<PlaceSettings> = {}): Promise<void> {
+  const repository = await openRepository(
+    { ...NO_SECURITY, snapshots: [place], s3Endpoint: undefined, ...more },
+    t.signal,
+  )
   const { first } = repository
   assert.deepEqual([await first.list('chunks'), await first.get('chunks/none')], [[], undefined])
   const content = new Uint8Array(9 << 20)
@@ -45,15 +48,29 @@ test('a folder on a full disk refuses a chunk, and still takes the lock of a pru
   assert.deepEqual(await folder.list('chunks'), [])
 })
 
-test('a peer keeps objects', async (t) => {
-  const peer = new DroverProcess('snapshot', 'serve', '--data', folderFor(t), '--listen', '127.0.0.1:0')
+test('a peer keeps objects, for callers with the secret for trimming', async (t) => {
+  const trimSecret = 'a secret of operators'
+  const peer = new DroverProcess(
+    'snapshot',
+    'serve',
+    '--data',
+    folderFor(t),
+    '--listen',
+    '127.0.0.1:0',
+    '--trim-secret',
+    trimSecret,
+  )
   t.after(() => peer.stop())
-  await assertKeeps(t, `peer:${(await peer.start())['address']}`)
+  const place = `peer:${(await peer.start())['address']}`
+  await assertKeeps(t, place, { trimSecret })
+  await assert.rejects(assertKeeps(t, place), { message: /--trim-secret-file/ })
 })
 
 test('S3 keeps objects', needs('s3'), async (t) => {
   const { place, endpoint, stop } = await startS3(folderFor(t))
   t.after(stop)
-  await assertKeeps(t, place, endpoint)
-  await assert.rejects(assertKeeps(t, 's3://no-such-bucket', endpoint), { code: 'snapshot/storage' })
+  await assertKeeps(t, place, { s3Endpoint: endpoint })
+  await assert.rejects(assertKeeps(t, 's3://no-such-bucket', { s3Endpoint: endpoint }), {
+    code: 'snapshot/storage',
+  })
 })

@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { type Frame, refOf } from '#chain/block/frame.ts'
+import { headerFromFields } from '#chain/header/header-rlp.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { keccak256 } from '#core/keccak.ts'
-import { bigintTo } from '#kernel/bytes.ts'
+import { bigintTo, fromHex } from '#kernel/bytes.ts'
 import { createPrng } from '#kernel/prng.ts'
 import { createRandom } from '#platform/random/random.ts'
 import { silent } from '#ports/logger.ts'
@@ -18,7 +20,7 @@ import { giveObjects } from '#roles/snapshots/repository/peer.ts'
 import { prune } from '#roles/snapshots/repository/prune.ts'
 import { verify } from '#roles/snapshots/repository/verify.ts'
 import { fetchChunks } from '#roles/snapshots/restore/fetch.ts'
-import { restoreStore } from '#roles/snapshots/restore/restore.ts'
+import { restoreIfNeeded, restoreStore } from '#roles/snapshots/restore/restore.ts'
 import { type TakeParts, takeSnapshot } from '#roles/snapshots/take/take.ts'
 import type { Chunk } from '#state/chunks/chunk.ts'
 import { blobsOf, chunkName, decodeManifest, encodeManifest, type Manifest } from '#state/chunks/manifest.ts'
@@ -46,7 +48,7 @@ async function liveStore(seed: number) {
   const store = openStore(kv, { compress: stored, policy: EAGER_MERGES })
   await startingPointOf(store, feed.chain.genesis, feed.log, new AbortController().signal)
   const grow = async (): Promise<void> => {
-    blocks.push(chain.next(blocks.at(-1) as TestBlock))
+    blocks.push(withRoots(chain.next(blocks.at(-1) as TestBlock)))
     const mark = refOf((blocks.at(-4) ?? chain.first).header)
     store.commit((writer) => {
       writer.apply(blocks.at(-1)?.frame as Frame)
@@ -68,12 +70,29 @@ async function liveStore(seed: number) {
           copy: undefined,
           scratch: memoryKeyValue(),
         },
-        ...{ holdHistory: step, log: silent, clock: { nowMs: () => 0, wallMs: () => 1, sleep: grow } },
+        ...{
+          holdHistory: step,
+          compress: stored,
+          log: silent,
+          clock: { nowMs: () => 0, wallMs: () => 1, sleep: grow },
+        },
         ...more,
       },
     )
   await grow()
   return { ...place, feed, kv, store, blocks, grow, take }
+}
+
+/** Those of a block without transactions. */
+function withRoots(made: TestBlock): TestBlock {
+  const [frame, empty] = [made.frame as Frame, fromHex(EMPTY_TRIE_ROOT)]
+  const roots = { transactionsRoot: empty, receiptsRoot: empty, ommersHash: keccak256(Uint8Array.of(0xc0)) }
+  const header = headerFromFields({
+    ...made.header,
+    ...roots,
+    ...(frame.block.withdrawals && { withdrawalsRoot: empty }),
+  })
+  return { ...made, header, frame: { ...frame, block: { ...frame.block, header } } }
 }
 
 function allocOf({ accounts }: TestBlock) {
@@ -150,6 +169,39 @@ test('a store with a wrong row or without a code is not published', async () => 
   }
 })
 
+test('a store with a wrong transaction is not published', async () => {
+  const { take, store } = await liveStore(3)
+  const { receipts, block } = createChainBuilder().next({ logs: [[]] })
+  store.commit((writer) => {
+    const frame = writer.undo()
+    writer.apply({ ...frame, receipts, block: { ...block, header: frame.block.header } })
+  })
+  await assert.rejects(take(), { code: 'snapshot/unproven', message: /block 1 is wrong/ })
+})
+
+test('old blocks outlive damaged state, and damaged ones need a replica that has them', async () => {
+  const { take, store, objects } = await liveStore(10)
+  await take()
+  const { blocks, layers, block } = await take()
+  const young = { snapshot: () => ({ ...store.snapshot(), chainFrom: block.number }) }
+  objects.readAll(chunkName(layers[0]?.[0]?.hash ?? ''))?.reverse()
+  assert.deepEqual((await take({ store: young })).blocks[0], blocks[0])
+  objects.readAll(chunkName(blocks[0]?.hash ?? ''))?.reverse()
+  await assert.rejects(take({ store: young }), { message: /--drop-old-blocks/ })
+  assert.deepEqual((await take()).blocks[0], blocks[0])
+})
+
+test('a start prefers a whole snapshot to a newer one that lacks a chunk', async () => {
+  const { take, repository, objects, feed } = await liveStore(11)
+  const [whole, newer, restored] = [await take(), await take(), [] as Manifest[]]
+  await objects.remove(chunkName(newer.layers.at(-1)?.[0]?.hash ?? ''))
+  await restoreIfNeeded(
+    { place: undefined, restore: async (one) => void restored.push(one) },
+    { feed: feed.log, repository, log: silent },
+  )
+  assert.deepEqual(restored, [whole])
+})
+
 test('a snapshot is a layer on the last one, unless that is damaged', async () => {
   const { take, objects, repository } = await liveStore(4)
   const [first, second] = [await take(), await take()]
@@ -157,7 +209,7 @@ test('a snapshot is a layer on the last one, unless that is damaged', async () =
   objects.readAll(chunkName(first.layers[0]?.[1]?.hash ?? ''))?.reverse()
   const third = await take()
   assert.equal(third.layers.length, 1)
-  await verify(third, repository, step)
+  await verify(third, { repository, compress: stored, step })
 })
 
 test('a kill at any write of create or prune leaves only whole snapshots, and prune then leaves no garbage', async () => {
@@ -165,7 +217,7 @@ test('a kill at any write of create or prune leaves only whole snapshots, and pr
   const allWhole = async (): Promise<void> => {
     const { found } = await repository.list('manifests')
     assert.ok(found.length > 0)
-    for (const one of found) await verify(one, repository, step)
+    for (const one of found) await verify(one, { repository, compress: stored, step })
   }
   await take()
   store.commit((writer) =>
@@ -216,7 +268,7 @@ test('missed chunks are fetched first, hot ones before the rest, and a second pl
   })
   assert.equal(own.all.size, near.all.size - 1)
   await fetchChunks(snapshot, { repository: repository.before(near.repository), base: own.repository, step })
-  await verify(snapshot, own.repository, step)
+  await verify(snapshot, { ...own, compress: stored, step })
 })
 
 test('prune keeps the newest snapshot that starts masters, and does not count one that lacks a chunk', async () => {

@@ -17,6 +17,7 @@ import { storeMutants } from './store-mutants.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 const COPIED = [
+  'test/snapshots',
   'src',
   'tools',
   'test/support',

@@ -17,7 +17,7 @@ export const objectLimits = {
   s3TimeMaxMs: {
     value: 120_000,
     unit: 'ms',
-    what: 'one request to S3, with its three attempts',
+    what: 'one request to S3, with its eight attempts',
     over: 'it fails',
   },
 } as const satisfies LimitTable

@@ -54,6 +54,7 @@ export function openS3(address: string, endpoint: string | undefined, signal: Ab
 function createClient(endpoint: string | undefined): S3Client {
   return new S3Client({
     ...(endpoint && { endpoint, forcePathStyle: true, region: process.env['AWS_REGION'] ?? 'us-east-1' }),
+    maxAttempts: 8,
     // Every object is checked by its name, and many other servers refuse these checksums.
     requestChecksumCalculation: 'WHEN_REQUIRED',
     responseChecksumValidation: 'WHEN_REQUIRED',

@@ -7,14 +7,14 @@ import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { Lookup } from '#chain/state-view.ts'
 import { keccak256 } from '#core/keccak.ts'
 import type { KeyValue, ReadTx } from '#ports/storage/key-value.ts'
+import type { BaseMark } from '#state/chunks/base-mark.ts'
+import { codeKey } from '#state/chunks/keys.ts'
+import type { ReadKey } from '#state/chunks/lookup.ts'
 import { getParts } from '#state/parts.ts'
 import { decodeAccount, decodeSlot } from '#state/rows/rows.ts'
 import { type BaseReader, type BaseReads, slotKey } from './base.ts'
 import { copiedValue } from './copy.ts'
 import { type CopyMark, isTrueFor, readMark, type StoreChain } from './copy-mark.ts'
-import type { BaseMark } from '#state/chunks/base-mark.ts'
-import { codeKey } from '#state/chunks/keys.ts'
-import type { ReadKey } from '#state/chunks/lookup.ts'
 
 export interface Layers {
   readonly copy?: Pick<KeyValue, 'read'> | undefined

@@ -1,14 +1,21 @@
 /** `drover snapshot client`: keeps the folder of an execution client with the snapshots. */
 import { defineCommand } from '#cli/command/command.ts'
-import { copyClient, runShell } from '#cli/process/snapshots/client-files.ts'
+import { socketsByAddress } from '#cli/process/client-address.ts'
+import { copyClient, isPrivate, pathsIn, runShell } from '#cli/process/snapshots/client-files.ts'
 import { clientOptions } from '#cli/process/snapshots/master.ts'
 import { say, sizeText, timeText } from '#cli/process/snapshots/steps.ts'
 import { Fault } from '#kernel/fault.ts'
+import { createHttpClient } from '#platform/http/client.ts'
+import { silent } from '#ports/logger.ts'
+import { openScope } from '#ports/scope.ts'
+import { createExecutionClient } from '#roles/master/client/client.ts'
 import { lockRepository } from '#roles/snapshots/repository/lock.ts'
 import { blobsOfClient } from '#roles/snapshots/repository/prune.ts'
 import { type ClientCopy, inParallel } from '#roles/snapshots/repository/repository.ts'
 import { bytesOf, chunkName } from '#state/chunks/manifest.ts'
 import { commonOptions, runRounds, shortId, type Task } from './task.ts'
+
+const ANSWER_MS = 10_000
 
 export const clientCommand = defineCommand({
   name: 'snapshot client',
@@ -20,6 +27,13 @@ Stops the client, copies its folder without its keys, starts it again, and verif
   options: {
     ...clientOptions,
     clientPath: { ...clientOptions.clientPath, required: true, help: "the execution client's folder" },
+    clientUrl: {
+      flag: 'client',
+      type: 'text',
+      value: 'URL',
+      secret: 'url',
+      help: 'is asked for its head before the stop, so that the feed is kept from there (default: it counts as up to date)',
+    },
     clientStop: {
       flag: 'client-stop',
       type: 'text',
@@ -33,6 +47,7 @@ Stops the client, copies its folder without its keys, starts it again, and verif
       const { clientPath, clientName: name, clientStop, clientStart } = values
       const { repository } = task
       await using lock = await lockRepository(repository.first, 'write', task)
+      const head = values.clientUrl === undefined ? undefined : await headOf(values.clientUrl, name, task)
       const takenAtMs = Date.now()
       let files: ClientCopy['files']
       try {
@@ -49,12 +64,39 @@ Stops the client, copies its folder without its keys, starts it again, and verif
         throw thrown
       })
       lock.check()
-      const copy = await repository.publish('clients', { name, takenAtMs, files })
+      const copy = await repository.publish('clients', { name, takenAtMs, head, files })
+      say(`left out: ${pathsIn(clientPath).filter(isPrivate).join(', ') || 'nothing'}`)
       say(
         `copy ${shortId(copy)} of the client is verified: ${files.length} files, ${sizeText(bytesOf(blobsOfClient(copy)))} (copied in ${timeText(awayMs)})`,
       )
     }),
 })
+
+/** @throws Fault snapshot/client where the name belongs to another chain, master/client-* */
+async function headOf(url: string, name: string, task: Task): Promise<ClientCopy['head']> {
+  await using scope = openScope('client')
+  const http = createHttpClient()
+  scope.defer(() => http.close())
+  const client = createExecutionClient(
+    { url, timeoutMs: ANSWER_MS },
+    { ...task, http, webSocket: socketsByAddress(), log: silent },
+  )
+  scope.spawn('connect', (signal) => client.run(() => {}, signal))
+  for (const untilMs = task.clock.nowMs() + ANSWER_MS; !client.connected() && task.clock.nowMs() < untilMs; )
+    await task.clock.sleep(20)
+  const chainId = String(BigInt(String(await client.call('eth_chainId', []))))
+  const { number, timestamp } = (await client.call('eth_getBlockByNumber', ['latest', false])) as Record<
+    string,
+    string
+  >
+  const { found } = await task.repository.list('clients')
+  if (found.some((copy) => copy.name === name && (copy.head?.chainId ?? chainId) !== chainId))
+    throw new Fault(
+      'snapshot/client',
+      `the copies "${name}" are of another chain: give each chain its own --snapshots`,
+    )
+  return { chainId, number: Number(number), atMs: 1_000 * Number(timestamp) }
+}
 
 /** @throws Fault snapshot/damaged, snapshot/storage */
 export function verifyClient(copy: Pick<ClientCopy, 'files'>, { repository, step }: Task): Promise<void> {

@@ -4,13 +4,13 @@ import { getPriority, setPriority } from 'node:os'
 import { join } from 'node:path'
 import { defineCommand } from '#cli/command/command.ts'
 import { anyFreePort } from '#cli/dev/free-port.ts'
+import { passedOn, startRole, untilWhole } from '#cli/process/snapshots/children.ts'
 import { holdReplica } from '#cli/process/snapshots/hold.ts'
 import { readAsMaster } from '#cli/process/snapshots/master.ts'
-import { openOwnChunks } from '#cli/process/snapshots/places.ts'
+import { openOwnChunks, usesSnapshots } from '#cli/process/snapshots/places.ts'
 import { say, sizeText, timeText } from '#cli/process/snapshots/steps.ts'
 import { openCopyReads } from '#cli/process/threads/state-copy.ts'
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
-import { createZstd } from '#platform/compress/zstd.ts'
 import { openLmdb } from '#platform/lmdb/key-value.ts'
 import { openScratch } from '#platform/lmdb/scratch.ts'
 import { objectLimits } from '#platform/objects/limits.ts'
@@ -23,11 +23,12 @@ import { notNow } from '#roles/snapshots/take/still.ts'
 import { type TakeParts, takeSnapshot } from '#roles/snapshots/take/take.ts'
 import { blobsOf, bytesOf } from '#state/chunks/manifest.ts'
 import { openStore } from '#state/open-store.ts'
-import { passedOn, startRole, untilWhole } from '#cli/process/snapshots/children.ts'
 import { keepOption, pruneAndSay } from './repository.ts'
 import { commonOptions, openFeed, runRounds, shortId, someOptions, type Task } from './task.ts'
 
 const LOWEST_PRIORITY = 19
+/** Between two holds, the replica gets this time to take the last snapshot as its base. */
+const FOLD_MS = 1_500
 
 const options = {
   dataPath: {
@@ -59,6 +60,11 @@ const options = {
     type: 'text',
     value: 'FILE',
     help: "a master's file feed-checkpoint, for the first snapshot of a feed that was trimmed before",
+  },
+  dropsBlocks: {
+    flag: 'drop-old-blocks',
+    type: 'switch',
+    help: 'go on although the last snapshot has old blocks that this one cannot have',
   },
   sync: {
     flag: 'sync',
@@ -97,13 +103,15 @@ async function create(values: Values, task: Task): Promise<void> {
   const kv = openLmdb({ path: join(values.dataPath, 'store'), mode: 'reader', durable: false })
   scope.defer(() => kv.close())
   const copy = openCopyReads(values, scope)
-  const store = openStore(kv, { compress: createZstd(), copy })
+  const store = openStore(kv, { compress: task.compress, copy })
   if (store.identity() === undefined) throw notNow('the store is still empty')
   const { feed } = values
   await using lock = await lockRepository(repository.first, 'write', task)
+  if (usesSnapshots(values)) await clock.sleep(FOLD_MS)
   const wasThere = await repository.stock()
   const snapshot = await takeSnapshot(values, {
     ...{ ...task, lock, kv, copy, store, base: openOwnChunks(values).before(repository) },
+    step: (what, share) => task.step(what, share).then(lock.check),
     scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope),
     holdHistory: holdReplica(values.dataPath, scope),
     checkpointAt: feed === undefined ? undefined : checkpoints({ ...values, feed }, task),

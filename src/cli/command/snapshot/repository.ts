@@ -86,14 +86,14 @@ Takes the beginning of the id of a snapshot or of a client's copy. Without one i
   options: commonOptions,
   run: ({ values, operands: [id] }) =>
     runRounds(values, async (task) => {
-      const { repository, step } = task
+      const { repository } = task
       const copy = id && (await repository.list('clients')).found.find((one) => one.id.startsWith(id))
       if (copy)
         return verifyClient(copy, task).then(() =>
           say(`all ${copy.files.length} files of ${shortId(copy)} are whole`),
         )
       const snapshot = await chooseSnapshot(repository, id)
-      const { accounts, slots, codes } = await verify(snapshot, repository, step)
+      const { accounts, slots, codes } = await verify(snapshot, task)
       say(
         `snapshot ${shortId(snapshot)} is whole: ${accounts} accounts, ${slots} slots and ${codes} codes have the state root of block ${snapshot.block.number}, ${snapshot.stateRoot}`,
       )
@@ -111,6 +111,12 @@ Of each feed it keeps the newest whole snapshots, and as many that can start mas
       ...keepOption,
       default: '2',
       help: 'snapshots of each feed, and copies of each client, that stay',
+    },
+    dropClient: {
+      flag: 'drop-client',
+      type: 'text',
+      value: 'NAME',
+      help: 'remove all copies of a client with this name',
     },
     dropGeneration: {
       flag: 'drop-generation',

@@ -4,7 +4,6 @@ import { defineCommand } from '#cli/command/command.ts'
 import { claimOwnChunks, FREE_BYTES_MIN, openOwnChunks } from '#cli/process/snapshots/places.ts'
 import { say } from '#cli/process/snapshots/steps.ts'
 import { Fault } from '#kernel/fault.ts'
-import { createZstd } from '#platform/compress/zstd.ts'
 import { openRefillable } from '#platform/lmdb/open-refillable.ts'
 import type { KeyValue } from '#ports/storage/key-value.ts'
 import { baseOptions } from '#roles/snapshots/options.ts'
@@ -54,22 +53,21 @@ export async function restoreWhole(
   options: { readonly trie: boolean },
   task: Task & { readonly kv: KeyValue; readonly base: Repository },
 ): Promise<Store> {
-  const parts = { ...task, compress: createZstd() }
-  const store = openStore(task.kv, { compress: parts.compress })
+  const store = openStore(task.kv, { compress: task.compress })
   const feed = store.identity()?.feed
   if (
     feed !== undefined &&
     (feed !== snapshot.feed || inSnapshot(store, ({ position }) => position) !== snapshot.position)
   )
     throw new Fault('snapshot/not-empty', 'the folder has another store: remove it, or choose another --data')
-  if (!snapshot.hasPlainKeys) await fetchChunks(snapshot, parts)
-  if (feed === undefined) await restoreStore(snapshot, options, parts)
+  if (!snapshot.hasPlainKeys) await fetchChunks(snapshot, task)
+  if (feed === undefined) await restoreStore(snapshot, options, task)
   const commit = (change: (writer: StoreWriter) => void): boolean => store.commit(change) > 0
   for (const [i, chunk] of snapshot.blocks.toReversed().entries()) {
     await task.step('restoring blocks', i / snapshot.blocks.length)
     const missing = await storeBlocks(
       { blocks: [chunk] },
-      { ...parts, store, commit, base: task.base.before(task.repository) },
+      { ...task, store, commit, base: task.base.before(task.repository) },
       task.scope.signal,
     )
     if (missing !== undefined) throw new Fault('snapshot/damaged', `${missing} cannot be read`)

@@ -5,22 +5,27 @@
 import { join } from 'node:path'
 import { defineCommand } from '#cli/command/command.ts'
 import { neededTrimSecret } from '#cli/process/feed.ts'
-import { trimSecretOptions } from '#cli/process/secret.ts'
 import { readAsMaster } from '#cli/process/snapshots/master.ts'
 import { FREE_BYTES_MIN, openOwnChunks } from '#cli/process/snapshots/places.ts'
 import { say, timeText } from '#cli/process/snapshots/steps.ts'
 import { utf8 } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import { openScratch } from '#platform/lmdb/scratch.ts'
+import { silent } from '#ports/logger.ts'
+import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import type { OptionTable, OptionValues } from '#ports/options.ts'
 import type { RecordLog, TrimmableLog } from '#ports/record-log/record-log.ts'
+import { Applier } from '#roles/applying/apply/applier.ts'
 import { startingPointOf } from '#roles/applying/apply/starting-point.ts'
+import { createApplierMetrics } from '#roles/applying/metrics.ts'
 import { decodeCheckpoint } from '#roles/master/publish/checkpoint.ts'
-import { judgeByRecords, positionAt } from '#roles/snapshots/repository/joining.ts'
+import { judgeByRecords, positionAt, recordsBetween } from '#roles/snapshots/repository/joining.ts'
 import { lockRepository } from '#roles/snapshots/repository/lock.ts'
 import { verify } from '#roles/snapshots/repository/verify.ts'
 import type { Blob } from '#state/chunks/chunk.ts'
 import type { Manifest } from '#state/chunks/manifest.ts'
+import { BOARD_BYTES, createBoard } from '#state/progress/board.ts'
+import type { Store } from '#state/store.ts'
 import { keepOption } from './repository.ts'
 import { restoreWhole } from './restore.ts'
 import { type Trial, TRIAL } from './standing.ts'
@@ -34,7 +39,9 @@ import {
   type Task,
 } from './task.ts'
 
-/** A client may have been behind when it was copied, and clocks differ. */
+/** Some hundred blocks, with the beats between them. */
+const TRIAL_RECORDS = 5_000
+/** Clocks differ, and the head of a copied client may be unknown. */
 const CLIENT_MARGIN_MS = 600_000
 
 const options = {
@@ -59,7 +66,6 @@ const options = {
     default: '2',
     help: 'so many of the newest snapshots can still be joined afterwards',
   },
-  ...trimSecretOptions,
   ...commonOptions,
 } as const satisfies OptionTable
 
@@ -132,9 +138,9 @@ async function tryOut(
   ]
   const store = await restoreWhole(snapshot, { trie: false }, { ...task, kv, base })
   const restoreMs = Math.ceil(clock.nowMs() - startedMs)
-  await verify(snapshot, base.before(repository), step)
+  await verify(snapshot, { ...task, repository: base.before(repository) }, snapshot.blocks)
   const feed = await task.connect()
-  await startingPointOf(store, undefined, feed, scope.signal)
+  await applySome(store, feed, task)
   const from = decodeCheckpoint(await repository.get(snapshot.checkpoint as Blob))
   if (from === undefined)
     throw new Fault(
@@ -143,6 +149,26 @@ async function tryOut(
     )
   await readAsMaster({ from, end: (await feed.bounds()).next }, { feed, step })
   return restoreMs
+}
+
+async function applySome(store: Store, feed: RecordLog, task: Task): Promise<void> {
+  const standing = await startingPointOf(store, undefined, feed, task.scope.signal)
+  const [board, metrics] = [
+    createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+    createApplierMetrics(createMeterRegistry()),
+  ]
+  const applier = new Applier(
+    { horizon: { kind: 'all' }, verify: 'digest', prove: 'none' },
+    { ...task, store, board, metrics, log: silent, moved() {} },
+    standing,
+  )
+  for await (const record of recordsBetween(feed, standing.position, standing.position + TRIAL_RECORDS)) {
+    await task.step('applying the feed', (record.position - standing.position) / TRIAL_RECORDS)
+    applier.take([record])
+  }
+  const why = applier.halted()
+  if (why !== undefined)
+    throw new Fault('snapshot/unproven', `the restored store cannot follow the feed: ${why}`)
 }
 
 /** Each with the first position that it needs. */
@@ -155,10 +181,11 @@ async function reasonsToKeep(
   if (faults[0] !== undefined) throw faults[0]
   const reasons = kept.map((one): [string, number] => [`snapshot ${shortId(one)}`, one.position])
   reasons.push(['--retain-age', await positionAt(feed, Date.now() - retainAgeMs)])
-  for (const [name, takenAtMs] of new Map(found.toReversed().map((copy) => [copy.name, copy.takenAtMs])))
-    reasons.push([
-      `the newest copy "${name}" of a client`,
-      await positionAt(feed, takenAtMs - CLIENT_MARGIN_MS),
-    ])
+  for (const [name, atMs] of new Map(
+    found
+      .toReversed()
+      .map((copy) => [copy.name, Math.min(copy.takenAtMs, copy.head?.atMs ?? copy.takenAtMs)]),
+  ))
+    reasons.push([`the newest copy "${name}" of a client`, await positionAt(feed, atMs - CLIENT_MARGIN_MS)])
   return reasons
 }

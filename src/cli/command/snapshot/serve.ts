@@ -3,12 +3,14 @@ import { defineCommand } from '#cli/command/command.ts'
 import { installCommittedCore } from '#cli/process/core.ts'
 import { runService } from '#cli/process/life/service.ts'
 import { loggerFor, logOptions } from '#cli/process/logging.ts'
-import { secretIn, secretOptions } from '#cli/process/secret.ts'
+import { secretIn, secretOptions, trimSecretIn, trimSecretOptions } from '#cli/process/secret.ts'
 import { FREE_BYTES_MIN } from '#cli/process/snapshots/places.ts'
 import { tlsOptions, transportFor } from '#cli/process/tls.ts'
 import { serveExchange } from '#door/exchange.ts'
+import type { Caller } from '#door/greeting.ts'
 import { doorLimits } from '#door/limits.ts'
 import { listenAtDoor } from '#door/listen.ts'
+import { Fault } from '#kernel/fault.ts'
 import { createClock } from '#platform/clock/clock.ts'
 import { openFolder, openFolderFiles } from '#platform/objects/folder.ts'
 import { createRandom } from '#platform/random/random.ts'
@@ -23,8 +25,8 @@ export const serveCommand = defineCommand({
   name: 'snapshot serve',
   summary: 'keeps snapshots in a folder for other machines',
   text: `
-Other commands and roles name it with --snapshots peer:HOST:PORT. To listen for other machines it needs the secret.
-  drover snapshot serve --data ./snapshots --listen 10.0.0.9:8660 --secret-file cluster.secret`,
+Other commands and roles name it with --snapshots peer:HOST:PORT. To listen for other machines it needs the secret. Only callers with the secret for trimming may write.
+  drover snapshot serve --data ./snapshots --listen 10.0.0.9:8660 --secret-file cluster.secret --trim-secret-file trim.secret`,
   options: {
     dataPath: {
       flag: 'data',
@@ -41,6 +43,7 @@ Other commands and roles name it with --snapshots peer:HOST:PORT. To listen for 
       help: 'host:port or unix:PATH',
     },
     ...secretOptions,
+    ...trimSecretOptions,
     ...tlsOptions,
     ...logOptions,
   },
@@ -54,18 +57,24 @@ Other commands and roles name it with --snapshots peer:HOST:PORT. To listen for 
       random: createRandom(),
       logger: log,
     }
-    const doors = { state: { versions: STATE_VERSIONS, secret: secretIn(values) } }
+    const [secret, trimSecret, versions] = [secretIn(values), trimSecretIn(values), STATE_VERSIONS]
+    const doors = {
+      state: { versions, secret },
+      ...(trimSecret && { trim: { versions, secret: trimSecret } }),
+    }
     const folder = openFolder(values.dataPath, FREE_BYTES_MIN)
-    const answer = answeringState({
-      ...giveObjects(folder, openFolderFiles(values.dataPath, 'briefly')),
-      ...takeObjects(folder),
-    })
+    const reads = giveObjects(folder, openFolderFiles(values.dataPath, 'briefly'))
+    const answers = (door: Caller['door']) =>
+      answeringState({
+        ...reads,
+        ...(door === 'trim' ? takeObjects(folder) : { putObject: refuse, removeObject: refuse }),
+      })
     const open = new Set<Connection>()
-    const take = (connection: Connection): void => {
+    const take = (connection: Connection, { door }: Caller): void => {
       if (open.size >= snapshotLimits.peerConnectionsMax.value) return connection.close()
       open.add(connection)
       connection.onLost(() => open.delete(connection))
-      serveExchange(connection, answer)
+      serveExchange(connection, answers(door))
     }
     await runService({ log, scope }, async () => {
       const listener = await listenAtDoor(
@@ -80,3 +89,11 @@ Other commands and roles name it with --snapshots peer:HOST:PORT. To listen for 
     })
   },
 })
+
+/** After a trim, snapshots are the only copy. And every gateway has the cluster's secret. */
+function refuse(): never {
+  throw new Fault(
+    'snapshot/storage',
+    'to write, this process and its caller need the same --trim-secret-file',
+  )
+}

@@ -5,12 +5,15 @@ import { installCommittedCore } from '#cli/process/core.ts'
 import { feedOpener, feedOptions, type FeedSettings } from '#cli/process/feed.ts'
 import { runTask } from '#cli/process/life/task.ts'
 import { loggerFor, logOptions, type LogSettings } from '#cli/process/logging.ts'
+import { trimSecretOptions } from '#cli/process/secret.ts'
 import { openOnePlace, type PlaceSettings } from '#cli/process/snapshots/places.ts'
 import { createSteps } from '#cli/process/snapshots/steps.ts'
 import { Fault } from '#kernel/fault.ts'
 import { createClock } from '#platform/clock/clock.ts'
+import { createZstd } from '#platform/compress/zstd.ts'
 import { createRandom } from '#platform/random/random.ts'
 import type { Clock } from '#ports/clock.ts'
+import type { Compress } from '#ports/compress.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { OptionTable } from '#ports/options.ts'
 import type { Random } from '#ports/random.ts'
@@ -23,7 +26,7 @@ import type { Manifest } from '#state/chunks/manifest.ts'
 
 const RETRY_MS = 600_000
 
-export const commonOptions = { ...repositoryOptions, ...feedOptions, ...logOptions }
+export const commonOptions = { ...repositoryOptions, ...feedOptions, ...trimSecretOptions, ...logOptions }
 
 export const someOptions = {
   feed: { flag: 'feed', type: 'text', value: 'ADDRESS', help: FEED_FORMS },
@@ -42,6 +45,7 @@ export interface Task {
   /** Ends with one round. */
   readonly scope: Scope
   readonly step: Step
+  readonly compress: Compress
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -54,7 +58,12 @@ type Settings = PlaceSettings &
 export function runRounds(values: Settings, round: (task: Task) => Promise<void>): Promise<void> {
   installCommittedCore()
   const { everyMs, loadPercent = 100 } = values
-  const parts = { clock: createClock(), random: createRandom(), log: loggerFor('snapshot', values) }
+  const parts = {
+    compress: createZstd(),
+    clock: createClock(),
+    random: createRandom(),
+    log: loggerFor('snapshot', values),
+  }
   return runTask('snapshot', async ({ signal }, stop) => {
     const repository = await openOnePlace(values, signal)
     const step = createSteps(stop, { loadPercent, log: everyMs === undefined ? undefined : parts.log })

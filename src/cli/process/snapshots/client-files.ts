@@ -3,10 +3,12 @@
  * at its last flush, and drops all later blocks. Most files of a database never change, so a later copy writes few chunks.
  */
 import { spawn } from 'node:child_process'
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
-import { mkdir, open, rm, writeFile } from 'node:fs/promises'
-import { basename, dirname, join, relative, resolve, sep } from 'node:path'
-import { Fault, messageOf } from '#kernel/fault.ts'
+import { existsSync, lstatSync, readdirSync, readFileSync } from 'node:fs'
+import { constants, mkdir, open, rename, rm } from 'node:fs/promises'
+import { basename, dirname, join, relative, sep } from 'node:path'
+import { utf8 } from '#kernel/bytes.ts'
+import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
+import { createDisk } from '#platform/disk/disk.ts'
 import { readFully } from '#platform/disk/read-fully.ts'
 import { snapshotLimits } from '#roles/snapshots/limits.ts'
 import { blobsOfClient } from '#roles/snapshots/repository/prune.ts'
@@ -15,10 +17,12 @@ import type { Step } from '#roles/snapshots/repository/verify.ts'
 import type { Blob } from '#state/chunks/chunk.ts'
 import { bytesOf } from '#state/chunks/manifest.ts'
 
+const { O_APPEND, O_CREAT, O_NOFOLLOW, O_RDONLY, O_RDWR } = constants
 const PIECE_BYTES = snapshotLimits.chunkBytesMax.value
-/** Keys of accounts, of the node and of its Engine API: of geth, reth, Erigon, Besu and Nethermind. */
-const SECRET = /^(keystore|nodekey|jwtsecret|jwt\.hex|jwt-secret|discovery-secret|key)$/
-const UNFINISHED = 'drover-is-restoring'
+/** Paths of keys, passwords, hidden files and geth's console history. Every member can read a copy. */
+const PRIVATE = /jwt|secret|nodekey|keystore|passw|(^|\/)\.|(^|[/.])(key|pem|toml)$|^history$|^lost\+found/i
+/** The first mark lists the files that a restore writes. It becomes the second, which stays until the client has started. */
+const [UNFINISHED, UNSTARTED] = ['.drover-is-restoring', '.drover-has-restored']
 
 interface Parts {
   readonly repository: Repository
@@ -28,6 +32,7 @@ interface Parts {
 /** @throws Fault snapshot/client, snapshot/storage */
 export function copyClient(folder: string, { repository, step }: Parts): Promise<ClientCopy['files']> {
   return explained(folder, async () => {
+    if (existsSync(join(folder, UNFINISHED))) throw new Error('a restore was interrupted there')
     const before = filesIn(folder)
     if (before.length === 0) throw new Error('it has no files')
     refuseLocked(folder)
@@ -35,7 +40,7 @@ export function copyClient(folder: string, { repository, step }: Parts): Promise
     const files = before.map(({ path, mode }) => ({ path, mode, blobs: [] as Blob[] }))
     let doneBytes = 0
     await inParallel(files, async ({ path, blobs }) => {
-      await using file = await open(join(folder, path), 'r')
+      await using file = await open(join(folder, path), O_RDONLY | O_NOFOLLOW)
       for (let at = 0, { size } = await file.stat(); at < size; at += PIECE_BYTES) {
         const piece = await readFully(file, at, Math.min(PIECE_BYTES, size - at))
         blobs.push(await repository.put(piece, isThere))
@@ -49,54 +54,106 @@ export function copyClient(folder: string, { repository, step }: Parts): Promise
 }
 
 /**
- * Fills a folder that is empty but for secrets, or whose restore was interrupted. False where it has other files.
+ * Fills a folder that has only private files, or whose restore was interrupted. A folder with other files stays as it is.
+ * @param find gives copies, which are tried in turn
+ * @param start runs after a restore, and at each later call until it has succeeded
  * @throws Fault snapshot/*
  */
 export function restoreClient(
   folder: string,
-  find: () => Promise<ClientCopy>,
-  { repository, step }: Parts,
-): Promise<boolean> {
+  {
+    find,
+    start,
+  }: { readonly find: () => Promise<readonly ClientCopy[]>; readonly start: () => Promise<void> },
+  parts: Parts,
+): Promise<void> {
   return explained(folder, async () => {
     await mkdir(folder, { recursive: true })
-    const [old, mark] = [filesIn(folder).filter(({ path }) => path !== UNFINISHED), join(folder, UNFINISHED)]
-    if (old.length > 0 && !existsSync(mark)) return false
-    refuseLocked(folder)
-    const copy = await find()
-    await writeFile(mark, '', { flush: true })
-    for (const { path } of old) await rm(join(folder, path))
-    const allBytes = bytesOf(blobsOfClient(copy))
-    let doneBytes = 0
-    await inParallel(copy.files, async ({ path, mode, blobs }) => {
-      const target = resolve(folder, path)
-      if (!target.startsWith(resolve(folder) + sep))
-        throw new Error(`the copy names a file outside of it, ${path}`)
-      await mkdir(dirname(target), { recursive: true })
-      await using file = await open(target, 'w', mode & 0o777)
-      for (const blob of blobs) {
-        await file.writeFile(await repository.get(blob))
-        await step("restoring the client's folder", (doneBytes += blob.bytes) / allBytes)
+    const isToFill = existsSync(join(folder, UNFINISHED)) || pathsIn(folder).every(isPrivate)
+    const copies = isToFill ? await find() : []
+    for (const copy of copies) {
+      try {
+        await fill(folder, copy, parts)
+        break
+      } catch (thrown) {
+        if (faultCode(thrown) !== 'snapshot/damaged' || copy === copies.at(-1)) throw thrown
       }
-      await file.sync()
-    })
-    await rm(mark)
-    return true
+    }
+    if (existsSync(join(folder, UNSTARTED)))
+      await start().then(() => rm(join(folder, UNSTARTED), { force: true }))
   })
 }
 
-/** Follows links, because old blocks are often on another disk. */
-function filesIn(
-  root: string,
-  path = root,
-): { path: string; mode: number; size: number; ino: number; mtimeMs: number }[] {
-  if (path !== root && (SECRET.test(basename(path)) || basename(path) === 'lost+found')) return []
-  const stats = statSync(path)
-  if (stats.isDirectory())
-    return readdirSync(path)
-      .sort()
-      .flatMap((name) => filesIn(root, join(path, name)))
-  const { mode, size, ino, mtimeMs } = stats
-  return stats.isFile() ? [{ path: relative(root, path), mode: mode & 0o777, size, ino, mtimeMs }] : []
+async function fill(folder: string, copy: ClientCopy, { repository, step }: Parts): Promise<void> {
+  const paths = new Set(copy.files.map(({ path }) => path))
+  await beginFilling(folder, paths)
+  const allBytes = bytesOf(blobsOfClient(copy))
+  let doneBytes = 0
+  await inParallel(copy.files, async ({ path, mode, blobs }) => {
+    await mkdir(dirname(join(folder, path)), { recursive: true })
+    await using file = await open(
+      join(folder, path),
+      O_RDWR | O_CREAT | O_APPEND | O_NOFOLLOW,
+      (mode & 0o777) | 0o600,
+    )
+    // Keeps the pieces that an earlier attempt has written.
+    let kept = 0
+    for (let at = 0; kept < blobs.length; at += (blobs[kept++] as Blob).bytes) {
+      const { hash, bytes } = blobs[kept] as Blob
+      if ((await repository.hashOf(await readFully(file, at, bytes))) !== hash) break
+    }
+    await file.truncate(bytesOf(blobs.slice(0, kept)))
+    for (const [i, blob] of blobs.entries()) {
+      if (i >= kept) await file.writeFile(await repository.get(blob))
+      await step("restoring the client's folder", (doneBytes += blob.bytes) / allBytes)
+    }
+    await file.sync()
+  })
+  for (const inner of new Set([...paths].map(dirname))) await createDisk(join(folder, inner)).syncNames()
+  await rename(join(folder, UNFINISHED), join(folder, UNSTARTED))
+  await createDisk(folder).syncNames()
+}
+
+/** Removes only files that an earlier attempt has written. */
+async function beginFilling(folder: string, paths: ReadonlySet<string>): Promise<void> {
+  const wrong = [...paths].find((path) => isPrivate(path) || path.startsWith(sep))
+  if (wrong !== undefined) throw new Error(`the copy names ${wrong}, which no copy may have`)
+  const mark = join(folder, UNFINISHED)
+  const written = new Set(existsSync(mark) ? readFileSync(mark, 'utf8').split('\0') : [])
+  const there = filesIn(folder).map(({ path }) => path)
+  const foreign = there.find((path) => !written.has(path))
+  if (foreign !== undefined)
+    throw new Error(
+      `a restore was interrupted there, and ${foreign} has come since. Empty the folder, or remove ${mark} to keep it as it is`,
+    )
+  refuseLocked(folder)
+  for (const path of there) if (!paths.has(path)) await rm(join(folder, path))
+  await createDisk(folder).replace(UNFINISHED, utf8([...paths].join('\0')))
+}
+
+export const isPrivate = (path: string): boolean => PRIVATE.test(path)
+
+/** Relative paths of files and links. A private folder counts as one file. */
+export function pathsIn(root: string, folder = root): string[] {
+  return readdirSync(folder, { withFileTypes: true })
+    .flatMap((entry) => {
+      const path = relative(root, join(folder, entry.name))
+      if (isPrivate(path) || entry.isFile() || entry.isSymbolicLink()) return path
+      return entry.isDirectory() ? pathsIn(root, join(root, path)) : []
+    })
+    .sort()
+}
+
+/** The client's user could point a link at files that only the user of this command may read. */
+function filesIn(root: string) {
+  return pathsIn(root)
+    .filter((path) => !isPrivate(path))
+    .map((path) => {
+      const stats = lstatSync(join(root, path))
+      if (stats.isSymbolicLink())
+        throw new Error(`${path} is a link, and links are not followed: mount its target there`)
+      return { path, mode: stats.mode & 0o777, size: stats.size, ino: stats.ino, mtimeMs: stats.mtimeMs }
+    })
 }
 
 /** A database holds a lock on one of its files while it runs. */

@@ -1,6 +1,6 @@
 /**
- * A file by which `drover snapshot create` asks a replica not to fold its top, and to keep history. It has the oldest
- * block that is needed, or nothing. The command renews it, so the hold of a killed command lapses.
+ * A file by which `drover snapshot create` asks a replica to keep its base. While the command reads the top, the file has
+ * the oldest block whose history is needed. The command renews it, so the hold of a killed command lapses.
  */
 import { renameSync, rmSync, writeFileSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
@@ -10,9 +10,10 @@ import { Fault, messageOf } from '#kernel/fault.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Scope } from '#ports/scope.ts'
 import { snapshotLimits } from '#roles/snapshots/limits.ts'
+import { noting } from '#roles/snapshots/repository/repository.ts'
+import type { FoldParts } from '#roles/snapshots/restore/fold.ts'
 import type { Board } from '#state/progress/board.ts'
 import type { Store } from '#state/store.ts'
-import { noting } from '#roles/snapshots/repository/repository.ts'
 
 const LIFE_MS = snapshotLimits.snapshotLockTimeMaxMs.value
 const LOOK_EVERY_MS = 500
@@ -42,7 +43,7 @@ export function holdReplica(dataPath: string, scope: Scope): (from: number | und
   }
 }
 
-/** In the applier's thread. Returns whether there is a hold. */
+/** In the applier's thread. Returns what the command still reads. */
 export function obeyHolds(
   dataPath: string,
   {
@@ -51,7 +52,7 @@ export function obeyHolds(
     log,
   }: { readonly store: Pick<Store, 'historyBytes'>; readonly board: Board; readonly log: Logger },
   scope: Scope,
-): () => boolean {
+): FoldParts['held'] {
   let hold: { readonly text: string; bytesMax: number } | undefined
   scope.spawn('obey holds', async (signal) => {
     for (; ; await sleep(LOOK_EVERY_MS, undefined, { signal })) {
@@ -70,7 +71,7 @@ export function obeyHolds(
       board.setHeldFrom(hold?.text && hold.bytesMax ? Number(hold.text) : undefined)
     }
   })
-  return () => hold !== undefined
+  return () => hold && (hold.text === '' ? 'base' : 'top')
 }
 
 async function readHold(file: string): Promise<string | undefined> {

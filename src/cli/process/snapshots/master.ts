@@ -8,6 +8,7 @@ import { openLmdb } from '#platform/lmdb/key-value.ts'
 import { createRandom } from '#platform/random/random.ts'
 import type { OptionTable, OptionValues } from '#ports/options.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
+import { openScope } from '#ports/scope.ts'
 import { createReadBack } from '#roles/master/feed/read-back.ts'
 import type { MasterOptions } from '#roles/master/options.ts'
 import {
@@ -27,7 +28,6 @@ import type { Manifest } from '#state/chunks/manifest.ts'
 import { restoreClient, runShell } from './client-files.ts'
 import { openOwnChunks, openRepository, type PlaceSettings } from './places.ts'
 import { createSteps } from './steps.ts'
-import { openScope } from '#ports/scope.ts'
 
 /** A master reads no older blocks in its store than the feed's machine remembers. */
 const MASTER_BLOCKS = 2_048
@@ -64,10 +64,10 @@ export async function restoreMastersClient(options: Settings, { log, scope }: Ho
   if (clientPath === undefined) return
   if (snapshots.length === 0) throw new Fault('options/missing', '--client-data needs --snapshots')
   const repository = await openRepository(options, scope.signal)
-  const find = async (): Promise<ClientCopy> => {
+  const find = async (): Promise<ClientCopy[]> => {
     const { found, faults } = await repository.list('clients')
-    const copy = found.find(({ name }) => name === clientName)
-    if (copy !== undefined) return copy
+    const copies = found.filter(({ name }) => name === clientName)
+    if (copies.length > 0) return copies
     throw (
       faults[0] ??
       new Fault(
@@ -76,10 +76,11 @@ export async function restoreMastersClient(options: Settings, { log, scope }: Ho
       )
     )
   }
-  if (!(await restoreClient(clientPath, find, { repository, step: createSteps(scope.signal, { log }) })))
-    return
-  log.info("the client's folder is restored", { path: clientPath })
-  if (clientStart !== undefined) await runShell(clientStart)
+  const start = async (): Promise<void> => {
+    log.info("the client's folder is restored", { path: clientPath })
+    if (clientStart !== undefined) await runShell(clientStart)
+  }
+  await restoreClient(clientPath, { find, start }, { repository, step: createSteps(scope.signal, { log }) })
 }
 
 /** Before the executor opens the store. The checkpoint is written last, so a kill repeats everything. @throws Fault snapshot/* */

@@ -4,7 +4,7 @@ import { hostname } from 'node:os'
 import { join, resolve } from 'node:path'
 import { BroadcastChannel } from 'node:worker_threads'
 import { checkLinkAddress } from '#cli/process/members.ts'
-import { secretIn, type SecretSettings } from '#cli/process/secret.ts'
+import { secretIn, type SecretSettings, trimSecretIn, type TrimSecretSettings } from '#cli/process/secret.ts'
 import { type TlsSettings, transportFor } from '#cli/process/tls.ts'
 import { openExchange } from '#door/exchange.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
@@ -29,7 +29,7 @@ const WANTED_AGAIN_MS = 1_000
 /** A folder of snapshots may share its disk with a store. */
 export const FREE_BYTES_MIN = 64 << 20
 
-export type PlaceSettings = RepositoryOptions & SecretSettings & TlsSettings
+export type PlaceSettings = RepositoryOptions & SecretSettings & TlsSettings & Partial<TrimSecretSettings>
 type Owner = { readonly dataPath: string }
 
 /** @throws Fault options/* */
@@ -52,10 +52,12 @@ export async function openRepository(settings: PlaceSettings, signal: AbortSigna
     if (kind === 'folder') return openFolder(place, FREE_BYTES_MIN)
     if (kind === 's3')
       return (await import('#platform/objects/s3.ts')).openS3(place, settings.s3Endpoint, signal)
+    const trimSecret = trimSecretIn({ trimSecret: undefined, trimSecretPath: undefined, ...settings })
     const call = {
       address: place.slice('peer:'.length),
       name: `${hostname()}/${process.pid}`,
-      secret: secretIn(settings),
+      secret: trimSecret ?? secretIn(settings),
+      ...(trimSecret && { door: 'trim' as const }),
     }
     const parts = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
     const dial = (until: AbortSignal) =>

@@ -47,9 +47,9 @@ export function startApplierPart(
   scope: Scope,
 ): ((feed: RecordLog) => Promise<void>) | undefined {
   const { store, board, clock, log } = parts
-  const isHeld = obeyHolds(options.dataPath, parts, scope)
+  const held = obeyHolds(options.dataPath, parts, scope)
   if (!usesSnapshots(options)) return undefined
-  const all = { ...parts, isHeld, base: openOwnChunks(options), compress: createZstd() }
+  const all = { ...parts, held, base: openOwnChunks(options), compress: createZstd() }
   const reads = { chunks: openChunkReads(options, scope), wanted: tellWanted(scope) }
   scope.spawn('fold the top', async (signal) => {
     while (!board.isReady()) await clock.sleep(LOOK_EVERY_MS, signal)
@@ -57,6 +57,10 @@ export function startApplierPart(
   })
   return async (feed) => {
     if (board.sequence() > 0) return
+    if (options.horizon.kind === 'all')
+      return log.info(
+        'an archive restores no snapshot by itself, because that has no history: see drover snapshot restore',
+      )
     const done = new AbortController()
     const repository = all.base.before(await openRepository(options, done.signal))
     const identity = store.identity()

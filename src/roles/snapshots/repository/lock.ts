@@ -31,7 +31,7 @@ export async function lockRepository(
   const renew = async (): Promise<void> => {
     const startedMs = clock.nowMs()
     await objects.put(`locks/${own}`, Uint8Array.of(1))
-    if (isHeld()) renewedMs = startedMs
+    if (isHeld()) renewedMs = Math.max(renewedMs, startedMs)
   }
   const scope = openScope('lock')
   const release = async (): Promise<void> => {
@@ -48,7 +48,11 @@ export async function lockRepository(
     )
   }
   scope.spawn('renew', async (signal) => {
-    for (;;) await clock.sleep(RENEW_EVERY_MS, signal).then(() => noting([], renew()))
+    for (;;) {
+      await clock.sleep(RENEW_EVERY_MS, signal)
+      // Not awaited: one write that hangs must not cost the lock.
+      scope.spawn('renew once', () => noting([], renew()))
+    }
   })
   return {
     [Symbol.asyncDispose]: release,

@@ -2,10 +2,10 @@
 import { concatBytes } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import { firstOf } from '#ports/abort.ts'
+import type { Clock, Timer } from '#ports/clock.ts'
 import type { ObjectFiles, Objects } from '#ports/storage/objects.ts'
 import { snapshotLimits } from '#roles/snapshots/limits.ts'
 import type { AskState, StateHandlers } from '#wire/door/state.ts'
-import type { Clock, Timer } from '#ports/clock.ts'
 
 const PIECE_BYTES = snapshotLimits.peerPieceBytesMax.value
 const NAME = /^(chunks|manifests|clients|locks|trials)(\/\w[\w.-]{0,127})?$/

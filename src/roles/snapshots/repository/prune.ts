@@ -11,6 +11,7 @@ import { type ClientCopy, inParallel, type Repository } from './repository.ts'
 export interface PruneOptions {
   /** At least 1. */
   readonly keep: number
+  readonly dropClient?: string | undefined
   /** Its snapshots go, in each cluster that has a whole one of a later generation. */
   readonly dropGeneration?: number | undefined
 }
@@ -27,9 +28,12 @@ export async function prune(
     throw new Fault(fault.code, `nothing is pruned until that is mended or removed: ${fault.message}`)
   const isThere = await repository.stock()
   const keptSnapshots = snapshotsToKeep(snapshots.found, options, isThere)
-  const keptClients = [...Map.groupBy(clients.found, ({ name }) => name).values()].flatMap((copies) =>
-    newest(copies, options.keep, (copy) => blobsOfClient(copy).every(isThere)),
-  )
+  const keptClients = [
+    ...Map.groupBy(
+      clients.found.filter(({ name }) => name !== options.dropClient),
+      ({ name }) => name,
+    ).values(),
+  ].flatMap((copies) => newest(copies, options.keep, (copy) => blobsOfClient(copy).every(isThere)))
   const remove = async (name: string): Promise<void> => {
     lock.check()
     await repository.first.remove(name)

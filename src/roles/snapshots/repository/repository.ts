@@ -24,6 +24,8 @@ export interface ClientCopy {
   readonly id: string
   readonly name: string
   readonly takenAtMs: number
+  /** Just before the stop, where the client was asked. `atMs` is the block's time. */
+  readonly head?: { readonly chainId: string; readonly number: number; readonly atMs: number } | undefined
   readonly files: readonly { readonly path: string; readonly mode: number; readonly blobs: readonly Blob[] }[]
 }
 
@@ -92,10 +94,19 @@ export class Repository {
     return blob
   }
 
-  /** Tells which chunks the first place has now, by name and size. */
-  async stock(): Promise<(blob: Blob) => boolean> {
-    const sizes = new Map((await this.first.list('chunks')).map(({ file, bytes }) => [file, bytes]))
-    return ({ hash, bytes }) => sizes.get(hash) === bytes
+  /** Tells which chunks the places have now, by name and size. With `faults`, a place that is away has none. */
+  async stock(faults?: Fault[]): Promise<(blob: Blob) => boolean> {
+    const lists = this.places.map((place) =>
+      faults ? noting(faults, place.list('chunks')) : place.list('chunks'),
+    )
+    const all = new Set(
+      (await Promise.all(lists)).flatMap((list = []) => list.map(({ file, bytes }) => `${file} ${bytes}`)),
+    )
+    return ({ hash, bytes }) => all.has(`${hash} ${bytes}`)
+  }
+
+  hashOf(bytes: Uint8Array): Promise<string> {
+    return this.#hashing.sha256(bytes)
   }
 
   /** Fetches one chunk ahead. */

@@ -30,8 +30,8 @@ export interface FoldParts extends BlockParts {
   readonly chunks: (id: string) => ReadKey
   /** Tells the keeper of the chunks (keep-base.ts). */
   readonly wanted: (name: string) => void
-  /** A snapshot of this store is being taken. */
-  readonly isHeld: () => boolean
+  /** While a snapshot of this store is taken: it reads the top first, and then only the base. */
+  readonly held: () => 'top' | 'base' | undefined
   readonly log: Logger
 }
 
@@ -79,12 +79,12 @@ export async function keepFolding(parts: FoldParts, signal: AbortSignal): Promis
 }
 
 async function fold(own: readonly Manifest[], parts: FoldParts, signal: AbortSignal): Promise<void> {
-  const { store, commit, clock, log, isHeld } = parts
+  const { store, commit, clock, log, held } = parts
   const next = inSnapshot(store, (view) => own.find((one) => canFoldInto(one, view)))
-  if (next !== undefined && !isHeld() && commit((writer) => writer.standOn(next)))
+  if (next !== undefined && held() === undefined && commit((writer) => writer.standOn(next)))
     log.info('the store stands on a newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
   const isToSweep = (): boolean => inSnapshot(store, (view) => Boolean(view.baseMark()?.next.length))
-  while (!isHeld() && isToSweep()) {
+  while (held() !== 'top' && isToSweep()) {
     const untilMs = clock.nowMs() + SWEEP_MS
     if (!commit((writer) => writer.sweep(parts.chunks, () => clock.nowMs() < untilMs))) return
     if (!isToSweep()) log.info('the top is folded into the snapshot')

@@ -67,7 +67,7 @@ async function complete(id: string, parts: BaseParts, signal: AbortSignal): Prom
   const manifest =
     (await noting([], base.manifest('manifests', id))) ??
     (await base.publish('manifests', await repository.manifest('manifests', id)))
-  await mendDamaged(manifest, parts)
+  const [unmended] = await mendDamaged(manifest, parts)
   let start: { readonly share: number; readonly atMs: number } | undefined
   const step = async (_: string, share: number): Promise<void> => {
     signal.throwIfAborted()
@@ -78,10 +78,15 @@ async function complete(id: string, parts: BaseParts, signal: AbortSignal): Prom
   }
   await fetchChunks(manifest, { ...parts, step })
   board.setBase({ permille: 1_000, secondsLeft: 0 })
+  if (unmended !== undefined) throw unmended
 }
 
-/** Afterwards `wanted` has only chunks of the snapshot that are not here. */
-async function mendDamaged(manifest: Manifest, { base, repository, wanted, log }: BaseParts): Promise<void> {
+/** Afterwards `wanted` has only chunks of the snapshot that are not here, or could not be mended. */
+async function mendDamaged(
+  manifest: Manifest,
+  { base, repository, wanted, log }: BaseParts,
+): Promise<Fault[]> {
+  const faults: Fault[] = []
   const isThere = await base.stock()
   const blobs = new Map(blobsOf(manifest).map((blob) => [chunkName(blob.hash), blob]))
   for (const name of Array.from(wanted)) {
@@ -89,11 +94,14 @@ async function mendDamaged(manifest: Manifest, { base, repository, wanted, log }
     if (blob !== undefined && !isThere(blob)) continue
     // Not removed first: until a good copy comes, the other pages still serve.
     if (blob !== undefined && (await noting([], base.get(blob))) === undefined) {
-      await base.first.put(name, await repository.get(blob))
+      const good = await noting(faults, repository.get(blob))
+      if (good === undefined) continue
+      await base.first.put(name, good)
       log.warn('a damaged chunk was fetched again: check this disk', { chunk: blob.hash })
     }
     wanted.delete(name)
   }
+  return faults
 }
 
 async function prepareFold(id: string | undefined, parts: BaseParts, signal: AbortSignal): Promise<void> {

@@ -14,7 +14,7 @@ import type { Repository } from '#roles/snapshots/repository/repository.ts'
 import { type Step, stepped } from '#roles/snapshots/repository/verify.ts'
 import { decodeJoinPoint } from '#state/base/join-point.ts'
 import { beginOnSnapshot, fillFromSnapshot } from '#state/chunks/fill-store.ts'
-import type { Manifest, Run } from '#state/chunks/manifest.ts'
+import { blobsOf, type Manifest, type Run } from '#state/chunks/manifest.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import { decodeFrame } from '#wire/frame.ts'
 
@@ -93,7 +93,10 @@ export async function restoreIfNeeded(
     return
   const { found, faults } = await repository.list('manifests')
   const whyNot = await judgeByBounds(feed)
-  for (const snapshot of found.filter((one) => fits(one) && whyNot(one) === undefined)) {
+  const usable = found.filter((one) => fits(one) && whyNot(one) === undefined)
+  const isThere = usable.length > 1 ? await repository.stock([]) : () => true
+  // A store never goes back to an older snapshot, so one that lacks a chunk is the last choice.
+  for (const snapshot of new Set([...usable.filter((one) => blobsOf(one).every(isThere)), ...usable])) {
     const facts = { snapshot: snapshot.id, block: describeBlock(snapshot.block) }
     log.info(
       place ? 'the feed has dropped what this folder needs: restoring a snapshot' : 'restoring a snapshot',

@@ -3,6 +3,7 @@ import { makeDelta } from '#chain/delta/delta-builder.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
 import { assert } from '#kernel/assert.ts'
 import { snapshotLimits } from '#roles/snapshots/limits.ts'
+import type { Chunk } from '#state/chunks/chunk.ts'
 import type { Run } from '#state/chunks/manifest.ts'
 import type { SortedRows } from '#state/chunks/sorted-rows.ts'
 import { u32 } from '#state/codec/bytes.ts'
@@ -14,13 +15,16 @@ import type { Still } from './still.ts'
 /** A last chunk of this size is written again, or frequent snapshots would leave many small ones. */
 const SMALL_BYTES = snapshotLimits.chunkBytesMax.value / 4
 
-/** Adds the store's blocks at both ends of those of an earlier snapshot of the same chain. */
+/**
+ * Adds the store's blocks around the chunks of an earlier snapshot of the same chain. Chunks below a gap that the store
+ * cannot fill are left out.
+ */
 export async function writeBlocks(
   { point, read }: Still,
   before: Run,
   { repository, step }: Omit<LayerParts, 'base'>,
 ): Promise<Run> {
-  const [oldest, newest] = [read(({ chainFrom }) => chainFrom), point.header.number]
+  const oldest = read(({ chainFrom }) => chainFrom)
   async function* rows(from: number, to: number): SortedRows {
     for (let number = from; number <= to; number++) {
       await step('writing blocks', (number - from) / (to + 1 - from))
@@ -29,13 +33,15 @@ export async function writeBlocks(
   }
   const last = before.at(-1)
   const kept = last && last.bytes < SMALL_BYTES && Number(last.first) >= oldest ? before.slice(0, -1) : before
-  const [from, to] = [Number(kept[0]?.first), Number(kept.at(-1)?.last)]
-  if (kept.length === 0 || to + 1 < oldest) return repository.writeRun(rows(oldest, newest), 'none')
-  return [
-    ...(await repository.writeRun(rows(oldest, from - 1), 'none')),
-    ...kept,
-    ...(await repository.writeRun(rows(to + 1, newest), 'none')),
-  ]
+  const run: Chunk[] = []
+  let to = point.header.number
+  for (const chunk of kept.toReversed()) {
+    const from = Number(chunk.last) + 1
+    if (from <= to && from < oldest) break
+    run.unshift(chunk, ...(await repository.writeRun(rows(from, to), 'none')))
+    to = Number(chunk.first) - 1
+  }
+  return [...(await repository.writeRun(rows(oldest, to), 'none')), ...run]
 }
 
 function frameOf(view: Snapshot, number: number): Uint8Array {

@@ -55,7 +55,7 @@ function pointOf(view: Snapshot): JoinPoint {
   return point
 }
 
-function trustIn(view: Snapshot) {
+export function trustIn(view: Snapshot) {
   return decodeState(decodeFeedProgress(view.machine() as Uint8Array).machine).state
 }
 

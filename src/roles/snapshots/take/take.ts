@@ -9,8 +9,10 @@ import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import { snapshotLimits } from '#roles/snapshots/limits.ts'
 import type { Lock } from '#roles/snapshots/repository/lock.ts'
-import { verify } from '#roles/snapshots/repository/verify.ts'
+import { noting } from '#roles/snapshots/repository/repository.ts'
+import { verify, type VerifyParts } from '#roles/snapshots/repository/verify.ts'
 import { encodeJoinPoint, type JoinPoint } from '#state/base/join-point.ts'
+import type { Chunk } from '#state/chunks/chunk.ts'
 import { hashedKey } from '#state/chunks/keys.ts'
 import { chunkFinder } from '#state/chunks/lookup.ts'
 import type { Manifest, Run } from '#state/chunks/manifest.ts'
@@ -19,12 +21,12 @@ import { inSnapshot, type Store } from '#state/store.ts'
 import { writeBlocks } from './blocks.ts'
 import { type LayerParts, writeLayers } from './layers.ts'
 import { changedKeys, readState, type StateParts } from './read-state.ts'
-import { notNow, type Still, stillOfHead } from './still.ts'
+import { notNow, type Still, stillOfHead, trustIn } from './still.ts'
 
 const LOOK_EVERY_MS = 200
 const [HOT_BLOCKS, HOT_CHUNKS_MAX] = [32, 1_024]
 
-export interface TakeParts extends StateParts, LayerParts {
+export interface TakeParts extends StateParts, LayerParts, VerifyParts {
   readonly store: Pick<Store, 'snapshot'>
   /** Asks the replica to keep the state of this block and of all later ones. Undefined ends that. */
   readonly holdHistory: (from: number | undefined) => Promise<void>
@@ -39,7 +41,7 @@ export interface TakeParts extends StateParts, LayerParts {
 
 /** @param waitMs for the finality of the block @throws Fault snapshot/* */
 export async function takeSnapshot(
-  { waitMs }: { readonly waitMs: number },
+  { waitMs, dropsBlocks = false }: { readonly waitMs: number; readonly dropsBlocks?: boolean },
   parts: TakeParts,
 ): Promise<Manifest> {
   for (let attempt = 1; ; attempt++) {
@@ -49,7 +51,7 @@ export async function takeSnapshot(
       const state = await readState(still.point.header.number, still.read, parts)
       await parts.holdHistory(undefined)
       await untilFinal(still, waitMs, parts)
-      return await publish({ still, state, takenAtMs }, parts)
+      return await publish({ still, state, takenAtMs, dropsBlocks }, parts)
     } catch (thrown) {
       if (faultCode(thrown) !== 'snapshot/moved' || attempt === snapshotLimits.snapshotAttemptsMax.value)
         throw thrown
@@ -78,9 +80,10 @@ interface Taken {
   readonly still: Still
   readonly state: () => SortedRows
   readonly takenAtMs: number
+  readonly dropsBlocks: boolean
 }
 
-async function publish({ still, state, takenAtMs }: Taken, parts: TakeParts): Promise<Manifest> {
+async function publish({ still, state, takenAtMs, dropsBlocks }: Taken, parts: TakeParts): Promise<Manifest> {
   const { repository } = parts
   const { header, joined, identity } = still.point
   const { cluster, chainId, generation, feed } = identity
@@ -95,20 +98,40 @@ async function publish({ still, state, takenAtMs }: Taken, parts: TakeParts): Pr
     joinPoint: await repository.put(encodeJoinPoint(still.point)),
     checkpoint: checkpoint && (await repository.put(checkpoint)),
   }
-  const writeOn = async (last: Manifest | undefined): Promise<Omit<Manifest, 'id'>> => {
-    const layers = await writeLayers(state(), last?.layers ?? [], parts)
-    const blocks = await writeBlocks(still, last?.blocks ?? [], parts)
+  const [last] = earlier
+  const writeOn = async (before: Pick<Manifest, 'layers' | 'blocks'>): Promise<Omit<Manifest, 'id'>> => {
+    const blocks = await writeBlocks(still, before.blocks, parts)
+    if (last !== undefined && !dropsBlocks) refuseFewerBlocks(blocks, last, still)
+    const layers = await writeLayers(state(), before.layers, parts)
     const draft = { ...fields, layers, blocks, hot: hotChunks(still, layers) }
-    await verify(draft, repository, parts.step)
+    await verify(draft, parts, before.blocks)
     return draft
   }
-  const draft = await writeOn(earlier[0]).catch((thrown: unknown) => {
-    if (faultCode(thrown) !== 'snapshot/damaged' || earlier.length === 0) throw thrown
+  const draft = await writeOn(last ?? { layers: [], blocks: [] }).catch(async (thrown: unknown) => {
+    if (faultCode(thrown) !== 'snapshot/damaged' || last === undefined) throw thrown
     parts.log.warn('the last snapshot is damaged: this one gets a new base', { reason: messageOf(thrown) })
-    return writeOn(undefined)
+    return writeOn({ layers: [], blocks: await readable(last.blocks, parts) })
   })
   parts.lock.check()
   return repository.publish('manifests', draft)
+}
+
+/** Prunes would remove the older blocks, and the feed may not have them any more. A rebase ends them in any case. */
+function refuseFewerBlocks(blocks: Run, last: Manifest, { read }: Still): void {
+  const [from, had] = [Number(blocks[0]?.first ?? Number.POSITIVE_INFINITY), Number(last.blocks[0]?.first)]
+  if (from > had && (read(trustIn).livingFrom ?? 0) <= last.block.number)
+    throw notNow(
+      `it would lack blocks from ${had} on, which the last one has. Take it from a replica that has them, or add --drop-old-blocks`,
+    )
+}
+
+async function readable(run: Run, { repository, step }: TakeParts): Promise<Run> {
+  const good: Chunk[] = []
+  for (const [i, chunk] of run.entries()) {
+    await step('looking for damaged blocks', i / run.length)
+    if (await noting([], repository.get(chunk))) good.push(chunk)
+  }
+  return good
 }
 
 /** Users read the contracts that blocks write. */
