@@ -511,7 +511,7 @@ spec:
             - --admin-port
             - "8547"
             - --front-listen
-            - $(POD_IP):8660
+            - $(POD_IP):8610
             - --control
             - drover-control-1.drover-control:8670,drover-control-2.drover-control:8670,drover-control-3.drover-control:8670
             - --control-cache

@@ -9,7 +9,7 @@ groups:
           severity: critical
         annotations:
           summary: The gateway is gone
-          description: Users get no answer. The replicas still answer at their own addresses. Start it again. It keeps no data, so nothing can be lost.
+          description: Users get no answer from it. The replicas still answer at their own addresses. Start it again. It needs no data for that.
       - alert: DroverNoBlockYet
         expr: up{job="drover-gateway"} == 1 unless on (instance) drover_gateway_head_block
         for: 1m

@@ -89,7 +89,7 @@ export const WORKLOADS: readonly Workload[] = [
       port: '8545',
       'admin-host': '0.0.0.0',
       'admin-port': '8547',
-      'front-listen': '$(POD_IP):8660',
+      'front-listen': '$(POD_IP):8610',
       control: CONTROL.join(),
       'control-cache': DATA,
     }),

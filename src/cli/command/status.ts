@@ -67,7 +67,7 @@ export async function fetchStatus(url: string): Promise<GatewayStatus> {
   } catch (cause) {
     throw new Fault(
       'status/no-gateway',
-      `no gateway answers at ${url}: ${messageOf(cause)}. Is it running? --gateway URL names another`,
+      `no gateway answers at ${url}: ${messageOf(cause)}. Is it running? --gateway URL names another, or its --admin-port`,
       {},
       { cause },
     )

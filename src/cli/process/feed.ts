@@ -47,7 +47,7 @@ export const feedOptions = {
   kafkaMayForget: {
     flag: 'kafka-may-forget',
     type: 'switch',
-    help: 'accept a topic whose retention drops old records; new masters and replicas cannot start from it',
+    help: 'accept a topic whose retention drops old records; new masters and replicas then need a snapshot',
   },
 } as const satisfies OptionTable
 

@@ -90,7 +90,7 @@ export async function walkSegment(segment: {
 export function damaged(name: string, at: number): Fault {
   return new Fault(
     'feed/damaged',
-    `${name} is damaged at byte ${at}: what was written there is lost. Restore the folder from a copy, or begin a new cluster`,
+    `${name} is damaged at byte ${at}: what was written there is lost. Restore the folder from a copy, or begin a new generation`,
     { name, at },
   )
 }

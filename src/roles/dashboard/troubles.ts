@@ -37,8 +37,8 @@ export const TROUBLES = {
   gatewayGone: ({ isDev }) => ({
     level: 'bad',
     title: 'The gateway is gone',
-    effect: 'Users get no answer. The replicas still answer at their own addresses.',
-    advice: `${isDev ? 'Nothing: it is started again.' : 'Start it again.'} It keeps no data, so nothing can be lost.`,
+    effect: 'Users get no answer from it. The replicas still answer at their own addresses.',
+    advice: `${isDev ? 'Nothing: it is started again.' : 'Start it again.'} It needs no data for that.`,
   }),
   noBlockYet: () => ({
     level: 'watch',

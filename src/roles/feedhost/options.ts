@@ -53,7 +53,7 @@ export const feedHostOptions = {
   retainWithoutBase: {
     flag: 'retain-without-base',
     type: 'switch',
-    help: 'needed with --retain-bytes and --retain-age: confirms that new masters and replicas cannot start from this feed any more',
+    help: 'needed with --retain-bytes and --retain-age: confirms that new masters and replicas cannot start from this feed without a snapshot',
   },
 } as const satisfies OptionTable
 

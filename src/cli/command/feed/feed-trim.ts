@@ -30,7 +30,7 @@ const options = {
   retainWithoutBase: {
     flag: 'retain-without-base',
     type: 'switch',
-    help: 'confirms that new masters and replicas cannot start from this feed any more',
+    help: 'confirms that new masters and replicas cannot start from this feed without a snapshot',
   },
   replicasToo: {
     flag: 'replicas-too',

@@ -191,7 +191,7 @@ export async function matchFeed(store: Store, genesis: Genesis | undefined, log:
   if (feed === identity.feed && next >= position && (await isLast(log, first, position, lastDigest))) return
   throw new Fault(
     'feed/replaced',
-    `the feed is not the one that this store was made from (${identity.feed}, read to ${position}): remove the store's folder to fill it again`,
+    `the feed is not the one that this store was made from (${identity.feed}, read to ${position}): check --feed and --generation. If they are right, remove the store's folder to fill it again`,
     { feed, next, position },
   )
 }

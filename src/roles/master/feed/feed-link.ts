@@ -99,7 +99,7 @@ export async function openFeedLink(
     if (found !== identity)
       throw new Fault(
         'feed/replaced',
-        'another feed stands at the same address: start again with an empty data directory',
+        'another feed stands at the same address: check --feed and --generation. If they are right, start again with an empty data directory',
         {
           identity,
           found,

@@ -115,7 +115,7 @@ export function feedFromGenesis(
         )
       refuseOtherChain(feed, own)
       if (feed.base.hash !== own.base.hash)
-        throw foreign('the feed begins at a snapshot, which this version cannot start from', { base: number })
+        throw foreign('the feed does not begin at the genesis: start without --genesis', { base: number })
     },
   }
 }
