@@ -90,13 +90,16 @@ function decodeAnswer(bytes: Uint8Array, memo: BlockMemo, keep?: (bytes: Uint8Ar
   const items: LinkItem[] = []
   for (let i = 0; i < count; i++) items.push(decodeItem(reader, keep))
   reader.end()
-  return { ...head, items }
+  const { batch, block, verifiedNumber } = head
+  // A replica's answer has both, and a literal is much cheaper than a spread.
+  return block && verifiedNumber !== undefined ? { batch, block, verifiedNumber, items } : { ...head, items }
 }
 
 function readHead(reader: LinkReader, memo: BlockMemo | undefined): Omit<LinkAnswer, 'items'> {
   const batch = reader.flag()
   const block = reader.flag() ? reader.block(memo) : undefined
   const verifiedNumber = reader.optionalU64()
+  if (block && verifiedNumber !== undefined) return { batch, block, verifiedNumber }
   return {
     batch,
     ...(block !== undefined && { block }),

@@ -8,6 +8,12 @@ export const httpLimits = {
     what: "open connections of users, and at most nine tenths of the system's limit of open files",
     over: 'the client that holds most of them loses one that has been quiet for long',
   },
+  newConnectionsMax: {
+    value: 4_096,
+    unit: 'connections',
+    what: 'of these, the ones on which no request has been let in yet',
+    over: 'the same',
+  },
   backlogMax: {
     value: 4_096,
     unit: 'connections',

@@ -133,6 +133,18 @@ test('a client that holds all connections loses its longest quiet one to the nex
     next.close()
   }))
 
+test('connections that never ask push out each other, and none that has asked', () =>
+  using({ newConnectionsMax: 2, headTimeMaxMs: 600_000 }, small, async ({ port }) => {
+    const user = converse(port)
+    user.send(`${POST}\r\n`)
+    await user.responses(1)
+    const silent = Array.from({ length: 3 }, () => converse(port))
+    await Promise.race(silent.map((one) => one.ended()))
+    user.send(`${POST}\r\n`)
+    assert.equal((await user.responses(2)).length, 2)
+    for (const one of [user, ...silent]) one.close()
+  }))
+
 test('a client that opens connections without pause keeps no other client out', () =>
   using({ connectionsMax: 50 }, small, async ({ port }) => {
     const flood = Array.from({ length: 400 }, () => converse(port))

@@ -27,6 +27,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
   return {
     async listen({ host, port, bodyBytesMax, shared, gate, certificate, onBroken }, handler) {
       const connections = new Connections(all.connectionsMax)
+      const newcomers = new Connections(all.newConnectionsMax)
       let unreadBytes = 0
       let heldBytes = 0
       const shares: ConnectionHost = {
@@ -55,8 +56,11 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
       let context = certificate && contextOf(certificate)
       const server = createServer(options, (plain) => {
         const socket = context ? secured(plain, context) : plain
-        const connection = new HttpConnection(socket, shares)
-        socket.on('close', () => connections.delete(connection))
+        const connection: HttpConnection = new HttpConnection(socket, shares, () =>
+          newcomers.delete(connection),
+        )
+        socket.on('close', () => [newcomers, connections].forEach((each) => each.delete(connection)))
+        newcomers.add(connection)
         connections.add(connection)
       })
       // One more than the limit: the listener accepts a newcomer and then chooses the connection that goes.

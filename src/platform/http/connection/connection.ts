@@ -57,8 +57,10 @@ export class HttpConnection implements TurnTaker {
   #heardMs: number
   /** The answer in hand is the last: what followed its request has been dropped. */
   #droppedRest = false
+  #onFirstRequest: (() => void) | undefined
 
-  constructor(socket: Socket, host: ConnectionHost) {
+  constructor(socket: Socket, host: ConnectionHost, onFirstRequest: () => void) {
+    this.#onFirstRequest = onFirstRequest
     this.#socket = socket
     this.#host = host
     this.#visits = new GateVisits(host.gate)
@@ -191,6 +193,8 @@ export class HttpConnection implements TurnTaker {
     const request = new Request(head, this)
     const refused = this.#visits.enter(request)
     if (refused !== undefined) return this.#turnAway(head, refused)
+    this.#onFirstRequest?.()
+    this.#onFirstRequest = undefined
     this.#request = request
     this.#head = head
     this.#phase = 'body'

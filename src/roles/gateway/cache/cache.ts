@@ -30,6 +30,7 @@ const HIT = { by: 'cache' } as const
 const JOINED = { by: 'flight' } as const
 
 interface UnderWay {
+  readonly print: number
   readonly flight: Flight<SharedAnswer>
   readonly body: Uint8Array
   /** Present where the call is known to be repeated. */
@@ -46,7 +47,8 @@ export class AnswerCache {
   readonly #bytesMax: number
   readonly #parts: CacheParts
   readonly #seen = new Int32Array(FINGERPRINTS)
-  readonly #flights = new Map<number, UnderWay>()
+  /** By fingerprint, like `#seen`. A Map that gains and loses an entry with each request costs more. */
+  readonly #flights = Array<UnderWay | undefined>(FINGERPRINTS).fill(undefined)
   #head: HeadContext | undefined
   /** Each half has at most half of the bytes. When the young one is full, the old one is dropped. */
   #young = new Map<string, SharedAnswer>()
@@ -66,7 +68,8 @@ export class AnswerCache {
     if (head === undefined) return router.ask(asked.body, asking)
     if (!isSameHead(head, this.#head)) this.#moveTo(head)
     const print = fingerprint(asked, head)
-    const first = this.#flights.get(print)
+    const there = this.#flights[print % FINGERPRINTS]
+    const first = there?.print === print ? there : undefined
     const isRepeated = first !== undefined || this.#seen[print % FINGERPRINTS] === print
     this.#seen[print % FINGERPRINTS] = print
     if (!isRepeated) return this.#fly(print, { body: asked.body, call: undefined }, asking)
@@ -85,12 +88,14 @@ export class AnswerCache {
     return this.#join(first.flight, { call, body: asked.body, head }, asking)
   }
 
-  #fly(print: number, known: Omit<UnderWay, 'flight'>, asking: Asking): Promise<Routed> {
+  #fly(print: number, known: Pick<UnderWay, 'body' | 'call'>, asking: Asking): Promise<Routed> {
     const flight = new Flight<SharedAnswer>(asking.asker)
-    const own = { flight, body: known.body, call: known.call }
-    this.#flights.set(print, own)
-    return this.#parts.router.ask(own.body, { ...asking, asker: flight }).then((routed) => {
-      if (this.#flights.get(print) === own) this.#flights.delete(print)
+    const own = { print, flight, body: known.body, call: known.call }
+    this.#flights[print % FINGERPRINTS] ??= own
+    const { minBlock, untilMs, repeatable, needs } = asking
+    const forAll: Required<Asking> = { minBlock, untilMs, asker: flight, repeatable, needs }
+    return this.#parts.router.ask(own.body, forAll).then((routed) => {
+      if (this.#flights[print % FINGERPRINTS] === own) this.#flights[print % FINGERPRINTS] = undefined
       const { call } = own
       const shared = call && share(call, routed)
       if (call && shared?.isLasting && isSameHead(shared.head, this.#head)) this.#keep(call.key, shared)
@@ -142,7 +147,6 @@ export class AnswerCache {
     this.#head = head
     this.#age()
     this.#old.clear()
-    this.#flights.clear()
   }
 }
 

@@ -42,7 +42,7 @@ export interface Asking {
   /** False where a call of the body may not run twice. */
   readonly repeatable: boolean
   /** Undefined for the gateway's own reads of blocks. */
-  readonly needs?: Needs
+  readonly needs?: Needs | undefined
 }
 
 export interface Router {
