@@ -10,7 +10,6 @@ export const systemdFiles: Record<string, string> = {
     command: commandOf('master', {
       id: '%i',
       client: '${CLIENT}',
-      genesis: '${GENESIS}',
       feed: '${FEED}',
       data: '${DATA}',
       host: '${HTTP_HOST}',
@@ -25,7 +24,6 @@ export const systemdFiles: Record<string, string> = {
     role: 'replica',
     command: commandOf('replica', {
       id: '%i',
-      genesis: '${GENESIS}',
       feed: '${FEED}',
       data: '${DATA}',
       host: '${HTTP_HOST}',
@@ -50,7 +48,7 @@ export const systemdFiles: Record<string, string> = {
   }),
   'systemd/master.env': environment({
     CLIENT: 'ws://127.0.0.1:8546',
-    GENESIS: '/etc/drover/genesis.json',
+    DROVER_GENESIS: '',
     FEED: `kafka://kafka1:9092,kafka2:9092,kafka3:9092/${CLUSTER}`,
     DATA: '/var/lib/drover/master',
     HTTP_HOST: '127.0.0.1',
@@ -59,8 +57,10 @@ export const systemdFiles: Record<string, string> = {
     DROVER_SECRET: '',
   }),
   'systemd/replica.env': environment({
-    GENESIS: '/etc/drover/genesis.json',
+    DROVER_GENESIS: '',
     FEED: `kafka://kafka1:9092,kafka2:9092,kafka3:9092/${CLUSTER}`,
+    DROVER_CHAIN_ID: '1',
+    DROVER_MASTERS: 'master1:8641,master2:8641',
     DATA: '/var/lib/drover/replica',
     HTTP_HOST: '127.0.0.1',
     HTTP_PORT: '8555',

@@ -56,12 +56,12 @@ const SENTENCES: readonly (readonly [string, Judged, string])[] = [
   [
     'a gateway that is gone',
     cluster({ gateway: gone() }),
-    'bad: The gateway is gone. Users get no answer. The replicas still answer at their own addresses. → Start it again. It keeps no data, so nothing can be lost.',
+    'bad: The gateway is gone. Users get no answer from it. The replicas still answer at their own addresses. → Start it again. It needs no data for that.',
   ],
   [
     'a gateway of a dev cluster that is gone',
     cluster({ gateway: gone() }, { dev: {} }),
-    'bad: The gateway is gone. Users get no answer. The replicas still answer at their own addresses. → Nothing: it is started again. It keeps no data, so nothing can be lost.',
+    'bad: The gateway is gone. Users get no answer from it. The replicas still answer at their own addresses. → Nothing: it is started again. It needs no data for that.',
   ],
   [
     'a cluster before its first block',

@@ -5,7 +5,7 @@
 import { Fault, faultCode } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import { CALLS_IN_FLIGHT_MAX, CALLS_WAITING_MAX } from '#roles/master/client-limits.ts'
-import { Places } from './places.ts'
+import { Places } from '#kernel/client/places.ts'
 
 export interface RpcError {
   readonly code: number
