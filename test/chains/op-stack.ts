@@ -49,7 +49,10 @@ export async function playOpStack(
   const whole = await start({ replicaOptions: ['--trie', '--verify', 'strict'], horizon: blocks + 128 })
   await compareForks(node, whole.replica)
   say('all forks from Bedrock to Jovian: states, next base fees and traces are equal')
-  await growTo(Math.max(blocks - LATE_BLOCKS, head() + 15))
+  await growTo(head() + 15)
+  await compareUsers(node, whole.gateway, head())
+  say('viem and ethers read the same fees and deposits, and blobs are refused')
+  await growTo(blocks - LATE_BLOCKS)
   const attachedAt = head()
   const late = await start({ isAttached: true, replicaOptions: ['--history', 'all'] })
   await growTo(blocks)
@@ -61,8 +64,6 @@ export async function playOpStack(
   await compareChains(node, late.replica, 0, LAST_FORK_BLOCK)
   await compareChains(node, late.replica, attachedAt, head())
   say(`the same of the cluster that attached at block ${attachedAt}`)
-  await compareUsers(node, late.gateway, head())
-  say('viem and ethers read the same fees and deposits, and blobs are refused')
 }
 
 async function inStep(node: GethNode, clusters: readonly Cluster[]): Promise<void> {

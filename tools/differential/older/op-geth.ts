@@ -82,11 +82,12 @@ function stepsIn({ result }: Answer): unknown[][] {
 
 const NO_CODE = /^0x(0{64}|c5d2460186f7233c927e7db2dcc703c0e500b653ca82273b7bfad8045d85a470)$/
 
-/** Words of steps have no 0x, and a diff does not tell an account without code from an absent one. */
+/** Words of steps have no 0x, and a diff shows neither an empty code nor its hash. */
 function inOlderForm(node: Node): Node {
   const bare = (value: unknown): unknown => JSON.parse(JSON.stringify(value ?? null).replaceAll('"0x', '"'))
   if ('pc' in node) return { ...node, storage: bare(node['storage']), memory: bare(node['memory']) }
-  if (NO_CODE.test(String(node['codeHash']))) return without(node, ['codeHash'])
+  if (NO_CODE.test(String(node['codeHash'])))
+    return without(node, node['code'] === '0x' ? ['code', 'codeHash'] : ['codeHash'])
   if (!('post' in node)) return node
   const { pre, post } = node as Record<'pre' | 'post', Record<string, Node>>
   const unchanged = Object.keys(post).filter((address) => isDeepStrictEqual(post[address], {}))
