@@ -96,11 +96,11 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     [
       'replica',
       ...replicaArgs({
-        genesis: file('op.json', JSON.stringify({ ...genesis, config: { ...genesis.config, optimism: {} } })),
+        genesis: file('a.json', JSON.stringify({ ...genesis, config: { ...genesis.config, arbitrum: {} } })),
       }),
     ],
     1,
-    /OP stack/,
+    /Arbitrum/,
   ],
   [
     'a data folder below a file',

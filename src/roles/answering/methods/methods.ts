@@ -83,10 +83,10 @@ function createHandlers(clientVersion: string): Record<AnsweredHere, Handler> {
   }
 }
 
-/** Each namespace, with the version that geth gives to all of its own. */
+/** Each namespace that all chains have, with the version that geth gives to all of its own. */
 const MODULES = Object.fromEntries(
   Object.keys(METHODS)
-    .filter((name) => name.includes('_'))
+    .filter((name) => name.includes('_') && !name.startsWith('bor_'))
     .map((name) => [name.split('_')[0], '1.0']),
 )
 
