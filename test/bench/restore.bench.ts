@@ -64,7 +64,11 @@ export const bench: Bench = {
       await grow(wholeFlag(flags, 'behind', 64)).then(() => feed.close())
       say('the snapshot is written')
     }
-    const rows = [await restore(dir, 'folder', folder), await restore(dir, 'peer', `peer:${peer}`)]
+    const rows: BenchRow[] = []
+    for (const [what, place] of Object.entries({ folder, peer: `peer:${peer}` })) {
+      rows.push(await restore(dir, what, place))
+      say(JSON.stringify(rows.at(-1)))
+    }
     const startedMs = performance.now()
     execFileSync('sh', ['-c', 'cp -r --reflink=never snapshot plain && sync -f plain'], { cwd: dir })
     rows.push({ what: 'folder', server: 'cp and sync', 'chunks s': (performance.now() - startedMs) / 1_000 })

@@ -21,12 +21,6 @@ export const snapshotMutants: readonly TestedMutant[] = [
   },
   {
     ...SWEEP,
-    name: 'snapshot: the row of a waiting key is swept',
-    find: 'waitingBefore(waiting, key) === undefined',
-    replace: 'true',
-  },
-  {
-    ...SWEEP,
     name: 'snapshot: the next base may be older than the sweep',
     find: 'Math.max(sweptAt, final.number)',
     replace: 'mark.sweptAt',

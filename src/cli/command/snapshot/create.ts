@@ -1,4 +1,5 @@
 /** `drover snapshot create`: a process of its own beside a replica, so that the replica's threads and memory stay its own. */
+import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { getPriority, setPriority } from 'node:os'
 import { join } from 'node:path'
@@ -100,7 +101,12 @@ Run it on the replica's machine, as the replica's user. With --feed, new masters
 async function create(values: Values, task: Task): Promise<void> {
   const { repository, scope, clock } = task
   const startedMs = clock.nowMs()
-  const kv = openLmdb({ path: join(values.dataPath, 'store'), mode: 'reader', durable: false })
+  const path = join(values.dataPath, 'store')
+  if (!existsSync(path))
+    throw notNow(
+      `${values.dataPath} has no store. Give the --data of a replica; those of drover dev are r1, r2, … in its folder`,
+    )
+  const kv = openLmdb({ path, mode: 'reader', durable: false })
   scope.defer(() => kv.close())
   const copy = openCopyReads(values, scope)
   const store = openStore(kv, { compress: task.compress, copy })

@@ -1,7 +1,10 @@
 /** `drover snapshot list`, `verify` and `prune`: the commands that need only a repository. */
+import { existsSync } from 'node:fs'
 import { defineCommand } from '#cli/command/command.ts'
 import { columns } from '#cli/options/shown.ts'
+import { kindOfPlace } from '#cli/process/snapshots/places.ts'
 import { say, sizeText, timeText } from '#cli/process/snapshots/steps.ts'
+import { Fault } from '#kernel/fault.ts'
 import { judgeByRecords } from '#roles/snapshots/repository/joining.ts'
 import { lockRepository } from '#roles/snapshots/repository/lock.ts'
 import { blobsOfClient, prune, type PruneOptions } from '#roles/snapshots/repository/prune.ts'
@@ -38,6 +41,12 @@ With --feed it also says which of them that feed can be joined at.
         await repository.list('clients'),
       ]
       const { feed } = values
+      const { address } = repository.first
+      if (kindOfPlace(address) === 'folder' && !existsSync(address))
+        throw new Fault(
+          'snapshot/none',
+          `there is no folder ${address}: check --snapshots, or create a first snapshot`,
+        )
       const whyNot =
         feed !== undefined && found[0]
           ? await judgeByRecords(await openFeed({ ...values, feed }, found[0], scope), found)

@@ -111,5 +111,7 @@ export async function restoreIfNeeded(
     }
   }
   if (faults[0] !== undefined) throw faults[0]
-  log.info('there is no snapshot to join this feed at')
+  log.warn('there is no snapshot to join this feed at', {
+    places: repository.places.map(({ address }) => address),
+  })
 }
