@@ -39,7 +39,8 @@ export function transportFor(settings: TlsSettings): Transport {
 
 function identityIn({ tlsCertPath, tlsKeyPath, tlsCaPath }: TlsSettings): TlsIdentity | undefined {
   if (tlsCertPath === undefined && tlsKeyPath === undefined && tlsCaPath === undefined) return undefined
-  const together = '--tls-cert, --tls-key and --tls-ca belong together'
+  const together =
+    "for TLS inside the cluster (a gateway's HTTPS is --https-cert), --tls-cert, --tls-key and --tls-ca belong together"
   const parse = (pem: string): X509Certificate => new X509Certificate(pem)
   const cert = readPem('tls-cert', tlsCertPath, { parse, together })
   const key = readPem('tls-key', tlsKeyPath, { parse: createPrivateKey, together })

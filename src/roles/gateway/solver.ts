@@ -278,6 +278,7 @@ class Run {
     const json = item.kind === 'answered' ? item.json : item.parts
     if (!lastWord.isWanted(call)) return { json }
     const own = typeof json === 'string' ? json : fromUtf8(joinParts(json))
+    this.#limits.asker.explain?.('a client for development confirms each read of state')
     const said = await lastWord.against(own, call, { ...this.#limits, head })
     if (said === undefined) return { json }
     this.forwarded ||= true

@@ -42,7 +42,7 @@ export function createForward(parts: {
       const chosen = await masters.wait(isPending ? masters.atHead : masters.ordered, untilMs, asker.signal)
       const body = bodyOf(method, params, at)
       const answer = await hedged(chosen, { asker, clock }, (link, each) => {
-        asker.explain?.(`asked ${link.member.name} (no replica can answer ${method})`)
+        asker.explain?.(`asked ${link.member.name} for its client's answer to ${method}`)
         return askMaster(link, body, { untilMs, asker: each, clock })
       })
       if (answer !== undefined) metrics.forwarded.add(1)
