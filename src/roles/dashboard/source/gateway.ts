@@ -89,7 +89,10 @@ export async function getText(url: string, http: HttpClient, signal: AbortSignal
     responseBytesMax: ANSWER_BYTES_MAX,
   })
   if (status !== 200)
-    throw new Fault('dashboard/no-page', `${url} answers with HTTP ${status}: check the address, which is the --admin-port if the gateway has one`)
+    throw new Fault(
+      'dashboard/no-page',
+      `${url} answers with HTTP ${status}: check the address, which is the --admin-port if the gateway has one`,
+    )
   return fromUtf8(body)
 }
 

@@ -28,8 +28,7 @@ export function createAudit(
   { level, costs }: { readonly level: string; readonly costs: Costs },
   { clock, append }: { readonly clock: Clock; readonly append: (line: string) => void },
 ): Audit {
-  const write = (fields: object): void =>
-    append(`${JSON.stringify({ timeMs: clock.wallMs(), ...fields })}\n`)
+  const write = (fields: object): void => append(`${JSON.stringify({ timeMs: clock.wallMs(), ...fields })}\n`)
   return {
     keyChanged: write,
     request(visit, { calls, units, refusal }) {
