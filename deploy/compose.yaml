@@ -67,6 +67,7 @@ services:
     build:
       context: ..
       dockerfile: Containerfile
+    init: true
     command:
       - master
       - --id
@@ -108,6 +109,7 @@ services:
     build:
       context: ..
       dockerfile: Containerfile
+    init: true
     command:
       - master
       - --id
@@ -148,6 +150,7 @@ services:
     build:
       context: ..
       dockerfile: Containerfile
+    init: true
     command:
       - replica
       - --id
@@ -184,6 +187,7 @@ services:
     build:
       context: ..
       dockerfile: Containerfile
+    init: true
     command:
       - replica
       - --id
@@ -220,6 +224,7 @@ services:
     build:
       context: ..
       dockerfile: Containerfile
+    init: true
     command:
       - gateway
       - --host

@@ -42,6 +42,8 @@ spec:
         app.kubernetes.io/component: control
     spec:
       enableServiceLinks: false
+      shareProcessNamespace: true
+      terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -181,6 +183,8 @@ spec:
         app.kubernetes.io/component: master
     spec:
       enableServiceLinks: false
+      shareProcessNamespace: true
+      terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -325,6 +329,8 @@ spec:
         app.kubernetes.io/component: replica
     spec:
       enableServiceLinks: false
+      shareProcessNamespace: true
+      terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -476,6 +482,8 @@ spec:
         app.kubernetes.io/component: gateway
     spec:
       enableServiceLinks: false
+      shareProcessNamespace: true
+      terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -550,6 +558,10 @@ spec:
               port: 8545
             periodSeconds: 2
             failureThreshold: 2
+          lifecycle:
+            preStop:
+              sleep:
+                seconds: 5
           resources:
             requests:
               memory: 512Mi

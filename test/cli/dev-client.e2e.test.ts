@@ -59,6 +59,7 @@ for (const begun of ['by itself', 'with a genesis file'])
     for (let i = 0; i < 3; i++) await send()
     const dev = new DroverProcess(
       'dev',
+      `--dashboard-port=${await freePort()}`,
       '--client',
       anvil.http,
       '--replicas',
@@ -133,7 +134,15 @@ for (const whose of ['its own anvil', 'a running anvil'])
   }, async () => {
     const running = whose === 'a running anvil' ? await Anvil.plain() : undefined
     const more = running === undefined ? [] : ['--client', running.http]
-    const dev = new DroverProcess('dev', '--replicas', '1', '--port', String(await freePort()), ...more)
+    const dev = new DroverProcess(
+      'dev',
+      `--dashboard-port=${await freePort()}`,
+      '--replicas',
+      '1',
+      '--port',
+      String(await freePort()),
+      ...more,
+    )
     try {
       const { gateway } = (await dev.start()) as { gateway: string }
       const client = running?.http ?? (/client +(http:\S+)/.exec(dev.log)?.[1] as string)

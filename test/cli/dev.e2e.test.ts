@@ -27,7 +27,7 @@ test('a cluster with two masters survives the kill of one, restarts it, and leav
 }, async () => {
   const port = await freePort()
   const options = ['--masters', '2', '--replicas', '1', '--block-time', '250ms', '--port', String(port)]
-  const dev = new DroverProcess('dev', ...options)
+  const dev = new DroverProcess('dev', `--dashboard-port=${await freePort()}`, ...options)
   let children: number[] = []
   try {
     const { gateway } = (await dev.start()) as { gateway: string }

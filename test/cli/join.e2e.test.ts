@@ -27,7 +27,16 @@ test(
     await using stack = new AsyncDisposableStack()
     const dir = mkdtempSync(join(tmpdir(), 'drover-join-'))
     stack.defer(() => rmSync(dir, { recursive: true, force: true }))
-    const dev = new DroverProcess('dev', '--masters', '1', '--replicas', '1', '--port', `${await freePort()}`)
+    const dev = new DroverProcess(
+      'dev',
+      `--dashboard-port=${await freePort()}`,
+      '--masters',
+      '1',
+      '--replicas',
+      '1',
+      '--port',
+      `${await freePort()}`,
+    )
     stack.defer(() => dev.stop())
     const { gateway } = (await dev.start()) as { gateway: string }
     const contact = await waitFor('the address', WAIT_MS, () => /^ {2}overlay +(\S+)/m.exec(dev.log)?.[1])

@@ -119,7 +119,11 @@ for (const fork of ['osaka', 'amsterdam'] as const)
         generation: 1,
         feed: 'f',
       }
-      const readBack = { canonical: () => [generation.base], base: () => generation } as unknown as ReadBack
+      const readBack = {
+        canonical: () => [generation.base],
+        base: () => generation,
+        generation: () => ({ body: generation }),
+      } as unknown as ReadBack
       await chain.open({ identity, readBack }, executor)
 
       const genesis = parseGenesis(readFileSync(net.genesisFile, 'utf8'))

@@ -36,7 +36,12 @@ export async function startAttached(options: {
   const port = await freePort()
   const url = `http://127.0.0.1:${port}`
   const place = ['--client', options.client, '--data', dir, '--port', String(port)]
-  const dev = new DroverProcess('dev', ...place, ...(options.more ?? []))
+  const dev = new DroverProcess(
+    'dev',
+    `--dashboard-port=${await freePort()}`,
+    ...place,
+    ...(options.more ?? []),
+  )
   const stop = async (): Promise<void> => {
     await dev.stop()
     rmSync(dir, { recursive: true, force: true })

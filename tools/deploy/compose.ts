@@ -23,6 +23,7 @@ export function compose(): string {
     more: Readonly<Record<string, unknown>> = {},
   ): Record<string, unknown> => ({
     build: { context: '..', dockerfile: 'Containerfile' },
+    init: true,
     command,
     volumes: [
       ...(command.includes('--genesis') ? [`./genesis.json:${genesis}:ro`] : []),

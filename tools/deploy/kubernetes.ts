@@ -15,7 +15,7 @@ export interface Workload {
   readonly memory: string
   /** Without it the data folder lasts as long as the pod. */
   readonly disk?: string
-  readonly preStop?: readonly string[]
+  readonly preStop?: object
 }
 
 /** The user of the image. */
@@ -76,7 +76,9 @@ export const WORKLOADS: readonly Workload[] = [
       link: '$(POD_IP):8556',
       'answer-threads': '2',
     }),
-    preStop: commandOf('drain', { data: DATA }),
+    preStop: {
+      exec: { command: ['node', '/opt/drover/bin/drover.mjs', ...commandOf('drain', { data: DATA })] },
+    },
     probePort: 8555,
     memory: '4Gi',
     disk: '200Gi',
@@ -93,6 +95,8 @@ export const WORKLOADS: readonly Workload[] = [
       control: CONTROL.join(),
       'control-cache': DATA,
     }),
+    // The Service sends new connections for a moment after a pod is told to end.
+    preStop: { sleep: { seconds: 5 } },
     probePort: 8545,
     memory: '512Mi',
   },
@@ -136,6 +140,9 @@ function podOf(workload: Workload): object {
   return {
     // Each Service would become variables such as DROVER_PORT, and Drover reads those as options.
     enableServiceLinks: false,
+    // Process 1 cannot kill itself, and Drover does that when a stop hangs.
+    shareProcessNamespace: true,
+    terminationGracePeriodSeconds: 60,
     automountServiceAccountToken: false,
     securityContext: {
       runAsNonRoot: true,
@@ -182,9 +189,7 @@ function containerOf({ role, args, probePort: port, memory, preStop }: Workload)
     startupProbe: probe('/live', START_SECONDS_MAX),
     livenessProbe: probe('/live', 60),
     readinessProbe: probe('/ready', 4),
-    ...(preStop && {
-      lifecycle: { preStop: { exec: { command: ['node', '/opt/drover/bin/drover.mjs', ...preStop] } } },
-    }),
+    ...(preStop && { lifecycle: { preStop } }),
     resources: { requests: { memory }, limits: { memory } },
     securityContext: {
       allowPrivilegeEscalation: false,

@@ -20,6 +20,7 @@ import { lastKnownBlock } from './session/next-fork.ts'
 /** Least time between two beats, even with a shorter block time, and between two polls, which take three calls each. */
 const BEAT_MS_MIN = masterLimits.beatPauseMinMs.value
 const POLL_MS_MIN = masterLimits.pollPauseMinMs.value
+const TROUBLE_MS_MAX = masterLimits.followTroubleTimeMaxMs.value
 
 export async function followHeads(
   session: Session,
@@ -32,12 +33,13 @@ export async function followHeads(
     says: 'a new head could not be followed: the next poll tries again',
     over: 'heads are followed again',
   })
-  let failingSinceMs: number | undefined
+  let failing: { readonly sinceMs: number; readonly lastMs: number } | undefined
   for (let target: BlockRef | undefined; ; ) {
     await session.news.hear(signal)
     if (signal.aborted) return
-    const sinceMs = failingSinceMs ?? clock.nowMs()
-    failingSinceMs = undefined
+    // On a quiet chain no attempt may follow a failure. A much later failure is then a new one.
+    const sinceMs = failing && clock.nowMs() - failing.lastMs < TROUBLE_MS_MAX ? failing.sinceMs : undefined
+    failing = undefined
     try {
       const latest = await fetchHead(client)
       target = latest
@@ -65,8 +67,8 @@ export async function followHeads(
       if (!isClientTrouble(thrown)) throw thrown
       if (faultCode(thrown) !== 'master/client-garbled') {
         trouble.met({ reason: messageOf(thrown) })
-        failingSinceMs = sinceMs
-        if (clock.nowMs() - sinceMs < masterLimits.followTroubleTimeMaxMs.value) continue
+        failing = { sinceMs: sinceMs ?? clock.nowMs(), lastMs: clock.nowMs() }
+        if (failing.lastMs - failing.sinceMs < TROUBLE_MS_MAX) continue
         session.settledHead = undefined // so that the same head makes it `serving` again
         setPhase(session, 'syncing')
         continue

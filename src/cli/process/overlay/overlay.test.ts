@@ -54,7 +54,15 @@ function cutAll({ network }: Stage): void {
 }
 
 async function replicaIn(stage: Stage, options: object, withinMs: number) {
-  const given = { id: 'r2', link: '0.0.0.0:8556', masters: [], stateFrom: [], history: '0', ...options }
+  const given = {
+    id: 'r2',
+    link: '0.0.0.0:8556',
+    masters: [],
+    stateFrom: [],
+    history: '0',
+    serve: 'eager',
+    ...options,
+  }
   const shared = { board: new SharedArrayBuffer(BOARD_BYTES), meters: new SharedArrayBuffer(0) }
   const [joined] = await Promise.all([
     joinAsReplica(given as never, { join: stage.joiner, shared }, stage.home),

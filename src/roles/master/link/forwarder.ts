@@ -37,7 +37,7 @@ export function createForwarder(parts: {
   const { client, clientState, metrics } = parts
   const places = new Places(USERS_IN_FLIGHT_MAX)
   let running = 0
-  return async (body) => {
+  return async (body, work) => {
     const call = body.length > BODY_BYTES_MAX ? undefined : parse(body)
     if (call === undefined) return failure({ code: -32600, message: 'invalid request' })
     const { method, params, at } = call
@@ -54,6 +54,8 @@ export function createForwarder(parts: {
     running++
     await places.enter()
     try {
+      // A transaction still goes to this client when another master has answered first.
+      if (work.signal.aborted && !method.startsWith('eth_send')) return retryLater('the call was cancelled')
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
       const outcome = await client.ask(method, list)
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
