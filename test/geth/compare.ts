@@ -10,6 +10,11 @@ type Dump = Map<string, { balance: bigint; nonce: bigint; code: string; storage:
 
 const PAGE = 256
 
+/** Where the next page of `debug_accountRange` begins. op-geth 1.101702.3 gives that key in base64, but takes only hex. */
+export function nextKey({ next }: { readonly next?: string }): string | undefined {
+  return next?.endsWith('=') ? `0x${Buffer.from(next, 'base64').toString('hex')}` : next
+}
+
 /** geth's full state at a block (needs preimages). */
 async function dumpState(node: GethNode, number: number): Promise<Dump> {
   type Account = { balance: string; nonce?: number; code?: string; storage?: Record<string, string> }
@@ -20,7 +25,7 @@ async function dumpState(node: GethNode, number: number): Promise<Dump> {
     const at = `0x${number.toString(16)}`
     const page = (await node.rpc('debug_accountRange', at, next, PAGE, false, false, false)) as Page
     Object.assign(accounts, page.accounts)
-    next = page.next
+    next = nextKey(page)
   }
   const dump: Dump = new Map()
   for (const [address, account] of Object.entries(accounts)) {

@@ -1,4 +1,5 @@
 /** Starts a geth devnet with a random chain, and a Drover cluster that follows it to the same head. */
+import { nextKey } from '#test/geth/compare.ts'
 import { createMixedChain } from '#test/geth/mixed-chain.ts'
 import { Devnet, type Hex } from '#test/geth/devnet.ts'
 import type { GethNode } from '#test/geth/node.ts'
@@ -114,7 +115,7 @@ async function accountsAtHead(node: GethNode): Promise<Hex[]> {
   for (let next: string | undefined = `0x${'00'.repeat(32)}`; next !== undefined; ) {
     const page = (await node.rpc('debug_accountRange', 'latest', next, PAGE, true, true, false)) as Page
     out.push(...Object.keys(page.accounts))
-    next = page.next
+    next = nextKey(page)
   }
   return out.map((address) => address.toLowerCase() as Hex)
 }
