@@ -13,6 +13,8 @@ import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import { messageOf } from '#kernel/fault.ts'
 import { startFront } from '#test/cluster/front.ts'
 import { openRig, rigNeeds } from '#test/cluster/rig.ts'
+import { CHANGING_ACCOUNT, openGethRig } from '#test/cluster/geth-rig.ts'
+import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
 import { type Entry, HistoryChecker, type Verdict } from './history/checker.ts'
@@ -88,9 +90,21 @@ async function ofOwnCluster(): Promise<Verdict> {
   if (skip !== undefined) refuse(TOOL, `${skip}. Name endpoints with --url`)
   await startProcessesFromBundle()
   await using ends = new AsyncDisposableStack()
-  const rig = ends.adopt(await openRig({ blockTimeMs: 250 }), (one) => one.close())
+  const hasGeth = needs('geth').skip === undefined
+  if (!hasGeth)
+    console.log(
+      'anvil is the reference, and is now and then wrong while it mines. `npm run setup:peers` brings geth',
+    )
+  const rig = hasGeth
+    ? await openGethRig({ blockTimeMs: 250 }, ends)
+    : ends.adopt(await openRig({ blockTimeMs: 250 }), (one) => one.close())
   const front = ends.use(await startFront([rig.cluster], { store: flags.control }))
-  const clients = new Clients({ ...common, urls: front.urls, reference: rig.reference.http })
+  const clients = new Clients({
+    ...common,
+    ...(hasGeth && { account: CHANGING_ACCOUNT }),
+    urls: front.urls,
+    reference: rig.reference.http,
+  })
   await sleep(runMs / 2)
   await (await front.coordinator()).kill('SIGKILL')
   console.log('the coordinator is killed: requests to its address fail from now on')

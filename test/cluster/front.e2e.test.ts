@@ -1,29 +1,28 @@
 /** Three gateways before two independent clusters of one chain. Clients hop between them, and every answer is judged. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { post } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Clients } from '#tools/history/clients.ts'
 import { overWebSocket } from '#tools/history/ways.ts'
 import { startFront, statusAt } from './front.ts'
 import { grows } from './judge.ts'
-import { openRig, rigNeeds } from './rig.ts'
+import { CHANGING_ACCOUNT, openGethRig } from './geth-rig.ts'
 
 const NUMBER = { jsonrpc: '2.0', id: 1, method: 'eth_blockNumber' }
 
-test('gateways with one control store', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
+test('gateways with one control store', { ...needs('geth'), timeout: 400_000 }, async (t) => {
   await using ends = new AsyncDisposableStack()
-  const rig = ends.adopt(
-    await openRig({ blockTimeMs: 400, replicas: 1, masterOptions: () => ['--cluster', 'herd'] }),
-    (one) => one.close(),
+  const rig = await openGethRig(
+    { blockTimeMs: 500, replicas: 1, masterOptions: () => ['--cluster', 'herd'] },
+    ends,
   )
   const masterOptions = (): string[] => ['--cluster', 'spare']
   const spare = await startCluster({
-    client: rig.reference.http,
-    genesisFile: rig.genesisFile,
+    ...rig.chain,
     replicas: 1,
     masterOptions,
   })
@@ -37,7 +36,7 @@ test('gateways with one control store', { ...rigNeeds(), timeout: 400_000 }, asy
   const clients = new Clients({
     urls: [first, second],
     reference: rig.reference.http,
-    account: DEV_ACCOUNTS[1],
+    account: CHANGING_ACCOUNT,
     clients: 4,
     pauseMs: 20,
   })

@@ -7,6 +7,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { holdMsAtMost, holdsAt, startFront, type TestFront } from '#test/cluster/front.ts'
+import { CHANGING_ACCOUNT } from '#test/cluster/geth-rig.ts'
 import { grows } from '#test/cluster/judge.ts'
 import { makeLaterRelease } from '#test/cluster/later-release.ts'
 import { type KafkaRig, keepLogs, openKafkaRig } from '#test/cluster/rig.ts'
@@ -24,8 +25,6 @@ const DEPTH_MAX = 5
 const BATCH_BALANCES = 60
 const QUICK_FAULTS = 3
 const PAUSE_MS = 2_500
-/** It gets a withdrawal in each block. */
-const ACCOUNT = '0x00000000000000000000000000000000000051c4'
 
 export const fire: Fire = {
   name: 'gateways',
@@ -44,7 +43,7 @@ export const fire: Fire = {
     const chain = ends.use(await growChain(rig))
     const asking = {
       reference: rig.reference.http,
-      account: ACCOUNT,
+      account: CHANGING_ACCOUNT,
       balances: BATCH_BALANCES,
       clients: wholeFlag(flags, 'clients', 64),
     }

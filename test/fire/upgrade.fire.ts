@@ -4,7 +4,9 @@
  */
 import { join, resolve } from 'node:path'
 import { grows } from '#test/cluster/judge.ts'
-import { type openRig, rigNeeds } from '#test/cluster/rig.ts'
+import { CHANGING_ACCOUNT, openGethRig } from '#test/cluster/geth-rig.ts'
+import type { startCluster } from '#test/support/cluster.ts'
+import { needs } from '#test/support/needs.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import { Clients } from '#tools/history/clients.ts'
 import { ROOT } from '#tools/release/bundle.ts'
@@ -14,23 +16,22 @@ export const fire: Fire = {
   name: 'upgrade',
   summary: 'the release in the clone --from runs beside this one under load, and is replaced by it',
   flags: ['from', 'clients'],
-  missing: () => rigNeeds().skip,
+  missing: () => needs('geth').skip,
   async run({ flags, say }) {
     const { from } = flags
     if (from === undefined)
       return { verdict: 'nothing was run', violations: [], counts: {}, missing: ['--from DIR'] }
-    // That release knows the options of its own processes.
-    const earlier = (await import(join(resolve(from), 'test/cluster/rig.ts'))) as { openRig: typeof openRig }
+    const earlier = (await import(join(resolve(from), 'test/support/cluster.ts'))) as {
+      startCluster: typeof startCluster
+    }
     await using ends = new AsyncDisposableStack()
-    const rig = ends.adopt(await earlier.openRig({ blockTimeMs: 1_000, masters: 2, replicas: 2 }), (it) =>
-      it.close(),
-    )
+    const rig = await openGethRig({ blockTimeMs: 1_000, masters: 2, replicas: 2 }, ends, earlier.startCluster)
     const { feed, gateway, masters, replicas } = rig.cluster
     await grows(gateway.url, 2)
     const clients = new Clients({
       urls: [gateway.url],
       reference: rig.reference.http,
-      account: rig.accounts[1] as string,
+      account: CHANGING_ACCOUNT,
       clients: wholeFlag(flags, 'clients', 16),
     })
     const wrongs: string[] = []
