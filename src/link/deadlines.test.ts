@@ -1,14 +1,22 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
-import { createDeadlines } from './deadlines.ts'
+import { TransientMap } from '#kernel/transient-map.ts'
+import { watchDeadlines } from './deadlines.ts'
 
 function deadlines() {
   const clock = createVirtualClock()
   const late: number[] = []
-  const kept = createDeadlines(clock, (id) => late.push(id))
-  const after = (id: number, delayMs: number): void => kept.set(id, clock.nowMs() + delayMs)
-  return { clock, late, kept, after }
+  const requests = new TransientMap<number, { dueMs: number }>()
+  const kept = watchDeadlines(requests, clock, (id) => {
+    requests.delete(id)
+    late.push(id)
+  })
+  const after = (id: number, delayMs: number): void => {
+    requests.set(id, { dueMs: clock.nowMs() + delayMs })
+    kept.expect(clock.nowMs() + delayMs)
+  }
+  return { clock, late, kept, requests, after }
 }
 
 test('each is told when its own time is over, whatever the order in which they were set', async () => {
@@ -30,10 +38,10 @@ test('each is told when its own time is over, whatever the order in which they w
 })
 
 test('one that was cleared is never told, and the others still are', async () => {
-  const { clock, late, kept, after } = deadlines()
+  const { clock, late, kept, requests, after } = deadlines()
   after(1, 100)
   after(2, 200)
-  kept.clear(1)
+  requests.delete(1)
   await clock.advance(200)
   assert.deepEqual(late, [2])
   after(3, 100)

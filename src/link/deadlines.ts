@@ -1,47 +1,38 @@
-/** The deadlines of many requests on one timer: nearly all of them end long before, so none is worth a timer of its own. */
+/** Watches the deadlines of many requests with one timer. Nearly all requests end long before theirs. */
+import type { TransientMap } from '#kernel/transient-map.ts'
 import type { Clock, Timer } from '#ports/clock.ts'
 
 export interface Deadlines {
-  set(id: number, endsMs: number): void
-  clear(id: number): void
+  /** Call it with the `dueMs` of each new request. */
+  expect(dueMs: number): void
   close(): void
 }
 
-/** @param expired called once for an id whose time is over; it is cleared before */
-export function createDeadlines(clock: Clock, expired: (id: number) => void): Deadlines {
-  const ends = new Map<number, number>()
-  let armedMs = Number.POSITIVE_INFINITY
+/** @param onDue must delete the request, or give it a later `dueMs` */
+export function watchDeadlines<Request extends { readonly dueMs: number }>(
+  requests: TransientMap<number, Request>,
+  clock: Clock,
+  onDue: (id: number, request: Request) => void,
+): Deadlines {
+  let armedMs = Infinity
   let timer: Timer | undefined
 
-  const arm = (atMs: number): void => {
+  const expect = (dueMs: number): void => {
+    if (dueMs >= armedMs) return
     timer?.cancel()
-    armedMs = atMs
-    timer = clock.after(atMs - clock.nowMs(), sweep)
+    armedMs = dueMs
+    timer = clock.after(dueMs - clock.nowMs(), sweep)
   }
   const sweep = (): void => {
-    armedMs = Number.POSITIVE_INFINITY
+    armedMs = Infinity
     const nowMs = clock.nowMs()
-    let nextMs = Number.POSITIVE_INFINITY
-    for (const [id, endsMs] of ends) {
-      if (endsMs > nowMs) {
-        nextMs = Math.min(nextMs, endsMs)
-        continue
-      }
-      ends.delete(id)
-      expired(id)
+    let nextMs = Infinity
+    for (const id of requests.keys()) {
+      const request = requests.get(id)
+      if (request !== undefined && request.dueMs <= nowMs) onDue(id, request)
+      nextMs = Math.min(nextMs, requests.get(id)?.dueMs ?? Infinity)
     }
-    if (nextMs < armedMs) arm(nextMs)
+    expect(nextMs)
   }
-  return {
-    set(id, endsMs) {
-      ends.set(id, endsMs)
-      if (endsMs < armedMs) arm(endsMs)
-    },
-    clear: (id) => void ends.delete(id),
-    close() {
-      timer?.cancel()
-      ends.clear()
-      armedMs = Number.POSITIVE_INFINITY
-    },
-  }
+  return { expect, close: () => timer?.cancel() }
 }

@@ -5,12 +5,13 @@
 import type { Burst } from '#chain/block/head-context.ts'
 import type { Chunks } from '#kernel/chunks.ts'
 import type { ClientKey } from '#kernel/client/room.ts'
+import { TransientMap } from '#kernel/transient-map.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Connection } from '#ports/net/transport.ts'
 import { encodeToPort, type Refusal, type ToCaller } from '#wire/link.ts'
 import { createAnswerCollector, type LinkAnswer, type Piece } from '#wire/link-answer.ts'
 import { createHeadMemo, type LinkHead } from '#wire/link-head.ts'
-import { createDeadlines } from './deadlines.ts'
+import { watchDeadlines } from './deadlines.ts'
 import { createIncomingStreams } from '#link/long/incoming-streams.ts'
 import { callerLimits, portLimits } from './limits.ts'
 
@@ -64,10 +65,12 @@ interface Waiting {
   readonly settle: (outcome: Outcome) => void
   readonly asker: Asker
   readonly endsMs: number
+  /** First the end of PATIENCE_MS, then `endsMs`. */
+  dueMs: number
   /** A long answer is passed on as it comes. The gateway reads what a master answers, so it needs all of it at once. */
   readonly takesStream: boolean
   /** Set once we have checked whether the asker still waits. */
-  gone?: () => void
+  gone: (() => void) | undefined
 }
 
 /** The requests under way on one stream. */
@@ -75,7 +78,7 @@ export function createRequests(
   connection: Connection,
   { clock, chunks, version }: { readonly clock: Clock; readonly chunks: Chunks; readonly version: number },
 ) {
-  const waiting = new Map<number, Waiting>()
+  const waiting = new TransientMap<number, Waiting>()
   const collector = createAnswerCollector(chunks)
   const streams = createIncomingStreams(connection, { clock, chunks })
   let nextId = 0
@@ -87,7 +90,6 @@ export function createRequests(
     const request = waiting.get(id)
     if (request === undefined) return
     waiting.delete(id)
-    deadlines.clear(id)
     if (request.gone !== undefined) request.asker.signal.removeEventListener('abort', request.gone)
     request.settle(outcome)
   }
@@ -103,12 +105,10 @@ export function createRequests(
     if (signal.aborted) return abandon(id, { kind: 'lost' })
     request.gone = () => abandon(id, { kind: 'lost' })
     signal.addEventListener('abort', request.gone)
-    deadlines.set(id, request.endsMs)
+    request.dueMs = request.endsMs
     request.onSlow?.((outcome) => abandon(id, outcome))
   }
-  const deadlines = createDeadlines(clock, (id) => {
-    const request = waiting.get(id)
-    if (request === undefined) return
+  const deadlines = watchDeadlines(waiting, clock, (id, request) => {
     if (request.gone === undefined && request.endsMs > clock.nowMs()) watch(id, request)
     else abandon(id, { kind: 'late' })
   })
@@ -124,8 +124,10 @@ export function createRequests(
     const nowMs = clock.nowMs()
     const endsMs = nowMs + request.deadlineMs
     const { head, body, onSlow } = request
-    waiting.set(id, { settle: resolve, asker, endsMs, onSlow, takesStream: head !== undefined })
-    deadlines.set(id, Math.min(endsMs, nowMs + PATIENCE_MS))
+    const dueMs = Math.min(endsMs, nowMs + PATIENCE_MS)
+    const takesStream = head !== undefined
+    waiting.set(id, { settle: resolve, asker, endsMs, dueMs, onSlow, takesStream, gone: undefined })
+    deadlines.expect(dueMs)
     const deadlineMs = Math.ceil(request.deadlineMs)
     const { traceparent } = asker
     const client = version < VERSION_OF_CLIENTS ? undefined : asker.client
@@ -140,7 +142,7 @@ export function createRequests(
     return answer
   }
   const endAll = (kind: 'lost' | 'silent'): void => {
-    for (const id of [...waiting.keys()]) abandon(id, { kind })
+    for (const id of waiting.keys()) abandon(id, { kind })
   }
   return {
     ask,

@@ -60,6 +60,7 @@ interface UnderWay {
 }
 
 const LARGE_BODY_BYTES = rpcLimits.largeBodyBytes.value
+const LARGE_BODY_DIGITS = String(LARGE_BODY_BYTES).length
 const LARGE_BODIES_BYTES_MAX = rpcLimits.largeBodiesBytesMax.value
 const CLIENT_BODIES_BYTES_MAX = rpcLimits.clientLargeBodiesBytesMax.value
 const SUBSCRIPTIONS_BYTES_MAX = rpcLimits.subscriptionsBytesMax.value
@@ -156,7 +157,8 @@ export function createGate(
     enter(head) {
       if (head.method !== 'POST') return undefined
       // A longer body is refused by the server, in words of its own.
-      const length = Math.min(Number(head.headers['content-length'] ?? 0), options.bodyBytesMax)
+      const declared = head.headers['content-length'] ?? ''
+      const length = declared.length < LARGE_BODY_DIGITS ? 0 : Math.min(Number(declared), options.bodyBytesMax)
       const refusal = enter(nameOf(head), length)
       if (refusal === undefined && largeBytes(length) > 0) counted.set(head, length)
       return asResponse(refusal)

@@ -7,6 +7,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { ByteStream } from '#kernel/byte-stream.ts'
 import { concatBytes, fromUtf8, joinParts, type Parts, utf8 } from '#kernel/bytes.ts'
 import type { Chunks } from '#kernel/chunks.ts'
+import { TransientMap } from '#kernel/transient-map.ts'
 import { BlockMemo, LinkReader, LinkWriter, malformed } from './link-bytes.ts'
 
 /** Bytes of one piece: 64 KiB with its envelope. */
@@ -185,7 +186,7 @@ export interface AnswerCollector {
 /** @param chunks of CHUNK_BYTES; several collectors may have them together */
 export function createAnswerCollector(chunks: Chunks): AnswerCollector {
   const memo = new BlockMemo()
-  const unfinished = new Map<number, Kept>()
+  const unfinished = new TransientMap<number, Kept>()
   let collectedBytes = 0
   const drop = (id: number): void => {
     const kept = unfinished.get(id)
@@ -232,7 +233,7 @@ export function createAnswerCollector(chunks: Chunks): AnswerCollector {
 }
 
 function freeing(answer: LinkAnswer, kept: Kept): LinkAnswer {
-  return { ...answer, free: () => kept.free() }
+  return Object.assign(answer, { free: () => kept.free() })
 }
 
 /** Bytes of one answer, copied from what was lent. */
@@ -285,5 +286,5 @@ function decodeSingle(
   const itemBytes = reader.u32()
   const at = reader.at()
   if (itemBytes !== length - at) return undefined
-  return { ...head, items: [{ kind: 'encoded', parts: [first.subarray(at), ...others] }] }
+  return Object.assign(head, { items: [{ kind: 'encoded', parts: [first.subarray(at), ...others] } as const] })
 }

@@ -1,4 +1,5 @@
 /** The real clock. */
+import { performance } from 'node:perf_hooks' // the global is a getter
 import type { Clock } from '#ports/clock.ts'
 
 /** Longer delays than this wrap in Node's timers. */

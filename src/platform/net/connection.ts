@@ -2,6 +2,7 @@
 import type { Socket } from 'node:net'
 import { Fault } from '#kernel/fault.ts'
 import { type Connection, losing, MESSAGE_BYTES_MAX, tooLong } from '#ports/net/transport.ts'
+import { readDirectly } from './direct-read.ts'
 import { netLimits } from './limits.ts'
 import { MessageOutbox } from './message-outbox.ts'
 import { MessageStream } from './message-stream.ts'
@@ -14,7 +15,8 @@ const TLS_RECORDS: readonly number[] = [0x0315, 0x0316]
 export function accepted(socket: Socket): Connection {
   const peer = peerOf(socket)
   const stream = new MessageStream()
-  socket.on('data', (bytes) => refuse(stream.take(bytes as unknown as Buffer), { stream, socket, peer }))
+  const take = (bytes: Buffer): void => void refuse(stream.take(bytes), { stream, socket, peer })
+  if (!readDirectly(socket, (length, lent) => take(lent.subarray(0, length)))) socket.on('data', take)
   return createConnection(socket, peer, stream)
 }
 
@@ -46,6 +48,8 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
   const flush = (): void => {
     if (!isLost) outbox.flush()
   }
+  // Replies to the messages of one read leave together, and need no further turn of the event loop.
+  stream.onDelivered = flush
   socket.on('error', (error) => (cause = error))
   socket.on('close', () => {
     isLost = true
@@ -57,7 +61,7 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
     peer,
     send(...parts) {
       if (isLost) return
-      if (outbox.isEmpty) setImmediate(flush)
+      if (outbox.isEmpty && !stream.isDelivering) setImmediate(flush)
       outbox.put(parts)
     },
     queuedBytes: () => outbox.bytes + socket.writableLength,

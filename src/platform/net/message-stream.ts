@@ -21,6 +21,9 @@ export class MessageStream {
   /** A message that is longer than the array. */
   #long: Uint8Array | undefined
   #longFilled = 0
+  /** True while the messages of one read are delivered. `onDelivered` follows. */
+  isDelivering = false
+  onDelivered = (): void => {}
 
   /** @param bytes `lent`: each message is overwritten after the handler has returned @param bytesMax of one message */
   deliverTo(handler: (message: Uint8Array) => void, bytes: 'lent' | undefined, bytesMax: number): void {
@@ -37,6 +40,14 @@ export class MessageStream {
 
   /** So many bytes have been put into `room`. Returns the length of a message that is over the limit. */
   took(count: number): number | undefined {
+    this.isDelivering = true
+    const tooLong = this.#deliverWhole(count)
+    this.isDelivering = false
+    this.onDelivered()
+    return tooLong
+  }
+
+  #deliverWhole(count: number): number | undefined {
     if (this.#long !== undefined) return this.#tookLong(this.#long, count)
     this.#end += count
     while (this.#end - this.#start >= LENGTH_BYTES) {
@@ -60,7 +71,7 @@ export class MessageStream {
     for (let at = 0; at < bytes.length; ) {
       const room = this.room()
       const count = Math.min(room.length, bytes.length - at)
-      room.set(bytes.subarray(at, at + count))
+      room.set(count === bytes.length ? bytes : bytes.subarray(at, at + count))
       const tooLong = this.took(count)
       if (tooLong !== undefined) return tooLong
       at += count

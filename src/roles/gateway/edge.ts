@@ -72,35 +72,35 @@ export function createEdge(
   const { clock, metrics } = parts
   const renderAnswer = createAnswerRenderer(parts.condition)
 
-  /** Undefined where there is no room for it. */
-  const solve = async (
+  /** @param finish gets undefined if there is no room. A second async function would cost a promise more. */
+  const solve = async <T>(
     asked: Glance | Calls,
-    minBlock: number,
-    asker: PinnedAsker,
-  ): Promise<Solution | string | undefined> => {
+    { minBlock, asker }: { readonly minBlock: number; readonly asker: PinnedAsker },
+    finish: (solution: Solution | string | undefined, asker: PinnedAsker) => T,
+  ): Promise<T> => {
     const startMs = clock.nowMs()
     metrics.calls.add(asked.count)
     parts.topics.see(asked.body)
-    const untilMs = startMs + options.requestTimeMaxMs
-    const solution = await parts.admission.run({ bodyBytes: asked.body.length, untilMs, asker }, () =>
-      asker.pin === undefined
-        ? parts.solver.solve(asked, { minBlock, untilMs, asker })
-        : solvePinned(asked, { minBlock, untilMs, asker, pin: asker.pin }, parts),
-    )
+    const limits = { minBlock, untilMs: startMs + options.requestTimeMaxMs, asker, bodyBytes: asked.body.length }
+    const entered = parts.admission.enter(limits)
+    let solution: Solution | string | undefined
+    if (entered === true || (await entered))
+      try {
+        solution = await (asker.pin === undefined
+          ? parts.solver.solve(asked, limits)
+          : solvePinned(asked, { ...limits, pin: asker.pin }, parts))
+      } finally {
+        parts.admission.leave(limits)
+      }
     metrics.requestSeconds.observe((clock.nowMs() - startMs) / 1_000)
     if (solution === undefined) metrics.requests.add(1, OVERLOADED)
     else if (typeof solution !== 'string')
       metrics.requests.add(1, solution.retryLater ? UNAVAILABLE : ANSWERED)
     if (solution === undefined || (typeof solution !== 'string' && solution.retryLater))
       parts.failures.count()
-    return solution
+    return finish(solution, asker)
   }
-  const post = async (
-    asked: Glance | Calls,
-    minBlock: number,
-    asker: PinnedAsker,
-  ): Promise<RpcHttpResponse> => {
-    const solution = await solve(asked, minBlock, asker)
+  const render = (solution: Solution | string | undefined, asker: PinnedAsker): RpcHttpResponse => {
     if (solution === undefined) return json(503, errorText('null', TOO_MANY), RETRY_AFTER)
     if (typeof solution === 'string') return json(200, solution)
     const { batch, head, verifiedNumber, retryLater, forwarded, jsons, free, sent } = solution
@@ -126,7 +126,7 @@ export function createEdge(
     asker: Asker,
   ): Promise<RpcHttpResponse> => {
     const name = nameOf(asked.body) // the body is lent
-    const response = await post(asked, minBlock, asker)
+    const response = await solve(asked, { minBlock, asker }, render)
     const { status } = response
     const attributes = { 'rpc.system': 'jsonrpc', 'http.response.status_code': status }
     span.end({ name, failure: status === 200 ? undefined : `HTTP ${status}`, attributes })
@@ -147,7 +147,7 @@ export function createEdge(
       const way = request.headers['x-drover-explain'] === '1' ? new Explanation() : undefined
       asker.explain = way?.add
       const response =
-        span === undefined ? post(asked, minBlock, asker) : follow(span, asked, minBlock, asker)
+        span === undefined ? solve(asked, { minBlock, asker }, render) : follow(span, asked, minBlock, asker)
       return way ? response.then((made) => withHeader(made, 'x-drover-explain', way.text())) : response
     },
     isReady: parts.isReady,
@@ -161,7 +161,7 @@ export function createEdge(
     async socket(body, asker) {
       parts.rate.count()
       const asked = glanceAt(body) ?? readCalls(body)
-      const solution = typeof asked === 'string' ? asked : await solve(asked, 0, asker)
+      const solution = typeof asked === 'string' ? asked : await solve(asked, { minBlock: 0, asker }, (solved) => solved)
       if (solution === undefined) return { error: TOO_MANY }
       return typeof solution === 'string' ? { jsons: [solution] } : solution
     },

@@ -67,7 +67,7 @@ export interface Solution {
 
 export interface Solver {
   /** A string is the response to a body without calls. */
-  solve(asked: Glance | Calls, limits: Limits): Promise<Solution | string>
+  solve(asked: Glance | Calls, limits: Limits): Solution | string | Promise<Solution | string>
 }
 
 interface Parts {
@@ -84,16 +84,38 @@ interface Parts {
 
 export function createSolver(parts: Parts): Solver {
   return {
-    async solve(asked, limits) {
-      if (asked.kind === 'calls') return solveCalls(parts, asked, { limits })
+    solve(asked, limits) {
+      if (asked.kind === 'calls') return solveOwn(parts, asked, limits) ?? solveCalls(parts, asked, { limits })
       if (parts.lastWord.isWanted()) return solveRead(parts, asked, { limits })
-      const routed = await parts.cache.ask(asked, asking(limits, true, asked.needs))
-      // An answer without a block belongs to a body without calls.
-      const isRead = routed.kind === 'answer' && routed.answer.block !== undefined
-      const passed = isRead ? passOn(asked, routed) : undefined
-      return passed ?? solveRead(parts, asked, { limits, early: routed })
+      const finish = (routed: Routed): Solution | string | Promise<Solution> => {
+        // An answer without a block belongs to a body without calls.
+        const isRead = routed.kind === 'answer' && routed.answer.block !== undefined
+        const passed = isRead ? passOn(asked, routed) : undefined
+        return passed ?? solveRead(parts, asked, { limits, early: routed })
+      }
+      const routed = parts.cache.ask(asked, asking(limits, true, asked.needs))
+      return routed instanceof Promise ? routed.then(finish) : finish(routed)
     },
   }
+}
+
+/** Answers a single `eth_blockNumber`, which clients poll, if it need not wait for a head. */
+function solveOwn(parts: Parts, { batch, items: [call] }: Calls, limits: Limits): Solution | undefined {
+  if (batch || call === undefined || isSettled(call) || call.method !== 'eth_blockNumber') return undefined
+  const head = parts.links.identity() && parts.router.boundNow(limits)
+  if (head === undefined) return undefined
+  const refused = refusalOfOwn(parts, call, limits)
+  const { json, retryLater = false } = refused ?? result(call, head.head.number)
+  const jsons = json === undefined ? [] : [json]
+  return { batch, jsons, retryLater, forwarded: false, head: refused ? undefined : head }
+}
+
+/** Counts a call that the gateway answers itself. Undefined if the call is valid. */
+function refusalOfOwn({ metrics }: Parts, call: Call, { asker }: Limits): Settled | undefined {
+  metrics.ownCalls.add(1, OWN_CALLS[call.method] as { method: string })
+  asker.explain?.(`the gateway knows ${call.method} itself`)
+  const refused = refusalOfAny(call.params)
+  return refused && failure(call, refused)
 }
 
 function solveRead(parts: Parts, { body }: Glance, how: How): Promise<Solution> | string {
@@ -327,15 +349,13 @@ class Run {
 
   /** The answer that a replica would give, at the head of the rest of the body. */
   async #ownAnswer(call: Call): Promise<Settled> {
-    this.#parts.metrics.ownCalls.add(1, OWN_CALLS[call.method] as { method: string })
-    this.#limits.asker.explain?.(`the gateway knows ${call.method} itself`)
-    const refused = refusalOfAny(call.params)
-    if (refused !== undefined) return failure(call, refused)
+    const refused = refusalOfOwn(this.#parts, call, this.#limits)
+    if (refused !== undefined) return refused
     const identity = this.#parts.links.identity()
     if (identity === undefined) return failure(call, NO_REPLICA)
-    if (call.method === 'eth_chainId') return result(call, `0x${identity.chainId.toString(16)}`)
+    if (call.method === 'eth_chainId') return result(call, identity.chainId)
     const head = await this.#headOfBody()
-    return head === undefined ? failure(call, NO_REPLICA) : result(call, `0x${head.head.number.toString(16)}`)
+    return head === undefined ? failure(call, NO_REPLICA) : result(call, head.head.number)
   }
 
   /** That of the replica's answers, if there are any. */
@@ -363,8 +383,8 @@ function refusalOfAny(params: unknown): RpcError | undefined {
   }
 }
 
-function result(call: Call, hex: string): Settled {
-  return success(call, { kind: 'result', json: `"${hex}"` })
+function result(call: Call, quantity: number | bigint): Settled {
+  return success(call, { kind: 'result', json: `"0x${quantity.toString(16)}"` })
 }
 
 /** In order, at most FORWARDS_AT_ONCE at a time. */

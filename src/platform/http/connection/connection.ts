@@ -10,11 +10,12 @@
 import type { Socket } from 'node:net'
 import type { ByteStream } from '#kernel/byte-stream.ts'
 import type { Parts } from '#kernel/bytes.ts'
-import { viewOf } from '#platform/http/message/kept-bytes.ts'
+import { copied, viewOf } from '#platform/http/message/kept-bytes.ts'
 import { Request } from '#platform/http/message/request.ts'
 import type { RequestHead } from '#platform/http/message/request-head.ts'
 import { Refusal, RequestReader } from '#platform/http/message/request-reader.ts'
 import type { TurnTaker } from '#platform/http/message/turns.ts'
+import { readDirectly } from '#platform/net/direct-read.ts'
 import { type HttpResponse, type HttpUpgrade, isStream, type WholeBody } from '#ports/net/http.ts'
 import type { StreamPump } from '#ports/net/stream-pump.ts'
 import { Upgraded } from '#ports/net/upgraded.ts'
@@ -73,6 +74,7 @@ export class HttpConnection implements TurnTaker {
     this.#writer = new AnswerWriter(this.#outbox, host)
     this.#deadline = new Deadline(host)
     this.#heardMs = host.nowMs
+    readDirectly(socket, (length, lent) => this.#onData(copied(lent, length)))
     socket.on('data', (bytes: Buffer) => this.#onData(bytes))
     socket.on('drain', () => this.#onDrain())
     socket.on('end', () => this.#onEnd())

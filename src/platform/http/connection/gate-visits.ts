@@ -4,7 +4,7 @@ import type { Request } from '#platform/http/message/request.ts'
 
 export class GateVisits {
   readonly #gate: HttpGate | undefined
-  #inside: Request[] = []
+  readonly #inside: Request[] = []
 
   constructor(gate: HttpGate | undefined) {
     this.#gate = gate
@@ -24,9 +24,9 @@ export class GateVisits {
 
   /** The client has taken all answers. @param open the request in hand, which stays */
   leave(open: Request | undefined): void {
-    if (this.#inside.length === 0) return
-    const left = this.#inside
-    this.#inside = open === undefined ? [] : [open]
-    for (const request of left) if (request !== open) this.#gate?.left(request)
+    const inside = this.#inside
+    const stays = open !== undefined && inside.at(-1) === open ? inside.pop() : undefined
+    while (inside.length > 0) this.#gate?.left(inside.pop() as Request)
+    if (stays !== undefined) inside.push(stays)
   }
 }

@@ -3,6 +3,21 @@
 /** A buffer may be larger than what is kept of it by so much and as much again. */
 const SPARE_BYTES_MAX = 4_096
 
+/** Short reads share one buffer, because a buffer costs more to make than to fill. */
+let slab = Buffer.allocUnsafeSlow(SPARE_BYTES_MAX)
+let slabUsed = 0
+
+/** A copy of the first bytes of `lent`. */
+export function copied(lent: Buffer, length: number): Buffer {
+  if (slabUsed + length > slab.length) {
+    slab = Buffer.allocUnsafeSlow(Math.max(length, SPARE_BYTES_MAX))
+    slabUsed = 0
+  }
+  lent.copy(slab, slabUsed, 0, length)
+  slabUsed += length
+  return slab.subarray(slabUsed - length, slabUsed)
+}
+
 /** The same bytes, copied where they would keep a much larger buffer alive. */
 export function kept(bytes: Buffer): Buffer {
   if (bytes.buffer.byteLength <= 2 * bytes.length + SPARE_BYTES_MAX) return bytes

@@ -89,7 +89,7 @@ function linesOf(
   headers: Readonly<Record<string, string>>,
   checked: Record<'names' | 'values', readonly string[]>,
 ): string {
-  let lines = ''
+  const lines: string[] = []
   let i = 0
   for (const name in headers) {
     const value = headers[name] as string
@@ -100,7 +100,7 @@ function linesOf(
       (!/^[!#$%&'*+\-.^_`|~0-9A-Za-z]+$/.test(name) || !/^[\t\x20-\x7e\x80-\xff]*$/.test(value))
     )
       throw new TypeError(`the header ${JSON.stringify(name)} cannot be sent: ${JSON.stringify(value)}`)
-    lines += `${name}: ${value}\r\n`
+    lines.push(`${name}: ${value}\r\n`)
   }
-  return lines
+  return lines.join('') // a text made with += stays a tree of pieces, which each write would walk
 }

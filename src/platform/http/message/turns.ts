@@ -3,6 +3,8 @@
  * Taken one by one, between two calls of the kernel each, a small request was measured to cost
  * up to twice as much. A turn ends before the event loop waits again, so nothing waits for a request that is not there.
  */
+import { performance } from 'node:perf_hooks' // the global is a getter
+
 export interface TurnTaker {
   /** Answers what has been read, and keeps small answers back. */
   take(): void

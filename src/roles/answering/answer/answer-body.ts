@@ -224,13 +224,13 @@ export class Run implements AnswerContext {
     }
     const block = this.head.head
     const verifiedNumber = Math.min(this.snapshot.heads.verified.number, block.number)
-    const answer = { batch: body.batch, items: this.#items, block, verifiedNumber, ...this.#freeing() }
+    const answer = { batch: body.batch, items: this.#items, block, verifiedNumber }
+    if (this.#lent.length > 0) Object.assign(answer, this.#freeing())
     return this.#heavy.length === 0 ? { kind: 'answered', answer } : this.#runAside(answer)
   }
 
   #freeing(): Pick<Answer, 'free'> {
     const lent = this.#lent
-    if (lent.length === 0) return {}
     this.#lent = []
     return { free: lent.length === 1 ? (lent[0] as () => void) : () => lent.forEach((free) => free()) }
   }

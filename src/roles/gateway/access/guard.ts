@@ -6,6 +6,7 @@ import type { SocketParts } from '#events/socket-session.ts'
 import { toHex } from '#kernel/bytes.ts'
 import { createClientFinder } from '#kernel/client/client-of.ts'
 import { assert } from '#kernel/assert.ts'
+import { TransientMap } from '#kernel/transient-map.ts'
 import type { Clock } from '#ports/clock.ts'
 import {
   type HttpGate,
@@ -78,7 +79,7 @@ export class Guard {
   /** A request that cannot pay takes no place in `inner`. A short one goes on to the handler, which may delay its refusal. */
   gate(inner: HttpGate): HttpGate {
     if (this.#parts.accounts === undefined) return inner
-    const inside = new Map<HttpHead, HttpHead>()
+    const inside = new TransientMap<HttpHead, HttpHead>()
     return {
       enter: (head) => {
         const { method, headers } = head

@@ -53,5 +53,8 @@ function classify(item: BodyItem): Call | Settled {
   if (item.kind === 'refused') return { json: item.json }
   const method = methodOf(item.call.method)
   if (method === undefined) return failure(item.call, unknownMethod(item.call))
-  return { ...item.call, where: method.where, repeatable: method.repeatable }
+  // A spread with further fields costs as much as parsing the call.
+  const { idText, params, requestText, notification } = item.call
+  const { where, repeatable } = method
+  return { idText, method: item.call.method, params, requestText, notification, where, repeatable }
 }

@@ -7,8 +7,10 @@ import { gatewayLimits } from '#roles/gateway/limits.ts'
 const BODY_BYTES_MAX = gatewayLimits.bodiesBytesMax.value
 
 export interface Admission {
-  /** Runs `work` when its turn comes. Undefined where there is no room, or where its asker leaves or its time ends before its turn. */
-  run<T>(request: Admitted, work: () => Promise<T>): Promise<T | undefined>
+  /** True when the request's turn has come. False if there is no room, or if its asker leaves or its time ends before. */
+  enter(request: Admitted): boolean | Promise<boolean>
+  /** Call it once for each request that has entered. */
+  leave(request: Admitted): void
   inFlight(): number
   queued(): number
 }
@@ -27,7 +29,8 @@ export function createAdmission(
   let running = 0
   let bytes = 0
 
-  const leave = (): void => {
+  const leave = ({ bodyBytes }: Admitted): void => {
+    bytes -= bodyBytes
     const next = queue.size === 0 ? undefined : queue.values().next().value
     if (next === undefined) {
       running--
@@ -38,11 +41,13 @@ export function createAdmission(
   }
 
   /** True when the turn has come, and false when the request does not wait any more. */
-  const turn = async ({ untilMs, asker: { signal } }: Admitted): Promise<boolean> => {
+  const turn = async ({ bodyBytes, untilMs, asker: { signal } }: Admitted): Promise<boolean> => {
     const { promise, resolve } = Promise.withResolvers<boolean>()
     const start = (): void => resolve(true)
     const stop = (): void => {
-      if (queue.delete(start)) resolve(false)
+      if (!queue.delete(start)) return
+      bytes -= bodyBytes
+      resolve(false)
     }
     queue.add(start)
     const timer = clock.after(untilMs - clock.nowMs(), stop)
@@ -59,22 +64,14 @@ export function createAdmission(
   return {
     inFlight: () => running,
     queued: () => queue.size,
-    async run(request, work) {
-      const { bodyBytes } = request
-      if (bytes + bodyBytes > BODY_BYTES_MAX) return undefined
-      if (running >= limits.inFlightMax && queue.size >= limits.queuedMax) return undefined
-      bytes += bodyBytes
-      try {
-        if (running < limits.inFlightMax) running++
-        else if (!(await turn(request))) return undefined
-        try {
-          return await work()
-        } finally {
-          leave()
-        }
-      } finally {
-        bytes -= bodyBytes
-      }
+    leave,
+    enter(request) {
+      if (bytes + request.bodyBytes > BODY_BYTES_MAX) return false
+      if (running >= limits.inFlightMax && queue.size >= limits.queuedMax) return false
+      bytes += request.bodyBytes
+      if (running >= limits.inFlightMax) return turn(request)
+      running++
+      return true
     },
   }
 }

@@ -49,7 +49,7 @@ export interface Router {
   /** Answers the body at one head whose number is at least `minBlock`. */
   ask(body: Uint8Array, limits: Asking): Promise<Routed>
   /** The head that `ask` would bind to now; undefined where it would wait. */
-  boundNow(limits: Asking): HeadContext | undefined
+  boundNow(limits: Pick<Asking, 'minBlock' | 'asker'>): HeadContext | undefined
   /** The served head once it is at least `minBlock`, waited for as long as a request may wait. */
   head(minBlock: number, asker: Asker): Promise<HeadContext | undefined>
 }

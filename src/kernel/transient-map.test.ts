@@ -1,0 +1,18 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { TransientMap } from './transient-map.ts'
+
+test('a transient map keeps the entries and the order of a plain one through many moves', () => {
+  const ours = new TransientMap<number, number>()
+  const plain = new Map<number, number>()
+  for (let id = 0; id < 5_000; id++) {
+    for (const map of [ours, plain]) {
+      map.set(id, -id)
+      if (id % 700 !== 0) map.delete(id - 5)
+    }
+    assert.deepEqual(
+      ours.keys().map((key) => [key, ours.get(key)]),
+      [...plain],
+    )
+  }
+})
