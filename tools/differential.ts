@@ -59,7 +59,10 @@ const values = readFlags('differential', {
 const requests = wholeFlag(values, 'requests', 2_000)
 const from = wholeFlag(values, 'from', 0, 0)
 const blocks = wholeFlag(values, 'blocks', 60)
-/** What geth lacks, and events, need a chain of this command's own. They are left out where requests are repeated. */
+/**
+ * Checks of events and of methods that geth lacks need a chain that this command built. They are skipped when
+ * requests are replayed.
+ */
 const isWhole =
   values.fork !== 'op-stack' &&
   values.suite === undefined &&

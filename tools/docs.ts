@@ -1,6 +1,7 @@
 /**
- * Documentation that follows from the code: options and limits from the tables, metrics from their declarations (both written by
- * `node tools/docs.ts`), and error codes, whose prose is written by hand but must name each code that can be thrown and no other.
+ * Documentation derived from the code. `node tools/docs.ts` generates options and limits from their tables,
+ * and metrics from their declarations. Error codes are documented by hand, but must be exactly the codes that
+ * can be thrown.
  */
 import { existsSync, globSync, readFileSync, writeFileSync } from 'node:fs'
 import { limitsOf } from '#cli/command/config.ts'

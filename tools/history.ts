@@ -23,7 +23,7 @@ import { tryPlants } from './history/planted.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 
 const TOOL = 'check:history'
-/** Violations are planted in so many first entries, and in what the reference says. */
+/** Violations are planted in this many leading entries, and in the reference node's answers. */
 const PLANTED_ENTRIES_MAX = 20_000
 
 const BLOCKS_AFTER_KILL = 8

@@ -1,7 +1,8 @@
 /**
- * The way of each block: a column a block, a lane a member. A wire goes from the client's box down to the master that published the block,
- * crosses the feed, and ends in a dot where each member has it. All members share one time axis, so what happens at once stands on one
- * line. Columns are kept by block: each moves one place when a block comes, and nothing else moves.
+ * Draws the path of each block, with a column per block and a lane per member. A line runs from the client's
+ * box to the publishing master and crosses the feed. It ends in a dot where each member has the block. All
+ * members share one time axis, so simultaneous events line up. Columns are keyed by block: a new block shifts
+ * each by one place, and nothing else moves.
  */
 import { drawNames, drawTimes, lastMaster } from './lane-words.js'
 import { count, element, forget, write } from './words.js'
@@ -13,10 +14,10 @@ const LANE = 30
 /** Between masters and replicas, where the feed is. */
 const FEED = 16
 const BLOCK_TIME_MS = 1_000
-/** Blocks that come faster than a column can move are not seen to move. */
+/** Columns are not animated if blocks arrive faster than this. */
 const QUICK_MS = 600
 const LATE_MS_MIN = 200
-/** Less is a page that has no layout yet. */
+/** A smaller width means that the page has no layout yet. */
 const ROOM_MIN = 100
 
 /**
@@ -148,7 +149,7 @@ function begin(hash, from, isAnew) {
   node.setAttribute('class', isAnew ? 'column' : 'column new')
   node.style.transform = `translateX(${from}px)`
   element('columns').append(node)
-  node.getBoundingClientRect() // it stands there before it moves
+  node.getBoundingClientRect() // forces layout, so that the transition starts here
   node.addEventListener('click', () => choose(hash))
   const column = { node, html: '' }
   columns.set(hash, column)

@@ -20,7 +20,7 @@ let aheadMs = 0
 
 const isLost = () => status !== undefined && Date.now() - heardAt > SILENT_MS
 
-/** What users get is not known then. */
+/** Without a gateway, the page cannot know what users get. */
 const isGatewayGone = () =>
   status?.members.some(({ role, state }) => role === 'gateway' && state === 'gone') === true
 
@@ -56,7 +56,7 @@ function paceText(ms) {
   return ` · a block every ${roughly(ms > 500 ? Math.round(ms / 100) * 100 : ms)}`
 }
 
-/** What grows with time alone. */
+/** Updates the figures that change with time alone. */
 function tick() {
   const now = Date.now() + aheadMs
   for (const each of document.querySelectorAll('[data-since]')) {

@@ -83,7 +83,7 @@ function exitCodeOf({ code }: Fault): number {
   return code.startsWith('options/') ? 2 : code === 'maintain/refused' ? 75 : 1
 }
 
-/** Where this process was started by another (bin/drover.mjs) that is killed, it ends, too. Services have a way of their own to stop in order. */
+/** Ends this process if its parent (bin/drover.mjs) is killed. Services have their own graceful shutdown. */
 function endWithParent(): void {
   if (process.listenerCount('disconnect') === 0) dieOf('SIGTERM')
 }

@@ -52,7 +52,9 @@ export interface EvmEnvironment {
     readonly fraction: bigint
     readonly blobsPerTransactionMax: number
   }
-  /** Precompiles that are not at their fork's address. What is warm stays the fork's, as in geth. */
+  /**
+   * Precompiles that are not at their fork's address. The set of warm addresses does not change, as in geth.
+   */
   readonly precompiles?: readonly PrecompileChange[]
   /** Absent: Ethereum's. */
   readonly chain?: CoreRules
@@ -61,7 +63,7 @@ export interface EvmEnvironment {
 /** `RuleSet` of evm-core/src/rules. Ethereum's number is 0. */
 export const RULE_SET = { opStack: 1, bor: 2 } as const
 
-/** What a chain does otherwise than Ethereum inside a transaction. */
+/** How a chain differs from Ethereum inside a transaction. */
 export interface CoreRules {
   readonly ruleSet: (typeof RULE_SET)[keyof typeof RULE_SET]
   /** 20 bytes. Undefined: the base fee is burnt. */
@@ -84,7 +86,7 @@ export interface PrecompileRule {
   readonly inputBytesMax?: number
 }
 
-/** How a transaction pays, where it does not pay for its gas alone. Amounts are wei. */
+/** The payment of a transaction that does not simply pay for its gas. Amounts are wei. */
 export type Payment =
   | { readonly kind: 'deposit'; readonly mint: bigint }
   | {

@@ -38,7 +38,10 @@ export const CODE_CACHE_BYTES = 64 * 1024 * 1024
  * the host's state.
  */
 export interface Evm {
-  /** Binds state and block for the runs that follow. `pace` is asked at each read of state and every few thousand jumps; what it throws ends the run, and is thrown again. */
+  /**
+   * Binds state and block for the runs that follow. `pace` is called at each read of state and every few
+   * thousand jumps. If it throws, the run ends and the exception is rethrown.
+   */
   bind(state: HostState, environment: EvmEnvironment, pace?: Pace): void
   /** One transaction whose changes are dropped. */
   call(transaction: EvmTransaction, watcher?: RunWatcher): EvmOutcome
@@ -49,7 +52,10 @@ export interface Evm {
   transact(transaction: EvmTransaction, watcher?: RunWatcher): EvmOutcome
   /** A call by the system address, kept in the session. */
   systemCall(address: Uint8Array, data: Uint8Array): EvmOutcome
-  /** One or more that share warm keys and transient storage. The outcome is the last one's, with the logs of all. */
+  /**
+   * One or more system calls that share warm keys and transient storage. The outcome is the last one's, with
+   * the logs of all.
+   */
   systemCalls(calls: readonly SystemCall[]): EvmOutcome
   /** Adds wei to an account in the session. 'missing' where the host does not have the account's state. */
   credit(address: Uint8Array, wei: bigint): Changed

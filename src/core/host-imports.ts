@@ -28,7 +28,7 @@ export interface Host {
 /** @param core the instance that calls these imports */
 export function createHost(core: () => CoreInstance): Host {
   const bytes = (at: number, length: number): Uint8Array => core().view(at, length)
-  /** Code without a jump may read for long, so each read asks the pace too. */
+  /** Code can make many reads without a jump, so each read also calls `pace`. */
   const state = (): HostState => {
     assert(host.state !== undefined, 'state is bound before a run')
     host.pace()

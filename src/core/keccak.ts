@@ -1,7 +1,7 @@
 /** Hash functions. */
 import { hashInstance, keccakInstance, nativeCode } from './core.ts'
 
-/** For less, the call of native code costs more than it saves. */
+/** For shorter input, calling native code costs more than it saves. */
 const NATIVE_BYTES_MIN = 136
 const nativeHash = new Uint8Array(32)
 

@@ -1,6 +1,6 @@
 /**
- * What a run does, told as it happens: the events of `evm-core/src/watch.rs`. A watcher names what it wants
- * to know, and the core records nothing else. A run without a watcher costs nothing more.
+ * The events of a run (`evm-core/src/watch.rs`), reported as they happen. The core records only the events
+ * that the watcher selects. A run without a watcher has no overhead.
  */
 import { assert } from '#kernel/assert.ts'
 import type { EvmLog } from './evm-values.ts'
@@ -66,7 +66,10 @@ export interface TouchedAccount extends Touch {
   readonly slots: readonly TouchedSlot[]
 }
 
-/** Its functions run inside the EVM, so they must not use it. What they throw ends the run, and is thrown again. */
+/**
+ * The callbacks run inside the EVM, so they must not use the EVM. If one throws, the run ends and the
+ * exception is rethrown.
+ */
 export interface RunWatcher {
   readonly frames?: {
     /** Calls, creations and self-destructs, each followed by its `exit`. */
@@ -79,7 +82,7 @@ export interface RunWatcher {
   readonly touched?: { readonly hasCodes?: boolean; account(account: TouchedAccount): void }
   /** Parity's vmTrace as JSON text, in pieces of ASCII. */
   readonly operations?: (piece: Uint8Array) => void
-  /** Each instruction, as JSON text. Not beside the others. */
+  /** Each instruction, as JSON text. Cannot be combined with the other fields. */
   readonly steps?: StepWatcher
 }
 
@@ -90,8 +93,8 @@ export interface StepWatcher {
   readonly hasStorage: boolean
   readonly hasReturnData: boolean
   /**
-   * A step is told while the text of the steps before it is no longer than this. 0: all are, below 0: none
-   * is.
+   * A step is reported only if the text of the earlier steps is at most this long. 0: no limit. Negative: no
+   * steps.
    */
   readonly textBytesMax: number
   /** A piece of the text as ASCII, valid only during the call. It may end within a step. */

@@ -1,7 +1,8 @@
 /**
- * Both ends of the handshake as step machines: each takes a message and gives the one to send back, until the greeting is done. A fault
- * ends the greeting; the driver (`greet.ts`) tells it to the other end. The caller proves the secret first, so that a stranger who calls
- * gets no proof to try words on.
+ * Both ends of the handshake as step machines: each takes a message and gives the one to send back, until the
+ * greeting is done. A fault ends the greeting; the driver (`greet.ts`) reports it to the other end. The
+ * caller proves the secret first, so that an attacker who connects gets no proof for an offline dictionary
+ * attack.
  */
 import { Fault } from '#kernel/fault.ts'
 import {
@@ -24,7 +25,7 @@ export type Role = 'master' | 'replica' | 'gateway' | 'operator' | 'control' | '
  */
 export type Door = 'feed' | 'trim' | 'link' | 'state' | 'control' | 'overlay' | 'flip'
 
-/** An end of a conversation as the other end is told. */
+/** The identity that one end presents to the other. */
 export interface Own {
   readonly name: string
   /** Undefined where this end does not know its cluster yet. */
@@ -184,7 +185,7 @@ function checkCluster({ name, cluster }: Hello, house: House): void {
   )
 }
 
-/** A stranger at the address could name any. */
+/** The accepted refusal codes. An unauthenticated peer could send any code. */
 const CODE = /^(door\/[a-z]+|net\/timeout)$/
 
 function refusalFrom({ code, message }: HandshakeMessage & { kind: 'refused' }): Fault {

@@ -1,6 +1,7 @@
 /**
- * A door that listens: each caller greets first, and only a caller that has done so reaches the role behind the door. Beyond this machine a
- * door has a secret. Callers that only connect cannot keep others out: the oldest of them makes room.
+ * A door that listens: each caller greets first, and only a caller that has done so reaches the role behind
+ * the door. A door that other machines can reach requires a secret. Callers that never greet cannot keep
+ * others out: the oldest of them is evicted.
  */
 import { Fault, messageOf } from '#kernel/fault.ts'
 import type { Logger } from '#ports/logger.ts'

@@ -13,11 +13,12 @@ import type { Call } from './greeting.ts'
 
 const CONNECT_TIMEOUT_MS = 5_000
 
-/** A caller at a feed host; the door `trim` allows `trim` beside all else. */
+/** A caller at a feed host; the door `trim` allows `trim` in addition to all other calls. */
 export type FeedCall = Omit<Call, 'versions'>
 
 /**
- * Its users try again after each of these faults: a secret or a release that differs is mended at either end.
+ * Callers retry after each of these faults, because a mismatched secret or release can be fixed at either
+ * end.
  * @throws Fault net/unreachable, feed/refused, feed/lost
  */
 export async function openRemoteRecordLog(

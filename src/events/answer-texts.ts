@@ -18,7 +18,7 @@ export type SocketAnswer =
   | {
       readonly jsons: readonly ResponseText[]
       readonly free?: (() => void) | undefined
-      /** To be called when the system has taken them for the client, and only then. */
+      /** Call this only after the operating system has accepted the responses for sending. */
       readonly sent?: (() => void) | undefined
     }
   | { readonly error: RpcError }
@@ -29,7 +29,7 @@ export type AnswerBody = (
   asker: { readonly signal: AbortSignal; readonly client?: ClientKey; readonly burst?: Burst },
 ) => Promise<SocketAnswer> | SocketAnswer
 
-/** The reader of an answer, and the bytes that the long answers of all WebSockets share until they are whole. */
+/** The reader of an answer, and the memory budget that all WebSockets share for collecting long answers. */
 export interface Collector {
   readonly signal: AbortSignal
   readonly client: ClientKey

@@ -11,9 +11,11 @@ import { eventLimits } from './limits.ts'
 const PER_TURN_MAX = 1_000
 /** Turns begin short and double: the logs of a block come just after its header, and should leave in the same writes. */
 const FIRST_TURN_MAX = 100
-/** Consumers that get a place in the line of their owner. */
+/** Limit of notifications added to their owners' queues in one turn. */
 const SORTED_PER_TURN_MAX = 20_000
-/** Of one owner, before the next one has its share. A connection sends a share in one write. */
+/**
+ * Notifications that one owner gets before the next owner is served. A connection sends them in one write.
+ */
 const SHARE_MAX = 25
 const WAITING_MAX = eventLimits.waitingEventsMax.value
 
@@ -32,7 +34,7 @@ interface Waiting<Id, At> {
   readonly ids: readonly Id[]
   readonly result: Uint8Array
   readonly at: At
-  /** So many of the ids are in the lines. */
+  /** The number of `ids` that are already queued. */
   sorted: number
 }
 

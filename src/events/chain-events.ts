@@ -42,7 +42,7 @@ export interface Consumer {
   /** The connection that it shares with others. */
   readonly owner?: object
   readonly client?: ClientKey
-  /** It is also told `NO_EVENT`, at its start and now and then, so that it always has a recent cursor. */
+  /** The consumer also gets `NO_EVENT`, at the start and occasionally, so it always has a recent cursor. */
   readonly wantsCursors?: boolean
 }
 
@@ -52,14 +52,15 @@ export interface ChainEvents {
   served(head: HeadContext): void
   /** That of the served head; undefined before the first one. */
   finalized(): BlockRef | undefined
-  /** How the served head has come from one place to a later one; undefined where that cannot be known any more. */
+  /** The move from one served head to a later one; undefined if it can no longer be reconstructed. */
   way(from: ServedPlace, to: ServedPlace): Promise<ServedMove | undefined>
   /** The consumer gets the events of every head that is served from now on. */
   open(id: string, interest: Interest, consumer: Consumer): void
   /**
-   * The consumer first gets the events behind a cursor, also of another gateway.
-   * @returns `later`: the head of the cursor is not served here yet, or too many others resume; `unknown`: it cannot be known any more what
-   * followed, or it is too much. Nothing is open then.
+   * The consumer first gets the events after a cursor, which may come from another gateway.
+   * @returns `later` if the cursor's head is not served here yet, or too many consumers are resuming.
+   * `unknown` if the missed events are too many or no longer available. In both cases the consumer is not
+   * opened.
    */
   resume(
     id: string,
@@ -87,7 +88,7 @@ interface Entry extends Pick<Consumer, 'tell' | 'lost' | 'wantsCursors'> {
 type Waiting =
   | ServedPlace
   | (SubscriptionInput & { readonly kind: 'closed' })
-  /** `begun` hears of the last head before its events. */
+  /** `begun` receives the last head that precedes the consumer's events. */
   | (SubscriptionInput & { readonly kind: 'opened'; begun?(at: ServedPlace | undefined): void })
 
 export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts, scope: Scope): ChainEvents {

@@ -64,7 +64,10 @@ export function createBlockReader(ask: AskBody, clock: Clock, signal: AbortSigna
   }
 }
 
-/** The result's JSON text; undefined for an error. What a replica leaves to execution clients is no block of its own. */
+/**
+ * The result's JSON text; undefined for an error. A `forward` item gives `null`, because the replica does not
+ * have the block.
+ */
 export async function resultOf(answer: Answer | undefined): Promise<string | undefined> {
   const [item] = answer?.items ?? []
   try {

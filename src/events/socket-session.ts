@@ -56,7 +56,7 @@ export interface SocketParts {
 
 type SessionParts = SocketParts & { readonly collected: Room }
 type Calls = Extract<Body, { kind: 'calls' }>
-/** What is answered without asking others. */
+/** An answer that the session produces itself. */
 type Own = SubscriptionAnswer | undefined
 
 export class SocketSession {
@@ -65,14 +65,14 @@ export class SocketSession {
   readonly #parts: SessionParts
   readonly #subscriptions: SocketSubscriptions
   readonly #gone = new AbortController()
-  /** Of answers that the system may not have taken yet. */
+  /** Callbacks of answers that the operating system may not have accepted yet. */
   #sent: (() => void)[] = []
   /** Of the messages of this turn. */
   #burst: Burst | undefined
   #underWay = 0
   #isDraining = false
   #isClosed = false
-  /** Of notifications since the last answer. What is unread from before may be a long answer. */
+  /** Bytes of notifications since the last answer. Earlier unread bytes may belong to a long answer. */
   #notifiedBytes = 0
   /** Notifications of this turn. They leave together, because a write costs far more than its bytes. */
   #unsent: Parts[] | undefined
@@ -158,7 +158,7 @@ export class SocketSession {
       return item.kind === 'call' && item.call.notification ? [] : texts.splice(0, 1)
     })
     this.#send(asMessage(joined, batch))
-    // They belong to the answer: behind a cursor there may be many.
+    // These notifications count as part of the answer, because resuming from a cursor may produce many.
     for (const notification of this.#subscriptions.release(granted)) this.#send(notification)
     if ('sent' in answer && answer.sent !== undefined) this.#sent.push(answer.sent)
     this.#confirm()

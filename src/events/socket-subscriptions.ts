@@ -70,7 +70,7 @@ export function createSocketSubscriptions({
   lost,
   traces,
 }: SocketSubscriptionsParts): SocketSubscriptions {
-  /** What ends each. */
+  /** The function that ends each subscription, by id. */
   const open = new Map<string, () => void>()
   /** Notifications of subscriptions whose ids the client does not know yet. */
   const held = new Map<string, Parts[]>()
@@ -125,7 +125,7 @@ export function createSocketSubscriptions({
       gate.ended(callBytes)
     })
     if (typeof cursor === 'string') await resume(id, wanted as ChainWish, consumer, cursor)
-    // What the client sends next is told to it.
+    // Wait, so that the client is notified of the next transaction that it sends.
     if (wanted.kind === 'newPendingTransactions') await pending?.begun()
     return { result: JSON.stringify(id), granted: id }
   }

@@ -1,6 +1,6 @@
 /**
- * The way of the served head from one place to another. Moves of the cluster's head tell it. Where some are
- * missing, the headers of its blocks do.
+ * Finds the path between two served heads from the moves of the cluster's head. If moves are missing, block
+ * headers fill the gap.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadChange, HeadMove } from '#chain/block/head-move.ts'
@@ -16,8 +16,8 @@ export interface Ways {
   /** Undefined where the way cannot be known any more, or is too long. */
   find(from: ServedPlace, to: ServedPlace): Promise<ServedMove | undefined>
   /**
-   * The same for a reader that was away. Replicas tell a new gateway only the last moves, so it cannot know which
-   * of the older blocks were heads: all of them are named.
+   * Like `find`, for a reader that was disconnected. A new gateway gets only the latest moves, so it cannot
+   * know which older blocks were heads. All of these blocks are listed as heads.
    */
   missed(from: ServedPlace, to: ServedPlace): Promise<ServedMove | undefined>
 }
@@ -26,7 +26,8 @@ export function createWays({ parentOf }: Pick<BlockReader, 'parentOf'>): Ways {
   const lineage = createLineage(eventLimits.keptBlocksMax.value)
 
   const moveOf = (change: HeadChange, from: ServedPlace, to: ServedPlace): ServedMove => {
-    // Where only finality moved since, the position of the head itself says more.
+    // Prefer the position at which the block became the head: `from.position` may be a later change of
+    // finality.
     const since = lineage.headAt(from.head.hash) ?? from.position
     const wasHead = ({ hash }: BlockRef): boolean =>
       hash === to.head.hash || (lineage.headAt(hash) ?? 0) > since

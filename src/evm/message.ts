@@ -57,7 +57,10 @@ export interface Refusal {
   readonly kind: 'refused'
   readonly cause: RefusalCause
   readonly reason: string
-  /** The gas it was tried with, where it came that far: eth_call then says `err: <reason> (supplied gas <gas>)`, else the reason alone. */
+  /**
+   * The gas limit of the attempt, if the call got that far. With it, eth_call reports
+   * `err: <reason> (supplied gas <gas>)`; otherwise only the reason.
+   */
   readonly suppliedGas?: bigint
 }
 
@@ -68,7 +71,10 @@ export function refused(reason: string, cause: RefusalCause = 'other'): Refusal 
 const ZERO_ADDRESS = new Uint8Array(20)
 const NO_BYTES = new Uint8Array(0)
 
-/** What contradicts itself or its chain, as geth says before it looks at anything else (`CallDefaults`). */
+/**
+ * Refuses a call whose fields conflict with each other or with the chain. geth checks this first
+ * (`CallDefaults`).
+ */
 export function contradiction(request: CallInput, { chainId }: EvmEnvironment): Refusal | undefined {
   const { to, gasPrice, maxFeePerGas, maxPriorityFeePerGas, blobVersionedHashes, authorizationList } = request
   if (gasPrice !== undefined && (maxFeePerGas ?? maxPriorityFeePerGas) !== undefined)

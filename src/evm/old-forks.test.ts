@@ -28,7 +28,7 @@ function trieOf(world: World): TrieRows {
   return trie
 }
 
-/** Executes and applies; transactions have gas for nothing, so that balances are easy to say. */
+/** Executes and applies a block. Gas is free, so balances are easy to predict. */
 function execute(
   world: World,
   transactions: readonly WorldTransaction[],
@@ -79,7 +79,7 @@ test('before Byzantium each receipt holds the root of the state after its transa
   }
 })
 
-/** What the block's transaction did: its fee, which is nothing, makes an empty account before EIP-161. */
+/** The changes of the transaction alone. Before EIP-161, its zero fee creates an empty account. */
 function withoutReward(delta: Delta, fork: Fork): Delta {
   const rewarded = toHex(address(0xfee))
   const empty = { nonce: 0n, balance: 0n, codeHash: fromHex(EMPTY_CODE_HASH) }

@@ -1,7 +1,7 @@
 /**
- * What geth checks before it runs a message (`stateTransition.preCheck`, `buyGas` and the intrinsic gas of core/state_transition.go), in
- * its order and its words, as eth_call has it: sender's code and the cap of EIP-7825 are not looked at. revm checks much of it
- * again; the texts are why it is done here.
+ * The checks that geth makes before it runs a message (`stateTransition.preCheck`, `buyGas` and the intrinsic
+ * gas of core/state_transition.go), in the same order. As in eth_call, the sender's code and the cap of
+ * EIP-7825 are not checked. revm repeats many of the checks; they are made here to get geth's error messages.
  */
 import { checksumText } from '#chain/codec/checksum.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'

@@ -12,7 +12,7 @@ export interface ByteStream {
   cancel(): void
 }
 
-/** Texts in a row as one stream. Each stream among them is read when its turn has come. */
+/** Concatenates texts into one stream. A nested stream is read only when it is reached. */
 export function inARow(texts: readonly (Parts | ByteStream)[]): ByteStream {
   const left = [...texts]
   const cancel = (): void => {

@@ -1,6 +1,7 @@
 /**
- * Arrays of one length that are used again and again: long arrays that live shortly cost more to collect than to fill. The code that takes a
- * chunk may give it back or forget it. A chunk is overwritten when it is given back, so that a late reader sees zeros and no other user's data.
+ * A pool of equally long arrays, because large, short-lived arrays cost more to garbage-collect than to fill.
+ * The code that takes a chunk may give it back or forget it. A chunk is overwritten when it is given back, so
+ * that a late reader sees zeros and no other user's data.
  */
 import { assert } from './assert.ts'
 

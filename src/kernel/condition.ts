@@ -1,6 +1,7 @@
 /**
- * Conditions in which a member of the cluster does less than the others expect of it. This table has the only words for them: `/ready`, the
- * gauge `drover_<role>_condition`, the log and `drover status` all read it, so that an operator meets one name everywhere.
+ * Conditions in which a member of the cluster does less than the others expect of it. This table is the only
+ * source of their texts. `/ready`, the gauge `drover_<role>_condition`, the log and `drover status` all read
+ * it, so that an operator sees the same name everywhere.
  */
 export interface Condition {
   /** The log's line when it begins, and the answer of `/ready`. */
@@ -215,8 +216,8 @@ export function conditionsIn(bits: number): readonly ConditionCode[] {
 }
 
 /**
- * The text of `/ready` where it is 503: the conditions under which others are to be asked, and then the other ones, which may be their cause.
- * A replica with a wrong secret catches up for ever, for example, because it does not reach the feed.
+ * The text of a 503 response from `/ready`. The `away` conditions come first, then the others, which may be
+ * their cause. For example, a replica with a wrong secret never catches up, because it cannot reach the feed.
  */
 export function whyAway(codes: readonly string[]): string | undefined {
   const isAway = (code: string): boolean => conditionOf(code)?.ready === 'away'

@@ -1,6 +1,7 @@
 /**
- * Asked at each turn of a loop whose length a request decides, so that no request holds its thread. It returns where the loop may go on, and
- * throws where the work ends here: its time is over, its caller has left, or it is to run in another thread.
+ * Called in each iteration of a loop whose length depends on a request, so that no request blocks its thread.
+ * Returns if the loop may continue. Throws if the work has timed out, its caller has left, or it must move to
+ * another thread.
  */
 export type Pace = () => void
 

@@ -94,7 +94,8 @@ export function createLinkCaller(
     if (item?.kind === 'streamed') return sendStream(id, answer, item.stream)
     const parts = encodeOwn(answer, blockMemo)
     const length = parts.reduce((sum, part) => sum + part.length, 0)
-    // More than the caller collects would end the stream, and every answer on it. It collects batches, and what masters answer: no block.
+    // Exceeding the caller's buffer limit would end the stream and every answer on it. The caller buffers
+    // batches and the answers of masters, which name no block.
     const isCollected = answer.items.length > 1 || answer.block === undefined
     if (isCollected && length > COLLECTED_BYTES_MAX) return tell({ kind: 'refused', id, why: 'failed' })
     // A short answer always leaves. Otherwise one user who reads a long one slowly would close the link to all.
@@ -182,7 +183,7 @@ export function createLinkCaller(
   }
 }
 
-/** Lent memory of the answer is copied: no event tells when a caller has taken it. */
+/** Copies the answer's borrowed buffers, because no event signals when the caller has received them. */
 function encodeOwn(answer: Answer, memo: BlockMemo): readonly Uint8Array[] {
   const parts = encodeAnswer(answer, memo)
   if (answer.free === undefined) return parts

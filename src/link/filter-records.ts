@@ -1,6 +1,7 @@
 /**
- * What gateways and replicas say about polled filters. A filter's id stays the same for ever, so the place of its reader is kept in small
- * records: by replicas, because a gateway may end between two polls. They travel as JSON in requests that name no head.
+ * Messages between gateways and replicas about polled filters. A filter's id never changes, so its read
+ * position is kept in a small record. Replicas store these records, because a gateway may stop between two
+ * polls. The records travel as JSON in requests that name no head.
  */
 import type { LimitTable } from '#kernel/limit.ts'
 import type { ServedPlace } from '#protocol/subscriptions/served-move.ts'
@@ -9,7 +10,7 @@ export interface FilterRecord {
   readonly kind: 'blocks' | 'logs' | 'transactions'
   /** As the user gave it: criteria of logs, or whether transactions are wanted whole. */
   readonly param: unknown
-  /** Answers that were taken. Of two records of one filter, that with more is the newer one. */
+  /** The number of delivered answers. Of two records of a filter, the one with more reads is newer. */
   readonly reads: number
   /** The head at which the last answer ended. The next one begins there. */
   readonly from: ServedPlace
@@ -22,7 +23,8 @@ export type FilterAsk =
   | { readonly ask: 'keep'; readonly id: string; readonly record: FilterRecord }
 
 /**
- * The newest record, also to `end`, which ends its filter; `ended` for some minutes after that; null where there is none.
+ * The filter's newest record, or null if there is none. `end` also returns the record; for some minutes after
+ * that, the reply is `ended`.
  */
 export type FilterWord = FilterRecord | 'ended' | null
 

@@ -10,7 +10,7 @@ import { PIECE_BYTES_MAX } from '#wire/link-answer.ts'
 import { portLimits } from './limits.ts'
 import { type Pieces, streamedPieces, wholePieces } from '#link/long/pieces.ts'
 
-/** Bytes given to the operating system ahead of time: a light answer waits behind no more. */
+/** Limit of bytes queued on the socket. A short answer waits behind at most this many. */
 const SOCKET_BYTES_MAX = portLimits.linkSocketBytesMax.value
 const WINDOW_BYTES = portLimits.linkWindowBytesMax.value
 /** How soon a full socket is tried again. */

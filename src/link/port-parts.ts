@@ -35,8 +35,8 @@ export type Answering<Head> = (
 
 export interface PendingSource {
   /**
-   * Tells the newest ones that it still has, then each new one, until the returned function is called. The first call, perhaps without any,
-   * says that the client is heard.
+   * Reports the recent transactions, then each new one, until the returned function is called. The first
+   * batch may be empty; it confirms that the master is listening to its client.
    */
   follow(reader: PendingReader): () => void
 }

@@ -29,18 +29,21 @@ export type Outcome =
   | { readonly kind: 'refused'; readonly why: Refusal }
   /** The stream is lost, or the asker does not wait any more. */
   | { readonly kind: 'lost' }
-  /** The member fell silent over it, and was given up. */
+  /** The member stopped responding, and the request was abandoned. */
   | { readonly kind: 'silent' }
   | { readonly kind: 'late' }
 
-/** The one who waits for an answer. The signal costs something to make, so it is asked for only where the answer takes its time. */
+/**
+ * The caller that waits for an answer. `signal` is expensive to create, so it is read only if the answer is
+ * slow.
+ */
 export interface Asker {
   readonly burst?: Burst | undefined
   readonly signal: AbortSignal
   /** Where the request is traced. */
   readonly traceparent?: string | undefined
   readonly client?: ClientKey
-  /** Present where the user wants to know the way of the request. It takes one step. */
+  /** Present if the user wants to see the route of the request. Each call adds one step. */
   readonly explain?: ((step: string) => void) | undefined
   /** Transactions of this user go to private relays only. */
   readonly isPrivate?: boolean | undefined
@@ -99,7 +102,7 @@ export function createRequests(
     collector.drop(id)
     settle(id, outcome)
   }
-  /** Most requests are answered before. The others end when their asker leaves. */
+  /** Cancels a slow request when its asker leaves. Most requests are answered before this runs. */
   const watch = (id: number, request: Waiting): void => {
     const { signal } = request.asker
     if (signal.aborted) return abandon(id, { kind: 'lost' })
@@ -136,7 +139,7 @@ export function createRequests(
   }
   const collect = (piece: Piece): LinkAnswer | undefined => {
     const answer = collector.add(piece)
-    // The sender may be ahead by one window. A short answer fits into it and needs no word.
+    // The sender may be ahead by one window. A short answer fits into it and needs no acknowledgement.
     if (answer === undefined && collector.bytesOf(piece.id) > WINDOW_BYTES / 2)
       connection.send(encodeToPort({ kind: 'taken', id: piece.id, bytes: piece.bytes.length }))
     return answer

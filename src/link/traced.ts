@@ -5,10 +5,13 @@ import { methodOf } from '#rpc/method-table.ts'
 import type { LinkRequest } from '#wire/link.ts'
 import type { Answered, Answering } from './port-parts.ts'
 
-/** A name that stands further back is not looked for. */
+/** Only this many leading bytes are searched for the method name. */
 const LOOKED_AT_BYTES = 4_096
 
-/** The method of one call, `batch`, or `other`: names that users invent would be as many as they like. */
+/**
+ * The method of a single call, `batch`, or `other`. Unknown methods are `other`, because users could invent
+ * any number of names.
+ */
 export function nameOf(body: Uint8Array): string {
   const text = fromUtf8(body.subarray(0, LOOKED_AT_BYTES)).trimStart()
   if (text.startsWith('[')) return 'batch'

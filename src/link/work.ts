@@ -21,7 +21,7 @@ export class LinkWork<Head> {
     return this.#controller.signal
   }
 
-  /** Keeps the place of a long body among the others until its answer has left. */
+  /** Keeps the reservation of a large body until its answer is sent. */
   keepPlace(leave: () => void): void {
     this.#leave = leave
   }

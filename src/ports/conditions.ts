@@ -1,9 +1,12 @@
-/** The conditions that a process is in (kernel/condition.ts): one line in the log when one begins and one when it is over, and a gauge that is 1 between. */
+/**
+ * The current conditions of a process (kernel/condition.ts). Each is logged when it begins and when it ends,
+ * and its gauge is 1 in between.
+ */
 import { type ConditionCode, CONDITIONS } from '#kernel/condition.ts'
 import type { Fields, Logger } from './logger.ts'
 
 export interface Conditions<C extends ConditionCode = ConditionCode> {
-  /** Does nothing where it is known. @param facts of the log's line, such as the reason */
+  /** Does nothing if the condition is unchanged. @param facts fields for the log line, such as the reason */
   set(code: C, isSo: boolean, facts?: Fields): void
   has(code: C): boolean
   /** In the table's order of `codes`. */

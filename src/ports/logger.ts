@@ -12,13 +12,15 @@ export type Fields = Readonly<
   Record<string, string | number | boolean | bigint | undefined | readonly string[]>
 >
 
-/** Trouble that is met again and again until it is over. */
+/** A problem that recurs until it is resolved. */
 export interface Trouble {
   met(fields: Fields): void
   over(): void
 }
 
-/** One line when the trouble is first met and one when it is over, however often it is met between. */
+/**
+ * Logs a warning when the problem first occurs, and a line when it ends. Repeats are logged at debug level.
+ */
 export function logTrouble(log: Logger, lines: { readonly says: string; readonly over: string }): Trouble {
   let isMet = false
   return {

@@ -1,7 +1,7 @@
 /**
- * Sheds load before the kernel, or V8, ends the process. It stands between a few readings of memory and everybody who takes new work: under
- * the reserve of any limit it says that memory is short (new requests are refused, caches are dropped, garbage is collected), and goes on
- * saying so until there is half as much again, so that it does not flicker.
+ * Sheds load before the kernel or V8 kills the process. Memory is short when the free space under any limit
+ * falls below the reserve. Then new requests are refused, caches are dropped and garbage is collected. To
+ * avoid flapping, the shortage lasts until 1.5 times the reserve is free.
  */
 import type { Clock } from './clock.ts'
 import type { LimitTable } from '#kernel/limit.ts'
@@ -45,11 +45,11 @@ export const memoryLimits = {
 const RESERVE_SHARE = memoryLimits.memoryReservePercent.value / 100
 const RESERVE_BYTES_MAX = memoryLimits.memoryReserveBytesMax.value
 const READ_EVERY_MS = memoryLimits.memoryReadEveryMs.value
-/** Free again from so many reserves on. */
+/** A shortage ends when this multiple of the reserve is free. */
 const ENOUGH_RESERVES = 1.5
-/** Collecting garbage takes time from those who are served. */
+/** Garbage collection delays requests, so it is rate-limited. */
 const RECLAIM_EVERY_MS = 1_000
-/** In a crowd it comes and goes: one line a while. */
+/** Under heavy load shortages come and go, so their log lines are rate-limited. */
 const LOG_EVERY_MS = 10_000
 
 export interface MemoryGuard {
@@ -63,7 +63,7 @@ export function startMemoryGuard(
     readonly clock: Clock
     readonly log: Logger
     readonly meter: Meter
-    /** Drops what can be made again. */
+    /** Drops data that can be recomputed. */
     readonly shrink?: () => void
     readonly changed?: (short: boolean) => void
   },
@@ -75,7 +75,7 @@ export function startMemoryGuard(
   let lookedMs = 0
   let reclaimedMs = Number.NEGATIVE_INFINITY
   let loggedMs = Number.NEGATIVE_INFINITY
-  /** The line that memory is short stands in the log without the one that it is enough again. */
+  /** True if a shortage has been logged but its end has not. */
   let told = false
   const look = (): void => {
     lookedMs = clock.nowMs()
@@ -114,7 +114,7 @@ export function startMemoryGuard(
   })
   return {
     isShort() {
-      // A thread with much to do comes late to its timers, and takes memory meanwhile.
+      // A busy thread runs its timers late, and keeps allocating meanwhile.
       if (clock.nowMs() - lookedMs > READ_EVERY_MS) look()
       return short
     },
@@ -125,7 +125,10 @@ function reserveOf({ limitBytes }: MemoryUse): number {
   return Math.min(limitBytes * RESERVE_SHARE, RESERVE_BYTES_MAX)
 }
 
-/** Until the first of the limits is short: a guard that stands under it refuses from there on. Below 0 where one is. */
+/**
+ * Bytes left until the first limit reaches its reserve and a guard refuses work. Negative if a limit already
+ * has.
+ */
 export function freeBytes(uses: readonly MemoryUse[]): number {
   return Math.min(...uses.map((use) => use.limitBytes - use.usedBytes - reserveOf(use)))
 }
@@ -134,7 +137,7 @@ function isShort(use: MemoryUse, wasShort: boolean): boolean {
   return use.limitBytes - use.usedBytes < reserveOf(use) * (wasShort ? ENOUGH_RESERVES : 1)
 }
 
-/** The one with the fewest reserves free. */
+/** The limit with the least free memory relative to its reserve. */
 function tightest(uses: readonly MemoryUse[]): MemoryUse | undefined {
   const reserves = (use: MemoryUse): number => (use.limitBytes - use.usedBytes) / reserveOf(use)
   return uses.reduce<MemoryUse | undefined>(

@@ -12,7 +12,9 @@ export interface Scope extends AsyncDisposable {
   defer(cleanup: () => void | Promise<void>): void
   /** Rejects with the first failure; resolves when the scope is closed without one. */
   readonly failed: Promise<void>
-  /** Name of the task whose failure was the first: the failure says why, this says what. Undefined without one, and after a failed cleanup. */
+  /**
+   * Name of the first task that failed. Undefined if nothing failed, or if the failure came from a cleanup.
+   */
   failedTask(): string | undefined
   /** @throws the first failure of a task or cleanup */
   close(): Promise<void>

@@ -3,7 +3,7 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { ByteStream } from '#kernel/byte-stream.ts'
 import type { Parts } from '#kernel/bytes.ts'
 
-/** One call's outcome: the JSON text of its response object, or a wish that a master answers it. */
+/** One call's outcome: the JSON text of its response object, or a request to forward it to a master. */
 export type AnswerItem =
   | { readonly kind: 'answered'; readonly json: string }
   /** The response object in parts, because its result is already encoded as bytes. */

@@ -43,7 +43,7 @@ export interface RpcGate {
 
 export interface MessageGate {
   readonly client: ClientKey
-  /** Undefined lets the message in, and `left` follows. */
+  /** Returns undefined if the message is admitted. The caller must then call `left` when it is done. */
   enter(bytes: number): RpcError | undefined
   left(bytes: number): void
   /** Counts a subscription, whose call has this length, until `ended`. Undefined lets it begin. */
@@ -91,14 +91,14 @@ export function createGate(
   const clients = new Map<string, UnderWay>()
   /** The client that was done last stays in the map, because it often comes next. */
   let idle = ''
-  /** What each large body under way counts. */
+  /** The bytes counted for each large body in flight. */
   const counted = new Map<Head, number>()
   let bytes = 0
   const refuse = (reason: GateReason, message: string): RpcError => {
     parts.refused(reason)
     return { code: CODE.limit, message }
   }
-  /** Counts a body as so long, where there is room. It counted `before` until now. */
+  /** Raises a body's counted size from `before` to `length`, if the limits allow it. */
   const weigh = (client: UnderWay, length: number, before = 0): RpcError | undefined => {
     const more = largeBytes(length) - before
     if (more <= 0) return undefined

@@ -43,7 +43,7 @@ const PREFLIGHT = {
   vary: 'Access-Control-Request-Headers',
 }
 
-/** Gives the code of a condition in which the process serves on, and of which users should know. */
+/** The code of a condition that users should know about, although the process keeps serving. */
 export type ShownCondition = () => string | undefined
 
 export interface Pages<R extends RpcHttpRequest> {

@@ -9,9 +9,9 @@ export interface Method {
    */
   readonly where: 'replica' | 'master' | 'gateway' | 'filter'
   /**
-   * How long it may take, and so where a replica runs it. The work of a `light` call is bounded by one block or account, that of a `scan`
-   * grows with its parameters: both begin in an answer thread, and move to a compute thread when their `pace()` says so. A `compute` call
-   * starts in a compute thread.
+   * The cost of a call, which decides where a replica runs it. A `light` call is bounded by one block or
+   * account; a `scan` grows with its parameters. Both start in an answer thread, and move to a compute thread
+   * when their `pace()` says so. A `compute` call starts in a compute thread.
    */
   readonly lane: 'light' | 'scan' | 'compute'
   /**
@@ -40,7 +40,7 @@ const at = (index: number) => ({ block: { index, by: 'hash' } }) as const
 /** These take a number or a tag alone. */
 const byNumber = { block: { index: 0, by: 'number' } } as const
 const gateway = { ...own, where: 'gateway' } as const
-/** A lost poll may be repeated by the user alone: the next one has what the lost one had. */
+/** Only the user may retry a lost poll. The next poll includes the results of the lost one. */
 const filter = { ...own, where: 'filter', repeatable: false } as const
 const pool = { ...light, where: 'master' } as const
 const submission = { ...pool, repeatable: false } as const

@@ -1,6 +1,6 @@
 /**
- * What the table of methods says about each method, in parts. A line is `name:type, name? → type: text`. A name without a type is that
- * type's own, `?` marks what may be left out or null, and `[]` a list.
+ * Parses the signatures in the table of methods. A line is `name:type, name? → type: text`. Without a type,
+ * the name is also the type. `?` marks a value that may be omitted or null, and `[]` a list.
  */
 import { assert } from '#kernel/assert.ts'
 import type { Json } from './encode/encode.ts'

@@ -213,7 +213,7 @@ export function stateAfter(base: StateView, frames: readonly BlockChanges[], pac
   }
 }
 
-/** The trie of the block below, brought to the branch's last. */
+/** The trie at the fork point, updated to the branch's last block. */
 function trieOf(below: TrieReader, base: StateView, frames: readonly Frame[], pace: Pace): TrieReader {
   const rows = stagedRows(below)
   const state = new StagedState(base)

@@ -20,7 +20,10 @@ import { BASE_KEY } from './chunks/base-mark.ts'
 export const SCHEMA = 7
 /** Its rows are still read. The first commit gives such a store the new schema. */
 export const OLDEST_SCHEMA = 6
-/** Of a store that stands on a snapshot. A release that does not know its mark would take swept keys for unchanged ones. */
+/**
+ * The schema of a store on top of a snapshot. A release that ignores the base mark would mistake swept keys
+ * for unchanged ones.
+ */
 export const BASED_SCHEMA = 8
 
 export const IDENTITY_KEY = utf8('identity')
@@ -61,7 +64,7 @@ export interface Waiting {
   readonly changes: number
   /** The tables have the blocks up to `to` for all tagged keys below `next`. */
   readonly merge: { readonly to: number; readonly next: Uint8Array } | undefined
-  /** Counts undone blocks. While it stays the same, a block's number names its changes. */
+  /** Counts undone blocks. While it stays the same, a block's number identifies its changes. */
   readonly undone: number
 }
 

@@ -75,7 +75,7 @@ export function openStore(
 ): Store {
   const identity = (): StoreIdentity | undefined => reading(kv, readIdentity)
   const statusOf = createStatusReader()
-  /** Decided when the store is created, and asked only of one that is. */
+  /** Fixed when the store is created, and never read before that. */
   let holes: boolean | undefined
   const hasHoles = (tx: Pick<ReadTx, 'get'>): boolean => (holes ??= readHasHoles(tx))
   let part: Part | undefined
@@ -184,7 +184,7 @@ function bindSnapshot(
   const { head } = status.heads
   const chainFrom = status.chainFrom - status.olderBlocks
   const isHere = (number: number): boolean => number >= chainFrom && number <= head.number
-  /** Of the block that a store without a first state began at, only the header is there. */
+  /** A store that began without a state has only the header of its first block. */
   const headersFrom = hasHoles ? status.chainFrom - 1 : status.chainFrom
   const isNamed = (number: number): boolean =>
     number >= Math.min(headersFrom, chainFrom) && number <= head.number

@@ -51,7 +51,10 @@ export interface Snapshot {
   topRows(number: number, wanted: { readonly from: Uint8Array; readonly rowsMax: number }): TopRows
   /** All that another store needs to begin at this head. Undefined where the side frames are too large. */
   joinPoint(): JoinPoint | undefined
-  /** The block that the store began at. Headers are there from it on, or from chainFrom where older blocks were copied. */
+  /**
+   * The store's first block. Headers are available from this block on, or from chainFrom if older blocks were
+   * copied.
+   */
   readonly headersFrom: number
   /**
    * Present while the state or the head is moving to this block, in several transactions. The store must not
@@ -69,7 +72,7 @@ export interface Snapshot {
   nextSlot(address: Address, from: Hash32, number: number): Hash32 | undefined
   /** Merkle proofs of the same state; undefined where the store keeps no state trie. `pace` is asked while an old row is looked for. */
   proofsAt(number: number, pace?: Pace): StateProofs | undefined
-  /** The rows of the trie of the state after block `number`, the head where it is not said. */
+  /** The rows of the state trie after block `number`, by default the head. */
   trieRows(number?: number, pace?: Pace): TrieReader | undefined
   /** Of the canonical chain; undefined above the head or below chainFrom. */
   hashAt(number: number): BlockHash | undefined
@@ -82,7 +85,7 @@ export interface Snapshot {
    * if it is known.
    */
   rawBlock(number: number, header?: Header): RawBlock | undefined
-  /** The transactions of a block in place, in order: the least work where a few of their fields are wanted. */
+  /** Visits a block's transactions in order, without copying. The cheapest way to read a few fields. */
   visitTransactions(number: number, visit: TransactionVisit): void
   /** The nth GROUP_TRANSACTIONS transactions of a block, without reading the others. Empty behind the last ones. */
   transactionGroup(number: number, group: number): Pick<RawBlock, 'senders' | 'transactions'> | undefined

@@ -14,7 +14,7 @@ import type { ReadKey } from './chunks/lookup.ts'
 export interface Store {
   /** Undefined until `initialise`. */
   identity(): StoreIdentity | undefined
-  /** Forks that masters have told since the store's config was written, the newest word last. */
+  /** Forks that masters have reported since the store's config was written, the newest report last. */
   forks(): readonly StoredFork[]
   /**
    * Writes the first block, the state of a genesis and the identity, in several transactions if needed. An
@@ -48,8 +48,9 @@ export interface Store {
    */
   bulk(bytesMax?: number): BulkApply
   /**
-   * Removes the blocks that an unfinished `bulk` left above the head, because `apply` may put other blocks at their
-   * numbers. Does nothing where that run has changed the state, since only `bulk` can go on there.
+   * Removes the blocks that an unfinished `bulk` left above the head, because `apply` may put other blocks at
+   * their numbers. Does nothing if that run has changed the state, since only `bulk` can continue from that
+   * state.
    */
   dropAboveHead(): void
 }

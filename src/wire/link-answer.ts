@@ -1,7 +1,8 @@
 /**
- * Answers on the link. An answer travels in pieces, so that a big one does not delay the light ones behind it on the same stream: the
- * sender puts one piece of each waiting answer at a time, the receiver collects them by request id. Neither copies what is long together:
- * pieces are views of what was encoded, and what has come lies in chunks that are used again.
+ * Answers on the link. An answer travels in pieces, so that a large one does not delay small ones on the same
+ * stream. The sender sends one piece of each waiting answer in turn, and the receiver collects them by
+ * request id. Neither end concatenates long data: sent pieces are views of the encoded bytes, and received
+ * pieces are held in pooled chunks.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { ByteStream } from '#kernel/byte-stream.ts'
@@ -16,7 +17,7 @@ export const PIECE_BYTES_MAX = 64 * 1024 - 16
 const TEXT_BYTES_MAX = 1_024
 /** Bytes that a receiver holds of all unfinished answers of one link. A long single answer of a replica is passed on instead. */
 export const COLLECTED_BYTES_MAX = 64 * 1024 * 1024
-/** Parts up to this are copied to what stands before them. */
+/** Parts up to this length are copied onto the end of the preceding bytes. */
 const COPIED_BYTES_MAX = 4_096
 /** Of the chunks that answers are collected in: two hold a piece. */
 export const CHUNK_BYTES = PIECE_BYTES_MAX / 2
@@ -52,7 +53,10 @@ const KINDS = ['answered', 'silent', 'forward', 'retry', 'streamed'] as const
 /** A replica's single item up to this length is collected whole; the gateway passes a longer one on as it comes. */
 export const WHOLE_BYTES_MAX = 1024 * 1024
 
-/** In a row, the answer's bytes; those of long encoded items are not copied. The bytes of a streamed item follow these, up to the last piece. */
+/**
+ * The answer's bytes as consecutive parts. Long encoded items are not copied. The bytes of a streamed item
+ * follow these, up to the last piece.
+ */
 export function encodeAnswer(answer: LinkAnswer, memo?: BlockMemo): Uint8Array[] {
   const done: Uint8Array[] = []
   let out = new LinkWriter()
@@ -82,7 +86,10 @@ export function encodeAnswer(answer: LinkAnswer, memo?: BlockMemo): Uint8Array[]
   return done
 }
 
-/** @param keep copies of an encoded item's bytes, where `bytes` are lent. @throws Fault wire/link */
+/**
+ * @param keep copies an encoded item's bytes if `bytes` is borrowed
+ * @throws Fault wire/link
+ */
 function decodeAnswer(bytes: Uint8Array, memo: BlockMemo, keep?: (bytes: Uint8Array) => Parts): LinkAnswer {
   const reader = new LinkReader(bytes)
   const head = readHead(reader, memo)
@@ -263,7 +270,7 @@ export class Kept {
     for (const chunk of taken) this.#chunks.give(chunk)
   }
 
-  /** What fills less than half of a chunk would keep the rest of it from others. */
+  /** Data shorter than half a chunk gets its own array, because it would waste the rest of the chunk. */
   #copy(bytes: Uint8Array): Uint8Array {
     if (bytes.length < this.#chunks.bytesEach / 2) return bytes.slice()
     const chunk = this.#chunks.take()

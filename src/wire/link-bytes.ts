@@ -10,7 +10,10 @@ const TWO_TO_32 = 4_294_967_296
 /** A number must be exact in JavaScript: its upper half has at most 21 bits. */
 const HIGH_HALF_END = 2_097_152
 
-/** The last block that was written or read on one stream, as it is and as bytes: most answers are at the block of the one before. */
+/**
+ * Caches a stream's last block reference and its encoding. Most answers name the same block as the previous
+ * one.
+ */
 export class BlockMemo {
   block: BlockRef | undefined
   bytes: Uint8Array = new Uint8Array()
@@ -23,7 +26,7 @@ export class BlockMemo {
 
 /** Short messages lie one behind the other: a small array costs more to make than to fill. */
 const SLAB_BYTES = 16 * 1024
-/** What is expected to be longer has an array of its own. */
+/** A message that is expected to be longer gets its own array. */
 const IN_SLAB_BYTES_MAX = 1_024
 /** Up to this a loop is faster than an encoder, which makes an array. */
 const LOOPED_CHARACTERS_MAX = 128
@@ -80,7 +83,7 @@ export class LinkWriter {
     return this.text(codes.join(' '))
   }
 
-  /** As UTF-8, sized; what is ASCII and short is written as it is read. */
+  /** Writes length-prefixed UTF-8. Short ASCII text is copied directly, without an encoder. */
   text(text: string): this {
     const { length } = text
     if (length > LOOPED_CHARACTERS_MAX) return this.sized(utf8(text))

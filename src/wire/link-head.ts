@@ -11,7 +11,10 @@ export interface LinkHead {
   readonly finalized: BlockRef
 }
 
-/** The head of the last request of one stream, as it is and as bytes: most requests name the one before theirs did. */
+/**
+ * Caches the head of a stream's last request and its encoding. Most requests name the same head as the
+ * previous one.
+ */
 export interface HeadMemo {
   head?: LinkHead
   bytes: Uint8Array

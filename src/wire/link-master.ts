@@ -20,7 +20,7 @@ export interface MasterStatus {
   readonly client: ClientStanding
   /** The master that publishes at once, as this one judges from the feed. Undefined where that is not known. */
   readonly leader?: string | undefined
-  /** As of a replica. */
+  /** As in a replica's status. */
   readonly conditions?: readonly string[] | undefined
   readonly dispute?: DisputeReport | undefined
 }
@@ -44,7 +44,7 @@ export interface ClientStanding {
 export const CLIENT_STATES = ['there', 'maintained', 'silent', 'away'] as const
 export type ClientState = (typeof CLIENT_STATES)[number]
 const PHASES = ['ready', 'draining'] as const
-/** Earlier versions of the link end a status before the leader. */
+/** Earlier versions of the link end a status before the dispute. */
 const VERSION_OF_DISPUTE = 7
 
 export function writeMasterStatus(out: LinkWriter, status: MasterStatus, version: number): Uint8Array {

@@ -35,12 +35,15 @@ export const STATUS_EVERY_MS = 100
 export type ToPort =
   | LinkRequest
   | { readonly kind: 'cancel'; readonly id: number }
-  /** The reader of a long answer has taken so many more bytes of it: as many may follow. */
+  /** The reader of a long answer has consumed `bytes` more bytes, so the port may send that many more. */
   | { readonly kind: 'taken'; readonly id: number; readonly bytes: number }
   | { readonly kind: 'askFeedEnd'; readonly nonce: number }
-  /** From now on the caller is told each move of the cluster's head, and first the newest ones before. */
+  /** Subscribes to the moves of the cluster's head. The recent moves are sent first. */
   | { readonly kind: 'wantMoves' }
-  /** While this is so, a master tells the pending transactions of its client, and first the newest ones before. */
+  /**
+   * While `isWanted` is true, a master sends its client's pending transactions, starting with the recent
+   * ones.
+   */
   | { readonly kind: 'wantPending'; readonly isWanted: boolean }
 
 export interface LinkRequest {
@@ -69,7 +72,7 @@ export type ToCaller =
   | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number }
   /** Comes before the first status that names its head or a later one. */
   | ({ readonly kind: 'headMoved' } & HeadMove)
-  /** The first one, perhaps without any, says that the client is heard. */
+  /** The first message may be empty; it confirms that the master is listening to its client. */
   | { readonly kind: 'pending'; readonly transactions: readonly PendingTransaction[] }
 
 /** Streams of one member at most. */
@@ -97,8 +100,10 @@ export interface ReplicaStatus {
   /** Oldest block whose state can be read; oldest whose header, body and receipts can. */
   readonly historyFrom: number
   readonly chainFrom: number
-  /** First position that the feed holds, and for how many seconds it would still hold what the store needs, were it stopped now; undefined
-   *  where that is not known, the second also where the first is 0. */
+  /**
+   * The feed's first position, and for how many seconds the feed would keep the needed records if the replica
+   * stopped now. Each is undefined if unknown. `feedCoverSeconds` is also undefined if `feedFirst` is 0.
+   */
   readonly feedFirst?: number | undefined
   readonly feedCoverSeconds?: number | undefined
   /** Whole seconds since the replica heard a record of the feed. */
@@ -112,8 +117,9 @@ export interface ReplicaStatus {
   /** The store began without a state, beside a running node. */
   readonly hasHoles?: boolean | undefined
   /**
-   * The oldest copied block, below `chainFrom`. That one does not fall with the copy, because a gateway takes the blocks
-   * from there on as searched, also by an answer that is older than this status.
+   * The oldest copied block, below `chainFrom`. `chainFrom` does not decrease as blocks are copied. A gateway
+   * assumes that an answer has searched all blocks from `chainFrom` on, even if the answer is older than this
+   * status.
    */
   readonly olderFrom?: number | undefined
   readonly fills?: readonly Fill[] | undefined
@@ -142,7 +148,7 @@ const HAS_HEAD = 1
 const IS_TRACED = 2
 const HAS_CLIENT = 4
 
-/** Of what is not a body: a request names three blocks. */
+/** Room for all fields except the body; a request names three blocks. */
 const ENVELOPE_BYTES = 160
 
 const TO_PORT = ['request', 'cancel', 'askFeedEnd', 'taken', 'wantMoves', 'wantPending'] as const
@@ -246,7 +252,7 @@ export function encodeToCaller(
   }
 }
 
-/** A piece of an answer: the message in parts, those that were given as they are. */
+/** Encodes a piece of an answer: an envelope, then the given parts without copying. */
 export function encodePiece(id: number, { last, parts }: PieceParts): Uint8Array[] {
   const length = parts.reduce((sum, part) => sum + part.length, 0)
   const out = new LinkWriter(PIECE_ENVELOPE_BYTES).u8(TO_CALLER.indexOf('piece'))

@@ -88,7 +88,7 @@ async function measure(cluster: Cluster, asking: Asking): Promise<BenchRow[]> {
   // Loads the code of long answers.
   await textOf((await getLogs(url, 1, WARMING_BLOCKS)).body)
   await sleep(SETTLE_MS)
-  // What grows with the first answer and not with the second is not memory of the answer.
+  // Growth during the first answer that does not recur in the second is a one-time cost.
   const first = await measureOne('first answer', cluster, asking)
   const second = await measureOne('second answer', cluster, asking)
   const expected = await hashInParts(url, asking.blocks)
@@ -173,8 +173,8 @@ async function readSlowly(
 }
 
 /**
- * The largest rise of a process's anonymous memory above its lowest value so far: memory of earlier work that is given back meanwhile hides
- * nothing. Pages of the store, which the system can drop, do not count.
+ * The largest rise of a process's anonymous memory above its lowest value so far. So memory freed from
+ * earlier work cannot hide growth. Pages of the store do not count, because the system can drop them.
  */
 function watchMemory(pid: number | undefined) {
   const read = (): number =>

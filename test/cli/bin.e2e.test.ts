@@ -1,4 +1,7 @@
-/** `bin/drover.mjs` under a Node that is too old to run the sources: it starts the packages' own, and no process is left when it is killed. */
+/**
+ * Runs `bin/drover.mjs` under a Node that is too old for the sources. It must start the Node from its
+ * packages, and leave no process behind when it is killed.
+ */
 import assert from 'node:assert/strict'
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'

@@ -22,7 +22,7 @@ const AGAIN_MS = 5
 const HEAD_END = '\r\n\r\n'
 const REFUSAL_CHARACTERS_MAX = 500
 
-/** @param the body of every request */
+/** @param options.body the body of every request */
 export function startFlood(options: {
   readonly port: number
   readonly body: string

@@ -1,6 +1,7 @@
 /**
- * Ten clients ask the replicas for the heaviest things that there are, without pause, while blocks come: long fee histories, wide ranges of
- * logs, proofs of 1,024 slots and calls of 50 Mgas. Each must be answered, and rightly; no replica is taken for dead, no light read fails.
+ * Ten clients send the heaviest requests to the replicas without pause, while blocks arrive. They ask for
+ * long fee histories, wide log ranges, proofs of 1,024 slots and calls of 50 Mgas. Each must be answered
+ * correctly. No replica may be considered dead, and no light read may fail.
  */
 import '#test/support/core.ts'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -33,7 +34,7 @@ const PROFILE = { ...M1, accounts: 60, slots: 90 }
 const BLOCK_MS = 12_000
 const LIGHT_EVERY_MS = 10
 const LOAD_CORE = 1
-/** Light reads alone: a machine on which replicas are silent even then has too much else to do. */
+/** A period of light reads only. If replicas are unresponsive even then, the machine is too busy. */
 const CALM_MS = 5_000
 const SLOTS = 1_024
 /** State of the block that is asked about stays within it. */
@@ -114,7 +115,7 @@ const noCounts = (): Counts => ({
   ...{ answered: 0, refused: 0, refusals: new Set<string>(), wrong: [] },
 })
 
-/** What all replicas say before the storm. */
+/** The answers of all replicas before the load starts. */
 async function calmly({ replicas }: Cluster, kinds: readonly Kind[]): Promise<readonly string[]> {
   const answers: string[] = []
   for (const { method, params } of kinds) {

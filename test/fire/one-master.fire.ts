@@ -23,7 +23,7 @@ const BEHIND_BLOCKS = 20
 const WALLETS = 50
 const READ_EVERY_MS = 20
 const READY_MS = 90_000
-/** A forwarded read may take so much longer than it does while both masters are well. */
+/** Maximum extra latency of a forwarded read, compared with two healthy masters. */
 const SLOWER_MS_MAX = 300
 
 export const fire: Fire = {

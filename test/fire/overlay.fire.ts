@@ -130,7 +130,7 @@ async function away({ living, note }: Stage): Promise<void> {
   note('copiesOtherThanOne', Math.abs((await sleeper.order('report')).copies - before.copies - 1), 0)
 }
 
-/** The contact of all is among the dead. */
+/** The killed members include the contact through which all others joined. */
 async function killThird({ living: all, note }: Stage): Promise<void> {
   const living = all.filter(({ n }) => n % 3 !== 0)
   for (const one of all) one.accused.clear()

@@ -1,4 +1,7 @@
-/** A geth with the path scheme that is killed keeps blocks without their state: it takes them for known, and its head does not move to them. */
+/**
+ * A killed geth with the path scheme keeps blocks without their state. It treats them as known, and does not
+ * move its head to them.
+ */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import test from 'node:test'

@@ -26,7 +26,7 @@ export async function untilLogged(process: DroverProcess, words: string): Promis
   assert.ok(process.log.includes(words), process.log)
 }
 
-/** In place, as a bad disk would. A second call mends it. */
+/** Corrupts the file in place, as a bad disk would. A second call restores it. */
 export function flipLastByte(path: string): void {
   const bytes = readFileSync(path)
   writeFileSync(path, bytes.with(-1, (bytes.at(-1) as number) ^ 1), { flag: 'r+' })

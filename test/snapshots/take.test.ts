@@ -123,7 +123,7 @@ function assertState(store: Store, block: TestBlock): void {
   )
 }
 
-/** Calls `work` with more and more steps to live, until it ends by itself. */
+/** Reruns `work`, killing it after more steps each time, until it completes. */
 async function killedEverywhere(
   work: (steps: number) => Promise<unknown>,
   afterKill: () => unknown,

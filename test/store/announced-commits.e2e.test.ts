@@ -22,7 +22,10 @@ import type { Store } from '#state/store.ts'
 import { stored } from '#state/testing/stored.ts'
 
 const BLOCKS = 20
-/** Before and after a commit: what else may happen between it and the board. */
+/**
+ * A pause before and after each commit, so that other threads can run between the commit and the board's
+ * update.
+ */
 const PAUSE_MS = 5
 
 const directory = mkdtempSync(join(tmpdir(), 'drover-announced-'))

@@ -99,7 +99,7 @@ export class DroverProcess {
     return ended
   }
 
-  /** One that it outlives; SIGHUP only of a gateway with --members. */
+  /** Sends a signal that the process survives. Only a gateway with --members survives SIGHUP. */
   signal(signal: 'SIGSTOP' | 'SIGCONT' | 'SIGHUP'): void {
     this.#child?.kill(signal)
   }

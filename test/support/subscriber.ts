@@ -14,7 +14,7 @@ export interface Subscriber {
   close(): void
 }
 
-/** @param before a subscriber with cursors, whose events go on; `cursors` begins one */
+/** @param before an earlier subscriber to resume from, or `cursors` to start a new one with cursors */
 export async function subscribe(url: string, before?: Subscriber | 'cursors'): Promise<Subscriber> {
   const socket = new WebSocket(url.replace(/^http/, 'ws'))
   const { events, cursors }: Pick<Subscriber, 'events' | 'cursors'> =

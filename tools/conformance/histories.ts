@@ -7,7 +7,10 @@ import type { Verdict } from './run.ts'
 
 type Line = Record<'process' | 'type' | 'f' | 'key' | 'value', string>
 
-/** Stands for all values with which no answer begins. Else n concurrent appends would make n! values to try. */
+/**
+ * Stands for all values that are not a prefix of any answer. Otherwise n concurrent appends would give n!
+ * values to try.
+ */
 const UNSEEN = '\0'
 
 export function* judgeHistories(dir: string): Generator<[file: string, Verdict]> {

@@ -147,7 +147,7 @@ function withoutPlace(traces: unknown): unknown {
 }
 
 /**
- * geth's own test looks at the state before empty accounts are removed from it, a node after that: there they
+ * geth's own test reads the state before empty accounts are removed. A node reads it afterwards, when they
  * have no code hash.
  */
 function withoutRemoved(trace: unknown): unknown {

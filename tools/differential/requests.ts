@@ -89,7 +89,7 @@ const NOT_OF_OP_GETH = ['eth_config', 'eth_baseFee', 'eth_capabilities']
 
 const NAMES = Object.entries(METHODS).flatMap(([name, { weight = 1 }]) => Array<string>(weight).fill(name))
 
-/** @param only part of the names of methods that are drawn; of all, where none has it */
+/** @param only draws only methods whose name contains this text, or all methods if none does */
 export function randomRequest(hand: Hand, only = ''): Request {
   const { prng } = hand
   const names = NAMES.filter(

@@ -29,7 +29,7 @@ export const SEVERITIES = { bad: 'critical', watch: 'warning', good: 'info' } as
 export interface Alert {
   readonly name: string
   readonly expression: string
-  /** How long it must be so. */
+  /** How long the expression must hold before the alert fires. */
   readonly for: string
   readonly level: Words['level']
   readonly title: string
@@ -89,7 +89,7 @@ const WHEN = {
   },
 } as const satisfies Readonly<Record<Exclude<Trouble, 'impaired' | 'allImpaired'>, When>>
 
-/** Other alerts tell these already. */
+/** Other alerts already cover these conditions. */
 const TOLD: readonly ConditionCode[] = [
   'replica/catching-up',
   'replica/behind',
@@ -140,7 +140,7 @@ function conditions(who: string): readonly Alert[] {
     const expressions = metrics.map((metric) => `${metric}{code="${code}"} == 1`)
     return {
       name: nameOf(code),
-      // Every process watches its memory, and the gauge of no role has it.
+      // Every process reports memory shortage in a separate gauge, not in its role's condition gauge.
       expression: code === 'memory/short' ? 'drover_memory_short == 1' : expressions.join(' or '),
       for: CONDITION_FOR[level],
       level: level === 'error' ? 'bad' : 'watch',

@@ -13,7 +13,7 @@ export interface ManyOptions {
 }
 
 const PROGRESS_MS = 60_000
-/** What `all` is: those whose seeds take about as long as each other. */
+/** The scenarios of `all`. Their seeds take about equally long. */
 const ALL = SCENARIOS.filter(
   (name) => !['deep-reorgs', 'maintenance', 'sleepers', 'strays', 'liars', 'gateways'].includes(name),
 )

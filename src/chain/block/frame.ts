@@ -34,8 +34,10 @@ export const LEVELS = ['none', 'receipts', 'agreed', 'root', 'hash'] as const
 export type Level = (typeof LEVELS)[number]
 
 /**
- * Whether a block of the chain is proven as well as `wanted`. `root` and `hash` are equally strong.
- * @param agree the number of masters that the cluster requires to derive each block; above 1 every block is `agreed`
+ * Whether a block of the chain is proven at least as strongly as `wanted`. `root` and `hash` are equally
+ * strong.
+ * @param agree the number of masters that the cluster requires to derive each block; above 1 every block is
+ * `agreed`
  */
 export function isProven(level: Level, wanted: Level, agree: number): boolean {
   const strength = (of: Level): number => LEVELS.indexOf(of === 'hash' ? 'root' : of)

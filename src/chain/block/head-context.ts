@@ -8,7 +8,9 @@ export interface HeadContext {
   readonly finalized: BlockRef
 }
 
-/** Requests that were read from one connection at once. The first one that is bound sets the head of all. */
+/**
+ * Requests that were read together from one connection. All use the head that the first bound request gets.
+ */
 export interface Burst {
   head: HeadContext | undefined
 }

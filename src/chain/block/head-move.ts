@@ -1,7 +1,7 @@
-/** Which blocks went and which came when the cluster's head moved. */
+/** The blocks that were removed and added when the cluster's head moved. */
 import type { BlockRef } from './block-ref.ts'
 
-/** Blocks that one move names. A longer move is told without them. */
+/** Limit of blocks listed in one move. A longer move is reported without its blocks. */
 export const MOVE_BLOCKS_MAX = 256
 /** Newest moves that a replica keeps for gateways that connect. */
 export const MOVES_KEPT_MAX = 64

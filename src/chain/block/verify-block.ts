@@ -19,7 +19,7 @@ export const GAS_PER_BLOB = 131_072n
 export function blockDifference(block: Block): Difference | undefined {
   const { header, transactions, ommers, withdrawals } = block
   const own = systemTypeOf(transactions[0]?.type ?? 0)?.commitments?.(block)
-  // No genesis has withdrawals, whatever its chain keeps in their root.
+  // A genesis has no withdrawals, so any `withdrawalsRoot` is accepted.
   const isGenesis = header.number === 0 && withdrawals?.length === 0
   const credited =
     (isGenesis ? header : own)?.withdrawalsRoot ?? (withdrawals && withdrawalsRoot(withdrawals))

@@ -1,6 +1,6 @@
 /**
- * What a block reads of the state before it, as `debug_executionWitness` gives it. All of it proves itself: nodes
- * and codes are found by their hashes, headers by the parent links from the block.
+ * The parent state that a block reads, as `debug_executionWitness` returns it. A witness is self-verifying:
+ * nodes and codes are found by their hashes, headers by the parent links from the block.
  */
 import { jsonBytes, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
 import { headerFromJson } from '#chain/header/header-json.ts'

@@ -14,7 +14,7 @@ import { bigintTo } from '#kernel/bytes.ts'
 import { sealerOf } from './seal.ts'
 import { commitStateCalls, STATE_SYNC } from './state-sync.ts'
 
-/** Ethereum's forks that came by time there, and come by number here. */
+/** Forks that Ethereum activates by timestamp and Polygon by block number. */
 export const SHARED_FORKS = ['shanghai', 'cancun', 'prague'] as const
 export const BOR_FORKS = [
   'jaipur', 'delhi', 'indore', 'ahmedabad', 'bhilai', 'rio', 'madhugiri', 'madhugiriPro', 'dandeli', 'lisovo',
@@ -75,7 +75,10 @@ export function borRuleSet(parameters: BorParameters): RuleSet {
   }
 }
 
-/** Before Madhugiri the first block of a sprint may commit a span and state syncs. No root but the state's shows them. */
+/**
+ * Before Madhugiri the first block of a sprint may commit a span and state syncs. Only the state root
+ * reflects them.
+ */
 function lastSteps({ header, systemCalls }: Block, { has, sprintBlocks, blockAlloc }: BorParameters) {
   const mayCommit = !(has('rio') && has('madhugiri')) && header.number % sprintBlocks === 0
   if (mayCommit && systemCalls === undefined)
@@ -90,7 +93,7 @@ function lastSteps({ header, systemCalls }: Block, { has, sprintBlocks, blockAll
 function coreRules({ has, burntContract }: BorParameters): CoreRules {
   const precompiles: PrecompileRule[] = []
   if (has('madhugiri')) precompiles.push({ number: 5, version: 'osaka' })
-  // Madhugiri took Osaka's list of its day: with the KZG point evaluation, and without P256VERIFY.
+  // Madhugiri adopted Osaka's list as it was then: with the KZG point evaluation, and without P256VERIFY.
   if (!has('madhugiri') || has('lisovoPro')) precompiles.push({ number: 10, version: 'absent' })
   if (has('cancun') && (!has('madhugiri') || has('madhugiriPro')))
     precompiles.push({ number: 0x100, version: has('lisovo') ? 'osaka' : 'rip7212' })

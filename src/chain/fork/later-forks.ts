@@ -1,6 +1,7 @@
 /**
- * Forks that are scheduled after a cluster has begun. A feed or a genesis file has the config of its day. Masters learn
- * later forks from their clients and tell them in their beats, and each process adds them to that config.
+ * Forks that are scheduled after a cluster has begun. A feed or a genesis file keeps the config that it was
+ * created with. Masters learn later forks from their clients and report them in their beats. Each process
+ * adds these forks to that config.
  */
 import { type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
 import { blobParameters } from '#chain/ethereum/blob-schedule.ts'
@@ -9,10 +10,17 @@ import { faultCode } from '#kernel/fault.ts'
 import { forksIn, parseChainConfig, scheduledValuesIn } from './fork-schedule.ts'
 import { type ChainConfig, hasReached, type ScheduledFork } from './rules.ts'
 
-/** Keys for forks from `eth_config`, which has no names. A named fork at the same time replaces such a one. */
+/**
+ * Keys for forks from `eth_config`, which has no names. A named fork at the same time replaces a nameless
+ * one.
+ */
 export const NAMELESS = { blobs: 'bpoTime', unknown: 'unnamedTime' } as const
 
-/** The forks of a config after a block. Ethereum's forks by number are history on every chain. @throws Fault chain/malformed */
+/**
+ * The forks that a config schedules after a block. Ethereum's block-number forks count as passed on every
+ * chain.
+ * @throws Fault chain/malformed
+ */
 export function forksAfter(
   json: JsonObject,
   block: { readonly number: number; readonly timestamp: number },
@@ -27,7 +35,10 @@ export function forksAfter(
     })
 }
 
-/** Of two forks with one name the later in the list counts. Forks that need more than the config has are unknown. */
+/**
+ * If two forks have the same name, the later one in the list wins. If the resulting config is malformed, the
+ * new forks count as unknown.
+ */
 export function withForks(config: ChainConfig, forks: readonly ScheduledFork[]): ChainConfig {
   if (forks.length === 0) return config
   const withKey = (key: string) => forks.filter((fork) => fork.key === key).sort((a, b) => a.at - b.at)
@@ -52,7 +63,7 @@ export function configUpTo(
   return forksAfter(json, block).reduce((rest, fork) => withValue(rest, pathOf(fork), undefined), json)
 }
 
-/** Only mainnet's total difficulty is beyond exact numbers, and only its being zero counts. */
+/** Only mainnet's total difficulty is rounded. This is harmless, because it is only compared with zero. */
 export function configText(value: JsonObject | readonly ScheduledFork[]): string {
   return JSON.stringify(value, (_, field: unknown) => (typeof field === 'bigint' ? Number(field) : field))
 }

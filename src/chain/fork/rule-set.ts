@@ -1,7 +1,8 @@
 /**
- * Everything in which chains differ, at one of their forks. Execution, sources, the store and answers ask a block's
- * rule set, and never which chain they are on. `Rules.fork` names the Ethereum fork whose EVM the block has.
- * Transaction types of a chain's own are in `transaction/system-type.ts`. docs/chains.md tells how to add a chain.
+ * All chain-specific behaviour at one fork. Execution, sources, the store and answers use a block's rule set,
+ * and never check which chain they are on. `Rules.fork` names the Ethereum fork whose EVM the block has.
+ * Chain-specific transaction types are in `transaction/system-type.ts`. docs/chains.md explains how to add a
+ * chain.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import type { Difference } from '#chain/block/difference.ts'

@@ -1,7 +1,8 @@
 /**
- * Where a removed leaf leaves a branch with one child, that child takes the branch's place with a longer path. The
- * old trie names the child by the hash that it had before, and no proof of before contains it. But the proof of the
- * removed key *after* the change ends with the child. Its path, cut at the right place, gives the old node again.
+ * If a branch has one child left after a removal, that child takes the branch's place with a longer path. The
+ * old trie refers to the child by its old hash, and no proof from before the change contains the child. But
+ * the proof of the removed key *after* the change ends with the child. Its path, cut at the right place,
+ * gives the old node again.
  */
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { hexPrefix, nibblesOf } from '#chain/trie/nibbles.ts'
@@ -11,8 +12,8 @@ const ODD = 1
 const LEAF = 2
 
 /**
- * What a node may have been before it took a higher place: one node for each length of its path. The right one is
- * found by its hash. A former branch is not among them, because its content is never needed.
+ * The possible forms of a node before it moved up: one for each length of its path. The right one is found by
+ * its hash. A former branch is not among them, because its content is never needed.
  * @throws Fault chain/rlp
  */
 export function formerNodes(rlp: Uint8Array): Uint8Array[] {

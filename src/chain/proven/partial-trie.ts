@@ -70,8 +70,8 @@ export class PartialTrie {
   }
 
   /**
-   * Hashes of nodes that were taken for branches without being known, by the removed key beside them. If one was
-   * not, the root is wrong.
+   * Hashes of unknown nodes that were assumed to be branches, by the removed key next to them. If an
+   * assumption is false, the root is wrong.
    */
   get assumed(): ReadonlyMap<Uint8Array, Hex> {
     return this.#assumed

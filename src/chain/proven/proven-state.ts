@@ -126,7 +126,10 @@ export class ProvenState implements StateView {
     return isThere ? this.#account(address).storage.root() : undefined
   }
 
-  /** What {@link rootAfter} took for branches without knowing it. If one was not, the root is wrong. */
+  /**
+   * Unknown nodes that {@link rootAfter} assumed to be branches. If an assumption is false, the root is
+   * wrong.
+   */
   assumed(): readonly AssumedNode[] {
     const all: AssumedNode[] = []
     for (const [address, { hashedAddress, storage, slots }] of this.#accounts) {

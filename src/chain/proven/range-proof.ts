@@ -1,7 +1,8 @@
 /**
- * Proves that some leaves are all that a trie holds between two keys (devp2p, caps/snap.md). The proof has the nodes
- * on the paths to both ends, and those name everything outside the range. The range is right exactly when
- * the outside and the leaves together give the root. No node of the proof stands for anything inside.
+ * Proves that a list contains all leaves of a trie between two keys (devp2p, caps/snap.md). The proof has the
+ * nodes on the paths to both ends, and these nodes commit to everything outside the range. The range is
+ * correct exactly when the outside and the leaves together give the root. No node of the proof stands for
+ * anything inside.
  */
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpBytes, rlpList } from '#chain/codec/rlp-fields.ts'

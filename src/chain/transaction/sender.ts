@@ -34,7 +34,7 @@ export function recoverAuthority({
   const signed = encodeRlp([rlpOf(chainId), address, rlpOf(nonce)])
   return recoverAddress(keccak256(concatBytes(Uint8Array.of(AUTHORIZATION), signed)), yParity, r, s)
 }
-/** The first byte of what is signed, so that it is no transaction. */
+/** The first byte of a signed authorization, so that it cannot be mistaken for a transaction. */
 const AUTHORIZATION = 0x05
 
 /** The address of the contract that `creator` creates with `nonce`. */

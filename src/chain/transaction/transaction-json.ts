@@ -53,7 +53,7 @@ function fieldsOf(type: number, json: JsonObject): object {
   const bigint = (name: string): bigint => jsonBigint(json[name], name)
   const to = json['to'] === null || json['to'] === undefined ? undefined : jsonFixed(json['to'], 20, 'to')
   const said = type === 0 || json['v'] !== undefined ? bigint('v') : bigint('yParity')
-  // hardhat gives 27 or 28 for an impersonated sender. The hash shows if the parity was meant.
+  // hardhat gives 27 or 28 for an impersonated sender. The hash check verifies the conversion to a parity.
   const v = type > 0 && said >= 27n ? said - 27n : said
   const chainId = type === 0 ? (v >= 35n ? (v - 35n) / 2n : undefined) : bigint('chainId')
   return {

@@ -1,6 +1,7 @@
 /**
- * `drover config show [COMMAND]`: what a command would run with, before it runs. Every option with its value and where that came from, and
- * every limit with what happens over it: those that are options and those that are not, from the tables that the code itself reads.
+ * `drover config show [COMMAND]` prints the settings that a command would run with. It lists each option with
+ * its value and origin, and each limit, configurable or fixed, with the effect of exceeding it. The data
+ * comes from the tables that the code itself reads.
  */
 import { entryLines } from '#cli/options/help.ts'
 import { columns, quantity, shownValue } from '#cli/options/shown.ts'

@@ -110,7 +110,7 @@ const options = {
   logLevel: { ...logOptions.logLevel, default: 'warn' },
 } as const satisfies OptionTable
 
-/** A newcomer is shown the cluster even where it is still catching up by then. */
+/** After this time the cluster is shown to the user, even if it is still catching up. */
 const SERVING_MS_MAX = 8_000
 const PROBE_EVERY_MS = 25
 const PARENT_EVERY_MS = 500
@@ -163,7 +163,7 @@ interface DevCluster {
   readonly example: string
 }
 
-/** Everything that is started is the scope's from its first moment, so a start that fails or is interrupted leaves nothing behind. */
+/** The scope owns each part as soon as it starts, so a failed or interrupted start leaves nothing behind. */
 async function startCluster(values: DevOptions, log: Logger, scope: Scope): Promise<DevCluster> {
   if (values.genesisPath !== undefined && values.clientUrl === undefined)
     throw new Fault(
@@ -178,7 +178,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       `there is no socket ${socket}: start the client, and give the path that it logs ("IPC endpoint opened")`,
     )
   if (values.genesisPath !== undefined) {
-    // Here too, so that a wrong file is one clear line and not one of each role.
+    // Also checked here, so that an invalid file gives one clear error instead of one from each role.
     installCommittedCore()
     readGenesis(values.genesisPath)
   }
@@ -255,7 +255,10 @@ async function isForDevelopment(client: string): Promise<boolean> {
   return isDevClient(String(version))
 }
 
-/** A role that ends before the cluster is up has wrong options, folders or chains: starting it again would not help, so that is the end. */
+/**
+ * A role that exits during startup has wrong options, folders or chains. A restart would not help, so the
+ * whole start fails.
+ */
 function childStarter(values: DevOptions, log: Logger, scope: Scope) {
   const main = fileURLToPath(new URL('../main.ts', import.meta.url))
   let isUp = false
@@ -349,7 +352,7 @@ function print(cluster: DevCluster): void {
   )
 }
 
-/** Ready is what a newcomer sees: the gateway has a head, and every replica holds it. */
+/** Waits until the cluster is ready for users: the gateway has a head, and every replica holds it. */
 async function untilServing(gateway: string, replicas: number): Promise<void> {
   for (const end = performance.now() + SERVING_MS_MAX; performance.now() < end; ) {
     const status = await fetchStatus(gateway).catch(() => undefined)

@@ -14,7 +14,7 @@ import { openStore } from '#state/open-store.ts'
 import type { Store } from '#state/store.ts'
 import { defineCommand } from './command.ts'
 
-/** Of one snapshot, and one write. */
+/** Blocks that are read from one snapshot and written together. */
 const BLOCKS_AT_ONCE = 64
 
 const options = {
@@ -108,7 +108,9 @@ function read(store: Store, from: number, to: number): Uint8Array[] {
   }
 }
 
-/** The last block of the file that is the store's too, and where it ends: what comes after is written again. */
+/**
+ * The last block that the file shares with the store, and its end offset. The rest of the file is rewritten.
+ */
 async function lastIn(
   file: DiskFile,
   store: Store,
@@ -121,7 +123,8 @@ async function lastIn(
       last = { number, end: found.end }
     }
   } catch (thrown) {
-    // Killed within a block, or never a chain file: then nothing of it is known, and it is not touched.
+    // An export was killed in the middle of a block, or this is not a chain file. A file without a known
+    // block is left untouched.
     if (!(thrown instanceof Fault) || thrown.code !== 'import/malformed') throw thrown
   }
   if (last.number === undefined && (await file.size()) > 0)

@@ -1,4 +1,4 @@
-/** `drover gateway`: one endpoint before all replicas. */
+/** `drover gateway`: one endpoint in front of all replicas. */
 import { httpOptions } from '#cli/process/http.ts'
 import { createHome } from '#cli/process/life/home.ts'
 import { runService } from '#cli/process/life/service.ts'
@@ -79,7 +79,7 @@ Gateways with one control store show one head (docs/gateways.md).
       )
       collectLessOften(memory)
       const sharing = await sharingFor(values, home)
-      // It ends after the listener, which first lets it answer what is under way.
+      // The gateway closes after the listener, so that it can finish the requests in flight.
       const own = openScope('gateway')
       scope.spawn('stand between users and replicas', () => own.failed)
       scope.defer(() => own.close())

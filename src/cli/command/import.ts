@@ -1,4 +1,4 @@
-/** `drover import`: a chain file becomes a store, and where a feed is given that feed's content. */
+/** `drover import`: imports a chain file into a store, and also into a feed if one is given. */
 import { availableParallelism } from 'node:os'
 import { MessageChannel } from 'node:worker_threads'
 import { installCommittedCore } from '#cli/process/core.ts'

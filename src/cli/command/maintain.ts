@@ -63,15 +63,15 @@ const options = {
 } as const satisfies OptionTable
 
 const AGAIN_MS = 1_000
-/** More than an answer takes; a begin takes as long as the feed does. */
+/** Request timeout. It is generous, because beginning a maintenance waits for the feed. */
 const ANSWER_MS = 30_000
 const MASTER_BACK_MS = 120_000
 const SHELL_SIGNAL_CODE = 128
 
 interface Master {
-  /** What it answers, or its refusal. */
+  /** Returns the master's answer or its refusal. */
   post(body: object): Promise<{ readonly ok: true; readonly value: Record<string, string> } | Refused>
-  /** @param lease whose work is under way: the master hears that it is */
+  /** @param lease tells the master that the work under this lease is still running */
   status(lease?: string): Promise<MaintenanceStatus>
 }
 
@@ -115,7 +115,7 @@ async function begin(master: Master, wish: object, waitMs: number): Promise<stri
   for (let told = ''; ; ) {
     const answer = await master.post(wish).catch((thrown: unknown) => {
       if (faultCode(thrown) !== 'maintain/no-master') throw thrown
-      return thrown as Fault // it may be restarted; where it had granted the lease already, it takes it back unheard
+      return thrown as Fault // it may be restarting; it revokes a lease whose holder never reports
     })
     const lease = !(answer instanceof Fault) && answer.ok ? answer.value['lease'] : undefined
     if (lease !== undefined) return lease
@@ -131,7 +131,7 @@ function whyOf(answer: Awaited<ReturnType<Master['post']>>): string {
   return answer.ok ? `the answer names no lease: ${JSON.stringify(answer.value)}` : answer.why
 }
 
-/** The command's exit code; while it runs, what happens to the others is told. */
+/** Runs the command and returns its exit code. Meanwhile it reports on the other clients. */
 async function carryOut(
   [command, ...args]: readonly string[],
   lease: string,
@@ -178,7 +178,7 @@ async function end(lease: string, master: Master): Promise<void> {
   }
 }
 
-/** A master may be part of what was restarted. @throws Fault maintain/no-master */
+/** Retries, because the maintenance may have restarted the master too. @throws Fault maintain/no-master */
 async function untilThere<T>(ask: () => Promise<T>): Promise<T> {
   for (const untilMs = performance.now() + MASTER_BACK_MS; ; ) {
     try {

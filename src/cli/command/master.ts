@@ -50,7 +50,7 @@ import { masterSnapshotOptions, restoreMaster, restoreMastersClient } from '#cli
 import { kindOfPlace } from '#cli/process/snapshots/places.ts'
 
 const JWT_SECRET_BYTES = 32
-/** Of the meters that the two threads share. */
+/** Regions of the meters that the two threads share. */
 const FOLLOWER_REGION = 0
 const EXECUTOR_REGION = 1
 

@@ -146,7 +146,7 @@ export function renderStatus(status: GatewayStatus, nextForks: readonly Schedule
   return `${lines.join('\n')}\n`
 }
 
-/** As the page of `drover dashboard` begins. */
+/** The same verdict as at the top of the page of `drover dashboard`. */
 function verdictOf(status: GatewayStatus): string {
   const { title, effect } = documentOf(status, Date.now()).verdict
   return `${title}. ${effect}`
@@ -160,7 +160,7 @@ const CLIENT_TEXTS = {
   unlinked: 'unknown: the master is away',
 } as const satisfies Record<MasterLine['client'], string>
 
-/** As its own `/ready` says. */
+/** The same state as the replica's own `/ready` reports. */
 function stateOf({ phase, conditions }: ReplicaLine): string {
   const isAway = phase === 'ready' && whyAway(conditions) !== undefined
   return isAway ? 'not ready' : phase
@@ -175,7 +175,7 @@ export function renderMasters(masters: readonly MasterPlace[]): string {
   const states: Readonly<Record<string, string>> = answering[0]?.states ?? {}
   const silent = masters.filter((master) => master.kind === 'silent')
   const unheard = unheardMasters(masters)
-  // One that is away does not say its name: where one name is missing, too, they belong together.
+  // An unreachable master cannot report its name. If exactly one name is missing too, the two are matched.
   const [only] = silent.length === 1 && unheard.length === 1 ? unheard : []
   const where =
     unheard.length <= silent.length ? 'one of those that do not answer' : 'not named: add it to --master'

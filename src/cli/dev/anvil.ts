@@ -25,8 +25,8 @@ export interface Anvil {
   readonly http: string
   readonly webSocket: string
   /**
-   * Puts other blocks in the place of the newest ones. Undefined where the block time is no whole number of seconds: anvil's interval could
-   * not be set again.
+   * Replaces the newest blocks. Undefined if the block time is not a whole number of seconds, because anvil's
+   * interval could not be restored.
    */
   readonly replaceBlocks: ((count: number) => Promise<void>) | undefined
   /**
@@ -100,7 +100,7 @@ export async function startAnvil(
 }
 
 async function replaceBlocks(http: string, count: number, blockSeconds: number): Promise<void> {
-  // anvil 1.7.1 fails where it makes a block while it replaces some.
+  // anvil 1.7.1 fails if it mines a block during a reorganisation.
   await call(http, 'evm_setIntervalMining', [0])
   await new Promise((resolve) => setTimeout(resolve, REST_MS))
   try {

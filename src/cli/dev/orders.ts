@@ -1,6 +1,6 @@
 /**
- * The channel between `drover dev` and its dashboard: the dev cluster offers what may be broken, the page orders it. Only a process that
- * `drover dev` has started has this channel.
+ * The channel between `drover dev` and its dashboard. The dev cluster offers faults, and the page requests
+ * them. Only a child process of `drover dev` has this channel.
  */
 import type { DevOffers } from '#roles/dashboard/contract.ts'
 import type { DevControl, Order } from '#roles/dashboard/page/orders.ts'
@@ -39,7 +39,7 @@ export function takeOffers(dev: Peer): () => DevControl | undefined {
   return () => control
 }
 
-/** The end of `drover dev`. A dashboard that was started again is made the same offers. */
+/** The `drover dev` side of the channel. A restarted dashboard gets the same offers. */
 export function offerOrders(
   dashboard: Peer,
   offers: DevOffers,

@@ -19,7 +19,7 @@ export interface Child {
   pid(): number | undefined
   /** Resolves with the child's first "ready" message. */
   readonly ready: Promise<unknown>
-  /** To the process that runs now. A message to none is dropped. */
+  /** Sends to the current process. The message is dropped if no process is running. */
   send(message: object): void
   /** Messages of the child and of those that are started in its place. */
   onMessage(handler: (message: object) => void): void

@@ -18,7 +18,7 @@ export function hostOf(clientUrl: string): string {
   return clientUrl.startsWith('ipc:') ? '127.0.0.1' : new URL(clientUrl).hostname
 }
 
-/** Beside one client all masters are on one machine, or name it by one address. */
+/** Assumes that all masters of one client run on one machine, or use the same address for it. */
 export function clientIdIn({
   clientId,
   clientUrl,

@@ -97,7 +97,8 @@ export function feedOpener(
     const { openKafkaRecordLog } = await import('#platform/kafka/record-log.ts')
     return openKafkaRecordLog({
       brokers: place.brokers,
-      // Another one each time: one that stands still accepts connections, and would be asked for as long as it does.
+      // Rotate the first broker: a stalled broker still accepts connections, and would otherwise be chosen
+      // every time.
       firstAsked: opened++ % place.brokers.length,
       topic,
       mayCreate,
@@ -120,7 +121,7 @@ export function neededTrimSecret(values: TrimSecretSettings & { readonly feed: s
   return secret
 }
 
-/** The cluster that was named, by the address of the feed too. @throws Fault options/feed */
+/** The cluster named by the option or by the feed's address. @throws Fault options/feed */
 export function clusterIn({
   feed,
   cluster,

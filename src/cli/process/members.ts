@@ -1,6 +1,6 @@
 /**
- * The members that a gateway talks to: a fixed list from its options, or a file that an operator changes while the gateway runs. The file is
- * looked at each second and at SIGHUP. A file that cannot be used changes nothing: the members of before stay.
+ * The members that a gateway talks to: a fixed list from its options, or a file that an operator edits at
+ * runtime. The file is checked every second and on SIGHUP. If it is invalid, the previous members stay.
  */
 import { readFileSync } from 'node:fs'
 import { Fault, messageOf } from '#kernel/fault.ts'

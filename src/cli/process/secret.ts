@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { Fault, messageOf } from '#kernel/fault.ts'
 import type { OptionTable } from '#ports/options.ts'
 
-/** A thief of one handshake could guess a shorter one. */
+/** An attacker who captures one handshake could guess a shorter secret. */
 const SECRET_CHARACTERS_MIN = 16
 
 /** Of every process that calls another one of the cluster, or is called. */

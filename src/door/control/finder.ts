@@ -1,6 +1,7 @@
 /**
- * Finds the members of the control store and their leader. A refresh asks all known addresses at once, waits for
- * a majority and a moment more, and believes the freshest. So neither a dead member nor a near, stale one decides.
+ * Finds the members of the control store and their leader. A refresh asks all known addresses at once, waits
+ * for a majority and a short grace period, and uses the newest answer. So neither a dead member nor a nearby,
+ * stale one decides.
  */
 import { Fault } from '#kernel/fault.ts'
 import { type ControlCall, type LineParts, Lines } from './lines.ts'

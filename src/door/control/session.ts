@@ -20,7 +20,10 @@ interface Waiting extends PromiseWithResolvers<Outcome> {
   readonly deadlineMs: number
 }
 
-/** A store may have dropped an idle session. A write that first learns so at a retry could not tell if it has run. */
+/**
+ * A store may have dropped an idle session. If the client discovered this only on a retry, it could not tell
+ * whether the write had run.
+ */
 const IDLE_MAX_MS = 60_000
 
 export function createSession(

@@ -1,6 +1,6 @@
 /**
- * The place of a notification among all events, as text for a client. Any gateway of the cluster can go on behind
- * it: the events between two served heads follow from their blocks alone, in one order.
+ * The position of a notification among all events, as text for a client. Any gateway of the cluster can
+ * resume after it: the events between two served heads follow from their blocks alone, in a fixed order.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { BlockChange, ServedPlace } from '#protocol/subscriptions/served-move.ts'
@@ -15,7 +15,7 @@ export interface Cursor extends BlockChange {
   readonly logIndex: number
 }
 
-/** Behind all events up to this head. */
+/** The cursor after all events up to this head. */
 export function cursorAt(place: ServedPlace): Cursor {
   return { from: place, to: place, block: place.head, isRemoved: false, logIndex: BEHIND_ALL_LOGS }
 }

@@ -43,7 +43,8 @@ interface Block {
 
 /**
  * Checks the range.
- * @returns what tells the traces. It rejects where a block cannot be read or has left the chain, and when the subscription ends
+ * @returns a function that sends the traces. It rejects if a block cannot be read or has left the chain, and
+ * when the subscription ends
  * @throws RpcFailure
  */
 export async function openTraceChain(

@@ -15,7 +15,7 @@ export function deltaFrom(changes: BlockChanges, view: StateView, rules: Rules):
   for (const change of changes.accounts) {
     const { address } = change
     if (change.changed || removesEmpty(change, view)) accounts.push({ address, after: accountAfter(change) })
-    // What is wiped without storage to clear had zeros there, so all slots that it lists differ.
+    // A wiped account with no storage to clear had only zeros, so all its listed slots have changed.
     if (clears(change, view, rules)) cleared.push(address)
     for (const { key, value } of change.slots) slots.push({ address, key, value })
   }
@@ -26,12 +26,18 @@ function accountAfter({ exists, nonce, balance, codeHash }: BlockChange): Accoun
   return exists ? { nonce, balance: bigintFrom(balance), codeHash } : undefined
 }
 
-/** An empty account that was there is gone once it is touched (EIP-161); to the EVM it was no more before than after. */
+/**
+ * An existing empty account is removed when it is touched (EIP-161). The EVM sees it as absent both before
+ * and after.
+ */
 function removesEmpty({ address, wiped, exists }: BlockChange, view: StateView): boolean {
   return wiped && !exists && view.account(address, new Uint8Array(ACCOUNT_BYTES)) === Lookup.found
 }
 
-/** From Cancun on only what was created in the same transaction is deleted (EIP-6780), so nothing is cleared. */
+/**
+ * From Cancun on only an account created in the same transaction is deleted (EIP-6780), so nothing is
+ * cleared.
+ */
 function clears({ address, wiped, existed }: BlockChange, view: StateView, rules: Rules): boolean {
   return wiped && existed && !isActive(rules, 'cancun') && (view.hasStorage?.(address) ?? true)
 }

@@ -1,6 +1,7 @@
 /**
- * A block step by step, each transaction a session of its own on what those before it have made: for receipts that hold the state root
- * after each transaction (before Byzantium), and for what is done to state outside of any transaction (the DAO fork).
+ * Executes a block in steps: each transaction runs in its own session, on the state that the earlier ones
+ * left. This is needed for receipts with intermediate state roots (before Byzantium), and for state changes
+ * outside transactions (the DAO fork).
  */
 import { makeDelta } from '#chain/delta/delta-builder.ts'
 import type { Delta } from '#chain/delta/delta.ts'

@@ -23,7 +23,8 @@ export function transact(
   const transaction = block.transactions[i] as Transaction
   const { receipts, gas } = made
   const before = receipts.at(-1)?.cumulativeGasUsed ?? 0n
-  // Of Amsterdam's two sums a transaction may fill each by another part of its limit (EIP-8037): which blocks it is in the client has decided.
+  // From Amsterdam on, different parts of a transaction's limit count towards two gas sums (EIP-8037). The
+  // client has already decided that the transaction fits.
   if (
     !isActive(rules, 'amsterdam') &&
     before + transaction.gasLimit > block.header.gasLimit &&

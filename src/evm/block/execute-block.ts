@@ -35,8 +35,8 @@ export interface ExecutedBlock {
 }
 
 /**
- * The block breaks the rules (a transaction that cannot be in a block, a failing system call), or this release cannot execute it, or, if
- * `missing` is there, the view lacks that state.
+ * The block breaks the rules (an invalid transaction, a failing system call), or this release cannot execute
+ * it. If `missing` is present, the cause is instead that the view lacks those keys.
  */
 export interface RefusedBlock extends Failure {
   readonly kind: 'refused'
@@ -105,7 +105,10 @@ function runBlock(evm: Evm, block: Block, rules: Rules, pace: Pace): Failure | O
   return creditBlock(evm, block, rules) ?? { receipts, requests, gasUsed }
 }
 
-/** Numbers that no chain reaches, and that the core does not count in; and more blobs than the fork allows (EIP-4844). */
+/**
+ * Refuses numbers that are too large for the core; no real chain reaches them. Also refuses more blobs than
+ * the fork allows (EIP-4844).
+ */
 export function impossibleHeader({ header }: Pick<Block, 'header'>, { blob }: Rules): Failure | undefined {
   const { gasLimit, baseFeePerGas = 0n, blobGasUsed = 0n, excessBlobGas = 0n } = header
   if (gasLimit > U64_MAX || baseFeePerGas > U64_MAX)

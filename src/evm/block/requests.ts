@@ -45,7 +45,8 @@ export function collectRequests(
         ] as const)
       : []),
   ] as const) {
-    // Not refused where there is no code, as EIP-7002 and 7251 want: anvil has none, and the header's hash says what there was.
+    // EIP-7002 and 7251 refuse a block if the contract has no code. Drover accepts it, because anvil has no
+    // such code and the header's requests hash checks the result.
     const outcome = evm.systemCall(address, new Uint8Array(0))
     if (outcome.kind !== 'success') return failureOf(`the system call for requests of type ${type}`, outcome)
     requests.push(concatBytes(Uint8Array.of(type), outcome.output))

@@ -7,7 +7,7 @@ import { fromHex } from '#kernel/bytes.ts'
 import type { Step } from '#chain/fork/rule-set.ts'
 import { balanceOf } from '#evm/pre-check.ts'
 
-/** Why a block cannot be executed; with the keys where it is for want of state. */
+/** Why a block cannot be executed. If state is missing, `missing` lists the keys. */
 export interface Failure {
   readonly reason: string
   readonly missing?: readonly MissingKey[]

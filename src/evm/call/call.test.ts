@@ -84,7 +84,7 @@ test('lengths that no modexp may have are out of gas where they could not be pai
   assert.equal(reasonOf(lengths(1_024n, 1n, 1_024n)), 'returned')
   assert.equal(reasonOf(lengths(1_025n, 1n, 1n)), tooLong)
   assert.equal(reasonOf(lengths(1n, 1n, 2n ** 100n)), 'out of gas')
-  // 2 · 5,000² is what there is, but for the price of the transaction.
+  // 2 · 5,000² is all the available gas, before the transaction's intrinsic cost.
   assert.equal(reasonOf(lengths(39_984n, 1n, 1n)), tooLong)
   assert.equal(reasonOf(lengths(40_000n, 1n, 1n)), 'out of gas')
 })

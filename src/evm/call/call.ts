@@ -1,6 +1,7 @@
 /**
- * Calls at a block, as geth's eth_call makes them: there is no signature, gas is capped, the gas price is zero unless given (and then so is the base
- * fee that the code sees), nonces are not checked, the balance is. A caller belongs to one thread.
+ * Runs calls at a block like geth's eth_call. There is no signature, and gas is capped. Without a gas price,
+ * both the price and the base fee that the code sees are zero. The balance is checked, but the nonce is not.
+ * A caller belongs to one thread.
  */
 import type { Header } from '#chain/header/header.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
@@ -35,7 +36,7 @@ export interface CallContext {
   readonly environment?: EvmEnvironment
   /** Whether estimates keep within EIP-7825's gas of one transaction; by default, as the rules say. */
   readonly isTransactionCapped?: boolean
-  /** Gas that a call may use at most; a larger wish is cut, silently, as geth does. */
+  /** The gas cap of a call. A higher limit is silently lowered, as in geth. */
   readonly gasMax: bigint
   /** Asked while code runs. */
   readonly pace: Pace
@@ -44,7 +45,7 @@ export interface CallContext {
 
 interface Gas {
   readonly gasUsed: bigint
-  /** Before refunds: what must have been there. */
+  /** The gas that the run needed, before refunds. */
   readonly gasSpent: bigint
 }
 
@@ -117,7 +118,10 @@ export function outcomeInGethsWords(
   }
 }
 
-/** Environments of the last block called at: most calls are at one block and name no price, and the core keeps one that it knows. */
+/**
+ * Caches the environments of the last block used. Most calls use the same block and no gas price, and the
+ * core reuses an unchanged environment.
+ */
 function createEnvironments() {
   let last: { header: Header; rules: Rules; priced: EvmEnvironment } | undefined
   let free: { of: EvmEnvironment; variants: (EvmEnvironment | undefined)[] } | undefined

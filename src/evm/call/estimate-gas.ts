@@ -1,4 +1,7 @@
-/** eth_estimateGas as geth does it (eth/gasestimator): one run with all the gas, one with what that needed, then a search between. */
+/**
+ * eth_estimateGas as in geth (eth/gasestimator). The call runs with the maximum gas, then with the gas that
+ * this run needed. A binary search follows.
+ */
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
@@ -29,7 +32,7 @@ export type Estimate =
   | { readonly kind: 'exceeds'; readonly allowance: bigint }
   /** The sender cannot pay for the value or the blobs, in geth's words. */
   | { readonly kind: 'noFunds'; readonly reason: string }
-  /** With `gas` it ended so. A refusal is geth's `failed with <gas> gas: <reason>`. */
+  /** The call failed with the limit `gas`. A refusal is geth's `failed with <gas> gas: <reason>`. */
   | Failed
 
 export function estimateGas(caller: CallRunner, input: CallInput, context: CallContext): Estimate {
@@ -58,7 +61,7 @@ export function estimateGas(caller: CallRunner, input: CallInput, context: CallC
 }
 
 function search(attempt: (gas: bigint) => CallOutcome, first: Returned, bound: bigint): Estimate {
-  // What ran with all the gas used this much; one less cannot do, but for code that looks at the gas it has.
+  // Less gas than the first run used cannot be enough, unless the code checks its remaining gas.
   let low = first.gasUsed - 1n
   let high = bound
   const tryAt = (gas: bigint): Failed | undefined => {
@@ -107,7 +110,7 @@ function upperBound(
     const balance = balanceOf(input.from ?? new Uint8Array(20), view)
     if (typeof balance !== 'bigint') return balance
     const { value = 0n, blobVersionedHashes: blobs = [], maxFeePerBlobGas = 0n } = input
-    // As in geth, a balance that is just enough is too little, and so is none for a value of none.
+    // As in geth, the balance must exceed the value, even if the value is zero.
     if (value >= balance) return { kind: 'noFunds', reason: 'insufficient funds for transfer' }
     // geth's sum has 256 bits; the call itself is then refused.
     const blobCost = BigInt.asUintN(256, BigInt(blobs.length) * GAS_PER_BLOB * maxFeePerBlobGas)

@@ -86,7 +86,7 @@ export function readOverrides(
       if (overrides.has(toHex(to))) return refused(`${name(to)} is already overridden`)
       precompiles.push({ at: to, runs: at })
     }
-    // Whatever is overridden of it, it becomes an ordinary account.
+    // Any override turns a precompile into an ordinary account.
     if (isPrecompile) precompiles.push({ at })
     if (override.state && override.stateDiff) return refused(`${name(at)} has both 'state' and 'stateDiff'`)
   }

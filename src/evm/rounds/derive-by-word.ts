@@ -1,7 +1,7 @@
 /**
- * Executes a block on values that its client has said, without a proof. Clients for development have state that no
- * header commits to: they change it without a block, and a fork of another chain has no state root at all. What the
- * header says of receipts and gas must still fit.
+ * Executes a block on values that its client has reported, without a proof. Development clients have state
+ * that no header commits to: they change it without a block, and a fork of another chain has no state root at
+ * all. Receipts and gas must still match the header.
  */
 import type { Block, Frame } from '#chain/block/frame.ts'
 import type { Difference } from '#chain/block/verify-block.ts'

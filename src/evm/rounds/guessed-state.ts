@@ -1,7 +1,7 @@
 /**
- * A state with holes that a block can be run on all the same. What is not known counts as absent and is noted, so
- * that one run finds many missing keys. Its result counts only if nothing was noted. A missing code ends the run,
- * because the core keeps codes by their hashes for later runs.
+ * Lets a block run on incomplete state. An unknown key counts as absent and is recorded, so that one run
+ * finds many missing keys. The result is valid only if no key was recorded. A missing code ends the run,
+ * because the core caches codes by their hashes for later runs.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { KeySet, type StateKeys } from '#chain/proven/state-keys.ts'

@@ -8,7 +8,7 @@ const RETURN = 0xf3
 const CALLS = [0xf1, 0xf2, 0xf4, 0xfa]
 
 const WRITE_PROTECTION = 'write protection'
-/** Of a transaction that is in its block, though it could not begin. */
+/** The error of a deposit that is included in its block although it could not start. */
 export const FAILED_DEPOSIT = 'failed deposit transaction'
 
 const TEXTS: Record<string, string> = {
@@ -29,7 +29,10 @@ const TEXTS: Record<string, string> = {
   'OutOfGas(ReentrancySentry)': 'out of gas: not enough gas for reentrancy sentry',
 }
 
-/** Instructions whose write protection geth finds when it asks for their gas, and then takes for a lack of it. */
+/**
+ * For these instructions geth checks write protection while computing gas, and reports a violation as out of
+ * gas.
+ */
 const PROTECTED_BY_GAS: readonly number[] = [0x55, 0xf0, 0xf1, 0xf5, 0xff]
 
 /** @param creates whether the frame created a contract */
@@ -48,7 +51,7 @@ export function haltText(
   switch (reason) {
     case 'StackUnderflow':
     case 'StackOverflow':
-      // revm calls a DUP or SWAP of what is not there an overflow.
+      // revm reports a DUP or SWAP with too few stack items as an overflow.
       if (stackItems < STACK_ITEMS_MAX) return `stack underflow (${stackItems} <=> ${operandsOf(opcode)})`
       // Whatever overflows pushes one item more than it takes.
       return `stack limit reached ${stackItems} (${STACK_ITEMS_MAX - 1})`

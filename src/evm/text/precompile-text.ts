@@ -1,6 +1,7 @@
 /**
- * geth's words for inputs that a precompile refuses (core/vm/contracts.go and the libraries under it), from revm's. They are seen where a
- * call is to the precompile itself; inside a frame only that it failed is.
+ * Translates revm's errors for invalid precompile input into geth's messages (core/vm/contracts.go and its
+ * libraries). Users see them only when they call a precompile directly. A nested call shows only that it
+ * failed.
  */
 export const MODEXP_TOO_LONG = 'one or more of base/exponent/modulus length exceeded 1024 bytes'
 

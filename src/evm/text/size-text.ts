@@ -15,13 +15,13 @@ const CREATE = 0xf0
 const CREATE2 = 0xf5
 const CREATIONS: ReadonlySet<number> = new Set([CREATE, CREATE2])
 
-/** @returns undefined if the size of no operand is why it failed */
+/** @returns undefined unless an operand that is too large caused the failure */
 export function sizeText(
   halted: Pick<Halted, 'reason' | 'opcode' | 'operands' | 'gasUsed'>,
   spec: number,
 ): string | undefined {
   const { reason, opcode, operands, gasUsed } = halted
-  // Where gas runs out behind the salt, that is not among the operands.
+  // If CREATE2 runs out of gas after reading its salt, the salt is not among the operands.
   if (operands.length === 0 || (opcode === CREATE2 && reason === 'OutOfGas(Basic)')) return undefined
   const end = memoryEnd(opcode, operands)
   if (end >= UINT64_END) return 'gas uint64 overflow'

@@ -1,7 +1,7 @@
 /**
- * The logs of a run with their places in the block, and on demand its transfers of ether among them, as `traceTransfers`
- * of eth_simulateV1 wants them (geth's internal/ethapi/logtracer.go): a transfer looks like one of an ERC-20 token at
- * ERC-7528's address. What was reverted has no logs, but its places stay empty.
+ * Collects the logs of a run with their indexes in the block. Optionally adds ether transfers, for
+ * `traceTransfers` of eth_simulateV1 (geth's internal/ethapi/logtracer.go). Each looks like an ERC-20
+ * transfer at ERC-7528's address. Reverted logs are dropped, but their indexes are not reused.
  */
 import type { EvmLog } from '#core/evm-values.ts'
 import { type EnteredFrame, FRAME_OPCODE, type RunWatcher } from '#core/run-watcher.ts'

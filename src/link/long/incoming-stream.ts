@@ -1,6 +1,6 @@
 /**
- * A long answer as it comes over a link, read at its reader's pace. Bytes lie in chunks that are used again; the sender is told what the
- * reader has taken and is never further ahead than one window.
+ * A long answer that arrives over a link at its reader's pace. The bytes are held in pooled chunks. Consumed
+ * bytes are acknowledged, and the sender is at most one window ahead.
  */
 import type { ByteStream } from '#kernel/byte-stream.ts'
 import type { Parts } from '#kernel/bytes.ts'
@@ -72,7 +72,7 @@ export function createIncomingStream(
         inHand = undefined
         if (state === 'open') events.taken(length)
       }
-      // What came before a break is still what was answered.
+      // Bytes that arrived before the stream broke are still valid.
       if (came.length > 0) return take()
       if (state === 'whole') return undefined
       if (state === 'broken') throw new Fault('net/lost', why)

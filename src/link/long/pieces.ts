@@ -16,9 +16,10 @@ export function wholePieces(parts: readonly Uint8Array[]): Pieces {
 }
 
 /**
- * The stream is asked for more only when all that it gave has left, because it may use its bytes again then.
+ * The stream is read again only after all its earlier bytes are sent, because it may then reuse its buffers.
  * @param head bytes that go before those of the stream
- * @param events `left` resolves when all pieces so far have left; `ready`: a piece that was not there is there now
+ * @param events `left` resolves when all pieces so far are sent; `ready` is called when an awaited piece is
+ * available
  */
 export function streamedPieces(
   head: readonly Uint8Array[],

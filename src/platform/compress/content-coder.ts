@@ -8,7 +8,7 @@ import type { Parts } from '#kernel/bytes.ts'
 import { piecesOf } from '#platform/net/pieces.ts'
 import type { ContentCoder } from '#ports/net/content-coding.ts'
 
-/** Made at once; the event loop has a turn for each. */
+/** Output bytes per chunk. Each chunk takes one turn of the event loop. */
 const CHUNK_BYTES = 64 * 1024
 const CODERS = {
   zstd: () =>

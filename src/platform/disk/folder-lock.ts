@@ -1,7 +1,8 @@
 /**
- * One process at a time for a folder that only one may write, or for a port that the system would let several share. The lock file names
- * its holder. A dead holder's lock is taken over: its pid is gone, or belongs to a process that started later. The pid of a holder in another
- * container means nothing here, so each holder also listens on a socket beside the lock, and the kernel answers for it.
+ * Gives one process exclusive use of a folder, or of a port that the system would let several share. The lock
+ * file names its holder. A dead holder's lock is taken over: its pid is gone, or belongs to a process that
+ * started later. A pid from another container means nothing here. So each holder also listens on a socket
+ * beside the lock, and the kernel answers for it.
  */
 import { linkSync, readFileSync, readlinkSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
@@ -27,7 +28,7 @@ export interface Held {
   readonly what: string
 }
 
-/** A process that is alive has the file, or one in another container that cannot be asked. */
+/** The lock is held by a live process, or by a process in another container that cannot be probed. */
 export class LockTaken extends Error {
   readonly pid: number | undefined
   readonly where: 'here' | 'another container' | 'another container, without a socket'
@@ -73,7 +74,7 @@ export function holderOf(path: string): number | undefined {
 export function lockFile(path: string): () => void {
   const own = `${path}.${process.pid}.${process.hrtime.bigint()}`
   const folder = dirname(path)
-  // It listens before the lock is seen: no lock of a living process is without.
+  // Listen before the lock becomes visible, so that a live holder's lock never lacks its socket.
   const socket = `${basename(own)}.socket`
   const closeSocket = ownPids === undefined ? undefined : openLifeSocket(folder, socket)
   const holder: Holder = {
@@ -90,15 +91,17 @@ export function lockFile(path: string): () => void {
     rmSync(own, { force: true })
   }
   return () => {
-    // In this order: a lock without its socket would be taken over, and the new holder's be removed.
+    // Remove the lock first. A lock without its socket could be taken over, and this call would then remove
+    // the new holder's lock.
     rmSync(path, { force: true })
     closeSocket?.()
   }
 }
 
 /**
- * Only one process may follow a dead holder, or two that start together would remove each other's lock. So a process first takes a lock with
- * the name of the dead holder, and moves it over the old one. A process that dies in between is followed in the same way.
+ * Only one process may take over from a dead holder, or two that start together would remove each other's
+ * lock. So a process first takes a lock named after the dead holder, and renames it over the old one. If it
+ * dies in between, that lock is taken over in the same way.
  */
 function takeLock(path: string, own: string): void {
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
@@ -110,7 +113,7 @@ function takeLock(path: string, own: string): void {
     const next = `${path}.after-${holder?.pid ?? 0}-${holder?.started ?? ''}`
     takeLock(next, own)
     if (readLock(path) !== text) {
-      rmSync(next) // another process has followed it before
+      rmSync(next) // another process took over first
       continue
     }
     renameSync(next, path)
@@ -120,7 +123,7 @@ function takeLock(path: string, own: string): void {
   throw new LockTaken(path, readHolder(path))
 }
 
-/** A link is made whole or not at all, unlike a file that is created and then written. */
+/** Creating a hard link is atomic, unlike creating a file and then writing it. */
 function tryLink(own: string, path: string): boolean {
   try {
     linkSync(own, path)

@@ -17,7 +17,7 @@ export interface ProbeData {
   readonly answer: Int32Array
 }
 
-/** Returns what ends it, or undefined where the folder's volume takes no sockets. */
+/** Returns a function that closes the socket, or undefined if the volume does not support sockets. */
 export function openLifeSocket(folder: string, name: string): (() => void) | undefined {
   const opened = openSync(folder, 'r')
   const server = createServer((socket) => socket.destroy())

@@ -1,6 +1,7 @@
 /**
- * Bytes that no honest client sends, or that parsers are known to differ about, at our server and at node:http. What follows a request
- * that is answered and kept is shown to be read as the next request; what is refused ends the connection.
+ * Sends malicious or ambiguous bytes to our server and to node:http. If a request is answered and the
+ * connection stays open, the following bytes must be read as the next request. A refused request must close
+ * the connection.
  */
 import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
@@ -18,7 +19,7 @@ const LIMITS = { headersMax: 64, headTimeMaxMs: 1_000, requestTimeMaxMs: 1_000 }
 
 /** Statuses with what the handler saw of the body; `open`: the probe that follows is answered; `closed`: the server ends it. */
 type Outcome = `${string}${'open' | 'closed'}`
-/** Of ours, and of node:http where it is another. */
+/** The outcome for our server, and for node:http if it differs. */
 type Case = readonly [name: string, bytes: string, own: Outcome, node?: Outcome | 'not asked']
 
 const cases: readonly Case[] = [

@@ -60,7 +60,7 @@ export const httpLimits = {
     over: 'the connection is read again after the answer; two reads of 64 KiB may have come before',
   },
   compressedBytesMin: {
-    value: 16_384, // below, the fixed price of 100 µs buys little
+    value: 16_384, // below this size, the fixed cost of 100 µs saves little
     unit: 'bytes',
     what: 'answers that are sent without compression, whatever the client accepts',
     over: 'compressed with zstd or gzip',

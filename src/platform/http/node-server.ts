@@ -23,10 +23,10 @@ import { type HttpLimits, limitValues } from './limits.ts'
 import { listenAt } from './listening.ts'
 import { originForm } from './message/request-head.ts'
 
-/** How often Node looks for requests that take too long; its own half minute would make ten seconds forty. */
+/** How often Node checks for request timeouts. Its default of 30 s would stretch a 10 s timeout to 40 s. */
 const CHECK_MS = 500
 
-/** @param limits others than the named ones, for tests */
+/** @param limits overrides of the default limits, for tests */
 export function createNodeHttpServer(limits: Partial<HttpLimits> = {}): HttpServer {
   const all = { ...limitValues(), ...limits }
   return {
@@ -68,7 +68,7 @@ export function createNodeHttpServer(limits: Partial<HttpLimits> = {}): HttpServ
           await closed.promise
           clearTimeout(idle)
           clearTimeout(cut)
-          server.close(() => {}) // its look for late requests ends here
+          server.close(() => {}) // also stops Node's check for request timeouts
         },
       }
     },
@@ -142,7 +142,10 @@ async function answer(
   }
 }
 
-/** The body, or its refusal: then the rest is read and dropped, so that its sender can hear it. */
+/**
+ * The body, or a refusal. After a refusal the rest is read and dropped, so that the client receives the
+ * response.
+ */
 function readBody(
   request: IncomingMessage,
   refusalOf: (bodyBytes: number) => HttpResponse<WholeBody> | undefined,

@@ -189,7 +189,7 @@ test('a client that pipelines without waiting is read ahead by no more than the 
     // 20 MB: more than the buffers of two sockets hold.
     client.send(`${POST}X-Padding: ${'x'.repeat(10_000)}\r\n\r\n`.repeat(2_000))
     await reached.promise
-    // Another client is answered a hundred times meanwhile: time enough to have read all, were it read.
+    // Answer another client a hundred times. A server that kept reading would have read everything by then.
     const other = converse(port)
     for (let i = 1; i <= 100; i++) {
       other.send(`GET /other HTTP/1.1\r\nHost: x\r\n\r\n`)

@@ -21,7 +21,7 @@ const REFILL_SWEEPS = 60
 /** A socket that holds more unsent bytes gets no further answer. */
 const UNSENT_BYTES_MAX = 16_384
 
-/** @param limits others than the named ones, for tests */
+/** @param limits overrides of the default limits, for tests */
 export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServer {
   const all = { ...limitValues(), ...limits }
   return {
@@ -106,7 +106,10 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
   }
 }
 
-/** Not `tls.createServer`: here a handshake counts as a connection of its client, and has the time of a head. */
+/**
+ * Not `tls.createServer`: here a handshake counts as a connection of its client, and has the same timeout as
+ * a request head.
+ */
 function secured(socket: Socket, secureContext: SecureContext): TLSSocket {
   const options = { isServer: true, secureContext, highWaterMark: UNSENT_BYTES_MAX }
   return new TLSSocket(socket, options)

@@ -1,4 +1,4 @@
-/** Which implementation of the HttpServer port a process uses: our own, or Node's, whose behaviour ours is held against. */
+/** Selects the implementation of the HttpServer port: our own, or Node's, against which ours is tested. */
 import type { HttpServer } from '#ports/net/http.ts'
 import type { HttpLimits } from './limits.ts'
 import { createNodeHttpServer } from './node-server.ts'

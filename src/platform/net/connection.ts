@@ -84,7 +84,7 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
       if (how === 'dropQueued') return void socket.destroy()
       flush()
       socket.end()
-      socket.destroySoon() // when all has been taken: never, where the other end has stopped
+      socket.destroySoon() // waits for all writes, which never finish if the peer has stalled
       const timer = setTimeout(() => socket.destroy(), CLOSE_MS)
       socket.once('close', () => clearTimeout(timer))
     },

@@ -25,7 +25,7 @@ export class DirectWriter {
         ? writeSync(this.#fd, data, null, 'latin1')
         : writeSync(this.#fd, data, 0, length)
     } catch {
-      return 0 // no room, or a reset: the stream meets the same
+      return 0 // buffer full or reset: the stream will hit the same condition
     }
   }
 }

@@ -1,6 +1,7 @@
 /**
- * A port for several threads of one process. `reusePort` would hide that another process has it, or let two processes share it unseen: so
- * the port is first taken without it, under a lock; then a second try shows whether the system lets it be shared at all.
+ * Claims a port for several threads of one process. `reusePort` would let two processes share the port
+ * unnoticed. So the port is first bound without it, under a lock. A second bind then shows whether the system
+ * supports sharing.
  */
 import { createServer } from 'node:net'
 import { tmpdir, userInfo } from 'node:os'

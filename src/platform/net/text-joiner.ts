@@ -1,7 +1,7 @@
 /**
- * Joins the pieces of the texts that an execution client sends on one connection. A text has many megabytes where it is
- * a witness, so its pieces are joined only once, when its end has come. A response over the limit is skipped, and its
- * call gets geth's error for that: other calls on the connection go on.
+ * Joins the pieces of the messages that an execution client sends on one connection. A witness has many
+ * megabytes, so the pieces are joined only once, at the end. A response over the limit is skipped, and its
+ * call gets geth's error for that case. Other calls on the connection continue.
  */
 export interface TextJoiner {
   /** Takes the next piece of a text. False where the text is over the limit and no call waits for it. */

@@ -9,7 +9,7 @@ export interface FrameHandler {
   /** The text is whole. */
   end(): void
   control(opcode: number, payload: Buffer): void
-  /** No frame of a server without extensions. */
+  /** Called for a frame that a server without extensions must not send. */
   malformed(what: string): void
 }
 
@@ -60,7 +60,7 @@ export function frameReader(on: FrameHandler): (bytes: Buffer) => void {
   }
 }
 
-/** As far as the bytes that are there say it. */
+/** The header's length, as far as the bytes received so far determine it. */
 function headerBytes(header: Buffer): number {
   const length = (header[1] ?? 0) & 0x7f
   return 2 + (length === 126 ? 2 : length === 127 ? 8 : 0)

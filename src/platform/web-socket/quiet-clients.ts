@@ -1,4 +1,4 @@
-/** Clients of WebSockets that may be gone without a word: a quiet one is asked with a ping, and cut if it stays quiet. */
+/** Detects dead WebSocket clients. An idle client gets a ping, and is disconnected if it stays silent. */
 import { webSocketLimits } from './limits.ts'
 
 const QUIET_MS_MAX = webSocketLimits.quietTimeMaxMs.value
@@ -6,7 +6,10 @@ const QUIET_MS_MAX = webSocketLimits.quietTimeMaxMs.value
 export interface QuietClient {
   readonly ping: () => void
   readonly cut: () => void
-  /** Sent and not taken yet. Fewer than before are a sign of life: a ping waits behind a long answer. */
+  /**
+   * Bytes sent but not yet read. A decrease is a sign of life, because a ping may be queued behind a long
+   * answer.
+   */
   readonly unreadBytes: () => number
   heardMs: number
   isAsked: boolean

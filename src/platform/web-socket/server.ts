@@ -19,7 +19,7 @@ import { hear, type QuietClient, sweep } from './quiet-clients.ts'
 const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
 const GOING_AWAY = 1001
 const SWEEP_MS = 1_000
-/** From so many WebSockets on, they are most of the heap. */
+/** With this many WebSockets or more, they take up most of the heap. */
 const CROWD = 2_000
 /** Of an empty frame that a client sends. */
 const FRAME_BYTES = 6
@@ -176,7 +176,10 @@ function frameHead(message: Parts): Uint8Array {
   return head
 }
 
-/** Writes pass at once: bytes that the client does not take are counted by the HTTP server, which cuts the connection that has too many. */
+/**
+ * Writes complete immediately. The HTTP server counts unread bytes, and closes a connection that has too
+ * many.
+ */
 function streamOver(socket: UpgradedSocket, intake: Intake): Duplex {
   let begun = false
   return new Duplex({

@@ -84,7 +84,7 @@ export function createMeterRegistry(source: MeterCells = OWN_CELLS): MeterRegist
       return {
         observe(value, labels) {
           const { below, sum, count } = find(labels)
-          // Each bucket counts what is at or below its bound, so all from the first that fits.
+          // Buckets are cumulative: increment every bucket whose bound is at least the value.
           for (let i = below.length - 1; i >= 0 && value <= (buckets[i] ?? Infinity); i--)
             (below[i] as Cell).value++
           sum.value += value
@@ -111,7 +111,7 @@ function everyChoice(sets: LabelSets): readonly Labels[] {
   return choices
 }
 
-/** What `make` makes of labels, made once for each object and once for none. */
+/** Memoises `make` for each labels object, and for the case without labels. */
 function byLabels<T>(make: (labels: Labels) => T): (labels: Labels | undefined) => T {
   const known = new WeakMap<Labels, T>()
   let bare: T | undefined

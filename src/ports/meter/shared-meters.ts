@@ -1,8 +1,8 @@
 /**
- * Meters of several threads in one shared array, so that any of them can render all. Each thread writes a region of its own: numbers, and
- * beside them, written once and then counted in, the names of what they are. A thread that takes over the region of one that ended goes
- * on with its counters, which therefore never fall. Rendered together, counters and histograms are sums, and a gauge is the highest that a
- * living thread shows.
+ * Meters of several threads in one shared array, so that any thread can render them all. Each thread writes
+ * its own region, which holds values and their names. A name is written once and then made visible. A thread
+ * that takes over an ended thread's region continues its counters, so they never decrease. Rendering sums
+ * counters and histograms, and takes each gauge's maximum over the live threads.
  */
 import { assert } from '#kernel/assert.ts'
 import { fromUtf8, utf8 } from '#kernel/bytes.ts'
@@ -11,7 +11,9 @@ import type { Cell, MeterCells, MetricType } from './meter-registry.ts'
 /** Series of one thread, and bytes of their names; over them a new one is a bug (labels come from closed sets). */
 const CELLS_MAX = 2_048
 const NAMES_BYTES_MAX = 256 * 1024
-/** Of a region's header: bytes of names that are whole, and whether its thread lives. */
+/**
+ * Fields of a region's header: the length of the completely written names, and whether its thread is alive.
+ */
 const NAMES_BYTES = 0
 const LIVE = 1
 const HEADER_BYTES = 8
@@ -60,7 +62,7 @@ export function sharedCells(buffer: SharedArrayBuffer, region: number): MeterCel
   }
 }
 
-/** Its thread has ended: its counters stay, its gauges say nothing any more. */
+/** Marks the region's thread as ended. Its counters remain, and its gauges are ignored. */
 export function leaveRegion(buffer: SharedArrayBuffer, region: number): void {
   Atomics.store(viewsOf(buffer, region).header, LIVE, 0)
 }

@@ -1,7 +1,7 @@
 /**
- * Answers in the coding that their client accepts (RFC 9110 §8.4, §12.5.3). It stands between a handler and its server. A
- * long answer that is whole is compressed before it is sent, so that its length is known and its memory is free for as long
- * as the client takes; a stream is compressed while it is made.
+ * Wraps a handler and compresses its answers in a coding that the client accepts (RFC 9110 §8.4, §12.5.3). A
+ * long, complete answer is compressed before it is sent. So its length is known, and its memory is free while
+ * the client reads. A stream is compressed as it is produced.
  */
 import type { ByteStream } from '#kernel/byte-stream.ts'
 import type { Parts } from '#kernel/bytes.ts'
@@ -27,7 +27,7 @@ type Answer = HttpResponse | HttpUpgrade
 
 /**
  * @param bytesMin shorter answers are sent as they are
- * @param wholeMax and so are all while so many whole ones are being compressed
+ * @param wholeMax compression is skipped while this many complete answers are being compressed
  */
 export function compressAnswers(
   handler: HttpHandler<Answer>,

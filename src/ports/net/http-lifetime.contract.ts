@@ -1,4 +1,7 @@
-/** What every HttpServer promises of who comes in and when it ends: its gate, bodies that were lent, its port, its closing. */
+/**
+ * The contract of every HttpServer for admission and shutdown: its gate, borrowed bodies, its port and
+ * closing.
+ */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Fault } from '#kernel/fault.ts'

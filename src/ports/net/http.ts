@@ -69,9 +69,15 @@ export interface HttpResponse<Body = WholeBody | ByteStream> {
    * stream when the client goes away. A stream that breaks before its first bytes becomes a 500; later, the client sees the answer break.
    */
   readonly body: Body
-  /** Called once, when the server reads the body no more: its bytes may be used again. Not called where a response cannot be sent. */
+  /**
+   * Called once, when the server has finished with the body and its bytes may be reused. Not called if the
+   * response cannot be sent.
+   */
   readonly taken?: (() => void) | undefined
-  /** Called once, when the system has taken all of a body that is no stream; not where the client went away before. */
+  /**
+   * Called once, when the system has accepted all of a non-streamed body. Not called if the client
+   * disconnects first.
+   */
   readonly sent?: (() => void) | undefined
 }
 
@@ -140,8 +146,9 @@ export interface HttpListener {
   /** New connections of a listener with HTTPS get this certificate. */
   renew?(certificate: ServerCertificate): void
   /**
-   * Stops accepting, lets open requests end for at most `graceMs`, then cuts. Connections on which nothing is asked are ended after
-   * `idleGraceMs` (0 where it is not given): until then their clients may be in the middle of sending.
+   * Stops accepting connections, gives open requests `graceMs` to finish, and then disconnects them. Idle
+   * connections are closed after `idleGraceMs` (default 0), because their clients may be in the middle of
+   * sending.
    */
   close(options: { readonly graceMs: number; readonly idleGraceMs?: number }): Promise<void>
 }

@@ -1,6 +1,6 @@
 /**
- * Reads a ByteStream for a server, real or simulated: the next parts when the client has taken the former ones, the end or the break once,
- * and nothing after it has been cancelled.
+ * Reads a ByteStream for a real or simulated server. It reads the next parts only when the client has taken
+ * the previous ones. It reports the end or a failure once, and nothing after cancellation.
  */
 import type { ByteStream } from '#kernel/byte-stream.ts'
 import type { Parts } from '#kernel/bytes.ts'

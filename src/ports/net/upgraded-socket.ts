@@ -14,7 +14,7 @@ export interface UpgradedSocket {
   /** Holds `onBytes` back until `resume`. While it does, a client that leaves may go unnoticed. */
   pause(): void
   resume(): void
-  /** Sends the rest of what was written, then closes. Of the client, only `onClosed` is told from now on. */
+  /** Flushes the written bytes, then closes. From now on `onClosed` is the only event from the client. */
   end(): void
   /** Closes at once. */
   cut(): void
@@ -26,7 +26,10 @@ export interface SocketOwner {
   onBytes(bytes: Uint8Array): void
   /** After a `write` that returned false: the client has taken all of it. */
   onRoom(): void
-  /** The listener closes. The owner takes its leave and calls `end`; after the listener's grace the connection is cut. */
+  /**
+   * The listener is closing. The owner should finish and call `end`. After the grace period the connection is
+   * cut.
+   */
   onDraining(): void
   /** Once, however the connection ended. A client that ends its side ends both. */
   onClosed(): void

@@ -45,7 +45,7 @@ export class Upgraded {
     this.#guard(() => owner?.onClosed())
   }
 
-  /** Bytes from outside may lead an owner into a fault: it costs this connection, not the process. */
+  /** Untrusted input may make the owner throw. That ends this connection, not the process. */
   #guard(act: () => void): void {
     try {
       act()

@@ -42,8 +42,8 @@ export interface ServedWebSocket {
   onLost(handler: () => void): void
   /** The HTTP listener closes. The owner closes the connection soon; without a handler it is closed with code 1001. */
   onDraining(handler: () => void): void
-  /** Reads nothing of the client for so long. A few messages may still follow. */
+  /** Stops reading from the client for this time. A few messages may still arrive. */
   rest?(delayMs: number): void
-  /** Says farewell behind what was sent. @param reason at most 123 bytes */
+  /** Sends a close frame after the queued messages. @param reason at most 123 bytes */
   close(code: number, reason: string): void
 }

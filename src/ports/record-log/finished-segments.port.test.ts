@@ -1,4 +1,7 @@
-/** What a host's start costs and sees of segments that were finished before it: their heads, and how each says that the one before it ended. */
+/**
+ * Tests how much of the finished segments a host reads at startup: only their headers, each of which records
+ * the end of the previous segment.
+ */
 import assert from 'node:assert/strict'
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

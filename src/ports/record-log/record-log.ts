@@ -11,17 +11,20 @@ export interface RecordLog {
   /** Records from `from` on as they become readable, for ever; ends when the signal is aborted or throws when the log is lost. */
   tail(from: number, signal: AbortSignal): AsyncIterable<readonly LogRecord[]>
   bounds(): Promise<LogBounds>
-  /** Tells this log from every other that ever stood at the same address. */
+  /** Distinguishes this log from any other that ever had the same address. */
   identity(): Promise<string>
   close(): Promise<void>
 }
 
 /** A log as its operators use it. */
 export interface TrimmableLog extends RecordLog {
-  /** Drops what lies below `before`, as far as whole segments go: the log then begins at or below it. Gives what is kept.
-   *  @throws Fault feed/trim where `before` is past the end */
+  /**
+   * Drops whole segments below `before`, so the log then begins at or below that position. Returns the new
+   * bounds.
+   * @throws Fault feed/trim if `before` is past the end
+   */
   trim(before: number): Promise<LogBounds>
-  /** What the log consists of, ascending; what cannot be dropped in part. */
+  /** The log's segments in ascending order. A segment can only be dropped as a whole. */
   segments(): Promise<readonly LogSegment[]>
 }
 

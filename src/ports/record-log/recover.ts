@@ -1,13 +1,13 @@
 /**
- * The records of a segment when it is opened, and whether its end is torn or a part of it is damaged. Only the segment that was written last
- * can be torn, and it is read whole. Of a finished segment the first reader walks the heads of the records.
+ * Finds the records of a segment, and detects a torn tail or damage. Only the last segment can be torn, so it
+ * is read completely. In a finished segment, the first reader scans only the record headers.
  */
 import { Fault } from '#kernel/fault.ts'
 import type { DiskFile } from '#ports/storage/disk.ts'
 import type { Checksum } from './segment.ts'
 import { claimedAt, decodeRecordAt, RECORD_HEAD_BYTES, SEGMENT_HEAD_BYTES, skipRecordAt } from './segment.ts'
 
-/** Of one look at a finished segment: the head of a large record, or many small ones. */
+/** Size of one read in a finished segment: the header of a large record, or many small records. */
 const LOOK_BYTES_MIN = 4 * 1024
 const LOOK_BYTES_MAX = 64 * 1024
 
@@ -44,8 +44,9 @@ export function scanSegment(bytes: Uint8Array, first: number, checksum: Checksum
 }
 
 /**
- * A later record that is whole says how far the log had been synced before it was written. It may begin at any byte. A checksum of each
- * would take a time that grows with the square of the tail, so only places whose positions fit are looked at.
+ * A later intact record says how far the log had been synced before it was written. It may begin at any byte.
+ * Computing a checksum at each offset would take quadratic time, so only offsets with plausible positions are
+ * checked.
  */
 function wasSynced(bytes: Uint8Array, from: number, position: number, checksum: Checksum): boolean {
   const positionMax = position + (bytes.length - from) / RECORD_HEAD_BYTES

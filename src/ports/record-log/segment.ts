@@ -24,7 +24,10 @@ export interface SegmentHead {
   readonly first: number
   /** Milliseconds since 1970, by the host's clock; 0 in segments that older releases made. */
   readonly begunMs: number
-  /** The segment before it, all of which was synced when this one was begun; none before the log's first, and in those of older releases. */
+  /**
+   * The previous segment, which was fully synced when this one began. Undefined in the log's first segment,
+   * and in segments of older releases.
+   */
   readonly previous: { readonly first: number; readonly end: number } | undefined
 }
 
@@ -111,7 +114,9 @@ export function decodeRecordAt(bytes: Uint8Array, at: number, checksum: Checksum
   }
 }
 
-/** Where a record says that the next one begins, and its position; its checksum is not looked at. Undefined where the bytes end before. */
+/**
+ * A record's position and end offset, without verifying its checksum. Undefined if the bytes end too early.
+ */
 export function skipRecordAt(bytes: Uint8Array, at: number): { position: number; end: number } | undefined {
   if (at + RECORD_HEAD_BYTES > bytes.length) return undefined
   const view = new DataView(bytes.buffer, bytes.byteOffset + at)
@@ -126,7 +131,7 @@ export function claimedAt(
   return { position: u64(view, at + 8), durable: u64(view, at + 16) }
 }
 
-/** Without a bigint, which would be most of the time of a look at every byte. */
+/** Avoids bigint, which would dominate the time of a byte-by-byte scan. */
 function u64(view: DataView, at: number): number {
   return view.getUint32(at) * 4_294_967_296 + view.getUint32(at + 4)
 }

@@ -1,9 +1,11 @@
 /**
- * Under the embedded feed and the control store's journal lies this
- * append-only log in segments, each record with a checksum, appends grouped into one sync (group commit). A record is
- * readable only after it is synced; an append is whole or not there at all. On opening, the last segment is read: a torn tail is cut and
- * reported; damage in what had been synced is an error that names the place, and nothing is cut. Of the others the heads alone are read, and
- * each says how the one before it ended; a reader finds damage in them. Segments are made so that retention can drop whole ones.
+ * The append-only, segmented log behind the embedded feed and the control store's journal. Each record has a
+ * checksum, and appends share one sync (group commit). An append is atomic, and its records are readable only
+ * after the sync. Retention drops whole segments.
+ *
+ * Opening reads the last segment. A torn tail is truncated and reported. Damage to synced data is an error
+ * that names the place, and nothing is truncated. For other segments only the headers are read; each records
+ * the end of the previous segment. Damage in them is found when they are read.
  */
 import { toHex } from '#kernel/bytes.ts'
 import { assert } from '#kernel/assert.ts'
@@ -67,7 +69,7 @@ export async function openSegmentedLog(
 ): Promise<SegmentedLog> {
   const names = (await parts.disk.list()).filter(isSegmentName)
   const { segments, identity: found } = await openSegments(names, parts)
-  // Nor is the name of the last one sure to be there after a power loss.
+  // The last segment's file name may not be durable yet either.
   if (names.length > 0) await parts.disk.syncNames()
   const identity = found ?? parts.random.bytes(16)
   if (segments.length === 0) {
@@ -95,7 +97,7 @@ class Log implements SegmentedLog {
   readonly #withOffsets = new Set<Segment>()
   /** Names were removed, and that may not be on the disk yet. */
   #namesUnsynced = false
-  /** Of the wall clock to the monotonic one when the log was opened. */
+  /** Offset between the wall clock and the monotonic clock when the log was opened. */
   readonly #epochMs: number
 
   constructor(options: SegmentedLogOptions, parts: LogParts, identity: Uint8Array, segments: Segment[]) {
@@ -179,7 +181,7 @@ class Log implements SegmentedLog {
     for (const { file } of this.#segments) await file.close()
   }
 
-  /** One after another, each removal on the disk before the next: whatever a power loss undoes, no segment is missing between two. */
+  /** Syncs each removal before the next, so that a power loss cannot leave a gap between segments. */
   async #trim(position: number): Promise<LogBounds> {
     if (position > this.bounds().next)
       throw new Fault(
@@ -201,7 +203,7 @@ class Log implements SegmentedLog {
     }
   }
 
-  /** Several readers of one that is not known yet wait for the same walk. */
+  /** Concurrent readers of a segment with unknown offsets share one scan. */
   async #offsetsOf(segment: Segment, from: number): Promise<readonly number[]> {
     if (segment.offsets !== undefined) return segment.offsets
     let walking = this.#walking.get(segment)
@@ -273,7 +275,7 @@ class Log implements SegmentedLog {
   /**
    * After a failed sync Linux counts the pages as written, and the next sync succeeds without them (Rebello et al.,
    * "Can Applications Recover from fsync Failures?"). So the log takes nothing more. It cuts the doubtful bytes off,
-   * because the next process would else find them in the page cache.
+   * because the next process would otherwise find them in the page cache.
    */
   async #break(segment: Segment, cause: unknown): Promise<never> {
     this.#closed = true

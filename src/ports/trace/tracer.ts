@@ -60,7 +60,7 @@ export interface TracerParts {
 
 /**
  * Sends until the scope ends.
- * @param options.every of so many requests without a `traceparent`, one is traced
+ * @param options.every one in this many requests without a `traceparent` is traced
  */
 export function startTracer(
   options: {

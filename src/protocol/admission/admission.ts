@@ -1,9 +1,10 @@
 /**
- * Admission for work in which one node may ask many. A *scan* asks several peers whether they are there, and is cheap.
- * A *sync* takes data from one of them, and is dear.
+ * Admission control for work in which one node may ask many. A *scan* asks several peers whether they are
+ * there, and is cheap. A *sync* takes data from one of them, and is expensive.
  *
- * If both share slots, scans fill them as the network grows. Refused nodes then scan again, and syncs stop for all
- * (docs/overlay.md has the plot). So scans have slots of their own, are rare and narrow, and their results are reused.
+ * If both share slots, scans fill them as the network grows. Refused nodes then scan again, and syncs stop
+ * for all (docs/overlay.md has the plot). So scans have slots of their own, are rare and narrow, and their
+ * results are reused.
  */
 import type { Prng } from '#kernel/prng.ts'
 import { type SlotOptions, Slots } from './slots.ts'
@@ -53,7 +54,7 @@ export class Admission<P> {
     this.#syncs.release(peer)
   }
 
-  /** The peers to scan now; none while the last scan must do. Report those that answer with `found`. */
+  /** The peers to scan now; none if the next scan is not due yet. Report those that answer with `found`. */
   scan(known: readonly P[], nowMs: number): P[] {
     if (nowMs < this.#nextScanMs || known.length === 0) return []
     const { scanEveryMs, scanPeersMax } = this.#options
@@ -68,7 +69,7 @@ export class Admission<P> {
     if (this.#found.length < this.#options.scanPeersMax) this.#found.push(peer)
   }
 
-  /** The next peer to ask for a sync; undefined if all that were found cool down. */
+  /** The next peer to ask for a sync; undefined if all found peers are cooling down. */
   next(nowMs: number): P | undefined {
     const peer = this.#found.find((one) => !this.#cooling.has(one, nowMs))
     if (peer === undefined) return undefined

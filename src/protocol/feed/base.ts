@@ -1,6 +1,7 @@
 /**
- * The block on which the first frame builds. A feed has one at its birth. A feed with a living base gets a newer one
- * after a gap that no client can fill. Positions and producers go on then, and neither the head nor a mark goes back.
+ * The block on which the first frame builds. A feed gets its base when it is created. A feed with a living
+ * base gets a newer one after a gap that no client can fill. Positions and producers carry over, and neither
+ * the head nor a mark goes back.
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { FeedEffect } from './effects.ts'
@@ -19,7 +20,7 @@ export function bornAt(
   { cluster, schema }: FeedRecord,
   { base, genesisHash, living, settings }: Generation,
 ): Born {
-  // Block 0 stands for a mark that is not there, as no client names it.
+  // Block 0 stands for an absent mark, because no client reports it as a mark.
   const none = { number: 0, hash: genesisHash }
   const state: FeedState = {
     cluster,
@@ -66,7 +67,7 @@ export function beginAgain({ state, tree }: Born, producer: string, rebase: Reba
 
 type Marks = Pick<FeedState, 'safe' | 'finalized'>
 
-/** The client's marks, or those of before where they are higher. */
+/** The client's marks, or the previous marks if those are higher. */
 function marksAt(base: BlockRef, living: LivingBase | undefined, before: Marks): Marks {
   // The client may have moved on while its master read the marks. The base is below them, so it has them too.
   const upToBase = (mark: BlockRef): BlockRef => (mark.number < base.number ? mark : base)
@@ -75,7 +76,7 @@ function marksAt(base: BlockRef, living: LivingBase | undefined, before: Marks):
   return { safe: higher(finalized, safe), finalized }
 }
 
-/** The first, where they are as high. */
+/** Returns `a` if the numbers are equal. */
 function higher(a: BlockRef, b: BlockRef): BlockRef {
   return b.number > a.number ? b : a
 }

@@ -54,7 +54,7 @@ export interface FeedMachine {
   mayRebase(id: string): boolean
   /** True where the head may be set back to an ancestor. */
   goesBack(): boolean
-  /** The number of masters, on different clients, that have derived each block of the chain at least. */
+  /** Each block of the chain was derived by at least this many masters, on different clients. */
   agree(): number
   /** New bases that lack votes. */
   proposals(): readonly Proposal[]

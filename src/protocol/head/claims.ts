@@ -13,7 +13,10 @@
 import { countVotes } from '#protocol/quorum.ts'
 import { type DecidedHead, sameHead } from './decided-head.ts'
 
-/** Time in which every group speaks of a position that another one has named. A group that needs longer has fallen behind. */
+/**
+ * After one group reports a position, the others have this long to report it. A slower group has fallen
+ * behind.
+ */
 export const WORD_WITHIN_MS = 1_000
 /** Decisions with which a distrusted group must agree, one after the other, before it is asked again. */
 export const AGREEMENTS_TO_RETURN = 8
@@ -223,15 +226,15 @@ function decide(
   return isHalf && others.every((name) => isBehind(view, name, nowMs)) ? [...named][0] : undefined
 }
 
-/** The feed may be that long: a master has passed the position, or none is linked that could tell. */
+/** True if the position is plausible: a master has reached it, or no master is linked. */
 function isReached({ groups }: Claims, position: number): boolean {
   const masters = [...groups.values()].filter(({ role }) => role === 'master')
   return masters.length === 0 || masters.some(({ newest }) => newest >= position)
 }
 
 /**
- * A trusted master named another head than this group for the newest position of which both have spoken, and no master named the same. The
- * group does not become right by speaking of the next position first.
+ * True if, at the newest position that both have reported, a trusted master contradicts this group and none
+ * confirms it. Reporting the next position first does not clear the contradiction.
  */
 function isContradicted({ groups }: Claims, name: string): boolean {
   const own = groups.get(name)?.claims ?? []

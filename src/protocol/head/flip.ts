@@ -1,9 +1,10 @@
 /**
- * Decides what may be served. It stands between heads that are decided and held by enough replicas, and the requests of users. Invariants:
- * nothing is served below the feed's end that was read after this gateway started (an earlier life of it served nothing above); the
- * served position never decreases; the finalized number never decreases.
+ * Decides what may be served. It stands between heads that are decided and held by enough replicas, and the
+ * requests of users. Nothing is served below the feed's end as read after this gateway started; earlier runs
+ * served nothing above that end. The served position and the finalized number never decrease.
  *
- * A gateway alone serves such a head at once. Among several gateways it is only a proposal, and `grants/` moves all of them together.
+ * A single gateway serves such a head at once. Among several gateways it is only a proposal, and `grants/`
+ * moves all of them together.
  */
 import { type DecidedHead, sameHead } from './decided-head.ts'
 
@@ -38,7 +39,10 @@ export function stepFlip(view: Flip, input: FlipInput): readonly FlipEffect[] {
   return [{ kind: 'serve', head: input.head }]
 }
 
-/** A head at the served position replaces it only where the groups have corrected what a minority had said before. */
+/**
+ * A different head at the served position is a correction: the groups have overruled an earlier minority
+ * claim.
+ */
 function mayFollow({ from, served }: Flip, head: DecidedHead): boolean {
   if (from === undefined || head.position < from) return false
   if (served === undefined) return true

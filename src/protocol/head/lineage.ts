@@ -1,11 +1,12 @@
 /**
- * Tells which blocks went and which came between two served heads. Replicas tell each move of the cluster's
- * head; a gateway keeps the parent of every block that they name. The way between two heads follows from these
- * parents alone. So it does not matter which moves a gateway skips, or which replica told them: a block's hash
- * fixes its parent, and replicas that disagree about heads still agree about parents.
+ * Finds the blocks that were removed and added between two served heads. Replicas report each move of the
+ * cluster's head; a gateway keeps the parent of every block that they name. The path between two heads
+ * follows from these parents alone. So it does not matter which moves a gateway skips, or which replica
+ * reported them. A block's hash fixes its parent, and replicas that disagree about heads still agree about
+ * parents.
  *
- * A move also says which block became the head, and at which feed position. So a gateway that skips a head can
- * tell its users of it all the same.
+ * A move also says which block became the head, and at which feed position. So a gateway that skips a head
+ * can still notify its users of that head.
  */
 import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { HeadChange, HeadMove } from '#chain/block/head-move.ts'

@@ -1,7 +1,8 @@
 /**
- * Knows which replicas are silent. Each status is a sign of life, and only a tick calls a replica silent: an input that is read after a
- * pause of this process says nothing about replicas whose statuses still wait in their sockets. The first tick that finds a replica
- * overdue only suspects it. The next one follows at once, and in between all waiting sockets are read.
+ * Tracks which replicas are silent. Each status is a sign of life, and only a tick declares a replica silent.
+ * Other inputs do not, because after a pause of this process unread statuses may still wait in the sockets.
+ * The first tick that finds a replica overdue only suspects it. The next one follows at once, and in between
+ * all waiting sockets are read.
  */
 
 /** Three link heartbeats: a replica silent for longer is asked nothing. */

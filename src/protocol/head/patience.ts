@@ -4,7 +4,10 @@ const PATIENCE_BLOCK_TIMES = 0.25
 export const PATIENCE_MS_MIN = 25
 /** Also until the block time is known. */
 export const PATIENCE_MS_MAX = 100
-/** Intervals of which the block time is the median, and how many make one known: a burst after a stall is no pace. */
+/**
+ * The block time is the median of the kept intervals. A minimum number is required, because a burst after a
+ * stall is not typical.
+ */
 const INTERVALS_KEPT = 16
 const INTERVALS_MIN = 4
 

@@ -1,11 +1,12 @@
 /**
- * Decides what a gateway calls latest (architecture §10). It stands between the statuses of replicas and masters and the requests of
- * users, and joins three machines: `liveness.ts` knows which replicas are silent, `claims.ts` which head belongs to a feed position, and
- * `flip.ts` what may be served. What is left here: the feed's end is asked for, and a decided head is proposed as soon as half of the
- * living replicas hold it, or one has held it for a learned time (`patience.ts`).
+ * Decides what a gateway calls latest (architecture §10). It stands between the statuses of replicas and
+ * masters and the requests of users. It combines three machines: `liveness.ts` knows which replicas are
+ * silent, `claims.ts` which head belongs to a feed position, and `flip.ts` what may be served. This file
+ * requests the feed's end and proposes decided heads. A head is proposed as soon as half of the live replicas
+ * hold it, or one has held it for a learned time (`patience.ts`).
  *
- * A replica at a later position holds every earlier head as well, from its history. After a reorganisation away from a head the replica
- * says that it does not hold it, and another one is asked.
+ * A replica at a later position holds every earlier head as well, from its history. After a reorganisation
+ * away from a head the replica says that it does not hold it, and another one is asked.
  */
 import { covers } from '#chain/part.ts'
 import { type ClaimsEffect, stepClaims, WORD_WITHIN_MS } from './claims.ts'
@@ -72,7 +73,7 @@ export interface ServedHead extends Streams {
   armedMs: number
 }
 
-/** @param nonce random: an answer to an earlier life's ask is not this one's */
+/** @param nonce random, so that replies to an earlier run of the gateway are ignored */
 export function createServedHead(nonce: number): ServedHead {
   return {
     ...createStreams(),
@@ -92,7 +93,7 @@ export function servedHead(view: ServedHead): DecidedHead | undefined {
   return view.flip.served
 }
 
-/** Whether the served head is not before any head that a replica had when the feed's end was asked for. */
+/** True if the served head is at or after every head that a replica had when the feed's end was requested. */
 export function hasReachedEnd({ flip: { from, served } }: ServedHead): boolean {
   return from !== undefined && served !== undefined && served.position >= from
 }

@@ -10,7 +10,7 @@ export function campaign(raft: Raft, cause: 'timeout' | 'transfer'): void {
   const { log, options } = raft
   if (raft.role.kind === 'leader' || raft.isInstalling) return
   if (seatOf(raft.membership, options.id) !== 'voter') return
-  // A membership that is two changes old has quorums that miss those of the newest one.
+  // Quorums of a membership that is two changes old may not overlap those of the newest one.
   if (log.between(log.applied, log.commit).some(({ change }) => change !== undefined)) return
   askForVotes(raft, cause === 'timeout' && options.hasPreVote ? 'preVote' : 'vote', cause)
 }

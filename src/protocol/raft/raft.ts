@@ -124,7 +124,7 @@ function receive(raft: Raft, message: Message, nowMs: number): void {
   }
 }
 
-/** Where requests for votes do not spread a term, a member with a higher term could else never follow again. */
+/** If vote requests do not spread terms, a member with a higher term needs this reply to rejoin. */
 function tellNewerTerm(raft: Raft, { from, body }: Message): void {
   const isFromLeader = body.kind === 'append' || body.kind === 'heartbeat'
   if (isFromLeader && (raft.options.checksQuorum || raft.options.hasPreVote))

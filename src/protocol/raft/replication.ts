@@ -24,7 +24,7 @@ export function lead(raft: Raft): void {
   const own = { ...unknownProgress(lastIndex + 1), match: lastIndex, isActive: true }
   leader.progress.set(raft.options.id, { ...own, flow: { kind: 'streaming', inFlight: [] } })
   become(raft, leader)
-  // Entries of earlier terms commit only below one of this term.
+  // Entries of earlier terms commit only when an entry of this term commits.
   extendLog(raft, leader, { data: '' })
 }
 

@@ -11,7 +11,10 @@ export interface RaftOptions extends Window {
   readonly heartbeatTicks: number
   readonly hasPreVote: boolean
   readonly checksQuorum: boolean
-  /** A time that `electionTicks - 1` ticks of this member take at least, by any member's clock. 0: no lease reads. */
+  /**
+   * A lower bound on the duration of this member's `electionTicks - 1` ticks, by any member's clock. 0
+   * disables lease reads.
+   */
   readonly leaseMs: number
   readonly appendBytesMax: number
   readonly applyBytesMax: number

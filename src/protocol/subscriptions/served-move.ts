@@ -7,8 +7,8 @@ export interface ServedMove {
   readonly to: ServedPlace
   readonly change: HeadChange
   /**
-   * The added blocks that were the cluster's head on the way, oldest first. geth tells one head for each update of its fork choice, however
-   * many blocks that adds.
+   * The added blocks that were the cluster's head on the way, oldest first. geth reports one head for each
+   * update of its fork choice, however many blocks that adds.
    */
   readonly heads: readonly BlockRef[]
 }

@@ -1,4 +1,4 @@
-/** Limits of answering that are no option: what its parts read and what `drover config show` shows. */
+/** Fixed limits of answering. The code reads them here, and `drover config show` lists them. */
 import { CODE_CACHE_BYTES } from '#core/evm.ts'
 import { RUN_MEMORY_BYTES } from '#core/evm-codec.ts'
 import type { LimitTable } from '#kernel/limit.ts'

@@ -1,4 +1,4 @@
-/** Limits of applying that are no option: what its parts read and what `drover config show` shows. */
+/** Fixed limits of applying. The code reads them here, and `drover config show` lists them. */
 import { MOVE_BLOCKS_MAX, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
 import type { LimitTable } from '#kernel/limit.ts'
 import { SECTION_BYTES_MAX } from '#wire/section.ts'

@@ -2,7 +2,7 @@
 import type { ConditionCode } from '#kernel/condition.ts'
 import type { Meter } from '#ports/meter/meter.ts'
 
-/** Those that a replica can be in. `/ready` names the first of them. */
+/** The conditions that a replica can be in. `/ready` names the first of them. */
 export const REPLICA_CONDITIONS = [
   'store/disk-low',
   'replica/bad-frame',

@@ -1,4 +1,4 @@
-/** Limits of a member of the control store that are no option. */
+/** Fixed limits of a member of the control store. */
 import type { LimitTable } from '#kernel/limit.ts'
 
 export const memberLimits = {

@@ -1,4 +1,4 @@
-/** All that a member is started with. The simulation chooses small sizes, so that a short run meets every border. */
+/** The settings of a member. The simulation chooses small sizes, so that a short run hits every boundary. */
 import type { RaftOptions } from '#protocol/raft/state.ts'
 import type { MemberAddress } from '#wire/control/letters.ts'
 import { memberLimits } from './limits.ts'
@@ -23,7 +23,7 @@ export const usualSizes = {
   sessionsMax: memberLimits.controlSessionsMax.value as number,
 }
 
-/** A time by one clock is at most so many times as long by another. */
+/** The largest factor by which two clocks may disagree on a duration. */
 export const DRIFT = 1 + memberLimits.controlDriftPercent.value / 100
 
 export function raftOptionsOf({

@@ -1,7 +1,7 @@
 /**
- * Copiers beside a chain that goes on, in virtual time. After every block, each key of each replica is either missing
- * or right. `npm run sim -- --mutants` plants a fault for each rule of the copy, and these tests must object.
- * SEEDS=100 runs more seeds.
+ * Copiers beside a chain that continues, in virtual time. After every block, each key of each replica is
+ * either missing or right. `npm run sim -- --mutants` plants a fault for each rule of the copy, and these
+ * tests must object. SEEDS=100 runs more seeds.
  */
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'

@@ -1,9 +1,10 @@
 /**
- * Fills in the state from before the feed, in the background of a replica that serves. It is the only writer of the
- * copy (state/base/copy.ts). It takes ranges in key order from one source, and after any fault goes on at the stored
- * mark with the next source. So a kill or a lost connection costs one range.
+ * Fills in the state from before the feed, in the background of a replica that serves. It is the only writer
+ * of the copy (state/base/copy.ts). It takes ranges in key order from one source, and after any fault
+ * continues at the stored mark with the next source. So a kill or a lost connection costs one range.
  *
- * A range is stored only after its codes, and only if the block at which it was read is on this store's chain.
+ * A range is stored only after its codes, and only if the block at which it was read is on this store's
+ * chain.
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#core/keccak.ts'
@@ -31,7 +32,7 @@ import type { Board } from '#state/progress/board.ts'
 const CODES_MAX = copyingLimits.copyCodesMax.value
 const RETRY_MS_MIN = 250
 const RETRY_MS_MAX = copyingLimits.copyRetryTimeMaxMs.value
-/** Members start in any order, so failures are no news for some time. */
+/** Members start in any order, so failures are not reported for this long. */
 const QUIET_MS = 15_000
 const LOOK_EVERY_MS = 1_000
 
@@ -42,7 +43,7 @@ export interface CopierParts {
   readonly sources: readonly OpenSource[]
   /** How far the chunks of a snapshot have come. A store that stands on one needs no copy. */
   readonly fetched?: Board['base']
-  /** @throws Fault where the disk of the copy has too little room for a range */
+  /** @throws Fault if the disk of the copy has too little room for a range */
   readonly requireRoom: () => void
   /** Told when no source helps any more, and when one does again. */
   readonly onStalled: (reason: string | undefined) => void
@@ -98,7 +99,10 @@ export async function runCopier(
   }
 }
 
-/** The mark of a copy that is true for the store. One that cannot become true is dropped. @throws Fault copy/not-now */
+/**
+ * The mark of a copy that is valid for the store. A copy that cannot become valid is dropped.
+ * @throws Fault copy/not-now
+ */
 function fittingMark({ store, copy, log }: CopierParts): CopyMark {
   const { fitting, first, head } = inSnapshot(store, (snapshot) => {
     if (snapshot.catchingUpTo !== undefined) throw notNow('the store is between two blocks')

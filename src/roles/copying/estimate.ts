@@ -1,12 +1,13 @@
 /**
- * Estimates the time that a copy still needs. Hashes are spread evenly, so the share of the key space stands for the
- * share of the leaves. But one contract can hold a large part of a state. So three kinds of contracts count by themselves:
- * those whose size was asked ahead, the one that is being copied, and the largest other one so far.
+ * Estimates the time that a copy still needs. Hashes are spread evenly, so the share of the key space stands
+ * for the share of the leaves. But one contract can hold a large part of a state. So three kinds of contracts
+ * are counted separately: those whose size was asked ahead, the one that is being copied, and the largest
+ * other one so far.
  */
 import { compareBytes, equalBytes, type Hex, toHex } from '#kernel/bytes.ts'
 import { isEnd, NO_SLOT, type Range, shareBelow, splitKey } from '#state/base/entries.ts'
 
-/** After a restart, the stored estimate is the better one until so much more is copied. */
+/** After a restart, the stored estimate is the better one until this much more is copied. */
 const OWN_SHARE_MIN = 0.01
 /** Later ranges weigh more in the time of a leaf: the last third of them weighs four fifths. */
 const RECENCY = 3
@@ -16,7 +17,7 @@ export class Estimate {
   readonly #sizes = new Map<Hex, { readonly account: Uint8Array; readonly slots: number }>()
   readonly #done = { ms: 0, share: 0, leaves: 0, known: 0, largest: 0 }
   readonly #pace = { ranges: 0, ms: 0, leaves: 0 }
-  /** Of the process before this one. */
+  /** The estimate of the previous process. */
   #storedSeconds: number | undefined
   #contract = { account: NO_SLOT, isKnown: false, fromShare: 0, slots: 0 }
 
@@ -29,7 +30,7 @@ export class Estimate {
     this.#sizes.set(toHex(account), { account, slots })
   }
 
-  /** Seconds that are left after a range that took `ms`; 0 where that is not known yet. */
+  /** Seconds that are left after a range that took `ms`; 0 if that is not known yet. */
   after({ from, to, entries }: Range, ms: number): number {
     const done = this.#done
     done.ms += ms

@@ -76,7 +76,9 @@ async function fillOverlay(
   }
 }
 
-/** Where the overlay goes on; empty where it is whole. One that was made for a younger copy lacks keys. */
+/**
+ * The key at which the overlay resumes; empty if it is whole. An overlay made for a newer copy lacks keys.
+ */
 function nextRow(tx: ReadTx, since: BlockRef): Uint8Array {
   const row = tx.get('meta', OVERLAY_KEY)?.slice()
   if (row === undefined) return FIRST_ROW

@@ -1,4 +1,4 @@
-/** Tells how far a copy is. */
+/** Reports the progress of a copy. */
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Meter } from '#ports/meter/meter.ts'
@@ -35,7 +35,7 @@ export function createProgress({
     'drover_replica_state_copied_leaves_total',
     'accounts and slots that were copied',
   )
-  /** Of this process, without the times in which no source answered. */
+  /** Covers this process only, without the times in which no source answered. */
   const estimate = new Estimate()
   let lastMs = clock.nowMs()
   let loggedMs = lastMs
@@ -64,12 +64,12 @@ export function createProgress({
     interrupted(): void {
       isInterrupted = true
     },
-    /** Work that comes once, and says nothing about the rest. */
+    /** Marks one-time work, which says nothing about the remaining time. */
     preparing(): void {
       lastMs = clock.nowMs()
       if (isTimeToLog()) log.info("fetching the changes since the other replica's copy, which follows")
     },
-    /** Seconds that are left after this range; 0 where that is not known yet. */
+    /** Seconds that are left after this range; 0 if that is not known yet. */
     estimate(range: Range): number {
       const ms = clock.nowMs() - lastMs
       lastMs += ms

@@ -5,16 +5,19 @@ import { assert } from '#kernel/assert.ts'
 import type { Range } from '#state/base/entries.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 
-/** All methods throw a Fault where the source fails. The copier then opens the next one. */
+/** All methods throw a Fault if the source fails. The copier then opens the next one. */
 export interface Source {
   /** For the log. */
   readonly name: string
   /**
-   * Some ranges in a row, from a key on. None where the source has nothing new yet.
+   * Some ranges in a row, from a key on. None if the source has nothing new yet.
    * @param preparing called before each write that the source needs ahead of its first range; it may throw
    */
   ranges(from: Uint8Array, preparing: () => void): AsyncIterable<Range & { readonly readAt: BlockRef }>
-  /** About how many slots the contract with this hash has. It is not proven. Undefined where that is not known now. */
+  /**
+   * About how many slots the contract with this hash has. It is not proven. Undefined if that is not known
+   * now.
+   */
   slotCount(account: Uint8Array): Promise<number | undefined>
   /** Some of the codes, in any order. */
   codes(hashes: readonly Uint8Array[]): Promise<readonly Uint8Array[]>
@@ -28,8 +31,8 @@ const FINAL_DEPTH_MAX = 96
 const DEPTH_WITHOUT_FINALITY = 64
 
 /**
- * The block at which the next range is read: one that a client still has, and that hardly leaves the chain. The
- * header is the store's, so a range is never proven against a root that its source names.
+ * The block at which the next range is read: one that a client still has, and that is unlikely to leave the
+ * chain. The header is the store's, so a range is never proven against a root that its source names.
  */
 export function blockToRead(snapshot: Snapshot): Header {
   const { head, finalized } = snapshot.heads

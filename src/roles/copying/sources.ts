@@ -34,9 +34,9 @@ export interface SourceOptions
 
 /** Link addresses that change while a member of the overlay runs. */
 export interface Found {
-  /** Those of `--masters`, where that is given. */
+  /** Those of `--masters`, if that is given. */
   readonly masters: readonly string[]
-  /** Undefined where the options decide. `slot`: the giver that has admitted this replica, or none. */
+  /** Undefined if the options decide. `slot`: the giver that has admitted this replica, or none. */
   readonly state: { readonly givers: readonly string[]; readonly slot: readonly string[] } | undefined
 }
 

@@ -8,8 +8,8 @@ import type { Snapshot } from '#state/snapshot.ts'
 import { inSnapshot, type Store } from '#state/store.ts'
 
 /**
- * Runs `read` on a snapshot for which the copy is true.
- * @throws Fault copy/not-now in the middle of a switch, or where the copy is not that of this chain
+ * Runs `read` on a snapshot for which the copy is valid.
+ * @throws Fault copy/not-now in the middle of a switch, or if the copy is not that of this chain
  */
 export function withCopy<T>(
   store: Pick<Store, 'snapshot'>,
@@ -26,7 +26,10 @@ export function withCopy<T>(
   })
 }
 
-/** The copy may take values of this block: it is on one chain with all that were taken. @throws Fault copy/not-now */
+/**
+ * Checks that the copy may take values from this block: it must be on one chain with all earlier ones.
+ * @throws Fault copy/not-now
+ */
 export function requireApplied(store: Pick<Store, 'snapshot'>, block: BlockRef): void {
   withCopy(store, ({ hashAt }, { since }) => {
     if (block.number < since.number || hashAt(block.number) !== block.hash)

@@ -22,12 +22,12 @@ export interface ClusterStatus {
   readonly traffic: Traffic
   /** Null unless the cluster began beside a running node. */
   readonly independence: Independence | null
-  /** What a person may try; null where the cluster is no dev cluster. */
+  /** What a person may try; null if the cluster is no dev cluster. */
   readonly dev: DevOffers | null
 }
 
 export interface Independence {
-  /** What each replica copies of the time before the feed. */
+  /** Each replica's progress in copying data from before the feed. */
   readonly fills: readonly {
     readonly id: string
     readonly what: string
@@ -43,9 +43,9 @@ export type Level = 'good' | 'watch' | 'bad'
 
 export interface Verdict {
   readonly level: Level
-  /** One sentence: what is so. */
+  /** One sentence that describes the situation. */
   readonly title: string
-  /** What users notice of it. */
+  /** The effect on users. */
   readonly effect: string
   readonly since: number | null
   /** What a person should do now; null for nothing. */
@@ -70,15 +70,15 @@ export type MemberState =
   | 'starting'
 export type MemberRole = 'client' | 'master' | 'replica' | 'gateway'
 
-/** What is known of a member wherever its gateway answers: enough for a verdict. */
+/** The facts about a member that its gateway alone can give. They are enough for a verdict. */
 export interface Standing {
   readonly id: string
   readonly role: MemberRole
   readonly state: MemberState
   readonly since: number | null
-  /** Blocks below what it could have: a master below its client, a replica below the feed. */
+  /** Lag in blocks: of a master behind its client, or of a replica behind the feed. */
   readonly behind: number | null
-  /** Time until a member that catches up is level, at the pace of the last seconds. */
+  /** Time until a lagging member has caught up, at the pace of the last seconds. */
   readonly levelInMs: number | null
   /** Of a master: it publishes now. Of a replica: the gateway asks it. */
   readonly active: boolean
@@ -87,7 +87,7 @@ export interface Standing {
 }
 
 export interface Member extends Standing {
-  /** Of the link of a replica or master. */
+  /** The link address of a replica or master. */
   readonly address: string | null
   readonly head: number | null
   /** Version of the execution client. */
@@ -114,7 +114,7 @@ export interface BlockJourney {
   readonly number: number
   readonly hash: string
   readonly transactions: number | null
-  /** The client had it. */
+  /** When the client got the block. */
   readonly bornAt: number
   /** Its frame was whole on the feed, and who wrote it. */
   readonly published: { readonly at: number; readonly by: string; readonly bytes: number } | null
@@ -154,7 +154,7 @@ export interface MethodLoad {
 export interface DevOffers {
   /** Members that may be killed. They are started again. */
   readonly kill: readonly string[]
-  /** How many blocks may be replaced at once; 0 beside a living client. */
+  /** How many blocks may be replaced at once; 0 beside a running client. */
   readonly replaceBlocks: number
   /** A request to paste into a terminal. */
   readonly request: string

@@ -11,7 +11,7 @@ import { createDocumentStream } from './page/stream.ts'
 export interface DashboardParts extends ClusterParts {
   readonly files: ReadonlyMap<string, PageFile>
   readonly dev: () => DevControl | undefined
-  /** What opens the page; undefined where everybody who reaches it may read it. */
+  /** The access token; undefined if the page needs no login. */
   readonly token: string | undefined
 }
 

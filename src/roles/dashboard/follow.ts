@@ -1,7 +1,8 @@
 /**
- * Follows a cluster. Sources (`source/`) hear what gateway, members, feed and client tell, and the picture (`picture/`) joins it into one
- * document, for the page and for a terminal. Nothing depends on it, and it survives every member. While no page is open, no member is
- * asked: only pushed heads and states are kept.
+ * Follows a cluster. Sources (`source/`) listen to gateway, members, feed and client, and the picture
+ * (`picture/`) joins their reports into one document. The page and the terminal both show it. Nothing depends
+ * on it, and it survives every member. While no page is open, no member is asked: only pushed heads and
+ * states are kept.
  */
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
@@ -36,14 +37,14 @@ export interface ClusterParts {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  /** Undefined where the feed is not followed. */
+  /** Undefined if the feed is not followed. */
   readonly openLog: FeedSource['openLog'] | undefined
-  /** Undefined where no execution client is followed. */
+  /** Undefined if no execution client is followed. */
   readonly client: ChainClient | undefined
   readonly readClient: MeterSource['readClient']
 }
 
-/** Who looks at the document. */
+/** The readers of the document. */
 export interface Audience {
   /** Something in the document is new. */
   changed(): void
@@ -60,7 +61,7 @@ export function followCluster(
 ): () => ClusterStatus {
   const { clock, log, http, client, openLog } = parts
   const bornMs = clock.wallMs() - clock.nowMs()
-  // Steady, whatever happens to the wall clock.
+  // Monotonic, whatever happens to the wall clock.
   const time = (): number => Math.round((bornMs + clock.nowMs()) * 10) / 10
   const picture = createPicture(audience.offers, time())
   const follow = followMembers(

@@ -15,7 +15,7 @@ export interface GatewayPage {
   readonly masters: readonly MasterLine[]
   readonly conditions: readonly string[]
   readonly requestsPerSecond: number
-  /** A gateway of the release before does not tell these two. */
+  /** A gateway of the previous release does not report these two. */
   readonly failedInLastMinute?: number
   readonly leader?: string | null
   readonly dispute?: DisputeReport | undefined

@@ -35,7 +35,7 @@ const LIVING = { chain: { hasHoles: true } }
 const said = ({ level, title, effect, advice }: Verdict): string =>
   [`${level}: ${title}.`, effect, ...(advice === null ? [] : [`→ ${advice}`])].join(' ')
 
-/** What is so, and all that a person reads of it. */
+/** Each situation, and the full text that an operator reads about it. */
 const SENTENCES: readonly (readonly [string, Judged, string])[] = [
   ['a healthy cluster', cluster(), 'good: All is well. All 3 replicas have the newest block and answer.'],
   [

@@ -1,6 +1,6 @@
 /**
- * What a person should know first: the gravest thing that is so, what users notice, and what to do. It is one pure function of what members
- * say, so that the page and `drover status` use the same words, which are in troubles.ts.
+ * The verdict: the most serious problem, its effect on users, and what to do. It is a pure function of the
+ * members' reports, so the page and `drover status` use the same words (troubles.ts).
  */
 import { type Condition, conditionOf } from '#kernel/condition.ts'
 import type { DisputeReport } from '#wire/link-master.ts'
@@ -12,12 +12,12 @@ export interface Judged {
   readonly members: readonly Standing[]
   readonly served: { readonly number: number } | null
   readonly traffic: { readonly failed: number | null }
-  /** A dev cluster starts again what ends. */
+  /** A dev cluster restarts processes that exit. */
   readonly dev: object | null
   readonly dispute?: DisputeReport | undefined
 }
 
-/** The members that have this trouble; undefined where there is none. */
+/** The members that have this trouble; undefined if there is none. */
 type Rule = (facts: Facts) => readonly (Standing | undefined)[] | undefined
 
 interface Facts extends Judged {
@@ -86,7 +86,7 @@ function isGone({ state }: Standing): boolean {
   return state === 'gone'
 }
 
-/** Undefined where all are gone. */
+/** Undefined if all are gone. */
 function present(members: readonly Standing[]): readonly Standing[] | undefined {
   return some(members.filter((member) => !isGone(member)))
 }
@@ -95,10 +95,10 @@ function hearsNoFeed({ conditions }: Standing): boolean {
   return conditions.includes('feed/away') || conditions.includes('feed/silent')
 }
 
-/** The members' own states say nothing of since when it is so. */
+/** For these troubles, the members' states do not show when the trouble began. */
 const BY_CONDITION: readonly Trouble[] = ['mastersDiffer', 'feedStill', 'allImpaired', 'impaired']
 
-/** What another trouble tells in better words. */
+/** Conditions that another trouble describes better. */
 const TOLD = ['replica/catching-up', 'replica/behind', 'chain/stalled']
 
 /** The gravest condition that a person should know of. */

@@ -1,7 +1,7 @@
 /** Options of `drover dashboard` and `drover top`. */
 import type { OptionTable, OptionValues } from '#ports/options.ts'
 
-/** What is followed. */
+/** The cluster to follow. */
 export const clusterOptions = {
   gatewayUrl: {
     flag: 'gateway',

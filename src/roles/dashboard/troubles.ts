@@ -13,21 +13,24 @@ export interface Figures {
   readonly head: string
   /** How far the client is ahead: `1,200 blocks`. */
   readonly ahead: string
-  /** Until they are level: `4 s`; null where that is not known. */
+  /** Time until they have caught up: `4 s`; null if unknown. */
   readonly left: string | null
   /** What fails while no client can be asked. */
   readonly refused: string
-  /** What fails once the client has gone on for long: beside a running node, replicas lack some state. Nothing elsewhere. */
+  /**
+   * What fails once the client is far ahead. Empty except beside a running node, where replicas lack some
+   * state.
+   */
   readonly fading: string
   /** A condition in the words of kernel/condition.ts: `the disk is full`, `no block is written …`, `make room …`. */
   readonly condition: { readonly says: string; readonly more: string; readonly remedy: string }
-  /** What users notice: `No request failed in the last minute.`, or nothing where that is not known. */
+  /** What users notice: `No request failed in the last minute.`, or nothing if that is not known. */
   readonly unharmed: string
   /** `2 of 3 replicas answer.` */
   readonly answering: string
-  /** A dev cluster starts again what ends. */
+  /** A dev cluster restarts processes that exit. */
   readonly isDev: boolean
-  /** Where a master has told it. */
+  /** Present if a master has reported it. */
   readonly dispute?: DisputeReport | undefined
 }
 
@@ -146,7 +149,7 @@ export function refusedWithoutClient(hasHoles: boolean): string {
     : 'Transactions are refused.'
 }
 
-/** geth keeps the states of so many newest blocks on default flags. */
+/** geth keeps the states of this many newest blocks on default flags. */
 const CLIENT_STATES = 128
 
 /** @param ahead blocks of the client above the newest one here */

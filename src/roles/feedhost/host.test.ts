@@ -19,7 +19,7 @@ const REPLICA: FeedCall = { role: 'replica', name: 'r1', door: 'feed', secret: S
 const OPERATOR: FeedCall = { role: 'operator', name: 'ops', door: 'trim', secret: SECRETS.trimSecret }
 const MIB = 1024 * 1024
 
-/** A log of which only the given members are there. */
+/** A log that implements only the given members. */
 const logWith = (members: Partial<SegmentedLog>): SegmentedLog =>
   ({ identity: () => 'a log', onAppend: () => () => {}, ...members }) as SegmentedLog
 

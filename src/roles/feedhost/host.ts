@@ -32,9 +32,9 @@ const TAILS_PER_CONNECTION_MAX = feedHostLimits.connectionTailsMax.value
 
 export interface FeedHostOptions {
   readonly listen: string
-  /** Of callers that append and read; undefined on this machine alone. */
+  /** The secret of callers that append and read; undefined if all are on this machine. */
   readonly secret: string | undefined
-  /** Of callers that may also trim; without it none may. */
+  /** The secret of callers that may also trim. Without it no caller may trim. */
   readonly trimSecret: string | undefined
 }
 
@@ -219,7 +219,7 @@ class Client {
     void this.#feed(id, tail)
   }
 
-  /** One feeder a tail at a time: it reads on until the log's end or the window's. */
+  /** Only one feeder runs per tail. It reads until the log ends or the window is full. */
   async #feed(id: number, tail: Tail): Promise<void> {
     tail.mayGoOn = true
     if (tail.feeding) return
@@ -252,7 +252,7 @@ class Client {
       if (this.#connection.queuedBytes() > QUEUED_BYTES_MAX) await this.#connection.drained()
       if (!this.#ended) await send()
     })
-    this.#turns = turn.catch(() => {}) // told by the request whose turn it was
+    this.#turns = turn.catch(() => {}) // the failed request reports the error
     return turn
   }
 

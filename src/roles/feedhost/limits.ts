@@ -1,4 +1,4 @@
-/** Limits of a feed host that are no option. Its parts read them here, and `drover config show` shows them. */
+/** Fixed limits of a feed host. The code reads them here, and `drover config show` lists them. */
 import type { LimitTable } from '#kernel/limit.ts'
 import { TAIL_WINDOW_BYTES } from '#door/feed-host-protocol.ts'
 import { segmentLimits } from '#ports/record-log/limits.ts'

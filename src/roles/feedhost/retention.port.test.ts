@@ -20,7 +20,7 @@ const WAIT_MS = 30_000
 const HOUR_MS = 3_600_000
 const LOOK_MS = 60_000
 const YEAR_MS = 365 * 24 * HOUR_MS
-/** Of a log that is opened: its first segment's time, and its own. */
+/** Opening a log reads the wall clock twice: for its first segment, and for itself. */
 const WALL_LOOKS = 2
 const SEGMENT_BYTES = 2_000
 const NEITHER = { retainBytes: undefined, retainAgeMs: undefined, segmentBytesMax: SEGMENT_BYTES }
@@ -52,7 +52,7 @@ test('the oldest segment goes for the whole log’s size or its own age, the one
   // Begun at 1, but written until the next was begun at 100.
   assert.equal(whyDropped(log(1, 100), age, 150), undefined)
   assert.equal(whyDropped(log(1, 100), age, 151), 'age')
-  // A clock that was ahead, and segments of before there were times: both stay.
+  // Segments stay if the clock was ahead, or if they predate segment times.
   assert.equal(whyDropped(log(1, 10_000), age, 151), undefined)
   assert.equal(whyDropped(log(undefined, undefined), age, 151), undefined)
 })
@@ -65,7 +65,7 @@ interface Kept {
 async function withLog(retain: Partial<RetentionOptions>, run: (kept: Kept) => Promise<void>): Promise<void> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-retention-'))
   const clock = createVirtualClock()
-  // From its second look on a year ahead.
+  // From its second reading on, the clock is a year ahead.
   let looks = 0
   const jumping = { ...clock, wallMs: () => clock.wallMs() + (looks++ < WALL_LOOKS ? 0 : YEAR_MS) }
   const parts = {

@@ -1,8 +1,9 @@
 /**
- * Drops old segments of the embedded log, the oldest first, over a number of bytes or an age. Off unless asked for, and asked for only
- * together with an option that accepts the price: it does not ask whether a snapshot could take the place of the
- * records, as `drover snapshot retain` does. Age is counted by the times at which segments were begun,
- * and one segment a look may go for it: a wall clock that was wrong when the host was started is seen before much is gone.
+ * Drops the oldest segments of the embedded log when it exceeds a size or an age. It is off by default, and
+ * needs a second option that accepts the risk. Unlike `drover snapshot retain`, it does not check that a
+ * snapshot can replace the records. Age is measured by the segments' start times, and each check drops at
+ * most one segment for age. So a wall clock that was wrong at the host's start is noticed before much is
+ * lost.
  */
 import { Fault, messageOf } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
@@ -13,13 +14,13 @@ import { feedHostLimits } from './limits.ts'
 import type { SegmentedLog } from '#ports/record-log/segmented-log.ts'
 
 const LOOK_EVERY_MS = feedHostLimits.retentionEveryMs.value
-/** The log is kept within a size only as well as segments divide it. */
+/** The size limit is only as precise as the segment size allows. */
 const SEGMENTS_MIN = 2
 
 export interface RetentionOptions {
   /** Size at which the segment that is written is finished. */
   readonly segmentBytesMax: number
-  /** The log is kept within so many bytes; undefined: whatever it has. */
+  /** Size limit of the log; undefined for no limit. */
   readonly retainBytes: number | undefined
   /** A segment goes when its newest record is older. */
   readonly retainAgeMs: number | undefined
@@ -41,7 +42,7 @@ export function checkRetention(options: RetentionOptions & { readonly retainWith
     )
 }
 
-/** Why the oldest segment goes; undefined while it stays. The one that is written always stays. */
+/** Why the oldest segment is dropped; undefined while it stays. The active segment always stays. */
 export function whyDropped(
   segments: readonly LogSegment[],
   { retainBytes, retainAgeMs, segmentBytesMax }: RetentionOptions,
@@ -57,7 +58,10 @@ export function whyDropped(
   return isOld ? 'age' : undefined
 }
 
-/** Looks each minute and at each new segment until the signal is aborted; a disk that fails is tried again at the next look. */
+/**
+ * Checks every minute and at each new segment, until the signal is aborted. After a disk error, the next
+ * check retries.
+ */
 export async function keepRetention(
   options: RetentionOptions,
   parts: {

@@ -21,7 +21,10 @@ import { block, echoHead, headAt, SECRET, startStubReplica } from './testing/stu
 
 type Master = StubMaster['answer']
 
-/** A whole gateway before stub replicas and masters, on virtual time. A master that gives undefined is away. */
+/**
+ * A whole gateway in front of stub replicas and masters, on virtual time. A master that gives undefined is
+ * away.
+ */
 async function rig(
   options: {
     masters?: Record<string, Master>

@@ -1,7 +1,8 @@
 /**
- * A gateway stands between users and replicas. It decides one served head (`head.ts` drives the machine), keeps a link to each member
- * (`links.ts`), asks a holder of that head (`router.ts`), passes on to masters the calls that replicas cannot answer (`forward.ts`,
- * `transactions.ts`) and answers users over HTTP and WebSockets (`edge.ts`). It owns no state of the chain.
+ * A gateway stands between users and replicas. It decides one served head (`head.ts` drives the machine) and
+ * keeps a link to each member (`links.ts`). It asks a holder of that head (`router.ts`), and passes on to
+ * masters the calls that replicas cannot answer (`forward.ts`, `transactions.ts`). It answers users over HTTP
+ * and WebSockets (`edge.ts`). It owns no state of the chain.
  */
 import type { AskBody } from '#events/read-block.ts'
 import { createChainEvents } from '#events/chain-events.ts'
@@ -81,9 +82,9 @@ export interface GatewayParts {
   readonly outside?:
     | Readonly<Record<'upstream' | 'relay', readonly string[]> & { http: HttpClient }>
     | undefined
-  /** Where there is none, memory is never short. */
+  /** Without a guard, memory never counts as short. */
   readonly memory?: MemoryGuard
-  /** Undefined where nothing is traced. */
+  /** Undefined if nothing is traced. */
   readonly tracer?: Tracer | undefined
 }
 
@@ -92,9 +93,9 @@ export interface Gateway {
   readonly handle: HttpHandler
   /** For WebSockets on the same port. */
   readonly sockets: SocketParts
-  /** Before it. */
+  /** Runs before the HTTP handler. */
   readonly gate: HttpGate
-  /** Behind it: an answer broke off. */
+  /** Called when an answer breaks off after the handler has returned. */
   readonly onBroken: (cause: unknown) => void
   readonly metrics: GatewayMetrics
   status(): GatewayStatus
@@ -111,10 +112,10 @@ export interface GatewaySettings
     GatewayOptions,
     'host' | 'port' | 'memoryMaxBytes' | 'replicas' | 'masters' | 'membersPath' | 'trustedProxies'
   > {
-  /** No cache where it is not given. */
+  /** If undefined, there is no cache. */
   readonly cacheBytes?: number
   readonly trustedProxies?: readonly string[]
-  /** Of the cluster; undefined where all its members are on this machine. */
+  /** The cluster's secret; undefined if all members are on this machine. */
   readonly secret: string | undefined
 }
 

@@ -20,7 +20,7 @@ function rig(clock: Clock, log: Logger = silent) {
     giveUp: (address) => givenUp.push(address),
     moved: () => {},
   })
-  /** Says that this replica stands at a position, on a branch of its own where one is given. */
+  /** Says that this replica stands at a position, on a branch of its own if one is given. */
   const say = (id: string, position: number, branch = 0, group = id): void =>
     head.take({
       ...{ kind: 'status', id, group, role: 'replica', applied: position + 1, routable: true },

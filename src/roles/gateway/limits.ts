@@ -1,4 +1,4 @@
-/** Limits of a gateway that are no option: what its parts read and what `drover config show` shows. */
+/** Fixed limits of a gateway. The code reads them here, and `drover config show` lists them. */
 import type { LimitTable } from '#kernel/limit.ts'
 import { eventLimits } from '#events/limits.ts'
 import { filterLimits } from '#link/filter-records.ts'

@@ -11,7 +11,7 @@ export const OWN_CALLS = Object.fromEntries(
   ),
 )
 
-/** Those that a gateway can be in. */
+/** The conditions that a gateway can be in. */
 export const GATEWAY_CONDITIONS = [
   'gateway/head-held',
   'gateway/no-grant',

@@ -323,9 +323,10 @@ class Run {
     let answer = await this.#ask(request)
     if (answer === undefined && isUnknowable(call.method)) return failure(call, NO_MASTER)
     const isHeld = request.held === true || request.isAtReplica === true
-    // A client for development may have gone back to a block before the served head.
+    // A development client may have gone back to a block before the served head.
     if (answer?.isElsewhere && isHeld && this.#parts.lastWord.isWanted(call)) answer = await this.#ask(call)
-    // No client has a block that the replica has: it comes there, or the replica will know the state.
+    // If no client has a block that the replica has, a client will get it, or the replica will learn the
+    // state.
     if (answer === undefined || answer.isUnknown || (answer.isElsewhere && isHeld))
       return { json: item.otherwise, retryLater: asksToRetry(item.otherwise) }
     return success(call, atServedHead(call.method, answer, searched))
@@ -358,7 +359,7 @@ class Run {
     return head === undefined ? failure(call, NO_REPLICA) : result(call, head.head.number)
   }
 
-  /** That of the replica's answers, if there are any. */
+  /** The head of the replica's answers, if there are any. */
   #headOfBody(): Promise<HeadContext | undefined> {
     const bind = () => this.#parts.router.head(this.#limits.minBlock, this.#limits.asker)
     this.#head ??= this.#bound?.then((routed) => (routed.kind === 'answer' ? routed.head : bind())) ?? bind()

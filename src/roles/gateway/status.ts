@@ -16,7 +16,7 @@ export interface GatewayStatus {
   readonly cluster: string | null
   readonly chainId: number | null
   readonly generation: number | null
-  /** Present if the gateway shares its head. All other fields speak of the served feed. */
+  /** Present if the gateway shares its head. All other fields describe the served feed. */
   readonly front?: FrontStatus | undefined
   readonly head: {
     readonly number: number
@@ -55,7 +55,7 @@ export interface ReplicaLine extends Partial<Pick<ReplicaStatus, 'chainFrom' | '
   readonly address: string
   readonly id: string
   readonly phase: ReplicaStatus['phase'] | 'away'
-  /** Since it is in this phase, as this gateway saw it; null where it was never linked. */
+  /** Time in this phase, as this gateway saw it; null if the replica was never linked. */
   readonly phaseSeconds: number | null
   readonly position: number | null
   readonly head: number | null
@@ -67,9 +67,12 @@ export interface ReplicaLine extends Partial<Pick<ReplicaStatus, 'chainFrom' | '
   readonly routable: boolean
   /** First position that the feed holds, as the replica saw it last. */
   readonly feedFirst: number | null
-  /** How long the feed would still hold what the store needs, were it stopped now; null where that is not known, or for ever: feedFirst is 0. */
+  /**
+   * How long the feed would keep the store's next record if the store stopped now. Null if unknown, or if
+   * unlimited (feedFirst is 0).
+   */
   readonly feedCoverSeconds: number | null
-  /** Since the replica heard a record of the feed. */
+  /** Time since the replica last heard a record of the feed. */
   readonly feedSilentSeconds: number | null
   /** Codes of the conditions that it is in (kernel/condition.ts). */
   readonly conditions: readonly string[]
@@ -77,23 +80,23 @@ export interface ReplicaLine extends Partial<Pick<ReplicaStatus, 'chainFrom' | '
   readonly recordVersion: number | null
   /** Its store began beside a running node (docs/attach.md). */
   readonly hasHoles: boolean
-  /** Present where it holds only this part. */
+  /** Present if it holds only this part. */
   readonly holds?: Part
 }
 
 export interface MasterLine {
   readonly address: string
   readonly id: string
-  /** Of its execution client; `unlinked` while the master itself cannot be asked. */
+  /** The state of its execution client; `unlinked` while the master itself cannot be asked. */
   readonly client: ClientState | 'unlinked'
-  /** Since the client is in this state; null where the master was never linked. */
+  /** The client's time in this state; null if the master was never linked. */
   readonly clientSeconds: number | null
   /** The client's head. */
   readonly head: number | null
   /** Blocks below the highest head that is decided on the feed. */
   readonly behind: number | null
   readonly inFlight: number
-  /** As of a replica. */
+  /** Condition codes, as for a replica. */
   readonly conditions: readonly string[]
   readonly recordVersion: number | null
 }

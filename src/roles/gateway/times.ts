@@ -1,10 +1,15 @@
-/** When what a gateway tells on /status began: since when it serves a head, and since when a member is in its state. */
+/**
+ * The times on /status: when the gateway began to serve each head, and when each member entered its state.
+ */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Clock } from '#ports/clock.ts'
 
-/** A reader that asks once a second still learns when each block of a one-second chain was served, and of most faster ones. */
+/**
+ * Enough that a reader who polls once a second sees every head of a one-second chain, and of most faster
+ * ones.
+ */
 const HEADS_KEPT = 16
-/** A member tells its status ten times a second. Calls avoid it much sooner; this is for people. */
+/** A member sends its status ten times a second. This limit is for display: routing reacts much sooner. */
 const SILENT_MS = 1_000
 
 export interface ServedHead {
@@ -27,7 +32,7 @@ export interface Times {
   memberLeft(address: string): void
   /** False for a member that is linked and says nothing: it is paused, or its machine is gone. */
   isHeard(address: string): boolean
-  /** Whole seconds since it is in its state, or silent; null for a member that was never linked. */
+  /** Whole seconds that the member has been in its state, or silent; null if it was never linked. */
   stateSeconds(address: string): number | null
 }
 

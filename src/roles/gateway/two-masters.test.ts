@@ -25,7 +25,10 @@ const BLOCK_MS = 500
 const TROUBLE_FROM = 8
 const TROUBLE_TO = 28
 
-/** A gateway before a stub replica and two production links of masters, whose clients build the blocks of one chain in turns. */
+/**
+ * A gateway in front of a stub replica and two production links of masters, whose clients build the blocks of
+ * one chain in turns.
+ */
 async function rig() {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)

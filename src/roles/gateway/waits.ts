@@ -7,7 +7,7 @@ export interface Waits {
   wake(): void
 }
 
-/** @param graceMs how much longer a wait goes on whose time is over; it is asked again after that */
+/** @param graceMs the extra time for a wait that has expired; it is called again after that time */
 export function createWaits(clock: Clock, graceMs: (untilMs: number) => number = () => 0): Waits {
   const waiting = new Set<() => void>()
   return {

@@ -1,4 +1,4 @@
-/** Wakes one waiting loop: rings while it is busy are heard once, when it waits again. */
+/** Wakes one waiting loop. Rings that come while the loop is busy wake it once, at its next wait. */
 export interface Bell {
   ring(): void
   /** Resolves at the next ring, or at once if one was not heard yet, or when the signal is aborted. */

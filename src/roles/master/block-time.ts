@@ -3,7 +3,7 @@
  * each measurement takes at least a second, and the blocks' own timestamps bound it if they are far enough apart.
  */
 export interface BlockTime {
-  /** @param head its timestamp in seconds, where it is known */
+  /** @param head its timestamp in seconds, if it is known */
   headArrived(nowMs: number, head: { readonly number: number; readonly timestamp?: number | undefined }): void
   /** Heads that come while `work` runs are not counted: the master gives the client its blocks. */
   without<T>(work: () => Promise<T>): Promise<T>
@@ -53,7 +53,7 @@ export function createBlockTime(): BlockTime {
   }
 }
 
-/** Milliseconds a block. */
+/** Milliseconds per block. */
 function paceOf(from: Seen, to: Seen): number {
   const blocks = to.number - from.number
   const seen = (to.atMs - from.atMs) / blocks

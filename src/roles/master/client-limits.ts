@@ -1,4 +1,4 @@
-/** What a master asks of its execution client at most, and takes from it at most. */
+/** Limits of a master's calls to its execution client, and of the responses. */
 
 /** Calls in flight at once; further ones wait their turn. */
 export const CALLS_IN_FLIGHT_MAX = 32

@@ -216,7 +216,7 @@ async function follow(
   )
 }
 
-/** Asks the client until it answers, as long as it takes; only a foreign one ends it. */
+/** Retries until the client answers, without a time limit. Only a foreign client makes it fail. */
 async function patiently<T>(session: Session, ask: () => Promise<T>, signal: AbortSignal): Promise<T> {
   const trouble = logTrouble(session.parts.log, {
     says: 'the execution client does not say which chain it follows: it is asked again until it does',

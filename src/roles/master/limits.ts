@@ -1,4 +1,4 @@
-/** Limits of a master that are no option: what its parts read and what `drover config show` shows. */
+/** Fixed limits of a master. The code reads them here, and `drover config show` lists them. */
 import type { LimitTable } from '#kernel/limit.ts'
 import { portLimits } from '#link/limits.ts'
 import * as publishing from '#protocol/feed/publishing.ts'

@@ -83,7 +83,7 @@ export async function followHeads(
   }
 }
 
-/** Every beat's time: at most the option, half a block time where that is shorter. */
+/** Sends beats at the configured interval, or every half block time if that is shorter. */
 export async function beat(
   session: Session,
   publisher: Publisher,
@@ -97,7 +97,7 @@ export async function beat(
   }
 }
 
-/** The option, or half a block time where that is shorter. */
+/** The option, or half a block time if that is shorter. */
 function pauseMs(session: Session, blockTime: BlockTime, minMs: number): number {
   const half = (blockTime.ms() ?? Number.POSITIVE_INFINITY) / 2
   return Math.min(session.options.beatMs, Math.max(half, minMs))

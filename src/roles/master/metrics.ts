@@ -4,7 +4,7 @@ import { type Conditions, createConditions } from '#ports/conditions.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Meter } from '#ports/meter/meter.ts'
 
-/** Those that a master can be in. `/ready` names the first of them. */
+/** The conditions that a master can be in. `/ready` names the first of them. */
 export const MASTER_CONDITIONS = [
   'master/client-away',
   'master/client-behind',

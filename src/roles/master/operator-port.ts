@@ -1,6 +1,6 @@
 /**
- * The master's HTTP port. Every process may read /live, /ready and /metrics. /maintenance and /fence are for operators, who prove the secret of the
- * cluster where there is one.
+ * The master's HTTP port. Every process may read /live, /ready and /metrics. /maintenance and /fence are for
+ * operators, who prove the secret of the cluster if there is one.
  */
 import { createRequestGuard } from '#door/operator.ts'
 import type { HttpHandler, HttpRequest, HttpResponse } from '#ports/net/http.ts'

@@ -249,7 +249,7 @@ export class Member {
     return [this.#contacts, seen].flatMap((all) => all[Math.floor(random.unit() * all.length)] ?? [])
   }
 
-  /** A member that was alone tells all that it is there. */
+  /** A member that had no neighbour announces itself to all. */
   #onNeighbour(): void {
     const { knowledge, overlay, clock } = this.work
     if (overlay.node.peers.active.length > 1) return

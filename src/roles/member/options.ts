@@ -1,4 +1,6 @@
-/** Options of every process that can be a member. Without both, a process has no part in the overlay. */
+/**
+ * Options of every process that can be a member. With neither of them, a process has no part in the overlay.
+ */
 import type { OptionTable, OptionValues } from '#ports/options.ts'
 
 export const overlayOptions = {

@@ -15,7 +15,7 @@ export interface Visit {
   readonly join: readonly string[]
   readonly secret: string | undefined
   readonly timeoutMs: number
-  /** Of the holders that are wanted. */
+  /** Asks for the replicas that hold the whole state above this block. */
   readonly above?: number | undefined
   readonly generation?: number | undefined
   readonly set?: { readonly name: string; readonly value: string } | undefined

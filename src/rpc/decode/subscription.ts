@@ -113,8 +113,8 @@ export const subscriptionId: Param<string> = required((value, index) => {
 })
 
 /**
- * A filter as criteria for new logs. Its block bounds what is delivered, and history is never sent. A block hash
- * has no meaning here.
+ * A filter as criteria for new logs. Its block range limits the delivered logs, and history is never sent. A
+ * block hash has no meaning here.
  * @throws RpcFailure
  */
 export function deliveredLogs(filter: LogFilter): DeliveredLogs {

@@ -109,7 +109,7 @@ const UNITS_MS: Readonly<Record<string, number>> = {
   ns: 1e-6, us: 1e-3, µs: 1e-3, μs: 1e-3, ms: 1, s: 1_000, m: 60_000, h: 3_600_000,
 } // biome-ignore format: one table
 
-/** No duration needs more, and to split a text takes a hundred times its memory. */
+/** No real duration is longer, and splitting a text takes a hundred times its size in memory. */
 const DURATION_CHARACTERS_MAX = 1_000
 
 /**

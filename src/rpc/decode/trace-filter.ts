@@ -6,7 +6,7 @@ import { address, LATEST, type NumberPlace, numberPlace } from './params.ts'
 export interface TraceFilter {
   readonly from: NumberPlace
   readonly to: NumberPlace
-  /** Of who pays for the frame, and of whom it is to; an empty list matches all. */
+  /** Senders and recipients of the frame; an empty list matches any address. */
   readonly fromAddresses: readonly Uint8Array[]
   readonly toAddresses: readonly Uint8Array[]
   /** Whether one of the lists has to match, or both. */

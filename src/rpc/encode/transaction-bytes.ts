@@ -209,7 +209,7 @@ function writePrice(out: JsonBytes, raw: Uint8Array, layout: Layout, baseFee: bi
   else out.integer(priceIn(raw, layout, baseFee))
 }
 
-/** A number where all that it is made of is small. */
+/** The price per gas: a number if all inputs are small, else a bigint. */
 function priceIn(raw: Uint8Array, { fee, tip }: Layout, baseFee: bigint): number | bigint {
   const paid = tip === undefined ? 0 : smallInteger(raw, tip)
   const most = smallInteger(raw, fee)
@@ -305,14 +305,17 @@ export function writePriceOf(out: JsonBytes, raw: Uint8Array, baseFee: bigint): 
   writePrice(out, raw, scanTransaction(raw).layout, baseFee)
 }
 
-/** What the transaction whose bytes begin at `at` paid per gas above the base fee: a number where it is a safe integer. */
+/**
+ * The tip per gas, above the base fee, of the transaction at `at`. A number if all inputs are small, else a
+ * bigint.
+ */
 export function tipOf(bytes: Uint8Array, at: number, baseFee: bigint): number | bigint {
   if (systemTypeOf(bytes[at] as number)) return 0
   const price = priceIn(bytes, scanTransaction(bytes, at).layout, baseFee)
   return typeof price === 'number' ? price - Number(baseFee) : price - baseFee
 }
 
-/** Undefined for what is no blob transaction. */
+/** Undefined unless this is a blob transaction. */
 export function blobCount(raw: Uint8Array): number | undefined {
   const { blobs } = scanTransaction(raw).layout
   if (blobs === undefined) return undefined

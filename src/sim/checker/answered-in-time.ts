@@ -1,11 +1,14 @@
 /**
- * P7, bounded, of a user's time: while one replica at a time stands still, its requests are answered by another one. Checked only where
- * nothing else takes a replica, a link or the gateway away.
+ * P7, bounded, for latency: while one replica at a time is stalled, another one answers its requests. Checked
+ * only if no other fault takes down a replica, a link or the gateway.
  */
 import type { Exchange } from '#sim/user/exchange.ts'
 import type { World } from '#sim/world/world.ts'
 
-/** A request waits for at most 500 ms for a replica, and as long for what is announced and not served; and some for clocks and links. */
+/**
+ * At most 500 ms of waiting for a replica, 500 ms for a block that is announced but not served, and a margin
+ * for clocks and links.
+ */
 const ANSWERED_WITHIN_MS = 1_200
 
 export function checkAnsweredInTime({ user, sentMs, receivedMs }: Exchange, { violate }: World): void {

@@ -186,7 +186,7 @@ function build(
   }
 }
 
-/** What few of the blocks are asked for is made when it is asked for. */
+/** Computes a value lazily, because few blocks need it. */
 function once<T>(make: () => T): () => T {
   let made: T | undefined
   return () => (made ??= make())

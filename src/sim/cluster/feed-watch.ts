@@ -1,6 +1,6 @@
 /**
- * Remembers what the feed has told anybody: each position that a master was told to be written, and each record that the auditor was given.
- * A position means one record for ever (P5); when it was synced is when it could be read first (P3).
+ * Remembers each position that the feed acknowledged to a master, and each record that it gave to the
+ * auditor. A position always holds the same record (P5). A record becomes readable when it is synced (P3).
  */
 import { equalBytes } from '#kernel/bytes.ts'
 import type { LogRecord, RecordLog } from '#ports/record-log/record-log.ts'
@@ -11,16 +11,16 @@ import type { World } from '#sim/world/world.ts'
 /** A pause that a master sees, however slow its clock is. */
 const ASLEEP_MS_MAX = 1.2 * ASLEEP_MS
 
-/** An append of a master, written in the end or not. */
+/** An append that a master attempted, whether or not it was written. */
 export interface Said {
   readonly master: string
   readonly records: readonly Uint8Array[]
-  /** What stands on the feed below this position it knew by then: it had read it, or had to look. */
+  /** The master knew all records below this position by then: it had read them, or was required to. */
   readonly knownNext: number
 }
 
 export interface FeedWatch {
-  /** A master's log, newly opened, with what it says and is told noted. */
+  /** Wraps a master's newly opened log, and records its appends and the feed's responses. */
   watch(log: RecordLog, life: Life): RecordLog
   said(): readonly Said[]
   seen(record: LogRecord): void

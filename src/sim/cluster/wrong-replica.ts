@@ -1,7 +1,8 @@
 /**
- * A replica that is wrong from some feed position on, as one of another release or with a damaged store would be. It stands between the
- * production replica and its gateways. Of each later position it says that the safe block is the head, and quantities in its answers at
- * such a head have another first digit. Up to that position, and where the head is safe already, it is right.
+ * Makes a replica wrong from some feed position on, as another release or a damaged store would. It sits
+ * between the production replica and its gateways. For each later position it reports the safe block as the
+ * head, and changes the first digit of quantities in answers at that head. Earlier positions and heads that
+ * are already safe are unaffected.
  */
 import { concatBytes } from '#kernel/bytes.ts'
 import type { Connection, Transport } from '#ports/net/transport.ts'
@@ -19,7 +20,7 @@ export function createWrongness(): Wrongness {
   return { isOn: false, from: undefined }
 }
 
-/** What listens on it tells gateways wrong things while `wrongness` is on. */
+/** A replica that listens on the returned transport sends wrong data to gateways while `wrongness` is on. */
 export function wrongAtLink(transport: Transport, wrongness: Wrongness): Transport {
   return {
     connect: transport.connect,

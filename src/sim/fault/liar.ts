@@ -23,8 +23,8 @@ export interface Lying {
 }
 
 /**
- * Without agreement a wrong block could become final, and no fence could mend that. So these runs have no finality,
- * which living clients need.
+ * Without agreement a wrong block could become final, and no fence could undo that. So these runs have no
+ * finality, which living clients need.
  */
 export function drawLying(masters: number, blocksBefore: number | undefined, random: Prng): Lying {
   return {

@@ -1,6 +1,7 @@
 /**
- * Makes faults happen, each by its chance, and takes them away again: what was killed is started, what was cut is healed, after a while of
- * its own or when `heal` ends the first phase of a run. Every fault draws from a child of its own.
+ * Injects faults, each with its own probability, and later undoes them. Killed processes restart and cut
+ * links heal, after a delay or when `heal` ends the run's first phase. Each fault has its own random
+ * generator.
  */
 import type { Prng } from '#kernel/prng.ts'
 import type { Cluster, Machine, Replica } from '#sim/cluster/cluster.ts'
@@ -11,7 +12,7 @@ import { type Fault, FAULTS, type Probabilities } from './probabilities.ts'
 
 export interface FaultPlan {
   start(): void
-  /** From now on nothing fails: everybody is up, connected, and has a good disk and clock. */
+  /** Ends all faults: every process is up and connected, and has a working disk and clock. */
   heal(): void
 }
 

@@ -1,6 +1,6 @@
 /**
- * Faults by name, each with its chance at each look (`plan.ts`). A scenario is a table of them; `mixed` gives every seed some of them, with
- * intensities of its own, because faults that always come together hide each other.
+ * Faults by name, each with its probability per check (`plan.ts`). A scenario is a table of them. `mixed`
+ * gives each seed its own subset and intensities, because faults that always occur together hide each other.
  */
 import type { Prng } from '#kernel/prng.ts'
 
@@ -96,7 +96,7 @@ const NAMED: Readonly<Record<Exclude<ScenarioName, 'mixed' | 'gateways'>, readon
 }
 
 const MIXED_CHANCE = 0.45
-/** Longer than a run of `mixed`; or it needs two right replicas that stay. */
+/** These faults last longer than a `mixed` run, or need two correct replicas that stay up. */
 const NEVER_MIXED: readonly Fault[] = ['sleep', 'wrongReplica', 'stall']
 
 export function probabilitiesOf(name: ScenarioName, random: Prng): Probabilities {

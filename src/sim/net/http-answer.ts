@@ -45,7 +45,7 @@ export function sendAnswer(
   if (isStream(answer.body)) return stream(side, request, answer, answer.body)
   const body = wholeBody(answer)
   const { status, headers } = answer
-  // What was given in one piece of bytes is its owner's again.
+  // Copy a body that came as one array, because its owner may reuse it.
   const copy = body === answer.body ? body.slice() : body
   side.end.send({ kind: 'response', head: { status, headers }, body: copy }, HEAD_BYTES + copy.length)
   answer.taken?.()

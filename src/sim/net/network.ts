@@ -1,6 +1,7 @@
 /**
- * The simulated network: connections as TCP gives them. Messages of one direction arrive in order, each once, late by what the way takes, or
- * the connection is lost and whatever was on its way with it. A cut way delivers nothing until it is healed; connections over it live on.
+ * The simulated network, with TCP semantics. Messages in one direction arrive once and in order, after the
+ * path's latency. A lost connection drops all messages in flight. A cut path delivers nothing until it is
+ * healed, but its connections stay open.
  */
 import { Fault } from '#kernel/fault.ts'
 import type { Prng } from '#kernel/prng.ts'
@@ -232,7 +233,7 @@ class Direction {
     this.#closed = true
     this.#travel({ message: undefined, bytes: 0, closed })
   }
-  /** What is on its way is lost, also the word that it was closed. */
+  /** Drops everything in flight, including the close notification. */
   dropAll(): void {
     this.#age++
     this.#onTheWay = 0
@@ -281,7 +282,7 @@ class Direction {
     this.#arriveAt(this.#lastDueMs)
   }
 
-  /** As many arrivals as items, each of the oldest item: whatever is held up on its way, order holds. */
+  /** Each arrival delivers the oldest item, so delays never change the order. */
   #arriveAt(dueMs: number): void {
     const age = this.#age
     this.#to.after(dueMs - this.#parts.world.scheduler.nowMs(), () => {

@@ -1,8 +1,9 @@
 /**
- * What a store stands on that began without a state: accounts, slots and codes from before its first block, as far as
- * calls have asked for them. Keys are hashed (keccak-256), as in Ethereum's tries and in the copy of the whole
- * state (copy.ts). Each row was proven against a header of the chain, and never changes: a key that no block has
- * changed since the store began has one value in all its blocks, and any other key has a row in the store itself.
+ * The base of a store that began without a state. It holds the accounts, slots and codes from before the
+ * first block that calls have requested. Keys are hashed (keccak-256), as in Ethereum's tries and in the copy
+ * of the whole state (copy.ts). Each row was proven against a header of the chain, and never changes. A key
+ * that no block has changed has the same value in all the store's blocks. Any other key has a row in the
+ * store itself.
  */
 import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
 import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
@@ -20,12 +21,17 @@ const NAME_KEY = utf8('name')
 const ABSENT = new Uint8Array(0)
 
 export interface Base extends BaseReads {
-  /** Adds what was proven for a store that began at this block. What is there stays, but rows for another block go. */
+  /**
+   * Adds proven values for a store that began at block `first`. Existing rows stay, unless they belong to a
+   * different first block.
+   */
   keep(first: BlockHash, found: readonly Found[]): void
 }
 
 export interface BaseReads {
-  /** For a store that began at this block. Everything is missing where the base is that of another one. */
+  /**
+   * For a store that began at block `first`. If the base belongs to a different block, every key is missing.
+   */
   reader(first: BlockHash): BaseReader
 }
 

@@ -1,7 +1,7 @@
 /**
- * The layers under one snapshot of a store that began without a state. A key without a row in the store is looked
- * up in the copy of the whole state, and where that does not reach yet, among the keys that calls have asked for.
- * The chunks of a snapshot take the place of the copy.
+ * The layers under one snapshot of a store that began without a state. A key without a row in the store is
+ * looked up in the copy of the whole state. If the copy does not cover the key yet, it is looked up among the
+ * keys that calls have requested. The chunks of a snapshot take the place of the copy.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { Lookup } from '#chain/state-view.ts'

@@ -33,7 +33,7 @@ const ABSENT = new Uint8Array(0)
 
 /** Drops all rows, and begins a copy for a store that began at this block. */
 export function beginCopy(kv: KeyValue, since: BlockRef): CopyMark {
-  // First the mark: with it, emptied tables would say that every key is absent.
+  // Remove the mark first. Otherwise the emptied tables would report every key as absent.
   kv.write((tx) => tx.remove('meta', MARK_KEY))
   emptyTables(kv)
   const mark = { since, readAt: since, next: FIRST_KEY, packs: 0, secondsLeft: 0, joinFrom: 0 }

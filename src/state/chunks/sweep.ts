@@ -38,7 +38,8 @@ export function sweep(
   if (mark === undefined || mark.next.length === 0) return
   const [read, waiting] = [chunks(mark.id), cache.at(tx, status)]
   const final = placeOf(Math.max(status.heads.finalized.number, status.historyFrom), status, waiting)
-  // Undo needs the row of a key that changed above the final block. A key that waits would get its row again.
+  // Undo needs the row of a key that changed above the final block. A key in a waiting block would get its
+  // row again.
   const isSettled = (key: Uint8Array): boolean =>
     waitingBefore(waiting, key) === undefined &&
     valueBefore(tx, 'history', historyKey(key, 0), final) === undefined

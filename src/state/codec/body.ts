@@ -35,10 +35,12 @@ export function encodeBody(block: Block): Uint8Array {
   return out.done()
 }
 
-/** An array, where a transaction's canonical bytes begin in it, and where its sender's 20 do. */
+/** Receives an array, the offset of a transaction's canonical bytes, and the offset of its 20-byte sender. */
 export type TransactionVisit = (bytes: Uint8Array, transactionAt: number, senderAt: number) => void
 
-/** Each transaction of an encoded body in place: making views of them all costs more than to read a few fields. */
+/**
+ * Visits each transaction of an encoded body in place. Creating views costs more than reading a few fields.
+ */
 export function visitTransactions(bytes: Uint8Array, visit: TransactionVisit): void {
   const count = getU32(bytes, 0)
   let at = 4 + ADDRESS_BYTES * count

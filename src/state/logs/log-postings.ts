@@ -62,7 +62,7 @@ export function runsToJoin(
 function visitTerms(tx: Seeks, block: number, visit: (term: number, logIndex: number) => unknown): void {
   for (let row = tx.seek('logs', u32(block)); row !== undefined; row = tx.next('logs')) {
     if (getU32(row.key, 0) !== block) break
-    // What a query asks for stands in a log's first part.
+    // The address and the topics are in a log's first part.
     if (row.key[8] !== 0 || row.key[9] !== 0) continue
     const index = getU32(row.key, 4)
     const { value } = row

@@ -1,6 +1,6 @@
 /**
- * Logs as they are stored: one row each, under `block 4 ‖ log index 4 ‖ part 2`. A query looks at many and sends some on, so a log is read
- * into one array that the next one overwrites, and nothing is made of its parts: where they stand is told.
+ * Stored logs: one row each, under `block 4 ‖ log index 4 ‖ part 2`. A query examines many logs and returns
+ * only some. So each log is read into the same array, and its fields are exposed as offsets, not decoded.
  */
 import type { Log } from '#chain/transaction/receipt.ts'
 import { assert } from '#kernel/assert.ts'
@@ -13,7 +13,7 @@ import type { StoredLog } from '#state/snapshot.ts'
 
 type Seeks = Pick<ReadTx, 'seek' | 'next'>
 
-/** A log this close behind the last one is reached by going on rather than by a new search. */
+/** A log this close after the previous one is reached by advancing the cursor, not by a new seek. */
 const NEAR_LOGS = 8
 const TOPIC_BYTES = 32
 
@@ -67,7 +67,10 @@ export class LogRow implements StoredLog {
   }
 }
 
-/** Calls `visit` for each log of the block in order until it returns false. `visit` seeks no logs of the same transaction. */
+/**
+ * Calls `visit` for each log of the block in order until it returns false. `visit` must not seek logs in
+ * `tx`.
+ */
 export function visitLogs(
   tx: Seeks,
   number: number,

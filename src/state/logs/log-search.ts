@@ -1,6 +1,7 @@
 /**
- * Finds the logs that a query may mean, from the index. Stretch by stretch of 128 blocks: the position that was rarest so far is read first,
- * the others only at the blocks that are left, so a query costs what it finds rather than what its most common term has.
+ * Finds the candidate logs of a query in the index, 128 blocks at a time. The most selective position so far
+ * is read first, the others only for the remaining blocks. So a query's cost depends on its matches, not on
+ * its most common term.
  */
 import { type Pace, unpaced } from '#kernel/pace.ts'
 import type { ReadTx } from '#ports/storage/key-value.ts'
@@ -9,22 +10,27 @@ import { ADDRESS, termHash } from './log-term.ts'
 
 type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
 
-/** Up to so many searches, blocks are looked up one by one rather than read in a row. */
+/** Blocks are looked up one by one if that takes at most this many seeks. Otherwise the range is scanned. */
 const LOOKUPS_MAX = 12
 /** With so many candidates in a block, all its logs are looked at. */
 const LISTED_LOGS_MAX = 944
 /** Of each block. */
 const FEW_LOGS = 4
-/** When the rarest position has had more blocks than this, one that was not needed yet is tried: it may be rarer. */
+/**
+ * Once the rarest position has matched more blocks than this, an untried position is read: it may be rarer.
+ */
 const UNTRIED = 2 * EPOCH_BLOCKS
 
-/** What is asked of a log: one of the addresses, and at each place one of the topics; an empty list asks nothing. */
+/**
+ * A log must have one of the addresses, and one of the topics at each position. An empty list matches
+ * anything.
+ */
 export interface LogTerms {
   readonly addresses: readonly Uint8Array[]
   readonly topics: readonly (readonly Uint8Array[])[]
 }
 
-/** Of each block with candidates, ascending, their log indexes, ascending. */
+/** Block number → indexes of its candidate logs, both ascending. */
 export type Candidates = ReadonlyMap<number, readonly number[] | 'any'>
 
 type Found = Map<number, readonly number[] | 'any'>
@@ -32,7 +38,7 @@ type Found = Map<number, readonly number[] | 'any'>
 interface Position {
   /** Hashes of the alternatives. */
   readonly terms: readonly number[]
-  /** Blocks that it had in the stretches in which it was asked; undefined where it never was. */
+  /** The number of blocks that this position has matched so far; undefined if it was never searched. */
   found: number | undefined
 }
 
@@ -52,7 +58,7 @@ export class LogSearch {
     )
   }
 
-  /** Nothing is asked, so the index has nothing to say. */
+  /** True if the query has no terms, so the index cannot narrow it. */
   isOfAll(): boolean {
     return this.#positions.length === 0
   }
@@ -68,7 +74,7 @@ export class LogSearch {
           ? [...left.keys()].map((block) => ({ from: block, to: block }))
           : [{ from, to }]
       const found = read(tx, each, { runs, ranges }, this.#pace)
-      // Of a position that was only looked up we know no more than that.
+      // If only single blocks were looked up, this count is a lower bound.
       each.found = (each.found ?? 0) + found.size
       left = left === undefined ? found : intersect(left, found)
       if (isFew(left)) break
@@ -148,7 +154,7 @@ function intersectIndexes(
   return common
 }
 
-/** To look at so many logs of each block costs no more than to ask what else is known of them. */
+/** True if reading the remaining logs costs no more than another index search. */
 function isFew(left: Found): boolean {
   let logs = 0
   for (const indexes of left.values()) {

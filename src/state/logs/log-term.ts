@@ -1,6 +1,7 @@
 /**
- * A term is what a query may ask of a log: a position (the address, or the place of a topic) and the bytes there. The index knows terms by a
- * hash, a number of 48 bits of which postings keep 30; two terms with one hash cost a look at a row, not a wrong answer.
+ * A term is a condition on a log: a position (the address or a topic) and the bytes there. The index
+ * identifies terms by a 48-bit hash, of which postings keep 30 bits. A collision costs an extra row read, but
+ * never gives a wrong answer.
  */
 
 /** Position of a log's address; topics stand at 1 to 4. */

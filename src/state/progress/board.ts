@@ -1,7 +1,8 @@
 /**
- * What the applier and the answer threads of one replica share: a few numbers that any thread may read at any time (over a
- * SharedArrayBuffer that the composition root makes), and the messages between them. The sequence is the one that matters for correctness:
- * the applier raises it *before* it commits, so that a reader who sees an older one in its snapshot knows that a newer one may be there.
+ * The numbers and messages that a replica's applier and answer threads share. Any thread may read the numbers
+ * at any time; they are in a SharedArrayBuffer that the composition root creates. Correctness depends on the
+ * sequence, which the applier raises *before* it commits. A reader whose snapshot has an older sequence
+ * therefore knows that a newer commit may exist.
  */
 import type { HeadMove } from '#chain/block/head-move.ts'
 import {
@@ -53,7 +54,7 @@ export interface Board {
   /** The end of the feed as it was at the start: where catching up ends. */
   feedEnd(): number
   setFeedEnd(position: number): void
-  /** The feed's end of the start has been reached. */
+  /** The replica has reached the end that the feed had at startup. */
   isReady(): boolean
   setReady(): void
   /** What is wrong with this replica, as its applier and its copier see it. */
@@ -105,7 +106,10 @@ export function whyNotReady(
 export interface FeedCover {
   /** Its first position. */
   readonly first: number
-  /** How long it would still hold what the store needs, were it stopped now; undefined where that is not known, Infinity where it has dropped nothing. */
+  /**
+   * How long the feed would keep the records that the store needs if the replica stopped now. Undefined if
+   * unknown; Infinity if the feed has dropped nothing.
+   */
   readonly seconds: number | undefined
 }
 

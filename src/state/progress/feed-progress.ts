@@ -4,7 +4,7 @@ import { assert } from '#kernel/assert.ts'
 export interface FeedProgress {
   /** Position of the record that decided the store's head, safe and finalized. */
   readonly decidedAt: number
-  /** keccak-256 of the last record that was taken: tells a feed that was replaced behind the same address. */
+  /** keccak-256 of the last processed record. It detects a feed that was replaced at the same address. */
   readonly lastDigest: Uint8Array
   readonly machine: Uint8Array
 }

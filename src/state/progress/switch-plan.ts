@@ -1,7 +1,8 @@
 /**
- * The rest of a switch that is larger than one transaction, as it is stored: its first transaction writes where the feed was read to, the
- * machine's state there and this plan; then blocks are undone and applied, some in each transaction; the last takes the plan away. How far it
- * has come is what the store's head says. A writer that finds a plan carries it to its end before anything else.
+ * The stored plan of a switch that is too large for one transaction. The first transaction writes the feed
+ * position, the machine's state at that position, and this plan. Each later transaction undoes or applies
+ * some blocks, and the last one removes the plan. The store's head shows the progress. A writer that finds a
+ * plan completes it before any other work.
  */
 import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
@@ -60,7 +61,7 @@ export function branchesAt({ undo, apply }: Pick<SwitchPlan, 'undo' | 'apply'>):
   return lowest.number - 1
 }
 
-/** What comes next where the store stands at `head`; undefined where the switch is made. */
+/** The next step for a store at `head`; undefined if the switch is complete. */
 export function nextStep(plan: Pick<SwitchPlan, 'undo' | 'apply'>, head: BlockRef): SwitchStep | undefined {
   const undone = plan.undo.find((block) => sameBlock(block, head))
   if (undone !== undefined) return { kind: 'undo', block: undone }

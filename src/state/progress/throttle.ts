@@ -1,7 +1,7 @@
 /**
- * Limits the load of work in the background. A pause follows each request and the work on its answer, in proportion to
- * their time. So a source that is busy, or has a slow disk, is asked less. The own work counts, because it often shares
- * the source's machine.
+ * Limits the load of work in the background. A pause follows each request and the work on its answer, in
+ * proportion to their time. So a source that is busy, or has a slow disk, is asked less. Local work counts
+ * too, because it often shares the source's machine.
  */
 import type { Clock } from '#ports/clock.ts'
 

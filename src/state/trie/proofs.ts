@@ -1,6 +1,7 @@
 /**
- * Proofs of the state after any block within the horizon. A reference at block B is what the first block above B found when it changed it,
- * or, where none did, what the rows say. Of old blocks in a long history that is in `trieHistory`, else in the blocks' layers.
+ * Proofs of the state after any block within the horizon. A reference at block B is the previous value saved
+ * by the first later block that changed it. If no block did, the current rows have it. Previous values are in
+ * the blocks' layers, or in `trieHistory` for old blocks of a long history.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import type { StateView } from '#chain/state-view.ts'
@@ -30,7 +31,7 @@ import { findEntry, referencesOf, WHOLE } from './layers.ts'
 
 export interface StateProofs {
   stateRoot(): Uint8Array
-  /** RLP of the nodes from the root on: of the account, or as far as they show that there is none. */
+  /** RLP of the nodes from the root down to the account, or to the node that proves its absence. */
   account(address: Address): Uint8Array[]
   /** Of the account's storage; of an empty trie where there is none. 32 bytes. */
   storageRoot(address: Address): Uint8Array
@@ -106,7 +107,10 @@ export function trieAt(tx: Reads, place: Place, pace: Pace = unpaced): TrieReade
   }
 }
 
-/** Each reference is what the first block above the place's found there; what none changed is the latest. */
+/**
+ * Each reference has its value from before the first change after `place`, or its latest value if it has not
+ * changed.
+ */
 function referencesAt(
   tx: Reads,
   key: Uint8Array,

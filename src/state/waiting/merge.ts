@@ -29,7 +29,9 @@ export function isToMerge(status: Readonly<Status>, { runBlocks, changesMax }: M
   return merge !== undefined || isDeep || changes > 0.75 * changesMax
 }
 
-/** Merges about `changesMax` changes of one run, and returns their number. A block must wait. */
+/**
+ * Merges about `changesMax` changes of one run, and returns their number. At least one block must be waiting.
+ */
 export function mergeStep(tx: WriteTx, status: Status, how: Merging, changesMax: number): number {
   const { waiting, heads } = status
   const { to, next } = waiting.merge ?? {
@@ -56,7 +58,9 @@ export function mergeStep(tx: WriteTx, status: Status, how: Merging, changesMax:
   return history.all.length
 }
 
-/** Before a block with so many changes is added. Keeps the limits for a writer that is never idle. */
+/**
+ * Call before adding a block with this many changes. Enforces the limits even if the writer is never idle.
+ */
 export function makeRoom(tx: WriteTx, status: Status, how: Merging, changes: number): void {
   const { runBlocks, blocksMax, changesMax } = how.policy
   const isFull = ({ waiting }: Status): boolean =>

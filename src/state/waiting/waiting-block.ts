@@ -15,11 +15,14 @@ import { taggedBytes } from '#state/rows/rows.ts'
 const PREFIX = utf8('waiting')
 const SIZES_BYTES = 16
 
-/** Of the list of one block. They stand in front of it, so that a reader allocates once. */
+/** The sizes of one block's list. They precede the list, so that a reader allocates once. */
 export interface Sizes {
   readonly count: number
   readonly keyBytes: number
-  /** See Waiting.undone. It names the list. The block's hash does not: after a fence it comes with other changes. */
+  /**
+   * Identifies the list (see Waiting.undone). The block's hash cannot: after a fence the same block may have
+   * different changes.
+   */
   readonly undone: number
 }
 

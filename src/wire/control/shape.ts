@@ -55,7 +55,7 @@ export function record(fields: Readonly<Record<string, Shape>>): Shape {
   }
 }
 
-/** Records that their field `kind` tells apart. */
+/** A union of records, discriminated by the field `kind`. */
 export function variants<Kind extends string>(kinds: Record<Kind, Readonly<Record<string, Shape>>>): Shape {
   const names = Object.keys(kinds) as Kind[]
   const shapes = new Map<unknown, Shape>(

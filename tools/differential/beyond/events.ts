@@ -84,7 +84,7 @@ function opening(hand: draw.Hand): Request {
   return { method, params: prng.chance(0.25) ? spoilt(params, prng) : params }
 }
 
-/** @returns what reads all pages behind the last one */
+/** @returns a function that reads all pages since its last call */
 function createPager(url: string): (limit: number) => Promise<unknown[]> {
   let page = { logs: [], cursor: null, more: true }
   return async (limit) => {

@@ -29,7 +29,7 @@ export interface LivingRun {
   readonly requests: number
   readonly seed: number | string
   readonly atOnce?: number
-  /** Another question is drawn in the place of such a one. */
+  /** A question that matches is replaced by a new one. */
   readonly isLeftOut?: (question: Question) => Promise<boolean>
 }
 

@@ -1,4 +1,7 @@
-/** What befalls a chain and a cluster while requests are judged. One event at a time, counted in blocks. */
+/**
+ * Disrupts the chain and the cluster while requests are compared. Events come one at a time, at intervals
+ * counted in blocks.
+ */
 import { createPrng } from '#kernel/prng.ts'
 import type { LivingRig } from '#test/geth/living/rig.ts'
 

@@ -1,4 +1,4 @@
-/** What all commands share that ask a control store and end. */
+/** Shared code of the commands that call a control store and then exit. */
 import { type Command, defineCommand } from '#cli/command/command.ts'
 import { loggerFor } from '#cli/process/logging.ts'
 import { secretOptions } from '#cli/process/secret.ts'

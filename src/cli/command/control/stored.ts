@@ -32,7 +32,8 @@ export function sharedOptions({ options }: Role): OptionSpec[] {
 }
 
 /**
- * @param withoutCopy a first start waits for the store: a master would else begin a feed with the wrong settings
+ * @param withoutCopy a first start waits for the store, or a master could begin a feed with the wrong
+ * settings
  * @throws Fault options/control, door/*, control/*
  */
 export async function readConfig(

@@ -69,7 +69,7 @@ function connectTo(url: string, http: HttpClient, { clock, random, log }: Home) 
   return createExecutionClient({ url, timeoutMs: CLIENT_TIMEOUT_MS }, parts)
 }
 
-/** A client on this machine is measured from outside, in the names of our own metrics. */
+/** A client on this machine is measured from outside. The figures use the names of our own metrics. */
 function readerOf(url: string): () => ReadonlyMap<string, number> | undefined {
   let pid: number | undefined
   return () => {

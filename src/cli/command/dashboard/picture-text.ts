@@ -3,7 +3,7 @@ import { columns } from '#cli/options/shown.ts'
 import { bar } from '#cli/process/progress.ts'
 import type { ClusterStatus, Cost, Independence, Level, Member } from '#roles/dashboard/contract.ts'
 
-/** The shape says it as well as the colour, as on the page. */
+/** The shape shows the level as well as the colour does, as on the page. */
 export const MARKS = { good: '●', watch: '▲', bad: '■' } as const satisfies Record<Level, string>
 const UNKNOWN = '–'
 
@@ -54,7 +54,7 @@ function figures({ served, blocks, traffic }: ClusterStatus): readonly (readonly
   ]
 }
 
-/** Nothing where a part is not known. */
+/** Empty if any part is unknown. */
 function note(...parts: readonly string[]): string {
   return parts.includes(UNKNOWN) ? '' : parts.join(' ')
 }
@@ -111,7 +111,7 @@ function elapsed(ms: number): string {
   return ms < 1_000 ? '1 s' : duration(Math.floor(ms / 1_000) * 1_000).replace('.0', '')
 }
 
-/** A unit is used from two of it on, so that 90 s does not become 2 min. */
+/** A unit is only used for values of two or more, so that 90 s does not become 2 min. */
 function duration(ms: number | undefined | null): string {
   if (ms == null) return UNKNOWN
   const unit = TIMES.find((each) => ms >= 2 * each.ms)

@@ -51,7 +51,7 @@ export async function followDocument(
         }
       }
     } catch {
-      // The picture grows old meanwhile, and says so.
+      // Meanwhile the display shows that its data is stale.
     } finally {
       clearTimeout(timer)
     }
@@ -63,7 +63,7 @@ function headersFor(token: string | undefined): Record<string, string> {
   return token === undefined ? {} : { authorization: `Bearer ${token}` }
 }
 
-/** What is known of a dashboard that has fallen silent: an old "all is well" is worse than none. */
+/** The status to show when the dashboard stops sending. A stale "all is well" is worse than no verdict. */
 export function agedDocument(last: ClusterStatus, silentMs: number): ClusterStatus {
   if (silentMs < SILENT_MS) return last
   const seconds = Math.round(silentMs / 1_000)

@@ -29,7 +29,7 @@ const options = {
   ...tokenOptions,
   ...clusterOptions,
   ...clusterAccess,
-  // A line of a log would stand in the picture, which says the same.
+  // Log lines would garble the display, which shows the same information.
   logLevel: { ...logOptions.logLevel, default: 'error' },
 } as const satisfies OptionTable
 

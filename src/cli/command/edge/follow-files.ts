@@ -33,6 +33,6 @@ function stampOf(paths: readonly string[]): string {
       .map(({ ino, ctimeMs, size }) => `${ino} ${ctimeMs} ${size}`)
       .join()
   } catch (thrown) {
-    return messageOf(thrown) // `load` meets the same and explains it
+    return messageOf(thrown) // `load` hits the same error and explains it
   }
 }

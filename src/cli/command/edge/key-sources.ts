@@ -42,7 +42,7 @@ export async function followKeys(
   }
   const kept = copy.read()
   if (kept !== undefined) take(new Map(kept))
-  // The copy may have a key that is removed by now, so the store has its time first.
+  // The copy may hold a key that has since been removed, so wait for the store first.
   const timer = kept && home.clock.after(settings.controlTimeoutMs, first.resolve)
   home.scope.spawn('follow the API keys', (signal) => followApiKeys(fresh, { ...home, control }, signal))
   await first.promise

@@ -55,7 +55,7 @@ interface BlockTime {
 
 export interface Survey {
   take(record: LogRecord): void
-  /** Undefined where the first record is none: it was dropped. */
+  /** Undefined if the record that began the generation was dropped. */
   generation(): string | undefined
   kinds(): ReadonlyMap<RecordBody['kind'], { readonly records: number; readonly bytes: number }>
   /** The first and the last block that is whole. */
@@ -71,7 +71,7 @@ export function createSurvey(): Survey {
     const begun = part.index === 0 ? [] : (parts.get(producer) ?? [])
     const known = [...begun, part]
     parts.set(producer, known)
-    // The beginning of one may have been dropped.
+    // The first parts of a frame may have been dropped.
     if (known.length !== part.count || part.index !== part.count - 1) return
     ends = { oldest: ends?.oldest ?? known, newest: known }
     parts.delete(producer)

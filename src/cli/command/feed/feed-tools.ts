@@ -88,7 +88,10 @@ Copies from a feed host to Kafka or back. The copy has the same records at the s
   },
 })
 
-/** One past what both hold. @throws Fault feed/copy where the target holds something else */
+/**
+ * The position after the last record that both feeds hold.
+ * @throws Fault feed/copy if the target holds different records
+ */
 async function whereToGoOn(from: RecordLog, to: RecordLog): Promise<number> {
   const [there, copied] = await Promise.all([from.bounds(), to.bounds()])
   if (there.first !== 0 || copied.first !== 0)

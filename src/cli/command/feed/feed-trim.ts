@@ -130,7 +130,7 @@ function whyNotMasters(before: number, masters: readonly MasterPlace[]): string 
   return undefined
 }
 
-/** What comes after the last record that is done with. */
+/** The position after the last processed record. */
 function nextOf(position: number | null): number {
   return (position ?? 0) + 1
 }

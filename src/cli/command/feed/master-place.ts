@@ -1,4 +1,7 @@
-/** Where masters stand on the feed, as their HTTP ports tell: what retention must leave of the feed for their next lives. */
+/**
+ * Reads the feed positions of masters from their HTTP ports. Retention must keep the records that they need
+ * after a restart.
+ */
 import { askMasterPort, secretRefused } from '#cli/process/master-port.ts'
 import { messageOf } from '#kernel/fault.ts'
 import type { OptionTable } from '#ports/options.ts'
@@ -19,13 +22,13 @@ export type MasterPlace =
       readonly kind: 'kept'
       readonly url: string
       readonly id: string
-      /** What follows its checkpoint: the first record that its next life must read. */
+      /** The position after its checkpoint: the first record that it must read after a restart. */
       readonly needsFrom: number
       /** Masters that it has seen on the feed. */
       readonly seen: readonly string[]
       /** Of each master that it has seen: `serves`, or why not. */
       readonly states: Readonly<Record<string, string>>
-      /** Where it has the state from that it executes blocks on. */
+      /** The source of the state on which it executes blocks. */
       readonly source: MaintenanceStatus['source']
       /** Codes of the conditions that it is in (kernel/condition.ts). */
       readonly conditions: readonly string[]
@@ -35,10 +38,10 @@ export type MasterPlace =
 const TIMEOUT_MS = 5_000
 /** An importer's client: it begins at the first record each time, and keeps nothing. */
 const NO_CLIENT = 'file'
-/** The metric of a master that has kept nothing yet; one that has kept the first record alone is no other case. */
+/** The metric's value without a checkpoint. A checkpoint at the first record is treated the same way. */
 const KEPT_NOTHING = 0
 
-/** Of each, in the order of the addresses. */
+/** The place of each master, in the order of the addresses. */
 export function fetchMasterPlaces(
   urls: readonly string[],
   secret: string | undefined,
@@ -70,7 +73,7 @@ async function fetchMasterPlace(url: string, secret: string | undefined): Promis
 }
 const POSITION = /^drover_master_checkpoint_position (\d+)$/m
 
-/** Masters of the feed that others have seen, and that are none of those who answer. */
+/** Masters that others have seen on the feed, but that did not answer themselves. */
 export function unheardMasters(masters: readonly MasterPlace[]): readonly string[] {
   const answering = masters.filter((master) => master.kind === 'kept')
   const heard = new Set(answering.map(({ id }) => id))

@@ -96,7 +96,7 @@ export async function openFeed(
   return log
 }
 
-/** The snapshot whose id begins so, or else the newest. @throws Fault snapshot/* */
+/** The snapshot with this id prefix, or the newest if no prefix is given. @throws Fault snapshot/* */
 export async function chooseSnapshot(repository: Repository, id = ''): Promise<Manifest> {
   const { found, faults } = await repository.list('manifests')
   const chosen = found.find((one) => one.id.startsWith(id))

@@ -10,10 +10,10 @@ import { dieOf } from './end.ts'
 
 /** Time for a service to stop in order. After that the process exits anyway. */
 const STOP_MS = 8_000
-/** The same for one that stops other services first, one after the other. */
+/** The stop timeout for a service that first stops other services, one after another. */
 export const STOP_ALL_MS = 60_000
 
-/** A failure that stands in the log already: its cause is not printed again. */
+/** A failure that has already been logged. Its cause is not printed again. */
 export class Logged extends Error {
   constructor(cause: unknown) {
     super(messageOf(cause), { cause })
@@ -72,13 +72,13 @@ export async function runService(
       )
       dieOf('SIGKILL')
     }, stopMs).unref()
-    // A scope that has failed says so again.
+    // Closing a failed scope rethrows its failure.
     await scope.close().catch((thrown: unknown) => (failure ??= told(thrown, log)))
   }
   if (failure !== undefined) throw failure
 }
 
-/** On a terminal the process ends with one plain line; elsewhere that line belongs into the log. */
+/** On a terminal the process exits with one plain error line. Otherwise that line goes to the log. */
 function told(failure: unknown, log: Logger, task?: string): unknown {
   if (process.stderr.isTTY) return failure
   log.error('failed', {

@@ -5,7 +5,7 @@ import type { Found } from '#roles/copying/sources.ts'
 
 const CHANNEL = 'found in the overlay'
 
-/** Tell it again and again, because a thread hears nothing from before its start. */
+/** Call the returned function repeatedly: a thread misses messages that were sent before it started. */
 export function tellFound(scope: Scope): (found: Found) => void {
   const channel = new BroadcastChannel(CHANNEL)
   scope.defer(() => channel.close())

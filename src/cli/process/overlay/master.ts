@@ -7,7 +7,7 @@ import { linksOf, stateGivers } from '#roles/member/facts/services.ts'
 import type { Member } from '#roles/member/member.ts'
 import { advertised, type Join } from './join.ts'
 
-/** A new master waits so long for the overlay before it believes that no replica has the state. */
+/** How long a new master waits for the overlay before it concludes that no replica has the state. */
 const PATIENCE_MS = 10_000
 const LOOK_EVERY_MS = 50
 

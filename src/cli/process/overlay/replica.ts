@@ -24,7 +24,10 @@ import type { Join } from './join.ts'
 import type { Noted, Notes } from './notes.ts'
 
 const LOOK_EVERY_MS = 50
-/** After it a wait is logged, and a replica with notes or `--feed` starts without a master's word. */
+/**
+ * After this time the wait is logged, and a replica with notes or `--feed` starts without hearing from a
+ * master.
+ */
 const PATIENCE_MS = 10_000
 /** The best of the givers are asked for a join point, one after the other. */
 const JOIN_POINT_GIVERS_MAX = 4

@@ -85,7 +85,7 @@ export function openOnePlace(settings: PlaceSettings, signal: AbortSignal): Prom
 
 export const ownChunksPath = ({ dataPath }: Owner): string => join(dataPath, 'snapshot')
 
-/** Also where the option has been taken away again. */
+/** Also true if the option has since been removed. */
 export const usesSnapshots = (owner: Owner): boolean => existsSync(ownChunksPath(owner))
 
 export function openOwnChunks(owner: Owner, freeBytesMin = 0): Repository {

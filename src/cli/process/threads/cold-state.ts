@@ -1,6 +1,6 @@
 /**
- * State from before the feed, in a replica whose feed began at a living client's block: the main thread asks masters
- * for what the other threads have missed, and is the only writer of the base (`base` in the data folder).
+ * State from before the feed, for a replica that attached to a running client. The main thread asks masters
+ * for the keys that other threads missed. It is the only writer of the base (`base` in the data folder).
  */
 import { join } from 'node:path'
 import { MessageChannel, type MessagePort } from 'node:worker_threads'
@@ -21,7 +21,7 @@ const CHUNK_BYTES = 65_536
 const CHUNKS_MAX = 64
 
 export interface ColdState {
-  /** For one thread, which tells what it misses. The thread closes it. */
+  /** A port on which one thread reports missing keys. The thread closes it. */
   connect(): MessagePort
   /** For one trace, which waits for what it misses. */
   readonly supply: () => Supply

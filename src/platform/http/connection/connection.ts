@@ -31,7 +31,7 @@ import { upgradedSocket, upgradeHead } from './upgrade.ts'
 type Phase = 'head' | 'body' | 'answering' | 'upgraded' | 'ended' | 'gone'
 
 const CONTINUE = 'HTTP/1.1 100 Continue\r\n\r\n'
-/** More is taken at once, because bytes that wait for a turn are not counted as held. */
+/** Larger reads are processed immediately, because bytes that wait for a turn are not counted as held. */
 const TURN_BYTES_MAX = 4_096
 const LATE = new Refusal(408, 'the request took too long')
 const TOO_MUCH = new Refusal(503, 'too much arrives at once, try again')
@@ -56,7 +56,7 @@ export class HttpConnection implements TurnTaker {
   readonly #deadline: Deadline
   #endedMs = 0
   #heardMs: number
-  /** The answer in hand is the last: what followed its request has been dropped. */
+  /** The current answer is the last, because the bytes after its request were dropped. */
   #droppedRest = false
   #onFirstRequest: (() => void) | undefined
 
@@ -111,7 +111,7 @@ export class HttpConnection implements TurnTaker {
     else this.cut()
   }
 
-  /** Gives back what it holds, because all connections together hold too much. */
+  /** Frees this connection's buffers, because all connections together use too much memory. */
   drop(): void {
     if (this.#phase === 'upgraded') return this.cut()
     if (this.#phase !== 'answering') return void this.#refuse(TOO_MUCH)
@@ -120,7 +120,10 @@ export class HttpConnection implements TurnTaker {
     this.#ahead.drop()
   }
 
-  /** The listener closes: an answer says so by itself, an upgraded connection has to be told. */
+  /**
+   * The listener is closing. HTTP answers announce that themselves, but an upgraded connection must be
+   * notified.
+   */
   drain(): void {
     if (this.#phase === 'upgraded') this.#upgraded?.draining()
   }
@@ -206,7 +209,7 @@ export class HttpConnection implements TurnTaker {
     return true
   }
 
-  /** Drops the body if it is there, and the connection goes on. If it is still to come, the connection ends. */
+  /** If the body has arrived, drops it and keeps the connection. Otherwise ends the connection. */
   #turnAway(head: RequestHead, response: HttpResponse<WholeBody>): boolean {
     const stays = this.#reader.hasBody(head) && head.keepAlive && !this.#host.draining
     this.#writer.put(response, head, stays)
@@ -291,7 +294,7 @@ export class HttpConnection implements TurnTaker {
     })
   }
 
-  /** While the client has bytes to take, it has so long to take some. */
+  /** Sets a deadline for the client to make progress while it has unread bytes. */
   #limitTaking(): void {
     if (this.#outbox.unreadBytes > 0) this.#deadline.forClient()
   }

@@ -30,7 +30,7 @@ export class Deadline {
     this.#atMs = this.#host.nowMs + this.#host.limits.idleTimeMaxMs
   }
 
-  /** For the client to close. Its further bytes prolong this, up to a limit from `endedMs` on. */
+  /** Waits for the client to close. Further bytes extend the wait, up to a limit counted from `endedMs`. */
   forClose(endedMs = Number.POSITIVE_INFINITY): void {
     this.#atMs = Math.min(endedMs + this.#host.limits.refusedTimeMaxMs, this.#host.nowMs + LINGER_MS)
   }

@@ -63,7 +63,7 @@ export class ResponseSender {
     this.#socket.cork() // the head goes with the first piece
     this.putText(head)
     this.#writeText()
-    // Not before: answers of before may leave with the head, and only theirs are over then.
+    // Register only now: earlier answers may be flushed with the head, and only their callbacks may run then.
     if (taken !== undefined) this.#lent.push(taken)
     if (sent !== undefined) this.#sent.push(sent)
     this.#rest = piecesOf(parts)

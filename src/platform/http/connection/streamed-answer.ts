@@ -52,7 +52,7 @@ export function sendStreamed(
   pump.ask()
 }
 
-/** Of an answer that is not sent, nothing is read. */
+/** Releases the body of an answer that will not be sent. */
 export function giveUp(answer: HttpAnswer): void {
   if ('upgrade' in answer) return
   if (isStream(answer.body)) answer.body.cancel()

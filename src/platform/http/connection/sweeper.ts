@@ -1,4 +1,7 @@
-/** Goes through all connections in short slices. Thousands of a flood time out together, and closing each takes its time. */
+/**
+ * Sweeps all connections in short slices. In a flood thousands time out together, and closing each takes
+ * time.
+ */
 const SLICE_MS = 0.1
 const READ_CLOCK_EVERY = 8
 

@@ -1,12 +1,15 @@
 /**
- * Request heads by their bytes: one client sends the same head again and again, and many clients are one library. What was read once is
- * recognised by comparing bytes, a third of the price of reading it. A head that is not accepted is never remembered.
+ * Caches parsed request heads by their bytes. A client repeats the same head, and many clients use the same
+ * library. Comparing bytes costs a third as much as parsing them. A refused head is never cached.
  */
 import type { HttpLimits } from '#platform/http/limits.ts'
 import { readRequestHead, type RequestHead } from './request-head.ts'
 
 const SLOTS = 256
-/** A browser's head with cookies is longer, and read each time. 256 slots of this size are what a listener holds. */
+/**
+ * Longer heads, such as a browser's with cookies, are parsed each time. A listener has 256 slots of this
+ * size.
+ */
 const REMEMBERED_BYTES_MAX = 1_024
 
 /** As readRequestHead. */

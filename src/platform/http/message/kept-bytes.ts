@@ -1,6 +1,6 @@
 /** Bytes that stay in memory after the turn that read them. A socket reads up to 64 KiB at once, and any view keeps all of it alive. */
 
-/** A buffer may be larger than what is kept of it by so much and as much again. */
+/** A buffer may be twice as large as the bytes kept from it, plus this margin. */
 const SPARE_BYTES_MAX = 4_096
 
 /** Short reads share one buffer, because a buffer costs more to make than to fill. */
@@ -24,7 +24,9 @@ export function kept(bytes: Buffer): Buffer {
   return joined(bytes, bytes.subarray(bytes.length))
 }
 
-/** Both in a buffer of their own. Buffer.concat would take a piece of a pool, which counts for more than it is. */
+/**
+ * Joins both in a new buffer. Buffer.concat would use a slice of Node's pool, which counts as more memory.
+ */
 export function joined(first: Buffer, second: Buffer): Buffer {
   const both = Buffer.allocUnsafeSlow(first.length + second.length)
   first.copy(both)

@@ -1,15 +1,16 @@
 /**
- * Bodies as they arrive, by length or in chunks (RFC 9112 §6, §7.1). Kept in one growing array, because a body sent byte by byte as a list
- * of pieces would cost its reader a hundred times what it costs its sender. Chunk extensions and trailers are read strictly, because
- * parsers differ about broken ones, and ignored.
+ * Reads bodies as they arrive, by length or in chunks (RFC 9112 §6, §7.1). A body is kept in one growing
+ * array. With a list of pieces, a body sent byte by byte would cost the server a hundred times more than the
+ * sender. Chunk extensions and trailers are ignored, but parsed strictly, because parsers disagree about
+ * malformed ones.
  */
 import type { HttpLimits } from '#platform/http/limits.ts'
 import { kept, viewOf } from './kept-bytes.ts'
 
 export interface BodyReader {
-  /** Takes what is its own of `bytes` from `from` on. @returns where the rest begins */
+  /** Consumes the body's bytes, starting at `from`. @returns the offset of the remaining bytes */
   take(bytes: Buffer, from: number): number
-  /** `more`: not there yet; `whole`: `body` is it; a number: the status of a refusal. */
+  /** `more`: incomplete; `whole`: `body` is complete; a number: the HTTP status of a refusal. */
   readonly state: 'more' | 'whole' | number
   readonly body: Uint8Array
   /** What has arrived of it. */
@@ -45,7 +46,10 @@ export function createSizedBody(length: number): BodyReader {
 
 type OwnReader = { -readonly [Field in keyof BodyReader]: BodyReader[Field] }
 
-/** Without getters: V8 puts those of an object literal into its old generation, and each body would stay with them. */
+/**
+ * No getters: V8 allocates an object literal's getters in the old generation, where they would keep each body
+ * alive.
+ */
 function readerOf(take: BodyReader['take']): OwnReader {
   return { take, state: 'more', body: EMPTY, length: 0, heldBytes: 0 }
 }
@@ -63,7 +67,7 @@ const SIZE_LINE = new RegExp(
   'i',
 )
 const TRAILER_LINE = new RegExp(`^${TOKEN}:`)
-/** Of each line, so many bytes are no extension: a size, or nothing. */
+/** Bytes of each line that do not count as an extension: enough for a chunk size. */
 const PLAIN_LINE_BYTES = 7
 
 export function createChunkedBody({ bodyBytesMax, chunksMax, chunkTextBytesMax }: BodyLimits): BodyReader {

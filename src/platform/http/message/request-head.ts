@@ -1,6 +1,6 @@
 /**
- * The head of an HTTP/1.1 request, read strictly: what two parsers could read differently is refused, never guessed (RFC 9112 §2.2, §5,
- * §6.3, §11.2). Between a proxy and us there must be no second opinion about where a request ends.
+ * Strict parser for the head of an HTTP/1.1 request. Input that two parsers could read differently is refused
+ * (RFC 9112 §2.2, §5, §6.3, §11.2). A proxy and this server must always agree on where a request ends.
  */
 import type { HttpLimits } from '#platform/http/limits.ts'
 

@@ -1,6 +1,6 @@
 /**
- * The requests in what one client sends: bytes in, heads and bodies out. What is not understood yet is kept in buffers that are not much
- * larger than it, so that `heldBytes` is the memory that the client costs.
+ * Parses one client's bytes into request heads and bodies. Unparsed bytes are kept in buffers of about their
+ * own size, so that `heldBytes` reflects the client's real memory use.
  */
 import type { HttpLimits } from '#platform/http/limits.ts'
 import type { HeadReader } from './head-reader.ts'
@@ -41,7 +41,7 @@ export class RequestReader {
     this.#readHead = readHead
   }
 
-  /** Read and not understood. */
+  /** Bytes received but not yet parsed. */
   get waitingBytes(): number {
     return this.#unparsed.length
   }
@@ -62,12 +62,12 @@ export class RequestReader {
     this.#unparsed = this.#unparsed.length === 0 ? bytes : joined(this.#unparsed, bytes)
   }
 
-  /** To be called before what is left waits for a later turn. */
+  /** Call this before leaving unparsed bytes for a later turn. */
   keep(): void {
     if (this.#unparsed.length > 0) this.#unparsed = kept(this.#unparsed)
   }
 
-  /** Gives up what is there. */
+  /** Removes and returns the buffered bytes. */
   clear(): Buffer {
     const left = this.#unparsed
     this.#unparsed = EMPTY
@@ -130,7 +130,10 @@ export class RequestReader {
   }
 }
 
-/** RFC 9112 §2.2: one empty line before a request is let pass. Undefined where the bytes cannot begin one, as a TLS hello cannot. */
+/**
+ * RFC 9112 §2.2 allows one empty line before a request. Undefined if the bytes cannot begin a request, for
+ * example a TLS hello.
+ */
 function leadingEmptyLine(bytes: Buffer): number | undefined {
   let from = 0
   if (bytes[0] === CR) {

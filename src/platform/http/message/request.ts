@@ -1,4 +1,4 @@
-/** A request as its handler sees it. What few handlers ask for is made when it is asked for. */
+/** A request as its handler sees it. Rarely used properties are created lazily. */
 import { Fault } from '#kernel/fault.ts'
 import type { HttpRequest } from '#ports/net/http.ts'
 import type { RequestHead } from './request-head.ts'
@@ -8,7 +8,7 @@ const NOTHING = new Uint8Array(0)
 export class Request implements HttpRequest {
   readonly #head: RequestHead
   readonly #peer: Peer
-  /** Set when it is there: a gate sees the request before. */
+  /** Set when the body has arrived. A gate sees the request before that. */
   body: Uint8Array = NOTHING
   #controller: AbortController | undefined
   #aborted = false

@@ -1,6 +1,6 @@
 /**
- * Heads of responses as text. Answers at one block carry the same fields again and again, so the last lines are kept and compared
- * instead of made again; only lines that are made are looked at for what would split a response (RFC 9110 §5.5).
+ * Renders response heads. Answers at one block repeat the same fields, so the last lines are cached. Only
+ * newly rendered lines are checked for response splitting (RFC 9110 §5.5).
  */
 const PHRASES: Readonly<Record<number, string>> = {
   101: 'Switching Protocols',
@@ -33,7 +33,7 @@ export interface ResponseFacts {
   readonly headers: Readonly<Record<string, string>>
   /** Undefined: the end of the connection is the end of the body. */
   readonly bodyBytes: number | 'chunked' | undefined
-  /** What is said about the connection: nothing where HTTP/1.1 keeps it, as it does by itself. */
+  /** The `connection` header. Undefined if HTTP/1.1 keeps the connection open by default. */
   readonly connection: 'close' | 'keep-alive' | 'upgrade' | undefined
   /** Seconds since 1970. Sent because RFC 9110 §6.6.1 asks it of a server with a clock; made once a second. */
   readonly dateSeconds: number
@@ -41,7 +41,7 @@ export interface ResponseFacts {
 
 export type ResponseHeadWriter = (facts: ResponseFacts) => string
 
-/** A writer throws where a header's name or value could not stand in a head. */
+/** The writer throws if a header's name or value is invalid. */
 export function createResponseHeadWriter(): ResponseHeadWriter {
   let lines = ''
   let lastHeaders: Readonly<Record<string, string>> | undefined

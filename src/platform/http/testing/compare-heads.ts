@@ -1,6 +1,6 @@
 /**
- * Our reading of mutated heads held against llhttp's. Ours may refuse more; it may never accept what llhttp refuses, nor see another body,
- * another number of requests, or a longer life of the connection.
+ * Compares our parser with llhttp on mutated heads. Ours may refuse more, but must never accept a head that
+ * llhttp refuses. It must not see a different body or number of requests, or keep the connection open longer.
  */
 import { readRequestHead } from '#platform/http/message/request-head.ts'
 import { readByLlhttp } from './llhttp.ts'
@@ -10,7 +10,7 @@ export interface Comparison {
   readonly acceptedByBoth: number
   readonly refusedByBoth: number
   readonly refusedByUs: number
-  /** Seeds and bytes of what must not be. */
+  /** Seed and bytes of each forbidden difference. */
   readonly differences: readonly string[]
 }
 

@@ -1,4 +1,4 @@
-/** Node's own HTTP parser as a witness: what it makes of the same bytes. */
+/** Node's own HTTP parser, as a reference for the same bytes. */
 import { createRequire } from 'node:module'
 
 /** Of Node's internals, what is used here. */

@@ -67,7 +67,7 @@ export interface Generation {
   readonly living?: LivingBase
 }
 
-/** What a replica cannot know of a base that is not the genesis of a file. */
+/** The extra data that a replica needs if the base does not come from a genesis file. */
 export interface LivingBase {
   /** `config` of the chain's genesis in geth's format, as JSON text. */
   readonly chainConfig: string

@@ -21,7 +21,7 @@ export const CLOCK_RATIO_MAX = 1.05
 export const GATEWAYS_MAX = 128
 /** Ticks and not a time, so that a pause of the coordinator is not blamed on others. */
 const PATIENCE_TICKS = 2
-/** C7: a gateway that is late twice within this time gets grants of no length for as long. */
+/** C7: a gateway that is late twice within this time gets zero-length grants for the same duration. */
 const PROBATION_MS = 60_000
 
 /** The wait on this clock after which `ms` have passed on every clock. */

@@ -1,6 +1,7 @@
 /**
- * One body in one view: a snapshot is bound at a head, and every call is read there (P8). A long body gives others their turn between its
- * calls, and binds again at the same head before its snapshot grows old; where the store has left that head by then, it says so.
+ * Answers one body in one view: a snapshot is bound at a head, and every call reads from it (P8). A long body
+ * yields between its calls, and rebinds at the same head before its snapshot gets too old. If the store has
+ * left that head by then, the run reports it.
  */
 import { assert } from '#kernel/assert.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
@@ -41,14 +42,14 @@ import { streamPages } from '#roles/answering/compute/streamed-pages.ts'
 import type { ResultCache } from '#roles/answering/view/result-cache.ts'
 import type { SharedSnapshots } from '#roles/answering/view/shared-snapshot.ts'
 
-/** After this, others have their turn. */
+/** A body yields to other work after this time. */
 const SLICE_MS_MAX = answeringLimits.turnTimeMaxMs.value
 const CROWDED_CALLS_MAX = answeringLimits.crowdedBatchCallsMax.value
 const FIRST_TURN_LENGTH_MAX = answeringLimits.firstTurnCharactersMax.value
 const SNAPSHOT_MS_MAX = answeringLimits.snapshotTimeMaxMs.value
-/** A body's calls together, in the time of one call; the rest is refused. */
+/** Time limit of a whole body, as a multiple of one call's limit. Remaining calls are refused. */
 const BODY_TIME_FACTOR = answeringLimits.bodyTimeFactorMax.value
-/** Of all answers of a batch, as in geth; the rest is refused. */
+/** Total length of a batch's answers, as in geth. Remaining calls are refused. */
 const RESPONSE_LENGTH_MAX = answeringLimits.responseCharactersMax.value
 
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
@@ -67,15 +68,17 @@ export interface BodyParts {
   readonly log: Logger
   readonly meter: Meter
   readonly served: (snapshot: Snapshot) => HeadContext
-  /** Where calls go that need more than their time here; without it they run to their end. */
+  /** Takes calls that exceed their time in this thread. Without it they run to completion here. */
   readonly aside?: Aside | undefined
-  /** In place of the method table's. */
+  /** Overrides the handlers of the method table. */
   readonly methods?: Methods
-  /** Memory is short: what takes more than a turn does not go on. */
+  /** True while memory is short. Bodies that need more than one turn do not continue then. */
   readonly isShort?: () => boolean
 }
 
-/** Whose body it is. What costs something to make (a signal) is asked for only where a body does not end in one turn. */
+/**
+ * The request of a body. The signal is costly to create, so it is read only if the body outlasts one turn.
+ */
 export interface RequestContext {
   /** From a gateway: answer in the view of exactly this head. */
   readonly head?: HeadContext
@@ -84,21 +87,22 @@ export interface RequestContext {
   readonly client?: ClientKey
   readonly signal: AbortSignal
   /**
-   * Takes over the place of a long body that was answered, and leaves it when the answer is gone: what is made faster than it is taken
-   * would pile up. Without it the place is left with the answer.
+   * Takes over the lane slot of an answered long body, and frees it once the answer is sent. Otherwise
+   * answers that are produced faster than they are read would pile up. By default the slot is freed when the
+   * answer is ready.
    */
   readonly keepPlace?: (leave: () => void) => void
 }
 
 export type InView =
   | { readonly kind: 'answered'; readonly answer: Answer }
-  /** This block is announced, or asked for as the least, and is not served yet. */
+  /** This block is announced, or requested as the minimum, but is not served yet. */
   | { readonly kind: 'tooLow'; readonly number: number }
   /** The head is not on this store's chain, or not any more. */
   | { readonly kind: 'notHeld' }
   /** The store is in the middle of a switch that is larger than one transaction. */
   | { readonly kind: 'switching' }
-  /** It takes more than one turn, and too many others do, or memory is short. */
+  /** The body needs more than one turn, and either the lane is full or memory is short. */
   | { readonly kind: 'busy' }
 
 export type Calls = Extract<Body, { kind: 'calls' }>
@@ -126,7 +130,7 @@ export class Run implements AnswerContext {
   readonly #request: RequestContext
   readonly #mayWait: boolean
   readonly #items: AnswerItem[] = []
-  /** What gives back the bytes that were lent for the items. */
+  /** Functions that release the bytes borrowed for the items. */
   #lent: (() => void)[] = []
   /** Calls that are to run aside, and the places of their answers. */
   readonly #heavy: { readonly at: number; readonly call: Call }[] = []
@@ -185,7 +189,7 @@ export class Run implements AnswerContext {
     if (head !== undefined && !holds(this.snapshot, head.head)) return NOT_HELD
     if (this.snapshot.catchingUpTo !== undefined) return SWITCHING
     if (this.head.head.number < minBlock) return { kind: 'tooLow', number: minBlock }
-    // A burst of them, each with a first turn, would keep this thread from saying that it lives.
+    // If each batch of a burst got a first turn, this thread would miss its heartbeats.
     const waits = body.items.length > CROWDED_CALLS_MAX && this.#parts.lane.isBusy()
     return waits ? this.#afterTurn(0, body) : this.#from(0, body)
   }
@@ -240,7 +244,7 @@ export class Run implements AnswerContext {
     this.#items.push(failure(call, TIMED_OUT).item)
   }
 
-  /** One after the other, so that a batch of heavy calls takes no more than one place from others. */
+  /** Runs the heavy calls in sequence, so that a batch takes at most one slot in the queue. */
   async #runAside(answer: Answer): Promise<InView> {
     const { aside, clock, metrics } = this.#parts
     assert(aside !== undefined, 'a call is set aside where a compute thread runs it')
@@ -252,7 +256,7 @@ export class Run implements AnswerContext {
         this.#items[at] = failure(call, TOO_LARGE).item
         continue
       }
-      // A batch is whole, so its long results are.
+      // A batch is sent whole, so its long results are not paged.
       const asked = answer.batch ? call : { ...call, paging: {} }
       const outcome = await aside(asked, this.head, this.#request)
       this.#request.signal.throwIfAborted()
@@ -309,7 +313,7 @@ export class Run implements AnswerContext {
     else if (item.kind === 'encoded') for (const { length } of item.parts) this.#length += length
   }
 
-  /** Lets others run, and goes on where the head is still held. */
+  /** Yields to other work, then continues if the store still holds the head. */
   async #afterTurn(next: number, body: Calls): Promise<InView> {
     const { clock } = this.#parts
     if (!(await this.#mayGoOn())) return BUSY

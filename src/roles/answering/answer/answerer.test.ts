@@ -160,7 +160,7 @@ test('with `serve: verified` the head never rises above the verified block', asy
   assert.deepEqual(answers.map(result), ['0x1', '0x1'])
 })
 
-/** Time passes with every look at it, and others act while a body gives them their turn. */
+/** A clock that advances at every reading, and runs `meanwhile` when a body yields. */
 function busyClock(meanwhile: () => void): Clock {
   let nowMs = 0
   return {
@@ -512,7 +512,7 @@ test('a batch whose answers together are too large is refused from there on', as
   )
 })
 
-/** More than may go on and wait. */
+/** More bodies than can run and wait together. */
 const CROWD = 80
 
 test('of bodies with more than one turn a few go on, some wait, and the rest is refused as worth trying again', async () => {

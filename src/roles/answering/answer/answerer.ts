@@ -1,7 +1,8 @@
 /**
- * Answers bodies of JSON-RPC from the store: stands between HTTP or the gateway's link and the snapshots. What is announced but not served
- * yet is waited for within a budget; what only an execution client can know is marked for forwarding; nothing that is unknown is called
- * absent. A gateway's body is answered at exactly the head that it names, or not at all.
+ * Answers JSON-RPC bodies from the store, for HTTP and for the gateway's link. A call waits a limited time
+ * for a block that is announced but not served yet. A call that only an execution client can answer is marked
+ * for forwarding. Unknown data is never reported as absent. A gateway's body is answered at exactly the head
+ * that it names, or not at all.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Answer } from '#rpc/answer.ts'
@@ -16,7 +17,7 @@ import { answeringLimits } from '#roles/answering/limits.ts'
 
 /** How long a body waits for a block that is announced and not served yet. */
 export const WAIT_MS_MAX = answeringLimits.waitTimeMaxMs.value
-/** How often a body begins anew because a reorg took its head away while it ran. */
+/** How often a body may restart because a reorg removed its head while it ran. */
 const BEGINNINGS_MAX = answeringLimits.bindingsMax.value
 
 type Calls = Extract<Body, { kind: 'calls' }>
@@ -31,11 +32,11 @@ export interface AnswererParts extends Omit<BodyParts, 'served'> {
 }
 
 export interface Answerer {
-  /** At once where nothing has to be waited for. @throws the signal's reason, where a long body is aborted */
+  /** Synchronous if there is nothing to wait for. @throws the signal's reason if a long body is aborted */
   answer(body: Uint8Array, request: RequestContext): Answered | Promise<Answered>
   /** The heads that a snapshot may serve, with the position that decided them. */
   served(snapshot: Snapshot): HeadContext
-  /** Lets go of the store while nothing runs; before it is closed. */
+  /** Releases the store while idle. Call it before closing the store. */
   rest(): void
 }
 
@@ -62,7 +63,7 @@ export function createAnswerer(options: AnswererOptions, parts: AnswererParts): 
   }
 }
 
-/** What did not end at once: it takes more than one turn, or waits for a block that is announced. */
+/** Answers a body that takes more than one turn, or waits for an announced block. */
 async function answerLater(
   body: Calls,
   request: RequestContext,
@@ -85,7 +86,7 @@ async function answerLater(
   for (let beginnings = 1; ; ) {
     if (outcome.kind === 'answered') return outcome.answer
     if (outcome.kind === 'busy')
-      // A gateway has others to ask; items to try again would make it ask here once more at the next head.
+      // A gateway can ask other replicas. Retry items would make it ask this one again at the next head.
       return request.head === undefined ? allLater(body, 'too many long requests, try again') : OVERLOADED
     const leftMs = untilMs - clock.nowMs()
     if (outcome.kind === 'notHeld') {

@@ -19,12 +19,15 @@ import { createLane } from './lane.ts'
 const CROWDED_CALLS_MAX = answeringLimits.crowdedBatchCallsMax.value
 
 export interface BodyOptions extends CallOptions {
-  /** Of encoded blocks and receipts that are kept. */
+  /** Size of the cache of encoded blocks and receipts. */
   readonly cacheBytes: number
 }
 
 export interface BodyRunner {
-  /** At once where all of it fits in one turn. @param mayWait stop at the first call whose block is not served yet */
+  /**
+   * Synchronous if the whole body fits in one turn.
+   * @param mayWait stop at the first call whose block is not served yet
+   */
   run(body: Calls, request: RequestContext, mayWait: boolean): InView | Promise<InView>
   /** Lets go of the store while nothing runs. */
   rest(): void

@@ -1,11 +1,14 @@
 /**
- * A lane for work that takes more than one turn: so many go on side by side, so many wait, and more are refused. Without it a crowd of long
- * bodies all go on a little, none ends, each holds what it has made so far, and a small request waits for a turn of every one.
+ * A lane for work that takes more than one turn. It limits how many bodies run and how many wait, and refuses
+ * the rest. Without it, many long bodies would each advance a little and hold their partial results, and none
+ * would finish. A small request would wait for one turn of each.
  */
 import { type ClientKey, Room } from '#kernel/client/room.ts'
 
 export interface Lane {
-  /** False, at once, where too many wait; and where the signal is aborted meanwhile. Who was let in leaves. */
+  /**
+   * False at once if too many wait, or later if the signal is aborted. An admitted caller must call `leave`.
+   */
   enter(signal: AbortSignal, client?: ClientKey): Promise<boolean> | boolean
   leave(): void
   /** New work waits, or is refused. */

@@ -1,4 +1,4 @@
-/** One call in the view of its body: which handler, and how what it returns or throws becomes an answer. */
+/** Runs one call in the view of its body: picks the handler, and turns its result or error into an answer. */
 import { covers } from '#chain/part.ts'
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import type { Logger } from '#ports/logger.ts'
@@ -35,11 +35,11 @@ export interface CallOptions {
   readonly callTimeMaxMs: number
 }
 
-/** What came of a call, and its code where it failed. */
+/** The outcome of a call, and its error code if it failed. */
 export interface Answered {
   readonly item: AnswerItem
   readonly errorCode?: number
-  /** Present where the item is a page and more follow. */
+  /** Present if the item is a page and more follow. */
   readonly next?: Cursor
   /** Gives the item's bytes back. To be called when they have been read. */
   readonly free?: () => void
@@ -47,7 +47,7 @@ export interface Answered {
   readonly isOwn?: true
   /** The result is in this spool, and the item is silent. */
   readonly spool?: string
-  /** The item counts only if this cannot be met. */
+  /** The item is used only if this need cannot be met. */
   readonly need?: Need | undefined
 }
 export type Outcome = Answered | NotHereYet | TooHeavy
@@ -95,7 +95,10 @@ function unknownRules(fault: unknown): ForwardWanted {
   return new ForwardWanted({ error: { code: CODE.server, message: messageOf(fault) } })
 }
 
-/** A gateway asks a replica with that part. @throws as refuseUnserved */
+/**
+ * For a call that reads a part which this replica lacks. A gateway then asks a replica with that part.
+ * @throws as refuseUnserved
+ */
 function outsideItsPart(call: Call, context: AnswerContext): Answered {
   const part = partReadBy(call.method)
   if (part === 'all') refuseUnserved(call, context)
@@ -111,11 +114,11 @@ function elsewhere(call: Call): Answered {
   const method = methodOf(call.method)
   if (method === undefined) return failure(call, unknownMethod(call))
   if (method.where === 'filter') return failure(call, FILTERS_ELSEWHERE)
-  // The rest of the table is a client's business: the gateway may have a master to ask.
+  // The other methods of the table need an execution client. The gateway may have a master to ask.
   return forward(call, { error: NO_CLIENT }, call.requestText)
 }
 
-/** In the view of the body; where that cannot be because the call is about a block beside the chain, in the view of its branch. */
+/** Runs the handler in the body's view. A call about a non-canonical block runs in the view of its branch. */
 function inItsBranch(handler: Handler, { params }: Call, context: AnswerContext): ReturnType<Handler> {
   try {
     return handler(params, context)
@@ -149,7 +152,7 @@ function page({ idText }: Call, { bytes, next }: ResultPage, paging: Paging | un
 }
 
 function jsonText(result: Json): string {
-  // What begins so is hex digits to its end, with nothing to escape.
+  // A result that starts with 0x has only hex digits, so it needs no escaping.
   return typeof result === 'string' && result.startsWith('0x') ? `"${result}"` : JSON.stringify(result)
 }
 

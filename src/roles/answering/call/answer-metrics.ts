@@ -4,14 +4,14 @@ import { CODE } from '#rpc/errors.ts'
 import { METHODS } from '#rpc/method-table.ts'
 
 const SECONDS = [0.000_1, 0.001, 0.01, 0.1, 1]
-/** Users choose names; series come from the table. */
+/** Users can send any method name, so only names from the table get their own series. */
 const OTHER = { method: 'other' }
 const BY_METHOD: ReadonlyMap<string, { readonly method: string }> = new Map(
   Object.keys(METHODS).map((method) => [method, { method }]),
 )
 
 export interface AnswerMetrics {
-  /** One call was answered; `errorCode` where it failed. */
+  /** One call was answered; `errorCode` if it failed. */
   count(method: string, seconds: number, errorCode: number | undefined): void
 }
 

@@ -1,9 +1,9 @@
 /**
- * The text of a call that a master's client is to answer in this replica's place. The client has a head of its own,
- * so each tag becomes the block that it names here, by its hash where the method takes one. A method that takes only
- * numbers gets `at`, the served head: the master compares it with the client's chain before and after the call. Then
- * the answer is true at the served head, from any client. `held` says that the block is here: a client without it is
- * behind, and cannot say that there is no such block.
+ * The text of a call that a master's client is to answer in this replica's place. The client has a head of
+ * its own, so each tag becomes the block that it names here, by its hash if the method takes one. A method
+ * that takes only numbers gets `at`, the served head: the master compares it with the client's chain before
+ * and after the call. Then the answer is true at the served head, from any client. `held` says that the block
+ * is here: a client without it is behind, and cannot say that there is no such block.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -42,7 +42,7 @@ function isHeld(value: unknown, { index, by }: NonNullable<Method['block']>, { s
   return place.kind === 'hash' && snapshot.numberOf(place.hash) !== undefined
 }
 
-/** Undefined where the client is asked for what the user wrote. */
+/** Undefined if the user's parameter is forwarded unchanged. */
 function pinned(value: unknown, { index, by }: NonNullable<Method['block']>, view: View): unknown {
   if (by === 'range') return pinnedRange(value, view.head)
   const place = value === undefined || value === null ? LATEST : blockPlace(value, index)
@@ -65,7 +65,7 @@ function pinnedRange(filter: unknown, head: HeadContext): unknown {
   return { ...criteria, fromBlock: end(fromBlock), toBlock: end(toBlock) }
 }
 
-/** Undefined for the first block and the next one, for which a client has its own word. */
+/** Undefined for `earliest` and `pending`, which the client resolves itself. */
 function marked({ head, safe, finalized }: HeadContext, tag: Tag): BlockRef | undefined {
   return { latest: head, safe, finalized, earliest: undefined, pending: undefined }[tag]
 }

@@ -33,7 +33,7 @@ function refuseUnknownTransaction(hash: Uint8Array, { snapshot, head }: AnswerCo
   if (snapshot.holds === 'state')
     throw failed('limit', 'no replica with --serve index has answered, try again')
   const number = snapshot.transaction(hash)?.number
-  // Beside a running node it may be older than the store.
+  // Beside a running node, an unknown transaction may be older than the store.
   if (number === undefined ? snapshot.chainFrom === 0 : number > head.head.number)
     throw failed('server', 'transaction not found')
 }

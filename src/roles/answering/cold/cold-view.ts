@@ -1,6 +1,7 @@
 /**
- * The state at a block of a store that began without one. It tells of each key that is missing, so that the next call
- * finds it. A code is missed by its hash, and fetched by the address of an account that has it.
+ * The state at a block, in a store that began without state. The view reports each missing key, so that the
+ * next call finds it. Missing code is known by its hash, but is fetched by the address of an account that has
+ * it.
  */
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
@@ -8,7 +9,7 @@ import { equalBytes, fromHex, toHex } from '#kernel/bytes.ts'
 import type { ColdKey, ColdKeys } from './cold-keys.ts'
 
 const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
-/** Of the 72 bytes of an account. */
+/** Offset within the 72 bytes of an account. */
 const CODE_HASH_AT = 40
 
 export class ColdView implements StateView {

@@ -18,15 +18,15 @@ const FETCHES_MAX = answeringLimits.coldFetchesMax.value
 /** geth's limit of one eth_getProof. */
 const SLOTS_MAX = 1_024
 
-/** Asks an execution client; undefined where none can answer now. */
+/** Asks an execution client; undefined if none can answer now. */
 export type AskClient = (method: string, params: readonly unknown[]) => Promise<unknown>
 
 export interface Keeper {
   /** Fetches the keys in the background. Above the limit they are dropped: a later call misses them again. */
   want(cold: ColdKeys): void
-  /** Fetches the keys now, for a trace that waits. False where some are not kept. */
+  /** Fetches the keys now, for a trace that waits. False if some are not kept. */
   fetch(cold: ColdKeys, isWanted: () => boolean): Promise<boolean>
-  /** Keeps state that is proven already. False where the base cannot be written. */
+  /** Keeps state that is proven already. False if the base cannot be written. */
   keep(first: ColdKeys['first'], found: readonly Found[]): boolean
 }
 
@@ -47,7 +47,7 @@ export function createKeeper({
   readonly log: Logger
   readonly kept: Counter
 }): Keeper {
-  /** By address. The newest wish decides at which block: clients forget the state of old ones. */
+  /** By address. The newest request decides the block, because clients prune the state of old blocks. */
   const waiting = new Map<Hex, Wanted>()
   let running = 0
 

@@ -1,7 +1,7 @@
 /**
- * A replica's line to the masters, for reads of state from before the feed. It is opened with the first question, and
- * again at the next master where it is lost or gives no answer.
- * A question that finds no master is not repeated: a later call asks again.
+ * A replica's connection to the masters, for reads of state from before the feed. The first request opens it.
+ * If it is lost or gives no answer, the replica connects to the next master. A request that finds no master
+ * is not retried: a later call asks again.
  */
 import { utf8 } from '#kernel/bytes.ts'
 import type { Chunks } from '#kernel/chunks.ts'
@@ -74,7 +74,7 @@ export function createMasterLine(
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
     const outcome = await link.ask({ body, deadlineMs: DEADLINE_MS }, { signal: parts.signal })
     const text = outcome.kind === 'answer' ? responseText(outcome.answer) : undefined
-    // This master's client is away or slow, and that of the next one may be well.
+    // This master's client is down or slow. The next master's client may be healthy.
     if (text === undefined && options.masters.length > 1) link.close()
     return text === undefined ? undefined : (JSON.parse(text) as { readonly result?: unknown }).result
   }

@@ -1,4 +1,7 @@
-/** What passes between a trace that misses state, in a compute thread, and the thread that can fetch it (supply/). */
+/**
+ * Messages between a trace that misses state, in a compute thread, and the thread that can fetch it
+ * (supply/).
+ */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Found } from '#state/base/base.ts'
 import type { ColdKeys } from './cold-keys.ts'
@@ -20,7 +23,7 @@ export type Need = { readonly of: Subject } & (
   | { readonly kind: 'keys'; readonly cold: ColdKeys }
 )
 
-/** What came of a trace's last need. Answers of a client are JSON, and nothing in them is checked yet. */
+/** The outcome of a trace's last need. Answers of a client are JSON, and nothing in them is checked yet. */
 export type Supplied = { readonly of?: Subject } & (
   | { readonly kind: 'nothing' }
   | { readonly kind: 'witness'; readonly json: unknown }

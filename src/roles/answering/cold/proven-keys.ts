@@ -12,7 +12,7 @@ import type { Found } from '#state/base/base.ts'
 
 export interface ProvenAccount {
   readonly found: readonly Found[]
-  /** Undefined where the account has no code. */
+  /** Undefined if the account has no code. */
   readonly codeHash: Hex | undefined
 }
 

@@ -1,4 +1,7 @@
-/** An answer thread's door to the compute threads: a call that has had its time here is run again there, in the view of the same head. */
+/**
+ * An answer thread's interface to the compute threads. A call that exceeds its time in the answer thread runs
+ * again in a compute thread, at the same head.
+ */
 import type { ClientKey } from '#kernel/client/room.ts'
 import type { Mailbox } from '#ports/mailbox.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -8,7 +11,7 @@ import type { AnswerItem } from '#rpc/answer.ts'
 import { resultParts } from '#rpc/errors.ts'
 import type { AsideOutcome, ComputeAsk, ComputeReply, HeavyCall } from './compute-messages.ts'
 
-/** Never rejects; `failed` also where the caller has left. */
+/** Never rejects; `failed` also if the caller has left. */
 export type Aside = (
   call: HeavyCall,
   head: HeadContext,

@@ -1,6 +1,6 @@
 /**
- * What passes between answer threads, the queue of heavy calls and the compute threads of one replica. A call travels with the head of its
- * body, so that it is answered in the same view wherever it runs.
+ * Messages between answer threads, the queue of heavy calls and the compute threads of one replica. A call
+ * travels with the head of its body, so that it is answered in the same view wherever it runs.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ClientKey } from '#kernel/client/room.ts'
@@ -13,7 +13,7 @@ import type { Cursor, Paging } from '#roles/answering/view/result-page.ts'
 /** A call that was set aside. With `paging` its result may come in pages. */
 export type HeavyCall = Call & { readonly paging?: Paging }
 
-/** What came of a call that was set aside. */
+/** The outcome of a call that was set aside. */
 export type AsideOutcome =
   /** With `next` the item is a page, and more follow. With `spool` the result is in that file. */
   | { readonly kind: 'answered'; readonly item: AnswerItem; readonly next?: Cursor; readonly spool?: string }
@@ -26,7 +26,7 @@ export type AsideOutcome =
   /** The thread that ran it ended, twice. */
   | { readonly kind: 'failed' }
 
-/** From this length on a text is made into bytes by the thread that has the time. */
+/** From this length on, the compute thread encodes a text as bytes, because it has time to spare. */
 const LONG_TEXT_CHARACTERS = 16_384
 
 /** A long text as bytes. They reach the client without a further copy, and an answer thread spends no time on them. */
@@ -65,17 +65,17 @@ export interface ComputeOrder {
   readonly call: HeavyCall
   readonly head: HeadContext
   readonly client?: ClientKey
-  /** Present where missing state can be fetched for the call. */
+  /** Present if missing state can be fetched for the call. */
   readonly supplied?: Supplied | undefined
 }
 export interface ComputeNews {
   readonly job: number
   readonly outcome: Extract<AsideOutcome, { kind: 'answered' | 'tooLow' | 'notHeld' }>
-  /** The outcome counts only if this cannot be met. */
+  /** The outcome is used only if this need cannot be met. */
   readonly need?: Need
 }
 
-/** A number that the queue writes and a compute thread reads while it runs: the job that is to end. */
+/** Holds the number of the job to cancel. The queue writes it, and a running compute thread reads it. */
 export const CANCELLED_BYTES = 4
 
 export interface Cancelled {

@@ -31,9 +31,9 @@ const OVERRUN_MAX_MS = answeringLimits.heavyOverrunMaxMs.value
 const JOBS = 2 ** 31
 
 export interface ComputeQueue {
-  /** Returns what takes the answer thread out again, with all that it waits for. */
+  /** Returns a function that removes the answer thread and all its pending calls. */
   addAnswerer(answerer: Mailbox<ComputeReply, ComputeAsk>): () => void
-  /** Returns what takes the compute thread out again: it has ended. */
+  /** Returns a function that removes the compute thread after it has ended. */
   addComputer(computer: Computing): () => void
 }
 
@@ -61,7 +61,7 @@ export interface ComputeQueueParts {
   readonly clock: Clock
   readonly log: Logger
   readonly meter: Meter
-  /** Makes the supply of one call; undefined where no state can be fetched. */
+  /** Makes the supply of one call; undefined if no state can be fetched. */
   readonly supply?: (() => Supply) | undefined
 }
 
@@ -148,7 +148,7 @@ export function createComputeQueue(
       job.timer?.cancel()
       metrics.calls.add(1, { outcome: 'cancelled' })
     }
-    // What runs comes back by itself once it has seen this.
+    // A running job returns by itself once it sees this number.
     for (const [computer, job] of running) if (which(job)) computer.cancelled.set(job.number)
     metrics.waiting.set(waiting.length)
   }

@@ -1,6 +1,7 @@
 /**
- * A compute thread: runs the heavy calls that answer threads set aside, one at a time, at the head of the body that each came from, with all
- * of a call's gas and time. It has no socket, and a priority below those that have.
+ * A compute thread. It runs the heavy calls that answer threads set aside, one at a time. Each call runs at
+ * the head of its body, with the full gas and time limits. The thread has no socket, and a lower priority
+ * than the threads that have one.
  */
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import type { Clock } from '#ports/clock.ts'
@@ -56,7 +57,7 @@ export interface ComputerParts {
   readonly queue: Mailbox<ComputeNews, ComputeOrder>
   /** Offers the core to other threads for a moment. */
   readonly giveWay?: () => void
-  /** In place of the method table's. */
+  /** Overrides the handlers of the method table. */
   readonly methods?: Methods
 }
 

@@ -44,7 +44,7 @@ const OPTIONS = {
 const HEAVY = { data: '0x6300030d405b6001900380600557435f5260205ff3' }
 const LIGHT = { data: '0x435f5260205ff3' }
 
-/** Each look at it is a quarter of a millisecond later: long code meets its deadline, short code does not. */
+/** Each reading advances the clock by a quarter of a millisecond, so only long code hits its deadline. */
 function ticking(): Clock {
   const clock = createVirtualClock()
   let nowMs = 0

@@ -34,7 +34,7 @@ import { startComputer } from './computer.ts'
 
 const BLOCKS = 30
 const WHO = 8
-/** So often is the clock looked at between two renewals of the snapshot. */
+/** Clock readings between two renewals of the snapshot. */
 const LOOKS_PER_SNAPSHOT = 7
 const SNAPSHOT_MS = 500
 

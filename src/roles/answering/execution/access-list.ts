@@ -58,7 +58,7 @@ function namesFee({ gasPrice, maxFeePerGas, maxPriorityFeePerGas, maxFeePerBlobG
   return [gasPrice, maxFeePerGas, maxPriorityFeePerGas, maxFeePerBlobGas].some((fee) => fee !== undefined)
 }
 
-/** geth names the transaction that it would be. */
+/** geth's message names the transaction that the call would become. */
 function refusalText(
   { reason, suppliedGas: gas }: Extract<CallOutcome, { kind: 'refused' }>,
   call: CallInput & { readonly nonce: bigint },

@@ -1,4 +1,6 @@
-/** What methods that run code have in common: the block and state that the code sees, its time, and the words for its failures. */
+/**
+ * Shared by the methods that run code: the block and state that it sees, its time limit, and error messages.
+ */
 import type { Header } from '#chain/header/header.ts'
 import type { CallContext, CallOutcome } from '#evm/call/call.ts'
 import { isCapped } from '#evm/call/estimate-gas.ts'
@@ -53,7 +55,7 @@ export function callContext(
   return { ...at, rules, environment: { ...environment, precompiles }, view: over, isTransactionCapped }
 }
 
-/** geth has words of its own for code whose time is over. */
+/** geth has its own error message for code that times out. */
 export function paceOfCode({ pace, timeMaxMs }: AnswerContext): Pace {
   return () => {
     try {

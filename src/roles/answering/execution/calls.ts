@@ -36,7 +36,8 @@ export function callMethods(caller: CallRunner) {
     },
     eth_estimateGas: (params, context) => {
       const [call, where, state, block] = readParams(params, ...CALL)
-      // As geth, which makes a header of the overrides here: a block is of proof of stake where it has no difficulty.
+      // Like geth, which builds a header from the overrides here: a block without difficulty is proof of
+      // stake.
       const merges = ({ difficulty }: Header): boolean =>
         (difficulty === 0n ? 0n : (block.difficulty ?? difficulty)) === 0n
       const at = callContext(context, stateAt(context, where), { state, block, merges })
@@ -50,7 +51,7 @@ function withOwnPrecompiles(at: CallContext): CallContext {
   return at.environment ? { ...at, environment: { ...at.environment, precompiles: [] } } : at
 }
 
-/** @throws RpcFailure in geth's words; ForwardWanted where the state is not here */
+/** @throws RpcFailure in geth's words; ForwardWanted if the state is not here */
 export function estimatedGas(
   caller: CallRunner,
   { call, at }: { readonly call: CallInput; readonly at: CallContext },

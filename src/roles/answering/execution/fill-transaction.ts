@@ -1,7 +1,7 @@
 /**
- * eth_fillTransaction: a transaction for a wallet to sign, with all that the user left out. Only a transaction pool
- * knows the next nonce of a sender, and only a client makes commitments to blobs, so a client answers where one of them
- * is wanted.
+ * eth_fillTransaction: a transaction for a wallet to sign, with all that the user left out. Only a
+ * transaction pool knows the next nonce of a sender, and only a client makes commitments to blobs. So a
+ * client answers if either is needed.
  */
 import type { CallRunner } from '#evm/call/call.ts'
 import { fillFees } from '#evm/fill-fees.ts'
@@ -47,7 +47,7 @@ export function fillTransaction(
   }
 }
 
-/** What no default can make up for, in geth's words. */
+/** geth's error message for a missing field that has no default. */
 function incompleteness(call: CallObject): string | undefined {
   const { to, input, data, blobVersionedHashes: blobs, authorizationList } = call
   if (input && data && !equalBytes(input, data))

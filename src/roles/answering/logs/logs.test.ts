@@ -17,7 +17,7 @@ import { stored } from '#state/testing/stored.ts'
 import { logMethods } from './logs.ts'
 import { createResultCache } from '#roles/answering/view/result-cache.ts'
 
-/** Few, so that queries meet; as topics and as addresses. */
+/** Used as topics and as addresses. There are few, so that queries match. */
 const VALUES = [1, 2, 3, 4]
 /** So near the end of an epoch of the index that chains cross it. */
 const FIRST_NUMBER = 124

@@ -1,6 +1,7 @@
 /**
- * eth_getLogs. As far as the index of logs reaches it says which logs may match, above it the headers' blooms say which blocks may; log rows
- * say which do. So a query reads little more than what it returns.
+ * eth_getLogs. In indexed blocks, the log index gives the candidate logs. Above the index, the headers'
+ * blooms give the candidate blocks. The log rows then decide which logs match. So a query reads little more
+ * than it returns.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
@@ -21,11 +22,11 @@ import type { Handlers } from '#roles/answering/call/handler.ts'
 import { type Cursor, ResultPage } from '#roles/answering/view/result-page.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 
-/** Blocks of one range, and logs of one answer: over them the error names a range that will do. */
+/** Most blocks in a range and logs in an answer. Above either limit, the error suggests a range that fits. */
 export const LOG_BLOCKS_MAX = answeringLimits.logBlocksMax.value
 export const LOGS_MAX = answeringLimits.logsMax.value
 const LOGS_BYTES_MAX = answeringLimits.logsBytesMax.value
-/** A result that must be whole, and one page of another. */
+/** Size limits of an unpaged result and of one page. */
 const WHOLE_BYTES_MAX = answeringLimits.responseCharactersMax.value
 const PAGE_BYTES_MAX = answeringLimits.resultPageBytesMax.value
 
@@ -54,7 +55,7 @@ const BEGINNING: LogCursor = { number: 0, logIndex: 0, count: 0 }
 
 interface Reading {
   readonly context: AnswerContext
-  /** Undefined where the result must be whole. */
+  /** Undefined if the result must be whole. */
   readonly written: LogCursor | undefined
 }
 
@@ -75,7 +76,7 @@ function writeMatching(
   return found.next()
 }
 
-/** Visits the logs that may match, in order, until `visit` returns false. @returns true where it never did */
+/** Visits the logs that may match, in order, until `visit` returns false. @returns true if it never did */
 export function visitCandidates(
   filter: LogFilter,
   { from, to }: Range,
@@ -114,11 +115,11 @@ function rangeOf(filter: LogFilter, context: AnswerContext): Range {
     return { from: number, to: number }
   }
   const { from: begin = LATEST, to: end = LATEST } = where
-  // Numbers that contradict each other do so at any head, as geth sees it.
+  // As in geth, a reversed range of numbers is invalid at any head.
   if (begin.kind === 'number' && end.kind === 'number' && begin.number > end.number) throw invalidRange()
   if ([begin, end].some((place) => place.kind === 'tag' && place.tag === 'pending'))
     throw failed('invalidParams', 'pending logs are not supported')
-  // The latest block is above any number, the head's own too.
+  // `latest` counts as higher than any number, even the head's.
   if (height(begin, context) > height(end, context)) throw invalidRange()
   const from = findNumber(context, begin)
   if (from === undefined && isLatest(end)) throw invalidRange()
@@ -134,7 +135,7 @@ function isLatest(place: BlockPlace): boolean {
   return place.kind === 'tag' && place.tag === 'latest'
 }
 
-/** @throws RpcFailure where there is no such block yet, in other words than elsewhere */
+/** @throws RpcFailure if there is no such block yet; the message differs from that of other methods */
 function height(place: NumberPlace, { head, snapshot }: AnswerContext): number {
   if (place.kind === 'number') return place.number
   switch (place.tag) {
@@ -156,8 +157,9 @@ function invalidRange(): Error {
 }
 
 /**
- * Writes the logs that match, in their order; what they share is read once. The first page counts what it has no room for, so that a query over
- * its limits is refused before a byte of it has left. One block is always answered: no smaller range could be asked for instead.
+ * Writes the logs that match, in their order; shared data is read once. The first page also counts the logs
+ * that do not fit on it. So a query over its limits is refused before any byte is sent. One block is always
+ * answered: no smaller range could be asked for instead.
  */
 function createFound(
   out: JsonBytes,
@@ -216,7 +218,7 @@ function createFound(
 }
 const NOWHERE = { hash: '0x' as BlockHash, number: 0, timestamp: 0 }
 
-/** In the words that indexers parse (Infura's): the range that would have been answered. */
+/** The error in Infura's wording, which indexers parse. It names the range that would have been answered. */
 function tooMany(limit: string, { from, to }: Range, reached: number): Error {
   const message = `query returned more than ${limit}`
   return suggestion(message, from, Math.max(from, Math.min(to, reached - 1)))

@@ -1,7 +1,8 @@
 /**
- * drover_getLogs: the logs of any range in pages, with the cursors of subscriptions (docs/subscriptions.md). A cursor
- * says which logs its client has. A page first finishes the block or the removal in which the cursor stands. Then it
- * removes the logs of blocks that have left the chain, oldest first, and goes on along the chain.
+ * drover_getLogs: the logs of any range in pages, with the cursors of subscriptions (docs/subscriptions.md).
+ * A cursor says which logs its client has. A page first finishes the block or the removal in which the cursor
+ * stands. Then it removes the logs of blocks that have left the chain, oldest first, and continues along the
+ * chain.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
@@ -42,7 +43,7 @@ const SHAPE = [
   optional(hexUint, LOGS_MAX),
 ] as const
 
-/** Blocks of one branch whose logs all come, or all go. */
+/** Blocks of one branch whose logs are all added, or all removed. */
 interface Leg {
   readonly snapshot: Snapshot
   readonly from: number
@@ -61,14 +62,14 @@ export function pagedLogs(params: unknown, context: AnswerContext): EncodedResul
   if (filter.where.kind === 'block') throw invalid(0, 'pages need a range of blocks, not a blockHash')
   const { from: first = LATEST, to: last = LATEST } = filter.where
   const { snapshot, head } = context
-  // A tag as the beginning had its meaning for the first page.
+  // A tag as the start of the range applies only to the first page.
   const lowest = behind === undefined || first.kind === 'number' ? numberAt(context, first) : 0
   const end = Math.min(numberAt(context, last), head.head.number)
   const highest = last.kind === 'number' ? last.number : Number.POSITIVE_INFINITY
   if (lowest > highest) throw failed('invalidParams', 'invalid block range params')
   const { legs, reached } = behind ? backToChain(context, behind) : { legs: [], reached: 0 }
   const from = Math.max(lowest, reached + 1)
-  // Of the block that it began at, a store has the hash but no logs.
+  // A store has the hash of its first block, but not its logs.
   const unfinished = behind !== undefined && behind.logIndex < BEHIND_ALL_LOGS ? behind.block.number : from
   if (Math.min(from, Math.max(lowest, unfinished)) < snapshot.chainFrom)
     throw failed(
@@ -153,7 +154,7 @@ interface Page {
   readonly context: AnswerContext
 }
 
-/** @returns the cursor of the last log, where the page is full */
+/** @returns the cursor of the last log, if the page is full */
 function writeLegs(
   out: JsonBytes,
   legs: readonly Leg[],

@@ -1,24 +1,25 @@
 /**
- * What the transactions of a block paid above its base fee. Gas prices and fee histories read it of the same blocks again and again, one block
- * further on each time, so it is kept by the block's hash. It is made from the rows' bytes: decoded transactions cost ten times as much.
+ * The tips that a block's transactions paid above its base fee. Gas prices and fee histories read a sliding
+ * window of the same blocks, so tips are cached by block hash. They are read straight from the rows' bytes,
+ * because decoding transactions costs ten times as much.
  */
 import { tipOf } from '#rpc/encode/transaction-bytes.ts'
 import { type AnswerContext, headerAt } from '#roles/answering/view/answer-context.ts'
 
-/** Wei per gas; a bigint where it is no safe integer. */
+/** Wei per gas; a bigint if it is not a safe integer. */
 export type Tip = number | bigint
 
 export interface BlockTips {
   /** Of all transactions, lowest first. */
   readonly tips: readonly Tip[]
-  /** Gas of the transactions up to each. */
+  /** Cumulative gas of the transactions. */
   readonly gasUpTo: readonly number[]
-  /** The lowest that tell what a transaction needs, as geth's oracle samples them. */
+  /** The lowest meaningful tips, as geth's oracle samples them. */
   readonly samples: readonly Tip[]
   readonly heldBytes: number
 }
 
-/** geth's defaults: tips under 2 wei, and what the block's own beneficiary paid, tell nothing. */
+/** geth's defaults. Tips under 2 wei, and tips paid by the block's own beneficiary, are ignored. */
 const SAMPLES = 3
 const SAMPLED_FROM = 2
 const BYTES_PER_TRANSACTION = 16

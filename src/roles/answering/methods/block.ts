@@ -63,7 +63,9 @@ export function blockAt(context: AnswerContext, place: BlockPlace): RawBlock | u
   })
 }
 
-/** Of each transaction: the views of its bytes, its hash and its sender, and what blooms remember of its logs. */
+/**
+ * Memory per transaction: the views of its bytes, hash and sender, and the bloom data cached for its logs.
+ */
 const TRANSACTION_VIEWS_BYTES = 1_024
 /** A header, and the texts that receipts share. */
 const GROUP_BYTES = 4_096
@@ -116,7 +118,7 @@ function missingReceipts(number: number): Error {
   return failed('internal', `the receipts of block ${number} are not in the store`)
 }
 
-/** The receipt of one transaction; nothing is made of the others. */
+/** The receipt of one transaction. The other receipts are not built. */
 export function receiptOf(context: AnswerContext, one: OneTransaction, hash: Uint8Array): Uint8Array {
   const { raw, sender, index } = one
   const { header, receipts, place, blobGasPrice } = one.block

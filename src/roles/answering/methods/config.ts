@@ -1,4 +1,4 @@
-/** eth_config (EIP-7910): what a node takes the rules of its chain to be, now, next and last. */
+/** eth_config (EIP-7910): the rules of the chain's current, next and last fork, as this node knows them. */
 import { forkId } from '#chain/fork/fork-id.ts'
 import type { Header } from '#chain/header/header.ts'
 import { isActive, type Rules, type TimeFork } from '#chain/fork/rules.ts'
@@ -39,7 +39,7 @@ export const configMethods = {
 function described({ config }: AnswerContext, genesis: Header, { at }: TimeFork): Json {
   const { schedule, chainId } = config
   const rules = config.pretendedRules({ number: Number.MAX_SAFE_INTEGER, timestamp: at, merged: true })
-  // geth looks at what sets blob parameters up to here, the named fork that was last included.
+  // geth uses the last fork up to this time that sets blob parameters, including the last named fork.
   const blob = schedule.times.findLast((each) => each.at <= at && each.blob !== undefined)?.blob
   return {
     activationTime: genesis.timestamp >= at ? 0 : at,

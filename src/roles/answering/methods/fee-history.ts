@@ -1,4 +1,7 @@
-/** eth_feeHistory, as geth answers it (eth/gasprice/feehistory.go): of each block what is kept of it, so that a long history costs little. */
+/**
+ * eth_feeHistory, as geth answers it (eth/gasprice/feehistory.go). Each block's values are cached, so a long
+ * history costs little.
+ */
 import { blobBaseFee } from '#chain/block/fees.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { utf8 } from '#kernel/bytes.ts'
@@ -109,7 +112,7 @@ function itemsText(items: readonly Json[]): string {
   return JSON.stringify(items).slice(1, -1)
 }
 
-/** What a header says, as the answer has it. */
+/** The values from one header, in the form of the answer. */
 interface BlockFees {
   readonly baseFee: string
   readonly gasUsed: number
@@ -159,7 +162,9 @@ function rewards(
   })
 }
 
-/** math.HexOrDecimal64: a number, or a text in hex or decimal, of 64 bits. More than the most blocks is as good as any more. */
+/**
+ * math.HexOrDecimal64: a number, or a text in hex or decimal, of 64 bits. The result is capped at BLOCKS_MAX.
+ */
 function blockCount(value: unknown, index: number): number {
   // As it is written, escapes and all.
   const written = JSON.stringify(value)

@@ -27,7 +27,7 @@ interface Paying {
   readonly price: bigint
   readonly tip: bigint
 }
-/** Some are no safe integers, and none is below the base fee of 7. */
+/** Some are not safe integers, and none is below the base fee of 7. */
 const price = fc.oneof(fc.bigInt(7n, 15n), fc.bigInt(7n, 1n << 60n), fc.bigInt(7n, 1n << 90n))
 const blocks = fc.array(
   fc.array(fc.record({ isLegacy: fc.boolean(), price, tip: price }), { maxLength: 12 }),

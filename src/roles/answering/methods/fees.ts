@@ -21,7 +21,7 @@ const ORACLE = {
   start: 1_000_000n,
 } as const
 
-/** Wei per gas above the base fee, by what the newest blocks took. */
+/** Wei per gas above the base fee, judged by the tips in the newest blocks. */
 export type TipOracle = (context: AnswerContext) => bigint
 
 export function createTipOracle(): TipOracle {
@@ -84,7 +84,7 @@ function tipByPercentile(context: AnswerContext): bigint {
   for (; asked < limit && number > context.snapshot.chainFrom; asked++, number--) {
     context.pace()
     const { samples } = tipsAt(context, number)
-    // A block that tells nothing is made up for by one more, up to twice as many.
+    // Each block with at most one sample extends the window by one block, up to twice its size.
     if (samples.length <= 1 && results.length + 1 + (limit - asked) < 2 * ORACLE.blocks)
       limit = Math.min(limit + 1, 2 * ORACLE.blocks)
     results.push(...(samples.length === 0 ? [ORACLE.start] : samples))

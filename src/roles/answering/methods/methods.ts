@@ -56,7 +56,7 @@ function createHandlers(clientVersion: string): Record<AnsweredHere, Handler> {
     // A replica that answers at all is at the head that it serves.
     eth_syncing: plain(() => false),
     eth_accounts: plain(() => []),
-    // In geth, those of the node's own accounts.
+    // In geth, this lists the pending transactions of the node's own accounts.
     eth_pendingTransactions: plain(() => []),
     eth_capabilities: plain(capabilities),
     rpc_modules: plain(() => MODULES),
@@ -98,10 +98,12 @@ function plain(answer: (context: AnswerContext) => Json): Handler {
   }
 }
 
-/** geth keeps the states of so many newest blocks on default flags. */
+/** geth keeps the states of this many newest blocks on default flags. */
 const CLIENT_STATES = 128
 
-/** What can be asked about which blocks. Beside a living client that is what the client has. */
+/**
+ * Which data is available for which blocks. Beside a running client, this is the data that the client has.
+ */
 function capabilities({ head, snapshot }: AnswerContext): Json {
   const from = (oldest: number): Json => ({ disabled: false, oldestBlock: quantityText(oldest) })
   const chain = from(earliestNumber(snapshot))

@@ -1,6 +1,6 @@
 /**
- * No call may hold its answer thread. Here each read of a row takes time, on a clock that nothing else moves: a loop that forgets to ask its
- * pace runs on until its end, and is seen.
+ * No call may block its answer thread. Here each row read advances a clock that nothing else moves. So a loop
+ * that forgets to call its pace runs to its end, and the test detects it.
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
@@ -29,7 +29,7 @@ import { BOARD_BYTES, createBoard } from '#state/progress/board.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 
 const ROW_MS = 0.05
-/** A call has its time, and may end the turn of the loop that it is in: one block, one proof, one piece of the index. */
+/** A call gets its time, plus the current loop iteration: one block, one proof or one piece of the index. */
 const HELD_MS_MAX = answeringLimits.answerTimeMaxMs.value + 4
 const BLOCKS = 100
 const INDEXED = 50
@@ -46,7 +46,10 @@ type Growing = {
   [M in keyof typeof METHODS]: (typeof METHODS)[M] extends { where: 'replica'; lane: 'scan' } ? M : never
 }[keyof typeof METHODS]
 
-/** More than a call may do in its answer thread: for each method whose work grows with its parameters, and some that read a large block. */
+/**
+ * Calls that are too heavy for an answer thread. They cover each method whose work grows with its parameters,
+ * and some that read a large block.
+ */
 const HEAVY = {
   eth_call: [readsOn],
   eth_estimateGas: [readsOn],

@@ -60,7 +60,7 @@ export const proofMethods = {
   },
 } satisfies Handlers
 
-/** geth has no list where the state is empty. */
+/** geth has no list if the state is empty. */
 function nodesOrNull(proofs: StateProofs, who: Uint8Array): Json {
   const found = proofs.account(who)
   return found.length === 0 ? null : nodes(found)

@@ -1,4 +1,4 @@
-/** debug_getRaw…: blocks, headers, receipts and transactions as the bytes that consensus knows them by. */
+/** debug_getRaw…: blocks, headers, receipts and transactions in their consensus encoding. */
 import { encodeBlock } from '#chain/block/block-rlp.ts'
 import { encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
 import { fromHex, toHex } from '#kernel/bytes.ts'
@@ -29,7 +29,7 @@ export const rawMethods = {
     const [place] = readParams(params, PLACE)
     const number = findHere(context, place)
     const receipts = number === undefined ? undefined : context.snapshot.receipts(number, context.pace)
-    // As geth: no block of this number has none, and one of this hash has an empty list of them.
+    // As in geth: an unknown number gives null, and an unknown hash gives an empty list.
     if (receipts === undefined) return place.kind === 'hash' ? [] : null
     return receipts.map((receipt) => {
       context.pace()
@@ -48,7 +48,10 @@ function numberOf(what: string, context: AnswerContext, place: BlockPlace): numb
   return number
 }
 
-/** Only beside a living client a master passes such a question on. As geth: a call that names a hash gets that block, whatever else is asked of it. */
+/**
+ * Such a call is forwarded to a master only beside a running client. As in geth, `requireCanonical` is
+ * ignored for a hash.
+ */
 function findHere(context: AnswerContext, place: BlockPlace): number | undefined {
   try {
     return findNumber(context, place.kind === 'hash' ? { ...place, requireCanonical: false } : place)

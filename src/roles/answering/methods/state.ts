@@ -88,13 +88,13 @@ function slotText(view: StateView, who: Uint8Array, key: Uint8Array): Hex {
   return toHex(value)
 }
 
-/** @throws ForwardWanted where the store began without that state */
+/** @throws ForwardWanted if the store began without that state */
 function known(lookup: Lookup): Lookup {
   if (lookup === Lookup.missing) throw coldState()
   return lookup
 }
 
-/** Bytes from the start: as text a large code is copied and collected several times over. */
+/** Writes bytes directly. As a string, large code would be copied and garbage-collected several times. */
 function codeText(code: Uint8Array): EncodedResult {
   return new EncodedResult(jsonBytes((out) => void out.hex(code)))
 }

@@ -1,6 +1,6 @@
 /**
- * debug_trace…: transactions run again, and calls run once, under a tracer (eth/tracers/api.go). A transaction of
- * a block meets the state that it met there: that of the parent, after the block's earlier steps.
+ * debug_trace…: transactions run again, and calls run once, under a tracer (eth/tracers/api.go). A
+ * transaction of a block sees its original state: that of the parent, after the block's earlier steps.
  */
 import { createCallRunner } from '#evm/call/call.ts'
 import { environmentOf } from '#evm/environment.ts'

@@ -36,7 +36,8 @@ export const transactionMethods = {
     const [hash] = readParams(params, TRANSACTION)
     const found = findTransaction(context, hash)
     if (found !== undefined) return new EncodedResult(receiptOf(context, found, hash))
-    // Whatever is in a block of this view is here, so that there is none; unless it is older than all that is here.
+    // This view has all its blocks' receipts, so none exists, unless it is older than the oldest stored
+    // block.
     if (context.snapshot.chainFrom > 0) throw prunedHistory(context)
     return null
   },
@@ -61,7 +62,7 @@ export function rawTransaction(context: AnswerContext, hash: Uint8Array): Json {
   return raw(found)
 }
 
-/** A transaction of the view: what is above its head is not there. */
+/** Finds a transaction in the view. Transactions above its head count as absent. */
 function findTransaction(context: AnswerContext, hash: Uint8Array): OneTransaction | undefined {
   const place = context.snapshot.transaction(hash)
   if (place === undefined || place.number > context.head.head.number) return undefined

@@ -1,4 +1,4 @@
-/** Drover's own methods: what no Ethereum node has a standard answer to. */
+/** Drover's own methods, for questions that no standard method answers. */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { bigintFrom, toHex } from '#kernel/bytes.ts'

@@ -164,7 +164,7 @@ function find(
   return undefined
 }
 
-/** Of a block with its rewards, or of one of its transactions. */
+/** The traces of a block with its rewards, or of one of its transactions. */
 function tracesOf(context: AnswerContext, number: number, index?: number): FlatTrace[] {
   const block = replayOf(context, number)
   const traces: FlatTrace[] = []
@@ -225,7 +225,8 @@ function filtered(context: AnswerContext, filter: TraceFilter): Json {
   if (from > to) throw failed('invalidParams', 'invalid block range params')
   if (to - from >= BLOCKS_MAX)
     throw failed('invalidParams', `trace_filter reads at most ${BLOCKS_MAX} blocks: ask for a shorter range`)
-  // Goes on where state was last missing. Otherwise each witness would make all blocks before it run again.
+  // Resumes at the block at which state was last missing. Otherwise each witness would make all blocks before
+  // it run again.
   const cold = context.supplied?.of
   if (typeof cold === 'number' && filter.count === Number.MAX_SAFE_INTEGER)
     for (let number = cold; number <= to; number++) tracesOf(context, number)

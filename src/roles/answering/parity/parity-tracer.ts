@@ -26,7 +26,7 @@ const TYPES: readonly string[] = ['trace', 'stateDiff', 'vmTrace']
 const ACCOUNT_BYTES = 1_600
 const SLOT_BYTES = 800
 
-/** What a replay or a call gives. @param more stands beside it @throws RpcFailure */
+/** The tracer of a replay or a call. @param more further fields of the result @throws RpcFailure */
 export function createReplayTracer(
   types: readonly string[],
   { traced, budget, out }: TracerParts,
@@ -80,7 +80,7 @@ export function createReplayTracer(
   }
 }
 
-/** What succeeds without a result has none by name. */
+/** A successful trace without a result gets an explicit `result: null`. */
 function withResult(trace: FlatTrace): FlatTrace {
   return 'result' in trace || 'error' in trace ? trace : { ...trace, result: null }
 }

@@ -1,4 +1,4 @@
-/** A replica's own HTTP: JSON-RPC from its answerer, and what operators look at. */
+/** A replica's own HTTP port: JSON-RPC from its answerer, and the pages for operators. */
 import { assert } from '#kernel/assert.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'
 import type { ClientKey } from '#kernel/client/room.ts'
@@ -23,7 +23,7 @@ export interface AnswerHttpParts {
   readonly log: Logger
   /** Without it, all requests count as those of one client. */
   readonly clientOf?: (request: HttpRequest) => ClientKey
-  /** Undefined where it is ready. */
+  /** Undefined if it is ready. */
   readonly whyNotReady: () => string | undefined
   readonly condition?: ShownCondition
   /** Prometheus text. */
@@ -54,7 +54,7 @@ export function createAnswerHttp({
 
 type PostParts = Pick<AnswerHttpParts, 'answerer' | 'log'> & { readonly renderAnswer: AnswerRenderer }
 
-/** At once where the answerer answers at once. */
+/** Synchronous if the answerer is. */
 function post(
   request: HttpRequest,
   context: RequestContext,
@@ -87,7 +87,7 @@ class UserContext implements RequestContext {
     this.minBlock = minBlock
   }
 
-  /** Not before it is asked for: a server may make it then. */
+  /** A getter, because a server may create the signal on first use. */
   get signal(): AbortSignal {
     return this.#request.signal
   }

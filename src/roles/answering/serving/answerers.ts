@@ -1,13 +1,14 @@
 /**
- * The answer threads of a replica as its applier sees them: one mailbox. What it says goes to all; an answer goes to the thread that asked, because
- * each thread counts its questions by itself. A thread that comes later hears first what it has missed: whether the store is there.
+ * One mailbox through which the applier reaches all answer threads. News goes to all threads. A reply goes
+ * only to the thread that asked, because each thread numbers its own requests. A thread that joins later is
+ * first told whether the store exists.
  */
 import type { Mailbox } from '#ports/mailbox.ts'
 import type { AnswererAsks, ApplierNews } from '#state/progress/board.ts'
 
 export interface Answerers {
   readonly all: Mailbox<ApplierNews, AnswererAsks>
-  /** Returns what takes it out again. */
+  /** Returns a function that removes the thread. */
   add(answerer: Mailbox<ApplierNews, AnswererAsks>): () => void
 }
 

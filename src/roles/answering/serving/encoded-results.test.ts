@@ -1,4 +1,7 @@
-/** Blocks, receipts, transactions and logs are written as bytes and kept; their slow twins make objects of the same rows. */
+/**
+ * Blocks, receipts, transactions and logs are written as bytes and cached. The slow reference implementations
+ * build objects from the same rows.
+ */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/core.ts'

@@ -1,6 +1,6 @@
 /**
- * Keeps the records of polled filters for gateways (link/filter-records.ts), in the memory of this thread. The oldest answer of a filter
- * that is not polled falls due first.
+ * Keeps the records of polled filters for gateways (link/filter-records.ts), in the memory of this thread. Of
+ * the filters that are not polled, the one with the oldest answer expires first.
  */
 import { fromUtf8 } from '#kernel/bytes.ts'
 import { type ClientKey, Room } from '#kernel/client/room.ts'
@@ -12,7 +12,7 @@ import { answeringLimits } from '#roles/answering/limits.ts'
 
 const UNREAD_MS_MAX = answeringLimits.filterUnreadTimeMaxMs.value
 const BYTES_MAX = answeringLimits.keptFiltersBytesMax.value
-/** Of a record without its parameter. */
+/** Size of a record without its parameter. */
 const RECORD_BYTES = 500
 
 interface Kept {
@@ -27,7 +27,7 @@ interface Kept {
 }
 
 export function createFilterKeeper(clock: Clock): Answering<undefined> {
-  /** In the order in which they fall due. */
+  /** In order of expiry. */
   const filters = new Map<string, Kept>()
   const room = new Room(BYTES_MAX)
 

@@ -1,4 +1,7 @@
-/** What a replica tells its gateways of itself, as often as something changes: above all whether it may be asked. */
+/**
+ * The status that a replica sends to its gateways at each change. Above all, it says whether the replica may
+ * be asked.
+ */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { CopyMark } from '#state/base/copy-mark.ts'
@@ -8,7 +11,7 @@ import type { Store } from '#state/store.ts'
 import type { Fill, ReplicaStatus } from '#wire/link.ts'
 import type { Board } from '#state/progress/board.ts'
 
-/** The index is always a few blocks behind. That is no news. */
+/** The index is always a few blocks behind, which is not worth reporting. */
 const INDEX_LAG_BLOCKS_MAX = 128
 
 export interface LinkStatusParts {
@@ -18,7 +21,7 @@ export interface LinkStatusParts {
   /** Heads that were decided since the last status. */
   readonly decided: readonly HeadContext[]
   readonly clock: Pick<Clock, 'wallMs'>
-  /** Memory is. */
+  /** True if memory is short. */
   readonly isShort?: boolean
 }
 
@@ -30,7 +33,7 @@ export function linkStatus({
   clock,
   isShort = false,
 }: LinkStatusParts): Omit<ReplicaStatus, 'inFlight'> {
-  // Before the snapshot: it may then show more than is claimed, never less.
+  // Read before the snapshot, so that the snapshot may be ahead of the reported position but never behind.
   const applied = board.applied()
   const snapshot = store.snapshot()
   try {

@@ -1,6 +1,7 @@
 /**
- * An answer thread: stands between the applier's news and everybody who asks. Until the store is there (a new replica waits for its feed) it
- * answers that it is not ready; then HTTP and link answer from snapshots, and the link tells gateways each change.
+ * An answer thread: receives the applier's news and serves all requests. Until the store exists (a new
+ * replica waits for its feed), the thread answers that it is not ready. After that, HTTP and the link answer
+ * from snapshots, and the link reports each change to gateways.
  */
 import { type HeadMove, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
@@ -42,14 +43,14 @@ export interface ServingOptions extends AnswererOptions {
   readonly id: string
   /** Where gateways connect to this thread. */
   readonly link: string
-  /** Of the cluster; undefined on this machine alone. */
+  /** The cluster's secret; undefined if the cluster runs on this machine alone. */
   readonly secret: string | undefined
   /** The level of proof from which a block counts as verified. */
   readonly prove: string
-  /** Answer threads of this replica, each with a stream of its own (1 where it is not said). */
+  /** Answer threads of this replica, each with a stream of its own (1 by default). */
   readonly streams?: number
   readonly bodyBytesMax: number
-  /** Of one client at this thread. */
+  /** Limit of one client's requests at this thread. */
   readonly clientRequestsMax: number
   readonly trustedProxies?: readonly string[]
 }
@@ -57,11 +58,11 @@ export interface ServingOptions extends AnswererOptions {
 export interface ServingParts {
   /** Called once the applier says that the store is there. */
   readonly openStore: () => Store
-  /** Of the genesis file; else the store has the rules of its chain. */
+  /** From the genesis file. If undefined, the store has the rules of its chain. */
   readonly config: ChainConfig | undefined
   /** See AnswerContext. */
   readonly missed?: AnswererParts['missed']
-  /** Answers members that take state from this replica; undefined where it has no copier. */
+  /** Answers members that take state from this replica; undefined if it has no copier. */
   readonly giveState?: LinkPortParts['state']
   /** Where compute threads leave long traces. */
   readonly spools?: Spools
@@ -72,14 +73,14 @@ export interface ServingParts {
   readonly random: Random
   readonly log: Logger
   readonly meter: Meter
-  /** Where there is none, memory is never short. */
+  /** Without a guard, memory never counts as short. */
   readonly memory?: MemoryGuard
-  /** Undefined where nothing is traced. */
+  /** Undefined if nothing is traced. */
   readonly tracer?: Tracer | undefined
   readonly renderMetrics: () => string
-  /** The queue of the compute threads, where there are any. */
+  /** The queue of the compute threads, if there are any. */
   readonly compute?: Mailbox<ComputeAsk, ComputeReply> | undefined
-  /** Resolves when the link's address is free: whom this thread replaces has left it. */
+  /** Resolves when the thread that this one replaces has released the link's address. */
   readonly linkFree?: Promise<void>
 }
 
@@ -88,9 +89,9 @@ export interface Serving {
   readonly handle: HttpHandler
   /** For WebSockets on the same port. */
   readonly sockets: SocketParts
-  /** Before it. */
+  /** Runs before the HTTP handler. */
   readonly gate: HttpGate
-  /** Behind it: an answer broke off. */
+  /** Called when an answer breaks off after the handler has returned. */
   readonly onBroken: (cause: unknown) => void
   /** Resolves when the store is there, or the scope is closed. */
   readonly storeOpened: Promise<void>

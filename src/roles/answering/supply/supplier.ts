@@ -19,7 +19,7 @@ export interface SupplierParts {
   readonly clock: Clock
 }
 
-/** @returns what makes the supply of one trace */
+/** @returns a function that creates the supply of one trace */
 export function createSupplier(parts: SupplierParts): () => Supply {
   const meet = createMeeting(parts)
   const inTurn = createTurns()
@@ -54,7 +54,7 @@ function createTurns() {
 }
 
 function createMeeting({ ask, keeper }: SupplierParts) {
-  /** From the question until the block's state is kept. */
+  /** Each witness is held from its request until the block's state is stored. */
   const witnesses = new Map<BlockHash, Promise<unknown>>()
   const witnessOf = async (block: BlockHash): Promise<Supplied> => {
     const asked = witnesses.get(block) ?? ask('debug_executionWitness', [block])

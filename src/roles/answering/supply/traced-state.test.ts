@@ -38,7 +38,7 @@ function replica() {
   const store = openStore(memoryKeyValue(), { compress: stored, base })
   const identity = { ...createChainBuilder().identity, genesisHash: world.header.hash }
   store.initialise(identity, { header: world.header, hashesBelow: new Uint8Array(0) })
-  /** Undefined where the run needs nothing. */
+  /** Undefined if the run needs nothing. */
   const wish = (supplied: Supplied, run = runBlock): ForwardWanted | undefined => {
     const snapshot = store.snapshot()
     try {

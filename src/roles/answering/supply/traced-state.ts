@@ -30,11 +30,11 @@ import {
 
 const KEYS_MAX = answeringLimits.coldTraceKeysMax.value
 const CALLS_MAX = answeringLimits.coldTraceCallsMax.value
-/** Of the 72 bytes of an account. */
+/** Offset within the 72 bytes of an account. */
 const CODE_HASH_AT = 40
 
 /**
- * The state of the block's parent; `replay.view` where nothing can be supplied.
+ * The state of the block's parent; `replay.view` if nothing can be supplied.
  * @throws ForwardWanted, as the view does
  */
 export function stateOfBlock(context: AnswerContext, replay: Omit<Replay, 'pace'>): StateView {
@@ -69,7 +69,7 @@ export interface WrittenCall {
 }
 
 /**
- * The state after block `number` for these calls; undefined where nothing can be supplied.
+ * The state after block `number` for these calls; undefined if nothing can be supplied.
  * @throws ForwardWanted, as the view does
  */
 export function stateOfCalls(
@@ -100,12 +100,12 @@ export function stateOfCalls(
   })
 }
 
-/** Where the need is not met, a master's client is asked for the trace. */
+/** If the need is not met, a master's client is asked for the trace. */
 function needing(need: Need): ForwardWanted {
   return new ForwardWanted(coldState().otherwise, need)
 }
 
-/** What the block reads and the store lacks, as far as the witness proves it against the state root of the parent. */
+/** The state that the block reads and the store lacks, if the witness proves it against the parent's root. */
 function provenBy(json: unknown, replay: Replay, stateRoot: Uint8Array): readonly Found[] {
   const { block, view } = replay
   const found: Found[] = []

@@ -20,7 +20,7 @@ export interface Frame extends EnteredFrame {
   readonly logs: FrameLog[]
   gasUsed: bigint
   output: Uint8Array
-  /** Undefined where it succeeded. */
+  /** Undefined if it succeeded. */
   error: string | undefined
 }
 
@@ -37,7 +37,10 @@ export interface FrameOptions {
   readonly keeps?: (frame: Frame) => boolean
 }
 
-/** What a frame and a log take beside their data: less in JSON than in the heap of a compute thread before. */
+/**
+ * Memory of a frame and of a log, without their data. They take more in a compute thread's heap than later in
+ * JSON.
+ */
 const FRAME_BYTES = 1_300
 const LOG_BYTES = 1_000
 
@@ -50,7 +53,7 @@ export function watchFrames(traced: Traced, options: FrameOptions, budget: Budge
     root: () => root,
     frames: {
       enter(entered) {
-        // What the transaction pays itself counts too.
+        // The top frame includes the transaction's intrinsic gas.
         const gas = open.length === 0 ? traced.gas : entered.gas
         const frame = {
           ...entered,

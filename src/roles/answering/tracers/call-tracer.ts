@@ -32,7 +32,7 @@ export function createCallTracer(
   }
 }
 
-/** op-geth tells nothing of such a transaction but its gas. */
+/** op-geth reports nothing about such a transaction but its gas. */
 function writeUnbegun(out: JsonBytes, { gasUsed, error }: Frame): void {
   out.text('{"from":').hex(new Uint8Array(20)).put(N.gas).integer(0).put(N.gasUsed).integer(gasUsed)
   out.text(`,"input":"0x","error":"${error}","type":"STOP"}`)

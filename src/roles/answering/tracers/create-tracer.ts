@@ -1,4 +1,4 @@
-/** The tracer that a request names, with its configuration as Go reads it. geth's errors for either. */
+/** Creates the tracer that a request names, and parses its configuration as Go does. Errors are geth's. */
 import { failed, type RpcFailure } from '#rpc/errors.ts'
 import type { TraceConfig } from '#rpc/decode/trace-config.ts'
 import { goKind } from '#rpc/decode/geth-hex.ts'
@@ -66,7 +66,7 @@ const OF_GETH_ALONE =
 
 function refuseOthers(name: string): void {
   if (Object.hasOwn(TRACERS, name)) return
-  // A mistyped or empty name is no script. geth's messages for these come from its JavaScript engine.
+  // A mistyped or empty name is not a script. geth's messages for these come from its JavaScript engine.
   if (/^[a-z]\w{0,63}$/i.test(name) && !OF_GETH_ALONE.test(name))
     throw failed('server', `ReferenceError: ${name} is not defined at <eval>:1:2(0)`)
   if (name === '')

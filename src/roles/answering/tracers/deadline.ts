@@ -1,4 +1,4 @@
-/** The time of one traced transaction, as geth counts it: each has its own. */
+/** The timeout of a traced transaction. As in geth, each transaction has its own. */
 import type { Pace } from '#kernel/pace.ts'
 import { durationMs } from '#rpc/decode/trace-config.ts'
 import { failed } from '#rpc/errors.ts'

@@ -18,7 +18,7 @@ export interface PrestateTracerConfig {
 
 type Accounts = Record<Hex, Json>
 
-/** What an account and a slot take in JSON. */
+/** JSON sizes of an account and a slot. */
 const ACCOUNT_BYTES = 300
 const SLOT_BYTES = 140
 const NO_HASH: Hex = `0x${'0'.repeat(64)}`
@@ -72,13 +72,13 @@ function accountJson({ balance, nonce, code, codeHash }: AccountValues, slots: r
   }
 }
 
-/** The new values of what changed, or undefined where nothing did. */
+/** The new values of what changed, or undefined if nothing did. */
 function changeOf(
   { before, after }: TouchedAccount,
   slots: readonly TouchedSlot[],
   { disableCode, hasEmpty }: PrestateTracerConfig & { readonly hasEmpty: boolean },
 ): Json | undefined {
-  // As geth, which knows no code hash of an account that does not exist. Empty ones do before EIP-161.
+  // As in geth, an account that does not exist has no code hash. Before EIP-161, empty accounts do exist.
   const hash = isEmpty(after) && !hasEmpty ? NO_HASH : toHex(after.codeHash)
   const changedSlots = slots.filter((slot) => !equalBytes(slot.before, slot.after))
   const changed: Record<string, Json> = {

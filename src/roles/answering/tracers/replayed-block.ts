@@ -1,4 +1,6 @@
-/** The blocks and states that traces begin with, in geth's words where there are none (eth/tracers/api.go). */
+/**
+ * The blocks and states that traces begin with, with geth's errors if they are missing (eth/tracers/api.go).
+ */
 import { blockFromRlp, type SenderlessBlock } from '#chain/block/block-rlp.ts'
 import { decodeRlp } from '#chain/codec/rlp.ts'
 import { headerDifference } from '#chain/header/header-rules.ts'
@@ -20,9 +22,12 @@ import {
 import { createDeadline } from './deadline.ts'
 import type { Ended } from './tracer.ts'
 
-/** A block of the view, in geth's words where there is none. @throws RpcFailure, ForwardWanted, NotHereYet, Beside */
+/**
+ * The number of a block in the view. Fails with geth's error if there is none.
+ * @throws RpcFailure, ForwardWanted, NotHereYet, Beside
+ */
 export function numberOf(context: AnswerContext, where: BlockPlace): number {
-  // As geth: a hash names its block, whatever else is asked of it.
+  // As in geth, `requireCanonical` is ignored for a hash.
   const named = where.kind === 'hash' ? { ...where, requireCanonical: false } : where
   const number = findNumber(context, named)
   if (number !== undefined) return number
@@ -46,7 +51,7 @@ export function replayOf(context: AnswerContext, number: number): Omit<Replay, '
   if (number === 0) throw failed('server', 'genesis is not traceable')
   const parent = { kind: 'number', number: number - 1 } as const
   const { snapshot, config } = context
-  // Of the block that a store with holes began at, it has the state and no body.
+  // A store with holes has the state of its first block, but not its body.
   const isFirst =
     snapshot.hasHoles && parent.number === snapshot.headersFrom && parent.number >= snapshot.historyFrom
   const view = isFirst ? snapshot.stateAt(parent.number) : stateAt(context, parent).view
@@ -63,10 +68,13 @@ function keptBlock({ snapshot, cache }: AnswerContext, number: number): Replayed
     return block && { ...block, heldBytes: DECODED_FACTOR * block.size }
   })
 }
-/** In memory, of what a block takes as RLP. */
+/** Size of a decoded block in memory, as a multiple of its RLP size. */
 const DECODED_FACTOR = 8
 
-/** The same of a block that a user has sent. Its header must fit its parent, because it sets the prices and the gas. */
+/**
+ * Like `replayOf`, for a block that a user has sent. Its header must fit its parent, because it sets the
+ * prices and the gas.
+ */
 export function replayOfRlp(context: AnswerContext, rlp: Uint8Array): Omit<Replay, 'pace'> {
   const { header, transactions } = decodedBlock(rlp)
   if (header.number === 0) throw failed('server', 'genesis is not traceable')
@@ -99,7 +107,7 @@ function decodedBlock(rlp: Uint8Array): SenderlessBlock {
   throw failed('server', 'could not decode block: rlp: expected input list for types.extblock')
 }
 
-/** The state that transaction `index` of a block met, for a call in that block. */
+/** The state before transaction `index` of a block, for a call in that block. */
 export function placeBefore(context: AnswerContext, number: number, wanted: bigint): StatePlace {
   if (number === 0) throw failed('server', 'no transaction in genesis')
   const replay = { ...replayOf(context, number), pace: createDeadline(context).pace }

@@ -1,4 +1,4 @@
-/** geth's tracers of few lines (eth/tracers/native): 4byteTracer, noopTracer and muxTracer. */
+/** geth's small tracers (eth/tracers/native): 4byteTracer, noopTracer and muxTracer. */
 import { FRAME_OPCODE, type RunWatcher } from '#core/run-watcher.ts'
 import { precompilesOf } from '#evm/precompiles.ts'
 import { type Hex, toHex } from '#kernel/bytes.ts'

@@ -1,4 +1,4 @@
-/** geth's default tracer (eth/tracers/logger): each instruction, with the stack that it met. */
+/** geth's default tracer (eth/tracers/logger): each instruction, with the stack before it. */
 import type { StepOptions } from '#rpc/decode/trace-config.ts'
 import type { Tracer, TracerParts } from './tracer.ts'
 

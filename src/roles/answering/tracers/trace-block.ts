@@ -1,4 +1,4 @@
-/** Transactions of a block under a tracer, each in the state that it met. */
+/** Runs transactions of a block under a tracer, each on its original state. */
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import type { EvmOutcome } from '#core/evm-values.ts'
 import type { RunWatcher } from '#core/run-watcher.ts'
@@ -19,7 +19,7 @@ export interface TracedRange {
   /** Transactions `first` to `last`; those before them run unwatched. */
   readonly first: number
   readonly last: number
-  /** Writes what stands around the trace of a transaction. */
+  /** Writes the JSON that wraps the trace of a transaction. */
   readonly around: (index: number, trace: () => void) => void
 }
 

@@ -1,6 +1,7 @@
 /**
- * The view in which one body is answered: one snapshot and one head, for every call of it (P8). Resolves what users write (tags, numbers,
- * hashes) to blocks of that view, and says honestly what is not in it: unknown, not here yet, or known elsewhere.
+ * The view in which one body is answered: one snapshot and one head, for every call of it (P8). Resolves
+ * tags, numbers and hashes to blocks of that view. A block outside the view is reported as unknown, not here
+ * yet, or known elsewhere.
  */
 import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -29,7 +30,7 @@ const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
 
 export type Otherwise = { readonly result: Json } | { readonly error: RpcError }
 
-/** Thrown by a method: a master's client may know. `otherwise` is the answer where none can be asked. */
+/** Thrown by a method: a master's client may know. `otherwise` is the answer if none can be asked. */
 export class ForwardWanted extends Error {
   override name = 'ForwardWanted'
   readonly otherwise: Otherwise
@@ -48,15 +49,15 @@ export const NO_CLIENT: RpcError = {
   message: 'only an execution client can do this, and none can be asked here',
 }
 
-/** Below the oldest block that is kept, and geth's word for it (EIP-4444). */
+/** For a block below the oldest stored one, with geth's error (EIP-4444). */
 export function prunedHistory({ snapshot }: Pick<AnswerContext, 'snapshot'>): ForwardWanted {
   if (snapshot.hasHoles) return coldState() // a client has it
   return new ForwardWanted({ error: { code: CODE.pruned, message: 'pruned history unavailable' } })
 }
 
 /**
- * State that no block has changed since a store without a first state began, or a block at which it began: a
- * master's client answers the call. Callers repeat it where no master can be asked.
+ * For a store that began without state. The call reads state that no block has changed since then, or the
+ * store's first block. A master's client answers the call. Callers retry if no master can be asked.
  */
 export function coldState(): ForwardWanted {
   const message = 'this replica does not have that, and no execution client has answered: try again'
@@ -65,7 +66,7 @@ export function coldState(): ForwardWanted {
 
 /**
  * For a run that read state which is not here: a client has what a store with holes lacks.
- * @throws Fault store/damaged where the store should have it
+ * @throws Fault store/damaged if the store should have it
  */
 export function missingState({
   snapshot,
@@ -76,7 +77,7 @@ export function missingState({
   throw new Fault('store/damaged', 'a run read state that is not in the store')
 }
 
-/** Where a client answers what only a state trie could. */
+/** For a call that needs a state trie: a client answers it instead. */
 export function noTrie(
   { snapshot }: Pick<AnswerContext, 'snapshot'>,
   needed: 'proofs' | 'state roots',
@@ -97,7 +98,10 @@ export class NotHereYet extends Error {
   }
 }
 
-/** Thrown by the pace of an answer thread: the call has had its time there, and is run again in a compute thread. */
+/**
+ * Thrown by the pace of an answer thread: the call has used up its time there, and is run again in a compute
+ * thread.
+ */
 export class TooHeavy extends Error {
   override name = 'TooHeavy'
 }
@@ -107,7 +111,10 @@ export class TimeOver extends Error {
   override name = 'TimeOver'
 }
 
-/** Thrown by a method: the state at this block, which the served head calls safe or final, is gone here; a client calls others so. */
+/**
+ * Thrown by a method: the state of the served head's safe or finalized block is gone here. A client would
+ * resolve these tags to other blocks.
+ */
 export class MarkGone extends Error {
   override name = 'MarkGone'
 
@@ -116,7 +123,7 @@ export class MarkGone extends Error {
   }
 }
 
-/** Thrown where a call has run so long that the store has left its head meanwhile. */
+/** Thrown if a call has run so long that the store has left its head meanwhile. */
 export class HeadGone extends Error {
   override name = 'HeadGone'
 
@@ -141,11 +148,11 @@ export interface AnswerContext {
   readonly head: HeadContext
   readonly announcedNumber: number
   readonly config: ChainConfig
-  /** Told of state that this replica does not have yet, where the replica fetches it. */
+  /** Called with the state that this replica lacks. Present if the replica fetches such state. */
   readonly missed?: ((cold: ColdKeys) => void) | undefined
-  /** Present where a trace may wait for missing state. */
+  /** Present if a trace may wait for missing state. */
   readonly supplied?: Supplied | undefined
-  /** Present where a long trace may go into a file. */
+  /** Present if a long trace may go into a file. */
   readonly spools?: Spools | undefined
   readonly client?: ClientKey
   readonly cache: ResultCache
@@ -154,11 +161,12 @@ export interface AnswerContext {
   readonly timeMaxMs: number
   /** For limits of time that a request names itself. */
   readonly nowMs: () => number
-  /** Present where a long result may come in pages; else it is whole. */
+  /** Present if a long result may come in pages; else it is whole. */
   readonly paging?: Paging | undefined
   /**
-   * Asked at each turn of every loop over blocks, transactions, keys, slots or logs. It may renew the snapshot: rows that are lent are read
-   * before. @throws TooHeavy, TimeOver, HeadGone
+   * Call it in each iteration of every loop over blocks, transactions, keys, slots or logs. It may renew the
+   * snapshot, so finish reading borrowed rows first.
+   * @throws TooHeavy, TimeOver, HeadGone
    */
   readonly pace: Pace
   /**
@@ -167,7 +175,10 @@ export interface AnswerContext {
   readonly leave?: (() => never) | undefined
 }
 
-/** A block of the view by its place, or undefined where the view has none and no master announced it. @throws NotHereYet, ForwardWanted, Beside */
+/**
+ * A block of the view by its place, or undefined if the view has none and no master announced it.
+ * @throws NotHereYet, ForwardWanted, Beside
+ */
 export function findNumber(context: AnswerContext, place: BlockPlace): number | undefined {
   const { head } = context.head
   switch (place.kind) {
@@ -226,7 +237,10 @@ function tagNumber({ head, snapshot }: AnswerContext, tag: Tag): number {
   }
 }
 
-/** The tag `safe` or `finalized` before the first word on finality: the marks stand at block 0 then, which no client calls final. */
+/**
+ * True for `safe` or `finalized` before any finality is reported. Both marks are at block 0 then, which no
+ * client calls final.
+ */
 export function isUnmarked({ head }: Pick<AnswerContext, 'head'>, place: BlockPlace): boolean {
   return (
     place.kind === 'tag' &&
@@ -235,7 +249,7 @@ export function isUnmarked({ head }: Pick<AnswerContext, 'head'>, place: BlockPl
   )
 }
 
-/** Of the chain, which may have begun before the store. */
+/** The first block of the chain, which may have begun before the store. */
 export function earliestNumber({ hasHoles, chainFrom }: Snapshot): number {
   return hasHoles ? 0 : chainFrom
 }
@@ -251,7 +265,7 @@ export function onlyClient(what: string): ForwardWanted {
   return new ForwardWanted({ error: { code: CODE.server, message } })
 }
 
-/** @throws ForwardWanted where the chain's rule set leaves the method to the execution client */
+/** @throws ForwardWanted if the chain's rule set leaves the method to the execution client */
 export function forwardByRules(context: AnswerContext, method: Rules['set']['forwarded'][number]): void {
   const { number, timestamp } = headerAt(context, context.head.head.number)
   if (context.config.rulesAt(number, timestamp).set.forwarded.includes(method)) throw onlyClient(method)
@@ -284,8 +298,8 @@ function viewOf(context: AnswerContext, number: number): StateView {
 }
 
 /**
- * Where missing state is fetched; undefined where none can be. What is missing at an old block has not changed since then. Clients still
- * know its value at the head, and forget old states.
+ * The block at which missing state is fetched; undefined if none can be. A key that is missing at an old
+ * block has not changed since. Clients prune old states, but still know its value at the head.
  */
 export function coldPlace(context: AnswerContext): Omit<ColdKeys, 'keys'> | undefined {
   const { snapshot, head } = context
@@ -321,9 +335,9 @@ function stateNumber(context: AnswerContext, place: BlockPlace): number {
 
 /** The head is on this snapshot's chain and its state is kept, so that the snapshot can answer at it. */
 export function holds(snapshot: Snapshot, head: BlockRef): boolean {
-  if (snapshot.catchingUpTo !== undefined) return false // in the middle of a switch nothing can
+  if (snapshot.catchingUpTo !== undefined) return false // no head is held during a switch
   if (sameBlock(snapshot.heads.head, head)) return true
-  // A store that caught up far beyond it: a client, asked for "latest" in its place, would answer at its own.
+  // The store is far beyond this head. A client asked for "latest" instead would answer at its own head.
   if (head.number < snapshot.historyFrom) return false
   return head.number < snapshot.heads.head.number && hashIs(snapshot.hashAt(head.number), head.hash)
 }

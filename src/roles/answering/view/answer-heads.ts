@@ -1,5 +1,8 @@
-/** The heads that a snapshot may be served at: those of its commit, or, with `verified`, nothing above the verified block.
- * In the middle of a switch they are those before it: nothing is served then, but what is told of a position does not change. */
+/**
+ * The heads at which a snapshot may be served: those of its commit, capped at the verified block in mode
+ * `verified`. During a switch they are the heads from before it. Nothing is served then, but the heads
+ * reported for a position must not change.
+ */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Snapshot } from '#state/snapshot.ts'
@@ -7,7 +10,7 @@ import { decodeFeedProgress } from '#state/progress/feed-progress.ts'
 import { planIn } from '#state/progress/switch-plan.ts'
 
 export function createServedHeads(serve: 'eager' | 'verified'): (snapshot: Snapshot) => HeadContext {
-  // The position lies before the machine's whole state: read once for each commit, not for each request.
+  // The position is stored ahead of the machine's whole state, so read it once per commit, not per request.
   let last: { readonly sequence: number; readonly heads: HeadContext } | undefined
   return (snapshot) => {
     const { sequence } = snapshot

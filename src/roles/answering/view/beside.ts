@@ -1,6 +1,7 @@
 /**
- * Blocks that were reorganised away, asked for by their hash: their frames stand in the store's side table, where the switch left them. A
- * call about one is run in a view of its branch: the chain below the place where it leaves, and the branch's own blocks above.
+ * Serves blocks that a reorganisation removed, by their hash. The switch left their frames in the store's
+ * side table. A call about such a block runs in a view of its branch: the chain up to the fork point, then
+ * the branch's blocks.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
@@ -22,8 +23,9 @@ export interface Branch {
 }
 
 /**
- * The branch that ends in this block. Undefined where it is not kept, or not below the head that is served: a block that is on its way is
- * not served before its time. Neither is a branch that too few masters have confirmed.
+ * The branch that ends in this block. Undefined if it is not kept, or not below the head that is served: a
+ * block that is on its way is not served before its time. Neither is a branch that too few masters have
+ * confirmed.
  */
 export function branchTo(hash: BlockHash, served: BlockRef, reads: Reads): Branch | undefined {
   const frames = framesTo(hash, served.number, reads)
@@ -40,7 +42,7 @@ interface Reads {
   readonly pace: Pace
 }
 
-/** In memory, of what a frame takes packed. */
+/** Size of a frame in memory, as a multiple of its packed size. */
 const UNPACKED_FACTOR = 4
 
 /** Parents first, from the block whose parent is on the chain. */

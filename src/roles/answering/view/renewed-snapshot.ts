@@ -1,6 +1,7 @@
 /**
- * The view of one head for a call that may run longer than a snapshot of the store may live. The snapshot below it is bound again from time
- * to time, and each read goes to the newest. Where the store has left the head by then, the run ends.
+ * The view of one head for a call that may run longer than a snapshot of the store may live. The snapshot
+ * below it is bound again from time to time, and each read goes to the newest. If the store has left the head
+ * by then, the run ends.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { StateView } from '#chain/state-view.ts'
@@ -48,7 +49,7 @@ function bind(store: Pick<Store, 'snapshot'>, head: BlockRef): Snapshot {
 
 interface Below {
   current: Snapshot
-  /** Reads that ask a pace before they have ended: their transaction must stay open. */
+  /** Unfinished reads that call a pace. Their transaction must stay open. */
   readsUnderWay: number
   readonly head: BlockRef
 }
@@ -148,7 +149,7 @@ function stateAt(below: Below, number: number): StateView {
   }
 }
 
-/** What is read piece by piece: taken again once another snapshot is the current one. */
+/** For a value that is read piece by piece. Calls `take` again whenever the snapshot has been renewed. */
 function taken<T>(below: Below, take: (from: Snapshot) => T): () => T {
   let from = below.current
   let found = take(from)

@@ -7,7 +7,7 @@ function cache(bytesMax: number) {
   const meter = createMeterRegistry()
   const results = createResultCache(bytesMax, meter)
   let made = 0
-  /** True where it had to be made. */
+  /** True if it had to be made. */
   const ask = (key: string, bytes = 800): boolean => {
     const before = made
     results.get(key, () => (made++, new Uint8Array(bytes)))

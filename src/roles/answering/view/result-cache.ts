@@ -1,6 +1,7 @@
 /**
- * What is asked for again and again: encoded blocks and receipts, and blocks that single transactions and receipts are read from, by the
- * hash of their block, so that a reorganisation makes none of them wrong. Bounded by bytes; what was not asked for the longest goes first.
+ * Caches encoded blocks and receipts, and the blocks from which single transactions and receipts are read.
+ * Entries are keyed by block hash, so a reorganisation makes none of them stale. The cache is bounded by
+ * bytes, and evicts the least recently used entry.
  */
 import type { Meter } from '#ports/meter/meter.ts'
 import { EncodedResult } from '#rpc/answer.ts'
@@ -9,16 +10,16 @@ import { EncodedResult } from '#rpc/answer.ts'
 export type Keepable = Uint8Array | { readonly heldBytes: number }
 
 export interface ResultCache {
-  /** What is kept under `key`, or what `make` makes; undefined is not kept. */
+  /** The value cached under `key`, or else the result of `make`. Undefined is not cached. */
   get<T extends Keepable>(key: string, make: () => T | undefined): T | undefined
-  /** The same for an answer, whose bytes may be lent where they are not kept. */
+  /** The same for an answer, whose bytes may be lent if they are not kept. */
   encoded(key: string, make: () => EncodedResult | undefined): EncodedResult | undefined
   clear(): void
 }
 
-/** Of an entry beside its bytes. */
+/** Overhead of one entry. */
 const ENTRY_BYTES = 200
-/** An entry above this part of the whole is not kept: it would drive out too much. */
+/** An entry above this fraction of the cache is not kept, because it would evict too much. */
 const SHARE_MAX = 4
 
 export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
@@ -47,7 +48,7 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
     const found = entries.get(key)
     lookups.add(1, found === undefined ? MADE : FOUND)
     if (found === undefined) return undefined
-    entries.delete(key) // to the end of the line
+    entries.delete(key) // becomes the most recently used
     entries.set(key, found)
     return found
   }

@@ -1,8 +1,9 @@
 /**
- * One snapshot for all bodies of an answer thread, as long as it shows the newest commit. The applier raises the board's sequence before it
- * commits, so a snapshot whose own sequence equals the board's shows all there is; any other is bound anew for each body (architecture §3).
- * None is shared for longer than SHARED_MS_MAX: an old reader keeps its pages from being used again. What is decoded from a snapshot more
- * than once (the head's header, the view of its state) is kept with it.
+ * One snapshot for all bodies of an answer thread, as long as it shows the newest commit. The applier raises
+ * the board's sequence before it commits, so a snapshot whose own sequence equals the board's is up to date.
+ * Any other snapshot is bound again for each body (architecture §3). None is shared for longer than
+ * SHARED_MS_MAX: an old reader keeps its pages from being used again. Data that is decoded from a snapshot
+ * more than once (the head's header, the view of its state) is kept with it.
  */
 import type { Header } from '#chain/header/header.ts'
 import type { StateView } from '#chain/state-view.ts'

@@ -1,6 +1,7 @@
 /**
- * Where the JSON of a trace goes: into memory, and a long one on into a spool. The answer begins when the trace is
- * whole. So a trace that is too long is an error that names its limit, never a shorter trace.
+ * Where the JSON of a trace goes: into memory, and from there into a spool if it is long. The answer begins
+ * when the trace is whole. So a trace that is too long is an error that names its limit, never a shorter
+ * trace.
  */
 import { release } from '#kernel/bytes.ts'
 import { EncodedResult } from '#rpc/answer.ts'

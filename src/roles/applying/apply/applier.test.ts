@@ -49,7 +49,7 @@ const options: ApplierOptions = {
   prove: 'receipts',
 }
 
-/** One life of a replica over a store. */
+/** One run of a replica over a store. */
 async function replica(feed: Feed, kv = memoryKeyValue(), more: Partial<ApplierOptions> = {}) {
   const store = openStore(kv, { compress: stored })
   const { genesis } = feed.chain

@@ -1,11 +1,16 @@
 /**
- * Applies the feed to the store: stands between the ordered log and the snapshots that answers are read from, and is the store's only
- * writer. Each record goes through the feed machine; what it decides is gathered and written in one transaction together with the machine's
- * state and the position, so that a kill at any point loses nothing and applies nothing twice, and a reorganisation is one switch. A switch
- * that is too large for one transaction is written as a plan first, and made in several, while nothing is served (switch-plan.ts). What
- * decides nothing is not written at all: after a restart those records are read again and say the same. A transaction that fails changes
- * nothing here either, and can be tried again. It never decides anything itself: a decision with a frame that fails its checks stops it.
- * A stopped applier reads on without writing, as long as a fence or a reorganisation can still take that frame away.
+ * Applies the feed to the store, and is the store's only writer. Each record goes through the feed machine.
+ * Its decisions are collected and written in one transaction, together with the machine's state and the
+ * position. So a kill at any point loses nothing and applies nothing twice, and a reorganisation is one
+ * switch.
+ *
+ * A switch that is too large for one transaction is first written as a plan. It is then made in several
+ * transactions, while nothing is served (switch-plan.ts). Records that decide nothing are not written: after
+ * a restart they are read again, with the same result. A failed transaction leaves the applier unchanged, and
+ * can be retried.
+ *
+ * The applier never decides anything itself. It stops at a decision whose frame fails its checks. It then
+ * keeps reading without writing, as long as a fence or a reorganisation can still remove that frame.
  */
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
@@ -47,10 +52,10 @@ import { keptAbove } from '#protocol/feed/tree.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { ToldForks } from '#roles/applying/switch/told-forks.ts'
 
-/** Of one transaction. */
+/** Limit of one transaction. */
 const BLOCKS_PER_COMMIT_MAX = applyingLimits.commitBlocksMax.value
 const ROWS_PER_COMMIT_MAX = applyingLimits.commitRowsMax.value
-/** Of what is read and not written, though nothing may be decided yet. */
+/** Limit of the bytes that are read but not written, even if nothing is decided yet. */
 const UNWRITTEN_BYTES_MAX = applyingLimits.unwrittenBytesMax.value
 const UNWRITTEN_RECORDS_MAX = applyingLimits.unwrittenRecordsMax.value
 
@@ -58,7 +63,7 @@ export interface ApplierOptions {
   readonly horizon: Horizon
   readonly verify: Verify
   readonly prove: Level
-  /** Of one transaction, where another limit is wanted (of tests, and of the simulation). */
+  /** Overrides the row limit of one transaction, for tests and the simulation. */
   readonly commitRowsMax?: number
 }
 
@@ -77,7 +82,7 @@ export interface ApplierParts {
   readonly moved: (decided: readonly HeadContext[], moves: readonly HeadMove[]) => void
 }
 
-/** Takes a transaction back that would grow too large. */
+/** Rolls back a transaction that would grow too large. */
 class TooLarge extends Error {}
 
 export class Applier {
@@ -92,7 +97,7 @@ export class Applier {
   #writtenPosition: number
   #lastRecord: Uint8Array | undefined
   #decidedAt: number
-  /** The same of the heads in the store. */
+  /** The position at which the heads in the store were decided. */
   #servedAt: number
   #sequence: number
   #heads: Heads
@@ -107,7 +112,7 @@ export class Applier {
   /** Moves for the next `moved`. Those to a head that is held back wait with it. */
   readonly #moves = new UntoldMoves()
   #halted: { readonly number: number; readonly why: string } | undefined
-  /** The feed has gone on at a newer base. */
+  /** The feed has continued at a newer base. */
   #restart: Restart | undefined
   #isOver = false
 
@@ -147,7 +152,7 @@ export class Applier {
   dispute(): Dispute | undefined {
     return this.#machine.dispute()
   }
-  /** The store has begun again at a newer base: another applier goes on, from where the store stands now. */
+  /** The store has restarted at a newer base. A new applier continues from the store's current position. */
   isOver(): boolean {
     return this.#isOver
   }
@@ -156,13 +161,13 @@ export class Applier {
     return this.#hold.isHolding() && !this.#isStopped() ? this.#holdMs() : undefined
   }
 
-  /** Takes records as they come from the log, and commits what they decide; of a batch that failed half way, the rest. */
+  /** Takes records from the log and commits their decisions. A batch that failed halfway resumes there. */
   take(records: readonly LogRecord[]): void {
     this.gather(records)
     this.flush()
   }
 
-  /** Takes records and commits only when there is much: for who knows that more records wait. */
+  /** Takes records, but commits only when much has piled up. For callers that know more records wait. */
   gather(records: readonly LogRecord[]): void {
     if (this.#restart === undefined) this.#gather(records)
     if (this.#restart !== undefined) this.#beginAgain(this.#restart)
@@ -172,8 +177,8 @@ export class Applier {
     this.#finishSwitch()
     for (const { position, bytes } of records) {
       if (position < this.#position) continue
-      // With a bad frame about, each decision is written by itself: the store stops at the last one before it.
-      // A trie finds a bad frame only when it is applied.
+      // While a bad frame is known, each decision is written by itself: the store stops at the last one
+      // before it. A trie finds a bad frame only when it is applied.
       const isToProve = !this.#pending.isEmpty() && this.#parts.store.keepsTrie()
       if (isToProve || this.#shelf.hasRefused() || this.#isFull()) this.flush()
       if (this.isHaltedForGood()) return
@@ -205,13 +210,16 @@ export class Applier {
   tidyInMs(): number {
     return this.#tidying.waitMs()
   }
-  /** One small step of what can wait (tidying.ts). To be called when no record waits. True while there is more to do. */
+  /**
+   * One small step of deferred work (tidying.ts). To be called when no record waits. True while there is more
+   * to do.
+   */
   tidy(): boolean {
     assert(this.#plan === undefined, 'nothing is tidied in the middle of a switch')
     return this.#tidying.step((change) => this.#commit(change))
   }
 
-  /** Commits a change that moves no head. False where that cannot be done now. */
+  /** Commits a change that moves no head. False if that cannot be done now. */
   commitAside(change: (writer: StoreWriter) => void): boolean {
     if (this.#restart !== undefined || this.#plan !== undefined) return false
     this.#commit(change)
@@ -234,7 +242,7 @@ export class Applier {
     this.#lastRecord = bytes
   }
 
-  /** What was decided and is not in the store is void too. */
+  /** Decisions that are not in the store yet become void too. */
   #beginAgain(restart: Restart): void {
     if (this.#isOver) return
     restartStore(this.#parts, restart)
@@ -339,7 +347,7 @@ export class Applier {
     this.#halted = { number, why: `block ${number} ${hash} failed its checks: ${why}` }
   }
 
-  /** In one transaction; or, where that would be too large, in several. */
+  /** In one transaction; or, if that would be too large, in several. */
   #write(): void {
     try {
       this.#writeAtOnce()
@@ -370,7 +378,9 @@ export class Applier {
     this.#written({ head, safe, finalized, verified })
   }
 
-  /** First of several transactions: everything but the switch, and from here on it is made, whatever happens. */
+  /**
+   * The first of several transactions writes everything but the switch. After it the switch always completes.
+   */
   #writePlan(): void {
     const { log, moved } = this.#parts
     const { safe, finalized } = this.#decidedHeads()
@@ -415,7 +425,7 @@ export class Applier {
   }
 
   #writeFeedState(writer: StoreWriter): void {
-    if (this.#lastRecord === undefined) return // where records were taken, there is a last one
+    if (this.#lastRecord === undefined) return // set once any record was taken
     const state = {
       decidedAt: this.#decidedAt,
       lastDigest: keccak256(this.#lastRecord),

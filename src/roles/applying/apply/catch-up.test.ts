@@ -40,7 +40,7 @@ interface Circumstances {
   readonly commitRowsMax?: number
 }
 
-/** One life of a replica: it catches up, applies the rest record by record, and tidies up. */
+/** One run of a replica: it catches up, applies the rest record by record, and tidies up. */
 async function live(
   feed: Feed,
   kv: KeyValue,

@@ -1,9 +1,13 @@
 /**
- * Brings a store that is far behind near the feed's end, before anything is served. First the feed machine alone runs over the records'
- * envelopes to the end and notes where the head stood on blocks that were never undone since. Of those, what is both final and below the
- * horizon needs no history and is never undone again: these blocks are taken many at once (`Store.bulk`), each time up to a place where
- * store, machine and position agree, from a thread that reads ahead where there is one (reader.ts). The rest is the applier's. A kill leaves the store at such a place, or with its mark on the way to one:
- * then the same blocks, or more, are taken again.
+ * Brings a store that is far behind close to the feed's end, before anything is served. First the feed
+ * machine alone runs over the envelopes of all remaining records. It notes the positions at which the head
+ * was a block that was never undone later. Blocks that are both final and below the horizon need no history,
+ * so they are applied in batches (`Store.bulk`). Each batch ends at a point at which store, machine and
+ * position agree. A read-ahead thread supplies the records, if there is one (reader.ts). The applier handles
+ * the remaining blocks.
+ *
+ * A kill leaves the store at such a point, or marked as on its way to one. In that case the same blocks, or
+ * more, are applied again.
  */
 import type { Part } from '#chain/part.ts'
 import { heldOf } from '#state/rows/held-frame.ts'
@@ -53,7 +57,7 @@ export interface CatchUpParts extends Omit<ApplierParts, 'moved'> {
   readonly feed: RecordLog
   /** Starts a thread that reads a stretch ahead. */
   readonly startReader?: StartReader | undefined
-  /** What may be held at once goes by it; undefined: as much as the limits say. */
+  /** Determines how much may be held at once. If undefined, only the fixed limits apply. */
   readonly memory?: Pick<Memory, 'read'> | undefined
 }
 
@@ -147,7 +151,10 @@ function finishSwitch(options: ApplierOptions, parts: CatchUpParts): void {
   if (standing.plan !== undefined) new Applier(options, { ...parts, moved: () => {} }, standing).flush()
 }
 
-/** Where the cluster has undone what the store stands on, the applier goes first: up to a settled block that is not lower. Returns those left. */
+/**
+ * If the cluster has undone the store's head, the applier runs first, up to a settled block that is at least
+ * as high. Returns the remaining settled blocks.
+ */
 async function passReorganisation(
   options: ApplierOptions,
   parts: CatchUpParts,
@@ -185,24 +192,27 @@ function historyWanted({ horizon }: ApplierOptions, { store }: CatchUpParts): nu
   }
 }
 
-/** Where the store's state was on its way to when it was left. */
+/** The block that an interrupted catch-up was heading for. */
 function mark({ store }: CatchUpParts): number | undefined {
   const snapshot = store.snapshot()
   snapshot.release()
   return snapshot.catchingUpTo
 }
 
-/** One batch: machine and shelf go through all records, as the applier's do, and blocks go to the store from one settled block to the next. */
+/**
+ * One batch: machine and shelf go through all records, as the applier's do. Blocks go to the store from one
+ * settled block to the next.
+ */
 class Taking {
   readonly #options: ApplierOptions
   readonly #parts: CatchUpParts
   readonly #standing: StartingPoint
-  /** Where a life before this one was half way to. */
+  /** The target block of an earlier run that was interrupted. */
   readonly #begun: number | undefined
   readonly #tellAlarm: ReturnType<typeof createAlarmLog>
   readonly #bulk: BulkApply
   readonly #pending = new PendingSwitch()
-  /** Blocks beside the chain that are the store's now. */
+  /** Blocks from beside the chain that the store has now applied. */
   readonly #taken = new Set<BlockHash>()
   /** Whole frames of this batch that are not the store's: their names, and the results of checks that were made already. */
   readonly #frames = new Map<
@@ -229,9 +239,12 @@ class Taking {
     this.#verified = standing.heads.verified
   }
 
-  /** Takes the blocks up to the first settled ones, up to block `enough` or as much as can be held; returns how many, 0 where aborted or where a
-   *  frame does not pass its checks, or all of them together are not what the state root says: then nothing is changed, and the applier
-   *  will say so at its place. */
+  /**
+   * Applies blocks from one settled block to the next, until block `enough` or until the batch is full.
+   * Returns the number of settled blocks reached. Returns 0 if aborted, if a frame fails its checks, or if
+   * the batch does not match the state root. Nothing is changed then, and the applier reports a bad frame
+   * when it gets there.
+   */
   async run(records: ReadyRecords, settled: readonly SettledBlock[], enough: number): Promise<number> {
     assert(records.position() === this.#standing.position, 'a batch begins where the store stands')
     for (let taken = 0; ; ) {
@@ -244,7 +257,7 @@ class Taking {
       taken++
       const isDone = taken === settled.length || target.block.number >= enough
       if (!isDone && !(this.#bulk.isFull() && target.block.number >= (this.#begun ?? 0))) continue
-      // Some block's delta is not what it did: one by one they tell which.
+      // Some block has a wrong delta. Applying the blocks one by one will show which.
       if (!this.#bulk.provesRoot()) return 0
       this.#finish(target.position)
       return taken
@@ -292,7 +305,7 @@ class Taking {
     }
   }
 
-  /** At a settled block: all that is decided is final. False where a frame fails. */
+  /** At a settled block: all that is decided is final. False if a frame fails. */
   #take(): boolean {
     const { apply, undo } = this.#pending
     assert(undo.length === 0, 'below a settled block nothing is undone')
@@ -386,7 +399,7 @@ class Taking {
     board.setApplied(position + 1)
   }
 
-  /** What stands beside the chain now may become canonical later. */
+  /** Blocks that are beside the chain now may become canonical later. */
   #checkRest(): void {
     for (const [hash, frame] of this.#frames) {
       const ready = this.#ready(hash, frame)

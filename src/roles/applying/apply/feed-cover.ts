@@ -1,7 +1,8 @@
 /**
- * How long the feed would still hold what a store needs next, were the store stopped now: from its position to the feed's start, at the
- * rate at which records have come of late. A feed that still has its first record covers every store for ever. What is told here is a
- * guess with a margin, for people: whether a store can go on is decided by the feed, when it is asked (`feed/too-old`).
+ * Estimates how long the feed would keep a store's next record if the store stopped now. It divides the
+ * distance from the feed's start to the store's position by the recent rate of records. A feed that still has
+ * its first record covers every store for ever. The estimate has a margin and is only for operators. The feed
+ * itself decides whether a store can continue (`feed/too-old`).
  */
 import type { Clock } from '#ports/clock.ts'
 import type { Conditions } from '#ports/conditions.ts'
@@ -12,14 +13,17 @@ import { applyingLimits } from '#roles/applying/limits.ts'
 
 const LOOK_EVERY_MS = applyingLimits.coverLookEveryMs.value
 const SAMPLES_MAX = applyingLimits.coverSamplesMax.value
-/** Told again only when it is so much more than the margin: a guess moves about. */
+/** The warning clears only at this multiple of the margin, because the estimate fluctuates. */
 const ENOUGH_AGAIN = 1.25
 
 export interface CoverSample extends LogBounds {
   readonly atMs: number
 }
 
-/** Seconds; Infinity where nothing was dropped; undefined while the rate is not known. @param samples oldest first */
+/**
+ * Seconds; Infinity if nothing was dropped; undefined while the rate is not known.
+ * @param samples oldest first
+ */
 export function coverSeconds(samples: readonly CoverSample[], position: number): number | undefined {
   const [oldest, newest] = [samples[0], samples.at(-1)]
   if (oldest === undefined || newest === undefined) return undefined
@@ -30,7 +34,7 @@ export function coverSeconds(samples: readonly CoverSample[], position: number):
   return (Math.max(0, position - newest.first) * seconds) / records
 }
 
-/** Looks until the signal is aborted. @param bounds of the feed; undefined while it is away */
+/** Keeps checking until the signal is aborted. @param bounds of the feed; undefined while it is away */
 export async function watchFeedCover(
   options: { readonly feedCoverMinMs: number },
   parts: {
@@ -46,7 +50,7 @@ export async function watchFeedCover(
   const minSeconds = options.feedCoverMinMs / 1_000
   let samples: readonly CoverSample[] = []
   const look = async (): Promise<void> => {
-    const bounds = await parts.bounds()?.catch(() => undefined) // it is away, which others tell
+    const bounds = await parts.bounds()?.catch(() => undefined) // an outage is reported elsewhere
     if (bounds === undefined) return
     samples = [...samples, { ...bounds, atMs: clock.nowMs() }].slice(-SAMPLES_MAX)
     const seconds = coverSeconds(samples, board.applied())

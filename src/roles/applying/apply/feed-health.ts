@@ -1,8 +1,11 @@
 /**
- * How a replica stands to its feed: is the feed silent, is applying behind it, or does the chain itself stand still? Masters beat at least
- * once a second, so a feed without new records is lost, whatever a connection says. The feed's end is looked at beside the applier, because
- * an applier that stands still (a full disk) hears nothing and would call itself level. A replica whose feed was silent for too long leaves:
- * gateways and load balancers are told to ask others. It comes back after it has been at the feed's end for a while, so it does not flicker.
+ * Tells three cases apart: the feed is silent, the applier lags behind it, or the chain itself has stalled.
+ * Masters beat at least once a second by default, so a feed without new records is lost, even if its
+ * connection looks fine. The feed's end is checked separately, because a stuck applier (a full disk) reads
+ * nothing and would seem caught up.
+ *
+ * If the feed is silent for too long, the replica tells gateways and load balancers to ask others. It returns
+ * only after it has been at the feed's end for a while, so it does not flap.
  */
 import type { Clock } from '#ports/clock.ts'
 import type { Conditions } from '#ports/conditions.ts'
@@ -16,9 +19,9 @@ const LOOK_EVERY_MS = applyingLimits.healthLookEveryMs.value
 const END_EVERY_MS = applyingLimits.feedEndLookEveryMs.value
 const BEHIND_MS_MAX = applyingLimits.behindTimeMaxMs.value
 const SILENT_MS_MAX = applyingLimits.feedSilentTimeMaxMs.value
-/** Heard again for so long before it comes back. */
+/** The replica must hear the feed for this long before it serves again. */
 const BACK_AFTER_MS = applyingLimits.healthBackAfterMs.value
-/** No new block of any master for so many block times, while masters are heard: the chain stands still. */
+/** The chain has stalled if masters are heard, but none has a new block for this many block times. */
 const STALLED_BLOCK_TIMES = 5
 const STALLED_MS_MIN = applyingLimits.chainStalledMinMs.value
 /** Weight of the newest block in the learned block time. */
@@ -62,7 +65,7 @@ export function createFeedHealth(
     const silentMs = nowMs - heardMs
     metrics.silent.set(silentMs / 1_000)
     board.setSilentSeconds(silentMs / 1_000)
-    // A feed that is away is silent, too: one of the two is said.
+    // An unreachable feed is also silent. Report only one of the two conditions.
     if (conditions.has('feed/away')) awayMs = nowMs
     conditions.set('feed/silent', nowMs - Math.max(heardMs, awayMs) > SILENT_MS_MAX)
     if (!conditions.has('feed/stale')) {
@@ -90,7 +93,7 @@ export function createFeedHealth(
   }
 }
 
-/** Tells a chain that stands still from a feed that does, in block times. */
+/** Distinguishes a stalled chain from a stalled feed, measured in block times. */
 function createChainWatch({ board, clock, metrics, conditions, head }: FeedHealthParts) {
   let announced = board.announcedNumber()
   let announcedMs = clock.nowMs()
@@ -99,7 +102,7 @@ function createChainWatch({ board, clock, metrics, conditions, head }: FeedHealt
     const number = board.announcedNumber()
     if (number > announced) {
       const eachMs = (nowMs - announcedMs) / (number - announced)
-      // The first interval begins with this life, not with a block.
+      // The first interval begins at this process's start, not at a block.
       blockMs =
         announced === 0 ? undefined : blockMs === undefined ? eachMs : blockMs + NEWEST * (eachMs - blockMs)
       announced = number
@@ -114,8 +117,9 @@ function createChainWatch({ board, clock, metrics, conditions, head }: FeedHealt
 }
 
 /**
- * Asks the feed for its end and measures how long a record waits until it is applied: the end of one look is a mark, which the applier must
- * reach in time. Where the applier does not move, the last record is read for the masters' head.
+ * Asks the feed for its end and measures how long a record waits until it is applied. The end found by one
+ * check is a mark, which the applier must reach in time. If the applier does not move, the last record is
+ * read for the masters' head.
  */
 function createEndWatch(parts: FeedHealthParts, heard: () => void) {
   const { board, clock, metrics, conditions } = parts
@@ -125,7 +129,7 @@ function createEndWatch(parts: FeedHealthParts, heard: () => void) {
   let lastPosition: number | undefined
   let markedEnd = 0
   let measuredMs = clock.nowMs()
-  /** How long the mark is not reached yet, and how long the applier is behind by that and the mark before. */
+  /** How long the mark has been unreached, and the applier's lag judged by this mark and the previous one. */
   let unmetMs = 0
   let behindMs = 0
 
@@ -145,7 +149,8 @@ function createEndWatch(parts: FeedHealthParts, heard: () => void) {
       unmetMs = 0
       markedEnd = end
     } else {
-      // Time without a check, because the feed or this process stood still, is not the applier's.
+      // Time without a check, because the feed or this process stood still, does not count as the applier's
+      // lag.
       unmetMs += Math.min(nowMs - measuredMs, 2 * END_EVERY_MS)
       behindMs = Math.max(behindMs, unmetMs)
     }
@@ -160,7 +165,7 @@ function createEndWatch(parts: FeedHealthParts, heard: () => void) {
     askedMs = nowMs
     isAsking = true
     void ask(feed, position)
-      .catch(() => {}) // the feed is away, which the applier's own reading tells
+      .catch(() => {}) // the applier's own read reports the outage
       .then(() => {
         isAsking = false
         measure(clock.nowMs(), parts.position() ?? position)

@@ -103,7 +103,7 @@ function follow(feed: Feed, kv: KeyValue = memoryKeyValue()) {
     },
     stop.signal,
   )
-  running.catch(() => {}) // seen by who awaits it
+  running.catch(() => {}) // handled where it is awaited
   return {
     ...{ line, store, board, clock, news, told, running, look, lines },
     /** Of a metric without the role's name. */

@@ -1,6 +1,7 @@
 /**
- * The applier's life: finds the feed, brings the store to its end, follows it as it grows, and finds it again when it is lost. The replica
- * serves the blocks of its store meanwhile. All waiting is here: the applier itself is synchronous.
+ * The applier's main loop: finds the feed, brings the store to its end, follows it as it grows, and finds it
+ * again when it is lost. The replica serves the blocks of its store meanwhile. All waiting is here: the
+ * applier itself is synchronous.
  */
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'
@@ -33,14 +34,14 @@ const TIDY_STEPS_A_BATCH = 4
 const DISK_LOW_PAUSE_MS = 1_000
 
 export interface FollowParts extends Omit<ApplierParts, 'moved'> {
-  /** Not needed where the feed began at a living client's block. */
+  /** Not needed if the feed began at a running client's block. */
   readonly genesis: Genesis | undefined
   /** May replace the store by a snapshot, before any reader has opened it. */
   readonly restore?: ((feed: RecordLog) => Promise<void>) | undefined
   /** For an empty store whose feed has dropped its beginning. */
   readonly fetchJoinPoint?: FetchJoinPoint | undefined
   readonly openLog: () => Promise<RecordLog>
-  /** A thread that reads ahead while the store is far behind, where there is a core for one. */
+  /** A thread that reads ahead while the store is far behind, if there is a core for one. */
   readonly startReader?: StartReader
   /** Of this process. */
   readonly memory?: Pick<Memory, 'read'>
@@ -142,18 +143,21 @@ async function begin(
   return whenRoom(() => catchUp(options, { ...parts, feed }, signal), parts, signal)
 }
 
-/** Trouble that passes; everything else needs an operator. */
+/** True for transient faults. All others need an operator. */
 function isPassing(thrown: unknown): boolean {
   return PASSING.includes(faultCode(thrown) ?? '')
 }
 
 const PASSING: readonly string[] = [
   ...['feed/lost', 'net/unreachable', 'net/timeout', 'copy/no-source', 'snapshot/storage'],
-  // Of brokers and topics: an operator mends them.
+  // Faults of brokers and topics, which an operator can fix.
   ...['feed/refused', 'feed/topic-missing', 'feed/topic-settings'],
 ]
 
-/** Takes records from the log until it is lost or the signal is aborted; between them, what waits for time or for quiet. */
+/**
+ * Takes records from the log until it is lost or the signal is aborted. Timed and idle work runs between
+ * records.
+ */
 async function consume(
   applier: Applier,
   feed: RecordLog,
@@ -164,7 +168,7 @@ async function consume(
   const stop = new AbortController()
   const batches = feed.tail(applier.position(), firstOf(signal, stop.signal))[Symbol.asyncIterator]()
   const progress = createProgress(applier, parts)
-  await whenRoom(() => applier.flush(), parts, signal) // says how far the store is, also where nothing comes
+  await whenRoom(() => applier.flush(), parts, signal) // reports the position even without records
   progress.readyIfThere()
   let coming = batches.next()
   try {
@@ -187,7 +191,7 @@ async function consume(
     }
   } finally {
     stop.abort()
-    await coming.catch(() => {}) // what it was has been thrown already, or the tail is given up
+    await coming.catch(() => {}) // the error was thrown already, or the tail is abandoned
     await batches.return?.()
   }
 }
@@ -226,7 +230,7 @@ async function isHereWithin(clock: Clock, coming: Promise<unknown>, ms: number):
   const timer = clock.after(ms, () => late.resolve(false))
   const here = coming.then(
     () => true,
-    () => true, // its failure is seen by who awaits it next
+    () => true, // the next await sees its failure
   )
   const isHere = await Promise.race([here, late.promise])
   timer.cancel()

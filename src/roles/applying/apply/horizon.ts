@@ -1,16 +1,16 @@
 /**
- * How far back state can be read, as an operator says it: so many blocks, a time by the chain's clock, a size of the history, or everything.
- * Whatever it says, what is not final is kept, because it may have to be undone.
+ * The operator's setting for how far back state can be read: a block count, a span of chain time, a size, or
+ * everything. History that is not final is always kept, because its blocks may have to be undone.
  */
 import { assert } from '#kernel/assert.ts'
 import type { Horizon } from '#ports/options.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 
-/** Of a size that is too large: so many blocks are dropped before it is looked at again. */
+/** If history is too large, this many blocks are dropped before its size is checked again. */
 const BLOCKS_AT_ONCE = 16
-/** Between two blocks, where a store has too few to tell. */
+/** The assumed block time if a store has too few blocks to measure it. */
 const LEAST_BLOCK_SECONDS = 1
-/** What history of a block takes at least, where its size is not known: an empty block's. */
+/** The assumed size of a block's history if it is unknown: that of an empty block. */
 const LEAST_BLOCK_BYTES = 4_096
 const SAMPLE_BLOCKS = 100
 
@@ -37,7 +37,10 @@ function wanted(horizon: Horizon, snapshot: Reads, historyBytes: () => number): 
   }
 }
 
-/** The first block above historyFrom that is younger than `seconds`, by halving: no block is older than its parent. */
+/**
+ * The first block above historyFrom that is younger than `seconds`, by binary search: no block is older than
+ * its parent.
+ */
 function firstAfter(snapshot: Reads, seconds: number): number {
   let low = snapshot.historyFrom + 1
   let high = snapshot.heads.head.number
@@ -49,7 +52,7 @@ function firstAfter(snapshot: Reads, seconds: number): number {
   return low
 }
 
-/** About how many blocks below the head a store that is far behind needs history of: rather more than fewer. */
+/** Estimates, on the high side, how many blocks below the head need history in a store that is far behind. */
 export function blocksWithHistory(horizon: Horizon, snapshot: Reads): number {
   switch (horizon.kind) {
     case 'blocks':
@@ -63,7 +66,7 @@ export function blocksWithHistory(horizon: Horizon, snapshot: Reads): number {
   }
 }
 
-/** Half of what it was lately: blocks may come faster where a chain changed its pace. */
+/** Half of the recent block time, because the chain may have become faster. */
 function blockSeconds(snapshot: Reads): number {
   const { number } = snapshot.heads.head
   const from = Math.max(snapshot.chainFrom + 1, number - SAMPLE_BLOCKS)

@@ -1,8 +1,8 @@
 /**
- * What stands beside the chain: whole frames that are not canonical (or, of one that failed its checks, the reason), and parts of frames that
- * are not whole. What is new is kept in memory
- * until a commit writes it in the same transaction as the position; so a restart finds exactly what the feed machine counts on. A
- * transaction that fails changes nothing here: it can be tried again.
+ * Holds data beside the chain: whole frames that are not canonical, and parts of incomplete frames. For a
+ * frame that failed its checks it holds the reason. New data stays in memory until a commit writes it in the
+ * same transaction as the position. So a restart finds exactly the data that the feed machine expects. A
+ * failed transaction leaves the shelf unchanged, and can be retried.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#core/keccak.ts'
@@ -29,7 +29,7 @@ export class SideShelf {
   readonly #frames = new Map<BlockHash, Uint8Array>()
   readonly #refused = new Map<BlockHash, string>()
   readonly #unfinished = new Map<string, Unfinished>()
-  /** Rows that are stored and done with. */
+  /** Stored rows that are no longer needed. */
   #stale: Uint8Array[] = []
   /** Of fences since the last commit. */
   #voidFrom: number | undefined
@@ -65,7 +65,7 @@ export class SideShelf {
     for (const part of parts.slice(stored)) this.#newBytes -= part.length
     this.#unfinished.delete(producer)
   }
-  /** The kept parts of a producer, put together; they are done with. */
+  /** Joins the kept parts of a producer, and removes them from the shelf. */
   takeParts(producer: string): Uint8Array {
     const parts = this.#unfinished.get(producer)?.parts ?? []
     this.dropParts(producer)
@@ -110,7 +110,10 @@ export class SideShelf {
     return this.#newBytes
   }
 
-  /** Into the transaction, all but the frames in `gone`, which are canonical now or not needed; call `written` once it is committed. */
+  /**
+   * Writes everything except the frames in `gone`, which are now canonical or not needed. Call `written`
+   * after the commit.
+   */
   write(writer: SideWriter, gone: ReadonlySet<BlockHash>): void {
     if (this.#voidFrom !== undefined) voidRemoved(writer, this.#voidFrom)
     for (const key of this.#stale) writer.removeSide(key)

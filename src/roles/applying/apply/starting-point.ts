@@ -1,6 +1,7 @@
 /**
- * Where a replica begins: an empty store adopts the feed's generation, and the genesis it was given or the base that the generation names; a
- * store that is there is matched with the feed it came from, and the feed machine is made again as it was at the stored position.
+ * Finds a replica's starting point. An empty store adopts the feed's generation, and either the given genesis
+ * or the base that the generation names. An existing store is checked against its feed, and the feed machine
+ * is restored to the stored position.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { hashText } from '#chain/codec/rlp-fields.ts'
@@ -36,7 +37,7 @@ export interface StartingPoint {
   readonly historyFrom: number
   /** The last block whose logs are in the index. */
   readonly indexed: number
-  /** Of a switch that is not made to its end. */
+  /** The plan of an unfinished switch. */
   readonly plan?: SwitchPlan | undefined
 }
 
@@ -49,15 +50,15 @@ export async function startingPointOf(
   signal: AbortSignal,
 ): Promise<StartingPoint> {
   store.finishRestart()
-  // Also where a kill came between the store and its first feed state.
+  // Also covers a kill between creating the store and writing its first feed state.
   if (store.identity() === undefined || !hasFeedState(store)) await makeStore(store, genesis, log, signal)
   await matchFeed(store, genesis, log)
   return standingIn(store)
 }
 
 /**
- * Begins an empty store at a member's join point, where the feed has dropped its beginning. A whole feed is read from
- * its beginning, because that gives all blocks too.
+ * Begins an empty store at a member's join point, if the feed has dropped its beginning. A whole feed is read
+ * from its beginning, because that gives all blocks too.
  * @throws Fault copy/no-source, feed/foreign
  */
 export async function joinTrimmed(
@@ -74,7 +75,7 @@ export async function joinTrimmed(
   store.initialise(point.identity, point)
 }
 
-/** Of a store that is there and matches its feed. */
+/** The starting point of an existing store that matches its feed. */
 export function standingIn(store: Store): StartingPoint {
   return inSnapshot(store, restore)
 }
@@ -196,7 +197,7 @@ export async function matchFeed(store: Store, genesis: Genesis | undefined, log:
   )
 }
 
-/** The last record that was taken is still the one at its place, where it is kept. */
+/** Checks that the feed has the last taken record at the same position, unless it was trimmed. */
 async function isLast(log: RecordLog, first: number, position: number, digest: Uint8Array): Promise<boolean> {
   if (position - 1 < first) return true
   const [record] = await log.read(position - 1, { maxBytes: 1 })
@@ -215,7 +216,7 @@ function restore(snapshot: Snapshot): StartingPoint {
   return { machine, shelf, position, decidedAt, sequence, heads, historyFrom, indexed, plan }
 }
 
-/** The chain that the machine stands on: in the middle of a switch, that of its end. */
+/** The machine's chain. During a switch, this is the chain after the switch. */
 function canonicalOf(snapshot: Snapshot, plan: SwitchPlan | undefined): BlockRef[] {
   const { head, finalized } = snapshot.heads
   const kept = plan === undefined ? head.number : branchesAt(plan)

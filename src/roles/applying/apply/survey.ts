@@ -1,6 +1,6 @@
 /**
- * Runs the feed machine alone over a stretch of the feed, to learn what it has made final: the places at which the head stood on a block
- * that was not undone since. Frames stay closed.
+ * Runs the feed machine alone over a range of the feed, to learn which blocks are final. It finds the
+ * positions at which the head was a block that was never undone later. Frames are not decoded.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
@@ -20,11 +20,11 @@ export interface SurveyOptions {
   /** One past the last position to look at. */
   readonly end: number
   readonly horizonBlocks: number
-  /** A block that must be reached in any case: it was final when taking blocks up to it began. */
+  /** A block that must be reached in any case, because it was final when an earlier catch-up to it began. */
   readonly begun: number | undefined
 }
 
-/** Below this many from the newest, only some are kept. */
+/** This many of the newest entries are all kept. Older ones are thinned out. */
 const RECENT_KEPT = 2_048
 const THINNED_FROM = 2 * RECENT_KEPT
 const THINNED_BLOCKS = 64

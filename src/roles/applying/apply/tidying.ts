@@ -1,8 +1,8 @@
 /**
- * What the applier does when no record waits: takes logs into the index, merges waiting blocks into the state, drops history
- * below the horizon, and joins old runs into wider ones.
- * One small step a transaction, because the next block may come at any moment; and not at once after a switch,
- * because other replicas of the machine want its cores for the same block, and who waited for it asks now.
+ * The applier's idle work: it indexes logs, merges waiting blocks into the state, drops history below the
+ * horizon, and joins old runs. Each transaction is one small step, because the next block may come at any
+ * moment. No step runs right after a switch. Other replicas on the machine need the cores for the same block
+ * then, and waiting users send their requests.
  */
 import type { Clock } from '#ports/clock.ts'
 import type { Horizon } from '#ports/options.ts'
@@ -29,7 +29,7 @@ export class Tidying {
   readonly #board: Board
   /** Where the index stood when it last fell behind. */
   #behind: { readonly indexed: number; readonly atMs: number } | undefined
-  /** New ones since nothing was left to do, and when the last came. */
+  /** New blocks since tidying last finished, and the time of the last one. */
   #blocks = 0
   #blocksMs = 0
   /** Nothing is left to do since the last commit of something else. */
@@ -57,7 +57,9 @@ export class Tidying {
     if (blocks > 0) this.#blocksMs = this.#clock.nowMs()
   }
 
-  /** Milliseconds until a step should be made; beats and marks do not prolong it, nor do blocks that come without a pause. */
+  /**
+   * Milliseconds until the next step is due. Beats, marks and an unbroken run of blocks do not postpone it.
+   */
   waitMs(): number {
     if (this.#isMergeResting) return Math.max(0, this.#blocksMs + MERGE_REST_MS - this.#clock.nowMs())
     const isLate = this.#blocks === 0 || this.#blocks >= UNTIDIED_BLOCKS_MAX

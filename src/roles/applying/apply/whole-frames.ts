@@ -1,6 +1,7 @@
 /**
- * The whole frames that came with the feed and are not applied yet. Each is checked once. The decoded ones of the time since
- * the last commit are kept, so that it need not decode them again; the others are on the shelf.
+ * The whole frames that came with the feed and are not applied yet. Each is checked once. Frames that came
+ * since the last commit stay decoded, so that the next commit need not decode them again. The others are on
+ * the shelf.
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { Frame } from '#chain/block/frame.ts'
@@ -56,7 +57,7 @@ export class WholeFrames {
     this.#shelf.refuse(block.hash, 'it descends from a block that failed them')
   }
 
-  /** Undefined where it came before the last commit. */
+  /** Undefined if it came before the last commit. */
   decoded({ hash }: BlockRef): Frame | undefined {
     return this.#decoded.get(hash)
   }

@@ -1,7 +1,8 @@
 /**
- * Copies the blocks from before the feed into the store, newest first, one in each transaction. The store's oldest block
- * names the next one. So the copy has no state of its own: it goes on after a kill, and begins again with a store that
- * does. A pause follows each block in proportion to its time, so a busy client or a busy applier gets less of this work.
+ * Copies the blocks from before the feed into the store, newest first, one in each transaction. The store's
+ * oldest block names the next one. So the copy has no state of its own: it resumes after a kill, and starts
+ * over when the store does. A pause follows each block in proportion to its time, so a busy client or a busy
+ * applier gets less of this work.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
@@ -17,20 +18,20 @@ import type { OlderBlock } from '#wire/door/state.ts'
 import { type Ask, fetchOlder, proveGiven } from './fetch-older.ts'
 import { createProgress } from './progress.ts'
 
-/** After a failure, and between looks at a store that needs no block. */
+/** Pause after a failure, and between checks of a store that needs no block. */
 const REST_MS = 1_000
 
 export interface OlderParts {
   readonly store: Pick<Store, 'snapshot'>
   readonly config: Pick<ChainConfig, 'rulesAt'>
   readonly board: Board
-  /** False where the store cannot be written now. */
+  /** False if the store cannot be written now. */
   readonly commit: (change: (writer: StoreWriter) => void) => boolean
   /** The disk has more free space than the copy must leave. */
   readonly hasRoom: () => boolean
   /** One for each master. After a failure the next one is asked. */
   readonly clients: readonly Ask[]
-  /** Other replicas, which are asked first. Undefined where none has the block or will have it. */
+  /** Other replicas, which are asked first. Undefined if none has the block or will have it. */
   readonly members?: ((hash: BlockHash) => Promise<OlderBlock | undefined>) | undefined
   readonly clock: Clock
   readonly log: Logger

@@ -1,6 +1,7 @@
 /**
- * Fetches a block from before the feed, and believes nothing of it. Its hash comes from its child. The header must have
- * that hash, body and receipts must have the header's roots, and senders are recovered from the signatures.
+ * Fetches a block from before the feed, and verifies all of it. Its hash comes from its child. The header
+ * must have that hash, body and receipts must have the header's roots, and senders are recovered from the
+ * signatures.
  */
 import { blockFromJson, headerOf, needsRawBlock, receiptFromJson } from '#chain/block/block-json.ts'
 import type { Address, BlockHash } from '#chain/block/block-ref.ts'
@@ -24,7 +25,7 @@ const BLOB_TYPE = 3
 /** About 5 ms of work. */
 const SENDERS_A_TURN = 16
 
-/** Gives the result of a call to an execution client; undefined where there is none now. */
+/** Gives the result of a call to an execution client; undefined if there is none now. */
 export type Ask = (method: string, params: readonly unknown[]) => Promise<unknown>
 
 /**
@@ -60,7 +61,7 @@ export async function fetchOlder(
   return { block: { ...block, senders: await recoverSenders(block, giveWay) }, receipts }
 }
 
-/** The same of a block from another replica. @throws Fault history/unproven, chain/* */
+/** Like `fetchOlder`, for a block from another replica. @throws Fault history/unproven, chain/* */
 export async function proveGiven(
   hash: BlockHash,
   given: OlderBlock,

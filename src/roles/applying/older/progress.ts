@@ -1,11 +1,14 @@
-/** Tells how far the copy of older blocks is. The estimate follows the last blocks, because their size changes over the years. */
+/**
+ * Reports the progress of copying older blocks. The estimate follows the last blocks, because their size
+ * changes over the years.
+ */
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Meter } from '#ports/meter/meter.ts'
 import type { Board } from '#state/progress/board.ts'
 
 const LOG_EVERY_MS = 30_000
-/** The mean time of a block is taken over about so many. */
+/** The mean time per block covers about this many blocks. */
 const MEAN_BLOCKS = 256
 
 export function createProgress({

@@ -1,8 +1,9 @@
 /**
- * Reads a stretch of the feed ahead of an applier that catches up, in a thread of its own: it expands and checks frames and makes rows of
- * them, which is half of the work, and the applier only writes. Stands between the feed and a mailbox: it sends records in order, and stops
- * while what was sent and not taken yet is more than a limit. It decides nothing and keeps nothing: where it fails, another (restarted.ts)
- * or the applier alone goes on from the record after the last one that was given.
+ * Reads a range of the feed in its own thread, ahead of an applier that is catching up. It decompresses and
+ * checks frames and turns them into rows. That is half of the work, and the applier only writes. The reader
+ * sends records to a mailbox in order, and pauses while the unconsumed bytes exceed a limit. It decides
+ * nothing and keeps no state. If it fails, a new reader (restarted.ts) or the applier itself continues after
+ * the last delivered record.
  */
 import type { Compress } from '#ports/compress.ts'
 import type { LogRecord, RecordLog } from '#ports/record-log/record-log.ts'
@@ -11,20 +12,20 @@ import { buffersOfRows, bytesOfRows } from '#state/rows/block-rows.ts'
 import { type Reader, type ReadyRecord, readyRecord, type Stretch } from './ready-frame.ts'
 import { readTo } from './read-to.ts'
 
-/** Read from the feed at once where there are several readers: what is past a run is another's, and read for nothing. */
+/** Read size with several readers. Bytes past the end of a run belong to another reader and are wasted. */
 const RUN_READ_BYTES = 1_000_000
-/** Sent at once, and at most one record more. */
+/** Size of one message. It may be exceeded by one record. */
 const MESSAGE_BYTES = 512 * 1024
 /** Smaller arrays are copied: that costs less than handing them over. */
 const HANDED_OVER_BYTES_MIN = 4_096
 
 export interface ReaderNews {
   readonly records: readonly ReadyRecord[]
-  /** What they take of the limit. */
+  /** The bytes that these records count against the limit. */
   readonly bytes: number
 }
 export interface ReaderOrder {
-  /** Of a message, which has been taken. */
+  /** The size of a message that the applier has consumed. */
   readonly takenBytes: number
 }
 

@@ -1,6 +1,6 @@
 /**
- * A frame of the final past, looked into: the rows that it leaves in the store, or why it is no good. And the feed with its frames looked
- * into, where a reader thread reads it ahead of the applier.
+ * A checked frame of a final block: the rows that it adds to the store, or the reason why it is bad. Also the
+ * interface of a reader thread, which checks frames ahead of the applier.
  */
 import type { Part } from '#chain/part.ts'
 import { Fault } from '#kernel/fault.ts'
@@ -16,14 +16,14 @@ export type ReadyFrame =
   | { readonly kind: 'good'; readonly rows: BlockRows }
   | { readonly kind: 'bad'; readonly why: string }
 
-/** A record, and the frame in it where that is whole and was looked into already. */
+/** A record, with its frame if that is whole and already checked. */
 export interface ReadyRecord extends LogRecord {
   readonly frame?: ReadyFrame
 }
 
 /** Reads a stretch of the feed ahead of the applier. */
 export interface Reader {
-  /** The records after those that were given, in the feed's pieces; undefined when nothing comes any more, whatever the reason. */
+  /** The next records, in the feed's pieces. Undefined once no more will come, for any reason. */
   next(): Promise<readonly ReadyRecord[] | undefined>
   /** Ends it, also in the middle. */
   close(): Promise<void>
@@ -34,11 +34,11 @@ export interface Stretch {
   readonly from: number
   readonly end: number
   readonly verify: Verify
-  /** Of the store; undefined means `all`. */
+  /** The part that the store holds; undefined means `all`. */
   readonly holds?: Part | undefined
-  /** What was read and is not taken yet, of all readers. */
+  /** Limit of the bytes that all readers together have read ahead. */
   readonly aheadBytesMax: number
-  /** Of several readers, which this is: runs of so many records are theirs in turn. */
+  /** This reader's index among several. They take turns with runs of `runRecords` records. */
   readonly share?: { readonly index: number; readonly of: number; readonly runRecords: number }
 }
 
@@ -58,7 +58,7 @@ export function readyFrame(
     : verdict
 }
 
-/** A record of a frame that is whole in one part, looked into; every other as it is. */
+/** Checks the frame of a record that holds a whole frame. Other records pass unchanged. */
 export function readyRecord(record: LogRecord, wishes: Wishes, compress: Compress): ReadyRecord {
   const { producer, body } = decoded(record) ?? {}
   if (producer === undefined || body?.kind !== 'framePart' || body.count !== 1) return record
@@ -67,7 +67,7 @@ export function readyRecord(record: LogRecord, wishes: Wishes, compress: Compres
   return { ...record, frame: readyFrame(body.bytes, named, wishes, compress) }
 }
 
-/** Undefined where the applier will not be able to read it either, and says so at its place. */
+/** Undefined for an unreadable record. The applier reports it when it gets there. */
 function decoded({ bytes }: LogRecord): ReturnType<typeof decodeRecord> | undefined {
   try {
     return decodeRecord(bytes)

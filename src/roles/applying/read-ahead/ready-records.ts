@@ -47,7 +47,7 @@ export class ReadyRecords {
     return record
   }
 
-  /** The next one, waiting for it; undefined after the last, or where the signal is aborted. */
+  /** The next one, waiting for it; undefined after the last, or if the signal is aborted. */
   async wait(): Promise<ReadyRecord | undefined> {
     while (this.#taken === this.#piece.length) {
       if (this.#signal.aborted || this.#next >= this.#stretch.end) return undefined

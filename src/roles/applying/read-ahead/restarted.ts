@@ -1,7 +1,8 @@
 /**
- * Reading ahead that begins again where it ends before its stretch does: its link to the feed was lost, or a thread of it failed. The next one
- * begins at the record after the last that was given, so that none is given twice; what had been sent and not given is read again. The applier
- * waits meanwhile, as it is slower alone, but not for ever: after some tries without a steady one between them nothing comes any more.
+ * Restarts a reader that ends early, because its link to the feed was lost or one of its threads failed. The
+ * new reader starts after the last delivered record, so none is delivered twice. Records that were sent but
+ * not delivered are read again. The applier waits meanwhile, because it is slower alone. After several
+ * attempts without a steady run between them, reading ahead ends.
  */
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
@@ -9,15 +10,15 @@ import { applyingLimits } from '#roles/applying/limits.ts'
 import type { StartReader } from './ready-frame.ts'
 
 const RESTARTS_MAX = applyingLimits.readerRestartsMax.value
-/** Twice that the next time: six tries are 6.3 s, in which a feed host or a broker is back. */
+/** Doubles each time. Six attempts take 6.3 s, enough for a feed host or a broker to come back. */
 const PAUSE_MS_FIRST = 100
-/** Who has read for so long has not failed for the reason of the one before. More than a writing applier takes to notice. */
+/** A reader that ran this long failed for a new reason. A busy applier notices a failure sooner than this. */
 const STEADY_MS = 30_000
 
 export interface RestartParts {
   readonly clock: Clock
   readonly log: Logger
-  /** Of the last one that ended. */
+  /** Why the last reader ended. */
   readonly why?: () => string | undefined
 }
 
@@ -28,7 +29,7 @@ export function restarted(start: StartReader, { clock, log, why }: RestartParts)
     let next = stretch.from
     let tries = 0
     let isClosed = false
-    /** False where it is given up. */
+    /** False if it is given up. */
     const again = async (): Promise<boolean> => {
       if (clock.nowMs() - startedMs >= STEADY_MS) tries = 0
       if (tries === RESTARTS_MAX) return false

@@ -1,4 +1,4 @@
-/** How much a store that catches up may hold at once, by the memory that there is. */
+/** How much a store that catches up may hold at once, given the available memory. */
 import { freeBytes } from '#ports/memory-guard.ts'
 import type { Memory } from '#ports/memory.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
@@ -6,7 +6,7 @@ import { applyingLimits } from '#roles/applying/limits.ts'
 export interface CatchUpRoom {
   /** Changes of one batch. */
   readonly batchBytesMax: number
-  /** What was read ahead and is not taken yet, of all readers. */
+  /** Limit of the bytes that all readers together have read ahead. */
   readonly aheadBytesMax: number
 }
 

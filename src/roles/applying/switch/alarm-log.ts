@@ -1,4 +1,7 @@
-/** Alarms of the feed machine, counted each and logged now and then: a master that repeats itself must not fill a disk with it. */
+/**
+ * Counts every alarm of the feed machine, but logs only some. A master that repeats an alarm must not fill
+ * the disk.
+ */
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Alarm } from '#protocol/feed/effects.ts'

@@ -1,16 +1,16 @@
-/** How many rows of the store applying a block writes, about: LMDB's list of dirty pages bounds a transaction. */
+/** Estimates the rows that applying a block writes. LMDB's list of dirty pages bounds a transaction. */
 import type { Frame } from '#chain/block/frame.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 
 /** Header, hashes, machine. */
 const ROWS_OF_ANY_BLOCK = 20
-/** Where the frame is not at hand. */
+/** Assumed if the frame is not available. */
 const ROWS_OF_A_MIDDLING_BLOCK = 3_000
 
 /** Rows of the trie and its history for each row of state and history, about. */
 const ROWS_WITH_TRIE = 4
 
-/** How many rows, as they are counted here, a transaction takes where a state trie is kept too. */
+/** The row limit of a transaction, as rows are counted here. It is lower if a state trie is kept too. */
 export function rowsMaxOf(rowsMax: number, keepsTrie: boolean): number {
   return keepsTrie ? Math.ceil(rowsMax / ROWS_WITH_TRIE) : rowsMax
 }
@@ -25,7 +25,7 @@ export function rowsOf(frame: Frame | undefined): number {
   return ROWS_OF_ANY_BLOCK + state + 3 * receipts.length + logs
 }
 
-/** Several blocks, and those whose frames are at hand are more than one transaction should take. */
+/** True if there are several blocks, and the available frames alone exceed the limit of one transaction. */
 export function areMore(frames: readonly (Frame | undefined)[], rowsMax: number): boolean {
   const rows = frames.reduce((sum, frame) => sum + (frame === undefined ? 0 : rowsOf(frame)), 0)
   return frames.length > 1 && rows > rowsMax

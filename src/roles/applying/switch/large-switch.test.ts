@@ -40,7 +40,10 @@ interface Life {
   readonly look?: (snapshot: Snapshot) => void
 }
 
-/** One life of a replica over `kv`, from whatever it finds there to the feed's end; false where it is killed before. */
+/**
+ * One run of a replica over `kv`, from whatever it finds there to the feed's end; false if it is killed
+ * before.
+ */
 async function live(feed: Feed, kv: KeyValue, life: Life = {}): Promise<boolean> {
   let left = life.transactions ?? Number.POSITIVE_INFINITY
   const watched: KeyValue = {
@@ -100,7 +103,7 @@ test('killed after any transaction of any switch, a store becomes row by row the
         const kv = memoryKeyValue()
         const isWhole = await live(feed, kv, { rowsMax, transactions, atOnce })
         halves += isHalf(kv) ? 1 : 0
-        // The next life may be of another version, with another limit.
+        // The next run may be of another version, with another limit.
         await live(feed, kv, { rowsMax: transactions % 2 === 0 ? rowsMax : 90, atOnce })
         const found = chainRows(kv, atOnce)
         for (const table of Object.keys(expected))

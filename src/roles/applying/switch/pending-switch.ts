@@ -1,6 +1,6 @@
 /**
- * What is decided and not in the store yet: any number of the cluster's decisions as one switch from the store's head. A block that a later
- * decision undoes before it was ever applied is neither applied nor undone.
+ * Combines all decisions that are not in the store yet into one switch from the store's head. A block that a
+ * later decision undoes before it was ever applied is neither applied nor undone.
  */
 import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
@@ -16,7 +16,7 @@ export class PendingSwitch {
   /** The store's blocks from this number on have void frames. */
   #voidFrom: number | undefined
 
-  /** What was left when its replica was stopped. */
+  /** Restores the switch that was unfinished when the replica stopped. */
   static of(plan: Blocks): PendingSwitch {
     const pending = new PendingSwitch()
     pending.undo.push(...plan.undo)

@@ -1,6 +1,7 @@
 /**
- * P3's hold: a decided head whose number is below what was served waits until a decided head is as high, at most two block times; so most
- * reorganisations are one step sideways or up, and the rare step down happens once. Block time is learned from the heads that were applied.
+ * P3's hold. A decided head below the served one is held back until a decided head is as high, for at most
+ * two block times. So most reorganisations are one step sideways or up, and the rare step down happens once.
+ * Block time is learned from the applied heads.
  */
 import type { Clock } from '#ports/clock.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'

@@ -30,7 +30,7 @@ const { signal } = new AbortController()
 const NEVER = { blocksAtOnce: 8, blocksMin: Number.POSITIVE_INFINITY }
 const ALWAYS = { blocksAtOnce: 8, blocksMin: 1 }
 
-/** One life of a replica, to the feed's end. */
+/** One run of a replica, to the feed's end. */
 async function live(feed: Feed, kv: KeyValue, limits = NEVER): Promise<readonly HeadMove[]> {
   const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
   const store = openStore(kv, { compress: stored })

@@ -1,7 +1,7 @@
 /**
- * Begins the store again where the feed has gone on at a newer base. Keys may have changed in the gap, so all state is
- * old. The first transaction has the new base, the feed position and the machine's state there. A replica that is
- * killed later finishes the rest at its next start.
+ * Restarts the store when the feed continues at a newer base. Keys may have changed in the gap, so all state
+ * is stale. The first transaction has the new base, the feed position and the machine's state there. A
+ * replica that is killed later finishes the rest at its next start.
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
@@ -32,7 +32,7 @@ export function restartAfter({ position, bytes }: LogRecord, rebase: Rebase, mac
   return { rebase, position, marks: heads, progress: encodeFeedProgress(state) }
 }
 
-/** May be repeated where it fails. */
+/** May be repeated if it fails. */
 export function restartStore(
   { store, board, log }: { readonly store: Store; readonly board: Board; readonly log: Logger },
   { rebase, position, marks: { safe, finalized }, progress }: Restart,

@@ -1,8 +1,9 @@
 /**
- * Undoes and applies blocks within a transaction, as many as it can take. A block is never divided: one that has more rows than a transaction
- * should have goes by itself. The largest that 60 million gas allow changes some 16,000 slots (31,000 rows of state and history, in random
- * places) or writes 160,000 logs (side by side); LMDB bounds a transaction by its dirty pages, 131,071, of which the first touches at most
- * three for each slot, and the second some thousands. test/store/large-switch.e2e.test.ts commits one of 45,000 rows.
+ * Undoes and applies blocks within a transaction, as many as it can take. A block is never split: a block
+ * over the row limit gets its own transaction. The largest block that 60 million gas allow changes some
+ * 16,000 slots (31,000 rows of state and history, in random places) or writes 160,000 logs (side by side).
+ * LMDB allows 131,071 dirty pages in a transaction. The first case touches at most three per slot, and the
+ * second a few thousand in all. test/store/large-switch.e2e.test.ts commits one of 45,000 rows.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Frame, Level } from '#chain/block/frame.ts'
@@ -19,7 +20,7 @@ export type Blocks = Pick<SwitchPlan, 'undo' | 'apply' | 'dropped' | 'voidFrom'>
 export interface SwitchParts {
   readonly compress: Compress
   readonly isProven: (level: Level) => boolean
-  /** Of a block that is to be applied. */
+  /** The frame of a block to apply. */
   readonly frameOf: (block: BlockRef, writer: StoreWriter) => Frame
 }
 
@@ -28,11 +29,14 @@ export interface Switched {
   readonly isDone: boolean
   /** The verified block at the writer's head. */
   readonly verified: BlockRef
-  /** The plan that the next transaction goes on with. */
+  /** The plan that the next transaction continues with. */
   readonly plan: Blocks
 }
 
-/** Goes on with a switch from the writer's head: at least one step, and then until about `rowsMax` rows are written. */
+/**
+ * Continues with a switch from the writer's head: at least one step, and then until about `rowsMax` rows are
+ * written.
+ */
 export function switchBlocks(
   writer: StoreWriter,
   given: Blocks,

@@ -1,4 +1,4 @@
-/** Tells people and metrics of a switch that was made. */
+/** Logs a finished switch and updates the metrics. */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Heads } from '#state/identity.ts'

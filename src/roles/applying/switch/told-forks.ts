@@ -1,7 +1,8 @@
 /**
- * Keeps the forks that masters tell in their beats, so that a replica has the rules of a fork that was scheduled after its
- * feed began. A fork counts while a living master tells it. It stays for good once that master's client has passed it on
- * the cluster's chain. A client that missed a fork's cancellation is on another chain by then.
+ * Keeps the forks that masters announce in their beats. So a replica has the rules of a fork that was
+ * scheduled after its feed began. A fork counts while a live master announces it. It stays for good once that
+ * master's client has passed it on the cluster's chain. A client that missed a fork's cancellation is on
+ * another chain by then.
  */
 import { configText, describeFork } from '#chain/fork/later-forks.ts'
 import { type ChainConfig, hasReached, type ScheduledFork } from '#chain/fork/rules.ts'
@@ -13,12 +14,12 @@ import { storedConfig } from '#state/stored-config.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Beat } from '#protocol/feed/frames/records.ts'
 
-/** A master that has missed so many beats of the others is gone. */
+/** A master that has missed this many beats of the others is gone. */
 export const MISSED_BEATS_MAX = 600
 const FORKS_MAX = 1_024
 
 export interface ToldForks {
-  /** Takes a beat. @param commit returns false where nothing can be written now; the next beat tries again */
+  /** Takes a beat. @param commit returns false if nothing can be written now; the next beat tries again */
   hear(
     by: string,
     beat: Pick<Beat, 'head' | 'forks'>,
@@ -41,7 +42,7 @@ export function createToldForks(
   let forks = store.forks()
   let beats = 0
   const heardAt = new Map<string, number>()
-  /** True where the block, by default the head, is on the store's chain and has reached the fork. */
+  /** True if the block, by default the head, is on the store's chain and has reached the fork. */
   const isReached = (fork: ScheduledFork, block?: BlockRef): boolean =>
     inSnapshot(store, (snapshot) => {
       const { number, hash } = block ?? snapshot.heads.head

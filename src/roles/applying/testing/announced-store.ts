@@ -1,4 +1,7 @@
-/** A store that refuses a commit which the board does not show yet: an answer thread would go on with the snapshot before it. */
+/**
+ * A store that refuses a commit which the board does not show yet: an answer thread would continue with the
+ * snapshot before it.
+ */
 import { assert } from '#kernel/assert.ts'
 import type { Store } from '#state/store.ts'
 import type { Board } from '#state/progress/board.ts'

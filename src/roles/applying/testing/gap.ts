@@ -1,4 +1,4 @@
-/** A feed that began at a block of a living client, and went on at a newer one after a gap. */
+/** A feed that began at a block of a running client, and continued at a newer one after a gap. */
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { ValuesBefore } from '#chain/delta/delta.ts'
 import { toHex } from '#kernel/bytes.ts'

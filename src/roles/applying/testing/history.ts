@@ -1,4 +1,4 @@
-/** Random histories of a feed with two masters, and what is left of them in a store. */
+/** Random histories of a feed with two masters, and the rows that they leave in a store. */
 import fc from 'fast-check'
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { KeyValue } from '#ports/storage/key-value.ts'
@@ -47,7 +47,7 @@ export const plansOf = (maxLength: number) =>
     { minLength: 3, maxLength },
   )
 
-/** All rows; the commit counter alone may differ, and where undone blocks left code. */
+/** All rows except the commit counter and the code table, in which undone blocks may leave code. */
 export function allRows(kv: KeyValue) {
   const { meta, code: _code, ...rest } = dumpTables(kv)
   const status = '0x737461747573 0x' // "status", then the counter

@@ -1,4 +1,7 @@
-/** A reader ahead of the applier in the same thread, between which messages are cloned and change hands as between two; it may die. */
+/**
+ * A reader in the applier's own thread, which can be made to die. Messages are cloned and transferred as
+ * between two threads.
+ */
 import type { Mailbox } from '#ports/mailbox.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
 import {
@@ -15,7 +18,7 @@ import { stored } from './feed.ts'
 const RUN_RECORDS = 3
 
 export interface ReaderFaults {
-  /** It sends so many messages, and ends. */
+  /** It sends this many messages, and ends. */
   readonly messagesMax?: number
   readonly aheadBytesMax?: number
   /** How many share the work. */
@@ -60,7 +63,7 @@ export function readerHere(
     )
 }
 
-/** @param mayPass says of each message of the first whether it goes */
+/** @param mayPass decides whether each message from the first mailbox is delivered */
 function mailboxPair<A, B>(mayPass: () => boolean): [Mailbox<A, B>, Mailbox<B, A>] {
   const handlers: [(message: B) => void, (message: A) => void] = [() => {}, () => {}]
   const send = <T>(

@@ -1,6 +1,7 @@
 /**
- * Opens the folder of a member, or founds it. The file `member` says whose folder it is, and with which journal
- * each member was first seen. A member that returns with another journal has forgotten its votes and entries.
+ * Opens the folder of a member, or creates it. The file `member` says whose folder it is, and with which
+ * journal each member was first seen. A member that returns with another journal has forgotten its votes and
+ * entries.
  */
 import { utf8 } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'

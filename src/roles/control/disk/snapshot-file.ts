@@ -51,7 +51,7 @@ export function* rowsOf(chunk: Uint8Array): Generator<[table: number, Row]> {
     ]
 }
 
-/** Undefined where no whole, undamaged chunk begins. */
+/** Undefined if no whole, undamaged chunk begins. */
 export async function readChunk(
   file: DiskFile,
   offset: number,

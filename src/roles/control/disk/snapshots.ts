@@ -70,7 +70,10 @@ export class Snapshots {
     await this.adopt({ mark, revision, addresses, files })
   }
 
-  /** Copies another member's files. Whole chunks that are here already, also from an earlier life, are not asked for. */
+  /**
+   * Copies another member's files. Whole chunks that are here already, also from an earlier run, are not
+   * asked for.
+   */
   async fetch(
     { files }: Manifest,
     ask: (name: string, offset: number) => Promise<Uint8Array>,
@@ -149,7 +152,7 @@ export class Snapshots {
     return this.#using(name, async (file) => {
       if ((await file.size()) > from) await file.truncate(from)
       let [end, count] = [from, 0]
-      // The next life must not resume on pages that a failed sync has left in the cache.
+      // The next run must not resume on pages that a failed sync has left in the cache.
       const sync = (): Promise<void> =>
         file.sync().catch((thrown: unknown) => file.truncate(from).then(() => Promise.reject(thrown)))
       for await (const chunk of chunks) {

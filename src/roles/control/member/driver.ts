@@ -1,4 +1,7 @@
-/** Pumps the machine: ticks and letters go in, and each record of effects is carried out in the order of its fields. */
+/**
+ * Drives the machine: ticks and messages go in, and each record of effects is carried out in the order of its
+ * fields.
+ */
 import { Fault } from '#kernel/fault.ts'
 import type { Timer } from '#ports/clock.ts'
 import type { Transport } from '#ports/net/transport.ts'
@@ -129,7 +132,10 @@ export class Driver {
     this.watches.advance(Number.POSITIVE_INFINITY)
   }
 
-  /** Leases rest on the least time between two ticks. So no tick is made up for, and an early timer does not count. */
+  /**
+   * Leases rely on a minimum time between ticks. So missed ticks are skipped, and an early timer is set
+   * again.
+   */
   #tickAt(dueMs: number): void {
     const { clock, settings } = this.member
     const tickMs = settings.electionMs / settings.electionTicks

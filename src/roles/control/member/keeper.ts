@@ -21,11 +21,13 @@ export class Keeper {
   readonly #queue: Effects[] = []
   #hardState: HardState
   #isWriting = false
-  /** Of the journal's current write, counted in ticks: a pause of the process is no stall of the disk. */
+  /**
+   * Duration of the journal's current write. It is counted in ticks, so a process pause is not a disk stall.
+   */
   #stalledMs: number | undefined
   #job: 'take' | 'fetch' | undefined
   #fetched: Manifest | undefined
-  /** Of applied entries that no durable snapshot covers. */
+  /** Size of the applied entries that no durable snapshot covers. */
   #backlogBytes = 0
 
   constructor(member: Member, peers: Peers) {
@@ -63,7 +65,7 @@ export class Keeper {
       throw new Fault('disk/failed', 'the disk of the control store does not finish a write')
   }
 
-  /** Begins a snapshot and gives its end; undefined while another job runs. */
+  /** Begins a snapshot and returns a promise of its end; undefined while another job runs. */
   snapshot(): Promise<void> | undefined {
     const { raft, store, folder, scope, step } = this.#member
     if (this.#job !== undefined || raft.isInstalling) return undefined
@@ -146,7 +148,10 @@ export class Keeper {
   }
 }
 
-/** The commit of a change of membership is written too. A restart would else wait for members that have left. */
+/**
+ * The commit of a change of membership is written too. Otherwise a restart would wait for members that have
+ * left.
+ */
 function needsRecord({ mustSync, install, apply }: Effects): boolean {
   return mustSync || install !== undefined || apply.some(({ change }) => change !== undefined)
 }

@@ -43,8 +43,8 @@ export function redirect({ raft, store }: Member): Refusal {
 }
 
 /**
- * A limit as it holds now. Short memory lowers it, but not to 0: the allocator keeps freed memory for later,
- * so a member that refused everything might never look well again.
+ * The current value of a limit. Low memory reduces it, but not to 0. The allocator keeps freed memory, so a
+ * member that refused everything might never look healthy again.
  */
 export function allowed(member: Member, name: keyof typeof memberLimits): number {
   const percent = member.isShortOfMemory() ? memberLimits.controlShortPercent.value : 100

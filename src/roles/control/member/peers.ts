@@ -1,4 +1,7 @@
-/** A member's lines to the others. Each member dials each other one, and sends only on the line that it has dialled. */
+/**
+ * A member's connections to the others. Each member dials each other one, and sends only on the connection
+ * that it has dialled.
+ */
 import { Lines } from '#door/control/lines.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Transport } from '#ports/net/transport.ts'
@@ -9,7 +12,10 @@ import type { Member } from './member.ts'
 
 export class Peers {
   readonly lines: Lines
-  /** As callers named them. A member that is behind does not know the address of a new leader from its store. */
+  /**
+   * The addresses that callers gave for themselves. A member that is behind does not know the address of a
+   * new leader from its store.
+   */
   readonly introduced = new Map<number, string>()
   readonly #member: Member
   readonly #down = new Set<string>()
@@ -41,7 +47,7 @@ export class Peers {
     }
   }
 
-  /** Ends lines that are silently dead, and keeps those between followers ready for an election. */
+  /** Closes connections that are silently dead, and keeps those between followers ready for an election. */
   probe(timeoutMs: number): void {
     const { log, scope } = this.#member
     for (const [id, address] of this.#others()) {

@@ -34,7 +34,7 @@ export class Reads {
 
   constructor(member: Member) {
     this.#member = member
-    // An answer to an earlier life may still be on its way.
+    // An answer to an earlier run may still be on its way.
     this.#id = member.random.bytes(6).reduce((id, byte) => id * 256 + byte, 0)
   }
 

@@ -1,4 +1,7 @@
-/** A watch is a row of requests. Each waits here until a key with its prefix changes, so a slow watcher holds nothing. */
+/**
+ * A watch is a series of requests. Each waits here until a key with its prefix changes, so a slow watcher
+ * holds nothing.
+ */
 import { controlLimits } from '#door/control/limits.ts'
 import { refusal } from '#door/control/requests.ts'
 import { memberLimits } from '#roles/control/limits.ts'

@@ -101,7 +101,10 @@ export class Writes {
   }
 }
 
-/** Overload must neither keep a dead holder's lock nor take a living one's. At most one expiry waits for each lease. */
+/**
+ * Overload must neither keep a dead holder's lock nor take a live holder's. At most one expiry waits for each
+ * lease.
+ */
 function roomFor(order: Order): number {
   if (order.kind !== 'run') return Number.POSITIVE_INFINITY
   return order.commands.every(({ kind }) => kind === 'renew') ? 2 : 1

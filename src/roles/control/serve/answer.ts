@@ -35,7 +35,7 @@ export function answerRequest(
       return writes.submit(request, answer)
     case 'members':
       return answer(topologyOf(member))
-    // A deposed leader must not call a goal reached.
+    // A deposed leader must not report a goal as reached.
     case 'seat':
       return reads.when({}, () => answer(seat(member, request.seats)), answer)
     case 'transfer':

@@ -1,4 +1,4 @@
-/** The door `control`: requests of clients, and letters of other members. */
+/** The door `control`: requests of clients, and messages from other members. */
 import { controlLimits } from '#door/control/limits.ts'
 import { checkRequest, refusal, type Reply } from '#door/control/requests.ts'
 import type { Caller, House } from '#door/greeting.ts'

@@ -10,7 +10,10 @@ import { type Member, redirect } from '#roles/control/member/member.ts'
 import { quotaOf } from '#roles/control/member/writes.ts'
 import { entryData } from '#roles/control/store/store.ts'
 
-/** A learner that lacks no more entries may vote: it will not hold up commits for long (thesis §4.2.1). */
+/**
+ * A learner that lacks at most this many entries may vote: it will not hold up commits for long (thesis
+ * §4.2.1).
+ */
 const LAG_ENTRIES_MAX = 16
 
 const wrong = (why: string): Refusal => refusal('control/members', why)

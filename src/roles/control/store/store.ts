@@ -54,7 +54,7 @@ export class Store {
     this.addresses = new Map(addresses.map(({ id, address }) => [id, address]))
   }
 
-  /** As the quota counts. */
+  /** The size that counts against the quota. */
   get bytes(): number {
     return this.keys.bytes + KEY_MEMORY_BYTES * this.keys.rows.size
   }

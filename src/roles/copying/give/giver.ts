@@ -52,7 +52,7 @@ export function giveState(
     rows: ({ from }) =>
       withCopy(store, (snapshot, mark) => {
         if (from.length !== ACCOUNT_KEY_BYTES && from.length !== SLOT_KEY_BYTES) throw malformed()
-        // Only then this replica has the code of every account at the block of the rows.
+        // Only with a whole copy does this replica have the code of every account at the rows' block.
         if (!isEnd(mark.next)) throw notNow('the replica has not copied the whole state yet')
         if (trustIn(snapshot).isInDoubt) throw notNow('masters dispute a block')
         const at = blockToRead(snapshot)

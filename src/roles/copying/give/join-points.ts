@@ -52,7 +52,10 @@ function hasStayed({ number, hash }: BlockRef, snapshot: Snapshot): boolean {
   return snapshot.hashAt(number) === hash && removedFrame(snapshot, hash) === undefined
 }
 
-/** It needs no store, so a replica that has lost its store can begin at its own. @throws Fault copy/not-now */
+/**
+ * Needs no store, so a replica that has lost its store can start from its own join point.
+ * @throws Fault copy/not-now
+ */
 export function offeredJoinPoint(tx: ReadTx): Uint8Array {
   const point = getParts(tx, 'side', OFFERED)
   if (point !== undefined) return point

@@ -24,8 +24,8 @@ export function giveOlder(store: Pick<Store, 'snapshot'>, hash: Uint8Array, isCo
 }
 
 /**
- * Asks the replicas in order, and stays with the first that has the block or will have it. The function gives undefined
- * where there is none, and then rests for a while.
+ * Asks the replicas in order, and stays with the first that has the block or will have it. The function gives
+ * undefined if there is none, and then rests for a while.
  */
 export function olderTaker(
   addresses: () => readonly string[],

@@ -1,6 +1,7 @@
 /**
- * Gives a master the state that a block reads, where its client has forgotten that state. The master is some blocks
- * ahead of this store, and perhaps on another branch. So the changes of the blocks that it asked for last are kept.
+ * Gives a master the state that a block reads, if its client has forgotten that state. The master is some
+ * blocks ahead of this store, and perhaps on another branch. So the changes of the blocks that it asked for
+ * last are kept.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { blockFromRlp } from '#chain/block/block-rlp.ts'

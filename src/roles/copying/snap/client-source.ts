@@ -1,7 +1,7 @@
 /**
- * Ranges of the state from an execution client that goes on meanwhile. One page of accounts is read with all their
- * slots at one block. Where the client forgets that block first, the next page begins at the key that was reached, at
- * a newer block, also in the middle of a contract. No trie node is ever healed.
+ * Ranges of the state from an execution client whose chain keeps growing. One page of accounts is read with
+ * all their slots at one block. If the client forgets that block first, the next page begins at the key that
+ * was reached, at a newer block. That key may be in the middle of a contract. No trie node is ever healed.
  */
 import { refOf } from '#chain/block/frame.ts'
 import { rlpStrings } from '#chain/codec/rlp-fields.ts'

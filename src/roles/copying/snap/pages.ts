@@ -14,7 +14,7 @@ import { type Entry, FIRST_KEY, shareBelow } from '#state/base/entries.ts'
 import type { AskSnap } from './peer.ts'
 
 export const PAGE_BYTES: Uint8Array = rlpOf(copyingLimits.copyPageBytesMax.value)
-/** About a hundred slots, which tell a size within a tenth. */
+/** About a hundred slots, enough to estimate a size within 10 %. */
 const SAMPLE_BYTES = rlpOf(4_096)
 const LAST_HASH = new Uint8Array(32).fill(0xff)
 const [NO_STORAGE, NO_CODE] = [fromHex(EMPTY_TRIE_ROOT), fromHex(EMPTY_CODE_HASH)]
@@ -25,7 +25,7 @@ export interface Account extends AccountLeaf {
 
 export interface Page<T> {
   readonly items: readonly T[]
-  /** The trie has more leaves behind the last item. */
+  /** The trie has more leaves after the last item. */
   readonly hasMore: boolean
 }
 

@@ -13,7 +13,9 @@ import type { PeerAddress, PeerConnection, PeerDialer, PeerMessage } from '#port
 import { copyingLimits } from '#roles/copying/limits.ts'
 
 const [HELLO, DISCONNECT, PING, PONG] = [0, 1, 2, 3]
-/** The 18 codes of eth/69 begin here, and those of snap follow. A response has the code behind its request's. */
+/**
+ * The 18 codes of eth/69 begin here, and those of snap follow. A response has the code after its request's.
+ */
 const STATUS = 16
 /** GetBlockHeaders, GetBlockBodies, GetPooledTransactions, GetReceipts. */
 const ETH_REQUESTS = [3, 5, 9, 15].map((code) => STATUS + code)

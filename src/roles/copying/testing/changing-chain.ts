@@ -21,7 +21,7 @@ export const KEYS = ROOMS.map((room, i) => ({
   slots: Array.from({ length: room + 1 }, (_, slot) => bigintTo(BigInt(slot), 32)),
 }))
 
-/** It does not exist where the balance is 0. Accounts with room for slots never go, as from Cancun on. */
+/** It does not exist if the balance is 0. Accounts with room for slots never go, as from Cancun on. */
 interface Account {
   readonly balance: bigint
   readonly code: Uint8Array

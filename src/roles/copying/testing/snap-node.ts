@@ -20,7 +20,7 @@ export interface ServedState {
 }
 
 export interface SnapNode {
-  /** Undefined where the client has forgotten it. */
+  /** Undefined if the client has forgotten it. */
   stateOf(root: Hex): ServedState | undefined
   codeOf(hash: Hex): Uint8Array | undefined
   /** Leaves in the next page. */

@@ -1,7 +1,7 @@
 /**
- * The HTTP pages of the dashboard: the files of the page, its document once (`/status.json`) and as a stream (`/stream`), and orders in a
- * dev cluster. A request for another host name is refused: else a page of another site could read this one through a name that it points
- * to this machine.
+ * The HTTP pages of the dashboard: the files of the page, its document once (`/status.json`) and as a stream
+ * (`/stream`), and orders in a dev cluster. A request for another host name is refused. Otherwise a page of
+ * another site could read this one through a name that it points to this machine.
  */
 import { messageOf } from '#kernel/fault.ts'
 import type { HttpHandler, HttpRequest, HttpResponse } from '#ports/net/http.ts'
@@ -22,7 +22,7 @@ export interface PageParts {
   readonly stream: DocumentStream
   /** Undefined outside of a dev cluster. */
   readonly dev: () => DevControl | undefined
-  /** Undefined where everybody who reaches the page may read it. */
+  /** Undefined if everybody who reaches the page may read it. */
   readonly login: Login | undefined
 }
 

@@ -1,6 +1,7 @@
 /**
- * Lets in who knows the token: programs send it with each request (`Authorization: Bearer`), and a browser types it once and keeps a cookie.
- * The cookie is made from the token, so the dashboard stores no logins, and a new token ends all visits.
+ * Admits callers that know the token. Programs send it with each request (`Authorization: Bearer`), and a
+ * browser types it once and keeps a cookie. The cookie is made from the token, so the dashboard stores no
+ * logins, and a new token ends all visits.
  */
 import { keccak256 } from '#core/keccak.ts'
 import { fromUtf8, toHex, utf8 } from '#kernel/bytes.ts'
@@ -10,7 +11,7 @@ import { isSameProof } from '#wire/door/handshake.ts'
 const COOKIE = 'drover-page'
 const DAY_SECONDS = 86_400
 
-/** @returns undefined for a request that may go on, else the answer to it */
+/** @returns undefined for a request that may continue, else the answer to it */
 export type Login = (request: HttpRequest) => HttpResponse | undefined
 
 export function createLogin(token: string): Login {

@@ -1,4 +1,7 @@
-/** What a page may order in a dev cluster. `drover dev` offers it and carries it out; no other dashboard has these requests. */
+/**
+ * The orders that a page may give in a dev cluster. `drover dev` offers them and carries them out; no other
+ * dashboard has these requests.
+ */
 import { fromUtf8 } from '#kernel/bytes.ts'
 import type { HttpRequest } from '#ports/net/http.ts'
 import type { DevOffers } from '#roles/dashboard/contract.ts'

@@ -13,14 +13,14 @@ const UPDATE_EVERY_MS = dashboardLimits.updateEveryMs.value
 export interface DocumentStream {
   /** Something in the document is new. */
   changed(): void
-  /** For one more page; undefined where there are too many. */
+  /** For one more page; undefined if there are too many. */
   open(): ByteStream | undefined
   isWatched(): boolean
   close(): void
 }
 
 export function createDocumentStream(document: () => unknown, clock: Clock): DocumentStream {
-  /** What wakes each open page. */
+  /** The wake-up function of each open page. */
   const pages = new Set<() => void>()
   let newest: { readonly text: Uint8Array; readonly version: number } = { text: new Uint8Array(), version: 0 }
   let sentMs = Number.NEGATIVE_INFINITY

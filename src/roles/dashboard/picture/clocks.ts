@@ -6,9 +6,9 @@ const RECORDS_KEPT = 32
 
 export interface Clocks {
   /**
-   * @param writtenAtMs of a record, by its writer's clock; 0 where it is not told
+   * @param writtenAtMs of a record, by its writer's clock; 0 if unknown
    * @param heardAtMs of the same record, by ours
-   * @returns the time here for a time of this writer. One that is not told is `heardAtMs`.
+   * @returns a function from this writer's times to local times. An unknown time becomes `heardAtMs`.
    */
   of(writer: string, writtenAtMs: number, heardAtMs: number): (theirMs: number) => number
 }

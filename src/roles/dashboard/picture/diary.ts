@@ -1,6 +1,6 @@
 /**
- * Remembers since when each member is in its state, when it was away, and what is worth a sentence in the list of events. A state that
- * passes within a second is shown, and not told.
+ * Records when each member entered its state, when it was away, and the list of events. A state that lasts
+ * less than a second is shown, but makes no event.
  */
 import type { Absence, Happening, Level, MemberRole, MemberState } from '#roles/dashboard/contract.ts'
 
@@ -24,9 +24,9 @@ export interface Seen {
   readonly id: string
   readonly role: MemberRole
   readonly state: MemberState
-  /** Where the state began before it could be known: a silent member is gone since its last word. */
+  /** Set if the state began before it was detected. A silent member counts as gone since its last message. */
   readonly began?: number | undefined
-  /** Since when others have seen it so. It counts for a member that the diary does not know yet. */
+  /** Since when others have seen this state. Used for a member that the diary does not know yet. */
   readonly knownSince?: number | null
 }
 

@@ -8,7 +8,7 @@ const SILENT_MS = 1_000
 export interface HeardMember {
   readonly status: Status
   readonly atMs: number
-  /** Since it has not fallen silent. */
+  /** Since when the member has been heard without a break. */
   readonly sinceMs: number
   readonly pace: Pace
 }
@@ -16,9 +16,9 @@ export interface HeardMember {
 export interface HeardMembers {
   told(address: string, status: Status, atMs: number): void
   lost(address: string): void
-  /** Undefined where it is not linked, or silent. */
+  /** Undefined if it is not linked, or silent. */
   get(address: string, nowMs: number): HeardMember | undefined
-  /** When it was heard last, also where its link is lost. */
+  /** When it was heard last, also if its link is lost. */
   lastMs(address: string): number | undefined
 }
 

@@ -1,7 +1,8 @@
 /**
- * The way of each block: when the client had it, when its frame was on the feed, when each replica had applied it, and when users saw it. A
- * pure book: each source says what it heard, with the time. Blocks are found by hash, so a reorganisation is two blocks with one number.
- * Sources hear of a block in any order. What is told before the block itself is kept for it.
+ * The timeline of each block: when it reached the client, the feed, each replica and users. This is pure
+ * bookkeeping: each source reports an event with its time. Blocks are keyed by hash, so a reorganisation is
+ * two blocks with one number. Sources hear of a block in any order. Reports that come before the block itself
+ * are kept for it.
  */
 import type { BlockJourney } from '#roles/dashboard/contract.ts'
 import { medianGapMs } from './pace.ts'
@@ -15,7 +16,7 @@ export interface HeardBlock {
   readonly hash: string
   readonly parent: string
   readonly transactions: number | null
-  /** Time in its header, since 1970; null where only the feed has told of it. */
+  /** Time in its header, since 1970; null if only the feed has told of it. */
   readonly stampedAt: number | null
 }
 
@@ -31,7 +32,7 @@ interface Journey extends HeardBlock {
 }
 
 export interface Journeys {
-  /** A source knows the block. Its first word is the block's birth. */
+  /** A source knows the block. The first such report sets the block's birth time. */
   heard(block: HeardBlock, atMs: number): void
   /** The client had it at this time already. */
   born(hash: string, atMs: number): void
@@ -43,7 +44,7 @@ export interface Journeys {
   /** With all blocks below it. */
   served(hash: string, atMs: number): void
   isCanonical(hash: string): boolean
-  /** Time between two blocks by their headers: right also where a client has just caught up, and had many at once. */
+  /** Block time by header timestamps. It is correct even if a client has just caught up on many blocks. */
   stampedGapMs(): number | null
   /** The last block that the client's chain ended with. */
   newest(): BlockJourney | undefined

@@ -1,11 +1,11 @@
 /**
- * Which master publishes. The feed tells who wrote each frame. In a rush masters take turns, which is no change of leader: the other one
- * leads when this one has been quiet for a while.
+ * Which master publishes. The feed tells who wrote each frame. In a rush masters take turns, which is not a
+ * change of leader. Another master leads only after the current one has been quiet for a while.
  */
 const QUIET_MS = 1_500
 
 export interface Leader {
-  /** @returns the master that led until now, where this one takes over */
+  /** @returns the master that led until now, if this one takes over */
   published(master: string, atMs: number, blockTimeMs: number | null): string | undefined
   /** The masters' word, as the gateway passes it on. It counts until the feed tells more. */
   claimed(master: string): void

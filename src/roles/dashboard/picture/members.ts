@@ -1,5 +1,6 @@
 /**
- * Each member as the page shows it. What a member says itself comes first. Where the dashboard has no link to it, the gateway's word counts.
+ * Each member as the page shows it. What a member says itself comes first. If the dashboard has no link to
+ * it, the gateway's word counts.
  */
 import type { Cost, Member, MemberState } from '#roles/dashboard/contract.ts'
 import { type GatewayPage, isStalled } from '#roles/dashboard/gateway-page.ts'
@@ -17,12 +18,14 @@ import { levelInMs } from './pace.ts'
 
 /** Until then a member that was never heard may still be starting. */
 const START_MS = 5_000
-/** With each block the slowest replica is not asked for some milliseconds, which is no news. */
+/** After each block the slowest replica is not asked for a few milliseconds. That is not worth showing. */
 const ASKED_MS = 1_500
-/** A chain stands still after so many block times, at least this. */
+/** A chain counts as stalled after this many block times, but not before the minimum time. */
 const STILL_BLOCKS = 5
 const STILL_MS_MIN = 2_000
-/** A master takes no block where one has waited for so many block times, at least this. */
+/**
+ * A master counts as stuck when a block has waited this many block times, but not before the minimum time.
+ */
 const UNTAKEN_BLOCKS = 3
 const UNTAKEN_MS_MIN = 3_000
 /** Until two blocks have been seen: the slowest chain that is common. */
@@ -37,11 +40,11 @@ export interface MemberFacts {
   readonly isGatewayThere: boolean
   /** When the gateway last asked each replica, by address. */
   readonly askedAt: ReadonlyMap<string, number>
-  /** Undefined where the dashboard has no connection of its own to a client. */
+  /** Undefined if the dashboard has no connection of its own to a client. */
   readonly isClientThere: boolean | undefined
   readonly clientVersion: string | null
   readonly leader: string | undefined
-  /** Of the newest frame; undefined while the feed is not followed. */
+  /** Block number of the newest frame; undefined while the feed is not followed. */
   readonly feedHead: number | undefined
   readonly blockTimeMs: number | null
 }
@@ -102,7 +105,7 @@ function client(facts: MemberFacts, { journeys, heard }: MemberParts): Shown {
   return { ...shown, state }
 }
 
-/** Where neither client nor feed is followed, the masters know it. */
+/** If neither client nor feed is followed, the masters know it. */
 function clientHead(
   { page, at }: MemberFacts,
   { journeys, heard }: Pick<MemberParts, 'journeys' | 'heard'>,
@@ -170,7 +173,7 @@ function replica(line: GatewayPage['replicas'][number], facts: MemberFacts, part
   return {
     ...{ id: line.id, address: line.address, role: 'replica', state, head, behind },
     ...{ began: beganGone(state, line, parts), knownSince: sinceOf(line.phaseSeconds, facts) },
-    // A gateway that is silent itself says nothing of whom it asks.
+    // A silent gateway does not report which replicas it asks.
     active: state !== 'gone' && facts.gatewayAt - (facts.askedAt.get(line.address) ?? 0) < ASKED_MS,
     conditions: status?.conditions ?? line.conditions,
     levelInMs: own === undefined ? null : levelInMs(behind, own.pace, blockTimeMs),
@@ -189,12 +192,12 @@ function gateway(facts: MemberFacts): Shown {
   return { ...shown, state, began: facts.page === undefined ? undefined : facts.gatewayAt }
 }
 
-/** @param lastMs when it was heard last: what was there before is not starting */
+/** @param lastMs when the member was last heard. A member that was heard before is gone, not starting. */
 function absent({ at, startedAt }: MemberFacts, lastMs: number | undefined): MemberState {
   return lastMs === undefined && at - startedAt < START_MS ? 'starting' : 'gone'
 }
 
-/** The client has been well as long as the master that has seen it so for longest. */
+/** The client's time in good health is the longest that any master reports. */
 function longest(masters: GatewayPage['masters']): number | null {
   const seconds = masters.flatMap(({ clientSeconds }) => clientSeconds ?? [])
   return seconds.length === 0 ? null : Math.max(...seconds)
@@ -204,7 +207,7 @@ function sinceOf(seconds: number | null, { gatewayAt }: MemberFacts): number | n
   return seconds === null ? null : gatewayAt - seconds * 1_000
 }
 
-/** A member that is gone said its last word before that was noticed. */
+/** A member counts as gone from its last message, not from the time when that was noticed. */
 function beganGone(
   state: MemberState,
   { address }: { readonly address: string },

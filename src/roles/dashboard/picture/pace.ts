@@ -26,7 +26,7 @@ export function createPace(): Pace {
   }
 }
 
-/** Time until a member that is so many blocks behind is level; null where it does not come closer. */
+/** Time until a member that is `behind` blocks behind has caught up; null if it is not gaining. */
 export function levelInMs(behind: number | null, pace: Pace, blockTimeMs: number | null): number | null {
   const gain = pace.gain(blockTimeMs ?? Number.POSITIVE_INFINITY)
   return behind === null || behind === 0 || gain === undefined || gain <= 0 ? null : behind / gain

@@ -1,6 +1,7 @@
 /**
- * Joins what the parts of a cluster tell into the one document of the page. It is pure: sources call it with what they heard and when, and
- * each of them may go and come back. Then its member's state says so, and everything else goes on.
+ * Joins what the parts of a cluster tell into the one document of the page. It is pure: sources call it with
+ * what they heard and when, and each of them may go and come back. Then its member's state says so, and
+ * everything else continues.
  */
 import type { Status } from '#link/link.ts'
 import type { FeedRecord } from '#protocol/feed/frames/records.ts'
@@ -28,7 +29,7 @@ export interface Measured {
   readonly stepsDown: number | null
 }
 
-/** Each source says what it heard. What returns a boolean says whether that is news for the page. */
+/** Sources report through these methods. A boolean result says whether the page has something new to show. */
 export interface Picture {
   /** New blocks of the client's chain, oldest first. */
   clientHad(blocks: readonly HeardBlock[], at: number): void
@@ -99,7 +100,7 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
       const at = ownTime(writtenAtMs)
       if (body.kind === 'beat') clientVersion = body.client.version
       if (body.kind === 'framePart') frameEnded(producer, body, at)
-      // A client that is followed itself knows its head first.
+      // If the client is followed directly, it reports its head sooner than the feed.
       if (body.kind === 'headEvent' && isClientThere !== true) {
         journeys.born(body.head.hash, ownTime(body.heardAtMs ?? 0))
         reorganisation.headIs(body.head.hash, page?.head?.number)
@@ -177,7 +178,7 @@ export function documentOf(page: GatewayPage, at: number): ClusterStatus {
   picture.tick(at)
   const document = picture.document(at)
   const { verdict } = document
-  // One status does not tell since when a condition lasts.
+  // A single status does not show when a condition began.
   return { ...document, verdict: { ...verdict, since: verdict.since === at ? null : verdict.since } }
 }
 

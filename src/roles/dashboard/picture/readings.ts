@@ -26,7 +26,7 @@ export interface Readings {
 }
 
 export function createReadings(forMs: number): Readings {
-  /** Counters as they would be had their process never been started again: so the growth is one difference. */
+  /** Counters adjusted for process restarts, so that growth is a single subtraction. */
   let kept: readonly { readonly atMs: number; readonly totals: Reading }[] = []
   let newest: Reading = new Map()
   /** What the earlier processes of a counter had counted. */
@@ -76,7 +76,10 @@ export function bucketsOf(series: Iterable<readonly [labels: string, count: numb
   return buckets
 }
 
-/** The time within which a share of all was done; null without any. Within a bucket times count as spread evenly. */
+/**
+ * The time within which this share of samples finished; null without samples. Interpolates linearly within a
+ * bucket.
+ */
 export function quantileMs(buckets: Buckets, share: number): number | null {
   const sorted = [...buckets].sort(([a], [b]) => a - b)
   const wanted = (sorted.at(-1)?.[1] ?? 0) * share

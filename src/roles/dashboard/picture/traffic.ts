@@ -6,7 +6,7 @@ const METHODS_MAX = 8
 
 export type Load = Omit<Traffic, 'perSecond' | 'failed'>
 
-/** @param gateway undefined where its metrics were never read */
+/** @param gateway undefined if its metrics were never read */
 export function loadOf(gateway: Readings | undefined, replicas: readonly Readings[]): Load {
   const edge = bucketsOf(gateway?.growth('drover_gateway_request_seconds_bucket') ?? [])
   return {

@@ -12,7 +12,7 @@ const KNOWN_MAX = 256
 
 /** A connection to an execution client that connects again by itself. */
 export interface ChainClient {
-  /** @throws Fault where the client refuses, or is away */
+  /** @throws Fault if the client refuses, or is away */
   call(method: string, params: readonly unknown[]): Promise<unknown>
   connected(): boolean
   /** `onNews` runs at each new head and each new connection. */
@@ -42,7 +42,7 @@ export function followClient({ client, time, had }: ClientSource, scope: Scope):
           ? undefined
           : await blockAt(client, 'eth_getBlockByHash', next.parent)
     }
-    // When the client had the block that it begins with is not known.
+    // The arrival time of the first block is unknown.
     const isFirst = known.size === 0
     for (const { hash } of found) known.add(hash)
     for (const hash of known) if (known.size > KNOWN_MAX) known.delete(hash)

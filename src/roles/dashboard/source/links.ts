@@ -24,7 +24,7 @@ export interface LinkSource {
   readonly lost: (address: string) => void
 }
 
-/** @returns sets the addresses of the members that are followed from now on */
+/** @returns a function that sets the addresses of the members to follow */
 export function followMembers(source: LinkSource, scope: Scope): (addresses: readonly string[]) => void {
   const followed = new Map<string, AbortController>()
   return (addresses) => {
@@ -53,7 +53,7 @@ async function keep(address: string, source: LinkSource, over: AbortSignal): Pro
   }
 }
 
-/** Resolves when the link has ended. @throws Fault where it was never opened */
+/** Resolves when the link has ended. @throws Fault if it was never opened */
 async function listen(address: string, source: LinkSource, over: AbortSignal): Promise<void> {
   const { transport, clock, random, secret } = source
   const connection = await transport.connect(address, { timeoutMs: CONNECT_TIMEOUT_MS })

@@ -10,13 +10,13 @@ import { getText } from './gateway.ts'
 
 const REMEMBERED_MS = 60_000
 const PAUSE_MS = 2_000
-/** Between two looks whether a page has been opened. */
+/** Pause between two checks for an open page. */
 const ALONE_PAUSE_MS = 250
 
 export interface MeterSource {
   /** Name of a member → its HTTP address. The gateway's name is `gateway`. */
   readonly addresses: ReadonlyMap<string, string>
-  /** What the execution client takes, as metrics of ours would tell it; undefined where that is not known. */
+  /** The execution client's resource use, in the form of Drover's metrics; undefined if unknown. */
   readonly readClient: () => Reading | undefined
   readonly http: HttpClient
   readonly clock: Clock
@@ -46,7 +46,7 @@ export async function followMeters(source: MeterSource, signal: AbortSignal): Pr
   }
 }
 
-/** Undefined where the process does not answer. */
+/** Undefined if the process does not answer. */
 async function read(url: string, { http }: MeterSource, signal: AbortSignal): Promise<Reading | undefined> {
   try {
     return readingOf(await getText(`${url}/metrics`, http, signal))

@@ -44,7 +44,7 @@ export class Accounts {
     return account
   }
 
-  /** Of a client without a key. Undefined where the table has no terms for such clients. */
+  /** The account of a client without a key. Undefined if the table has no terms for such clients. */
   ofAddress(address: string): Account | undefined {
     const all = this.#byName.get(ANONYMOUS)
     const known = this.#byAddress.get(address)

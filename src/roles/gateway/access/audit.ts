@@ -1,6 +1,7 @@
 /**
- * The audit log: one line of JSON for each change of a key, each refusal, each sent transaction, and if wanted each
- * request. A line has no key, path, header or parameter. Of a user's text it has only the request id.
+ * The audit log: one line of JSON for each change of a key, each refusal, each sent transaction, and if
+ * wanted each request. A line has no key, path, header or parameter. The request id is its only user-supplied
+ * text.
  */
 import type { Clock } from '#ports/clock.ts'
 import { transactionHash } from '#roles/gateway/transactions/signed.ts'

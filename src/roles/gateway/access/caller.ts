@@ -6,9 +6,9 @@ import type { Account } from './account.ts'
 const REQUEST_ID = /^[\w.:=/+-]{1,128}$/
 
 export interface Caller {
-  /** Behind trusted proxies. */
+  /** The caller's address, resolved through trusted proxies. */
   readonly address: string
-  /** Undefined for an unknown key, and where the gateway has no keys. */
+  /** Undefined for an unknown key, and if the gateway has no keys. */
   readonly account: Account | undefined
   /** Without the key. */
   readonly path: string

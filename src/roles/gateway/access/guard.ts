@@ -50,7 +50,7 @@ export interface GuardOptions {
 }
 
 export interface GuardParts {
-  /** Undefined where no key is needed. */
+  /** Undefined if no key is needed. */
   readonly accounts: Accounts | undefined
   readonly audit: Audit | undefined
   readonly clock: Clock
@@ -196,7 +196,7 @@ export class Guard {
     return { address, account: key === undefined ? accounts.ofAddress(address) : accounts.ofKey(key), path }
   }
 
-  /** The gateway makes an id only where a log can show it. */
+  /** The gateway makes an id only if a log can show it. */
   #idOf(head: HttpHead): string | undefined {
     return requestIdIn(head) ?? (this.#parts.audit && `${this.#idPrefix}-${++this.#ids}`)
   }

@@ -22,7 +22,7 @@ export class Tarpit {
     this.#clock = clock
   }
 
-  /** Counts one request. True where its address has sent too many. */
+  /** Counts one request. True if its address has sent too many. */
   isFlooding(address: string): boolean {
     const nowMs = this.#clock.nowMs()
     if (nowMs - this.#sinceMs >= DELAY_MS) {

@@ -8,7 +8,7 @@ import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import type { Account } from './account.ts'
 import type { Costs } from './costs.ts'
 
-/** So many bytes of a body cost one unit more. */
+/** This many bytes of a body cost one unit more. */
 const UNIT_BYTES = 4_096
 
 export interface Refusal {
@@ -19,7 +19,7 @@ export interface Refusal {
 }
 
 export interface Bill {
-  /** Undefined where it was not read. */
+  /** Undefined if it was not read. */
   readonly body?: Body | undefined
   readonly calls: readonly Call[]
   readonly units: number
@@ -38,7 +38,7 @@ export const NO_SOCKET: Refusal = {
   error: { code: CODE.limit, message: 'this API key may not open another WebSocket' },
 }
 
-/** @param account undefined where the gateway has no keys */
+/** @param account undefined if the gateway has no keys */
 export function charge(
   bytes: Uint8Array,
   account: Account | undefined,
@@ -51,7 +51,7 @@ export function charge(
   let units = ofBytes + Math.max(1, items.length)
   for (const { method } of calls) units += (costs.get(method) ?? 1) - 1
   const refusal = account && (forbidden(calls, account) ?? overRate(units, account, nowMs))
-  // The reading is paid in any case, or else refused bodies could be large at no cost.
+  // Parsing is always charged. Otherwise large refused bodies would cost nothing.
   if (refusal !== undefined) units = ofBytes
   account?.pay(units, refusal === undefined ? calls.length : 0)
   return { body, calls, units, refusal }

@@ -8,7 +8,7 @@ async function rig(says: Server, cacheBytes = 1_000_000) {
   const stage = await openStage({ replicas: [{ says }], cacheBytes })
   const [replica] = stage.replicas
   assert.ok(replica)
-  /** Of these requests in a row, those that reach the replica. */
+  /** Sends the body several times, and counts the requests that reach the replica. */
   const askedOf = async (body: unknown, times = 5): Promise<number> => {
     replica.asked.length = 0
     for (let i = 0; i < times; i++) await stage.post(body)

@@ -22,7 +22,7 @@ import {
 } from './shared-answer.ts'
 
 const FINGERPRINTS = 16_384
-/** Of longer parameters, bytes at even distances are read. */
+/** Longer parameters are sampled at even intervals. */
 const FINGERPRINT_BYTES_MAX = 512
 /** The objects of one entry. */
 const ENTRY_BYTES = 256
@@ -33,7 +33,7 @@ interface UnderWay {
   readonly print: number
   readonly flight: Flight<SharedAnswer>
   readonly body: Uint8Array
-  /** Present where the call is known to be repeated. */
+  /** Present if the call is known to be repeated. */
   call: KeyedCall | undefined
 }
 
@@ -117,7 +117,7 @@ export class AnswerCache {
     return answerFor(call, shared, head)
   }
 
-  /** An answer counts while its replica could be asked, and would name the same verified block. */
+  /** A cached answer is valid while its replica can be asked and still names the same verified block. */
   #find(key: string): SharedAnswer | undefined {
     const young = this.#young.get(key)
     const kept = young ?? this.#old.get(key)

@@ -12,7 +12,7 @@ interface Caller<T> {
 export class Flight<T> implements Asker {
   readonly #first: Asker
   #joined: Set<Caller<T>> | undefined
-  /** Signals cost something to make, so callers are watched only once the answer takes its time. */
+  /** Signals are costly to create, so callers are watched only once the answer is slow. */
   #watched: { readonly all: AbortController; readonly listeners: Map<Caller<T>, () => void> } | undefined
 
   constructor(first: Asker) {

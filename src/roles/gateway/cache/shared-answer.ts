@@ -17,14 +17,14 @@ export interface KeyedCall {
 }
 
 export interface SharedAnswer {
-  /** The response object behind its id. */
+  /** The response object after its id. */
   readonly rest: string | Uint8Array
   /** The head alone decides this answer, so later callers may get it too. */
   readonly isLasting: boolean
   readonly head: HeadContext
   readonly verifiedNumber: number | undefined
   readonly from: Link
-  /** Of the replica's status. */
+  /** The verified block in the replica's status at that time. */
   readonly verifiedThen: number | undefined
 }
 
@@ -47,7 +47,9 @@ function isExact(value: unknown): boolean {
   return typeof value !== 'object' || value === null || Object.values(value).every(isExact)
 }
 
-/** A copy, because the answer's memory is lent. Undefined for a stream, and where another attempt may do better. */
+/**
+ * A copy, because the answer's memory is lent. Undefined for a stream, and if another attempt may do better.
+ */
 export function share({ method, start }: KeyedCall, routed: Routed): SharedAnswer | undefined {
   if (routed.kind !== 'answer' || routed.answer.block === undefined) return undefined
   const { answer, head, from } = routed

@@ -1,6 +1,7 @@
 /**
- * What has changed for the reader of a filter since its last answer. Nothing is kept for each filter: blocks follow from the moves of the
- * served head, logs from those blocks, and transactions are those that the gateway keeps for all filters.
+ * What has changed for the reader of a filter since its last answer. Nothing is kept per filter. Blocks
+ * follow from the moves of the served head, logs from those blocks. Transactions come from one list that the
+ * gateway keeps for all filters.
  */
 import type { ChainEvents } from '#events/chain-events.ts'
 import type { AskBody } from '#events/read-block.ts'
@@ -31,7 +32,7 @@ export interface ChangesParts {
   readonly ask: AskBody
 }
 
-/** Hashes of the blocks that became the head. Undefined where the way to a later head is unknown. */
+/** Hashes of the blocks that became the head. Undefined if the way to a later head is unknown. */
 export async function blockChanges(
   { from, until }: Stretch,
   { heads, events }: ChangesParts,
@@ -47,7 +48,10 @@ export async function blockChanges(
   return { texts, end }
 }
 
-/** Logs that came or went. Undefined as above, or where a removed block cannot be read any more. @throws RpcFailure */
+/**
+ * Logs that were added or removed. Undefined as above, or if a removed block cannot be read any more.
+ * @throws RpcFailure
+ */
 export async function logChanges(
   { from, until }: Stretch,
   wanted: { readonly wishes: LogWishes; readonly bounds: Pick<DeliveredLogs, 'fromBlock' | 'toBlock'> },

@@ -34,7 +34,10 @@ type Response = {
   readonly error?: { readonly code: number; readonly message: string }
 }
 
-/** Gateways before three replicas, whose blocks have one log each, and a master whose client announces transactions. */
+/**
+ * Gateways in front of three replicas, whose blocks have one log each, and a master whose client announces
+ * transactions.
+ */
 async function rig() {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
@@ -123,7 +126,7 @@ class User {
     this.#scope = scope
     this.#clock = clock
   }
-  /** @param isSent false where the user goes away before the answer */
+  /** @param isSent false if the user goes away before the answer */
   async call(method: string, params: readonly unknown[] = [], isSent = true): Promise<Response> {
     const answer = Promise.resolve(
       this.#gateway.handle({

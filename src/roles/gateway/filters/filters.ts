@@ -129,7 +129,7 @@ export class Filters {
     return found
   }
 
-  /** Undefined where it cannot be known any more what has changed. */
+  /** Undefined if it cannot be known any more what has changed. */
   async #read(
     { kind, param, place }: KnownFilter,
     until: ServedPlace,
@@ -153,7 +153,7 @@ export class Filters {
     return { from, atMs: clock.nowMs(), transaction: pending.end(), sinceMs }
   }
 
-  /** Of a record that another gateway has written. */
+  /** The place in a record that another gateway has written. */
   #placeOf({ from, ageMs }: FilterRecord): Place {
     const atMs = this.#parts.clock.nowMs() - ageMs
     return { from, atMs, transaction: 0, sinceMs: atMs - LATE_MS_MAX }

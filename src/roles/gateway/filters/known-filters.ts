@@ -12,7 +12,7 @@ export interface Place {
   readonly from: ServedPlace
   /** When the answer that ended here was made. */
   readonly atMs: number
-  /** The first transaction behind it that the gateway keeps. */
+  /** The first kept transaction after this place. */
   readonly transaction: number
   /** Transactions that were announced before are not for this reader. */
   readonly sinceMs: number
@@ -26,16 +26,16 @@ export interface KnownFilter extends Pick<FilterRecord, 'kind' | 'param'> {
 interface Kept {
   readonly filter: KnownFilter
   readonly readMs: number
-  /** Of its parameter. */
+  /** Length of the filter's parameter. */
   readonly characters: number
-  /** Ends the wish for pending transactions. */
+  /** Unsubscribes from pending transactions. */
   readonly leave: () => void
 }
 
 export class KnownFilters {
   readonly #pending: Pick<Pending, 'want'>
   readonly #clock: Clock
-  /** Those that were not read for the longest are first. */
+  /** Least recently read first. */
   readonly #filters = new Map<string, Kept>()
   #characters = 0
 

@@ -1,4 +1,4 @@
-/** Reads the logs of blocks that came or went. Replicas match them, so only wanted logs travel. */
+/** Reads the logs of blocks that were added or removed. Replicas match them, so only wanted logs travel. */
 import type { AskBody } from '#events/read-block.ts'
 import { fromUtf8, utf8 } from '#kernel/bytes.ts'
 import { collectBody } from '#ports/net/http.ts'
@@ -14,8 +14,8 @@ const ATTEMPTS_MAX = 4
 export type LogWishes = Readonly<Record<string, unknown>>
 
 /**
- * JSON texts of log lists, each without its brackets. Undefined where no replica has one of the blocks any more.
- * @throws RpcFailure -32005 where no replica can answer now, and the replica's own
+ * JSON texts of log lists, each without its brackets. Undefined if no replica has one of the blocks any more.
+ * @throws RpcFailure -32005 if no replica can answer now, and the replica's own
  */
 export async function readLogs(
   blocks: readonly BlockChange[],

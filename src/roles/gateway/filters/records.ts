@@ -15,14 +15,14 @@ import { responseText } from '#wire/link-answer.ts'
 const COPIES = 2
 const ASK_MS_MAX = gatewayLimits.filterRecordTimeMaxMs.value
 const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
-/** Pause between two looks for replicas that can be asked. */
+/** Pause between two checks for replicas that can be asked. */
 const LOOK_MS = 20
-/** One pause of the gateway itself can make all answers of a look late. */
+/** One pause of the gateway itself can make all answers of an attempt late. */
 const LOOKS_MIN = 3
 const SILENT_MS = gatewayLimits.linkSilenceMaxMs.value
 
 export interface FilterRecords {
-  /** The newest record; `unknown` where too few replicas can be asked to know that there is none. */
+  /** The newest record; `unknown` if too few replicas can be asked to know that there is none. */
   find(id: string, asker: Asker): Promise<FilterWord | 'unknown'>
   /** Two replicas hold this record now, or one if there is no other. A newer one that they know is returned. */
   keep(id: string, record: FilterRecord, asker: Asker): Promise<FilterRecord | 'ended' | 'unknown'>
@@ -39,7 +39,7 @@ export function createFilterRecords({
   readonly links: Pick<Links, 'all' | 'members'>
   readonly clock: Clock
 }): FilterRecords {
-  /** Replicas that are not silent, or all of them where each is. */
+  /** Replicas that are not silent, or all replicas if every one is silent. */
   const alive = (): Link[] => {
     const all = links.all('replica')
     const heard = all.filter((link) => clock.nowMs() - (link.heard()?.atMs ?? 0) <= SILENT_MS)
@@ -55,7 +55,7 @@ export function createFilterRecords({
       await clock.sleep(LOOK_MS)
     }
   }
-  /** Undefined where the replica does not answer. */
+  /** Undefined if the replica does not answer. */
   const ask = async (link: Link, asked: FilterAsk, asker: Asker): Promise<FilterWord | undefined> => {
     const outcome = await link.ask({ body: utf8(JSON.stringify(asked)), deadlineMs: ASK_MS_MAX }, asker)
     const text = outcome.kind === 'answer' ? responseText(outcome.answer) : undefined
@@ -87,7 +87,7 @@ export function createFilterRecords({
     }
     const newest = newestOf(words)
     if (newest === null) return 'unknown'
-    // One of them has not heard of the newest yet.
+    // Write again if one of the replicas lacks the newest record.
     const isSame = newest === 'ended' || words.every((word) => readsOf(word) === newest.reads)
     return isSame ? newest : keep(id, newest, asker)
   }

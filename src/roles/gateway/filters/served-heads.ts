@@ -1,6 +1,6 @@
 /**
- * The newest heads that this gateway has served. A reader of changes is told of each of them, as if it had read all the time: a log that
- * came and went between two reads is told twice.
+ * The newest heads that this gateway has served. A reader of changes is told of each of them, as if it had
+ * read all the time. So a log that was added and removed between two reads is reported twice.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ServedPlace } from '#protocol/subscriptions/served-move.ts'

@@ -46,19 +46,20 @@ export function bodyOf(method: string, params: unknown, at?: unknown): Uint8Arra
 }
 
 /**
- * Half of a surrogate pair is U+FFFD to geth, and invalid JSON to strict clients: they answer an invalid call without its id, so its caller
- * waits until its deadline. In the text of JSON.stringify (ECMA-262 §25.5.2.3) only halves are written as escapes.
+ * Half of a surrogate pair is U+FFFD to geth, and invalid JSON to strict clients. They answer an invalid call
+ * without its id, so its caller waits until its deadline. In the text of JSON.stringify (ECMA-262 §25.5.2.3)
+ * only halves are written as escapes.
  */
 export function wellFormed(json: string): string {
   if (!json.includes('\\ud')) return json
   return json.replace(/\\(?:\\|ud[89a-f][0-9a-f]{2})/g, (found) => (found.length === 2 ? found : '\ufffd'))
 }
 
-/** geth's words for that. */
+/** geth's messages for a missing block or state. */
 const NOT_THERE =
   /^(header (for hash )?not found$|unknown block$|missing trie node|(required )?historical state|pruned history|state .* is not available)/
 
-/** Undefined where the master says `retry`: its client is away, slow or under maintenance. */
+/** Undefined if the master says `retry`: its client is away, slow or under maintenance. */
 function readAnswer(response: LinkAnswer): Forwarded | undefined {
   const text = responseText(response)
   return text === undefined ? undefined : forwardedOf(JSON.parse(text))

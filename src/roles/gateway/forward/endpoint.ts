@@ -17,7 +17,7 @@ import { bodyOf, type ClientResponse, type Forwarded, forwardedOf } from './ask-
 
 const TIME_MAX_MS = routeLimits.endpointTimeMaxMs.value
 const TOO_LARGE = forwardedOf({ error: { code: CODE.tooLarge, message: 'response too large' } })
-/** Providers say with these that their own quota is used up. */
+/** Providers use these codes when their quota is used up. */
 const THROTTLED: readonly unknown[] = [CODE.limit, 429]
 
 export interface EndpointParts {
@@ -57,7 +57,7 @@ export class Endpoint {
     return this.#room.admits(client)
   }
 
-  /** Undefined where the server fails or is full. */
+  /** Undefined if the server fails or is full. */
   async ask(method: string, params: unknown, { untilMs, asker }: CallLimits): Promise<Forwarded | undefined> {
     const { http, clock, metrics } = this.#parts
     const { client, signal } = asker

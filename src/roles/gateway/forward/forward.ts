@@ -1,7 +1,8 @@
 /**
- * Asks masters for the reads that no replica can answer: transactions on their way, pending state, history below the horizon. The first
- * master of the order is asked, the next one after 250 ms or at once where the first fails, and the first answer counts.
- * Upstreams are asked only for a call about the chain that no master has answered.
+ * Asks masters for the reads that no replica can answer: pending transactions, pending state, history below
+ * the horizon. The first master of the order is asked, the next one after 250 ms or at once if the first
+ * fails, and the first answer counts. Upstreams are asked only for a call about the chain that no master has
+ * answered.
  */
 import { firstOf } from '#ports/abort.ts'
 import type { Clock, Timer } from '#ports/clock.ts'
@@ -18,7 +19,10 @@ import type { AskUpstreams } from './upstreams.ts'
 const HEDGE_MS = gatewayLimits.forwardHedgeMs.value
 
 export interface Forward {
-  /** The first answer; undefined where no master can be asked. A read of `pending` goes to no client below the served head. */
+  /**
+   * The first answer; undefined if no master can be asked. A read of `pending` goes to no client below the
+   * served head.
+   */
   ask(
     call: ToForward,
     limits: { readonly untilMs: number; readonly asker: Asker },
@@ -88,7 +92,9 @@ async function hedged(
   ask: (link: Link, asker: Asker) => Promise<Forwarded | undefined>,
 ): Promise<Forwarded | undefined> {
   const found = Promise.withResolvers<Forwarded | undefined>()
-  /** That a client does not have the block, or the method: the answer if no other has it. */
+  /**
+   * A reply that the client lacks the block or the method. It is the answer if no other client does better.
+   */
   let without: Forwarded | undefined
   const others = new AbortController()
   const cancel = (): void => others.abort()

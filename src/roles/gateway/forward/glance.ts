@@ -22,7 +22,7 @@ export interface Glance {
   readonly nameHash: number
 }
 
-/** Undefined where a call is, or may be, for another role, or may not be repeated. */
+/** Undefined if a call is, or may be, for another role, or may not be repeated. */
 export function glanceAt(body: Uint8Array): Glance | undefined {
   if (body.length > BODY_BYTES_MAX) return undefined
   const first = body[0]
@@ -48,7 +48,7 @@ const SPACE = ' '.charCodeAt(0)
 const BRACE = '{'.charCodeAt(0)
 const BRACKET = '['.charCodeAt(0)
 const KEY = utf8('"method"')
-/** The distance to move the key, by the byte under its last one (Horspool 1980). */
+/** The shift for each byte that may lie under the key's last byte (Horspool 1980). */
 const MOVES = new Uint8Array(256).fill(KEY.length)
 KEY.subarray(0, -1).forEach((byte, i) => (MOVES[byte] = KEY.length - 1 - i))
 

@@ -1,7 +1,8 @@
 /**
- * A client for development changes its state without a block (`anvil_setBalance`), and no replica learns of that. So
- * beside such a client each read of state has two answers: a replica's, and the client's at the same block. The client
- * has the last word where they differ. While no such client can be asked, the replica's answer counts.
+ * A development client changes its state without a block (`anvil_setBalance`), and no replica learns of that.
+ * So beside such a client each read of state has two answers: a replica's, and the client's at the same
+ * block. The client has the last word if they differ. While no such client can be asked, the replica's answer
+ * counts.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Link, Status } from '#link/link.ts'
@@ -20,7 +21,7 @@ const TIME_MAX_MS = gatewayLimits.lastWordTimeMaxMs.value
 const DIFFERENCES_MAX = gatewayLimits.differencesMax.value
 const REVERTED = 3
 
-/** Proofs are missing: they are true for the header's root, which the client does not change. */
+/** Proofs are left out: they are valid for the header's root, which the client does not change. */
 const VALUES = ['eth_getBalance', 'eth_getTransactionCount', 'eth_getCode', 'eth_getStorageAt'] as const
 const READS: ReadonlySet<string> = new Set([
   ...VALUES,
@@ -35,7 +36,7 @@ export interface LastWord {
   lost(link: Link): void
   /** False for all calls beside a client of a real chain. */
   isWanted(call?: Pick<Call, 'method'>): boolean
-  /** The client's answer where it differs from `own`, the replica's response at this head. */
+  /** The client's answer if it differs from `own`, the replica's response at this head. */
   against(
     own: string,
     call: Call,
@@ -89,8 +90,9 @@ export function createLastWord(parts: {
 }
 
 /**
- * Errors in other words than geth's are none of its state, but a call that is reverted there and not here is. Such
- * clients also take parameters that geth refuses.
+ * Whether the client's answer may override the replica's. A differently worded error says nothing about
+ * state, but a call that reverts only at the client does. Such clients also accept parameters that geth
+ * refuses.
  */
 function isWord({ kind, json }: Forwarded, own: string, { idText }: Call): boolean {
   const error = `{"jsonrpc":"2.0","id":${idText},"error":`

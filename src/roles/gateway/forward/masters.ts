@@ -12,7 +12,7 @@ import type { Links } from '#roles/gateway/route/links.ts'
 const SILENT_MS = gatewayLimits.linkSilenceMaxMs.value
 const LAG_MS_MAX = gatewayLimits.forwardHedgeMs.value
 const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
-/** Pause between two looks for a master that can be asked. */
+/** Pause between two checks for a master that can be asked. */
 const LOOK_MS = 20
 
 export interface Masters {
@@ -25,7 +25,10 @@ export interface Masters {
   atHead(): readonly Link[]
   /** All masters whose client is there, those at the head first. */
   ordered(): readonly Link[]
-  /** The choice once it is not empty. It stays empty for at most half a second: after a start, or right after a new head. */
+  /**
+   * Waits until `choose` returns a master, for at most half a second. The choice is empty after a start, or
+   * right after a new head.
+   */
   wait(choose: () => readonly Link[], untilMs: number, signal?: AbortSignal): Promise<readonly Link[]>
 }
 

@@ -1,6 +1,7 @@
 /**
- * A master's client may be ahead of the served head, or on another branch. It then names a block that the next answer of a replica would
- * deny (P3, P4). Such an answer is fitted to the served head: there the transaction is on its way, and has no receipt.
+ * A master's client may be ahead of the served head, or on another branch. It then names a block that the
+ * next answer of a replica would deny (P3, P4). Such an answer is fitted to the served head: there the
+ * transaction is pending, and has no receipt.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Forwarded } from './ask-master.ts'
@@ -39,7 +40,7 @@ export function atServedHead(
 /** Methods whose answer names the block of a transaction. */
 const PLACED: ReadonlySet<string> = new Set(['eth_getTransactionReceipt', 'eth_getTransactionByHash'])
 
-/** As geth shows a transaction outside of all blocks: without a place, and with the price that it offers. */
+/** A transaction as geth shows a pending one: without a block position, and with the price that it offers. */
 export function pendingObject(transaction: Record<string, unknown>): Record<string, unknown> {
   const gasPrice = transaction['maxFeePerGas'] ?? transaction['gasPrice']
   const nowhere = { blockHash: null, blockNumber: null, blockTimestamp: null, transactionIndex: null }

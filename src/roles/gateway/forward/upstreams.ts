@@ -13,13 +13,13 @@ import { methodOf } from '#rpc/method-table.ts'
 import type { Forwarded, ToForward } from './ask-master.ts'
 import type { CallLimits, Endpoint } from './endpoint.ts'
 
-/** After so long an upstream is asked again for its chain, and for methods that it did not know. */
+/** After this long an upstream is asked again for its chain, and for methods that it did not know. */
 const LEARNED_MS_MAX = 600_000
 const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
 const QUESTION_MS_MAX = 3_000
 const LOOK_MS = 250
 
-/** Undefined where no upstream knows the answer. */
+/** Undefined if no upstream knows the answer. */
 export type AskUpstreams = (call: ToForward, limits: CallLimits) => Promise<Forwarded | undefined>
 
 interface Learned {
@@ -51,7 +51,9 @@ export function createUpstreams(endpoints: readonly Endpoint[], parts: Parts): A
 class Upstream {
   readonly endpoint: Endpoint
   readonly #parts: Parts
-  /** It counts only the gateway's own question, which follows each failure. So no user's heavy calls can open it. */
+  /**
+   * Counts only the gateway's own probe, which follows each failure. So a user's heavy calls cannot open it.
+   */
   readonly #breaker = new Breaker()
   #learned: Learned | undefined
 

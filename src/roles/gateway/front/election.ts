@@ -1,10 +1,12 @@
 /**
- * Chooses the coordinator through the head record, without a lease of the control store (docs/decisions/0024).
+ * Chooses the coordinator through the head record, without a lease of the control store
+ * (docs/decisions/0024).
  *
- * The coordinator reads the record at each tick. A record with its term and no doubt gives it authority for a short
- * time, counted from the sending of the read. A gateway that misses the coordinator marks the record as doubted. A
- * living coordinator removes the mark. If the marked record stays unchanged for longer than authority lasts, any
- * gateway may take the next term. Each write is a compare-and-set, so two terms never have authority at once.
+ * The coordinator reads the record at each tick. A record with its term and no doubt gives it authority for a
+ * short time, counted from the sending of the read. A gateway that misses the coordinator marks the record as
+ * doubted. A live coordinator removes the mark. If the marked record stays unchanged for longer than
+ * authority lasts, any gateway may take the next term. Each write is a compare-and-set, so two terms never
+ * have authority at once.
  */
 import { type FrontStore, readFront, type StoredFront } from '#door/control/front.ts'
 import type { Clock } from '#ports/clock.ts'
@@ -20,7 +22,7 @@ const UNKNOWN_MEMBER = '?'
 export interface ElectionParts {
   readonly control: FrontStore
   readonly clock: Clock
-  /** Since when this gateway waits for a word of the coordinator; Infinity if it does not. */
+  /** Since when this gateway has waited for a message from the coordinator; Infinity if it is not waiting. */
   readonly silentSinceMs: () => number
   /** The floor of this gateway's term; undefined while it is not fit to lead. */
   readonly floorAfter: (floor: FrontHead | undefined) => FrontHead | undefined
@@ -63,7 +65,7 @@ export class Election {
       this.#standFromMs = clock.nowMs() + grantMs
     }
     this.#endTerm()
-    // It has resigned, or has not learned that it had won.
+    // This gateway has resigned, or never learned that it had won.
     if (record?.holder?.id === id) return void (await stored.writeRecord({ ...record, holder: undefined }))
     follow(record?.holder)
     await this.#stand(stored, address)
@@ -111,7 +113,7 @@ export class Election {
     const { writing, inheritedUntilMs } = lead.state
     const grantMsMax = sentMs < inheritedUntilMs ? record.grantMsMax : grantMs
     const authority = { kind: 'authority', untilMs: sentMs + timesOf(grantMs).authorityMs } as const
-    // Before the write, so that grants go on while the store is full.
+    // Before the write, so that grants continue while the store is full.
     if (!record.isDoubted) lead.take(authority)
     if (record.isDoubted || writing !== undefined || grantMsMax !== record.grantMsMax) {
       if (!(await stored.writeRecord({ ...record, ...writing, grantMsMax, isDoubted: false }))) return
@@ -152,7 +154,7 @@ export class Election {
     follow(record.holder)
   }
 
-  /** A gateway that cannot reach a living coordinator doubts it once in each grant time. */
+  /** A gateway that cannot reach a live coordinator doubts it once in each grant time. */
   async #doubt({ writeRecord }: StoredFront, record: HeadRecord): Promise<void> {
     const { clock, control } = this.#parts
     if (clock.nowMs() < this.#doubtFromMs || !this.#missesCoordinator()) return

@@ -73,7 +73,7 @@ export class Feeds {
     return state === undefined ? [] : holdersOf(state, decided)
   }
 
-  /** From now on `hasReachedEnd` speaks of ends that are read after this call. */
+  /** From now on `hasReachedEnd` refers to feed ends that are read after this call. */
   readEndsAgain(): void {
     for (const { view } of this.#feeds.values()) view.take({ kind: 'readEnd', nonce: this.#nonce() })
   }

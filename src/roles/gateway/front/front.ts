@@ -75,7 +75,7 @@ export class Front implements Head {
 
   /** Takes part in the front until the scope is closed. */
   constructor(given: FrontSettings, parts: FrontParts, scope: Scope) {
-    // A restarted gateway cannot speak for the grants of its earlier life.
+    // A restarted gateway cannot speak for the grants of its earlier run.
     const life = toHex(parts.random.bytes(LIFE_ID_BYTES)).slice(2)
     const settings = { ...given, id: `${given.id.slice(0, NAME_CHARACTERS_MAX)}/${life}` }
     this.#settings = settings
@@ -276,7 +276,7 @@ export class Front implements Head {
     return first && this.#feeds.ready(first.feed, 0)
   }
 
-  /** The same, unless no coordinator would go there. */
+  /** Like `#own`, but undefined if no coordinator would move to that head. */
   #proposal(): FrontHead | undefined {
     const [own, granted] = [this.#own(), this.#grant.head()]
     return own && granted && nextAfter(granted, own) !== own ? undefined : own

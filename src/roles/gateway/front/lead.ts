@@ -23,7 +23,7 @@ export class Lead {
   readonly state: Coordinator
   readonly #parts: LeadParts
   readonly #switcher: Switcher
-  /** An index that another gateway could serve, and this one not. */
+  /** An index that another gateway could serve, but this one cannot. */
   #missed: { readonly index: number; readonly sinceMs: number } | undefined
   #isOutranked = false
 
@@ -44,7 +44,7 @@ export class Lead {
 
   hear(from: string, { message, ready = -1, feeds }: FromGateway): void {
     if (ready > this.#ownIndex()) this.#missed ??= { index: ready, sinceMs: this.#parts.clock.nowMs() }
-    // After the loss of the head record, terms begin again. Gateways are deaf to those below their own.
+    // After the loss of the head record, terms begin again. Gateways ignore terms below their own.
     if (message.kind !== 'leave' && message.round.term > this.state.round.term) this.#isOutranked = true
     this.take({ kind: 'message', from, message })
     this.#switcher.hear(from, feeds)

@@ -82,7 +82,9 @@ export class Lines {
     })
   }
 
-  /** Dials this coordinator, unless a line to it works. A silent connection may be dead without a reset. */
+  /**
+   * Dials this coordinator, unless a connection to it works. A silent connection may be dead without a reset.
+   */
   follow(holder: HeadRecord['holder']): void {
     const { id, grantMs } = this.#settings
     const nowMs = this.#parts.clock.nowMs()

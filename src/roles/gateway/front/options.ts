@@ -48,7 +48,7 @@ export const frontOptions = {
 
 export interface FrontSettings extends OptionValues<typeof frontOptions> {
   readonly frontListen: string
-  /** Of the gateway. */
+  /** The gateway's id. */
   readonly id: string
   readonly secret: string | undefined
 }
@@ -59,9 +59,12 @@ export function timesOf(grantMs: number) {
     tickMs: grantMs / 20,
     /** Age of a grant at which the next is asked for. */
     renewMs: grantMs / 4,
-    /** A coordinator that leaves an ask unanswered for so long is doubted. */
+    /** A coordinator that leaves a request unanswered for this long is doubted. */
     silenceMs: grantMs / 8,
-    /** One look at the head record gives authority for so long. Gateways of all releases must agree on this share. */
+    /**
+     * One read of the head record gives authority for this long. Gateways of all releases must agree on this
+     * share.
+     */
     authorityMs: 0.3 * grantMs,
     /** The slowest change of coordinator is over by then. */
     recoveryMs: 2 * grantMs,

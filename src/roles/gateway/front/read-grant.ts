@@ -10,7 +10,7 @@ import {
 import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
 import { timesOf } from './options.ts'
 
-/** A wall clock that gains so much at once may mean that the machine was suspended, with its monotonic clock. */
+/** A wall clock jump of this size may mean that the machine, and its monotonic clock, was suspended. */
 const JUMP_MS = 50
 
 export interface ReadGrantParts {
@@ -22,7 +22,7 @@ export interface ReadGrantParts {
 }
 
 export class ReadGrant {
-  /** Since when an ask waits for any word of the coordinator; Infinity if none does. */
+  /** Since when a request has waited for any message from the coordinator; Infinity if none is waiting. */
   silentSinceMs = -Infinity
   readonly #holder = createHolder()
   readonly #times: ReturnType<typeof timesOf>
@@ -38,7 +38,7 @@ export class ReadGrant {
     this.#parts = parts
   }
 
-  /** The head of the newest grant, also if that is over. */
+  /** The head of the newest grant, even if the grant has expired. */
   head(): FrontHead | undefined {
     return this.#holder.head
   }
@@ -86,7 +86,7 @@ export class ReadGrant {
     if (this.#parts.clock.nowMs() >= this.#askedMs + (this.#isAsking ? tickMs / 2 : renewMs)) this.ask()
   }
 
-  /** A net, not a proof: the wall clock of a resumed machine may be corrected late. */
+  /** A safety net, not a proof: the wall clock of a resumed machine may be corrected late. */
   checkClock(): void {
     const { clock, suspended } = this.#parts
     const aheadMs = clock.wallMs() - clock.nowMs()

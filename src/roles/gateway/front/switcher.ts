@@ -18,7 +18,7 @@ import type { FrontSettings } from './options.ts'
 
 /** A feed that is always a moment late never reaches a moving head. So the head waits for a feed that is this near. */
 const NEAR_BLOCKS = 4
-/** It waits for one grant time, once in so many. */
+/** The head waits for one grant time, once in this many grant times. */
 const WAIT_EVERY_GRANTS = 10
 
 const WHY = {
@@ -121,7 +121,7 @@ export class Switcher {
   #failOver(served: FrontHead): void {
     const { feeds, clock, random } = this.#parts
     const { failoverMs } = this.#settings
-    // By the feed's own head: the served one also stands still for a dead gateway.
+    // Judge by the feed's own head, because a dead gateway also stalls the served head.
     const own = feeds.ready(served.feed, switchesOf(served)) ?? served
     const mine = new Set(feeds.whole().map(({ feed }) => feed))
     const isBetter = (number: number): boolean => number > own.head.number || !mine.has(served.feed)
@@ -197,7 +197,7 @@ export class Switcher {
   }
 }
 
-/** So that one that always fails does not hide the others. */
+/** A random choice, so that a candidate that always fails does not hide the others. */
 function anyOf<T>(some: readonly T[], random: Random): T {
   return some[Math.floor(random.unit() * some.length)] as T
 }

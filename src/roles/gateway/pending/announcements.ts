@@ -1,13 +1,16 @@
 /**
- * Tells the news among the announcements of several execution clients. Each client announces a transaction once, and again when a
- * reorganisation takes it out of the chain. So the n-th announcement of one client is news unless another client has made its n-th before.
+ * Deduplicates the announcements of several execution clients. Each client announces a transaction once, and
+ * again when a reorganisation takes it out of the chain. So the n-th announcement of one client is news
+ * unless another client has made its n-th before.
  */
 import type { Hex } from '#kernel/bytes.ts'
 
 export interface Announcements<Client> {
   /** Whether users should hear of the transaction now. */
   isNews(client: Client, hash: Hex): boolean
-  /** Forgets a client. It may come back and announce all its transactions again, which is no news. */
+  /**
+   * Forgets a client. It may come back and announce all its transactions again, which does not count as news.
+   */
   lost(client: Client): void
 }
 

@@ -11,8 +11,8 @@ import type { Announced } from './pending.ts'
 const AT_ONCE_MAX = gatewayLimits.forwardsMax.value
 
 /**
- * The JSON text of each transaction as it was before a block had it; undefined where no client has it any more, because another one took
- * its nonce.
+ * The JSON text of each transaction as it was before a block had it; undefined if no client has it any more,
+ * because another one took its nonce.
  */
 export type PendingObjects = (
   announced: readonly Announced[],

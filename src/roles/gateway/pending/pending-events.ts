@@ -1,6 +1,6 @@
 /**
- * Pending transactions for subscriptions. Hashes are told as they come. Whole transactions are looked up first, some at a time and in their
- * order; a flood of them is cut and counted.
+ * Pending transactions for subscriptions. Hashes are sent as they come. Whole transactions are looked up
+ * first, some at a time and in their order; a flood of them is cut and counted.
  */
 import { createBroadcast } from '#events/broadcast.ts'
 import type { PendingEvents, PendingReader } from '#events/pending-events.ts'
@@ -37,7 +37,7 @@ export function createPendingEvents(parts: {
     tell: ({ tell }, result) => tell(result),
     behind: ({ lost }) => lost('behind'),
   })
-  /** A master that begins to tell them begins with older ones. */
+  /** A master starts by sending older transactions, which new readers must not get. */
   const tellAll = (form: keyof typeof readers, { atMs }: Announced, json: string): void => {
     const due = [...readers[form]].filter(({ sinceMs }) => atMs >= sinceMs)
     broadcast(due, utf8(json), undefined)

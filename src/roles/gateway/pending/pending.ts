@@ -1,6 +1,7 @@
 /**
- * The pending transactions of the cluster: what the clients of all masters announce, each transaction once. Masters are asked for them while
- * a subscription or a filter wants them. Only hashes travel on the links. `objects.ts` looks up the rest where a user wants it.
+ * The pending transactions of the cluster: what the clients of all masters announce, each transaction once.
+ * Masters are asked for them while a subscription or a filter wants them. Only hashes travel on the links.
+ * `objects.ts` looks up the rest if a user wants it.
  */
 import type { Hex } from '#kernel/bytes.ts'
 import type { Link } from '#link/link.ts'
@@ -12,7 +13,7 @@ import { createAnnouncements } from './announcements.ts'
 
 const KEPT_MAX = gatewayLimits.keptPendingMax.value
 const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
-/** Pause between two looks for the masters that are not heard yet. */
+/** Pause between two checks for the masters that are not heard yet. */
 const LOOK_MS = 5
 
 export interface Announced {
@@ -24,11 +25,14 @@ export interface Announced {
 }
 
 export interface Pending {
-  /** Masters tell pending transactions from now on, until the returned function is called. */
+  /** Masters report pending transactions from now on, until the returned function is called. */
   want(onNews?: (news: readonly Announced[]) => void): () => void
-  /** Resolves when the client of every master is heard, or after half a second; undefined where that is so now, or no user wants it. */
+  /**
+   * Resolves when every master's client is heard, or after half a second. Undefined if all are heard already,
+   * or no user wants pending transactions.
+   */
   begun(): Promise<void> | undefined
-  /** Transactions that were announced since the first call of `want`: the place behind the newest one. */
+  /** The count of transactions announced since the first `want`, which is the place after the newest one. */
   end(): number
   /** The newest ones from this place on. */
   from(place: number): readonly Announced[]
@@ -75,7 +79,7 @@ export function createPending(parts: { readonly clock: Clock; readonly metrics: 
     end: () => end,
     from: (place) => kept.slice(Math.max(0, kept.length - (end - place))),
     heard(by, transactions) {
-      if (wanting.size === 0) return // told before the master heard that no user wants them
+      if (wanting.size === 0) return // sent before the master heard that no user wants them
       masters.set(by, true)
       const nowMs = clock.nowMs()
       const news = transactions

@@ -1,6 +1,6 @@
 /**
- * Sends a body to a holder, and keeps the books of loads and circuit breakers. A light read that takes too long goes
- * to a second replica at the same head, and the first answer counts (Dean and Barroso, "The Tail at Scale", 2013).
+ * Sends a body to a holder, and tracks loads and circuit breakers. A light read that takes too long goes to a
+ * second replica at the same head, and the first answer counts (Dean and Barroso, "The Tail at Scale", 2013).
  * Such hedges have a budget, so that they do not double the load of a cluster that is slow everywhere.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
@@ -30,7 +30,7 @@ export interface Attempt {
   /** The holder that `outcome` comes from. It changes when a hedge wins. */
   holder: Holder
   readonly outcome: Promise<Outcome>
-  /** A hedge that is under way. Where this attempt fails, it is the next one. */
+  /** A hedge that is under way. If this attempt fails, it is the next one. */
   hedge: Hedge | undefined
 }
 

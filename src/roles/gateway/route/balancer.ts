@@ -81,7 +81,9 @@ export class Balancer {
   }
 }
 
-/** Long work runs in compute threads and delays no light read. A replica reports that of all gateways. */
+/**
+ * Long work runs in compute threads and delays no light read. A replica reports its load from all gateways.
+ */
 export function loadOf({ link, heavy }: Holder, lane: Needs['lane']): number {
   if (lane === 'light') return link.inFlight() - heavy
   const status = link.heard()?.status

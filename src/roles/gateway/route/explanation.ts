@@ -1,4 +1,6 @@
-/** The way of one request, for the header `X-Drover-Explain`. Steps name members and never their addresses. */
+/**
+ * The route of one request, for the header `X-Drover-Explain`. Steps name members and never their addresses.
+ */
 const CHARACTERS_MAX = 2_000
 
 export class Explanation {

@@ -79,7 +79,9 @@ export function openLinks(
   scope: Scope,
 ): Links {
   const links = new Map<string, Link>()
-  /** Of each member, by its address: what ends each of its streams, the first one's first. An address may change its role. */
+  /**
+   * By member address: the abort controller of each stream, in stream order. An address may change its role.
+   */
   const streams: Record<MemberRole, Map<string, AbortController[]>> = {
     replica: new Map(),
     master: new Map(),
@@ -131,11 +133,11 @@ export function openLinks(
     if (link.address === link.group) keepStreams(role, link.group, link.member.streams)
   }
 
-  /** From connecting to the loss of the stream. @throws Fault where it was never opened */
+  /** From connecting to the loss of the stream. @throws Fault if it was never opened */
   const live = async (stream: Stream, signal: AbortSignal): Promise<void> => {
     const { role, address, group, left } = stream
     const connection = await parts.transport.connect(address, { timeoutMs: CONNECT_TIMEOUT_MS })
-    // An abort while it was connecting has had no listener.
+    // An abort during connecting had no listener.
     if (signal.aborted || left.aborted) return connection.close()
     const close = (): void => connection.close()
     const over = Promise.withResolvers<'over'>()
@@ -274,9 +276,10 @@ function otherFeed(member: Member, ours: Identity): string | undefined {
 }
 
 /**
- * Replicas with different options name different heads for one feed position. A new one is compared with those that are linked now, so an
- * operator can change the option of one replica after the other: the changed ones are taken when the last unchanged one has left. An option
- * that one of two releases does not know is not compared.
+ * Replicas with different options name different heads for one feed position. A new one is compared with
+ * those that are linked now, so an operator can change the option of one replica after the other. The changed
+ * ones are accepted when the last unchanged one has left. An option that one of two releases does not know is
+ * not compared.
  */
 function otherOption({ group, member }: Link, linked: Iterable<Link>): string | undefined {
   for (const other of linked) {

@@ -9,7 +9,7 @@ export interface Needs {
   readonly lane: 'light' | 'heavy'
 }
 
-/** Of the gateway's own reads of blocks, receipts and logs. */
+/** The needs of the gateway's own reads of blocks, receipts and logs. */
 export const BLOCK_READS: Needs = { part: 'index', lane: 'heavy' }
 
 export function needsOf(method: string): Needs {

@@ -7,7 +7,7 @@ export interface Rate {
   count(): void
   total(): number
   perSecond(): number
-  /** With the second that has begun. */
+  /** Includes the current second. */
   inLastMinute(): number
 }
 

@@ -60,7 +60,8 @@ export async function refer(body: Uint8Array, first: Answered, ask: AskFitting):
     if (reachOf(next.from).chainFrom < reachOf(from).chainFrom) from = next.from
     open = open.filter(({ index }) => items[index]?.kind === 'forward')
   }
-  // Not to a master: no replica has checked these calls against the served chain, and the client would get all reads.
+  // Do not forward these calls to a master. No replica has checked them against the served chain, and the
+  // client would get all reads.
   for (const { index } of open.filter(lacksItsPart))
     items[index] = { kind: 'retry', json: (items[index] as Referred).otherwise }
   return { answer: { ...first.answer, items }, from }
@@ -121,7 +122,7 @@ function reachOf({ member: { holds = 'all', keepsTrie = false }, heard }: Link) 
   }
 }
 
-/** Undefined where the call names no number: it has a hash of a block or of a transaction. */
+/** Undefined if the call names no number: it has a hash of a block or of a transaction. */
 function oldestBlockOf({ method, params }: Call): number | 'pending' | undefined {
   const place = methodOf(method)?.block
   if (place === undefined || !Array.isArray(params) || method === 'eth_feeHistory') return undefined

@@ -202,7 +202,8 @@ test('a slow replica does not hold the head back, and is asked again once it has
 test('what nobody holds any more after a reorg is bound again to the new head', async () => {
   const { ask, replicas, clock, scope } = await rig([5, 5, 5])
   const branch = headAt(6, block(104, 1))
-  // Two have left the old branch, but the word of it is under way: they are asked at the old head and do not hold it.
+  // Two have left the old branch, but the gateway does not know yet. They are asked at the old head and do
+  // not hold it.
   for (const replica of replicas)
     replica.answer = async (body, { head }) =>
       head.position === 5 ? { kind: 'notHeld' } : echoHead(body, head)

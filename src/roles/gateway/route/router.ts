@@ -39,7 +39,7 @@ export interface Asking {
   readonly minBlock: number
   readonly untilMs: number
   readonly asker: Asker
-  /** False where a call of the body may not run twice. */
+  /** False if a call of the body may not run twice. */
   readonly repeatable: boolean
   /** Undefined for the gateway's own reads of blocks. */
   readonly needs?: Needs | undefined
@@ -48,7 +48,7 @@ export interface Asking {
 export interface Router {
   /** Answers the body at one head whose number is at least `minBlock`. */
   ask(body: Uint8Array, limits: Asking): Promise<Routed>
-  /** The head that `ask` would bind to now; undefined where it would wait. */
+  /** The head that `ask` would bind to now; undefined if it would wait. */
   boundNow(limits: Pick<Asking, 'minBlock' | 'asker'>): HeadContext | undefined
   /** The served head once it is at least `minBlock`, waited for as long as a request may wait. */
   head(minBlock: number, asker: Asker): Promise<HeadContext | undefined>
@@ -122,7 +122,7 @@ class Journey implements Errand {
       }
       const outcome = await attempt.outcome
       attempts.end(attempt, outcome)
-      // Another attempt after these needs a later head than that of the burst.
+      // After these outcomes, another attempt needs a later head than that of the burst.
       if (outcome.kind === 'notHeld' || outcome.kind === 'answer') this.#burst = undefined
       if (outcome.kind !== 'answer') {
         if (!this.#goesOnAfter(attempt, outcome)) break

@@ -5,7 +5,7 @@
 import type { Random } from '#ports/random.ts'
 import { METHODS } from '#rpc/method-table.ts'
 
-/** After so many samples the distance between two doubles. */
+/** After this many samples the distance between two doubles. */
 const SAMPLES_PER_STRIDE = 64
 const READ_BYTES_MAX = 1_024
 const TOPIC = /"method"\s*:\s*"(\w{1,64})"|"(?:to|address)"[\s:[]*"(0x[\da-fA-F]{40})"/g
@@ -17,7 +17,7 @@ export class Topics {
   readonly #decoder = new TextDecoder()
   #counts: Counts = { methods: new Map(), contracts: new Map() }
   #samples = 0
-  /** The requests that the next sample stands for, and those until it. At 0 nothing is sampled. */
+  /** How many requests the next sample stands for, and how many remain until it. At 0 nothing is sampled. */
   #stride = 0
   #left = 0
 

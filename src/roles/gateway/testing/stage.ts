@@ -1,4 +1,6 @@
-/** A whole gateway before stubs of replicas, masters and servers outside the cluster, on virtual time. */
+/**
+ * A whole gateway in front of stubs of replicas, masters and servers outside the cluster, on virtual time.
+ */
 import { fromUtf8, utf8 } from '#kernel/bytes.ts'
 import { createPrng } from '#kernel/prng.ts'
 import { createDirectory } from '#ports/directory.ts'

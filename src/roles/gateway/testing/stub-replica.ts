@@ -11,7 +11,7 @@ import type { Answer } from '#rpc/answer.ts'
 import { type LinkPort, openLinkPort } from '#link/port.ts'
 import type { LinkPortParts } from '#link/port-parts.ts'
 
-/** Of all stubs: their addresses are not on this machine. */
+/** The secret of all stubs, because their addresses are not on this machine. */
 export const SECRET = 'sesame'
 
 export function block(number: number, branch = 0): BlockRef {

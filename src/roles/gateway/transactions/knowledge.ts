@@ -1,4 +1,6 @@
-/** Answers about transactions on their way. They join the pools of all masters' clients with the gateway's ledger. */
+/**
+ * Answers about pending transactions. They join the pools of all masters' clients with the gateway's ledger.
+ */
 import type { Hex } from '#kernel/bytes.ts'
 import type { Forwarded } from '#roles/gateway/forward/ask-master.ts'
 import type { CallLimits } from '#roles/gateway/forward/endpoint.ts'
@@ -33,7 +35,10 @@ export async function pendingNonce(
   )
 }
 
-/** The result of `drover_transactionStatus` for a transaction in no block of a replica. Undefined where it is not known. */
+/**
+ * The result of `drover_transactionStatus` for a transaction in no block of a replica. Undefined if it is not
+ * known.
+ */
 export async function transactionStatus(
   hash: string,
   { searched, ...limits }: CallLimits & { readonly searched: Searched },

@@ -26,7 +26,7 @@ export interface Waiting extends Accepted {
   readonly raw: string
   readonly sinceMs: number
   sentMs: number
-  /** The error message, where the last broadcast was refused. */
+  /** The error message, if the last broadcast was refused. */
   refusal: string | undefined
 }
 
@@ -54,7 +54,7 @@ export class Ledger {
   /** An earlier transaction of the same place is replaced, in either lane. */
   accept(accepted: Accepted, raw: string): void {
     const { hash, place, lane } = accepted
-    // Any stranger can send a public transaction again. That must not take it over, or bring back a replaced one.
+    // Any user can resend a public transaction. That must not change its owner, or revive a replaced one.
     const known = this.#waiting.get(hash) ?? this.#ended.get(hash)
     if (known?.lane === 'public' && known.status !== 'dropped' && known.client !== accepted.client) return
     const nowMs = this.#clock.nowMs()

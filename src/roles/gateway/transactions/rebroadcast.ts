@@ -75,7 +75,7 @@ async function again(one: Waiting, { lanes, clock }: Parts): Promise<void> {
     one.refusal = messageIn(answer)?.slice(0, REFUSAL_CHARACTERS_MAX)
 }
 
-/** The end that each transaction has found at the served head. Undefined where no replica answers. */
+/** The outcome of each transaction at the served head. Undefined if no replica answers. */
 async function lookUp(due: readonly Waiting[], { router, clock }: Parts, signal: AbortSignal) {
   const senders = [...new Set(due.flatMap(({ place }) => place?.from ?? []))]
   const calls = [
@@ -91,7 +91,7 @@ async function lookUp(due: readonly Waiting[], { router, clock }: Parts, signal:
     if (resultIn(items[i]) !== undefined) return 'included'
     if (items[i]?.kind === 'retry') return undefined
     const count = place && resultIn(items[due.length + senders.indexOf(place.from)])
-    // Where replicas lack the sender's nonce, a client's word of the last round counts.
+    // If replicas lack the sender's nonce, a client's refusal from the last round decides.
     const isUsed = place && count !== undefined ? Number(count) > place.nonce : NONCE_USED.test(refusal ?? '')
     return isUsed ? 'replaced' : undefined
   })

@@ -18,9 +18,9 @@ import { resultIn } from './rebroadcast.ts'
 import { placeOf } from './signed.ts'
 import type { Submit } from './submit.ts'
 
-/** geth's, without its options. */
+/** geth's defaults. */
 const TIMEOUT_MS = 20_000
-/** Left of the request's time for its answer. */
+/** The part of the request's time that is reserved for its answer. */
 const SPARE_MS = 1_000
 const WAITING_MAX = gatewayLimits.receiptWaitsMax.value
 /** geth's code. */
@@ -32,7 +32,7 @@ interface Limits {
 }
 
 export interface Send {
-  /** The hash, or the refusal of a client; undefined where no master can be asked. */
+  /** The hash, or the refusal of a client; undefined if no master can be asked. */
   send(params: unknown, limits: Limits): Promise<Forwarded | undefined>
   /** The same through the private relays. `send` does this too for a private user. */
   sendPrivate(params: unknown, limits: Limits): Promise<Forwarded | undefined>
@@ -62,7 +62,7 @@ export function createSend(parts: {
   const send: Send['send'] = (params, limits) =>
     sendIn(limits.asker.isPrivate ? 'private' : 'public', params, limits)
 
-  /** JSON text of the receipt; undefined where no served block has the transaction in time. */
+  /** JSON text of the receipt; undefined if no served block has the transaction in time. */
   const receiptOf = async (hash: string, limits: Limits): Promise<string | undefined> => {
     const call = { jsonrpc: '2.0', id: 1, method: 'eth_getTransactionReceipt', params: [hash] }
     const body = utf8(JSON.stringify(call))
@@ -71,7 +71,8 @@ export function createSend(parts: {
       const found = routed.kind === 'answer' ? resultIn(routed.answer.items[0]) : undefined
       if (routed.kind === 'answer') routed.answer.free?.()
       if (found !== undefined) return JSON.stringify(found)
-      // For the next block, or half a second: after a reorganisation the next one may have the same number.
+      // Wait for the next block, or half a second: after a reorganisation the next one may have the same
+      // number.
       const next = routed.kind === 'answer' ? routed.head.head.number + 1 : Number.MAX_SAFE_INTEGER
       await router.head(next, limits.asker)
     }

@@ -15,7 +15,7 @@ export interface Place {
   readonly nonce: number
 }
 
-/** @param params of `eth_sendRawTransaction`; undefined is returned where they hold no bytes */
+/** @param params of `eth_sendRawTransaction`; undefined is returned if they hold no bytes */
 export function transactionHash(params: unknown): Hex | undefined {
   return reading(params, (bytes) => toHex(keccak256(bytes)))
 }

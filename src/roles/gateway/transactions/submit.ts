@@ -1,7 +1,7 @@
 /**
  * Gives a raw transaction to the client of every master that is alive, because any of them may build the next
- * block. The answer is that of the clients at the head. A client that lags accepts nonces that are used already,
- * so its acceptance counts only where no client at the head answers.
+ * block. The answer is that of the clients at the head. A client that lags accepts nonces that are used
+ * already, so its acceptance counts only if no client at the head answers.
  */
 import type { ClientKey } from '#kernel/client/room.ts'
 import type { Clock } from '#ports/clock.ts'
@@ -28,7 +28,7 @@ const NO_RELAY = forwardedOf({
   error: { code: CODE.server, message: 'this gateway has no private relay: the transaction was not sent' },
 })
 
-/** Undefined where no master can be asked. A transaction that was known before is a success. */
+/** Undefined if no master can be asked. A transaction that was known before is a success. */
 export type Submit = (params: unknown, untilMs: number, client?: ClientKey) => Promise<Forwarded | undefined>
 
 export function createSubmit({
@@ -113,7 +113,7 @@ export function messageIn({ kind, json }: Forwarded): string | undefined {
   return kind === 'error' ? String(JSON.parse(json).message) : undefined
 }
 
-/** Resolves as soon as `isSo`, asked again at each change, or when the time is over. */
+/** Resolves when `isSo` is true or the time is over. It checks `isSo` at each change. */
 async function until(
   isSo: () => boolean,
   parts: { readonly changed: Set<() => void>; readonly clock: Clock; readonly timeMs: number },

@@ -21,7 +21,7 @@ import { isClientTrouble, type Session } from '#roles/master/session/session.ts'
 
 const AGAIN_MS_MAX = masterLimits.engineAgainMaxMs.value
 const BEHIND_MS_MIN = masterLimits.clientBehindTimeMaxMs.value
-/** The client's head is moved after so many blocks, and after the last. */
+/** The client's head is moved after this many blocks, and after the last. */
 const MOVED_EVERY_BLOCKS = 64
 /** Pause between two checks whether the master's store has reached a block. */
 const OWN_LOOK_MS = 50

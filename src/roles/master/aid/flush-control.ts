@@ -47,21 +47,21 @@ export async function controlFlushes(
     return 'error' in set ? { kind: 'refused', why: whyNot(set.error) } : { kind: 'kept' }
   }
 
-  /** Between the lease and its end. True where the flush has happened. */
+  /** The work under the lease. True if the flush has happened. */
   const flush = async (lease: bigint): Promise<boolean> => {
     const from = await fetchRef(client, 'latest')
     await client.call('debug_setTrieFlushInterval', [NOW])
     if (from === undefined) return false
     for (;;) {
       await clock.sleep(beatMs, signal)
-      // Being asked, the master knows that the work goes on.
+      // Each status call tells the master that the work is still running.
       if (!maintenance.status(lease).open.some((one) => BigInt(`0x${one.lease}`) === lease)) return false
       const head = await fetchRef(client, 'latest').catch(unlessTrouble)
       if (head !== undefined && head.number >= from.number + HEADS_AFTER) return true
     }
   }
 
-  /** True where the flush has happened. */
+  /** True if the flush has happened. */
   const flushUnderLease = async (): Promise<boolean> => {
     const wish = { reason: REASON, others: OTHERS, alarmAfterMs: ALARM_AFTER_MS, override: false }
     const answer = await maintenance.begin(wish, signal)
@@ -72,7 +72,7 @@ export async function controlFlushes(
     try {
       return await flush(answer.lease)
     } finally {
-      await keepLong().catch(unlessTrouble) // what fails now is done at the next look
+      await keepLong().catch(unlessTrouble) // the next check retries a failure
       if (!signal.aborted) maintenance.end()
     }
   }
@@ -128,7 +128,7 @@ function whyNot({ code, message }: RpcError): string {
 
 const UNITS_MS = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1, us: 1e-3, µs: 1e-3, μs: 1e-3, ns: 1e-6 } as const
 
-/** A duration as Go writes it (`1h30m0s`, `1.5s`, `0s`), in milliseconds; NaN for what is none. */
+/** A duration as Go writes it (`1h30m0s`, `1.5s`, `0s`), in milliseconds; NaN for other text. */
 export function goDurationMs(text: string): number {
   const parts = [...text.matchAll(/(\d+(?:\.\d+)?)(h|ms|us|µs|μs|ns|m|s)/g)]
   if (parts.length === 0 || parts.map(([part]) => part).join('') !== text.replace(/^-/, '')) return Number.NaN

@@ -15,7 +15,7 @@ const NO_BLOCK = `0x${'00'.repeat(32)}`
 /** The name of this aid in the log and in `drover maintain --status`. */
 export const WHAT = 'engine help'
 
-/** False where the client's head is not where it was left, because a consensus client moves it, or does not move. */
+/** False if a consensus client has moved the client's head meanwhile, or if the head does not move. */
 export async function moveHead(
   { parts: { client }, aids }: Session,
   engine: EngineClient,
@@ -31,7 +31,7 @@ export async function moveHead(
     return false
   }
   const heads = readBack.heads()
-  // Only up, and only what is on the way to this head; no block means that the client keeps its own.
+  // Marks only move up, and never past this head. With NO_BLOCK the client keeps its own mark.
   const up = (ours: BlockRef | undefined, theirs: BlockRef | undefined): string =>
     ours !== undefined && ours.number <= to.number && ours.number > (theirs?.number ?? 0)
       ? ours.hash
@@ -59,7 +59,7 @@ export async function moveHead(
   return true
 }
 
-/** Undefined for VALID. SYNCING and ACCEPTED say that it has not the parents, or not their state. */
+/** Undefined for VALID. SYNCING and ACCEPTED mean that the client lacks the parents or their state. */
 export function refusalOf(outcome: RpcOutcome, statusIn: (result: unknown) => unknown): string | undefined {
   if ('error' in outcome) return outcome.error.message
   const { status, validationError } = (statusIn(outcome.result) ?? {}) as {
@@ -71,7 +71,7 @@ export function refusalOf(outcome: RpcOutcome, statusIn: (result: unknown) => un
     : `${status ?? 'no status'}${validationError ? ` (${validationError})` : ''}`
 }
 
-/** Undefined where it is done; else why not, and what an operator can do. */
+/** Undefined on success. Otherwise the reason, and what an operator can do. */
 export async function forgetKnownBlocks(
   client: ExecutionClient,
   head: BlockRef,

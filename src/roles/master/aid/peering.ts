@@ -109,12 +109,12 @@ function othersIn(
   return others
 }
 
-/** Of two clients the one that dials first. */
+/** Decides which of two clients dials first. */
 function dials(own: string, other: string): boolean {
   return (keyOf(own) as string) < (keyOf(other) as string)
 }
 
-/** The public key of an enode, lower case; undefined where it is none. */
+/** The public key of an enode, lower case; undefined if the text is not an enode. */
 function keyOf(enode: string): string | undefined {
   return ENODE.exec(enode)?.[1]?.toLowerCase()
 }

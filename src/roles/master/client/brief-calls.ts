@@ -1,13 +1,13 @@
 /**
- * Calls that are given up after a moment, on a connection of their own. Its end tells the client to stop working on them. On the common
- * connection an abandoned call would keep a core of the client busy.
+ * Calls that are given up after a moment, on a connection of their own. Closing it tells the client to stop
+ * working on them. On the common connection an abandoned call would keep a core of the client busy.
  */
 import { faultCode } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { ExecutionClient } from './client.ts'
 
 export interface BriefCalls {
-  /** A result for each call; undefined where the client refused it or did not answer in time. */
+  /** A result for each call; undefined if the client refused it or did not answer in time. */
   ask(method: string, calls: readonly (readonly unknown[])[], timeMaxMs: number): Promise<readonly unknown[]>
 }
 

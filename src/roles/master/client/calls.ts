@@ -17,7 +17,7 @@ export type RpcOutcome = { readonly result: unknown } | { readonly error: RpcErr
 export interface Calls {
   /** @throws Fault master/client-timeout, master/client-busy, or what `send` or `loseAll` gave */
   ask(method: string, params: readonly unknown[]): Promise<RpcOutcome>
-  /** One response as it came; `id` where the transport knows which call it answers. */
+  /** One response as it came; `id` if the transport knows which call it answers. */
   receive(text: string, id?: number): void
   /** Fails every call in flight. */
   loseAll(fault: Fault): void
@@ -94,6 +94,6 @@ function parse(text: string): { id?: number; result?: unknown; error?: RpcError 
     const value: unknown = JSON.parse(text)
     return typeof value === 'object' && value !== null ? value : undefined
   } catch {
-    return undefined // not JSON: the caller says so where it belongs to a call
+    return undefined // not JSON: the caller reports it if it belongs to a call
   }
 }

@@ -13,7 +13,7 @@ import { createExecutionClient } from './client.ts'
 
 type Request = { id: number; method: string; params: unknown[] }
 
-/** An execution client that answers what `answer` says, or nothing where that is undefined. */
+/** An execution client that answers what `answer` says, or nothing if that is undefined. */
 function simulatedClient(answer: (request: Request) => unknown) {
   const sockets: { say(text: string): void; lose(): void }[] = []
   const seen: Request[] = []

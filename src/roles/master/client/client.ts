@@ -32,7 +32,7 @@ export interface ExecutionClient {
 export interface ClientOptions {
   /** ws(s)://, http(s):// or ipc:PATH. */
   readonly url: string
-  /** ws(s):// or ipc:PATH, where `url` is http(s):// and heads come from another address. */
+  /** ws(s):// or ipc:PATH, if `url` is http(s):// and heads come from another address. */
   readonly headsUrl?: string | undefined
   readonly timeoutMs: number
 }

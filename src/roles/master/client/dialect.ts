@@ -7,7 +7,7 @@ import type { RpcError } from './calls.ts'
 interface Rewrite {
   readonly from: RegExp
   readonly code: number
-  /** Undefined: the client's own words, their first letter lower. */
+  /** If undefined, the client's own message is used, with its first letter in lower case. */
   readonly message?: string
 }
 
@@ -38,7 +38,7 @@ const REWRITES: readonly Rewrite[] = [
   },
 ]
 
-/** anvil 1.7.1 says so where it does not have the method. */
+/** anvil 1.7.1's message for a method that it does not have. */
 const UNKNOWN_TO_ANVIL = /did not match any variant of untagged enum EthRpcCall/
 
 /** The client's error as geth would have said it; `data` passes unchanged (revert data is the same everywhere). */

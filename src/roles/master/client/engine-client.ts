@@ -1,4 +1,7 @@
-/** Calls to the authenticated port of an execution client: JSON-RPC over HTTP with a token of its own each (execution-apis, engine/authentication: JWT, HS256, `iat`). */
+/**
+ * Calls to the authenticated port of an execution client: JSON-RPC over HTTP with a new token for each call
+ * (execution-apis, engine/authentication: JWT, HS256, `iat`).
+ */
 import { fromUtf8 } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
@@ -11,7 +14,7 @@ export interface EngineClient {
   ask(method: string, params: readonly unknown[]): Promise<RpcOutcome>
 }
 
-/** @param options.token signs one that is issued now, in seconds since 1970 */
+/** @param options.token signs a token with the given time of issue, in seconds since 1970 */
 export function createEngineClient(
   options: {
     readonly url: string

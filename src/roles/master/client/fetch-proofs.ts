@@ -13,7 +13,7 @@ const CALLS_MAX = proofLimits.proofCallsMax.value
 export interface FetchedProofs {
   /** RLP of trie nodes. */
   readonly nodes: readonly Uint8Array[]
-  /** Of each account the hash of its code, as the client says. */
+  /** The code hash of each account, as the client reports it. */
   readonly codeHashes: ReadonlyMap<Hex, Hex>
 }
 

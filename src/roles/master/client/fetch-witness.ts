@@ -11,7 +11,7 @@ export type WitnessOutcome = { readonly witness: Witness } | { readonly error: R
 /** @throws Fault master/client-garbled, and those of ExecutionClient.ask */
 export async function fetchWitness(client: ExecutionClient, hash: BlockHash): Promise<WitnessOutcome> {
   const outcome = await client.ask('debug_executionWitness', [hash]).catch((thrown) => {
-    // Over HTTP. On a connection that lasts, the call has an error.
+    // This fault occurs over HTTP. On a persistent connection, the call returns an error instead.
     if (faultCode(thrown) !== 'net/response-too-large') throw thrown
     return { error: { code: CODE.tooLarge, message: messageOf(thrown) } }
   })

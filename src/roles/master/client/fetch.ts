@@ -1,6 +1,7 @@
 /**
- * Blocks from the execution client, by hash where it is known: two answers about one number may be of two branches. What comes back is
- * only decoded here; the executor proves all of it against the header, and the header's hash is the hash that was asked for.
+ * Blocks from the execution client, by hash if it is known: two answers about one number may be of two
+ * branches. What comes back is only decoded here; the executor proves all of it against the header, and the
+ * header's hash is the hash that was asked for.
  */
 import { blockFromJson, headerOf, needsRawBlock } from '#chain/block/block-json.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
@@ -11,8 +12,10 @@ import { jsonHash, jsonList, jsonNumber, jsonObject } from '#chain/codec/json-fi
 import { Fault, messageOf } from '#kernel/fault.ts'
 import type { ExecutionClient } from './client.ts'
 
-/** The whole block, or undefined where the client does not have it (any more).
- *  @throws Fault master/client-garbled, and those of ExecutionClient.call */
+/**
+ * The whole block, or undefined if the client does not have it (any more).
+ * @throws Fault master/client-garbled, and those of ExecutionClient.call
+ */
 export async function fetchBlock(client: ExecutionClient, hash: BlockHash): Promise<Block | undefined> {
   const json = await client.call('eth_getBlockByHash', [hash, true])
   if (json === null) return undefined
@@ -30,7 +33,7 @@ export async function fetchHeader(client: ExecutionClient, hash: BlockHash): Pro
   return json === null ? undefined : decode(hash, () => headerOf(json, hash))
 }
 
-/** What the client calls `tag`, or has at a number; undefined where it has none (no finality yet, a dev chain). */
+/** The client's block for a tag or number; undefined if it has none (no finality yet, a dev chain). */
 export async function fetchRef(client: ExecutionClient, tag: string | number): Promise<BlockRef | undefined> {
   const place = typeof tag === 'number' ? `0x${tag.toString(16)}` : tag
   const outcome = await client.ask('eth_getBlockByNumber', [place, false])
@@ -42,7 +45,7 @@ function refIn(json: ReturnType<typeof jsonObject>): BlockRef {
   return { number: jsonNumber(json['number'], 'number'), hash: jsonHash(json['hash'], 'hash') as BlockHash }
 }
 
-/** The client's newest block or that at a number, with its timestamp in seconds; undefined where it has none. */
+/** The client's newest block or that at a number, with its timestamp in seconds; undefined if it has none. */
 export async function fetchHead(
   client: ExecutionClient,
   number?: number,

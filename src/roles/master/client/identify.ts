@@ -1,4 +1,4 @@
-/** Makes sure that the execution client runs the chain of the genesis given, before anything of it is believed. */
+/** Checks that the execution client runs the chain of the given genesis, before its data is trusted. */
 import { toHex } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
@@ -38,8 +38,9 @@ export async function identify(client: ExecutionClient, genesis: Genesis): Promi
 }
 
 /**
- * anvil 1.7.1 given a genesis file names the empty state root in its block 0 and keeps a gas limit of its own, though the state is the
- * file's (its block 1 has the true root). Its block 0 is the base then; what is left of it must be the file's.
+ * With a genesis file, anvil 1.7.1 puts the empty state root and its own gas limit in block 0. Its state is
+ * still the file's, and block 1 has the true root. So its block 0 is the base, and the other fields must
+ * match the file.
  */
 function isBlockZero(theirs: Header, ours: Header, version: string): boolean {
   if (theirs.hash === ours.hash) return true

@@ -1,14 +1,15 @@
 /**
- * New heads of a client that has no WebSocket: its block number is asked for at a fraction of the block time, which is learned from the
- * answers. A number that stays is not looked into: a reorganisation to the same height is found by the follower's poll of the head's hash.
+ * Polls a client that has no WebSocket for its block number. The interval is a fraction of the block time,
+ * which is learned from the answers. An unchanged number is ignored: the follower's poll of the head's hash
+ * finds a reorganisation to the same height.
  */
 import { Fault } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import { createBlockTime } from '#roles/master/block-time.ts'
 
-/** Polls a block time: a head is seen late by half of such a pause on average. */
+/** Polls per block time. On average, a head is seen half an interval late. */
 const POLLS_PER_BLOCK = 10
-/** Between two polls, whatever the block time; the longer one also where it is not known yet and nothing moves. */
+/** Bounds of the poll interval. The maximum also applies if the block time is unknown and nothing moves. */
 const HEAD_POLL_MS_MIN = 20
 const HEAD_POLL_MS_MAX = 1_000
 /** Until two heads were seen. */

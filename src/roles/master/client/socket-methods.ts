@@ -20,7 +20,7 @@ const OWN: ReadonlySet<string> = new Set([
   // With --engine only, for a client that has left the cluster's chain.
   'debug_setHead',
   'admin_nodeInfo',
-  // For a replica that copies the state, and only where the client has no room for another peer.
+  // For a replica that copies the state, and only if the client has no room for another peer.
   'admin_addTrustedPeer',
   // With --peer-clients only.
   'admin_peers',

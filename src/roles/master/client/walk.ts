@@ -16,7 +16,9 @@ import { masterLimits } from '#roles/master/limits.ts'
 
 /** Further behind than this, hashes come by number. */
 const FAR_BEHIND_BLOCKS = 256
-/** Numbers asked for at once then; never the newest, which may still change. */
+/**
+ * Block numbers requested at once when far behind. The newest are left out, because they may still change.
+ */
 const WINDOW_BLOCKS = 128
 /** The longest branch that is walked by parents: deeper than any horizon of undoing. */
 const WALK_BLOCKS_MAX = masterLimits.walkBlocksMax.value
@@ -39,16 +41,19 @@ export type Advance = 'reached' | 'left' | 'refused' | 'gap' | 'held'
 export interface WalkCollaborators {
   readonly client: ExecutionClient
   readonly executor: ExecutorDoor
-  /** A block with all that its execution needs; undefined where the client does not have it (any more). */
+  /** A block with all that its execution needs; undefined if the client does not have it (any more). */
   readonly fetch: (hash: BlockHash) => Promise<ToExecute | 'gap' | undefined>
   readonly execute: (fetched: ToExecute) => Promise<Executed | 'gap'>
   readonly log: Logger
   readonly metrics: MasterMetrics
-  /** A block was executed, and is to be named as head with it or only passed; resolves when there is room for the next. */
+  /**
+   * Called for each executed block, which becomes the head or is only passed. Resolves when there is room for
+   * the next.
+   */
   readonly onFrame: (frame: EncodedFrame, role: 'head' | 'passed') => Promise<void>
   /** The highest number that may be executed now. */
   readonly ceiling?: () => number
-  /** Takes blocks above the own head from elsewhere, up to a number; gives the new own head. */
+  /** Takes blocks above the local head from elsewhere, up to a number; gives the new local head. */
   readonly fromFeed?: (own: BlockRef, upTo: number, signal: AbortSignal) => Promise<BlockRef>
   /** The client's head is a block whose frame was handed on before; resolves when there is room for the next. */
   readonly onHead: (head: BlockRef) => Promise<void>
@@ -70,7 +75,7 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
   })
   const refused = new Set<BlockHash>()
   let own = start
-  /** Blocks handed on since one was last named, also over branches that were left half way. */
+  /** Blocks handed on since a head was last named, including those of abandoned branches. */
   let unnamed = 0
 
   /** A killed client may go back thousands of blocks, and comes forward again. An executor without a store does not know them. */
@@ -80,7 +85,9 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
   const isOwn = async (ref: BlockRef): Promise<boolean> =>
     ref.number <= own.number && (await executor.ask('hashAt', { number: ref.number })) === ref.hash
 
-  /** The blocks from the own chain to `target`, oldest first, and the block of the own chain below them. */
+  /**
+   * The blocks from the local chain to `target`, oldest first, and the block of the local chain below them.
+   */
   const byParents = async (target: BlockRef): Promise<Branch | undefined> => {
     const hashes: BlockHash[] = []
     let cursor = target
@@ -145,7 +152,7 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     return 'reached'
   }
 
-  /** Where a branch cannot be executed to its end, replicas still get its good blocks. */
+  /** If a branch cannot be executed to its end, replicas still get its good blocks. */
   const executeGood = async (branch: Branch, signal: AbortSignal): Promise<Advance> => {
     const nameOwn = async (): Promise<void> => {
       if (unnamed === 0) return
@@ -189,7 +196,8 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
         named = true
         if (far) log.info('catching up', { head: own.number, target: target.number })
       }
-      // Where the target is an ancestor (the client lost its newest blocks), the own state stays; the feed judges the word.
+      // If the target is an ancestor (the client lost its newest blocks), the master keeps its state. The
+      // feed decides whether this head counts.
       if (!named) await parts.onHead(target)
       return 'reached'
     },

@@ -1,4 +1,4 @@
-/** Answers that an executor gives alike with and without a store. */
+/** Answers shared by the executors with and without a store. */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
 import { requestsHash } from '#chain/block/roots.ts'
@@ -62,7 +62,7 @@ export function compareFrames(frames: readonly FeedFrame[], compress: Compress):
 /**
  * The Engine API's call for a frame of the feed.
  * @param parts.execute gives the fields that only the block's execution tells
- * @param parts.unknown the answer where it cannot
+ * @param parts.unknown the answer if it cannot
  */
 export function payloadOf(
   named: FeedFrame,
@@ -86,7 +86,10 @@ export function payloadOf(
   return { kind: 'payload', ...newPayload(block, { ...outside, ...(isOwnRoot && { withdrawalsRoot }) }) }
 }
 
-/** Requests (EIP-7685) are mostly none, or deposits, which the logs tell. The header's hash shows if these are all. */
+/**
+ * Requests (EIP-7685) are usually absent, or are deposits, which follow from the logs. The header's hash
+ * shows if these are all.
+ */
 function withoutExecution(
   { header }: Block,
   receipts: readonly Receipt[],
@@ -102,7 +105,7 @@ function withoutExecution(
   return equalBytes(requestsHash(requests), header.requestsHash) ? { requests } : undefined
 }
 
-/** Each block says the rules of its client, which nearly always are those of the block before. */
+/** Each block comes with its client's rules, which are nearly always those of the previous block. */
 export function rememberConfig(): (text: string) => ChainConfig {
   let last: { readonly text: string; readonly config: ChainConfig } | undefined
   return (text) => {

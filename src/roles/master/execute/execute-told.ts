@@ -1,4 +1,6 @@
-/** Executes a block on the state that a client for development tells, for a store that does not have that state. */
+/**
+ * Executes a block on the state that a development client reports, for a store that does not have that state.
+ */
 import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
 import type { Rules } from '#chain/fork/rules.ts'
@@ -8,7 +10,7 @@ import type { MissingState } from '#evm/rounds/guessed-state.ts'
 import { compareBytes, toHex } from '#kernel/bytes.ts'
 import type { Refusal } from './messages.ts'
 
-/** @param hasCode whether the own store has the code with this hash */
+/** @param hasCode whether the local store has the code with this hash */
 export function executeTold(
   block: Block,
   { rules, told, hasCode }: { rules: Rules; told: Told; hasCode: (hash: Uint8Array) => boolean },

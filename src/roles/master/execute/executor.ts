@@ -24,7 +24,7 @@ import { executeTold } from './execute-told.ts'
 import { type ExecutorReply, type ExecutorRequest, type Refusal, serveExecutor } from './messages.ts'
 import type { MasterMetrics } from '#roles/master/metrics.ts'
 
-/** Blocks whose undoing the own store keeps at least, final or not. */
+/** The master's store can always undo at least this many blocks, final or not. */
 const HISTORY_BLOCKS = 1_024
 /** History rows dropped with one block: more than a block adds, so that dropping keeps up. */
 const PRUNED_ROWS_MAX = 20_000
@@ -38,7 +38,7 @@ export interface ExecutorCollaborators {
   readonly metrics: MasterMetrics
 }
 
-/** Where it is not told otherwise: blocks come from a client, senders and all. */
+/** The default: blocks come from a client, including their senders. */
 const CLAIMED = { senders: 'claimed', source: 'execute' } as const
 
 const NEEDS_PARENT = {
@@ -115,7 +115,7 @@ export function createExecutor(
   })
 }
 
-/** Writes it, or says that its state root is another. */
+/** Writes the frame, or refuses it if the state root does not match. */
 function commit(frame: Frame, store: Store, finalNumber: number): Refusal | undefined {
   const { header } = frame.block
   try {
@@ -165,7 +165,10 @@ function prove(
   })
 }
 
-/** What the block's execution gives beside its frame. Undefined where the store does not have the parent's state. */
+/**
+ * The results of executing a block that are not in its frame. Undefined if the store does not have the
+ * parent's state.
+ */
 function executeAgain(block: Block, { store, genesis }: ExecutorCollaborators): OutsideFrame | undefined {
   const { header } = block
   const rules = genesis.config.rulesAt(header.number, header.timestamp)

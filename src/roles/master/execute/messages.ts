@@ -29,8 +29,9 @@ export interface EncodedFrame {
 export type FeedFrame = Omit<FramePart, 'kind' | 'index' | 'count'>
 
 /**
- * A block that is not what its header says: `field` is the header's, values are hex or decimal text. Two fields say nothing about the block:
- * `witness` names what its witness lacks, and `fork` a fork that is too old for witnesses.
+ * A block that does not match its header: `field` is the header's, values are hex or decimal text. Two fields
+ * say nothing about the block: `witness` names what its witness lacks, and `fork` a fork that is too old for
+ * witnesses.
  */
 export interface Refusal {
   readonly block: BlockRef
@@ -41,16 +42,19 @@ export interface Refusal {
 
 export interface ToExecute {
   readonly block: Block
-  /** Else they came with the block, and its execution proves them. */
+  /** If unset, the senders came with the block, and its execution proves them. */
   readonly senders?: 'recovered'
   readonly source?: 'file' | 'bal' | 'proofs' | 'trace' | 'execute'
   /** For an executor without a store, which has no other state. From sources `bal` and `proofs` it need not be whole. */
   readonly witness?: Proofs
   /** The same from source `trace`, or from a replica (source `execute`). */
   readonly told?: Told
-  /** As in {@link LivingStart}, where the client's rules may have changed since. */
+  /** As in {@link LivingStart}, if the client's rules may have changed since. */
   readonly chainConfig?: string
-  /** Where the own state or the witness does not fit the block, the client is asked for its state. So a refusal is no trouble yet. */
+  /**
+   * If the local state or the witness does not fit the block, the client is asked for its state. So a refusal
+   * is not an error yet.
+   */
   readonly mayBeTold?: true
 }
 
@@ -70,21 +74,24 @@ export type PayloadAnswer =
 
 /** Request kind → its values and its answer. */
 interface Exchanges {
-  /** Makes the store where it is empty, else checks that it is this chain's. `baseHeader` is RLP. */
+  /** Initialises an empty store, or checks that the store is of this chain. `baseHeader` is RLP. */
   open: { ask: { identity: StoreIdentity; baseHeader: Uint8Array; living?: LivingStart }; answer: BlockRef }
   /** `missing`: the block is to be asked for again, with this state too. Only from sources `bal`, `proofs` and `trace`. */
   execute: { ask: ToExecute; answer: Executed | { missing: MissingState } }
   /** Takes a block that another master has proven, on top of the head; `why` it was not taken. */
   apply: { ask: FeedFrame; answer: { why?: string } }
-  /** The Engine API's call that gives this block to a client. `later`: the own store must have its parent first. */
+  /**
+   * The Engine API's call that gives this block to a client. `later`: the local store must have its parent
+   * first.
+   */
   payload: { ask: FeedFrame; answer: PayloadAnswer }
-  /** The first key in which two frames of one block differ; undefined where one cannot be read. */
+  /** The first key in which two frames of one block differ; undefined if one cannot be read. */
   compare: { ask: readonly [FeedFrame, FeedFrame]; answer: DeltaDifference | undefined }
   /** Undoes down to `number`, which becomes the head. */
   undoTo: { ask: { number: number }; answer: BlockRef }
-  /** The own chain's block at `number`. */
+  /** The local chain's block at `number`. */
   hashAt: { ask: { number: number }; answer: BlockHash | undefined }
-  /** What the client calls final: history below is dropped in time. */
+  /** The client's finalized block. History below it is dropped over time. */
   finalize: { ask: { number: number }; answer: undefined }
 }
 type Kind = keyof Exchanges

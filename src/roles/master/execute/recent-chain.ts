@@ -1,4 +1,4 @@
-/** The newest blocks of the own chain, by number. It replaces the store where a master has none. */
+/** The newest blocks of the local chain, by number. It replaces the store if a master has none. */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
 import { Fault } from '#kernel/fault.ts'
@@ -35,7 +35,7 @@ export class RecentChain {
     if (this.#blocks.length > BLOCKS_MAX) this.#blocks.shift()
   }
 
-  /** @throws Fault replica/too-deep where the block is not kept any more */
+  /** @throws Fault replica/too-deep if the block is not kept any more */
   undoTo(number: number): void {
     const place = this.#placeOf(number)
     if (place < 0)

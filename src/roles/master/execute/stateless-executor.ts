@@ -1,6 +1,7 @@
 /**
- * Turns blocks into proven frames without a store. The state that a block reads comes with it, as its client's witness. Between blocks
- * only the hashes of the newest ones are kept, so a restart or a long absence costs nothing: the follower names the chain on which it goes on.
+ * Turns blocks into proven frames without a store. The state that a block reads comes with it, as its
+ * client's witness. Between blocks only the hashes of the newest ones are kept, so a restart or a long
+ * absence costs nothing: the follower names the chain on which it continues.
  */
 import { refOf } from '#chain/block/frame.ts'
 import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
@@ -95,7 +96,7 @@ export function createStatelessExecutor(
   })
 }
 
-/** By the state that came with the block. */
+/** Executes on the state that came with the block. */
 function derive({ block, witness, told, source }: ToExecute, rules: Rules) {
   if (told !== undefined) {
     const outcome = deriveByWord(block, rules, told)

@@ -18,7 +18,7 @@ export interface FeedFrames {
 export function createFeedFrames(
   read: (from: number, options: { readonly maxBytes: number }) => Promise<readonly LogRecord[]>,
 ): FeedFrames {
-  /** What was read last: frames are taken one after another. */
+  /** The records of the last read. They are kept because frames are read in sequence. */
   let kept: readonly LogRecord[] = []
   const recordAt = async (position: number): Promise<LogRecord | undefined> => {
     const first = kept[0]?.position ?? 0

@@ -8,7 +8,7 @@ import type { FeedEffect } from '#protocol/feed/effects.ts'
 import type { FeedRecord } from '#protocol/feed/frames/records.ts'
 import { masterLimits } from '#roles/master/limits.ts'
 
-/** Settled blocks are moved together: each time costs a walk over all that are not. */
+/** Settled blocks are moved in batches, because each move walks all unsettled blocks. */
 const SETTLED_TOGETHER = 512
 const SETTLED_MAX = masterLimits.indexedBlocksMax.value
 
@@ -40,12 +40,12 @@ export class FeedIndex {
   readonly #near = new Map<BlockHash, Near>()
   #base: BlockRef | undefined
   #head: BlockRef | undefined
-  /** Of block `base + 1 + i`; the newest `SETTLED_MAX`. */
+  /** Entry `i` is the position of block `base + 1 + i`. Only the newest `SETTLED_MAX` are kept. */
   #settled: number[] = []
   #settledTo = 0
   #disputed: readonly number[] = []
 
-  /** @param state where an earlier one had read to; at the beginning of a feed nothing */
+  /** @param state that of an earlier index; undefined at the beginning of a feed */
   constructor(state?: FeedIndexState) {
     if (state === undefined) return
     for (const [producer, position] of state.begins) this.#begins.set(producer, position)
@@ -99,7 +99,10 @@ export class FeedIndex {
     if (settledNumber - this.#settledTo >= SETTLED_TOGETHER) this.#settle(settledNumber)
   }
 
-  /** The canonical block at this number, where it can still be reorganised; undefined below that and above the head. */
+  /**
+   * The canonical block at this number, if it can still be reorganised; undefined below that and above the
+   * head.
+   */
   hashAt(number: number): BlockHash | undefined {
     if (this.#base !== undefined && number === this.#base.number) return this.#base.hash
     return number <= this.#settledTo ? undefined : this.#walk(number).at(-1)?.block.hash
@@ -116,8 +119,8 @@ export class FeedIndex {
   }
 
   /**
-   * Where the frames of the canonical chain above `from` begin, oldest first, up to `count`; empty where `from` is not known to be below the
-   * head on that chain. That the first one's parent is `from` is for the reader of the frame to see.
+   * The positions of up to `count` canonical frames above `from`, oldest first. Empty unless `from` is known
+   * to be below the head on that chain. The caller must check that the first frame's parent is `from`.
    */
   above(from: BlockRef, count: number): readonly number[] {
     if (this.#base === undefined || from.number >= (this.#head?.number ?? 0)) return []
@@ -130,7 +133,7 @@ export class FeedIndex {
     return [...far, ...near.map(({ position }) => position)].slice(0, count)
   }
 
-  /** From the head down to block `number`, newest first; nothing where the chain is not whole down to there. */
+  /** From the head down to block `number`, newest first; nothing if the chain is not whole down to there. */
   #walk(number: number): Near[] {
     const blocks: Near[] = []
     for (let hash = this.#head?.hash; hash !== undefined; ) {
@@ -154,7 +157,7 @@ export class FeedIndex {
     const blocks = this.#walk(this.#settledTo + 1)
       .reverse()
       .filter(({ block }) => block.number <= to)
-    // No push of all at once: a chain that is imported settles in one step, more blocks than a call has arguments.
+    // No `push(...blocks)`: an imported chain settles more blocks in one step than a call can have arguments.
     this.#settled = [...this.#settled, ...blocks.map(({ position }) => position)].slice(-SETTLED_MAX)
     this.#settledTo = blocks.at(-1)?.block.number ?? this.#settledTo
     for (const [hash, { block }] of this.#near) if (block.number <= this.#settledTo) this.#near.delete(hash)

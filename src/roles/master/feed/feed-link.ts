@@ -27,8 +27,10 @@ export interface FeedLink {
   openSinceMs(): number
   /** Everything that is on the feed now has been taken when this resolves. */
   readToEnd(): Promise<void>
-  /** As of the log: records from `from` on, whether they were taken or not.
-   *  @throws whatever the log throws */
+  /**
+   * Like the log's `read`: records from `from` on, whether they were taken or not.
+   * @throws whatever the log throws
+   */
   read(from: number, options: { readonly maxBytes: number }): Promise<readonly LogRecord[]>
   /** Opens again with backoff and reads to the end; for ever until it works.
    *  @throws Fault feed/replaced, feed/too-old, what `take` throws, and the signal's reason */
@@ -52,8 +54,12 @@ export type WhereFrom = (log: RecordLog, identity: string) => Promise<number>
 
 const fromTheFirst: WhereFrom = () => Promise.resolve(0)
 
-/** Opens and reads to the end, trying until it works. `take` is given every record once, in order, from where it is said on.
- *  @throws Fault feed/too-old where the feed no longer has its first record, what `take` throws, and the signal's reason */
+/**
+ * Opens and reads to the end, trying until it works. `take` is given every record once, in order, from the
+ * chosen position on.
+ * @throws Fault feed/too-old if the feed no longer has its first record, what `take` throws, and the signal's
+ * reason
+ */
 export async function openFeedLink(
   take: (record: LogRecord) => void,
   parts: FeedLinkCollaborators,
@@ -139,7 +145,7 @@ export async function openFeedLink(
   return {
     identity,
     async append(records) {
-      // The records to append were chosen before these ones were read.
+      // The records to append were chosen before the recovery read the newest ones.
       if (recovering !== undefined) throw new Fault('feed/lost', 'the feed is being opened again')
       try {
         const positions = await log().append(records)
@@ -173,7 +179,8 @@ export async function openFeedLink(
 }
 
 /**
- * Faults of the line, and of the host's disk, heal by opening again; those of this master's place on the feed, of records, and bugs do not.
+ * Reopening fixes faults of the connection and of the host's disk. It does not fix faults of this master's
+ * place on the feed, bad records, or bugs.
  */
 export function isTransient(thrown: unknown): boolean {
   const code = faultCode(thrown) ?? ''

@@ -20,13 +20,13 @@ export interface FromFeedParts {
   readonly frames: FeedFrames
   readonly executor: ExecutorDoor
   readonly log: Logger
-  /** Of the cluster: history below is not kept for what is taken. */
+  /** The cluster's finalized block. Blocks from the feed keep no history below it. */
   readonly finalizedNumber: () => number
 }
 
 /**
- * Applies the canonical blocks above `own` as far as their frames are there, up to number `upTo`; gives the new own head.
- * Where the feed is lost on the way it stops: the client has the rest.
+ * Applies the canonical blocks above `own` as far as their frames are there, up to number `upTo`; gives the
+ * new local head. If the feed is lost on the way it stops: the client has the rest.
  */
 export async function takeFromFeed(
   own: BlockRef,
@@ -62,7 +62,10 @@ export async function takeFromFeed(
   return told(start, own, log)
 }
 
-/** Where a starting master stands on another branch than the cluster it goes back to where they part, which it can where it keeps history. */
+/**
+ * If a starting master is on another branch than the cluster, it rewinds to the common ancestor. That is
+ * possible as far back as it keeps history.
+ */
 export async function backToCanonical(
   own: BlockRef,
   { index, executor }: Pick<FromFeedParts, 'index' | 'executor'>,

@@ -1,8 +1,9 @@
 /**
- * What this master has read back from the feed: the generation, its own place there, how it stands among the masters, and which frames are
- * whole with which delta. The one source of "is it published?": an append that was answered, an append of unknown outcome and a frame of
- * another master look the same here. Finds out, too, that another process lives under the same id. What is settled is the fork choice's
- * own word: its machine runs here over every record, as it does in each replica.
+ * The facts that this master has read back from the feed. They are the generation, its own place and rank,
+ * and the whole frames with their deltas. Only this module decides whether a block is published. An
+ * acknowledged append, an append of unknown outcome and another master's frame look the same here. It also
+ * detects another process with the same id. The fork choice decides which blocks are settled: its machine
+ * runs here over every record, as in each replica.
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
@@ -28,10 +29,10 @@ import { FeedIndex, type FeedIndexState, type Heads } from './feed-index.ts'
 
 /** Masters whose clients are remembered. */
 const CLIENTS_MAX = 64
-/** Settled blocks whose place on the feed is kept for the next life. */
+/** Settled blocks whose place on the feed is kept for the next run. */
 const KEPT_SETTLED_MAX = masterLimits.keptIndexBlocksMax.value
 
-/** Decisions that are told: the newest, and those that a status names beside it. */
+/** Decisions to report: the newest, and the earlier ones that a status lists with it. */
 const DECISIONS_KEPT = PASSED_HEADS_MAX + 1
 const DECISIONS: readonly FeedEffect['kind'][] = ['headMoved', 'marksMoved', 'rebased']
 
@@ -39,11 +40,11 @@ const DECISIONS: readonly FeedEffect['kind'][] = ['headMoved', 'marksMoved', 're
 export interface LeaseBook {
   open(): readonly OpenLease[]
   standing(): ReturnType<Leases['standing']>
-  /** Why our client may not stall now; undefined where it may. */
+  /** Why our client may not stall now; undefined if it may. */
   whyNot(client: string, others: number): string | undefined
 }
 
-/** All that was read, as plain data: who goes on from it with the next record knows what one knows who has read the feed from its first. */
+/** Everything read so far, as plain data. Resuming from it is the same as reading the feed from the start. */
 export interface ReadBackState {
   /** The record that founded the feed. */
   readonly generation: Hex
@@ -68,7 +69,7 @@ export type Base = Pick<Generation, 'base' | 'baseHeader' | 'living'>
 export interface ReadBack {
   /** Undefined before the feed has a generation. */
   state(): ReadBackState | undefined
-  /** Before anything is taken: as if the records up to that state had been. */
+  /** Call it before the first `take`. It acts as if all records up to that state had been taken. */
   restore(state: ReadBackState): void
   /** The newest record that was taken. */
   last(): LogRecord | undefined
@@ -82,7 +83,10 @@ export interface ReadBack {
   base(): Base
   /** A rebase of this master would count now. */
   mayRebase(): boolean
-  /** Where masters must agree: another master has named a new base, and this master's rebase would be a vote. */
+  /**
+   * Applies when masters must agree. True if another master has named a new base, and this master's rebase
+   * would be a vote.
+   */
   isBaseWanted(): boolean
   /** The new base that this master has named, while it lacks votes. */
   proposedBase(): BlockHash | undefined
@@ -118,7 +122,9 @@ export interface ReadBack {
   clients(): ReadonlyMap<string, Beat['client']>
 }
 
-/** `onAlarm` is told what the cluster's fork choice finds wrong, `onLease` what becomes of maintenance leases. */
+/**
+ * `onAlarm` gets the alarms of the cluster's fork choice, and `onLease` the changes of maintenance leases.
+ */
 export function createReadBack(
   id: string,
   random: Random,
@@ -205,7 +211,7 @@ export function createReadBack(
       if (now !== undefined && isDecision && decided.push({ position, ...now }) > DECISIONS_KEPT)
         decided.shift()
       if (now !== undefined) index.take(position, record, effects, withoutVoid(now), frames.settledNumber())
-      if (record.body.kind === 'schemaRaise') return // from an operator, who is no master
+      if (record.body.kind === 'schemaRaise') return // from an operator, not a master
       if (epoch !== undefined && machine.isFenced(id)) throw fenced(id)
       if (machine.isFenced(record.producer)) return
       if (!frames.take(record)) return

@@ -34,7 +34,7 @@ const LONG_LIST_PREFIX = 0xf7
 export async function* blocksIn(file: ReadableFile): AsyncGenerator<FileBlock, void, undefined> {
   const size = await file.size()
   let buffer: Uint8Array = new Uint8Array(0)
-  /** Of the buffer in the file, and of the next block in the buffer. */
+  /** Offsets of the buffer in the file, and of the next block in the buffer. */
   let from = 0
   let next = 0
   const has = async (length: number): Promise<boolean> => {
@@ -60,7 +60,7 @@ export async function* blocksIn(file: ReadableFile): AsyncGenerator<FileBlock, v
 
 const LENGTH_BYTES_MAX = 5
 
-/** Of the list that begins there, its prefix included; undefined where none does. */
+/** The length of the list at `at`, including its prefix; undefined if no list begins there. */
 function lengthOf(bytes: Uint8Array, at: number): number | undefined {
   const prefix = bytes[at] ?? 0
   if (prefix < LIST_PREFIX) return undefined

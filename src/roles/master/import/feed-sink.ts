@@ -25,7 +25,7 @@ export interface FeedSink {
   final(block: BlockRef): void
   /** Resolves when all is on the feed. */
   flushed(): Promise<void>
-  /** Says on the feed how the importer stands. */
+  /** Publishes the importer's phase on the feed. */
   phase(phase: Phase): void
 }
 
@@ -47,7 +47,7 @@ export interface SinkParts {
 
 const VERSION = 'file/1'
 
-/** Joins the feed, brings the own store to where the feed stands, and beats until the scope ends. */
+/** Joins the feed, brings the local store to where the feed stands, and beats until the scope ends. */
 export async function openFeedSink(
   options: SinkOptions,
   parts: SinkParts,

@@ -38,7 +38,7 @@ function fileOf(bytes: Uint8Array): ReadableFile {
   }
 }
 
-/** An importer of its own store: files one after another, each going on where the last one ended. */
+/** An importer with its own store. Each file continues from the end of the previous one. */
 function createImports(genesis: Genesis) {
   const [mine, theirs] = mailboxPair<ExecutorRequest, ExecutorReply>()
   createExecutor(theirs, {
@@ -111,9 +111,9 @@ test(
         const refusal = await refusalOf(
           imports.take(concatBytes(...before, flipped, ...blocks.slice(i + 1, i + 2))),
         )
-        await imports.undoTo(i) // what only its child shows to be another was taken
+        await imports.undoTo(i) // a change that only the child reveals was accepted
         const what = `block ${i + 1}, byte ${at}: ${refusal}`
-        // Seals and extra data are their author's to choose: a last block that was given others is another valid block.
+        // An author may choose any seal and extra data, so a last block with other values is still valid.
         if (refusal === 'taken') assert.equal(i, blocks.length - 1, what)
         else if (refusal.startsWith('import/malformed'))
           assert.match(refusal, new RegExp(`in block ${i + 1},|within a block|no block begins`), what)

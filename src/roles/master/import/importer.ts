@@ -27,7 +27,7 @@ export interface ImportProgress {
   readonly block: BlockRef
   readonly blocks: number
   readonly gasUsed: bigint
-  /** Read of the file, and in it. */
+  /** The bytes read so far, and the size of the file. */
   readonly bytes: number
   readonly ofBytes: number
 }
@@ -37,7 +37,7 @@ export interface ImportParts {
   readonly genesis: Genesis
   readonly executor: ExecutorDoor
   readonly sink: FeedSink
-  /** Where an account sent each transaction from, n × 20; undefined where one has no valid signature. */
+  /** The sender of each transaction, n × 20 bytes; undefined if any signature is invalid. */
   readonly recoverSenders: (
     transactions: SenderlessBlock['transactions'],
     fork: Fork,
@@ -76,7 +76,7 @@ export async function importChain(
     aheadBytes -= bytes
     const block = withSenders(read, await senders)
     const executing = executeWhole({ block, senders: 'recovered', source: 'file' }, executor)
-    // What follows is read and its senders are looked for meanwhile. A failure of either is seen below.
+    // Meanwhile the next blocks are read and their senders recovered. A failure of either is seen below.
     const [outcome] = await Promise.all([executing, fill()])
     if ('refusal' in outcome) throw refused(outcome.refusal.block, outcome.refusal)
     head = outcome.frame.block
@@ -101,7 +101,10 @@ interface Prepared {
   readonly end: number
 }
 
-/** The file's blocks above `start`, each checked by what is known without executing it, its senders being looked for. */
+/**
+ * The file's blocks above `start`. Each has passed the checks that need no execution, and the recovery of its
+ * senders has started.
+ */
 async function* readFrom(
   { file, genesis, recoverSenders }: ImportParts,
   start: BlockRef,

@@ -1,4 +1,4 @@
-/** Shows a replica that copies the state the way to the peer port of this master's client. */
+/** Gives the peer address of this master's client to a replica that copies the state. */
 import { jsonObject } from '#chain/codec/json-fields.ts'
 import type { Exchange } from '#door/exchange.ts'
 import { toHex } from '#kernel/bytes.ts'

@@ -33,11 +33,11 @@ export interface MasterLinkParts {
   readonly random: Random
   readonly log: Logger
   readonly metrics: MasterMetrics
-  /** Undefined where the client tells none. */
+  /** Undefined if the client reports no pending transactions. */
   readonly pending?: PendingSource | undefined
 }
 
-/** @throws Fault door/open where it would listen beyond this machine without a secret */
+/** @throws Fault door/open if it would listen beyond this machine without a secret */
 export function startMasterLink(options: MasterLinkOptions, parts: MasterLinkParts, scope: Scope): void {
   refuseOpen(options.link, options.secret)
   const { standing, client } = parts

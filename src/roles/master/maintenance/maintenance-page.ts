@@ -66,7 +66,7 @@ async function carryOut(wish: Wish, maintenance: Maintenance, signal: AbortSigna
   }
 }
 
-/** Or what is wrong with it. */
+/** The parsed request, or an error message. */
 function readWish(body: Uint8Array): Wish | string {
   let fields: Record<string, unknown>
   try {

@@ -31,7 +31,7 @@ export interface MaintenanceStatus {
   readonly master: string
   /** False while the feed has not been read to its end: nothing is known then. */
   readonly ready: boolean
-  /** Where it has the state from that it executes blocks on; null until that is chosen. */
+  /** The source of the state on which blocks are executed; null until it is chosen. */
   readonly source: Source | null
   /** Leases of all masters. */
   readonly open: readonly {
@@ -39,7 +39,7 @@ export interface MaintenanceStatus {
     readonly holder: string
     readonly client: string
     readonly reason: string
-    /** Fewer others serve than it was granted with. */
+    /** Fewer other clients serve than the lease required. */
     readonly alone: boolean
   }[]
   readonly masters: readonly {
@@ -47,29 +47,32 @@ export interface MaintenanceStatus {
     readonly client: string
     readonly why: string | null
   }[]
-  /** Of this master alone: what it was asked to do for its client, and how that stands. */
+  /** This master only: the help that it is configured to give its client, and the state of each. */
   readonly aids: readonly Aid[]
-  /** Of this master alone (kernel/condition.ts). */
+  /** The conditions of this master only (kernel/condition.ts). */
   readonly conditions: readonly string[]
 }
 
 export interface Maintenance {
-  /** Why the client of this master should not be asked; undefined where it may. */
+  /** Why the client of this master should not be asked; undefined if it may. */
   whyNotReady(): string | undefined
   /** Resolves when the feed has said whether the client may stall, or the signal is aborted; then a lease granted later is given back. */
   begin(wish: MaintenanceWish, signal: AbortSignal): Promise<MaintenanceAnswer>
-  /** The work is done: the lease ends when the client has been seen at work again. False where there is none. */
+  /** The work is done: the lease ends when the client has been seen at work again. False if there is none. */
   end(): boolean
   /** Ends the lease of any master, for an operator. False if it is not open. */
   release(lease: bigint): Promise<boolean>
-  /** @param lease whose work the asker does: it lives, and so does a lease that an earlier life of this master was granted */
+  /**
+   * @param lease the lease that the caller works under. The call keeps it alive, even if it was granted
+   * before this master restarted.
+   */
   status(lease?: bigint): MaintenanceStatus
-  /** Of the feed's leases, in its order, from the opening of the lines on. */
+  /** Takes the feed's lease effects in feed order, from the time the connection is open. */
   take(effect: LeaseEffect): void
 }
 
 export interface MaintenanceLines {
-  /** Resolves when it is on the feed, and with false where too much waits. */
+  /** Resolves when the record is on the feed, or with false if too many wait. */
   readonly say: (body: RecordBody) => Promise<boolean>
   readonly book: LeaseBook
 }
@@ -82,7 +85,7 @@ const CROWDED: MaintenanceAnswer = { kind: 'refused', why: 'too much waits for t
 const LEASE_BYTES = 8
 const UNHEARD_MS = masterLimits.maintenanceUnheardTimeMaxMs.value
 
-/** @param lines undefined while there is no line to the feed */
+/** @param lines undefined while there is no connection to the feed */
 export function createMaintenance(session: Session, lines: () => MaintenanceLines | undefined): Maintenance {
   const { options, parts } = session
   const { log, metrics, clock, random } = parts
@@ -199,7 +202,7 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
       }
     },
     take(effect) {
-      if (lines() === undefined) return // what was before this life
+      if (lines() === undefined) return // from before this master started
       switch (effect.kind) {
         case 'granted': {
           const { id, holder, client, reason, alarmAfterMs } = effect.lease

@@ -1,7 +1,8 @@
 /**
- * The pending transactions of a master's client, for the gateways that want them. The master listens to its client while a gateway does,
- * and for some minutes longer. It keeps the newest ones of that time, so a gateway that was started anew misses none. A flood is cut and
- * counted: at most PENDING_TOLD_MAX transactions leave in one turn.
+ * The pending transactions of a master's client, for the gateways that want them. The master listens to its
+ * client while a gateway wants them, and for some minutes longer. It keeps the newest ones of that time, so a
+ * gateway that was restarted misses none. A flood is cut and counted: at most PENDING_TOLD_MAX transactions
+ * leave in one turn.
  */
 import type { Hex } from '#kernel/bytes.ts'
 import type { PendingReader, PendingSource } from '#link/port-parts.ts'

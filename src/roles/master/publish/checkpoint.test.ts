@@ -1,4 +1,4 @@
-/** A reader that takes up a checkpoint knows what one knows that has read the feed from its first record, wherever it was made. */
+/** Resuming from a checkpoint at any position gives the same state as reading the whole feed. */
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'

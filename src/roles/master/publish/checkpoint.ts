@@ -20,7 +20,7 @@ const VERSION = 1
 const EVERY_MS = masterLimits.checkpointEveryMs.value
 
 export interface Checkpoint {
-  /** Of the feed. */
+  /** The feed's identity. */
   readonly identity: string
   /** The last record that was read. */
   readonly position: number
@@ -36,7 +36,7 @@ export function encodeCheckpoint(checkpoint: Checkpoint): Uint8Array {
   return utf8(`${digestOf(utf8(body))}\n${body}`)
 }
 
-/** Undefined where the bytes are no checkpoint, or that of another release. */
+/** Undefined if the bytes are not a checkpoint, or are from another release. */
 export function decodeCheckpoint(bytes: Uint8Array): Checkpoint | undefined {
   const text = fromUtf8(bytes)
   const body = text.slice(text.indexOf('\n') + 1)

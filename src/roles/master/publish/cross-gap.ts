@@ -1,8 +1,8 @@
 /**
- * Follows the client's heads where the feed has a gap that this master cannot fill, because its client keeps only the
- * states of the newest blocks. Peers that serve bring the missing frames. Without them the feed goes on at a newer block:
- * this master writes a rebase. Each master that reads one opens its executor there. Where masters must agree, a
- * rebase is a vote, and masters without a gap add theirs.
+ * Follows the client's heads if the feed has a gap that this master cannot fill, because its client keeps
+ * only the states of the newest blocks. Peers that serve bring the missing frames. Without them the feed
+ * continues at a newer block: this master writes a rebase. Each master that reads one opens its executor
+ * there. If masters must agree, a rebase is a vote, and masters without a gap add theirs.
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
@@ -30,7 +30,7 @@ export function crossGaps(walk: Walk, parts: GapParts): Pick<Walk, 'advance'> {
     over: 'blocks are executed again',
   })
 
-  /** Where the record does not count, or is not read back yet, the next head tries again. */
+  /** If the record does not count, or is not read back yet, the next head tries again. */
   const writeRebase = async (after: BlockRef, signal: AbortSignal): Promise<void> => {
     const { base, baseHeader, living } = await chain.newFeed()
     assert(living !== undefined, 'only a feed with a living base has gaps')
@@ -67,7 +67,8 @@ export function crossGaps(walk: Walk, parts: GapParts): Pick<Walk, 'advance'> {
       const own = walk.head()
       // Own blocks may be on their way to the feed.
       if (own.number > head.number) return outcome
-      // Those of others are taken from there with the next head. A second gap means that the client has left their branch.
+      // Other masters' blocks are taken from the feed with the next head. A second gap means that the client
+      // has left their branch.
       if (own.number < head.number && metBelow !== head.hash) {
         metBelow = head.hash
         return outcome

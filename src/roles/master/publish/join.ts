@@ -1,6 +1,7 @@
 /**
- * A starting master takes its place on the feed: reads it to its end, takes the next epoch of its id, and adopts the feed's generation,
- * or writes it where the feed is empty. Of two that write it at once the first counts for both. Nothing else is published before.
+ * Joins a starting master to the feed. The master reads the feed to its end and takes the next epoch of its
+ * id. It adopts the feed's generation, or writes one if the feed is empty. If two masters write one at once,
+ * the first counts for both. Nothing else is published before that.
  */
 import { toHex } from '#kernel/bytes.ts'
 import { assert } from '#kernel/assert.ts'
@@ -64,7 +65,7 @@ export async function joinFeed(
   }
 }
 
-/** A newer schema than this release writes is refused where its first record is read. */
+/** A newer schema than this release writes is refused when its first record is read. */
 function refuseOldSchema(schema = RECORD_VERSIONS_WRITTEN.to): void {
   if (isWithin(schema, RECORD_VERSIONS_WRITTEN)) return
   throw new Fault(

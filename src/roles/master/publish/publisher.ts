@@ -33,7 +33,10 @@ export interface Publisher {
   beat(beat: Beat): void
   /** Puts an operator's request on the feed. Resolves when it is there, or with false at once if too many wait. */
   say(body: RecordBody): Promise<boolean>
-  /** After a rebase or a fence, what waits to be published is dropped. Its blocks are proven again where they count. */
+  /**
+   * After a rebase or a fence, what waits to be published is dropped. Its blocks are proven again if they
+   * count.
+   */
   restart(): void
   /** Publishes until the signal is aborted. */
   run(signal: AbortSignal): Promise<void>
@@ -49,9 +52,9 @@ export interface PublisherCollaborators {
   readonly clock: Clock
   readonly log: Logger
   readonly metrics: MasterMetrics
-  /** As it was learned; undefined where there is none. */
+  /** The learned block time; undefined if there is none. */
   readonly blockTimeMs?: () => number | undefined
-  /** Votes name it where masters must agree. */
+  /** Votes name it if masters must agree. */
   readonly clientId?: string
   readonly partBytesMax?: number | undefined
   /** When the client's head was heard, in milliseconds since 1970; undefined for a head that it has left. */
@@ -223,7 +226,7 @@ function createReadBackWatch({ link, clock, metrics }: PublisherCollaborators) {
     appended(position: number, startedMs: number): void {
       awaited = [...awaited.slice(1 - AWAITED_MAX), { position, startedMs }]
     },
-    /** What was under way says how long the feed was away, not how fast it is. */
+    /** Drops pending measurements: they would show the length of the outage, not the feed's speed. */
     lost(): void {
       awaited = []
     },

@@ -13,7 +13,7 @@ export interface Aid {
 }
 
 export interface Aids {
-  /** Says it where it is news. */
+  /** Logs the state if it has changed. */
   tell(what: AidName, state: string, level: 'info' | 'warn', facts?: Fields): void
   all(): readonly Aid[]
 }

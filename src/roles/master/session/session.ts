@@ -25,23 +25,26 @@ export interface FollowerOptions {
   readonly cluster: string | undefined
   /** Masters that must derive each block. Undefined: the feed's number, or 1 for an empty feed. */
   readonly agree?: number | undefined
-  /** Of a feed that this master begins; 1 by default. */
+  /** The generation of a feed that this master begins; 1 by default. */
   readonly generation?: number
   readonly beatMs: number
   /** Names the execution client. It is the same for all its masters, and different for other clients. */
   readonly clientId: string
-  /** Bytes of a frame in one record at most; what the wire allows where it is not said. */
+  /** Most bytes of a frame in one record. The default is the wire format's limit. */
   readonly partBytesMax?: number
-  /** Flushes of the client's trie are asked for under leases this often; undefined where they are left to the client. */
+  /**
+   * Flushes of the client's trie are asked for under leases this often; undefined if they are left to the
+   * client.
+   */
   readonly flushEveryMs?: number | undefined
-  /** The client is peered with those of the other masters; undefined where that is left to its operator. */
+  /** The client is peered with those of the other masters; undefined if that is left to its operator. */
   readonly peering?: PeeringOptions | undefined
 }
 
 export interface PeeringOptions {
-  /** Where other clients reach ours, whatever it says itself. */
+  /** The host at which other clients reach ours. It overrides the client's own report. */
   readonly host: string | undefined
-  /** The same where it only knows of loopback: as its master reaches it. */
+  /** The host at which the master reaches the client. Used if the client reports only a loopback address. */
   readonly clientHost: string
 }
 
@@ -49,7 +52,7 @@ export interface FollowerCollaborators {
   readonly client: ExecutionClient
   readonly executor: ExecutorDoor
   readonly source: Source
-  /** The client's authenticated port, where blocks of the feed may be given to it. */
+  /** The client's authenticated port, if blocks of the feed may be given to it. */
   readonly engine?: EngineClient | undefined
   readonly openLog: (chainId: bigint) => Promise<RecordLog>
   /** The folder of the checkpoint. Without one, each start reads the feed from its first record. */
@@ -67,14 +70,14 @@ export interface Session {
   readonly news: Bell
   readonly aids: Aids
   readonly conditions: MasterConditions
-  /** Number of the cluster's head, once there is a line to the feed. */
+  /** Number of the cluster's head, once there is a connection to the feed. */
   clusterHead: () => number | undefined
   /** When a record of the feed was heard last, its own among them. */
   heardMs: number
   phase: Phase
   /** The client may stall, or has been asked to: beats say so whatever the phase is. */
   maintaining: boolean
-  /** Where the state comes from that blocks are executed on, once it is chosen. */
+  /** The source of the state on which blocks are executed, once it is chosen. */
   source?: FrameSource
   /** The client changes its state without a block (source/dev-client.ts). */
   isForDevelopment: boolean
@@ -92,11 +95,11 @@ export interface Session {
   refusedFork?: ScheduledFork | undefined
   /** The dispute that stops the head. */
   dispute?: DisputeReport | undefined
-  /** Says on the feed at once how this master stands, once there is a line to it. */
+  /** Sends a beat at once, if the feed is connected. */
   beatNow: () => void
   /** The link tells gateways the new standing of this master at once. */
   standingChanged: () => void
-  /** Says goodbye on the feed, once there is a line to it. */
+  /** Announces this master's shutdown, if the feed is connected. */
   farewell: () => Promise<void>
 }
 

@@ -22,7 +22,7 @@ export interface ClientRules {
   readonly text: string
   /** False while it is the config of the start. */
   readonly isChanged: boolean
-  /** Those after the feed's first block, for beats. */
+  /** The forks after the feed's first block, for beats. */
   readonly forks: readonly ScheduledFork[]
 }
 
@@ -33,10 +33,13 @@ export interface FollowedRules {
 }
 
 interface Start {
-  /** Right at `base`, the feed's first block. */
+  /** Valid at `base`, the feed's first block. */
   readonly config: ChainConfig
   readonly base: Header
-  /** What is taken from a client's own config. A genesis file stays as it is, and a client for development has no forks. */
+  /**
+   * What is taken from a client's own config. A genesis file stays as it is, and a development client has no
+   * forks.
+   */
   readonly takes: 'config' | 'forks' | 'nothing'
 }
 
@@ -106,7 +109,7 @@ export async function fetchChainConfig(
   )
 }
 
-/** geth and bor have it where `admin` is open, op-geth also where `debug` is. */
+/** geth and bor have it if `admin` is open, op-geth also if `debug` is. */
 async function ownConfig(client: Pick<ExecutionClient, 'ask'>): Promise<JsonObject | undefined> {
   const info = (await objectFrom(client, 'admin_nodeInfo')) as
     | { protocols?: { eth?: { config?: unknown } } }
@@ -115,7 +118,7 @@ async function ownConfig(client: Pick<ExecutionClient, 'ask'>): Promise<JsonObje
   return config === undefined ? objectFrom(client, 'debug_chainConfig') : jsonObject(config, 'config')
 }
 
-/** By a standard method, which clients offer on default flags. It has words for Ethereum's rules only. */
+/** By a standard method, which clients offer on default flags. It can describe Ethereum's rules only. */
 async function currentConfig(client: ExecutionClient): Promise<JsonObject | undefined> {
   const head = await objectFrom(client, 'eth_getBlockByNumber', ['latest', true])
   const [first] = Array.isArray(head?.['transactions']) ? (head['transactions'] as JsonObject[]) : []

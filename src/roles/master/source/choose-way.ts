@@ -1,6 +1,6 @@
 /**
- * Chooses how a client gives what blocks read: by witnesses where it has them, else by proofs of single keys, which every geth offers. Access lists
- * of blocks name these keys from Amsterdam on.
+ * Chooses how to get the state that blocks read from a client: by witnesses if it has them, else by proofs of
+ * single keys, which every geth offers. Access lists of blocks name these keys from Amsterdam on.
  */
 import { jsonBytes, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
 import { keccak256 } from '#core/keccak.ts'
@@ -57,7 +57,10 @@ export async function chooseWay(client: ExecutionClient, parts: WayParts, isDev:
   )
 }
 
-/** Undefined where it answers. @throws Fault master/client-error where it has the method, and no witness at the moment */
+/**
+ * Undefined if it answers.
+ * @throws Fault master/client-error if it has the method, and no witness at the moment
+ */
 async function whyNoWitness(client: ExecutionClient, heavy: ExecutionClient): Promise<string | undefined> {
   const head = await newest(client)
   const outcome = await fetchWitness(heavy, head.hash)
@@ -70,7 +73,7 @@ async function whyNoWitness(client: ExecutionClient, heavy: ExecutionClient): Pr
   throw noWitness(outcome.error)
 }
 
-/** Undefined where its proofs lead to the state root of its newest block. */
+/** Undefined if its proofs lead to the state root of its newest block. */
 async function whyNoProofs(client: ExecutionClient): Promise<string | undefined> {
   const { hash } = await newest(client)
   const outcome = await client.ask('eth_getProof', [NOBODY, [], { blockHash: hash }])

@@ -1,6 +1,6 @@
 /**
- * Clients for development (anvil, hardhat) do what no node of a chain does. They change state without a block, and undo blocks that they have
- * called final. They keep the state of all their blocks.
+ * Development clients (anvil, hardhat) do what no node of a chain does. They change state without a block,
+ * and undo blocks that they have called final. They keep the state of all their blocks.
  */
 
 import type { BlockRef } from '#chain/block/block-ref.ts'
@@ -12,7 +12,7 @@ import { fetchHeaderAt, fetchRef } from '#roles/master/client/fetch.ts'
 /** Counts the leading zeros of 1 by an instruction that came with Osaka (EIP-7939), and returns them. */
 const COUNT_ZEROS = '0x60011e5f5260205ff3'
 
-/** Tests go back to their snapshots, at most by so many blocks. A new feed begins as deep. */
+/** Tests go back to their snapshots, at most by this many blocks. A new feed begins at this depth. */
 const BLOCKS_BELOW = 256
 
 /** @param version web3_clientVersion */
@@ -20,7 +20,7 @@ export function isForDevelopment(version: string): boolean {
   return /^(anvil|HardhatNetwork)\//.test(version)
 }
 
-/** Whether the user does not go back below a block that the client calls final. */
+/** True if the client's finalized block is so deep that the user will not revert below it. */
 export function isOutOfReach(finalized: BlockRef | undefined, head: BlockRef | undefined): boolean {
   return finalized !== undefined && head !== undefined && head.number - finalized.number >= BLOCKS_BELOW
 }

@@ -1,6 +1,7 @@
 /**
- * The source of a master that has executed every block since the genesis, on a store of its own. A client for development changes its state
- * without a block. Once a block does not fit the own state, such a client is asked for the state that its blocks read.
+ * The source of a master that has executed every block since the genesis, on a store of its own. A
+ * development client changes its state without a block. Once a block does not fit the local state, such a
+ * client is asked for the state that its blocks read.
  */
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { refOf } from '#chain/block/frame.ts'

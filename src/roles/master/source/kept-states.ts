@@ -4,7 +4,7 @@ import { Fault, faultCode } from '#kernel/fault.ts'
 import type { ExecutionClient } from '#roles/master/client/client.ts'
 import { fetchRef } from '#roles/master/client/fetch.ts'
 
-/** geth keeps the states of so many newest blocks on default flags. */
+/** geth keeps the states of this many newest blocks on default flags. */
 const KEPT_STATES = 128
 
 /** Number of the oldest block whose state the client keeps. @throws those of ExecutionClient.ask */
@@ -21,7 +21,7 @@ export async function oldestState(client: ExecutionClient, head: number): Promis
   }
 }
 
-/** What `read` gives, or `gap` where it fails because the client no longer has the state on which block `next` is executed. */
+/** The result of `read`, or `gap` if it fails because the client no longer has the state for block `next`. */
 export async function orGap<T>(
   next: number,
   client: ExecutionClient,

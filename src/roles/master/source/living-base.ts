@@ -1,6 +1,7 @@
 /**
- * The block of a living client at which a new feed begins, or goes on after a gap. Masters need the state of the base once, to execute the next block. A client keeps
- * only the states of its newest blocks, so the base is its finalized block, or a newer one.
+ * The block of a running client at which a new feed begins, or continues after a gap. Masters need the state
+ * of the base once, to execute the next block. A client keeps only the states of its newest blocks, so the
+ * base is its finalized block, or a newer one.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { refOf } from '#chain/block/frame.ts'
@@ -14,11 +15,14 @@ import { fetchHeaderAt, fetchRef } from '#roles/master/client/fetch.ts'
 import { devBase } from './dev-client.ts'
 import { oldestState } from './kept-states.ts'
 
-/** BLOCKHASH reads as far back. */
+/** BLOCKHASH reads this far back. */
 const HASHES_BELOW = 256
-/** Depth of the base where nothing is finalized: no common reorganisation is deeper. */
+/** Depth of the base if nothing is finalized: no common reorganisation is deeper. */
 const SETTLED_BLOCKS = 64
-/** Blocks that the client may add before the state of the base is read. It is fewer where the client keeps few states. */
+/**
+ * Blocks that the client may add before the state of the base is read. It is fewer if the client keeps few
+ * states.
+ */
 const SPARE_BLOCKS = 16
 const SPARE_SHARE = 1 / 8
 
@@ -30,7 +34,10 @@ export interface LivingChain {
   readonly isDev: boolean
 }
 
-/** @throws Fault master/client-garbled where the client's chain changes meanwhile, and those of ExecutionClient.call */
+/**
+ * @throws Fault master/client-garbled if the client's chain changes meanwhile, and those of
+ * ExecutionClient.call
+ */
 export async function newLivingFeed(
   client: ExecutionClient,
   { chainId, genesisHash, chainConfig, isDev }: LivingChain,
@@ -92,7 +99,7 @@ async function fetchHashesBelow(client: ExecutionClient, base: Header, max: numb
   return concatBytes(...hashes.reverse().map(fromHex))
 }
 
-/** It is tried again. */
+/** A fault after which the caller retries. */
 function changed(what: string): Fault {
   return new Fault(
     'master/client-garbled',

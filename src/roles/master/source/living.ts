@@ -1,6 +1,7 @@
 /**
- * The source of a master without a store. For each block its client gives the part of the state before it that the block reads. So a master
- * can begin at any block whose state the client keeps, and goes on at the end of the feed.
+ * The source of a master without a store. For each block its client gives the part of the parent state that
+ * the block reads. So a master can begin at any block whose state the client keeps, and continues at the end
+ * of the feed.
  */
 import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#kernel/fault.ts'
@@ -74,7 +75,7 @@ export function livingSource(parts: WayParts & { readonly askReplicas?: AskRepli
   }
 }
 
-/** @throws Fault chain/unsupported-rules where the client is past a fork that this release does not know */
+/** @throws Fault chain/unsupported-rules if the client is past a fork that this release does not know */
 async function firstConfig(
   client: ExecutionClient,
   chain: Parameters<typeof fetchChainConfig>[1],

@@ -1,7 +1,8 @@
 /**
- * What blocks read, as witnesses: the client gives the part of the state before a block in one answer (`debug_executionWitness`). A block that
- * reads many large contracts has a witness over the limit of an answer. It is proven by many small answers instead. Such answers also complete
- * a witness: op-geth's do not prove that an account is absent.
+ * Fetches the state that blocks read as witnesses: the client gives the part of the state before a block in
+ * one answer (`debug_executionWitness`). A block that reads many large contracts has a witness over the limit
+ * of an answer. It is proven by many small answers instead. Such answers also complete a witness: op-geth's
+ * do not prove that an account is absent.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { Fault } from '#kernel/fault.ts'

@@ -20,7 +20,7 @@ export function ceilingOf(readBack: ReadBack): number {
   return (readBack.heads()?.head.number ?? 0) + masterLimits.unagreedBlocksMax.value
 }
 
-/** The same walk, which goes back before it goes on where a fence requires that. */
+/** Wraps a walk, so that it first rewinds if a fence requires that. */
 export function obeyFences(walk: Walk, publisher: Pick<Publisher, 'restart'>, parts: Parts): Walk {
   const { readBack } = parts
   return {
@@ -37,8 +37,9 @@ export function obeyFences(walk: Walk, publisher: Pick<Publisher, 'restart'>, pa
 }
 
 /**
- * Undoes the own blocks that are void or not on the cluster's chain, and gives the new own head. A starting master
- * calls it too: its earlier life may have ended before it obeyed a fence, or before it voted for its newest blocks.
+ * Undoes the local blocks that are void or not on the cluster's chain, and gives the new local head. A
+ * starting master calls it too: its earlier run may have ended before it obeyed a fence, or before it voted
+ * for its newest blocks.
  */
 export async function backToTrusted(own: BlockRef, parts: Parts): Promise<BlockRef> {
   const { readBack, executor, log } = parts

@@ -11,7 +11,9 @@ import type { ReadBack } from '#roles/master/feed/read-back.ts'
 import { masterLimits } from '#roles/master/limits.ts'
 import type { Session } from '#roles/master/session/session.ts'
 
-/** Looks for the key of one dispute. The feed may be away, or the second frame may not be whole yet. */
+/**
+ * Attempts to find the key of one dispute. The feed may be away, or the second frame may not be whole yet.
+ */
 const LOOKS_MAX = 5
 
 interface Parts {
@@ -21,7 +23,7 @@ interface Parts {
   readonly ownNumber: () => number
 }
 
-/** Looks at each beat's time, until the signal is aborted. */
+/** Checks once per beat interval, until the signal is aborted. */
 export async function watchTrust(session: Session, parts: Parts, signal: AbortSignal): Promise<void> {
   const lookAtDispute = disputeWatch(session, parts)
   const lookAtVotes = votesWatch(session, parts)

@@ -1,13 +1,16 @@
 /**
- * Who is alive, as a function of the table alone. A member fails if enough distinct members could not reach it, or if
- * nothing was heard of it for long. No verdict lasts: a later sign of life voids the votes.
+ * Decides which members are alive, from the table alone. A member fails if enough distinct members could not
+ * reach it, or if nothing was heard of it for long. No verdict lasts: a later sign of life voids the votes.
  */
 import { overlayLimits } from '#roles/member/limits.ts'
 import type { Row } from './table.ts'
 
-/** When the votes against a dead member end, its silence is long enough. */
+/** By the time the votes against a dead member expire, its silence alone marks it as failing. */
 export const VOTE_WINDOW_MS = overlayLimits.memberSilenceMaxMs.value
-/** A sign of life voids a vote only if it is so much younger. A member that fails again and again thus stays out. */
+/**
+ * A sign of life voids a vote only if it is this much newer. A member that fails again and again thus stays
+ * out.
+ */
 const AVOID_MS = 3_000
 /** One liar evicts no member, however small the cluster is. */
 export const VOTES_MIN = 2
@@ -27,7 +30,7 @@ export function judge(rows: ReadonlyMap<string, Row>, votesWanted: number, nowMs
   const youngest = new Map(all.map((row) => [placeOf(row), row]))
   const isReplaced = (row: Row): boolean => {
     const { owner, bornMs, card } = youngest.get(placeOf(row)) ?? row
-    // A second start by mistake leaves again at once, and says nothing about the first process.
+    // An accidental second process leaves at once, and says nothing about the first one.
     return owner !== row.owner && row.heardMs < bornMs && !(card.hasLeft && card.isStarting)
   }
   return all

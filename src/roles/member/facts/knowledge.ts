@@ -24,7 +24,10 @@ export class Knowledge {
   #cluster: string | undefined
   #incarnation: number
   #version = 0
-  /** Not alive at the last verdict, the longest silent last. A full table is not judged again for each newcomer. */
+  /**
+   * Members that were not alive at the last verdict, the longest silent last. A full table is not judged
+   * again for each newcomer.
+   */
   #gone: Known[] = []
   #lost: readonly string[] = []
   #judged: { readonly atMs: number; readonly members: readonly Known[] } | undefined
@@ -90,7 +93,7 @@ export class Knowledge {
     return isUrgent
   }
 
-  /** Call it only while news arrives. A member that is cut off would forget the living. */
+  /** Call it only while news arrives. A member that is cut off would forget live members. */
   forgetSilent(): void {
     const beforeMs = this.#clock.nowMs() - this.#forgetMs()
     for (const { owner, heardMs, card } of this.table.rows.values()) {
@@ -137,7 +140,10 @@ export class Knowledge {
     return true
   }
 
-  /** Refutes facts that this life has not told. An earlier life with a clock that was ahead leaves such facts. */
+  /**
+   * Refutes facts that this incarnation has not published. An earlier one whose clock was ahead leaves such
+   * facts.
+   */
   #outlive({ incarnation, facts }: Entry): boolean {
     const isAhead = TOPICS.some(
       (topic) => (facts[topic]?.version ?? 0) > (this.own.facts[topic]?.version ?? 0),

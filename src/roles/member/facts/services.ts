@@ -31,7 +31,10 @@ export function unlistedReplicas(knowledge: Knowledge): string[] {
     .flatMap(({ card }) => (card.role === 'replica' && !listed.has(card.link) ? card.name : []))
 }
 
-/** The replicas that give state: the living first, then the whole ones, then those with less load. One that has left may come back. */
+/**
+ * The replicas that give state: live ones first, then the whole ones, then those with less load. One that has
+ * left may come back.
+ */
 export function stateGivers(knowledge: Knowledge): Known[] {
   const load = ({ facts }: Known): number => facts.pulse?.value.load ?? 0
   const rank = ({ health, card }: Known): number =>
@@ -43,8 +46,11 @@ export function stateGivers(knowledge: Knowledge): Known[] {
     .sort((a, b) => rank(a) - rank(b) || load(a) - load(b))
 }
 
-/** The feed and the genesis that masters name. A living master's word comes first.
- * @param own the feed that the store has read. It stays while a master names it, also beside a new generation. */
+/**
+ * The feed and the genesis that masters name. A live master's word comes first.
+ * @param own the feed that the store has read. It stays while a master names it, also beside a new
+ * generation.
+ */
 export function chainIn(
   knowledge: Knowledge,
   own?: string,

@@ -8,7 +8,7 @@ const SETTINGS = {
   votes: { usual: '3', range: [VOTES_MIN, 16] },
   /** The silence after which a member is forgotten. */
   'forget-seconds': { usual: '900', range: [60, 604_800] },
-  /** Names of members, between commas, that the directory leaves out. */
+  /** Comma-separated names of members that the directory leaves out. */
   avoid: { usual: '', range: undefined },
 } as const
 

@@ -3,7 +3,7 @@ import { type Ranking, TOP_MAX, type Trend } from '#wire/overlay/facts.ts'
 import { distinctIn, sketchOf } from './distinct.ts'
 import type { Known } from './health.ts'
 
-/** The true count is from `count` to `count + error`: a member tells only its top. */
+/** The true count is from `count` to `count + error`: a member reports only its highest counts. */
 export interface Ranked {
   readonly name: string
   readonly count: number
@@ -17,7 +17,7 @@ export function trendOf({
   return { methods: rankingOf(methods), contracts: rankingOf(contracts), sketch: sketchOf(contracts.keys()) }
 }
 
-/** Of the members that are alive. */
+/** Sums the counts of the members that are alive. */
 export function trending(members: readonly Known[]) {
   const trends = members.flatMap(({ health, facts }) => (health === 'alive' && facts.trend?.value) || [])
   return {

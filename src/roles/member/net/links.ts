@@ -14,7 +14,7 @@ import { OVERLAY_VERSIONS } from '#wire/versions.ts'
 
 const CONNECTIONS_MAX = overlayLimits.overlayConnectionsMax.value
 const QUEUED_BYTES_MAX = overlayLimits.overlayQueuedBytesMax.value
-/** Frames that wait for a dial. Further ones are lost, which the protocols bear. */
+/** Frames that wait for a dial. Further ones are lost, which the protocols tolerate. */
 const WAITING_BYTES_MAX = 64 << 10
 const IDLE_TICKS = { dialled: 3_000 / TICK_MS, accepted: 30_000 / TICK_MS }
 
@@ -39,10 +39,10 @@ interface Line {
 export class Links {
   readonly #own: Own & { readonly secret: string | undefined }
   readonly #parts: LinksParts
-  /** Frames leave on a peer's first line. */
+  /** Frames are sent on a peer's first connection. */
   readonly #lines = new Map<string, readonly Line[]>()
   readonly #waiting = new Map<string, { readonly frames: Uint8Array[]; bytes: number }>()
-  /** Those that still greet, too. */
+  /** Includes connections that are still in their handshake. */
   readonly #connections = new Set<Connection>()
   #isClosed = false
 

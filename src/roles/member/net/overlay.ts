@@ -17,9 +17,12 @@ const SILENT_TICKS_MAX = overlayLimits.overlaySilenceMaxMs.value / TICK_MS
 /** A new neighbour may have to be dialled first. */
 const GRACE_TICKS = overlayLimits.overlayAskTimeMaxMs.value / TICK_MS
 const CYCLE_TICKS = 10_000 / TICK_MS
-/** A node with fewer than three neighbours runs a cycle so soon after it has lost one. */
+/** A node with fewer than three neighbours runs a cycle this soon after it has lost one. */
 const EARLY_CYCLE_TICKS = 2
-/** Processes start in any order, so a missing contact is no news for some time. Then it is called less often. */
+/**
+ * Processes start in any order, so a missing contact is not reported for some time. Then it is called less
+ * often.
+ */
 const QUIET_TICKS = 10_000 / TICK_MS
 const SLOW_CALL_TICKS = 1_000 / TICK_MS
 const CALLS_MAX = 4
@@ -69,7 +72,7 @@ export class Overlay {
     })
   }
 
-  /** No other process or life makes the same. */
+  /** An id that is unique across processes and restarts. */
   newId(): string {
     return `${this.#life}/${this.#ids++}`
   }

@@ -78,7 +78,7 @@ export function createHerd(seed: number | string = 1) {
       await clock.advance(2_000)
       return all as never
     },
-    /** These members reach only each other from now on. None ends the split. */
+    /** These members reach only each other from now on. An empty list ends the split. */
     split(members: readonly Started[]): void {
       apart = members.map(({ address }) => address)
       for (const { from, to, connection } of lines) if (isCut(from, to)) connection.close()

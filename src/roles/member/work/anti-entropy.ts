@@ -1,9 +1,10 @@
 /**
- * Keeps a member level with the others, whatever broadcasts it missed. Each second it sends its version vector to one
- * neighbour, and two more frames bring each side what it lacks. Pulses and trends travel only this way.
+ * Keeps a member in sync with the others, whatever broadcasts it missed. Each second it sends its version
+ * vector to one neighbour, and two more frames bring each side what it lacks. Pulses and trends travel only
+ * this way.
  *
- * A member that is new, was away or lacks much takes one full copy from one peer. Until then it asks for no delta,
- * because each neighbour would send the same.
+ * A member that is new, was away or lacks much takes one full copy from one peer. Until then it asks for no
+ * delta, because each neighbour would send the same.
  */
 import { overlayLimits, TICK_MS } from '#roles/member/limits.ts'
 import type { Entry, Vector } from '#wire/overlay/facts.ts'
@@ -20,7 +21,7 @@ export class AntiEntropy {
   #isCopying = false
   #ticks = 0
   #turn = 0
-  /** So many of the next ticks have an exchange each. */
+  /** The number of coming ticks that each run an exchange. */
   #hurried = 0
 
   constructor(parts: WorkParts) {

@@ -1,13 +1,13 @@
 /**
- * Chooses the replica from which this one copies the whole state, and holds one of its slots meanwhile. So twenty new
- * replicas do not fall on one. They queue, and each that is done gives to the next.
+ * Chooses the replica from which this one copies the whole state, and holds one of its slots meanwhile. So
+ * twenty new replicas do not overload one giver. They queue, and each that is done gives to the next.
  */
 import { linksOf, stateGivers } from '#roles/member/facts/services.ts'
 import { noAnswer } from '#roles/member/net/asks.ts'
 import type { WorkParts } from './parts.ts'
 
 const RENEW_EVERY_MS = 1_000
-/** After so long without progress, the slot goes back and another giver has its turn. */
+/** After this long without progress, the slot goes back and another giver has its turn. */
 const STALL_MS = 60_000
 
 export interface StateTaker {

@@ -1,7 +1,8 @@
 /**
- * Finds out who fails. A member votes only on what it saw: two probes without an answer. It probes a neighbour whose link
- * broke. It also probes, by chance, a member that has too few votes, because that member's other neighbours may be dead.
- * A member may even die with all its neighbours. So after each failure every member probes the next one by address.
+ * Detects failing members. A member votes only on what it saw: two probes without an answer. It probes a
+ * neighbour whose link broke. It also probes, at random, a member that has too few votes, because that
+ * member's other neighbours may be dead. A member may even die with all its neighbours. So after each failure
+ * every member probes the next one by address.
  */
 import { faultCode } from '#kernel/fault.ts'
 import { type Known, VOTE_WINDOW_MS } from '#roles/member/facts/health.ts'
@@ -10,7 +11,7 @@ import { VOTES_MAX } from '#wire/overlay/facts.ts'
 import type { WorkParts } from './parts.ts'
 
 const PROBES_MAX = 8
-/** Of all members together, so many probe a suspect in one tick. */
+/** The number of members in the whole overlay that probe a suspect in one tick. */
 const WITNESSES_PER_TICK = 2
 
 export class Witness {

@@ -5,7 +5,7 @@ import { decodeRecord } from '#wire/record.ts'
 
 const READ_BYTES_MAX = 4 << 20
 
-/** Gives the reason why a snapshot cannot be joined; undefined where it can. */
+/** Gives the reason why a snapshot cannot be joined; undefined if it can. */
 export type WhyNot = (snapshot: Pick<Manifest, 'feed' | 'position'>) => string | undefined
 
 /** Reads no record, so it does not see a rebase. */
@@ -48,7 +48,10 @@ export async function writtenAtMs(feed: RecordLog, position: number): Promise<nu
   return undefined
 }
 
-/** The first position that was written at this time or later, by halving. Records of an import count as old. */
+/**
+ * The first position that was written at this time or later, by binary search. Records of an import count as
+ * old.
+ */
 export async function positionAt(feed: RecordLog, wallMs: number): Promise<number> {
   let { first: low, next: high } = await feed.bounds()
   while (low < high) {

@@ -12,7 +12,7 @@ export interface PruneOptions {
   /** At least 1. */
   readonly keep: number
   readonly dropClient?: string | undefined
-  /** Its snapshots go, in each cluster that has a whole one of a later generation. */
+  /** This generation's snapshots are removed in each cluster that has a whole snapshot of a later one. */
   readonly dropGeneration?: number | undefined
 }
 

@@ -24,7 +24,7 @@ export interface ClientCopy {
   readonly id: string
   readonly name: string
   readonly takenAtMs: number
-  /** Just before the stop, where the client was asked. `atMs` is the block's time. */
+  /** Just before the stop, if the client was asked. `atMs` is the block's time. */
   readonly head?: { readonly chainId: string; readonly number: number; readonly atMs: number } | undefined
   readonly files: readonly { readonly path: string; readonly mode: number; readonly blobs: readonly Blob[] }[]
 }

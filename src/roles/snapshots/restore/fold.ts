@@ -19,7 +19,7 @@ const SWEEP_MS = snapshotLimits.foldStepMaxMs.value
 
 export interface BlockParts {
   readonly store: Pick<Store, 'snapshot'>
-  /** False where the store cannot be written now. */
+  /** False if the store cannot be written now. */
   readonly commit: (change: (writer: StoreWriter) => void) => boolean
   readonly base: Repository
   readonly compress: Compress
@@ -119,7 +119,7 @@ async function allRows(stream: AsyncIterable<Row[]>): Promise<Map<number, Uint8A
   return frames
 }
 
-/** False where it stored nothing. */
+/** False if it stored nothing. */
 function prependSome(
   frames: ReadonlyMap<number, Uint8Array>,
   { store, commit, compress, clock }: BlockParts,

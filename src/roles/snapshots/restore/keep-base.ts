@@ -16,7 +16,7 @@ import { canFoldInto } from './fold.ts'
 
 const LOOK_EVERY_MS = 250
 const RETRY_MS = 5_000
-/** No reader is on the old snapshot so long after a fold. */
+/** This long after a fold, no reader uses the old snapshot any more. */
 const READERS_GONE_MS = 5_000
 
 export interface BaseParts {
@@ -81,7 +81,7 @@ async function complete(id: string, parts: BaseParts, signal: AbortSignal): Prom
   if (unmended !== undefined) throw unmended
 }
 
-/** Afterwards `wanted` has only chunks of the snapshot that are not here, or could not be mended. */
+/** Afterwards `wanted` has only chunks of the snapshot that are not here, or could not be repaired. */
 async function mendDamaged(
   manifest: Manifest,
   { base, repository, wanted, log }: BaseParts,

@@ -18,7 +18,7 @@ import { blobsOf, type Manifest, type Run } from '#state/chunks/manifest.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import { decodeFrame } from '#wire/frame.ts'
 
-/** Of one transaction: about 20,000 rows on mainnet. */
+/** Per transaction: about 20,000 rows on mainnet. */
 const BLOCKS_AT_ONCE = 16
 
 export interface RestoreParts {
@@ -71,15 +71,16 @@ async function* framesIn(blocks: Run, { repository, compress, step }: RestorePar
 }
 
 export interface Starter {
-  /** How far it has read which feed; undefined where its folder is empty. */
+  /** How far it has read which feed; undefined if its folder is empty. */
   readonly place: Pick<Manifest, 'feed' | 'position'> | undefined
   readonly fits?: (snapshot: Manifest) => boolean
   readonly restore: (snapshot: Manifest) => Promise<void>
 }
 
 /**
- * Restores a starting process that is empty, or whose next record the feed has dropped. Without a snapshot that fits,
- * the process goes its usual way. @throws Fault snapshot/* where there may be one that cannot be read
+ * Restores a starting process that is empty, or whose next record the feed has dropped. Without a snapshot
+ * that fits, the process starts as usual.
+ * @throws Fault snapshot/* if there may be one that cannot be read
  */
 export async function restoreIfNeeded(
   { place, fits = () => true, restore }: Starter,

@@ -21,7 +21,7 @@ import { moved, type Still } from './still.ts'
 
 const ROWS_MAX = snapshotLimits.snapshotRowsAtOnce.value
 const [PACKS_MAX, CODES_MAX] = [128, 64]
-/** Of the rows, as on mainnet. For the estimate only. */
+/** The share of rows that are accounts, as on mainnet. For the estimate only. */
 const ACCOUNTS_SHARE = 0.25
 
 type Reads = Pick<KeyValue, 'read'>

@@ -15,7 +15,10 @@ export interface Still {
   read<T>(read: (view: Snapshot) => T): T
 }
 
-/** The head, because a store knows the feed's machine only there. @throws Fault snapshot/not-now */
+/**
+ * Uses the head, because a store has the feed machine's state only at its head.
+ * @throws Fault snapshot/not-now
+ */
 export function stillOfHead(store: Pick<Store, 'snapshot'>): Still {
   const { point, revision } = inSnapshot(store, (view) => ({
     point: pointOf(view),

@@ -1,6 +1,7 @@
 /**
- * Takes a snapshot of a live store. It reads the store's own rows at the head, waits until that block is final, writes
- * what differs from the last snapshot, and reads everything back. Only then it publishes the manifest.
+ * Takes a snapshot of a live store. It reads the store's own rows at the head, waits until that block is
+ * final, writes what differs from the last snapshot, and reads everything back. Only then does it publish the
+ * manifest.
  */
 import { refOf } from '#chain/block/frame.ts'
 import { toHex } from '#kernel/bytes.ts'

@@ -1,4 +1,4 @@
-/** Accounts, slots and codes as the client says them, without a proof. */
+/** Accounts, slots and codes as the client reports them, without a proof. */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { jsonBigint, jsonBytes } from '#chain/codec/json-fields.ts'
 import type { StateKeys } from '#chain/proven/state-keys.ts'

@@ -1,4 +1,6 @@
-/** Codes of contracts that recent blocks have run, so that each comes over once. Those that were not used for longest are dropped. */
+/**
+ * Caches the code that recent blocks have run, so that each is fetched once. Evicts the least recently used.
+ */
 import { keccak256 } from '#core/keccak.ts'
 import { type Hex, toHex } from '#kernel/bytes.ts'
 import { proofLimits } from '#roles/master/proof-limits.ts'
@@ -8,7 +10,7 @@ const BYTES_MAX = proofLimits.keptCodeBytesMax.value
 export interface KeptCodes {
   has(codeHash: Hex): boolean
   keep(codes: readonly Uint8Array[]): void
-  /** Those that are here. */
+  /** The cached codes among these hashes. */
   of(codeHashes: readonly Hex[]): readonly Uint8Array[]
 }
 

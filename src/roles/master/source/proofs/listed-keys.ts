@@ -16,12 +16,12 @@ import type { EngineClient } from '#roles/master/client/engine-client.ts'
 
 export interface ListingClient {
   readonly client: ExecutionClient
-  /** Its authenticated port, where the master may use it. */
+  /** Its authenticated port, if the master may use it. */
   readonly engine?: EngineClient | undefined
 }
 
 /**
- * Undefined for a block before Amsterdam, and where the client does not give its list.
+ * Undefined for a block before Amsterdam, and if the client does not give its list.
  * @throws those of ExecutionClient.ask and EngineClient.ask
  */
 export async function fetchListedKeys(
@@ -40,7 +40,7 @@ export async function fetchListedKeys(
   })
 }
 
-/** A list that cannot be read is none, because it only saves time. */
+/** An unreadable list is ignored, because a list only saves time. */
 function decoded(decode: () => KeySet | undefined): KeySet | undefined {
   try {
     return decode()

@@ -1,4 +1,4 @@
-/** Keys that a block surely reads: of all that it names, and of the calls that the protocol makes. */
+/** Keys that a block is sure to read: those that it names, and those of the protocol's system calls. */
 import type { Block } from '#chain/block/frame.ts'
 import { jsonFixed, jsonHash, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
 import { KeySet } from '#chain/proven/state-keys.ts'
@@ -51,7 +51,7 @@ export function accessListCalls({ header, transactions, senders }: Block): (read
   })
 }
 
-/** Adds the keys of an answer to such a call. What is none is left out, because a list only saves time. */
+/** Adds the keys of an answer to such a call. Invalid entries are skipped, because a list only saves time. */
 export function addListed(keys: KeySet, answer: unknown): void {
   if (answer === undefined) return
   try {

@@ -1,7 +1,9 @@
 /**
- * What blocks read, as proofs of single keys: standard methods alone, so a client on default flags is enough. The first proofs are of what the
- * block's access list names. Where there is none, they are of what the block names and of what its transactions read alone. The executor then
- * says what else it needs, mostly nothing. A client can only fail here, not lie: a wrong node has another hash and is never found.
+ * Fetches the state that blocks read as proofs of single keys. It uses only standard methods, so a client on
+ * default flags is enough. The first proofs cover the block's access list. Without one, they cover the keys
+ * that the block names and that each transaction reads when run alone. The executor then reports any other
+ * keys that it needs, usually none. A client can only fail here, not lie: a wrong node has another hash and
+ * is never found.
  */
 import type { Block } from '#chain/block/frame.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
@@ -32,7 +34,7 @@ export interface ProofParts extends Omit<RoundParts, 'executor'> {
   readonly engine?: EngineClient | undefined
 }
 
-/** @param source `bal` where the client gives access lists of its newest blocks */
+/** @param source `bal` if the client gives access lists of its newest blocks */
 export function proofsWay(
   client: ExecutionClient,
   source: 'bal' | 'proofs',
@@ -101,7 +103,10 @@ async function more(
   }
 }
 
-/** Those that link the hash of block `oldest` to the parent of block `number`, whose own header is known. */
+/**
+ * The headers that link the hash of block `oldest` to the parent of block `number`, whose own header is
+ * known.
+ */
 async function fetchHeaders(
   client: ExecutionClient,
   oldest: number | undefined,

@@ -22,7 +22,7 @@ import { askingState } from '#wire/door/state.ts'
 import type { Way } from '#roles/master/source/source.ts'
 
 /**
- * What a block reads. Undefined where no replica has the whole state.
+ * What a block reads. Undefined if no replica has the whole state.
  * @throws Fault master/no-replica while one may still come
  */
 export type AskReplicas = (asked: ToExecute, revision: number) => Promise<Told | undefined>
@@ -87,7 +87,7 @@ export interface ReplicasOptions {
   readonly stateWaitMs: number
 }
 
-/** Undefined without a way to addresses. The signal ends requests under way. */
+/** Undefined if there is no source of addresses. The signal ends requests under way. */
 export function askingReplicas(
   { id: name, secret, stateFrom, findGivers, stateWaitMs }: ReplicasOptions,
   parts: { readonly transport: Transport; readonly clock: Clock; readonly random: Random },
@@ -95,7 +95,7 @@ export function askingReplicas(
 ): AskReplicas | undefined {
   const find = stateFrom.length > 0 ? async () => stateFrom : findGivers
   if (find === undefined) return undefined
-  /** The one that answered last stands first: it knows the blocks before. */
+  /** The replica that answered last is asked first, because it knows the preceding blocks. */
   let last: string | undefined
   let waiting: { readonly number: number; readonly untilMs: number } | undefined
   return async ({ block, chainConfig = '' }, revision) => {

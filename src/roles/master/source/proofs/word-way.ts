@@ -1,6 +1,7 @@
 /**
- * What blocks read, as a client for development says it. Such a client changes its state without a block, and a fork of another chain has no
- * state root. So there is nothing to prove it by, and its frames have the level `receipts`.
+ * The state that blocks read, as a development client reports it. Such a client changes its state without a
+ * block, and a fork of another chain has no state root. So there is nothing to prove it by, and its frames
+ * have the level `receipts`.
  */
 import { fetchBlock, fetchRef } from '#roles/master/client/fetch.ts'
 import { fetchTold } from './fetch-told.ts'
