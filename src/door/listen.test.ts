@@ -84,3 +84,15 @@ test('many callers that are refused do not fill the log, and are counted there',
   await come()
   assert.deepEqual(logged.slice(max), [7])
 })
+
+test('a flood of strangers does not cut off a caller that has greeted', async () => {
+  const { clock, parts, connect } = await rig()
+  const connection = await connect()
+  const take = (): void => connection.onMessage(() => {})
+  await Promise.all([greetHost(connection, call, { ...parts, take }), clock.advance(10)])
+  let lost = 0
+  connection.onLost(() => void lost++)
+  for (let i = 0; i <= doorLimits.strangersMax.value; i++) await connect()
+  await clock.advance(10)
+  assert.equal(lost, 0)
+})

@@ -19,6 +19,7 @@ const CALLED_BYTES_MAX = 64
 const SHORT_CODES: number[][] = []
 for (let length = 0; length <= CALLED_BYTES_MAX; length++)
   SHORT_CODES.push([48, 120, ...new Array<number>(2 * length).fill(0)])
+const ODD_CODES = SHORT_CODES.map((codes) => codes.slice(0, -1))
 
 /** `0x` and two digits a byte. */
 export function toHex(bytes: Uint8Array, from = 0, to = bytes.length): Hex {
@@ -31,6 +32,18 @@ export function toHex(bytes: Uint8Array, from = 0, to = bytes.length): Hex {
     codes[at++] = CODES[byte >> 4] as number
     codes[at++] = CODES[byte & 15] as number
   }
+  return String.fromCharCode.apply(null, codes) as Hex
+}
+
+/** As `toHex`, but without the first digit. For 1 to 64 bytes. */
+export function toOddHex(bytes: Uint8Array, from: number, to: number): Hex {
+  const codes = ODD_CODES[to - from] as number[]
+  for (let i = from, at = 1; i < to; i++) {
+    const byte = bytes[i] as number
+    codes[at++] = CODES[byte >> 4] as number
+    codes[at++] = CODES[byte & 15] as number
+  }
+  codes[1] = 120
   return String.fromCharCode.apply(null, codes) as Hex
 }
 

@@ -129,7 +129,7 @@ function callOf(value: unknown, text: string): BodyItem {
   if (typeof value !== 'object' || value === null || Array.isArray(value))
     return { kind: 'refused', json: errorText('null', INVALID) }
   const { jsonrpc, id, method, params } = value as Record<string, unknown>
-  const hasId = Object.hasOwn(value, 'id')
+  const hasId = id !== undefined
   const idText = hasId ? textOfId(id, text) : 'null'
   if (idText === undefined || jsonrpc !== '2.0' || typeof method !== 'string' || method === '') {
     return { kind: 'refused', json: errorText(idText ?? 'null', INVALID) }
@@ -161,14 +161,16 @@ function textOfId(id: unknown, text: string): string | undefined {
  */
 const USUAL = /^\{"jsonrpc": ?"2\.0", ?"id": ?(\d{1,15}),|"id": ?(\d{1,15})(?:, ?"jsonrpc": ?"2\.0")?\}$/
 
-const USUAL_START = '{"jsonrpc":"2.0","id":'
+/** On a slice of a batch, a pattern is twice as fast as `startsWith`. */
+const ID_SECOND = /^\{"jsonrpc":"2\.0","id":/
+const ID_AT = '{"jsonrpc":"2.0","id":'.length
 
 function usualNumber(id: number, text: string): string | undefined {
-  const written = String(id)
+  const written = `${id}`
   if (
-    text.startsWith(USUAL_START) &&
-    text.startsWith(written, USUAL_START.length) &&
-    text.charCodeAt(USUAL_START.length + written.length) === COMMA
+    ID_SECOND.test(text) &&
+    text.startsWith(written, ID_AT) &&
+    text.charCodeAt(ID_AT + written.length) === COMMA
   )
     return written
   const found = USUAL.exec(text)

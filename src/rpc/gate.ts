@@ -158,7 +158,8 @@ export function createGate(
       if (head.method !== 'POST') return undefined
       // A longer body is refused by the server, in words of its own.
       const declared = head.headers['content-length'] ?? ''
-      const length = declared.length < LARGE_BODY_DIGITS ? 0 : Math.min(Number(declared), options.bodyBytesMax)
+      const length =
+        declared.length < LARGE_BODY_DIGITS ? 0 : Math.min(Number(declared), options.bodyBytesMax)
       const refusal = enter(nameOf(head), length)
       if (refusal === undefined && largeBytes(length) > 0) counted.set(head, length)
       return asResponse(refusal)

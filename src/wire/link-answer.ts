@@ -59,7 +59,7 @@ export const WHOLE_BYTES_MAX = 1024 * 1024
  */
 export function encodeAnswer(answer: LinkAnswer, memo?: BlockMemo): Uint8Array[] {
   const done: Uint8Array[] = []
-  let out = new LinkWriter()
+  let out = new LinkWriter(expectedBytes(answer))
   out.u8(answer.batch ? 1 : 0)
   out.u8(answer.block === undefined ? 0 : 1)
   if (answer.block !== undefined) out.block(answer.block, memo)
@@ -84,6 +84,13 @@ export function encodeAnswer(answer: LinkAnswer, memo?: BlockMemo): Uint8Array[]
   }
   done.push(out.done())
   return done
+}
+
+/** The size of an answer whose texts are ASCII, without its encoded items. */
+function expectedBytes({ items }: LinkAnswer): number {
+  let bytes = 64
+  for (const item of items) bytes += item.kind === 'answered' ? 5 + item.json.length : 64
+  return bytes
 }
 
 /**
@@ -293,5 +300,7 @@ function decodeSingle(
   const itemBytes = reader.u32()
   const at = reader.at()
   if (itemBytes !== length - at) return undefined
-  return Object.assign(head, { items: [{ kind: 'encoded', parts: [first.subarray(at), ...others] } as const] })
+  return Object.assign(head, {
+    items: [{ kind: 'encoded', parts: [first.subarray(at), ...others] } as const],
+  })
 }

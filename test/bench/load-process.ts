@@ -1,8 +1,9 @@
 /**
  * Entry file of the load generator. It uses raw sockets with one request in flight on each, and checks
- * answers without parsing them.
+ * answers without parsing them. It bypasses Node's streams, or it would be slower than the servers.
  */
 import { connect, type Socket } from 'node:net'
+import { DirectWriter } from '#platform/net/direct/direct-write.ts'
 import type { LoadNews, LoadOrder, LoadReport } from './load.ts'
 
 /** Maximum number of recorded latencies. A longer run keeps only the first ones. */
@@ -10,8 +11,9 @@ const LATENCIES_MAX = 2_000_000
 const ANSWER_BYTES_MAX = 256 * 1024 * 1024
 const FAILURE_TEXT_MAX = 300
 
-const HEAD_END = Buffer.from('\r\n\r\n')
-const CHUNKS_END = Buffer.from('0\r\n\r\n')
+const START_BYTES = 2_048
+const READ = Buffer.allocUnsafeSlow(256 * 1024)
+const CHUNKS_END = '0\r\n\r\n'
 
 process.on('message', (order: LoadOrder) => {
   const tell = (news: LoadNews): void => void process.send?.(news)
@@ -31,25 +33,24 @@ async function run(order: LoadOrder): Promise<LoadReport> {
   const requests = [...order.bodies.slice(from), ...order.bodies.slice(0, from)].map((body) =>
     render(order, body),
   )
-  const sockets = await Promise.all(
+  const lines = await Promise.all(
     Array.from({ length: order.connections }, () => open(order.host, order.port)),
   )
   try {
-    const report = await exchange(order, requests, sockets)
+    const report = await exchange(order, requests, lines)
     sentBefore.set(list, from + report.requests)
     return report
   } finally {
-    for (const socket of sockets) socket.destroy()
+    for (const { socket } of lines) socket.destroy()
   }
 }
 
 function exchange(
   { until, pauseMs = 0, expected = '"result"' }: LoadOrder,
   requests: readonly Buffer[],
-  sockets: readonly Socket[],
+  lines: readonly Line[],
 ): Promise<LoadReport> {
   const { promise, resolve, reject } = Promise.withResolvers<LoadReport>()
-  const result = Buffer.from(expected)
   const latenciesMs: number[] = []
   const startMs = performance.now()
   const endMs = 'seconds' in until ? startMs + until.seconds * 1_000 : Number.POSITIVE_INFINITY
@@ -69,55 +70,64 @@ function exchange(
     resolve({ ...counted, seconds, answerBytes, p50Ms: at(0.5), p99Ms: at(0.99), maxMs: at(1) })
   }
 
-  const converse = (socket: Socket): void => {
+  const converse = (line: Line): void => {
+    const { socket } = line
+    const direct = new DirectWriter(socket)
     let sentMs = 0
-    let pending: Buffer | undefined
+    let answer = new Arriving()
     const next = (nowMs: number): void => {
       if (nowMs >= endMs || sent >= requestsMax) {
         if (answered === sent) finish()
         return
       }
       sentMs = nowMs
-      socket.write(requests[sent++ % requests.length] as Buffer)
+      const request = requests[sent++ % requests.length] as Buffer
+      const taken = direct.write(request)
+      if (taken < request.length) socket.write(request.subarray(taken))
     }
-    socket.on('data', (bytes: Buffer) => {
-      const all: Buffer = pending === undefined ? bytes : Buffer.concat([pending, bytes])
-      if (all.length > ANSWER_BYTES_MAX) return reject(new Error('an answer is over 256 MiB'))
-      if (!isWhole(all)) {
-        pending = all
-        return
-      }
-      pending = undefined
+    line.onRead = (length) => {
+      const isWhole = answer.add(length)
+      if (answer.bytes > ANSWER_BYTES_MAX) return reject(new Error('an answer is over 256 MiB'))
+      if (!isWhole) return
       answered++
-      answerBytes += all.length
-      if (!isResult(all, result)) {
+      answerBytes += answer.bytes
+      if (!answer.start.startsWith('200', 9) || !answer.start.includes(expected)) {
         failures++
-        firstFailure ??= all.toString('latin1', 0, FAILURE_TEXT_MAX)
+        firstFailure ??= answer.start.slice(0, FAILURE_TEXT_MAX)
       }
+      answer = new Arriving()
       const nowMs = performance.now()
       if (latenciesMs.length < LATENCIES_MAX) latenciesMs.push(nowMs - sentMs)
       if (pauseMs === 0) next(nowMs)
       else setTimeout(() => next(performance.now()), pauseMs)
-    })
+    }
     socket.on('error', reject)
     socket.on('close', () => reject(new Error('the server ended a connection')))
     next(startMs)
   }
-  for (const socket of sockets) converse(socket)
+  for (const line of lines) converse(line)
   return promise
 }
 
-function isWhole(answer: Buffer): boolean {
-  const headEnd = answer.indexOf(HEAD_END)
-  if (headEnd < 0) return false
-  const head = answer.toString('latin1', 0, headEnd)
-  const length = /\r\ncontent-length: *(\d+)/i.exec(head)?.[1]
-  if (length !== undefined) return answer.length >= headEnd + 4 + Number(length)
-  return answer.subarray(-CHUNKS_END.length).equals(CHUNKS_END)
-}
+/** Keeps only the start and the end of an answer. */
+class Arriving {
+  start = ''
+  bytes = 0
+  #end = ''
 
-function isResult(answer: Buffer, result: Buffer): boolean {
-  return answer.toString('latin1', 9, 12) === '200' && answer.includes(result)
+  /** Takes the first bytes of READ. True when the answer is whole. */
+  add(length: number): boolean {
+    this.bytes += length
+    this.start += READ.toString('latin1', 0, Math.min(length, START_BYTES - this.start.length))
+    const headEnd = this.start.indexOf('\r\n\r\n')
+    if (headEnd < 0) return false
+    const declared = /\r\ncontent-length: *(\d+)/i.exec(this.start)?.[1]
+    if (declared !== undefined) return this.bytes >= headEnd + 4 + Number(declared)
+    this.#end = (this.#end + READ.toString('latin1', length - CHUNKS_END.length, length)).slice(
+      -CHUNKS_END.length,
+    )
+    return this.bytes > headEnd + 4 && this.#end === CHUNKS_END
+  }
 }
 
 function render({ host, port, path = '/', headerLines = [] }: LoadOrder, body: string): Buffer {
@@ -132,13 +142,23 @@ function render({ host, port, path = '/', headerLines = [] }: LoadOrder, body: s
   return Buffer.concat([Buffer.from(`${lines.join('\r\n')}\r\n\r\n`), bytes])
 }
 
-function open(host: string, port: number): Promise<Socket> {
-  const { promise, resolve, reject } = Promise.withResolvers<Socket>()
-  const socket = connect({ host, port, noDelay: true })
+interface Line {
+  readonly socket: Socket
+  onRead: (length: number) => void
+}
+
+function open(host: string, port: number): Promise<Line> {
+  const { promise, resolve, reject } = Promise.withResolvers<Line>()
+  const callback = (length: number): boolean => {
+    line.onRead(length)
+    return true
+  }
+  const socket = connect({ host, port, noDelay: true, onread: { buffer: READ, callback } })
+  const line: Line = { socket, onRead: () => {} }
   socket.once('error', reject)
   socket.once('connect', () => {
     socket.off('error', reject)
-    resolve(socket)
+    resolve(line)
   })
   return promise
 }

@@ -13,7 +13,7 @@ export interface LoadOrder {
   readonly port: number
   /** Default: `/` */
   readonly path?: string
-  /** A text in every good answer. Default: `"result"` */
+  /** A text in the first 2 KiB of every good answer. Default: `"result"` */
   readonly expected?: string
   readonly connections: number
   /** Request bodies, which all connections share in rotation. */

@@ -1,6 +1,6 @@
 /** Gateways with a control store before the replicas and masters of running clusters. */
 import { join } from 'node:path'
-import type { GatewayStatus } from '#roles/gateway/status.ts'
+import type { GatewayStatus } from '#roles/gateway/status/status.ts'
 import { freePort } from '#test/geth/node.ts'
 import type { Cluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'

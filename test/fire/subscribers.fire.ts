@@ -6,7 +6,7 @@
  */
 import { readFileSync } from 'node:fs'
 import { pad } from 'viem'
-import type { GatewayStatus } from '#roles/gateway/status.ts'
+import type { GatewayStatus } from '#roles/gateway/status/status.ts'
 import { HOLDERS, startTokenChain, TOKEN, type TokenChain } from '#test/clients/token-chain.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'

@@ -17,10 +17,13 @@ import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
 import { createEngineClient } from '#roles/master/client/engine-client.ts'
 import { createExecutionClient } from '#roles/master/client/client.ts'
-import type { Follower } from '#roles/master/follower.ts'
-import { createMaster } from '#roles/master/master.ts'
+import { mailboxPair } from '#ports/mailbox.ts'
+import { createExecutor, type ExecutorCollaborators } from '#roles/master/execute/executor.ts'
+import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#roles/master/execute/messages.ts'
+import { createFollower, type Follower } from '#roles/master/follower.ts'
+import { executeSource } from '#roles/master/source/execute.ts'
 import { createMasterMetrics } from '#roles/master/metrics.ts'
-import type { FollowerOptions } from '#roles/master/session/session.ts'
+import type { FollowerCollaborators, FollowerOptions } from '#roles/master/session/session.ts'
 import { openStore } from '#state/open-store.ts'
 import type { Store } from '#state/store.ts'
 import { stored } from '#state/testing/stored.ts'
@@ -88,4 +91,15 @@ export function startMaster(options: {
       await ended
     },
   }
+}
+
+/** Both halves in this thread, with a store of its own. */
+function createMaster(
+  options: FollowerOptions,
+  parts: Omit<FollowerCollaborators, 'executor' | 'source'> & ExecutorCollaborators,
+): Follower {
+  const [followerEnd, executorEnd] = mailboxPair<ExecutorRequest, ExecutorReply>()
+  createExecutor(executorEnd, parts)
+  const executor = openExecutorDoor(followerEnd)
+  return createFollower(options, { ...parts, executor, source: executeSource(parts.genesis, parts) })
 }

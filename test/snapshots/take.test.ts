@@ -338,3 +338,26 @@ test('two clusters that are each down a tenth of the time are both down a hundre
   })
   assert.deepEqual([availability, machines, cost], [0.99, 6, 640])
 })
+
+test('a prune whose lock has lapsed removes nothing', async () => {
+  let nowMs = 0
+  const { objects, repository } = memoryRepository(1, () => nowMs)
+  const clock = { ...createVirtualClock(), nowMs: () => nowMs }
+  await using lapsed = await lockRepository(objects, 'prune', { clock, random: createRandom() })
+  nowMs = 121_000
+  const underWay = await repository.put(Uint8Array.of(1))
+  await assert.rejects(prune(repository, { keep: 1 }, lapsed), { code: 'snapshot/busy' })
+  assert.ok((await repository.stock())(underWay))
+})
+
+test('a generation is dropped only when a later one has a whole snapshot', async () => {
+  const { take, repository } = await liveStore(8)
+  const old = await take()
+  const late = Uint8Array.of(1)
+  const joinPoint = { hash: await repository.hashOf(late), bytes: late.length }
+  await repository.publish('manifests', { ...old, feed: 'next', generation: old.generation + 1, joinPoint })
+  const options = { keep: 1, dropGeneration: old.generation }
+  assert.equal((await prune(repository, options, lock)).removed, 0)
+  await repository.put(late)
+  assert.equal((await prune(repository, options, lock)).removed, 1)
+})

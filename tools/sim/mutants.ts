@@ -331,7 +331,7 @@ export const mutants: readonly Mutant[] = [
   },
   {
     name: 'requests stay with a replica that stands still',
-    file: 'src/roles/gateway/feed-view.ts',
+    file: 'src/roles/gateway/head/feed-view.ts',
     find: 'if (silent.size > 0) leaveSilent()',
     replace: 'if (able.length < 0) leaveSilent()',
     caughtBy: ['P7'],

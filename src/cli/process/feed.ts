@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import type { Role } from '#door/greeting.ts'
-import { openRemoteRecordLog } from '#door/remote-record-log.ts'
+import { openRemoteRecordLog } from '#door/feed/remote-record-log.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
 import { createClock } from '#platform/clock/clock.ts'
 import {

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
+import { eventLimits } from '#events/limits.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { shareReads } from './shared-reads.ts'
 
@@ -15,4 +16,15 @@ test('subscribers that resume together cause one read of each part, and a later 
     [...(await together), await read('header')],
     ['header 1', 'receipts 2', 'header 1', 'header 3'],
   )
+})
+
+test('reads over the limit of characters are not kept', async () => {
+  const clock = createVirtualClock()
+  const large = 'x'.repeat(eventLimits.keptEventsCharactersMax.value + 1)
+  let reads = 0
+  const blocks = shareReads({ part: async () => (reads++, large) }, clock)
+  const read = () => blocks.part('0x01' as BlockHash, 'receipts')
+  await read()
+  await Promise.all([read(), clock.advance(1)])
+  assert.equal(reads, 2)
 })

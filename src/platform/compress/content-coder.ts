@@ -5,7 +5,7 @@
 import { constants, createGzip, createZstdCompress } from 'node:zlib'
 import type { ByteStream } from '#kernel/byte-stream.ts'
 import type { Parts } from '#kernel/bytes.ts'
-import { piecesOf } from '#platform/net/pieces.ts'
+import { piecesOf } from '#platform/net/direct/pieces.ts'
 import type { ContentCoder } from '#ports/net/content-coding.ts'
 
 /** Output bytes per chunk. Each chunk takes one turn of the event loop. */

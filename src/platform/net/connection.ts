@@ -2,7 +2,7 @@
 import type { Socket } from 'node:net'
 import { Fault } from '#kernel/fault.ts'
 import { type Connection, losing, MESSAGE_BYTES_MAX, tooLong } from '#ports/net/transport.ts'
-import { readDirectly } from './direct-read.ts'
+import { readDirectly } from '#platform/net/direct/direct-read.ts'
 import { netLimits } from './limits.ts'
 import { MessageOutbox } from './message-outbox.ts'
 import { MessageStream } from './message-stream.ts'

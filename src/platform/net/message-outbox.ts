@@ -5,7 +5,7 @@
 import type { Socket } from 'node:net'
 import { Fault } from '#kernel/fault.ts'
 import { MESSAGE_BYTES_MAX } from '#ports/net/transport.ts'
-import { DirectWriter } from './direct-write.ts'
+import { DirectWriter } from '#platform/net/direct/direct-write.ts'
 import { LENGTH_BYTES } from './message-stream.ts'
 
 /** Up to this size one copy of all messages costs less than a write of each. A piece of a long answer is longer. */
@@ -62,6 +62,7 @@ export class MessageOutbox {
 
   #writeEach(queued: readonly (Uint8Array | number)[]): void {
     const socket = this.#socket
+    const pieces: Uint8Array[] = []
     let small: (Uint8Array | number)[] = []
     let smallBytes = 0
     const join = (): void => {
@@ -69,11 +70,10 @@ export class MessageOutbox {
       const out = Buffer.allocUnsafe(smallBytes)
       let at = 0
       for (const part of small) at = copy(part, out, at)
-      socket.write(out)
+      pieces.push(out)
       small = []
       smallBytes = 0
     }
-    socket.cork()
     for (const part of queued) {
       if (typeof part === 'number' || part.length <= COPIED_BYTES_MAX) {
         small.push(part)
@@ -81,9 +81,12 @@ export class MessageOutbox {
         continue
       }
       join()
-      socket.write(part)
+      pieces.push(part)
     }
     join()
+    const rest = this.#direct.writeAll(pieces)
+    socket.cork()
+    for (const piece of rest) socket.write(piece)
     socket.uncork()
   }
 }

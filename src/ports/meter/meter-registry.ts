@@ -74,6 +74,7 @@ export function createMeterRegistry(source: MeterCells = OWN_CELLS): MeterRegist
     },
     histogram(name, help, buckets) {
       const series = declare(name, help, 'histogram')
+      const bounds = Float64Array.of(...buckets, Infinity)
       const find = byLabels((labels) => ({
         below: [...buckets.map(String), '+Inf'].map((le) =>
           cell(series, `${name}_bucket${text({ ...labels, le })}`),
@@ -85,7 +86,7 @@ export function createMeterRegistry(source: MeterCells = OWN_CELLS): MeterRegist
         observe(value, labels) {
           const { below, sum, count } = find(labels)
           // Buckets are cumulative: increment every bucket whose bound is at least the value.
-          for (let i = below.length - 1; i >= 0 && value <= (buckets[i] ?? Infinity); i--)
+          for (let i = bounds.length - 1; i >= 0 && value <= (bounds[i] as number); i--)
             (below[i] as Cell).value++
           sum.value += value
           count.value++

@@ -80,7 +80,8 @@ function compressed(
   const headers = varying(answer.headers)
   const accepted = asked['accept-encoding']
   const coding = accepted === undefined ? undefined : acceptedCoding(accepted, coder.codings)
-  if (coding === undefined) return { status: answer.status, headers, body, taken: answer.taken, sent: answer.sent }
+  if (coding === undefined)
+    return { status: answer.status, headers, body, taken: answer.taken, sent: answer.sent }
   const coded = { ...answer, headers: { ...headers, 'content-encoding': coding } }
   return isStream(body)
     ? { ...coded, body: coder.encode(coding, body) }

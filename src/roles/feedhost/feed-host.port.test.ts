@@ -3,7 +3,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'n
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { openRemoteRecordLog } from '#door/remote-record-log.ts'
+import { openRemoteRecordLog } from '#door/feed/remote-record-log.ts'
 import { fromUtf8, utf8 } from '#kernel/bytes.ts'
 import { createClock } from '#platform/clock/clock.ts'
 import { checksum } from '#platform/checksum/crc32c.ts'

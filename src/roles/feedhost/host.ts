@@ -12,7 +12,7 @@ import {
   type FromHost,
   TAIL_WINDOW_BYTES,
   type ToHost,
-} from '#door/feed-host-protocol.ts'
+} from '#door/feed/feed-host-protocol.ts'
 import type { GreetParts } from '#door/greet.ts'
 import type { Caller, House } from '#door/greeting.ts'
 import { listenAtDoor } from '#door/listen.ts'

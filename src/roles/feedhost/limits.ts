@@ -1,6 +1,6 @@
 /** Fixed limits of a feed host. The code reads them here, and `drover config show` lists them. */
 import type { LimitTable } from '#kernel/limit.ts'
-import { TAIL_WINDOW_BYTES } from '#door/feed-host-protocol.ts'
+import { TAIL_WINDOW_BYTES } from '#door/feed/feed-host-protocol.ts'
 import { segmentLimits } from '#ports/record-log/limits.ts'
 
 export const feedHostLimits = {

@@ -25,12 +25,12 @@ import { type Calls, failure, isSettled, readCalls } from './forward/calls.ts'
 import { type Glance, glanceAt } from './forward/glance.ts'
 import { type Pin, pinIn, type Pins } from './front/pins.ts'
 import type { GatewayMetrics } from './metrics.ts'
-import type { Rate } from './route/rate.ts'
+import type { Rate } from '#roles/gateway/status/rate.ts'
 import type { Topics } from './route/topics.ts'
 import type { Asker } from '#link/requests.ts'
 import type { Limits, Solution, Solver } from './solver.ts'
 import { nameOf } from '#link/traced.ts'
-import type { GatewayStatus } from './status.ts'
+import type { GatewayStatus } from '#roles/gateway/status/status.ts'
 
 const ANSWERED = { outcome: 'answered' } as const
 const UNAVAILABLE = { outcome: 'unavailable' } as const
@@ -81,7 +81,12 @@ export function createEdge(
     const startMs = clock.nowMs()
     metrics.calls.add(asked.count)
     parts.topics.see(asked.body)
-    const limits = { minBlock, untilMs: startMs + options.requestTimeMaxMs, asker, bodyBytes: asked.body.length }
+    const limits = {
+      minBlock,
+      untilMs: startMs + options.requestTimeMaxMs,
+      asker,
+      bodyBytes: asked.body.length,
+    }
     const entered = parts.admission.enter(limits)
     let solution: Solution | string | undefined
     if (entered === true || (await entered))
@@ -161,7 +166,8 @@ export function createEdge(
     async socket(body, asker) {
       parts.rate.count()
       const asked = glanceAt(body) ?? readCalls(body)
-      const solution = typeof asked === 'string' ? asked : await solve(asked, { minBlock: 0, asker }, (solved) => solved)
+      const solution =
+        typeof asked === 'string' ? asked : await solve(asked, { minBlock: 0, asker }, (solved) => solved)
       if (solution === undefined) return { error: TOO_MANY }
       return typeof solution === 'string' ? { jsons: [solution] } : solution
     },

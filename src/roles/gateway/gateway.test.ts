@@ -15,7 +15,7 @@ import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { startGateway } from './gateway.ts'
 import { type StubMaster, startStubMaster } from './testing/stub-master.ts'
 import { resultText } from '#rpc/errors.ts'
-import { SocketSession } from '#events/socket-session.ts'
+import { SocketSession } from '#events/socket/socket-session.ts'
 import { createTestSocket, UPGRADE } from '#events/testing/test-socket.ts'
 import { block, echoHead, headAt, SECRET, startStubReplica } from './testing/stub-replica.ts'
 

@@ -85,7 +85,8 @@ interface Parts {
 export function createSolver(parts: Parts): Solver {
   return {
     solve(asked, limits) {
-      if (asked.kind === 'calls') return solveOwn(parts, asked, limits) ?? solveCalls(parts, asked, { limits })
+      if (asked.kind === 'calls')
+        return solveOwn(parts, asked, limits) ?? solveCalls(parts, asked, { limits })
       if (parts.lastWord.isWanted()) return solveRead(parts, asked, { limits })
       const finish = (routed: Routed): Solution | string | Promise<Solution> => {
         // An answer without a block belongs to a body without calls.

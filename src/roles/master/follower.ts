@@ -1,7 +1,10 @@
 /**
- * The first half of a master, between one execution client and the feed. It reads the feed to its end and undoes blocks of the store that are
- * not whole there. Then, for each new head of the client, it fetches the branch, lets the executor prove it, and publishes it. Beats have a
- * loop of their own, which neither a slow client nor a heavy block stops.
+ * Start here. A master has two halves, each in a thread, so that a heavy block never stops its beats. This half, the
+ * follower, has the execution client, the feed, the beats and the link. The executor (`execute/executor.ts`) has the
+ * EVM and is the only writer of the store.
+ *
+ * The follower reads the feed to its end and undoes blocks of the store that are not whole there. Then, for each new
+ * head of the client, it fetches the branch, lets the executor prove it, and publishes it.
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'

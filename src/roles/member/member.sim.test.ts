@@ -9,8 +9,8 @@ import { Links } from './net/links.ts'
 import { createHerd, type Started } from './testing/herd.ts'
 import { attack } from './testing/hostile.ts'
 import { visit } from './visit.ts'
-import { fetchGenesis, genesisHashOf } from './work/genesis.ts'
-import { holdStateSlot } from './work/state-slot.ts'
+import { fetchGenesis, genesisHashOf } from '#roles/member/tasks/genesis.ts'
+import { holdStateSlot } from '#roles/member/tasks/state-slot.ts'
 
 installCommittedCore()
 

@@ -22,12 +22,12 @@ import { createMemberMetrics } from './metrics.ts'
 import { createAsks, type Send } from './net/asks.ts'
 import { Links } from './net/links.ts'
 import { Overlay } from './net/overlay.ts'
-import { createAdmitted } from './work/admitted.ts'
-import { AntiEntropy } from './work/anti-entropy.ts'
-import { genesisHashOf, giveGenesis } from './work/genesis.ts'
-import type { WorkParts } from './work/parts.ts'
-import { createQueries } from './work/queries.ts'
-import { Witness } from './work/witness.ts'
+import { createAdmitted } from '#roles/member/tasks/admitted.ts'
+import { AntiEntropy } from '#roles/member/tasks/anti-entropy.ts'
+import { genesisHashOf, giveGenesis } from '#roles/member/tasks/genesis.ts'
+import type { WorkParts } from '#roles/member/tasks/parts.ts'
+import { createQueries } from '#roles/member/tasks/queries.ts'
+import { Witness } from '#roles/member/tasks/witness.ts'
 
 const PULSE_EVERY_MS = 5_000
 

@@ -9,7 +9,7 @@ import { effectiveNonce, systemTypeOf } from '#chain/transaction/system-types.ts
 import { type AccessListItem, isSystem, type Transaction } from '#chain/transaction/transaction.ts'
 import { yParityOf } from '#chain/transaction/transaction-rlp.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
-import { type Hex, toHex } from '#kernel/bytes.ts'
+import { type Hex, toHex, toOddHex } from '#kernel/bytes.ts'
 
 export type Json =
   | string
@@ -28,8 +28,7 @@ export function quantityOfBytes(bytes: Uint8Array, from = 0, to = bytes.length):
   let first = from
   while (first < to && bytes[first] === 0) first++
   if (first === to) return '0x0'
-  const text = toHex(bytes, first, to)
-  return text[2] === '0' ? `0x${text.slice(3)}` : text
+  return (bytes[first] as number) < 16 ? toOddHex(bytes, first, to) : toHex(bytes, first, to)
 }
 
 /** The block of a transaction or log. */

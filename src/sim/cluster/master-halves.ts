@@ -8,7 +8,7 @@ import {
   createStatelessExecutor,
   type StatelessExecutorCollaborators,
 } from '#roles/master/execute/stateless-executor.ts'
-import { mailboxPair } from '#roles/master/master.ts'
+import { mailboxPair } from '#ports/mailbox.ts'
 import type { FollowerCollaborators, FollowerOptions } from '#roles/master/session/session.ts'
 import { executeSource } from '#roles/master/source/execute.ts'
 import { livingSource } from '#roles/master/source/living.ts'

@@ -1,5 +1,5 @@
 /** The simulated feed host's door: the secrets of the cluster, and a way through it for each process. */
-import { openRemoteRecordLog } from '#door/remote-record-log.ts'
+import { openRemoteRecordLog } from '#door/feed/remote-record-log.ts'
 import type { Role } from '#door/greeting.ts'
 import type { TrimmableLog } from '#ports/record-log/record-log.ts'
 import type { Life } from '#sim/world/life.ts'

@@ -1,7 +1,7 @@
 /** Opens the ports of a gateway: the public one behind its guard, and the one for operators. */
 import type { Home } from '#cli/process/life/home.ts'
 import { certificateFrom } from '#cli/process/tls.ts'
-import { withSockets } from '#events/sockets.ts'
+import { withSockets } from '#events/socket/sockets.ts'
 import { messageOf } from '#kernel/fault.ts'
 import { openLineFile } from '#platform/log/line-file.ts'
 import { createWebSocketServer } from '#platform/web-socket/server.ts'

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { gatewayStatus } from '#roles/gateway/testing/gateway-status.ts'
-import type { GatewayStatus, MasterLine, ReplicaLine } from '#roles/gateway/status.ts'
+import type { GatewayStatus, MasterLine, ReplicaLine } from '#roles/gateway/status/status.ts'
 import { whyNotRaise } from './feed-raise.ts'
 
 const replica = (id: string, recordVersion: number | null): ReplicaLine => ({

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { gatewayStatus } from '#roles/gateway/testing/gateway-status.ts'
-import type { GatewayStatus, ReplicaLine } from '#roles/gateway/status.ts'
+import type { GatewayStatus, ReplicaLine } from '#roles/gateway/status/status.ts'
 import { whyNotTrim } from './feed-trim.ts'
 import { fetchMasterPlaces, type MasterPlace } from './master-place.ts'
 

@@ -4,7 +4,7 @@ import { chainIn, feedOpener, feedOptions, neededTrimSecret } from '#cli/process
 import { secretIn, trimSecretOptions } from '#cli/process/secret.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { OptionTable } from '#ports/options.ts'
-import type { GatewayStatus } from '#roles/gateway/status.ts'
+import type { GatewayStatus } from '#roles/gateway/status/status.ts'
 import { defineCommand } from '#cli/command/command.ts'
 import { oneFeedOptions } from './address.ts'
 import { fetchMasterPlaces, type MasterPlace, mastersOptions, unheardMasters } from './master-place.ts'

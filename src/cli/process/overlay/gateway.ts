@@ -2,7 +2,7 @@
 import type { Home } from '#cli/process/life/home.ts'
 import { createDirectory, type Directory, type MemberRole, type Members } from '#ports/directory.ts'
 import type { Gateway } from '#roles/gateway/gateway.ts'
-import type { GatewayStatus } from '#roles/gateway/status.ts'
+import type { GatewayStatus } from '#roles/gateway/status/status.ts'
 import { directoryIn } from '#roles/member/facts/services.ts'
 import { trendOf } from '#roles/member/facts/trending.ts'
 import type { Member } from '#roles/member/member.ts'

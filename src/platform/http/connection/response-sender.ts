@@ -5,8 +5,8 @@
  */
 import type { Socket } from 'node:net'
 import type { Parts } from '#kernel/bytes.ts'
-import { DirectWriter } from '#platform/net/direct-write.ts'
-import { bufferOf, piecesOf } from '#platform/net/pieces.ts'
+import { DirectWriter } from '#platform/net/direct/direct-write.ts'
+import { bufferOf, piecesOf } from '#platform/net/direct/pieces.ts'
 import type { HttpResponse, WholeBody } from '#ports/net/http.ts'
 
 /** Up to this size Node sends a text from the stack; a longer one is copied on the heap first. */
@@ -60,13 +60,12 @@ export class ResponseSender {
       if (sent !== undefined) this.#sent.push(sent)
       return taken?.()
     }
-    this.#socket.cork() // the head goes with the first piece
-    this.putText(head)
-    this.#writeText()
-    // Register only now: earlier answers may be flushed with the head, and only their callbacks may run then.
+    this.flush()
+    // Only now: the flush would call them together with those of earlier answers.
     if (taken !== undefined) this.#lent.push(taken)
     if (sent !== undefined) this.#sent.push(sent)
-    this.#rest = piecesOf(parts)
+    this.#rest = this.#direct.writeAll(piecesOf([Buffer.from(head, 'latin1'), ...parts]))
+    this.#socket.cork()
     this.#writeRest()
     this.#socket.uncork()
     this.#countUnread()

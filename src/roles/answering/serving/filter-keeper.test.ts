@@ -83,3 +83,11 @@ test('a flood of new filters stops neither those that are there nor new ones of 
   for (const id of ids)
     assert.deepEqual(ask({ ask: 'keep', id, record: recordOf(1_000_000) }), recordOf(1_000_000))
 })
+
+test('an uninstalled filter gives its room back', () => {
+  const { ask } = keeper()
+  const record = recordOf(1, 0, 'x'.repeat(answeringLimits.keptFiltersBytesMax.value / 2))
+  ask({ ask: 'keep', id: '0xa', record })
+  ask({ ask: 'end', id: '0xa' })
+  assert.notEqual(ask({ ask: 'keep', id: '0xb', record }), 'overloaded')
+})

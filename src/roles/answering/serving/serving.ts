@@ -6,7 +6,7 @@
 import { type HeadMove, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
-import type { SocketParts } from '#events/socket-session.ts'
+import type { SocketParts } from '#events/socket/socket-session.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { HttpGate, HttpHandler } from '#ports/net/http.ts'
 import type { Logger } from '#ports/logger.ts'

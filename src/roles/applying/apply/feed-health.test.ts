@@ -134,3 +134,15 @@ test('an applier that is slow for long is behind, one that catches up quickly is
   assert.equal(conditions.has('replica/behind'), false)
   end()
 })
+
+test('with a beat every ten seconds, a stale replica comes back at the second beat', async () => {
+  const { board, clock, live, end } = replica()
+  await clock.advance(61_000)
+  await live(500, NO_BLOCKS)
+  await clock.advance(9_500)
+  assert.equal(board.isStale(), true)
+  await live(500, NO_BLOCKS)
+  await clock.advance(1_000)
+  assert.equal(board.isStale(), false)
+  end()
+})

@@ -73,10 +73,12 @@ export function createFeedHealth(
       backSinceMs = undefined
       return
     }
-    const isBack = silentMs <= BACK_AFTER_MS && board.applied() >= board.feedEnd()
+    // Beats may be further apart than BACK_AFTER_MS, so the time between two records counts.
+    const isBack = silentMs <= options.staleAfterMs && board.applied() >= board.feedEnd()
     if (!isBack) backSinceMs = undefined
     else backSinceMs ??= nowMs
-    if (backSinceMs !== undefined && nowMs - backSinceMs >= BACK_AFTER_MS) conditions.set('feed/stale', false)
+    if (backSinceMs !== undefined && heardMs - backSinceMs >= BACK_AFTER_MS)
+      conditions.set('feed/stale', false)
   }
 
   return {

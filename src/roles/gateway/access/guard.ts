@@ -2,7 +2,7 @@
  * Stands at the public port, before the gateway (docs/edge.md). It finds the account of each request and of each
  * WebSocket, charges it, gives the request an id, and writes the audit log. Without keys and an audit log it reads no body.
  */
-import type { SocketParts } from '#events/socket-session.ts'
+import type { SocketParts } from '#events/socket/socket-session.ts'
 import { toHex } from '#kernel/bytes.ts'
 import { createClientFinder } from '#kernel/client/client-of.ts'
 import { assert } from '#kernel/assert.ts'

@@ -3,7 +3,7 @@
  * begins. They hold it before an answer leaves, and hear of the answer's end once the user's connection has taken it. So after a failure
  * a change may come twice, but none is lost. What the gateway itself knows of a filter only saves questions.
  */
-import { randomId } from '#events/socket-subscriptions.ts'
+import { randomId } from '#events/socket/socket-subscriptions.ts'
 import type { FilterRecord } from '#link/filter-records.ts'
 import type { ServedPlace } from '#protocol/subscriptions/served-move.ts'
 import type { Asker } from '#link/requests.ts'

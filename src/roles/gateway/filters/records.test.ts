@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
-import { createTimes } from '#roles/gateway/times.ts'
+import { createTimes } from '#roles/gateway/status/times.ts'
 import { createFilterRecords } from './records.ts'
 
 test('replicas that have been away for longer than a filter lasts leave no doubt that it is gone', async () => {

@@ -9,7 +9,7 @@ import type { Asker } from '#link/requests.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Links } from '#roles/gateway/route/links.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
-import type { Times } from '#roles/gateway/times.ts'
+import type { Times } from '#roles/gateway/status/times.ts'
 import { responseText } from '#wire/link-answer.ts'
 
 const COPIES = 2

@@ -11,7 +11,7 @@ import {
   type FeedInput,
   type FeedView,
   type FeedViewParts,
-} from '#roles/gateway/feed-view.ts'
+} from '#roles/gateway/head/feed-view.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 import type { WholeFeed } from '#wire/door/flip.ts'
 

@@ -20,9 +20,9 @@ import {
   latest,
   switchesOf,
 } from '#protocol/head/grants/messages.ts'
-import type { FeedInput } from '#roles/gateway/feed-view.ts'
-import { bindTo, type Head, type HeadParts, Shown } from '#roles/gateway/head.ts'
-import { createWaits, type Waits } from '#roles/gateway/waits.ts'
+import type { FeedInput } from '#roles/gateway/head/feed-view.ts'
+import { bindTo, type Head, type HeadParts, Shown } from '#roles/gateway/head/head.ts'
+import { createWaits, type Waits } from '#roles/gateway/head/waits.ts'
 import { Election } from './election.ts'
 import { type FeedLine, Feeds } from './feeds.ts'
 import { Lead } from './lead.ts'

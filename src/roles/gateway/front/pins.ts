@@ -8,7 +8,7 @@ import { utf8 } from '#kernel/bytes.ts'
 import type { Link } from '#link/link.ts'
 import type { Clock } from '#ports/clock.ts'
 import { feedPositionOf } from '#protocol/head/grants/messages.ts'
-import type { Head } from '#roles/gateway/head.ts'
+import type { Head } from '#roles/gateway/head/head.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 
 const SESSION = /^(?:new|(\d{1,15})-(\d{1,15})-(\S{1,800}))$/

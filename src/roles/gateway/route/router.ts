@@ -6,7 +6,7 @@
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Answer, AnswerItem } from '#rpc/answer.ts'
-import type { Head } from '#roles/gateway/head.ts'
+import type { Head } from '#roles/gateway/head/head.ts'
 import type { Links } from './links.ts'
 import { type Attempt, type AttemptParts, Attempts, type Errand } from './attempts.ts'
 import { Balancer, type Holder } from './balancer.ts'

@@ -1,5 +1,5 @@
 /** The `/status` of a gateway whose cluster has no block yet. */
-import type { GatewayStatus } from '#roles/gateway/status.ts'
+import type { GatewayStatus } from '#roles/gateway/status/status.ts'
 
 export function gatewayStatus(members: Pick<GatewayStatus, 'replicas' | 'masters'>): GatewayStatus {
   return {

@@ -136,3 +136,13 @@ test('a public transaction replaces a private one, and a stranger can neither ta
     ledger.accept({ hash: `${i}`, place: undefined, lane: 'public', client: 2 }, '0x')
   assert.deepEqual([ledger.find('cancel', 1)?.status, ledger.count], ['pending', 1_024])
 })
+
+test('a public transaction does not name the private one that replaced it', () => {
+  const ledger = new Ledger(createVirtualClock())
+  const place = { from: wallet.address, nonce: 0 }
+  ledger.accept({ hash: 'open', place, lane: 'public', client: 1 }, '0x')
+  ledger.accept({ hash: 'secret', place, lane: 'private', client: 1 }, '0x')
+  const shown = ledger.find('open', 2)
+  assert(shown?.status === 'replaced')
+  assert.equal(shown.replacedBy, undefined)
+})

@@ -24,7 +24,7 @@ import { blocksIn, type ReadableFile } from './chain-file.ts'
 import { createExecutor } from '#roles/master/execute/executor.ts'
 import { openNoSink } from './feed-sink.ts'
 import { importChain } from './importer.ts'
-import { mailboxPair } from '#roles/master/master.ts'
+import { mailboxPair } from '#ports/mailbox.ts'
 import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#roles/master/execute/messages.ts'
 import { createMasterMetrics } from '#roles/master/metrics.ts'
 

@@ -20,9 +20,8 @@ type Ask = (method: string, params: readonly unknown[]) => Promise<RpcOutcome>
 function forwarderTo(ask: Ask, state: ClientState = 'there') {
   const metrics = createMasterMetrics(createMeterRegistry())
   const forwarder = createForwarder({ client: { ask }, clientState: () => state, metrics })
-  return async (body: unknown): Promise<Said> => {
+  return async (body: unknown, signal = new AbortController().signal): Promise<Said> => {
     const text = utf8(typeof body === 'string' ? body : JSON.stringify(body))
-    const { signal } = new AbortController()
     const answer = await forwarder(text, { head: undefined, signal, keepPlace() {} })
     if ('kind' in answer) return { kind: answer.kind }
     const [item] = answer.items
@@ -122,4 +121,11 @@ test("slow calls of users leave places for the master's own", async () => {
   void calls.ask('eth_getBlockByHash', [])
   await clock.advance(1)
   assert.match(sent.at(-1) ?? '', /eth_getBlockByHash/)
+})
+
+test('a cancelled transaction still reaches the client, and a cancelled read does not', async () => {
+  const forward = forwarderTo(echo)
+  const sent = await forward(call('eth_sendRawTransaction', ['0x']), AbortSignal.abort())
+  assert.deepEqual(sent.result, ['eth_sendRawTransaction', '0x'])
+  assert.equal((await forward(call('eth_call'), AbortSignal.abort())).kind, 'retry')
 })

@@ -8,8 +8,8 @@ import type { LogBounds, LogRecord, LogSegment, TrimmableLog } from '#ports/reco
 import type { Connection, Transport } from '#ports/net/transport.ts'
 import { textFrom } from '#wire/door/handshake.ts'
 import { FEED_HOST_VERSIONS } from '#wire/versions.ts'
-import { greetHost, type GreetParts } from './greet.ts'
-import type { Call } from './greeting.ts'
+import { greetHost, type GreetParts } from '#door/greet.ts'
+import type { Call } from '#door/greeting.ts'
 
 const CONNECT_TIMEOUT_MS = 5_000
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
-import { gatewayLimits } from './limits.ts'
+import { gatewayLimits } from '#roles/gateway/limits.ts'
 import { createStatusPush, type StatusPush } from './status-push.ts'
 
 function readerOf(push: StatusPush, unreadBytes = 0) {

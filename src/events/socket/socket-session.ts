@@ -14,11 +14,11 @@ import type { Random } from '#ports/random.ts'
 import { type Body, type Call, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
 import type { MessageGate, RpcGate } from '#rpc/gate.ts'
-import { type AnswerBody, asMessage, bodyOf, callsIn, refusalTexts, textsOf } from './answer-texts.ts'
-import type { ChainEvents } from './chain-events.ts'
-import { eventLimits } from './limits.ts'
-import type { CloseReason, EventMetrics } from './metrics.ts'
-import type { PendingEvents } from './pending-events.ts'
+import { type AnswerBody, asMessage, bodyOf, callsIn, refusalTexts, textsOf } from '#events/answer-texts.ts'
+import type { ChainEvents } from '#events/chain-events.ts'
+import { eventLimits } from '#events/limits.ts'
+import type { CloseReason, EventMetrics } from '#events/metrics.ts'
+import type { PendingEvents } from '#events/pending-events.ts'
 import {
   createSocketSubscriptions,
   isSubscriptionCall,

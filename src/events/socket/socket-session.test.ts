@@ -11,12 +11,12 @@ import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { errorText, resultText } from '#rpc/errors.ts'
 import { createGate } from '#rpc/gate.ts'
 import { rpcLimits } from '#rpc/limits.ts'
-import type { AnswerBody } from './answer-texts.ts'
-import { createChainEvents } from './chain-events.ts'
-import { eventLimits } from './limits.ts'
-import { createEventMetrics } from './metrics.ts'
+import type { AnswerBody } from '#events/answer-texts.ts'
+import { createChainEvents } from '#events/chain-events.ts'
+import { eventLimits } from '#events/limits.ts'
+import { createEventMetrics } from '#events/metrics.ts'
 import { SocketSession } from './socket-session.ts'
-import { createTestSocket, UPGRADE } from './testing/test-socket.ts'
+import { createTestSocket, UPGRADE } from '#events/testing/test-socket.ts'
 
 const MAX = eventLimits.unreadEventsBytesMax.value
 const block = (number: number): BlockRef => ({

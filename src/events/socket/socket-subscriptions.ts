@@ -10,11 +10,11 @@ import { type Subscribed, subscribed, type TracedChain, unsubscribed } from '#rp
 import type { Call } from '#rpc/envelope.ts'
 import type { MessageGate } from '#rpc/gate.ts'
 import { errorText, failed, resultText, RpcFailure } from '#rpc/errors.ts'
-import type { ChainEvents, Consumer } from './chain-events.ts'
-import { type Cursor, cursorIn, cursorText, NO_EVENT, unknownCursor } from './resume/cursor.ts'
-import { eventLimits } from './limits.ts'
-import type { PendingEvents } from './pending-events.ts'
-import { openTraceChain, type TraceChainParts, type TraceReader } from './trace/trace-chain.ts'
+import type { ChainEvents, Consumer } from '#events/chain-events.ts'
+import { type Cursor, cursorIn, cursorText, NO_EVENT, unknownCursor } from '#events/resume/cursor.ts'
+import { eventLimits } from '#events/limits.ts'
+import type { PendingEvents } from '#events/pending-events.ts'
+import { openTraceChain, type TraceChainParts, type TraceReader } from '#events/trace/trace-chain.ts'
 
 const SUBSCRIPTIONS_MAX = eventLimits.subscriptionsMax.value
 const HELD_BYTES_MAX = eventLimits.heldEventsBytesMax.value

@@ -14,7 +14,7 @@ import {
   type ServedHead,
   step,
 } from '#protocol/head/served-head.ts'
-import type { GatewayConditions, GatewayMetrics } from './metrics.ts'
+import type { GatewayConditions, GatewayMetrics } from '#roles/gateway/metrics.ts'
 
 export interface FeedView {
   /** To be read only. */

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import test, { type TestContext } from 'node:test'
+import { readDirectly } from './direct-read.ts'
 import { DirectWriter } from './direct-write.ts'
 
 async function rig(t: TestContext) {
@@ -38,4 +39,22 @@ test('a destroyed socket writes nothing to the next owner of its descriptor', as
   near.destroy()
   await open()
   assert.equal(direct.write('x'), 0)
+})
+
+test('pieces that the system takes in part are continued at the right byte', async (t) => {
+  const { near, far, direct } = await (await rig(t))()
+  const pieces = Array.from({ length: 3_000 }, (_, i) => Buffer.alloc(10_007, `${i},`))
+  const rest = direct.writeAll(pieces)
+  assert.ok(rest.length > 0 && rest.length < pieces.length)
+  near.end(Buffer.concat(rest))
+  assert.ok((await buffer(far)).equals(Buffer.concat(pieces)))
+})
+
+test('this Node lets an accepted socket be read directly, up to its end', async (t) => {
+  const { near, far } = await (await rig(t))()
+  let heard = ''
+  assert.ok(readDirectly(far, (length, lent) => void (heard += lent.toString('latin1', 0, length))))
+  near.end('abc')
+  await once(far.resume(), 'end')
+  assert.equal(heard, 'abc')
 })

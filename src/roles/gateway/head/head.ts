@@ -10,7 +10,7 @@ import { type DecidedHead, sameHead } from '#protocol/head/decided-head.ts'
 import { servedHead } from '#protocol/head/served-head.ts'
 import { type Entry, groupsOf, holdersOf } from '#protocol/head/streams.ts'
 import { createFeedView, type FeedInput, type FeedViewParts } from './feed-view.ts'
-import type { GatewayMetrics } from './metrics.ts'
+import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
 import { createWaits, type Waits } from './waits.ts'
 
 export interface Head {

@@ -6,8 +6,8 @@ import { type Logger, silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { createHead, type Head } from './head.ts'
-import { createGatewayMetrics, GATEWAY_CONDITIONS } from './metrics.ts'
-import { block, headAt } from './testing/stub-replica.ts'
+import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#roles/gateway/metrics.ts'
+import { block, headAt } from '#roles/gateway/testing/stub-replica.ts'
 
 function rig(clock: Clock, log: Logger = silent) {
   const givenUp: string[] = []

@@ -5,7 +5,7 @@
 import { utf8 } from '#kernel/bytes.ts'
 import type { Clock, Timer } from '#ports/clock.ts'
 import type { ServedWebSocket } from '#ports/net/web-socket.ts'
-import { gatewayLimits } from './limits.ts'
+import { gatewayLimits } from '#roles/gateway/limits.ts'
 
 const READERS_MAX = gatewayLimits.statusReadersMax.value
 const PAUSE_MS_MIN = 100

@@ -5,9 +5,9 @@ import type { Status } from '#link/link.ts'
 import type { ReplicaStatus } from '#wire/link.ts'
 import type { ClientState, DisputeReport, MasterStatus } from '#wire/link-master.ts'
 import { feedPositionOf } from '#protocol/head/grants/messages.ts'
-import type { FrontStatus } from './front/front.ts'
-import { masterStatus } from './forward/masters.ts'
-import type { Identity, Links } from './route/links.ts'
+import type { FrontStatus } from '#roles/gateway/front/front.ts'
+import { masterStatus } from '#roles/gateway/forward/masters.ts'
+import type { Identity, Links } from '#roles/gateway/route/links.ts'
 import type { ServedHead, Times } from './times.ts'
 
 export interface GatewayStatus {

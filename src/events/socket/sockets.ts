@@ -8,7 +8,7 @@ import {
   offersUpgrade,
 } from '#ports/net/http.ts'
 import type { ServedWebSocket, WebSocketServer } from '#ports/net/web-socket.ts'
-import { eventLimits } from './limits.ts'
+import { eventLimits } from '#events/limits.ts'
 import { type SocketParts, SocketSession } from './socket-session.ts'
 
 /** Gives the socket and the parts that a session uses in place of these. */

@@ -1,0 +1,13 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { accessLimits } from './limits.ts'
+import { Tarpit } from './tarpit.ts'
+
+test('a flood is still delayed after more answers than may wait at once', async () => {
+  let delayed = 0
+  const tarpit = new Tarpit({ ...createVirtualClock(), sleep: async () => void delayed++ })
+  const flood = accessLimits.delayedRequestsMax.value + 1
+  for (let i = 0; i < accessLimits.unpaidRequestsMax.value + flood; i++) await tarpit.pass('10.0.0.1', i)
+  assert.equal(delayed, flood)
+})
