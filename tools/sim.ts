@@ -13,7 +13,7 @@ import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
 import type { SeedRun } from '#sim/scenario/run-seed.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
-import { runWorlds } from './sim/run-worlds.ts'
+import { runWorlds, runWorldsApart } from './sim/run-worlds.ts'
 import { runOverlay } from './overlay/command.ts'
 import { runHere } from './sim/run-here.ts'
 import { runMany } from './sim/run-many.ts'
@@ -61,6 +61,8 @@ if (values.mutants)
     { only: values.only, skip: wholeFlag(values, 'skip', 0, 0) },
     { from, seeds, jobs },
   )
+else if (isSubject && jobs > 1 && values.seed === undefined)
+  isClean = await runWorldsApart(values.scenario, { from, seeds, jobs })
 else if (isSubject)
   isClean = await runWorlds(
     values.scenario,

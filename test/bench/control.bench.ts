@@ -20,7 +20,7 @@ const CASES: readonly (readonly [Work, connections: number, at: 'leader' | 'foll
 export const bench: Bench = {
   name: 'control',
   summary: 'writes and reads of the control store, beside etcd',
-  flags: ['rounds', 'seconds'],
+  flags: ['rounds', 'seconds', 'only'],
   async run({ quick, flags, say }) {
     const { skip } = needs('etcd')
     if (skip !== undefined) refuse('bench control', skip)
@@ -34,6 +34,7 @@ export const bench: Bench = {
     const rows: BenchRow[] = []
     for (const [work, connections, at] of CASES) {
       const what = work === 'write' ? work : `read ${work} at ${at}`
+      if (!`${what} ${connections}`.includes(flags['only'] ?? '')) continue
       const run = async (rig: ControlRig, until: LoadOrder['until']) => {
         const leader = await rig.leader()
         const { port } = rig.members.find((member) => (member === leader) === (at === 'leader')) ?? leader

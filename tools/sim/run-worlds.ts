@@ -2,6 +2,8 @@
  * `npm run sim -- --scenario control` and `flip`: seeds of one subject, in each of its worlds or in one (`control-etcd`).
  * `flip-search` has no chance in it: its seeds are the numbers of the exhaustive searches.
  */
+import { fork } from 'node:child_process'
+import { once } from 'node:events'
 import { CONTROL_WORLDS } from '#sim/control/run-seed.ts'
 import { search, SEARCHES } from '#sim/flip/explore.ts'
 import { FLIP_WORLDS } from '#sim/flip/worlds.ts'
@@ -50,6 +52,19 @@ export async function runWorlds(
   const { user, system } = process.cpuUsage()
   console.log(`${seeds} seeds of ${scenario} are clean (${Math.round((user + system) / 1e6)} s of CPU)`)
   return true
+}
+
+/** Gives each of several processes a range of the seeds. Each prints its own result. */
+export async function runWorldsApart(
+  scenario: string,
+  { from, seeds, jobs }: { from: number; seeds: number; jobs: number },
+): Promise<boolean> {
+  const each = Math.ceil(seeds / jobs)
+  const ends = Array.from({ length: Math.ceil(seeds / each) }, (_, job) => {
+    const range = [`--from=${from + job * each}`, `--seeds=${Math.min(each, seeds - job * each)}`]
+    return once(fork(new URL('../sim.ts', import.meta.url), [`--scenario=${scenario}`, ...range]), 'exit')
+  })
+  return (await Promise.all(ends)).every(([code]) => code === 0)
 }
 
 function runSearch([name, bounds]: (typeof SEARCHES)[number]): boolean {

@@ -72,6 +72,10 @@ function processBytes(root: string): number {
 /** With less free memory, V8's thrift is worth its pauses. */
 const AMPLE_BYTES = 1024 * 1024 * 1024
 
+export function isAmple(memory: ProcessMemory): boolean {
+  return freeBytes(memory.read()) >= AMPLE_BYTES
+}
+
 /**
  * Lets each heap of this process grow to three times its live objects before a full collection, if memory is ample.
  * V8 itself chooses up to four times, but gives a heap of 20 MB only about 8 MB more. Long answers fill these every
@@ -79,7 +83,7 @@ const AMPLE_BYTES = 1024 * 1024 * 1024
  */
 export function collectLessOften(memory: ProcessMemory): void {
   // V8 reads this number after each collection, so it may change while V8 runs. Most flags may not.
-  if (freeBytes(memory.read()) >= AMPLE_BYTES) setFlagsFromString('--heap-growing-percent=200')
+  if (isAmple(memory)) setFlagsFromString('--heap-growing-percent=200')
 }
 
 /**

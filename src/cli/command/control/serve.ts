@@ -9,7 +9,7 @@ import { tlsOptions } from '#cli/process/tls.ts'
 import { controlLimits } from '#door/control/limits.ts'
 import { doorLimits } from '#door/limits.ts'
 import { httpLimits } from '#platform/http/limits.ts'
-import { keepHeapSmall } from '#platform/memory/memory.ts'
+import { createProcessMemory, isAmple, keepHeapSmall } from '#platform/memory/memory.ts'
 import { netLimits } from '#platform/net/limits.ts'
 import { memoryLimits, memoryOptions } from '#ports/memory-guard.ts'
 import { memberLimits } from '#roles/control/limits.ts'
@@ -37,7 +37,8 @@ Three members agree on settings, generations and API keys while one of them is d
     ...netLimits,
   },
   async run({ values }) {
-    keepHeapSmall()
+    // A small heap costs a sixth of the CPU time under load.
+    if (!isAmple(createProcessMemory({ maxBytes: values.memoryMaxBytes }))) keepHeapSmall()
     // Processes without a control store do not load its code.
     const { prepareMember } = await import('./member.ts')
     const { home, start } = prepareMember(values)

@@ -27,8 +27,8 @@ export class Writes {
   readonly #member: Member
   readonly #waiting: { readonly text: string; readonly answer: Answer }[] = []
   #waitingBytes = 0
-  /** By index, all of the current leadership. */
-  readonly #proposed = new Map<number, readonly Answer[]>()
+  /** Oldest first, all of the current leadership. */
+  readonly #proposed: { readonly index: number; readonly answers: readonly Answer[] }[] = []
   /** A renewal makes a new row, and so a new deadline. */
   readonly #leaseEndsMs = new WeakMap<Row, number>()
 
@@ -46,12 +46,12 @@ export class Writes {
     const text = JSON.stringify(order)
     this.#waiting.push({ text, answer })
     this.#waitingBytes += text.length
-    if (this.#proposed.size < ENTRIES_UNDER_WAY_MAX) this.#member.wake()
+    if (this.#mayPropose()) this.#member.wake()
   }
 
   proposeWaiting(): void {
     const { raft, settings } = this.#member
-    while (this.#waiting.length > 0 && this.#proposed.size < ENTRIES_UNDER_WAY_MAX) {
+    while (this.#mayPropose()) {
       const texts: string[] = []
       let bytes = 0
       for (const { text } of this.#waiting) {
@@ -62,25 +62,28 @@ export class Writes {
       const index = propose(raft, { data: entryData(quotaOf(this.#member), texts) })
       if (typeof index !== 'number') return
       this.#waitingBytes -= bytes
-      this.#proposed.set(
-        index,
-        this.#waiting.splice(0, texts.length).map(({ answer }) => answer),
-      )
+      this.#proposed.push({ index, answers: this.#waiting.splice(0, texts.length).map(({ answer }) => answer) })
     }
   }
 
+  /** A second entry is worth its messages and syncs only if it is full, or as large as the first. */
+  #mayPropose(): boolean {
+    if (this.#proposed.length >= ENTRIES_UNDER_WAY_MAX) return false
+    const isFull = this.#waitingBytes >= this.#member.settings.entryBytesMax
+    return isFull || this.#waiting.length >= (this.#proposed[0]?.answers.length ?? 1)
+  }
+
   applied(index: number, results: readonly Result[]): void {
-    this.#proposed.get(index)?.forEach((answer, i) => answer(results[i] as Result))
-    this.#proposed.delete(index)
+    if (this.#proposed[0]?.index !== index) return
+    this.#proposed.shift()?.answers.forEach((answer, i) => answer(results[i] as Result))
   }
 
   /** Another leader may commit these entries, or put others at their indexes. */
   abandon(): void {
     const answers = [
-      ...[...this.#proposed.values()].flat(),
+      ...this.#proposed.splice(0).flatMap(({ answers }) => answers),
       ...this.#waiting.splice(0).map(({ answer }) => answer),
     ]
-    this.#proposed.clear()
     this.#waitingBytes = 0
     for (const answer of answers) answer(redirect(this.#member))
   }
