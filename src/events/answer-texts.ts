@@ -90,7 +90,7 @@ function errorTexts(calls: readonly Call[], error: RpcError): Parts[] {
 }
 
 export function callsIn(items: readonly BodyItem[]): Call[] {
-  return items.flatMap((item) => (item.kind === 'call' ? [item.call] : []))
+  return items.filter((item) => item.kind === 'call').map(({ call }) => call)
 }
 
 export function bodyOf(calls: readonly Call[], batch: boolean): Uint8Array {

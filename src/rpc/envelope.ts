@@ -3,6 +3,7 @@
  * original JSON text of its id and of the whole request, so that it can be forwarded unchanged.
  */
 import { assert } from '#kernel/assert.ts'
+import { utf8 } from '#kernel/bytes.ts'
 import { goText } from '#kernel/go-text.ts'
 import { CODE, errorText, type RpcError } from './errors.ts'
 import { outline, type OutlineLimits, trimmed } from './outline.ts'
@@ -15,6 +16,7 @@ export const BODY_LIMITS: OutlineLimits = {
   valuesMax: rpcLimits.bodyValuesMax.value,
 }
 const METHOD_LENGTH_MAX = rpcLimits.methodCharactersMax.value
+const JSON_STARTS: ReadonlySet<unknown> = new Set(utf8('{["-0123456789tfn \t\r\n'))
 
 export interface Call {
   /** JSON text. */
@@ -38,6 +40,8 @@ export type Body =
   | { readonly kind: 'refused'; readonly json: string }
 
 export function readBody(bytes: Uint8Array): Body {
+  // Binary data, such as a compressed body, would be repaired into text byte by byte.
+  if (!JSON_STARTS.has(bytes[0])) return refused({ code: CODE.parse, message: 'parse error' })
   const text = goText(bytes)
   const found = outline(text, BODY_LIMITS)
   switch (found.kind) {

@@ -14,6 +14,18 @@ export const httpLimits = {
     what: 'of these, the ones on which no request has been let in yet',
     over: 'the same',
   },
+  silentConnectionsMax: {
+    value: 64,
+    unit: 'connections',
+    what: 'connections of a client that has sent no request on any of them, and nothing on the oldest for a second',
+    over: 'the next limit applies',
+  },
+  silentOpeningsMax: {
+    value: 4,
+    unit: 'connections',
+    what: 'new connections of such a client in half a second',
+    over: 'further ones are closed at once',
+  },
   backlogMax: {
     value: 4_096,
     unit: 'connections',

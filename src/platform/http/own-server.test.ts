@@ -145,6 +145,27 @@ test('connections that never ask push out each other, and none that has asked', 
     for (const one of [user, ...silent]) one.close()
   }))
 
+test('a silent client is slowed, but a user at its address gets in and ends that', () =>
+  using(
+    { silentConnectionsMax: 2, silentOpeningsMax: 1, headTimeMaxMs: 600_000 },
+    small,
+    async ({ port }) => {
+      const opened = (length: number) => Array.from({ length }, () => converse(port))
+      const clients = opened(2)
+      for (let i = 0; i < 3; i++) await sweep()
+      clients.push(...opened(8))
+      await Promise.race(clients.map((one) => one.ended()))
+      for (let i = 0; i < 2; i++) await sweep()
+      for (const count of [1, 8])
+        for (const user of opened(count)) {
+          clients.push(user)
+          user.send(`${POST}\r\n`)
+          assert.equal((await user.responses(1))[0]?.status, 200)
+        }
+      for (const one of clients) one.close()
+    },
+  ))
+
 test('a client that opens connections without pause keeps no other client out', () =>
   using({ connectionsMax: 50 }, small, async ({ port }) => {
     const flood = Array.from({ length: 400 }, () => converse(port))

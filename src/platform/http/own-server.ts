@@ -12,6 +12,7 @@ import { HttpConnection } from './connection/connection.ts'
 import { Connections } from './connection/connections.ts'
 import { createHeadReader } from './message/head-reader.ts'
 import { type HttpLimits, limitValues } from './limits.ts'
+import { SilentClients } from './connection/silent-clients.ts'
 import { createSweeper } from './connection/sweeper.ts'
 import { listenAt } from './listening.ts'
 import { createResponseHeadWriter } from './message/response-head.ts'
@@ -52,7 +53,8 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
             greediest(connections, 'unreadBytes')?.cut()
         },
       }
-      const options = { noDelay: true, allowHalfOpen: true, highWaterMark: UNSENT_BYTES_MAX }
+      const blockList = new SilentClients(connections, newcomers, all)
+      const options = { noDelay: true, allowHalfOpen: true, highWaterMark: UNSENT_BYTES_MAX, blockList }
       let context = certificate && contextOf(certificate)
       const server = createServer(options, (plain) => {
         const socket = context ? secured(plain, context) : plain
@@ -75,6 +77,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
           all.droppedBytesMax,
           Math.max(0, shares.droppableBytes) + all.droppedBytesMax / REFILL_SWEEPS,
         )
+        blockList.sweep(shares.nowMs)
         sweepAll()
       }, SWEEP_MS).unref()
 

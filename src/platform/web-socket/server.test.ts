@@ -101,6 +101,19 @@ test('among several protocols that a client offers, a WebSocket is chosen', asyn
   exchange.leave()
 })
 
+test('of pings that arrive together, the last one is answered', async () => {
+  const headers = {
+    ...{ connection: 'upgrade', upgrade: 'websocket' },
+    ...{ 'sec-websocket-version': '13', 'sec-websocket-key': 'dGhlIHNhbXBsZSBub25jZQ==' },
+  }
+  const exchange = await openExchange(listener.port, { headers })
+  for (const payloads of [[1, 2, 3], [4]]) {
+    exchange.send(Uint8Array.from(payloads.flatMap((payload) => [0x89, 0x81, 0, 0, 0, 0, payload])))
+    assert.deepEqual([...((await exchange.read()) ?? [])], [0x8a, 1, payloads.at(-1)])
+  }
+  exchange.leave()
+})
+
 test('a request that is none for a WebSocket hears what is spoken', async () => {
   const statuses = await Promise.all(
     [{}, { connection: 'upgrade', upgrade: 'websocket', 'sec-websocket-version': '13' }].map(

@@ -35,6 +35,7 @@ export function createWebSocketServer(options: {
     clientTracking: false,
     maxPayload: options.messageBytesMax,
     perMessageDeflate: false,
+    autoPong: false,
   })
   const open = new Set<Watched>()
   setInterval(() => sweep(open, performance.now()), SWEEP_MS).unref()
@@ -104,6 +105,7 @@ export function createWebSocketServer(options: {
         intake.controlFrame(one.heardMs)
       }
       made.on('ping', onControl).on('pong', onControl)
+      answerPings(made)
       const served = servedSocket(made, socket, (handler) => (leave = handler))
       onConnection({ ...served, rest: (delayMs) => intake.rest(delayMs) })
     })
@@ -122,6 +124,19 @@ export function createWebSocketServer(options: {
       },
     }
   }
+}
+
+/** Of the pings that arrive together, only the last one gets a pong (RFC 6455 §5.5.3). */
+function answerPings(framed: WebSocket): void {
+  let last: Buffer | undefined
+  framed.on('ping', (data) => {
+    if (last === undefined)
+      queueMicrotask(() => {
+        framed.pong(last)
+        last = undefined
+      })
+    last = data
+  })
 }
 
 interface Watched extends QuietClient {

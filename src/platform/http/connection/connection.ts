@@ -74,7 +74,9 @@ export class HttpConnection implements TurnTaker {
     this.#writer = new AnswerWriter(this.#outbox, host)
     this.#deadline = new Deadline(host)
     this.#heardMs = host.nowMs
-    readDirectly(socket, (length, lent) => this.#onData(copied(lent, length)))
+    readDirectly(socket, (length, lent) =>
+      this.#onData(this.#phase === 'ended' ? lent.subarray(0, length) : copied(lent, length)),
+    )
     socket.on('data', (bytes: Buffer) => this.#onData(bytes))
     socket.on('drain', () => this.#onDrain())
     socket.on('end', () => this.#onEnd())
@@ -83,7 +85,7 @@ export class HttpConnection implements TurnTaker {
   }
 
   get remote(): string {
-    this.#remote ??= (this.#socket.remoteAddress ?? '').replace(/^::ffff:(?=\d+\.)/i, '')
+    this.#remote ??= withoutMapping(this.#socket.remoteAddress ?? '')
     return this.#remote
   }
   get heldBytes(): number {
@@ -398,4 +400,9 @@ export class HttpConnection implements TurnTaker {
     this.end()
     return false
   }
+}
+
+/** An IPv4 client of an IPv6 listener has a mapped address (RFC 4291 §2.5.5.2). */
+export function withoutMapping(address: string): string {
+  return address.replace(/^::ffff:(?=\d+\.)/i, '')
 }

@@ -45,6 +45,15 @@ export class Connections {
     if (own.size === 0) this.#byClient.delete(client)
   }
 
+  countOf(client: string): number {
+    return this.#byClient.get(client)?.size ?? 0
+  }
+
+  /** When the client's first connection in turn was last heard. */
+  quietSinceMs(client: string): number {
+    return this.#byClient.get(client)?.values().next().value?.quietSinceMs ?? Infinity
+  }
+
   *[Symbol.iterator](): Generator<HttpConnection, void> {
     for (const own of this.#byClient.values()) yield* own
   }

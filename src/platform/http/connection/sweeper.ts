@@ -1,22 +1,28 @@
 /**
- * Sweeps all connections in short slices. In a flood thousands time out together, and closing each takes
- * time.
+ * Sweeps all connections in short slices, with pauses between them. In a flood thousands time out together, and
+ * closing each takes time.
  */
+import { performance } from 'node:perf_hooks'
+
 const SLICE_MS = 0.1
-const READ_CLOCK_EVERY = 8
+const PAUSE_MS = 2
+/** Slices grow with the number of connections, so that a sweep ends in about half a second. */
+const SLICES_MAX = 200
 
 export function createSweeper(connections: Iterable<{ sweep(): void }>): () => void {
   let rest: { sweep(): void }[] = []
+  let sliceMin = 0
   const slice = (): void => {
     const endMs = performance.now() + SLICE_MS
     for (let count = 1; rest.length > 0; count++) {
       rest.pop()?.sweep()
-      if (count % READ_CLOCK_EVERY === 0 && performance.now() > endMs) return void setImmediate(slice)
+      if (count % sliceMin === 0 && performance.now() > endMs) return void setTimeout(slice, PAUSE_MS).unref()
     }
   }
   return () => {
     if (rest.length > 0) return
     rest = [...connections]
+    sliceMin = Math.ceil(rest.length / SLICES_MAX)
     slice()
   }
 }

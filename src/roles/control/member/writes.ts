@@ -62,7 +62,10 @@ export class Writes {
       const index = propose(raft, { data: entryData(quotaOf(this.#member), texts) })
       if (typeof index !== 'number') return
       this.#waitingBytes -= bytes
-      this.#proposed.push({ index, answers: this.#waiting.splice(0, texts.length).map(({ answer }) => answer) })
+      this.#proposed.push({
+        index,
+        answers: this.#waiting.splice(0, texts.length).map(({ answer }) => answer),
+      })
     }
   }
 

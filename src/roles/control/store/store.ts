@@ -153,7 +153,8 @@ export class Store {
       puts.some(({ key, value }) => value !== null && rowBytes({ key, value }) > rowBytes(rows.get(key)))
     )
       return { kind: 'full' }
-    for (const { key, value, lease = 0 } of puts.length > 1 ? puts.toSorted(byKey) : puts) this.#change(key, value, Number(lease))
+    for (const { key, value, lease = 0 } of puts.length > 1 ? puts.toSorted(byKey) : puts)
+      this.#change(key, value, Number(lease))
     return { kind: 'done', revision: this.revision }
   }
 

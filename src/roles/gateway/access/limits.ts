@@ -6,7 +6,7 @@ export const accessLimits = {
     value: 16,
     unit: 'requests',
     what: 'with --keys: refused requests and requests for pages, of one address in one second',
-    over: 'each further answer is delayed by one to two seconds',
+    over: 'for ten seconds, each such answer is delayed by one to two seconds',
   },
   delayedRequestsMax: {
     value: 8_192,

@@ -11,3 +11,13 @@ test('a flood is still delayed after more answers than may wait at once', async 
   for (let i = 0; i < accessLimits.unpaidRequestsMax.value + flood; i++) await tarpit.pass('10.0.0.1', i)
   assert.equal(delayed, flood)
 })
+
+test('an address counts as flooding for ten seconds after its flood', async () => {
+  const clock = createVirtualClock()
+  const tarpit = new Tarpit(clock)
+  for (let i = 0; i <= accessLimits.unpaidRequestsMax.value; i++) tarpit.isFlooding('10.0.0.1')
+  await clock.advance(9_000)
+  assert.deepEqual([tarpit.isFlooding('10.0.0.1'), tarpit.isFlooding('10.0.0.2')], [true, false])
+  await clock.advance(1_000)
+  assert.equal(tarpit.isFlooding('10.0.0.1'), false)
+})

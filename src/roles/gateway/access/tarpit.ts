@@ -9,11 +9,14 @@ import { accessLimits } from './limits.ts'
 const REQUESTS_MAX = accessLimits.unpaidRequestsMax.value
 const DELAYED_MAX = accessLimits.delayedRequestsMax.value
 const DELAY_MS = 1_000
+/** Longer than a delay. Otherwise a flood would get a new burst of prompt answers after each one. */
+const REMEMBERED_MS = 10_000
 
 export class Tarpit {
   readonly #clock: Clock
   /** Since `#sinceMs`. */
   readonly #counts = new Map<string, number>()
+  readonly #floodingUntilMs = new Map<string, number>()
   #sinceMs = 0
   #delayed = 0
   #turn = 0
@@ -27,11 +30,14 @@ export class Tarpit {
     const nowMs = this.#clock.nowMs()
     if (nowMs - this.#sinceMs >= DELAY_MS) {
       this.#counts.clear()
+      for (const [known, untilMs] of this.#floodingUntilMs)
+        if (untilMs <= nowMs) this.#floodingUntilMs.delete(known)
       this.#sinceMs = nowMs
     }
     const count = (this.#counts.get(address) ?? 0) + 1
     this.#counts.set(address, count)
-    return count > REQUESTS_MAX
+    if (count > REQUESTS_MAX) this.#floodingUntilMs.set(address, nowMs + REMEMBERED_MS)
+    return this.#floodingUntilMs.has(address)
   }
 
   /** From one to two seconds, so that connections which came together do not come back together. */

@@ -1,0 +1,51 @@
+/**
+ * Slows a client that opens connections and sends no request on any. Node asks its block list before it makes a
+ * socket, which is most of the cost of a connection.
+ *
+ * A few connections always get through, because many users may share the address. One request of theirs ends the
+ * slowing.
+ */
+import { BlockList } from 'node:net'
+import { clientOf } from '#kernel/client/client-of.ts'
+import type { HttpLimits } from '#platform/http/limits.ts'
+import { withoutMapping } from './connection.ts'
+import type { Connections } from './connections.ts'
+
+/** A pool that has just opened its connections is not silent. */
+const SILENT_MS = 750
+
+type Counts = Pick<Connections, 'countOf' | 'quietSinceMs'>
+type Limits = Pick<HttpLimits, 'silentConnectionsMax' | 'silentOpeningsMax'>
+
+export class SilentClients extends BlockList {
+  readonly #all: Counts
+  readonly #newcomers: Counts
+  readonly #limits: Limits
+  /** By silent client, since the last sweep. */
+  readonly #openings = new Map<string, number>()
+  #nowMs = 0
+
+  /** @param newcomers the connections without a request */
+  constructor(all: Counts, newcomers: Counts, limits: Limits) {
+    super()
+    this.#all = all
+    this.#newcomers = newcomers
+    this.#limits = limits
+  }
+
+  /** True if a new connection from this address must be closed. */
+  override check(address: unknown): boolean {
+    const client = clientOf(withoutMapping(String(address)))
+    const silent = this.#newcomers.countOf(client)
+    if (silent < this.#limits.silentConnectionsMax || silent < this.#all.countOf(client)) return false
+    if (this.#nowMs - this.#newcomers.quietSinceMs(client) < SILENT_MS) return false
+    const openings = (this.#openings.get(client) ?? 0) + 1
+    this.#openings.set(client, openings)
+    return openings > this.#limits.silentOpeningsMax
+  }
+
+  sweep(nowMs: number): void {
+    this.#nowMs = nowMs
+    this.#openings.clear()
+  }
+}
