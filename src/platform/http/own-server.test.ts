@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import { test } from 'node:test'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
@@ -145,7 +146,7 @@ test('connections that never ask push out each other, and none that has asked', 
     for (const one of [user, ...silent]) one.close()
   }))
 
-test('a silent client is slowed, but a user at its address gets in and ends that', () =>
+test('a silent client is slowed, but a user at its address gets in and ends that, also with short connections', () =>
   using(
     { silentConnectionsMax: 2, silentOpeningsMax: 1, headTimeMaxMs: 600_000 },
     small,
@@ -156,15 +157,31 @@ test('a silent client is slowed, but a user at its address gets in and ends that
       clients.push(...opened(8))
       await Promise.race(clients.map((one) => one.ended()))
       for (let i = 0; i < 2; i++) await sweep()
-      for (const count of [1, 8])
-        for (const user of opened(count)) {
-          clients.push(user)
-          user.send(`${POST}\r\n`)
-          assert.equal((await user.responses(1))[0]?.status, 200)
-        }
+      for (let i = 0; i < 8; i++) {
+        const user = converse(port)
+        user.send(`${POST}Connection: close\r\n\r\n`)
+        assert.equal((await user.responses(1))[0]?.status, 200)
+        await user.ended()
+        user.close()
+        await new Promise((resolve) => setTimeout(resolve, 10))
+      }
       for (const one of clients) one.close()
     },
   ))
+
+test('each read of an upgraded connection keeps no other bytes alive', async () => {
+  const heard = Promise.withResolvers<Uint8Array>()
+  const owner: SocketOwner = { onBytes: heard.resolve, onRoom() {}, onDraining() {}, onClosed() {} }
+  const upgrade = () => ({ status: 101, headers: {}, protocol: 'x', upgrade: () => owner }) as const
+  await using({}, upgrade, async ({ port }) => {
+    const client = converse(port)
+    client.send('GET / HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n')
+    await once(client.socket, 'data')
+    client.send('abc')
+    assert.equal((await heard.promise).buffer.byteLength, 3)
+    client.close()
+  })
+})
 
 test('a client that opens connections without pause keeps no other client out', () =>
   using({ connectionsMax: 50 }, small, async ({ port }) => {

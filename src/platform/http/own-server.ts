@@ -58,9 +58,10 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
       let context = certificate && contextOf(certificate)
       const server = createServer(options, (plain) => {
         const socket = context ? secured(plain, context) : plain
-        const connection: HttpConnection = new HttpConnection(socket, shares, () =>
-          newcomers.delete(connection),
-        )
+        const connection: HttpConnection = new HttpConnection(socket, shares, () => {
+          blockList.asked(connection.remote)
+          newcomers.delete(connection)
+        })
         socket.on('close', () => [newcomers, connections].forEach((each) => each.delete(connection)))
         newcomers.add(connection)
         connections.add(connection)

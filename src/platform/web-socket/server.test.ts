@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { createHttpServer } from '#platform/http/server.ts'
 import type { HttpListener } from '#ports/net/http.ts'
 import { fromUtf8 } from '#kernel/bytes.ts'
@@ -7,6 +8,10 @@ import { openExchange } from '#ports/testing/http-exchange.ts'
 import { createWebSocketClient } from './client.ts'
 import { createWebSocketServer } from './server.ts'
 
+const UPGRADE = {
+  ...{ connection: 'upgrade', upgrade: 'websocket' },
+  ...{ 'sec-websocket-version': '13', 'sec-websocket-key': 'dGhlIHNhbXBsZSBub25jZQ==' },
+}
 const limits = { timeoutMs: 5_000, messageBytesMax: 1_000_000 }
 const server = createWebSocketServer({ messageBytesMax: 200_000 })
 const client = createWebSocketClient()
@@ -65,13 +70,9 @@ test('of the connections whose messages never end, the one that holds most is cu
   const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     small.accept(request, (connection) => connection.onMessage(() => connection.send(['whole']))),
   )
-  const headers = {
-    ...{ connection: 'upgrade', upgrade: 'websocket' },
-    ...{ 'sec-websocket-version': '13', 'sec-websocket-key': 'dGhlIHNhbXBsZSBub25jZQ==' },
-  }
   const [greedy, other] = [
-    await openExchange(own.port, { headers }),
-    await openExchange(own.port, { headers }),
+    await openExchange(own.port, { headers: UPGRADE }),
+    await openExchange(own.port, { headers: UPGRADE }),
   ]
   const begin = Uint8Array.of(0x82, 0xff, 0, 0, 0, 0, 0, 1, 0x86, 0xa0, 0, 0, 0, 0) // binary, 100,000 bytes
   const part = (bytes: number): Uint8Array => new Uint8Array(bytes)
@@ -89,6 +90,20 @@ test('of the connections whose messages never end, the one that holds most is cu
   await own.close({ graceMs: 0 })
 })
 
+test('a message that comes in many small pieces counts with the memory of each piece', async (t) => {
+  const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 2_000 })
+  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+    small.accept(request, () => {}),
+  )
+  t.after(() => own.close({ graceMs: 0 }))
+  const slow = await openExchange(own.port, { headers: UPGRADE })
+  let isCut = false
+  void slow.read().catch(() => {}).then(() => (isCut = true))
+  slow.send(Uint8Array.of(0x82, 0xfe, 4, 0, 0, 0, 0, 0)) // binary, 1,024 bytes
+  for (let sent = 0; sent < 1_000 && !isCut; sent++, await sleep(2)) slow.send(Uint8Array.of(0))
+  assert.ok(isCut)
+})
+
 test('among several protocols that a client offers, a WebSocket is chosen', async () => {
   const headers = {
     ...{ connection: 'keep-alive, Upgrade', upgrade: 'h2c, WebSocket', 'sec-websocket-protocol': 'a, b' },
@@ -102,11 +117,7 @@ test('among several protocols that a client offers, a WebSocket is chosen', asyn
 })
 
 test('of pings that arrive together, the last one is answered', async () => {
-  const headers = {
-    ...{ connection: 'upgrade', upgrade: 'websocket' },
-    ...{ 'sec-websocket-version': '13', 'sec-websocket-key': 'dGhlIHNhbXBsZSBub25jZQ==' },
-  }
-  const exchange = await openExchange(listener.port, { headers })
+  const exchange = await openExchange(listener.port, { headers: UPGRADE })
   for (const payloads of [[1, 2, 3], [4]]) {
     exchange.send(Uint8Array.from(payloads.flatMap((payload) => [0x89, 0x81, 0, 0, 0, 0, payload])))
     assert.deepEqual([...((await exchange.read()) ?? [])], [0x8a, 1, payloads.at(-1)])

@@ -23,6 +23,8 @@ const SWEEP_MS = 1_000
 const CROWD = 2_000
 /** Of an empty frame that a client sends. */
 const FRAME_BYTES = 6
+/** The objects around a piece that `ws` keeps. They outweigh a message that comes byte by byte. */
+const PIECE_BYTES = 256
 
 export function createWebSocketServer(options: {
   readonly messageBytesMax: number
@@ -75,7 +77,7 @@ export function createWebSocketServer(options: {
     const intake = new Intake(socket, (bytes) => {
       if (watched !== undefined) {
         hear(watched, performance.now())
-        hold(watched, bytes.length)
+        hold(watched, PIECE_BYTES + bytes.length)
       }
       return stream.push(bytes)
     })
@@ -101,7 +103,7 @@ export function createWebSocketServer(options: {
       made.on('message', () => hold(one, -one.unfinishedBytes))
       // These may come in the middle of a message.
       const onControl = ({ length }: Buffer): void => {
-        hold(one, -Math.min(one.unfinishedBytes, FRAME_BYTES + length))
+        hold(one, -Math.min(one.unfinishedBytes, PIECE_BYTES + FRAME_BYTES + length))
         intake.controlFrame(one.heardMs)
       }
       made.on('ping', onControl).on('pong', onControl)

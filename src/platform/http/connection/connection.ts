@@ -10,7 +10,7 @@
 import type { Socket } from 'node:net'
 import type { ByteStream } from '#kernel/byte-stream.ts'
 import type { Parts } from '#kernel/bytes.ts'
-import { copied, viewOf } from '#platform/http/message/kept-bytes.ts'
+import { alone, copied, viewOf } from '#platform/http/message/kept-bytes.ts'
 import { Request } from '#platform/http/message/request.ts'
 import type { RequestHead } from '#platform/http/message/request-head.ts'
 import { Refusal, RequestReader } from '#platform/http/message/request-reader.ts'
@@ -74,9 +74,7 @@ export class HttpConnection implements TurnTaker {
     this.#writer = new AnswerWriter(this.#outbox, host)
     this.#deadline = new Deadline(host)
     this.#heardMs = host.nowMs
-    readDirectly(socket, (length, lent) =>
-      this.#onData(this.#phase === 'ended' ? lent.subarray(0, length) : copied(lent, length)),
-    )
+    readDirectly(socket, (length, lent) => this.#onData(this.#taken(lent, length)))
     socket.on('data', (bytes: Buffer) => this.#onData(bytes))
     socket.on('drain', () => this.#onDrain())
     socket.on('end', () => this.#onEnd())
@@ -144,6 +142,12 @@ export class HttpConnection implements TurnTaker {
 
   cut(): void {
     this.#socket.destroy()
+  }
+
+  /** The owner of an upgraded connection may keep many reads, so each gets a buffer of its own. */
+  #taken(lent: Buffer, length: number): Buffer {
+    if (this.#phase === 'ended') return lent.subarray(0, length)
+    return this.#phase === 'upgraded' ? alone(lent.subarray(0, length)) : copied(lent, length)
   }
 
   #onData(bytes: Buffer): void {

@@ -2,8 +2,8 @@
  * Slows a client that opens connections and sends no request on any. Node asks its block list before it makes a
  * socket, which is most of the cost of a connection.
  *
- * A few connections always get through, because many users may share the address. One request of theirs ends the
- * slowing.
+ * Many users may share the address. So a few connections always get through, and one request ends the slowing for
+ * a minute, also if its connection closes.
  */
 import { BlockList } from 'node:net'
 import { clientOf } from '#kernel/client/client-of.ts'
@@ -13,6 +13,7 @@ import type { Connections } from './connections.ts'
 
 /** A pool that has just opened its connections is not silent. */
 const SILENT_MS = 750
+const EXCUSED_MS = 60_000
 
 type Counts = Pick<Connections, 'countOf' | 'quietSinceMs'>
 type Limits = Pick<HttpLimits, 'silentConnectionsMax' | 'silentOpeningsMax'>
@@ -23,7 +24,9 @@ export class SilentClients extends BlockList {
   readonly #limits: Limits
   /** By silent client, since the last sweep. */
   readonly #openings = new Map<string, number>()
-  #nowMs = 0
+  /** Only clients with many silent connections are here, so there are few. */
+  readonly #excusedUntilMs = new Map<string, number>()
+  #nowMs = performance.now()
 
   /** @param newcomers the connections without a request */
   constructor(all: Counts, newcomers: Counts, limits: Limits) {
@@ -38,14 +41,24 @@ export class SilentClients extends BlockList {
     const client = clientOf(withoutMapping(String(address)))
     const silent = this.#newcomers.countOf(client)
     if (silent < this.#limits.silentConnectionsMax || silent < this.#all.countOf(client)) return false
+    if (this.#excusedUntilMs.has(client)) return false
     if (this.#nowMs - this.#newcomers.quietSinceMs(client) < SILENT_MS) return false
     const openings = (this.#openings.get(client) ?? 0) + 1
     this.#openings.set(client, openings)
     return openings > this.#limits.silentOpeningsMax
   }
 
+  /** Call it with the first request of each connection. */
+  asked(remote: string): void {
+    const client = clientOf(remote)
+    if (this.#newcomers.countOf(client) >= this.#limits.silentConnectionsMax)
+      this.#excusedUntilMs.set(client, this.#nowMs + EXCUSED_MS)
+  }
+
   sweep(nowMs: number): void {
     this.#nowMs = nowMs
     this.#openings.clear()
+    for (const [client, untilMs] of this.#excusedUntilMs)
+      if (untilMs <= nowMs) this.#excusedUntilMs.delete(client)
   }
 }

@@ -20,7 +20,11 @@ export function copied(lent: Buffer, length: number): Buffer {
 
 /** The same bytes, copied where they would keep a much larger buffer alive. */
 export function kept(bytes: Buffer): Buffer {
-  if (bytes.buffer.byteLength <= 2 * bytes.length + SPARE_BYTES_MAX) return bytes
+  return bytes.buffer.byteLength <= 2 * bytes.length + SPARE_BYTES_MAX ? bytes : alone(bytes)
+}
+
+/** A copy that shares its buffer with no other bytes. */
+export function alone(bytes: Buffer): Buffer {
   return joined(bytes, bytes.subarray(bytes.length))
 }
 

@@ -147,3 +147,12 @@ test('the audit log has transactions and refusals under their request ids, and n
   )
   assert.ok(!edge.lines.join().includes(KEY))
 })
+
+test('a health check is answered at once, although its address floods', async () => {
+  const { begin, clock } = await rig({})
+  const answered: string[] = []
+  for (const target of [...Array(20).fill('/metrics'), '/ready', '/live'])
+    void begin('', { method: 'GET', target }).then(() => answered.push(target))
+  await clock.advance(1)
+  assert.deepEqual(answered.slice(16), ['/ready', '/live'])
+})

@@ -30,8 +30,8 @@ import { Tarpit } from './tarpit.ts'
 import { type Bill, charge, NO_KEY, NO_SOCKET, overRate, type Refusal, refusalText } from './toll.ts'
 
 const UNPAID_BYTES_MAX = accessLimits.unpaidBodyBytesMax.value
-/** For load balancers. */
-const PUBLIC_PAGES: readonly string[] = ['/', '/live', '/ready']
+/** Never delayed: a load balancer may share its address with a client that floods. */
+const HEALTH_PAGES: readonly string[] = ['/', '/live', '/ready']
 const NOT_FOUND = {
   ...{ status: 404, headers: { 'content-type': 'text/plain' } },
   body: 'not found: the pages for operators are at the --admin-port',
@@ -184,7 +184,8 @@ export class Guard {
     { path, address }: Caller,
     inner: HttpHandler<Answer>,
   ): Answer | Promise<Answer> {
-    const answer = this.#options.pages === 'all' || PUBLIC_PAGES.includes(path) ? inner(request) : NOT_FOUND
+    if (HEALTH_PAGES.includes(path)) return inner(request)
+    const answer = this.#options.pages === 'all' ? inner(request) : NOT_FOUND
     return this.#parts.accounts === undefined ? answer : this.#tarpit.pass(address, answer)
   }
 

@@ -5,7 +5,7 @@ export const accessLimits = {
   unpaidRequestsMax: {
     value: 16,
     unit: 'requests',
-    what: 'with --keys: refused requests and requests for pages, of one address in one second',
+    what: 'with --keys: refused requests and requests for pages other than health checks, of one address in one second',
     over: 'for ten seconds, each such answer is delayed by one to two seconds',
   },
   delayedRequestsMax: {
