@@ -1,6 +1,6 @@
 /** One connection to each member of the control store, made when it is needed. Clients and members use it alike. */
 import { greetHost, type GreetParts } from '#door/greet.ts'
-import type { Call } from '#door/greeting.ts'
+import type { Call, Host } from '#door/greeting.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Connection, Transport } from '#ports/net/transport.ts'
 import { type ControlFrame, decodeControlFrame, encodeControlFrame, TOLD } from '#wire/control/frame.ts'
@@ -17,6 +17,8 @@ export type ControlCall = Omit<Call, 'door' | 'versions'>
 
 export interface LineParts extends GreetParts {
   readonly transport: Transport
+  /** Called before any frame leaves on a new line. A Fault ends the line. */
+  readonly greeted?: (address: string, host: Host) => void
   readonly lost?: (address: string, fault: Fault) => void
 }
 
@@ -129,7 +131,8 @@ class Line {
     const connection = await this.#parts.transport.connect(this.#address, { timeoutMs: CONNECT_MS })
     if (this.#ended !== undefined) return connection.close()
     this.#connection = connection
-    const take = (): void => {
+    const take = (host: Host): void => {
+      this.#parts.greeted?.(this.#address, host)
       connection.onMessage((bytes) => this.#hear(bytes), 'lent')
       connection.onLost((cause) =>
         this.end(new Fault('net/lost', `${this.#address} is not connected any more`, {}, { cause })),

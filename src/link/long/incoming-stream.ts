@@ -1,6 +1,7 @@
 /**
  * A long answer that arrives over a link at its reader's pace. The bytes are held in pooled chunks. Consumed
- * bytes are acknowledged, and the sender is at most one window ahead.
+ * bytes are acknowledged, and the sender is at most one window ahead. An answer that gets no reader is cancelled,
+ * or it would keep its place in the sender's outbox until the link ends.
  */
 import type { ByteStream } from '#kernel/byte-stream.ts'
 import type { Parts } from '#kernel/bytes.ts'
@@ -29,6 +30,11 @@ export function createIncomingStream(
   let why = ''
   let reader: PromiseWithResolvers<Parts | undefined> | undefined
   let pause: Timer | undefined
+  const giveUp = (cause: string) => (): void => {
+    events.cancelled()
+    breakOff(cause)
+  }
+  const unread = clock.after(PAUSE_MS_MAX, giveUp('the answer was not read in time'))
 
   const take = (): Parts => {
     inHand = came
@@ -47,11 +53,13 @@ export function createIncomingStream(
   }
   const breakOff = (cause: string): void => {
     if (state !== 'open') return
+    unread.cancel()
     state = 'broken'
     why = cause
     tell()
   }
   const drop = (): void => {
+    unread.cancel()
     pause?.cancel()
     came.free()
     inHand?.free()
@@ -61,11 +69,15 @@ export function createIncomingStream(
     push(bytes, last) {
       if (state !== 'open') return
       came.add(bytes)
-      if (last) state = 'whole'
+      if (last) {
+        unread.cancel()
+        state = 'whole'
+      }
       tell()
     },
     breakOff,
     next() {
+      unread.cancel()
       if (inHand !== undefined) {
         const { length } = inHand
         inHand.free()
@@ -77,10 +89,7 @@ export function createIncomingStream(
       if (state === 'whole') return undefined
       if (state === 'broken') throw new Fault('net/lost', why)
       reader = Promise.withResolvers()
-      pause = clock.after(PAUSE_MS_MAX, () => {
-        events.cancelled()
-        breakOff('the replica does not go on with an answer')
-      })
+      pause = clock.after(PAUSE_MS_MAX, giveUp('the replica does not go on with an answer'))
       return reader.promise
     },
     cancel() {

@@ -186,3 +186,11 @@ test('short answers pass while an answer that fills the outbox is not read', asy
   await clock.advance(20)
   assert.equal((await short).kind, 'answer')
 })
+
+test('a long answer that gets no reader is cancelled', async () => {
+  const { made, item } = counting(50)
+  const { clock, link } = await rig(item)
+  await ask(link, () => clock.advance(20))
+  await clock.advance(callerLimits.linkPauseTimeMaxMs.value)
+  assert.equal(made.cancelled, true)
+})

@@ -161,3 +161,32 @@ test('deletions shrink the snapshot without further writes', async (t) => {
   await clock.sleep(100)
   assert.ok(cluster.leader()?.member?.folder.snapshots.manifest.files.every(({ bytes }) => bytes < 1_000))
 })
+
+test('a second process with the id of a member cannot lock that member out, even if it calls first', async (t) => {
+  const { world, life, newDisk } = stage(t)
+  const cluster = new ControlCluster(world, 3)
+  const real = cluster.machines[0]?.process
+  real?.kill('starts late')
+  await life.clock.sleep(100)
+  const settings = { ...(cluster.machines[1]?.member?.settings as MemberSettings), id: 1, listen: '127.0.0.1:9' }
+  const transport = createTransport(life, cluster.network)
+  const parts = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
+  const double = await startControlMember(settings, parts)
+  await life.clock.sleep(1_000)
+  real?.start()
+  await cluster.client(life, { timeoutMs: 3_000 }).steer({ kind: 'transfer', to: 1 })
+  assert.equal(real?.lives(), 2)
+  assert.equal(double.driver.member.raft.log.lastIndex, 1)
+})
+
+test('a member that comes back with an empty folder is refused before it votes', async (t) => {
+  const { cluster, set, life, newDisk, process } = await running(t)
+  await set('k')
+  const settings = cluster.machines[2]?.member?.settings as MemberSettings
+  for (const id of [1, 3]) process(id)?.kill('is down')
+  const transport = createTransport(life, cluster.network)
+  const parts = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
+  const wiped = await startControlMember(settings, parts)
+  await assert.rejects(wiped.failed, { code: 'control/forgotten' })
+  assert.notEqual(cluster.machines[1]?.member?.raft.role.kind, 'leader')
+})

@@ -47,7 +47,7 @@ export const memberLimits = {
   controlKnownMembersMax: {
     value: 1_024,
     unit: 'values',
-    what: 'ids that have ever called as members',
+    what: 'members that a member has ever dialled',
     over: 'a further one is refused',
   },
   controlEntryBytesMax: {

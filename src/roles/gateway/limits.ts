@@ -112,6 +112,12 @@ export const gatewayLimits = {
     what: 'calls of one body that are passed to a master at once',
     over: 'they wait their turn',
   },
+  forwardedBytesMax: {
+    value: 64 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'answers of masters and upstreams to the reads of one body',
+    over: 'its further forwarded reads are refused with -32003',
+  },
   forwardHedgeMs: {
     value: 250,
     unit: 'ms',

@@ -22,13 +22,13 @@ import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { readParams } from '#rpc/decode/params.ts'
 import type { Filters } from './filters/filters.ts'
 import { createLogCallMaker, readsFilterLogs, settleFilterCall } from './filters/settle.ts'
-import type { Forwarded, ToForward } from './forward/ask-master.ts'
+import { type Forwarded, TOO_LARGE, type ToForward } from './forward/ask-master.ts'
 import type { Forward } from './forward/forward.ts'
 import type { Glance } from './forward/glance.ts'
 import type { LastWord } from './forward/last-word.ts'
 import type { Links } from './route/links.ts'
 import { type GatewayMetrics, OWN_CALLS } from './metrics.ts'
-import { atServedHead, isUnknowable } from './forward/not-in-a-block.ts'
+import { atServedHead, isUnknowable, mayHide } from './forward/not-in-a-block.ts'
 import type { AnswerCache } from './cache/cache.ts'
 import type { Transactions } from './transactions/transactions.ts'
 import type { Asker } from '#link/requests.ts'
@@ -38,6 +38,7 @@ import { gatewayLimits } from './limits.ts'
 
 /** Calls of one batch that masters are asked at once. */
 const FORWARDS_AT_ONCE = gatewayLimits.forwardsMax.value
+const FORWARDED_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
 const RETRY_LATER = -32005
 const TIMED_OUT = { code: -32002, message: 'request timed out' }
 const NO_MASTER = { code: RETRY_LATER, message: 'no master can be asked for this now, try again' }
@@ -227,6 +228,7 @@ class Run {
   readonly #bound: Promise<Routed> | undefined
   readonly #toReplicas: readonly Call[]
   #head: Promise<HeadContext | undefined> | undefined
+  #forwardedBytes = 0
 
   constructor(parts: Parts, limits: Limits, bound: Promise<Routed> | undefined, toReplicas: readonly Call[]) {
     this.#parts = parts
@@ -328,13 +330,13 @@ class Run {
     if (answer?.isElsewhere && isHeld && this.#parts.lastWord.isWanted(call)) answer = await this.#ask(call)
     // If no client has a block that the replica has, a client will get it, or the replica will learn the
     // state.
-    if (answer === undefined || answer.isUnknown || (answer.isElsewhere && isHeld))
+    if (answer === undefined || answer.isUnknown || (answer.isElsewhere && isHeld) || mayHide(request, answer))
       return { json: item.otherwise, retryLater: asksToRetry(item.otherwise) }
     return success(call, atServedHead(call.method, answer, searched))
   }
 
   async #fromMaster(call: Call, send?: Transactions['send']): Promise<Settled> {
-    const answer = await (send?.(call.params, this.#limits) ?? this.#parts.forward.ask(call, this.#limits))
+    const answer = await (send?.(call.params, this.#limits) ?? this.#forward(call))
     if (answer === undefined) return failure(call, NO_MASTER)
     this.forwarded ||= true
     return success(call, answer)
@@ -344,9 +346,17 @@ class Run {
     const [address, tag] = call.method === 'eth_getTransactionCount' ? (call.params as [string, unknown]) : []
     const answer = await (address !== undefined && tag === 'pending'
       ? this.#parts.transactions.pendingNonce(address, this.#limits)
-      : this.#parts.forward.ask(call, this.#limits))
+      : this.#forward(call))
     if (answer !== undefined) this.forwarded = answer.isUpstream ? 'upstream' : this.forwarded || true
     return answer
+  }
+
+  /** All answers of a batch stay in memory until its last one has come. */
+  async #forward(call: ToForward): Promise<Forwarded | undefined> {
+    if (this.#forwardedBytes > FORWARDED_BYTES_MAX) return TOO_LARGE
+    const answer = await this.#parts.forward.ask(call, this.#limits)
+    this.#forwardedBytes += answer?.json.length ?? 0
+    return this.#forwardedBytes > FORWARDED_BYTES_MAX ? TOO_LARGE : answer
   }
 
   /** The answer that a replica would give, at the head of the rest of the body. */

@@ -320,3 +320,17 @@ test('in a full table a new member takes the place of one that has left, and of 
 test('hostile frames throw nothing outside the decoder, and fill tables no further than their limits', async () => {
   assert.equal((await attack(40_000, 1))['payloads'], 1_024)
 })
+
+test('two living replicas with one id both warn, and the successor of a killed one does not', async () => {
+  const herd = createHerd()
+  const [, living, killed] = await herd.gather(4)
+  herd.split([killed])
+  const twins = await Promise.all(
+    [1, 2].map((n) => herd.start(10 + n, { card: { name: `r${n}`, role: 'replica', link: `unix:other${n}` } })),
+  )
+  await herd.clock.advance(10_000)
+  assert.deepEqual(
+    [living, ...twins].map(({ warnings }) => warnings.filter((text) => text.includes('same --id')).length),
+    [1, 1, 0],
+  )
+})

@@ -6,7 +6,7 @@
 import { listenAtDoor } from '#door/listen.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Clock, Timer } from '#ports/clock.ts'
-import type { Logger } from '#ports/logger.ts'
+import { type Logger, logTrouble, type Trouble } from '#ports/logger.ts'
 import type { Meter } from '#ports/meter/meter.ts'
 import type { Transport } from '#ports/net/transport.ts'
 import type { Random } from '#ports/random.ts'
@@ -15,7 +15,7 @@ import { address as checkAddress, type Card, card as checkCard, type Pulse } fro
 import type { Frame, FrameOf, News, Request } from '#wire/overlay/frames.ts'
 import { OVERLAY_VERSIONS } from '#wire/versions.ts'
 import type { Answers } from './facts/answers.ts'
-import type { Known } from './facts/health.ts'
+import { type Known, twinOf } from './facts/health.ts'
 import { Knowledge } from './facts/knowledge.ts'
 import { TICK_MS } from './limits.ts'
 import { createMemberMetrics } from './metrics.ts'
@@ -92,6 +92,7 @@ export class Member {
   readonly #watchers: (() => void)[] = []
   /** The last refusal of each contact. */
   readonly #refusals = new Map<unknown, Fault>()
+  readonly #twin: Trouble
   #shown: readonly Known[] = []
   #genesis = ''
   #timer: Timer
@@ -113,6 +114,10 @@ export class Member {
     }
     this.#contacts = contacts.filter((contact) => contact !== self)
     this.#pulse = pulse
+    this.#twin = logTrouble(parts.log, {
+      says: 'another member has the same --id: give each its own',
+      over: 'no other member has the same --id any more',
+    })
     this.links = new Links(own, {
       ...{ ...parts, isAwaited },
       onFrame: (peer, frame) => this.take(peer, frame),
@@ -228,6 +233,9 @@ export class Member {
     metrics.neighbours.set(overlay.node.peers.active.length)
     for (const health of ['alive', 'failing', 'left'] as const)
       metrics.known.set(this.#shown.filter((one) => one.health === health).length, { health })
+    const twin = twinOf(knowledge.own, knowledge.others('alive'))
+    if (twin === undefined) this.#twin.over()
+    else this.#twin.met({ id: twin.card.name, overlay: twin.owner })
     for (const look of this.#watchers) look()
   }
 

@@ -80,9 +80,12 @@ async function carryMember(values: Values): Promise<() => Promise<void>> {
       code: faultCode(thrown),
       error: messageOf(thrown),
     })
-  let stopping: Promise<void> | undefined
-  const stop = (): Promise<void> => (stopping ??= home.scope.close().catch(tell))
-  void home.scope.failed.catch(stop)
+  const stop = (): Promise<void> => home.scope.close().catch(() => {}) // `failed` tells it
+  // Told first, because closing waits for a disk that may hang.
+  void home.scope.failed.catch((thrown: unknown) => {
+    tell(thrown)
+    return stop()
+  })
   try {
     await start()
   } catch (thrown) {

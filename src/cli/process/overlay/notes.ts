@@ -32,7 +32,7 @@ export type Noted = ReturnType<typeof shape>
 export interface Notes {
   /** From the last life. */
   readonly before: Noted
-  /** Writes in the background, if anything changes. */
+  /** Writes in the background, if anything changes or the last write has failed. */
   keep(change: Noted): void
 }
 
@@ -48,19 +48,25 @@ export function openNotes(folder: string | undefined, { log, scope }: Home): Not
     warn(thrown)
   }
   let written = Promise.resolve()
-  let isQueued = false
-  const write = (): Promise<void> => {
+  let [isQueued, hasFailed] = [false, false]
+  const write = async (): Promise<void> => {
     isQueued = false
-    return createDisk(folder).replace(FILE, utf8(JSON.stringify(noted)))
+    try {
+      await createDisk(folder).replace(FILE, utf8(JSON.stringify(noted)))
+      hasFailed = false
+    } catch (thrown) {
+      if (!hasFailed) warn(thrown)
+      hasFailed = true
+    }
   }
   scope.defer(() => written)
   return {
     before: noted,
     keep(change) {
       const next = { ...noted, ...change }
-      if (JSON.stringify(next) === JSON.stringify(noted)) return
+      if (!hasFailed && JSON.stringify(next) === JSON.stringify(noted)) return
       noted = next
-      if (!isQueued) written = written.then(write).catch(warn)
+      if (!isQueued) written = written.then(write)
       isQueued = true
     },
   }

@@ -161,3 +161,12 @@ test("a leader's manifest cannot name a file outside the folder", () => {
   for (const name of [`../${good}`, `/${good}`, MANIFEST])
     assert.throws(() => read(name), { code: 'door/protocol' })
 })
+
+test('a snapshot that finds the disk full leaves no file behind', async (t) => {
+  const { put, take, disk, hardware } = await memberIn(t)
+  const before = await disk.list()
+  for (let key = 0; key < 20; key++) put(key, 'changed')
+  hardware.onceWriting(() => (hardware.faults.full = true))
+  await assert.rejects(take(), { code: 'disk/full' })
+  assert.deepEqual(await disk.list(), before)
+})

@@ -65,7 +65,13 @@ export class Snapshots {
     for (const table of tables) table.changed.clear()
     // Random, because a member holds files of other members too.
     const name = `snapshot-${mark.index}-${toHex(this.#parts.random.bytes(8)).slice(2)}.${kind}`
-    const bytes = await this.#write(name, 0, encodeChunks(rows, this.#chunkBytes, this.#parts.checksum))
+    // The file of a killed or failed run would keep a full disk full.
+    await this.#sweep([])
+    const chunks = encodeChunks(rows, this.#chunkBytes, this.#parts.checksum)
+    const bytes = await this.#write(name, 0, chunks).catch(async (thrown: unknown) => {
+      await this.#sweep([])
+      throw thrown
+    })
     const files = [...(kind === 'full' ? [] : this.manifest.files), { name, bytes }]
     await this.adopt({ mark, revision, addresses, files })
   }

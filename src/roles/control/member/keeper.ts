@@ -21,9 +21,7 @@ export class Keeper {
   readonly #queue: Effects[] = []
   #hardState: HardState
   #isWriting = false
-  /**
-   * Duration of the journal's current write. It is counted in ticks, so a process pause is not a disk stall.
-   */
+  /** Duration of the current write or installation. It is counted in ticks, so a process pause is no stall. */
   #stalledMs: number | undefined
   #job: 'take' | 'fetch' | undefined
   #fetched: Manifest | undefined
@@ -120,14 +118,14 @@ export class Keeper {
       const nextInstall = this.#queue.findIndex(({ install }, i) => i > 0 && install !== undefined)
       const group = this.#queue.splice(0, nextInstall < 0 ? this.#queue.length : nextInstall)
       const isRestart = group[0]?.install !== undefined
+      this.#stalledMs = 0
       if (isRestart) await this.#install()
       for (const { hardState } of group) this.#hardState = hardState ?? this.#hardState
       if (group.some(needsRecord)) {
         const entries = group.flatMap((effects) => effects.entries)
-        this.#stalledMs = 0
         await folder.journal.write({ hardState: this.#hardState, isRestart, entries })
-        this.#stalledMs = undefined
       }
+      this.#stalledMs = undefined
       for (const { afterSync, receipt } of group) {
         this.#peers.send(afterSync)
         if (receipt !== undefined) step(receipt)

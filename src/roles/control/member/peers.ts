@@ -3,10 +3,13 @@
  * that it has dialled.
  */
 import { Lines } from '#door/control/lines.ts'
+import type { Host } from '#door/greeting.ts'
+import { fromUtf8 } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Transport } from '#ports/net/transport.ts'
 import { membersOf } from '#protocol/raft/membership.ts'
 import type { Message } from '#protocol/raft/messages.ts'
+import { memberLimits } from '#roles/control/limits.ts'
 import { frameOf, type Letter } from '#wire/control/letters.ts'
 import type { Member } from './member.ts'
 
@@ -30,7 +33,11 @@ export class Peers {
     this.#member = member
     this.lines = new Lines(
       () => ({ role: 'control', name: `${id} ${identity.journals[id]}`, cluster: identity.store, secret }),
-      { transport, clock, random, lost: (address, fault) => this.#lost(address, fault) },
+      {
+        ...{ transport, clock, random },
+        greeted: (address, host) => this.#remember(address, host),
+        lost: (address, fault) => this.#lost(address, fault),
+      },
     )
   }
 
@@ -78,6 +85,22 @@ export class Peers {
     const { raft, store, settings } = this.#member
     const members = membersOf(raft.membership)
     return [...store.addresses].filter(([id]) => id !== settings.id && members.includes(id))
+  }
+
+  /**
+   * Notes the journal of the process at a member's address, before it gets a vote or an entry. A second process with
+   * that id listens elsewhere, so it gets neither, and cannot take the first one's place.
+   * @throws Fault control/members
+   */
+  #remember(address: string, { name, about }: Host): void {
+    const { folder, scope } = this.#member
+    const { journals } = folder.identity
+    const id = Number(/^control (\d+)$/.exec(name)?.[1])
+    if (this.addressOf(id) !== address || journals[id] !== undefined || about.length === 0) return
+    if (Object.keys(journals).length >= memberLimits.controlKnownMembersMax.value)
+      throw new Fault('control/members', 'this store has had too many members')
+    journals[id] = fromUtf8(about)
+    scope.spawn('remember a member', () => folder.saveIdentity())
   }
 
   #lost(address: string, fault: Fault): void {

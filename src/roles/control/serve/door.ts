@@ -3,6 +3,7 @@ import { controlLimits } from '#door/control/limits.ts'
 import { checkRequest, refusal, type Reply } from '#door/control/requests.ts'
 import type { Caller, House } from '#door/greeting.ts'
 import { listenAtDoor } from '#door/listen.ts'
+import { utf8 } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Connection, Listener, Transport } from '#ports/net/transport.ts'
 import { memberLimits } from '#roles/control/limits.ts'
@@ -27,7 +28,7 @@ export function openDoor(driver: Driver, transport: Transport): Promise<Listener
       return folder.identity.store
     },
     doors: { control: { versions: CONTROL_VERSIONS, secret: settings.secret } },
-    about: () => new Uint8Array(),
+    about: () => utf8(folder.journal.log.identity()),
   }
   const callers = new Set<Connection>()
   const take = (connection: Connection, caller: Caller): void => {
@@ -71,21 +72,22 @@ function dropSlowest(callers: Set<Connection>): void {
   slowest.close('dropQueued')
 }
 
-/** The id of a member that calls. Its name is its id and the identity of its journal. @throws Fault control/forgotten, door/protocol */
+/**
+ * The id of a member that calls. Its name is its id and the identity of its journal. A call proves no right to that
+ * id, so the journal is remembered only when this member dials (peers.ts).
+ * @throws Fault control/forgotten, door/protocol
+ */
 function recognise({ folder, scope }: Member, { name, cluster }: Caller, connection: Connection): number {
   const { identity } = folder
   const [, digits, journal] = /^(\d{1,15}) ([0-9a-f]{32})$/.exec(name) ?? []
   if (journal === undefined || cluster === undefined)
     throw new Fault('door/protocol', `"${name}" is no member of a control store`)
   const id = Number(digits)
-  if (identity.journals[id] === undefined) {
-    if (Object.keys(identity.journals).length >= memberLimits.controlKnownMembersMax.value)
-      throw new Fault('control/members', 'too many ids have called as members')
-    identity.journals[id] = journal
-    identity.store ??= cluster
-    scope.spawn('remember a member', () => folder.saveIdentity())
+  if (identity.store === undefined) {
+    identity.store = cluster
+    scope.spawn('remember the store', () => folder.saveIdentity())
   }
-  if (identity.journals[id] === journal) return id
+  if ((identity.journals[id] ?? journal) === journal) return id
   const fault = forgotten(id)
   connection.send(encodeControlFrame({ id: TOLD, content: refusal(fault.code, fault.message) }))
   throw fault

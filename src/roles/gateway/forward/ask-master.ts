@@ -65,6 +65,8 @@ function readAnswer(response: LinkAnswer): Forwarded | undefined {
   return text === undefined ? undefined : forwardedOf(JSON.parse(text))
 }
 
+export const TOO_LARGE = forwardedOf({ error: { code: CODE.tooLarge, message: 'response too large' } })
+
 export interface ClientResponse {
   readonly result?: unknown
   readonly error?: { readonly code?: number; readonly message?: string; readonly data?: unknown }

@@ -13,10 +13,9 @@ import type { HttpClient } from '#ports/net/http.ts'
 import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
 import { routeLimits } from '#roles/gateway/route/limits.ts'
 import { CODE } from '#rpc/errors.ts'
-import { bodyOf, type ClientResponse, type Forwarded, forwardedOf } from './ask-master.ts'
+import { bodyOf, type ClientResponse, type Forwarded, forwardedOf, TOO_LARGE } from './ask-master.ts'
 
 const TIME_MAX_MS = routeLimits.endpointTimeMaxMs.value
-const TOO_LARGE = forwardedOf({ error: { code: CODE.tooLarge, message: 'response too large' } })
 /** Providers use these codes when their quota is used up. */
 const THROTTLED: readonly unknown[] = [CODE.limit, 429]
 

@@ -4,7 +4,7 @@
  * transaction is pending, and has no receipt.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Forwarded } from './ask-master.ts'
+import type { Forwarded, ToForward } from './ask-master.ts'
 
 /**
  * Transactions that may be in no block yet, or in one that is older than the replica's first. A replica looks in its blocks only, so without a
@@ -18,6 +18,11 @@ const UNKNOWABLE: ReadonlySet<string> = new Set([
 
 export function isUnknowable(method: string): boolean {
   return UNKNOWABLE.has(method)
+}
+
+/** geth calls a transaction absent that is older than its index. A replica that cannot be asked now may have it. */
+export function mayHide({ method, isAtReplica }: ToForward, { json }: Forwarded): boolean {
+  return isAtReplica === true && isUnknowable(method) && (json === 'null' || json === '"0x"')
 }
 
 /**

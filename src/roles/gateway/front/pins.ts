@@ -84,13 +84,12 @@ export class Pins {
     return ((isSameFeed && feedPositionOf(at) - session.position) || at.head.number - session.number) >= 0
   }
 
-  /** The highest block of an execution client or a replica. */
+  /** The highest block of an execution client. Replicas count only without a master, because one may be wrong. */
   #highest(): number {
-    const numbers = this.#parts.members().map((link) => {
-      const status = link.heard()?.status
-      return status?.kind === 'masterStatus' ? status.client.number : (status?.head.head.number ?? 0)
-    })
-    return Math.max(0, ...numbers)
+    const statuses = this.#parts.members().flatMap((link) => link.heard()?.status ?? [])
+    const clients = statuses.flatMap((one) => (one.kind === 'masterStatus' ? one.client.number : []))
+    const replicas = statuses.flatMap((one) => (one.kind === 'masterStatus' ? [] : one.head.head.number))
+    return Math.max(0, ...(clients.length > 0 ? clients : replicas))
   }
 
   /** One read for each head, shared by all requests. */

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/core.ts'
+import { gatewayLimits } from '#roles/gateway/limits.ts'
 import { openStage, PROVIDER_KEY, rpc, type Server } from '#roles/gateway/testing/stage.ts'
 import { headAt } from '#roles/gateway/testing/stub-replica.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
@@ -178,4 +179,34 @@ test('a new head waits for a replica of each part, but only for a second', async
   assert.equal((await stage.post(rpc('eth_getLogs'))).headers['x-block-number'], '105')
   await stage.clock.advance(200)
   assert.equal((await stage.post(BALANCE)).headers['x-block-number'], '106')
+})
+
+test("a client's null is not passed on while the replica with older blocks cannot be asked", async () => {
+  await using stage = await openStage({
+    replicas: [saying('old'), { ...cannot, chainFrom: 90 }, { ...cannot, chainFrom: 90 }],
+    masters: [() => ({ result: null })],
+  })
+  const receipt = rpc('eth_getTransactionReceipt', [headAt(0).head.hash])
+  assert.equal((await stage.post(receipt)).json.result, 'old')
+  for (const replica of stage.replicas.slice(1)) replica.apply(headAt(20))
+  await stage.clock.advance(150)
+  assert.equal((await stage.post(receipt)).status, 503)
+})
+
+test('the forwarded answers of one batch have a limit together, and no master is asked beyond it', async () => {
+  const result = 'x'.repeat(gatewayLimits.forwardedBytesMax.value / 32)
+  await using stage = await openStage({ replicas: [cannot], masters: [() => ({ result })] })
+  const { json } = await stage.post(Array.from({ length: 100 }, () => rpc('txpool_content')))
+  const codes = json.map(({ error }: { error?: { code: number } }) => error?.code)
+  assert.deepEqual(codes, [...Array(31).fill(undefined), ...Array(69).fill(-32003)])
+  assert.equal(stage.masters[0]?.asked.length, 32)
+})
+
+test('one replica far ahead of all clients does not fail X-Max-Lag', async () => {
+  await using stage = await openStage({ replicas: [saying(1), saying(1), saying(1)], masters: [() => undefined] })
+  Object.assign(stage.masters[0] ?? {}, { client: { state: 'there', number: 106, behind: 0 } })
+  stage.replicas[0]?.apply(headAt(1_000))
+  await stage.clock.advance(150)
+  const status = async (lag: string) => (await stage.post(BALANCE, { headers: { 'x-max-lag': lag } })).status
+  assert.deepEqual([await status('1'), await status('0')], [200, 503])
 })

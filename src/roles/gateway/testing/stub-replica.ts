@@ -59,6 +59,7 @@ export async function startStubReplica(
     readonly holds?: 'state' | 'index'
     readonly keepsTrie?: boolean
     readonly historyFrom?: number
+    readonly chainFrom?: number
     readonly streams?: number
     readonly headOptions?: Readonly<Record<string, string>>
     readonly forward?: LinkPortParts['forward']
@@ -110,7 +111,7 @@ export async function startStubReplica(
         announcedNumber: now.head.number,
         verifiedNumber: now.head.number,
         historyFrom: options.historyFrom ?? 0,
-        chainFrom: 0,
+        chainFrom: options.chainFrom ?? 0,
         passed: [],
       }),
       onChange(changed) {

@@ -87,8 +87,10 @@ async function lookUp(due: readonly Waiting[], { router, clock }: Parts, signal:
   const routed = await router.ask(body, { minBlock: 0, repeatable: true, untilMs, asker: { signal } })
   if (routed.kind !== 'answer') return undefined
   const { items } = routed.answer
+  // Only a receipt is so long.
+  if (items[0]?.kind === 'streamed') items[0].stream.cancel()
   return due.map(({ place, refusal }, i) => {
-    if (resultIn(items[i]) !== undefined) return 'included'
+    if (items[i]?.kind === 'streamed' || resultIn(items[i]) !== undefined) return 'included'
     if (items[i]?.kind === 'retry') return undefined
     const count = place && resultIn(items[due.length + senders.indexOf(place.from)])
     // If replicas lack the sender's nonce, a client's refusal from the last round decides.
@@ -98,7 +100,7 @@ async function lookUp(due: readonly Waiting[], { router, clock }: Parts, signal:
 }
 
 /** Undefined also for `null` and for an error. */
-export function resultIn(item: AnswerItem | undefined): unknown {
+function resultIn(item: AnswerItem | undefined): unknown {
   if (item?.kind !== 'answered' && item?.kind !== 'encoded') return undefined
   const text = item.kind === 'answered' ? item.json : fromUtf8(joinParts(item.parts))
   return (JSON.parse(text) as { readonly result?: unknown }).result ?? undefined

@@ -2,6 +2,7 @@
  * Transactions of users: `send` gives one to all masters and keeps it until a block has it, `sendSync` also waits for that block. The
  * receipt comes from a replica at the served head, so the user's next request sees the block too.
  */
+import { resultOf } from '#events/read-block.ts'
 import { utf8 } from '#kernel/bytes.ts'
 import { Room } from '#kernel/client/room.ts'
 import type { Clock } from '#ports/clock.ts'
@@ -14,7 +15,6 @@ import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
 import type { Router } from '#roles/gateway/route/router.ts'
 import type { Forwarded } from '#roles/gateway/forward/ask-master.ts'
 import type { Lane, Ledger } from './ledger.ts'
-import { resultIn } from './rebroadcast.ts'
 import { placeOf } from './signed.ts'
 import type { Submit } from './submit.ts'
 
@@ -68,9 +68,8 @@ export function createSend(parts: {
     const body = utf8(JSON.stringify(call))
     while (clock.nowMs() < limits.untilMs && !limits.asker.signal.aborted) {
       const routed = await router.ask(body, { ...limits, minBlock: 0, repeatable: true })
-      const found = routed.kind === 'answer' ? resultIn(routed.answer.items[0]) : undefined
-      if (routed.kind === 'answer') routed.answer.free?.()
-      if (found !== undefined) return JSON.stringify(found)
+      const found = routed.kind === 'answer' ? await resultOf(routed.answer) : undefined
+      if (found !== undefined && found !== 'null') return found
       // Wait for the next block, or half a second: after a reorganisation the next one may have the same
       // number.
       const next = routed.kind === 'answer' ? routed.head.head.number + 1 : Number.MAX_SAFE_INTEGER

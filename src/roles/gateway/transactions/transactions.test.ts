@@ -7,6 +7,7 @@ import { fromHex, toHex } from '#kernel/bytes.ts'
 import { openStage, rpc, type Server } from '#roles/gateway/testing/stage.ts'
 import { Wallet } from '#test/geth/wallet.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { WHOLE_BYTES_MAX } from '#wire/link-answer.ts'
 import { Ledger } from './ledger.ts'
 import { transactionHash } from './signed.ts'
 
@@ -145,4 +146,11 @@ test('a public transaction does not name the private one that replaced it', () =
   const shown = ledger.find('open', 2)
   assert(shown?.status === 'replaced')
   assert.equal(shown.replacedBy, undefined)
+})
+
+test('a receipt that is long enough to come as a stream ends the wait for it', async () => {
+  const receipt = { logs: 'x'.repeat(2 * WHOLE_BYTES_MAX) }
+  await using stage = await openStage({ replicas: [{ says: () => ({ result: receipt }) }], masters: [forgetful([])] })
+  const { json } = await stage.post(rpc('eth_sendRawTransactionSync', [await signed(0)]))
+  assert.equal(json.result?.logs.length, receipt.logs.length)
 })

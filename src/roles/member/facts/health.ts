@@ -43,6 +43,16 @@ export function judge(rows: ReadonlyMap<string, Row>, votesWanted: number, nowMs
     .sort((a, b) => (`${a.card.name} ${a.owner}` < `${b.card.name} ${b.owner}` ? -1 : 1))
 }
 
+/**
+ * Another replica or master with the name of this one. A killed predecessor counts as alive for a while, so the twin
+ * must have given a sign of life since this member's start.
+ */
+export function twinOf(own: Row, alive: readonly Known[]): Known | undefined {
+  const { role, name } = own.card
+  if (role !== 'replica' && role !== 'master') return undefined
+  return alive.find(({ card, heardMs }) => card.role === role && card.name === name && heardMs > own.bornMs + AVOID_MS)
+}
+
 function reportersIn(rows: ReadonlyMap<string, Row>, nowMs: number): Map<string, Set<string>> {
   const reporters = new Map<string, Set<string>>()
   for (const { owner, bornMs, heardMs, facts } of rows.values())

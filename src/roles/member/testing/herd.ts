@@ -14,6 +14,7 @@ export interface Started {
   readonly member: Member
   readonly address: string
   readonly errors: readonly string[]
+  readonly warnings: readonly string[]
   readonly signal: AbortSignal
   count(metric: string): number
   /** Its clocks jump, as after a long pause. */
@@ -49,7 +50,12 @@ export function createHerd(seed: number | string = 1) {
       nowMs: () => clock.nowMs() + aheadMs,
       wallMs: () => clock.wallMs() + aheadMs,
     }
-    const log = { ...silent, error: (_: string, fields?: Fields) => void errors.push(JSON.stringify(fields)) }
+    const warnings: string[] = []
+    const log = {
+      ...silent,
+      error: (_: string, fields?: Fields) => void errors.push(JSON.stringify(fields)),
+      warn: (message: string) => void warnings.push(message),
+    }
     const card = { name: `r${n}`, role: 'replica', link: `unix:link${n}` }
     network.delay(address, 1)
     const member = await startMember(
@@ -65,7 +71,7 @@ export function createHerd(seed: number | string = 1) {
       scope,
     )
     return {
-      ...{ member, address, errors, signal: scope.signal, stop: () => scope.close() },
+      ...{ member, address, errors, warnings, signal: scope.signal, stop: () => scope.close() },
       count: (metric) => Number(new RegExp(`^drover_member_${metric} (.*)`, 'm').exec(meter.render())?.[1]),
       jump: (ms) => void (aheadMs += ms),
     }
