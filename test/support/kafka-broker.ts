@@ -48,7 +48,7 @@ export class KafkaBroker {
     writeFileSync(this.#properties, `${lines.join('\n')}\n`)
     const format = ['kafka.tools.StorageTool', 'format', '-t', CLUSTER_ID, '-c', this.#properties]
     const { status, stderr, stdout } = spawnSync('java', [
-      ...classPath(),
+      ...javaOptions(),
       ...format,
       ...(options.format ?? []),
     ])
@@ -64,10 +64,8 @@ export class KafkaBroker {
       'java',
       [
         `-Xmx${HEAP_MB}m`,
-        '-XX:+UseSerialGC',
-        '-XX:TieredStopAtLevel=1', // tests are too short for the second compiler to pay off
         ...logging.map((one) => `-Dorg.slf4j.simpleLogger.${one}`),
-        ...classPath(),
+        ...javaOptions(),
         'kafka.Kafka',
         this.#properties,
       ],
@@ -95,7 +93,7 @@ export class KafkaBroker {
   /** Runs one of Kafka's own commands, named by its class, against this broker. @throws with its output */
   command(name: string, ...args: readonly string[]): void {
     const words = [
-      ...classPath(),
+      ...javaOptions(),
       `-Xmx${COMMAND_HEAP_MB}m`,
       name,
       '--bootstrap-server',
@@ -155,9 +153,11 @@ export async function makeBrokers(
   }
 }
 
-function classPath(): string[] {
+function javaOptions(): string[] {
   if (!existsSync(KAFKA_LIBS)) throw new Error('Kafka is not installed: npm run setup:peers')
-  return ['-cp', `${KAFKA_LIBS}/*`]
+  // Tests are too short for the second compiler to pay off, and verifying classes is much of a start.
+  const brief = ['-XX:+UseSerialGC', '-XX:TieredStopAtLevel=1', '-XX:-BytecodeVerificationRemote']
+  return [...brief, '-cp', `${KAFKA_LIBS}/*`]
 }
 
 function settingsOf(

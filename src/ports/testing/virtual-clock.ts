@@ -2,13 +2,8 @@
  * A clock that only moves when a test advances it. Timers fire in order of due time, then of creation.
  * Promises settle between two timers.
  */
+import { setImmediate as settle } from 'node:timers/promises'
 import type { Clock } from '#ports/clock.ts'
-
-/**
- * Turns of the microtask queue between two timers. This is more than the longest chain of awaits in the
- * roles.
- */
-const SETTLE_TURNS = 100
 
 export interface VirtualClock extends Clock {
   /** Advances the time and fires all timers that become due. */
@@ -65,8 +60,4 @@ function earliest(
   for (const [id, timer] of timers)
     if (timer.atMs <= endMs && (best === undefined || timer.atMs < best.atMs)) best = { id, ...timer }
   return best
-}
-
-async function settle(): Promise<void> {
-  for (let i = 0; i < SETTLE_TURNS; i++) await Promise.resolve()
 }
