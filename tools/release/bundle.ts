@@ -8,6 +8,7 @@
 import { existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join, relative } from 'node:path'
 import { build, type Plugin } from 'esbuild'
+import { withConstants } from './constants.ts'
 
 export const ROOT = join(import.meta.dirname, '..', '..')
 export const DIST = join(ROOT, 'dist')
@@ -18,6 +19,8 @@ const ENTRIES = [
   'src/cli/dev/keeper.ts',
   'src/platform/disk/life-probe.ts',
 ]
+/** Each thread loads them, and finding their many small files would be a fifth of its start. */
+const INLINED = ['@bufbuild/protobuf']
 const OWN_URL = /(['`])[\w./-]*\/([\w${}-]+)\.ts\1,\s*import\.meta\.url|import\.meta\.url/g
 
 /** Returns the path of the main file. A file that has not changed is not written, because it may be in use. */
@@ -35,21 +38,34 @@ export async function bundle(): Promise<string> {
     splitting: true,
     format: 'esm',
     platform: 'node',
-    external: Object.keys(dependencies),
-    plugins: [ownUrls(entryPoints.map((entry) => basename(entry, '.ts')))],
+    external: Object.keys(dependencies).filter((name) => !INLINED.includes(name)),
+    plugins: [ownUrls(entryPoints.map((entry) => basename(entry, '.ts'))), httpWithoutFetch],
     write: false,
   })
   mkdirSync(DIST, { recursive: true })
   for (const old of globSync('*', { cwd: DIST }))
     if (!outputFiles.some(({ path }) => basename(path) === old)) rmSync(join(DIST, old))
-  for (const { path, text } of outputFiles)
-    if (!existsSync(path) || readFileSync(path, 'utf8') !== text) writeFileSync(path, text)
+  for (const { path, text } of outputFiles) {
+    const code = await withConstants(text)
+    if (!existsSync(path) || readFileSync(path, 'utf8') !== code) writeFileSync(path, code)
+  }
   return join(DIST, 'main.js')
 }
 
 /** From now on, tests, benches and runs under fire start the code that is shipped (test/support/drover-process.ts). */
 export async function startProcessesFromBundle(): Promise<void> {
   process.env['TEST_DROVER_MAIN'] ??= await bundle()
+}
+
+/** An import of `node:http` reads all its exports, which loads all of `fetch`: a tenth of a start (Node 24.21). */
+const httpWithoutFetch: Plugin = {
+  name: 'http-without-fetch',
+  setup(plugin) {
+    plugin.onResolve({ filter: /^node:http$/ }, ({ path }) => ({ path, namespace: 'builtin' }))
+    plugin.onLoad({ filter: /./, namespace: 'builtin' }, () => ({
+      contents: "export const { Agent, createServer, request } = process.getBuiltinModule('node:http')",
+    }))
+  },
 }
 
 function ownUrls(entries: readonly string[]): Plugin {
