@@ -5,7 +5,7 @@
  */
 import '#test/support/core.ts'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { constants, setPriority, tmpdir } from 'node:os'
+import { constants, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { devGenesis } from '#cli/dev/genesis.ts'
@@ -13,6 +13,7 @@ import { readGenesis } from '#cli/process/genesis-path.ts'
 import { toHex } from '#kernel/bytes.ts'
 import { createZstd } from '#platform/compress/zstd.ts'
 import { openLmdb } from '#platform/lmdb/key-value.ts'
+import { lowerPriority } from '#platform/thread/priority.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
 import { openStore } from '#state/open-store.ts'
 import { M1 } from '#test/bench/m1/blocks.ts'
@@ -65,7 +66,7 @@ export const fire: Fire = {
       const calm = (await evictionsOf(url)) - evictionsBefore
       const counts = noCounts()
       // Comparing long answers is work of the clients, which have machines of their own.
-      setPriority(constants.priority.PRIORITY_LOW)
+      await lowerPriority(/./, constants.priority.PRIORITY_LOW)
       const endMs = performance.now() + 1_000 * seconds
       const [light] = await Promise.all([
         load.run(lightReads(url, seconds)),

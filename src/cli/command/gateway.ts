@@ -16,6 +16,7 @@ import {
   createProcessMemory,
   joinMemories,
 } from '#platform/memory/memory.ts'
+import { lowerPriority, POOL } from '#platform/thread/priority.ts'
 import { webSocketLimits } from '#platform/web-socket/limits.ts'
 import { memoryLimits, startMemoryGuard } from '#ports/memory-guard.ts'
 import { openScope } from '#ports/scope.ts'
@@ -36,6 +37,9 @@ import { outsideFor } from './edge/outside.ts'
 import { openPorts } from './edge/ports.ts'
 import { defineCommand } from './command.ts'
 import { sharingFor } from './control/front.ts'
+
+/** Compressing long answers must not take a core from light reads. */
+const COMPRESSION_NICE = 10
 
 export const gatewayCommand = defineCommand({
   name: 'gateway',
@@ -78,6 +82,7 @@ Gateways with one control store show one head (docs/gateways.md).
         createProcessMemory({ maxBytes: values.memoryMaxBytes }),
       )
       collectLessOften(memory)
+      await lowerPriority(POOL, COMPRESSION_NICE)
       const sharing = await sharingFor(values, home)
       // The gateway closes after the listener, so that it can finish the requests in flight.
       const own = openScope('gateway')

@@ -98,7 +98,10 @@ test('a message that comes in many small pieces counts with the memory of each p
   t.after(() => own.close({ graceMs: 0 }))
   const slow = await openExchange(own.port, { headers: UPGRADE })
   let isCut = false
-  void slow.read().catch(() => {}).then(() => (isCut = true))
+  void slow
+    .read()
+    .catch(() => {})
+    .then(() => (isCut = true))
   slow.send(Uint8Array.of(0x82, 0xfe, 4, 0, 0, 0, 0, 0)) // binary, 1,024 bytes
   for (let sent = 0; sent < 1_000 && !isCut; sent++, await sleep(2)) slow.send(Uint8Array.of(0))
   assert.ok(isCut)

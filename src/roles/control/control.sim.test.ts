@@ -168,7 +168,11 @@ test('a second process with the id of a member cannot lock that member out, even
   const real = cluster.machines[0]?.process
   real?.kill('starts late')
   await life.clock.sleep(100)
-  const settings = { ...(cluster.machines[1]?.member?.settings as MemberSettings), id: 1, listen: '127.0.0.1:9' }
+  const settings = {
+    ...(cluster.machines[1]?.member?.settings as MemberSettings),
+    id: 1,
+    listen: '127.0.0.1:9',
+  }
   const transport = createTransport(life, cluster.network)
   const parts = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
   const double = await startControlMember(settings, parts)

@@ -330,7 +330,12 @@ class Run {
     if (answer?.isElsewhere && isHeld && this.#parts.lastWord.isWanted(call)) answer = await this.#ask(call)
     // If no client has a block that the replica has, a client will get it, or the replica will learn the
     // state.
-    if (answer === undefined || answer.isUnknown || (answer.isElsewhere && isHeld) || mayHide(request, answer))
+    if (
+      answer === undefined ||
+      answer.isUnknown ||
+      (answer.isElsewhere && isHeld) ||
+      mayHide(request, answer)
+    )
       return { json: item.otherwise, retryLater: asksToRetry(item.otherwise) }
     return success(call, atServedHead(call.method, answer, searched))
   }

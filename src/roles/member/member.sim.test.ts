@@ -326,7 +326,9 @@ test('two living replicas with one id both warn, and the successor of a killed o
   const [, living, killed] = await herd.gather(4)
   herd.split([killed])
   const twins = await Promise.all(
-    [1, 2].map((n) => herd.start(10 + n, { card: { name: `r${n}`, role: 'replica', link: `unix:other${n}` } })),
+    [1, 2].map((n) =>
+      herd.start(10 + n, { card: { name: `r${n}`, role: 'replica', link: `unix:other${n}` } }),
+    ),
   )
   await herd.clock.advance(10_000)
   assert.deepEqual(

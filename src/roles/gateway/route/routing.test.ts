@@ -203,7 +203,10 @@ test('the forwarded answers of one batch have a limit together, and no master is
 })
 
 test('one replica far ahead of all clients does not fail X-Max-Lag', async () => {
-  await using stage = await openStage({ replicas: [saying(1), saying(1), saying(1)], masters: [() => undefined] })
+  await using stage = await openStage({
+    replicas: [saying(1), saying(1), saying(1)],
+    masters: [() => undefined],
+  })
   Object.assign(stage.masters[0] ?? {}, { client: { state: 'there', number: 106, behind: 0 } })
   stage.replicas[0]?.apply(headAt(1_000))
   await stage.clock.advance(150)

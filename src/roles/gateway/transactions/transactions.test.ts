@@ -150,7 +150,10 @@ test('a public transaction does not name the private one that replaced it', () =
 
 test('a receipt that is long enough to come as a stream ends the wait for it', async () => {
   const receipt = { logs: 'x'.repeat(2 * WHOLE_BYTES_MAX) }
-  await using stage = await openStage({ replicas: [{ says: () => ({ result: receipt }) }], masters: [forgetful([])] })
+  await using stage = await openStage({
+    replicas: [{ says: () => ({ result: receipt }) }],
+    masters: [forgetful([])],
+  })
   const { json } = await stage.post(rpc('eth_sendRawTransactionSync', [await signed(0)]))
   assert.equal(json.result?.logs.length, receipt.logs.length)
 })

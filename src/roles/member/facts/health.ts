@@ -50,7 +50,9 @@ export function judge(rows: ReadonlyMap<string, Row>, votesWanted: number, nowMs
 export function twinOf(own: Row, alive: readonly Known[]): Known | undefined {
   const { role, name } = own.card
   if (role !== 'replica' && role !== 'master') return undefined
-  return alive.find(({ card, heardMs }) => card.role === role && card.name === name && heardMs > own.bornMs + AVOID_MS)
+  return alive.find(
+    ({ card, heardMs }) => card.role === role && card.name === name && heardMs > own.bornMs + AVOID_MS,
+  )
 }
 
 function reportersIn(rows: ReadonlyMap<string, Row>, nowMs: number): Map<string, Set<string>> {
