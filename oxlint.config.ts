@@ -69,7 +69,13 @@ const shared = Object.entries(sharedBySiblings).flatMap(([folder, files]) =>
 export default defineConfig({
   plugins: ['typescript', 'import'],
   categories: { correctness: 'error' },
-  ignorePatterns: ['src/wire/gen/**', 'test/clients/ponder/**', 'evm-core/**', 'node_modules/**'],
+  ignorePatterns: [
+    'src/wire/gen/**',
+    'src/kernel/ambient.d.ts',
+    'test/clients/ponder/**',
+    'evm-core/**',
+    'node_modules/**',
+  ],
   rules: {
     'import/no-cycle': ['error', { ignoreTypes: false }],
     'import/no-default-export': 'error',

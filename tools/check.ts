@@ -1,7 +1,7 @@
 /** `npm run check`: runs all static checks in parallel and prints a verdict for each. */
 import { spawn } from 'node:child_process'
+import { enableCompileCache } from 'node:module'
 import { checkCoreHashes } from './core-hashes.ts'
-import { checkGeneratedDocs } from './docs.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
 import { checkFolderSizes } from './folder-sizes.ts'
 import { brokenLinks } from './links.ts'
@@ -14,10 +14,13 @@ interface Verdict {
   readonly seconds: number
 }
 
+/** The compiler is written in Go, and would spend a third of its time collecting garbage. */
+const ENV = { GOGC: '400', ...process.env }
+
 const run = (name: string, command: string, args: readonly string[]): Promise<Verdict> => {
   const started = performance.now()
   const { promise, resolve } = Promise.withResolvers<Verdict>()
-  const child = spawn(command, args, { stdio: ['ignore', 'pipe', 'pipe'] })
+  const child = spawn(command, args, { stdio: ['ignore', 'pipe', 'pipe'], env: ENV })
   let output = ''
   child.stdout.on('data', (bytes: Buffer) => (output += bytes.toString()))
   child.stderr.on('data', (bytes: Buffer) => (output += bytes.toString()))
@@ -35,17 +38,19 @@ const said = async (name: string, check: () => Promise<readonly string[]>): Prom
   return { name, ok: problems.length === 0, output: problems.join('\n'), seconds }
 }
 
+// The checks for drift load all commands, so they are imported late: from this cache, and beside the other checks.
+enableCompileCache()
 const verdicts = await Promise.all([
   run('format', 'biome', ['format', 'clients', 'src', 'test', 'tools', 'web', 'oxlint.config.ts']),
-  run('lint, import direction, cycles', 'oxlint', ['--type-aware']),
-  run('types', 'tsc', ['-p', 'tsconfig.json']),
+  // The linter has TypeScript's compiler inside, so the program is checked once for both.
+  run('types, lint, import direction, cycles', 'oxlint', ['--type-aware', '--type-check']),
   run('types of the page', 'tsc', ['-p', 'web/tsconfig.json']),
-  run('purity', 'tsc', ['-p', 'tsconfig.pure.json']),
+  run('purity', 'tsc', ['-p', 'tsconfig.pure.json', '--singleThreaded']),
   run('dead code', 'knip', []),
   run('proto drift', process.execPath, ['tools/proto.ts', '--check']),
-  run('deploy drift', process.execPath, ['tools/deploy.ts', '--check']),
+  said('deploy drift', async () => (await import('./deploy.ts')).checkDeploy()),
   said('core hashes', async () => checkCoreHashes()),
-  said('docs drift', checkGeneratedDocs),
+  said('docs drift', async () => (await import('./docs.ts')).checkGeneratedDocs()),
   said('links', async () => brokenLinks()),
   said('folder cycles', async () => checkFolderCycles()),
   said('rule sets', async () => checkRuleSetBorders()),

@@ -1,6 +1,6 @@
 /** `node tools/deploy.ts` writes deploy/: a cluster for systemd, Compose and Kubernetes, and what watches it. */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { dirname, join, relative } from 'node:path'
 import { monitoringFiles } from '#tools/monitoring/files.ts'
 import { CLUSTER } from './deploy/command.ts'
 import { compose } from './deploy/compose.ts'
@@ -19,16 +19,19 @@ const files: Record<string, string> = {
 }
 
 const root = join(import.meta.dirname, '..', 'deploy')
-const stale: string[] = []
-for (const [name, text] of Object.entries(files)) {
-  const path = join(root, name)
-  if (existsSync(path) && readFileSync(path, 'utf8') === text) continue
-  stale.push(name)
-  if (process.argv.includes('--check')) continue
-  mkdirSync(dirname(path), { recursive: true })
-  writeFileSync(path, text)
+
+function staleFiles(): [path: string, text: string][] {
+  return Object.entries(files)
+    .map(([name, text]): [string, string] => [join(root, name), text])
+    .filter(([path, text]) => !existsSync(path) || readFileSync(path, 'utf8') !== text)
 }
-if (process.argv.includes('--check') && stale.length > 0) {
-  console.error(`deploy/ is stale: ${stale.join(', ')}. Run: node tools/deploy.ts`)
-  process.exitCode = 1
+
+export function checkDeploy(): string[] {
+  return staleFiles().map(([path]) => `deploy/${relative(root, path)} is stale: run node tools/deploy.ts`)
 }
+
+if (import.meta.main)
+  for (const [path, text] of staleFiles()) {
+    mkdirSync(dirname(path), { recursive: true })
+    writeFileSync(path, text)
+  }

@@ -155,7 +155,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     'no feed to inspect',
     ['feed', 'inspect', '--feed', `unix:${join(dir, 'nobody')}`],
     1,
-    /nobody answers at unix:/,
+    /no process answers at unix:/,
   ],
 ]
 

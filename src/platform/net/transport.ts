@@ -77,7 +77,7 @@ export function createTransport(identity?: TlsIdentity): Transport {
 }
 
 function unreachable(address: string, cause: unknown): Fault {
-  const message = `nobody answers at ${address}: ${messageOf(cause)}`
+  const message = `no process answers at ${address}: ${messageOf(cause)}`
   return new Fault('net/unreachable', message, { address }, { cause })
 }
 

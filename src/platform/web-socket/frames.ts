@@ -74,7 +74,7 @@ function payloadBytes(header: Buffer): number {
 function fault(header: Buffer): string | undefined {
   const [first = 0, second = 0] = header
   const opcode = first & 0x0f
-  if ((first & RESERVED) !== 0) return 'a frame with an extension that nobody asked for'
+  if ((first & RESERVED) !== 0) return 'a frame with an extension that was not agreed'
   if ((second & MASKED) !== 0) return 'a masked frame'
   if (!Object.values<number>(OPCODE).includes(opcode)) return `a frame of type ${opcode}`
   if (opcode >= OPCODE.close && payloadBytes(header) > CONTROL_BYTES_MAX) return 'a long control frame'

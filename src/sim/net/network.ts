@@ -86,7 +86,7 @@ export function createNetwork(world: World): Network {
         reject(new Fault('net/unreachable', `${address} cannot be reached: ${why}`, { address }))
       life.after(latencyMs(), () => {
         const there = listeners.get(address)
-        if (there === undefined || !there.life.isAlive()) return refuse('nobody listens')
+        if (there === undefined || !there.life.isAlive()) return refuse('no process listens')
         const peer = there.life.name
         if (isCut(life.name, peer)) {
           life.after(timeoutMs, () => refuse('it does not answer'))

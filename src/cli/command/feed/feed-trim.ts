@@ -97,13 +97,13 @@ export function whyNotTrim(
 
 function whyNotReplicas(before: number, statuses: readonly GatewayStatus[]): string | undefined {
   if (statuses.length === 0)
-    return 'nobody says where the replicas stand: name the gateways with --gateway, or add --replicas-too'
+    return 'the positions of the replicas are unknown: name the gateways with --gateway, or add --replicas-too'
   const replicas = statuses.flatMap((status) => status.replicas)
   const unknown =
     replicas.find(({ position }) => position === null)?.id ??
     statuses.flatMap(({ unlisted = [] }) => unlisted).find((name) => !replicas.some(({ id }) => id === name))
   if (unknown !== undefined)
-    return `${unknown} is away, and nobody knows where it stands: start it, or add --replicas-too and lose it`
+    return `${unknown} is away, and its position is unknown: start it, or add --replicas-too and lose it`
   const behind = replicas.find(({ position }) => nextOf(position) < before)
   if (behind !== undefined)
     return `${behind.id} stands at ${behind.position} and needs what comes after: trim no further than ${nextOf(behind.position)}, or add --replicas-too and lose it`
@@ -115,13 +115,13 @@ function whyNotReplicas(before: number, statuses: readonly GatewayStatus[]): str
 
 function whyNotMasters(before: number, masters: readonly MasterPlace[]): string | undefined {
   if (masters.length === 0)
-    return 'nobody says where the masters stand: name their HTTP ports with --master, or add --masters-too'
+    return 'the positions of the masters are unknown: name their HTTP ports with --master, or add --masters-too'
   const silent = masters.find((master) => master.kind === 'silent')
   if (silent !== undefined)
     return `the master at ${silent.url} does not say where it stands: ${silent.why}. Start it, or add --masters-too and lose it`
   const [unnamed] = unheardMasters(masters)
   if (unnamed !== undefined)
-    return `${unnamed} is a master of this feed, and nobody says where it stands: name its HTTP port with --master, too, or add --masters-too and lose it`
+    return `${unnamed} is a master of this feed, and its position is unknown: name its HTTP port with --master, too, or add --masters-too and lose it`
   const behind = masters
     .filter((master) => master.kind === 'kept')
     .find(({ needsFrom }) => needsFrom < before)

@@ -50,7 +50,7 @@ export function provenFrame(
 ): { readonly frame: Frame } | { readonly why: string } {
   const verdict = checkFrame(named.bytes, named, 'strict', compress)
   if (verdict.kind === 'bad') return { why: verdict.why }
-  return named.level === 'none' ? { why: 'nobody has proven it' } : { frame: verdict.frame }
+  return named.level === 'none' ? { why: 'no master has proven it' } : { frame: verdict.frame }
 }
 
 export function compareFrames(frames: readonly FeedFrame[], compress: Compress): DeltaDifference | undefined {

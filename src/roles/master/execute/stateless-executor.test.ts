@@ -89,7 +89,7 @@ test('an executor without a store proves blocks, goes back, and takes frames of 
 
   const second = named(frames[1] as EncodedFrame)
   assert.match((await executor.ask('apply', { ...second, frameDigest: '0x00' })).why ?? '', /digest/)
-  assert.match((await executor.ask('apply', { ...second, level: 'none' })).why ?? '', /nobody/)
+  assert.match((await executor.ask('apply', { ...second, level: 'none' })).why ?? '', /no master has proven/)
   assert.deepEqual(await executor.ask('apply', second), {})
   assert.deepEqual(await frameOf(executor, chain.blocks[2]), last)
   await assert.rejects(executor.ask('undoTo', { number: -1 }), { code: 'replica/too-deep' })

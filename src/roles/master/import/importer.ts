@@ -148,7 +148,7 @@ function withSenders(read: SenderlessBlock, senders: Uint8Array | undefined): Bl
     throw refused(read.header, {
       field: 'transactions',
       expected: 'signed',
-      computed: 'one that nobody can have signed',
+      computed: 'one with an invalid signature',
     })
   return {
     ...read,

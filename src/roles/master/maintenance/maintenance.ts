@@ -169,7 +169,7 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
       void asking.then(({ kind }) => {
         if (kind === 'granted') serveAgain()
       })
-      return { kind: 'refused', why: 'nobody waits for it any more' }
+      return { kind: 'refused', why: 'its caller has stopped waiting' }
     },
     end() {
       if (held === undefined) return false
