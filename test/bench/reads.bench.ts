@@ -147,11 +147,11 @@ async function measureOnce(
 function rowOf({ what, server, connections, us, perSecond }: Cell, all: readonly Cell[]): BenchRow {
   const of = { what: what.what, server: server.server, connections }
   if (us.length === 0) return of
-  const times = (peer: string, figure = median): number | undefined => {
+  const times = (peer: string, ratio = ratioByRounds): number | undefined => {
     const beside = all.find(
       (cell) => cell.what === what && cell.connections === connections && cell.server.server === peer,
     )
-    return beside === undefined || beside.us.length === 0 ? undefined : figure(us) / figure(beside.us)
+    return beside === undefined || beside.us.length === 0 ? undefined : ratio(us, beside.us)
   }
   return {
     ...of,
@@ -160,12 +160,23 @@ function rowOf({ what, server, connections, us, perSecond }: Cell, all: readonly
     timesGeth: times('geth'),
     timesAnvil: times('anvil'),
     timesOther: times(`other ${server.server}`),
-    timesOtherBest: times(`other ${server.server}`, least),
+    timesOtherBest: times(`other ${server.server}`, ratioOfBest),
     usBest: least(us),
-    timesBareBest: times('node:http', least),
+    timesBareBest: times('node:http', ratioOfBest),
     ...(what.parts && { [what.parts.figure]: median(us) / what.parts.count }),
     perSecond: perSecond.length === 0 ? undefined : Math.round(median(perSecond)),
   }
+}
+
+/** A shared machine changes its speed from one round to the next, so each round is compared with itself. */
+function ratioByRounds(own: readonly number[], other: readonly number[]): number {
+  // A slow case is measured once, and a refused round is left out.
+  if (own.length !== other.length) return median(own) / median(other)
+  return median(own.map((us, round) => us / (other[round] as number)))
+}
+
+function ratioOfBest(own: readonly number[], other: readonly number[]): number {
+  return least(own) / least(other)
 }
 
 /**
