@@ -138,6 +138,7 @@ export class Run implements AnswerContext {
   #turnEndsLength = FIRST_TURN_LENGTH_MAX
   #isBound = true
   #isInLane = false
+  #uncountLong: (() => void) | undefined
   #nowMs: number
   #callEndsMs = 0
   #callLeavesMs = 0
@@ -197,8 +198,10 @@ export class Run implements AnswerContext {
   release(): void {
     if (this.#isBound) this.snapshot.release()
     if (this.#isInLane) this.#parts.lane.leave()
+    this.#uncountLong?.()
     this.#isBound = false
     this.#isInLane = false
+    this.#uncountLong = undefined
   }
 
   handOver(): void {
@@ -211,8 +214,10 @@ export class Run implements AnswerContext {
   #from(first: number, body: Calls): InView | Promise<InView> {
     const { items } = body
     for (let i = first; i < items.length; i++) {
-      if (this.#nowMs >= this.#sliceEndsMs || this.#length >= this.#turnEndsLength)
+      if (this.#nowMs >= this.#sliceEndsMs || this.#length >= this.#turnEndsLength) {
+        this.#uncountLong ??= this.#parts.lane.countLong()
         return this.#afterTurn(i, body)
+      }
       const item = items[i] as BodyItem
       if (item.kind === 'refused') {
         this.#add({ kind: 'answered', json: item.json })

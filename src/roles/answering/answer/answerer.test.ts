@@ -539,6 +539,23 @@ test('of bodies with more than one turn a few go on, some wait, and the rest is 
   )
 })
 
+test('light batches wait while long bodies go on, and do not keep each other waiting afterwards', async () => {
+  const clock = createVirtualClock()
+  const { add, items } = replica({ clock })
+  add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(200_000) }]] })
+  const long = Array.from({ length: 3 }, () => call('eth_getLogs', { fromBlock: '0x1' }))
+  const light = Array.from({ length: 20 }, () => call('eth_getBalance', alice, 'latest'))
+  const isServed = async (): Promise<boolean> => (await items(light)).every(({ kind }) => kind === 'answered')
+  const longOnes = Promise.all([items(long), items(long)])
+  let answered = 0
+  const waiting = Array.from({ length: 10 }, () => isServed().finally(() => answered++))
+  await settled()
+  assert.equal(answered, 0)
+  const later = longOnes.then(() => Promise.all(Array.from({ length: CROWD }, isServed)))
+  await clock.advance(1_000)
+  assert.ok([...(await Promise.all(waiting)), ...(await later)].every(Boolean))
+})
+
 async function settled(): Promise<void> {
   for (let i = 0; i < 50; i++) await Promise.resolve()
 }

@@ -51,7 +51,9 @@ export function createBodyRunner(options: BodyOptions, parts: BodyParts): BodyRu
   return {
     rest: snapshots.rest,
     run(body, request, mayWait) {
-      if (body.items.length > CROWDED_CALLS_MAX && shared.lane.isFull(request.client)) return { kind: 'busy' }
+      const { lane } = shared
+      if (body.items.length > CROWDED_CALLS_MAX && lane.isBusy() && lane.isFull(request.client))
+        return { kind: 'busy' }
       const snapshot = snapshots.bind()
       let ran: InView | Promise<InView> | undefined
       let run: Run | undefined

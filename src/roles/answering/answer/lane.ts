@@ -11,7 +11,12 @@ export interface Lane {
    */
   enter(signal: AbortSignal, client?: ClientKey): Promise<boolean> | boolean
   leave(): void
-  /** New work waits, or is refused. */
+  /** Counts a body that has outlasted a turn, until the returned function is called. */
+  countLong(): () => void
+  /**
+   * Long bodies take all places, so a new batch gets no first turn. Batches that wait only for that reason do not
+   * count. Otherwise, after one pause of the thread, they would keep each other waiting for as long as they come.
+   */
   isBusy(): boolean
   /** Further work of this client is refused. */
   isFull(client: ClientKey): boolean
@@ -21,8 +26,13 @@ export function createLane(limits: { readonly runningMax: number; readonly waiti
   const waiting = new Set<(entered: boolean) => void>()
   const room = new Room(limits.waitingMax)
   let running = 0
+  let long = 0
   return {
-    isBusy: () => running >= limits.runningMax,
+    countLong() {
+      long++
+      return () => void long--
+    },
+    isBusy: () => long >= limits.runningMax,
     isFull: (client) => !room.admits(client),
     enter(signal, client) {
       if (running < limits.runningMax) {
