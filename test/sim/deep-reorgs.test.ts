@@ -3,8 +3,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { simulate } from './simulate.ts'
 
-for (const from of [1, 11])
-  test(`10 seeds from ${from} pass with reorganisations of up to 64 blocks`, async () => {
-    const output = await simulate('--seeds', '10', '--from', String(from), '--scenario', 'deep-reorgs')
-    assert.match(output, new RegExp(`^10 seeds from ${from}, 0 failed, [1-9]\\d{2,} answers checked`, 'm'))
-  })
+test('20 seeds pass with reorganisations of up to 64 blocks', async () => {
+  const output = await simulate('--seeds', '20', '--from', '1', '--scenario', 'deep-reorgs')
+  assert.match(output, /^20 seeds from 1, 0 failed, [1-9]\d{2,} answers checked/m)
+})

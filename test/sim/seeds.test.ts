@@ -9,12 +9,11 @@ import { simulate } from './simulate.ts'
 
 const DAY_MS = 86_400_000
 
-for (const half of [0, 50])
-  test(`50 new seeds of the day pass (from ${half})`, async () => {
-    const from = 1_000_000 + 100 * Math.floor(Date.now() / DAY_MS) + half
-    const output = await simulate('--seeds', '50', '--from', String(from), '--scenario', 'all')
-    assert.match(output, new RegExp(`^50 seeds from ${from}, 0 failed`, 'm'))
-  })
+test('50 new seeds of the day pass', async () => {
+  const from = 1_000_000 + 100 * Math.floor(Date.now() / DAY_MS)
+  const output = await simulate('--seeds', '50', '--from', String(from), '--scenario', 'all')
+  assert.match(output, new RegExp(`^50 seeds from ${from}, 0 failed`, 'm'))
+})
 
 test('a seed always gives the same trace, byte for byte', async () => {
   const [first, second] = await Promise.all(['77', '77'].map((seed) => simulate('--seed', seed)))

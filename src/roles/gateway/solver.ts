@@ -43,6 +43,7 @@ const RETRY_LATER = -32005
 const TIMED_OUT = { code: -32002, message: 'request timed out' }
 const NO_MASTER = { code: RETRY_LATER, message: 'no master can be asked for this now, try again' }
 const NO_REPLICA = { code: RETRY_LATER, message: 'no replica can answer at the current head now, try again' }
+const BELOW_MIN = { code: RETRY_LATER, message: 'the served head is below X-Min-Block, try again' }
 const OVERLOADED = { code: RETRY_LATER, message: 'too many requests, try again' }
 
 export interface Limits {
@@ -274,7 +275,7 @@ class Run {
     const routed = (await this.#bound) as Routed
     if (routed.kind === 'late') return failure(call, TIMED_OUT)
     if (routed.kind === 'overloaded') return failure(call, OVERLOADED)
-    if (routed.kind === 'unavailable') return failure(call, NO_REPLICA)
+    if (routed.kind === 'unavailable') return this.#unavailable(call)
     const item = routed.answer.items[this.#toReplicas.indexOf(call)]
     switch (item?.kind) {
       case undefined: // fewer items than calls: a broken replica left this one out
@@ -372,13 +373,22 @@ class Run {
     if (identity === undefined) return failure(call, NO_REPLICA)
     if (call.method === 'eth_chainId') return result(call, identity.chainId)
     const head = await this.#headOfBody()
-    return head === undefined ? failure(call, NO_REPLICA) : result(call, head.head.number)
+    return head === undefined ? this.#unavailable(call) : result(call, head.head.number)
   }
 
-  /** The head of the replica's answers, if there are any. */
+  #unavailable(call: Call): Settled {
+    const { minBlock, asker } = this.#limits
+    const served = this.#parts.router.boundNow({ minBlock: 0, asker })
+    return failure(call, served !== undefined && served.head.number < minBlock ? BELOW_MIN : NO_REPLICA)
+  }
+
+  /** The head of the replica's answers, if there are any. A body that has waited for those does not wait again. */
   #headOfBody(): Promise<HeadContext | undefined> {
-    const bind = () => this.#parts.router.head(this.#limits.minBlock, this.#limits.asker)
-    this.#head ??= this.#bound?.then((routed) => (routed.kind === 'answer' ? routed.head : bind())) ?? bind()
+    const { router } = this.#parts
+    this.#head ??=
+      this.#bound?.then((routed) =>
+        routed.kind === 'answer' ? routed.head : router.boundNow(this.#limits),
+      ) ?? router.head(this.#limits.minBlock, this.#limits.asker)
     return this.#head
   }
 }

@@ -213,3 +213,29 @@ test('one replica far ahead of all clients does not fail X-Max-Lag', async () =>
   const status = async (lag: string) => (await stage.post(BALANCE, { headers: { 'x-max-lag': lag } })).status
   assert.deepEqual([await status('1'), await status('0')], [200, 503])
 })
+
+test('a batch below its X-Min-Block waits once, and each call names the cause', async () => {
+  await using stage = await openStage({ replicas: [saying(1)] })
+  const { json, ms } = await stage.post([BALANCE, rpc('eth_blockNumber')], {
+    headers: { 'x-min-block': '999' },
+  })
+  assert.equal(ms, gatewayLimits.waitTimeMaxMs.value)
+  for (const { error } of json) assert.match(error.message, /below X-Min-Block/)
+})
+
+test('an old read goes to a client at the head before one that lags, and to none that cannot answer', async () => {
+  const clients = [
+    { state: 'maintained', number: 105, behind: 0 },
+    { state: 'there', number: 85, behind: 20 },
+    { state: 'there', number: 105, behind: 0 },
+  ] as const
+  await using stage = await openStage({
+    replicas: [cannot],
+    masters: clients.map((_, i) => () => ({ result: i })),
+  })
+  for (const [i, master] of stage.masters.entries()) Object.assign(master, { client: clients[i] })
+  await stage.clock.advance(150)
+  assert.equal((await stage.post(OLD_BALANCE)).json.result, 2)
+  Object.assign(stage.masters[2] ?? {}, { answer: () => undefined })
+  assert.equal((await stage.post(OLD_BALANCE)).json.result, 1)
+})
