@@ -52,3 +52,18 @@ test('a walk that finds no parent says once which block is missing', async () =>
   )
   assert.deepEqual(missing, [describeBlock(refAt(9))])
 })
+
+test('a head far ahead on a branch from below the remembered chain is refused, and the master goes on', async () => {
+  const nothing = () => assert.fail('nothing is executed or named')
+  const other = (number: unknown) => ({ number, hash: refAt(1e6 + Number(number)).hash })
+  const hashAt = async (_: 'hashAt', { number }: BlockRef) => (number < 500 ? undefined : refAt(number).hash)
+  const walk = createWalk(refAt(502), {
+    client: {
+      ask: async (_: string, [number]: unknown[]) => ({ result: other(number) }),
+    } as unknown as ExecutionClient,
+    executor: { ask: hashAt } as unknown as ExecutorDoor,
+    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  assert.equal(await walk.advance(refAt(2_000), new AbortController().signal), 'refused')
+})

@@ -73,30 +73,41 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     says: 'the client does not give a block between its head and the own chain: the next poll tries again',
     over: "the client's head leads to the own chain again",
   })
+  const astray = logTrouble(log, {
+    says: "the client's branch begins below the oldest block that this master can undo: it waits for another head",
+    over: 'the client is on a branch that this master can follow again',
+  })
   const refused = new Set<BlockHash>()
   let own = start
   /** Blocks handed on since a head was last named, including those of abandoned branches. */
   let unnamed = 0
 
   /** A killed client may go back thousands of blocks, and comes forward again. An executor without a store does not know them. */
-  const isForgotten = async ({ number }: BlockRef): Promise<boolean> =>
+  const isForgotten = async ({ number }: Pick<BlockRef, 'number'>): Promise<boolean> =>
     number <= own.number && (await executor.ask('hashAt', { number })) === undefined
 
   const isOwn = async (ref: BlockRef): Promise<boolean> =>
     ref.number <= own.number && (await executor.ask('hashAt', { number: ref.number })) === ref.hash
 
+  /** A restarted client may still be on a branch that the chain left before this master's base. */
+  const refuseAstray = (target: BlockRef): 'refused' => {
+    astray.met({ head: describeBlock(target), own: describeBlock(own) })
+    return 'refused'
+  }
+
   /**
    * The blocks from the local chain to `target`, oldest first, and the block of the local chain below them.
    */
-  const byParents = async (target: BlockRef): Promise<Branch | undefined> => {
+  const byParents = async (target: BlockRef): Promise<Found> => {
     const hashes: BlockHash[] = []
     let cursor = target
     while (!(await isOwn(cursor))) {
+      if (await isForgotten(cursor)) return refuseAstray(target)
       if (cursor.number === 0 || hashes.length >= WALK_BLOCKS_MAX) throw foreignChain(target, own)
       const header = await fetchHeader(client, cursor.hash)
       if (header === undefined) {
         orphaned.met({ head: describeBlock(target), missing: describeBlock(cursor), own: describeBlock(own) })
-        return undefined
+        return 'left'
       }
       hashes.push(cursor.hash)
       cursor = { number: header.number - 1, hash: header.parentHash }
@@ -105,11 +116,12 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     return { ancestor: cursor, hashes: hashes.reverse() }
   }
 
-  const byNumbers = async (target: BlockRef): Promise<Branch | undefined> => {
+  const byNumbers = async (target: BlockRef): Promise<Found> => {
     let ancestor = own.number
     while (
       (await fetchRef(client, ancestor))?.hash !== (await executor.ask('hashAt', { number: ancestor }))
     ) {
+      if (await isForgotten({ number: ancestor })) return refuseAstray(target)
       if (ancestor === 0 || own.number - ancestor >= WALK_BLOCKS_MAX) throw foreignChain(target, own)
       ancestor--
     }
@@ -117,7 +129,7 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     const numbers = Array.from({ length: WINDOW_BLOCKS }, (_, i) => ancestor + 1 + i)
     const refs = await Promise.all(numbers.map((number) => fetchRef(client, number)))
     const hashes = refs.flatMap((ref) => ref?.hash ?? [])
-    if (hash === undefined || hashes.length < refs.length) return undefined
+    if (hash === undefined || hashes.length < refs.length) return 'left'
     return { ancestor: { number: ancestor, hash }, hashes }
   }
 
@@ -191,11 +203,12 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
         if (await isAtCeiling()) return 'held'
         const far = target.number > own.number + FAR_BEHIND_BLOCKS
         const branch = far ? await byNumbers(target) : await byParents(target)
-        const outcome = branch === undefined ? 'left' : await executeGood(branch, signal)
+        const outcome = typeof branch === 'string' ? branch : await executeGood(branch, signal)
         if (outcome !== 'reached') return outcome
         named = true
         if (far) log.info('catching up', { head: own.number, target: target.number })
       }
+      astray.over()
       // If the target is an ancestor (the client lost its newest blocks), the master keeps its state. The
       // feed decides whether this head counts.
       if (!named) await parts.onHead(target)
@@ -203,6 +216,8 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     },
   }
 }
+
+type Found = Branch | 'left' | 'refused'
 
 interface Branch {
   readonly ancestor: BlockRef
