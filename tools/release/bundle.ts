@@ -39,7 +39,7 @@ export async function bundle(): Promise<string> {
     format: 'esm',
     platform: 'node',
     external: Object.keys(dependencies).filter((name) => !INLINED.includes(name)),
-    plugins: [ownUrls(entryPoints.map((entry) => basename(entry, '.ts'))), httpWithoutFetch],
+    plugins: [ownUrls(entryPoints.map((entry) => basename(entry, '.ts'))), httpWithoutFetch, keptNotices],
     write: false,
   })
   mkdirSync(DIST, { recursive: true })
@@ -66,6 +66,15 @@ const httpWithoutFetch: Plugin = {
       contents: "export const { Agent, createServer, request } = process.getBuiltinModule('node:http')",
     }))
   },
+}
+
+/** esbuild drops the copyright notice of an inlined file, unless the comment begins with `/*!`. */
+const keptNotices: Plugin = {
+  name: 'kept-notices',
+  setup: (plugin) =>
+    plugin.onLoad({ filter: /node_modules.*\.js$/ }, ({ path }) => ({
+      contents: readFileSync(path, 'utf8').replace(/^\/\/ Copyright.*\n(?:\/\/.*\n)*/, '/*!\n$&*/\n'),
+    })),
 }
 
 function ownUrls(entries: readonly string[]): Plugin {

@@ -17,7 +17,7 @@ export type ControlCall = Omit<Call, 'door' | 'versions'>
 
 export interface LineParts extends GreetParts {
   readonly transport: Transport
-  /** Called before any frame leaves on a new line. A Fault ends the line. */
+  /** Called before any frame leaves on a new line. */
   readonly greeted?: (address: string, host: Host) => void
   readonly lost?: (address: string, fault: Fault) => void
 }

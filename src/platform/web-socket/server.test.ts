@@ -107,6 +107,20 @@ test('a message that comes in many small pieces counts with the memory of each p
   assert.ok(isCut)
 })
 
+test('pings between the parts of a message do not lower its count', async (t) => {
+  const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 4_000 })
+  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+    small.accept(request, (connection) => connection.onMessage(() => connection.send(['whole']))),
+  )
+  t.after(() => own.close({ graceMs: 0 }))
+  const client = await openExchange(own.port, { headers: UPGRADE })
+  const part = (first: number) => [first, 0xfe, 8, 0, 0, 0, 0, 0, ...new Uint8Array(2_048)]
+  client.send(Uint8Array.from([...part(0x02), ...Array(12).fill([0x89, 0x80, 0, 0, 0, 0]).flat()]))
+  assert.equal((await client.read())?.[0], 0x8a)
+  client.send(Uint8Array.from(part(0x80)))
+  assert.equal(await client.read().catch(() => undefined), undefined)
+})
+
 test('among several protocols that a client offers, a WebSocket is chosen', async () => {
   const headers = {
     ...{ connection: 'keep-alive, Upgrade', upgrade: 'h2c, WebSocket', 'sec-websocket-protocol': 'a, b' },

@@ -74,9 +74,12 @@ export function createWebSocketServer(options: {
     key: string,
     onConnection: (connection: ServedWebSocket) => void,
   ): SocketOwner {
+    /** Received, and part of no whole message or control frame. */
+    let unframedBytes = 0
     const intake = new Intake(socket, (bytes) => {
       if (watched !== undefined) {
         hear(watched, performance.now())
+        unframedBytes += bytes.length
         hold(watched, PIECE_BYTES + bytes.length)
       }
       return stream.push(bytes)
@@ -100,10 +103,16 @@ export function createWebSocketServer(options: {
       watched = one
       open.add(one)
       if (open.size === CROWD) keepHeapSmall()
-      made.on('message', () => hold(one, -one.unfinishedBytes))
+      const release = (): void => {
+        unframedBytes = 0
+        hold(one, -one.unfinishedBytes)
+      }
+      made.on('message', release)
       // These may come in the middle of a message.
       const onControl = ({ length }: Buffer): void => {
-        hold(one, -Math.min(one.unfinishedBytes, PIECE_BYTES + FRAME_BYTES + length))
+        unframedBytes -= FRAME_BYTES + length
+        if (unframedBytes > 0) hold(one, -FRAME_BYTES - length)
+        else release()
         intake.controlFrame(one.heardMs)
       }
       made.on('ping', onControl).on('pong', onControl)
@@ -143,7 +152,7 @@ function answerPings(framed: WebSocket): void {
 
 interface Watched extends QuietClient {
   readonly framed: WebSocket
-  /** Received since the last whole message. */
+  /** The memory of what was received since the last whole message. */
   unfinishedBytes: number
 }
 

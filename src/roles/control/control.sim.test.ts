@@ -194,3 +194,18 @@ test('a member that comes back with an empty folder is refused before it votes',
   await assert.rejects(wiped.failed, { code: 'control/forgotten' })
   assert.notEqual(cluster.machines[1]?.member?.raft.role.kind, 'leader')
 })
+
+test('the journal of a member that takes the address of a dead one is remembered', async (t) => {
+  const { cluster, seat, life, newDisk, process, clock } = await running(t)
+  const settings = { ...(cluster.machines[2]?.member?.settings as MemberSettings), id: 4 }
+  process(3)?.kill('is lost')
+  const transport = createTransport(life, cluster.network)
+  const parts = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
+  const { driver } = await startControlMember(settings, parts)
+  await clock.sleep(2_000)
+  await seat({ id: 3, as: 'removed' })
+  await seat({ id: 4, as: 'voter', address: settings.listen })
+  await clock.sleep(2_000)
+  for (const { member } of cluster.machines.slice(0, 2))
+    assert.equal(member?.folder.identity.journals[4], driver.member.folder.journal.log.identity())
+})

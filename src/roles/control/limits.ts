@@ -48,7 +48,7 @@ export const memberLimits = {
     value: 1_024,
     unit: 'values',
     what: 'members that a member has ever dialled',
-    over: 'a further one is refused',
+    over: 'a further one gets no messages',
   },
   controlEntryBytesMax: {
     value: 256 * 1024,

@@ -22,6 +22,8 @@ export class Peers {
   readonly introduced = new Map<number, string>()
   readonly #member: Member
   readonly #down = new Set<string>()
+  /** By the address of each open line. A line may be older than the member: it can take another one's address. */
+  readonly #hosts = new Map<string, Host>()
 
   constructor(member: Member, transport: Transport) {
     const {
@@ -35,7 +37,10 @@ export class Peers {
       () => ({ role: 'control', name: `${id} ${identity.journals[id]}`, cluster: identity.store, secret }),
       {
         ...{ transport, clock, random },
-        greeted: (address, host) => this.#remember(address, host),
+        greeted: (address, host) => {
+          this.#hosts.set(address, host)
+          this.#remember(Number(/^control (\d+)$/.exec(host.name)?.[1]))
+        },
         lost: (address, fault) => this.#lost(address, fault),
       },
     )
@@ -50,7 +55,8 @@ export class Peers {
     for (const message of messages) {
       const address = this.addressOf(message.to)
       if (message.to === settings.id) step({ kind: 'received', message })
-      else if (address !== undefined) this.lines.tell(address, frameOf(this.#letterOf(message)))
+      else if (address !== undefined && this.#remember(message.to))
+        this.lines.tell(address, frameOf(this.#letterOf(message)))
     }
   }
 
@@ -58,6 +64,7 @@ export class Peers {
   probe(timeoutMs: number): void {
     const { log, scope } = this.#member
     for (const [id, address] of this.#others()) {
+      this.#remember(id)
       scope.spawn('probe a member', async () => {
         try {
           await this.lines.ask(address, { kind: 'members' }, timeoutMs)
@@ -90,21 +97,23 @@ export class Peers {
   /**
    * Notes the journal of the process at a member's address, before it gets a vote or an entry. A second process with
    * that id listens elsewhere, so it gets neither, and cannot take the first one's place.
-   * @throws Fault control/members
+   * @returns false if there is no room for another member, which then gets no messages
    */
-  #remember(address: string, { name, about }: Host): void {
+  #remember(id: number): boolean {
     const { folder, scope } = this.#member
     const { journals } = folder.identity
-    const id = Number(/^control (\d+)$/.exec(name)?.[1])
-    if (this.addressOf(id) !== address || journals[id] !== undefined || about.length === 0) return
-    if (Object.keys(journals).length >= memberLimits.controlKnownMembersMax.value)
-      throw new Fault('control/members', 'this store has had too many members')
-    journals[id] = fromUtf8(about)
+    if (journals[id] !== undefined) return true
+    if (Object.keys(journals).length >= memberLimits.controlKnownMembersMax.value) return false
+    const host = this.#hosts.get(this.addressOf(id) ?? '')
+    if (host?.name !== `control ${id}` || host.about.length === 0) return true
+    journals[id] = fromUtf8(host.about)
     scope.spawn('remember a member', () => folder.saveIdentity())
+    return true
   }
 
   #lost(address: string, fault: Fault): void {
     const { scope, step } = this.#member
+    this.#hosts.delete(address)
     if (fault.code === 'control/forgotten') scope.spawn('call a member', () => Promise.reject(fault))
     for (const [member, its] of this.#others()) if (its === address) step({ kind: 'unreachable', member })
   }

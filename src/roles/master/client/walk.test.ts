@@ -1,10 +1,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import '#test/support/core.ts'
+import { refOf } from '#chain/block/frame.ts'
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import type { ExecutorDoor } from '#roles/master/execute/messages.ts'
 import { createMasterMetrics } from '#roles/master/metrics.ts'
+import { headerJson } from '#rpc/encode/encode.ts'
+import { createChainBuilder } from '#state/testing/frame-builder.ts'
 import type { ExecutionClient } from './client.ts'
 import { createWalk } from './walk.ts'
 
@@ -53,7 +57,7 @@ test('a walk that finds no parent says once which block is missing', async () =>
   assert.deepEqual(missing, [describeBlock(refAt(9))])
 })
 
-test('a head far ahead on a branch from below the remembered chain is refused, and the master goes on', async () => {
+test('a branch from below the remembered chain is a foreign chain when it has grown far ahead', async () => {
   const nothing = () => assert.fail('nothing is executed or named')
   const other = (number: unknown) => ({ number, hash: refAt(1e6 + Number(number)).hash })
   const hashAt = async (_: 'hashAt', { number }: BlockRef) => (number < 500 ? undefined : refAt(number).hash)
@@ -65,5 +69,26 @@ test('a head far ahead on a branch from below the remembered chain is refused, a
     ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
     metrics: createMasterMetrics(createMeterRegistry()),
   })
-  assert.equal(await walk.advance(refAt(2_000), new AbortController().signal), 'refused')
+  await assert.rejects(walk.advance(refAt(2_000), new AbortController().signal), {
+    code: 'master/foreign-chain',
+  })
+})
+
+test('a near head on a branch from below the remembered chain is refused, and the master goes on', async () => {
+  const nothing = () => assert.fail('nothing is executed or named')
+  const chain = createChainBuilder()
+  const headers = Array.from({ length: 5 }, () => chain.next().block.header)
+  const call = async (_: string, [hash]: unknown[]) =>
+    headers.map(headerJson).find((one) => one['hash'] === hash)
+  const hashAt = async (_: 'hashAt', { number }: BlockRef) => (number < 4 ? undefined : refAt(number).hash)
+  const walk = createWalk(refAt(4), {
+    client: { call } as unknown as ExecutionClient,
+    executor: { ask: hashAt } as unknown as ExecutorDoor,
+    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  assert.equal(
+    await walk.advance(refOf(headers[4] ?? assert.fail()), new AbortController().signal),
+    'refused',
+  )
 })

@@ -83,17 +83,11 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
   let unnamed = 0
 
   /** A killed client may go back thousands of blocks, and comes forward again. An executor without a store does not know them. */
-  const isForgotten = async ({ number }: Pick<BlockRef, 'number'>): Promise<boolean> =>
+  const isForgotten = async ({ number }: BlockRef): Promise<boolean> =>
     number <= own.number && (await executor.ask('hashAt', { number })) === undefined
 
   const isOwn = async (ref: BlockRef): Promise<boolean> =>
     ref.number <= own.number && (await executor.ask('hashAt', { number: ref.number })) === ref.hash
-
-  /** A restarted client may still be on a branch that the chain left before this master's base. */
-  const refuseAstray = (target: BlockRef): 'refused' => {
-    astray.met({ head: describeBlock(target), own: describeBlock(own) })
-    return 'refused'
-  }
 
   /**
    * The blocks from the local chain to `target`, oldest first, and the block of the local chain below them.
@@ -102,7 +96,11 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     const hashes: BlockHash[] = []
     let cursor = target
     while (!(await isOwn(cursor))) {
-      if (await isForgotten(cursor)) return refuseAstray(target)
+      // A restarted client may be on a branch that the chain has left. One that grows far ahead is a foreign chain.
+      if (await isForgotten(cursor)) {
+        astray.met({ head: describeBlock(target), own: describeBlock(own) })
+        return 'refused'
+      }
       if (cursor.number === 0 || hashes.length >= WALK_BLOCKS_MAX) throw foreignChain(target, own)
       const header = await fetchHeader(client, cursor.hash)
       if (header === undefined) {
@@ -121,7 +119,6 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     while (
       (await fetchRef(client, ancestor))?.hash !== (await executor.ask('hashAt', { number: ancestor }))
     ) {
-      if (await isForgotten({ number: ancestor })) return refuseAstray(target)
       if (ancestor === 0 || own.number - ancestor >= WALK_BLOCKS_MAX) throw foreignChain(target, own)
       ancestor--
     }
