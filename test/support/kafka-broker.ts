@@ -155,9 +155,8 @@ export async function makeBrokers(
 
 function javaOptions(): string[] {
   if (!existsSync(KAFKA_LIBS)) throw new Error('Kafka is not installed: npm run setup:peers')
-  // Tests are too short for the second compiler to pay off, and verifying classes is much of a start.
-  const brief = ['-XX:+UseSerialGC', '-XX:TieredStopAtLevel=1', '-XX:-BytecodeVerificationRemote']
-  return [...brief, '-cp', `${KAFKA_LIBS}/*`]
+  // Tests are too short for the second compiler to pay off.
+  return ['-XX:+UseSerialGC', '-XX:TieredStopAtLevel=1', '-cp', `${KAFKA_LIBS}/*`]
 }
 
 function settingsOf(
