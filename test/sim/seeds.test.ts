@@ -9,10 +9,10 @@ import { simulate } from './simulate.ts'
 
 const DAY_MS = 86_400_000
 
-test('50 new seeds of the day pass', async () => {
+test('100 new seeds of the day pass', async () => {
   const from = 1_000_000 + 100 * Math.floor(Date.now() / DAY_MS)
-  const output = await simulate('--seeds', '50', '--from', String(from), '--scenario', 'all')
-  assert.match(output, new RegExp(`^50 seeds from ${from}, 0 failed`, 'm'))
+  const output = await simulate('--seeds', '100', '--from', String(from), '--scenario', 'all')
+  assert.match(output, new RegExp(`^100 seeds from ${from}, 0 failed`, 'm'))
 })
 
 test('a seed always gives the same trace, byte for byte', async () => {
