@@ -14,7 +14,7 @@ interface Verdict {
   readonly seconds: number
 }
 
-/** The compiler is written in Go, and would spend a third of its time collecting garbage. */
+/** The compiler is written in Go. With this it collects garbage less often. */
 const ENV = { GOGC: '400', ...process.env }
 
 const run = (name: string, command: string, args: readonly string[]): Promise<Verdict> => {

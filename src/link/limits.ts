@@ -65,7 +65,7 @@ export const callerLimits = {
   linkPauseTimeMaxMs: {
     value: 30_000, // a page may wait 20 s for a compute thread
     unit: 'ms',
-    what: 'time in which a replica must send more of a long answer that its reader waits for',
+    what: 'time in which a replica must send more of a long answer that its reader waits for, and in which such an answer must get a reader',
     over: "the user's connection ends without the last chunk",
   },
 } as const satisfies LimitTable

@@ -19,7 +19,7 @@ const ENTRIES = [
   'src/cli/dev/keeper.ts',
   'src/platform/disk/life-probe.ts',
 ]
-/** Each thread loads them, and finding their many small files would be a fifth of its start. */
+/** Each thread loads them, and finding their many small files would slow its start. */
 const INLINED = ['@bufbuild/protobuf']
 const OWN_URL = /(['`])[\w./-]*\/([\w${}-]+)\.ts\1,\s*import\.meta\.url|import\.meta\.url/g
 

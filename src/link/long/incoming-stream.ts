@@ -7,7 +7,7 @@ import type { ByteStream } from '#kernel/byte-stream.ts'
 import type { Parts } from '#kernel/bytes.ts'
 import type { Chunks } from '#kernel/chunks.ts'
 import { Fault } from '#kernel/fault.ts'
-import type { Clock, Timer } from '#ports/clock.ts'
+import type { Clock } from '#ports/clock.ts'
 import { Kept } from '#wire/link-answer.ts'
 import { callerLimits } from '#link/limits.ts'
 
@@ -29,12 +29,12 @@ export function createIncomingStream(
   let state: 'open' | 'whole' | 'broken' = 'open'
   let why = ''
   let reader: PromiseWithResolvers<Parts | undefined> | undefined
-  let pause: Timer | undefined
   const giveUp = (cause: string) => (): void => {
     events.cancelled()
     breakOff(cause)
   }
-  const unread = clock.after(PAUSE_MS_MAX, giveUp('the answer was not read in time'))
+  /** Runs until the first read, and then while a reader waits. */
+  let pause = clock.after(PAUSE_MS_MAX, giveUp('the answer was not read in time'))
 
   const take = (): Parts => {
     inHand = came
@@ -48,19 +48,18 @@ export function createIncomingStream(
     else if (state === 'whole') resolve(undefined)
     else if (state === 'broken') reject(new Fault('net/lost', why))
     else return
-    pause?.cancel()
+    pause.cancel()
     reader = undefined
   }
   const breakOff = (cause: string): void => {
     if (state !== 'open') return
-    unread.cancel()
+    pause.cancel()
     state = 'broken'
     why = cause
     tell()
   }
   const drop = (): void => {
-    unread.cancel()
-    pause?.cancel()
+    pause.cancel()
     came.free()
     inHand?.free()
     inHand = undefined
@@ -70,14 +69,14 @@ export function createIncomingStream(
       if (state !== 'open') return
       came.add(bytes)
       if (last) {
-        unread.cancel()
+        pause.cancel()
         state = 'whole'
       }
       tell()
     },
     breakOff,
     next() {
-      unread.cancel()
+      pause.cancel()
       if (inHand !== undefined) {
         const { length } = inHand
         inHand.free()
