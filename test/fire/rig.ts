@@ -12,6 +12,8 @@ import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { answer } from '#test/support/json-rpc.ts'
 
 const TRAFFIC_EVERY_MS = 50
+/** A test sends from this account. Anvil may give one nonce to two transactions that a sender sends at once. */
+export const IDLE_ACCOUNT = DEV_ACCOUNTS[2]
 
 interface Miner {
   stop(): Promise<void>

@@ -5,9 +5,9 @@
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fetchStatus } from '#cli/command/status.ts'
-import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import { feedOpener } from '#cli/process/feed.ts'
 import type { Verdict } from '#roles/dashboard/contract.ts'
+import { IDLE_ACCOUNT } from '#test/fire/rig.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
@@ -202,11 +202,7 @@ function lasting({ cluster, anvil }: Stage): Scenes {
     },
     'a block breaks the rules of the chain': {
       async begin() {
-        await anvil.rpc('eth_sendTransaction', {
-          from: DEV_ACCOUNTS[0],
-          data: DEPLOYS_28_KB,
-          gas: '0x989680',
-        })
+        await anvil.rpc('eth_sendTransaction', { from: IDLE_ACCOUNT, data: DEPLOYS_28_KB, gas: '0x989680' })
         await anvil.mine()
       },
       ...{ after: short, title: refused, effect: OLD_BLOCK },
