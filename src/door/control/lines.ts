@@ -44,6 +44,10 @@ export class Lines {
     if (!this.#isClosed) this.#to(address).send(frame)
   }
 
+  flush(): void {
+    for (const line of this.#lines.values()) line.flush()
+  }
+
   close(): void {
     this.#isClosed = true
     for (const line of this.#lines.values()) line.end(new Fault('scope/closed', 'the line is closed'))
@@ -116,6 +120,10 @@ class Line {
     if (this.#early === undefined) return this.#connection?.send(frame)
     this.#early.frames.push(frame)
     this.#early.bytes += frame.length
+  }
+
+  flush(): void {
+    this.#connection?.flush?.()
   }
 
   end(fault: Fault): void {

@@ -64,6 +64,7 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
       if (outbox.isEmpty && !stream.isDelivering) setImmediate(flush)
       outbox.put(parts)
     },
+    flush,
     queuedBytes: () => outbox.bytes + socket.writableLength,
     drained() {
       flush()

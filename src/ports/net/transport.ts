@@ -28,6 +28,8 @@ export interface Connection {
    * must stay as they are: large ones are not copied. A message to a lost connection is dropped; onLost tells of the loss.
    */
   send(...parts: readonly Uint8Array[]): void
+  /** Sends the queued messages before the rest of this turn's work. A transport that holds none back may lack it. */
+  flush?(): void
   /** Bytes queued here and not yet taken by the operating system: for back-pressure. */
   queuedBytes(): number
   /** Resolves when the operating system has taken all bytes that are queued now, or when the connection is lost. */

@@ -90,7 +90,7 @@ export class Driver {
   }
 
   #pump(): void {
-    const { raft, store, clock } = this.member
+    const { raft, clock } = this.member
     for (;;) {
       this.#noticeLeader()
       this.reads.advance()
@@ -99,16 +99,17 @@ export class Driver {
       if (effects === undefined) break
       this.peers.send(effects.send)
       this.keeper.store(effects)
-      for (const { index, data, change } of effects.apply) {
+      for (const entry of effects.apply) {
         this.#stuckTicks = 0
-        this.writes.applied(index, store.apply(data))
-        this.member.step({ kind: 'applied', index })
-        if (change !== undefined) this.#tellSeat()
+        this.writes.apply(entry)
+        this.member.step({ kind: 'applied', index: entry.index })
+        if (entry.change !== undefined) this.#tellSeat()
       }
       if (effects.apply.length > 0) this.watches.advance(clock.nowMs())
       for (const point of effects.reads) this.reads.confirmed(point)
     }
     this.#isAwake = false
+    this.peers.flush()
   }
 
   #noticeLeader(): void {

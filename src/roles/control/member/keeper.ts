@@ -130,6 +130,7 @@ export class Keeper {
         this.#peers.send(afterSync)
         if (receipt !== undefined) step(receipt)
       }
+      this.#peers.flush()
     }
     this.#isWriting = false
   }

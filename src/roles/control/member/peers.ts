@@ -12,6 +12,7 @@ import type { Message } from '#protocol/raft/messages.ts'
 import { memberLimits } from '#roles/control/limits.ts'
 import { frameOf, type Letter } from '#wire/control/letters.ts'
 import type { Member } from './member.ts'
+import { withoutSuperseded } from './superseded.ts'
 
 export class Peers {
   readonly lines: Lines
@@ -21,6 +22,7 @@ export class Peers {
    */
   readonly introduced = new Map<number, string>()
   readonly #member: Member
+  readonly #outbox: Message[] = []
   readonly #down = new Set<string>()
   /** By the address of each open line. A line may be older than the member: it can take another one's address. */
   readonly #hosts = new Map<string, Host>()
@@ -50,14 +52,23 @@ export class Peers {
     return this.#member.store.addresses.get(id) ?? this.introduced.get(id)
   }
 
+  /** Messages to other members wait for `flush`. */
   send(messages: readonly Message[]): void {
     const { settings, step } = this.#member
-    for (const message of messages) {
-      const address = this.addressOf(message.to)
+    for (const message of messages)
       if (message.to === settings.id) step({ kind: 'received', message })
-      else if (address !== undefined && this.#remember(message.to))
+      else this.#outbox.push(message)
+  }
+
+  /** Followers then work while a leader answers its clients, which takes milliseconds. */
+  flush(): void {
+    if (this.#outbox.length === 0) return
+    for (const message of withoutSuperseded(this.#outbox.splice(0))) {
+      const address = this.addressOf(message.to)
+      if (address !== undefined && this.#remember(message.to))
         this.lines.tell(address, frameOf(this.#letterOf(message)))
     }
+    this.lines.flush()
   }
 
   /** Closes connections that are silently dead, and keeps those between followers ready for an election. */

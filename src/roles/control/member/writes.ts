@@ -2,10 +2,11 @@
  * A leader's writes. Requests that come while entries are under way wait, and form one entry. So the cost of
  * messages and syncs is shared, and a lone write does not wait.
  */
+import type { Entry } from '#protocol/raft/messages.ts'
 import { propose } from '#protocol/raft/proposals.ts'
 import { memberLimits } from '#roles/control/limits.ts'
 import { DRIFT } from '#roles/control/settings.ts'
-import { entryData, type Order, type Quota, type Result } from '#roles/control/store/store.ts'
+import { entryData, type Order, type Quota } from '#roles/control/store/store.ts'
 import type { Row } from '#roles/control/store/table.ts'
 import { allowed, type Answer, BUSY, type Member, redirect } from './member.ts'
 
@@ -23,12 +24,18 @@ export function quotaOf({ settings, random }: Member): Quota {
   }
 }
 
+interface Write {
+  readonly order: Order
+  readonly answer: Answer
+}
+
 export class Writes {
   readonly #member: Member
-  readonly #waiting: { readonly text: string; readonly answer: Answer }[] = []
+  readonly #waiting: (Write & { readonly text: string })[] = []
   #waitingBytes = 0
   /** Oldest first, all of the current leadership. */
-  readonly #proposed: { readonly index: number; readonly answers: readonly Answer[] }[] = []
+  readonly #proposed: { readonly index: number; readonly quota: Quota; readonly writes: readonly Write[] }[] =
+    []
   /** A renewal makes a new row, and so a new deadline. */
   readonly #leaseEndsMs = new WeakMap<Row, number>()
 
@@ -44,7 +51,7 @@ export class Writes {
       this.#waitingBytes >= room * allowed(this.#member, 'controlUncommittedBytesMax')
     if (isFull) return answer(BUSY)
     const text = JSON.stringify(order)
-    this.#waiting.push({ text, answer })
+    this.#waiting.push({ order, text, answer })
     this.#waitingBytes += text.length
     if (this.#mayPropose()) this.#member.wake()
   }
@@ -59,13 +66,11 @@ export class Writes {
         texts.push(text)
         bytes += text.length
       }
-      const index = propose(raft, { data: entryData(quotaOf(this.#member), texts) })
+      const quota = quotaOf(this.#member)
+      const index = propose(raft, { data: entryData(quota, texts) })
       if (typeof index !== 'number') return
       this.#waitingBytes -= bytes
-      this.#proposed.push({
-        index,
-        answers: this.#waiting.splice(0, texts.length).map(({ answer }) => answer),
-      })
+      this.#proposed.push({ index, quota, writes: this.#waiting.splice(0, texts.length) })
     }
   }
 
@@ -73,22 +78,24 @@ export class Writes {
   #mayPropose(): boolean {
     if (this.#proposed.length >= ENTRIES_UNDER_WAY_MAX) return false
     const isFull = this.#waitingBytes >= this.#member.settings.entryBytesMax
-    return isFull || this.#waiting.length >= (this.#proposed[0]?.answers.length ?? 1)
+    return isFull || this.#waiting.length >= (this.#proposed[0]?.writes.length ?? 1)
   }
 
-  applied(index: number, results: readonly Result[]): void {
-    if (this.#proposed[0]?.index !== index) return
-    this.#proposed.shift()?.answers.forEach((answer, i) => answer(results[i] as Result))
+  /** Applies a committed entry, and answers its writes if this member has proposed it. */
+  apply({ index, data }: Entry): void {
+    const { store } = this.#member
+    const [own] = this.#proposed
+    if (own?.index !== index) return void store.apply(data)
+    this.#proposed.shift()
+    const orders = own.writes.map(({ order }) => order)
+    store.carryOut(orders, own.quota).forEach((result, i) => own.writes[i]?.answer(result))
   }
 
   /** Another leader may commit these entries, or put others at their indexes. */
   abandon(): void {
-    const answers = [
-      ...this.#proposed.splice(0).flatMap(({ answers }) => answers),
-      ...this.#waiting.splice(0).map(({ answer }) => answer),
-    ]
+    const all = [...this.#proposed.splice(0).flatMap(({ writes }) => writes), ...this.#waiting.splice(0)]
     this.#waitingBytes = 0
-    for (const answer of answers) answer(redirect(this.#member))
+    for (const { answer } of all) answer(redirect(this.#member))
   }
 
   /** Each member counts from the time at which it first sees a renewal, which is after the holder's call. */

@@ -83,6 +83,11 @@ export class Store {
   apply(data: string): Result[] {
     if (data === '') return []
     const [quota, ...orders] = JSON.parse(data) as [Quota, ...Order[]]
+    return this.carryOut(orders, quota)
+  }
+
+  /** As `apply`, for the leader that still has what it made the entry from. */
+  carryOut(orders: readonly Order[], quota: Quota): Result[] {
     return orders.map((order) => {
       if (order.kind === 'run') return this.#runOnce(order, quota)
       if (order.kind === 'address') this.addresses.set(order.id, order.address)
