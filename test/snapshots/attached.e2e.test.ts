@@ -1,4 +1,4 @@
-/** The life of snapshots beside a living geth. New replicas get no master, so all their answers come from chunks. */
+/** The life of snapshots beside a living geth. Most new replicas get no master, so their answers come from chunks. */
 import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -32,7 +32,7 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, a
     finalityLag: 2,
   })
   t.after(rig.stop)
-  const pool = await startPool(rig.socket)
+  const pool = await startPool(rig.socket, () => [], 'overlay')
   const added: DroverProcess[] = []
   t.after(() => Promise.all(added.map((one) => one.kill('SIGKILL'))).then(pool.stop))
   const r1 = await pool.replica('r1', '--copy-state', '--copy-load', '100')
@@ -165,6 +165,28 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, a
       assert.ok(rows.length > 0)
     },
   )
+  await t.test('a replica with one address finds a snapshot, and then gives it to the next one', async () => {
+    const contact = ['--join', pool.linkOf('overlay')]
+    const served = ['--data', path('snapshots'), '--listen', pool.linkOf('served')]
+    const server = new DroverProcess('snapshot', 'serve', ...served, ...contact)
+    added.push(server)
+    await server.start()
+    let giver = { name: 'snapshots', process: server }
+    for (const name of ['found', 'next']) {
+      const offered = new RegExp(`^snapshots +${giver.name} \\(block \\d+, generation 1\\)$`, 'm')
+      await waitFor(
+        'the offer',
+        WAIT_MS,
+        async () => offered.exec(await drover('members', ...contact)) ?? undefined,
+      )
+      const { process, url } = await pool.replica(name, '--compute-threads', '0')
+      await untilLogged(process, 'has all chunks')
+      await giver.process.stop()
+      await assertAsTwin(url, rig)
+      giver = { name, process }
+    }
+    await giver.process.stop()
+  })
   await t.test('a replica begins at a peer, and recovers from a power loss and a damaged chunk', async () => {
     await r3.process.start()
     await untilLogged(r3.process, 'has all chunks')

@@ -322,9 +322,12 @@ test('a snapshot of a later release is refused by name', () => {
 test('a peer gives no file outside its repository', () => {
   const { objects } = memoryRepository()
   for (const name of ['../node.key', 'chunks/../../node.key', '/etc/passwd', 'chunks/..'])
-    assert.throws(() => giveObjects(objects, objects).getObject?.({ name, offset: 0 }), {
-      code: 'snapshot/storage',
-    })
+    assert.throws(
+      () => giveObjects(objects, objects, { nowMs: () => 0 }).getObject?.({ name, offset: 0, taker: 'r' }),
+      {
+        code: 'snapshot/storage',
+      },
+    )
 })
 
 test('two clusters that are each down a tenth of the time are both down a hundredth', () => {

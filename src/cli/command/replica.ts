@@ -39,7 +39,7 @@ import { overlayOptions } from '#roles/member/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { defineCommand } from './command.ts'
 import { claimOwnChunks, kindOfPlace, usesSnapshots } from '#cli/process/snapshots/places.ts'
-import { baseOptions } from '#roles/snapshots/options.ts'
+import { baseOptions, OVERLAY } from '#roles/snapshots/options.ts'
 import { chunkLimits } from '#state/chunks/limits.ts'
 
 /** Mostly for the sync of the store, without which a reboot loses it. */
@@ -91,17 +91,17 @@ In an overlay it needs one address of any member, and gateways find it.
     if (whole === undefined) configIn(values)
     for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
     for (const address of values.masters) checkLinkAddress(address, '--masters')
-    for (const place of values.snapshots) kindOfPlace(place)
+    for (const place of values.snapshots) if (place !== OVERLAY || join === undefined) kindOfPlace(place)
     refuseOpen(values.link, home.secret)
     const start = async () => {
       const claim = await claimPort(values.host, values.port)
       scope.defer(() => claim.release())
       if (!claim.canShare)
         log.warn('this system does not share a port among threads: one answer thread', { port: claim.port })
-      if (values.snapshots.length > 0 || values.basePath || usesSnapshots(values))
-        claimOwnChunks(values, scope)
       const joined = join && (await joinAsReplica(values, { join, shared }, home))
       const replica = { ...(whole ?? checked({ ...values, ...joined?.options })), found: joined?.found() }
+      if (replica.snapshots.length > 0 || replica.basePath || usesSnapshots(replica))
+        claimOwnChunks(replica, scope)
       const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
       const processMemory = createProcessMemory({ maxBytes: values.memoryMaxBytes })
       shareMemory(processMemory, memory)

@@ -87,7 +87,7 @@ await runThread('applier', async ({ scope, onOrder }) => {
   const commit: Applier['commitAside'] = (change) => applier?.commitAside(change) === true
   const aside = { store, commit, board: progress, clock, log }
   startOlderBlocks(options, { ...aside, found, config, meter }, scope)
-  const restore = startApplierPart(options, { ...aside, kv }, scope)
+  const restore = startApplierPart(options, { ...aside, kv, found }, scope)
   scope.spawn('follow the feed', (signal) =>
     followFeed(
       {

@@ -72,6 +72,12 @@ export const overlayLimits = {
     what: 'replicas that found one replica in the overlay and copy its state',
     over: 'they ask another one, or wait',
   },
+  snapshotGiversMax: {
+    value: 8,
+    unit: 'connections',
+    what: 'members of the overlay that one replica asks for snapshots',
+    over: 'the others are not asked',
+  },
   genesisCharactersMax: {
     value: 64 << 20,
     unit: 'characters',

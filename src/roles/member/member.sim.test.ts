@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { installCommittedCore } from '#cli/process/core.ts'
 import type { Frame } from '#wire/overlay/frames.ts'
-import { aggregate, holders } from './facts/answers.ts'
+import { aggregate, holders, snapshotHolders } from './facts/answers.ts'
 import { directoryIn } from './facts/services.ts'
 import { trending, trendOf } from './facts/trending.ts'
 import { Links } from './net/links.ts'
@@ -216,7 +216,8 @@ test('a query whose broadcast is lost misses no living holder, and its sum state
   const { clock, gather, split } = createHerd()
   const all = await gather(9)
   const { member } = all[0]
-  for (const n of [2, 4, 5, 8]) all[n]?.member.announce({ state: 'whole' })
+  for (const n of [2, 4, 5, 8])
+    all[n]?.member.announce({ state: 'whole', snapshots: [{ generation: 3, block: n }] })
   await clock.advance(1_000)
   split(all.slice(6))
   member.work.overlay.broadcast = () => {}
@@ -227,6 +228,10 @@ test('a query whose broadcast is lost misses no living holder, and its sum state
     ['r4', 'r5'],
   )
   assert.deepEqual(holders(known, answers, { above: 2, generation: 3 }), [])
+  assert.deepEqual(snapshotHolders(known, answers, { above: 4, generation: 3 }), [
+    { name: 'r5', generation: 3, block: 5 },
+  ])
+  assert.deepEqual(snapshotHolders(known, answers, { above: 0, generation: 2 }), [])
   assert.deepEqual(aggregate(known, answers, 'load')?.sum, { value: 60, error: 30 })
   assert.deepEqual(aggregate(known, answers, 'head')?.max, { value: 5, error: 3 })
 })

@@ -2,7 +2,7 @@
 import { toHex } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Result } from '#wire/overlay/frames.ts'
-import { aggregate, type Answers, holders } from './facts/answers.ts'
+import { aggregate, type Answers, holders, snapshotHolders } from './facts/answers.ts'
 import { judge } from './facts/health.ts'
 import { Settings } from './facts/settings.ts'
 import { Table } from './facts/table.ts'
@@ -15,7 +15,7 @@ export interface Visit {
   readonly join: readonly string[]
   readonly secret: string | undefined
   readonly timeoutMs: number
-  /** Asks for the replicas that hold the whole state above this block. */
+  /** Asks for the holders of the whole state, and of snapshots, above this block. */
   readonly above?: number | undefined
   readonly generation?: number | undefined
   readonly set?: { readonly name: string; readonly value: string } | undefined
@@ -68,6 +68,7 @@ function reportOf(copy: Result<'copy'>, answers: Answers, { above = -1, generati
     })),
     replicas: { head: aggregate(replicas, answers, 'head'), load: aggregate(replicas, answers, 'load') },
     holders: holders(known, answers, { above, generation }).map(({ card }) => card.name),
+    snapshots: snapshotHolders(known, answers, { above, generation }),
     trending: trending(known),
     settings: settings.values(),
   }

@@ -50,6 +50,12 @@ export const snapshotLimits = {
     what: 'part of a chunk in one answer to a peer',
     over: 'the next request goes on there',
   },
+  peerTakersMax: {
+    value: 4,
+    unit: 'readers',
+    what: 'replicas that fetch chunks from one replica or one `drover snapshot serve`',
+    over: 'they ask another one, or wait',
+  },
   peerConnectionsMax: {
     value: 256,
     unit: 'connections',

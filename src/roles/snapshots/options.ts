@@ -1,6 +1,9 @@
 /** Options of processes that use snapshots. */
 import type { OptionTable, OptionValues } from '#ports/options.ts'
 
+/** As a place of a replica: the members of the overlay that give snapshots. */
+export const OVERLAY = 'overlay'
+
 export const repositoryOptions = {
   snapshots: {
     flag: 'snapshots',
@@ -20,6 +23,10 @@ export const repositoryOptions = {
 
 export const baseOptions = {
   ...repositoryOptions,
+  snapshots: {
+    ...repositoryOptions.snapshots,
+    help: 'where snapshots are kept: a folder, s3://BUCKET/PREFIX, peer:ADDRESS or overlay; each is tried in turn (default with --join: overlay, if a member gives one to this new replica)',
+  },
   basePath: {
     flag: 'base-data',
     type: 'text',

@@ -36,6 +36,11 @@ const rows: Field<readonly { readonly key: Uint8Array; readonly value: Uint8Arra
   read: rlpPairs,
 }
 
+/** A field that an earlier release neither sends nor reads. It must be the last one. */
+function later<T>(field: Field<T>, absent: T): Field<T> {
+  return { ...field, read: (item, what) => (item === undefined ? absent : field.read(item, what)) }
+}
+
 const listed: Field<
   readonly { readonly file: string; readonly bytes: number; readonly writtenAtMs: number }[]
 > = {
@@ -67,7 +72,11 @@ const MESSAGES = {
   },
   /** Of a replica or of `drover snapshot serve`: see ports/storage/objects.ts. An absent object is empty. */
   listObjects: { request: { folder: text }, response: { listed } },
-  getObject: { request: { name: text, offset: number }, response: { piece: bytes, isLast: flag } },
+  /** A caller that names itself as a `taker` needs a slot for a long chunk. Without one it gets only `isBusy`. */
+  getObject: {
+    request: { name: text, offset: number, taker: later(text, '') },
+    response: { piece: bytes, isLast: flag, isBusy: later(flag, false) },
+  },
   /** Of `drover snapshot serve` only. */
   putObject: { request: { name: text, content: bytes }, response: {} },
   removeObject: { request: { name: text }, response: {} },

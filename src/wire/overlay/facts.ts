@@ -3,11 +3,14 @@ import { list, oneOf, optional, pair, record, type Shape, text, whole } from './
 
 export const MEMBERS_MAX = 2_048
 export const VOTES_MAX = 32
+export const OFFERS_MAX = 4
 export const TOP_MAX = 16
 export const SKETCH_REGISTERS = 256
 
 export const address = text(128, /^\P{Cc}+$/u)
 export const hash = text(66, /^0x[\da-f]{64}$/)
+
+const offer = record({ generation: whole(), block: whole() })
 
 /** Who a member is and what it serves. */
 export const card = record({
@@ -25,6 +28,8 @@ export const card = record({
   genesis: optional(hash),
   /** Of a replica: it has the whole state from before the feed, or copies it from a client. */
   state: optional(oneOf('whole', 'copying')),
+  /** The newest whole snapshot of each generation that it gives at its link. */
+  snapshots: optional(list(offer, OFFERS_MAX)),
   /** Of a replica that has not caught up yet. */
   isStarting: optional(oneOf(true)),
   hasLeft: optional(oneOf(true)),
@@ -64,6 +69,7 @@ export const settingText = { name: text(32), value: text(1_024) }
 export const setting = record({ ...settingText, stamp: whole() })
 
 export type Card = ReturnType<typeof card>
+export type Offer = ReturnType<typeof offer>
 export type Pulse = ReturnType<typeof pulse>
 export type Ranking = ReturnType<typeof ranking>
 export type Trend = ReturnType<typeof trend>

@@ -33,13 +33,13 @@ const options = {
     type: 'integer',
     min: 0,
     value: 'BLOCK',
-    help: 'name as holders of the whole state only replicas whose head is above this block',
+    help: 'name only holders of the whole state, or of a snapshot, above this block',
   },
   generation: {
     flag: 'state-generation',
     type: 'integer',
     min: 1,
-    help: 'name as holders only replicas of this generation',
+    help: 'name only holders of this generation',
   },
   set: {
     flag: 'set',
@@ -54,7 +54,7 @@ export const membersCommand = defineCommand({
   name: 'members',
   summary: 'who is in the overlay, and what users ask for',
   text: `
-Shows all members with their health, head and load, the holders of the whole state, and the soft settings.
+Shows all members with their health, head and load, the holders of the whole state and of snapshots, and the soft settings.
   drover members --join 127.0.0.1:8600
   drover members --join 127.0.0.1:8600 --set avoid=r2`,
   options: { ...options, ...secretOptions, ...tlsOptions },

@@ -10,6 +10,7 @@ export function reportText({
   members,
   replicas: { head, load },
   holders,
+  snapshots,
   trending,
   settings,
 }: Report): string {
@@ -30,6 +31,7 @@ export function reportText({
     ['replicas', load ? `${bounded(load.count)}, with ${bounded(load.sum)} calls a second` : ''],
     ['their heads', head ? `${bounded(head.min)} to ${bounded(head.max)}` : ''],
     ['copies of the state', holders.join(', ') || 'none'],
+    ['snapshots', snapshots.map(offerText).join(', ') || 'none'],
     ['methods in 10 s', ranked(trending.methods)],
     ['contracts in 10 s', ranked(trending.contracts)],
     ['distinct contracts', bounded(trending.distinctContracts)],
@@ -44,6 +46,10 @@ export function reportText({
   return [columns([titles, ...rows]), '', columns(summary.filter(([, text]) => text !== ''))]
     .flat()
     .join('\n')
+}
+
+function offerText({ name, block, generation }: Report['snapshots'][number]): string {
+  return `${name} (block ${block}, generation ${generation})`
 }
 
 function bounded({ value, error }: Bounded): string {

@@ -1,23 +1,27 @@
 /** `drover snapshot serve`: a folder of snapshots for other machines of the cluster, where there is no S3. */
 import { defineCommand } from '#cli/command/command.ts'
-import { installCommittedCore } from '#cli/process/core.ts'
+import { httpOptions } from '#cli/process/http.ts'
+import { createHome } from '#cli/process/life/home.ts'
 import { runService } from '#cli/process/life/service.ts'
-import { loggerFor, logOptions } from '#cli/process/logging.ts'
-import { secretIn, secretOptions, trimSecretIn, trimSecretOptions } from '#cli/process/secret.ts'
+import { logOptions } from '#cli/process/logging.ts'
+import { joinerFor } from '#cli/process/overlay/join.ts'
+import { offerSnapshots } from '#cli/process/overlay/snapshots.ts'
+import { secretOptions, trimSecretIn, trimSecretOptions } from '#cli/process/secret.ts'
 import { FREE_BYTES_MIN } from '#cli/process/snapshots/places.ts'
-import { tlsOptions, transportFor } from '#cli/process/tls.ts'
+import { tlsOptions } from '#cli/process/tls.ts'
 import { serveExchange } from '#door/exchange.ts'
 import type { Caller } from '#door/greeting.ts'
 import { doorLimits } from '#door/limits.ts'
 import { listenAtDoor } from '#door/listen.ts'
 import { Fault } from '#kernel/fault.ts'
-import { createClock } from '#platform/clock/clock.ts'
+import { checksum } from '#platform/checksum/crc32c.ts'
+import { sha256 } from '#platform/checksum/sha256.ts'
 import { openFolder, openFolderFiles } from '#platform/objects/folder.ts'
-import { createRandom } from '#platform/random/random.ts'
 import type { Connection } from '#ports/net/transport.ts'
-import { openScope } from '#ports/scope.ts'
+import { overlayOptions } from '#roles/member/options.ts'
 import { snapshotLimits } from '#roles/snapshots/limits.ts'
 import { giveObjects, takeObjects } from '#roles/snapshots/repository/peer.ts'
+import { Repository } from '#roles/snapshots/repository/repository.ts'
 import { answeringState } from '#wire/door/state.ts'
 import { STATE_VERSIONS } from '#wire/versions.ts'
 
@@ -25,7 +29,7 @@ export const serveCommand = defineCommand({
   name: 'snapshot serve',
   summary: 'keeps snapshots in a folder for other machines',
   text: `
-Other commands and roles name it with --snapshots peer:HOST:PORT. To listen for other machines it needs the secret. Only callers with the secret for trimming may write.
+Other commands and roles name it with --snapshots peer:HOST:PORT. With --join, new replicas find it by themselves. To listen for other machines it needs the secret. Only callers with the secret for trimming may write.
   drover snapshot serve --data ./snapshots --listen 10.0.0.9:8660 --secret-file cluster.secret --trim-secret-file trim.secret`,
   options: {
     dataPath: {
@@ -42,6 +46,14 @@ Other commands and roles name it with --snapshots peer:HOST:PORT. To listen for 
       value: 'ADDRESS',
       help: 'host:port or unix:PATH',
     },
+    id: {
+      flag: 'id',
+      type: 'text',
+      default: 'snapshots',
+      value: 'NAME',
+      help: 'its name in the overlay and in logs',
+    },
+    ...overlayOptions,
     ...secretOptions,
     ...trimSecretOptions,
     ...tlsOptions,
@@ -49,21 +61,17 @@ Other commands and roles name it with --snapshots peer:HOST:PORT. To listen for 
   },
   limits: doorLimits,
   async run({ values }) {
-    installCommittedCore()
-    const [log, scope] = [loggerFor('snapshots', values), openScope('snapshots')]
-    const parts = {
-      transport: transportFor(values),
-      clock: createClock(),
-      random: createRandom(),
-      logger: log,
-    }
-    const [secret, trimSecret, versions] = [secretIn(values), trimSecretIn(values), STATE_VERSIONS]
+    const { dataPath, ...settings } = values // the folder is the repository's alone
+    const home = createHome(values.id, { ...settings, http: httpOptions.http.default })
+    const { log, scope, clock, secret } = home
+    const join = joinerFor(settings, home)
+    const [trimSecret, versions] = [trimSecretIn(values), STATE_VERSIONS]
     const doors = {
       state: { versions, secret },
       ...(trimSecret && { trim: { versions, secret: trimSecret } }),
     }
-    const folder = openFolder(values.dataPath, FREE_BYTES_MIN)
-    const reads = giveObjects(folder, openFolderFiles(values.dataPath, 'briefly'))
+    const folder = openFolder(dataPath, FREE_BYTES_MIN)
+    const reads = giveObjects(folder, openFolderFiles(dataPath, 'briefly'), clock)
     const answers = (door: Caller['door']) =>
       answeringState({
         ...reads,
@@ -76,14 +84,17 @@ Other commands and roles name it with --snapshots peer:HOST:PORT. To listen for 
       connection.onLost(() => open.delete(connection))
       serveExchange(connection, answers(door))
     }
-    await runService({ log, scope }, async () => {
+    await runService(home, async () => {
       const listener = await listenAtDoor(
         values.listen,
         { name: 'snapshots', doors, about: () => new Uint8Array(0) },
-        { ...parts, take },
+        { ...home, logger: log, take },
       )
       scope.defer(() => listener.close())
       scope.defer(() => open.forEach((connection) => connection.close()))
+      const member = await join?.({ name: values.id, role: 'snapshots', link: listener.address })
+      const repository = new Repository([folder], { sha256, checksum })
+      if (member !== undefined) offerSnapshots({ repository, isWhole: () => true }, member, home)
       log.info('keeping snapshots', { address: listener.address })
       return { address: listener.address }
     })

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -61,6 +61,12 @@ async function replicaIn(stage: Stage, options: object, withinMs: number) {
     stateFrom: [],
     history: '0',
     serve: 'eager',
+    ...{
+      snapshots: [],
+      join: ['a:1'],
+      horizon: { kind: 'blocks' },
+      dataPath: join(tmpdir(), 'drover-absent'),
+    },
     ...options,
   }
   const shared = { board: new SharedArrayBuffer(BOARD_BYTES), meters: new SharedArrayBuffer(0) }
@@ -82,6 +88,32 @@ test('a replica finds a feed that its machine reaches, masters and state, and ea
   assert.deepEqual(await replicaWith({}), ['a:8650', ['a:8641'], ['b:8556']])
   assert.deepEqual(await replicaWith({ feed: 'x:1', stateFrom: ['x:2'] }), ['x:1', ['a:8641'], undefined])
   assert.deepEqual(await replicaWith({ masters: ['x:3'], skipsState: true }), ['a:8650', ['x:3'], undefined])
+})
+
+test('a new replica takes snapshots from the overlay, unless an option says where its state comes from', async (t) => {
+  const dataPath = mkdtempSync(join(tmpdir(), 'drover-old-'))
+  t.after(() => rmSync(dataPath, { recursive: true }))
+  mkdirSync(join(dataPath, 'store'))
+  const placesWith = async (options: object, block?: number) => {
+    await using stage = await cluster()
+    if (block !== undefined) stage.member.announce({ snapshots: [{ generation: 1, block }] })
+    const joined = await replicaIn(stage, options, 1_000)
+    assert.deepEqual(joined.found().snapshots, block === undefined ? [] : ['b:8556'])
+    return joined.options.snapshots
+  }
+  assert.deepEqual(await placesWith({}), [])
+  for (const open of [{}, { feed: 'x:1', masters: ['x:3'] }])
+    assert.deepEqual(await placesWith(open, 9), ['overlay'])
+  assert.deepEqual(await placesWith({ snapshots: ['s3://b'] }, 9), ['s3://b'])
+  for (const decided of [
+    { stateFrom: ['x:2'] },
+    { skipsState: true },
+    { horizon: { kind: 'all' } },
+    { dataPath },
+  ])
+    assert.deepEqual(await placesWith(decided, 9), [])
+  mkdirSync(join(dataPath, 'snapshot'))
+  assert.deepEqual(await placesWith({ dataPath }), ['overlay'])
 })
 
 test('a replica with --history waits for a master, however long that takes', async () => {

@@ -1,10 +1,11 @@
 /**
  * A replica as a member. It takes from the overlay what its options leave open: the feed, the genesis, the masters, and
- * the replicas that give the whole state.
+ * the members that give the whole state or a snapshot.
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { join as joinPath } from 'node:path'
 import type { Home } from '#cli/process/life/home.ts'
+import { openOwnChunks, usesSnapshots } from '#cli/process/snapshots/places.ts'
 import { utf8 } from '#kernel/bytes.ts'
 import { createDisk } from '#platform/disk/disk.ts'
 import { logTrouble } from '#ports/logger.ts'
@@ -13,15 +14,18 @@ import { type ReplicaOptions, servingOf } from '#roles/answering/options.ts'
 import { olderBlocksIn, type OlderOptions } from '#roles/applying/older/options.ts'
 import type { CopyOptions } from '#roles/copying/options.ts'
 import type { Found } from '#roles/copying/sources.ts'
-import { chainIn, linksOf, stateGivers } from '#roles/member/facts/services.ts'
+import { chainIn, linksOf, snapshotGivers, stateGivers } from '#roles/member/facts/services.ts'
 import type { Member } from '#roles/member/member.ts'
+import type { OverlayOptions } from '#roles/member/options.ts'
 import { fetchGenesis, genesisHashOf } from '#roles/member/tasks/genesis.ts'
 import { holdStateSlot } from '#roles/member/tasks/state-slot.ts'
+import { type BaseOptions, OVERLAY } from '#roles/snapshots/options.ts'
 import { createBoard } from '#state/progress/board.ts'
 import type { Pulse } from '#wire/overlay/facts.ts'
 import { tellFound } from './found.ts'
 import type { Join } from './join.ts'
 import type { Noted, Notes } from './notes.ts'
+import { offerSnapshots } from './snapshots.ts'
 
 const LOOK_EVERY_MS = 50
 /**
@@ -33,14 +37,14 @@ const PATIENCE_MS = 10_000
 const JOIN_POINT_GIVERS_MAX = 4
 const GENESIS_FILE = 'fetched-genesis.json'
 
-type Given = ReplicaOptions & CopyOptions & OlderOptions
+type Given = ReplicaOptions & CopyOptions & OlderOptions & BaseOptions & OverlayOptions
 type Shared = Readonly<Record<'board' | 'meters', SharedArrayBuffer>>
 type Filled = Pick<Given, 'feed' | 'chainId' | 'genesisPath' | 'masters'>
 
 export interface Joined {
   readonly overlay: string
   /** The given options, or else the found ones. */
-  readonly options: Filled
+  readonly options: Filled & Pick<Given, 'snapshots'>
   readonly found: () => Found
 }
 
@@ -55,7 +59,11 @@ export async function joinAsReplica(
     pulseOf(shared, home),
   )
   const { knowledge } = member
-  const options = await fillOptions(given, { member, notes: join.notes }, home)
+  const untilMs = home.clock.nowMs() + PATIENCE_MS
+  const options = {
+    ...(await fillOptions(given, { member, notes: join.notes, untilMs }, home)),
+    snapshots: await placesOf(given, { member, untilMs }, home),
+  }
   if (options.genesisPath !== undefined) member.offerGenesis(readFileSync(options.genesisPath, 'utf8'))
   const findsState =
     servingOf(given).holds !== 'index' &&
@@ -68,7 +76,11 @@ export async function joinAsReplica(
     const state = findsState
       ? { givers: linksOf(stateGivers(knowledge), knowledge).slice(0, JOIN_POINT_GIVERS_MAX), slot }
       : undefined
-    return { masters: masters.length > 0 ? masters : options.masters, state }
+    return {
+      masters: masters.length > 0 ? masters : options.masters,
+      state,
+      snapshots: snapshotGivers(knowledge),
+    }
   }
   const tell = tellFound(home.scope)
   const board = createBoard(shared.board)
@@ -76,30 +88,51 @@ export async function joinAsReplica(
   const hasCopier = findsState || given.copyState || given.stateFrom.length > 0
   let share = 0
   member.watch(() => member.announce({ isStarting: board.isReady() ? undefined : true }))
+  if (hasCopier || options.snapshots.includes(OVERLAY)) member.watch(() => tell(found()))
   if (hasCopier)
     member.watch(() => {
       share = copied()
-      tell(found())
       member.announce({ state: share === 1 ? 'whole' : given.copyState ? 'copying' : undefined })
     })
   const taker = {
-    progress: () => (board.isReady() && share < 1 ? share : undefined),
+    progress: () => (board.isReady() && share < 1 && !board.base() ? share : undefined),
     takeFrom: (links: readonly string[]) => (slot = links),
   }
   if (findsState && !given.copyState)
     home.scope.spawn('find a giver of state', (signal) => holdStateSlot(taker, member.work, signal))
+  const isWhole = (): boolean => board.isReady() && board.base()?.permille === 1_000
+  offerSnapshots({ repository: openOwnChunks(given), isWhole }, member, home)
   return { overlay: knowledge.self, options, found }
+}
+
+/** Without an option that says where its state comes from, a new replica takes a snapshot if a member gives one. */
+async function placesOf(
+  given: Given,
+  { member, untilMs }: { readonly member: Member; readonly untilMs: number },
+  { clock, log, scope }: Home,
+): Promise<readonly string[]> {
+  const { snapshots, stateFrom, copyState, skipsState, horizon } = given
+  const isOpen = snapshots.length === 0 && stateFrom.length === 0 && !copyState && !skipsState
+  const isNew = !existsSync(joinPath(given.dataPath, 'store'))
+  const mayBegin = isOpen && isNew && horizon.kind !== 'all' && servingOf(given).holds !== 'index'
+  if (given.join.length > 0 && (mayBegin || snapshots.includes(OVERLAY)))
+    while (!member.isLevel() && !member.refusal() && clock.nowMs() < untilMs)
+      await clock.sleep(LOOK_EVERY_MS, scope.signal)
+  if (isOpen && usesSnapshots(given)) return [OVERLAY]
+  const givers = snapshotGivers(member.knowledge)
+  if (!mayBegin || givers.length === 0) return snapshots
+  log.info('this replica takes its snapshots from the overlay', { givers })
+  return [OVERLAY]
 }
 
 async function fillOptions(
   given: Given,
-  { member, notes }: { readonly member: Member; readonly notes: Notes },
+  { member, notes, untilMs }: { readonly member: Member; readonly notes: Notes; readonly untilMs: number },
   home: Home,
 ): Promise<Filled> {
   const { feed, chainId, genesisPath, masters } = given
   const isEnough = feed !== undefined && (genesisPath !== undefined || masters.length > 0)
   const needsMaster = olderBlocksIn(given) > 0 || (given.copyState && given.copyPeer === undefined)
-  const untilMs = home.clock.nowMs() + PATIENCE_MS
   const look = (): Noted['chain'] | 'unknown' => {
     const refusal = member.refusal()
     if (refusal !== undefined) throw refusal

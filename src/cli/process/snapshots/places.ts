@@ -14,9 +14,10 @@ import { createClock } from '#platform/clock/clock.ts'
 import { lockFolder } from '#platform/disk/folder-lock.ts'
 import { openFolder, openFolderFiles } from '#platform/objects/folder.ts'
 import { createRandom } from '#platform/random/random.ts'
+import type { Logger } from '#ports/logger.ts'
 import type { Scope } from '#ports/scope.ts'
 import type { Objects } from '#ports/storage/objects.ts'
-import type { BaseOptions, RepositoryOptions } from '#roles/snapshots/options.ts'
+import { type BaseOptions, OVERLAY, type RepositoryOptions } from '#roles/snapshots/options.ts'
 import { peerObjects } from '#roles/snapshots/repository/peer.ts'
 import { Repository } from '#roles/snapshots/repository/repository.ts'
 import { openLookups, type ReadKey } from '#state/chunks/lookup.ts'
@@ -26,14 +27,21 @@ import { askingState } from '#wire/door/state.ts'
 const OWN_MARK = 'of-a-replica'
 const WANTED_CHANNEL = 'wanted chunks'
 const WANTED_AGAIN_MS = 1_000
+const SLOT_PAUSE_MS = 1_000
+const TELL_WAIT_EVERY_MS = 60_000
 /** A folder of snapshots may share its disk with a store. */
 export const FREE_BYTES_MIN = 64 << 20
 
 export type PlaceSettings = RepositoryOptions & SecretSettings & TlsSettings & Partial<TrimSecretSettings>
 type Owner = { readonly dataPath: string }
 
-/** @throws Fault options/* */
+/** Not for the place `overlay`. @throws Fault options/* */
 export function kindOfPlace(place: string): 'folder' | 's3' | 'peer' {
+  if (place === OVERLAY)
+    throw new Fault(
+      'options/invalid',
+      '--snapshots overlay is for a replica with --join. For a folder of that name, write ./overlay',
+    )
   if (/^s3:\/\/[^/]/.test(place)) return 's3'
   if (/^\w+:\/\/|^unix:|^[^/:]+:\d+$/.test(place))
     throw new Fault(
@@ -47,25 +55,64 @@ export function kindOfPlace(place: string): 'folder' | 's3' | 'peer' {
 
 /** Its connections end with the signal. @throws Fault options/* */
 export async function openRepository(settings: PlaceSettings, signal: AbortSignal): Promise<Repository> {
-  const open = async (place: string): Promise<Objects> => {
-    const kind = kindOfPlace(place)
-    if (kind === 'folder') return openFolder(place, FREE_BYTES_MIN)
-    if (kind === 's3')
-      return (await import('#platform/objects/s3.ts')).openS3(place, settings.s3Endpoint, signal)
-    const trimSecret = trimSecretIn({ trimSecret: undefined, trimSecretPath: undefined, ...settings })
-    const call = {
-      address: place.slice('peer:'.length),
-      name: `${hostname()}/${process.pid}`,
-      secret: trimSecret ?? secretIn(settings),
-      ...(trimSecret && { door: 'trim' as const }),
-    }
-    const parts = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
-    const dial = (until: AbortSignal) =>
-      openExchange({ ...call, role: 'replica' }, parts, until).then(askingState)
-    return peerObjects(place, { dial, clock: parts.clock }, signal)
-  }
-  return new Repository(await Promise.all(settings.snapshots.map(open)), { sha256, checksum })
+  const places = await Promise.all(settings.snapshots.map((place) => openPlace(place, settings, signal)))
+  return new Repository(places, { sha256, checksum })
 }
+
+/**
+ * As openRepository, for a replica. It waits for a slot at its peers, and takes the place `overlay`.
+ * @param givers link addresses
+ */
+export async function openReplicaRepository(
+  settings: PlaceSettings,
+  { givers, log }: { readonly givers: () => readonly string[]; readonly log: Logger },
+  signal: AbortSignal,
+): Promise<Repository> {
+  const [clock, random, own] = [createClock(), createRandom(), { ...settings, taker: processName() }]
+  const given = await Promise.all(
+    settings.snapshots.map(async (place) => (place === OVERLAY ? undefined : openPlace(place, own, signal))),
+  )
+  let found = new Map<string, Objects>()
+  const members = (): Objects[] => {
+    found = new Map(givers().map((link) => [link, found.get(link) ?? openPeer(`peer:${link}`, own, signal)]))
+    return [...found.values()]
+  }
+  let toldMs = Number.NEGATIVE_INFINITY
+  const pause = (): Promise<void> => {
+    if (clock.nowMs() - toldMs > TELL_WAIT_EVERY_MS) {
+      toldMs = clock.nowMs()
+      log.info('the peers with this snapshot give it to other replicas first: this one waits')
+    }
+    return clock.sleep(SLOT_PAUSE_MS * (1 + random.unit()), signal)
+  }
+  const now = (): Objects[] => given.flatMap((place) => place ?? members())
+  return new Repository({ now, pause }, { sha256, checksum })
+}
+
+type Opening = PlaceSettings & { readonly taker?: string }
+
+async function openPlace(place: string, settings: Opening, signal: AbortSignal): Promise<Objects> {
+  const kind = kindOfPlace(place)
+  if (kind === 'folder') return openFolder(place, FREE_BYTES_MIN)
+  if (kind === 'peer') return openPeer(place, settings, signal)
+  return (await import('#platform/objects/s3.ts')).openS3(place, settings.s3Endpoint, signal)
+}
+
+function openPeer(place: string, settings: Opening, signal: AbortSignal): Objects {
+  const trimSecret = trimSecretIn({ trimSecret: undefined, trimSecretPath: undefined, ...settings })
+  const call = {
+    address: place.slice('peer:'.length),
+    name: processName(),
+    secret: trimSecret ?? secretIn(settings),
+    ...(trimSecret && { door: 'trim' as const }),
+  }
+  const parts = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
+  const dial = (until: AbortSignal) =>
+    openExchange({ ...call, role: 'replica' }, parts, until).then(askingState)
+  return peerObjects(place, { dial, clock: parts.clock, taker: settings.taker }, signal)
+}
+
+const processName = (): string => `${hostname()}/${process.pid}`
 
 /** For a command that changes or judges a repository. @throws Fault options/* */
 export function openOnePlace(settings: PlaceSettings, signal: AbortSignal): Promise<Repository> {
@@ -129,7 +176,7 @@ export function openChunkReads(
 ): (id: string) => ReadKey {
   const folders = [
     ownChunksPath(owner),
-    ...owner.snapshots.filter((place) => kindOfPlace(place) === 'folder'),
+    ...owner.snapshots.filter((place) => place !== OVERLAY && kindOfPlace(place) === 'folder'),
   ]
   const places = folders.map((folder) => openFolderFiles(folder, 'for a while'))
   for (const place of places) scope.defer(place.close)

@@ -8,8 +8,10 @@ import type { Scope } from '#ports/scope.ts'
 import type { KeyValue } from '#ports/storage/key-value.ts'
 import { type ReplicaOptions, servingOf } from '#roles/answering/options.ts'
 import type { CopyOptions } from '#roles/copying/options.ts'
+import type { Found } from '#roles/copying/sources.ts'
 import type { BaseOptions } from '#roles/snapshots/options.ts'
 import { giveObjects } from '#roles/snapshots/repository/peer.ts'
+import type { Repository } from '#roles/snapshots/repository/repository.ts'
 import { type FoldParts, keepFolding } from '#roles/snapshots/restore/fold.ts'
 import { type BaseParts, keepBase } from '#roles/snapshots/restore/keep-base.ts'
 import { restoreIfNeeded, restoreStore } from '#roles/snapshots/restore/restore.ts'
@@ -22,7 +24,7 @@ import {
   hearWanted,
   openChunkReads,
   openOwnChunks,
-  openRepository,
+  openReplicaRepository,
   ownChunksPath,
   type PlaceSettings,
   tellWanted,
@@ -38,6 +40,7 @@ interface Parts {
   readonly board: Board
   readonly clock: Clock
   readonly log: Logger
+  readonly found: (() => Found) | undefined
 }
 
 /** Returns what the applier does with its feed before it opens the store to readers. */
@@ -62,7 +65,7 @@ export function startApplierPart(
         'an archive restores no snapshot by itself, because that has no history: see drover snapshot restore',
       )
     const done = new AbortController()
-    const repository = all.base.before(await openRepository(options, done.signal))
+    const repository = all.base.before(await repositoryOf(options, parts, done.signal))
     const identity = store.identity()
     const place = identity && { feed: identity.feed, position: inSnapshot(store, ({ position }) => position) }
     const step = createSteps(scope.signal, { log })
@@ -85,11 +88,15 @@ export function startCopierPart(
   scope.defer(files.close)
   if (usesSnapshots(options))
     scope.spawn('keep the snapshot', async (signal) => {
-      const [wanted, repository] = [hearWanted(scope), await openRepository(options, signal)]
+      const [wanted, repository] = [hearWanted(scope), await repositoryOf(options, parts, signal)]
       do await parts.clock.sleep(LOOK_EVERY_MS, signal)
       while (parts.board.sequence() === 0)
       const store = parts.openStore()
       if (store.hasHoles()) await keepBase(options, { ...parts, store, base, repository, wanted }, signal)
     })
-  return giveObjects(base.first, files)
+  return giveObjects(base.first, files, parts.clock)
+}
+
+function repositoryOf(options: Settings, { found, log }: Parts, signal: AbortSignal): Promise<Repository> {
+  return openReplicaRepository(options, { givers: () => found?.().snapshots ?? [], log }, signal)
 }

@@ -1,5 +1,5 @@
 /** What the answers to a query say. A member that did not answer may be dead or slow, and the errors cover both. */
-import type { Pulse } from '#wire/overlay/facts.ts'
+import type { Offer, Pulse } from '#wire/overlay/facts.ts'
 import type { Known } from './health.ts'
 
 /** The fresh pulse of each member that answered in time, by its address. */
@@ -34,12 +34,28 @@ export function aggregate(
   }
 }
 
-/** The replicas that hold the whole state at a block above this one, in this generation or in any. */
-export function holders(
+/** A block above this one, in this generation or in any. */
+interface Wanted {
+  readonly above: number
+  readonly generation?: number | undefined
+}
+
+/** The members that have answered and give such a snapshot, each with the newest one. */
+export function snapshotHolders(
   members: readonly Known[],
   answers: Answers,
-  wanted: { readonly above: number; readonly generation?: number | undefined },
-): Known[] {
+  wanted: Wanted,
+): (Offer & { readonly name: string })[] {
+  return members.flatMap(({ owner, card: { name, snapshots = [] } }) => {
+    const offer = snapshots.find(
+      ({ block, generation }) => block > wanted.above && generation === (wanted.generation ?? generation),
+    )
+    return offer !== undefined && answers.has(owner) ? { name, ...offer } : []
+  })
+}
+
+/** The replicas that hold the whole state at such a block. */
+export function holders(members: readonly Known[], answers: Answers, wanted: Wanted): Known[] {
   return members.filter(({ owner, card }) => {
     const { head = -1, generation } = answers.get(owner) ?? {}
     return card.state === 'whole' && head > wanted.above && generation === (wanted.generation ?? generation)

@@ -1,6 +1,7 @@
 /** Where this member finds what it needs, read from the cards of the others. */
 import type { Members } from '#ports/directory.ts'
 import { isLocal } from '#ports/net/transport.ts'
+import { overlayLimits } from '#roles/member/limits.ts'
 import type { Known } from './health.ts'
 import type { Knowledge } from './knowledge.ts'
 
@@ -44,6 +45,26 @@ export function stateGivers(knowledge: Knowledge): Known[] {
     .members()
     .filter(({ card }) => card.state !== undefined && card.link !== link)
     .sort((a, b) => rank(a) - rank(b) || load(a) - load(b))
+}
+
+/**
+ * The links of the live members that give a snapshot: those that serve no users first, then those with the newer one.
+ * Each member begins among equals at another place, so that new replicas spread.
+ */
+export function snapshotGivers(knowledge: Knowledge): string[] {
+  const { self, own } = knowledge
+  const blockOf = ({ card }: Known): number => card.snapshots?.[0]?.block ?? 0
+  const givers = knowledge
+    .others('alive')
+    .filter(({ card }) => card.snapshots !== undefined && card.link !== own.card.link)
+    .sort(
+      (a, b) =>
+        Number(a.card.role === 'replica') - Number(b.card.role === 'replica') ||
+        blockOf(b) - blockOf(a) ||
+        Number(a.owner < self) - Number(b.owner < self) ||
+        (a.owner < b.owner ? -1 : 1),
+    )
+  return linksOf(givers, knowledge).slice(0, overlayLimits.snapshotGiversMax.value)
 }
 
 /**

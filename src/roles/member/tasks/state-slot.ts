@@ -41,7 +41,8 @@ export async function holdStateSlot(
   let last: string | undefined
   for (; ; await clock.sleep(RENEW_EVERY_MS, signal)) {
     if (taker.progress() === undefined) continue
-    const givers = stateGivers(knowledge).filter(({ health }) => health === 'alive')
+    // A replica that stands on a snapshot gives that, and no copy.
+    const givers = stateGivers(knowledge).filter(({ health, card }) => health === 'alive' && !card.snapshots)
     const links = linksOf(givers, knowledge)
     const linkOf = new Map(
       givers.flatMap(({ owner, card: { link = '' } }) =>

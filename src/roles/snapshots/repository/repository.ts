@@ -34,14 +34,25 @@ interface Kinds {
   readonly clients: ClientCopy
 }
 
+/** A replica's places. Members of the overlay come and go, and a peer may admit no more replicas. */
+export interface ChangingPlaces {
+  readonly now: () => readonly Objects[]
+  /** Resolves when the busy peers may be asked again. */
+  readonly pause?: (() => Promise<void>) | undefined
+}
+
 export class Repository {
-  readonly places: readonly Objects[]
+  readonly #places: ChangingPlaces
   readonly #hashing: Hashing
 
   /** @param places are read in this order. Only the first one is written. */
-  constructor(places: readonly Objects[], hashing: Hashing) {
-    this.places = places
+  constructor(places: readonly Objects[] | ChangingPlaces, hashing: Hashing) {
+    this.#places = 'now' in places ? places : { now: () => places }
     this.#hashing = hashing
+  }
+
+  get places(): readonly Objects[] {
+    return this.#places.now()
   }
 
   get first(): Objects {
@@ -50,7 +61,8 @@ export class Repository {
 
   /** Asks the other repository for what this one cannot give. */
   before(other: Repository): Repository {
-    return new Repository([...this.places, ...other.places], this.#hashing)
+    const now = () => [...this.places, ...other.places]
+    return new Repository({ now, pause: other.#places.pause }, this.#hashing)
   }
 
   /** Newest first. `faults` has one for each place and each manifest that cannot be read. */
@@ -146,16 +158,24 @@ export class Repository {
   async #read<T>(name: string, check: (bytes: Uint8Array, place: Objects) => Promise<T>): Promise<T> {
     if (!HASH.test(name.slice(name.indexOf('/') + 1)))
       throw new Fault('snapshot/damaged', `${name} is no hash`)
-    const faults: Fault[] = []
-    for (const place of this.places) {
-      const bytes = await noting(faults, place.get(name))
-      const checked = bytes && (await noting(faults, check(bytes, place)))
-      if (checked !== undefined) return checked
+    for (const { pause } = this.#places; ; await pause?.()) {
+      const [faults, { places }] = [[] as Fault[], this]
+      for (const place of places) {
+        const bytes = await noting(faults, place.get(name))
+        const checked = bytes && (await noting(faults, check(bytes, place)))
+        if (checked !== undefined) return checked
+      }
+      if (pause === undefined || !faults.some(({ code }) => code === 'snapshot/no-slot'))
+        throw faults[0] ?? missing(name, places)
     }
-    const where =
-      this.places.map(({ address }) => address).join(', ') || 'this replica, which has no --snapshots'
-    throw faults[0] ?? new Fault('snapshot/damaged', `${name} is missing in ${where}`, { name })
   }
+}
+
+function missing(name: string, places: readonly Objects[]): Fault {
+  const where =
+    places.map(({ address }) => address).join(', ') ||
+    'this replica, which has no --snapshots and knows no member that gives one'
+  return new Fault('snapshot/damaged', `${name} is missing in ${where}`, { name })
 }
 
 /** Undefined after a Fault, which is added to `faults`. */
