@@ -2,7 +2,7 @@
  * The door `state`: one request of bytes, then its response, then the next. It is for bulk work in the background,
  * and shares the address of a member's link. A response is a zero byte and the result, or a one and the reason of a refusal.
  */
-import { fromUtf8, utf8 } from '#kernel/bytes.ts'
+import { fromUtf8, releaseIfLong, utf8 } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Connection, Transport } from '#ports/net/transport.ts'
 import { STATE_VERSIONS } from '#wire/versions.ts'
@@ -14,7 +14,7 @@ const [RESULT, REFUSAL] = [0, 1]
 const TIME_MAX_MS = doorLimits.exchangeTimeMaxMs.value
 const REQUEST_BYTES_MAX = doorLimits.exchangeRequestBytesMax.value
 
-/** One call at a time. A Fault of the host reaches the caller as door/refused-request. */
+/** One call at a time. The caller owns the result. A Fault of the host reaches the caller as door/refused-request. */
 export type Exchange = (request: Uint8Array) => Promise<Uint8Array>
 
 /**
@@ -63,7 +63,9 @@ export function serveExchange(connection: Connection, answer: Exchange): void {
     if (isBusy || connection.queuedBytes() > REQUEST_BYTES_MAX) return connection.close()
     isBusy = true
     try {
-      connection.send(Uint8Array.of(RESULT), await answer(request))
+      const result = await answer(request)
+      connection.send(Uint8Array.of(RESULT), result)
+      void connection.drained().then(() => releaseIfLong(result))
     } catch (thrown) {
       if (!(thrown instanceof Fault)) throw thrown
       connection.send(Uint8Array.of(REFUSAL), utf8(thrown.message))

@@ -182,6 +182,17 @@ export function release({ buffer, byteLength }: Uint8Array): void {
   ;(buffer as ArrayBuffer).transfer(0)
 }
 
+/** Pools of short arrays are smaller than this. */
+const LONG_BYTES_MIN = 256 * 1024
+
+/**
+ * Releases the whole buffer of a long array, which the caller must own. In a bulk transfer, V8 would otherwise mark its
+ * whole heap after each 64 MB.
+ */
+export function releaseIfLong({ buffer, length }: Uint8Array): void {
+  if (length >= LONG_BYTES_MIN) release(new Uint8Array(buffer))
+}
+
 /** V8 keeps arrays up to this length in its own heap, where they are cheap. */
 const HEAP_BYTES_MAX = 64
 const SLAB_BYTES = 32_768

@@ -25,7 +25,7 @@ async function stage() {
     peerObjects('peer', { dial: async () => askingState(answer), clock, taker }, new AbortController().signal)
   const over = (...places: Objects[]) =>
     new Repository(
-      { now: () => places, pause: () => clock.sleep(1_000) },
+      { now: () => places, pause: () => clock.sleep(1_000).then(() => true) },
       { sha256: async (bytes) => hash('sha256', bytes), checksum },
     )
   const full = giver()

@@ -21,7 +21,7 @@ export function memoryRepository(chunkBytesMax = 1_500, nowMs = () => 0) {
           ? { file: name.slice(folder.length + 1), bytes: content.length, writtenAtMs }
           : [],
       ),
-    get: async (name) => objects.readAll(name),
+    get: async (name) => objects.readAll(name)?.slice(),
     put: async (name, content) =>
       write(() => all.set(name, { content: content.slice(), writtenAtMs: nowMs() })),
     remove: async (name) => write(() => all.delete(name)),

@@ -5,7 +5,7 @@ import { headerFromFields } from '#chain/header/header-rlp.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { keccak256 } from '#core/keccak.ts'
-import { bigintTo, fromHex } from '#kernel/bytes.ts'
+import { bigintTo, fromHex, toHex } from '#kernel/bytes.ts'
 import { createPrng } from '#kernel/prng.ts'
 import { createRandom } from '#platform/random/random.ts'
 import { silent } from '#ports/logger.ts'
@@ -200,6 +200,19 @@ test('a start prefers a whole snapshot to a newer one that lacks a chunk', async
     { feed: feed.log, repository, log: silent },
   )
   assert.deepEqual(restored, [whole])
+})
+
+test('a manifest that is not JSON stops only a process whose options ask for a snapshot', async () => {
+  const { repository, objects, feed } = await liveStore(11)
+  const bytes = Uint8Array.of(0x7b)
+  await objects.put(`manifests/${toHex(keccak256(bytes)).slice(2)}`, bytes)
+  const start = (isOptional: boolean) =>
+    restoreIfNeeded(
+      { place: undefined, restore: assert.fail as never, isOptional },
+      { feed: feed.log, repository, log: silent },
+    )
+  await start(true)
+  await assert.rejects(start(false), { code: 'snapshot/damaged', message: /not JSON/ })
 })
 
 test('a snapshot is a layer on the last one, unless that is damaged', async () => {

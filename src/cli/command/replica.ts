@@ -100,7 +100,12 @@ In an overlay it needs one address of any member, and gateways find it.
         log.warn('this system does not share a port among threads: one answer thread', { port: claim.port })
       const joined = join && (await joinAsReplica(values, { join, shared }, home))
       const replica = { ...(whole ?? checked({ ...values, ...joined?.options })), found: joined?.found() }
-      if (replica.snapshots.length > 0 || replica.basePath || usesSnapshots(replica))
+      if (
+        replica.snapshots.length > 0 ||
+        replica.found?.snapshots ||
+        replica.basePath ||
+        usesSnapshots(replica)
+      )
         claimOwnChunks(replica, scope)
       const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
       const processMemory = createProcessMemory({ maxBytes: values.memoryMaxBytes })

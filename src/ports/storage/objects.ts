@@ -3,6 +3,7 @@ export interface Objects {
   /** For messages. It has no secrets. */
   readonly address: string
   list(folder: string): Promise<readonly Listed[]>
+  /** The caller owns the bytes. */
   get(name: string): Promise<Uint8Array | undefined>
   /** Atomic and durable. It replaces an object of that name. */
   put(name: string, bytes: Uint8Array): Promise<void>

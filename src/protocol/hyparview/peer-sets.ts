@@ -93,8 +93,9 @@ export class PeerSets<P> {
     if (!this.#unlink(peer, effects)) return
     this.#remember(peer, 0)
     // Each join evicts about five nodes. If all of them asked every peer, a join would cost a hundred connections.
+    // As in the paper, a node that still has most of its links waits for its next cycle.
     if (this.#isLonely()) this.#search(effects)
-    else if (this.#asked === undefined) this.#search(effects, 1)
+    else if (this.#asked === undefined && this.#hasFew()) this.#search(effects, 1)
   }
 
   #onLost(peer: P, effects: Effects<P>): void {
@@ -104,7 +105,7 @@ export class PeerSets<P> {
   }
 
   #onCycle(effects: Effects<P>): void {
-    const { shuffleActive, shufflePassive, activeWalk: ttl, activeMax } = this.#options
+    const { shuffleActive, shufflePassive, activeWalk: ttl } = this.#options
     const active = this.#active
     const from = this.#self
     this.#passive.age()
@@ -113,7 +114,7 @@ export class PeerSets<P> {
     if (!this.#isFull()) this.#search(effects)
     if (active.length === 0) return
     // Not in the paper: a few nodes that have only each other are an island too.
-    if (2 * active.length < activeMax) effects.push({ kind: 'findContact' })
+    if (this.#hasFew()) effects.push({ kind: 'findContact' })
     const peers = [from]
     const ages = [0]
     const first = this.#below(active.length)
@@ -227,6 +228,9 @@ export class PeerSets<P> {
   }
   #isFull(): boolean {
     return this.#active.length >= this.#options.activeMax
+  }
+  #hasFew(): boolean {
+    return 2 * this.#active.length < this.#options.activeMax
   }
   #isLonely(): boolean {
     return this.#active.length === 0

@@ -38,8 +38,8 @@ export interface Found {
   readonly masters: readonly string[]
   /** Undefined if the options decide. `slot`: the giver that has admitted this replica, or none. */
   readonly state: { readonly givers: readonly string[]; readonly slot: readonly string[] } | undefined
-  /** The members that give snapshots, the best first. */
-  readonly snapshots: readonly string[]
+  /** The members that give snapshots, the best first. Undefined if this replica takes none from them. */
+  readonly snapshots: readonly string[] | undefined
 }
 
 interface CallParts {

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { installCommittedCore } from '#cli/process/core.ts'
 import type { Frame } from '#wire/overlay/frames.ts'
 import { aggregate, holders, snapshotHolders } from './facts/answers.ts'
-import { directoryIn } from './facts/services.ts'
+import { directoryIn, snapshotGivers, stateGivers } from './facts/services.ts'
 import { trending, trendOf } from './facts/trending.ts'
 import { Links } from './net/links.ts'
 import { createHerd, type Started } from './testing/herd.ts'
@@ -210,6 +210,23 @@ test("an operator's setting reaches all, also a later member, and a wrong one is
   await set('avoid', 'r0,r1,r2,r3')
   assert.equal(directoryIn(knowledge).replica.length, 4)
   await assert.rejects(set('votes', '1'), /votes is a whole number from 2 to 16/)
+})
+
+test('many givers of one snapshot hide neither another generation nor the replica with a copy', async () => {
+  const { clock, gather } = createHerd()
+  const all = await gather(12)
+  for (const [n, { member }] of all.entries()) {
+    const snapshots =
+      n === 11 ? undefined : [n === 10 ? { generation: 2, block: 5 } : { generation: 1, block: 9 }]
+    member.announce({ link: `unix:l${n}`, state: 'whole', snapshots })
+  }
+  await clock.advance(1_000)
+  const { knowledge } = (all[3] as Started).member
+  assert.deepEqual(
+    snapshotGivers(knowledge),
+    [4, 10, 5, 6, 7, 8, 9, 0].map((n) => `unix:l${n}`),
+  )
+  assert.equal(stateGivers(knowledge)[0]?.card.name, 'r11')
 })
 
 test('a query whose broadcast is lost misses no living holder, and its sum states what the silent may add', async () => {

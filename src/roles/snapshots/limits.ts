@@ -56,6 +56,12 @@ export const snapshotLimits = {
     what: 'replicas that fetch chunks from one replica or one `drover snapshot serve`',
     over: 'they ask another one, or wait',
   },
+  peerSlotPausesMax: {
+    value: 40,
+    unit: 'attempts',
+    what: 'requests of a serving replica for one chunk, in about a minute, while no peer has a slot',
+    over: 'it reports `copy/stalled`, and tries again',
+  },
   peerConnectionsMax: {
     value: 256,
     unit: 'connections',

@@ -25,7 +25,7 @@ export const baseOptions = {
   ...repositoryOptions,
   snapshots: {
     ...repositoryOptions.snapshots,
-    help: 'where snapshots are kept: a folder, s3://BUCKET/PREFIX, peer:ADDRESS or overlay; each is tried in turn (default with --join: overlay, if a member gives one to this new replica)',
+    help: 'where snapshots are kept: a folder, s3://BUCKET/PREFIX, peer:ADDRESS or overlay; each is tried in turn (default with --join: overlay)',
   },
   basePath: {
     flag: 'base-data',

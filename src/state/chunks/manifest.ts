@@ -51,13 +51,21 @@ export function encodeManifest(fields: object): { readonly id: string; readonly 
 export function decodeManifest<T = Manifest>(id: string, bytes: Uint8Array): T {
   if (idOf(bytes) !== id)
     throw new Fault('snapshot/damaged', `the manifest ${id} does not have the hash that is its name`, { id })
-  const { schema, ...fields } = JSON.parse(fromUtf8(bytes)) as { schema: unknown }
+  const { schema, ...fields } = objectIn(id, bytes)
   if (schema === SCHEMA) return { ...fields, id } as T
   throw new Fault(
     'snapshot/schema',
     `the snapshot ${id} has schema ${schema}, and this release reads ${SCHEMA}: use the release that wrote it`,
     { id },
   )
+}
+
+function objectIn(id: string, bytes: Uint8Array): { readonly schema?: unknown } {
+  try {
+    return JSON.parse(fromUtf8(bytes)) ?? {}
+  } catch (cause) {
+    throw new Fault('snapshot/damaged', `the manifest ${id} is not JSON`, { id }, { cause })
+  }
 }
 
 export function blobsOf({ layers, blocks, joinPoint, checkpoint }: Omit<Manifest, 'id'>): Blob[] {

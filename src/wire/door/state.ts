@@ -96,6 +96,7 @@ type Exchange = (request: Uint8Array) => Promise<Uint8Array>
 
 /** @throws Fault chain/rlp, chain/malformed, and those of the exchange */
 export type AskState = <N extends Name>(name: N, request: Request<N>) => Promise<Response<N>>
+/** A response that is no promise is copied at once, so its handler may reuse the arrays. */
 export type StateHandlers = {
   readonly [N in Name]?: (request: Request<N>) => Response<N> | Promise<Response<N>>
 }
@@ -119,8 +120,8 @@ export function answeringState(handlers: StateHandlers): Exchange {
         `this member answers only ${Object.keys(handlers).join(', ')}: check its address`,
       )
     const { request, response } = MESSAGES[name]
-    const answered: Promise<Values<Fields>> = Promise.resolve(handler(read(request, values) as never))
-    return encodeRlp(write(response, await answered))
+    const answer: Values<Fields> | Promise<Values<Fields>> = handler(read(request, values) as never)
+    return encodeRlp(write(response, answer instanceof Promise ? await answer : answer))
   }
 }
 

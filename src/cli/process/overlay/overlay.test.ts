@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
@@ -90,30 +90,23 @@ test('a replica finds a feed that its machine reaches, masters and state, and ea
   assert.deepEqual(await replicaWith({ masters: ['x:3'], skipsState: true }), ['a:8650', ['x:3'], undefined])
 })
 
-test('a new replica takes snapshots from the overlay, unless an option says where its state comes from', async (t) => {
-  const dataPath = mkdtempSync(join(tmpdir(), 'drover-old-'))
-  t.after(() => rmSync(dataPath, { recursive: true }))
-  mkdirSync(join(dataPath, 'store'))
-  const placesWith = async (options: object, block?: number) => {
+test('a replica looks for snapshots in the overlay, unless an option says where its state comes from', async () => {
+  const giversWith = async (options: object, block?: number) => {
     await using stage = await cluster()
     if (block !== undefined) stage.member.announce({ snapshots: [{ generation: 1, block }] })
-    const joined = await replicaIn(stage, options, 1_000)
-    assert.deepEqual(joined.found().snapshots, block === undefined ? [] : ['b:8556'])
-    return joined.options.snapshots
+    return (await replicaIn(stage, options, 1_000)).found().snapshots
   }
-  assert.deepEqual(await placesWith({}), [])
-  for (const open of [{}, { feed: 'x:1', masters: ['x:3'] }])
-    assert.deepEqual(await placesWith(open, 9), ['overlay'])
-  assert.deepEqual(await placesWith({ snapshots: ['s3://b'] }, 9), ['s3://b'])
+  const withGenesis = { feed: 'x:1', genesisPath: import.meta.filename }
+  assert.deepEqual([await giversWith({}), await giversWith(withGenesis)], [[], undefined])
+  for (const open of [{}, withGenesis, { snapshots: ['s3://b', 'overlay'], skipsState: true }])
+    assert.deepEqual(await giversWith(open, 9), ['b:8556'])
   for (const decided of [
+    { snapshots: ['s3://b'] },
     { stateFrom: ['x:2'] },
-    { skipsState: true },
     { horizon: { kind: 'all' } },
-    { dataPath },
+    { serve: 'index' },
   ])
-    assert.deepEqual(await placesWith(decided, 9), [])
-  mkdirSync(join(dataPath, 'snapshot'))
-  assert.deepEqual(await placesWith({ dataPath }), ['overlay'])
+    assert.equal(await giversWith(decided, 9), undefined)
 })
 
 test('a replica with --history waits for a master, however long that takes', async () => {

@@ -5,7 +5,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join as joinPath } from 'node:path'
 import type { Home } from '#cli/process/life/home.ts'
-import { openOwnChunks, usesSnapshots } from '#cli/process/snapshots/places.ts'
+import { openOwnChunks } from '#cli/process/snapshots/places.ts'
 import { utf8 } from '#kernel/bytes.ts'
 import { createDisk } from '#platform/disk/disk.ts'
 import { logTrouble } from '#ports/logger.ts'
@@ -33,6 +33,8 @@ const LOOK_EVERY_MS = 50
  * master.
  */
 const PATIENCE_MS = 10_000
+/** The longest wait for the cards of all members. */
+const LEVEL_MS = 3_000
 /** The best of the givers are asked for a join point, one after the other. */
 const JOIN_POINT_GIVERS_MAX = 4
 const GENESIS_FILE = 'fetched-genesis.json'
@@ -44,7 +46,7 @@ type Filled = Pick<Given, 'feed' | 'chainId' | 'genesisPath' | 'masters'>
 export interface Joined {
   readonly overlay: string
   /** The given options, or else the found ones. */
-  readonly options: Filled & Pick<Given, 'snapshots'>
+  readonly options: Filled
   readonly found: () => Found
 }
 
@@ -59,11 +61,9 @@ export async function joinAsReplica(
     pulseOf(shared, home),
   )
   const { knowledge } = member
-  const untilMs = home.clock.nowMs() + PATIENCE_MS
-  const options = {
-    ...(await fillOptions(given, { member, notes: join.notes, untilMs }, home)),
-    snapshots: await placesOf(given, { member, untilMs }, home),
-  }
+  const untilMs = home.clock.nowMs() + (given.join.length > 0 ? LEVEL_MS : 0)
+  const options = await fillOptions(given, { member, notes: join.notes }, home)
+  const findsSnapshots = await takesSnapshots({ ...given, ...options }, { member, untilMs }, home)
   if (options.genesisPath !== undefined) member.offerGenesis(readFileSync(options.genesisPath, 'utf8'))
   const findsState =
     servingOf(given).holds !== 'index' &&
@@ -79,7 +79,7 @@ export async function joinAsReplica(
     return {
       masters: masters.length > 0 ? masters : options.masters,
       state,
-      snapshots: snapshotGivers(knowledge),
+      snapshots: findsSnapshots ? snapshotGivers(knowledge) : undefined,
     }
   }
   const tell = tellFound(home.scope)
@@ -88,7 +88,7 @@ export async function joinAsReplica(
   const hasCopier = findsState || given.copyState || given.stateFrom.length > 0
   let share = 0
   member.watch(() => member.announce({ isStarting: board.isReady() ? undefined : true }))
-  if (hasCopier || options.snapshots.includes(OVERLAY)) member.watch(() => tell(found()))
+  if (hasCopier || findsSnapshots) member.watch(() => tell(found()))
   if (hasCopier)
     member.watch(() => {
       share = copied()
@@ -105,34 +105,30 @@ export async function joinAsReplica(
   return { overlay: knowledge.self, options, found }
 }
 
-/** Without an option that says where its state comes from, a new replica takes a snapshot if a member gives one. */
-async function placesOf(
+/** A replica looks for snapshots unless an option says where its state comes from, or it would not use all of one. */
+async function takesSnapshots(
   given: Given,
   { member, untilMs }: { readonly member: Member; readonly untilMs: number },
-  { clock, log, scope }: Home,
-): Promise<readonly string[]> {
+  { clock, scope }: Home,
+): Promise<boolean> {
   const { snapshots, stateFrom, copyState, skipsState, horizon } = given
-  const isOpen = snapshots.length === 0 && stateFrom.length === 0 && !copyState && !skipsState
-  const isNew = !existsSync(joinPath(given.dataPath, 'store'))
-  const mayBegin = isOpen && isNew && horizon.kind !== 'all' && servingOf(given).holds !== 'index'
-  if (given.join.length > 0 && (mayBegin || snapshots.includes(OVERLAY)))
-    while (!member.isLevel() && !member.refusal() && clock.nowMs() < untilMs)
-      await clock.sleep(LOOK_EVERY_MS, scope.signal)
-  if (isOpen && usesSnapshots(given)) return [OVERLAY]
-  const givers = snapshotGivers(member.knowledge)
-  if (!mayBegin || givers.length === 0) return snapshots
-  log.info('this replica takes its snapshots from the overlay', { givers })
-  return [OVERLAY]
+  const isAsked = snapshots.includes(OVERLAY)
+  const isOpen = snapshots.length + stateFrom.length === 0 && !copyState && !skipsState
+  if (!isAsked && (!isOpen || horizon.kind === 'all' || servingOf(given).holds === 'index')) return false
+  while (!member.isLevel() && clock.nowMs() < untilMs) await clock.sleep(LOOK_EVERY_MS, scope.signal)
+  // With a genesis, a snapshot is used only at the start, and costs a thread.
+  return isAsked || given.genesisPath === undefined || snapshotGivers(member.knowledge).length > 0
 }
 
 async function fillOptions(
   given: Given,
-  { member, notes, untilMs }: { readonly member: Member; readonly notes: Notes; readonly untilMs: number },
+  { member, notes }: { readonly member: Member; readonly notes: Notes },
   home: Home,
 ): Promise<Filled> {
   const { feed, chainId, genesisPath, masters } = given
   const isEnough = feed !== undefined && (genesisPath !== undefined || masters.length > 0)
   const needsMaster = olderBlocksIn(given) > 0 || (given.copyState && given.copyPeer === undefined)
+  const untilMs = home.clock.nowMs() + PATIENCE_MS
   const look = (): Noted['chain'] | 'unknown' => {
     const refusal = member.refusal()
     if (refusal !== undefined) throw refusal

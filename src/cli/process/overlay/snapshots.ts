@@ -14,17 +14,17 @@ export function offerSnapshots(
 ): void {
   scope.spawn('offer snapshots', async (signal) => {
     // A manifest has megabytes, so it is read only when the names change.
-    for (let offered = ''; ; await clock.sleep(LOOK_EVERY_MS, signal)) {
+    for (let offered: string | undefined = ''; ; await clock.sleep(LOOK_EVERY_MS, signal)) {
       const listed = isWhole() ? await noting([], repository.first.list('manifests')) : undefined
       const names = (listed ?? []).map(({ file, writtenAtMs }) => `${file} ${writtenAtMs}`).join()
       if (names === offered) continue
-      const { found } = names === '' ? { found: [] } : await repository.list('manifests')
+      const { found = [], faults = [] } = listed === undefined ? {} : await repository.list('manifests')
       const newest = new Map<number, Offer>()
       for (const { generation, block } of found)
         if (!newest.has(generation)) newest.set(generation, { generation, block: block.number })
       signal.throwIfAborted()
       member.announce({ snapshots: newest.size > 0 ? [...newest.values()].slice(0, OFFERS_MAX) : undefined })
-      offered = names
+      offered = faults.some(({ code }) => code === 'snapshot/storage') ? undefined : names
     }
   })
 }

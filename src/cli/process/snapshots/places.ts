@@ -14,7 +14,6 @@ import { createClock } from '#platform/clock/clock.ts'
 import { lockFolder } from '#platform/disk/folder-lock.ts'
 import { openFolder, openFolderFiles } from '#platform/objects/folder.ts'
 import { createRandom } from '#platform/random/random.ts'
-import type { Logger } from '#ports/logger.ts'
 import type { Scope } from '#ports/scope.ts'
 import type { Objects } from '#ports/storage/objects.ts'
 import { type BaseOptions, OVERLAY, type RepositoryOptions } from '#roles/snapshots/options.ts'
@@ -27,8 +26,6 @@ import { askingState } from '#wire/door/state.ts'
 const OWN_MARK = 'of-a-replica'
 const WANTED_CHANNEL = 'wanted chunks'
 const WANTED_AGAIN_MS = 1_000
-const SLOT_PAUSE_MS = 1_000
-const TELL_WAIT_EVERY_MS = 60_000
 /** A folder of snapshots may share its disk with a store. */
 export const FREE_BYTES_MIN = 64 << 20
 
@@ -59,46 +56,16 @@ export async function openRepository(settings: PlaceSettings, signal: AbortSigna
   return new Repository(places, { sha256, checksum })
 }
 
-/**
- * As openRepository, for a replica. It waits for a slot at its peers, and takes the place `overlay`.
- * @param givers link addresses
- */
-export async function openReplicaRepository(
-  settings: PlaceSettings,
-  { givers, log }: { readonly givers: () => readonly string[]; readonly log: Logger },
-  signal: AbortSignal,
-): Promise<Repository> {
-  const [clock, random, own] = [createClock(), createRandom(), { ...settings, taker: processName() }]
-  const given = await Promise.all(
-    settings.snapshots.map(async (place) => (place === OVERLAY ? undefined : openPlace(place, own, signal))),
-  )
-  let found = new Map<string, Objects>()
-  const members = (): Objects[] => {
-    found = new Map(givers().map((link) => [link, found.get(link) ?? openPeer(`peer:${link}`, own, signal)]))
-    return [...found.values()]
-  }
-  let toldMs = Number.NEGATIVE_INFINITY
-  const pause = (): Promise<void> => {
-    if (clock.nowMs() - toldMs > TELL_WAIT_EVERY_MS) {
-      toldMs = clock.nowMs()
-      log.info('the peers with this snapshot give it to other replicas first: this one waits')
-    }
-    return clock.sleep(SLOT_PAUSE_MS * (1 + random.unit()), signal)
-  }
-  const now = (): Objects[] => given.flatMap((place) => place ?? members())
-  return new Repository({ now, pause }, { sha256, checksum })
-}
-
 type Opening = PlaceSettings & { readonly taker?: string }
 
-async function openPlace(place: string, settings: Opening, signal: AbortSignal): Promise<Objects> {
+export async function openPlace(place: string, settings: Opening, signal: AbortSignal): Promise<Objects> {
   const kind = kindOfPlace(place)
   if (kind === 'folder') return openFolder(place, FREE_BYTES_MIN)
   if (kind === 'peer') return openPeer(place, settings, signal)
   return (await import('#platform/objects/s3.ts')).openS3(place, settings.s3Endpoint, signal)
 }
 
-function openPeer(place: string, settings: Opening, signal: AbortSignal): Objects {
+export function openPeer(place: string, settings: Opening, signal: AbortSignal): Objects {
   const trimSecret = trimSecretIn({ trimSecret: undefined, trimSecretPath: undefined, ...settings })
   const call = {
     address: place.slice('peer:'.length),
@@ -112,7 +79,7 @@ function openPeer(place: string, settings: Opening, signal: AbortSignal): Object
   return peerObjects(place, { dial, clock: parts.clock, taker: settings.taker }, signal)
 }
 
-const processName = (): string => `${hostname()}/${process.pid}`
+export const processName = (): string => `${hostname()}/${process.pid}`
 
 /** For a command that changes or judges a repository. @throws Fault options/* */
 export function openOnePlace(settings: PlaceSettings, signal: AbortSignal): Promise<Repository> {

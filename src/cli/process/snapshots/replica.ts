@@ -1,20 +1,19 @@
 /** Snapshots in the threads of a replica. The applier restores and folds, and the copier keeps and gives the chunks. */
 import { createZstd } from '#platform/compress/zstd.ts'
 import { openFolderFiles } from '#platform/objects/folder.ts'
-import type { Clock } from '#ports/clock.ts'
-import type { Logger } from '#ports/logger.ts'
+import { firstOf } from '#ports/abort.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
 import type { Scope } from '#ports/scope.ts'
-import type { KeyValue } from '#ports/storage/key-value.ts'
+import { type KeyValue, reading } from '#ports/storage/key-value.ts'
 import { type ReplicaOptions, servingOf } from '#roles/answering/options.ts'
 import type { CopyOptions } from '#roles/copying/options.ts'
-import type { Found } from '#roles/copying/sources.ts'
+import { snapshotLimits } from '#roles/snapshots/limits.ts'
 import type { BaseOptions } from '#roles/snapshots/options.ts'
 import { giveObjects } from '#roles/snapshots/repository/peer.ts'
-import type { Repository } from '#roles/snapshots/repository/repository.ts'
 import { type FoldParts, keepFolding } from '#roles/snapshots/restore/fold.ts'
 import { type BaseParts, keepBase } from '#roles/snapshots/restore/keep-base.ts'
 import { restoreIfNeeded, restoreStore } from '#roles/snapshots/restore/restore.ts'
+import { readMark } from '#state/base/copy-mark.ts'
 import type { Manifest } from '#state/chunks/manifest.ts'
 import type { Board } from '#state/progress/board.ts'
 import { inSnapshot, type Store } from '#state/store.ts'
@@ -24,23 +23,20 @@ import {
   hearWanted,
   openChunkReads,
   openOwnChunks,
-  openReplicaRepository,
   ownChunksPath,
   type PlaceSettings,
   tellWanted,
   usesSnapshots,
 } from './places.ts'
+import { openReplicaRepository, type PlaceParts } from './replica-places.ts'
 import { createSteps } from './steps.ts'
 
 const LOOK_EVERY_MS = 50
 
 type Settings = ReplicaOptions & CopyOptions & BaseOptions & PlaceSettings
 
-interface Parts {
+interface Parts extends PlaceParts {
   readonly board: Board
-  readonly clock: Clock
-  readonly log: Logger
-  readonly found: (() => Found) | undefined
 }
 
 /** Returns what the applier does with its feed before it opens the store to readers. */
@@ -65,20 +61,26 @@ export function startApplierPart(
         'an archive restores no snapshot by itself, because that has no history: see drover snapshot restore',
       )
     const done = new AbortController()
-    const repository = all.base.before(await repositoryOf(options, parts, done.signal))
+    // A restore that gave up its wait would begin again.
+    const patient = { ...options, pausesMax: Number.POSITIVE_INFINITY }
+    const places = await openReplicaRepository(patient, parts, firstOf(scope.signal, done.signal))
+    const repository = all.base.before(places)
     const identity = store.identity()
     const place = identity && { feed: identity.feed, position: inSnapshot(store, ({ position }) => position) }
     const step = createSteps(scope.signal, { log })
     const restore = (snapshot: Manifest) =>
       restoreStore(snapshot, { ...options, ...servingOf(options) }, { ...all, repository, step })
-    await restoreIfNeeded({ place, restore }, { feed, repository, log }).finally(() => done.abort())
+    const isOptional = options.snapshots.length === 0 && parts.found?.().snapshots !== undefined
+    await restoreIfNeeded({ place, restore, isOptional }, { feed, repository, log }).finally(() =>
+      done.abort(),
+    )
   }
 }
 
 /** Returns the answers to peers. */
 export function startCopierPart(
   options: Settings,
-  parts: Parts & Pick<BaseParts, 'onStalled'> & { readonly openStore: () => Store },
+  parts: Parts & Pick<BaseParts, 'onStalled'> & { readonly openStore: () => Store; readonly copy: KeyValue },
   scope: Scope,
 ): StateHandlers {
   const [base, files] = [
@@ -88,15 +90,16 @@ export function startCopierPart(
   scope.defer(files.close)
   if (usesSnapshots(options))
     scope.spawn('keep the snapshot', async (signal) => {
-      const [wanted, repository] = [hearWanted(scope), await repositoryOf(options, parts, signal)]
+      const wanted = hearWanted(scope)
+      const pausesMax = snapshotLimits.peerSlotPausesMax.value
+      const repository = await openReplicaRepository({ ...options, pausesMax }, parts, signal)
+      // Only an option makes a replica give up its copy.
+      const mayLeaveCopy = () => options.snapshots.length > 0 || reading(parts.copy, readMark) === undefined
       do await parts.clock.sleep(LOOK_EVERY_MS, signal)
       while (parts.board.sequence() === 0)
       const store = parts.openStore()
-      if (store.hasHoles()) await keepBase(options, { ...parts, store, base, repository, wanted }, signal)
+      if (store.hasHoles())
+        await keepBase(options, { ...parts, store, base, repository, wanted, mayLeaveCopy }, signal)
     })
   return giveObjects(base.first, files, parts.clock)
-}
-
-function repositoryOf(options: Settings, { found, log }: Parts, signal: AbortSignal): Promise<Repository> {
-  return openReplicaRepository(options, { givers: () => found?.().snapshots ?? [], log }, signal)
 }

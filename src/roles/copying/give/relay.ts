@@ -27,7 +27,8 @@ export function relayTo(copier: Mailbox<RelayedRequest, RelayedResponse>): Excha
 export function answerRelayed(answerer: Mailbox<RelayedResponse, RelayedRequest>, answer: Exchange): void {
   const respond = async ({ id, bytes }: RelayedRequest): Promise<void> => {
     try {
-      answerer.post({ id, bytes: await answer(bytes) })
+      const result = await answer(bytes)
+      answerer.post({ id, bytes: result }, [result.buffer as ArrayBuffer])
     } catch (thrown) {
       if (!(thrown instanceof Fault)) throw thrown
       answerer.post({ id, refusal: thrown.message })

@@ -33,13 +33,13 @@ export function unlistedReplicas(knowledge: Knowledge): string[] {
 }
 
 /**
- * The replicas that give state: live ones first, then the whole ones, then those with less load. One that has
- * left may come back.
+ * The replicas that give state: live ones first, then those with a copy, the whole ones, and those with less load. One
+ * that has left may come back.
  */
 export function stateGivers(knowledge: Knowledge): Known[] {
   const load = ({ facts }: Known): number => facts.pulse?.value.load ?? 0
   const rank = ({ health, card }: Known): number =>
-    (health === 'alive' ? 0 : 2) + (card.state === 'whole' ? 0 : 1)
+    (health === 'alive' ? 0 : 4) + (card.snapshots ? 2 : 0) + (card.state === 'whole' ? 0 : 1)
   const { link } = knowledge.own.card
   return knowledge
     .members()
@@ -49,7 +49,7 @@ export function stateGivers(knowledge: Knowledge): Known[] {
 
 /**
  * The links of the live members that give a snapshot: those that serve no users first, then those with the newer one.
- * Each member begins among equals at another place, so that new replicas spread.
+ * Each member begins among equals at another place, so that new replicas spread. No generation is left out.
  */
 export function snapshotGivers(knowledge: Knowledge): string[] {
   const { self, own } = knowledge
@@ -64,7 +64,14 @@ export function snapshotGivers(knowledge: Knowledge): string[] {
         Number(a.owner < self) - Number(b.owner < self) ||
         (a.owner < b.owner ? -1 : 1),
     )
-  return linksOf(givers, knowledge).slice(0, overlayLimits.snapshotGiversMax.value)
+  const generations = new Set(
+    givers.flatMap(({ card }) => card.snapshots?.map((one) => one.generation) ?? []),
+  )
+  const bestOfEach = [...generations].flatMap(
+    (wanted) =>
+      givers.find(({ card }) => card.snapshots?.some(({ generation }) => generation === wanted)) ?? [],
+  )
+  return linksOf([...bestOfEach, ...givers], knowledge).slice(0, overlayLimits.snapshotGiversMax.value)
 }
 
 /**

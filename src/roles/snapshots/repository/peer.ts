@@ -2,7 +2,7 @@
  * Objects between two processes of a cluster, at the door `state`. A giver admits a few replicas at a time, so that twenty
  * new ones do not share its disk and finish last together. Each that is done gives to the next.
  */
-import { concatBytes } from '#kernel/bytes.ts'
+import { concatBytes, releaseIfLong } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import { firstOf } from '#ports/abort.ts'
 import type { Clock, Timer } from '#ports/clock.ts'
@@ -25,6 +25,7 @@ export function giveObjects(
   clock: Pick<Clock, 'nowMs'>,
 ): StateHandlers {
   const slots = new Slots<string>(SLOTS)
+  let piece: Uint8Array | undefined
   // A replica needs a manifest and a short chunk before it can serve, so those need no slot.
   const isLongChunk = (name: string): boolean =>
     name.startsWith('chunks/') && files.read(name, PIECE_BYTES, new Uint8Array(1)) > 0
@@ -38,7 +39,7 @@ export function giveObjects(
         !slots.take(taker.slice(0, TAKER_CHARACTERS_MAX), clock.nowMs())
       )
         return { piece: new Uint8Array(), isLast: false, isBusy: true }
-      const piece = new Uint8Array(PIECE_BYTES)
+      piece ??= new Uint8Array(PIECE_BYTES)
       const length = files.read(name, offset, piece)
       return { piece: piece.subarray(0, length), isLast: length < piece.length, isBusy: false }
     },
@@ -124,7 +125,10 @@ async function getInPieces(
     if (isBusy) return 'busy'
     pieces.push(piece)
     offset += piece.length
-    if (isLast || piece.length === 0) return offset === 0 ? undefined : concatBytes(...pieces)
+    if (!isLast && piece.length > 0) continue
+    const content = concatBytes(...pieces)
+    pieces.forEach(releaseIfLong)
+    return offset === 0 ? undefined : content
   }
   throw new Fault('snapshot/storage', `${name} is too large`)
 }

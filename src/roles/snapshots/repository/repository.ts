@@ -37,8 +37,8 @@ interface Kinds {
 /** A replica's places. Members of the overlay come and go, and a peer may admit no more replicas. */
 export interface ChangingPlaces {
   readonly now: () => readonly Objects[]
-  /** Resolves when the busy peers may be asked again. */
-  readonly pause?: (() => Promise<void>) | undefined
+  /** Waits before busy peers are asked again. False if a read that has paused so often must fail. */
+  readonly pause?: ((pauses: number) => Promise<boolean>) | undefined
 }
 
 export class Repository {
@@ -158,24 +158,20 @@ export class Repository {
   async #read<T>(name: string, check: (bytes: Uint8Array, place: Objects) => Promise<T>): Promise<T> {
     if (!HASH.test(name.slice(name.indexOf('/') + 1)))
       throw new Fault('snapshot/damaged', `${name} is no hash`)
-    for (const { pause } = this.#places; ; await pause?.()) {
+    for (let pauses = 0; ; pauses++) {
       const [faults, { places }] = [[] as Fault[], this]
       for (const place of places) {
         const bytes = await noting(faults, place.get(name))
         const checked = bytes && (await noting(faults, check(bytes, place)))
         if (checked !== undefined) return checked
       }
-      if (pause === undefined || !faults.some(({ code }) => code === 'snapshot/no-slot'))
-        throw faults[0] ?? missing(name, places)
+      const busy = faults.find(({ code }) => code === 'snapshot/no-slot')
+      if (busy && (await this.#places.pause?.(pauses))) continue
+      const where =
+        places.map(({ address }) => address).join(', ') || 'this replica, which has no --snapshots'
+      throw busy ?? faults[0] ?? new Fault('snapshot/damaged', `${name} is missing in ${where}`, { name })
     }
   }
-}
-
-function missing(name: string, places: readonly Objects[]): Fault {
-  const where =
-    places.map(({ address }) => address).join(', ') ||
-    'this replica, which has no --snapshots and knows no member that gives one'
-  return new Fault('snapshot/damaged', `${name} is missing in ${where}`, { name })
 }
 
 /** Undefined after a Fault, which is added to `faults`. */

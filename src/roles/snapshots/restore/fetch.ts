@@ -1,4 +1,5 @@
 /** Brings the chunks of a snapshot into a replica's own folder. A chunk is there whole or not at all, so a kill costs only those under way. */
+import { releaseIfLong } from '#kernel/bytes.ts'
 import type { Fault } from '#kernel/fault.ts'
 import { inParallel, type Repository } from '#roles/snapshots/repository/repository.ts'
 import type { Step } from '#roles/snapshots/repository/verify.ts'
@@ -40,6 +41,7 @@ export async function fetchChunks(
     })
     if (content === undefined) return
     await base.first.put(chunkName(blob.hash), content)
+    releaseIfLong(content)
     wanted.delete(chunkName(blob.hash))
     leftBytes -= blob.bytes
   })

@@ -25,6 +25,8 @@ export interface BaseParts {
   readonly base: Repository
   /** Names of objects that readers could not use. The keeper removes those that it has dealt with. */
   readonly wanted: Set<string>
+  /** Asked while the store stands on no snapshot. False keeps it from fetching one. */
+  readonly mayLeaveCopy?: () => boolean
   readonly board: Pick<Board, 'setBase'>
   /** Told why chunks do not come, and undefined when they do. */
   readonly onStalled: (reason: string | undefined) => void
@@ -106,7 +108,9 @@ async function mendDamaged(
 
 async function prepareFold(id: string | undefined, parts: BaseParts, signal: AbortSignal): Promise<void> {
   const { store, base, repository } = parts
-  const [own, offered] = [await base.list('manifests'), await repository.list('manifests')]
+  const looks = id !== undefined || parts.mayLeaveCopy?.() !== false
+  const own = await base.list('manifests')
+  const offered = looks ? await repository.list('manifests') : { found: [], faults: [] }
   const now = inSnapshot(store, (view) => ({
     isSteady: view.baseMark()?.id === id && view.catchingUpTo === undefined,
     next: [...own.found, ...offered.found].find((one) => canFoldInto(one, view)),

@@ -73,6 +73,8 @@ async function* framesIn(blocks: Run, { repository, compress, step }: RestorePar
 export interface Starter {
   /** How far it has read which feed; undefined if its folder is empty. */
   readonly place: Pick<Manifest, 'feed' | 'position'> | undefined
+  /** No option asks for a snapshot, so the process also starts as usual if none can be read. */
+  readonly isOptional?: boolean
   readonly fits?: (snapshot: Manifest) => boolean
   readonly restore: (snapshot: Manifest) => Promise<void>
 }
@@ -83,7 +85,7 @@ export interface Starter {
  * @throws Fault snapshot/* if there may be one that cannot be read
  */
 export async function restoreIfNeeded(
-  { place, fits = () => true, restore }: Starter,
+  { place, fits = () => true, restore, isOptional }: Starter,
   {
     feed,
     repository,
@@ -111,8 +113,10 @@ export async function restoreIfNeeded(
       faults.push(thrown as Fault)
     }
   }
-  if (faults[0] !== undefined) throw faults[0]
+  if (faults[0] !== undefined && !isOptional) throw faults[0]
+  if (isOptional && found.length + faults.length === 0) return
   log.warn('there is no snapshot to join this feed at', {
+    reason: faults[0]?.message,
     places: repository.places.map(({ address }) => address),
   })
 }
