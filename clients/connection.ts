@@ -74,7 +74,8 @@ const TIMED_OUT: Response = { error: { code: -32002, message: 'no gateway has an
 /** The code is that of EIP-1193. */
 const CLOSED: Response = { error: { code: 4900, message: 'the connection was closed' } }
 const CHANGES_LOST: Response = { error: { code: 4900, message: 'the connection was lost, and changes of the filter may be missing' } }
-const PROBE = '{"jsonrpc":"2.0","id":0,"method":"eth_chainId","params":[]}'
+/** A gateway that is cut off from its cluster cannot answer it. */
+const PROBE = '{"jsonrpc":"2.0","id":0,"method":"eth_blockNumber","params":[]}'
 
 export class Connection {
   readonly #urls: readonly string[]
@@ -203,6 +204,7 @@ export class Connection {
 
   #take(message: Message): void {
     const { id, method, params } = message
+    if (id === 0 && message.error?.code === TRY_AGAIN) return this.#reconnect()
     this.#lossesInARow = 0
     this.#watch()
     if (id !== undefined) return this.#settle(id, message)

@@ -2,7 +2,8 @@
  * The door `state`: one request of bytes, then its response, then the next. It is for bulk work in the background,
  * and shares the address of a member's link. A response is a zero byte and the result, or a one and the reason of a refusal.
  */
-import { fromUtf8, releaseIfLong, utf8 } from '#kernel/bytes.ts'
+import { releaseIfLong, utf8 } from '#kernel/bytes.ts'
+import { goText } from '#kernel/go-text.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Connection, Transport } from '#ports/net/transport.ts'
 import { STATE_VERSIONS } from '#wire/versions.ts'
@@ -52,7 +53,7 @@ export async function openExchange(
     connection.send(request)
     const response = await waiting.promise.finally(() => timer.cancel())
     if (response[0] === RESULT) return response.subarray(1)
-    throw new Fault('door/refused-request', `${address} says: ${fromUtf8(response.subarray(1))}`, { address })
+    throw new Fault('door/refused-request', `${address} says: ${goText(response.subarray(1))}`, { address })
   }
 }
 

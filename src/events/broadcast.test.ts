@@ -59,3 +59,14 @@ test('an owner for whom too many events wait is given up, and nobody else', asyn
   assert.equal(told.get('y')?.length, events)
   assert.ok(order.length < eventLimits.waitingEventsMax.value / 10, 'the rest is dropped')
 })
+
+test('if too many events wait for all owners together, those with the most are given up', async () => {
+  const { clock, told, gone, broadcast } = rig()
+  const owners = Array.from({ length: 40 }, (_, i) => String.fromCharCode(0x100 + i))
+  const ids = [...owners.flatMap((owner) => idsOf(owner, 1_000)), 'y']
+  const events = Math.ceil((1.2 * eventLimits.allWaitingEventsMax.value) / ids.length)
+  for (let i = 0; i < events; i++) broadcast(ids, utf8('.'), 0)
+  await clock.advance(1)
+  assert.ok(gone.size > 0 && gone.size < 10, `${gone.size} are given up`)
+  assert.equal(told.get('y')?.length, events)
+})

@@ -18,6 +18,7 @@ const SORTED_PER_TURN_MAX = 20_000
  */
 const SHARE_MAX = 25
 const WAITING_MAX = eventLimits.waitingEventsMax.value
+const ALL_WAITING_MAX = eventLimits.allWaitingEventsMax.value
 
 export type Broadcast<Id, At> = (ids: readonly Id[], result: Uint8Array, at: At) => void
 
@@ -63,18 +64,28 @@ export function createBroadcast<Id, At>(
   let room = perTurn
   let sortRoom = SORTED_PER_TURN_MAX
   let isPlanned = false
+  let allWaiting = 0
 
   const queue = (id: Id, event: Waiting<Id, At>): void => {
     const owner = ownerOf(id)
     if (owner === undefined) return
     const last = { id, event, next: undefined }
     const line = lines.get(owner)
-    if (line === undefined) return void lines.set(owner, { first: last, last, length: 1 })
-    line.last.next = last
-    line.last = last
-    if (++line.length <= WAITING_MAX) return
+    if (line === undefined) lines.set(owner, { first: last, last, length: 1 })
+    else {
+      line.last.next = last
+      line.last = last
+      if (++line.length > WAITING_MAX) giveUp([owner, line])
+    }
+    if (++allWaiting > ALL_WAITING_MAX)
+      giveUp([...lines].reduce((a, b) => (b[1].length > a[1].length ? b : a)))
+  }
+  const giveUp = ([owner, line]: [unknown, Line<Id, At>]): void => {
     lines.delete(owner)
-    behind(id)
+    allWaiting -= line.length
+    // Its last consumers may be closed, while others still wait.
+    for (let one = line.first; one !== undefined; one = one.next)
+      if (ownerOf(one.id) !== undefined) return behind(one.id)
   }
   const sort = (): void => {
     for (let event = fresh[0]; event !== undefined && sortRoom > 0; event = fresh[0], sortRoom--)
@@ -86,6 +97,7 @@ export function createBroadcast<Id, At>(
       const { id, event, next } = line.first
       line.first = next
       line.length--
+      allWaiting--
       if (ownerOf(id) !== undefined) tell(id, event.result, event.at)
     }
     lines.delete(owner)

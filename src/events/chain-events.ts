@@ -103,6 +103,8 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
   let renewedAtNumber = Number.NEGATIVE_INFINITY
   const resuming = new Room(RESUMING_MAX)
 
+  /** The logs of a block share their lists of consumers. */
+  const entriesOf = new WeakMap<readonly string[], readonly (Entry | undefined)[]>()
   const broadcast = createBroadcast<Entry | undefined, Cursor>(clock, {
     ownerOf: (entry) => entry?.owner,
     tell: (entry, result, at) => entry?.tell(result, at),
@@ -118,7 +120,8 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
     {
       tell({ ids, result, event, logIndex = 0 }) {
         metrics.events.add(ids.length)
-        const entries = ids.map((id) => consumers.get(id))
+        const entries = entriesOf.get(ids) ?? ids.map((id) => consumers.get(id))
+        entriesOf.set(ids, entries)
         broadcast(entries, utf8(result), { ...event, logIndex })
       },
       lose({ ids, why }) {

@@ -27,6 +27,12 @@ export const eventLimits = {
     what: 'notifications of one WebSocket that wait for their turn',
     over: 'it is closed with code 1013',
   },
+  allWaitingEventsMax: {
+    value: 2 ** 21,
+    unit: 'records',
+    what: 'notifications of all WebSockets that wait for their turn',
+    over: 'the one with the most is closed with code 1013',
+  },
   heldEventsBytesMax: {
     value: 16 * 1024 * 1024, // what one subscription may have missed, with its cursors, fits twice
     unit: 'bytes',

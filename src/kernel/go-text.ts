@@ -1,4 +1,4 @@
-/** Text as Go reads it, for answers that must be geth's. */
+/** Text as Go reads it, for answers that must be geth's, and for bytes from outside that may be no UTF-8. */
 import { fromUtf8 } from './bytes.ts'
 
 /** U+FFFD for each byte that is not part of a character. A TextDecoder has one for several such bytes. */

@@ -7,7 +7,7 @@ import type { Chunks } from '#kernel/chunks.ts'
 import type { ClientKey } from '#kernel/client/room.ts'
 import { TransientMap } from '#kernel/transient-map.ts'
 import type { Clock } from '#ports/clock.ts'
-import type { Connection } from '#ports/net/transport.ts'
+import { type Connection, MESSAGE_BYTES_MAX } from '#ports/net/transport.ts'
 import { encodeToPort, type Refusal, type ToCaller } from '#wire/link.ts'
 import { createAnswerCollector, type LinkAnswer, type Piece } from '#wire/link-answer.ts'
 import { createHeadMemo, type LinkHead } from '#wire/link-head.ts'
@@ -17,6 +17,8 @@ import { callerLimits, portLimits } from './limits.ts'
 
 const REQUESTS_PER_LINK_MAX = callerLimits.linkRequestsMax.value
 const WINDOW_BYTES = portLimits.linkWindowBytesMax.value
+/** A body may grow when it is written again for a master. The rest of a message is short. */
+const BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 65_536
 const IDS = 4_294_967_296
 /** Earlier versions of the link refuse a request that names its client. */
 const VERSION_OF_CLIENTS = 7
@@ -120,7 +122,8 @@ export function createRequests(
   const ask: Ask = (request, asker) => {
     // The choice of this link may be older than its loss.
     if (ended) return Promise.resolve({ kind: 'lost' })
-    if (count() >= REQUESTS_PER_LINK_MAX) return Promise.resolve({ kind: 'refused', why: 'overloaded' })
+    if (count() >= REQUESTS_PER_LINK_MAX || request.body.length > BODY_BYTES_MAX)
+      return Promise.resolve({ kind: 'refused', why: 'overloaded' })
     const id = nextId
     nextId = (nextId + 1) % IDS
     const { promise, resolve } = Promise.withResolvers<Outcome>()

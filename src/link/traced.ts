@@ -1,5 +1,5 @@
 /** A span of a member for each request that brings the `traceparent` of its gateway. */
-import { fromUtf8 } from '#kernel/bytes.ts'
+import { goText } from '#kernel/go-text.ts'
 import type { Tracer } from '#ports/trace/tracer.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { LinkRequest } from '#wire/link.ts'
@@ -13,7 +13,7 @@ const LOOKED_AT_BYTES = 4_096
  * any number of names.
  */
 export function nameOf(body: Uint8Array): string {
-  const text = fromUtf8(body.subarray(0, LOOKED_AT_BYTES)).trimStart()
+  const text = goText(body.subarray(0, LOOKED_AT_BYTES)).trimStart()
   if (text.startsWith('[')) return 'batch'
   const method = /"method"\s*:\s*"(\w+)"/.exec(text)?.[1] ?? ''
   return methodOf(method) === undefined ? 'other' : method

@@ -126,7 +126,7 @@ function answerPost<R extends RpcHttpRequest>(
 function isBlank(body: Uint8Array): boolean {
   for (let i = 0; i < body.length; i++) {
     const byte = body[i] as number
-    if (byte !== 32 && (byte < 9 || byte > 13)) return false
+    if (byte !== 32 && byte !== 9 && byte !== 10 && byte !== 13) return false
   }
   return true
 }

@@ -113,6 +113,18 @@ test('a silent gateway is left for the next one, and a request does not wait for
   assert.equal((await connection.request('eth_chainId')).error?.code, -32002)
 })
 
+test('a gateway that is cut off from its cluster is left for the next one', async (t) => {
+  const left = Promise.withResolvers<string>()
+  const { next } = await rig(t, { silenceMs: 200, onDisconnect: left.resolve })
+  const probe = await next()
+  assert.equal(probe.method, 'eth_blockNumber')
+  const heard = t.mock.fn()
+  probe.socket.on('message', heard)
+  probe.refuse(-32005)
+  assert.match(await left.promise, /a$/)
+  assert.equal(heard.mock.callCount(), 0, 'at once, and not after a further probe')
+})
+
 test('a poll of a filter is not repeated, because its lost answer may have had changes', async (t) => {
   const { connection, next } = await rig(t)
   const polled = connection.request('eth_getFilterChanges', ['0x1'])

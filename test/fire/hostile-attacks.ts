@@ -1,7 +1,6 @@
 /** The attacks of the hostile run. Each sends so many requests to one process, and judges the answers. */
 import { messageOf } from '#kernel/fault.ts'
 import type { Prng } from '#kernel/prng.ts'
-import { post } from '#test/support/json-rpc.ts'
 import { createHostile, type HostileRequest, wrongAnswer } from './hostile-bodies.ts'
 import type { HostileCall, HostileCalls } from './hostile-calls.ts'
 import { openHostileSocket } from './hostile-socket.ts'
@@ -111,11 +110,13 @@ export async function subscriptions(
 /** Over HTTP and a WebSocket in turns. */
 export async function bombs(requests: number, { url, calls, violations, count }: Siege): Promise<void> {
   const byHttp = async (text: string): Promise<string> => {
-    const response = await post(url, text, { connection: 'close' })
-    const answer = await response.text()
-    const wrong = wrongAnswer(response.status, response.headers.get('content-type') ?? '', answer, false)
+    const connection = await openRaw(Number(new URL(url).port))
+    const { status, contentType, body } = await connection
+      .post(Buffer.from(text), 'application/json')
+      .finally(connection.close)
+    const wrong = wrongAnswer(status, contentType, body, false)
     if (wrong !== undefined) throw new Error(wrong)
-    return answer
+    return body
   }
   const bySocket = async (text: string): Promise<string> => {
     const socket = await openHostileSocket(url, violations)

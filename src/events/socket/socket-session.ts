@@ -192,8 +192,8 @@ export class SocketSession {
   #send(message: Parts): void {
     if (message.length === 0 || this.#isClosed) return
     this.#flush()
+    this.#notifiedBytes = Math.min(this.#notifiedBytes, this.#socket.unreadBytes())
     this.#socket.send(message)
-    this.#notifiedBytes = 0
   }
 
   #notify(notification: Parts): void {

@@ -77,10 +77,18 @@ export function createSocketSubscriptions({
   let heldBytes = 0
   /** Ids of the traceChain subscriptions that have not told their last block. */
   const tracing = new Set<string>()
-  const hold = (notification: Parts, waiting: Parts[]): void => {
+  /** Subscriptions that resume. One is `crowded` if its replay did not fit beside the others. */
+  const replays = new Map<string, 'running' | 'crowded'>()
+  const hold = (id: string, notification: Parts, waiting: Parts[]): void => {
+    if (replays.get(id) === 'crowded') return
     waiting.push(notification)
     heldBytes += sizeOf(notification)
-    if (heldBytes > HELD_BYTES_MAX) lost('behind')
+    if (heldBytes <= HELD_BYTES_MAX) return
+    if (!replays.has(id)) return lost('behind')
+    // Closing would not help: the client would resume all of them together again.
+    replays.set(id, 'crowded')
+    letGo(id)
+    held.set(id, [])
   }
   const letGo = (id: string): readonly Parts[] => {
     const waiting = held.get(id) ?? []
@@ -116,7 +124,7 @@ export function createSocketSubscriptions({
         result === NO_EVENT ? [startOf('drover_cursor', id), after] : [before, result, after]
       const waiting = held.get(id)
       if (waiting === undefined) send(notification)
-      else hold(notification, waiting)
+      else hold(id, notification, waiting)
     }
     const consumer = { tell, lost, owner: open, client: gate.client, wantsCursors: cursor !== undefined }
     const stop = typeof cursor === 'string' ? () => events.close(id) : begin(id, wanted, consumer)
@@ -166,11 +174,14 @@ export function createSocketSubscriptions({
   }
   const resume = async (id: string, wanted: ChainWish, consumer: Consumer, text: string): Promise<void> => {
     const cursor = cursorIn(text)
+    replays.set(id, 'running')
     const outcome = cursor && (await events.resume(id, interestOf(wanted), consumer, cursor))
-    if (outcome === 'resumed') return
+    const isCrowded = replays.get(id) === 'crowded'
+    replays.delete(id)
+    if (outcome === 'resumed' && !isCrowded) return
     end(id)
     const finalized = events.finalized()
-    if (outcome === 'later' || finalized === undefined)
+    if (outcome === 'later' || isCrowded || finalized === undefined)
       throw failed('limit', 'this cursor cannot be served now, try again')
     throw unknownCursor(finalized)
   }

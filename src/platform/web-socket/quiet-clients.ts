@@ -2,6 +2,8 @@
 import { webSocketLimits } from './limits.ts'
 
 const QUIET_MS_MAX = webSocketLimits.quietTimeMaxMs.value
+/** Thousands of clients that came together would otherwise be asked together, and delay a block. */
+const PINGS_PER_SWEEP_MAX = 500
 
 export interface QuietClient {
   readonly ping: () => void
@@ -11,6 +13,7 @@ export interface QuietClient {
    * answer.
    */
   readonly unreadBytes: () => number
+  /** Or when it was asked. */
   heardMs: number
   isAsked: boolean
   unreadBefore: number
@@ -18,14 +21,15 @@ export interface QuietClient {
 
 /** Each second or so. */
 export function sweep(clients: Iterable<QuietClient>, nowMs: number): void {
+  let pings = 0
   for (const client of clients) {
     const unread = client.unreadBytes()
     if (unread < client.unreadBefore) hear(client, nowMs)
     client.unreadBefore = unread
     if (nowMs < client.heardMs + QUIET_MS_MAX) continue
-    if (nowMs >= client.heardMs + 2 * QUIET_MS_MAX) client.cut()
-    else if (!client.isAsked) {
-      client.isAsked = true
+    if (client.isAsked) client.cut()
+    else if (pings++ < PINGS_PER_SWEEP_MAX) {
+      Object.assign(client, { isAsked: true, heardMs: nowMs })
       client.ping()
     }
   }

@@ -74,11 +74,15 @@ export function createLogs(): Audience<LogCriteria> {
     },
     tell({ block, isRemoved }, json, isDue) {
       const told: Told[] = []
+      // A thousand logs may each go to ten thousand consumers, so logs with the same groups share their list.
+      const lists = new Map<string, readonly string[]>()
       for (const log of logsIn(json)) {
         const named = [...(byAddress.get(log.address) ?? []), ...(byAddress.get(ANY_ADDRESS) ?? [])]
         const wanting = named.filter((group) => matches(group, log, block.number))
         if (wanting.length === 0) continue
-        const ids = wanting.flatMap((group) => [...group.ids].filter(isDue))
+        const key = wanting.map((group) => group.ids.values().next().value).join()
+        const ids = lists.get(key) ?? wanting.flatMap((group) => [...group.ids].filter(isDue))
+        lists.set(key, ids)
         told.push({
           ...{ ids, result: JSON.stringify({ ...log, removed: isRemoved }) },
           logIndex: Number(log.logIndex),

@@ -272,6 +272,11 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
       failures.count()
     },
   })
+  /** The server answers with 500, and knows no log. */
+  const logBug = (thrown: unknown, { signal }: Parameters<HttpHandler>[0]): never => {
+    if (!signal.aborted) log.error('a request failed', { error: messageOf(thrown), code: faultCode(thrown) })
+    throw thrown
+  }
   const gateway: Gateway = {
     isReady: () => head.isReady(),
     status: () =>
@@ -294,7 +299,14 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     metrics,
     takeTopics: () => topics.take(),
     pushStatus: push.add,
-    handle: (request) => edge.http(request),
+    handle(request) {
+      try {
+        const response = edge.http(request)
+        return response instanceof Promise ? response.catch((thrown) => logBug(thrown, request)) : response
+      } catch (thrown) {
+        return logBug(thrown, request)
+      }
+    },
     sockets: {
       isCurrent: front && (async (signal) => (await router.head(0, { signal })) !== undefined),
       answer: (body, asker) => edge.socket(body, asker),

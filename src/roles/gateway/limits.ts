@@ -115,8 +115,8 @@ export const gatewayLimits = {
   forwardedBytesMax: {
     value: 64 * 1024 * 1024,
     unit: 'bytes',
-    what: 'answers of masters and upstreams to the reads of one body',
-    over: 'its further forwarded reads are refused with -32003',
+    what: 'answers of masters and upstreams to the reads of one body, and as much for the changes of its filters',
+    over: 'its further such calls are refused with -32003',
   },
   forwardHedgeMs: {
     value: 250,

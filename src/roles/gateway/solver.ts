@@ -21,7 +21,7 @@ import {
 import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { readParams } from '#rpc/decode/params.ts'
 import type { Filters } from './filters/filters.ts'
-import { createLogCallMaker, readsFilterLogs, settleFilterCall } from './filters/settle.ts'
+import { createLogCallMaker, readsFilterLogs, settleFilterCalls } from './filters/settle.ts'
 import { type Forwarded, TOO_LARGE, type ToForward } from './forward/ask-master.ts'
 import type { Forward } from './forward/forward.ts'
 import type { Glance } from './forward/glance.ts'
@@ -230,6 +230,7 @@ class Run {
   readonly #toReplicas: readonly Call[]
   #head: Promise<HeadContext | undefined> | undefined
   #forwardedBytes = 0
+  #filterCalls: ReturnType<typeof settleFilterCalls> | undefined
 
   constructor(parts: Parts, limits: Limits, bound: Promise<Routed> | undefined, toReplicas: readonly Call[]) {
     this.#parts = parts
@@ -241,12 +242,11 @@ class Run {
   settle(call: Call): Promise<Settled> | Settled {
     if (call.where === 'replica') return this.#fromReplica(call)
     if (call.where === 'gateway') return this.#ownAnswer(call)
-    if (call.where === 'filter')
-      return settleFilterCall(call, {
-        ...this.#limits,
-        filters: this.#parts.filters,
-        bound: () => this.#headOfBody(),
-      })
+    if (call.where === 'filter') {
+      const bound = () => this.#headOfBody()
+      this.#filterCalls ??= settleFilterCalls({ ...this.#limits, filters: this.#parts.filters, bound })
+      return this.#filterCalls(call)
+    }
     const { transactions } = this.#parts
     switch (call.method) {
       case 'eth_sendRawTransaction':

@@ -89,12 +89,15 @@ Run it on the replica's machine, as the replica's user. With --feed, new masters
     runRounds(values, async (task) => {
       if (values.sync) await syncReplica(values, operands, task)
       else setPriority(Math.max(LOWEST_PRIORITY, getPriority()))
-      await create(values, task)
-      if (values.keep === undefined) return
-      await pruneAndSay({ keep: values.keep }, task).catch((thrown: unknown) => {
-        if (faultCode(thrown) !== 'snapshot/busy') throw thrown
-        say(`nothing is pruned this time: ${messageOf(thrown)}`)
-      })
+      const faults: Fault[] = []
+      await noting(faults, create(values, task))
+      // Also after a failure, whose chunks may have filled the disk.
+      if (values.keep !== undefined && !task.scope.signal.aborted)
+        await pruneAndSay({ keep: values.keep }, task).catch((thrown: unknown) => {
+          if (faultCode(thrown) !== 'snapshot/busy' && faults.length === 0) throw thrown
+          say(`nothing is pruned this time: ${messageOf(thrown)}`)
+        })
+      if (faults[0] !== undefined) throw faults[0]
     }),
 })
 

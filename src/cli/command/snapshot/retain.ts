@@ -21,6 +21,8 @@ import { createApplierMetrics } from '#roles/applying/metrics.ts'
 import { decodeCheckpoint } from '#roles/master/publish/checkpoint.ts'
 import { judgeByRecords, positionAt, recordsBetween } from '#roles/snapshots/repository/joining.ts'
 import { lockRepository } from '#roles/snapshots/repository/lock.ts'
+import { blobsOfClient } from '#roles/snapshots/repository/prune.ts'
+import type { ClientCopy } from '#roles/snapshots/repository/repository.ts'
 import { verify } from '#roles/snapshots/repository/verify.ts'
 import type { Blob } from '#state/chunks/chunk.ts'
 import type { Manifest } from '#state/chunks/manifest.ts'
@@ -181,11 +183,12 @@ async function reasonsToKeep(
   if (faults[0] !== undefined) throw faults[0]
   const reasons = kept.map((one): [string, number] => [`snapshot ${shortId(one)}`, one.position])
   reasons.push(['--retain-age', await positionAt(feed, Date.now() - retainAgeMs)])
-  for (const [name, atMs] of new Map(
-    found
-      .toReversed()
-      .map((copy) => [copy.name, Math.min(copy.takenAtMs, copy.head?.atMs ?? copy.takenAtMs)]),
-  ))
+  const isThere = await repository.stock()
+  for (const [name, copies] of Map.groupBy(found, (copy) => copy.name)) {
+    // A restore falls back to an older copy too.
+    const copy = copies.find((one) => blobsOfClient(one).every(isThere)) ?? (copies.at(-1) as ClientCopy)
+    const atMs = Math.min(copy.takenAtMs, copy.head?.atMs ?? copy.takenAtMs)
     reasons.push([`the newest copy "${name}" of a client`, await positionAt(feed, atMs - CLIENT_MARGIN_MS)])
+  }
   return reasons
 }

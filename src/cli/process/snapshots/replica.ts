@@ -4,7 +4,7 @@ import { openFolderFiles } from '#platform/objects/folder.ts'
 import { firstOf } from '#ports/abort.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
 import type { Scope } from '#ports/scope.ts'
-import { type KeyValue, reading } from '#ports/storage/key-value.ts'
+import type { KeyValue } from '#ports/storage/key-value.ts'
 import { type ReplicaOptions, servingOf } from '#roles/answering/options.ts'
 import type { CopyOptions } from '#roles/copying/options.ts'
 import { snapshotLimits } from '#roles/snapshots/limits.ts'
@@ -13,7 +13,6 @@ import { giveObjects } from '#roles/snapshots/repository/peer.ts'
 import { type FoldParts, keepFolding } from '#roles/snapshots/restore/fold.ts'
 import { type BaseParts, keepBase } from '#roles/snapshots/restore/keep-base.ts'
 import { restoreIfNeeded, restoreStore } from '#roles/snapshots/restore/restore.ts'
-import { readMark } from '#state/base/copy-mark.ts'
 import type { Manifest } from '#state/chunks/manifest.ts'
 import type { Board } from '#state/progress/board.ts'
 import { inSnapshot, type Store } from '#state/store.ts'
@@ -80,7 +79,7 @@ export function startApplierPart(
 /** Returns the answers to peers. */
 export function startCopierPart(
   options: Settings,
-  parts: Parts & Pick<BaseParts, 'onStalled'> & { readonly openStore: () => Store; readonly copy: KeyValue },
+  parts: Parts & Pick<BaseParts, 'onStalled'> & { readonly openStore: () => Store },
   scope: Scope,
 ): StateHandlers {
   const [base, files] = [
@@ -93,13 +92,15 @@ export function startCopierPart(
       const wanted = hearWanted(scope)
       const pausesMax = snapshotLimits.peerSlotPausesMax.value
       const repository = await openReplicaRepository({ ...options, pausesMax }, parts, signal)
-      // Only an option makes a replica give up its copy.
-      const mayLeaveCopy = () => options.snapshots.length > 0 || reading(parts.copy, readMark) === undefined
       do await parts.clock.sleep(LOOK_EVERY_MS, signal)
       while (parts.board.sequence() === 0)
       const store = parts.openStore()
       if (store.hasHoles())
-        await keepBase(options, { ...parts, store, base, repository, wanted, mayLeaveCopy }, signal)
+        await keepBase(
+          { ...options, keepsCopy: options.snapshots.length === 0 },
+          { ...parts, store, base, repository, wanted },
+          signal,
+        )
     })
   return giveObjects(base.first, files, parts.clock)
 }

@@ -16,6 +16,7 @@ import type { StoreWriter } from '#state/store.ts'
 import { createChainBuilder, makeAddress, type NextBlock } from '#state/testing/frame-builder.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { stored } from '#state/testing/stored.ts'
+import { keepRemoved } from '#state/progress/removed-blocks.ts'
 import { encodeFrame } from '#wire/frame.ts'
 import type { RequestContext } from './answer-body.ts'
 import { type Answered, type AnswererOptions, createAnswerer, WAIT_MS_MAX } from './answerer.ts'
@@ -621,6 +622,22 @@ test('a block that was reorganised away is answered by its hash, in the state th
   assert.match(textOf(refused as Item), /"code":-32000,"message":"hash is not currently canonical"/)
   const [raw] = await items(call('debug_getRawHeader', { blockHash: hash, requireCanonical: true }))
   assert.equal(result(raw as Item), toHex(gone.block.header.rlp), 'geth does not look at it there')
+})
+
+test('the logs of a removed block above a shorter branch are answered, unless it follows the head', async () => {
+  const { add, grow, write, commit, items } = replica()
+  add()
+  const join = add()
+  const [first, second] = [add(), add({ logs: [[{ address: ALICE, topics: [], data: new Uint8Array(1) }]] })]
+  write((writer) => {
+    for (const { block } of [second, first])
+      keepRemoved(writer, block.header, encodeFrame(writer.undo(), stored))
+  })
+  const logs = async () =>
+    textOf((await items(call('eth_getLogs', { blockHash: second.block.header.hash })))[0] as Item)
+  assert.match(await logs(), /unknown block/)
+  commit(grow({ parent: join, extra: 'instead', accounts: [] }))
+  assert.match(await logs(), /"blockNumber":"0x4"/)
 })
 
 test('while nothing is final, safe and finalized are what geth makes of them', async () => {

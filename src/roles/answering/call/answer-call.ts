@@ -21,7 +21,7 @@ import {
   TimeOver,
   TooHeavy,
 } from '#roles/answering/view/answer-context.ts'
-import { forwardedRequest } from './forwarded-request.ts'
+import { forwardedRequest, plainRequest } from './forwarded-request.ts'
 import { refuseUnserved } from './outside-part.ts'
 import type { Handler, Methods } from './handler.ts'
 import { type Cursor, type Paging, ResultPage } from '#roles/answering/view/result-page.ts'
@@ -106,7 +106,7 @@ function outsideItsPart(call: Call, context: AnswerContext): Answered {
   return forward(
     call,
     { error: { code: CODE.limit, message } },
-    part === 'all' ? forwardedRequest(call, context) : call.requestText,
+    part === 'all' ? forwardedRequest(call, context) : plainRequest(call),
   )
 }
 
@@ -115,7 +115,7 @@ function elsewhere(call: Call): Answered {
   if (method === undefined) return failure(call, unknownMethod(call))
   if (method.where === 'filter') return failure(call, FILTERS_ELSEWHERE)
   // The other methods of the table need an execution client. The gateway may have a master to ask.
-  return forward(call, { error: NO_CLIENT }, call.requestText)
+  return forward(call, { error: NO_CLIENT }, plainRequest(call))
 }
 
 /** Runs the handler in the body's view. A call about a non-canonical block runs in the view of its branch. */

@@ -17,7 +17,7 @@ const snapshot = {
 const AT = { number: '0x14', hash: ref(20).hash }
 
 const asked = (method: string, ...params: unknown[]): unknown => {
-  const request = { jsonrpc: '2.0', id: 7, method, params }
+  const request = { jsonrpc: '2.0', id: 7, method, params, at: null, held: 'says the user' }
   const call = { idText: '7', method, params, requestText: JSON.stringify(request), notification: false }
   const { jsonrpc: _, id, method: same, ...rest } = JSON.parse(forwardedRequest(call, { head, snapshot }))
   assert.deepEqual([id, same], [7, method])

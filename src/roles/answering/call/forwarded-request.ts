@@ -16,16 +16,22 @@ import type { AnswerContext } from '#roles/answering/view/answer-context.ts'
 
 type View = Pick<AnswerContext, 'head' | 'snapshot'>
 
-export function forwardedRequest({ idText, method, params, requestText }: Call, view: View): string {
+/** Not the user's own text, which could have the fields `at` and `held`. */
+export function plainRequest({ idText, method, params }: Call): string {
+  return JSON.stringify({ jsonrpc: '2.0', id: JSON.parse(idText) as unknown, method, params })
+}
+
+export function forwardedRequest(call: Call, view: View): string {
+  const { idText, method, params } = call
   const block = methodOf(method)?.block
-  if (block === undefined || (params !== undefined && !Array.isArray(params))) return requestText
+  if (block === undefined || (params !== undefined && !Array.isArray(params))) return plainRequest(call)
   const given = (params ?? []) as unknown[]
   const place = pinned(given[block.index], block, view)
   const called = { jsonrpc: '2.0', id: JSON.parse(idText) as unknown, method }
   if (place === undefined)
     return isHeld(given[block.index], block, view)
       ? JSON.stringify({ ...called, params: given, held: true })
-      : requestText
+      : plainRequest(call)
   const withPlace = Array.from({ length: Math.max(given.length, block.index + 1) }, (_, i) =>
     i === block.index ? place : given[i],
   )

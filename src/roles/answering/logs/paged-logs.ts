@@ -131,11 +131,13 @@ function backToChain(
 /** A snapshot whose chain has this block. */
 function chainOf(context: AnswerContext, block: BlockRef): Snapshot {
   const { snapshot, head } = context
-  if (block.number > head.head.number) throw failed('limit', 'this cursor cannot be served now, try again')
-  if (snapshot.hashAt(block.number) === block.hash) return snapshot
+  const isAbove = block.number > head.head.number
+  if (!isAbove && snapshot.hashAt(block.number) === block.hash) return snapshot
   const branch = branchTo(block.hash, head.head, context)
-  if (branch?.head.number !== block.number) throw unknownCursor(head.finalized)
-  return branch.snapshot
+  if (branch?.head.number === block.number) return branch.snapshot
+  throw isAbove
+    ? failed('limit', 'this cursor cannot be served now, try again')
+    : unknownCursor(head.finalized)
 }
 
 /** The last block of both chains, at most as high as `number`. Branches have a limited length. */

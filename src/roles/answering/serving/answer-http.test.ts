@@ -99,6 +99,8 @@ test('what is no JSON-RPC request is refused as geth refuses it', async () => {
     assert.deepEqual(pick(await ask({ method })), [405, 'method not allowed'])
   for (const empty of ['', ' \r\n']) assert.deepEqual(pick(await ask({ body: utf8(empty) })), [200, ''])
   assert.equal(asked.length, 0)
+  await ask({ body: utf8('\f') })
+  assert.equal(asked.length, 1, 'a form feed is no white space in JSON')
   for (const type of ['application/json; charset=utf-8', 'application/json-rpc', 'application/jsonrequest'])
     assert.equal((await edge([answered('1')]).ask({ headers: { 'content-type': type } })).status, 200)
 })

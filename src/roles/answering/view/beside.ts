@@ -23,9 +23,9 @@ export interface Branch {
 }
 
 /**
- * The branch that ends in this block. Undefined if it is not kept, or not below the head that is served: a
- * block that is on its way is not served before its time. Neither is a branch that too few masters have
- * confirmed.
+ * The branch that ends in this block. Undefined if it is not kept, or on its way: a block is not served before
+ * its time. Neither is a branch that too few masters have confirmed. Above the served head there are only the
+ * blocks that a reorganisation to a shorter branch has removed.
  */
 export function branchTo(hash: BlockHash, served: BlockRef, reads: Reads): Branch | undefined {
   const frames = framesTo(hash, served.number, reads)
@@ -62,10 +62,15 @@ function framesTo(
     }))
     const frame = kept?.frame as Frame
     const { number, parentHash } = frame.block.header
-    if (number > headNumber) return undefined
+    if (number > headNumber && !wasRemoved(snapshot, at)) return undefined
     frames.push(frame)
-    if (snapshot.numberOf(parentHash) === number - 1) return frames.reverse()
+    if (snapshot.numberOf(parentHash) === number - 1)
+      return number > headNumber ? undefined : frames.reverse()
     at = parentHash
   }
   return undefined
+}
+
+function wasRemoved(snapshot: Snapshot, hash: BlockHash): boolean {
+  return snapshot.numberOf(hash) === undefined && removedFrame(snapshot, hash) !== undefined
 }

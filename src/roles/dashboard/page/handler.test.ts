@@ -119,16 +119,17 @@ test('with a token, a program sends it and a browser keeps a cookie; all others 
   const host = 'drover.example:8700'
   const read = async (headers: HttpRequest['headers'], target = '/status.json'): Promise<number> =>
     (await page.ask({ target, headers: { host, ...headers } })).status
-  const type = (token: string) =>
+  const type = (token: string, body = utf8(`token=${encodeURIComponent(token)}`)) =>
     page.ask({
       ...{ method: 'POST', target: '/login', headers: { host } },
-      body: utf8(`token=${encodeURIComponent(token)}`),
+      body,
     })
   assert.deepEqual([await read({}), await read({}, '/'), await read({}, '/stream')], [401, 401, 401])
   assert.equal(await read({ authorization: `Bearer ${TOKEN}` }), 200)
   assert.equal(await read({ authorization: 'Bearer wrong' }), 401)
   assert.equal((await type('wrong')).status, 401)
   assert.equal((await type('%')).status, 401)
+  assert.equal((await type('', Uint8Array.of(0xff))).status, 401)
   const { status, headers } = await type(TOKEN)
   assert.deepEqual([status, headers['location']], [303, '/'])
   assert.match(headers['set-cookie'] ?? '', /; HttpOnly; Secure; SameSite=Strict$/)

@@ -4,7 +4,8 @@
  * logins, and a new token ends all visits.
  */
 import { keccak256 } from '#core/keccak.ts'
-import { fromUtf8, toHex, utf8 } from '#kernel/bytes.ts'
+import { toHex, utf8 } from '#kernel/bytes.ts'
+import { goText } from '#kernel/go-text.ts'
 import type { HttpRequest, HttpResponse } from '#ports/net/http.ts'
 import { isSameProof } from '#wire/door/handshake.ts'
 
@@ -41,7 +42,7 @@ function digestOf(text: string): Uint8Array {
 
 /** The one field of the form. */
 function typedIn(body: Uint8Array): string | undefined {
-  const value = /^token=([^&]*)$/.exec(fromUtf8(body))?.[1]
+  const value = /^token=([^&]*)$/.exec(goText(body))?.[1]
   try {
     return value && decodeURIComponent(value.replaceAll('+', ' ')).trim()
   } catch {

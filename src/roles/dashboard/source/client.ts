@@ -61,8 +61,8 @@ export function followClient({ client, time, had }: ClientSource, scope: Scope):
 }
 
 async function blockAt(client: ChainClient, method: string, which: string): Promise<HeardBlock | undefined> {
-  const block = (await client.call(method, [which, false])) as RpcBlock | null
-  if (block === null) return undefined
+  const block = (await client.call(method, [which, false])) as RpcBlock | null | undefined
+  if (!block || !Array.isArray(block.transactions)) return undefined
   const { hash, parentHash: parent, transactions, timestamp } = block
   return {
     ...{ number: Number(block.number), hash, parent, transactions: transactions.length },

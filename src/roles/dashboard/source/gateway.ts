@@ -2,7 +2,7 @@
  * Follows a gateway's `/status`: reads it once, then listens to the WebSocket on which the gateway pushes it. When
  * the socket ends, this begins again. So a gateway behind a proxy without WebSockets is polled.
  */
-import { fromUtf8 } from '#kernel/bytes.ts'
+import { goText } from '#kernel/go-text.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
@@ -93,7 +93,7 @@ export async function getText(url: string, http: HttpClient, signal: AbortSignal
       'dashboard/no-page',
       `${url} answers with HTTP ${status}: check the address, which is the --admin-port if the gateway has one`,
     )
-  return fromUtf8(body)
+  return goText(body)
 }
 
 function pageIn(text: string, url: string): GatewayPage {

@@ -127,11 +127,14 @@ class User {
     this.#clock = clock
   }
   /** @param isSent false if the user goes away before the answer */
-  async call(method: string, params: readonly unknown[] = [], isSent = true): Promise<Response> {
+  call(method: string, params: readonly unknown[] = [], isSent = true): Promise<Response> {
+    return this.post({ jsonrpc: '2.0', id: 7, method, params }, isSent)
+  }
+  async post<R>(body: object, isSent = true): Promise<R> {
     const answer = Promise.resolve(
       this.#gateway.handle({
         ...{ method: 'POST', target: '/', headers: { 'content-type': 'application/json' }, remote: '' },
-        body: utf8(JSON.stringify({ jsonrpc: '2.0', id: 7, method, params })),
+        body: utf8(JSON.stringify(body)),
         signal: new AbortController().signal,
       }),
     )
@@ -139,7 +142,7 @@ class User {
     const response = await answer
     if (isSent) response.sent?.()
     await this.#clock.advance(5)
-    return JSON.parse(fromUtf8(wholeBody(response))) as Response
+    return JSON.parse(fromUtf8(wholeBody(response))) as R
   }
   /** Numbers of the blocks whose hashes or logs came, removed ones negative. */
   async poll(id: unknown, isSent = true): Promise<number[]> {
@@ -181,6 +184,27 @@ test('a filter tells each change once, also one that came and went between two p
       [108, -108, 108],
     ],
   )
+  await user.close()
+})
+
+test('a batch that polls one filter twice gets each change once', async () => {
+  const { open, grow } = await rig()
+  const user = await open()
+  const id = (await user.call('eth_newFilter', [{}])).result
+  await grow()
+  const answers = await user.post<Response[]>(
+    [id, '0x1', id, '0x1'].map((one, i) => ({
+      jsonrpc: '2.0',
+      id: i,
+      method: 'eth_getFilterChanges',
+      params: [one],
+    })),
+  )
+  assert.deepEqual(
+    answers.map(({ result, error }) => error?.message ?? (result as []).length),
+    [1, 'filter not found', 0, 'filter not found'],
+  )
+  assert.deepEqual(await user.poll(id), [])
   await user.close()
 })
 

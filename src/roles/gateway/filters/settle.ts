@@ -37,20 +37,49 @@ export function createLogCallMaker({
   }
 }
 
-/** Any other call about a filter. */
-export async function settleFilterCall(call: Call, { filters, ...limits }: Parts): Promise<Settled> {
-  const { method, params, idText } = call
-  const success = (result: string): Settled => (call.notification ? {} : { json: resultText(idText, result) })
+/**
+ * Returns the function for the other calls of one body about filters. Their answers stay in memory until the last
+ * one has come, and a filter's place moves only when they are sent.
+ */
+export function settleFilterCalls(parts: Parts): (call: Call) => Promise<Settled> {
+  const asked = new Map<string, Promise<Settled>>()
+  let bytes = 0
+  const changes = async (call: Call): Promise<Settled> => {
+    const settled = bytes > BODY_BYTES_MAX ? undefined : await settleOne(call, parts)
+    if (settled === undefined || bytes > BODY_BYTES_MAX) return failure(call, TOO_MANY_CHANGES)
+    bytes += typeof settled.json === 'string' ? settled.json.length : 0
+    return settled
+  }
+  return (call) => {
+    if (call.method !== 'eth_getFilterChanges') return settleOne(call, parts)
+    const id = JSON.stringify(call.params ?? null)
+    const settled =
+      asked.get(id)?.then((first) => (first.sent ? { ...success(call, '[]'), sent() {} } : changes(call))) ??
+      changes(call)
+    asked.set(id, settled)
+    return settled
+  }
+}
+
+const BODY_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
+const TOO_MANY_CHANGES = { code: CODE.tooLarge, message: 'response too large' }
+
+function success({ notification, idText }: Call, result: string): Settled {
+  return notification ? {} : { json: resultText(idText, result) }
+}
+
+async function settleOne(call: Call, { filters, ...limits }: Parts): Promise<Settled> {
+  const { method, params } = call
   try {
     switch (method) {
       case 'eth_getFilterChanges': {
         const { json, sent } = await filters.changes(params, limits)
-        return { ...success(json), sent }
+        return { ...success(call, json), sent }
       }
       case 'eth_uninstallFilter':
-        return success(String(await filters.end(params, limits)))
+        return success(call, String(await filters.end(params, limits)))
       default:
-        return success(JSON.stringify(await filters.make(method, params, limits)))
+        return success(call, JSON.stringify(await filters.make(method, params, limits)))
     }
   } catch (thrown) {
     if (thrown instanceof RpcFailure) return failure(call, thrown.error)

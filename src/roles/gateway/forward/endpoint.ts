@@ -69,9 +69,9 @@ export class Endpoint {
         ...{ method: 'POST', headers: { 'content-type': 'application/json' }, body: bodyOf(method, params) },
         ...{ timeoutMs, signal, responseBytesMax: routeLimits.endpointAnswerBytesMax.value },
       })
-      const answer = forwardedOf(responseIn(response))
+      const answer = this.#forwarded(responseIn(response))
       this.#trouble.over()
-      return answer.kind === 'error' ? { ...answer, json: this.#withoutKeys(answer.json) } : answer
+      return answer
     } catch (thrown) {
       if (signal.aborted) return undefined
       if (faultCode(thrown) === undefined) throw thrown
@@ -83,12 +83,17 @@ export class Endpoint {
     }
   }
 
-  /** An error may quote the URL. Its long words count as keys. */
-  #withoutKeys(json: string): string {
-    return [...this.#url.matchAll(/[\w-]{12,}/g)].reduce(
-      (text, [word]) => text.replaceAll(word, HIDDEN),
-      json,
-    )
+  /** An error may quote the URL. Its long words count as keys. @throws Fault gateway/endpoint */
+  #forwarded(response: ClientResponse): Forwarded {
+    const keys = this.#url.match(/[\w-]{12,}/g) ?? ([] as string[])
+    const hide = (_: string, value: unknown): unknown =>
+      typeof value === 'string' ? keys.reduce((text, key) => text.replaceAll(key, HIDDEN), value) : value
+    try {
+      const answer = forwardedOf(response)
+      return answer.kind === 'error' ? { ...answer, json: JSON.stringify(response.error, hide) } : answer
+    } catch (cause) {
+      throw new Fault('gateway/endpoint', 'it answers with JSON that is nested too deeply', {}, { cause })
+    }
   }
 }
 

@@ -106,7 +106,8 @@ function pinnedTo({ head, safe, finalized }: HeadContext, { method, params }: Ca
   if (params !== undefined && !Array.isArray(params)) return params
   const given = (params ?? []) as readonly unknown[]
   const { index } = METHODS[method as (typeof VALUES)[number]].block
-  const block = { latest: head, safe, finalized }[String(given[index] ?? 'latest')]
+  const tags = new Map<unknown, typeof safe>(Object.entries({ latest: head, safe, finalized }))
+  const block = tags.get(given[index] ?? 'latest')
   if (block === undefined) return params
   return Array.from({ length: Math.max(given.length, index + 1) }, (_, i) =>
     i === index ? { blockHash: block.hash } : given[i],

@@ -76,8 +76,8 @@ export function createCalls(
         asked.fail(
           new Fault('master/client-garbled', `the execution client sent no JSON-RPC: ${text.slice(0, 200)}`),
         )
-      else
-        asked.settle(response.error === undefined ? { result: response.result } : { error: response.error })
+      // Some proxies send `"error":null` beside a result.
+      else asked.settle(response.error ? { error: response.error } : { result: response.result })
     },
     loseAll(fault) {
       for (const call of pending.values()) call.fail(fault)
@@ -89,7 +89,25 @@ export function isTimeout(thrown: unknown): boolean {
   return faultCode(thrown) === 'master/client-timeout' || faultCode(thrown) === 'net/timeout'
 }
 
-function parse(text: string): { id?: number; result?: unknown; error?: RpcError } | undefined {
+/** Undefined for the answer to a call. Such an answer may quote any text of a user, so a search does not decide. */
+export function notificationIn(text: string): { readonly result: unknown } | undefined {
+  if (text.length > NOTIFICATION_CHARACTERS_MAX || !text.includes('"eth_subscription"')) return undefined
+  const { method, params } = parse(text) ?? {}
+  return method === 'eth_subscription' ? { result: params?.result } : undefined
+}
+
+/** Of a header or a hash. */
+const NOTIFICATION_CHARACTERS_MAX = 16_384
+
+interface Message {
+  readonly id?: number
+  readonly result?: unknown
+  readonly error?: RpcError | null
+  readonly method?: unknown
+  readonly params?: { readonly result?: unknown } | null
+}
+
+function parse(text: string): Message | undefined {
   try {
     const value: unknown = JSON.parse(text)
     return typeof value === 'object' && value !== null ? value : undefined

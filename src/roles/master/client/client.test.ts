@@ -92,6 +92,13 @@ test('a call gets its own answer, a refusal names the method', async () => {
   assert.deepEqual(await client.ask('bad', []), { error: { code: -32000, message: 'no' } })
 })
 
+test('an answer is no new head, whatever it quotes, and an error of null is no error', async () => {
+  const error = { code: 3, message: 'execution reverted', data: 'eth_subscription' }
+  await using life = running(({ method }) => (method === 'good' ? { result: 7, error: null } : { error }))
+  await life.newsReached(1)
+  assert.deepEqual([await life.client.ask('bad', []), await life.client.call('good', [])], [{ error }, 7])
+})
+
 test('a call without an answer ends at its deadline, and its place is free again', async () => {
   await using life = running(({ method }) => (method === 'good' ? { result: 1 } : undefined), 20)
   const { client, newsReached } = life

@@ -12,7 +12,7 @@ import type { Logger } from '#ports/logger.ts'
 import type { Random } from '#ports/random.ts'
 import type { WebSocketClient, WebSocketConnection } from '#ports/net/web-socket.ts'
 import * as limits from '#roles/master/client-limits.ts'
-import { type Calls, createCalls, type RpcOutcome } from './calls.ts'
+import { type Calls, createCalls, type RpcOutcome, notificationIn } from './calls.ts'
 import { pollHeads } from './poll-heads.ts'
 import { checkSocketMethod } from './socket-methods.ts'
 
@@ -159,7 +159,7 @@ async function listen(
 ): Promise<void> {
   const { promise: ended, resolve: end, reject: fail } = Promise.withResolvers<void>()
   connection.onLost((cause) => fail(lost(url, cause)))
-  connection.onMessage((text) => (isHead(text) ? onNews() : calls.receive(text)))
+  connection.onMessage((text) => (notificationIn(text) ? onNews() : calls.receive(text)))
   signal.addEventListener('abort', () => end(), { once: true })
   const subscribed = await Promise.race([ended, calls.ask('eth_subscribe', ['newHeads'])])
   if (subscribed !== undefined && 'error' in subscribed)
@@ -234,11 +234,6 @@ async function post(http: HttpClient, options: ClientOptions, text: string): Pro
   if (response.status !== 200 && !body.includes('"jsonrpc"'))
     throw lost(withoutSecrets(options.url), `HTTP status ${response.status}`)
   return body
-}
-
-/** A cheap look before the whole text is parsed: answers to calls carry no method. */
-function isHead(text: string): boolean {
-  return text.length < 16_384 && text.includes('"eth_subscription"')
 }
 
 function lost(url: string, cause?: unknown): Fault {

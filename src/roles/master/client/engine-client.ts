@@ -2,7 +2,7 @@
  * Calls to the authenticated port of an execution client: JSON-RPC over HTTP with a new token for each call
  * (execution-apis, engine/authentication: JWT, HS256, `iat`).
  */
-import { fromUtf8 } from '#kernel/bytes.ts'
+import { goText } from '#kernel/go-text.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { HttpClient } from '#ports/net/http.ts'
@@ -34,7 +34,7 @@ export function createEngineClient(
         timeoutMs: options.timeoutMs,
         responseBytesMax: RESPONSE_BYTES_MAX,
       })
-      const text = fromUtf8(response.body)
+      const text = goText(response.body)
       if (response.status !== 200)
         return {
           error: { code: -response.status, message: `HTTP ${response.status}: ${text.slice(0, 200)}` },
@@ -50,7 +50,7 @@ function outcomeOf(text: string): RpcOutcome {
       result?: unknown
       error?: { code: number; message: string }
     }
-    return error === undefined ? { result } : { error }
+    return error ? { error } : { result }
   } catch (cause) {
     const message = `the authenticated port sent no JSON-RPC: ${text.slice(0, 200)}`
     throw new Fault('master/client-garbled', message, {}, { cause })

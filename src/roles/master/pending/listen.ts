@@ -5,7 +5,7 @@
 import type { Hex } from '#kernel/bytes.ts'
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import { withoutSecrets } from '#kernel/shown-url.ts'
-import { createCalls } from '#roles/master/client/calls.ts'
+import { createCalls, notificationIn } from '#roles/master/client/calls.ts'
 import {
   type ClientCollaborators,
   type ClientOptions,
@@ -94,9 +94,8 @@ async function subscribe(
 
 /** Undefined for the answer to a call. */
 function announcedIn(text: string): Hex | undefined {
-  if (!text.includes('"eth_subscription"')) return undefined
-  const { params } = JSON.parse(text) as { readonly params?: { readonly result?: unknown } }
-  return isHash(params?.result) ? params.result : undefined
+  const result = notificationIn(text)?.result
+  return isHash(result) ? result : undefined
 }
 
 /** Lasts until a call fails. @throws Fault as a call of the client */

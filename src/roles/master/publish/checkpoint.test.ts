@@ -157,6 +157,7 @@ test('of a long chain settled blocks are found again, and the file is of a size 
   assert.ok(state !== undefined)
   const bytes = encodeCheckpoint({ identity: 'feed', position: place - 1, digest: hashOf('d'), state })
   assert.ok(bytes.length < 2_000_000, `${bytes.length} bytes`)
+  assert.equal(decodeCheckpoint(bytes.with(100, 0xff)), undefined)
   const kept = decodeCheckpoint(bytes)
   assert.ok(kept !== undefined)
   const resumed = reader()

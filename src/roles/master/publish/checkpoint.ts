@@ -4,7 +4,8 @@
  * from its first record. The file is replaced as a whole, and an old one is still true, so a crash at any moment does no harm.
  */
 import { keccak256 } from '#core/keccak.ts'
-import { fromUtf8, type Hex, toHex, utf8 } from '#kernel/bytes.ts'
+import { type Hex, toHex, utf8 } from '#kernel/bytes.ts'
+import { goText } from '#kernel/go-text.ts'
 import { messageOf } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
@@ -38,7 +39,7 @@ export function encodeCheckpoint(checkpoint: Checkpoint): Uint8Array {
 
 /** Undefined if the bytes are not a checkpoint, or are from another release. */
 export function decodeCheckpoint(bytes: Uint8Array): Checkpoint | undefined {
-  const text = fromUtf8(bytes)
+  const text = goText(bytes)
   const body = text.slice(text.indexOf('\n') + 1)
   if (text !== `${digestOf(utf8(body))}\n${body}`) return undefined
   const { version, ...checkpoint } = JSON.parse(body, (_, value: { readonly bigint?: unknown } | null) =>

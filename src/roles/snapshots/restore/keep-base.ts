@@ -3,11 +3,12 @@
  * fold into, and removes the rest. The newer one's manifest comes last, and tells the applier that it is whole (fold.ts).
  */
 import { describeBlock } from '#chain/block/block-ref.ts'
-import { type Fault, faultCode } from '#kernel/fault.ts'
+import { Fault, faultCode } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import { removeOtherChunks } from '#roles/snapshots/repository/prune.ts'
 import { noting, type Repository } from '#roles/snapshots/repository/repository.ts'
+import { isEnd } from '#state/base/entries.ts'
 import { blobsOf, chunkName, type Manifest, manifestName } from '#state/chunks/manifest.ts'
 import type { Board } from '#state/progress/board.ts'
 import { inSnapshot, type Store } from '#state/store.ts'
@@ -25,8 +26,6 @@ export interface BaseParts {
   readonly base: Repository
   /** Names of objects that readers could not use. The keeper removes those that it has dealt with. */
   readonly wanted: Set<string>
-  /** Asked while the store stands on no snapshot. False keeps it from fetching one. */
-  readonly mayLeaveCopy?: () => boolean
   readonly board: Pick<Board, 'setBase'>
   /** Told why chunks do not come, and undefined when they do. */
   readonly onStalled: (reason: string | undefined) => void
@@ -34,13 +33,21 @@ export interface BaseParts {
   readonly log: Logger
 }
 
+interface Folding {
+  /** A store with a whole copy of the state fetches no snapshot. */
+  readonly keepsCopy: boolean
+  /** Its chunks stay while no place offers it, because its giver may come back. */
+  begun?: Manifest | undefined
+}
+
 /** Runs until the signal is aborted, and then throws its reason. */
 export async function keepBase(
-  { foldEveryMs }: { readonly foldEveryMs: number },
+  { foldEveryMs, keepsCopy }: { readonly foldEveryMs: number; readonly keepsCopy: boolean },
   parts: BaseParts,
   signal: AbortSignal,
 ): Promise<never> {
   const { store, clock, wanted } = parts
+  const folding: Folding = { keepsCopy }
   let [lastId, wholeId]: (string | undefined)[] = []
   for (let lookAtMs = clock.nowMs(); ; ) {
     const id = inSnapshot(store, (view) => view.baseMark()?.id)
@@ -55,7 +62,7 @@ export async function keepBase(
       wholeId = faults.length === 0 ? id : undefined
     }
     if (clock.nowMs() >= lookAtMs) {
-      await noting(faults, prepareFold(id, parts, signal))
+      await noting(faults, prepareFold({ id, folding }, parts, signal))
       if (faults.length === 0) lookAtMs = clock.nowMs() + foldEveryMs
     }
     signal.throwIfAborted()
@@ -73,6 +80,8 @@ async function complete(id: string, parts: BaseParts, signal: AbortSignal): Prom
   let start: { readonly share: number; readonly atMs: number } | undefined
   const step = async (_: string, share: number): Promise<void> => {
     signal.throwIfAborted()
+    if (inSnapshot(parts.store, (view) => view.baseMark()?.id) !== id)
+      throw new Fault('snapshot/moved', 'the store has left its snapshot, after a gap in the feed')
     start ??= { share, atMs: clock.nowMs() }
     const leftMs =
       share > start.share ? ((clock.nowMs() - start.atMs) * (1 - share)) / (share - start.share) : 0
@@ -106,22 +115,29 @@ async function mendDamaged(
   return faults
 }
 
-async function prepareFold(id: string | undefined, parts: BaseParts, signal: AbortSignal): Promise<void> {
+async function prepareFold(
+  { id, folding }: { readonly id: string | undefined; readonly folding: Folding },
+  parts: BaseParts,
+  signal: AbortSignal,
+): Promise<void> {
   const { store, base, repository } = parts
-  const looks = id !== undefined || parts.mayLeaveCopy?.() !== false
+  const copied = inSnapshot(store, (view) => view.copied())
+  const stays = folding.keepsCopy && copied !== undefined && isEnd(copied.next)
   const own = await base.list('manifests')
-  const offered = looks ? await repository.list('manifests') : { found: [], faults: [] }
+  const offered = stays ? { found: [], faults: [] } : await repository.list('manifests')
   const now = inSnapshot(store, (view) => ({
     isSteady: view.baseMark()?.id === id && view.catchingUpTo === undefined,
     next: [...own.found, ...offered.found].find((one) => canFoldInto(one, view)),
+    isBegunOfUse: !stays && folding.begun !== undefined && canFoldInto(folding.begun, view),
   }))
   const { next } = now
   const current = own.found.filter((one) => one.id === id)
   const away = offered.faults.find((fault) => faultCode(fault) === 'snapshot/storage')
   if (next === undefined && away !== undefined) throw away
   if (!now.isSteady) return
+  const kept = (folding.begun = next ?? (now.isBegunOfUse ? folding.begun : undefined))
   // Without its manifest, the chunks under the store cannot be told from the others.
-  if (id === undefined || current.length > 0) await keepOnly([...current, ...(next ? [next] : [])], base)
+  if (id === undefined || current.length > 0) await keepOnly([...current, ...(kept ? [kept] : [])], base)
   if (next === undefined || own.found.includes(next)) return
   parts.log.info('fetching a newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
   await fetchChunks(next, { ...parts, step: async () => signal.throwIfAborted() })
