@@ -63,7 +63,7 @@ interface Message extends Response {
 
 const WITH_CURSORS: readonly unknown[] = ['newHeads', 'logs', 'transactionReceipts']
 const TRY_AGAIN = -32005
-/** About three minutes. */
+/** About three minutes, at one gateway. */
 const SUBSCRIBE_ATTEMPTS_MAX = 100
 const PAUSE_MS_MIN = 100
 const PAUSE_MS_MAX = 2_500
@@ -204,9 +204,11 @@ export class Connection {
 
   #take(message: Message): void {
     const { id, method, params } = message
-    if (id === 0 && message.error?.code === TRY_AGAIN) return this.#reconnect()
+    // A gateway that refuses all requests and the probe is cut off. Another one may not be.
+    const isRefusal = message.error?.code === TRY_AGAIN
+    if (isRefusal && id === 0 && this.#urls.length > 1) return this.#reconnect()
     this.#lossesInARow = 0
-    this.#watch()
+    if (!isRefusal || id === 0) this.#watch()
     if (id !== undefined) return this.#settle(id, message)
     const subscription = params && this.#running.get(params.subscription)
     if (params === undefined || subscription === undefined) return
@@ -218,12 +220,13 @@ export class Connection {
   #begin(subscription: Subscription, attempt = 0): void {
     if (!this.#wanted.has(subscription.id)) return
     const [kind, criteria] = subscription.params
+    const losses = this.#losses
     const withCursor = [kind, { ...(criteria as object), cursor: subscription.cursor ?? true }]
     const params = hasCursors(subscription) ? withCursor : subscription.params
     this.#call('eth_subscribe', params, ({ result, error }) => {
       if (error === undefined) this.#granted(subscription, result as string)
       else if (error.code === TRY_AGAIN && attempt < SUBSCRIBE_ATTEMPTS_MAX)
-        setTimeout(() => this.#begin(subscription, attempt + 1), pauseMs(attempt))
+        setTimeout(() => this.#begin(subscription, losses === this.#losses ? attempt + 1 : 0), pauseMs(attempt))
       else if (subscription.cursor !== undefined)
         this.#begin({ ...subscription, cursor: undefined, gap: new GapError(error.message) })
       else if (this.#wanted.delete(subscription.id))

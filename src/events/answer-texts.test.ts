@@ -13,7 +13,9 @@ async function outcomeOf(room: Room, signal = new AbortController().signal): Pro
     next: () => (left-- > 0 ? ['0123456789'] : undefined),
     cancel: () => void (isCancelled = true),
   }
-  const [text = []] = await textsOf({ jsons: [stream] }, [{ idText: '1' } as Call], {
+  const {
+    texts: [text = []],
+  } = await textsOf({ jsons: [stream] }, [{ idText: '1' } as Call], {
     room,
     signal,
     client: 7,
@@ -30,4 +32,11 @@ test('long answers share their memory: some of a crowd are refused, and the room
 
 test('an answer is not collected for a connection that is lost', async () => {
   assert.equal(await outcomeOf(new Room(1_000), AbortSignal.abort()), 'error -32005')
+})
+
+test('a filter does not move on when errors take the place of its batch', async () => {
+  const broken = { next: () => Promise.reject(new Error('lost')), cancel() {} }
+  const collector = { signal: new AbortController().signal, client: 'a' as never, room: new Room(1) }
+  const { sent } = await textsOf({ jsons: ['[]', broken], sent: assert.fail }, [], collector)
+  assert.equal(sent, undefined)
 })

@@ -36,22 +36,22 @@ export interface Collector {
   readonly room: Room
 }
 
-/** Each text is whole, and its bytes do not change. */
+/** Each text is whole, and its bytes do not change. `sent` is the answer's, unless errors have taken its place. */
 export async function textsOf(
   answer: SocketAnswer,
   calls: readonly Call[],
   collector: Collector,
-): Promise<Parts[]> {
-  if ('error' in answer) return errorTexts(calls, answer.error)
+): Promise<{ readonly texts: Parts[]; readonly sent?: (() => void) | undefined }> {
+  if ('error' in answer) return { texts: errorTexts(calls, answer.error) }
   const wholeText = async (json: ResponseText): Promise<Parts> => {
     if (typeof json === 'string') return [json]
     if ('next' in json) return collect(json, collector)
     return answer.free === undefined ? json : [joinParts(json)]
   }
   try {
-    return await Promise.all(answer.jsons.map(wholeText))
+    return { texts: await Promise.all(answer.jsons.map(wholeText)), sent: answer.sent }
   } catch (thrown) {
-    return errorTexts(calls, thrown instanceof RpcFailure ? thrown.error : BROKEN)
+    return { texts: errorTexts(calls, thrown instanceof RpcFailure ? thrown.error : BROKEN) }
   } finally {
     answer.free?.()
   }

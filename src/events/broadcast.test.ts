@@ -70,3 +70,13 @@ test('if too many events wait for all owners together, those with the most are g
   assert.ok(gone.size > 0 && gone.size < 10, `${gone.size} are given up`)
   assert.equal(told.get('y')?.length, events)
 })
+
+test('thousands of owners that each want a whole block of logs all get it', async () => {
+  const { clock, told, gone, broadcast } = rig()
+  const ids = Array.from({ length: 5_000 }, (_, i) => String.fromCharCode(0x100 + i))
+  const events = Math.ceil((1.1 * eventLimits.allWaitingEventsMax.value) / ids.length)
+  for (let i = 0; i < events; i++) broadcast(ids, utf8('.'), 0)
+  await clock.advance(1)
+  assert.equal(gone.size, 0)
+  assert.deepEqual(new Set(told.values()), new Set(['.'.repeat(events)]))
+})

@@ -18,6 +18,9 @@ const SORTED_PER_TURN_MAX = 20_000
  */
 const SHARE_MAX = 25
 const WAITING_MAX = eventLimits.waitingEventsMax.value
+const FRESH_MAX = eventLimits.unsortedEventsMax.value
+/** While all lines together are full, such a line is to blame. Ten thousand clients may each want 1,000 logs. */
+const LONG_LINE = 2_048
 const ALL_WAITING_MAX = eventLimits.allWaitingEventsMax.value
 
 export type Broadcast<Id, At> = (ids: readonly Id[], result: Uint8Array, at: At) => void
@@ -77,8 +80,13 @@ export function createBroadcast<Id, At>(
       line.last = last
       if (++line.length > WAITING_MAX) giveUp([owner, line])
     }
-    if (++allWaiting > ALL_WAITING_MAX)
-      giveUp([...lines].reduce((a, b) => (b[1].length > a[1].length ? b : a)))
+    allWaiting++
+  }
+  /** Once in a turn, because it looks at all lines. */
+  const makeRoom = (): void => {
+    if (allWaiting < ALL_WAITING_MAX - PER_TURN_MAX) return
+    const longest = [...lines].reduce((a, b) => (b[1].length > a[1].length ? b : a))
+    if (longest[1].length > LONG_LINE || fresh.length > FRESH_MAX) giveUp(longest)
   }
   const giveUp = ([owner, line]: [unknown, Line<Id, At>]): void => {
     lines.delete(owner)
@@ -88,7 +96,11 @@ export function createBroadcast<Id, At>(
       if (ownerOf(one.id) !== undefined) return behind(one.id)
   }
   const sort = (): void => {
-    for (let event = fresh[0]; event !== undefined && sortRoom > 0; event = fresh[0], sortRoom--)
+    for (
+      let event = fresh[0];
+      event && sortRoom > 0 && allWaiting < ALL_WAITING_MAX;
+      event = fresh[0], sortRoom--
+    )
       if (event.sorted < event.ids.length) queue(event.ids[event.sorted++] as Id, event)
       else fresh.shift()
   }
@@ -113,6 +125,7 @@ export function createBroadcast<Id, At>(
     isPlanned = true
     clock.after(0, () => {
       isPlanned = false
+      makeRoom()
       const isDone = fresh.length === 0 && lines.size === 0
       room = perTurn = isDone ? FIRST_TURN_MAX : Math.min(2 * perTurn, PER_TURN_MAX)
       sortRoom = SORTED_PER_TURN_MAX

@@ -31,13 +31,19 @@ export const eventLimits = {
     value: 2 ** 21,
     unit: 'records',
     what: 'notifications of all WebSockets that wait for their turn',
-    over: 'the one with the most is closed with code 1013',
+    over: 'further ones wait as events, and a WebSocket with thousands is closed with code 1013',
+  },
+  unsortedEventsMax: {
+    value: 8_192,
+    unit: 'records',
+    what: 'events that wait because too many notifications do',
+    over: 'the WebSockets with the most notifications are closed with code 1013',
   },
   heldEventsBytesMax: {
     value: 16 * 1024 * 1024, // what one subscription may have missed, with its cursors, fits twice
     unit: 'bytes',
     what: 'notifications of one WebSocket that wait for the answer to their eth_subscribe',
-    over: 'it is closed with code 1013',
+    over: 'a subscription that resumes is refused with -32005; otherwise the WebSocket is closed with code 1013',
   },
   socketCollectedBytesMax: {
     value: 128 * 1024 * 1024,

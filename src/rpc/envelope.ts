@@ -1,6 +1,6 @@
 /**
  * Reads the envelope of JSON-RPC 2.0 like geth. A body becomes a list of calls in order. Each call keeps the
- * original JSON text of its id and of the whole request, so that it can be forwarded unchanged.
+ * original JSON text of its id and of the whole request, so that it can go to a replica unchanged.
  */
 import { assert } from '#kernel/assert.ts'
 import { utf8 } from '#kernel/bytes.ts'

@@ -215,6 +215,8 @@ test('a client that does not read its events is closed and counted; a long answe
   socket.unread = 2 * MAX
   await grow()
   assert.deepEqual(socket.closed, []) // half of that is events; the rest may be a long answer
+  socket.say(call(2, 'an answer is no sign that the client reads'))
+  await settle()
   await grow()
   assert.deepEqual(socket.closed, [[1013, 'notifications are not read fast enough']])
   assert.match(meter.render(), /drover_events_sockets_closed_total\{reason="slow"\} 1/)

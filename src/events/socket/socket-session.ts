@@ -72,8 +72,10 @@ export class SocketSession {
   #underWay = 0
   #isDraining = false
   #isClosed = false
-  /** Bytes of notifications since the last answer. Earlier unread bytes may belong to a long answer. */
+  /** Bytes of notifications, less all bytes that the client has read since. Other unread bytes belong to answers. */
   #notifiedBytes = 0
+  /** After the last write. */
+  #unreadBytes = 0
   /** Notifications of this turn. They leave together, because a write costs far more than its bytes. */
   #unsent: Parts[] | undefined
 
@@ -151,7 +153,7 @@ export class SocketSession {
     const body = others.length === items.length ? bytes : bodyOf(others, batch)
     const asker = { signal: this.#gone.signal, client: this.#gate.client, burst }
     const answer = others.length === 0 ? { jsons: [] } : await this.#parts.answer(body, asker)
-    const texts = await textsOf(answer, others, { ...asker, room: this.#parts.collected })
+    const { texts, sent } = await textsOf(answer, others, { ...asker, room: this.#parts.collected })
     const joined = items.flatMap((item, i): readonly Parts[] => {
       const mine = own[i]
       if (mine !== undefined) return mine.json === undefined ? [] : [[mine.json]]
@@ -160,7 +162,7 @@ export class SocketSession {
     this.#send(asMessage(joined, batch))
     // These notifications count as part of the answer, because resuming from a cursor may produce many.
     for (const notification of this.#subscriptions.release(granted)) this.#send(notification)
-    if ('sent' in answer && answer.sent !== undefined) this.#sent.push(answer.sent)
+    if (sent !== undefined) this.#sent.push(sent)
     this.#confirm()
   }
 
@@ -172,7 +174,8 @@ export class SocketSession {
     try {
       const asker = { signal, client: this.#gate.client }
       const answer = await this.#parts.answer(body, asker)
-      return asMessage(await textsOf(answer, [call], { ...asker, room: this.#parts.collected }), false)
+      const { texts } = await textsOf(answer, [call], { ...asker, room: this.#parts.collected })
+      return asMessage(texts, false)
     } finally {
       this.#gate.left(body.length)
     }
@@ -192,8 +195,14 @@ export class SocketSession {
   #send(message: Parts): void {
     if (message.length === 0 || this.#isClosed) return
     this.#flush()
-    this.#notifiedBytes = Math.min(this.#notifiedBytes, this.#socket.unreadBytes())
-    this.#socket.send(message)
+    this.#write([message])
+  }
+
+  #write(messages: readonly Parts[]): void {
+    const readBytes = Math.max(0, this.#unreadBytes - this.#socket.unreadBytes())
+    this.#socket.send(...messages)
+    this.#unreadBytes = this.#socket.unreadBytes()
+    this.#notifiedBytes = Math.min(Math.max(0, this.#notifiedBytes - readBytes), this.#unreadBytes)
   }
 
   #notify(notification: Parts): void {
@@ -208,8 +217,8 @@ export class SocketSession {
     const unsent = this.#unsent
     if (unsent === undefined) return
     this.#unsent = undefined
-    this.#socket.send(...unsent)
-    if (Math.min(this.#notifiedBytes, this.#socket.unreadBytes()) > UNREAD_BYTES_MAX) this.#close('slow')
+    this.#write(unsent)
+    if (this.#notifiedBytes > UNREAD_BYTES_MAX) this.#close('slow')
   }
 
   #endIfDrained(): void {

@@ -2,8 +2,8 @@
 import { webSocketLimits } from './limits.ts'
 
 const QUIET_MS_MAX = webSocketLimits.quietTimeMaxMs.value
-/** Thousands of clients that came together would otherwise be asked together, and delay a block. */
-const PINGS_PER_SWEEP_MAX = 500
+/** Clients that came together would otherwise be asked together, and delay a block. This is enough for 30,000. */
+const PINGS_PER_SWEEP_MAX = 1_000
 
 export interface QuietClient {
   readonly ping: () => void

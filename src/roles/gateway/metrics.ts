@@ -133,7 +133,7 @@ export function createGatewayMetrics(meter: Meter) {
     ),
     pendingCut: meter.counter(
       'drover_gateway_pending_transactions_cut_total',
-      'Pending transactions that subscriptions of whole transactions missed: too many at once.',
+      'Pending transactions that subscriptions of whole transactions missed: too many at once, or no master answered.',
     ),
     rebroadcast: meter.counter(
       'drover_gateway_rebroadcast_transactions_total',

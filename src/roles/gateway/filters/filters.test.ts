@@ -75,7 +75,7 @@ async function rig() {
     await clock.advance(150)
   }
   const grow = (): Promise<void> => move(block(head.number + 1), { join: head, removed: [] })
-  return { addresses, replicas, startReplica, open, move, grow, announce, head: () => head }
+  return { addresses, replicas, startReplica, open, move, grow, announce, master, head: () => head }
 
   async function startReplica(address: string): Promise<StubReplica> {
     const at = headAt(position, head)
@@ -267,6 +267,19 @@ test('a filter of pending transactions misses none while its gateway is replaced
     ['0x9'],
   )
   await second.close()
+})
+
+test('a filter of whole pending transactions loses none while no master answers', async () => {
+  const { open, announce, master } = await rig()
+  const user = await open()
+  const id = (await user.call('eth_newPendingTransactionFilter', [true])).result
+  await announce(1)
+  const { answer } = master
+  master.answer = () => undefined
+  assert.equal((await user.call('eth_getFilterChanges', [id])).error?.code, -32005)
+  master.answer = answer
+  assert.equal(((await user.call('eth_getFilterChanges', [id])).result as []).length, 1)
+  await user.close()
 })
 
 test('changes end at the head of their request, though the head moves while they are read', async () => {

@@ -145,7 +145,8 @@ export class Filters {
     const news = pending.from(transaction).filter(({ atMs }) => atMs >= sinceMs)
     const texts =
       param === true ? await pendingObjects(news, limits) : news.map(({ hash }) => JSON.stringify(hash))
-    return { texts: texts.filter((json) => json !== undefined), end: from }
+    if (texts.some((json) => json === null)) throw tryAgain()
+    return { texts: texts.filter((json) => typeof json === 'string'), end: from }
   }
 
   #placeNow(from: ServedPlace, sinceMs: number): Place {

@@ -12,12 +12,12 @@ const AT_ONCE_MAX = gatewayLimits.forwardsMax.value
 
 /**
  * The JSON text of each transaction as it was before a block had it; undefined if no client has it any more,
- * because another one took its nonce.
+ * because another one took its nonce. It is null if no master has answered.
  */
 export type PendingObjects = (
   announced: readonly Announced[],
   limits: { readonly untilMs: number; readonly asker: Asker },
-) => Promise<readonly (string | undefined)[]>
+) => Promise<readonly (string | null | undefined)[]>
 
 export function createPendingObjects(parts: {
   readonly masters: Pick<Masters, 'ordered'>
@@ -25,16 +25,18 @@ export function createPendingObjects(parts: {
 }): PendingObjects {
   const { masters, clock } = parts
   return async (announced, limits) => {
-    const lookUp = async ({ hash, by }: Announced): Promise<string | undefined> => {
+    const lookUp = async ({ hash, by }: Announced): Promise<string | null | undefined> => {
+      let isAnswered = false
       const body = bodyOf('eth_getTransactionByHash', [hash])
       for (const link of new Set<Link>([by, ...masters.ordered()])) {
         const answer = await askMaster(link, body, { ...limits, clock })
+        isAnswered ||= answer !== undefined
         if (answer?.kind !== 'result' || answer.json === 'null') continue
         return JSON.stringify(pendingObject(JSON.parse(answer.json) as Record<string, unknown>))
       }
-      return undefined
+      return isAnswered ? undefined : null
     }
-    const found: (string | undefined)[] = []
+    const found: (string | null | undefined)[] = []
     for (let at = 0; at < announced.length; at += AT_ONCE_MAX)
       found.push(...(await Promise.all(announced.slice(at, at + AT_ONCE_MAX).map(lookUp))))
     return found

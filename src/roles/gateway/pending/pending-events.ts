@@ -50,7 +50,8 @@ export function createPendingEvents(parts: {
       const limits = { untilMs: clock.nowMs() + LOOK_UP_MS_MAX, asker: new AbortController() }
       const found = readers.whole.size === 0 ? [] : await objects(some, limits)
       for (const [i, json] of found.entries())
-        if (json !== undefined) tellAll('whole', some[i] as Announced, json)
+        if (json === null) metrics.pendingCut.add(1)
+        else if (json !== undefined) tellAll('whole', some[i] as Announced, json)
     }
     isLookingUp = false
   }

@@ -66,7 +66,7 @@ export async function keepBase(
       if (faults.length === 0) lookAtMs = clock.nowMs() + foldEveryMs
     }
     signal.throwIfAborted()
-    parts.onStalled(faults[0]?.message)
+    parts.onStalled(faults.find(({ code }) => code !== 'snapshot/moved')?.message)
     await clock.sleep(faults.length === 0 ? LOOK_EVERY_MS : RETRY_MS, signal)
   }
 }
@@ -81,7 +81,7 @@ async function complete(id: string, parts: BaseParts, signal: AbortSignal): Prom
   const step = async (_: string, share: number): Promise<void> => {
     signal.throwIfAborted()
     if (inSnapshot(parts.store, (view) => view.baseMark()?.id) !== id)
-      throw new Fault('snapshot/moved', 'the store has left its snapshot, after a gap in the feed')
+      throw new Fault('snapshot/moved', 'the store has left this snapshot')
     start ??= { share, atMs: clock.nowMs() }
     const leftMs =
       share > start.share ? ((clock.nowMs() - start.atMs) * (1 - share)) / (share - start.share) : 0
@@ -121,8 +121,7 @@ async function prepareFold(
   signal: AbortSignal,
 ): Promise<void> {
   const { store, base, repository } = parts
-  const copied = inSnapshot(store, (view) => view.copied())
-  const stays = folding.keepsCopy && copied !== undefined && isEnd(copied.next)
+  const stays = folding.keepsCopy && hasWholeCopy(store)
   const own = await base.list('manifests')
   const offered = stays ? { found: [], faults: [] } : await repository.list('manifests')
   const now = inSnapshot(store, (view) => ({
@@ -141,7 +140,12 @@ async function prepareFold(
   if (next === undefined || own.found.includes(next)) return
   parts.log.info('fetching a newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
   await fetchChunks(next, { ...parts, step: async () => signal.throwIfAborted() })
-  await base.publish('manifests', next)
+  if (!folding.keepsCopy || !hasWholeCopy(store)) await base.publish('manifests', next)
+}
+
+function hasWholeCopy(store: BaseParts['store']): boolean {
+  const copied = inSnapshot(store, (view) => view.copied())
+  return copied !== undefined && isEnd(copied.next)
 }
 
 async function keepOnly(kept: readonly Manifest[], base: Repository): Promise<void> {
