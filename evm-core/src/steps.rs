@@ -169,6 +169,7 @@ impl Steps {
                 let unpaid = Unpaid {
                     opcode: self.opcode,
                     fixed: self.costs[self.opcode as usize].into(),
+                    gas: self.gas,
                     operands: self.operands,
                     memory_words: self.memory_words,
                     own: interpreter.input.target_address(),

@@ -15,6 +15,8 @@ pub struct Unpaid {
     pub opcode: u8,
     /// What revm's table says.
     pub fixed: u64,
+    /// What the frame had left before it.
+    pub gas: u64,
     /// The top of the stack before it ran, topmost first.
     pub operands: [U256; 4],
     pub memory_words: u64,
@@ -29,6 +31,8 @@ impl Unpaid {
     pub fn price<DB: Database>(&self, result: InstructionResult, context: &mut Ctx<DB>) -> Option<u64> {
         let fixed = self.fixed(context.cfg.spec);
         match result {
+            // geth asks for the fixed part first.
+            _ if self.gas < fixed => Some(fixed),
             InstructionResult::OutOfGas | InstructionResult::MemoryOOG | InstructionResult::MemoryLimitOOG => {
                 self.rest(context).map(|rest| fixed + rest)
             }

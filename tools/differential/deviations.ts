@@ -101,9 +101,11 @@ export const DEVIATIONS = {
     )
   },
   /** Drover accepts every JSON notation of a number; geth refuses `1e1` instead of `10`. */
-  'number-form': ({ request: { method, params }, ours }) =>
+  'number-form': ({ request: { method, params }, geth, ours }) =>
     (method === 'eth_feeHistory' && Array.isArray(params) && params[0] instanceof Raw) ||
     (method === 'eth_sendRawTransactionSync' && Array.isArray(params) && params[1] instanceof Raw) ||
+    (ours.error === undefined &&
+      /cannot unmarshal number \d+e\d+ into .*TraceConfig/.test(geth.error?.message ?? '')) ||
     /cannot unmarshal number \d\S*e\S+ into/.test(ours.error?.message ?? ''),
   /** If a key is repeated, Drover only reads the last value. geth also checks the earlier ones. */
   'repeated-key': ({ request }) => hasRepeatedKey(request.params),

@@ -26,6 +26,7 @@ const world = createWorld({
   5: { balance: 7n, code: code(`0x${hexOf(9)} SELFDESTRUCT`) },
   6: { code: code(`7 SLOAD POP 0x${hexOf(9)} BALANCE POP 0 0 REVERT`), storage: { 7: 1n } },
   7: { code: code(`1 3 SSTORE ${call(6, 0)}`) },
+  10: { code: code('32 0 0 CREATE') },
   // What the identity precompile (4) returns for 32 bytes.
   8: { code: code('0x2a 0 MSTORE 32 32 32 0 4 GAS STATICCALL POP 32 32 RETURN') },
 })
@@ -157,6 +158,20 @@ test('steps are told as JSON, with the price of the one that could not be paid',
     stack: ['0x1', '0x3'],
   })
   assert.deepEqual(storage, { [toHex(bigintTo(3n, 32))]: toHex(bigintTo(1n, 32)) })
+})
+
+test('a step that cannot pay its fixed price tells only that, as in geth 1.17.8', () => {
+  const priceWith = (gas: bigint): unknown => {
+    let text = ''
+    const steps = {
+      ...{ hasStack: false, hasMemory: false, hasStorage: false, hasReturnData: false, textBytesMax: 0 },
+      text: (piece: Uint8Array) => void (text += fromUtf8(piece)),
+    }
+    evm.bind(world.view, environment)
+    evm.call({ ...messageTo(10), gas: 21_000n + gas }, { steps })
+    return (JSON.parse(`[${text}]`) as readonly { gasCost: number }[]).at(-1)?.gasCost
+  }
+  assert.deepEqual([priceWith(10_000n), priceWith(32_010n)], [32_000, 32_005])
 })
 
 test('a creation by an account with the last nonce fails, and keeps its gas', () => {
