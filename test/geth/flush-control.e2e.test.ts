@@ -75,7 +75,8 @@ test('a geth with the hash scheme is flushed under a lease, and never by itself'
       await waitFor('a flush', WAIT_MS, () => (/flushes_total [1-9]/.test(byHash.metrics) ? true : undefined))
       await waitFor('its end', WAIT_MS, async () => ((await interval(hash)) === LONG ? true : undefined))
       await waitFor('m1 to serve', WAIT_MS, () => (byHash.follower.phase() === 'serving' ? true : undefined))
-      assert.equal(state(byHash), 'on')
+      // The next flush may be due already, and wait for m2.
+      await waitFor('the state "on"', WAIT_MS, () => state(byHash) === 'on' || undefined)
       isOver = true
       await producing
     })

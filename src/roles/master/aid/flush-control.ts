@@ -93,6 +93,7 @@ export async function controlFlushes(
         if (clock.nowMs() < dueMs) aids.tell('flush control', 'on', 'info', { every: long })
       } else if (await flushUnderLease()) {
         dueMs = clock.nowMs() + everyMs
+        aids.tell('flush control', 'on', 'info', { every: long })
         metrics.flushes.add(1)
         log.info('the client has flushed its trie')
       } else {
