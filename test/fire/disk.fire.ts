@@ -14,7 +14,7 @@ import { answer, result } from '#test/support/json-rpc.ts'
 import { anvilPath } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import type { Fire } from './fire.ts'
-import { IDLE_ACCOUNT, openRig, type Rig } from './rig.ts'
+import { openRig, type Rig } from './rig.ts'
 import { limitFileSize, mountSmallDisk, type SmallDisk, smallDisksMissing } from './small-disk.ts'
 
 const SEEN_MS = 60_000
@@ -195,7 +195,7 @@ const scenes: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
 
 /** Sends transactions with much data, so that stores grow. */
 function bigTraffic({ anvil }: Rig): NodeJS.Timeout {
-  const [from, to] = [IDLE_ACCOUNT, DEV_ACCOUNTS[1]]
+  const [, from, to] = DEV_ACCOUNTS
   const data = `0x${'ab'.repeat(BIG_DATA_BYTES)}`
   return setInterval(() => {
     void answer(anvil.http, 'eth_sendTransaction', [{ from, to, data, gas: '0x500000' }]).catch(() => {})

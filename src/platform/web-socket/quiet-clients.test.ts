@@ -23,6 +23,17 @@ test('a quiet client is asked, and cut if it stays quiet', () => {
   )
 })
 
+test('clients that came together are asked in several sweeps, and each has its full time to answer', () => {
+  let second = 0
+  const lives = Array.from({ length: 2_500 }, (): number[] => [])
+  const clients = lives.map((life): QuietClient => {
+    const note = () => void life.push(second)
+    return { ping: note, cut: note, unreadBytes: () => 0, heardMs: 0, isAsked: false, unreadBefore: 0 }
+  })
+  for (; second <= 62; second++) sweep(clients, second * 1_000)
+  assert.deepEqual([...new Set(lives.map((life) => life.slice(0, 2).join()))], ['30,60', '31,61', '32,62'])
+})
+
 test('a client that takes a long answer is not quiet', () => {
   assert.deepEqual(
     livesOf((second) => 1_000 - second),

@@ -76,6 +76,12 @@ test('a passive entry that no node sees alive is dropped, although others still 
   assert.deepEqual(node.passive, [8])
 })
 
+test('an evicted node asks a passive peer at once only if it has few links left', () => {
+  const evicted = (active: number[]) => nodeWith(active, [7]).step({ kind: 'disconnect', from: 1, to })
+  assert.equal(evicted([1, 2, 3, 4]), 'neighbourDown')
+  assert.match(evicted([1, 2, 3]), /^neighbourDown, neighbour [17] low$/)
+})
+
 test('a node that loses its last neighbour asks with high priority, and then wants a contact', () => {
   const { step } = nodeWith([1], [7])
   assert.equal(step({ kind: 'peerLost', peer: 1 }), 'neighbourDown, neighbour 7 high')

@@ -31,9 +31,8 @@ export async function openReplicaRepository(
   signal: AbortSignal,
 ): Promise<Repository> {
   const [random, own] = [createRandom(), { ...settings, taker: `${processName()} ${settings.id}` }]
-  const isFound = settings.snapshots.length === 0 && found?.().snapshots !== undefined
   const given = await Promise.all(
-    (isFound ? [OVERLAY] : settings.snapshots).map(async (place) =>
+    (usesOverlayUnasked(settings, found) ? [OVERLAY] : settings.snapshots).map(async (place) =>
       place === OVERLAY ? undefined : openPlace(place, own, signal),
     ),
   )
@@ -55,6 +54,11 @@ export async function openReplicaRepository(
   }
   const now = (): Objects[] => given.flatMap((place) => place ?? membersNow())
   return new Repository({ now, pause }, { sha256, checksum })
+}
+
+/** True if no option names a place, and the replica looks in the overlay by itself. */
+export function usesOverlayUnasked({ snapshots }: PlaceSettings, found: PlaceParts['found']): boolean {
+  return snapshots.length === 0 && found?.().snapshots !== undefined
 }
 
 /** Members come and go. So one that is away offers nothing, and does not keep a replica from the others. */

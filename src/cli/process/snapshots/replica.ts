@@ -27,7 +27,7 @@ import {
   tellWanted,
   usesSnapshots,
 } from './places.ts'
-import { openReplicaRepository, type PlaceParts } from './replica-places.ts'
+import { openReplicaRepository, type PlaceParts, usesOverlayUnasked } from './replica-places.ts'
 import { createSteps } from './steps.ts'
 
 const LOOK_EVERY_MS = 50
@@ -69,7 +69,7 @@ export function startApplierPart(
     const step = createSteps(scope.signal, { log })
     const restore = (snapshot: Manifest) =>
       restoreStore(snapshot, { ...options, ...servingOf(options) }, { ...all, repository, step })
-    const isOptional = options.snapshots.length === 0 && parts.found?.().snapshots !== undefined
+    const isOptional = usesOverlayUnasked(options, parts.found)
     await restoreIfNeeded({ place, restore, isOptional }, { feed, repository, log }).finally(() =>
       done.abort(),
     )

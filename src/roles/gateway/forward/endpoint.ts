@@ -69,9 +69,9 @@ export class Endpoint {
         ...{ method: 'POST', headers: { 'content-type': 'application/json' }, body: bodyOf(method, params) },
         ...{ timeoutMs, signal, responseBytesMax: routeLimits.endpointAnswerBytesMax.value },
       })
-      const answer = this.#forwarded(responseIn(response))
+      const answer = writtenAgain(responseIn(response))
       this.#trouble.over()
-      return answer
+      return answer.kind === 'error' ? { ...answer, json: this.#withoutKeys(answer.json) } : answer
     } catch (thrown) {
       if (signal.aborted) return undefined
       if (faultCode(thrown) === undefined) throw thrown
@@ -83,17 +83,21 @@ export class Endpoint {
     }
   }
 
-  /** An error may quote the URL. Its long words count as keys. @throws Fault gateway/endpoint */
-  #forwarded(response: ClientResponse): Forwarded {
-    const keys = this.#url.match(/[\w-]{12,}/g) ?? ([] as string[])
-    const hide = (_: string, value: unknown): unknown =>
-      typeof value === 'string' ? keys.reduce((text, key) => text.replaceAll(key, HIDDEN), value) : value
-    try {
-      const answer = forwardedOf(response)
-      return answer.kind === 'error' ? { ...answer, json: JSON.stringify(response.error, hide) } : answer
-    } catch (cause) {
-      throw new Fault('gateway/endpoint', 'it answers with JSON that is nested too deeply', {}, { cause })
-    }
+  /** An error may quote the URL. Its long words count as keys. Escapes are kept out of the search. */
+  #withoutKeys(json: string): string {
+    const keys: readonly string[] = this.#url.match(/[\w-]{12,}/g) ?? []
+    return json.replace(/\\(?:u[\da-f]{4}|.)|[\w-]+/g, (found) =>
+      keys.reduce((text, key) => text.replaceAll(key, HIDDEN), found),
+    )
+  }
+}
+
+/** @throws Fault gateway/endpoint */
+function writtenAgain(response: ClientResponse): Forwarded {
+  try {
+    return forwardedOf(response)
+  } catch (cause) {
+    throw new Fault('gateway/endpoint', 'it answers with JSON that is nested too deeply', {}, { cause })
   }
 }
 
