@@ -8,6 +8,7 @@ import { installCore, installNativeCode, type NativeCode } from '#core/core.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { ECRECOVER } from '#core/recover.ts'
 import { trimZeros } from '#kernel/bytes.ts'
+import type { Allocator } from '#platform/memory/allocator.ts'
 
 const CRATE = '../../../evm-core'
 
@@ -16,9 +17,9 @@ export function installCommittedCore(): void {
   installNativeCode(loadAddon() ?? loadSecp256k1())
 }
 
-/** All precompiles, and keccak-256. */
-export function loadAddon(): NativeCode | undefined {
-  return optional<NativeCode>(`${CRATE}/native/${process.platform}-${process.arch}.node`)
+/** All precompiles, keccak-256, and the controls of the allocator. */
+export function loadAddon(): (NativeCode & Allocator) | undefined {
+  return optional(`${CRATE}/native/${process.platform}-${process.arch}.node`)
 }
 
 interface Secp256k1 {

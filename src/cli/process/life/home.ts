@@ -6,12 +6,13 @@
  * `runService` (service.ts) runs the role in the home's scope. A new role is a folder in `src/roles` and a
  * command that gives it parts of its home. A service that every process needs has its place here too.
  */
-import { installCommittedCore } from '#cli/process/core.ts'
+import { installCommittedCore, loadAddon } from '#cli/process/core.ts'
 import { httpServerFor, type HttpSettings } from '#cli/process/http.ts'
 import { loggerFor, type LogSettings } from '#cli/process/logging.ts'
 import { secretIn, type SecretSettings } from '#cli/process/secret.ts'
 import { type TlsSettings, transportFor } from '#cli/process/tls.ts'
 import { createClock } from '#platform/clock/clock.ts'
+import { returnFreedMemory } from '#platform/memory/allocator.ts'
 import { createRandom } from '#platform/random/random.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
@@ -55,6 +56,9 @@ export function createHome(
   const server = httpServerFor(settings)
   const [clock, meter] = [createClock(), createMeterRegistry(cells)]
   scope.spawn('measure this process', (signal) => measureProcess(settings.dataPath, { clock, meter }, signal))
+  const allocator = loadAddon()
+  if (allocator !== undefined)
+    scope.spawn('return freed memory', (signal) => returnFreedMemory({ allocator, clock }, signal))
   return {
     log: loggerFor(name, settings),
     clock,

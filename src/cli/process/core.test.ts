@@ -1,0 +1,36 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { returnFreedMemory } from '#platform/memory/allocator.ts'
+import { collectGarbage } from '#platform/memory/memory.ts'
+import { ownUse } from '#platform/process/use.ts'
+import { loadAddon } from './core.ts'
+
+const MIB = 1024 * 1024
+const allocator = loadAddon()
+
+test('freed buffers between living ones go back to the system', { skip: allocator === undefined }, async () => {
+  assert.ok(allocator !== undefined)
+  const sleeps = [Promise.withResolvers<void>(), Promise.withResolvers<void>()] as const
+  const trimmed = Promise.withResolvers<void>()
+  let slept = 0
+  const sleep = async (): Promise<void> => {
+    if (slept > 0) trimmed.resolve()
+    return sleeps[slept++]?.promise
+  }
+  void returnFreedMemory({ allocator, clock: { sleep } }, new AbortController().signal)
+  let buffers = Array.from({ length: 256 }, () => Buffer.alloc(MIB, 1))
+  buffers = buffers.filter((_, i) => i % 8 === 7)
+  // V8 frees the bytes in another thread, and waits for that at its next collection.
+  collectGarbage()
+  await nextTurn()
+  collectGarbage()
+  const keptBytes = ownUse().memoryBytes
+
+  sleeps[0].resolve()
+  await trimmed.promise
+
+  const returnedMib = (keptBytes - ownUse().memoryBytes) / MIB
+  assert.ok(returnedMib > 150, `${returnedMib} of 224 MiB went back`)
+  assert.equal(buffers.length, 32)
+})
