@@ -1,18 +1,13 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { type Frame, refOf } from '#chain/block/frame.ts'
-import { headerFromFields } from '#chain/header/header-rlp.ts'
+import { refOf } from '#chain/block/frame.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
-import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { keccak256 } from '#core/keccak.ts'
-import { bigintTo, fromHex, toHex } from '#kernel/bytes.ts'
-import { createPrng } from '#kernel/prng.ts'
+import { toHex } from '#kernel/bytes.ts'
 import { createRandom } from '#platform/random/random.ts'
 import { silent } from '#ports/logger.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
-import { startingPointOf } from '#roles/applying/apply/starting-point.ts'
-import { Feed } from '#roles/applying/testing/feed.ts'
-import { createChangingChain, KEYS, type TestBlock, viewOf } from '#roles/copying/testing/changing-chain.ts'
+import { KEYS, type TestBlock, viewOf } from '#roles/copying/testing/changing-chain.ts'
 import { planOf } from '#roles/snapshots/plan.ts'
 import { judgeByRecords } from '#roles/snapshots/repository/joining.ts'
 import { lockRepository } from '#roles/snapshots/repository/lock.ts'
@@ -21,95 +16,17 @@ import { prune } from '#roles/snapshots/repository/prune.ts'
 import { verify } from '#roles/snapshots/repository/verify.ts'
 import { fetchChunks } from '#roles/snapshots/restore/fetch.ts'
 import { restoreIfNeeded, restoreStore } from '#roles/snapshots/restore/restore.ts'
-import { type TakeParts, takeSnapshot } from '#roles/snapshots/take/take.ts'
 import type { Chunk } from '#state/chunks/chunk.ts'
 import { blobsOf, chunkName, decodeManifest, encodeManifest, type Manifest } from '#state/chunks/manifest.ts'
 import { openStore } from '#state/open-store.ts'
 import { inSnapshot, type Store } from '#state/store.ts'
 import { dying, Killed } from '#state/testing/dying.ts'
-import { EAGER_MERGES } from '#state/testing/eager-merges.ts'
 import { createChainBuilder } from '#state/testing/frame-builder.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { stored } from '#state/testing/stored.ts'
 import '#test/support/core.ts'
+import { liveStore, lock, step } from './live-store.ts'
 import { memoryRepository } from './memory-objects.ts'
-
-const step = async (): Promise<void> => {}
-const lock = { check() {} }
-
-/** A flat store on a chain with true state roots. Blocks are final at a depth of 3. */
-async function liveStore(seed: number) {
-  const chain = createChangingChain(createPrng(seed))
-  const feed = new Feed(
-    createChainBuilder({ stateRoot: chain.first.header.stateRoot, ...allocOf(chain.first) }),
-  )
-  await feed.begin()
-  const [kv, blocks, place] = [memoryKeyValue(), [chain.first], memoryRepository()]
-  const store = openStore(kv, { compress: stored, policy: EAGER_MERGES })
-  await startingPointOf(store, feed.chain.genesis, feed.log, new AbortController().signal)
-  const grow = async (): Promise<void> => {
-    blocks.push(withRoots(chain.next(blocks.at(-1) as TestBlock)))
-    const mark = refOf((blocks.at(-4) ?? chain.first).header)
-    store.commit((writer) => {
-      writer.apply(blocks.at(-1)?.frame as Frame)
-      writer.setMarks({ safe: mark, finalized: mark, verified: mark })
-    })
-  }
-  const { repository } = place
-  const take = (more: Partial<TakeParts> = {}): Promise<Manifest> =>
-    takeSnapshot(
-      { waitMs: 1 },
-      {
-        ...{
-          store,
-          kv,
-          repository,
-          step,
-          lock,
-          base: repository,
-          copy: undefined,
-          scratch: memoryKeyValue(),
-        },
-        ...{
-          holdHistory: step,
-          compress: stored,
-          log: silent,
-          clock: { nowMs: () => 0, wallMs: () => 1, sleep: grow },
-        },
-        ...more,
-      },
-    )
-  await grow()
-  return { ...place, feed, kv, store, blocks, grow, take }
-}
-
-/** Those of a block without transactions. */
-function withRoots(made: TestBlock): TestBlock {
-  const [frame, empty] = [made.frame as Frame, fromHex(EMPTY_TRIE_ROOT)]
-  const roots = { transactionsRoot: empty, receiptsRoot: empty, ommersHash: keccak256(Uint8Array.of(0xc0)) }
-  const header = headerFromFields({
-    ...made.header,
-    ...roots,
-    ...(frame.block.withdrawals && { withdrawalsRoot: empty }),
-  })
-  return { ...made, header, frame: { ...frame, block: { ...frame.block, header } } }
-}
-
-function allocOf({ accounts }: TestBlock) {
-  const all = accounts
-    .map((one, i) => ({ ...one, address: KEYS[i]?.address as Uint8Array }))
-    .filter(({ balance }) => balance > 0n)
-  return {
-    accounts: all.map(({ address, balance, code }) => ({
-      address,
-      after: { nonce: 1n, balance, codeHash: keccak256(code) },
-    })),
-    slots: all.flatMap(({ address, slots }) =>
-      slots.map((value, i) => ({ address, key: bigintTo(BigInt(i), 32), value: bigintTo(value, 32) })),
-    ),
-    codes: all.flatMap(({ code }) => (code.length > 0 ? { hash: keccak256(code), code } : [])),
-  }
-}
 
 function assertState(store: Store, block: TestBlock): void {
   const read = (view: ReturnType<typeof viewOf>, out = new Uint8Array(ACCOUNT_BYTES)): string[] =>
@@ -196,7 +113,7 @@ test('a start prefers a whole snapshot to a newer one that lacks a chunk', async
   const [whole, newer, restored] = [await take(), await take(), [] as Manifest[]]
   await objects.remove(chunkName(newer.layers.at(-1)?.[0]?.hash ?? ''))
   await restoreIfNeeded(
-    { place: undefined, restore: async (one) => void restored.push(one) },
+    { place: undefined, takes: 'state', restore: async (one) => void restored.push(one) },
     { feed: feed.log, repository, log: silent },
   )
   assert.deepEqual(restored, [whole])
@@ -208,7 +125,7 @@ test('a manifest that is not JSON stops only a process whose options ask for a s
   await objects.put(`manifests/${toHex(keccak256(bytes)).slice(2)}`, bytes)
   const start = (isOptional: boolean) =>
     restoreIfNeeded(
-      { place: undefined, restore: assert.fail as never, isOptional },
+      { place: undefined, takes: 'state', restore: assert.fail as never, isOptional },
       { feed: feed.log, repository, log: silent },
     )
   await start(true)
@@ -325,6 +242,36 @@ test('a snapshot from before a rebase, or of another feed, cannot be joined', as
   assert.match(whyNot(snapshot) ?? '', /newer block/)
   assert.match(whyNot({ ...snapshot, feed: 'another' }) ?? '', /another feed/)
   assert.equal(whyNot({ ...snapshot, position: snapshot.position + 1 }), undefined)
+})
+
+test('a replica passes over a snapshot from before a gap in the feed, and a master does not', async () => {
+  const { take, feed, blocks, repository, objects } = await liveStore(9)
+  const taken = await take({ checkpointAt: async () => Uint8Array.of(1) })
+  await objects.remove(`manifests/${taken.id}`)
+  const old = await repository.publish('manifests', { ...taken, hasPlainKeys: false })
+  const restored = async (takes: 'state' | 'checkpoint'): Promise<Manifest[]> => {
+    const all: Manifest[] = []
+    const restore = async (one: Manifest) => void all.push(one)
+    await restoreIfNeeded({ place: undefined, takes, restore }, { feed: feed.log, repository, log: silent })
+    return all
+  }
+  assert.deepEqual(await restored('state'), [old])
+  const { header } = blocks.at(-1) as TestBlock
+  const living = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
+  await feed.say('m1', {
+    kind: 'rebase',
+    after: old.block,
+    base: refOf(header),
+    baseHeader: header.rlp,
+    living,
+  })
+  assert.deepEqual([await restored('state'), await restored('checkpoint')], [[], [old]])
+  // It lacks a chunk, so the old one is looked at first.
+  const young = await repository.publish('manifests', {
+    ...{ ...old, block: refOf(header), position: old.position + 1 },
+    checkpoint: { hash: '0'.repeat(64), bytes: 1 },
+  })
+  assert.deepEqual(await restored('state'), [young])
 })
 
 test('a snapshot of a later release is refused by name', () => {

@@ -110,10 +110,7 @@ export async function restoreMaster(
     await folder.replace(CHECKPOINT_FILE, checkpoint)
   }
   const place = kept && { feed: kept.identity, position: kept.position + 1 }
-  await restoreIfNeeded(
-    { place, restore, fits: ({ checkpoint }) => checkpoint !== undefined },
-    { feed, repository, log },
-  )
+  await restoreIfNeeded({ place, restore, takes: 'checkpoint' }, { feed, repository, log })
 }
 
 /**

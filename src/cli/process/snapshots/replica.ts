@@ -70,8 +70,8 @@ export function startApplierPart(
     const restore = (snapshot: Manifest) =>
       restoreStore(snapshot, { ...options, ...servingOf(options) }, { ...all, repository, step })
     const isOptional = usesOverlayUnasked(options, parts.found)
-    await restoreIfNeeded({ place, restore, isOptional }, { feed, repository, log }).finally(() =>
-      done.abort(),
+    await restoreIfNeeded({ place, restore, isOptional, takes: 'state' }, { feed, repository, log }).finally(
+      () => done.abort(),
     )
   }
 }

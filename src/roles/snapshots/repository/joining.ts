@@ -29,6 +29,13 @@ export async function judgeByRecords(feed: RecordLog, snapshots: readonly Manife
     (snapshot.position <= rebasedAt ? 'the feed went on at a newer block after it' : undefined)
 }
 
+/** The position of the first rebase from this one on, also of one that still lacks votes. @throws Fault feed/too-old */
+export async function gapFrom(feed: RecordLog, from: number): Promise<number | undefined> {
+  for await (const { position, bytes } of recordsBetween(feed, from, (await feed.bounds()).next))
+    if (decodeRecord(bytes).body.kind === 'rebase') return position
+  return undefined
+}
+
 /** Without the record at `end`. @throws Fault feed/too-old */
 export async function* recordsBetween(feed: RecordLog, from: number, end: number): AsyncGenerator<LogRecord> {
   for (let at = from; at < end; ) {

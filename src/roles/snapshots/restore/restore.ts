@@ -9,7 +9,7 @@ import type { Compress } from '#ports/compress.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
 import type { KeyValue } from '#ports/storage/key-value.ts'
-import { judgeByBounds } from '#roles/snapshots/repository/joining.ts'
+import { gapFrom, judgeByBounds } from '#roles/snapshots/repository/joining.ts'
 import type { Repository } from '#roles/snapshots/repository/repository.ts'
 import { type Step, stepped } from '#roles/snapshots/repository/verify.ts'
 import { decodeJoinPoint } from '#state/base/join-point.ts'
@@ -75,7 +75,8 @@ export interface Starter {
   readonly place: Pick<Manifest, 'feed' | 'position'> | undefined
   /** No option asks for a snapshot, so the process also starts as usual if none can be read. */
   readonly isOptional?: boolean
-  readonly fits?: (snapshot: Manifest) => boolean
+  /** A gap in the feed makes the state of a snapshot void, but not what a master knows of the feed. */
+  readonly takes: 'state' | 'checkpoint'
   readonly restore: (snapshot: Manifest) => Promise<void>
 }
 
@@ -85,7 +86,7 @@ export interface Starter {
  * @throws Fault snapshot/* if there may be one that cannot be read
  */
 export async function restoreIfNeeded(
-  { place, fits = () => true, restore, isOptional }: Starter,
+  { place, takes, restore, isOptional }: Starter,
   {
     feed,
     repository,
@@ -96,11 +97,22 @@ export async function restoreIfNeeded(
     return
   const { found, faults } = await repository.list('manifests')
   const whyNot = await judgeByBounds(feed)
-  const usable = found.filter((one) => fits(one) && whyNot(one) === undefined)
+  const usable = found.filter((one) => (takes === 'state' || one.checkpoint) && whyNot(one) === undefined)
   const isThere = usable.length > 1 ? await repository.stock([]) : () => true
+  let gapAt: number | undefined
   // A store never goes back to an older snapshot, so one that lacks a chunk is the last choice.
   for (const snapshot of new Set([...usable.filter((one) => blobsOf(one).every(isThere)), ...usable])) {
     const facts = { snapshot: snapshot.id, block: describeBlock(snapshot.block) }
+    // A feed that began at the genesis has no gaps, so it is not read.
+    if (takes === 'state' && !snapshot.hasPlainKeys && snapshot.position > (gapAt ?? -1))
+      gapAt = (await gapFrom(feed, snapshot.position)) ?? gapAt
+    if (snapshot.position <= (gapAt ?? -1)) {
+      log.warn(
+        'a snapshot is from before a gap in the feed, and is not restored: create a new one at a replica with the whole state',
+        { ...facts, gapAt },
+      )
+      continue
+    }
     log.info(
       place ? 'the feed has dropped what this folder needs: restoring a snapshot' : 'restoring a snapshot',
       facts,
