@@ -37,17 +37,19 @@ export const fire: Fire = {
     const urls = await startGateways([first, second], control, stack)
     rig.network.begin()
     const named = (number: string | undefined) => (number === '1' ? first : second)
-    const refresh = [
-      ...['refresh', ...control.flags, '--new-feed', second.feed, '--ready', second.url],
+    const words = [
+      ...['refresh', ...control.flags, '--new-feed', second.feed],
       ...['--start', await shellCommandFor(([number, cluster = '']) => named(number).start(cluster), stack)],
       ...['--stop', await shellCommandFor(([number]) => named(number).stop(), stack)],
     ]
+    const refresh = [...words, '--ready', second.url]
     const clients = hammer(urls, rig)
     stack.defer(clients.stop)
-    const kills = [
-      await killedWhen(second.isRunning, ...refresh),
-      await killedWhen((log) => /waiting:|gateways serve/.test(log), ...refresh),
-    ]
+    const kills = [await killedWhen(second.isRunning, ...refresh)]
+    const { output } = await DroverProcess.run(...words, '--ready', first.url)
+    if (!output.includes(`--ready: ${first.url} follows`))
+      clients.violations.push(`an old replica counted as ready: ${output}`)
+    kills.push(await killedWhen((log) => /waiting:|gateways serve/.test(log), ...refresh))
     say(await drover(...refresh))
     const headAfter = clients.counts.head
     await sleep(quick ? 5_000 : 15_000)

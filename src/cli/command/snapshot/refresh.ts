@@ -94,7 +94,7 @@ async function refresh(values: Values, control: Control): Promise<void> {
   say(`starting generation ${generation} beside ${old}`)
   await runShell(values.start, variablesOf(generation))
   const step = createSteps(AbortSignal.timeout(values.timeoutMs))
-  for (const url of values.readyUrls) await untilWhole(url, step)
+  for (const url of values.readyUrls) await untilWhole(url, step, `${cluster}/${generation}`)
   const waits = (why: string): void => say(`waiting: ${why}`)
   const { feed } = await switchFeed(
     { ...values, cluster, generation },
