@@ -19,6 +19,7 @@ import { openLmdb } from '#platform/lmdb/key-value.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
 import { writeBlocks } from '#roles/snapshots/take/blocks.ts'
 import { encodeJoinPoint, type JoinPoint } from '#state/base/join-point.ts'
+import type { Manifest } from '#state/chunks/manifest.ts'
 import { overlay, type SortedRows } from '#state/chunks/sorted-rows.ts'
 import { u32 } from '#state/codec/bytes.ts'
 import { openStore } from '#state/open-store.ts'
@@ -80,10 +81,18 @@ export const bench: Bench = {
 const feedIn = (dir: string): string => `unix:${join(dir, 'feed.link')}`
 
 async function restore(dir: string, what: string, place: string): Promise<BenchRow> {
+  const [{ block }] = (await openOwnChunks({ dataPath: dir }).list('manifests')).found as [Manifest]
   await using replica = await replicaIn(dir, '--snapshots', place)
   const { url, process, secondsUntil } = replica
-  const [first, chunks, blocks] = await Promise.all([
-    secondsUntil(async () => (await result(url, 'eth_getBalance', [toHex(OWNER), 'latest'])) === '0x2a'),
+  const isRightAt = (at: string): Promise<boolean> =>
+    result(url, 'eth_getBalance', [toHex(OWNER), at]).then(
+      (balance) => balance === '0x2a',
+      () => false,
+    )
+  const [first, head, chunks, blocks] = await Promise.all([
+    // The state of the snapshot's block is dropped when it falls below the horizon.
+    secondsUntil(async () => (await isRightAt(block.hash)) || isRightAt('latest')),
+    secondsUntil(() => isRightAt('latest')),
     secondsUntil(async () => process.log.includes('has all chunks')),
     secondsUntil(() => result(url, 'eth_getBlockTransactionCountByNumber', ['0x1'])),
   ])
@@ -91,6 +100,7 @@ async function restore(dir: string, what: string, place: string): Promise<BenchR
     what,
     server: 'replica',
     'first answer s': first,
+    'at the head s': head,
     'chunks s': chunks,
     'everything s': Math.max(chunks, blocks),
   }

@@ -2,16 +2,18 @@
  * Answers JSON-RPC bodies from the store, for HTTP and for the gateway's link. A call waits a limited time
  * for a block that is announced but not served yet. A call that only an execution client can answer is marked
  * for forwarding. Unknown data is never reported as absent. A gateway's body is answered at exactly the head
- * that it names, or not at all.
+ * that it names, or not at all. Until the replica is ready, only reads of final blocks are answered.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Answer } from '#rpc/answer.ts'
+import type { Answer, AnswerItem } from '#rpc/answer.ts'
 import { type Body, readBody } from '#rpc/envelope.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import { type BodyParts, type InView, notServedYet, type RequestContext } from './answer-body.ts'
 import { type BodyOptions, type BodyRunner, createBodyRunner } from './body-runner.ts'
 import { retryLater } from '#roles/answering/call/answer-call.ts'
 import { createServedHeads } from '#roles/answering/view/answer-heads.ts'
+import { finalHeadFor } from './final-reads.ts'
+import { inSnapshot } from '#state/store.ts'
 import type { Board } from '#state/progress/board.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 
@@ -29,6 +31,8 @@ export interface AnswererOptions extends BodyOptions {
 export interface AnswererParts extends Omit<BodyParts, 'served'> {
   /** Calls back once at the next change of board or store, unless the returned function is called before. */
   readonly onceMoved: (wake: () => void) => () => void
+  /** True once the store can be read. Without it, nothing is answered until the replica is ready. */
+  readonly isOpen?: () => boolean
 }
 
 export interface Answerer {
@@ -55,12 +59,41 @@ export function createAnswerer(options: AnswererOptions, parts: AnswererParts): 
     answer(bytes, request) {
       const body = readBody(bytes)
       if (body.kind === 'refused') return { batch: false, items: [{ kind: 'answered', json: body.json }] }
-      if (!board.isReady()) return allLater(body, catchingUp(board))
+      if (!board.isReady()) return answerEarly(body, request, { runner, served, parts })
       const first = runner.run(body, request, request.head === undefined)
       if (!(first instanceof Promise) && first.kind === 'answered') return first.answer
       return answerLater(body, request, { first, runner, parts })
     },
   }
+}
+
+/** While the replica catches up. The answer names no head, because the store's head is stale. */
+function answerEarly(
+  body: Calls,
+  request: RequestContext,
+  {
+    runner,
+    served,
+    parts,
+  }: Pick<Answerer, 'served'> & { readonly runner: BodyRunner; readonly parts: AnswererParts },
+): Answer | Promise<Answer> {
+  const head =
+    request.head === undefined && parts.isOpen?.() === true
+      ? inSnapshot(parts.store, (snapshot) => finalHeadFor(body, snapshot, served(snapshot).position))
+      : undefined
+  const refusal = allLater(body, catchingUp(parts.board))
+  if (head === undefined) return refusal
+  const { signal, minBlock, client } = request
+  const pinned = { head, signal, minBlock: minBlock ?? 0, ...(client !== undefined && { client }) }
+  return Promise.resolve(runner.run(body, pinned, false)).then((outcome) => {
+    if (outcome.kind !== 'answered') return refusal
+    const { block: _block, verifiedNumber: _verified, ...answer } = outcome.answer
+    // The store may still get what it lacks now, such as the snapshot's older blocks.
+    const items = answer.items.map((item, i) =>
+      item.kind === 'forward' ? (refusal.items[i] as AnswerItem) : item,
+    )
+    return { ...answer, items }
+  })
 }
 
 /** Answers a body that takes more than one turn, or waits for an announced block. */

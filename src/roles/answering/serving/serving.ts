@@ -177,6 +177,7 @@ export async function startServing(
       historyBytes: () => lateStore().historyBytes(),
     },
     board,
+    isOpen: () => store !== undefined,
     missed: parts.missed,
     config: storedConfig(parts.config, lateStore, board),
     clock: parts.clock,

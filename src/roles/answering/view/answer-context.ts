@@ -314,7 +314,7 @@ function stateNumber(context: AnswerContext, place: BlockPlace): number {
   if (place.kind === 'tag' && place.tag === 'pending') {
     throw new ForwardWanted({ error: { code: -32000, message: 'pending state is not available' } })
   }
-  const number = findNumber(context, place)
+  const number = restoredNumber(context, place) ?? findNumber(context, place)
   if (number === undefined) {
     throw failed('server', place.kind === 'hash' ? 'header for hash not found' : 'header not found')
   }
@@ -331,6 +331,13 @@ function stateNumber(context: AnswerContext, place: BlockPlace): number {
     throw new ForwardWanted({ error: { code: -32000, message } })
   }
   return number
+}
+
+/** A restored store has the state of its snapshot's block before it has the body of that block. */
+function restoredNumber({ snapshot }: AnswerContext, place: BlockPlace): number | undefined {
+  if (place.kind === 'tag' || snapshot.historyFrom >= snapshot.chainFrom) return undefined
+  const number = place.kind === 'number' ? place.number : snapshot.numberOf(place.hash)
+  return number === snapshot.historyFrom && number === snapshot.baseMark()?.block.number ? number : undefined
 }
 
 /** The head is on this snapshot's chain and its state is kept, so that the snapshot can answer at it. */

@@ -1,5 +1,5 @@
 /**
- * Brings a store that is far behind close to the feed's end, before anything is served. First the feed
+ * Brings a store that is far behind close to the feed's end, before the replica is ready. First the feed
  * machine alone runs over the envelopes of all remaining records. It notes the positions at which the head
  * was a block that was never undone later. Blocks that are both final and below the horizon need no history,
  * so they are applied in batches (`Store.bulk`). Each batch ends at a point at which store, machine and
