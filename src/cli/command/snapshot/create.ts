@@ -16,7 +16,8 @@ import { openLmdb } from '#platform/lmdb/key-value.ts'
 import { openScratch } from '#platform/lmdb/scratch.ts'
 import { objectLimits } from '#platform/objects/limits.ts'
 import type { OptionTable, OptionValues } from '#ports/options.ts'
-import { decodeCheckpoint } from '#roles/master/publish/checkpoint.ts'
+import type { RecordLog } from '#ports/record-log/record-log.ts'
+import { type Checkpoint, decodeCheckpoint } from '#roles/master/publish/checkpoint.ts'
 import { snapshotLimits } from '#roles/snapshots/limits.ts'
 import { lockRepository } from '#roles/snapshots/repository/lock.ts'
 import { noting } from '#roles/snapshots/repository/repository.ts'
@@ -24,6 +25,7 @@ import { notNow } from '#roles/snapshots/take/still.ts'
 import { type TakeParts, takeSnapshot } from '#roles/snapshots/take/take.ts'
 import { blobsOf, bytesOf } from '#state/chunks/manifest.ts'
 import { openStore } from '#state/open-store.ts'
+import { inSnapshot, type Store } from '#state/store.ts'
 import { keepOption, pruneAndSay } from './repository.ts'
 import { commonOptions, openFeed, runRounds, shortId, someOptions, type Task } from './task.ts'
 
@@ -123,7 +125,7 @@ async function create(values: Values, task: Task): Promise<void> {
     step: (what, share) => task.step(what, share).then(lock.check),
     scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope),
     holdHistory: holdReplica(values.dataPath, scope),
-    checkpointAt: feed === undefined ? undefined : checkpoints({ ...values, feed }, task),
+    checkpointAt: feed === undefined ? undefined : await checkpoints({ ...values, feed }, store, task),
   })
   const blobs = blobsOf(snapshot)
   const sizes = `${sizeText(bytesOf(blobs))}, of which ${sizeText(bytesOf(blobs.filter((one) => !wasThere(one))))} are new`
@@ -133,34 +135,52 @@ async function create(values: Values, task: Task): Promise<void> {
   if (feed === undefined) say('without --feed it serves new replicas only, and does not count for retention')
 }
 
-function checkpoints(
+/**
+ * Chooses where to begin reading the feed before the state is read. So a missing checkpoint does not cost hours of
+ * work, and the file of a running master does not pass the snapshot meanwhile.
+ * @throws Fault feed/foreign, snapshot/not-now
+ */
+async function checkpoints(
   values: Values & { readonly feed: string },
+  store: Store,
   { repository, scope, step }: Task,
-): TakeParts['checkpointAt'] {
-  return async ({ identity, joined }, earlier) => {
+): Promise<TakeParts['checkpointAt']> {
+  const { identity, position } = inSnapshot(store, (view) => ({
+    identity: view.identity(),
+    position: view.position,
+  }))
+  // The state may take hours, so each use has a connection of its own.
+  const connect = async (): Promise<RecordLog> => {
     const feed = await openFeed(values, identity, scope)
-    if ((await feed.identity()) !== identity.feed)
-      throw new Fault('feed/foreign', 'the replica follows another feed than --feed')
-    const { first } = await feed.bounds()
-    const { checkpointPath: path } = values
-    const sources = [
-      ...earlier.map(
+    if ((await feed.identity()) === identity.feed) return feed
+    throw new Fault('feed/foreign', 'the replica follows another feed than --feed')
+  }
+  const { first } = await (await connect()).bounds()
+  const { checkpointPath: path } = values
+  const { found } = await repository.list('manifests')
+  const sources = [
+    ...found
+      .filter((one) => one.feed === identity.feed && one.position <= position)
+      .map(
         ({ checkpoint }) =>
           async () =>
             checkpoint && noting([], repository.get(checkpoint)),
       ),
-      async () => (path === undefined ? undefined : readFile(path).catch(() => undefined)),
-    ]
-    for (const read of sources) {
-      const from = await read().then((bytes) => bytes && decodeCheckpoint(bytes))
-      if (from?.identity === identity.feed && from.position + 1 >= first)
-        return readAsMaster({ from, end: joined.position }, { feed, step })
-    }
-    if (first === 0) return readAsMaster({ from: undefined, end: joined.position }, { feed, step })
-    throw notNow(
-      'the feed has dropped its beginning: give --checkpoint with the file feed-checkpoint of a running master',
-    )
+    async () => (path === undefined ? undefined : readFile(path).catch(() => undefined)),
+  ]
+  const beginAt =
+    (from: Checkpoint | undefined): TakeParts['checkpointAt'] =>
+    async ({ joined }) =>
+      readAsMaster({ from, end: joined.position }, { feed: await connect(), step })
+  for (const read of sources) {
+    const from = await read().then((bytes) => bytes && decodeCheckpoint(bytes))
+    if (from?.identity === identity.feed && from.position + 1 >= first) return beginAt(from)
   }
+  if (first === 0) return beginAt(undefined)
+  const why = path === undefined ? '' : `, and ${path} cannot be read, is too old or is of another feed`
+  throw notNow(
+    `the feed has dropped its beginning${why}: give --checkpoint with the file feed-checkpoint of a running master`,
+  )
 }
 
 /** The replica stops with the round. No gateway knows it. */

@@ -31,10 +31,8 @@ export interface TakeParts extends StateParts, LayerParts, VerifyParts {
   readonly store: Pick<Store, 'snapshot'>
   /** Asks the replica to keep the state of this block and of all later ones. Undefined ends that. */
   readonly holdHistory: (from: number | undefined) => Promise<void>
-  /** What a master knows of the feed at the point. `earlier` are the snapshots of that feed, newest first. */
-  readonly checkpointAt?:
-    | ((point: JoinPoint, earlier: readonly Manifest[]) => Promise<Uint8Array>)
-    | undefined
+  /** What a master knows of the feed at the point. */
+  readonly checkpointAt?: ((point: JoinPoint) => Promise<Uint8Array>) | undefined
   readonly lock: Pick<Lock, 'check'>
   readonly clock: Pick<Clock, 'nowMs' | 'wallMs' | 'sleep'>
   readonly log: Logger
@@ -88,10 +86,10 @@ async function publish({ still, state, takenAtMs, dropsBlocks }: Taken, parts: T
   const { repository } = parts
   const { header, joined, identity } = still.point
   const { cluster, chainId, generation, feed } = identity
-  const earlier = (await repository.list('manifests')).found.filter(
+  const last = (await repository.list('manifests')).found.find(
     (one) => one.feed === feed && one.position <= joined.position,
   )
-  const checkpoint = await parts.checkpointAt?.(still.point, earlier)
+  const checkpoint = await parts.checkpointAt?.(still.point)
   const fields = {
     ...{ cluster, chainId: String(chainId), generation, feed, position: joined.position },
     ...{ block: refOf(header), stateRoot: toHex(header.stateRoot), takenAtMs },
@@ -99,7 +97,6 @@ async function publish({ still, state, takenAtMs, dropsBlocks }: Taken, parts: T
     joinPoint: await repository.put(encodeJoinPoint(still.point)),
     checkpoint: checkpoint && (await repository.put(checkpoint)),
   }
-  const [last] = earlier
   const writeOn = async (before: Pick<Manifest, 'layers' | 'blocks'>): Promise<Omit<Manifest, 'id'>> => {
     const blocks = await writeBlocks(still, before.blocks, parts)
     if (last !== undefined && !dropsBlocks) refuseFewerBlocks(blocks, last, still)
