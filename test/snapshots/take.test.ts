@@ -163,6 +163,36 @@ test('a kill at any write of create or prune leaves only whole snapshots, and pr
   assert.deepEqual([found.length, all.size], [1, 1 + found.flatMap(blobsOf).length])
 })
 
+test('the run after a kill writes only the chunks that are missing or damaged', async () => {
+  for (const isDamaged of [false, true]) {
+    const { take, life, all, repository, store } = await liveStore(5)
+    store.commit((writer) =>
+      writer.setMarks({ safe: writer.head(), finalized: writer.head(), verified: writer.head() }),
+    )
+    life.writesLeft = 4
+    await assert.rejects(take(), Killed)
+    life.writesLeft = Number.POSITIVE_INFINITY
+    const left = [...all].slice(1) // the join point is always written
+    if (isDamaged) left.at(-1)?.[1].content.reverse()
+    await verify(await take(), { repository, compress: stored, step })
+    assert.deepEqual(
+      left.map(([name, object]) => all.get(name) === object),
+      Array(3).fill(!isDamaged),
+    )
+  }
+})
+
+test('prune removes the files of killed writes, and no foreign one', async () => {
+  const { all, objects, repository } = memoryRepository()
+  const [hash, mark] = ['a'.repeat(64), crypto.randomUUID()]
+  for (const name of [`chunks/${hash}`, `manifests/${hash}`, `clients/${hash}`, 'trials/last'])
+    await objects.put(`${name}.${mark}`, Uint8Array.of(1))
+  const kept = ['trials/last', 'manifests/notes.txt']
+  for (const name of kept) await objects.put(name, Uint8Array.of(1))
+  await prune(repository, { keep: 1 }, lock)
+  assert.deepEqual([...all.keys()], kept)
+})
+
 test('a restore over an old store that is killed at any transaction leaves that store or none', async () => {
   const { take, repository, blocks, kv, store } = await liveStore(6)
   const snapshot = await take()

@@ -42,10 +42,19 @@ export async function prune(
     ...snapshots.found.filter((one) => !keptSnapshots.includes(one)).map(({ id }) => `manifests/${id}`),
     ...clients.found.filter((one) => !keptClients.includes(one)).map(({ id }) => `clients/${id}`),
   ]
-  await inParallel(old, remove)
+  await inParallel([...old, ...(await unfinishedWrites(repository))], remove)
   const used = [...keptSnapshots.flatMap(blobsOf), ...keptClients.flatMap(blobsOfClient)]
   const freedBytes = await removeOtherChunks(repository, used, remove)
   return { removed: old.length, kept: keptSnapshots.length + keptClients.length, freedBytes }
+}
+
+/** A folder writes each object as `NAME.UUID` first, and a kill leaves that file. */
+async function unfinishedWrites({ first }: Repository): Promise<string[]> {
+  const names: string[] = []
+  for (const folder of ['manifests', 'clients', 'trials'])
+    for (const { file } of await first.list(folder))
+      if (/^([0-9a-f]{64}|last)\.[0-9a-f-]{36}$/.test(file)) names.push(`${folder}/${file}`)
+  return names
 }
 
 function snapshotsToKeep(

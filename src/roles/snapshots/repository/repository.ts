@@ -44,9 +44,15 @@ export interface ChangingPlaces {
 export class Repository {
   readonly #places: ChangingPlaces
   readonly #hashing: Hashing
+  readonly #isThere: ((blob: Blob) => boolean) | undefined
 
   /** @param places are read in this order. Only the first one is written. */
-  constructor(places: readonly Objects[] | ChangingPlaces, hashing: Hashing) {
+  constructor(
+    places: readonly Objects[] | ChangingPlaces,
+    hashing: Hashing,
+    isThere?: (blob: Blob) => boolean,
+  ) {
+    this.#isThere = isThere
     this.#places = 'now' in places ? places : { now: () => places }
     this.#hashing = hashing
   }
@@ -63,6 +69,11 @@ export class Repository {
   before(other: Repository): Repository {
     const now = () => [...this.places, ...other.places]
     return new Repository({ now, pause: other.#places.pause }, this.#hashing)
+  }
+
+  /** The same repository, which writes no chunk that it has now. Such a chunk may be damaged, so read it back. */
+  async skippingStock(): Promise<Repository> {
+    return new Repository(this.#places, this.#hashing, await this.stock())
   }
 
   /** Newest first. `faults` has one for each place and each manifest that cannot be read. */
@@ -100,7 +111,7 @@ export class Repository {
   }
 
   /** @param isThere skips the write */
-  async put(bytes: Uint8Array, isThere?: (blob: Blob) => boolean): Promise<Blob> {
+  async put(bytes: Uint8Array, isThere = this.#isThere): Promise<Blob> {
     const blob = { hash: await this.#hashing.sha256(bytes), bytes: bytes.length }
     if (!isThere?.(blob)) await this.first.put(chunkName(blob.hash), bytes)
     return blob

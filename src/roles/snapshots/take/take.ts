@@ -10,7 +10,7 @@ import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import { snapshotLimits } from '#roles/snapshots/limits.ts'
 import type { Lock } from '#roles/snapshots/repository/lock.ts'
-import { noting } from '#roles/snapshots/repository/repository.ts'
+import { noting, type Repository } from '#roles/snapshots/repository/repository.ts'
 import { verify, type VerifyParts } from '#roles/snapshots/repository/verify.ts'
 import { encodeJoinPoint, type JoinPoint } from '#state/base/join-point.ts'
 import type { Chunk } from '#state/chunks/chunk.ts'
@@ -97,18 +97,23 @@ async function publish({ still, state, takenAtMs, dropsBlocks }: Taken, parts: T
     joinPoint: await repository.put(encodeJoinPoint(still.point)),
     checkpoint: checkpoint && (await repository.put(checkpoint)),
   }
-  const writeOn = async (before: Pick<Manifest, 'layers' | 'blocks'>): Promise<Omit<Manifest, 'id'>> => {
-    const blocks = await writeBlocks(still, before.blocks, parts)
+  const writeOn = async (
+    before: Pick<Manifest, 'layers' | 'blocks'>,
+    target: Repository,
+  ): Promise<Omit<Manifest, 'id'>> => {
+    const blocks = await writeBlocks(still, before.blocks, { ...parts, repository: target })
     if (last !== undefined && !dropsBlocks) refuseFewerBlocks(blocks, last, still)
-    const layers = await writeLayers(state(), before.layers, parts)
+    const layers = await writeLayers(state(), before.layers, { ...parts, repository: target })
     const draft = { ...fields, layers, blocks, hot: hotChunks(still, layers) }
     await verify(draft, parts, before.blocks)
     return draft
   }
-  const draft = await writeOn(last ?? { layers: [], blocks: [] }).catch(async (thrown: unknown) => {
-    if (faultCode(thrown) !== 'snapshot/damaged' || last === undefined) throw thrown
-    parts.log.warn('the last snapshot is damaged: this one gets a new base', { reason: messageOf(thrown) })
-    return writeOn({ layers: [], blocks: await readable(last.blocks, parts) })
+  // A killed run may have left chunks that this one needs.
+  const skipping = await repository.skippingStock()
+  const draft = await writeOn(last ?? { layers: [], blocks: [] }, skipping).catch(async (thrown: unknown) => {
+    if (faultCode(thrown) !== 'snapshot/damaged') throw thrown
+    parts.log.warn('a chunk is damaged: this snapshot gets a new base', { reason: messageOf(thrown) })
+    return writeOn({ layers: [], blocks: await readable(last?.blocks ?? [], parts) }, repository)
   })
   parts.lock.check()
   return repository.publish('manifests', draft)
