@@ -20,7 +20,7 @@ async function stage() {
   const [clock, { objects, repository }] = [createVirtualClock(), memoryRepository()]
   const long = await repository.put(new Uint8Array(snapshotLimits.peerPieceBytesMax.value + 1))
   const short = await repository.put(Uint8Array.of(1))
-  const giver = () => answeringState(giveObjects(objects, objects, clock))
+  const giver = () => answeringState(giveObjects(objects, objects, { clock }))
   const peer = (answer: ReturnType<typeof giver>, taker?: string): Objects =>
     peerObjects('peer', { dial: async () => askingState(answer), clock, taker }, new AbortController().signal)
   const over = (...places: Objects[]) =>

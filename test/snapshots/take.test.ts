@@ -313,7 +313,12 @@ test('a peer gives no file outside its repository', () => {
   const { objects } = memoryRepository()
   for (const name of ['../node.key', 'chunks/../../node.key', '/etc/passwd', 'chunks/..'])
     assert.throws(
-      () => giveObjects(objects, objects, { nowMs: () => 0 }).getObject?.({ name, offset: 0, taker: 'r' }),
+      () =>
+        giveObjects(objects, objects, { clock: { nowMs: () => 0 } }).getObject?.({
+          name,
+          offset: 0,
+          taker: 'r',
+        }),
       {
         code: 'snapshot/storage',
       },

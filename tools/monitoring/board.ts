@@ -18,6 +18,7 @@ const ROLES = [
   ['replica', 'Replicas'],
   ['master', 'Masters'],
   ['feedhost', 'Feed host'],
+  ['snapshots', 'Snapshots'],
   ['control', 'Control store'],
   ['events', 'WebSockets and subscriptions'],
   ['member', 'Overlay'],

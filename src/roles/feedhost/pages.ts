@@ -1,6 +1,7 @@
 /** GET pages of the feed host for operators: /live, and /metrics with the state of the log at that moment. */
 import type { HttpHandler } from '#ports/net/http.ts'
 import type { MeterRegistry } from '#ports/meter/meter-registry.ts'
+import { createMetricsPages } from '#ports/meter/pages.ts'
 import type { SegmentedLog } from '#ports/record-log/segmented-log.ts'
 
 export function createFeedHostPages(log: SegmentedLog, meter: MeterRegistry): HttpHandler {
@@ -16,22 +17,5 @@ export function createFeedHostPages(log: SegmentedLog, meter: MeterRegistry): Ht
     segments.set(all.length)
     return meter.render()
   }
-  return ({ method, target }) => {
-    if (method !== 'GET' && method !== 'HEAD') return plain(405, 'method not allowed')
-    switch (target.split('?')[0]) {
-      case '/live':
-        return plain(200, 'live')
-      case '/metrics':
-        return { status: 200, headers: { 'content-type': 'text/plain; version=0.0.4' }, body: metrics() }
-      default:
-        return plain(404, 'not found: there are /live and /metrics')
-    }
-  }
-}
-
-function plain(
-  status: number,
-  body: string,
-): { status: number; headers: Record<string, string>; body: string } {
-  return { status, headers: { 'content-type': 'text/plain' }, body }
+  return createMetricsPages(metrics)
 }

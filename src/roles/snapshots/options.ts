@@ -42,5 +42,24 @@ export const baseOptions = {
   },
 } as const satisfies OptionTable
 
+export const metricsOptions = {
+  metricsHost: {
+    flag: 'metrics-host',
+    type: 'text',
+    default: '127.0.0.1',
+    value: 'HOST',
+    help: 'where /live and /metrics are served',
+  },
+  metricsPort: {
+    flag: 'metrics-port',
+    type: 'integer',
+    min: 0,
+    max: 65_535,
+    value: 'PORT',
+    help: 'port of HTTP for /live and /metrics (0: any; default: neither is served)',
+  },
+} as const satisfies OptionTable
+
+export type MetricsOptions = OptionValues<typeof metricsOptions>
 export type RepositoryOptions = OptionValues<typeof repositoryOptions>
 export type BaseOptions = OptionValues<typeof baseOptions>

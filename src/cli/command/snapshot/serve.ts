@@ -7,6 +7,7 @@ import { logOptions } from '#cli/process/logging.ts'
 import { joinerFor } from '#cli/process/overlay/join.ts'
 import { offerSnapshots } from '#cli/process/overlay/snapshots.ts'
 import { secretOptions, trimSecretIn, trimSecretOptions } from '#cli/process/secret.ts'
+import { serveMetrics } from '#cli/process/snapshots/metrics.ts'
 import { FREE_BYTES_MIN } from '#cli/process/snapshots/places.ts'
 import { tlsOptions } from '#cli/process/tls.ts'
 import { serveExchange } from '#door/exchange.ts'
@@ -20,6 +21,7 @@ import { openFolder, openFolderFiles } from '#platform/objects/folder.ts'
 import type { Connection } from '#ports/net/transport.ts'
 import { overlayOptions } from '#roles/member/options.ts'
 import { snapshotLimits } from '#roles/snapshots/limits.ts'
+import { metricsOptions } from '#roles/snapshots/options.ts'
 import { giveObjects, takeObjects } from '#roles/snapshots/repository/peer.ts'
 import { Repository } from '#roles/snapshots/repository/repository.ts'
 import { answeringState } from '#wire/door/state.ts'
@@ -53,6 +55,7 @@ Other commands and roles name it with --snapshots peer:HOST:PORT. With --join, n
       value: 'NAME',
       help: 'its name in the overlay and in logs',
     },
+    ...metricsOptions,
     ...overlayOptions,
     ...secretOptions,
     ...trimSecretOptions,
@@ -71,7 +74,11 @@ Other commands and roles name it with --snapshots peer:HOST:PORT. With --join, n
       ...(trimSecret && { trim: { versions, secret: trimSecret } }),
     }
     const folder = openFolder(dataPath, FREE_BYTES_MIN)
-    const reads = giveObjects(folder, openFolderFiles(dataPath, 'briefly'), clock)
+    const served = home.meter.counter(
+      'drover_snapshots_served_bytes_total',
+      'bytes of chunks and manifests given to peers',
+    )
+    const reads = giveObjects(folder, openFolderFiles(dataPath, 'briefly'), { clock, served })
     const answers = (door: Caller['door']) =>
       answeringState({
         ...reads,
@@ -95,6 +102,7 @@ Other commands and roles name it with --snapshots peer:HOST:PORT. With --join, n
       const member = await join?.({ name: values.id, role: 'snapshots', link: listener.address })
       const repository = new Repository([folder], { sha256, checksum })
       if (member !== undefined) offerSnapshots({ repository, isWhole: () => true }, member, home)
+      await serveMetrics(values, home)
       log.info('keeping snapshots', { address: listener.address })
       return { address: listener.address }
     })

@@ -6,6 +6,7 @@ import { feedOpener, feedOptions, type FeedSettings } from '#cli/process/feed.ts
 import { runTask } from '#cli/process/life/task.ts'
 import { loggerFor, logOptions, type LogSettings } from '#cli/process/logging.ts'
 import { trimSecretOptions } from '#cli/process/secret.ts'
+import { createRoundMetrics, serveMetrics } from '#cli/process/snapshots/metrics.ts'
 import { openOnePlace, type PlaceSettings } from '#cli/process/snapshots/places.ts'
 import { createSteps } from '#cli/process/snapshots/steps.ts'
 import { Fault } from '#kernel/fault.ts'
@@ -15,11 +16,12 @@ import { createRandom } from '#platform/random/random.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Compress } from '#ports/compress.ts'
 import type { Logger } from '#ports/logger.ts'
+import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import type { OptionTable } from '#ports/options.ts'
 import type { Random } from '#ports/random.ts'
 import type { TrimmableLog } from '#ports/record-log/record-log.ts'
 import { openScope, type Scope } from '#ports/scope.ts'
-import { repositoryOptions } from '#roles/snapshots/options.ts'
+import { type MetricsOptions, metricsOptions, repositoryOptions } from '#roles/snapshots/options.ts'
 import type { Repository } from '#roles/snapshots/repository/repository.ts'
 import type { Step } from '#roles/snapshots/repository/verify.ts'
 import type { Manifest } from '#state/chunks/manifest.ts'
@@ -38,6 +40,7 @@ export const someOptions = {
     value: 'TIME',
     help: 'keep running, and repeat at this interval; a failure is logged and tried again within ten minutes',
   },
+  ...metricsOptions,
 } as const satisfies OptionTable
 
 export interface Task {
@@ -52,6 +55,7 @@ export interface Task {
 }
 
 type Settings = PlaceSettings &
+  Partial<MetricsOptions> &
   LogSettings & { readonly everyMs?: number | undefined; readonly loadPercent?: number }
 
 /** Runs one round, or with `--every` one after another until it is told to stop. */
@@ -64,11 +68,16 @@ export function runRounds(values: Settings, round: (task: Task) => Promise<void>
     random: createRandom(),
     log: loggerFor('snapshot', values),
   }
-  return runTask('snapshot', async ({ signal }, stop) => {
-    const repository = await openOnePlace(values, signal)
+  return runTask('snapshot', async (whole, stop) => {
+    const repository = await openOnePlace(values, whole.signal)
+    const meter = createMeterRegistry()
+    const metrics = values.metricsPort === undefined ? undefined : createRoundMetrics(meter)
+    await metrics?.measureNewest(repository)
+    await serveMetrics(values, { meter, log: parts.log, scope: whole })
     const step = createSteps(stop, { loadPercent, log: everyMs === undefined ? undefined : parts.log })
     while (!stop.aborted) {
       let nextMs = performance.now() + (everyMs ?? 0)
+      let outcome: 'done' | 'failed' = 'done'
       try {
         await using scope = openScope('round')
         await round({ ...parts, repository, scope, step })
@@ -78,8 +87,11 @@ export function runRounds(values: Settings, round: (task: Task) => Promise<void>
         if (!stop.aborted)
           parts.log.error('this round has failed', { code: thrown.code, error: thrown.message })
         nextMs = performance.now() + Math.min(everyMs, RETRY_MS)
+        outcome = 'failed'
       }
-      if (everyMs === undefined) return
+      if (everyMs === undefined || stop.aborted) return
+      await metrics?.measureNewest(repository)
+      metrics?.rounds.add(1, { outcome })
       await sleep(Math.max(0, nextMs - performance.now()), undefined, { signal: stop }).catch(() => {}) // stopped
     }
   })

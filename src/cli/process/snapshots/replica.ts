@@ -102,5 +102,5 @@ export function startCopierPart(
           signal,
         )
     })
-  return giveObjects(base.first, files, parts.clock)
+  return giveObjects(base.first, files, parts)
 }

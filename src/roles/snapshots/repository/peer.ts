@@ -6,6 +6,7 @@ import { concatBytes, releaseIfLong } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import { firstOf } from '#ports/abort.ts'
 import type { Clock, Timer } from '#ports/clock.ts'
+import type { Counter } from '#ports/meter/meter.ts'
 import type { ObjectFiles, Objects } from '#ports/storage/objects.ts'
 import { Slots } from '#protocol/admission/slots.ts'
 import { snapshotLimits } from '#roles/snapshots/limits.ts'
@@ -22,7 +23,7 @@ const COOLDOWN_MS = 4_000
 export function giveObjects(
   objects: Objects,
   files: Pick<ObjectFiles, 'read'>,
-  clock: Pick<Clock, 'nowMs'>,
+  { clock, served }: { readonly clock: Pick<Clock, 'nowMs'>; readonly served?: Counter },
 ): StateHandlers {
   const slots = new Slots<string>(SLOTS)
   let piece: Uint8Array | undefined
@@ -41,6 +42,7 @@ export function giveObjects(
         return { piece: new Uint8Array(), isLast: false, isBusy: true }
       piece ??= new Uint8Array(PIECE_BYTES)
       const length = files.read(name, offset, piece)
+      served?.add(length)
       return { piece: piece.subarray(0, length), isLast: length < piece.length, isBusy: false }
     },
   }
