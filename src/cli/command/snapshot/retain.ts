@@ -174,10 +174,10 @@ async function applySome(store: Store, feed: RecordLog, task: Task): Promise<voi
 }
 
 /** Each with the first position that it needs. */
-async function reasonsToKeep(
+export async function reasonsToKeep(
   kept: readonly Manifest[],
-  { retainAgeMs }: Values,
-  { repository, feed }: Task & { readonly feed: RecordLog },
+  { retainAgeMs }: Pick<Values, 'retainAgeMs'>,
+  { repository, feed }: Pick<Task, 'repository'> & { readonly feed: RecordLog },
 ): Promise<[string, number][]> {
   const { found, faults } = await repository.list('clients')
   if (faults[0] !== undefined) throw faults[0]
