@@ -181,6 +181,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
           ...(value.clientEnode !== '' && { enode: value.clientEnode }),
         },
         ...(value.forks.length > 0 && { forks: value.forks.slice(-BEAT_FORKS_MAX).map(decodeFork) }),
+        ...(value.livingFrom !== undefined && { livingFrom: number(value.livingFrom, 'living base') }),
       }
     }
     case 'maintenanceLease': {
@@ -313,6 +314,7 @@ function encodeBeat(body: Beat): object {
     clientId: body.client.id,
     clientVersion: body.client.version,
     clientEnode: body.client.enode ?? '',
+    ...(body.livingFrom !== undefined && { livingFrom: BigInt(body.livingFrom) }),
     forks: (body.forks ?? []).map(({ key, at, blob, value = '', isRefused = false }) => ({
       ...{ key, at: BigInt(at), value, refused: isRefused },
       ...(blob && {

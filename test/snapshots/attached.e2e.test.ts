@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'node:test'
+import { feedOpener } from '#cli/process/feed.ts'
 import { transportFor } from '#cli/process/tls.ts'
 import { openExchange } from '#door/exchange.ts'
 import { fromHex } from '#kernel/bytes.ts'
@@ -10,6 +11,7 @@ import { createClock } from '#platform/clock/clock.ts'
 import { openLmdb } from '#platform/lmdb/key-value.ts'
 import { createRandom } from '#platform/random/random.ts'
 import { reading } from '#ports/storage/key-value.ts'
+import { recordsBetween } from '#roles/snapshots/repository/joining.ts'
 import { readBaseMark } from '#state/chunks/base-mark.ts'
 import type { Manifest } from '#state/chunks/manifest.ts'
 import { startPool, TRIM_SECRET, untilWhole } from '#test/geth/living/pool.ts'
@@ -21,6 +23,7 @@ import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { askingState } from '#wire/door/state.ts'
+import { decodeRecord } from '#wire/record.ts'
 import { drover, flipLastByte, untilLogged, WAIT_MS } from './commands.ts'
 
 test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, async (t) => {
@@ -91,6 +94,19 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, a
   await create('r1')
   await r1.process.stop()
 
+  await t.test("the master's beats name the feed's living base", async () => {
+    const feed = await feedOpener(pool.feed, NO_SECURITY, { chainId: 0, mayCreate: false })()
+    const { next } = await feed.bounds()
+    const bases = new Set<number | undefined>()
+    let first: number | undefined
+    for await (const { bytes } of recordsBetween(feed, 0, next)) {
+      const { body } = decodeRecord(bytes)
+      if (body.kind === 'generation') first = body.base.number
+      if (body.kind === 'beat') bases.add(body.livingFrom)
+    }
+    await feed.close()
+    assert.deepEqual([...bases], [first])
+  })
   await t.test('the feed is trimmed only after a snapshot was restored', async () => {
     const retain = [
       'snapshot',

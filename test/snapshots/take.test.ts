@@ -274,36 +274,6 @@ test('a snapshot from before a rebase, or of another feed, cannot be joined', as
   assert.equal(whyNot({ ...snapshot, position: snapshot.position + 1 }), undefined)
 })
 
-test('a replica passes over a snapshot from before a gap in the feed, and a master does not', async () => {
-  const { take, feed, blocks, repository, objects } = await liveStore(9)
-  const taken = await take({ checkpointAt: async () => Uint8Array.of(1) })
-  await objects.remove(`manifests/${taken.id}`)
-  const old = await repository.publish('manifests', { ...taken, hasPlainKeys: false })
-  const restored = async (takes: 'state' | 'checkpoint'): Promise<Manifest[]> => {
-    const all: Manifest[] = []
-    const restore = async (one: Manifest) => void all.push(one)
-    await restoreIfNeeded({ place: undefined, takes, restore }, { feed: feed.log, repository, log: silent })
-    return all
-  }
-  assert.deepEqual(await restored('state'), [old])
-  const { header } = blocks.at(-1) as TestBlock
-  const living = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
-  await feed.say('m1', {
-    kind: 'rebase',
-    after: old.block,
-    base: refOf(header),
-    baseHeader: header.rlp,
-    living,
-  })
-  assert.deepEqual([await restored('state'), await restored('checkpoint')], [[], [old]])
-  // It lacks a chunk, so the old one is looked at first.
-  const young = await repository.publish('manifests', {
-    ...{ ...old, block: refOf(header), position: old.position + 1 },
-    checkpoint: { hash: '0'.repeat(64), bytes: 1 },
-  })
-  assert.deepEqual(await restored('state'), [young])
-})
-
 test('a snapshot of a later release is refused by name', () => {
   const { id, bytes } = encodeManifest({ schema: 2 })
   assert.throws(() => decodeManifest(id, bytes), { code: 'snapshot/schema' })

@@ -153,6 +153,8 @@ export interface Beat {
   }
   /** The forks that the client has scheduled after the feed's first block. Never empty. */
   readonly forks?: readonly ToldFork[]
+  /** The number of the feed's living base, as far as this master has read. Earlier releases leave it out. */
+  readonly livingFrom?: number
 }
 
 /** A master requests a maintenance lease, during which its client may stall. `leases.ts` decides. */

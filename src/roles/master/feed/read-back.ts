@@ -104,6 +104,7 @@ export interface ReadBack {
   heads(): FeedHeads | undefined
   /** The remembered part of the cluster's chain, ascending, the head last. All of it is whole on the feed: void blocks are left out. */
   canonical(): readonly BlockRef[]
+  livingFrom(): number | undefined
   trust(): Pick<FeedMachine, 'agree' | 'dispute' | 'voidFrom' | 'revision' | 'isFenced' | 'whyNotFence'>
   /** It is kept in checkpoints until `redone` is called with it, because the store may hold void frames until then. */
   redo(): Redo | undefined
@@ -258,6 +259,7 @@ export function createReadBack(
     first: () => machine.first(id),
     heads: () => machine.heads(),
     canonical,
+    livingFrom: () => machine.livingFrom(),
     trust: () => machine,
     redo: () => redo,
     redone(done) {

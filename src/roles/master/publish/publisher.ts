@@ -160,7 +160,8 @@ export function createPublisher(parts: PublisherCollaborators): Publisher {
       work.ring()
     },
     beat(beat) {
-      waitingBeat = beat
+      const livingFrom = readBack.livingFrom()
+      waitingBeat = livingFrom === undefined ? beat : { ...beat, livingFrom }
       work.ring()
     },
     say(body) {

@@ -4,6 +4,8 @@ import type { Manifest } from '#state/chunks/manifest.ts'
 import { decodeRecord } from '#wire/record.ts'
 
 const READ_BYTES_MAX = 4 << 20
+/** Enough for some beats of each master. */
+const RECENT_RECORDS = 64
 
 /** Gives the reason why a snapshot cannot be joined; undefined if it can. */
 export type WhyNot = (snapshot: Pick<Manifest, 'feed' | 'position'>) => string | undefined
@@ -29,11 +31,25 @@ export async function judgeByRecords(feed: RecordLog, snapshots: readonly Manife
     (snapshot.position <= rebasedAt ? 'the feed went on at a newer block after it' : undefined)
 }
 
-/** The position of the first rebase from this one on, also of one that still lacks votes. @throws Fault feed/too-old */
-export async function gapFrom(feed: RecordLog, from: number): Promise<number | undefined> {
-  for await (const { position, bytes } of recordsBetween(feed, from, (await feed.bounds()).next))
-    if (decodeRecord(bytes).body.kind === 'rebase') return position
-  return undefined
+/**
+ * True if the feed has a rebase after the snapshot. The newest beats tell that, which spares reading a day of records.
+ * Without such a beat all records are read, and a rebase that still lacks votes counts too.
+ * @throws Fault feed/too-old
+ */
+export async function hasGapAfter(feed: RecordLog, { position, block }: Manifest): Promise<boolean> {
+  const { next } = await feed.bounds()
+  const recent = Math.max(position, next - RECENT_RECORDS)
+  let isTold = false
+  for await (const { bytes } of recordsBetween(feed, recent, next)) {
+    const { body } = decodeRecord(bytes)
+    const livingFrom = body.kind === 'beat' ? body.livingFrom : undefined
+    if (body.kind === 'rebase' || (livingFrom ?? 0) > block.number) return true
+    isTold ||= livingFrom !== undefined
+  }
+  if (isTold) return false
+  for await (const { bytes } of recordsBetween(feed, position, recent))
+    if (decodeRecord(bytes).body.kind === 'rebase') return true
+  return false
 }
 
 /** Without the record at `end`. @throws Fault feed/too-old */

@@ -9,7 +9,7 @@ import type { Compress } from '#ports/compress.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
 import type { KeyValue } from '#ports/storage/key-value.ts'
-import { gapFrom, judgeByBounds } from '#roles/snapshots/repository/joining.ts'
+import { hasGapAfter, judgeByBounds } from '#roles/snapshots/repository/joining.ts'
 import type { Repository } from '#roles/snapshots/repository/repository.ts'
 import { type Step, stepped } from '#roles/snapshots/repository/verify.ts'
 import { decodeJoinPoint } from '#state/base/join-point.ts'
@@ -99,17 +99,14 @@ export async function restoreIfNeeded(
   const whyNot = await judgeByBounds(feed)
   const usable = found.filter((one) => (takes === 'state' || one.checkpoint) && whyNot(one) === undefined)
   const isThere = usable.length > 1 ? await repository.stock([]) : () => true
-  let gapAt: number | undefined
   // A store never goes back to an older snapshot, so one that lacks a chunk is the last choice.
   for (const snapshot of new Set([...usable.filter((one) => blobsOf(one).every(isThere)), ...usable])) {
     const facts = { snapshot: snapshot.id, block: describeBlock(snapshot.block) }
     // A feed that began at the genesis has no gaps, so it is not read.
-    if (takes === 'state' && !snapshot.hasPlainKeys && snapshot.position > (gapAt ?? -1))
-      gapAt = (await gapFrom(feed, snapshot.position)) ?? gapAt
-    if (snapshot.position <= (gapAt ?? -1)) {
+    if (takes === 'state' && !snapshot.hasPlainKeys && (await hasGapAfter(feed, snapshot))) {
       log.warn(
         'a snapshot is from before a gap in the feed, and is not restored: create a new one at a replica with the whole state',
-        { ...facts, gapAt },
+        facts,
       )
       continue
     }

@@ -448,6 +448,13 @@ export declare type Beat = Message<"drover.feed.v1.Beat"> & {
    * @generated from field: repeated drover.feed.v1.ScheduledFork forks = 6;
    */
   forks: ScheduledFork[];
+
+  /**
+   * The number of the feed's living base, which each rebase raises. Absent on a feed that began at the genesis.
+   *
+   * @generated from field: optional uint64 living_from = 7;
+   */
+  livingFrom?: bigint | undefined;
 };
 
 /**

@@ -1,0 +1,60 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { refOf } from '#chain/block/frame.ts'
+import { silent } from '#ports/logger.ts'
+import type { RecordLog } from '#ports/record-log/record-log.ts'
+import type { Beat } from '#protocol/feed/frames/records.ts'
+import { beatAt } from '#roles/applying/testing/feed.ts'
+import { feedWithGap } from '#roles/applying/testing/gap.ts'
+import type { TestBlock } from '#roles/copying/testing/changing-chain.ts'
+import { hasGapAfter } from '#roles/snapshots/repository/joining.ts'
+import { restoreIfNeeded } from '#roles/snapshots/restore/restore.ts'
+import type { Manifest } from '#state/chunks/manifest.ts'
+import { liveStore } from './live-store.ts'
+
+test('a replica passes over a snapshot from before a gap in the feed, and a master does not', async () => {
+  const { take, feed, blocks, repository, objects } = await liveStore(9)
+  const taken = await take({ checkpointAt: async () => Uint8Array.of(1) })
+  await objects.remove(`manifests/${taken.id}`)
+  const old = await repository.publish('manifests', { ...taken, hasPlainKeys: false })
+  const restored = async (takes: 'state' | 'checkpoint'): Promise<Manifest[]> => {
+    const all: Manifest[] = []
+    const restore = async (one: Manifest) => void all.push(one)
+    await restoreIfNeeded({ place: undefined, takes, restore }, { feed: feed.log, repository, log: silent })
+    return all
+  }
+  assert.deepEqual(await restored('state'), [old])
+  const { header } = blocks.at(-1) as TestBlock
+  const living = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
+  await feed.say('m1', {
+    kind: 'rebase',
+    after: old.block,
+    base: refOf(header),
+    baseHeader: header.rlp,
+    living,
+  })
+  assert.deepEqual([await restored('state'), await restored('checkpoint')], [[], [old]])
+  // It lacks a chunk, so the old one is looked at first.
+  const young = await repository.publish('manifests', {
+    ...{ ...old, block: refOf(header), position: old.position + 1 },
+    checkpoint: { hash: '0'.repeat(64), bytes: 1 },
+  })
+  assert.deepEqual(await restored('state'), [young])
+})
+
+test('beats with the living base tell of a gap, and without them the feed is read', async () => {
+  for (const told of [{}, { livingFrom: 500 }]) {
+    const { feed, last } = await feedWithGap()
+    const { next } = await feed.log.bounds()
+    await feed.say('m1', ...Array<Beat>(100).fill({ ...(beatAt(refOf(last.block.header)) as Beat), ...told }))
+    const starts: number[] = []
+    const log: RecordLog = {
+      ...feed.log,
+      read: (from, limit) => (starts.push(from), feed.log.read(from, limit)),
+    }
+    const isVoid = (number: number, position: number) =>
+      hasGapAfter(log, { block: { number }, position } as Manifest)
+    assert.deepEqual([await isVoid(301, 3), await isVoid(503, next)], [true, false])
+    assert.equal(Math.min(...starts) > next, 'livingFrom' in told)
+  }
+})
