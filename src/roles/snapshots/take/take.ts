@@ -10,7 +10,7 @@ import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import { snapshotLimits } from '#roles/snapshots/limits.ts'
 import type { Lock } from '#roles/snapshots/repository/lock.ts'
-import { noting } from '#roles/snapshots/repository/repository.ts'
+import { noting, type Repository } from '#roles/snapshots/repository/repository.ts'
 import { verify, type VerifyParts } from '#roles/snapshots/repository/verify.ts'
 import { encodeJoinPoint, type JoinPoint } from '#state/base/join-point.ts'
 import type { Chunk } from '#state/chunks/chunk.ts'
@@ -31,10 +31,8 @@ export interface TakeParts extends StateParts, LayerParts, VerifyParts {
   readonly store: Pick<Store, 'snapshot'>
   /** Asks the replica to keep the state of this block and of all later ones. Undefined ends that. */
   readonly holdHistory: (from: number | undefined) => Promise<void>
-  /** What a master knows of the feed at the point. `earlier` are the snapshots of that feed, newest first. */
-  readonly checkpointAt?:
-    | ((point: JoinPoint, earlier: readonly Manifest[]) => Promise<Uint8Array>)
-    | undefined
+  /** What a master knows of the feed at the point. */
+  readonly checkpointAt?: ((point: JoinPoint) => Promise<Uint8Array>) | undefined
   readonly lock: Pick<Lock, 'check'>
   readonly clock: Pick<Clock, 'nowMs' | 'wallMs' | 'sleep'>
   readonly log: Logger
@@ -88,10 +86,10 @@ async function publish({ still, state, takenAtMs, dropsBlocks }: Taken, parts: T
   const { repository } = parts
   const { header, joined, identity } = still.point
   const { cluster, chainId, generation, feed } = identity
-  const earlier = (await repository.list('manifests')).found.filter(
+  const last = (await repository.list('manifests')).found.find(
     (one) => one.feed === feed && one.position <= joined.position,
   )
-  const checkpoint = await parts.checkpointAt?.(still.point, earlier)
+  const checkpoint = await parts.checkpointAt?.(still.point)
   const fields = {
     ...{ cluster, chainId: String(chainId), generation, feed, position: joined.position },
     ...{ block: refOf(header), stateRoot: toHex(header.stateRoot), takenAtMs },
@@ -99,19 +97,23 @@ async function publish({ still, state, takenAtMs, dropsBlocks }: Taken, parts: T
     joinPoint: await repository.put(encodeJoinPoint(still.point)),
     checkpoint: checkpoint && (await repository.put(checkpoint)),
   }
-  const [last] = earlier
-  const writeOn = async (before: Pick<Manifest, 'layers' | 'blocks'>): Promise<Omit<Manifest, 'id'>> => {
-    const blocks = await writeBlocks(still, before.blocks, parts)
+  const writeOn = async (
+    before: Pick<Manifest, 'layers' | 'blocks'>,
+    target: Repository,
+  ): Promise<Omit<Manifest, 'id'>> => {
+    const blocks = await writeBlocks(still, before.blocks, { ...parts, repository: target })
     if (last !== undefined && !dropsBlocks) refuseFewerBlocks(blocks, last, still)
-    const layers = await writeLayers(state(), before.layers, parts)
+    const layers = await writeLayers(state(), before.layers, { ...parts, repository: target })
     const draft = { ...fields, layers, blocks, hot: hotChunks(still, layers) }
     await verify(draft, parts, before.blocks)
     return draft
   }
-  const draft = await writeOn(last ?? { layers: [], blocks: [] }).catch(async (thrown: unknown) => {
-    if (faultCode(thrown) !== 'snapshot/damaged' || last === undefined) throw thrown
-    parts.log.warn('the last snapshot is damaged: this one gets a new base', { reason: messageOf(thrown) })
-    return writeOn({ layers: [], blocks: await readable(last.blocks, parts) })
+  // A killed run may have left chunks that this one needs.
+  const skipping = await repository.skippingStock()
+  const draft = await writeOn(last ?? { layers: [], blocks: [] }, skipping).catch(async (thrown: unknown) => {
+    if (faultCode(thrown) !== 'snapshot/damaged') throw thrown
+    parts.log.warn('a chunk is damaged: this snapshot gets a new base', { reason: messageOf(thrown) })
+    return writeOn({ layers: [], blocks: await readable(last?.blocks ?? [], parts) }, repository)
   })
   parts.lock.check()
   return repository.publish('manifests', draft)
