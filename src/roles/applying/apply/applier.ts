@@ -5,7 +5,7 @@
  * switch.
  *
  * A switch that is too large for one transaction is first written as a plan. It is then made in several
- * transactions, while nothing is served (switch-plan.ts). Records that decide nothing are not written: after
+ * transactions, while nothing is served (switch-writer.ts). Records that decide nothing are not written: after
  * a restart they are read again, with the same result. A failed transaction leaves the applier unchanged, and
  * can be retried.
  *
@@ -14,8 +14,6 @@
  */
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import { type Frame, isProven, type Level } from '#chain/block/frame.ts'
-import { keccak256 } from '#core/keccak.ts'
 import { assert } from '#kernel/assert.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Compress } from '#ports/compress.ts'
@@ -26,45 +24,37 @@ import type { Dispute, FeedEffect, WholeFrame } from '#protocol/feed/effects.ts'
 import type { FeedHeads, FeedMachine } from '#protocol/feed/machine.ts'
 import type { RecordBody } from '#protocol/feed/frames/records.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Heads } from '#state/identity.ts'
 import type { Store, StoreWriter } from '#state/store.ts'
 import { decodeRecord } from '#wire/record.ts'
 import { createAlarmLog } from '#roles/applying/switch/alarm-log.ts'
 import type { ApplierMetrics } from '#roles/applying/metrics.ts'
 import type { Board } from '#state/progress/board.ts'
-import { encodeFeedProgress } from '#state/progress/feed-progress.ts'
 import type { Verify } from '#wire/frame-check.ts'
 import { PASSED_HEADS_MAX } from '#wire/link-head.ts'
 import { PendingSwitch } from '#roles/applying/switch/pending-switch.ts'
-import { areMore, rowsMaxOf, rowsOf } from '#roles/applying/switch/commit-size.ts'
+import { rowsOf } from '#roles/applying/switch/commit-size.ts'
 import { ReorgHold } from '#roles/applying/switch/reorg-hold.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
-import type { SideShelf } from './side-shelf.ts'
+import type { SideShelf } from '#roles/applying/shelf/side-shelf.ts'
 import type { StartingPoint } from './starting-point.ts'
 import { tellSwitch } from '#roles/applying/switch/switch-log.ts'
 import { type Restart, restartAfter, restartStore } from '#roles/applying/switch/restart.ts'
-import { type Blocks, type Switched, switchBlocks } from '#roles/applying/switch/store-switch.ts'
-import { putPlan, removePlan, type SwitchPlan } from '#state/progress/switch-plan.ts'
+import { type Made, SwitchWriter, type SwitchWriterOptions } from './switch-writer.ts'
 import { Tidying } from './tidying.ts'
-import { WholeFrames } from './whole-frames.ts'
+import { WholeFrames } from '#roles/applying/shelf/whole-frames.ts'
 import { UntoldMoves } from '#roles/applying/switch/untold-moves.ts'
 import { keptAbove } from '#protocol/feed/tree.ts'
-import { Fault } from '#kernel/fault.ts'
 import type { ToldForks } from '#roles/applying/switch/told-forks.ts'
 
 /** Limit of one transaction. */
 const BLOCKS_PER_COMMIT_MAX = applyingLimits.commitBlocksMax.value
-const ROWS_PER_COMMIT_MAX = applyingLimits.commitRowsMax.value
 /** Limit of the bytes that are read but not written, even if nothing is decided yet. */
 const UNWRITTEN_BYTES_MAX = applyingLimits.unwrittenBytesMax.value
 const UNWRITTEN_RECORDS_MAX = applyingLimits.unwrittenRecordsMax.value
 
-export interface ApplierOptions {
+export interface ApplierOptions extends SwitchWriterOptions {
   readonly horizon: Horizon
   readonly verify: Verify
-  readonly prove: Level
-  /** Overrides the row limit of one transaction, for tests and the simulation. */
-  readonly commitRowsMax?: number
 }
 
 export interface ApplierParts {
@@ -82,30 +72,21 @@ export interface ApplierParts {
   readonly moved: (decided: readonly HeadContext[], moves: readonly HeadMove[]) => void
 }
 
-/** Rolls back a transaction that would grow too large. */
-class TooLarge extends Error {}
-
 export class Applier {
-  readonly #options: ApplierOptions
   readonly #parts: ApplierParts
   readonly #machine: FeedMachine
   readonly #shelf: SideShelf
   readonly #hold: ReorgHold
   readonly #tellAlarm: ReturnType<typeof createAlarmLog>
   readonly #frames: WholeFrames
+  readonly #writer: SwitchWriter
   #position: number
   #writtenPosition: number
   #lastRecord: Uint8Array | undefined
   #decidedAt: number
-  /** The position at which the heads in the store were decided. */
-  #servedAt: number
-  #sequence: number
-  #heads: Heads
   readonly #tidying: Tidying
   #pending = new PendingSwitch()
   #pendingRows = 0
-  /** `pending` is written as a plan, and made in part. */
-  #plan: SwitchPlan | undefined
   #marksMoved = false
   /** Heads for the next `moved`. */
   #decided: HeadContext[] = []
@@ -117,20 +98,16 @@ export class Applier {
   #isOver = false
 
   constructor(options: ApplierOptions, parts: ApplierParts, standing: StartingPoint) {
-    this.#options = options
     this.#parts = parts
     this.#machine = standing.machine
     this.#shelf = standing.shelf
     this.#frames = new WholeFrames(standing.shelf, options.verify, parts)
+    this.#writer = new SwitchWriter(options, { ...parts, frames: this.#frames }, standing)
     this.#position = standing.position
     this.#writtenPosition = standing.position
     this.#decidedAt = standing.decidedAt
-    this.#servedAt = standing.decidedAt
-    this.#sequence = standing.sequence
-    this.#heads = standing.heads
     this.#tidying = new Tidying(options.horizon, parts)
     if (standing.plan !== undefined) this.#pending = PendingSwitch.of(standing.plan)
-    this.#plan = standing.plan
     this.#hold = new ReorgHold(parts.clock)
     this.#tellAlarm = createAlarmLog(parts)
   }
@@ -215,14 +192,14 @@ export class Applier {
    * to do.
    */
   tidy(): boolean {
-    assert(this.#plan === undefined, 'nothing is tidied in the middle of a switch')
-    return this.#tidying.step((change) => this.#commit(change))
+    assert(!this.#writer.hasPlan(), 'nothing is tidied in the middle of a switch')
+    return this.#tidying.step((change) => this.#writer.commit(change))
   }
 
   /** Commits a change that moves no head. False if that cannot be done now. */
   commitAside(change: (writer: StoreWriter) => void): boolean {
-    if (this.#restart !== undefined || this.#plan !== undefined) return false
-    this.#commit(change)
+    if (this.#restart !== undefined || this.#writer.hasPlan()) return false
+    this.#writer.commit(change)
     return true
   }
 
@@ -314,7 +291,7 @@ export class Applier {
   }
   #holdMs(): number {
     if (this.#machine.goesBack()) return 0 // the user is waiting for it
-    return this.#hold.waitMs(this.#heads.head.number, this.#decidedHeads().head.number)
+    return this.#hold.waitMs(this.#writer.head().number, this.#decidedHeads().head.number)
   }
   #isHeld(): boolean {
     const wasHolding = this.#hold.isHolding()
@@ -331,7 +308,7 @@ export class Applier {
     return (
       this.#pending.apply.length >= BLOCKS_PER_COMMIT_MAX ||
       // Half, so that the next block still fits. A larger commit would need a plan, and that stops serving.
-      2 * this.#pendingRows >= this.#rowsMax() ||
+      2 * this.#pendingRows >= this.#writer.rowsMax() ||
       this.#isMuchUnwritten()
     )
   }
@@ -349,127 +326,38 @@ export class Applier {
 
   /** In one transaction; or, if that would be too large, in several. */
   #write(): void {
-    try {
-      this.#writeAtOnce()
-    } catch (thrown) {
-      if (thrown instanceof Fault && thrown.code === 'store/state-root') {
-        this.#halted = { number: Number(thrown.detail['number']), why: thrown.message }
+    const read = { position: this.#position, decidedAt: this.#decidedAt, lastRecord: this.#lastRecord }
+    const outcome = this.#writer.write(this.#pending, read)
+    switch (outcome.kind) {
+      case 'made':
+        return this.#written(outcome)
+      case 'wrongRoot':
+        this.#halted = outcome
         return
-      }
-      if (!(thrown instanceof TooLarge)) throw thrown
-      this.#writePlan()
-      this.#finishSwitch()
+      case 'planned':
+        this.#parts.moved([], [])
+        return this.#finishSwitch()
     }
   }
 
-  #writeAtOnce(): void {
-    const known = this.#pending.apply.map((block) => this.#frames.decoded(block))
-    if (areMore(known, this.#rowsMax())) throw new TooLarge() // without trying
-    const { head, safe, finalized } = this.#decidedHeads()
-    let { verified } = this.#heads
-    this.#commit((writer) => {
-      const switched = this.#switch(writer, this.#pending.blocks())
-      if (!switched.isDone) throw new TooLarge()
-      verified = switched.verified
-      this.#shelf.write(writer, this.#pending.gone())
-      writer.setMarks({ safe, finalized, verified })
-      this.#writeFeedState(writer)
-    })
-    this.#written({ head, safe, finalized, verified })
-  }
-
-  /**
-   * The first of several transactions writes everything but the switch. After it the switch always completes.
-   */
-  #writePlan(): void {
-    const { log, moved } = this.#parts
-    const { safe, finalized } = this.#decidedHeads()
-    const plan = { ...this.#pending.blocks(), from: this.#heads, decidedAt: this.#servedAt }
-    const gone = this.#pending.goneBefore()
-    log.info('a switch is too large for one transaction: nothing is served until it is made', {
-      undo: plan.undo.length,
-      apply: plan.apply.length,
-    })
-    this.#commit((writer) => {
-      this.#shelf.write(writer, gone)
-      putPlan(writer, plan)
-      writer.setMarks({ safe, finalized, verified: this.#heads.verified })
-      this.#writeFeedState(writer)
-    })
-    this.#shelf.written(gone)
-    this.#plan = plan
-    moved([], [])
-  }
-
-  /** Makes the planned switch, if there is one, to its end. */
   #finishSwitch(): void {
-    while (this.#plan !== undefined) {
-      let plan = this.#plan
-      const { head, safe, finalized } = this.#decidedHeads()
-      let { verified } = this.#heads
-      let isDone = false
-      this.#commit((writer) => {
-        const made = this.#switch(writer, plan)
-        ;({ verified, isDone } = made)
-        writer.setMarks({ safe, finalized, verified })
-        if (isDone) removePlan(writer)
-        else if (made.plan !== plan) {
-          plan = { ...made.plan, from: plan.from, decidedAt: plan.decidedAt }
-          putPlan(writer, plan)
-        }
-      })
-      this.#heads = { ...this.#heads, verified }
-      this.#plan = isDone ? undefined : plan
-      if (isDone) this.#written({ head, safe, finalized, verified })
-    }
+    const made = this.#writer.finishPlan(this.#decidedAt)
+    if (made !== undefined) this.#written(made)
   }
 
-  #writeFeedState(writer: StoreWriter): void {
-    if (this.#lastRecord === undefined) return // set once any record was taken
-    const state = {
-      decidedAt: this.#decidedAt,
-      lastDigest: keccak256(this.#lastRecord),
-      machine: this.#machine.encode(),
-    }
-    writer.setMachine(this.#position, encodeFeedProgress(state))
-  }
-  #rowsMax(): number {
-    return rowsMaxOf(this.#options.commitRowsMax ?? ROWS_PER_COMMIT_MAX, this.#parts.store.keepsTrie())
-  }
-
-  #switch(writer: StoreWriter, blocks: Blocks): Switched {
-    const frameOf = (block: BlockRef): Frame => this.#frames.read(block, writer)
-    const isEnough = (level: Level): boolean => isProven(level, this.#options.prove, this.#machine.agree())
-    const parts = { compress: this.#parts.compress, isProven: isEnough, frameOf }
-    const made = switchBlocks(writer, blocks, this.#heads.verified, this.#rowsMax(), parts)
-    const { head } = this.#decidedHeads()
-    assert(!made.isDone || writer.head().hash === head.hash, 'the store follows the machine')
-    return made
-  }
-  #written(heads: Heads): void {
+  #written({ from, heads }: Made): void {
     const { undo, apply } = this.#pending
-    const from = this.#heads.head
     const wasHeld = this.#hold.isHolding()
     tellSwitch(this.#parts, { from, heads, undone: undo.length, applied: apply.length, wasHeld })
     if (wasHeld) this.#hold.released()
     if (this.#parts.board.isReady() && apply.length > 0) this.#hold.applied(heads.head.number)
     this.#tidying.written(apply.length, this.#pendingRows)
     if (heads.head.hash !== from.hash) this.#parts.board.setHeadAtMs(this.#parts.clock.wallMs())
-    this.#heads = heads
-    this.#servedAt = this.#decidedAt
     this.#writtenPosition = this.#position
     this.#shelf.written(this.#pending.gone())
     this.#pending = new PendingSwitch()
     this.#pendingRows = 0
     this.#marksMoved = false
     this.#frames.committed()
-  }
-
-  #commit(change: (writer: StoreWriter) => void): void {
-    const startedMs = this.#parts.clock.nowMs()
-    // Before the commit: a reader that sees an older sequence in its snapshot knows that a newer one may be there (architecture §3).
-    this.#parts.board.setSequence(this.#sequence + 1)
-    this.#sequence = this.#parts.store.commit(change)
-    this.#parts.metrics.commitSeconds.observe((this.#parts.clock.nowMs() - startedMs) / 1_000)
   }
 }

@@ -9,39 +9,19 @@
  * A kill leaves the store at such a point, or marked as on its way to one. In that case the same blocks, or
  * more, are applied again.
  */
-import type { Part } from '#chain/part.ts'
-import { heldOf } from '#state/rows/held-frame.ts'
-import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
-import { isProven } from '#chain/block/frame.ts'
-import { keccak256 } from '#core/keccak.ts'
-import { assert } from '#kernel/assert.ts'
 import { Fault } from '#kernel/fault.ts'
-import type { Memory } from '#ports/memory.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
-import type { FeedEffect, WholeFrame } from '#protocol/feed/effects.ts'
-import type { FramePart } from '#protocol/feed/frames/records.ts'
-import { type BlockRows, blockRows } from '#state/rows/block-rows.ts'
-import type { BulkApply } from '#state/store.ts'
-import { decodeFrame } from '#wire/frame.ts'
-import { decodeRecord } from '#wire/record.ts'
-import { createAlarmLog } from '#roles/applying/switch/alarm-log.ts'
-import { Applier, type ApplierOptions, type ApplierParts } from './applier.ts'
-import { encodeFeedProgress } from '#state/progress/feed-progress.ts'
+import { Applier, type ApplierOptions } from './applier.ts'
 import { blocksWithHistory } from './horizon.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
-import { PendingSwitch } from '#roles/applying/switch/pending-switch.ts'
-import {
-  type ReadyFrame,
-  readyFrame,
-  type ReadyRecord,
-  type StartReader,
-} from '#roles/applying/read-ahead/ready-frame.ts'
+import type { StartReader } from '#roles/applying/read-ahead/ready-frame.ts'
 import { catchUpRoom } from '#roles/applying/read-ahead/room.ts'
 import { ReadyRecords } from '#roles/applying/read-ahead/ready-records.ts'
 import { type StartingPoint, standingIn } from './starting-point.ts'
 import { restartStore } from '#roles/applying/switch/restart.ts'
 import { readTo } from '#roles/applying/read-ahead/read-to.ts'
 import { type SettledBlock, type Survey, surveyFeed } from './survey.ts'
+import { mark, Taking, type TakingParts } from './taking.ts'
 
 /** Blocks of one batch, and how far behind a store must be for this to begin. */
 export interface CatchUpLimits {
@@ -53,12 +33,10 @@ const LIMITS: CatchUpLimits = {
   blocksMin: applyingLimits.catchUpBlocksMin.value,
 }
 
-export interface CatchUpParts extends Omit<ApplierParts, 'moved'> {
+export interface CatchUpParts extends TakingParts {
   readonly feed: RecordLog
   /** Starts a thread that reads a stretch ahead. */
   readonly startReader?: StartReader | undefined
-  /** Determines how much may be held at once. If undefined, only the fixed limits apply. */
-  readonly memory?: Pick<Memory, 'read'> | undefined
 }
 
 /** @throws Fault replica/half-way, replica/bad-frame */
@@ -189,221 +167,5 @@ function historyWanted({ horizon }: ApplierOptions, { store }: CatchUpParts): nu
     return blocksWithHistory(horizon, snapshot)
   } finally {
     snapshot.release()
-  }
-}
-
-/** The block that an interrupted catch-up was heading for. */
-function mark({ store }: CatchUpParts): number | undefined {
-  const snapshot = store.snapshot()
-  snapshot.release()
-  return snapshot.catchingUpTo
-}
-
-/**
- * One batch: machine and shelf go through all records, as the applier's do. Blocks go to the store from one
- * settled block to the next.
- */
-class Taking {
-  readonly #options: ApplierOptions
-  readonly #parts: CatchUpParts
-  readonly #standing: StartingPoint
-  /** The target block of an earlier run that was interrupted. */
-  readonly #begun: number | undefined
-  readonly #tellAlarm: ReturnType<typeof createAlarmLog>
-  readonly #bulk: BulkApply
-  readonly #pending = new PendingSwitch()
-  /** Blocks from beside the chain that the store has now applied. */
-  readonly #taken = new Set<BlockHash>()
-  /** Whole frames of this batch that are not the store's: their names, and the results of checks that were made already. */
-  readonly #frames = new Map<
-    BlockHash,
-    { readonly named: WholeFrame; readonly ready: ReadyFrame | undefined }
-  >()
-  #decidedAt: number
-  #verified: BlockRef
-  #lastRecord: Uint8Array | undefined
-
-  constructor(
-    options: ApplierOptions,
-    parts: CatchUpParts,
-    standing: StartingPoint,
-    begun: number | undefined,
-  ) {
-    this.#begun = begun
-    this.#options = options
-    this.#parts = parts
-    this.#standing = standing
-    this.#bulk = parts.store.bulk(catchUpRoom(parts.memory).batchBytesMax)
-    this.#tellAlarm = createAlarmLog(parts)
-    this.#decidedAt = standing.decidedAt
-    this.#verified = standing.heads.verified
-  }
-
-  /**
-   * Applies blocks from one settled block to the next, until block `enough` or until the batch is full.
-   * Returns the number of settled blocks reached. Returns 0 if aborted, if a frame fails its checks, or if
-   * the batch does not match the state root. Nothing is changed then, and the applier reports a bad frame
-   * when it gets there.
-   */
-  async run(records: ReadyRecords, settled: readonly SettledBlock[], enough: number): Promise<number> {
-    assert(records.position() === this.#standing.position, 'a batch begins where the store stands')
-    for (let taken = 0; ; ) {
-      const record = records.take() ?? (await records.wait())
-      if (record === undefined) return 0
-      this.#step(record)
-      const target = settled[taken]
-      if (record.position !== target?.position) continue
-      if (!this.#take()) return 0
-      taken++
-      const isDone = taken === settled.length || target.block.number >= enough
-      if (!isDone && !(this.#bulk.isFull() && target.block.number >= (this.#begun ?? 0))) continue
-      // Some block has a wrong delta. Applying the blocks one by one will show which.
-      if (!this.#bulk.provesRoot()) return 0
-      this.#finish(target.position)
-      return taken
-    }
-  }
-
-  #step({ position, bytes, frame }: ReadyRecord): void {
-    const { machine } = this.#standing
-    const { body, ...envelope } = decodeRecord(bytes)
-    if (body.kind === 'beat' || body.kind === 'headEvent') this.#parts.board.announce(body.head.number)
-    for (const effect of machine.step(position, { ...envelope, body })) {
-      if (effect.kind === 'headMoved' || effect.kind === 'marksMoved') this.#decidedAt = position
-      this.#note(effect, body.kind === 'framePart' ? body : undefined, frame)
-    }
-    this.#lastRecord = bytes
-  }
-
-  #note(effect: FeedEffect, part: FramePart | undefined, frame: ReadyFrame | undefined): void {
-    const { shelf } = this.#standing
-    switch (effect.kind) {
-      case 'partKept':
-        assert(part !== undefined, 'parts come from part records')
-        return shelf.keepPart(effect.producer, effect.index, Uint8Array.from(part.bytes))
-      case 'partsDropped':
-        return shelf.dropParts(effect.producer)
-      case 'frameWhole':
-        shelf.putFrame(effect.frame.block.hash, shelf.takeParts(effect.frame.producer))
-        this.#frames.set(effect.frame.block.hash, { named: effect.frame, ready: frame })
-        return
-      case 'headMoved':
-        return this.#pending.move(effect.undo, effect.apply)
-      case 'sideDropped':
-        for (const { hash } of effect.blocks) this.#frames.delete(hash)
-        return this.#pending.drop(effect.blocks)
-      case 'fenced':
-        for (const { hash } of effect.blocks) this.#frames.delete(hash)
-        return shelf.discard(effect.blocks, effect.from)
-      case 'alarm':
-        return this.#tellAlarm(effect.alarm)
-      case 'marksMoved': // read from the machine at the end
-        return
-      case 'adopted':
-      case 'rebased':
-        assert(false, 'a store is made, or begins again, before blocks are taken')
-    }
-  }
-
-  /** At a settled block: all that is decided is final. False if a frame fails. */
-  #take(): boolean {
-    const { apply, undo } = this.#pending
-    assert(undo.length === 0, 'below a settled block nothing is undone')
-    for (const block of apply.splice(0)) {
-      const rows = this.#rowsOf(block)
-      if (rows === undefined) return this.#giveUp(block)
-      const isNext = this.#verified.hash === this.#bulk.last().hash
-      this.#bulk.add(rows)
-      if (isNext && isProven(rows.level, this.#options.prove, this.#standing.machine.agree()))
-        this.#verified = block
-      this.#taken.add(block.hash)
-      this.#standing.shelf.forget(block.hash)
-      this.#frames.delete(block.hash)
-    }
-    return true
-  }
-
-  #rowsOf({ hash }: BlockRef): BlockRows | undefined {
-    if (this.#standing.shelf.whyRefused(hash) !== undefined) return undefined
-    const frame = this.#frames.get(hash)
-    // From before this batch: it was checked then.
-    if (frame === undefined)
-      return blockRows(
-        heldOf(decodeFrame(this.#bytesOf(hash), this.#parts.compress), this.#holds()),
-        this.#parts.compress,
-      )
-    const ready = this.#ready(hash, frame)
-    return ready.kind === 'good' ? ready.rows : undefined
-  }
-
-  #ready(
-    hash: BlockHash,
-    { named, ready }: { named: WholeFrame; ready: ReadyFrame | undefined },
-  ): ReadyFrame {
-    return (
-      ready ??
-      readyFrame(
-        this.#bytesOf(hash),
-        named,
-        { verify: this.#options.verify, holds: this.#holds() },
-        this.#parts.compress,
-      )
-    )
-  }
-
-  #holds(): Part {
-    return this.#parts.store.identity()?.holds ?? 'all'
-  }
-
-  #bytesOf(hash: BlockHash): Uint8Array {
-    const { shelf } = this.#standing
-    const snapshot = this.#parts.store.snapshot()
-    const bytes = shelf.frame(hash, snapshot)
-    snapshot.release()
-    assert(bytes !== undefined, 'every whole frame is kept until it is applied or dropped')
-    return bytes
-  }
-
-  #giveUp(block: BlockRef): false {
-    if (mark(this.#parts) === undefined) return false
-    throw new Fault(
-      'replica/bad-frame',
-      `block ${describeBlock(block)} fails its checks, and the store is half way past it: remove the store's folder to fill it again`,
-      { number: block.number, hash: block.hash },
-    )
-  }
-
-  #finish(position: number): void {
-    const { board, metrics } = this.#parts
-    const { shelf, machine, sequence } = this.#standing
-    const heads = machine.heads()
-    assert(heads?.head.hash === this.#bulk.last().hash, 'the store follows the machine')
-    this.#checkRest()
-    const gone = new Set([...this.#taken, ...this.#pending.gone()])
-    const lastRecord = this.#lastRecord
-    assert(lastRecord !== undefined, 'a batch has records')
-    board.setSequence(sequence + 1)
-    this.#bulk.finish((writer) => {
-      shelf.write(writer, gone)
-      writer.setMarks({ safe: heads.safe, finalized: heads.finalized, verified: this.#verified })
-      const state = {
-        decidedAt: this.#decidedAt,
-        lastDigest: keccak256(lastRecord),
-        machine: machine.encode(),
-      }
-      writer.setMachine(position + 1, encodeFeedProgress(state))
-    })
-    metrics.applied.add(this.#taken.size)
-    metrics.head.set(heads.head.number)
-    metrics.position.set(position + 1)
-    board.setApplied(position + 1)
-  }
-
-  /** Blocks that are beside the chain now may become canonical later. */
-  #checkRest(): void {
-    for (const [hash, frame] of this.#frames) {
-      const ready = this.#ready(hash, frame)
-      if (ready.kind === 'bad') this.#standing.shelf.refuse(hash, ready.why)
-    }
   }
 }

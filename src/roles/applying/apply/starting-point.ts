@@ -22,7 +22,7 @@ import type { Snapshot } from '#state/snapshot.ts'
 import { inSnapshot, type Store } from '#state/store.ts'
 import { decodeRecord } from '#wire/record.ts'
 import { decodeFeedProgress, encodeFeedProgress } from '#state/progress/feed-progress.ts'
-import { SideShelf } from './side-shelf.ts'
+import { SideShelf } from '#roles/applying/shelf/side-shelf.ts'
 import { branchesAt, planIn, type SwitchPlan } from '#state/progress/switch-plan.ts'
 
 /** Where the store stands when applying begins. */
