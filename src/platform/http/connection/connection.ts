@@ -11,7 +11,7 @@ import type { Socket } from 'node:net'
 import type { ByteStream } from '#kernel/byte-stream.ts'
 import type { Parts } from '#kernel/bytes.ts'
 import { alone, copied, viewOf } from '#platform/http/message/kept-bytes.ts'
-import { Request } from '#platform/http/message/request.ts'
+import type { Request } from '#platform/http/message/request.ts'
 import type { RequestHead } from '#platform/http/message/request-head.ts'
 import { Refusal, RequestReader } from '#platform/http/message/request-reader.ts'
 import type { TurnTaker } from '#platform/http/message/turns.ts'
@@ -21,16 +21,15 @@ import type { StreamPump } from '#ports/net/stream-pump.ts'
 import { Upgraded } from '#ports/net/upgraded.ts'
 import { AnswerWriter, FAILED } from './answer-writer.ts'
 import { Deadline } from './deadline.ts'
-import { GateVisits } from './gate-visits.ts'
 import type { ConnectionHost, HttpAnswer } from './host.ts'
 import { ReadAhead } from './read-ahead.ts'
+import { RequestIntake } from './request-intake.ts'
 import { ResponseSender } from './response-sender.ts'
 import { giveUp, sendStreamed } from './streamed-answer.ts'
 import { upgradedSocket, upgradeHead } from './upgrade.ts'
 
 type Phase = 'head' | 'body' | 'answering' | 'upgraded' | 'ended' | 'gone'
 
-const CONTINUE = 'HTTP/1.1 100 Continue\r\n\r\n'
 /** Larger reads are processed immediately, because bytes that wait for a turn are not counted as held. */
 const TURN_BYTES_MAX = 4_096
 const LATE = new Refusal(408, 'the request took too long')
@@ -42,9 +41,7 @@ export class HttpConnection implements TurnTaker {
   #phase: Phase = 'head'
   readonly #reader: RequestReader
   readonly #ahead: ReadAhead
-  #head: RequestHead | undefined
-  #request: Request | undefined
-  readonly #visits: GateVisits
+  readonly #intake: RequestIntake
   readonly #outbox: ResponseSender
   readonly #writer: AnswerWriter
   #streamed: StreamPump | undefined
@@ -58,13 +55,10 @@ export class HttpConnection implements TurnTaker {
   #heardMs: number
   /** The current answer is the last, because the bytes after its request were dropped. */
   #droppedRest = false
-  #onFirstRequest: (() => void) | undefined
 
   constructor(socket: Socket, host: ConnectionHost, onFirstRequest: () => void) {
-    this.#onFirstRequest = onFirstRequest
     this.#socket = socket
     this.#host = host
-    this.#visits = new GateVisits(host.gate)
     this.#reader = new RequestReader(host.limits, host.readHead)
     this.#ahead = new ReadAhead(socket, this.#reader, host)
     this.#outbox = new ResponseSender(socket, (changeBytes) => {
@@ -73,6 +67,13 @@ export class HttpConnection implements TurnTaker {
     })
     this.#writer = new AnswerWriter(this.#outbox, host)
     this.#deadline = new Deadline(host)
+    this.#intake = new RequestIntake(this, onFirstRequest, {
+      host,
+      reader: this.#reader,
+      writer: this.#writer,
+      outbox: this.#outbox,
+      deadline: this.#deadline,
+    })
     this.#heardMs = host.nowMs
     readDirectly(socket, (length, lent) => this.#onData(this.#taken(lent, length)))
     socket.on('data', (bytes: Buffer) => this.#onData(bytes))
@@ -133,7 +134,7 @@ export class HttpConnection implements TurnTaker {
     this.#flush()
     if (this.#phase === 'gone' || this.#phase === 'ended') return
     this.#phase = 'ended'
-    this.#head = undefined
+    this.#intake.head = undefined
     this.#ahead.close()
     this.#endedMs = this.#host.nowMs
     if (!this.#outbox.blocked) this.#deadline.forClose()
@@ -189,58 +190,12 @@ export class HttpConnection implements TurnTaker {
 
   /** @returns false where more bytes are needed, or no request can be taken */
   #step(): boolean {
-    return this.#phase === 'head' ? this.#takeHead() : this.#phase === 'body' && this.#takeBody()
-  }
-
-  #takeHead(): boolean {
-    const wasInHead = this.#reader.isInHead
-    const head = this.#reader.takeHead()
-    if (head === undefined) {
-      // The time of a head begins with its first byte.
-      if (!wasInHead && this.#reader.isInHead) this.#deadline.forHead()
-      return false
-    }
-    if (head instanceof Refusal) return this.#refuse(head)
-    const request = new Request(head, this)
-    const refused = this.#visits.enter(request)
-    if (refused !== undefined) return this.#turnAway(head, refused)
-    this.#onFirstRequest?.()
-    this.#onFirstRequest = undefined
-    this.#request = request
-    this.#head = head
-    this.#phase = 'body'
-    if (this.#reader.hasBody(head)) return true
-    this.#deadline.forBody()
-    if (head.expectsContinue && this.#reader.waitingBytes === 0) this.#outbox.putText(CONTINUE)
-    return true
-  }
-
-  /** If the body has arrived, drops it and keeps the connection. Otherwise ends the connection. */
-  #turnAway(head: RequestHead, response: HttpResponse<WholeBody>): boolean {
-    const stays = this.#reader.hasBody(head) && head.keepAlive && !this.#host.draining
-    this.#writer.put(response, head, stays)
-    if (!stays) return this.#endUnread()
-    this.#reader.skipBody(head)
-    this.#deadline.forClient()
-    return true
-  }
-
-  #takeBody(): boolean {
-    const request = this.#request as Request
-    const head = this.#head as RequestHead
-    const body = this.#reader.takeBody(head)
-    if (body instanceof Refusal) return this.#refuse(body)
-    const refused = head.chunked
-      ? this.#visits.grown(request, body?.length ?? this.#reader.bodyBytes)
-      : undefined
-    if (refused !== undefined) {
-      this.#writer.put(refused, head, false)
-      return this.#endUnread()
-    }
-    if (body === undefined) return false
-    request.body = body
-    this.#ask(request)
-    return true
+    if (this.#phase !== 'head' && this.#phase !== 'body') return false
+    const taken = this.#phase === 'head' ? this.#intake.takeHead() : this.#intake.takeBody()
+    if (taken === 'refused') return this.#endUnread()
+    if (taken === 'head') this.#phase = 'body'
+    if (taken === 'body') this.#ask(this.#intake.request as Request)
+    return taken !== 'nothing'
   }
 
   #ask(request: Request): void {
@@ -259,7 +214,7 @@ export class HttpConnection implements TurnTaker {
 
   readonly #answer = (answer: HttpAnswer): void => {
     if (this.#phase !== 'answering') return giveUp(answer) // the client has gone meanwhile
-    const head = this.#head as RequestHead
+    const head = this.#intake.head as RequestHead
     if ('upgrade' in answer) return this.#upgrade(answer, head)
     if (isStream(answer.body)) return this.#stream(answer as HttpResponse<ByteStream>, head)
     const stays = this.#staysAfter(head)
@@ -270,9 +225,9 @@ export class HttpConnection implements TurnTaker {
 
   /** The request in hand has its answer. */
   #finish(): void {
-    this.#request = undefined
+    this.#intake.request = undefined
     this.#streamed = undefined
-    this.#head = undefined
+    this.#intake.head = undefined
     this.#phase = 'head'
     this.#deadline.forClient()
   }
@@ -343,7 +298,7 @@ export class HttpConnection implements TurnTaker {
   }
 
   #leave(): void {
-    if (this.#outbox.unreadBytes === 0) this.#visits.leave(this.#request)
+    if (this.#outbox.unreadBytes === 0) this.#intake.leave()
   }
 
   /** The client has all that was written. A handler or an owner may take its time for more. */
@@ -386,8 +341,8 @@ export class HttpConnection implements TurnTaker {
     this.#streamed?.cancel()
     this.#outbox.close()
     this.#ahead.close()
-    this.#request?.abort()
-    this.#request = undefined
+    this.#intake.request?.abort()
+    this.#intake.request = undefined
     this.#leave()
     this.#upgraded?.closed()
   }
@@ -400,7 +355,7 @@ export class HttpConnection implements TurnTaker {
 
   /** The request in hand reaches no handler. */
   #endUnread(): false {
-    this.#request = undefined
+    this.#intake.request = undefined
     this.end()
     return false
   }

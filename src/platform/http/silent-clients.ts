@@ -7,9 +7,9 @@
  */
 import { BlockList } from 'node:net'
 import { clientOf } from '#kernel/client/client-of.ts'
-import type { HttpLimits } from '#platform/http/limits.ts'
-import { withoutMapping } from './connection.ts'
-import type { Connections } from './connections.ts'
+import type { HttpLimits } from './limits.ts'
+import { withoutMapping } from './connection/connection.ts'
+import type { Connections } from './connection/connections.ts'
 
 /** A pool that has just opened its connections is not silent. */
 const SILENT_MS = 750
