@@ -124,6 +124,12 @@ export const gatewayLimits = {
     what: "time for a master's answer to a forwarded call",
     over: 'the next master is asked too, and the first answer counts',
   },
+  poolSearchesMax: {
+    value: 200,
+    unit: 'transactions',
+    what: 'lookups by hash in one second that go to all masters, apart from transactions that this gateway still sends',
+    over: "one master is asked, and a transaction in only another client's pool is `null`",
+  },
   lastWordTimeMaxMs: {
     value: 1_000,
     unit: 'ms',

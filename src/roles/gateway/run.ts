@@ -177,9 +177,11 @@ export class Run {
 
   async #ask(call: ToForward): Promise<Forwarded | undefined> {
     const [address, tag] = call.method === 'eth_getTransactionCount' ? (call.params as [string, unknown]) : []
+    const { transactions } = this.#parts
+    const isForAllPools = transactions.searchesAllPools(call, this.#limits.asker.client)
     const answer = await (address !== undefined && tag === 'pending'
-      ? this.#parts.transactions.pendingNonce(address, this.#limits)
-      : this.#forward(call))
+      ? transactions.pendingNonce(address, this.#limits)
+      : this.#forward({ ...call, isForAllPools }))
     if (answer !== undefined) this.forwarded = answer.isUpstream ? 'upstream' : this.forwarded || true
     return answer
   }

@@ -15,6 +15,8 @@ export interface ToForward {
   readonly held?: unknown
   /** A replica that cannot be asked now has the answer. */
   readonly isAtReplica?: unknown
+  /** The call looks a transaction up, and each client's pool is searched for it. */
+  readonly isForAllPools?: boolean
 }
 
 /** `json` is the text of the result or of the error object, without the id. */

@@ -1,8 +1,8 @@
 /**
  * Asks masters for the reads that no replica can answer: pending transactions, pending state, history below
  * the horizon. The first master of the order is asked, the next one after 250 ms or at once if the first
- * fails, and the first answer counts. Upstreams are asked only for a call about the chain that no master has
- * answered.
+ * fails, and the first answer counts. A lookup in all pools goes to all masters at once. Upstreams are asked
+ * only for a call about the chain that no master has answered.
  */
 import { firstOf } from '#ports/abort.ts'
 import type { Clock, Timer } from '#ports/clock.ts'
@@ -14,6 +14,7 @@ import { gatewayLimits } from '#roles/gateway/limits.ts'
 import { askMaster, bodyOf, type Forwarded, type ToForward } from './ask-master.ts'
 import type { CallLimits } from './endpoint.ts'
 import type { Masters } from './masters.ts'
+import { isAbsent } from './not-in-a-block.ts'
 import type { AskUpstreams } from './upstreams.ts'
 
 const HEDGE_MS = gatewayLimits.forwardHedgeMs.value
@@ -45,7 +46,8 @@ export function createForward(parts: {
       const isPending = readsPending(method, params)
       const chosen = await masters.wait(isPending ? masters.atHead : masters.ordered, untilMs, asker.signal)
       const body = bodyOf(method, params, at)
-      const answer = await hedged(chosen, { asker, clock }, (link, each) => {
+      const way = call.isForAllPools ? searched : hedged
+      const answer = await way(chosen, { asker, clock }, (link, each) => {
         asker.explain?.(`asked ${link.member.name} for its client's answer to ${method}`)
         return askMaster(link, body, { untilMs, asker: each, clock })
       })
@@ -65,14 +67,34 @@ export function createForward(parts: {
   }
 }
 
-async function gathered(...[links, { asker, clock }, ask]: Parameters<typeof hedged>): Promise<Forwarded[]> {
+/** The first answer that has the transaction. If none has it, the answer of the first client that knows the method. */
+async function searched(...[links, parts, ask]: Parameters<typeof hedged>): Promise<Forwarded | undefined> {
+  const isFound = (answer: Forwarded): boolean => answer.kind === 'result' && !isAbsent(answer)
+  const answers = await gathered(links, { ...parts, isEnough: isFound }, ask)
+  return answers.find(isFound) ?? answers.find(({ isUnknown }) => !isUnknown) ?? answers[0]
+}
+
+interface Gathering {
+  readonly asker: Asker
+  readonly clock: Clock
+  /** The other masters are not waited for after such an answer. */
+  readonly isEnough?: (answer: Forwarded) => boolean
+}
+
+async function gathered(
+  links: readonly Link[],
+  { asker, clock, isEnough }: Gathering,
+  ask: Parameters<typeof hedged>[2],
+): Promise<Forwarded[]> {
   const over = new AbortController()
   const each = { signal: firstOf(asker.signal, over.signal) }
   let timer: Timer | undefined
   const asked = links.map(async (link) => {
     const answer = await ask(link, each)
-    if (answer !== undefined) timer ??= clock.after(HEDGE_MS, () => over.abort())
-    return answer ?? []
+    if (answer === undefined) return []
+    if (isEnough?.(answer)) over.abort()
+    else timer ??= clock.after(HEDGE_MS, () => over.abort())
+    return answer
   })
   const answers = await Promise.all(asked)
   timer?.cancel()

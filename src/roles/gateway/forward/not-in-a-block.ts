@@ -10,19 +10,28 @@ import type { Forwarded, ToForward } from './ask-master.ts'
  * Transactions that may be in no block yet, or in one that is older than the replica's first. A replica looks in its blocks only, so without a
  * master their absence is unknown. One that has all blocks does not ask for a receipt.
  */
-const UNKNOWABLE: ReadonlySet<string> = new Set([
+export function isUnknowable(method: string): boolean {
+  return looksInPool(method) || method === 'eth_getTransactionReceipt'
+}
+
+/** A client answers these from its pool too. */
+export function looksInPool(method: string): boolean {
+  return POOL_LOOKUPS.has(method)
+}
+const POOL_LOOKUPS: ReadonlySet<string> = new Set([
   'eth_getTransactionByHash',
   'eth_getRawTransactionByHash',
-  'eth_getTransactionReceipt',
+  'debug_getRawTransaction',
 ])
 
-export function isUnknowable(method: string): boolean {
-  return UNKNOWABLE.has(method)
+/** The answer to a lookup says that there is no such transaction. */
+export function isAbsent({ json }: Forwarded): boolean {
+  return json === 'null' || json === '"0x"'
 }
 
 /** geth calls a transaction absent that is older than its index. A replica that cannot be asked now may have it. */
-export function mayHide({ method, isAtReplica }: ToForward, { json }: Forwarded): boolean {
-  return isAtReplica === true && isUnknowable(method) && (json === 'null' || json === '"0x"')
+export function mayHide({ method, isAtReplica }: ToForward, answer: Forwarded): boolean {
+  return isAtReplica === true && isUnknowable(method) && isAbsent(answer)
 }
 
 /**

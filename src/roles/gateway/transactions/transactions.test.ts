@@ -8,6 +8,7 @@ import { openStage, rpc, type Server } from '#roles/gateway/testing/stage.ts'
 import { Wallet } from '#test/geth/wallet.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { WHOLE_BYTES_MAX } from '#wire/link-answer.ts'
+import { gatewayLimits } from '#roles/gateway/limits.ts'
 import { Ledger } from './ledger.ts'
 import { transactionHash } from './signed.ts'
 
@@ -87,6 +88,73 @@ test('of several refusals the user gets the one about the transaction, and witho
   assert.equal(await stage.call('eth_sendRawTransaction', [raw]), 'insufficient funds')
   for (const master of stage.masters) master.answer = () => undefined
   assert.match(await stage.status(raw), /try again/)
+})
+
+/** A client whose pool takes all transactions, or none. */
+function pool(takes: 'all' | 'none'): Server {
+  const raws = new Map<unknown, unknown>()
+  return (method, [param]) => {
+    if (method === 'eth_getTransactionByHash')
+      return { result: raws.has(String(param).toLowerCase()) ? { blockNumber: null } : null }
+    if (method !== 'eth_sendRawTransaction') return { result: raws.get(param) ?? '0x' }
+    if (takes === 'none') return refusing('txpool is full')()
+    raws.set(hashOf(param), param)
+    return { result: hashOf(param) }
+  }
+}
+
+test("a transaction that only one master's client has accepted is found, also if it came through another gateway", async () => {
+  for (const masters of [
+    [pool('none'), pool('all')],
+    [pool('all'), pool('none')],
+  ]) {
+    await using stage = await rig(masters)
+    const [own, other] = [await signed(0), await signed(1)]
+    await stage.call('eth_sendRawTransaction', [own])
+    for (const master of masters) await master('eth_sendRawTransaction', [other])
+    for (const raw of [own, other]) {
+      assert.deepEqual(await stage.call('eth_getTransactionByHash', [hashOf(raw)]), { blockNumber: null })
+      for (const method of ['eth_getRawTransactionByHash', 'debug_getRawTransaction'])
+        assert.equal(await stage.call(method, [hashOf(raw)]), raw)
+    }
+  }
+})
+
+test('a flood of unknown hashes goes to one master, and hides no transaction that this gateway has accepted', async () => {
+  await using stage = await rig([pool('none'), pool('all')])
+  const searchesMax = gatewayLimits.poolSearchesMax.value
+  const raw = await signed(0)
+  await stage.call('eth_sendRawTransaction', [raw])
+  const lookUp = (hash: string) => rpc('eth_getTransactionByHash', [hash])
+  const flood = Array.from({ length: searchesMax + 50 }, () => lookUp(hashOf('0x')))
+  const askedCount = () => stage.masters.flatMap(({ asked }) => asked).length
+  const before = askedCount()
+  await stage.post(flood)
+  assert.equal(askedCount() - before, flood.length + searchesMax)
+  const { json } = await stage.post(lookUp(`0x${hashOf(raw).slice(2).toUpperCase()}`))
+  assert.deepEqual(json.result, { blockNumber: null })
+  await stage.clock.advance(1_000)
+  const later = askedCount()
+  await stage.post(lookUp(hashOf('0x')))
+  assert.equal(askedCount() - later, 2, 'the next second has a new budget')
+})
+
+test('a client that hangs delays a lookup only if no other client has the transaction, and only briefly', async () => {
+  const working = pool('all')
+  await using stage = await rig([() => new Promise(() => {}), working])
+  const raw = await signed(0)
+  await working('eth_sendRawTransaction', [raw])
+  const found = await stage.post(rpc('eth_getRawTransactionByHash', [hashOf(raw)]))
+  const unknown = await stage.post(rpc('eth_getTransactionByHash', [hashOf('0x')]))
+  assert.deepEqual([found.json.result, unknown.json.result], [raw, null])
+  assert(found.ms < 50, `${found.ms} ms`)
+  assert(unknown.ms < 300, `${unknown.ms} ms`)
+})
+
+test('without a client no lookup says that a transaction does not exist', async () => {
+  await using stage = await rig([() => undefined, () => undefined])
+  for (const method of ['eth_getTransactionByHash', 'eth_getRawTransactionByHash', 'debug_getRawTransaction'])
+    assert.match(await stage.call(method, [hashOf('0x')]), /try again/)
 })
 
 test('a private transaction reaches relays only, also later, and only its sender learns of it', async () => {

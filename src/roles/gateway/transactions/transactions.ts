@@ -8,6 +8,7 @@ import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
 import type { Router } from '#roles/gateway/route/router.ts'
 import { pendingNonce, type Searched, transactionStatus } from './knowledge.ts'
 import { Ledger } from './ledger.ts'
+import { createPoolSearch } from './pool-search.ts'
 import { createRebroadcast } from './rebroadcast.ts'
 import { createSend } from './send.ts'
 import { createPrivateSubmit, createSubmit } from './submit.ts'
@@ -33,6 +34,7 @@ export function startTransactions(
     pendingNonce: (address: string, limits: CallLimits) => pendingNonce(address, limits, all),
     status: (hash: string, searched: Searched, limits: CallLimits) =>
       transactionStatus(hash, { ...limits, searched }, all),
+    searchesAllPools: createPoolSearch(ledger, parts.clock),
     headMoved: createRebroadcast(all, (task) => scope.spawn('send transactions again', task)),
     waitingCount: () => ledger.count,
   }
