@@ -49,7 +49,7 @@ export async function blockChanges(
 }
 
 /**
- * Logs that were added or removed. Undefined as above, or if a removed block cannot be read any more.
+ * Logs that were added or removed. Undefined as above, or if a removed block cannot be read.
  * @throws RpcFailure
  */
 export async function logChanges(

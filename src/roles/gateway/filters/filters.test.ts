@@ -11,6 +11,7 @@ import { wholeBody } from '#ports/net/http.ts'
 import { openScope, type Scope } from '#ports/scope.ts'
 import { createMemoryTransport } from '#ports/testing/memory-transport.ts'
 import { createVirtualClock, type VirtualClock } from '#ports/testing/virtual-clock.ts'
+import type { AnswerItem } from '#rpc/answer.ts'
 import { createFilterKeeper } from '#roles/answering/serving/filter-keeper.ts'
 import { createMasterMetrics } from '#roles/master/metrics.ts'
 import { createPendingSource } from '#roles/master/pending/source.ts'
@@ -75,7 +76,7 @@ async function rig() {
     await clock.advance(150)
   }
   const grow = (): Promise<void> => move(block(head.number + 1), { join: head, removed: [] })
-  return { addresses, replicas, startReplica, open, move, grow, announce, master, head: () => head }
+  return { addresses, replicas, startReplica, open, move, grow, announce, master, clock, head: () => head }
 
   async function startReplica(address: string): Promise<StubReplica> {
     const at = headAt(position, head)
@@ -288,4 +289,65 @@ test('changes end at the head of their request, though the head moves while they
   const { result: id } = await user.call('eth_newBlockFilter')
   const [during] = await Promise.all([user.poll(id), grow()])
   assert.deepEqual([during, await user.poll(id)], [[], [106]])
+})
+
+const LACKING: Readonly<Record<string, AnswerItem>> = {
+  'do not know a block': {
+    kind: 'answered',
+    json: '{"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"unknown block"}}',
+  },
+  'leave a block to a client': { kind: 'forward', request: '{}', otherwise: '{}' },
+}
+
+/** Replicas answer each body with this one item, until the returned function is called. */
+function answerAll(replicas: readonly StubReplica[], item: AnswerItem): () => void {
+  const answers = replicas.map(({ answer }) => answer)
+  for (const replica of replicas)
+    replica.answer = (_, { head }) => ({ batch: true, block: head.head, items: [item] })
+  return () => replicas.forEach((replica, i) => Object.assign(replica, { answer: answers[i] }))
+}
+
+for (const [lack, item] of Object.entries(LACKING)) {
+  test(`a filter keeps its place while replicas ${lack}`, async () => {
+    const { open, grow, replicas } = await rig()
+    const user = await open()
+    const { result: id } = await user.call('eth_newFilter', [{}])
+    await grow()
+    const heal = answerAll(replicas, item)
+    assert.equal((await user.call('eth_getFilterChanges', [id])).error?.code, -32005)
+    heal()
+    assert.deepEqual(await user.poll(id), [106])
+    await user.close()
+  })
+
+  test(`a filter ends if replicas ${lack} for ten minutes`, async () => {
+    const { open, grow, replicas, clock } = await rig()
+    const user = await open()
+    const { result: id } = await user.call('eth_newFilter', [{}])
+    await grow()
+    const heal = answerAll(replicas, item)
+    await clock.advance(9 * 60_000)
+    await assert.rejects(user.poll(id), /try again/)
+    await clock.advance(60_000)
+    await assert.rejects(user.poll(id), /filter not found/)
+    heal()
+    await assert.rejects(user.poll(id), /filter not found/)
+    await user.close()
+  })
+}
+
+test('a filter keeps its place while a header cannot be read', async () => {
+  const { open, replicas, clock } = await rig()
+  const user = await open()
+  const { result: id } = await user.call('eth_newBlockFilter')
+  answerAll(replicas, { kind: 'retry', json: '{}' })
+  // No move tells the way to this head, so the gateway needs its header.
+  for (const replica of replicas) replica.apply(headAt(6, block(106)))
+  await clock.advance(150)
+  const [failed] = await Promise.all([user.call('eth_getFilterChanges', [id]), clock.advance(35_000)])
+  assert.equal(failed.error?.code, -32005)
+  const header = { number: '0x6a', parentHash: block(105).hash }
+  answerAll(replicas, { kind: 'answered', json: JSON.stringify({ jsonrpc: '2.0', id: 1, result: header }) })
+  assert.deepEqual(await user.poll(id), [106])
+  await user.close()
 })

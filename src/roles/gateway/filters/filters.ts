@@ -13,6 +13,7 @@ import { bareFilter, logFilter } from '#rpc/decode/filter.ts'
 import { boolean, optional, readParams, required } from '#rpc/decode/params.ts'
 import { deliveredLogs, subscriptionId } from '#rpc/decode/subscription.ts'
 import { failed } from '#rpc/errors.ts'
+import { gatewayLimits } from '#roles/gateway/limits.ts'
 import type { PendingObjects } from '#roles/gateway/pending/objects.ts'
 import type { Pending } from '#roles/gateway/pending/pending.ts'
 import { blockChanges, type Changes, type ChangesParts, logChanges } from './changes.ts'
@@ -22,6 +23,7 @@ import type { LogWishes } from './read-logs.ts'
 
 /** Gateways hear of one transaction at different times. */
 const LATE_MS_MAX = 1_000
+const UNREAD_MS_MAX = gatewayLimits.filterUnreadTimeMaxMs.value
 const ID = /^0x[1-9a-f][0-9a-f]{0,31}$/
 
 export interface FilterLimits {
@@ -98,11 +100,12 @@ export class Filters {
     if (held !== 'ended' && held.reads > filter.reads)
       Object.assign(filter, { reads: held.reads, place: this.#placeOf(held) })
     const place = this.#placeNow(filter.place.from, filter.place.sinceMs)
-    const changes = held === 'ended' ? undefined : await this.#read(filter, at, limits)
-    if (changes === undefined) {
+    if (held === 'ended') {
       known.drop(id)
       throw notFound()
     }
+    const changes = await this.#read(filter, at, limits)
+    if (changes === undefined) throw await this.#unreadable(id, filter, limits.asker)
     const reads = filter.reads + 1
     return {
       json: `[${changes.texts.join(',')}]`,
@@ -129,7 +132,20 @@ export class Filters {
     return found
   }
 
-  /** Undefined if it cannot be known any more what has changed. */
+  /**
+   * A block that no replica shows now may be on one that is away, so the filter stays. But the block may be gone for
+   * good, and a user makes a new filter only after `filter not found`. So it ends as one that is not read does.
+   */
+  async #unreadable(id: string, { place }: KnownFilter, asker: Asker): Promise<Error> {
+    const { known, records, clock } = this.#parts
+    if (clock.nowMs() - place.atMs < UNREAD_MS_MAX)
+      return failed('limit', 'no replica has shown a block that this filter needs, try again')
+    known.drop(id)
+    await records.end(id, asker)
+    return notFound()
+  }
+
+  /** Undefined if a block between the two places could not be read. */
   async #read(
     { kind, param, place }: KnownFilter,
     until: ServedPlace,

@@ -9,12 +9,13 @@ import { CODE, failed, type RpcError, RpcFailure } from '#rpc/errors.ts'
 
 /** A replica that came after a reorganisation has no removed blocks, but another one may. */
 const ATTEMPTS_MAX = 4
+const UNKNOWN_BLOCK = 'unknown block'
 
 /** Addresses and topics as the user gave them. */
 export type LogWishes = Readonly<Record<string, unknown>>
 
 /**
- * JSON texts of log lists, each without its brackets. Undefined if no replica has one of the blocks any more.
+ * JSON texts of log lists, each without its brackets. Undefined if the replicas that were asked lack one of the blocks.
  * @throws RpcFailure -32005 if no replica can answer now, and the replica's own
  */
 export async function readLogs(
@@ -29,7 +30,7 @@ export async function readLogs(
       if (!(thrown instanceof RpcFailure)) throw thrown
       const { code, message } = thrown.error
       if (code === CODE.tooLarge && blocks.length > 1) return readHalves(blocks, wishes, { ask, signal })
-      if (message !== 'unknown block') throw thrown
+      if (message !== UNKNOWN_BLOCK) throw thrown
     }
   return undefined
 }
@@ -74,7 +75,9 @@ async function readOnce(
 
 /** @throws RpcFailure */
 async function listIn(item: AnswerItem): Promise<string> {
-  if (item.kind === 'forward' || item.kind === 'retry' || item.kind === 'silent') throw tryAgain()
+  // A replica without the oldest blocks leaves a hash that it does not know to a client.
+  if (item.kind === 'forward') throw failed('server', UNKNOWN_BLOCK)
+  if (item.kind === 'retry' || item.kind === 'silent') throw tryAgain()
   const body = item.kind === 'answered' ? item.json : item.kind === 'encoded' ? item.parts : item.stream
   const text = fromUtf8(await collectBody({ body }))
   if (text.startsWith(BEFORE)) return text.slice(BEFORE.length, -1)
