@@ -1,8 +1,25 @@
+import { afterEach } from 'node:test'
 import { httpServerContract } from '#ports/net/http.contract.ts'
+import type { HttpListener, HttpServer } from '#ports/net/http.ts'
 import { httpLifetimeContract } from '#ports/net/http-lifetime.contract.ts'
 import { createHttpServer } from './server.ts'
 
+const opened: HttpListener[] = []
+
+// A test that fails leaves its listeners open, and they would keep the process alive.
+afterEach(() => Promise.all(opened.splice(0).map((listener) => listener.close({ graceMs: 0 }))))
+
 for (const contract of [httpServerContract, httpLifetimeContract]) {
-  contract('own', () => createHttpServer('own'))
-  contract('node:http', () => createHttpServer('node'))
+  contract('own', () => tracked(createHttpServer('own')))
+  contract('node:http', () => tracked(createHttpServer('node')))
+}
+
+function tracked(server: HttpServer): HttpServer {
+  return {
+    async listen(options, handler) {
+      const listener = await server.listen(options, handler)
+      opened.push(listener)
+      return listener
+    },
+  }
 }

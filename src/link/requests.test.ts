@@ -1,0 +1,33 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createChunks } from '#kernel/chunks.ts'
+import { type Connection, MESSAGE_BYTES_MAX } from '#ports/net/transport.ts'
+import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { createRequests } from './requests.ts'
+
+test('a body that does not fit into a message is refused, and the link goes on', async () => {
+  const sentBytes: number[] = []
+  const connection: Connection = {
+    ...{
+      peer: 'm:1',
+      drained: async () => {},
+      queuedBytes: () => 0,
+      onMessage() {},
+      onLost() {},
+      close() {},
+    },
+    send(...parts) {
+      const bytes = parts.reduce((sum, { length }) => sum + length, 0)
+      assert(bytes <= MESSAGE_BYTES_MAX, 'a real connection throws for such a message')
+      sentBytes.push(bytes)
+    },
+  }
+  const parts = { clock: createVirtualClock(), chunks: createChunks(65_536, 1), version: 7 }
+  const requests = createRequests(connection, parts)
+  const ask = (bytes: number) =>
+    requests.ask({ body: new Uint8Array(bytes), deadlineMs: 1_000 }, new AbortController())
+  assert.deepEqual(await ask(MESSAGE_BYTES_MAX), { kind: 'refused', why: 'overloaded' })
+  assert.deepEqual([sentBytes, requests.count()], [[], 0])
+  void ask(MESSAGE_BYTES_MAX - 65_536)
+  assert.equal(sentBytes.length, 1, 'the largest body that is let through fits')
+})
