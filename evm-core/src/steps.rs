@@ -1,11 +1,14 @@
 //! A run's steps as geth's struct logger tells them (eth/tracers/logger): JSON text, one object for each instruction. They are by far the
 //! longest record, so their text is made here, and it leaves in pieces.
-use crate::{instructions::Ctx, unpaid::{store_price, Unpaid}};
+use crate::{
+    instructions::Ctx,
+    unpaid::{store_price, Target, Unpaid, OUT_OF_GAS},
+};
 use revm::{
     bytecode::opcode::OPCODE_INFO,
     interpreter::{
         instructions::GasTable,
-        interpreter_types::{InputsTr, Jumps, LegacyBytecode, LoopControl, MemoryTr, ReturnData},
+        interpreter_types::{InputsTr, Jumps, LegacyBytecode, LoopControl, MemoryTr, ReturnData, RuntimeFlag},
         FrameInput, InstructionResult, Interpreter, InterpreterAction,
     },
     primitives::{Address, HashMap, U256},
@@ -23,6 +26,9 @@ const STACK_ITEMS_MAX: usize = 1024;
 const SLOAD: u8 = 0x54;
 const SSTORE: u8 = 0x55;
 
+/// The cost and the error of a step.
+type Told = (u64, Option<String>);
+
 #[derive(Default)]
 pub struct Steps {
     kinds: u32,
@@ -39,10 +45,12 @@ pub struct Steps {
     depth: usize,
     stack_items: usize,
     /// The top of the stack, topmost first.
-    operands: [U256; 4],
+    operands: [U256; 7],
     memory_words: u64,
     /// Of the last SSTORE.
     store_price: u64,
+    /// Of the last call or SELFDESTRUCT.
+    target: Target,
     /// The text that follows the cost of the instruction at hand, which is not known before it ran.
     state: Vec<u8>,
     /// Slots read or written so far.
@@ -81,9 +89,12 @@ impl Steps {
         self.stack_items = interpreter.stack.len();
         self.operands = core::array::from_fn(|at| interpreter.stack.data().iter().rev().nth(at).copied().unwrap_or_default());
         self.memory_words = (interpreter.memory.size() / 32) as u64;
-        if self.opcode == SSTORE {
-            let [key, value, ..] = self.operands;
-            self.store_price = store_price(interpreter.input.target_address(), key, value, context);
+        let (own, [first, second, ..]) = (interpreter.input.target_address(), self.operands);
+        match self.opcode {
+            SSTORE => self.store_price = store_price(own, first, second, context),
+            0xf1 | 0xf2 | 0xf4 | 0xfa => self.target = Target::before(second, own, context),
+            0xff => self.target = Target::before(first, own, context),
+            _ => {}
         }
         self.state.clear();
         if self.is_silent(interpreter) {
@@ -146,9 +157,9 @@ impl Steps {
         let start = out.len();
         write_text(out, format_args!("{{\"pc\":{},\"op\":\"", self.pc));
         put_name(out, self.opcode);
-        let cost = self.cost(interpreter, result, context);
+        let (cost, error) = self.outcome(interpreter, result, context);
         write_text(out, format_args!("\",\"gas\":{},\"gasCost\":{},\"depth\":{}", self.gas, cost, self.depth));
-        if let Some(text) = result.and_then(|result| self.error(result)) {
+        if let Some(text) = error {
             write_text(out, format_args!(",\"error\":\"{text}\""));
         }
         out.extend_from_slice(&self.state);
@@ -159,58 +170,57 @@ impl Steps {
         self.bytes += (out.len() - start) as f64;
     }
 
-    /// Of a creation, geth does not count the gas that it hands on; of a call it does. What does not exist in the fork costs nothing.
     pub fn cost<DB: Database>(&self, interpreter: &mut Interpreter, result: Option<InstructionResult>, context: &mut Ctx<DB>) -> u64 {
+        self.outcome(interpreter, result, context).0
+    }
+
+    /// Of a creation, geth does not count the gas that it hands on; of a call it does. What does not exist in the fork costs nothing.
+    fn outcome<DB: Database>(&self, interpreter: &mut Interpreter, result: Option<InstructionResult>, context: &mut Ctx<DB>) -> Told {
         let for_state = interpreter.gas.state_gas_spilled().wrapping_sub(self.state_gas);
         let taken = self.gas.wrapping_sub(interpreter.gas.remaining()).wrapping_sub(for_state);
         match (result, interpreter.bytecode.action()) {
-            (Some(result), _) if is_undefined(result) => 0,
-            (Some(result), _) if result.is_halt() && self.error(result).is_some() => {
-                let unpaid = Unpaid {
-                    opcode: self.opcode,
-                    fixed: self.costs[self.opcode as usize].into(),
-                    gas: self.gas,
-                    operands: self.operands,
-                    memory_words: self.memory_words,
-                    own: interpreter.input.target_address(),
-                    store: self.store_price,
-                };
-                let result = if self.lacks_operands() { InstructionResult::StackUnderflow } else { result };
-                unpaid.price(result, context).unwrap_or(taken)
-            }
-            (_, Some(InterpreterAction::NewFrame(FrameInput::Create(inputs)))) => taken - inputs.gas_limit(),
-            _ => taken,
+            (Some(result), _) if is_undefined(result) => (0, None),
+            (Some(result), _) if result.is_halt() => self.failure(interpreter, result, context).unwrap_or((taken, None)),
+            (_, Some(InterpreterAction::NewFrame(FrameInput::Create(inputs)))) => (taken - inputs.gas_limit(), None),
+            _ => (taken, None),
         }
+    }
+
+    /// geth tells an error only of an instruction that could not begin. None where revm has taken as much as geth tells.
+    fn failure<DB: Database>(&self, interpreter: &Interpreter, result: InstructionResult, context: &mut Ctx<DB>) -> Option<Told> {
+        use InstructionResult::*;
+        let unpaid = Unpaid {
+            opcode: self.opcode,
+            fixed: self.costs[self.opcode as usize].into(),
+            gas: self.gas,
+            operands: self.operands,
+            memory_words: self.memory_words,
+            is_static: interpreter.runtime_flag.is_static(),
+            own: interpreter.input.target_address(),
+            store: self.store_price,
+            target: self.target,
+        };
+        let fixed = unpaid.fixed(context);
+        let may_have_begun = match result {
+            // As Go escapes `(0 <=> 1)` in JSON. geth counts the stack before it asks for gas, revm after that.
+            _ if self.stack_items < self.operand_count() => {
+                return Some((fixed, Some(format!("stack underflow ({} \\u003c=\\u003e {})", self.stack_items, self.operand_count()))))
+            }
+            StackOverflow => return Some((fixed, Some(format!("stack limit reached {} ({})", self.stack_items, STACK_ITEMS_MAX - 1)))),
+            ReentrancySentryOOG => return Some((fixed, Some("out of gas: not enough gas for reentrancy sentry".into()))),
+            // geth finds these after it has taken the price. A creation pays for its state later too (EIP-8037).
+            OutOfOffset | StateChangeDuringStaticCall => true,
+            OutOfGas => matches!(self.opcode, 0xf0 | 0xf5),
+            MemoryOOG | MemoryLimitOOG | InvalidOperandOOG | CallNotAllowedInsideStatic | CreateInitCodeSizeLimit => false,
+            _ => return None,
+        };
+        let (price, error) = unpaid.price(context);
+        let has_begun = may_have_begun && price <= self.gas;
+        Some((price, error.or_else(|| (!has_begun).then(|| OUT_OF_GAS.into()))))
     }
 
     fn operand_count(&self) -> usize {
         OPCODE_INFO[self.opcode as usize].map(|info| info.inputs() as usize).unwrap_or_default()
-    }
-    fn lacks_operands(&self) -> bool {
-        self.stack_items < self.operand_count()
-    }
-
-    /// geth's text of an instruction that could not begin; one that fails while it runs has none.
-    fn error(&self, result: InstructionResult) -> Option<String> {
-        match result {
-            _ if is_undefined(result) => None,
-            // As Go escapes `(0 <=> 1)` in JSON. geth counts the stack before it asks for gas, revm after that.
-            _ if result.is_halt() && self.lacks_operands() => {
-                Some(format!("stack underflow ({} \\u003c=\\u003e {})", self.stack_items, self.operand_count()))
-            }
-            InstructionResult::StackOverflow => {
-                Some(format!("stack limit reached {} ({})", self.stack_items, STACK_ITEMS_MAX - 1))
-            }
-            InstructionResult::OutOfGas | InstructionResult::MemoryOOG | InstructionResult::MemoryLimitOOG => Some("out of gas".into()),
-            InstructionResult::InvalidOperandOOG => Some("gas uint64 overflow".into()),
-            InstructionResult::ReentrancySentryOOG => Some("out of gas: not enough gas for reentrancy sentry".into()),
-            InstructionResult::CallNotAllowedInsideStatic | InstructionResult::StateChangeDuringStaticCall
-                if !matches!(self.opcode, 0x5d | 0xa0..=0xa4) =>
-            {
-                Some("out of gas: write protection".into())
-            }
-            _ => None,
-        }
     }
 }
 

@@ -1,0 +1,44 @@
+/**
+ * The last step of a frame that fails, as geth 1.17.8 told it in `debug_traceCall`. A line of the table has the fork,
+ * how the frame is called, its gas, its code, and the step's `gasCost` and `error`.
+ */
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import test from 'node:test'
+import '#test/support/core.ts'
+import type { Fork } from '#chain/fork/rules.ts'
+import { createEvm } from '#core/evm.ts'
+import { environmentOf } from '#evm/environment.ts'
+import { code } from '#evm/testing/bytecode.ts'
+import { address, createWorld } from '#evm/testing/world.ts'
+import { fromUtf8, toHex } from '#kernel/bytes.ts'
+
+const [SENDER, INNER, OUTER, UNUSED] = [1, 2, 3, 9]
+const hexOf = (n: number) => toHex(address(n))
+const evm = createEvm()
+
+const table = readFileSync(new URL('./testdata/failed-steps.txt', import.meta.url), 'utf8')
+for (const line of table.trimEnd().split('\n')) {
+  const [fork, call, gas, program = '', told] = line.split('|').map((part) => part.trim())
+  test(`in ${fork}, a ${call} with ${gas} gas of \`${program}\` ends with ${told}`, () => {
+    const inner = program.replace('unused', hexOf(UNUSED)).replace('outer', hexOf(OUTER))
+    const outer = `0 0 0 0 ${call === 'CALL' ? 0 : ''} ${hexOf(INNER)} ${gas} ${call}`
+    assert.equal(lastInnerStep(fork as Fork, inner, outer), told)
+  })
+}
+
+function lastInnerStep(fork: Fork, inner: string, outer: string): string {
+  const accounts = { [INNER]: { balance: 9n, code: code(inner) }, [OUTER]: { code: code(outer) } }
+  const world = createWorld(accounts, fork)
+  let text = ''
+  const steps = {
+    ...{ hasStack: false, hasMemory: false, hasStorage: false, hasReturnData: false, textBytesMax: 0 },
+    text: (piece: Uint8Array) => void (text += fromUtf8(piece)),
+  }
+  const message = { type: 0, from: address(SENDER), to: address(OUTER), gas: 262_144n, gasPrice: 0n }
+  evm.bind(world.view, environmentOf(world.header, world.rules, 'call'))
+  evm.call({ ...message, value: 0n, nonce: 0n, data: new Uint8Array(0) }, { steps })
+  const told = JSON.parse(`[${text}]`) as readonly { depth: number; gasCost: number; error?: string }[]
+  const { gasCost, error = '' } = told.findLast(({ depth }) => depth === 2) ?? assert.fail('no inner step')
+  return `${gasCost} ${error}`.trim()
+}
