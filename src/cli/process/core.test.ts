@@ -9,7 +9,9 @@ import { loadAddon } from './core.ts'
 const MIB = 1024 * 1024
 const allocator = loadAddon()
 
-test('freed buffers between living ones go back to the system', { skip: allocator === undefined }, async () => {
+test('freed buffers between living ones go back to the system', {
+  skip: allocator === undefined,
+}, async () => {
   assert.ok(allocator !== undefined)
   const sleeps = [Promise.withResolvers<void>(), Promise.withResolvers<void>()] as const
   const trimmed = Promise.withResolvers<void>()
