@@ -1,18 +1,19 @@
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { returnFreedMemory } from '#platform/memory/allocator.ts'
 import { collectGarbage } from '#platform/memory/memory.ts'
-import { ownUse } from '#platform/process/use.ts'
+import { reserveDescriptors } from '#platform/process/descriptors.ts'
+import { openFilesMax, ownUse } from '#platform/process/use.ts'
 import { loadAddon } from './core.ts'
 
 const MIB = 1024 * 1024
-const allocator = loadAddon()
+const addon = loadAddon()
+const skip = addon === undefined && 'this platform has no native addon'
 
-test('freed buffers between living ones go back to the system', {
-  skip: allocator === undefined,
-}, async () => {
-  assert.ok(allocator !== undefined)
+test('freed buffers between living ones go back to the system', { skip }, async () => {
+  assert.ok(addon !== undefined)
   const sleeps = [Promise.withResolvers<void>(), Promise.withResolvers<void>()] as const
   const trimmed = Promise.withResolvers<void>()
   let slept = 0
@@ -20,7 +21,7 @@ test('freed buffers between living ones go back to the system', {
     if (slept > 0) trimmed.resolve()
     return sleeps[slept++]?.promise
   }
-  void returnFreedMemory({ allocator, clock: { sleep } }, new AbortController().signal)
+  void returnFreedMemory({ allocator: addon, clock: { sleep } }, new AbortController().signal)
   let buffers = Array.from({ length: 256 }, () => Buffer.alloc(MIB, 1))
   buffers = buffers.filter((_, i) => i % 8 === 7)
   // V8 frees the bytes in another thread, and waits for that at its next collection.
@@ -35,4 +36,14 @@ test('freed buffers between living ones go back to the system', {
   const returnedMib = (keptBytes - ownUse().memoryBytes) / MIB
   assert.ok(returnedMib > 150, `${returnedMib} of 224 MiB went back`)
   assert.equal(buffers.length, 32)
+})
+
+test('the table of descriptors has room for all connections before the first one', { skip }, async () => {
+  assert.ok(addon !== undefined)
+  const entries = () => Number(/^FDSize:\s+(\d+)/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1])
+  assert.ok(entries() < 1_024)
+
+  await reserveDescriptors(addon)
+
+  assert.ok(entries() >= Math.min(20_000, openFilesMax()))
 })

@@ -9,6 +9,7 @@ import { keccak256 } from '#core/keccak.ts'
 import { ECRECOVER } from '#core/recover.ts'
 import { trimZeros } from '#kernel/bytes.ts'
 import type { Allocator } from '#platform/memory/allocator.ts'
+import type { DescriptorTable } from '#platform/process/descriptors.ts'
 
 const CRATE = '../../../evm-core'
 
@@ -17,8 +18,8 @@ export function installCommittedCore(): void {
   installNativeCode(loadAddon() ?? loadSecp256k1())
 }
 
-/** All precompiles, keccak-256, and the controls of the allocator. */
-export function loadAddon(): (NativeCode & Allocator) | undefined {
+/** All precompiles, keccak-256, and some calls of the system. */
+export function loadAddon(): (NativeCode & Allocator & DescriptorTable) | undefined {
   return optional(`${CRATE}/native/${process.platform}-${process.arch}.node`)
 }
 

@@ -4,7 +4,7 @@
  */
 import type { Clock } from '#ports/clock.ts'
 
-/** Part of the native addon (`evm-core/native/src/allocator.rs`). */
+/** Part of the native addon (`evm-core/native/src/process.rs`). */
 export interface Allocator {
   limitArenaBlocks(bytesMax: number): void
   trimArenas(): Promise<void>

@@ -13,6 +13,7 @@ import { secretIn, type SecretSettings } from '#cli/process/secret.ts'
 import { type TlsSettings, transportFor } from '#cli/process/tls.ts'
 import { createClock } from '#platform/clock/clock.ts'
 import { returnFreedMemory } from '#platform/memory/allocator.ts'
+import { reserveDescriptors } from '#platform/process/descriptors.ts'
 import { createRandom } from '#platform/random/random.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
@@ -56,9 +57,11 @@ export function createHome(
   const server = httpServerFor(settings)
   const [clock, meter] = [createClock(), createMeterRegistry(cells)]
   scope.spawn('measure this process', (signal) => measureProcess(settings.dataPath, { clock, meter }, signal))
-  const allocator = loadAddon()
-  if (allocator !== undefined)
-    scope.spawn('return freed memory', (signal) => returnFreedMemory({ allocator, clock }, signal))
+  const addon = loadAddon()
+  if (addon !== undefined) {
+    scope.spawn('return freed memory', (signal) => returnFreedMemory({ allocator: addon, clock }, signal))
+    scope.spawn('reserve descriptors', () => reserveDescriptors(addon))
+  }
   return {
     log: loggerFor(name, settings),
     clock,
