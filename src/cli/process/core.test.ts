@@ -6,21 +6,19 @@ import { returnFreedMemory } from '#platform/memory/allocator.ts'
 import { collectGarbage } from '#platform/memory/memory.ts'
 import { reserveDescriptors } from '#platform/process/descriptors.ts'
 import { openFilesMax, ownUse } from '#platform/process/use.ts'
+import { waitFor } from '#test/support/wait.ts'
 import { loadAddon } from './core.ts'
 
 const MIB = 1024 * 1024
+const PATIENCE_MS = 20_000
 const addon = loadAddon()
 const skip = addon === undefined && 'this platform has no native addon'
 
 test('freed buffers between living ones go back to the system', { skip }, async () => {
   assert.ok(addon !== undefined)
-  const sleeps = [Promise.withResolvers<void>(), Promise.withResolvers<void>()] as const
-  const trimmed = Promise.withResolvers<void>()
-  let slept = 0
-  const sleep = async (): Promise<void> => {
-    if (slept > 0) trimmed.resolve()
-    return sleeps[slept++]?.promise
-  }
+  const due = Promise.withResolvers<void>()
+  const sleeps = [due.promise]
+  const sleep = (): Promise<void> => sleeps.pop() ?? new Promise(() => {})
   void returnFreedMemory({ allocator: addon, clock: { sleep } }, new AbortController().signal)
   let buffers = Array.from({ length: 256 }, () => Buffer.alloc(MIB, 1))
   buffers = buffers.filter((_, i) => i % 8 === 7)
@@ -30,20 +28,20 @@ test('freed buffers between living ones go back to the system', { skip }, async 
   collectGarbage()
   const keptBytes = ownUse().memoryBytes
 
-  sleeps[0].resolve()
-  await trimmed.promise
+  due.resolve()
 
-  const returnedMib = (keptBytes - ownUse().memoryBytes) / MIB
-  assert.ok(returnedMib > 150, `${returnedMib} of 224 MiB went back`)
+  const isReturned = () => keptBytes - ownUse().memoryBytes > 150 * MIB || undefined
+  await waitFor('150 of the 224 MiB to go back', PATIENCE_MS, isReturned)
   assert.equal(buffers.length, 32)
 })
 
 test('the table of descriptors has room for all connections before the first one', { skip }, async () => {
   assert.ok(addon !== undefined)
   const entries = () => Number(/^FDSize:\s+(\d+)/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1])
-  assert.ok(entries() < 1_024)
+  const wanted = Math.min(20_000, openFilesMax())
+  assert.ok(entries() < wanted)
 
-  await reserveDescriptors(addon)
+  reserveDescriptors(addon)
 
-  assert.ok(entries() >= Math.min(20_000, openFilesMax()))
+  await waitFor('the table to grow', PATIENCE_MS, () => entries() >= wanted || undefined)
 })

@@ -7,7 +7,8 @@ import type { Clock } from '#ports/clock.ts'
 /** Part of the native addon (`evm-core/native/src/process.rs`). */
 export interface Allocator {
   limitArenaBlocks(bytesMax: number): void
-  trimArenas(): Promise<void>
+  /** Works in a thread of its own. */
+  trimArenas(): void
 }
 
 /** Above a frame or a block of mainnet, because a mapping of its own costs a page fault for each 4 KiB. */
@@ -23,6 +24,6 @@ export async function returnFreedMemory(
   allocator.limitArenaBlocks(ARENA_BLOCK_BYTES_MAX)
   for (;;) {
     await clock.sleep(TRIM_EVERY_MS, signal)
-    await allocator.trimArenas()
+    allocator.trimArenas()
   }
 }

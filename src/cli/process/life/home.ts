@@ -60,7 +60,7 @@ export function createHome(
   const addon = loadAddon()
   if (addon !== undefined) {
     scope.spawn('return freed memory', (signal) => returnFreedMemory({ allocator: addon, clock }, signal))
-    scope.spawn('reserve descriptors', () => reserveDescriptors(addon))
+    reserveDescriptors(addon)
   }
   return {
     log: loggerFor(name, settings),
