@@ -14,6 +14,7 @@ import { insertParts } from '#state/parts.ts'
 export interface BlockRows {
   readonly block: BlockRef
   readonly parent: BlockHash
+  readonly timestamp: number
   readonly level: Level
   /** The state root in its header. */
   readonly stateRoot: Uint8Array
@@ -42,6 +43,7 @@ export function blockRows(frame: Frame, compress: Compress): BlockRows {
   return {
     block: refOf(header),
     parent: header.parentHash,
+    timestamp: header.timestamp,
     level: frame.level,
     stateRoot: header.stateRoot.slice(),
     chain: chain.done(),

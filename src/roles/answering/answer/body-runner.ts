@@ -3,7 +3,7 @@ import type { CallOptions } from '#roles/answering/call/answer-call.ts'
 import { declareAnswerMetrics } from '#roles/answering/call/answer-metrics.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 import { createMethods } from '#roles/answering/methods/methods.ts'
-import { emptiedAfterFences } from '#roles/answering/view/frame-trust.ts'
+import { emptiedWhenStale } from '#roles/answering/view/frame-trust.ts'
 import { createResultCache } from '#roles/answering/view/result-cache.ts'
 import { createSharedSnapshots } from '#roles/answering/view/shared-snapshot.ts'
 import {
@@ -40,7 +40,7 @@ export function createBodyRunner(options: BodyOptions, parts: BodyParts): BodyRu
     snapshots,
     methods: parts.methods ?? createMethods(options.clientVersion),
     metrics: declareAnswerMetrics(parts.meter),
-    cacheAt: emptiedAfterFences(createResultCache(options.cacheBytes, parts.meter)),
+    cacheAt: emptiedWhenStale(createResultCache(options.cacheBytes, parts.meter), parts.board),
     gasMax: BigInt(options.callGasMax),
     timeMaxMs: options.callTimeMaxMs,
     lane: createLane({

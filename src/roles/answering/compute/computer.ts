@@ -33,7 +33,7 @@ import { createMethods } from '#roles/answering/methods/methods.ts'
 import { createResultCache } from '#roles/answering/view/result-cache.ts'
 import { bindRenewed } from '#roles/answering/view/renewed-snapshot.ts'
 import { assert } from '#kernel/assert.ts'
-import { emptiedAfterFences } from '#roles/answering/view/frame-trust.ts'
+import { emptiedWhenStale } from '#roles/answering/view/frame-trust.ts'
 
 /**
  * A low priority is not enough: Linux may leave a running thread on its core until the next tick, up to 4 ms. A light
@@ -66,7 +66,10 @@ export function startComputer(options: CallOptions, parts: ComputerParts): void 
   const config = storedConfig(parts.config, () => store, board)
   const methods = parts.methods ?? createMethods(options.clientVersion)
   const metrics = declareAnswerMetrics(parts.meter)
-  const cacheAt = emptiedAfterFences(createResultCache(answeringLimits.heavyCacheBytesMax.value, parts.meter))
+  const cacheAt = emptiedWhenStale(
+    createResultCache(answeringLimits.heavyCacheBytesMax.value, parts.meter),
+    board,
+  )
   const gasMax = BigInt(options.callGasMax)
   const timeMaxMs = options.callTimeMaxMs
   let store: Store | undefined

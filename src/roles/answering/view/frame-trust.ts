@@ -3,6 +3,7 @@ import type { BlockHash } from '#chain/block/block-ref.ts'
 import { decodeState, type FeedState } from '#protocol/feed/machine-state.ts'
 import { unagreed } from '#protocol/feed/trust/agreement.ts'
 import { decodeFeedProgress } from '#state/progress/feed-progress.ts'
+import type { Board } from '#state/progress/board.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import type { ResultCache } from './result-cache.ts'
 
@@ -16,11 +17,19 @@ export function unagreedIn(snapshot: Stored): ReadonlySet<BlockHash> {
 
 /**
  * Results are kept by block hash, but after a fence a block may have another frame, with other senders for example.
+ * And a fork may be told after its first block, which changes the blob fees in receipts and in the fee history.
  * The returned function gives the cache for a snapshot. It reads the machine's state once for each commit.
  */
-export function emptiedAfterFences(cache: ResultCache): (snapshot: Stored) => ResultCache {
+export function emptiedWhenStale(
+  cache: ResultCache,
+  board: Pick<Board, 'forksRevision'>,
+): (snapshot: Stored) => ResultCache {
   let last = { sequence: -1, revision: 0 }
+  let lastForks = board.forksRevision()
   return (snapshot) => {
+    const forks = board.forksRevision()
+    if (forks !== lastForks) cache.clear()
+    lastForks = forks
     if (snapshot.sequence === last.sequence) return cache
     const revision = stateIn(snapshot)?.revision ?? 0
     if (revision !== last.revision) cache.clear()

@@ -11,6 +11,7 @@
  */
 import { Fault } from '#kernel/fault.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
+import { decodeRecord } from '#wire/record.ts'
 import { Applier, type ApplierOptions } from './applier.ts'
 import { blocksWithHistory } from './horizon.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
@@ -18,7 +19,8 @@ import type { StartReader } from '#roles/applying/read-ahead/ready-frame.ts'
 import { catchUpRoom } from '#roles/applying/read-ahead/room.ts'
 import { ReadyRecords } from '#roles/applying/read-ahead/ready-records.ts'
 import { type StartingPoint, standingIn } from './starting-point.ts'
-import { restartStore } from '#roles/applying/switch/restart.ts'
+import { type Restart, restartStore } from '#roles/applying/switch/restart.ts'
+import { createWaitingBeats } from '#roles/applying/switch/waiting-beats.ts'
 import { readTo } from '#roles/applying/read-ahead/read-to.ts'
 import { type SettledBlock, type Survey, surveyFeed } from './survey.ts'
 import { mark, Taking, type TakingParts } from './taking.ts'
@@ -60,11 +62,12 @@ export async function catchUp(
     { end: next, horizonBlocks, begun: marked },
     signal,
   )
-  if (survey.restart !== undefined) restartStore(parts, survey.restart)
+  if (survey.restart !== undefined) await skipTo(survey.restart, found.position, parts, signal)
+  if (signal.aborted) return standingIn(store)
   const begun = survey.restart === undefined ? marked : undefined
   const standing = standingIn(store)
   const to = survey.settled.at(-1)?.block.number ?? 0
-  if (begun !== undefined && !signal.aborted && to < begun) throw halfWay(begun)
+  if (begun !== undefined && to < begun) throw halfWay(begun)
   if (to - standing.heads.head.number < (begun === undefined ? blocksMin : 1)) return standing
   const { head } = standing.heads
   log.info('catching up: final blocks are taken many at once', { from: head.number, to, blocksAtOnce })
@@ -74,6 +77,24 @@ export async function catchUp(
     await takeAll(options, parts, { left, to, begun, blocksAtOnce }, signal)
   if (!signal.aborted) store.dropAboveHead()
   return standingIn(store)
+}
+
+/** The blocks before a rebase are void. The forks that beats have told there still count. */
+async function skipTo(
+  restart: Restart,
+  from: number,
+  parts: CatchUpParts,
+  signal: AbortSignal,
+): Promise<void> {
+  const beats = createWaitingBeats(new Map(), parts)
+  for await (const records of readTo(parts.feed, from, restart.position, signal))
+    for (const { bytes } of records) {
+      const { producer, body } = decodeRecord(bytes)
+      if (body.kind === 'beat') beats.add(producer, body)
+    }
+  if (signal.aborted) return
+  beats.hear()
+  restartStore(parts, restart)
 }
 
 /** Batch after batch, from one stream of records. */

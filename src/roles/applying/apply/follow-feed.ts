@@ -20,7 +20,7 @@ import { watchFeedCover } from './feed-cover.ts'
 import { createFeedHealth } from './feed-health.ts'
 import { catchUp } from './catch-up.ts'
 import type { StartReader } from '#roles/applying/read-ahead/ready-frame.ts'
-import { joinTrimmed, matchFeed, type StartingPoint, startingPointOf } from './starting-point.ts'
+import { joinTrimmed, matchFeed, startingPointOf } from './starting-point.ts'
 import { describeDispute } from '#protocol/feed/trust/disputes.ts'
 import { createToldForks, type ToldForks } from '#roles/applying/switch/told-forks.ts'
 
@@ -94,8 +94,14 @@ export async function followFeed(
     try {
       current = await parts.openLog()
       if (applier === undefined) {
-        const standing = await begin(options, parts, current, signal)
+        const feed = current
+        await open(parts, feed, signal)
         forks = createToldForks(genesis?.config, parts)
+        const standing = await whenRoom(
+          () => catchUp(options, { ...parts, feed, forks }, signal),
+          parts,
+          signal,
+        )
         forks.tell()
         applier = new Applier(options, { ...parts, moved, forks }, standing)
         board.setSequence(standing.sequence)
@@ -123,13 +129,8 @@ function headNumber(store: Store): number {
   return inSnapshot(store, ({ heads }) => heads.head.number)
 }
 
-/** The store is there, and near the feed's end. */
-async function begin(
-  options: ApplierOptions,
-  parts: FollowWork,
-  feed: RecordLog,
-  signal: AbortSignal,
-): Promise<StartingPoint> {
+/** Makes or checks the store, and tells the answer threads that it is there. */
+async function open(parts: FollowWork, feed: RecordLog, signal: AbortSignal): Promise<void> {
   const { answerers, board, store, genesis } = parts
   await parts.restore?.(feed)
   if (parts.fetchJoinPoint !== undefined)
@@ -140,7 +141,6 @@ async function begin(
   board.setApplied(position)
   board.setFeedEnd((await feed.bounds()).next)
   answerers.post({ kind: 'opened' })
-  return whenRoom(() => catchUp(options, { ...parts, feed }, signal), parts, signal)
 }
 
 /** True for transient faults. All others need an operator. */

@@ -1,6 +1,6 @@
 /**
  * One batch of a catch-up (catch-up.ts). The feed machine and the shelf go through all records, as the
- * applier's do. Blocks go to the store from one settled block to the next.
+ * applier's do. Blocks go to the store from one settled block to the next, after the forks that beats tell.
  */
 import type { Part } from '#chain/part.ts'
 import { heldOf } from '#state/rows/held-frame.ts'
@@ -13,13 +13,14 @@ import type { Memory } from '#ports/memory.ts'
 import type { FeedEffect, WholeFrame } from '#protocol/feed/effects.ts'
 import type { FramePart } from '#protocol/feed/frames/records.ts'
 import { type BlockRows, blockRows } from '#state/rows/block-rows.ts'
-import type { BulkApply } from '#state/store.ts'
+import { type BulkApply, inSnapshot } from '#state/store.ts'
 import { decodeFrame } from '#wire/frame.ts'
 import { decodeRecord } from '#wire/record.ts'
 import { createAlarmLog } from '#roles/applying/switch/alarm-log.ts'
 import type { ApplierOptions, ApplierParts } from './applier.ts'
 import { encodeFeedProgress } from '#state/progress/feed-progress.ts'
 import { PendingSwitch } from '#roles/applying/switch/pending-switch.ts'
+import { createWaitingBeats, type WaitingBeats } from '#roles/applying/switch/waiting-beats.ts'
 import { type ReadyFrame, readyFrame, type ReadyRecord } from '#roles/applying/read-ahead/ready-frame.ts'
 import { catchUpRoom } from '#roles/applying/read-ahead/room.ts'
 import type { ReadyRecords } from '#roles/applying/read-ahead/ready-records.ts'
@@ -41,7 +42,8 @@ export class Taking {
   readonly #bulk: BulkApply
   readonly #pending = new PendingSwitch()
   /** Blocks from beside the chain that the store has now applied. */
-  readonly #taken = new Set<BlockHash>()
+  readonly #taken = new Map<BlockHash, { readonly number: number; readonly timestamp: number }>()
+  readonly #beats: WaitingBeats
   /** Whole frames of this batch that are not the store's: their names, and the results of checks that were made already. */
   readonly #frames = new Map<
     BlockHash,
@@ -63,6 +65,7 @@ export class Taking {
     this.#standing = standing
     this.#bulk = parts.store.bulk(catchUpRoom(parts.memory).batchBytesMax)
     this.#tellAlarm = createAlarmLog(parts)
+    this.#beats = createWaitingBeats(this.#taken, parts)
     this.#decidedAt = standing.decidedAt
     this.#verified = standing.heads.verified
   }
@@ -70,7 +73,7 @@ export class Taking {
   /**
    * Applies blocks from one settled block to the next, until block `enough` or until the batch is full.
    * Returns the number of settled blocks reached. Returns 0 if aborted, if a frame fails its checks, or if
-   * the batch does not match the state root. Nothing is changed then, and the applier reports a bad frame
+   * the batch does not match the state root. The head stays then, and the applier reports a bad frame
    * when it gets there.
    */
   async run(records: ReadyRecords, settled: readonly SettledBlock[], enough: number): Promise<number> {
@@ -82,6 +85,7 @@ export class Taking {
       const target = settled[taken]
       if (record.position !== target?.position) continue
       if (!this.#take()) return 0
+      this.#beats.hear()
       taken++
       const isDone = taken === settled.length || target.block.number >= enough
       if (!isDone && !(this.#bulk.isFull() && target.block.number >= (this.#begun ?? 0))) continue
@@ -96,6 +100,7 @@ export class Taking {
     const { machine } = this.#standing
     const { body, ...envelope } = decodeRecord(bytes)
     if (body.kind === 'beat' || body.kind === 'headEvent') this.#parts.board.announce(body.head.number)
+    if (body.kind === 'beat') this.#beats.add(envelope.producer, body)
     for (const effect of machine.step(position, { ...envelope, body })) {
       if (effect.kind === 'headMoved' || effect.kind === 'marksMoved') this.#decidedAt = position
       this.#note(effect, body.kind === 'framePart' ? body : undefined, frame)
@@ -144,7 +149,7 @@ export class Taking {
       this.#bulk.add(rows)
       if (isNext && isProven(rows.level, this.#options.prove, this.#standing.machine.agree()))
         this.#verified = block
-      this.#taken.add(block.hash)
+      this.#taken.set(block.hash, { number: block.number, timestamp: rows.timestamp })
       this.#standing.shelf.forget(block.hash)
       this.#frames.delete(block.hash)
     }
@@ -202,15 +207,15 @@ export class Taking {
   }
 
   #finish(position: number): void {
-    const { board, metrics } = this.#parts
-    const { shelf, machine, sequence } = this.#standing
+    const { board, metrics, store } = this.#parts
+    const { shelf, machine } = this.#standing
     const heads = machine.heads()
     assert(heads?.head.hash === this.#bulk.last().hash, 'the store follows the machine')
     this.#checkRest()
-    const gone = new Set([...this.#taken, ...this.#pending.gone()])
+    const gone = new Set([...this.#taken.keys(), ...this.#pending.gone()])
     const lastRecord = this.#lastRecord
     assert(lastRecord !== undefined, 'a batch has records')
-    board.setSequence(sequence + 1)
+    board.setSequence(inSnapshot(store, ({ sequence }) => sequence + 1))
     this.#bulk.finish((writer) => {
       shelf.write(writer, gone)
       writer.setMarks({ safe: heads.safe, finalized: heads.finalized, verified: this.#verified })

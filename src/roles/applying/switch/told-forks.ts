@@ -11,19 +11,26 @@ import type { ReplicaCondition } from '#roles/applying/metrics.ts'
 import type { Board } from '#state/progress/board.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#state/store.ts'
 import { storedConfig } from '#state/stored-config.ts'
-import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { Beat } from '#protocol/feed/frames/records.ts'
 
 /** A master that has missed this many beats of the others is gone. */
 export const MISSED_BEATS_MAX = 600
 const FORKS_MAX = 1_024
 
+export type ComingBlocks = ReadonlyMap<BlockHash, { readonly number: number; readonly timestamp: number }>
+
 export interface ToldForks {
-  /** Takes a beat. @param commit returns false if nothing can be written now; the next beat tries again */
+  /**
+   * Takes a beat.
+   * @param commit returns false if nothing can be written now; the next beat tries again
+   * @param coming blocks of the cluster's chain that are not in the store yet
+   */
   hear(
     by: string,
     beat: Pick<Beat, 'head' | 'forks'>,
     commit: (change: (writer: StoreWriter) => void) => boolean,
+    coming?: ComingBlocks,
   ): void
   /** Sets the conditions for the store's head. */
   tell(): void
@@ -52,8 +59,9 @@ export function createToldForks(
   const set = (code: ReplicaCondition, fork: ScheduledFork | undefined): void =>
     conditions.set(code, fork !== undefined, fork && { fork: describeFork(fork) })
   return {
-    hear(by, { head, forks: told = [] }, commit) {
+    hear(by, { head, forks: told = [] }, commit, coming) {
       heardAt.set(by, ++beats)
+      const block = coming?.get(head.hash)
       const own = told.map((fork) => ({ ...fork, by }))
       const isGone = (master: string): boolean => beats - (heardAt.get(master) ?? 0) > MISSED_BEATS_MAX
       const {
@@ -64,10 +72,8 @@ export function createToldForks(
         fork.by === '' ? 'passed' : fork.by === by || isGone(fork.by) ? 'old' : 'others',
       )
       const confirmed = told
-        .filter(
-          (fork) =>
-            !passed.some(({ key, at }) => key === fork.key && at === fork.at) && isReached(fork, head),
-        )
+        .filter((fork) => !passed.some(({ key, at }) => key === fork.key && at === fork.at))
+        .filter((fork) => (block === undefined ? isReached(fork, head) : hasReached(block, fork)))
         .map(({ isRefused: _, ...fork }) => ({ ...fork, by: '' }))
       if (confirmed.length === 0 && configText(old) === configText(own)) return
       const next = [...others, ...own, ...passed, ...confirmed].slice(-FORKS_MAX)

@@ -2,6 +2,7 @@
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { ValuesBefore } from '#chain/delta/delta.ts'
 import { toHex } from '#kernel/bytes.ts'
+import type { RecordBody } from '#protocol/feed/frames/records.ts'
 import { type ChainBuilder, createChainBuilder } from '#state/testing/frame-builder.ts'
 import { address, Feed, headAt, partsOf, word } from './feed.ts'
 
@@ -23,8 +24,13 @@ function blocks(chain: ChainBuilder, count: number): Frame[] {
   }))
 }
 
-/** A feed of blocks 301 to 304, with frames that no head event named, and, after a gap, 501 to 503. */
-export async function feedWithGap(): Promise<{ readonly feed: Feed; readonly last: Frame }> {
+/**
+ * A feed of blocks 301 to 304, with frames that no head event named, and, after a gap, 501 to 503.
+ * @param beforeGap more records, which follow block 304
+ */
+export async function feedWithGap(
+  beforeGap?: (head: Frame) => readonly RecordBody[],
+): Promise<{ readonly feed: Feed; readonly last: Frame }> {
   const [old, young] = [createChainBuilder({ number: 300 }), createChainBuilder({ number: 500 })]
   const feed = new Feed(old)
   const { header, config } = old.genesis
@@ -34,6 +40,7 @@ export async function feedWithGap(): Promise<{ readonly feed: Feed; readonly las
   })
   const before = blocks(old, 6)
   for (const frame of before.slice(0, 4)) await feed.say('m1', ...partsOf(frame), headAt(frame, before[0]))
+  if (beforeGap !== undefined) await feed.say('m1', ...beforeGap(before[3] as Frame))
   await feed.say('m1', ...partsOf(before[4] as Frame), ...partsOf(before[5] as Frame, 2).slice(0, 1))
   const after = refOf((before[3] as Frame).block.header)
   await feed.say('m1', { kind: 'rebase', after, ...baseOf(young) })
