@@ -10,7 +10,8 @@ import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import type { RequestContext } from '#roles/answering/answer/answer-body.ts'
-import { createAnswerer } from '#roles/answering/answer/answerer.ts'
+import { type AnswererParts, createAnswerer } from '#roles/answering/answer/answerer.ts'
+import { createMethods } from '#roles/answering/methods/methods.ts'
 import type { AnswerItem } from '#rpc/answer.ts'
 import { beginOnSnapshot } from '#state/chunks/fill-store.ts'
 import type { JoinPoint } from '#state/base/join-point.ts'
@@ -33,7 +34,7 @@ const REFUSED = 'refused'
 type Asked = readonly [method: string, ...params: unknown[]]
 
 /** The snapshot is of block 16, and its finalized mark is older. Alice's balance at block n is n. */
-async function restored() {
+async function restored(more: Pick<AnswererParts, 'aside' | 'methods'> = {}) {
   const [chain, kv, { repository, chunks }] = [
     createChainBuilder({ number: 16 }),
     memoryKeyValue(),
@@ -56,7 +57,7 @@ async function restored() {
     { clientVersion: '', serve: 'eager', callGasMax: 100_000, callTimeMaxMs: 1_000, cacheBytes: 0 },
     {
       ...{ store, board, config, clock: createVirtualClock(), log: silent, meter: createMeterRegistry() },
-      ...{ onceMoved: () => () => {}, isOpen: () => true },
+      ...{ onceMoved: () => () => {}, isOpen: () => true, ...more },
     },
   )
   const grow = (): Frame => {
@@ -81,7 +82,7 @@ async function restored() {
     assert.equal(answer.block, undefined, 'no head is shown')
     return answer.items.map(resultOf)
   }
-  return { first: refOf(header), grow, mark, ask }
+  return { first: refOf(header), grow, mark, ask, answerer }
 }
 
 function resultOf(item: AnswerItem): unknown {
@@ -174,4 +175,19 @@ test('a block that is not verified, a higher X-Min-Block and a gateway are refus
     [await ask(calls), await ask(calls, { minBlock: 18 }), await ask(calls, { head })],
     [['0x11'], [REFUSED], [REFUSED]],
   )
+})
+
+test('a result in pages is refused, because the next batch would break it off', async () => {
+  const item: AnswerItem = { kind: 'encoded', parts: ['{"jsonrpc":"2.0","id":1,"result":['] }
+  const methods = new Map(createMethods(''))
+  const getLogs = methods.get('eth_getLogs')
+  assert.ok(getLogs !== undefined)
+  const { answerer } = await restored({
+    methods: methods.set('eth_getLogs', { ...getLogs, lane: 'compute' }),
+    aside: async () => ({ kind: 'answered', item, next: { number: 16 } }),
+  })
+  const params = [{ fromBlock: '0x10', toBlock: '0x10' }]
+  const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getLogs', params }))
+  const answer = await answerer.answer(body, { signal: new AbortController().signal })
+  assert.deepEqual('items' in answer && answer.items.map(resultOf), [REFUSED])
 })

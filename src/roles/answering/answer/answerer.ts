@@ -88,10 +88,13 @@ function answerEarly(
   return Promise.resolve(runner.run(body, pinned, false)).then((outcome) => {
     if (outcome.kind !== 'answered') return refusal
     const { block: _block, verifiedNumber: _verified, ...answer } = outcome.answer
-    // The store may still get what it lacks now, such as the snapshot's older blocks.
-    const items = answer.items.map((item, i) =>
-      item.kind === 'forward' ? (refusal.items[i] as AnswerItem) : item,
-    )
+    const items = answer.items.map((item, i) => {
+      // Later pages need the head of the first one, and the next batch of the catch-up drops that head.
+      if (item.kind === 'streamed') item.stream.cancel()
+      // The store may still get what it lacks now, such as the snapshot's older blocks.
+      else if (item.kind !== 'forward') return item
+      return refusal.items[i] as AnswerItem
+    })
     return { ...answer, items }
   })
 }
