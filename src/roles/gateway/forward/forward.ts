@@ -28,7 +28,7 @@ export interface Forward {
     call: ToForward,
     limits: { readonly untilMs: number; readonly asker: Asker },
   ): Promise<Forwarded | undefined>
-  /** The answers of all clients at the head. After the first one, the others have HEDGE_MS. */
+  /** The answers of all clients at the head. After the first one that can tell, the others have HEDGE_MS. */
   askAll(call: ToForward, limits: CallLimits): Promise<readonly Forwarded[]>
 }
 
@@ -52,7 +52,7 @@ export function createForward(parts: {
         return askMaster(link, body, { untilMs, asker: each, clock })
       })
       if (answer !== undefined) metrics.forwarded.add(1)
-      if (isPending || (answer !== undefined && !answer.isElsewhere && !answer.isUnknown)) return answer
+      if (isPending || (answer !== undefined && canTell(answer))) return answer
       return (await parts.upstreams(call, { untilMs, asker })) ?? answer
     },
     async askAll({ method, params }, { untilMs, asker }) {
@@ -67,11 +67,20 @@ export function createForward(parts: {
   }
 }
 
-/** The first answer that has the transaction. If none has it, the answer of the first client that knows the method. */
+/** False if the client lacks the method or the block. Such an answer says nothing about the question. */
+function canTell({ isElsewhere, isUnknown }: Forwarded): boolean {
+  return !isElsewhere && !isUnknown
+}
+
+/**
+ * The first answer that has the transaction, or else the first one that can tell. Undefined if no answer can
+ * tell and a master has failed, because its client may have the transaction.
+ */
 async function searched(...[links, parts, ask]: Parameters<typeof hedged>): Promise<Forwarded | undefined> {
   const isFound = (answer: Forwarded): boolean => answer.kind === 'result' && !isAbsent(answer)
   const answers = await gathered(links, { ...parts, isEnough: isFound }, ask)
-  return answers.find(isFound) ?? answers.find(({ isUnknown }) => !isUnknown) ?? answers[0]
+  const told = answers.find(isFound) ?? answers.find(canTell)
+  return told ?? (answers.length === links.length ? answers[0] : undefined)
 }
 
 interface Gathering {
@@ -93,7 +102,7 @@ async function gathered(
     const answer = await ask(link, each)
     if (answer === undefined) return []
     if (isEnough?.(answer)) over.abort()
-    else timer ??= clock.after(HEDGE_MS, () => over.abort())
+    else if (canTell(answer)) timer ??= clock.after(HEDGE_MS, () => over.abort())
     return answer
   })
   const answers = await Promise.all(asked)
@@ -133,7 +142,7 @@ async function hedged(
     timer = clock.after(HEDGE_MS, next)
     ask(link, others).then((answer) => {
       running--
-      if (answer?.isElsewhere || answer?.isUnknown) without = answer
+      if (answer !== undefined && !canTell(answer)) without = answer
       if (answer === undefined || answer === without) next()
       else found.resolve(answer)
     }, found.reject)

@@ -151,6 +151,22 @@ test('a client that hangs delays a lookup only if no other client has the transa
   assert(unknown.ms < 300, `${unknown.ms} ms`)
 })
 
+const lacking: Server = () => ({ error: { code: -32601, message: 'the method does not exist' } })
+
+test('a client that lacks the method does not cut short the search in a slower pool', async () => {
+  const working = pool('all')
+  const slow: Server = (...call) => stage.clock.sleep(600).then(() => working(...call))
+  await using stage: Awaited<ReturnType<typeof rig>> = await rig([lacking, slow])
+  const raw = await signed(0)
+  await working('eth_sendRawTransaction', [raw])
+  assert.equal(await stage.call('eth_getRawTransactionByHash', [hashOf(raw)]), raw)
+})
+
+test('a transaction is not absent if one client lacks the method and the other is away', async () => {
+  await using stage = await rig([lacking, () => undefined])
+  assert.match(await stage.call('eth_getRawTransactionByHash', [hashOf('0x')]), /try again/)
+})
+
 test('without a client no lookup says that a transaction does not exist', async () => {
   await using stage = await rig([() => undefined, () => undefined])
   for (const method of ['eth_getTransactionByHash', 'eth_getRawTransactionByHash', 'debug_getRawTransaction'])
