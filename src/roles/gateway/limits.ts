@@ -196,6 +196,12 @@ export const gatewayLimits = {
     what: 'newest served heads that are kept for filters',
     over: 'a filter that was not read since hears only of the blocks by which the chain differs from then',
   },
+  filterStuckTimeMaxMs: {
+    value: 60_000, // longer than the restart of a replica
+    unit: 'ms',
+    what: 'time that a filter waits for a block that no replica shows, from the first poll that failed',
+    over: 'it is dropped: `filter not found`',
+  },
   knownFiltersMax: {
     value: 16_384,
     unit: 'records',

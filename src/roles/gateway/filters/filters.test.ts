@@ -320,15 +320,17 @@ for (const [lack, item] of Object.entries(LACKING)) {
     await user.close()
   })
 
-  test(`a filter ends if replicas ${lack} for ten minutes`, async () => {
+  test(`a filter ends if replicas ${lack} for a minute after its first failed poll`, async () => {
     const { open, grow, replicas, clock } = await rig()
     const user = await open()
     const { result: id } = await user.call('eth_newFilter', [{}])
     await grow()
     const heal = answerAll(replicas, item)
-    await clock.advance(9 * 60_000)
-    await assert.rejects(user.poll(id), /try again/)
-    await clock.advance(60_000)
+    for (const pauseMs of [120_000, 50_000]) {
+      await clock.advance(pauseMs)
+      await assert.rejects(user.poll(id), /try again/)
+    }
+    await clock.advance(10_000)
     await assert.rejects(user.poll(id), /filter not found/)
     heal()
     await assert.rejects(user.poll(id), /filter not found/)

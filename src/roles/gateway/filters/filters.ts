@@ -23,7 +23,7 @@ import type { LogWishes } from './read-logs.ts'
 
 /** Gateways hear of one transaction at different times. */
 const LATE_MS_MAX = 1_000
-const UNREAD_MS_MAX = gatewayLimits.filterUnreadTimeMaxMs.value
+const STUCK_MS_MAX = gatewayLimits.filterStuckTimeMaxMs.value
 const ID = /^0x[1-9a-f][0-9a-f]{0,31}$/
 
 export interface FilterLimits {
@@ -134,11 +134,13 @@ export class Filters {
 
   /**
    * A block that no replica shows now may be on one that is away, so the filter stays. But the block may be gone for
-   * good, and a user makes a new filter only after `filter not found`. So it ends as one that is not read does.
+   * good, as after a rebase, and a user makes a new filter only after `filter not found`. The gateway cannot tell
+   * the two cases apart, so the wait is short.
    */
   async #unreadable(id: string, { place }: KnownFilter, asker: Asker): Promise<Error> {
     const { known, records, clock } = this.#parts
-    if (clock.nowMs() - place.atMs < UNREAD_MS_MAX)
+    place.stuckAtMs ??= clock.nowMs()
+    if (clock.nowMs() - place.stuckAtMs < STUCK_MS_MAX)
       return failed('limit', 'no replica has shown a block that this filter needs, try again')
     known.drop(id)
     await records.end(id, asker)

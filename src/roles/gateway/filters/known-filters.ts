@@ -16,6 +16,8 @@ export interface Place {
   readonly transaction: number
   /** Transactions that were announced before are not for this reader. */
   readonly sinceMs: number
+  /** When this gateway first failed to read a block after this place. */
+  stuckAtMs?: number
 }
 
 export interface KnownFilter extends Pick<FilterRecord, 'kind' | 'param'> {
