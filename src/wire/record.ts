@@ -182,6 +182,7 @@ function decodeKnown(body: BodyMessage): RecordBody {
         },
         ...(value.forks.length > 0 && { forks: value.forks.slice(-BEAT_FORKS_MAX).map(decodeFork) }),
         ...(value.livingFrom !== undefined && { livingFrom: number(value.livingFrom, 'living base') }),
+        ...(value.readTo !== undefined && { readTo: number(value.readTo, 'read position') }),
       }
     }
     case 'maintenanceLease': {
@@ -315,6 +316,7 @@ function encodeBeat(body: Beat): object {
     clientVersion: body.client.version,
     clientEnode: body.client.enode ?? '',
     ...(body.livingFrom !== undefined && { livingFrom: BigInt(body.livingFrom) }),
+    ...(body.readTo !== undefined && { readTo: BigInt(body.readTo) }),
     forks: (body.forks ?? []).map(({ key, at, blob, value = '', isRefused = false }) => ({
       ...{ key, at: BigInt(at), value, refused: isRefused },
       ...(blob && {

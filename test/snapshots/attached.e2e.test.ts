@@ -99,10 +99,12 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, a
     const { next } = await feed.bounds()
     const bases = new Set<number | undefined>()
     let first: number | undefined
-    for await (const { bytes } of recordsBetween(feed, 0, next)) {
+    for await (const { position, bytes } of recordsBetween(feed, 0, next)) {
       const { body } = decodeRecord(bytes)
       if (body.kind === 'generation') first = body.base.number
-      if (body.kind === 'beat') bases.add(body.livingFrom)
+      if (body.kind !== 'beat') continue
+      bases.add(body.livingFrom)
+      assert.ok(body.readTo !== undefined && body.readTo <= position)
     }
     await feed.close()
     assert.deepEqual([...bases], [first])

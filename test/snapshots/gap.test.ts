@@ -43,9 +43,11 @@ test('a replica passes over a snapshot from before a gap in the feed, and a mast
 })
 
 test('beats with the living base tell of a gap, and without them the feed is read', async () => {
-  for (const told of [{}, { livingFrom: 500 }]) {
+  for (const isTold of [false, true]) {
     const { feed, last } = await feedWithGap()
     const { next } = await feed.log.bounds()
+    const told = isTold ? { livingFrom: 500, readTo: next + 1 } : {}
+    await feed.say('m1', beatAt(refOf(last.block.header)))
     await feed.say('m1', ...Array<Beat>(100).fill({ ...(beatAt(refOf(last.block.header)) as Beat), ...told }))
     const starts: number[] = []
     const log: RecordLog = {
@@ -55,6 +57,21 @@ test('beats with the living base tell of a gap, and without them the feed is rea
     const isVoid = (number: number, position: number) =>
       hasGapAfter(log, { block: { number }, position } as Manifest)
     assert.deepEqual([await isVoid(301, 3), await isVoid(503, next)], [true, false])
-    assert.equal(Math.min(...starts) > next, 'livingFrom' in told)
+    assert.equal(Math.min(...starts) > next, isTold)
   }
+})
+
+test('a rebase that the feed ignored is no gap, but only a master that has read it can tell', async () => {
+  const { feed, last } = await feedWithGap()
+  const { header } = last.block
+  const [block, { next: position }] = [refOf(header), await feed.log.bounds()]
+  const living = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
+  await feed.say('m2', { kind: 'rebase', after: block, base: block, baseHeader: header.rlp, living })
+  const isVoidAfter = async (beats: number, readTo: number): Promise<boolean> => {
+    await feed.say('m1', ...Array<Beat>(beats).fill({ ...(beatAt(block) as Beat), livingFrom: 500, readTo }))
+    return hasGapAfter(feed.log, { block, position } as Manifest)
+  }
+  assert.equal(await isVoidAfter(1, position), true)
+  assert.equal(await isVoidAfter(1, position + 1), false)
+  assert.equal(await isVoidAfter(100, position), true, 'a master that lags hides no rebase')
 })

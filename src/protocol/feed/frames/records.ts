@@ -155,6 +155,8 @@ export interface Beat {
   readonly forks?: readonly ToldFork[]
   /** The number of the feed's living base, as far as this master has read. Earlier releases leave it out. */
   readonly livingFrom?: number
+  /** Comes with `livingFrom`, which is the result of all records below this position. */
+  readonly readTo?: number
 }
 
 /** A master requests a maintenance lease, during which its client may stall. `leases.ts` decides. */

@@ -161,7 +161,7 @@ export function createPublisher(parts: PublisherCollaborators): Publisher {
     },
     beat(beat) {
       const livingFrom = readBack.livingFrom()
-      waitingBeat = livingFrom === undefined ? beat : { ...beat, livingFrom }
+      waitingBeat = livingFrom === undefined ? beat : { ...beat, livingFrom, readTo: link.position() }
       work.ring()
     },
     say(body) {

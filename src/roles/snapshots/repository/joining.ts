@@ -32,22 +32,22 @@ export async function judgeByRecords(feed: RecordLog, snapshots: readonly Manife
 }
 
 /**
- * True if the feed has a rebase after the snapshot. The newest beats tell that, which spares reading a day of records.
- * Without such a beat all records are read, and a rebase that still lacks votes counts too.
+ * True if the feed has a rebase after the snapshot. The newest beats tell that for the records that their masters
+ * had read, which spares reading a day of records. Among the other records each rebase counts, even one that the
+ * feed will ignore or that still lacks votes.
  * @throws Fault feed/too-old
  */
 export async function hasGapAfter(feed: RecordLog, { position, block }: Manifest): Promise<boolean> {
   const { next } = await feed.bounds()
-  const recent = Math.max(position, next - RECENT_RECORDS)
-  let isTold = false
-  for await (const { bytes } of recordsBetween(feed, recent, next)) {
+  let toldTo = position
+  for await (const { bytes } of recordsBetween(feed, Math.max(position, next - RECENT_RECORDS), next)) {
     const { body } = decodeRecord(bytes)
-    const livingFrom = body.kind === 'beat' ? body.livingFrom : undefined
-    if (body.kind === 'rebase' || (livingFrom ?? 0) > block.number) return true
-    isTold ||= livingFrom !== undefined
+    if (body.kind !== 'beat' || body.livingFrom === undefined) continue
+    if (body.livingFrom > block.number) return true
+    // Not the beat's own position: its master may not have read a rebase that stands before it.
+    toldTo = Math.max(toldTo, body.readTo ?? 0)
   }
-  if (isTold) return false
-  for await (const { bytes } of recordsBetween(feed, position, recent))
+  for await (const { bytes } of recordsBetween(feed, toldTo, next))
     if (decodeRecord(bytes).body.kind === 'rebase') return true
   return false
 }

@@ -455,6 +455,13 @@ export declare type Beat = Message<"drover.feed.v1.Beat"> & {
    * @generated from field: optional uint64 living_from = 7;
    */
   livingFrom?: bigint | undefined;
+
+  /**
+   * Comes with living_from, which is the result of all records below this position.
+   *
+   * @generated from field: optional uint64 read_to = 8;
+   */
+  readTo?: bigint | undefined;
 };
 
 /**
