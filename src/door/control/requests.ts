@@ -148,8 +148,11 @@ export function charactersOf(command: Command): number {
 export const checkRequest = (request: unknown): Request => checked(request, requestShape) as Request
 /** @throws Fault control/invalid */
 export const checkCommand = (command: unknown): Command => checked(command, commandShape) as Command
-/** @throws Fault control/invalid */
-export const checkPut = (fields: unknown): Put => checked(fields, put) as Put
+/** The write of one put. @throws Fault control/invalid */
+export function checkPut(fields: unknown): Command {
+  const command = { kind: 'write', puts: [checked(fields, put) as Put] } as const
+  return checked(command, wrongWrite as Shape) as Command
+}
 
 function checked(value: unknown, shape: Shape): unknown {
   const wrong = shape(value)

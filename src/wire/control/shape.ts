@@ -43,11 +43,12 @@ export function list(item: Shape, max = Number.POSITIVE_INFINITY): Shape {
 
 /** An unknown field is an error: a misspelt guard must not become a write without a guard. */
 export function record(fields: Readonly<Record<string, Shape>>): Shape {
-  const known = new Map(Object.entries(fields))
+  const known = Object.entries(fields).map(([name, shape]) => ({ name, shape }))
+  const names = new Set(Object.keys(fields))
   return (value) => {
     if (typeof value !== 'object' || value === null || Array.isArray(value)) return ' must be an object'
-    for (const name in value) if (!known.has(name)) return ` has the unknown field "${name.slice(0, 40)}"`
-    for (const [name, shape] of known) {
+    for (const name in value) if (!names.has(name)) return ` has the unknown field "${name.slice(0, 40)}"`
+    for (const { name, shape } of known) {
       const wrong = shape((value as Record<string, unknown>)[name])
       if (wrong !== undefined) return `.${name}${wrong}`
     }

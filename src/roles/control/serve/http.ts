@@ -57,7 +57,8 @@ export function createControlHttp(driver: Driver, parts: HttpParts): { gate: Htt
   let heldBytes = 0
   const enter = (head: HttpHead): HttpResponse<string> | undefined => {
     const { authorization = '', origin } = head.headers
-    if (head.method !== 'GET' || bytesOf(head) > REQUEST_BYTES) {
+    const bytes = bytesOf(head)
+    if (head.method !== 'GET' || bytes > REQUEST_BYTES) {
       // A browser names the origin of each POST. No page that an operator visits may write here.
       if (origin !== undefined)
         return refused(refusal('control/token', 'a web page may not ask: send no Origin'))
@@ -65,10 +66,10 @@ export function createControlHttp(driver: Driver, parts: HttpParts): { gate: Htt
         return refused(
           refusal('control/token', 'send "Authorization: Bearer TOKEN" with the --control-token'),
         )
-      parts.arrived(bytesOf(head) - REQUEST_BYTES)
+      parts.arrived(bytes - REQUEST_BYTES)
       if (heldBytes > allowed(driver.member, 'controlHttpBytesMax')) return busy
     }
-    heldBytes += bytesOf(head)
+    heldBytes += bytes
     return undefined
   }
   /** A long answer counts until its client has taken it. An answer to writes is never so long. */
@@ -145,9 +146,8 @@ function requestOf(kind: string, fields: Record<string, unknown>): Request {
   if (REQUESTS.includes(kind)) return checkRequest(Object.assign(fields, { kind }))
   if (!COMMANDS.includes(kind)) throw new Fault('control/invalid', usage())
   if (kind === 'delete') fields['value'] = null
-  const command =
-    kind === 'set' || kind === 'delete' ? { kind: 'write', puts: [checkPut(fields)] } : { ...fields, kind }
-  return { kind: 'run', commands: [checkCommand(command)] }
+  const command = kind === 'set' || kind === 'delete' ? checkPut(fields) : checkCommand({ ...fields, kind })
+  return { kind: 'run', commands: [command] }
 }
 
 function responseOf(name: string, reply: Reply): HttpResponse<string> {
@@ -155,6 +155,9 @@ function responseOf(name: string, reply: Reply): HttpResponse<string> {
   if (!COMMANDS.includes(name)) return json(200, reply)
   const [outcome] = reply as readonly [Outcome]
   if (name === 'grant' && outcome.kind === 'done') return json(200, { ...outcome, lease: String(outcome.id) })
+  // The answer to each write. `JSON.stringify` would take a microsecond.
+  if (outcome.kind === 'done' && outcome.id === undefined)
+    return { status: 200, headers: JSON_TYPE, body: `{"kind":"done","revision":${outcome.revision}}\n` }
   return json(OUTCOME_STATUS[outcome.kind], outcome)
 }
 

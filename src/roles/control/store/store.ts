@@ -176,11 +176,10 @@ export class Store {
   }
 
   #putKey(row: Row): void {
-    const before = this.keys.rows.get(row.key)?.lease ?? 0
+    const before = this.keys.put(row)?.lease ?? 0
     const siblings = this.#leased.get(before)
     if (siblings?.delete(row.key) && siblings.size === 0) this.#leased.delete(before)
     if (row.lease !== 0)
       this.#leased.set(row.lease, (this.#leased.get(row.lease) ?? new Set<string>()).add(row.key))
-    this.keys.put(row)
   }
 }

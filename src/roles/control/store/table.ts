@@ -34,13 +34,17 @@ export class Table {
   readonly changed = new Map<string, Row>()
   bytes = 0
 
-  put(row: Row): void {
-    this.bytes -= rowBytes(this.rows.get(row.key))
+  /** Gives the row that it replaces. */
+  put(row: Row): Row | undefined {
+    const before = this.rows.get(row.key)
     this.changed.set(row.key, row)
-    if (row.revision === 0) this.rows.delete(row.key)
-    else {
+    if (row.revision === 0) {
+      this.rows.delete(row.key)
+      this.bytes -= rowBytes(before)
+    } else {
       this.rows.set(row.key, row)
-      this.bytes += rowBytes(row)
+      this.bytes += before === undefined ? rowBytes(row) : textBytes(row.value) - textBytes(before.value)
     }
+    return before
   }
 }
