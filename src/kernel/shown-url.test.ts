@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import { withoutSecrets } from './shown-url.ts'
+import { urlOf, withoutSecrets } from './shown-url.ts'
 
 test('no user, password, path or query of a URL is shown', () => {
   const part = fc.stringMatching(/^SECRET[A-Za-z0-9._~-]{0,12}$/)
@@ -14,4 +14,9 @@ test('no user, password, path or query of a URL is shown', () => {
       assert.ok(!shown.includes('SECRET'), shown)
     }),
   )
+})
+
+test('the URL of a listener is valid for each kind of host', () => {
+  assert.equal(urlOf({ host: 'localhost', port: 8545 }), 'http://localhost:8545')
+  assert.equal(new URL(urlOf({ host: '::1', port: 8545 }, 'https')).host, '[::1]:8545')
 })

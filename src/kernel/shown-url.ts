@@ -10,3 +10,11 @@ export function withoutSecrets(url: string): string {
   const credentials = url.slice(scheme?.length).split(/[/?#]/)[0]?.includes('@') ? `${HIDDEN}@` : ''
   return `${scheme}${credentials}${host}${rest === '' || rest === '/' ? rest : `/${HIDDEN}`}`
 }
+
+/** The URL of a listener. An IPv6 address stands in brackets (RFC 3986 §3.2.2). */
+export function urlOf(
+  { host, port }: { readonly host: string; readonly port: number },
+  scheme: 'http' | 'https' = 'http',
+): string {
+  return `${scheme}://${host.includes(':') ? `[${host}]` : host}:${port}`
+}

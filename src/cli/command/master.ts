@@ -15,7 +15,7 @@ import { startThread } from '#cli/process/threads/worker.ts'
 import { refuseOpen } from '#door/listen.ts'
 import { tryFromHex } from '#kernel/bytes.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
-import { withoutSecrets } from '#kernel/shown-url.ts'
+import { urlOf, withoutSecrets } from '#kernel/shown-url.ts'
 import { createDisk } from '#platform/disk/disk.ts'
 import { createHttpClient } from '#platform/http/client.ts'
 import { jsonWebToken } from '#platform/http/json-web-token.ts'
@@ -199,7 +199,7 @@ With --genesis the feed begins at the chain's first block.
       if (member !== undefined) scope.spawn('be a member', (signal) => member.run(follower.standing, signal))
       if (heavy !== undefined) scope.spawn('take witnesses', (signal) => heavy.run(() => {}, signal))
       scope.spawn('follow the client', (signal) => follower.run(signal))
-      const url = `http://${listener.host}:${listener.port}`
+      const url = urlOf(listener)
       log.info('standing beside its client', { client: withoutSecrets(values.clientUrl), http: url })
       return { http: url }
     })

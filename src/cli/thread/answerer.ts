@@ -15,6 +15,7 @@ import { type TlsSettings, transportFor } from '#cli/process/tls.ts'
 import { tracerFor, type TraceSettings } from '#cli/process/life/traces.ts'
 import { dropInstances } from '#core/evm.ts'
 import { withSockets } from '#events/socket/sockets.ts'
+import { urlOf } from '#kernel/shown-url.ts'
 import { createClock } from '#platform/clock/clock.ts'
 import { createZstd } from '#platform/compress/zstd.ts'
 import { openLmdb } from '#platform/lmdb/key-value.ts'
@@ -173,7 +174,7 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
     if (order.kind === 'openLink') linkFree.resolve()
     if (order.kind === 'drain') scope.spawn('drain', () => drain(order.noticeMs))
   })
-  log.info('answering', { http: `http://${options.host}:${options.port}`, link: link.address })
+  log.info('answering', { http: urlOf(options), link: link.address })
 })
 
 type Close = HttpListener['close']

@@ -3,6 +3,7 @@ import { flushCompileCache } from 'node:module'
 import { createHome, type Home } from '#cli/process/life/home.ts'
 import { secretFrom } from '#cli/process/secret.ts'
 import { controlLimits } from '#door/control/limits.ts'
+import { urlOf } from '#kernel/shown-url.ts'
 import { checksum } from '#platform/checksum/crc32c.ts'
 import { createDisk } from '#platform/disk/disk.ts'
 import { lockFolder } from '#platform/disk/folder-lock.ts'
@@ -69,7 +70,7 @@ export function prepareMember(values: Values): {
             { host, port, gate, bodyBytesMax: controlLimits.controlRequestBytesMax.value },
             handle,
           )
-    const url = http && `http://${http.host}:${http.port}`
+    const url = http && urlOf(http)
     log.info('a member of the control store is listening', { id, address, url })
     if (driver.member.raft.log.lastIndex === 0)
       log.info('this member is no founder, and waits for `drover control add`', { id })

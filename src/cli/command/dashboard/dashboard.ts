@@ -4,6 +4,7 @@ import { takeOffers } from '#cli/dev/orders.ts'
 import { createHome } from '#cli/process/life/home.ts'
 import { runService } from '#cli/process/life/service.ts'
 import { joinerFor } from '#cli/process/overlay/join.ts'
+import { urlOf } from '#kernel/shown-url.ts'
 import { httpLimits } from '#platform/http/limits.ts'
 import { startDashboard } from '#roles/dashboard/dashboard.ts'
 import { dashboardLimits } from '#roles/dashboard/limits.ts'
@@ -42,7 +43,7 @@ Other machines can open it only with TLS and a token:
         },
         handler,
       )
-      const url = `${certificate === undefined ? 'http' : 'https'}://${host}:${port}`
+      const url = urlOf({ host, port }, certificate === undefined ? 'http' : 'https')
       home.log.info('the page is served', { url })
       return { url }
     })

@@ -3,6 +3,7 @@ import type { Home } from '#cli/process/life/home.ts'
 import { certificateFrom } from '#cli/process/tls.ts'
 import { withSockets } from '#events/socket/sockets.ts'
 import { messageOf } from '#kernel/fault.ts'
+import { urlOf } from '#kernel/shown-url.ts'
 import { openLineFile } from '#platform/log/line-file.ts'
 import { createWebSocketServer } from '#platform/web-socket/server.ts'
 import { logTrouble } from '#ports/logger.ts'
@@ -41,12 +42,12 @@ export async function openPorts(
   const certificate = followCertificate(values, (renewed) => open?.renew?.(renewed), home)
   const place = { host: values.host, port: values.port, certificate }
   open = await home.listen({ ...common, ...place, gate: guard.gate(gateway.gate) }, guard.handler(handle))
-  const http = `${certificate === undefined ? 'http' : 'https'}://${open.host}:${open.port}`
+  const http = urlOf(open, certificate === undefined ? 'http' : 'https')
   if (adminPort === undefined) return { http }
   const admin = await home.listen({ ...common, host: adminHost, port: adminPort }, (request) =>
     request.target === '/keys' ? json(200, JSON.stringify(accounts?.usage() ?? {})) : handle(request),
   )
-  return { http, admin: `http://${admin.host}:${admin.port}` }
+  return { http, admin: urlOf(admin) }
 }
 
 async function guardFor(values: Values, gateway: Gateway, home: Home) {

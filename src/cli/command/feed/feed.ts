@@ -11,6 +11,7 @@ import { secretOptions, trimSecretIn, trimSecretOptions } from '#cli/process/sec
 import { tlsOptions } from '#cli/process/tls.ts'
 import { doorLimits } from '#door/limits.ts'
 import { Fault, messageOf } from '#kernel/fault.ts'
+import { urlOf } from '#kernel/shown-url.ts'
 import { checksum } from '#platform/checksum/crc32c.ts'
 import { createDisk } from '#platform/disk/disk.ts'
 import { lockFolder } from '#platform/disk/folder-lock.ts'
@@ -80,7 +81,7 @@ Masters append to the feed and replicas read it through this process. To listen 
         { host: values.metricsHost, port: values.metricsPort, bodyBytesMax: 0 },
         createFeedHostPages(segments, meter),
       )
-      const metrics = `http://${pages.host}:${pages.port}`
+      const metrics = urlOf(pages)
       log.info('metrics are served', { metrics })
       return { address: host.address, metrics }
     })

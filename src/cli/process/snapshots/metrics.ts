@@ -1,5 +1,6 @@
 /** What the commands for snapshots that keep running show at `--metrics-port`. */
 import { httpOptions, httpServerFor } from '#cli/process/http.ts'
+import { urlOf } from '#kernel/shown-url.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Meter } from '#ports/meter/meter.ts'
 import type { MeterRegistry } from '#ports/meter/meter-registry.ts'
@@ -19,7 +20,7 @@ export async function serveMetrics(
     createMetricsPages(() => meter.render()),
   )
   scope.defer(() => pages.close({ graceMs: 0 }))
-  log.info('metrics are served', { metrics: `http://${pages.host}:${pages.port}` })
+  log.info('metrics are served', { metrics: urlOf(pages) })
 }
 
 export function createRoundMetrics(meter: Meter) {

@@ -120,8 +120,8 @@ export class Overlay {
       if (isWanted(peer)) this.step({ kind: 'contactFound', peer })
     } catch (thrown) {
       if (!(thrown instanceof Fault)) throw thrown
-      if (thrown.code.startsWith('door/'))
-        this.#parts.onRefused(new Fault(thrown.code, `${address}: ${thrown.message}`, { address }))
+      const message = thrown.message.includes(address) ? thrown.message : `${address}: ${thrown.message}`
+      if (thrown.code.startsWith('door/')) this.#parts.onRefused(new Fault(thrown.code, message, { address }))
       if (this.#ticksAlone >= QUIET_TICKS) this.#alone.met({ error: thrown.message })
     } finally {
       this.#calling.delete(address)
