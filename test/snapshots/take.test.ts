@@ -16,9 +16,11 @@ import { prune } from '#roles/snapshots/repository/prune.ts'
 import { verify } from '#roles/snapshots/repository/verify.ts'
 import { fetchChunks } from '#roles/snapshots/restore/fetch.ts'
 import { restoreIfNeeded, restoreStore } from '#roles/snapshots/restore/restore.ts'
+import { stillOfHead } from '#roles/snapshots/take/still.ts'
 import type { Chunk } from '#state/chunks/chunk.ts'
 import { blobsOf, chunkName, decodeManifest, encodeManifest, type Manifest } from '#state/chunks/manifest.ts'
 import { openStore } from '#state/open-store.ts'
+import { putPlan } from '#state/progress/switch-plan.ts'
 import { inSnapshot, type Store } from '#state/store.ts'
 import { dying, Killed } from '#state/testing/dying.ts'
 import { createChainBuilder } from '#state/testing/frame-builder.ts'
@@ -75,6 +77,22 @@ test('a snapshot begins again when its block is reorganised away', async () => {
     await grow()
   }
   assert.deepEqual((await take({ step: reorganise })).block, refOf((blocks[1] as TestBlock).header))
+})
+
+test('a snapshot reads on during a large switch above its block, but not during one below or a catch-up', async () => {
+  const { grow, blocks, store } = await liveStore(2)
+  const { read, point } = stillOfHead(store)
+  await grow()
+  const [own, above] = [refOf(point.header), refOf((blocks.at(-1) as TestBlock).header)]
+  const readDuring = (...undo: (typeof own)[]): number => {
+    const from = inSnapshot(store, ({ heads }) => heads)
+    store.commit((writer) => putPlan(writer, { undo, apply: [], dropped: [], from, decidedAt: 0 }))
+    return read(({ heads }) => heads.head.number)
+  }
+  store.commit((writer) => writer.setCatchingUpTo(9))
+  assert.throws(() => read(() => {}), { message: /between two blocks/ })
+  assert.equal(readDuring(above), above.number)
+  assert.throws(() => readDuring(above, own), { message: /reorganised/ })
 })
 
 test('a store with a wrong row or without a code is not published', async () => {

@@ -14,7 +14,6 @@ import {
   rlpPairs,
 } from '#chain/codec/rlp-fields.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
-import { concatBytes } from '#kernel/bytes.ts'
 import type { ReadTx, Row } from '#ports/storage/key-value.ts'
 import type { LivingStart, StoreIdentity } from '#state/identity.ts'
 import {
@@ -29,11 +28,15 @@ import {
 import { isRowOfRemoved } from '#state/progress/removed-blocks.ts'
 import { readBlockHash, readHeader } from '#state/rows/chain-rows.ts'
 import { getParts } from '#state/parts.ts'
+import { HASH_BYTES } from './entries.ts'
 
 /** 32 MB, half of a message. Side frames go when their numbers are final, so a later join point is smaller. */
 const SIDE_ROWS_MAX = 16_384
-/** The feed machine remembers 1,024 blocks below its highest one, and all above the finalized one. */
-const HASHES_BELOW = 2_048
+/**
+ * The feed machine remembers 1,024 blocks below its highest one, and up to 65,536 (2 MB) above the finalized one
+ * (protocol/feed/tree.ts).
+ */
+const [HASHES_BELOW_MIN, HASHES_BELOW_MAX] = [2_048, 65_536]
 
 export interface JoinPoint extends Required<LivingStart> {
   readonly identity: StoreIdentity
@@ -42,28 +45,35 @@ export interface JoinPoint extends Required<LivingStart> {
 /** A member's join point at or after the feed's first position. @throws Fault copy/no-source */
 export type FetchJoinPoint = (feedFirst: number, signal: AbortSignal) => Promise<JoinPoint>
 
-/** Undefined where the side frames are too large, or finality is too far behind. */
+/** Undefined where the side frames are too large. */
 export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
   const { heads, position } = readStatus(tx)
   const { head, ...marks } = heads
   const [identity, header, machine] = [readIdentity(tx), readHeader(tx, head.number), readMachine(tx)]
-  if (!identity || !header || !machine || head.number - marks.finalized.number > HASHES_BELOW)
-    return undefined
+  if (!identity || !header || !machine) return undefined
   if (identity.holds !== undefined) return undefined // its side frames are not whole
   const side: Row[] = []
   for (let row = tx.seek('side', new Uint8Array(1)); row; row = tx.next('side')) {
     if (isRowOfRemoved(row.key)) continue
     if (side.push({ key: row.key.slice(), value: row.value.slice() }) > SIDE_ROWS_MAX) return undefined
   }
-  const hashes: Uint8Array[] = []
-  for (let number = head.number - 1; number >= 0 && hashes.length < HASHES_BELOW; number--) {
-    const hash = readBlockHash(tx, number)
-    if (hash === undefined) break
-    hashes.unshift(hash.slice())
-  }
+  const count = Math.min(Math.max(HASHES_BELOW_MIN, head.number - marks.finalized.number), HASHES_BELOW_MAX)
   const forks = getParts(tx, 'meta', FORKS_KEY)
   const joined = { position, machine, marks, side, ...(forks && { forks }) }
-  return { identity, header, hashesBelow: concatBytes(...hashes), joined }
+  return { identity, header, hashesBelow: readHashesBelow(tx, head.number, count), joined }
+}
+
+/** Ascending. Fewer than `countMax` where the store has no more. */
+function readHashesBelow(tx: ReadTx, above: number, countMax: number): Uint8Array {
+  const hashes = new Uint8Array(HASH_BYTES * Math.min(countMax, above))
+  let from = hashes.length
+  for (let number = above - 1; from > 0; number--) {
+    const hash = readBlockHash(tx, number)
+    if (hash === undefined) break
+    from -= HASH_BYTES
+    hashes.set(hash, from)
+  }
+  return hashes.subarray(from)
 }
 
 export function encodeJoinPoint({ identity, header, hashesBelow, joined }: JoinPoint): Uint8Array {

@@ -6,6 +6,7 @@ import { isEnd } from '#state/base/entries.ts'
 import type { JoinPoint } from '#state/base/join-point.ts'
 import { decodeFeedProgress } from '#state/progress/feed-progress.ts'
 import { removedFrame } from '#state/progress/removed-blocks.ts'
+import { branchesAt, planIn } from '#state/progress/switch-plan.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import { inSnapshot, type Store } from '#state/store.ts'
 
@@ -29,9 +30,13 @@ export function stillOfHead(store: Pick<Store, 'snapshot'>): Still {
     point,
     read: (read) =>
       inSnapshot(store, (view) => {
-        if (view.catchingUpTo !== undefined) throw moved('the replica is between two blocks')
+        // Each transaction of a large switch leaves whole blocks, so the blocks below the switch can be read.
+        const plan = planIn(view)
+        if (view.catchingUpTo !== undefined && plan === undefined)
+          throw moved('the replica is between two blocks')
+        const willGo = plan !== undefined && branchesAt(plan) < number
         // A new store cannot undo its first block, not even for a moment.
-        if (view.hashAt(number) !== hash || removedFrame(view, hash) !== undefined)
+        if (willGo || view.hashAt(number) !== hash || removedFrame(view, hash) !== undefined)
           throw moved(`block ${describeBlock(point.header)} was reorganised`)
         if (trustIn(view).revision !== revision) throw moved('a master was fenced')
         return read(view)
@@ -54,7 +59,7 @@ function pointOf(view: Snapshot): JoinPoint {
   if (view.hasHoles && !view.baseMark() && !(copied && isEnd(copied.next)))
     throw notNow('the replica does not have the whole state: let it finish with --copy-state or --state-from')
   const point = view.joinPoint()
-  if (point === undefined) throw notNow('the finalized block is too far behind the head')
+  if (point === undefined) throw notNow('the store has too many blocks beside its chain')
   return point
 }
 
