@@ -45,6 +45,7 @@ export async function surveyFeed(
   signal: AbortSignal,
 ): Promise<Survey> {
   let settled: SettledBlock[] = []
+  const thin = createThinning(begun)
   let undoneAt: number | undefined
   let restart: Restart | undefined
   for await (const records of readTo(feed, position, end, signal))
@@ -63,12 +64,23 @@ export async function surveyFeed(
         if (settled.at(-1)?.position === record.position) settled.pop()
         settled.push({ position: record.position, block: effect.to })
       }
-      if (settled.length > THINNED_FROM) settled = thinned(settled, begun)
+      settled = thin(settled)
     }
   const heads = machine.heads()
   assert(heads !== undefined, 'a survey begins after the generation record')
   const limit = Math.max(Math.min(heads.floor.number, heads.head.number - horizonBlocks), begun ?? 0)
   return { settled: settled.filter(({ block }) => block.number <= limit), undoneAt, restart }
+}
+
+/** Thins a list only when it has doubled. A fixed threshold would copy a long list for each record. */
+export function createThinning(begun: number | undefined): (settled: SettledBlock[]) => SettledBlock[] {
+  let lengthMax = THINNED_FROM
+  return (settled) => {
+    if (settled.length <= lengthMax) return settled
+    const kept = thinned(settled, begun)
+    lengthMax = Math.max(THINNED_FROM, 2 * kept.length)
+    return kept
+  }
 }
 
 function thinned(settled: readonly SettledBlock[], begun: number | undefined): SettledBlock[] {
