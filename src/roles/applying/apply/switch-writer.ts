@@ -17,7 +17,7 @@ import type { ApplierMetrics } from '#roles/applying/metrics.ts'
 import type { Board } from '#state/progress/board.ts'
 import { encodeFeedProgress } from '#state/progress/feed-progress.ts'
 import type { PendingSwitch } from '#roles/applying/switch/pending-switch.ts'
-import { areMore, rowsMaxOf } from '#roles/applying/switch/commit-size.ts'
+import { areMore, gatheredRowsMaxOf } from '#roles/applying/switch/commit-size.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
 import type { SideShelf } from '#roles/applying/shelf/side-shelf.ts'
 import type { StartingPoint } from './starting-point.ts'
@@ -96,8 +96,8 @@ export class SwitchWriter {
   hasPlan(): boolean {
     return this.#plan !== undefined
   }
-  rowsMax(): number {
-    return rowsMaxOf(this.#options.commitRowsMax ?? ROWS_PER_COMMIT_MAX, this.#parts.store.keepsTrie())
+  gatheredRowsMax(): number {
+    return gatheredRowsMaxOf(this.#rowsMax(), this.#parts.store.keepsTrie())
   }
 
   /** After `planned`, the caller must call `finishPlan`. After `wrongRoot`, the store is unchanged. */
@@ -145,9 +145,13 @@ export class SwitchWriter {
     this.#parts.metrics.commitSeconds.observe((this.#parts.clock.nowMs() - startedMs) / 1_000)
   }
 
+  #rowsMax(): number {
+    return this.#options.commitRowsMax ?? ROWS_PER_COMMIT_MAX
+  }
+
   #writeAtOnce(pending: PendingSwitch, read: Read): Made {
     const known = pending.apply.map((block) => this.#parts.frames.decoded(block))
-    if (areMore(known, this.rowsMax())) throw new TooLarge() // without trying
+    if (areMore(known, this.#rowsMax())) throw new TooLarge() // without trying
     const { head, safe, finalized } = this.#decidedHeads()
     let { verified } = this.#heads
     this.commit((writer) => {
@@ -192,7 +196,7 @@ export class SwitchWriter {
     const frameOf = (block: BlockRef): Frame => this.#parts.frames.read(block, writer)
     const isEnough = (level: Level): boolean => isProven(level, this.#options.prove, this.#machine.agree())
     const parts = { compress: this.#parts.compress, isProven: isEnough, frameOf }
-    const made = switchBlocks(writer, blocks, this.#heads.verified, this.rowsMax(), parts)
+    const made = switchBlocks(writer, blocks, this.#heads.verified, this.#rowsMax(), parts)
     const { head } = this.#decidedHeads()
     assert(!made.isDone || writer.head().hash === head.hash, 'the store follows the machine')
     return made

@@ -10,6 +10,7 @@ import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { openStore } from '#state/open-store.ts'
 import type { Snapshot } from '#state/snapshot.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
+import { FIRST, genesisWorld, rootOf, worldBuilder } from '#state/testing/trie-world.ts'
 import { createServedHeads } from '#roles/answering/view/answer-heads.ts'
 import { Applier, type ApplierOptions } from '#roles/applying/apply/applier.ts'
 import { createApplierMetrics } from '#roles/applying/metrics.ts'
@@ -17,7 +18,7 @@ import { BOARD_BYTES, createBoard } from '#state/progress/board.ts'
 import { catchUp } from '#roles/applying/apply/catch-up.ts'
 import { linkStatus } from '#roles/answering/serving/link-status.ts'
 import { startingPointOf } from '#roles/applying/apply/starting-point.ts'
-import { damaged, Feed, headAt, partsOf, stored } from '#roles/applying/testing/feed.ts'
+import { address, damaged, Feed, headAt, partsOf, stored, word } from '#roles/applying/testing/feed.ts'
 import { allRows, plansOf, tell } from '#roles/applying/testing/history.ts'
 import { comparable, dumpTables } from '#state/testing/dump.ts'
 
@@ -32,6 +33,7 @@ class Killed extends Error {}
 
 interface Life {
   readonly rowsMax?: number
+  readonly trie?: boolean
   /** Transactions until it is killed. */
   readonly transactions?: number
   /** Records taken at once. */
@@ -61,7 +63,12 @@ async function live(feed: Feed, kv: KeyValue, life: Life = {}): Promise<boolean>
   }
   const clock = createVirtualClock()
   const parts = {
-    ...{ store: openStore(watched, { compress: stored }), compress: stored, log: silent, moved: () => {} },
+    ...{
+      store: openStore(watched, { compress: stored, trie: life.trie === true }),
+      compress: stored,
+      log: silent,
+      moved: () => {},
+    },
     // Two block times pass at each look: nothing is held back.
     clock: { ...clock, nowMs: () => (nowMs += 100_000) },
     board: createBoard(new SharedArrayBuffer(BOARD_BYTES)),
@@ -188,6 +195,27 @@ test('gateways are told not to ask from the first transaction of a switch to bef
     },
   })
   assert.deepEqual(told, ['ready 0', 'catchingUp 0', 'ready 6', 'catchingUp 6', 'ready 8'])
+})
+
+test('with a trie, three blocks replace two in one transaction if each has a sixth of the limit, as on mainnet', async () => {
+  const feed = new Feed(worldBuilder())
+  await feed.begin()
+  const log = { address: address(2), topics: [word(1), word(2), word(3)], data: word(0) }
+  const content = { stateRoot: rootOf(genesisWorld), logs: [Array.from({ length: 27 }, () => log)] }
+  for (const length of [2, 3]) {
+    let parent: Frame | undefined
+    for (let i = 0; i < length; i++) {
+      parent = feed.chain.next({ ...content, parent: parent ?? feed.chain.genesis, extra: `${length}` })
+      await feed.say('m1', ...partsOf(parent))
+    }
+    await feed.say('m1', headAt(parent as Frame))
+  }
+  const seen = new Set<number | string>()
+  await live(feed, memoryKeyValue(), {
+    ...{ trie: true, rowsMax: 6 * 50 },
+    look: ({ catchingUpTo, heads }) => seen.add(catchingUpTo === undefined ? heads.head.number : 'a plan'),
+  })
+  assert.deepEqual([...seen], [FIRST, FIRST + 2, FIRST + 3])
 })
 
 test('a long branch that one record names is applied in transactions of the limit, and one that fits in one', async () => {

@@ -2,8 +2,9 @@
  * Undoes and applies blocks within a transaction, as many as it can take. A block is never split: a block
  * over the row limit gets its own transaction. The largest block that 60 million gas allow changes some
  * 16,000 slots (31,000 rows of state and history, in random places) or writes 160,000 logs (side by side).
- * LMDB allows 131,071 dirty pages in a transaction. The first case touches at most three per slot, and the
- * second a few thousand in all. test/store/large-switch.e2e.test.ts commits one of 45,000 rows.
+ * The first case touches at most three pages per slot, or about eight with a trie, and the second a few
+ * thousand in all. A durable store keeps 131,071 dirty pages in memory, and LMDB writes further ones early.
+ * test/store/large-switch.e2e.test.ts commits one of 45,000 rows.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Frame, Level } from '#chain/block/frame.ts'
@@ -12,7 +13,7 @@ import type { Compress } from '#ports/compress.ts'
 import { dropRemoved, keepRemoved } from '#state/progress/removed-blocks.ts'
 import type { StoreWriter } from '#state/store.ts'
 import { encodeFrame } from '#wire/frame.ts'
-import { rowsOf, rowsOfUndone } from './commit-size.ts'
+import { rowsOf } from './commit-size.ts'
 import { nextStep, type SwitchPlan } from '#state/progress/switch-plan.ts'
 
 export type Blocks = Pick<SwitchPlan, 'undo' | 'apply' | 'dropped' | 'voidFrom'>
@@ -54,7 +55,7 @@ export function switchBlocks(
     if (rows >= rowsMax) return { isDone: false, verified, plan }
     if (kind === 'undo') {
       const frame = writer.undo()
-      rows += rowsOfUndone(frame)
+      rows += rowsOf(frame)
       if (block.number < voidFrom) {
         const encoded = encodeFrame(frame, compress)
         if (!dropped.has(block.hash)) writer.putSide(fromHex(block.hash), encoded)
