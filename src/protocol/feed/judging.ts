@@ -137,7 +137,9 @@ function marks(state: FeedState, tree: BlockTree, event: KeptEvent): FeedEffect[
     state.finalized = event.finalized
     if (state.finalized.number > state.floor.number) state.floor = state.finalized
   }
-  if (!onChain(state.safe)) state.safe = onChain(event.safe) ? event.safe : state.finalized
+  // The safe block was on the chain when the tree forgot it, and no move reaches that deep.
+  const isSafeTooDeep = safe.number <= state.head.number && tree.hasForgotten(safe.number)
+  if (!isSafeTooDeep && !onChain(safe)) state.safe = onChain(event.safe) ? event.safe : state.finalized
   // The safe block only moves up. A restarted client may report a lower one, but readers have already seen
   // the higher one (P3).
   else if (onChain(event.safe) && event.safe.number > state.safe.number) state.safe = event.safe

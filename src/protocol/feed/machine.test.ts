@@ -285,3 +285,13 @@ test('the state that is stored with every block stays small', () => {
   ])
   assert.ok((states.at(-1)?.bytes.length ?? 0) < 12_000)
 })
+
+test('the safe block stays when finality stalls for longer than the machine remembers', () => {
+  const [history, machine] = [new History(), createFeedMachine()]
+  const commands = ['generation', 'chain m1 1 5', 'head m1 5 safe=4 final=2']
+  for (let to = 55; to < 65_700; to += 50) commands.push(`chain m1 ${to - 49} ${to}`, `head m1 ${to}`)
+  for (const command of commands) history.command(command)
+  history.records.forEach((record, position) => machine.step(position, record))
+  const { head, safe, finalized } = machine.heads() ?? assert.fail()
+  assert.deepEqual([head.number, safe.number, finalized.number], [65_655, 4, 2])
+})

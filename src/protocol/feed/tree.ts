@@ -10,8 +10,8 @@ import { assert } from '#kernel/assert.ts'
  */
 export const KEPT_BLOCKS = 1_024
 /**
- * Limit of remembered canonical blocks while no block becomes final. A safe or finalized block further below
- * the head is ignored.
+ * Limit of remembered canonical blocks while no block becomes final. A new safe or finalized block further
+ * below the head is ignored.
  */
 const REMEMBERED_BLOCKS_MAX = 65_536
 
@@ -55,6 +55,10 @@ export class BlockTree {
   /** @param voidFrom here and below: blocks of the chain from this number on count as missing */
   isCanonical({ number, hash }: BlockRef, voidFrom = Number.POSITIVE_INFINITY): boolean {
     return number < voidFrom && this.#canonical.get(number) === hash
+  }
+  /** For a number at or below the head. */
+  hasForgotten(number: number): boolean {
+    return !this.#canonical.has(number)
   }
   isWhole(block: BlockRef, voidFrom?: number): boolean {
     return this.#side.has(block.hash) || this.isCanonical(block, voidFrom)
