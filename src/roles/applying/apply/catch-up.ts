@@ -11,9 +11,10 @@
  */
 import { Fault } from '#kernel/fault.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
+import { inSnapshot } from '#state/store.ts'
 import { decodeRecord } from '#wire/record.ts'
 import { Applier, type ApplierOptions } from './applier.ts'
-import { blocksWithHistory } from './horizon.ts'
+import { blockSecondsInFeed, blockSecondsInStore, blocksWithHistory } from './horizon.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
 import type { StartReader } from '#roles/applying/read-ahead/ready-frame.ts'
 import { catchUpRoom } from '#roles/applying/read-ahead/room.ts'
@@ -55,7 +56,7 @@ export async function catchUp(
   const { next } = await feed.bounds()
   const found = standingIn(store)
   if (marked === undefined && next - found.position < blocksMin) return found
-  const horizonBlocks = historyWanted(options, parts)
+  const horizonBlocks = await historyWanted(options, parts, { from: found.position, end: next }, signal)
   const survey = await surveyFeed(
     feed,
     standingIn(store),
@@ -182,11 +183,13 @@ function halfWay(begun: number): Fault {
   )
 }
 
-function historyWanted({ horizon }: ApplierOptions, { store }: CatchUpParts): number {
-  const snapshot = store.snapshot()
-  try {
-    return blocksWithHistory(horizon, snapshot)
-  } finally {
-    snapshot.release()
-  }
+async function historyWanted(
+  { horizon }: ApplierOptions,
+  parts: CatchUpParts,
+  unread: { readonly from: number; readonly end: number },
+  signal: AbortSignal,
+): Promise<number> {
+  if (horizon.kind !== 'time') return blocksWithHistory(horizon)
+  const inStore = inSnapshot(parts.store, blockSecondsInStore)
+  return blocksWithHistory(horizon, inStore ?? (await blockSecondsInFeed(unread, parts, signal)))
 }

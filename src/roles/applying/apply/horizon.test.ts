@@ -1,9 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import '#test/support/core.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Horizon } from '#ports/options.ts'
-import { blocksWithHistory, oldestKept } from './horizon.ts'
+import { Feed, partsOf, stored } from '#roles/applying/testing/feed.ts'
+import { blockSecondsInFeed, blockSecondsInStore, blocksWithHistory, oldestKept } from './horizon.ts'
 
 /** A chain to block 1,000 with a block every 12 s, final to 930, with history from 100. */
 const ref = (number: number): BlockRef => ({ number, hash: '0x' as BlockRef['hash'] })
@@ -40,11 +42,27 @@ test('a horizon of bytes drops some blocks while there is too much', () => {
 
 test('an archive drops nothing, and takes no block without its history', () => {
   assert.equal(kept({ kind: 'all' }, 1e12), 100)
-  assert.equal(blocksWithHistory({ kind: 'all' }, snapshot), Number.POSITIVE_INFINITY)
+  assert.equal(blocksWithHistory({ kind: 'all' }), Number.POSITIVE_INFINITY)
 })
 
 test('a store that is far behind takes history of rather more blocks than a time needs', () => {
-  assert.equal(blocksWithHistory({ kind: 'time', seconds: 12 * 200 }, snapshot), 400)
+  assert.equal(blocksWithHistory({ kind: 'time', seconds: 12 * 200 }, blockSecondsInStore(snapshot)), 401)
+})
+
+test('without a measured block time, a day has room for the blocks of a 200 ms chain', () => {
   const empty = { ...snapshot, heads: { ...snapshot.heads, head: ref(0) } }
-  assert.equal(blocksWithHistory({ kind: 'time', seconds: 3_600 }, empty), 3_600)
+  assert.ok(blocksWithHistory({ kind: 'time', seconds: 86_400 }, blockSecondsInStore(empty)) >= 432_000)
+})
+
+test('the last frames of the feed show the block time, unless one is damaged', async () => {
+  const feed = new Feed()
+  const parts = feed.branch(undefined, '', 11).flatMap((frame) => partsOf(frame))
+  await feed.say(
+    'm1',
+    ...parts,
+    ...parts.slice(-1).map((part) => ({ ...part, bytes: part.bytes.subarray(0, 99) })),
+  )
+  const upTo = (end: number) =>
+    blockSecondsInFeed({ from: 0, end }, { feed: feed.log, compress: stored }, new AbortController().signal)
+  assert.deepEqual([await upTo(1), await upTo(11), await upTo(12)], [undefined, 11.9, undefined])
 })

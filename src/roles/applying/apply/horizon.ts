@@ -2,17 +2,26 @@
  * The operator's setting for how far back state can be read: a block count, a span of chain time, a size, or
  * everything. History that is not final is always kept, because its blocks may have to be undone.
  */
+import type { Header } from '#chain/header/header.ts'
 import { assert } from '#kernel/assert.ts'
+import { Fault } from '#kernel/fault.ts'
+import type { Compress } from '#ports/compress.ts'
 import type { Horizon } from '#ports/options.ts'
+import type { RecordLog } from '#ports/record-log/record-log.ts'
+import { readTo } from '#roles/applying/read-ahead/read-to.ts'
 import type { Snapshot } from '#state/snapshot.ts'
+import { decodeFrame } from '#wire/frame.ts'
+import { decodeRecord } from '#wire/record.ts'
 
 /** If history is too large, this many blocks are dropped before its size is checked again. */
 const BLOCKS_AT_ONCE = 16
-/** The assumed block time if a store has too few blocks to measure it. */
-const LEAST_BLOCK_SECONDS = 1
+/** The assumed block time if neither the store nor the feed shows it: that of the fastest chains. */
+const LEAST_BLOCK_SECONDS = 0.2
 /** The assumed size of a block's history if it is unknown: that of an empty block. */
 const LEAST_BLOCK_BYTES = 4_096
 const SAMPLE_BLOCKS = 100
+/** The newest records of the feed that are searched for blocks. On mainnet most of them are beats. */
+const SAMPLE_RECORDS = 512
 
 type Reads = Pick<Snapshot, 'heads' | 'historyFrom' | 'chainFrom' | 'header'>
 
@@ -52,13 +61,16 @@ function firstAfter(snapshot: Reads, seconds: number): number {
   return low
 }
 
-/** Estimates, on the high side, how many blocks below the head need history in a store that is far behind. */
-export function blocksWithHistory(horizon: Horizon, snapshot: Reads): number {
+/**
+ * Estimates, on the high side, how many blocks below the head need history in a store that is far behind.
+ * @param blockSeconds the measured block time
+ */
+export function blocksWithHistory(horizon: Horizon, blockSeconds = LEAST_BLOCK_SECONDS): number {
   switch (horizon.kind) {
     case 'blocks':
       return horizon.blocks
     case 'time':
-      return Math.ceil(horizon.seconds / blockSeconds(snapshot))
+      return Math.ceil((2 * horizon.seconds) / blockSeconds) // twice, because the chain may have become faster
     case 'bytes':
       return Math.ceil(horizon.bytes / LEAST_BLOCK_BYTES)
     case 'all':
@@ -66,13 +78,47 @@ export function blocksWithHistory(horizon: Horizon, snapshot: Reads): number {
   }
 }
 
-/** Half of the recent block time, because the chain may have become faster. */
-function blockSeconds(snapshot: Reads): number {
+/** The recent block time; undefined if the store has too few blocks. */
+export function blockSecondsInStore(snapshot: Reads): number | undefined {
   const { number } = snapshot.heads.head
   const from = Math.max(snapshot.chainFrom + 1, number - SAMPLE_BLOCKS)
-  if (from >= number) return LEAST_BLOCK_SECONDS
-  const each = (secondsOf(snapshot, number) - secondsOf(snapshot, from)) / (number - from)
-  return each > 0 ? each / 2 : LEAST_BLOCK_SECONDS
+  return from < number ? blockSecondsBetween(snapshot.header(from), snapshot.header(number)) : undefined
+}
+
+/** The block time in the last records of a range of the feed; undefined if they have too few blocks. */
+export async function blockSecondsInFeed(
+  range: { readonly from: number; readonly end: number },
+  { feed, compress }: { readonly feed: RecordLog; readonly compress: Compress },
+  signal: AbortSignal,
+): Promise<number | undefined> {
+  let first: Uint8Array | undefined
+  let last: Uint8Array | undefined
+  for await (const records of readTo(
+    feed,
+    Math.max(range.from, range.end - SAMPLE_RECORDS),
+    range.end,
+    signal,
+  ))
+    for (const { bytes } of records) {
+      const { body } = decodeRecord(bytes)
+      if (body.kind !== 'framePart' || body.count > 1) continue
+      first ??= body.bytes
+      last = body.bytes
+    }
+  try {
+    const [older, newer] = [first, last].map((bytes) => bytes && decodeFrame(bytes, compress).block.header)
+    return blockSecondsBetween(older, newer)
+  } catch (thrown) {
+    if (thrown instanceof Fault) return undefined // the applier reports a bad frame if it needs it
+    throw thrown
+  }
+}
+
+/** On the low side: timestamps are whole seconds, so their difference may be a second too long. */
+function blockSecondsBetween(older: Header | undefined, newer: Header | undefined): number | undefined {
+  if (older === undefined || newer === undefined) return undefined
+  const [seconds, blocks] = [newer.timestamp - older.timestamp - 1, newer.number - older.number]
+  return seconds > 0 && blocks > 0 ? seconds / blocks : undefined
 }
 
 function secondsOf(snapshot: Reads, number: number): number {
