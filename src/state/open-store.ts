@@ -27,6 +27,7 @@ import { readTopRows } from './base/overlay.ts'
 import { bulkApply, dropAboveHead } from './bulk/bulk-apply.ts'
 import { visitTransactions } from './codec/body.ts'
 import { decodeGasUsed } from './codec/receipt.ts'
+import { countStretches } from './bulk/stretches.ts'
 import { flatState, placeOf } from './flat-state.ts'
 import { isToPrune } from './history/pruning.ts'
 import { runsToJoin } from './logs/log-postings.ts'
@@ -216,6 +217,7 @@ function bindSnapshot(
         below: hasHoles ? readBelow : undefined,
       })
     },
+    seeksAt: (number) => countStretches({ number, head: head.number, widening: status.widening }),
     changedBy(number) {
       assert(number > status.historyFrom && number <= head.number, 'changes are read within the history')
       return changedKeys(tx, number)

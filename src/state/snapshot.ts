@@ -63,6 +63,8 @@ export interface Snapshot {
   readonly catchingUpTo: number | undefined
   /** The state after block `number`, which must be within historyFrom..head. Valid until release. */
   stateAt(number: number): StateView
+  /** About how many seeks in the history one key of that state may cost. */
+  seeksAt(number: number): number
   /** What block `number` changed of the state; it must be above historyFrom, where its changes are kept. */
   changedBy(number: number): ChangedKeys
   /**

@@ -14,6 +14,12 @@ export const answeringLimits = {
     what: 'time of one call in an answer thread',
     over: 'it is run again in a compute thread, at the same block',
   },
+  historySeeksMax: {
+    value: 512, // `finalized` of a 200 ms chain needs about 400
+    unit: 'rows',
+    what: 'history that an answer thread may have to search for one key of an old state',
+    over: 'the call runs in a compute thread',
+  },
   feeHistoryBlocksMax: {
     value: 32,
     unit: 'blocks',

@@ -4,6 +4,7 @@ import fc from 'fast-check'
 import type { KeyValue } from '#ports/storage/key-value.ts'
 import { equalBytes, toHex, utf8 } from '#kernel/bytes.ts'
 import {
+  countStretches,
   historyKey,
   keyedTo,
   LEVELS,
@@ -206,6 +207,7 @@ test('an archive reaches the widest stretches, and a reader needs few steps to t
     undefined,
   )
   assert.ok(seeks < 40, `${seeks} seeks`)
+  assert.equal(countStretches({ number: 0, head: twin.head, widening: twin.widening }), seeks)
   tx.release()
   twin.compare(Array.from({ length: 170 }, (_, i) => 100 * i))
 })

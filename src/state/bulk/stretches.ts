@@ -120,6 +120,18 @@ export function valueBefore(
   return undefined
 }
 
+/** About how many stretches {@link valueBefore} searches for a key that did not change. */
+export function countStretches({ number, head, widening }: Parameters<typeof valueBefore>[3]): number {
+  let count = 0
+  let below = head + 1
+  for (let level = 0; level < LEVELS; level++) {
+    const from = Math.min(below, Math.max(number + 1, widening.from[level] ?? 0))
+    count += Math.ceil((below - from) / blocksOf(level))
+    below = from
+  }
+  return count
+}
+
 /** Every stretch that may have rows of the blocks above `number`. */
 export function stretchesAbove({ number, head, widening }: Parameters<typeof valueBefore>[3]): number[] {
   const up = widening.moving

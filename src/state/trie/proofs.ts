@@ -128,6 +128,7 @@ function referencesAt(
   }
   const { keyed } = place.widening
   for (let nibble = 0; place.number + 1 < keyed && nibble < latest.length; nibble++) {
+    pace()
     const probe = historyKey(positionOf(key, nibble), place.number + 1)
     const before = valueBefore(tx, 'trieHistory', probe, { ...place, head: Math.min(place.head, keyed - 1) })
     if (before !== undefined) settle(nibble, before.slice())

@@ -127,29 +127,46 @@ function slowStore() {
 }
 
 const { store, config, clock } = slowStore()
+
+/** How long a call holds its answer thread before it goes aside; undefined if it stays. */
+async function heldMsOf(
+  method: string,
+  params: readonly unknown[],
+  from = store,
+): Promise<number | undefined> {
+  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  board.setReady()
+  let heldMs: number | undefined
+  const answerer = createAnswerer(
+    { clientVersion: '', serve: 'eager', callGasMax: 50_000_000, callTimeMaxMs: 5_000, cacheBytes: 1e6 },
+    {
+      ...{ store: from, board, config, clock, log: silent, meter: createMeterRegistry() },
+      onceMoved: () => () => {},
+      aside: async () => {
+        heldMs = clock.nowMs() - startMs
+        return { kind: 'failed' }
+      },
+    },
+  )
+  const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
+  const startMs = clock.nowMs()
+  await answerer.answer(body, { signal: new AbortController().signal })
+  answerer.rest()
+  return heldMs
+}
+
 for (const [method, cases] of Object.entries({ ...HEAVY, ...LARGE_BLOCK }))
   test(`${method} does not hold its thread: it goes aside`, async () => {
     for (const params of cases) {
-      const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
-      board.setReady()
-      let leftMs: number | undefined
-      const answerer = createAnswerer(
-        { clientVersion: '', serve: 'eager', callGasMax: 50_000_000, callTimeMaxMs: 5_000, cacheBytes: 1e6 },
-        {
-          ...{ store, board, config, clock, log: silent, meter: createMeterRegistry() },
-          onceMoved: () => () => {},
-          aside: async () => {
-            leftMs = clock.nowMs()
-            return { kind: 'failed' }
-          },
-        },
-      )
-      const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
-      const startMs = clock.nowMs()
-      await answerer.answer(body, { signal: new AbortController().signal })
-      answerer.rest()
-      const heldMs = (leftMs ?? clock.nowMs()) - startMs
-      assert.ok(leftMs !== undefined, `it ran to its end here, in ${heldMs} ms`)
+      const heldMs = await heldMsOf(method, params)
+      assert.ok(heldMs !== undefined, 'it ran to its end here')
       assert.ok(heldMs <= HELD_MS_MAX, `it held its thread for ${heldMs} ms`)
     }
   })
+
+test('the read of one key goes aside if it may search a long history', async () => {
+  const seeksAt = (): number => answeringLimits.historySeeksMax.value + 1
+  const archive = { ...store, snapshot: () => ({ ...store.snapshot(), seeksAt }) }
+  assert.equal(await heldMsOf('eth_getBalance', [who, old]), undefined)
+  assert.ok(((await heldMsOf('eth_getBalance', [who, old], archive)) ?? assert.fail()) <= HELD_MS_MAX)
+})

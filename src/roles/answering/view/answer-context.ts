@@ -22,11 +22,13 @@ import type { Snapshot } from '#state/snapshot.ts'
 import type { ColdKeys } from '#roles/answering/cold/cold-keys.ts'
 import { ColdView } from '#roles/answering/cold/cold-view.ts'
 import type { Need, Supplied } from '#roles/answering/cold/need.ts'
+import { answeringLimits } from '#roles/answering/limits.ts'
 import { type Branch, branchTo } from './beside.ts'
 import type { ResultCache } from './result-cache.ts'
 import type { Paging } from './result-page.ts'
 
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
+const SEEKS_MAX = answeringLimits.historySeeksMax.value
 
 export type Otherwise = { readonly result: Json } | { readonly error: RpcError }
 
@@ -207,10 +209,10 @@ function stored(context: AnswerContext, number: number): number {
 
 function inBranch(context: AnswerContext, { snapshot, head }: Branch): AnswerContext {
   const { config, cache, gasMax, timeMaxMs, nowMs, pace, announcedNumber, missed, supplied } = context
-  const { paging, spools, client } = context
+  const { paging, spools, client, leave } = context
   return {
     ...{ snapshot, head: { ...context.head, head }, announcedNumber },
-    ...{ config, cache, gasMax, timeMaxMs, nowMs, pace, missed, supplied, paging, spools, client },
+    ...{ config, cache, gasMax, timeMaxMs, nowMs, pace, missed, supplied, paging, spools, client, leave },
   }
 }
 
@@ -285,12 +287,14 @@ export function stateAt(context: AnswerContext, place: BlockPlace): StatePlace {
   return { view: viewOf(context, number), header, rules }
 }
 
-/** State at a place. @throws RpcFailure (header not found …), NotHereYet, ForwardWanted, MarkGone */
+/** State at a place. @throws RpcFailure (header not found …), NotHereYet, ForwardWanted, MarkGone, TooHeavy */
 export function viewAt(context: AnswerContext, place: BlockPlace): StateView {
   return viewOf(context, stateNumber(context, place))
 }
 
 function viewOf(context: AnswerContext, number: number): StateView {
+  // No pace interrupts the read of one key.
+  if (number < context.head.head.number && context.snapshot.seeksAt(number) > SEEKS_MAX) context.leave?.()
   const view = context.snapshot.stateAt(number)
   const { missed } = context
   const place = missed && coldPlace(context)

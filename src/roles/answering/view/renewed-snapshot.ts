@@ -96,6 +96,7 @@ function facade(below: Below): Omit<Snapshot, keyof ReturnType<typeof fieldsOf>>
     machine: () => below.current.machine(),
     chore: () => below.current.chore(),
     stateAt: (number) => stateAt(below, number),
+    seeksAt: (number) => below.current.seeksAt(number),
     changedBy: (number) => below.current.changedBy(kept(below, number - 1) + 1),
     nextSlot: (address, from, number) => below.current.nextSlot(address, from, kept(below, number)),
     proofsAt(number, pace) {
