@@ -11,6 +11,8 @@ const META_PAGES = 2
 /** Offset of the magic number in a meta page (mdb.c: MDB_meta follows a page header of 24 bytes). */
 const MAGIC_AT = 24
 const MAGIC = 0xbeef_c0de
+/** Offset of `mm_last_pg` in a meta page. */
+const LAST_PAGE_AT = MAGIC_AT + 120
 
 export function dataFile(directory: string): string {
   return join(directory, 'data.mdb')
@@ -24,12 +26,15 @@ export function bytesOnDisk(directory: string): number {
   return (statSync(dataFile(directory), { throwIfNoEntry: false })?.blocks ?? 0) * BLOCK_BYTES
 }
 
-/** @throws Fault store/damaged if the file is not empty and does not start like a store */
-export function checkDataFile(directory: string): void {
+/**
+ * Returns the bytes up to the last page in use.
+ * @throws Fault store/damaged if the file is not empty and does not start like a store
+ */
+export function checkDataFile(directory: string): number {
   const path = dataFile(directory)
   const pages = new Uint8Array(META_PAGES * PAGE_BYTES)
   const length = readStart(path, pages)
-  if (length === 0) return
+  if (length === 0) return 0
   const view = new DataView(pages.buffer)
   for (let page = 0; page < META_PAGES; page++) {
     const found = view.getUint32(page * PAGE_BYTES + MAGIC_AT, true)
@@ -40,6 +45,8 @@ export function checkDataFile(directory: string): void {
       { path, page, found },
     )
   }
+  const lastPages = [0, PAGE_BYTES].map((at) => Number(view.getBigUint64(at + LAST_PAGE_AT, true)))
+  return (Math.max(...lastPages) + 1) * PAGE_BYTES
 }
 
 function readStart(path: string, into: Uint8Array): number {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
@@ -205,4 +205,26 @@ test('a full disk is a fault before the transaction, not the end of the process'
     'store/disk-low',
   )
   reserve.close()
+})
+
+test('a store stops writing before the end of its map, and its next start maps more', async () => {
+  const mapStepBytes = 16 << 20
+  const options = { path: join(directory, 'map'), mode: 'writer', durable: false, mapStepBytes } as const
+  let rows = 0
+  for (const steps of [1, 2]) {
+    const kv = openLmdb(options)
+    const fill = (): void => {
+      while (rows < 40_000)
+        kv.write((tx) => {
+          for (let i = 0; i < 8; i++) tx.put('code', utf8(`${1e6 + rows++}`), new Uint8Array(1_800))
+        })
+    }
+    assert.throws(fill, { code: 'store/disk-low', message: /restart/ })
+    assert.ok(kv.bytes('code') > (steps - 0.5) * mapStepBytes)
+    await kv.close()
+    assert.ok(
+      statSync(join(options.path, 'data.mdb')).size < (steps + 1) * mapStepBytes,
+      'lmdb did not remap',
+    )
+  }
 })

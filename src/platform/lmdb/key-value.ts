@@ -30,6 +30,8 @@ export interface LmdbOptions {
    * needed. Undefined: the file fits into memory.
    */
   readonly cacheBytes?: number
+  /** Replaces the limit of that name. */
+  readonly mapStepBytes?: number
   /** Called where `close` could not sync the store in time. */
   readonly onUnsynced?: () => void
 }
@@ -43,10 +45,10 @@ export interface LmdbKeyValue extends KeyValue {
 }
 
 /**
- * Address space, not disk: the file is sparse. Readers and writer use the same size, or the map would have to
- * be renewed.
+ * Writing stops this share of a step (4 GiB) before the end of the map. At the end lmdb maps the file again inside
+ * the transaction, without a lock against reader threads, and ignores a failure (mdb.c, mdb_page_alloc).
  */
-const MAP_BYTES = 2 ** 40
+const MAP_MARGIN_SHARE = 1 / 256
 const TABLES_MAX = 24
 const READERS_MAX = storeLimits.readersMax.value
 const TABLE_OPTIONS = {
@@ -93,8 +95,9 @@ function prepareReader(path: string): () => void {
 }
 
 function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
-  const { path, durable, cacheBytes } = options
-  if (existsSync(dataFile(path))) checkDataFile(path)
+  const { path, durable, cacheBytes, mapStepBytes = storeLimits.mapStepBytes.value } = options
+  const usedBytes = existsSync(dataFile(path)) ? checkDataFile(path) : 0
+  const mapSize = Math.ceil(usedBytes / mapStepBytes + 0.5) * mapStepBytes
   const isWriter = options.mode === 'writer'
   const bytes = bytesOnDisk(path)
   if (isWriter) checkMark(path)
@@ -113,14 +116,16 @@ function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
     ...paging,
     ...FREE_PAGES,
     pageSize: PAGE_BYTES,
-    mapSize: MAP_BYTES,
+    mapSize,
     maxDbs: TABLES_MAX,
     maxReaders: READERS_MAX,
   })
   const tables = Object.fromEntries(TABLES.map((name) => [name, openTable(root, name, path)])) as Tables
   root.readerCheck()
   const reserve = isWriter && !durable ? openReserve(dataFile(path)) : undefined
-  return keyValue({ root, tables, path, isWriter, durable, reserve, unlock, onUnsynced: options.onUnsynced })
+  const usedBytesMax = mapSize - MAP_MARGIN_SHARE * mapStepBytes
+  const { onUnsynced } = options
+  return keyValue({ root, tables, path, isWriter, durable, reserve, usedBytesMax, unlock, onUnsynced })
 }
 
 function openTable(root: RootDatabase, name: Table, path: string): NativeTable {
@@ -139,6 +144,7 @@ interface Opened {
   readonly isWriter: boolean
   readonly durable: boolean
   readonly reserve: Reserve | undefined
+  readonly usedBytesMax: number
   readonly unlock: () => void
   readonly onUnsynced: LmdbOptions['onUnsynced']
 }
@@ -150,6 +156,7 @@ function keyValue({
   isWriter,
   durable,
   reserve,
+  usedBytesMax,
   unlock,
   onUnsynced,
 }: Opened): LmdbKeyValue {
@@ -162,7 +169,9 @@ function keyValue({
     read: () => bindReader(root, tables, buffers),
     write(change) {
       assert(isWriter, 'a reader does not write')
-      reserve?.ensure((environment.info().lastPageNumber + 1) * PAGE_BYTES)
+      const usedBytes = (environment.info().lastPageNumber + 1) * PAGE_BYTES
+      if (usedBytes > usedBytesMax) throw mapFull(path)
+      reserve?.ensure(usedBytes)
       try {
         return writeOnce(root, new Transaction(tables, buffers, 0, instructions), change)
       } catch (cause) {
@@ -266,6 +275,14 @@ function describe(path: string, cause: unknown): unknown {
     )
   }
   return diskLow(path, cause)
+}
+
+function mapFull(path: string): Fault {
+  return new Fault(
+    'store/disk-low',
+    `the store in ${path} has filled its memory map: restart the process, and it maps more`,
+    { path },
+  )
 }
 
 function notADirectory(path: string, cause?: unknown): Fault {

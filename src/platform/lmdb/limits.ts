@@ -8,6 +8,12 @@ export const storeLimits = {
     what: 'free disk space reserved for a store that is not durable',
     over: 'writing stops (`store/disk-low`) until there is room; stored data is still served',
   },
+  mapStepBytes: {
+    value: 2 ** 40, // address space, not disk: the file is sparse
+    unit: 'bytes',
+    what: 'step in which a store is mapped at its start; at least half a step is left for growth',
+    over: 'writing stops (`store/disk-low`) until the process is restarted; stored data is still served',
+  },
   closeTimeMaxMs: {
     value: 22_000, // a replica has 28 s to stop, and systemd's unit gives it 30
     unit: 'ms',
