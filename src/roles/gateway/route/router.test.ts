@@ -23,7 +23,7 @@ const forEver = new AbortController().signal
 /** Replicas at the given positions and a router over them, on virtual time. */
 async function rig(
   positions: readonly number[],
-  options: { feedEnd?: number; chainIds?: readonly number[]; streams?: number } = {},
+  options: { feedEnd?: number; chainIds?: readonly number[]; streams?: number; hasTwoFeeds?: true } = {},
 ) {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
@@ -39,6 +39,8 @@ async function rig(
           ...(options.feedEnd !== undefined && { feedEnd: options.feedEnd }),
           ...(options.streams !== undefined && { streams: options.streams }),
           ...(options.chainIds && { chainId: options.chainIds[i] as number }),
+          // The first replica is of the served feed, and has fewer blocks than the others.
+          ...(options.hasTwoFeeds && i === 0 && { generation: 2, chainFrom: 90 }),
         },
         { transport, clock },
       ),
@@ -55,7 +57,7 @@ async function rig(
   })
   const directory = createDirectory({ replica: addresses, master: [] })
   const links = openLinks(
-    { gateway: 'test', secret: SECRET },
+    { gateway: 'test', secret: SECRET, feeds: options.hasTwoFeeds ? 'several' : 'one' },
     {
       directory,
       transport,
@@ -64,7 +66,7 @@ async function rig(
       log: silent,
       chunks: createChunks(CHUNK_BYTES, 16),
       onStatus(link, status) {
-        if (status.kind !== 'status') return
+        if (status.kind !== 'status' || (options.hasTwoFeeds && link.member.generation === 1)) return
         const { applied, head: named, phase } = status
         const said = { kind: 'status', applied, head: named, routable: phase === 'ready' } as const
         // A master reads the same feed and confirms each head.
@@ -359,5 +361,23 @@ test('a draining stream ends what it was asked, while another takes its address 
   await clock.advance(10)
   assert.equal(answeredAt(await ask()), 105, 'the end of the old one is not the end of the new one')
   assert.equal([...links.all('replica')].length, 1)
+  await scope.close()
+})
+
+test('a call is not referred to a replica of another feed, and does not wait for it', async () => {
+  const { router, replicas, links, clock, scope } = await rig([5, 5], { hasTwoFeeds: true })
+  const request = '{"jsonrpc":"2.0","id":1,"method":"eth_getTransactionReceipt","params":["0x01"]}'
+  const items = [{ kind: 'forward', request, otherwise: '{}' } as const]
+  for (const replica of replicas)
+    replica.answer = (_, { head }) => ({ batch: false, items, block: head.head })
+  const limits = {
+    minBlock: 0,
+    untilMs: clock.nowMs() + 30_000,
+    asker: { signal: forEver },
+    repeatable: true,
+  }
+  const routed = await Promise.race([router.ask(utf8(request), limits), clock.advance(100)])
+  assert.equal(links.all('replica').length, 2)
+  assert.deepEqual(routed?.kind === 'answer' && routed.answer.items, items)
   await scope.close()
 })

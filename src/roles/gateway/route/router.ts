@@ -7,7 +7,7 @@
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Answer, AnswerItem } from '#rpc/answer.ts'
 import type { Head } from '#roles/gateway/head/head.ts'
-import type { Links } from './links.ts'
+import { feedOf, type Links } from './links.ts'
 import { type Attempt, type AttemptParts, Attempts, type Errand } from './attempts.ts'
 import { Balancer, type Holder } from './balancer.ts'
 import { BLOCK_READS, type Needs } from './needs.ts'
@@ -136,7 +136,7 @@ class Journey implements Errand {
         from: attempt.holder.link,
       } as const
       const routed = own.answer.items.some(isReferred)
-        ? { ...own, ...(await refer(this.body, own, this.#askingAt(own.head))) }
+        ? { ...own, ...(await refer(this.body, own, this.#askingAt(own))) }
         : own
       if (!mayKnowLater(routed.answer)) return routed
       const isLaterServed = () => (head.served()?.position ?? 0) > own.head.position || undefined
@@ -183,9 +183,10 @@ class Journey implements Errand {
     return this.#limits.repeatable || !mayHaveRun(outcome)
   }
 
-  /** For the calls that the first replica has left open. They keep its head. */
-  #askingAt(head: HeadContext): AskFitting {
-    const { balancer, attempts, links, clock, metrics } = this.#parts
+  /** For the calls that the first replica has left open. They keep its head, and so its feed. */
+  #askingAt({ head, from }: { readonly head: HeadContext; readonly from: Link }): AskFitting {
+    const { balancer, attempts, clock, metrics } = this.#parts
+    const links = this.#parts.links.within(feedOf(from.member))
     const { asker, untilMs, needs } = this
     const tried = new Set<Link>()
     /** An archive is often the last to have a new head. */

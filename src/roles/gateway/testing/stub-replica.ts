@@ -56,6 +56,7 @@ export async function startStubReplica(
     readonly at: HeadContext
     readonly feedEnd?: number
     readonly chainId?: number
+    readonly generation?: number
     readonly holds?: 'state' | 'index'
     readonly keepsTrie?: boolean
     readonly historyFrom?: number
@@ -86,7 +87,7 @@ export async function startStubReplica(
         cluster: 'test',
         chainId: options.chainId ?? 1337,
         genesisHash: block(0).hash,
-        generation: 1,
+        generation: options.generation ?? 1,
         role: 'replica',
         name: `replica at ${options.address}`,
         ...{ holds: options.holds, keepsTrie: options.keepsTrie },
