@@ -194,6 +194,6 @@ export function createGate(
 }
 
 /** What a body counts towards the limits of large ones. */
-function largeBytes(length: number): number {
+export function largeBytes(length: number): number {
   return length > LARGE_BODY_BYTES ? length : 0
 }

@@ -348,8 +348,8 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'the gateway has no limit on running requests',
     file: 'src/roles/gateway/route/admission.ts',
-    find: 'if (running >= limits.inFlightMax) return turn(request)',
-    replace: 'if (running < 0) return turn(request)',
+    find: 'const mustWait = open >= openMax && !hasShare(client)',
+    replace: 'const mustWait = open < 0',
     caughtBy: ['P7'],
     scenario: 'network',
   },

@@ -63,7 +63,7 @@ export const gatewayOptions = {
     default: '1024',
     min: 1,
     max: 100_000,
-    help: 'requests answered at once; more wait in the queue',
+    help: 'requests answered at once; one client gets nine tenths, and more wait in the queue',
     over: 'further ones wait',
   },
   requestsQueuedMax: {
@@ -72,7 +72,7 @@ export const gatewayOptions = {
     default: '4096',
     min: 0,
     max: 100_000,
-    help: 'requests that wait for their turn; more are refused with -32005',
+    help: 'requests that wait for their turn; one client gets four fifths, and more are refused with -32005',
     over: 'refused with -32005 and 503',
   },
   ...gateOptions,
