@@ -127,7 +127,7 @@ async function answer(
           : gate?.grown?.(head, bodyBytes),
     )
     if (!(body instanceof Uint8Array)) return send(response, body)
-    const answer = await handler({ ...head, body, signal: controller.signal })
+    const answer = await handler(Object.assign(head, { body, signal: controller.signal }))
     if ('upgrade' in answer) send(response, plain(501, 'no upgrades here: start the process with --http own'))
     else if (isStream(answer.body))
       await sendStream(response, answer, answer.body).catch((cause: unknown) => {

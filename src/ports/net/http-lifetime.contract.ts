@@ -20,16 +20,21 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
     const release = Promise.withResolvers<void>()
     const inside = Promise.withResolvers<void>()
     const gone = Promise.withResolvers<void>()
+    const heads = new Set<unknown>()
     const gate: HttpGate = {
-      enter: ({ target, remote }) => (target === '/no' ? plain(`not now, ${remote}`, 503) : undefined),
+      enter(head) {
+        heads.add(head)
+        return head.target === '/no' ? plain(`not now, ${head.remote}`, 503) : undefined
+      },
       left({ target }) {
         seen.push(`left ${target}`)
         if (target === '/gone') gone.resolve()
       },
     }
     const options = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, gate }
-    const server = await create().listen(options, async ({ target }) => {
-      seen.push(target)
+    const server = await create().listen(options, async (request) => {
+      const { target } = request
+      seen.push(heads.has(request) ? target : 'a copy of what the gate saw')
       if (target !== '/gone') return plain('in')
       inside.resolve()
       await release.promise

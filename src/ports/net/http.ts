@@ -48,7 +48,10 @@ export type HttpHead = Pick<HttpRequest, 'method' | 'target' | 'headers' | 'remo
 
 /** Stands before a server. A request that it refuses costs no body and no work. */
 export interface HttpGate {
-  /** Undefined lets the request in. A response is sent at once, and the body is not read. */
+  /**
+   * Undefined lets the request in, and the handler gets this same object as its request. A response is sent at once, and
+   * the body is not read.
+   */
   enter(head: HttpHead): HttpResponse<WholeBody> | undefined
   /**
    * Asked while a body without a length arrives. @param bodyBytes what has arrived up to now. A response is sent at once,

@@ -52,7 +52,7 @@ async function rig(terms: KeyTerms) {
   }
   const send: typeof begin = async (...given) => (await Promise.all([begin(...given), clock.advance(1)]))[0]
   const status = async (...given: Parameters<typeof send>) => (await send(...given)).status
-  return { ...stage, accounts, lines, socket, gate, begin, send, status }
+  return { ...stage, accounts, lines, socket, gate, handle, begin, send, status }
 }
 
 test('a key counts in the path and in two headers; without it only the pages for load balancers answer', async () => {
@@ -155,4 +155,18 @@ test('a health check is answered at once, although its address floods', async ()
     void begin('', { method: 'GET', target }).then(() => answered.push(target))
   await clock.advance(1)
   assert.deepEqual(answered.slice(16), ['/ready', '/live'])
+})
+
+test('a request whose key could not pay at its head is refused, although its body comes after the refill', async () => {
+  await using edge = await rig({ rate: 1, burst: 1 })
+  assert.equal(await edge.status(BALANCE), 200)
+  const request = requestOf(rpc('eth_getBalance', [], 'late'), { target: `/${KEY}` })
+  assert.equal(edge.gate.enter(request), undefined)
+  await edge.clock.advance(2_000)
+  const [answer] = await Promise.all([edge.handle(request), edge.clock.advance(1)])
+  edge.gate.left(request)
+  const { status, body } = answer as HttpResponse<string>
+  assert.equal(status, 429)
+  assert.equal(JSON.parse(body).id, 'late')
+  assert.equal(await edge.status(BALANCE), 200)
 })

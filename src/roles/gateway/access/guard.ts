@@ -64,6 +64,8 @@ export class Guard {
   readonly #addressOf: (head: HttpHead) => string
   readonly #tarpit: Tarpit
   readonly #idPrefix: string
+  /** Calls that have no place in the inner gate. They stay refused, also if their key can pay when the body comes. */
+  readonly #unpaid = new TransientMap<HttpHead, Refusal>()
   #ids = 0
 
   constructor(options: GuardOptions, parts: GuardParts) {
@@ -86,8 +88,11 @@ export class Guard {
         const caller = this.#callerOf(head)
         const account = isCall(head, caller) ? caller.account : undefined
         const refusal = account === undefined ? NO_KEY : overRate(1, account, this.#parts.clock.nowMs())
-        if (refusal !== undefined)
-          return isShort(head) ? undefined : this.#refuse(unread(refusal), { caller, id: this.#idOf(head) })
+        if (refusal !== undefined) {
+          if (!isShort(head)) return this.#refuse(unread(refusal), { caller, id: this.#idOf(head) })
+          if (isCall(head, caller)) this.#unpaid.set(head, refusal)
+          return undefined
+        }
         const known = { method, target: '/', headers, remote: remoteOf(head, account) }
         const refused = inner.enter(known)
         if (refused === undefined) inside.set(head, known)
@@ -97,10 +102,11 @@ export class Guard {
         const known = inside.get(head)
         return known && inner.grown?.(known, bodyBytes)
       },
-      left(head) {
+      left: (head) => {
         const known = inside.get(head)
         inside.delete(head)
-        if (known !== undefined) inner.left(known)
+        if (known === undefined) this.#unpaid.delete(head)
+        else inner.left(known)
       },
     }
   }
@@ -163,7 +169,7 @@ export class Guard {
       ? unread(NO_KEY)
       : isSocket
         ? this.#chargeSocket(caller)
-        : this.#charge(request.body, caller)
+        : this.#charge(request.body, caller, this.#unpaid.size === 0 ? undefined : this.#unpaid.get(request))
     const { refusal } = bill
     if (refusal !== undefined)
       return this.#tarpit.pass(caller.address, this.#refuse({ ...bill, refusal }, admitted))
@@ -202,8 +208,8 @@ export class Guard {
     return requestIdIn(head) ?? (this.#parts.audit && `${this.#idPrefix}-${++this.#ids}`)
   }
 
-  #charge(body: Uint8Array, { account }: Caller): Bill {
-    return charge(body, account, { costs: this.#options.costs, nowMs: this.#parts.clock.nowMs() })
+  #charge(body: Uint8Array, { account }: Caller, refused?: Refusal): Bill {
+    return charge(body, account, { costs: this.#options.costs, nowMs: this.#parts.clock.nowMs(), refused })
   }
 
   #chargeSocket({ account }: Caller): Bill {

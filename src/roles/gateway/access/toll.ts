@@ -38,11 +38,18 @@ export const NO_SOCKET: Refusal = {
   error: { code: CODE.limit, message: 'this API key may not open another WebSocket' },
 }
 
+interface Charging {
+  readonly costs: Costs
+  readonly nowMs: number
+  /** The refusal of the request before its body came. */
+  readonly refused?: Refusal | undefined
+}
+
 /** @param account undefined if the gateway has no keys */
 export function charge(
   bytes: Uint8Array,
   account: Account | undefined,
-  { costs, nowMs }: { readonly costs: Costs; readonly nowMs: number },
+  { costs, nowMs, refused }: Charging,
 ): Bill {
   const body = readBody(bytes)
   const items = body.kind === 'calls' ? body.items : []
@@ -50,7 +57,7 @@ export function charge(
   const ofBytes = Math.floor(bytes.length / UNIT_BYTES)
   let units = ofBytes + Math.max(1, items.length)
   for (const { method } of calls) units += (costs.get(method) ?? 1) - 1
-  const refusal = account && (forbidden(calls, account) ?? overRate(units, account, nowMs))
+  const refusal = account && (forbidden(calls, account) ?? overRate(units, account, nowMs) ?? refused)
   // Parsing is always charged. Otherwise large refused bodies would cost nothing.
   if (refusal !== undefined) units = ofBytes
   account?.pay(units, refusal === undefined ? calls.length : 0)
