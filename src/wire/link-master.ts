@@ -101,3 +101,6 @@ export function readPending(reader: LinkReader): readonly PendingTransaction[] {
     throw malformed(`${count} pending transactions`)
   return Array.from({ length: count }, () => ({ hash: reader.hash(), ageMs: reader.u32() }))
 }
+
+/** A master's response with a result is this text, the result's JSON, and `}`. So a gateway need not parse it. */
+export const BEFORE_RESULT = '{"jsonrpc":"2.0","id":1,"result":'

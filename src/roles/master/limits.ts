@@ -64,8 +64,14 @@ export const masterLimits = {
   forwardRequestsMax: {
     value: 256,
     unit: 'calls',
-    what: 'forwarded calls of all gateways at once',
+    what: 'forwarded reads of all gateways at once, and as many transactions; one client gets four fifths',
     over: 'refused as overloaded: the gateway asks another master',
+  },
+  forwardRunningMax: {
+    value: 20, // below USERS_IN_FLIGHT_MAX, so that reads and transactions leave places for each other
+    unit: 'calls',
+    what: 'those reads, or those transactions, that the execution client has at once; one client gets four fifths',
+    over: 'they wait, and clients take turns',
   },
   clientSilenceMaxMs: {
     value: 1_000,

@@ -5,6 +5,7 @@ import type { Link } from '#link/link.ts'
 import type { Asker } from '#link/requests.ts'
 import { CODE } from '#rpc/errors.ts'
 import { type LinkAnswer, responseText } from '#wire/link-answer.ts'
+import { BEFORE_RESULT } from '#wire/link-master.ts'
 
 export interface ToForward {
   readonly method: string
@@ -64,7 +65,9 @@ const NOT_THERE =
 /** Undefined if the master says `retry`: its client is away, slow or under maintenance. */
 function readAnswer(response: LinkAnswer): Forwarded | undefined {
   const text = responseText(response)
-  return text === undefined ? undefined : forwardedOf(JSON.parse(text))
+  if (text === undefined) return undefined
+  if (text.startsWith(BEFORE_RESULT)) return { kind: 'result', json: text.slice(BEFORE_RESULT.length, -1) }
+  return forwardedOf(JSON.parse(text))
 }
 
 export const TOO_LARGE = forwardedOf({ error: { code: CODE.tooLarge, message: 'response too large' } })

@@ -14,7 +14,7 @@ import { gatewayLimits } from '#roles/gateway/limits.ts'
 import { askMaster, bodyOf, type Forwarded, type ToForward } from './ask-master.ts'
 import type { CallLimits } from './endpoint.ts'
 import type { Masters } from './masters.ts'
-import { isAbsent } from './not-in-a-block.ts'
+import { isAbsent, isUnknowable } from './not-in-a-block.ts'
 import type { AskUpstreams } from './upstreams.ts'
 
 const HEDGE_MS = gatewayLimits.forwardHedgeMs.value
@@ -47,13 +47,19 @@ export function createForward(parts: {
       const chosen = await masters.wait(isPending ? masters.atHead : masters.ordered, untilMs, asker.signal)
       const body = bodyOf(method, params, at)
       const way = call.isForAllPools ? searched : hedged
-      const answer = await way(chosen, { asker, clock }, (link, each) => {
+      let answers = 0
+      const answer = await way(chosen, { asker, clock }, async (link, each) => {
         asker.explain?.(`asked ${link.member.name} for its client's answer to ${method}`)
-        return askMaster(link, body, { untilMs, asker: each, clock })
+        const said = await askMaster(link, body, { untilMs, asker: each, clock })
+        if (said !== undefined) answers++
+        return said
       })
       if (answer !== undefined) metrics.forwarded.add(1)
       if (isPending || (answer !== undefined && canTell(answer))) return answer
-      return (await parts.upstreams(call, { untilMs, asker })) ?? answer
+      const last = (await parts.upstreams(call, { untilMs, asker })) ?? answer
+      // The client of a master that has not answered may have the transaction.
+      const isOpen = isUnknowable(method) && answers < masters.count()
+      return last === undefined || (isOpen && !canTell(last)) ? undefined : last
     },
     async askAll({ method, params }, { untilMs, asker }) {
       const chosen = await masters.wait(masters.atHead, untilMs, asker.signal)
@@ -72,15 +78,11 @@ function canTell({ isElsewhere, isUnknown }: Forwarded): boolean {
   return !isElsewhere && !isUnknown
 }
 
-/**
- * The first answer that has the transaction, or else the first one that can tell. Undefined if no answer can
- * tell and a master has failed, because its client may have the transaction.
- */
+/** The first answer that has the transaction, or else the first one that can tell, or else any. */
 async function searched(...[links, parts, ask]: Parameters<typeof hedged>): Promise<Forwarded | undefined> {
   const isFound = (answer: Forwarded): boolean => answer.kind === 'result' && !isAbsent(answer)
   const answers = await gathered(links, { ...parts, isEnough: isFound }, ask)
-  const told = answers.find(isFound) ?? answers.find(canTell)
-  return told ?? (answers.length === links.length ? answers[0] : undefined)
+  return answers.find(isFound) ?? answers.find(canTell) ?? answers[0]
 }
 
 interface Gathering {
@@ -96,7 +98,7 @@ async function gathered(
   ask: Parameters<typeof hedged>[2],
 ): Promise<Forwarded[]> {
   const over = new AbortController()
-  const each = { signal: firstOf(asker.signal, over.signal) }
+  const each = { signal: firstOf(asker.signal, over.signal), client: asker.client }
   let timer: Timer | undefined
   const asked = links.map(async (link) => {
     const answer = await ask(link, each)
@@ -129,6 +131,7 @@ async function hedged(
   let without: Forwarded | undefined
   const others = new AbortController()
   const cancel = (): void => others.abort()
+  const each = { signal: others.signal, client: asker.client }
   const rest = [...links]
   let running = 0
   const next = (): void => {
@@ -140,7 +143,7 @@ async function hedged(
     }
     running++
     timer = clock.after(HEDGE_MS, next)
-    ask(link, others).then((answer) => {
+    ask(link, each).then((answer) => {
       running--
       if (answer !== undefined && !canTell(answer)) without = answer
       if (answer === undefined || answer === without) next()

@@ -16,6 +16,8 @@ const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
 const LOOK_MS = 20
 
 export interface Masters {
+  /** The number of masters in the directory, linked or not. */
+  count(): number
   /** Masters that are not silent, with any state of their clients. */
   alive(): readonly Link[]
   /**
@@ -67,6 +69,7 @@ export function createMasters(parts: {
     return found.toSorted((a, b) => Number(isFirst(b)) - Number(isFirst(a)))
   }
   return {
+    count: () => links.members('master').length,
     alive,
     atHead,
     ordered: () => able().toSorted((a, b) => Number(isAtHead(b)) - Number(isAtHead(a))),

@@ -1,6 +1,7 @@
 /** A master as a gateway sees it: the real link port, over a client standing and an answering function that the test sets. */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import { fromUtf8 } from '#kernel/bytes.ts'
+import type { ClientKey } from '#kernel/client/room.ts'
 import { type LinkPort, openLinkPort } from '#link/port.ts'
 import type { PendingSource } from '#link/port-parts.ts'
 import { createPrng } from '#kernel/prng.ts'
@@ -18,6 +19,8 @@ export interface StubMaster {
   readonly port: LinkPort
   /** Methods that it was asked, in order. */
   readonly asked: string[]
+  /** The users that these calls came from. */
+  readonly users: Set<ClientKey>
   client: ClientStanding
   /** The newest head that the feed decided; undefined until the master has read it. */
   head: HeadContext | undefined
@@ -40,6 +43,7 @@ export async function startStubMaster(
   const listeners = new Set<() => void>()
   const master: Omit<StubMaster, 'port'> = {
     asked: [],
+    users: new Set(),
     client: { state: 'there', number: 1_000_000, behind: 0 },
     head: undefined,
     answer: () => undefined,
@@ -60,9 +64,10 @@ export async function startStubMaster(
       ...parts,
       random: createPrng(address),
       log: silent,
-      async forward(lent) {
+      async forward(lent, { client }) {
         const { method, params } = JSON.parse(fromUtf8(lent)) as { method: string; params: unknown[] }
         master.asked.push(method)
+        master.users.add(client)
         const answer = await master.answer(method, params)
         const json = JSON.stringify({ jsonrpc: '2.0', id: 1, ...answer })
         return { batch: false, items: [{ kind: answer === undefined ? 'retry' : 'answered', json }] }

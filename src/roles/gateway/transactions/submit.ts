@@ -38,7 +38,7 @@ export function createSubmit({
   readonly masters: Masters
   readonly clock: Clock
 }): Submit {
-  return async (params, untilMs) => {
+  return async (params, untilMs, client) => {
     const leading = await masters.wait(masters.atHead, untilMs)
     const [first] = leading
     const links = [...leading, ...masters.alive().filter((link) => !leading.includes(link))]
@@ -48,7 +48,7 @@ export function createSubmit({
     let open = links.length
     let leadingOpen = leading.length
     // Not the user's signal: every master gets the transaction even if the user goes away.
-    const asker: Asker = new AbortController()
+    const asker: Asker = { signal: new AbortController().signal, client }
     for (const [i, link] of links.entries())
       void askMaster(link, body, { untilMs, asker, clock }).then((answer) => {
         answers[i] = answer && knownIsAccepted(answer, params)

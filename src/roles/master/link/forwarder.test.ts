@@ -20,9 +20,9 @@ type Ask = (method: string, params: readonly unknown[]) => Promise<RpcOutcome>
 function forwarderTo(ask: Ask, state: ClientState = 'there') {
   const metrics = createMasterMetrics(createMeterRegistry())
   const forwarder = createForwarder({ client: { ask }, clientState: () => state, metrics })
-  return async (body: unknown, signal = new AbortController().signal): Promise<Said> => {
+  return async (body: unknown, signal = new AbortController().signal, client?: number): Promise<Said> => {
     const text = utf8(typeof body === 'string' ? body : JSON.stringify(body))
-    const answer = await forwarder(text, { head: undefined, signal, keepPlace() {} })
+    const answer = await forwarder(text, { head: undefined, client, signal, keepPlace() {} })
     if ('kind' in answer) return { kind: answer.kind }
     const [item] = answer.items
     assert(item?.kind === 'answered' || item?.kind === 'retry')
@@ -77,7 +77,9 @@ test('parameters that are null are none, and those that are no list are refused 
 test('calls over the limit are refused, and taken again when others have ended', async () => {
   const gate = Promise.withResolvers<void>()
   const ask = forwarderTo(() => gate.promise.then(() => ({ result: 1 })))
-  const running = Array.from({ length: masterLimits.forwardRequestsMax.value }, () => ask(call('eth_call')))
+  const running = Array.from({ length: masterLimits.forwardRequestsMax.value }, (_, user) =>
+    ask(call('eth_call'), undefined, user),
+  )
   assert.equal((await ask(call('eth_call'))).kind, 'overloaded')
   gate.resolve()
   await Promise.all(running)
@@ -128,4 +130,22 @@ test('a cancelled transaction still reaches the client, and a cancelled read doe
   const sent = await forward(call('eth_sendRawTransaction', ['0x']), AbortSignal.abort())
   assert.deepEqual(sent.result, ['eth_sendRawTransaction', '0x'])
   assert.equal((await forward(call('eth_call'), AbortSignal.abort())).kind, 'retry')
+})
+
+test("one user's slow reads keep out no other user, and those of many users no transaction", async () => {
+  const reached: string[] = []
+  const clock = createVirtualClock()
+  const forward = forwarderTo((method) => {
+    reached.push(method)
+    return method === 'eth_call' ? new Promise(() => {}) : echo(method, [])
+  })
+  const reaches = async (method: string): Promise<boolean> => {
+    void forward(call(method), undefined, 0)
+    await clock.advance(1)
+    return reached.includes(method)
+  }
+  for (let i = 0; i < 256; i++) void forward(call('eth_call'), undefined, 1)
+  assert(await reaches('eth_getTransactionCount'))
+  for (let user = 2; user < 256; user++) void forward(call('eth_call'), undefined, user)
+  assert(await reaches('eth_sendRawTransaction'))
 })

@@ -9,7 +9,7 @@ import type { Answering } from '#link/port-parts.ts'
 import type { Answer } from '#rpc/answer.ts'
 import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
-import type { ClientState } from '#wire/link-master.ts'
+import { BEFORE_RESULT, type ClientState } from '#wire/link-master.ts'
 import type { RpcError } from '#roles/master/client/calls.ts'
 import type { ExecutionClient } from '#roles/master/client/client.ts'
 import { methodNotFound, toGethDialect } from '#roles/master/client/dialect.ts'
@@ -17,9 +17,9 @@ import { Places } from '#kernel/client/places.ts'
 import { USERS_IN_FLIGHT_MAX } from '#roles/master/client-limits.ts'
 import { masterLimits } from '#roles/master/limits.ts'
 import type { MasterMetrics } from '#roles/master/metrics.ts'
+import { Lane } from './lane.ts'
 
 const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
-const CALLS_MAX = masterLimits.forwardRequestsMax.value
 /** Replicas need these to trace blocks. Gateways do not pass them on for users. */
 const FOR_REPLICAS = ['debug_executionWitness', 'eth_capabilities']
 
@@ -36,7 +36,7 @@ export function createForwarder(parts: {
 }): Answering<undefined> {
   const { client, clientState, metrics } = parts
   const places = new Places(USERS_IN_FLIGHT_MAX)
-  let running = 0
+  const lanes = { reads: new Lane(), transactions: new Lane() }
   return async (body, work) => {
     const call = body.length > BODY_BYTES_MAX ? undefined : parse(body)
     if (call === undefined) return failure({ code: -32600, message: 'invalid request' })
@@ -49,26 +49,28 @@ export function createForwarder(parts: {
     if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })
     const state = clientState()
     if (state !== 'there') return retryLater(`the execution client is ${state}`)
-    if (running >= CALLS_MAX) return { kind: 'overloaded' }
+    const isTransaction = method.startsWith('eth_send')
+    const lane = isTransaction ? lanes.transactions : lanes.reads
+    if (!lane.admits(work.client)) return { kind: 'overloaded' }
     metrics.forwarded.add(1)
-    running++
+    await lane.enter(work.client)
     await places.enter()
     try {
       // A transaction still goes to this client when another master has answered first.
-      if (work.signal.aborted && !method.startsWith('eth_send')) return retryLater('the call was cancelled')
+      if (work.signal.aborted && !isTransaction) return retryLater('the call was cancelled')
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
       const outcome = await client.ask(method, list)
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
       return 'error' in outcome
         ? failure(toGethDialect(method, outcome.error))
-        : answer('answered', { result: outcome.result ?? null })
+        : answer('answered', `${BEFORE_RESULT}${JSON.stringify(outcome.result ?? null)}}`)
     } catch (thrown) {
       if (faultCode(thrown) === undefined) throw thrown
       if (faultCode(thrown) === 'net/response-too-large') return failure(TOO_LARGE)
       return retryLater(messageOf(thrown)) // the client is away or slow
     } finally {
       places.leave()
-      running--
+      lane.leave(work.client)
     }
   }
 }
@@ -91,15 +93,19 @@ function parse(body: Uint8Array): Call | undefined {
   }
 }
 
-function answer(kind: 'answered' | 'retry', response: object): Answer {
-  return { batch: false, items: [{ kind, json: JSON.stringify({ jsonrpc: '2.0', id: 1, ...response }) }] }
+function answer(kind: 'answered' | 'retry', json: string): Answer {
+  return { batch: false, items: [{ kind, json }] }
 }
 
 function failure(error: RpcError): Answer {
-  return answer('answered', { error })
+  return answer('answered', errorResponse(error))
 }
 
 /** The gateway asks another master. */
 function retryLater(message: string): Answer {
-  return answer('retry', { error: { code: -32005, message } })
+  return answer('retry', errorResponse({ code: -32005, message }))
+}
+
+function errorResponse(error: RpcError): string {
+  return JSON.stringify({ jsonrpc: '2.0', id: 1, error })
 }
