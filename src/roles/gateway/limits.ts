@@ -67,8 +67,8 @@ export const gatewayLimits = {
   bodiesBytesMax: {
     value: 64 * 1024 * 1024,
     unit: 'bytes',
-    what: 'bodies of all requests that were let in',
-    over: 'refused with -32005 and 503',
+    what: 'large bodies of all requests that were let in',
+    over: 'a further one is refused with -32005 and 503',
   },
   glanceBytesMax: {
     value: 64 * 1024, // one piece of the link
@@ -165,6 +165,18 @@ export const gatewayLimits = {
     unit: 'ms',
     what: 'time that a transaction is kept',
     over: 'it is forgotten',
+  },
+  transactionLookupsMax: {
+    value: 64,
+    unit: 'transactions',
+    what: 'kept transactions that one request to a replica looks up; all are looked up when the head moves, at most once a second',
+    over: 'a further request follows',
+  },
+  resentTransactionsMax: {
+    value: 64,
+    unit: 'transactions',
+    what: 'kept transactions that are sent again after these lookups',
+    over: 'the others have their turn after the next ones',
   },
   endedTransactionsMax: {
     value: 4_096,

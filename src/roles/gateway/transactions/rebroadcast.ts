@@ -1,11 +1,13 @@
 /**
  * Sends waiting transactions again as the head moves, each in its own lane, until a served block has the transaction or
  * another one with its nonce. So a client that restarted, was away, or dropped them from a full pool gets them again.
+ * Each round looks up all of them. Otherwise mined transactions would fill the ledger and push out waiting ones.
  */
 import { fromUtf8, joinParts, utf8 } from '#kernel/bytes.ts'
 import type { Clock } from '#ports/clock.ts'
+import { gatewayLimits } from '#roles/gateway/limits.ts'
 import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
-import type { Router } from '#roles/gateway/route/router.ts'
+import type { Asking, Router } from '#roles/gateway/route/router.ts'
 import type { AnswerItem } from '#rpc/answer.ts'
 import type { Lane, Ledger, Waiting } from './ledger.ts'
 import { messageIn, NONCE_USED, RELAYS_AWAY, type Submit } from './submit.ts'
@@ -14,8 +16,8 @@ import { messageIn, NONCE_USED, RELAYS_AWAY, type Submit } from './submit.ts'
 const EVERY_MS = 1_000
 /** Relays keep a transaction for several blocks, and limit their callers. */
 const PRIVATE_EVERY_MS = 12_000
-/** Transactions looked up and sent again at once; the others have their turn at the next move. */
-const ROUND_MAX = 64
+const LOOKUPS_MAX = gatewayLimits.transactionLookupsMax.value
+const RESENT_MAX = gatewayLimits.resentTransactionsMax.value
 const ROUND_MS = 10_000
 const REFUSAL_CHARACTERS_MAX = 256
 
@@ -33,37 +35,58 @@ export function createRebroadcast(
   spawn: (task: (signal: AbortSignal) => Promise<void>) => void,
 ): () => void {
   const { clock, ledger } = parts
-  let isRunning = false
+  let isLooking = false
+  let isSending = false
   let lastMs = clock.nowMs()
+  const round = async (signal: AbortSignal): Promise<void> => {
+    const open = await settle(parts, signal).finally(() => (isLooking = false))
+    // Slow clients delay the next sending, but not the next lookup.
+    if (isSending) return
+    isSending = true
+    await resend(open, parts, signal).finally(() => (isSending = false))
+  }
   return () => {
-    if (isRunning || ledger.count === 0 || clock.nowMs() - lastMs < EVERY_MS) return
-    isRunning = true
+    if (isLooking || ledger.count === 0 || clock.nowMs() - lastMs < EVERY_MS) return
+    isLooking = true
     lastMs = clock.nowMs()
-    spawn((signal) => round(parts, signal).finally(() => (isRunning = false)))
+    spawn(round)
   }
 }
 
-async function round(parts: Parts, signal: AbortSignal): Promise<void> {
+/** Ends the waiting transactions that the served chain has decided. @returns those that are known to wait still */
+async function settle({ ledger, router, clock }: Parts, signal: AbortSignal): Promise<Waiting[]> {
+  const waiting = ledger.waiting()
+  const asking = { minBlock: 0, repeatable: true, untilMs: clock.nowMs() + ROUND_MS, asker: { signal } }
+  const open: Waiting[] = []
+  for (let at = 0; at < waiting.length; at += LOOKUPS_MAX) {
+    if (signal.aborted || clock.nowMs() >= asking.untilMs) break
+    const some = waiting.slice(at, at + LOOKUPS_MAX)
+    const fates = await lookUp(some, asking, router)
+    if (fates === undefined) continue
+    for (const [i, one] of some.entries()) {
+      const fate = fates[i]
+      if (fate === undefined) open.push(one)
+      else ledger.end(one.hash, fate)
+    }
+  }
+  return open
+}
+
+async function resend(open: readonly Waiting[], parts: Parts, signal: AbortSignal): Promise<void> {
   const { ledger, clock } = parts
-  const due = ledger
-    .waiting()
+  const due = open
     .filter(({ lane, sentMs }) => lane === 'public' || clock.nowMs() - sentMs >= PRIVATE_EVERY_MS)
     .sort((a, b) => a.sentMs - b.sentMs)
-    .slice(0, ROUND_MAX)
-  const fates = due.length === 0 ? undefined : await lookUp(due, parts, signal)
-  if (fates === undefined) return
-  for (const [i, one] of due.entries()) {
+    .slice(0, RESENT_MAX)
+  for (const one of due) {
     if (signal.aborted) return
-    const fate = fates[i]
-    if (fate !== undefined) ledger.end(one.hash, fate)
-    // Its user may have replaced it during this round.
-    else if (ledger.find(one.hash, one.client) === one) {
-      one.sentMs = clock.nowMs()
-      parts.metrics.rebroadcast.add(1)
-      const sending = again(one, parts)
-      if (one.lane === 'public') await sending
-      else await Promise.race([sending, clock.sleep(RELAY_PATIENCE_MS)])
-    }
+    // Its user or a block may have replaced it during this round.
+    if (ledger.find(one.hash, one.client) !== one) continue
+    one.sentMs = clock.nowMs()
+    parts.metrics.rebroadcast.add(1)
+    const sending = again(one, parts)
+    if (one.lane === 'public') await sending
+    else await Promise.race([sending, clock.sleep(RELAY_PATIENCE_MS)])
   }
 }
 /** A relay that hangs must not hold up the public transactions. */
@@ -76,15 +99,14 @@ async function again(one: Waiting, { lanes, clock }: Parts): Promise<void> {
 }
 
 /** The outcome of each transaction at the served head. Undefined if no replica answers. */
-async function lookUp(due: readonly Waiting[], { router, clock }: Parts, signal: AbortSignal) {
+async function lookUp(due: readonly Waiting[], asking: Asking, router: Router) {
   const senders = [...new Set(due.flatMap(({ place }) => place?.from ?? []))]
   const calls = [
     ...due.map(({ hash }) => ({ method: 'eth_getTransactionReceipt', params: [hash] })),
     ...senders.map((from) => ({ method: 'eth_getTransactionCount', params: [from, 'latest'] })),
   ]
   const body = utf8(JSON.stringify(calls.map((call, id) => ({ jsonrpc: '2.0', id, ...call }))))
-  const untilMs = clock.nowMs() + ROUND_MS
-  const routed = await router.ask(body, { minBlock: 0, repeatable: true, untilMs, asker: { signal } })
+  const routed = await router.ask(body, asking)
   if (routed.kind !== 'answer') return undefined
   const { items } = routed.answer
   // Only a receipt is so long.

@@ -4,6 +4,7 @@ import '#test/support/core.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { fromHex, toHex } from '#kernel/bytes.ts'
+import { clientKey } from '#kernel/client/room.ts'
 import { openStage, rpc, type Server } from '#roles/gateway/testing/stage.ts'
 import { Wallet } from '#test/geth/wallet.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
@@ -164,7 +165,12 @@ test('a client that lacks the method does not cut short the search in a slower p
 
 test('a transaction is not absent if one client lacks the method and the other is away', async () => {
   await using stage = await rig([lacking, () => undefined])
-  assert.match(await stage.call('eth_getRawTransactionByHash', [hashOf('0x')]), /try again/)
+  const lookUp = rpc('eth_getRawTransactionByHash', [hashOf('0x')])
+  const { json } = await stage.post(Array(gatewayLimits.poolSearchesMax.value + 1).fill(lookUp))
+  for (const { error } of json) assert.match(error.message, /try again/, 'within the budget and over it')
+  Object.assign(stage.masters[1] ?? {}, { client: { state: 'away', number: 0, behind: 0 } })
+  await stage.clock.advance(1_000)
+  assert.match(await stage.call(lookUp.method, [hashOf('0x')]), /try again/, 'also if it is not asked')
 })
 
 test('without a client no lookup says that a transaction does not exist', async () => {
@@ -240,4 +246,31 @@ test('a receipt that is long enough to come as a stream ends the wait for it', a
   })
   const { json } = await stage.post(rpc('eth_sendRawTransactionSync', [await signed(0)]))
   assert.equal(json.result?.logs.length, receipt.logs.length)
+})
+
+test('a master learns which user a read, a search or a transaction comes from', async () => {
+  await using stage = await rig([forgetful([])])
+  await stage.post(rpc('txpool_status'))
+  await stage.nonce()
+  await stage.call('eth_sendRawTransaction', [await signed(0)])
+  assert.deepEqual(stage.masters[0]?.users, new Set([clientKey('192.0.2.1')]))
+})
+
+test('one move of the head ends all mined transactions, also while a client is slow to take the others again', async () => {
+  const raws = Array.from({ length: 200 }, (_, i) => toHex(Uint8Array.of(1, i)))
+  const mined = new Set<unknown>(raws.slice(100).map(hashOf))
+  await using stage = await openStage({
+    replicas: [{ says: (_, [hash]) => ({ result: mined.has(hash) ? {} : null }) }],
+    masters: [forgetful([])],
+  })
+  const waiting = () => stage.gateway.status().pendingTransactions
+  await stage.post(raws.map((raw) => rpc('eth_sendRawTransaction', [raw])))
+  for (const master of stage.masters)
+    master.answer = (_, [raw]) => stage.clock.sleep(100).then(() => ({ result: hashOf(raw) }))
+  await stage.grow(1_000)
+  assert.equal(waiting(), 100)
+  for (const raw of raws) mined.add(hashOf(raw))
+  await stage.grow(1_000)
+  assert.equal(waiting(), 0)
+  await stage.clock.advance(100)
 })
