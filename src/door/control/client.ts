@@ -1,5 +1,6 @@
 /** The Control port on Drover's own members. It connects at its first call. */
 import { assert } from '#kernel/assert.ts'
+import { faultCode } from '#kernel/fault.ts'
 import type { Control, Read } from '#ports/control/control.ts'
 import { Finder, type FinderParts, type Whom } from './finder.ts'
 import { controlLimits } from './limits.ts'
@@ -31,20 +32,28 @@ export function openControlClient(
     checkRequest(request)
     return seen(await retry(options, parts, (timeoutMs) => finder.ask(whom, request, timeoutMs + waitMs)))
   }
+  const poll = (whom: Whom, prefix: string, after: number) =>
+    ask(whom, { kind: 'changes', prefix, after }, controlLimits.controlPollMaxMs.value)
   return {
     get: async (key, read = 'linearizable') =>
       (await ask(readerOf(read), { kind: 'get', key, read, atLeast })).item ?? undefined,
     list: (prefix, read = 'linearizable') => ask(readerOf(read), { kind: 'list', prefix, read, atLeast }),
     write: (puts, guards = []) => run({ kind: 'write', puts, guards }),
     grant: async (ttlMs) => ({ id: String(idOf(await run({ kind: 'grant', ttlMs }))), ttlMs }),
-    renew: async (lease) => (await run({ kind: 'renew', lease })).kind === 'done',
+    // A renewal may run twice. In the session it would wait behind writes that an overloaded leader refuses.
+    async renew(lease) {
+      const [outcome] = await ask('leader', { kind: 'run', commands: [{ kind: 'renew', lease }] })
+      return seen(outcome as Outcome).kind === 'done'
+    },
     revoke: async (lease) => void (await run({ kind: 'revoke', lease })),
     async *watch(prefix, from, signal) {
       for (let after = from; !signal.aborted; ) {
-        const page = await whileWatching(
-          ask('follower', { kind: 'changes', prefix, after }, controlLimits.controlPollMaxMs.value),
-          signal,
-        )
+        const polling = poll('follower', prefix, after).catch((thrown: unknown) => {
+          // A follower that has just started or installed a snapshot has a shorter history than the others.
+          if (faultCode(thrown) !== 'control/too-old' || signal.aborted) throw thrown
+          return poll('leader', prefix, after)
+        })
+        const page = await whileWatching(polling, signal)
         if (page === undefined) continue
         after = page.revision
         if (page.changes.length > 0) yield page.changes

@@ -209,3 +209,55 @@ test('the journal of a member that takes the address of a dead one is remembered
   for (const { member } of cluster.machines.slice(0, 2))
     assert.equal(member?.folder.identity.journals[4], driver.member.folder.journal.log.identity())
 })
+
+for (const slow of [[2], [2, 3]])
+  test(`a leader is elected although a sync takes a second at ${slow.length} of the two survivors`, async (t) => {
+    const { cluster, life, set, process } = await running(t)
+    await set('k')
+    for (const id of slow)
+      Object.assign(cluster.machines[id - 1]?.disk.faults ?? {}, { opMs: { min: 500, max: 500 } })
+    process(1)?.kill('is down')
+    const patient = cluster.client(life, { timeoutMs: 30_000 })
+    assert.ok(await patient.get('k'))
+  })
+
+test('a survivor that restarts without a quorum shows the last write', async (t) => {
+  const { cluster, life, set, process, clock } = await running(t)
+  await set('k', 'last')
+  await clock.sleep(300)
+  const journal = cluster.leader()?.member?.folder.journal.log
+  const idle = journal?.bounds()
+  await clock.sleep(1_000)
+  assert.deepEqual(journal?.bounds(), idle)
+  for (const id of [1, 2, 3]) process(id)?.kill('is down')
+  for (const id of [1, 2, 3]) {
+    process(id)?.start()
+    await clock.sleep(100)
+    assert.equal((await cluster.client(life).get('k', 'any'))?.value, 'last')
+    process(id)?.kill('is down')
+  }
+})
+
+test('a renewal does not wait behind the writes of its client', async (t) => {
+  const { client, set } = await running(t)
+  const lease = await client.grant(60_000)
+  let written = 0
+  const writes = Array.from({ length: 640 }, () => set('k').then(() => written++))
+  assert.equal(await client.renew(lease.id), true)
+  assert.ok(written < 320)
+  await Promise.all(writes)
+})
+
+test('a watch goes on at the leader if the followers have lost its changes', async (t) => {
+  const { cluster, life, set, process, clock } = await running(t, { snapshotAfterBytes: 1 })
+  await set('k', 'first')
+  await set('k', 'second')
+  for (const id of [2, 3]) {
+    await clock.sleep(500)
+    process(id)?.kill('restarts')
+    process(id)?.start()
+  }
+  await clock.sleep(500)
+  const { value } = await cluster.client(life).watch('k', 0, t.signal)[Symbol.asyncIterator]().next()
+  assert.equal(value?.length, 2)
+})

@@ -99,6 +99,12 @@ export const memberLimits = {
     what: 'one write of the journal',
     over: 'the member ends (`disk/failed`)',
   },
+  controlElectionMaxPercent: {
+    value: 3_200,
+    unit: 'percent',
+    what: 'the election timeout after failed elections, as a share of the usual one',
+    over: 'it grows no further',
+  },
   controlShortPercent: {
     value: 5,
     unit: 'percent',

@@ -9,6 +9,7 @@ import { takeEffects } from '#protocol/raft/effects.ts'
 import { NO_MEMBER, seatOf } from '#protocol/raft/membership.ts'
 import { step } from '#protocol/raft/raft.ts'
 import { REPLACE_MEMBER } from '#roles/control/disk/small-file.ts'
+import { memberLimits } from '#roles/control/limits.ts'
 import type { Letter } from '#wire/control/letters.ts'
 import { Keeper } from './keeper.ts'
 import type { Member } from './member.ts'
@@ -20,6 +21,8 @@ import { Writes } from './writes.ts'
 const PROBE_ELECTIONS = 10
 const OFFER_ELECTIONS = 2
 const STUCK_ELECTIONS_MAX = 4
+/** Votes split on fast disks too, so the first elections keep the usual timeout. */
+const PROMPT_TERMS = 2
 
 export const forgotten = (id: number): Fault =>
   new Fault(
@@ -38,6 +41,8 @@ export class Driver {
   #ticks = 0
   /** Since this leader last applied an entry, while it waits for its own disk. */
   #stuckTicks = 0
+  /** Terms that this member has entered since it last knew a leader. */
+  #leaderlessTerms = 0
   #timer: Timer | undefined
   #seen = { term: 0, leader: NO_MEMBER }
 
@@ -115,6 +120,8 @@ export class Driver {
   #noticeLeader(): void {
     const { term, leader } = this.member.raft
     if (term === this.#seen.term && leader === this.#seen.leader) return
+    if (leader !== NO_MEMBER) this.#leaderlessTerms = 0
+    else if (term !== this.#seen.term) this.#leaderlessTerms++
     this.#seen = { term, leader }
     if (leader !== NO_MEMBER) this.member.log.info('the control store has a leader', { leader, term })
     this.#abandon()
@@ -153,7 +160,7 @@ export class Driver {
     const { raft, clock, random, settings, step } = this.member
     const nowMs = clock.nowMs()
     const elections = ++this.#ticks / settings.electionTicks
-    step({ kind: 'tick', chance: random.unit() })
+    if (this.#ticks % this.#backOff() === 0) step({ kind: 'tick', chance: random.unit() })
     this.keeper.tick(tickMs)
     this.#handOverIfStuck()
     this.writes.expireLeases(nowMs)
@@ -163,6 +170,15 @@ export class Driver {
     // A leader does not learn that a transfer broke off. It offers again, and a member that still fetches ignores that.
     if (elections % OFFER_ELECTIONS === 0 && raft.role.kind === 'leader')
       for (const member of raft.role.progress.keys()) step({ kind: 'snapshotFailed', member })
+  }
+
+  /**
+   * A vote needs a sync, which may take longer than the election timeout. So the machine gets fewer ticks after
+   * each failed election. Voters back off too, or they would depose the candidate that they are voting for.
+   */
+  #backOff(): number {
+    const doublings = Math.max(0, this.#leaderlessTerms - PROMPT_TERMS)
+    return Math.min(2 ** doublings, memberLimits.controlElectionMaxPercent.value / 100)
   }
 
   /** A leader with a hung disk still sends heartbeats, so no follower would replace it. */

@@ -14,12 +14,22 @@ import type { Member } from './member.ts'
 import type { Peers } from './peers.ts'
 
 const CHUNK_ELECTIONS_MAX = 10
+/** Less than one, so that the votes after a leader's death do not wait for the sync of the commit index. */
+const QUIET_ELECTIONS = 0.5
+
+const HARD_STATE_ALONE: Effects = {
+  ...{ send: [], entries: [], afterSync: [], apply: [], reads: [] },
+  ...{ install: undefined, hardState: undefined, receipt: undefined, mustSync: true },
+}
 
 export class Keeper {
   readonly #member: Member
   readonly #peers: Peers
   readonly #queue: Effects[] = []
   #hardState: HardState
+  #writtenCommit: number
+  /** The journal must be idle for this long before the commit index gets a record of its own. */
+  #commitWaitMs = 0
   #isWriting = false
   /** Duration of the current write or installation. It is counted in ticks, so a process pause is no stall. */
   #stalledMs: number | undefined
@@ -32,6 +42,7 @@ export class Keeper {
     this.#member = member
     this.#peers = peers
     this.#hardState = member.raft.hardState
+    this.#writtenCommit = this.#hardState.commit
   }
 
   store(effects: Effects): void {
@@ -57,6 +68,7 @@ export class Keeper {
     const { settings, folder, store } = this.#member
     if (this.#backlogBytes >= settings.snapshotAfterBytes || folder.snapshots.isBloated(store))
       void this.snapshot()
+    if (!this.#isWriting) this.#writeCommitIfDue(tickMs)
     if (this.#stalledMs === undefined) return
     this.#stalledMs += tickMs
     if (this.#stalledMs > memberLimits.controlStallMaxMs.value)
@@ -112,8 +124,16 @@ export class Keeper {
     })
   }
 
+  /** A member that restarts without a quorum applies only what its journal calls committed. */
+  #writeCommitIfDue(tickMs: number): void {
+    this.#commitWaitMs -= tickMs
+    if (this.#commitWaitMs > 0 || this.#hardState.commit === this.#writtenCommit) return
+    this.#commitWaitMs = this.#member.settings.electionMs
+    this.store(HARD_STATE_ALONE)
+  }
+
   async #writeAll(signal: AbortSignal): Promise<void> {
-    const { folder, step } = this.#member
+    const { folder, settings, step } = this.#member
     while (this.#queue.length > 0 && !signal.aborted) {
       const nextInstall = this.#queue.findIndex(({ install }, i) => i > 0 && install !== undefined)
       const group = this.#queue.splice(0, nextInstall < 0 ? this.#queue.length : nextInstall)
@@ -124,6 +144,8 @@ export class Keeper {
       if (group.some(needsRecord)) {
         const entries = group.flatMap((effects) => effects.entries)
         await folder.journal.write({ hardState: this.#hardState, isRestart, entries })
+        this.#writtenCommit = this.#hardState.commit
+        this.#commitWaitMs = Math.max(this.#commitWaitMs, QUIET_ELECTIONS * settings.electionMs)
       }
       this.#stalledMs = undefined
       for (const { afterSync, receipt } of group) {
