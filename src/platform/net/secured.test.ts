@@ -80,6 +80,7 @@ function testAll(): void {
     readonly ends: readonly [host: TlsIdentity | undefined, caller: TlsIdentity | undefined]
     /** What each end logs. */
     readonly says: readonly [host: RegExp, caller: RegExp]
+    readonly code?: string
   }[] = [
     {
       name: 'an expired certificate of a caller',
@@ -121,13 +122,14 @@ function testAll(): void {
     {
       name: 'a host without TLS',
       ends: [undefined, caller],
+      code: 'net/unreachable',
       says: [
         /speaks TLS, and this process does not: give all processes of the cluster --tls-cert/,
         /no TLS with \S+: .*Do both ends have --tls-cert, --tls-key and --tls-ca\?/,
       ],
     },
   ]
-  for (const { name, ends, says } of cases)
+  for (const { name, ends, says, code = 'door/tls' } of cases)
     test(`${name} is one clear fault at each end`, async (t) => {
       const logged: string[] = []
       const refused = Promise.withResolvers<void>()
@@ -157,12 +159,34 @@ function testAll(): void {
       }
       await assert.rejects(greet, (thrown) => {
         assert.match(messageOf(thrown), says[1])
-        assert.equal((thrown as { code?: string }).code, 'door/tls')
+        assert.equal((thrown as { code?: string }).code, code)
         return true
       })
       await refused.promise
       assert.equal(logged.length, 1)
       assert.match(logged[0] as string, says[0])
+    })
+
+  const mishaps: Record<string, (socket: net.Socket) => void> = {
+    'is frozen': () => {},
+    'resets the connection': (socket) => socket.once('data', () => socket.resetAndDestroy()),
+    'closes the connection': (socket) => socket.once('data', () => socket.end()),
+    'ends before its word': (socket) =>
+      tls.createServer(host, (secured) => secured.end()).emit('connection', socket),
+    'freezes before its word': (socket) => tls.createServer(host).emit('connection', socket),
+  }
+  for (const [name, mishap] of Object.entries(mishaps))
+    test(`a host that ${name} in the handshake may be called again`, async (t) => {
+      const server = net.createServer((socket) => {
+        t.after(() => socket.destroy())
+        mishap(socket.on('error', () => {}))
+      })
+      t.after(() => server.close())
+      await once(server.listen(0, '127.0.0.1'), 'listening')
+      const address = `127.0.0.1:${(server.address() as net.AddressInfo).port}`
+      await assert.rejects(createTransport(caller).connect(address, { timeoutMs: 100 }), {
+        code: 'net/unreachable',
+      })
     })
 
   test('a caller is at the door before its handshake, and is cut off where that does not end', async (t) => {

@@ -43,7 +43,7 @@ export function callSecured(place: tls.ConnectionOptions, identity: TlsIdentity)
   return tls.connect({ ...place, ...identity, ...TERMS, checkServerIdentity: () => undefined })
 }
 
-/** Resolves when both ends have taken each other's certificate. @throws Fault door/tls */
+/** Resolves when both ends have taken each other's certificate. @throws Fault door/tls, net/unreachable */
 export function takeHost(connection: Connection, socket: tls.TLSSocket): Promise<void> {
   const { promise, resolve, reject } = Promise.withResolvers<void>()
   const taken = (): void => {
@@ -51,7 +51,7 @@ export function takeHost(connection: Connection, socket: tls.TLSSocket): Promise
     resolve()
   }
   const lost = (cause: unknown): void =>
-    reject(cause instanceof Fault ? cause : noTls(connection.peer, cause ?? 'the connection was closed'))
+    reject(cause instanceof Fault ? cause : failedCall(connection.peer, cause ?? 'the connection was closed'))
   hearWord(connection, socket, { taken, lost })
   return promise
 }
@@ -120,10 +120,23 @@ function reasonOf(code: string): string {
   return REASONS.get(code) ?? 'the CA of the cluster (--tls-ca) has not signed it'
 }
 
-/** The handshake failed before a certificate was judged. */
-export function noTls(peer: string, cause: unknown): Fault {
+/**
+ * The caller's handshake failed before a certificate was judged. A frozen, dying or full host causes a timeout, a
+ * reset or a close, so the caller may try again. A host without TLS closes too, so the message keeps its hint.
+ */
+export function failedCall(address: string, cause: unknown): Fault {
+  const fault = noTls(address, cause)
+  if (protocolErrorOf(cause) !== undefined) return fault
+  return new Fault('net/unreachable', fault.message, { address }, { cause })
+}
+
+function protocolErrorOf(cause: unknown): string | undefined {
   const { code } = cause as { readonly code?: unknown }
-  const why = typeof code === 'string' && code.startsWith('ERR_SSL') ? code : messageOf(cause)
+  return typeof code === 'string' && code.startsWith('ERR_SSL') ? code : undefined
+}
+
+function noTls(peer: string, cause: unknown): Fault {
+  const why = protocolErrorOf(cause) ?? messageOf(cause)
   const message = `no TLS with ${peer}: ${why}. Do both ends have --tls-cert, --tls-key and --tls-ca?`
   return new Fault('door/tls', message, { peer }, { cause })
 }

@@ -5,7 +5,7 @@ import { Fault, messageOf } from '#kernel/fault.ts'
 import type { Listener, Transport } from '#ports/net/transport.ts'
 import { accepted, createConnection, refuse } from './connection.ts'
 import { MessageStream } from './message-stream.ts'
-import { acceptSecured, callSecured, noTls, takeHost, type TlsIdentity } from './secured.ts'
+import { acceptSecured, callSecured, failedCall, takeHost, type TlsIdentity } from './secured.ts'
 
 /** A Unix socket that has not answered after this time counts as alive. */
 const STALE_PROBE_MS = 500
@@ -63,7 +63,7 @@ export function createTransport(identity?: TlsIdentity): Transport {
       let isReached = false
       socket.once('connect', () => (isReached = true))
       socket.once(secured === undefined ? 'connect' : 'secureConnect', () => resolve())
-      socket.once('error', (cause) => reject(isReached ? noTls(address, cause) : unreachable(address, cause)))
+      socket.once('error', (cause) => reject((isReached ? failedCall : unreachable)(address, cause)))
       try {
         await promise
         const connection = createConnection(socket, address, stream)
