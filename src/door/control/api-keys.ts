@@ -4,6 +4,7 @@ import type { Clock } from '#ports/clock.ts'
 import type { Control, Item } from '#ports/control/control.ts'
 import { type Logger, logTrouble } from '#ports/logger.ts'
 import { list, matching, oneOf, optional, record, whole } from '#wire/control/shape.ts'
+import { controlLimits } from './limits.ts'
 
 const KEYS = 'keys/'
 const RETRY_MS = 1_000
@@ -53,14 +54,14 @@ export function whatIsWrong(name: string, key: unknown): string | undefined {
 
 /** @throws Fault control/* */
 export async function addApiKey(control: Control, name: string, key: ApiKey): Promise<void> {
-  if (!(await put(control, name, { key, revision: 0 })))
+  if (!(await put(control, name, { key })))
     throw new Fault('control/conflict', `there is an API key "${name}" already: remove it first`)
 }
 
 /** Terms that are not named stay, and undefined removes a term. @throws Fault control/* */
 export async function changeApiKey(control: Control, name: string, changed: KeyTerms): Promise<void> {
-  const { value, revision } = await rowOf(control, name)
-  if (!(await put(control, name, { key: { ...parsed(value), ...changed }, revision })))
+  const old = await rowOf(control, name)
+  if (!(await put(control, name, { key: { ...parsed(old.value), ...changed }, old })))
     throw new Fault('control/conflict', `another operator has just changed the API key "${name}"`)
 }
 
@@ -124,13 +125,24 @@ async function rowOf(control: Control, name: string): Promise<Item> {
   return row
 }
 
-async function put(control: Control, name: string, row: { key: ApiKey; revision: number }): Promise<boolean> {
+async function put(control: Control, name: string, row: { key: ApiKey; old?: Item }): Promise<boolean> {
   const wrong = whatIsWrong(name, row.key)
   if (wrong !== undefined) throw new Fault('control/invalid', wrong)
-  const key = KEYS + name
-  const { kind } = await control.write(
-    [{ key, value: JSON.stringify(row.key) }],
-    [{ key, revision: row.revision }],
-  )
+  const [key, value] = [KEYS + name, JSON.stringify(row.key)]
+  if (value.length > (row.old?.value.length ?? 0)) await checkRoom(control, { key, value })
+  const { kind } = await control.write([{ key, value }], [{ key, revision: row.old?.revision ?? 0 }])
   return kind === 'done'
+}
+
+/** Gateways read the table as one list. Beyond the limits of a list, no change would reach them. */
+async function checkRoom(control: Control, row: Pick<Item, 'key' | 'value'>): Promise<void> {
+  const { controlListMax, controlListBytesMax, controlApiKeysPercent } = controlLimits
+  const rows = [...(await control.list(KEYS)).items.filter(({ key }) => key !== row.key), row]
+  const size = rows.reduce((sum, { key, value }) => sum + key.length + value.length, 0)
+  const share = Math.max(rows.length / controlListMax.value, size / controlListBytesMax.value)
+  if (share > controlApiKeysPercent.value / 100)
+    throw new Fault(
+      'control/too-many',
+      `the table of API keys is full (${rows.length} keys, ${size} bytes): remove keys, or shorten their terms`,
+    )
 }

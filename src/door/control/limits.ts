@@ -50,6 +50,12 @@ export const controlLimits = {
     what: 'keys and values of one list',
     over: 'refused (`control/too-many`)',
   },
+  controlApiKeysPercent: {
+    value: 99,
+    unit: 'percent',
+    what: 'the table of API keys, as a share of both limits of a list; the rest is for commands that run at once',
+    over: 'a new or longer API key is refused (`control/too-many`)',
+  },
   controlCallsMax: {
     value: 4_096,
     unit: 'calls',

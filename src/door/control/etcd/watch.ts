@@ -13,7 +13,7 @@ interface WatchParts {
   readonly clock: Clock
 }
 
-/** @throws Fault control/too-old, control/etcd */
+/** @throws Fault control/too-old, control/other-store, control/etcd */
 export async function* watchEtcd(
   { prefix, after }: { prefix: string; after: number },
   parts: WatchParts,
@@ -23,7 +23,7 @@ export async function* watchEtcd(
     const stop = new AbortController()
     const open = firstOf(signal, stop.signal)
     const broken = { isSo: false }
-    const probing = probe(prefix, parts, { open, broken }).then(() => stop.abort())
+    const probing = probe(prefix, parts, { open, broken, seen: () => after }).finally(() => stop.abort())
     try {
       const create_request = { ...rangeOf(prefix), start_revision: String(after + 1), progress_notify: true }
       for await (const answer of parts.api.stream('watch', { create_request }, open)) {
@@ -45,26 +45,37 @@ export async function* watchEtcd(
         throw new Fault('control/too-old', 'the watch is too far behind: list the keys again')
       if (!willPass(thrown)) throw thrown
       broken.isSo = true
-      await probing
+      if ((await probing) === 'wentBack')
+        throw new Fault(
+          'control/other-store',
+          `etcd has not reached the revision ${after} of this watch: it was restored or founded again`,
+        )
     } finally {
       stop.abort()
     }
   }
 }
 
-/** A member that is cut off or stopped keeps its streams open and silent. Resolves when it fails a read. */
+/**
+ * A member that is cut off or stopped keeps its streams open and silent. So does an etcd that is asked for a
+ * future revision. Resolves when a read fails, or shows an older revision than the watch has seen.
+ */
 async function probe(
   prefix: string,
   { api, clock }: WatchParts,
-  { open, broken }: { open: AbortSignal; broken: { isSo: boolean } },
-): Promise<void> {
+  { open, broken, seen }: { open: AbortSignal; broken: { isSo: boolean }; seen: () => number },
+): Promise<'wentBack' | 'ended'> {
   const { turn } = api
   try {
     do {
       await clock.sleep(PROBE_MS, open)
-      await api.call('kv/range', { key: toEtcd(prefix) }, PROBE_MS)
+      // The stream may bring newer revisions during the read.
+      const needed = seen()
+      const answer = await api.call('kv/range', { key: toEtcd(prefix) }, PROBE_MS)
+      if (Number(answer?.header?.revision) < needed) return 'wentBack'
     } while (api.turn === turn && !broken.isSo)
   } catch (thrown) {
     if (!open.aborted && !(thrown instanceof Fault)) throw thrown
   }
+  return 'ended'
 }

@@ -1,0 +1,56 @@
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import { addApiKey, changeApiKey, followApiKeys, listApiKeys, removeApiKey } from '#door/control/api-keys.ts'
+import { openEtcdControl } from '#door/control/etcd/client.ts'
+import type { EtcdGateway } from '#ports/control/etcd-gateway.ts'
+import { EtcdModel } from './etcd-model.ts'
+import { stage } from './testing/stage.ts'
+
+const KEY = { digest: `0x${'00'.repeat(32)}` }
+
+function onEtcd(t: TestContext) {
+  const { world, life } = stage(t)
+  const open = (gateway: EtcdGateway = new EtcdModel(world)) =>
+    openEtcdControl(
+      { timeoutMs: 3_000, attemptMs: 200, addresses: ['a'], namespace: 'd' },
+      { ...life, gateway },
+    )
+  return { world, life, open }
+}
+
+test('a follower of the API keys notices that etcd was restored from a backup', async (t) => {
+  const { world, life, open } = onEtcd(t)
+  const [first, restored] = [new EtcdModel(world), new EtcdModel(world)]
+  const [before, after] = [open(first), open(restored)]
+  for (const name of 'abcde') await addApiKey(before, name, KEY)
+  for (const name of 'ab') await addApiKey(after, name, KEY)
+  let [etcd, names] = [first, '']
+  const control = open({ post: (...call) => etcd.post(...call), close() {} })
+  const stop = new AbortController()
+  const following = followApiKeys(
+    (keys) => (names = [...keys.keys()].join('')),
+    { ...life, control },
+    stop.signal,
+  )
+  await life.clock.sleep(500)
+  assert.equal(names, 'abcde')
+  etcd = restored
+  first.trouble = 1
+  await removeApiKey(after, 'a')
+  await life.clock.sleep(4_000)
+  assert.equal(names, 'b')
+  stop.abort()
+  await Promise.allSettled([following])
+})
+
+test('no API key makes the table too long to be read', async (t) => {
+  const control = onEtcd(t).open()
+  const long = { ...KEY, allow: Array.from({ length: 200 }, () => 'x'.repeat(300)) }
+  for (let i = 0; i < 34; i++) await control.write([{ key: `keys/${i}`, value: JSON.stringify(long) }])
+  await assert.rejects(addApiKey(control, 'more', long), { code: 'control/too-many' })
+  await addApiKey(control, 'more', KEY)
+  await assert.rejects(changeApiKey(control, 'more', long), { code: 'control/too-many' })
+  await changeApiKey(control, '0', { allow: undefined })
+  await changeApiKey(control, 'more', long)
+  assert.equal((await listApiKeys(control, assert.fail)).size, 35)
+})
