@@ -1,0 +1,53 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { type RigMember, startControlRig } from './rig.ts'
+
+test('the commands of the control store, with the address of one member', async (t) => {
+  await using rig = await startControlRig('drover')
+  const [seed] = rig.members as [RigMember]
+  const flags = ['--control', seed.address, '--control-cache', rig.dir, '--control-timeout=60s']
+  const run = (...words: string[]) => DroverProcess.run('control', ...words, ...flags)
+  const said = async (...words: string[]): Promise<string> => {
+    const { code, output } = await run(...words)
+    assert.equal(code, 0, output)
+    return output
+  }
+
+  await t.test('set and delete heed their guards, and watch prints each change', async (t) => {
+    const revisionIn = (output: string): number => Number(/^revision (\d+)\n$/.exec(output)?.[1])
+    const written = revisionIn(await said('set', 'colour', 'blue', '--if-revision=0'))
+    const watch = new DroverProcess('control', 'watch', 'col', ...flags)
+    t.after(() => watch.kill('SIGKILL'))
+    void Promise.allSettled([watch.start()]) // it never says that it is ready
+    const printed = (count: number) =>
+      waitFor(`${count} lines`, 60_000, () => {
+        const lines = watch.log.split('\n').slice(0, -1)
+        return lines.length < count ? undefined : lines.map((line): unknown => JSON.parse(line))
+      })
+    const refused = await run('set', 'colour', 'red', '--if-revision=0')
+    assert.match(refused.output, /exists already/)
+    assert.equal(refused.code, 1)
+    await printed(1)
+    const deleted = revisionIn(await said('delete', 'colour', `--if-revision=${written}`))
+    assert.deepEqual(await printed(2), [
+      { key: 'colour', value: 'blue', revision: written },
+      { key: 'colour', value: null, revision: deleted },
+    ])
+    assert.equal(await watch.kill('SIGTERM'), 0)
+  })
+  await t.test('transfer, snapshot and remove say what they have done', async () => {
+    assert.equal(await said('transfer', '2'), 'the member 2 leads\n')
+    assert.match(await said('snapshot'), /^snapshot at index \d+\n\s*snapshot-\S+ +\d+ bytes/)
+    assert.deepEqual((await said('remove', '1')).match(/^\s*\d(?= .*(voter|leader))/gm)?.map(Number), [2, 3])
+  })
+  await t.test('members finds the store by the list on the disk when that one member is dead', async () => {
+    await seed.process.kill('SIGKILL')
+    const { members } = JSON.parse(await said('members', '--json')) as { members: { address: string }[] }
+    assert.deepEqual(
+      members.map(({ address }) => address),
+      rig.members.slice(1).map(({ address }) => address),
+    )
+  })
+})
