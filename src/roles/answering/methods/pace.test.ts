@@ -170,3 +170,11 @@ test('the read of one key goes aside if it may search a long history', async () 
   assert.equal(await heldMsOf('eth_getBalance', [who, old]), undefined)
   assert.ok(((await heldMsOf('eth_getBalance', [who, old], archive)) ?? assert.fail()) <= HELD_MS_MAX)
 })
+
+test('a call that needs a missing trie is forwarded from the answer thread, however long the history is', async () => {
+  const seeksAt = (): number => answeringLimits.historySeeksMax.value + 1
+  const noTrie = { seeksAt, proofsAt: () => undefined, trieRows: () => undefined }
+  const archive = { ...store, snapshot: () => ({ ...store.snapshot(), ...noTrie }) }
+  assert.equal(await heldMsOf('eth_getProof', [who, [], old], archive), undefined)
+  assert.equal(await heldMsOf('eth_simulateV1', [{ blockStateCalls: [{}] }, old], archive), undefined)
+})

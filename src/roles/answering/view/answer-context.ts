@@ -293,10 +293,11 @@ export function viewAt(context: AnswerContext, place: BlockPlace): StateView {
 }
 
 function viewOf(context: AnswerContext, number: number): StateView {
-  // No pace interrupts the read of one key.
-  if (number < context.head.head.number && context.snapshot.seeksAt(number) > SEEKS_MAX) context.leave?.()
-  const view = context.snapshot.stateAt(number)
-  const { missed } = context
+  const { snapshot, missed, leave } = context
+  // No pace interrupts the read of one key. The call leaves at its first read, because until then it may be forwarded.
+  if (leave !== undefined && number < context.head.head.number && snapshot.seeksAt(number) > SEEKS_MAX)
+    return { account: leave, slot: leave, code: leave, blockHash: leave }
+  const view = snapshot.stateAt(number)
   const place = missed && coldPlace(context)
   return place === undefined || missed === undefined ? view : new ColdView(view, place, missed)
 }
