@@ -1,6 +1,6 @@
 //! Calls of glibc and Linux that Node does not offer. They change latency and memory, never a result.
 use napi_derive::napi;
-use std::{ffi::c_int, fs::File, os::fd::AsRawFd, thread};
+use std::{ffi::c_int, fs::File, os::fd::AsRawFd};
 
 // malloc.h and fcntl.h
 const M_TRIM_THRESHOLD: c_int = -1;
@@ -25,31 +25,23 @@ pub fn limit_arena_blocks(bytes_max: i32) {
     }
 }
 
-/// Returns the free pages inside all arenas, in the background.
+/// Returns the free pages inside all arenas.
 #[napi]
 pub fn trim_arenas() {
     // SAFETY: it locks one arena at a time, and touches only free pages.
-    in_background(|| _ = unsafe { malloc_trim(0) });
+    unsafe { malloc_trim(0) };
 }
 
-/// Grows the table of file descriptors to `count` entries, in the background. The table never shrinks.
+/// Grows the table of file descriptors to `count` entries. The table never shrinks.
 /// Does nothing if `count` is over the limit of open files.
 #[napi]
 pub fn reserve_descriptors(count: i32) {
-    in_background(move || {
-        let Ok(file) = File::open("/") else { return };
-        // SAFETY: the copy takes a free descriptor, which nothing else knows.
-        unsafe {
-            let copy = fcntl(file.as_raw_fd(), F_DUPFD_CLOEXEC, count.saturating_sub(1));
-            if copy >= 0 {
-                close(copy);
-            }
+    let Ok(file) = File::open("/") else { return };
+    // SAFETY: the copy takes a free descriptor, which nothing else knows.
+    unsafe {
+        let copy = fcntl(file.as_raw_fd(), F_DUPFD_CLOEXEC, count.saturating_sub(1));
+        if copy >= 0 {
+            close(copy);
         }
-    });
-}
-
-/// Not in libuv's pool: a gateway lowers its priority, and other threads would wait for the locks that it holds.
-fn in_background(work: impl FnOnce() + Send + 'static) {
-    // If the system has no thread to spare, the work is left out.
-    _ = thread::Builder::new().spawn(work);
+    }
 }

@@ -6,11 +6,9 @@ import { returnFreedMemory } from '#platform/memory/allocator.ts'
 import { collectGarbage } from '#platform/memory/memory.ts'
 import { reserveDescriptors } from '#platform/process/descriptors.ts'
 import { openFilesMax, ownUse } from '#platform/process/use.ts'
-import { waitFor } from '#test/support/wait.ts'
 import { loadAddon } from './core.ts'
 
 const MIB = 1024 * 1024
-const PATIENCE_MS = 20_000
 const addon = loadAddon()
 const skip = addon === undefined && 'this platform has no native addon'
 
@@ -29,13 +27,14 @@ test('freed buffers between living ones go back to the system', { skip }, async 
   const keptBytes = ownUse().memoryBytes
 
   due.resolve()
+  await nextTurn()
 
-  const isReturned = () => keptBytes - ownUse().memoryBytes > 150 * MIB || undefined
-  await waitFor('150 of the 224 MiB to go back', PATIENCE_MS, isReturned)
+  const returnedMib = (keptBytes - ownUse().memoryBytes) / MIB
+  assert.ok(returnedMib > 150, `${returnedMib} of 224 MiB went back`)
   assert.equal(buffers.length, 32)
 })
 
-test('the table of descriptors has room for all connections before the first one', { skip }, async () => {
+test('the table of descriptors has room for all connections before the first one', { skip }, () => {
   assert.ok(addon !== undefined)
   const entries = () => Number(/^FDSize:\s+(\d+)/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1])
   const wanted = Math.min(20_000, openFilesMax())
@@ -43,5 +42,5 @@ test('the table of descriptors has room for all connections before the first one
 
   reserveDescriptors(addon)
 
-  await waitFor('the table to grow', PATIENCE_MS, () => entries() >= wanted || undefined)
+  assert.ok(entries() >= wanted)
 })

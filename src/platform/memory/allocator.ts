@@ -7,13 +7,15 @@ import type { Clock } from '#ports/clock.ts'
 /** Part of the native addon (`evm-core/native/src/process.rs`). */
 export interface Allocator {
   limitArenaBlocks(bytesMax: number): void
-  /** Works in a thread of its own. */
   trimArenas(): void
 }
 
 /** Above a frame or a block of mainnet, because a mapping of its own costs a page fault for each 4 KiB. */
 const ARENA_BLOCK_BYTES_MAX = 4 * 1024 * 1024
-/** A trim took 14 ms of another thread when it returned 75 MiB. */
+/**
+ * A trim took 14 ms when it returned 75 MiB. Another thread would not help: the trim holds the lock of this thread's
+ * arena.
+ */
 const TRIM_EVERY_MS = 5_000
 
 /** Runs until the signal is aborted. */

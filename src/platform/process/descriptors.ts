@@ -6,13 +6,13 @@ import { openFilesMax } from './use.ts'
 
 /** Part of the native addon (`evm-core/native/src/process.rs`). */
 export interface DescriptorTable {
-  /** Works in a thread of its own. */
   reserveDescriptors(count: number): void
 }
 
 /** Above the default limit of connections. An entry takes eight bytes of the kernel's memory. */
 const RESERVED_MAX = 32_768
 
+/** Stalls once, at the start. */
 export function reserveDescriptors(table: DescriptorTable): void {
   table.reserveDescriptors(Math.min(RESERVED_MAX, openFilesMax()))
 }
