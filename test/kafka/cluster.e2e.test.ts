@@ -9,6 +9,7 @@ import { exactReplicas, framesOf, grows, likeFromScratch } from '#test/cluster/j
 import { onFeed } from '#test/cluster/published.ts'
 import { leaderOf, openKafkaRig, rigNeeds } from '#test/cluster/rig.ts'
 import { leasesOn, overlapsIn, stallsOf, stallUnderLease } from '#test/cluster/windows.ts'
+import { waitFor } from '#test/support/wait.ts'
 
 const BLOCKS = 3
 const CLIENTS = 2
@@ -46,8 +47,11 @@ test('a cluster on Kafka', { ...rigNeeds('kafka'), timeout: 300_000 }, async (t)
     await step('continues without its leading master', async () => {
       const { master, name } = await leaderOf(rig)
       await master.kill('SIGKILL')
+      // A gateway that is behind grows by the dead master's blocks too, so the feed must show the takeover.
+      await waitFor('a block of the other master', WAIT_MS, async () =>
+        (await leaderOf(rig)).name === name ? undefined : true,
+      )
       await grows(gateway.url, BLOCKS)
-      assert.notEqual((await leaderOf(rig)).name, name)
       await master.start()
       await grows(gateway.url, BLOCKS)
     })

@@ -33,7 +33,6 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     ['a restart forgets the vote', 'state', 'vote: hardState.vote', 'vote: NO_MEMBER'],
     ['a vote leaves before its sync', 'state', "['voteReply', ", '['],
     ['an append is answered before its sync', 'state', "'appended', 'mismatch'", "'mismatch'"],
-    ['a candidate leads before its term is synced', 'election', ' || !role.votes.has(raft.options.id)', ''],
     [
       'a trial vote counts as a vote',
       'election',
@@ -162,6 +161,7 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
   tested('late snapshot', ['a snapshot drops matching entries', 'following', 'raft.log.has(mark)', 'false']),
   tested('just started', ['a restart forgets a lease', 'state', 'hardState.term > 0', 'false']),
   tested('earlier life', ['a vote for a lost log counts', 'election', '!log.has(body.last)', 'false']),
+  tested('its own vote', ['a candidate leads before its term is synced', 'election', ' || !role.votes.has(raft.options.id)', '']),
   tested('put back', ['the receipt of an old term counts', 'effects', ' || term !== raft.term', '']),
   tested('not campaign', ['an old membership campaigns', 'election', 'log.applied, log.commit', '0, 0']),
 ]

@@ -55,6 +55,16 @@ test('a vote for the longer log of an earlier life does not count', () => {
   assert.equal(raft.role.kind, 'leader')
 })
 
+test('a candidate with a majority waits for its own vote, which proves that its term is synced', () => {
+  const { raft, grant } = started()
+  step(raft, { kind: 'campaign' }, 0)
+  grant(2, 4)
+  grant(3, 4)
+  assert.equal(raft.role.kind, 'candidate')
+  grant(1, 4)
+  assert.equal(raft.role.kind, 'leader')
+})
+
 test('an entry that was replaced and put back is applied only after its last write', () => {
   const { raft, hear } = started()
   const put = (term: number, its: number, commit: number) =>
