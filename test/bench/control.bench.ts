@@ -35,16 +35,19 @@ export const bench: Bench = {
     for (const [work, connections, at] of CASES) {
       const what = work === 'write' ? work : `read ${work} at ${at}`
       if (!`${what} ${connections}`.includes(flags['only'] ?? '')) continue
-      const run = async (rig: ControlRig, until: LoadOrder['until']) => {
+      const run = async (rig: ControlRig, until: LoadOrder['until'], kind = work) => {
         const leader = await rig.leader()
         const { port } = rig.members.find((member) => (member === leader) === (at === 'leader')) ?? leader
         const report = await measure(
           load,
-          { ...loadOf(rig.engine, work), port, connections, until },
+          { ...loadOf(rig.engine, kind), port, connections, until },
           rig.members.map(({ process }) => process.pid ?? 0),
         )
         return { ...report, perSecond: report.requests / report.seconds }
       }
+      // With --only, no earlier case may have written the keys.
+      if (work !== 'write' && rows.length === 0)
+        for (const rig of [drover, etcd]) await run(rig, { seconds: 3 }, 'write')
       // Reads come last. Only one member works then, and it gets the core that the client does not use.
       if (work !== 'write')
         for (const { process } of [...drover.members, ...etcd.members]) pin(process.pid ?? 0, 1)

@@ -161,7 +161,12 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
   tested('late snapshot', ['a snapshot drops matching entries', 'following', 'raft.log.has(mark)', 'false']),
   tested('just started', ['a restart forgets a lease', 'state', 'hardState.term > 0', 'false']),
   tested('earlier life', ['a vote for a lost log counts', 'election', '!log.has(body.last)', 'false']),
-  tested('its own vote', ['a candidate leads before its term is synced', 'election', ' || !role.votes.has(raft.options.id)', '']),
+  tested('its own vote', [
+    'a candidate leads before its term is synced',
+    'election',
+    ' || !role.votes.has(raft.options.id)',
+    '',
+  ]),
   tested('put back', ['the receipt of an old term counts', 'effects', ' || term !== raft.term', '']),
   tested('not campaign', ['an old membership campaigns', 'election', 'log.applied, log.commit', '0, 0']),
 ]
