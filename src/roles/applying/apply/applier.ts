@@ -15,20 +15,15 @@
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
-import type { Clock } from '#ports/clock.ts'
-import type { Compress } from '#ports/compress.ts'
-import type { Logger } from '#ports/logger.ts'
 import type { Horizon } from '#ports/options.ts'
 import type { LogRecord } from '#ports/record-log/record-log.ts'
 import type { Dispute, FeedEffect, WholeFrame } from '#protocol/feed/effects.ts'
 import type { FeedHeads, FeedMachine } from '#protocol/feed/machine.ts'
 import type { RecordBody } from '#protocol/feed/frames/records.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { Store, StoreWriter } from '#state/store.ts'
+import type { StoreWriter } from '#state/store.ts'
 import { decodeRecord } from '#wire/record.ts'
 import { createAlarmLog } from '#roles/applying/switch/alarm-log.ts'
-import type { ApplierMetrics } from '#roles/applying/metrics.ts'
-import type { Board } from '#state/progress/board.ts'
 import type { Verify } from '#wire/frame-check.ts'
 import { PASSED_HEADS_MAX } from '#wire/link-head.ts'
 import { PendingSwitch } from '#roles/applying/switch/pending-switch.ts'
@@ -39,7 +34,7 @@ import type { SideShelf } from '#roles/applying/shelf/side-shelf.ts'
 import type { StartingPoint } from './starting-point.ts'
 import { tellSwitch } from '#roles/applying/switch/switch-log.ts'
 import { type Restart, restartAfter, restartStore } from '#roles/applying/switch/restart.ts'
-import { type Made, SwitchWriter, type SwitchWriterOptions } from './switch-writer.ts'
+import { type Made, SwitchWriter, type SwitchWriterOptions, type SwitchWriterParts } from './switch-writer.ts'
 import { Tidying } from './tidying.ts'
 import { WholeFrames } from '#roles/applying/shelf/whole-frames.ts'
 import { UntoldMoves } from '#roles/applying/switch/untold-moves.ts'
@@ -57,13 +52,7 @@ export interface ApplierOptions extends SwitchWriterOptions {
   readonly verify: Verify
 }
 
-export interface ApplierParts {
-  readonly store: Store
-  readonly board: Board
-  readonly compress: Compress
-  readonly clock: Clock
-  readonly log: Logger
-  readonly metrics: ApplierMetrics
+export interface ApplierParts extends Omit<SwitchWriterParts, 'frames'> {
   readonly forks?: ToldForks | undefined
   /**
    * Tells the answer threads that something changed, the heads that were decided since the last call, and the

@@ -34,7 +34,7 @@ export interface SwitchWriterOptions {
   readonly commitRowsMax?: number
 }
 
-interface SwitchWriterParts {
+export interface SwitchWriterParts {
   readonly store: Store
   readonly board: Board
   readonly compress: Compress
