@@ -70,6 +70,7 @@ export async function logChanges(
     blocks.push(
       ...toldOf(way).blocks.filter(({ block }) => block.number >= fromBlock && block.number <= toBlock),
     )
+    const { position } = end
     end = next
     if (blocks.length < BLOCKS_AT_ONCE && next !== route.at(-1)) continue
     for (; blocks.length > 0; blocks = blocks.slice(BLOCKS_AT_ONCE)) {
@@ -80,6 +81,10 @@ export async function logChanges(
       if (lists === undefined) return undefined
       texts.push(...lists)
       characters += lists.reduce((sum, { length }) => sum + length, 0)
+      // One way may have thousands of blocks, such as those from before this gateway's start.
+      const last = blocks.length > BLOCKS_AT_ONCE ? blocks[BLOCKS_AT_ONCE - 1] : undefined
+      if (characters > ANSWER_CHARACTERS_MAX && last?.isRemoved === false)
+        return { texts, end: { position, head: last.block } }
     }
     if (characters > ANSWER_CHARACTERS_MAX) break
   }

@@ -18,11 +18,20 @@ export function createServedHeads(): ServedHeads {
   let heads: ServedPlace[] = []
   const behind = ({ position }: ServedPlace): number =>
     heads.findLastIndex((one) => one.position <= position) + 1
+  /** Another front counts its own switches, and may serve another feed. Its positions mean nothing here. */
+  const firstAfter = (place: ServedPlace): number => {
+    const { number, hash } = place.head
+    const at = behind(place)
+    const [before, next] = [heads[at - 1]?.head, heads[at]?.head]
+    const fits =
+      before?.hash === hash || ((before?.number ?? 0) <= number && number <= (next?.number ?? number))
+    return fits ? at : heads.findLastIndex(({ head }) => head.number <= number) + 1
+  }
   return {
     served({ position, head }) {
       heads.push({ position, head })
       if (heads.length > 2 * KEPT_MAX) heads = heads.slice(-KEPT_MAX) // seldom, because it copies them all
     },
-    after: (place, until) => heads.slice(behind(place), behind(until)),
+    after: (place, until) => heads.slice(firstAfter(place), behind(until)),
   }
 }

@@ -1,0 +1,67 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createWays } from '#events/ways.ts'
+import { fromUtf8 } from '#kernel/bytes.ts'
+import { indexOf } from '#protocol/head/grants/messages.ts'
+import type { ServedPlace } from '#protocol/subscriptions/served-move.ts'
+import { gatewayLimits } from '#roles/gateway/limits.ts'
+import { block, headAt } from '#roles/gateway/testing/stub-replica.ts'
+import { resultText } from '#rpc/errors.ts'
+import { logChanges } from './changes.ts'
+import { createServedHeads } from './served-heads.ts'
+
+const numbers = (first: number, last: number): number[] =>
+  Array.from({ length: last - first + 1 }, (_, i) => first + i)
+
+const placeAt = (number: number, switches = 0) => headAt(indexOf(switches, number), block(number))
+
+/** A poll at a gateway that has served these heads. It gives the numbers of blocks, removed ones negative. */
+function gatewayWith(served: readonly ReturnType<typeof placeAt>[], logCharacters = 0) {
+  const heads = createServedHeads()
+  for (const head of served) heads.served(head)
+  const ways = createWays({ parentOf: async ({ number }) => block(number - 1) })
+  const data = 'f'.repeat(logCharacters)
+  const ask = async (body: Uint8Array) => ({
+    batch: true,
+    items: (JSON.parse(fromUtf8(body)) as { params: [{ blockHash: string }] }[]).map(({ params }) => ({
+      kind: 'answered' as const,
+      json: resultText('1', `[{"n":${Number(params[0].blockHash) >> 4},"removed":false,"data":"${data}"}]`),
+    })),
+  })
+  return async (from: ServedPlace) => {
+    const changes = await logChanges(
+      { from, until: served.at(-1) as ServedPlace },
+      { wishes: {}, bounds: { fromBlock: 0, toBlock: Infinity } },
+      { heads, events: { way: ways.missed }, ask },
+      new AbortController(),
+    )
+    assert.ok(changes)
+    const logs = changes.texts.map((text) => JSON.parse(text) as { n: number; removed: boolean })
+    return { told: logs.map(({ n, removed }) => (removed ? -n : n)), end: changes.end }
+  }
+}
+
+for (const [before, now] of [
+  [1, 0],
+  [0, 1],
+] as const)
+  test(`a filter from a front with ${before} switches goes on at a gateway that counts ${now}`, async () => {
+    const poll = gatewayWith(numbers(100, 105).map((number) => placeAt(number, now)))
+    assert.deepEqual((await poll(placeAt(103, before))).told, [104, 105])
+    assert.deepEqual((await poll(placeAt(106, before))).told, [])
+  })
+
+test('a filter hears at once that the head has stepped down', async () => {
+  const poll = gatewayWith([placeAt(104), placeAt(105), headAt(106, block(103))])
+  assert.deepEqual((await poll(placeAt(105))).told, [-104, -105])
+})
+
+test('the logs of the blocks from before the start of a gateway come in parts, which any gateway continues', async () => {
+  const logCharacters = gatewayLimits.filterChangesBytesMax.value / 64
+  const first = await gatewayWith([placeAt(300)], logCharacters)(placeAt(100))
+  assert.deepEqual(first.told, numbers(101, 164))
+  for (const served of [[300], numbers(90, 300)]) {
+    const rest = await gatewayWith(served.map((number) => placeAt(number)))(first.end)
+    assert.deepEqual(rest.told, numbers(165, 300))
+  }
+})
