@@ -221,6 +221,25 @@ test('when the masters of the served feed die, the other feed is served', async 
   assert.deepEqual([stage.counts.switches, stage.counts.refusals], [1, 0])
 })
 
+test('a feed that moves but falls behind is left, and one that is always a moment late is not', async () => {
+  const { stage, feeds, run, third } = await rig({ failoverMs: 3 * GRANT_MS })
+  const [served] = feeds
+  const heads = [served.head]
+  served.isStopped = true
+  const follow = async (pick: () => typeof served.head | undefined): Promise<void> => {
+    for (let i = 0; i < 12; i++) {
+      await run(0.25)
+      heads.push(stage.chain.headAt((heads.at(-1)?.position ?? 0) + 1))
+      served.head = pick() ?? served.head
+    }
+  }
+  await follow(() => heads.splice(0, heads.length - 1).at(-1))
+  assert.equal(stage.counts.switches, 0)
+  let turns = 0
+  for (let i = 0; i < 3; i++) await follow(() => (turns++ % 3 === 0 ? heads.shift() : undefined))
+  assert.equal(third.front?.served()?.feed, 'herd/2')
+})
+
 test('a feed of another chain is served only by force', async () => {
   const { stage, feeds, run, pass, done, stored } = await rig()
   for (const feed of [...feeds, stage.addFeed(stage.chain.foreignHead())]) feed.isStopped = true

@@ -35,7 +35,7 @@ export const frontOptions = {
     type: 'duration',
     default: '5s',
     min: 0,
-    help: 'another feed is served when the served one has stood behind it, or has had no replica, for so long (0s: never)',
+    help: 'another feed is served when the served one is so far behind it, or has had no replica for so long (0s: never)',
   },
   switchFrom: {
     flag: 'switch-from',

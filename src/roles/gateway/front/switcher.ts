@@ -1,8 +1,8 @@
 /**
- * The coordinator's choice of a feed: on an operator's order, or when the served feed has stopped. The served head
- * stands still while a replica of the other feed is asked whether its chain has the served blocks.
+ * The coordinator's choice of a feed: on an operator's order, or when the served feed has fallen behind. The
+ * served head stands still while a replica of the other feed is asked whether its chain has the served blocks.
  */
-import { type BlockHash, type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { SWITCHED, type SwitchOrder } from '#door/control/front.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
@@ -55,7 +55,8 @@ export class Switcher {
   /** The lease of the last forced order. Force also works on the served feed, which may have been begun again. */
   #forced: string | undefined
   #waitsSinceMs = -Infinity
-  #stopped: { readonly at: BlockRef; readonly sinceMs: number } | undefined
+  /** The served feed has not reached this block number, which another feed had at that time. */
+  #behind: { readonly number: number; readonly sinceMs: number } | undefined
 
   constructor(state: Coordinator, settings: FrontSettings, parts: SwitcherParts) {
     this.#state = state
@@ -128,17 +129,18 @@ export class Switcher {
     const better = this.#candidates().filter(
       (to) => mine.has(to.feed) && isBetter(to.head.number) && objectionByNumbers(served, to) === undefined,
     )
-    const isBetterElsewhere = [...this.#linked.values()].flat().some(({ feed, head }) => {
+    const elsewhere = [...this.#linked.values()].flat().filter(({ feed, head }) => {
       const beatsOwn = better.every((to) => feed === served.feed && head >= to.head.number)
       return !mine.has(feed) && head >= served.head.number && isBetter(head) && beatsOwn
     })
     // A feed that has lost a part of the chain may still move, and be ahead of the others for moments.
-    const isWell = mine.has(served.feed) && better.length === 0 && !isBetterElsewhere
-    if (failoverMs === 0 || isWell) this.#stopped = undefined
-    else if (this.#stopped === undefined || (mine.has(served.feed) && !sameBlock(this.#stopped.at, own.head)))
-      this.#stopped = { at: own.head, sinceMs: clock.nowMs() }
-    if (this.#stopped === undefined || clock.nowMs() < this.#stopped.sinceMs + failoverMs) return
-    if (isBetterElsewhere) this.lacksFeed = true
+    const ahead = [...better.map((to) => to.head.number), ...elsewhere.map(({ head }) => head)]
+    const isWhole = mine.has(served.feed)
+    if (failoverMs === 0 || (isWhole && ahead.length === 0)) this.#behind = undefined
+    else if (this.#behind === undefined || (isWhole && own.head.number >= this.#behind.number))
+      this.#behind = { number: Math.max(0, ...ahead), sinceMs: clock.nowMs() }
+    if (this.#behind === undefined || clock.nowMs() < this.#behind.sinceMs + failoverMs) return
+    if (elsewhere.length > 0) this.lacksFeed = true
     else if (better.length > 0) this.#compare(served, anyOf(better, random))
   }
 
@@ -193,7 +195,7 @@ export class Switcher {
     })
     metrics.switches.add(1)
     this.#waitsSinceMs = -Infinity
-    this.#stopped = undefined
+    this.#behind = undefined
   }
 }
 
