@@ -2,10 +2,10 @@
 import type { LimitTable } from '#kernel/limit.ts'
 
 export const proofLimits = {
-  proofRoundsMax: {
+  proofVainRoundsMax: {
     value: 16,
     unit: 'attempts',
-    what: 'times that the execution client is asked for more proofs for one block',
+    what: 'times that the execution client is asked again for the same proofs of one block',
     over: 'the block is tried again from the beginning',
   },
   proofTimeMaxMs: {

@@ -1,4 +1,7 @@
-/** Lets the executor run a block again and again, each time with the state that it lacked before. */
+/**
+ * Lets the executor run a block again and again, each time with the state that it lacked before. A key that depends on
+ * another key's value takes a round of its own. So only rounds without progress are counted, and time limits the others.
+ */
 import type { MissingState } from '#evm/rounds/guessed-state.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
@@ -6,7 +9,7 @@ import type { Logger } from '#ports/logger.ts'
 import type { Executed, ExecutorDoor, ToExecute } from '#roles/master/execute/messages.ts'
 import { proofLimits } from '#roles/master/proof-limits.ts'
 
-const ROUNDS_MAX = proofLimits.proofRoundsMax.value
+const VAIN_ROUNDS_MAX = proofLimits.proofVainRoundsMax.value
 const TIME_MAX_MS = proofLimits.proofTimeMaxMs.value
 
 export interface RoundParts {
@@ -24,17 +27,27 @@ export async function inRounds(
   const { number } = fetched.block.header
   const endMs = clock.nowMs() + TIME_MAX_MS
   let asked = fetched
-  for (let round = 1; round <= ROUNDS_MAX && clock.nowMs() < endMs; round++) {
+  let lacked = ''
+  for (let round = 1, vain = 0; vain < VAIN_ROUNDS_MAX && clock.nowMs() < endMs; round++) {
     const outcome = await executor.ask('execute', asked)
     if (!('missing' in outcome)) {
       log.debug('a block has all its state', { block: number, rounds: round })
       return outcome
     }
+    const lacks = textOf(outcome.missing)
+    if (lacks === lacked) vain++
+    lacked = lacks
     asked = await more(asked, outcome.missing)
   }
   throw new Fault(
     'master/client-timeout',
-    `the execution client did not give all state that block ${number} reads within ${ROUNDS_MAX} rounds and ${TIME_MAX_MS} ms: give its socket (--client ipc:PATH), or start geth with --http.api eth,net,web3,debug`,
+    `the execution client did not give all state that block ${number} reads within ${TIME_MAX_MS} ms, or in ${VAIN_ROUNDS_MAX} attempts for the same keys: give its socket (--client ipc:PATH), or start geth with --http.api eth,net,web3,debug`,
     { block: number },
+  )
+}
+
+function textOf(missing: MissingState): string {
+  return JSON.stringify(missing, (_, value) =>
+    value instanceof Map || value instanceof Set ? [...value] : value,
   )
 }
