@@ -15,7 +15,7 @@ import { fetchListedKeys, type ListingClient } from './proofs/listed-keys.ts'
 import { type ProofParts, proofsWay } from './proofs/proofs-way.ts'
 import { wordWay } from './proofs/word-way.ts'
 import type { Way } from './source.ts'
-import { noWitness, witnessWay } from './witness.ts'
+import { witnessWay } from './witness.ts'
 
 export interface WayParts extends ProofParts {
   /** A connection of its own for witnesses, so that no light call waits behind megabytes. */
@@ -70,7 +70,10 @@ async function whyNoWitness(client: ExecutionClient, heavy: ExecutionClient): Pr
     return outcome.error.message
   // The method is there. The genesis has no parent, so it has no witness.
   if (head.number === 0 || outcome.error.code === CODE.tooLarge) return undefined
-  throw noWitness(outcome.error)
+  const { error } = outcome
+  throw new Fault('master/client-error', `the execution client gave no witness: ${error.message}`, {
+    ...error,
+  })
 }
 
 /** Undefined if its proofs lead to the state root of its newest block. */

@@ -162,21 +162,21 @@ test('a client without witnesses gives proofs, if they lead to the state root of
   })
 })
 
-for (const trouble of ['large', 'slow'])
-  test(`a block whose witness is too ${trouble} comes with proofs`, async () => {
-    let isLate = false
+for (const trouble of ['too large', 'too slow', 'refused'])
+  test(`a block whose witness is ${trouble} comes with proofs`, async () => {
+    let now = 'too large'
     const proof = { accountProof: [ROOT_NODE], storageProof: [], codeHash: `0x${'00'.repeat(32)}` }
-    const tooLarge = (): RpcOutcome => {
-      if (isLate) throw new Fault('master/client-timeout', 'no answer')
-      return { error: { code: -32003, message: 'response too large' } }
+    const noWitness = (): RpcOutcome => {
+      if (now === 'too slow') throw new Fault('master/client-timeout', 'no answer')
+      return now === 'refused' ? noMethod() : { error: { code: -32003, message: 'response too large' } }
     }
     const client = living(
       { head: 5 },
-      { debug_executionWitness: tooLarge, eth_getProof: () => ({ result: proof }) },
+      { debug_executionWitness: noWitness, eth_getProof: () => ({ result: proof }) },
     )
     const chain = await opened(client)
     assert.equal(chain.source, 'witness')
-    isLate = trouble === 'slow'
+    now = trouble
     const fetched = await chain.fetch(client.headers[5]?.hash ?? assert.fail())
     assert(typeof fetched === 'object')
     assert.equal(fetched.source, 'proofs')
@@ -230,6 +230,15 @@ test('a block comes with its witness, and one whose state is gone is a gap', asy
   assert.deepEqual(fetched.witness, { state: [Uint8Array.of(0x80)], codes: [Uint8Array.of(0)], headers: [] })
   assert.equal(await chain.fetch(hash(173)), 'gap')
   assert.equal(await chain.fetch(`0x${'ab'.repeat(32)}` as BlockHash), undefined)
+})
+
+test('an archive that has old values without their tries has a gap too', async () => {
+  const eth_capabilities = () => ({
+    result: { state: { oldestBlock: '0x0' }, stateproofs: { oldestBlock: '0xad' } }, // 173
+  })
+  const client = living({ head: 300, finalized: 100 }, { eth_capabilities })
+  assert.equal(await (await opened(client)).fetch(client.headers[173]?.hash ?? assert.fail()), 'gap')
+  assert.equal((await newFeed(client)).base.number, 236)
 })
 
 test('a client that was upgraded tells a new fork with the next block, also one that is too new for this release', async () => {

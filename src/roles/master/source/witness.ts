@@ -5,26 +5,29 @@
  * do not prove that an account is absent.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { Fault } from '#kernel/fault.ts'
-import type { Logger } from '#ports/logger.ts'
+import { type Logger, logTrouble } from '#ports/logger.ts'
 import { CODE } from '#rpc/errors.ts'
-import { isTimeout, type RpcError } from '#roles/master/client/calls.ts'
+import { isTimeout } from '#roles/master/client/calls.ts'
 import type { ExecutionClient } from '#roles/master/client/client.ts'
 import { fetchBlock } from '#roles/master/client/fetch.ts'
 import { fetchWitness } from '#roles/master/client/fetch-witness.ts'
 import { executeWhole } from '#roles/master/execute/messages.ts'
-import { orGap } from './kept-states.ts'
+import { isGap } from './kept-states.ts'
 import type { Way } from './source.ts'
 
 export interface WitnessParts {
   /** A connection of its own for witnesses, so that no light call waits behind megabytes. */
   readonly heavy: ExecutionClient
-  /** For blocks whose witness is too large, too slow or incomplete. */
+  /** For blocks whose witness is refused, too large, too slow or incomplete. */
   readonly proofs: Way
   readonly log: Logger
 }
 
 export function witnessWay(client: ExecutionClient, { heavy, proofs, log }: WitnessParts): Way {
+  const noWitness = logTrouble(log, {
+    says: 'the client gives no witness of a block: the block is proven by eth_getProof',
+    over: 'the client gives witnesses again',
+  })
   return {
     source: 'witness',
     async fetch(hash: BlockHash) {
@@ -34,14 +37,14 @@ export function witnessWay(client: ExecutionClient, { heavy, proofs, log }: Witn
       })
       const [block, outcome] = await Promise.all([fetchBlock(client, hash), witnessing])
       if (block === undefined) return undefined
-      if (outcome !== undefined && 'witness' in outcome) return { block, witness: outcome.witness }
-      if (outcome === undefined || outcome.error.code === CODE.tooLarge) {
-        log.warn('the witness of a block is too large or too slow: the block is proven by eth_getProof', {
-          block: block.header.number,
-        })
-        return proofs.fetch(hash)
+      if (outcome !== undefined && 'witness' in outcome) {
+        noWitness.over()
+        return { block, witness: outcome.witness }
       }
-      return orGap(block.header.number, client, () => Promise.reject(noWitness(outcome.error)))
+      const isRefused = outcome !== undefined && outcome.error.code !== CODE.tooLarge
+      if (isRefused && (await isGap(block.header.number, client))) return 'gap'
+      noWitness.met({ block: block.header.number, reason: outcome?.error.message ?? 'it is too slow' })
+      return proofs.fetch(hash)
     },
     async execute(fetched, executor) {
       if (fetched.source !== undefined) return proofs.execute(fetched, executor)
@@ -52,10 +55,4 @@ export function witnessWay(client: ExecutionClient, { heavy, proofs, log }: Witn
       return proofs.execute({ ...fetched, source: 'proofs' }, executor)
     },
   }
-}
-
-export function noWitness(error: RpcError): Fault {
-  return new Fault('master/client-error', `the execution client gave no witness: ${error.message}`, {
-    ...error,
-  })
 }
