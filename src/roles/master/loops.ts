@@ -4,7 +4,7 @@
  * reorganisation, a broken subscription).
  */
 import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
-import { faultCode, messageOf } from '#kernel/fault.ts'
+import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import { logTrouble } from '#ports/logger.ts'
 import type { Beat } from '#protocol/feed/frames/records.ts'
 import type { BlockTime } from './block-time.ts'
@@ -40,11 +40,19 @@ export async function followHeads(
     // On a quiet chain no attempt may follow a failure. A much later failure is then a new one.
     const sinceMs = failing && clock.nowMs() - failing.lastMs < TROUBLE_MS_MAX ? failing.sinceMs : undefined
     failing = undefined
+    const failed = (): void => {
+      failing = { sinceMs: sinceMs ?? clock.nowMs(), lastMs: clock.nowMs() }
+      if (failing.lastMs - failing.sinceMs < TROUBLE_MS_MAX) return
+      session.settledHead = undefined // so that the same head makes it `serving` again
+      setPhase(session, 'syncing')
+    }
     try {
       const latest = await fetchHead(client)
+      if (latest === undefined)
+        throw new Fault('master/client-error', 'the execution client has no newest block')
       target = latest
       const settled = session.settledHead
-      if (latest === undefined || (settled !== undefined && sameBlock(latest, settled))) continue
+      if (settled !== undefined && sameBlock(latest, settled)) continue
       blockTime.headArrived(clock.nowMs(), latest)
       metrics.clientHead.set(latest.number)
       session.clientHead = latest
@@ -53,7 +61,10 @@ export async function followHeads(
       const known = await lastKnownBlock(session, latest)
       const reached = await walk.advance(known, signal)
       const outcome = reached === 'reached' && known !== latest ? 'refused' : reached
-      if (outcome === 'left') continue // the client went elsewhere meanwhile: the poll sees another head
+      if (outcome === 'left') {
+        failed() // usually the client went elsewhere meanwhile, but one that syncs anew stays there for hours
+        continue
+      }
       if (outcome === 'gap' || outcome === 'held') {
         setPhase(session, 'syncing') // so that no peer waits for this master
         continue
@@ -67,10 +78,7 @@ export async function followHeads(
       if (!isClientTrouble(thrown)) throw thrown
       if (faultCode(thrown) !== 'master/client-garbled') {
         trouble.met({ reason: messageOf(thrown) })
-        failing = { sinceMs: sinceMs ?? clock.nowMs(), lastMs: clock.nowMs() }
-        if (failing.lastMs - failing.sinceMs < TROUBLE_MS_MAX) continue
-        session.settledHead = undefined // so that the same head makes it `serving` again
-        setPhase(session, 'syncing')
+        failed()
         continue
       }
       // A block that cannot be decoded stays so (anvil's impersonated transactions have no signature): wait for another head.
@@ -129,7 +137,7 @@ export async function poll(
       const [head, safe, finalized] = await Promise.all(
         ['latest', 'safe', 'finalized'].map((tag) => fetchRef(client, tag)),
       )
-      if (head !== undefined && (session.settledHead === undefined || !sameBlock(head, session.settledHead)))
+      if (head === undefined || session.settledHead === undefined || !sameBlock(head, session.settledHead))
         session.news.ring()
       if (!session.isForDevelopment || isOutOfReach(finalized, head)) {
         publisher.marks(safe, finalized)
