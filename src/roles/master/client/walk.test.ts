@@ -92,3 +92,17 @@ test('a near head on a branch from below the remembered chain is refused, and th
     'refused',
   )
 })
+
+test('a client far ahead that refuses calls for a while is not taken for a foreign chain', async () => {
+  const nothing = () => assert.fail('nothing is executed or named')
+  const hashAt = async (_: 'hashAt', { number }: BlockRef) => refAt(number).hash
+  const walk = createWalk(refAt(502), {
+    client: {
+      ask: async () => ({ error: { code: -32005, message: 'rate limit' } }),
+    } as unknown as ExecutionClient,
+    executor: { ask: hashAt } as unknown as ExecutorDoor,
+    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  assert.equal(await walk.advance(refAt(2_000), new AbortController().signal), 'left')
+})

@@ -116,9 +116,14 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
 
   const byNumbers = async (target: BlockRef): Promise<Found> => {
     let ancestor = own.number
-    while (
-      (await fetchRef(client, ancestor))?.hash !== (await executor.ask('hashAt', { number: ancestor }))
-    ) {
+    for (;;) {
+      const theirs = await fetchRef(client, ancestor)
+      // A block that the client refuses or lacks is no sign of another branch.
+      if (theirs === undefined) {
+        orphaned.met({ head: describeBlock(target), missing: ancestor, own: describeBlock(own) })
+        return 'left'
+      }
+      if (await isOwn(theirs)) break
       if (ancestor === 0 || own.number - ancestor >= WALK_BLOCKS_MAX) throw foreignChain(target, own)
       ancestor--
     }
