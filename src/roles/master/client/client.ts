@@ -6,6 +6,7 @@
  */
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import { withoutSecrets } from '#kernel/shown-url.ts'
+import { orAborted } from '#ports/abort.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { HttpClient } from '#ports/net/http.ts'
 import type { Logger } from '#ports/logger.ts'
@@ -157,15 +158,14 @@ async function listen(
     signal,
   }: { readonly url: string; readonly onNews: () => void; readonly signal: AbortSignal },
 ): Promise<void> {
-  const { promise: ended, resolve: end, reject: fail } = Promise.withResolvers<void>()
+  const { promise: ended, reject: fail } = Promise.withResolvers<never>()
   connection.onLost((cause) => fail(lost(url, cause)))
   connection.onMessage((text) => (notificationIn(text) ? onNews() : calls.receive(text)))
-  signal.addEventListener('abort', () => end(), { once: true })
-  const subscribed = await Promise.race([ended, calls.ask('eth_subscribe', ['newHeads'])])
+  const subscribed = await orAborted(Promise.race([ended, calls.ask('eth_subscribe', ['newHeads'])]), signal)
   if (subscribed !== undefined && 'error' in subscribed)
     throw new Fault('master/no-heads', `${url} gives no new heads: ${subscribed.error.message}`, {})
   onNews()
-  await ended
+  await orAborted(ended, signal)
 }
 
 /**

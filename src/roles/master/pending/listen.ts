@@ -5,6 +5,7 @@
 import type { Hex } from '#kernel/bytes.ts'
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import { withoutSecrets } from '#kernel/shown-url.ts'
+import { orAborted } from '#ports/abort.ts'
 import { createCalls, notificationIn } from '#roles/master/client/calls.ts'
 import {
   type ClientCollaborators,
@@ -66,10 +67,9 @@ async function subscribe(
     timeoutMs: limits.CONNECT_TIMEOUT_MS,
     messageBytesMax: limits.RESPONSE_BYTES_MAX,
   })
-  const { promise: ended, resolve: end, reject: fail } = Promise.withResolvers<void>()
+  const { promise: ended, reject: fail } = Promise.withResolvers<never>()
   try {
     if (signal.aborted) return
-    signal.addEventListener('abort', () => end(), { once: true })
     connection.onLost((cause) =>
       fail(new Fault('master/client-lost', `the connection to ${shown} is lost: ${messageOf(cause)}`)),
     )
@@ -79,14 +79,15 @@ async function subscribe(
       if (hash === undefined) calls.receive(text)
       else events.announced(hash)
     })
-    const subscribed = await Promise.race([ended, calls.ask('eth_subscribe', ['newPendingTransactions'])])
+    const asked = calls.ask('eth_subscribe', ['newPendingTransactions'])
+    const subscribed = await orAborted(Promise.race([ended, asked]), signal)
     if (subscribed !== undefined && 'error' in subscribed)
       throw new Fault(
         'master/no-pending',
         `${shown} tells no pending transactions: ${subscribed.error.message}`,
       )
     events.begun()
-    await ended
+    await orAborted(ended, signal)
   } finally {
     connection.close()
   }
