@@ -1,7 +1,8 @@
 /**
  * A paying client reads balances from a gateway with API keys, while another process attacks that gateway. None of its
- * requests may fail. Its p99 under each attack is printed beside that of the quiet times before and after. In a full run
- * that ratio may be at most 2, which needs a machine without other work.
+ * requests may fail. Its p99 under each attack is divided by that of the quiet times before and after. One pause of a
+ * virtual machine can decide such a ratio, so the attacks come in rounds. In a full run the median of an attack's ratios
+ * may be at most 2, which needs a machine without other work.
  */
 import { spawnSync } from 'node:child_process'
 import { once } from 'node:events'
@@ -10,6 +11,7 @@ import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { median } from '#test/bench/load.ts'
 import { cpuSeconds, endProcess, nextMessage, spawnNode } from '#test/bench/pinned-process.ts'
 import { startTokenChain } from '#test/clients/token-chain.ts'
 import { UNCACHED } from '#test/support/cluster.ts'
@@ -31,14 +33,17 @@ const REQUESTS_PER_CONNECTION = 200
 const ANSWER_MS_MAX = 10_000
 const SETTLE_MS = 1_000
 const RATIO_BAR = 2
+/** The quiet times before and after an attack are together as long as the attack. */
+const QUIET_SHARE = 0.5
 
 export const fire: Fire = {
   name: 'siege',
   summary:
-    'attacks on the public port of a gateway, beside a paying client (--seconds N each, --connections N, --only TEXT)',
-  flags: ['seconds', 'connections', 'only'],
+    'attacks on the public port of a gateway, beside a paying client (--rounds N, --seconds N each, --connections N in all, --only TEXT)',
+  flags: ['rounds', 'seconds', 'connections', 'only'],
   missing: () => needs('geth').skip,
   async run({ quick, flags, say }) {
+    const rounds = wholeFlag(flags, 'rounds', quick ? 1 : 5)
     const seconds = wholeFlag(flags, 'seconds', quick ? 2 : 12)
     const connections = wholeFlag(flags, 'connections', quick ? 4_000 : 100_000)
     using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-siege-'))
@@ -66,29 +71,34 @@ export const fire: Fire = {
     }
     const violations: string[] = []
     const counts: Record<string, number> = {}
+    const attacks = Object.entries(ATTACKS).filter(([name]) => name.includes(flags['only'] ?? ''))
+    const ratiosOf = new Map(attacks.map(([name]) => [name, [] as number[]]))
     await pay(port, seconds, violations) // for the compiler
-    let before = await pay(port, seconds / 2, violations)
-    for (const [name, { meets }] of Object.entries(ATTACKS).filter(([one]) =>
-      one.includes(flags['only'] ?? ''),
-    )) {
-      const lasts = name === 'connections' ? connections / CONNECTIONS_PER_SECOND : seconds
-      await turnTo(name)
-      const cpuBefore = cpuSeconds(pid)
-      const under = await pay(port, lasts, violations)
-      const use = `${Math.round((100 * (cpuSeconds(pid) - cpuBefore)) / lasts)} % of a core, ${anonymousBytes(pid) >> 20} MiB`
-      const met = await turnTo('none')
-      if (met[meets ?? 'connections'] === undefined)
-        violations.push(`${name} has not met the gateway: ${JSON.stringify(met)}`)
-      await sleep(SETTLE_MS)
-      const after = await pay(port, seconds / 2, violations)
-      const [attackedMs, quietMs] = [p99Of(under), p99Of([...before, ...after])]
-      counts[name] = Number((attackedMs / quietMs).toFixed(2))
-      say(
-        `${name}: p99 ${attackedMs.toFixed(2)} ms of ${under.length}, quiet ${quietMs.toFixed(2)} ms; ${use}; ${JSON.stringify(met)}`,
-      )
-      if (!quick && attackedMs > RATIO_BAR * quietMs)
+    let before = await pay(port, seconds * QUIET_SHARE, violations)
+    for (let round = 0; round < rounds; round++)
+      for (const [name, { meets }] of attacks) {
+        const lasts = name === 'connections' ? connections / rounds / CONNECTIONS_PER_SECOND : seconds
+        await turnTo(name)
+        const cpuBefore = cpuSeconds(pid)
+        const under = await pay(port, lasts, violations)
+        const use = `${Math.round((100 * (cpuSeconds(pid) - cpuBefore)) / lasts)} % of a core, ${anonymousBytes(pid) >> 20} MiB`
+        const met = await turnTo('none')
+        if (met[meets ?? 'connections'] === undefined)
+          violations.push(`${name} has not met the gateway: ${JSON.stringify(met)}`)
+        await sleep(SETTLE_MS)
+        const after = await pay(port, seconds * QUIET_SHARE, violations)
+        const [attackedMs, quietMs] = [p99Of(under), p99Of([...before, ...after])]
+        ratiosOf.get(name)?.push(attackedMs / quietMs)
+        say(
+          `${name}: p99 ${attackedMs.toFixed(2)} ms of ${under.length}, quiet ${quietMs.toFixed(2)} ms; ${use}; ${JSON.stringify(met)}`,
+        )
+        before = after
+      }
+    for (const [name, ratios] of ratiosOf) {
+      counts[name] = Number(median(ratios).toFixed(2))
+      say(`${name}, round by round: ${ratios.map((ratio) => ratio.toFixed(1)).join(', ')}`)
+      if (!quick && median(ratios) > RATIO_BAR)
         violations.push(`${name} has raised the p99 ${counts[name]} times`)
-      before = after
     }
     const ratios = Object.entries(counts).map(
       ([name, ratio]) => `${name} ${ratio} ×${ratio > RATIO_BAR ? ` (OVER ${RATIO_BAR})` : ''}`,

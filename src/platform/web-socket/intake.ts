@@ -1,6 +1,7 @@
 /**
  * Gives the bytes of a client to the framing in slices. One read may hold thousands of small frames, so a client that
- * floods must be stopped within a read. It then rests: nothing of it is read, and TCP makes it wait.
+ * floods must be stopped within a read. It then rests: nothing of it is read, and TCP makes it wait. After a rest its
+ * backlog comes one short slice at a time. Otherwise it would spend all the units that it has saved up in one turn.
  */
 import type { UpgradedSocket } from '#ports/net/upgraded-socket.ts'
 import { webSocketLimits } from './limits.ts'
@@ -9,6 +10,7 @@ const CONTROL_FRAMES_MAX = webSocketLimits.controlFramesMax.value
 const SECOND_MS = 1_000
 /** The slices double, so that a long message comes in few pieces. */
 const SLICE_BYTES_FIRST = 256
+const BACKLOG_PAUSE_MS = 1
 
 export class Intake {
   readonly #socket: Pick<UpgradedSocket, 'pause' | 'resume'>
@@ -43,14 +45,24 @@ export class Intake {
 
   rest(delayMs: number): void {
     this.#socket.pause()
-    this.#resting ??= setTimeout(() => {
-      this.#resting = undefined
-      for (const bytes of this.#waiting.splice(0)) this.take(bytes)
-      this.wanted()
-    }, delayMs).unref()
+    clearTimeout(this.#resting)
+    this.#resting = setTimeout(() => this.#giveBacklog(), delayMs).unref()
   }
 
   close(): void {
     clearTimeout(this.#resting)
+    this.#waiting.length = 0
+  }
+
+  #giveBacklog(): void {
+    const bytes = this.#waiting.shift()
+    if (bytes === undefined) {
+      this.#resting = undefined
+      return this.wanted()
+    }
+    if (bytes.length > SLICE_BYTES_FIRST) this.#waiting.unshift(bytes.subarray(SLICE_BYTES_FIRST))
+    // First, because the slice may cause a longer rest.
+    this.rest(BACKLOG_PAUSE_MS)
+    this.#give(bytes.subarray(0, SLICE_BYTES_FIRST))
   }
 }

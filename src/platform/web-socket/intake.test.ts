@@ -1,0 +1,53 @@
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import { Intake } from './intake.ts'
+
+/** @param restsAfter numbers of the slices that cause a rest of a second */
+function intakeOf(t: TestContext, restsAfter: readonly number[]) {
+  t.mock.timers.enable({ apis: ['setTimeout'] })
+  const given: number[] = []
+  const socket = {
+    isPaused: false,
+    pause: () => void (socket.isPaused = true),
+    resume: () => void (socket.isPaused = false),
+  }
+  let slices = 0
+  const intake: Intake = new Intake(socket, (bytes) => {
+    given.push(...bytes)
+    if (restsAfter.includes(++slices)) intake.rest(1_000)
+    intake.wanted()
+    return true
+  })
+  const bytesAfter = (delayMs: number): number => {
+    t.mock.timers.tick(delayMs)
+    return given.length
+  }
+  return { intake, socket, given, bytesAfter }
+}
+
+const BYTES = Uint8Array.from({ length: 1_000 }, (_, i) => i % 251)
+
+test('after a rest the backlog comes one slice a millisecond, in order, and then the socket is read again', (t) => {
+  const { intake, socket, given, bytesAfter } = intakeOf(t, [1])
+  intake.take(BYTES.subarray(0, 900))
+  intake.take(BYTES.subarray(900))
+  assert.deepEqual([999, 1, 1, 1, 1].map(bytesAfter), [256, 512, 768, 900, 1_000])
+  assert.equal(socket.isPaused, true)
+  bytesAfter(1)
+  assert.equal(socket.isPaused, false)
+  assert.deepEqual(given, [...BYTES])
+})
+
+test('a slice of the backlog can cause another whole rest', (t) => {
+  const { intake, bytesAfter } = intakeOf(t, [1, 2])
+  intake.take(BYTES)
+  assert.deepEqual([1_000, 999, 1].map(bytesAfter), [512, 512, 768])
+})
+
+test('nothing is given after the connection has closed', (t) => {
+  const { intake, bytesAfter } = intakeOf(t, [1])
+  intake.take(BYTES)
+  intake.close()
+  intake.rest(1)
+  assert.equal(bytesAfter(2_000), 256)
+})
