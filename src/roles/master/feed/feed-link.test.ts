@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { utf8 } from '#kernel/bytes.ts'
+import { faultCode } from '#kernel/fault.ts'
 import { createPrng } from '#kernel/prng.ts'
 import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
@@ -77,4 +78,29 @@ test('while the feed is opened again nothing is appended: what others wrote mean
   await recovered
   assert.deepEqual(taken, [0, 1])
   assert.equal(await opened.append([utf8('c')]), 2)
+})
+
+test('a master appends nothing to a feed that has lost its newest records, and ends when others stand in their place', async () => {
+  const [whole, restored] = [createMemoryRecordLog(), createMemoryRecordLog()]
+  await whole.append([utf8('a'), utf8('b')])
+  await restored.append([utf8('a')])
+  const logs = [whole]
+  const clock = createVirtualClock()
+  const taken: number[] = []
+  const opened = await openFeedLink(
+    ({ position }) => void taken.push(position),
+    {
+      openLog: async () => logs.pop() ?? restored,
+      ...{ clock, random: createPrng(1), log: silent, metrics, conditions },
+    },
+    signal,
+  )
+  const ended = opened.recover(signal).catch(faultCode)
+  await clock.advance(10_000)
+  await assert.rejects(opened.append([utf8('c')]), { code: 'feed/lost' })
+  await restored.append([utf8('another b'), utf8('another c')])
+  await assert.rejects(opened.readToEnd(), { code: 'feed/lost' })
+  await clock.advance(10_000)
+  assert.equal(await ended, 'feed/replaced')
+  assert.deepEqual(taken, [0, 1])
 })

@@ -1,9 +1,10 @@
 /**
  * The master's connection to the feed. It reads the log to its end before the first append, and then follows it. The connection may be lost at
  * any time. Then the log is opened again and read to its end before the next append. So the master learns whether an append of unknown outcome
- * has reached the feed.
+ * has reached the feed. It also reads its last record again, because a feed that has lost records gives their positions to other ones.
  */
 import { assert } from '#kernel/assert.ts'
+import { equalBytes } from '#kernel/bytes.ts'
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
@@ -25,7 +26,7 @@ export interface FeedLink {
   position(): number
   /** The time at which the current connection had read to the feed's end. */
   openSinceMs(): number
-  /** Everything that is on the feed now has been taken when this resolves. */
+  /** Everything that is on the feed now has been taken when this resolves. @throws like `append` */
   readToEnd(): Promise<void>
   /**
    * Like the log's `read`: records from `from` on, whether they were taken or not.
@@ -69,6 +70,7 @@ export async function openFeedLink(
   let current: RecordLog | undefined
   let identity: string | undefined
   let next = 0
+  let last: LogRecord | undefined
   let openSinceMs = 0
   let recovering: Promise<void> | undefined
 
@@ -77,6 +79,7 @@ export async function openFeedLink(
     for (const record of records) {
       if (record.position < next) continue
       next = record.position + 1
+      last = record
       take(record)
     }
   }
@@ -111,6 +114,7 @@ export async function openFeedLink(
           found,
         },
       )
+    if (last !== undefined) await findAgain(last, current)
     await readToEnd()
     openSinceMs = parts.clock.nowMs()
   }
@@ -139,6 +143,10 @@ export async function openFeedLink(
     return recovering
   }
 
+  const refuseWhileRecovering = (): void => {
+    if (recovering !== undefined) throw new Fault('feed/lost', 'the feed is being opened again')
+  }
+
   await reopenUntilDone(signal)
   parts.conditions.set('feed/away', false)
   assert(identity !== undefined, 'an opened feed has an identity')
@@ -146,7 +154,7 @@ export async function openFeedLink(
     identity,
     async append(records) {
       // The records to append were chosen before the recovery read the newest ones.
-      if (recovering !== undefined) throw new Fault('feed/lost', 'the feed is being opened again')
+      refuseWhileRecovering()
       try {
         const positions = await log().append(records)
         parts.conditions.set('feed/away', false)
@@ -159,7 +167,10 @@ export async function openFeedLink(
     },
     position: () => next,
     openSinceMs: () => openSinceMs,
-    readToEnd,
+    async readToEnd() {
+      refuseWhileRecovering() // the new log may not be checked yet
+      await readToEnd()
+    },
     read: (from, options) => log().read(from, options),
     recover,
     async follow(signal) {
@@ -170,12 +181,34 @@ export async function openFeedLink(
         } catch (thrown) {
           if (signal.aborted) return
           if (!isTransient(thrown)) throw thrown
-          if (followed === current) await recover(signal)
+          if (followed === current || recovering !== undefined) await recover(signal)
         }
       }
     },
     close: () => log().close(),
   }
+}
+
+/**
+ * A feed that is only shorter gets another try, because a broker that is cut off from the others reports an
+ * old end.
+ * @throws Fault feed/damaged, feed/replaced
+ */
+async function findAgain({ position, bytes }: LogRecord, log: RecordLog): Promise<void> {
+  if (position < (await log.bounds()).first) return
+  const [found] = await log.read(position, { maxBytes: 1 })
+  if (found === undefined)
+    throw new Fault(
+      'feed/damaged',
+      `the feed ends before position ${position}, which this master has read. If its newest records are lost for good, restart the masters`,
+      { position },
+    )
+  if (!equalBytes(found.bytes, bytes))
+    throw new Fault(
+      'feed/replaced',
+      `the feed has lost records: position ${position} holds another one than this master has read. Start the master again`,
+      { position },
+    )
 }
 
 /**
