@@ -50,4 +50,10 @@ export const doorLimits = {
     what: 'one request of a member for state',
     over: 'the connection ends, and the next member is asked',
   },
+  feedHostSilentTimeMaxMs: {
+    value: 30_000,
+    unit: 'ms',
+    what: 'time without any message of a feed host while a request other than a trim waits',
+    over: 'the feed is lost (`feed/lost`) and opened again',
+  },
 } as const satisfies LimitTable

@@ -1,17 +1,23 @@
 /**
  * The embedded log as other processes use it: a RecordLog over a connection to its host. A lost connection ends it, and its user opens
  * another. An append whose answer was lost may have been written: `feed/append-unknown` says so, and the user reads back to know.
+ * A host that stays silent counts as lost. TCP's keep-alive rests while a request is unacknowledged, and Linux retransmits for 15 minutes.
  */
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import { decodeFromHost, encodeToHost, type FromHost, type ToHost } from './feed-host-protocol.ts'
 import type { LogBounds, LogRecord, LogSegment, TrimmableLog } from '#ports/record-log/record-log.ts'
+import type { Clock, Timer } from '#ports/clock.ts'
 import type { Connection, Transport } from '#ports/net/transport.ts'
 import { textFrom } from '#wire/door/handshake.ts'
 import { FEED_HOST_VERSIONS } from '#wire/versions.ts'
 import { greetHost, type GreetParts } from '#door/greet.ts'
 import type { Call } from '#door/greeting.ts'
+import { doorLimits } from '#door/limits.ts'
 
 const CONNECT_TIMEOUT_MS = 5_000
+const SILENT_MS_MAX = doorLimits.feedHostSilentTimeMaxMs.value
+/** Silence is counted in checks, so that a pause of this process is not taken for one of the host. */
+const SILENT_CHECKS_MAX = 6
 
 /** A caller at a feed host; the door `trim` allows `trim` in addition to all other calls. */
 export type FeedCall = Omit<Call, 'versions'>
@@ -31,7 +37,7 @@ export async function openRemoteRecordLog(
     return await greetHost(
       connection,
       { ...call, versions: FEED_HOST_VERSIONS },
-      { ...parts, take: ({ about }) => new Remote(address, connection, textFrom(about)) },
+      { ...parts, take: ({ about }) => new Remote(address, textFrom(about), { ...parts, connection }) },
     )
   } catch (cause) {
     const code = faultCode(cause)
@@ -64,10 +70,18 @@ class Remote implements TrimmableLog {
   readonly #pending = new Map<number, Pending>()
   readonly #tails = new Map<number, Tail>()
   readonly #identity: string
+  readonly #clock: Clock
+  #nextCheck: Timer | undefined
+  #silentChecks = 0
   #lastId = 0
   #lost: Fault | undefined
 
-  constructor(address: string, connection: Connection, identity: string) {
+  constructor(
+    address: string,
+    identity: string,
+    { connection, clock }: { readonly connection: Connection; readonly clock: Clock },
+  ) {
+    this.#clock = clock
     this.#address = address
     this.#identity = identity
     this.#connection = connection
@@ -129,13 +143,25 @@ class Remote implements TrimmableLog {
     const id = ++this.#lastId
     this.#pending.set(id, { kind: message.kind, settle: resolve, fail: reject })
     this.#send({ ...message, id } as ToHost)
+    this.#checkLater()
     return promise
+  }
+  #checkLater(): void {
+    this.#nextCheck ??= this.#clock.after(SILENT_MS_MAX / SILENT_CHECKS_MAX, () => {
+      this.#nextCheck = undefined
+      // A trim of thousands of segments takes minutes.
+      if ([...this.#pending.values()].every(({ kind }) => kind === 'trim')) return
+      if (++this.#silentChecks < SILENT_CHECKS_MAX) return this.#checkLater()
+      this.#onLost(`no answer within ${SILENT_MS_MAX} ms`)
+      this.#connection.close('dropQueued')
+    })
   }
   #send(message: ToHost): void {
     this.#connection.send(encodeToHost(message))
   }
 
   #onMessage(message: FromHost): void {
+    this.#silentChecks = 0
     const tail = this.#tails.get(message.id)
     if (tail !== undefined) {
       if (message.kind === 'records') tail.queue.push(message.records)
@@ -151,6 +177,7 @@ class Remote implements TrimmableLog {
 
   #onLost(cause: unknown): void {
     if (this.#lost !== undefined) return
+    this.#nextCheck?.cancel()
     const why = cause === undefined ? 'the host closed it' : messageOf(cause)
     this.#lost = new Fault(
       'feed/lost',

@@ -2,6 +2,8 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { encodeToHost, type ToHost } from '#door/feed/feed-host-protocol.ts'
 import { type FeedCall, openRemoteRecordLog } from '#door/feed/remote-record-log.ts'
+import { doorLimits } from '#door/limits.ts'
+import { faultCode } from '#kernel/fault.ts'
 import { createPrng } from '#kernel/prng.ts'
 import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
@@ -167,4 +169,23 @@ test('a record that is appended while a tail finds the end of the log is pushed'
   )
   assert.deepEqual(got, { done: false, value: records })
   controller.abort()
+})
+
+test('a host that stays silent while a request waits is lost; an idle or trimming one is not', async () => {
+  const never = new Promise<never>(() => {})
+  const { clock, start, open, settled } = await rig(
+    logWith({ append: () => never, trim: () => never, bounds: () => ({ first: 0, next: 0 }) }),
+  )
+  await start()
+  const [writer, idle, trimmer] = [await open(REPLICA), await open(REPLICA), await open(OPERATOR)]
+  const silentMs = doorLimits.feedHostSilentTimeMaxMs.value
+  const ended: unknown[] = []
+  for (const asked of [writer.append([new Uint8Array(1)]), trimmer.trim(0), idle.bounds()])
+    asked.catch((thrown: unknown) => ended.push(faultCode(thrown)))
+  await clock.advance(silentMs - 1)
+  assert.deepEqual(ended, [])
+  await clock.advance(2 * silentMs)
+  assert.deepEqual(ended, ['feed/append-unknown'])
+  await assert.rejects(writer.bounds(), { code: 'feed/lost', message: /no answer within/ })
+  assert.deepEqual(await settled(idle.bounds()), { first: 0, next: 0 })
 })
