@@ -159,21 +159,34 @@ class KafkaLog implements TrimmableLog {
       return await fetch()
     } catch (thrown) {
       if (!(thrown instanceof Fault) || thrown.code !== 'feed/too-old') throw thrown
-      const { first, next } = await this.bounds()
-      if (from > next && mayBeBeyond) return []
-      if (from > next)
-        throw new Fault(
-          'feed/damaged',
-          `the feed ends at position ${next - 1}, but ${from - 1} was read before: the brokers have lost records`,
-          { from, first, next },
-        )
-      throw new Fault(
-        'feed/too-old',
-        `the feed no longer has position ${from}: it starts at ${first}, and older records were deleted`,
-        { from, first, next },
-      )
+      const bounds = await this.bounds()
+      if (from > bounds.next && mayBeBeyond) return []
+      throw whyOutOfRange(from, bounds)
     }
   }
+}
+
+/** The fault for a position that a broker has refused, by the bounds that the leader has reported since. */
+export function whyOutOfRange(from: number, { first, next }: LogBounds): Fault {
+  const detail = { from, first, next }
+  if (from > next)
+    return new Fault(
+      'feed/damaged',
+      `the feed ends at position ${next - 1}, but ${from - 1} was read before: the brokers have lost records`,
+      detail,
+    )
+  if (from < first)
+    return new Fault(
+      'feed/too-old',
+      `the feed no longer has position ${from}: it starts at ${first}, and older records were deleted`,
+      detail,
+    )
+  // A fetch goes to the leader of some seconds ago, which may be a follower now.
+  return new Fault(
+    'feed/lost',
+    `a broker that is behind the leader does not have position ${from} yet`,
+    detail,
+  )
 }
 
 /** Groups records, in order, so that each group fits into one Kafka batch. */
