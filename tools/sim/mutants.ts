@@ -282,7 +282,7 @@ export const mutants: readonly Mutant[] = [
   {
     name: 'a leader that was suspended for seconds publishes without reading the feed',
     file: 'src/protocol/feed/publishing.ts',
-    find: 'if (nowMs - (this.#askedMs ?? openSinceMs) > ASLEEP_MS) this.#wokeMs = nowMs',
+    find: 'if (isLate && this.#slowLooks < SLOW_LOOKS_MAX) this.#wokeMs = nowMs',
     replace: '',
     caughtBy: ['P5'],
     scenario: 'sleepers',

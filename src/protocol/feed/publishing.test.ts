@@ -41,3 +41,17 @@ test('a master that was suspended after reading the feed reads it again, at any 
     assert.equal(kindAt(4_600), 'append')
   }
 })
+
+test('a master publishes on a feed whose every read takes seconds', () => {
+  const publishing = new Publishing()
+  publishing.proven(
+    { block: refNamed('1'), deltaHash: hashOf('d'), level: 'receipts', bytes: new Uint8Array() },
+    0,
+  )
+  const steps = [2_000, 4_000, 6_000].map((nowMs) => {
+    const { kind } = publishing.next({ nowMs, rank: 0, graceMs: 50, openSinceMs: 0, needs: () => true })
+    if (kind === 'look') publishing.looked(nowMs)
+    return kind
+  })
+  assert.deepEqual(steps, ['look', 'look', 'append'])
+})

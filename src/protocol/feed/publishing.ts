@@ -28,6 +28,8 @@ const ANSWERED_MAX = 1_024
  * suspended, and its view of the feed is out of date.
  */
 export const ASLEEP_MS = 1_500
+/** After this many reads in a row that each took so long, the feed is slow, and another read would be no newer. */
+const SLOW_LOOKS_MAX = 2
 
 type Named = Pick<Proven, 'block' | 'deltaHash'>
 
@@ -87,6 +89,7 @@ export class Publishing<F extends Proven> {
   /** Time of the last call to `next`, and time of the last call that came after a long pause. */
   #askedMs: number | undefined
   #wokeMs = Number.NEGATIVE_INFINITY
+  #slowLooks = 0
 
   /** Adds a proven block. Parents must come before children. */
   proven(frame: F, nowMs: number): void {
@@ -141,7 +144,9 @@ export class Publishing<F extends Proven> {
   next(standing: Situation): Next<F> {
     assert(this.#appending === 0, 'one append at a time')
     const { nowMs, openSinceMs } = standing
-    if (nowMs - (this.#askedMs ?? openSinceMs) > ASLEEP_MS) this.#wokeMs = nowMs
+    const isLate = nowMs - (this.#askedMs ?? openSinceMs) > ASLEEP_MS
+    this.#slowLooks = isLate && this.#lookedMs === this.#askedMs ? this.#slowLooks + 1 : 0
+    if (isLate && this.#slowLooks < SLOW_LOOKS_MAX) this.#wokeMs = nowMs
     this.#askedMs = nowMs
     const items: Item<F>[] = []
     let bytes = 0
