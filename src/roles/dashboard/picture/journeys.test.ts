@@ -72,3 +72,13 @@ test('the oldest blocks are forgotten', () => {
   assert.equal(journeys.list().length, JOURNEYS_MAX)
   assert.equal(journeys.newest()?.number, 100)
 })
+
+test('200 replicas that repeat an unknown head for half a minute cost little, and their first reports count', () => {
+  const journeys = createJourneys()
+  const before = process.cpuUsage()
+  for (let atMs = 100; atMs <= 30_000; atMs += 100)
+    for (let n = 0; n < 200; n++) journeys.applied('a1', `r${n}`, atMs)
+  assert.ok(process.cpuUsage(before).user < 1_000_000, 'within a second of processor time')
+  grow(journeys, 'a0', 'a1')
+  assert.deepEqual(Object.values(journeys.list()[0]?.applied ?? {}), Array(200).fill(100))
+})

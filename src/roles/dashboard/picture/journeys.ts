@@ -54,17 +54,19 @@ export interface Journeys {
 
 export function createJourneys(): Journeys {
   const blocks = new Map<string, Journey>()
-  const early = new Map<string, ((block: Journey) => void)[]>()
+  /** Members repeat their head ten times a second, so only the first report of each kind is kept. */
+  const early = new Map<string, Map<string, (block: Journey) => void>>()
   let newest: string | undefined
 
   /** The block and those below it, newest first, as far as they are known. */
   function* chain(hash: string): Generator<Journey> {
     for (let at = blocks.get(hash); at !== undefined; at = blocks.get(at.parent)) yield at
   }
-  const tell = (hash: string, news: (block: Journey) => void): void => {
+  const tell = (hash: string, kind: string, news: (block: Journey) => void): void => {
     const block = blocks.get(hash)
     if (block !== undefined) return news(block)
-    early.set(hash, [...(early.get(hash) ?? []), news])
+    const reports = early.get(hash) ?? new Map<string, typeof news>()
+    if (!reports.has(kind)) early.set(hash, reports.set(kind, news))
     for (const [first] of early) if (early.size > EARLY_MAX) early.delete(first)
   }
   const forget = (): void => {
@@ -84,11 +86,11 @@ export function createJourneys(): Journeys {
         ...{ wasCanonical: false, replaced: false },
       }
       blocks.set(block.hash, journey)
-      for (const news of early.get(block.hash) ?? []) news(journey)
+      for (const news of early.get(block.hash)?.values() ?? []) news(journey)
       early.delete(block.hash)
       forget()
     },
-    born: (hash, atMs) => tell(hash, (block) => (block.bornAt = Math.min(block.bornAt, atMs))),
+    born: (hash, atMs) => tell(hash, 'born', (block) => (block.bornAt = Math.min(block.bornAt, atMs))),
     headIs(hash) {
       if (hash === newest || !blocks.has(hash)) return 0
       newest = hash
@@ -102,16 +104,16 @@ export function createJourneys(): Journeys {
       }
       return replaced
     },
-    published: (hash, frame) => tell(hash, (block) => (block.published ??= frame)),
+    published: (hash, frame) => tell(hash, 'published', (block) => (block.published ??= frame)),
     applied: (hash, replica, atMs) =>
-      tell(hash, () => {
+      tell(hash, `applied ${replica}`, () => {
         for (const block of chain(hash)) {
           if (block.applied[replica] !== undefined) break
           block.applied[replica] = atMs
         }
       }),
     served: (hash, atMs) =>
-      tell(hash, () => {
+      tell(hash, 'served', () => {
         for (const block of chain(hash)) {
           if (block.servedAt !== null) break
           block.servedAt = atMs
