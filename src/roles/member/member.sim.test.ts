@@ -339,6 +339,21 @@ test('in a full table a new member takes the place of one that has left, and of 
   )
 })
 
+test('in a full table a new member takes the place of an earlier life of another', async () => {
+  const { knowledge } = (await createHerd().start(0)).member
+  const entries = Array.from({ length: 2_048 }, (_, n) => {
+    const value = { name: n < 2 ? 'restarted' : `r${n}`, role: 'replica', hasLeft: n === 0 || undefined }
+    return { owner: `a:${n}`, incarnation: 1, upMs: 5_000 - 2 * n, facts: { card: { version: 1, value } } }
+  })
+  knowledge.learn({ entries })
+  assert.equal(knowledge.others('left').length, 0)
+  knowledge.learn({ entries })
+  assert.deepEqual(
+    [0, 2_047].map((n) => knowledge.table.rows.has(`a:${n}`)),
+    [false, true],
+  )
+})
+
 test('hostile frames throw nothing outside the decoder, and fill tables no further than their limits', async () => {
   assert.equal((await attack(40_000, 1))['payloads'], 1_024)
 })

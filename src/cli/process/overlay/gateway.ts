@@ -19,18 +19,19 @@ export function followDirectory(member: Member, status: () => GatewayStatus | un
   member.watch(() => {
     const found = directoryIn(knowledge)
     const known = new Set(knowledge.members().map(({ card }) => card.link))
-    const listed = (role: MemberRole): string[] => [
-      ...found[role],
-      ...members[role].filter((link) => !known.has(link) && isLinked(link, status())),
-    ]
+    const remembered = new Set([...knowledge.table.rows.values()].map(({ card }) => card.link))
+    // A member with a successor stays only while its link is up: it may be a twin with the same name.
+    const stays = (link: string): boolean =>
+      !known.has(link) && isLinked(link, status(), remembered.has(link) ? 0 : UNLINKED_SECONDS_MAX)
+    const listed = (role: MemberRole): string[] => [...found[role], ...members[role].filter(stays)]
     const next = { replica: listed('replica'), master: listed('master') }
     if (JSON.stringify(next) !== JSON.stringify(members)) directory.set((members = next))
   })
   return directory
 }
 
-function isLinked(link: string, status: GatewayStatus | undefined): boolean {
-  const isRecent = (seconds: number | null): boolean => seconds !== null && seconds < UNLINKED_SECONDS_MAX
+function isLinked(link: string, status: GatewayStatus | undefined, secondsMax: number): boolean {
+  const isRecent = (seconds: number | null): boolean => seconds !== null && seconds < secondsMax
   const { replicas = [], masters = [] } = status ?? {}
   return [
     ...replicas.filter(({ phase, phaseSeconds }) => phase !== 'away' || isRecent(phaseSeconds)),

@@ -23,8 +23,11 @@ async function cluster(folder: { dataPath?: string } = {}) {
   const { clock, network, random, start } = createHerd()
   const at = (listen: string) => ({ listen, contacts: ['a:1'], secret: 'a secret of this test' })
   const feed = { address: '127.0.0.1:8650', chainId: 7 }
-  await start(0, { ...at('a:1'), card: { name: 'feed', role: 'feed host', link: 'a:8650' } })
-  await start(1, {
+  const { member: host } = await start(0, {
+    ...at('a:1'),
+    card: { name: 'feed', role: 'feed host', link: 'a:8650' },
+  })
+  const master = await start(1, {
     ...at('a:2'),
     card: { name: 'm1', role: 'master', link: 'a:8641', cluster: 'ours', feed },
   })
@@ -44,7 +47,17 @@ async function cluster(folder: { dataPath?: string } = {}) {
     secret: at('').secret,
   } as unknown as Home
   const joiner = joinerFor({ join: ['a:1'], overlay: 'c:1', ...folder }, home) as Join
-  return { clock, network, home, joiner, member, [Symbol.asyncDispose]: () => scope.close() }
+  return {
+    clock,
+    network,
+    start,
+    home,
+    joiner,
+    host,
+    master,
+    member,
+    [Symbol.asyncDispose]: () => scope.close(),
+  }
 }
 
 type Stage = Awaited<ReturnType<typeof cluster>>
@@ -143,6 +156,29 @@ test('a gateway keeps a member that the overlay has forgotten, while its own lin
   client = 'unlinked'
   await stage.clock.advance(2_000)
   assert.deepEqual(listed, [])
+})
+
+test('a gateway drops a killed member that is back at another address, once its own link is down', async () => {
+  await using stage = await cluster()
+  let client = 'there'
+  let listed: readonly string[] = []
+  const status = () => ({ masters: [{ address: 'a:8641', client, clientSeconds: 1 }] }) as never
+  followDirectory(stage.member, status).watch('master', (links) => (listed = links))
+  const card = { name: 'm1', role: 'master', link: 'd:8641' }
+  stage.master.member.links.close()
+  const { member } = await stage.start(3, {
+    listen: 'd:1',
+    contacts: ['a:1'],
+    secret: stage.home.secret,
+    card,
+  })
+  await stage.clock.advance(1_000)
+  for (const voter of [member, stage.member, stage.host]) voter.witness.vote('a:2')
+  await stage.clock.advance(1_000)
+  assert.deepEqual(listed, ['d:8641', 'a:8641'])
+  client = 'unlinked'
+  await stage.clock.advance(1_200)
+  assert.deepEqual(listed, ['d:8641'])
 })
 
 test('members that start alone know cluster, peers, feed and givers of state from their last life', async (t) => {

@@ -62,3 +62,13 @@ test('a member that is away when the page begins is no news', () => {
   assert.deepEqual(texts(diary), [])
   assert.equal(diary.see({ id: 'r1', role: 'replica', state: 'gone' }, 9_100).since, 500)
 })
+
+test('of two members with one name, the one that is gone is told of once', () => {
+  const diary = createDiary()
+  for (let at = 0; at < 9_000; at += 100) {
+    const state = at < 2_000 ? 'at head' : 'gone'
+    diary.see({ id: 'r1', address: 'a:1', role: 'replica', state, began: Math.min(at, 2_000) }, at)
+    diary.see({ id: 'r1', address: 'b:1', role: 'replica', state: 'at head' }, at)
+  }
+  assert.deepEqual(texts(diary), ['r1 is gone.'])
+})

@@ -22,6 +22,8 @@ interface Page {
 
 export interface Seen {
   readonly id: string
+  /** It tells members with the same name apart. */
+  readonly address?: string | null
   readonly role: MemberRole
   readonly state: MemberState
   /** Set if the state began before it was detected. A silent member counts as gone since its last message. */
@@ -47,9 +49,10 @@ export function createDiary(): Diary {
   }
   return {
     see(member, at) {
-      const known = pages.get(member.id)
+      const key = member.address ?? member.id
+      const known = pages.get(key)
       const page = known ?? begin(member, at)
-      if (known === undefined) pages.set(member.id, page)
+      if (known === undefined) pages.set(key, page)
       else if (page.now.state !== member.state) enter(page, member, at)
       const isLasting = member.state === 'at head' || at - page.now.since > WORTH_TELLING_MS
       if (isLasting && page.told.state !== member.state) {

@@ -57,7 +57,7 @@ export interface MemberParts {
 }
 
 type Shown = Seen &
-  Partial<Pick<Member, 'address' | 'active' | 'head' | 'behind' | 'levelInMs' | 'version' | 'conditions'>>
+  Partial<Pick<Member, 'active' | 'head' | 'behind' | 'levelInMs' | 'version' | 'conditions'>>
 
 export function describeMembers(facts: MemberFacts, parts: MemberParts): readonly Member[] {
   const { page } = facts

@@ -68,6 +68,7 @@ function reportersIn(rows: ReadonlyMap<string, Row>, nowMs: number): Map<string,
   return reporters
 }
 
+/** Without the link: a pod keeps its name, and gets a new address at each start. */
 function placeOf({ card }: Row): string {
-  return `${card.role} ${card.name} ${card.link}`
+  return `${card.role} ${card.name}`
 }

@@ -28,7 +28,7 @@ export class Knowledge {
    * Members that were not alive at the last verdict, the longest silent last. A full table is not judged
    * again for each newcomer.
    */
-  #gone: Known[] = []
+  #gone: Row[] = []
   #lost: readonly string[] = []
   #judged: { readonly atMs: number; readonly members: readonly Known[] } | undefined
   #refusedMs = Number.NEGATIVE_INFINITY
@@ -60,8 +60,9 @@ export class Knowledge {
     if (this.#judged !== undefined && atMs - this.#judged.atMs < JUDGED_FOR_MS) return this.#judged.members
     const members = judge(this.table.rows, Number(this.settings.get('votes')), atMs)
     this.#judged = { atMs, members }
-    this.#gone = members
-      .filter(({ health, owner }) => health !== 'alive' && owner !== this.self)
+    const alive = new Set(members.flatMap(({ health, owner }) => (health === 'alive' ? owner : [])))
+    this.#gone = [...this.table.rows.values()]
+      .filter(({ owner }) => !alive.has(owner) && owner !== this.self)
       .sort((a, b) => b.heardMs - a.heardMs)
     return members
   }
