@@ -2,7 +2,7 @@
  * Each member as the page shows it. What a member says itself comes first. If the dashboard has no link to
  * it, the gateway's word counts.
  */
-import type { Cost, Member, MemberState } from '#roles/dashboard/contract.ts'
+import type { BlockJourney, Cost, Member, MemberState } from '#roles/dashboard/contract.ts'
 import { type GatewayPage, isStalled } from '#roles/dashboard/gateway-page.ts'
 import {
   type ClientPhase,
@@ -85,11 +85,12 @@ export function describeMembers(facts: MemberFacts, parts: MemberParts): readonl
 function client(facts: MemberFacts, { journeys, heard }: MemberParts): Shown {
   const { at, page } = facts
   const phases = (page?.masters ?? []).map((line) => clientPhase(line, heard, at))
+  // The dashboard follows one client, and a master may have another.
   const state =
-    facts.isClientThere === false
+    facts.isClientThere === false && !phases.includes('there')
       ? absent(facts, undefined)
       : clientState(phases, page !== undefined && isStalled(page))
-  const newest = journeys.newest()
+  const newest = newestOf(journeys, page)
   const shown = {
     ...({ id: 'client', role: 'client', head: clientHead(facts, { journeys, heard }) } as const),
     knownSince: sinceOf(longest(page?.masters ?? []), facts),
@@ -105,12 +106,18 @@ function client(facts: MemberFacts, { journeys, heard }: MemberParts): Shown {
   return { ...shown, state }
 }
 
+/** Undefined if users see a later block: the dashboard's own source lags then, and not the chain. */
+function newestOf(journeys: Journeys, page: GatewayPage | undefined): BlockJourney | undefined {
+  const newest = journeys.newest()
+  return newest !== undefined && newest.number >= (page?.head?.number ?? 0) ? newest : undefined
+}
+
 /** If neither client nor feed is followed, the masters know it. */
 function clientHead(
   { page, at }: MemberFacts,
   { journeys, heard }: Pick<MemberParts, 'journeys' | 'heard'>,
 ): number | null {
-  const newest = journeys.newest()
+  const newest = newestOf(journeys, page)
   if (newest !== undefined) return newest.number
   const told = (page?.masters ?? []).flatMap(({ address, head }) => {
     const status = heard.get(address, at)?.status
@@ -130,7 +137,9 @@ function master(line: GatewayPage['masters'][number], facts: MemberFacts, parts:
   const phase = clientPhase(line, parts.heard, at)
   const isThere = own !== undefined || (facts.isGatewayThere && line.client !== 'unlinked')
   const head = clientHead(facts, parts)
-  const behind = head === null || feedHead === undefined ? null : Math.max(0, head - feedHead)
+  const served = facts.page?.head?.number ?? 0
+  const behind =
+    head === null || feedHead === undefined ? null : Math.max(0, head - Math.max(feedHead, served))
   const conditions = own?.status.conditions ?? line.conditions ?? []
   const state = ((): MemberState => {
     if (!isThere) return absent(facts, parts.heard.lastMs(line.address))
@@ -152,7 +161,7 @@ function master(line: GatewayPage['masters'][number], facts: MemberFacts, parts:
 /** The client has had a block for long, and no master has published anything since. @param backMs when this master was back */
 function takesNoBlock({ at, blockTimeMs }: MemberFacts, { journeys }: MemberParts, backMs: number): boolean {
   const blocks = journeys.list().filter(({ replaced }) => !replaced)
-  const next = blocks[blocks.findLastIndex(({ published }) => published !== null) + 1]
+  const next = blocks[blocks.findLastIndex(({ published, servedAt }) => (published ?? servedAt) !== null) + 1]
   const patienceMs = Math.max(UNTAKEN_MS_MIN, UNTAKEN_BLOCKS * (blockTimeMs ?? BLOCK_TIME_MS_DEFAULT))
   const lastMs = Math.max(backMs, ...blocks.map(({ published }) => published?.at ?? 0))
   return next !== undefined && at - Math.max(next.bornAt, lastMs) > patienceMs

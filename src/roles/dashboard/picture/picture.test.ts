@@ -30,6 +30,9 @@ class Cluster {
       ...{ kind: 'framePart', block: refOf(hash), parent: parent as BlockHash, level: 'receipts' },
       ...{ frameDigest: hash as Hex, deltaHash: '0x' as Hex, index: 0, count: 1, bytes: new Uint8Array(900) },
     })
+    this.serve(hash, replicas)
+  }
+  serve(hash: string, replicas: readonly string[] = REPLICAS): void {
     for (const id of replicas) this.picture.memberTold(id, this.replica(hash), this.at + 30)
     this.#served.unshift({ hash, at: this.at + 40 })
     this.master({ state: 'there', number: refOf(hash).number, behind: 0 })
@@ -178,6 +181,7 @@ test('a client without new blocks is told from a client that is gone', () => {
   const { verdict } = cluster.document()
   assert.deepEqual([verdict.title, verdict.since], ['The chain stands still', 5_000])
   cluster.picture.clientIs(false)
+  cluster.master({ state: 'away', number: 5, behind: 0 })
   assert.equal(cluster.document().verdict.title, 'The execution client is gone')
 })
 
@@ -240,4 +244,19 @@ test('where neither client nor feed is followed, the masters tell the head of th
     ['client', 7],
     ['m1', 7],
   ])
+})
+
+test('while users get new blocks, the dashboard’s own client or feed is no trouble of the cluster', () => {
+  for (const trouble of ['client gone', 'client stuck', 'feed stuck']) {
+    const cluster = running()
+    cluster.picture.clientIs(trouble !== 'client gone')
+    for (let n = 6; n <= 15; n++) {
+      cluster.at += 1_000
+      const block = { ...refOf(`a${n}`), parent: `a${n - 1}`, transactions: 0, stampedAt: null }
+      if (trouble === 'feed stuck') cluster.picture.clientHad([block], cluster.at)
+      cluster.serve(block.hash)
+    }
+    const { verdict, members } = cluster.document()
+    assert.deepEqual([trouble, verdict.title, members[0]?.head], [trouble, 'All is well', 15])
+  }
 })
