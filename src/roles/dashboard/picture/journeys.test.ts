@@ -82,3 +82,10 @@ test('200 replicas that repeat an unknown head for half a minute cost little, an
   grow(journeys, 'a0', 'a1')
   assert.deepEqual(Object.values(journeys.list()[0]?.applied ?? {}), Array(200).fill(100))
 })
+
+test('blocks that were missed replace no earlier one', () => {
+  const journeys = createJourneys()
+  grow(journeys, 'a0', 'a1 a2')
+  assert.equal(grow(journeys, 'a3', 'a4 a5'), 0)
+  assert.equal(struck(journeys), 'a1 a2 a4 a5')
+})

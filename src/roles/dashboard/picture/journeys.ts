@@ -43,6 +43,7 @@ export interface Journeys {
   applied(hash: string, replica: string, atMs: number): void
   /** With all blocks below it. */
   served(hash: string, atMs: number): void
+  /** True for the client's head and the blocks below it. */
   isCanonical(hash: string): boolean
   /** Block time by header timestamps. It is correct even if a client has just caught up on many blocks. */
   stampedGapMs(): number | null
@@ -95,8 +96,10 @@ export function createJourneys(): Journeys {
       if (hash === newest || !blocks.has(hash)) return 0
       newest = hash
       const canonical = new Set(chain(hash))
+      const lowest = Math.min(...[...canonical].map(({ number }) => number))
       let replaced = 0
       for (const block of blocks.values()) {
+        if (block.number < lowest - 1) continue // below a gap, the chain is unknown
         const isIn = canonical.has(block)
         if (!isIn && block.wasCanonical && !block.replaced) replaced++
         block.wasCanonical ||= isIn
@@ -119,7 +122,7 @@ export function createJourneys(): Journeys {
           block.servedAt = atMs
         }
       }),
-    isCanonical: (hash) => blocks.get(hash)?.replaced === false,
+    isCanonical: (hash) => blocks.get(hash)?.wasCanonical === true && blocks.get(hash)?.replaced === false,
     stampedGapMs: () => medianGapMs([...blocks.values()].flatMap(({ stampedAt }) => stampedAt ?? [])),
     newest: () => (newest === undefined ? undefined : blocks.get(newest)),
     list: () => [...blocks.values()].map(shown),

@@ -260,3 +260,18 @@ test('while users get new blocks, the dashboard’s own client or feed is no tro
     assert.deepEqual([trouble, verdict.title, members[0]?.head], [trouble, 'All is well', 15])
   }
 })
+
+test('a master that lags behind another replaces no block', () => {
+  const cluster = running()
+  cluster.picture.clientIs(false)
+  cluster.feed('m2', {
+    kind: 'headEvent',
+    head: refOf('a4'),
+    safe: undefined,
+    finalized: undefined,
+    checked: [],
+  })
+  cluster.gateway(REPLICAS)
+  const { blocks, events } = cluster.document()
+  assert.deepEqual([blocks.filter(({ replaced }) => replaced), events], [[], []])
+})

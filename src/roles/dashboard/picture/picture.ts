@@ -103,7 +103,8 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
       // If the client is followed directly, it reports its head sooner than the feed.
       if (body.kind === 'headEvent' && isClientThere !== true) {
         journeys.born(body.head.hash, ownTime(body.heardAtMs ?? 0))
-        reorganisation.headIs(body.head.hash, page?.head?.number)
+        // A master that lags names an ancestor of the head, which moves nothing.
+        if (!journeys.isCanonical(body.head.hash)) reorganisation.headIs(body.head.hash, page?.head?.number)
       }
       return body.kind !== 'beat'
     },
