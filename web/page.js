@@ -68,12 +68,21 @@ function tick() {
   write('connection', status === undefined ? 'connecting …' : isLost() ? 'lost' : 'live')
 }
 
-const stream = new EventSource('/stream')
-stream.addEventListener('message', ({ data }) => {
-  status = /** @type {ClusterStatus} */ (JSON.parse(data))
-  heardAt = Date.now()
-  aheadMs = status.at - heardAt
-  draw()
-})
+function listen() {
+  const stream = new EventSource('/stream')
+  stream.addEventListener('message', ({ data }) => {
+    status = /** @type {ClusterStatus} */ (JSON.parse(data))
+    heardAt = Date.now()
+    aheadMs = status.at - heardAt
+    draw()
+  })
+  // A browser retries a broken connection, but gives up after an HTTP error, such as a proxy's 502.
+  stream.addEventListener('error', () => {
+    stream.close()
+    setTimeout(listen, SECOND_MS)
+  })
+}
+
+listen()
 setInterval(() => (isLost() ? draw() : tick()), SECOND_MS)
 tick()

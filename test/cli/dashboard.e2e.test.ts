@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
@@ -74,6 +75,14 @@ test('a page shows the way of each block, and what a kill and a reorganisation d
     await sees(page, '#verdict h1', /^This page has lost its server$/)
     const broken = page.errors.filter((error) => !error.includes('/stream'))
     assert.deepEqual(broken, [])
+
+    let refused = 0
+    await using proxy = createServer((request, response) => {
+      if (request.url === '/stream') refused++
+      response.writeHead(502, { connection: 'close' }).end()
+    })
+    proxy.listen(Number(new URL(url).port), '127.0.0.1')
+    await waitFor('the page to try again after a 502', SEEN_MS, () => refused > 1 || undefined)
   } finally {
     await browser.close()
     await dev.stop()
