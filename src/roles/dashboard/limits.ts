@@ -26,6 +26,12 @@ export const dashboardLimits = {
     what: 'a status or metrics page that is read',
     over: 'it is not read',
   },
+  unlistedKeptMs: {
+    value: 900_000,
+    unit: 'ms',
+    what: 'time for which a member is remembered that the gateway names no more',
+    over: 'its history is forgotten',
+  },
   orderBytesMax: {
     value: 1_024,
     unit: 'bytes',

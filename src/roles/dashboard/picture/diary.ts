@@ -35,6 +35,7 @@ export interface Seen {
 export interface Diary {
   /** Notes the state of a member at a time, and gives its history. */
   see(member: Seen, at: number): { readonly since: number; readonly away: readonly Absence[] }
+  forget(address: string): void
   tell(level: Level, text: string, at: number): void
   /** Newest first. */
   events(): readonly Happening[]
@@ -62,6 +63,7 @@ export function createDiary(): Diary {
       }
       return { since: page.now.since, away: page.away }
     },
+    forget: (address) => void pages.delete(address),
     tell,
     events: () => events,
   }

@@ -16,6 +16,7 @@ export interface HeardMember {
 export interface HeardMembers {
   told(address: string, status: Status, atMs: number): void
   lost(address: string): void
+  forget(address: string): void
   /** Undefined if it is not linked, or silent. */
   get(address: string, nowMs: number): HeardMember | undefined
   /** When it was heard last, also if its link is lost. */
@@ -38,6 +39,7 @@ export function createHeardMembers(): HeardMembers {
       linked.add(address)
     },
     lost: (address) => void linked.delete(address),
+    forget: (address) => void members.delete(address),
     get,
     lastMs: (address) => members.get(address)?.atMs,
   }

@@ -19,6 +19,7 @@ const headOf = (hash: string) => ({
 class Cluster {
   readonly picture: Picture = createPicture(() => null, 0)
   at = 0
+  listed: readonly string[] = REPLICAS
   #served: { readonly hash: string; readonly at: number }[] = []
 
   /** The client makes a block each second. It reaches all members that are there within 40 ms. */
@@ -78,7 +79,7 @@ class Cluster {
       },
       conditions: [],
       masters: [{ address: 'm1', id: 'm1', client, clientSeconds: 9, behind: 0 }],
-      replicas: REPLICAS.map((id) => {
+      replicas: this.listed.map((id) => {
         const isThere = replicas.includes(id)
         return {
           ...{ address: id, id, phase: isThere ? 'ready' : 'away', phaseSeconds: 9, lag: 0 },
@@ -274,4 +275,19 @@ test('a master that lags behind another replaces no block', () => {
   cluster.gateway(REPLICAS)
   const { blocks, events } = cluster.document()
   assert.deepEqual([blocks.filter(({ replaced }) => replaced), events], [[], []])
+})
+
+test('a member that the gateway names no more is forgotten after a quarter of an hour', () => {
+  const absencesAfter = (ms: number) => {
+    const cluster = running()
+    cluster.picture.memberLost('r2')
+    cluster.block('a6', 'a5', ['r1'])
+    cluster.listed = ['r1']
+    cluster.at += ms
+    cluster.gateway(['r1'])
+    cluster.listed = REPLICAS
+    cluster.block('a7', 'a6')
+    return cluster.document().members.find(({ id }) => id === 'r2')?.away.length
+  }
+  assert.deepEqual([absencesAfter(899_000), absencesAfter(901_000)], [1, 0])
 })

@@ -8,6 +8,7 @@ import type { FeedRecord } from '#protocol/feed/frames/records.ts'
 import type { ClusterStatus, Cost, DevOffers, Traffic } from '#roles/dashboard/contract.ts'
 import { type GatewayPage, hasHoles, paceOf } from '#roles/dashboard/gateway-page.ts'
 import { judge } from '#roles/dashboard/judge.ts'
+import { dashboardLimits } from '#roles/dashboard/limits.ts'
 import { createClocks } from './clocks.ts'
 import { createDiary, type Diary } from './diary.ts'
 import { createHeardMembers } from './heard-members.ts'
@@ -56,6 +57,7 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
   /** Bytes of frames whose last part has not come. */
   const frames = new Map<string, number>()
   const askedAt = new Map<string, number>()
+  const listedAt = new Map<string, number>()
   let measured: Measured | undefined
   let page: GatewayPage | undefined
   let gatewayAt = Number.NEGATIVE_INFINITY
@@ -74,6 +76,15 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
     ...{ at, startedAt, page, gatewayAt, askedAt, isClientThere, clientVersion, feedHead },
     ...{ isGatewayThere: isGatewayThere(at), leader: leader.name(), blockTimeMs: blockTimeMs() },
   })
+  /** Members may get a new address at each start. */
+  const forgetUnlisted = ({ masters, replicas }: GatewayPage, at: number): void => {
+    for (const { address } of [...masters, ...replicas]) listedAt.set(address, at)
+    for (const [address, lastAt] of listedAt) {
+      if (at - lastAt <= dashboardLimits.unlistedKeptMs.value) continue
+      for (const times of [listedAt, askedAt]) times.delete(address)
+      for (const memory of [heard, diary]) memory.forget(address)
+    }
+  }
   const frameEnded = (producer: string, body: Frame, at: number): void => {
     const { number, hash } = body.block
     const frame = `${producer} ${body.frameDigest}`
@@ -125,6 +136,7 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
       page = told
       gatewayAt = at
       isGatewayLost = false
+      forgetUnlisted(told, at)
       if (told.leader != null) leader.claimed(told.leader)
       for (const { address, routable } of told.replicas) if (routable) askedAt.set(address, at)
       for (const { hash, ageMs } of told.heads.toReversed())
