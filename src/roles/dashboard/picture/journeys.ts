@@ -43,6 +43,7 @@ export interface Journeys {
   applied(hash: string, replica: string, atMs: number): void
   /** With all blocks below it. */
   served(hash: string, atMs: number): void
+  /** True for the client's head and the blocks below it. */
   isCanonical(hash: string): boolean
   /** Block time by header timestamps. It is correct even if a client has just caught up on many blocks. */
   stampedGapMs(): number | null
@@ -54,17 +55,19 @@ export interface Journeys {
 
 export function createJourneys(): Journeys {
   const blocks = new Map<string, Journey>()
-  const early = new Map<string, ((block: Journey) => void)[]>()
+  /** Members repeat their head ten times a second, so only the first report of each kind is kept. */
+  const early = new Map<string, Map<string, (block: Journey) => void>>()
   let newest: string | undefined
 
   /** The block and those below it, newest first, as far as they are known. */
   function* chain(hash: string): Generator<Journey> {
     for (let at = blocks.get(hash); at !== undefined; at = blocks.get(at.parent)) yield at
   }
-  const tell = (hash: string, news: (block: Journey) => void): void => {
+  const tell = (hash: string, kind: string, news: (block: Journey) => void): void => {
     const block = blocks.get(hash)
     if (block !== undefined) return news(block)
-    early.set(hash, [...(early.get(hash) ?? []), news])
+    const reports = early.get(hash) ?? new Map<string, typeof news>()
+    if (!reports.has(kind)) early.set(hash, reports.set(kind, news))
     for (const [first] of early) if (early.size > EARLY_MAX) early.delete(first)
   }
   const forget = (): void => {
@@ -84,17 +87,19 @@ export function createJourneys(): Journeys {
         ...{ wasCanonical: false, replaced: false },
       }
       blocks.set(block.hash, journey)
-      for (const news of early.get(block.hash) ?? []) news(journey)
+      for (const news of early.get(block.hash)?.values() ?? []) news(journey)
       early.delete(block.hash)
       forget()
     },
-    born: (hash, atMs) => tell(hash, (block) => (block.bornAt = Math.min(block.bornAt, atMs))),
+    born: (hash, atMs) => tell(hash, 'born', (block) => (block.bornAt = Math.min(block.bornAt, atMs))),
     headIs(hash) {
       if (hash === newest || !blocks.has(hash)) return 0
       newest = hash
       const canonical = new Set(chain(hash))
+      const lowest = Math.min(...[...canonical].map(({ number }) => number))
       let replaced = 0
       for (const block of blocks.values()) {
+        if (block.number < lowest - 1) continue // below a gap, the chain is unknown
         const isIn = canonical.has(block)
         if (!isIn && block.wasCanonical && !block.replaced) replaced++
         block.wasCanonical ||= isIn
@@ -102,22 +107,22 @@ export function createJourneys(): Journeys {
       }
       return replaced
     },
-    published: (hash, frame) => tell(hash, (block) => (block.published ??= frame)),
+    published: (hash, frame) => tell(hash, 'published', (block) => (block.published ??= frame)),
     applied: (hash, replica, atMs) =>
-      tell(hash, () => {
+      tell(hash, `applied ${replica}`, () => {
         for (const block of chain(hash)) {
           if (block.applied[replica] !== undefined) break
           block.applied[replica] = atMs
         }
       }),
     served: (hash, atMs) =>
-      tell(hash, () => {
+      tell(hash, 'served', () => {
         for (const block of chain(hash)) {
           if (block.servedAt !== null) break
           block.servedAt = atMs
         }
       }),
-    isCanonical: (hash) => blocks.get(hash)?.replaced === false,
+    isCanonical: (hash) => blocks.get(hash)?.wasCanonical === true && blocks.get(hash)?.replaced === false,
     stampedGapMs: () => medianGapMs([...blocks.values()].flatMap(({ stampedAt }) => stampedAt ?? [])),
     newest: () => (newest === undefined ? undefined : blocks.get(newest)),
     list: () => [...blocks.values()].map(shown),

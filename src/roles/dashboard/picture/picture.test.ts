@@ -19,6 +19,7 @@ const headOf = (hash: string) => ({
 class Cluster {
   readonly picture: Picture = createPicture(() => null, 0)
   at = 0
+  listed: readonly string[] = REPLICAS
   #served: { readonly hash: string; readonly at: number }[] = []
 
   /** The client makes a block each second. It reaches all members that are there within 40 ms. */
@@ -30,6 +31,9 @@ class Cluster {
       ...{ kind: 'framePart', block: refOf(hash), parent: parent as BlockHash, level: 'receipts' },
       ...{ frameDigest: hash as Hex, deltaHash: '0x' as Hex, index: 0, count: 1, bytes: new Uint8Array(900) },
     })
+    this.serve(hash, replicas)
+  }
+  serve(hash: string, replicas: readonly string[] = REPLICAS): void {
     for (const id of replicas) this.picture.memberTold(id, this.replica(hash), this.at + 30)
     this.#served.unshift({ hash, at: this.at + 40 })
     this.master({ state: 'there', number: refOf(hash).number, behind: 0 })
@@ -75,7 +79,7 @@ class Cluster {
       },
       conditions: [],
       masters: [{ address: 'm1', id: 'm1', client, clientSeconds: 9, behind: 0 }],
-      replicas: REPLICAS.map((id) => {
+      replicas: this.listed.map((id) => {
         const isThere = replicas.includes(id)
         return {
           ...{ address: id, id, phase: isThere ? 'ready' : 'away', phaseSeconds: 9, lag: 0 },
@@ -178,6 +182,7 @@ test('a client without new blocks is told from a client that is gone', () => {
   const { verdict } = cluster.document()
   assert.deepEqual([verdict.title, verdict.since], ['The chain stands still', 5_000])
   cluster.picture.clientIs(false)
+  cluster.master({ state: 'away', number: 5, behind: 0 })
   assert.equal(cluster.document().verdict.title, 'The execution client is gone')
 })
 
@@ -240,4 +245,49 @@ test('where neither client nor feed is followed, the masters tell the head of th
     ['client', 7],
     ['m1', 7],
   ])
+})
+
+test('while users get new blocks, the dashboard’s own client or feed is no trouble of the cluster', () => {
+  for (const trouble of ['client gone', 'client stuck', 'feed stuck']) {
+    const cluster = running()
+    cluster.picture.clientIs(trouble !== 'client gone')
+    for (let n = 6; n <= 15; n++) {
+      cluster.at += 1_000
+      const block = { ...refOf(`a${n}`), parent: `a${n - 1}`, transactions: 0, stampedAt: null }
+      if (trouble === 'feed stuck') cluster.picture.clientHad([block], cluster.at)
+      cluster.serve(block.hash)
+    }
+    const { verdict, members } = cluster.document()
+    assert.deepEqual([trouble, verdict.title, members[0]?.head], [trouble, 'All is well', 15])
+  }
+})
+
+test('a master that lags behind another replaces no block', () => {
+  const cluster = running()
+  cluster.picture.clientIs(false)
+  cluster.feed('m2', {
+    kind: 'headEvent',
+    head: refOf('a4'),
+    safe: undefined,
+    finalized: undefined,
+    checked: [],
+  })
+  cluster.gateway(REPLICAS)
+  const { blocks, events } = cluster.document()
+  assert.deepEqual([blocks.filter(({ replaced }) => replaced), events], [[], []])
+})
+
+test('a member that the gateway names no more is forgotten after a quarter of an hour', () => {
+  const absencesAfter = (ms: number) => {
+    const cluster = running()
+    cluster.picture.memberLost('r2')
+    cluster.block('a6', 'a5', ['r1'])
+    cluster.listed = ['r1']
+    cluster.at += ms
+    cluster.gateway(['r1'])
+    cluster.listed = REPLICAS
+    cluster.block('a7', 'a6')
+    return cluster.document().members.find(({ id }) => id === 'r2')?.away.length
+  }
+  assert.deepEqual([absencesAfter(899_000), absencesAfter(901_000)], [1, 0])
 })
