@@ -13,6 +13,7 @@ export const FREE_KEY = 'the-key-of-the-free-plan'
 export const CONNECTIONS_PER_SECOND = 2_000
 export const CALL = `{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["0x${'11'.repeat(20)}","latest"]}`
 const ADDRESSES = 16
+const PIECE_BYTES = 32_768
 
 export function postHead(key: string, bodyBytes: number, more = ''): string {
   return `POST /${key} HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n${more}Content-Length: ${bodyBytes}\r\n\r\n`
@@ -78,7 +79,7 @@ export const ATTACKS: Record<string, { readonly meets?: string; run(attacker: At
     meets: '431',
     run(attacker) {
       const head = Buffer.from(`POST / HTTP/1.1\r\nHost: x\r\nX-Giant: ${'x'.repeat(1024 * 1024)}`)
-      return attacker.open({ perSecond: 100, openMax: 256 }, (socket) => socket.write(head))
+      return attacker.open({ perSecond: 100, openMax: 256 }, (socket) => send(socket, head))
     },
   },
   'compressed bombs': {
@@ -89,7 +90,7 @@ export const ATTACKS: Record<string, { readonly meets?: string; run(attacker: At
         Buffer.from(postHead(FREE_KEY, body.length, 'Content-Encoding: gzip\r\n')),
         body,
       ])
-      return attacker.open({ perSecond: 100, openMax: 256 }, (socket) => socket.write(bomb))
+      return attacker.open({ perSecond: 100, openMax: 256 }, (socket) => send(socket, bomb))
     },
   },
   'WebSocket floods': {
@@ -120,5 +121,12 @@ export const ATTACKS: Record<string, { readonly meets?: string; run(attacker: At
 }
 
 function flood(socket: Socket, bytes: Buffer): void {
-  socket.write(bytes, (error) => error || setImmediate(flood, socket, bytes))
+  send(socket, bytes, () => flood(socket, bytes))
+}
+
+/** In pieces: some kernels do not preempt a write, whatever its priority, and one of a megabyte takes milliseconds. */
+function send(socket: Socket, bytes: Buffer, done = (): void => {}): void {
+  if (bytes.length === 0) return done()
+  const rest = bytes.subarray(PIECE_BYTES)
+  socket.write(bytes.subarray(0, PIECE_BYTES), (error) => error || setImmediate(send, socket, rest, done))
 }

@@ -6,8 +6,8 @@ import { performance } from 'node:perf_hooks'
 
 const SLICE_MS = 0.1
 const PAUSE_MS = 2
-/** Slices grow with the number of connections, so that a sweep ends in about half a second. */
-const SLICES_MAX = 200
+/** Slices grow with the number of connections, so that a sweep ends in a few seconds, even if all of them time out. */
+const SLICES_MAX = 2_000
 
 export function createSweeper(connections: Iterable<{ sweep(): void }>): () => void {
   let rest: { sweep(): void }[] = []

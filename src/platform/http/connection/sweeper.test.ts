@@ -1,0 +1,31 @@
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import { createSweeper } from './sweeper.ts'
+
+/** @returns the number of connections that each slice has closed */
+function slicesOf(t: TestContext, connections: number): number[] {
+  t.mock.timers.enable({ apis: ['setTimeout'] })
+  let nowMs = 0
+  t.mock.method(performance, 'now', () => nowMs)
+  const slices = [0]
+  const timedOut = {
+    sweep() {
+      nowMs++
+      slices.push((slices.pop() as number) + 1)
+    },
+  }
+  createSweeper(Array(connections).fill(timedOut))()
+  while (slices.at(-1) !== 0) {
+    slices.push(0)
+    t.mock.timers.tick(2)
+  }
+  return slices.slice(0, -1)
+}
+
+test('two thousand connections that time out together are closed one at a time', (t) => {
+  assert.deepEqual(slicesOf(t, 2_000), Array(2_000).fill(1))
+})
+
+test('ten times as many connections take no more slices', (t) => {
+  assert.deepEqual(slicesOf(t, 20_000), Array(2_000).fill(10))
+})
