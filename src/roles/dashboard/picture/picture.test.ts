@@ -268,8 +268,6 @@ test('a master that lags behind another replaces no block', () => {
   cluster.feed('m2', {
     kind: 'headEvent',
     head: refOf('a4'),
-    safe: undefined,
-    finalized: undefined,
     checked: [],
   })
   cluster.gateway(REPLICAS)
