@@ -48,7 +48,7 @@ export function toOddHex(bytes: Uint8Array, from: number, to: number): Hex {
 }
 
 function longHex(bytes: Uint8Array, from: number, to: number): Hex {
-  const ascii = new Uint8Array(2 + 2 * (to - from))
+  const ascii = shortLived(2 + 2 * (to - from))
   ascii[0] = 48
   ascii[1] = 120
   for (let i = from, at = 2; i < to; i++) {

@@ -1,12 +1,12 @@
 /** The commitments of a header (roots, hashes, bloom), computed from the content of the block. */
 import { keccak256, sha256 } from '#core/keccak.ts'
-import { concatBytes, toHex, trimZeros } from '#kernel/bytes.ts'
-import { BLOOM_BYTES, logsBloom, orInto, rememberingHash } from '#chain/transaction/bloom.ts'
+import { concatBytes, shortLived, toHex, trimZeros } from '#kernel/bytes.ts'
+import { addLogs, BLOOM_BYTES, orInto, rememberingHash } from '#chain/transaction/bloom.ts'
 import type { AccountChange, SlotChange } from '#chain/delta/delta.ts'
 import type { Withdrawal } from './frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
-import { encodeReceiptWith } from '#chain/transaction/receipt-rlp.ts'
+import { shortLivedReceipt } from '#chain/transaction/receipt-rlp.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
@@ -21,10 +21,11 @@ export function transactionsRoot(transactions: readonly Transaction[]): Uint8Arr
 export function commitToReceipts(receipts: readonly Receipt[]): { root: Uint8Array; bloom: Uint8Array } {
   const bloom = new Uint8Array(BLOOM_BYTES)
   const hash = rememberingHash()
+  const own = shortLived(BLOOM_BYTES)
   const encoded = receipts.map((receipt) => {
-    const own = logsBloom(receipt.logs, hash)
+    addLogs(own.fill(0), receipt.logs, hash)
     orInto(bloom, own)
-    return encodeReceiptWith(committed(receipt), own)
+    return shortLivedReceipt(committed(receipt), own)
   })
   return { root: orderedTrieRoot(encoded), bloom }
 }

@@ -38,8 +38,11 @@ export function rlpNumber(item: RlpItem | undefined, what: string): number {
   return Number(value)
 }
 
+const ZERO = new Uint8Array(0)
+
 /** Big-endian without leading zeros; zero is an empty array. */
 export function rlpOf(value: bigint | number): Uint8Array {
+  if (value === 0n || value === 0) return ZERO
   const small = Number(value)
   if (!Number.isSafeInteger(small) || small < 0) return trimZeros(bigintTo(BigInt(value), 32))
   // Most integers are small, and the way through hex text is slow.

@@ -36,6 +36,15 @@ export function shortLivedRlp(item: RlpItem): Uint8Array {
   return out
 }
 
+/** `type ‖ RLP` (EIP-2718), or the RLP alone for type 0. @param allocate gives that many bytes */
+export function typedRlp(type: number, item: RlpItem, allocate: (length: number) => Uint8Array): Uint8Array {
+  const from = type === 0 ? 0 : 1
+  const out = allocate(from + encodedLength(item))
+  out[0] = type
+  write(item, out, from)
+  return out
+}
+
 /** @throws Fault chain/rlp where the bytes are not exactly one canonical item */
 export function decodeRlp(bytes: Uint8Array, limits: RlpLimits = BLOCK_LIMITS): RlpItem {
   const { item, end } = decodeRlpAt(bytes, 0, limits)
@@ -58,16 +67,21 @@ export interface ItemAt {
   readonly end: number
 }
 
-function payloadLength(item: RlpItem): number {
-  if (item instanceof Uint8Array) return item.length
+/** Cheaper than `instanceof Uint8Array`. */
+const isList = Array.isArray as (item: RlpItem) => item is readonly RlpItem[]
+
+function payloadLength(list: readonly RlpItem[]): number {
   let length = 0
-  for (const child of item) length += encodedLength(child)
+  for (let i = 0; i < list.length; i++) length += encodedLength(list[i] as RlpItem)
   return length
 }
 
 function encodedLength(item: RlpItem): number {
-  if (item instanceof Uint8Array && item.length === 1 && (item[0] as number) < 0x80) return 1
-  const length = payloadLength(item)
+  if (isList(item)) return withPrefix(payloadLength(item))
+  return item.length === 1 && (item[0] as number) < 0x80 ? 1 : withPrefix(item.length)
+}
+
+function withPrefix(length: number): number {
   return length < 56 ? 1 + length : 1 + bytesOf(length) + length
 }
 
@@ -75,19 +89,20 @@ function bytesOf(length: number): number {
   return length < 0x100 ? 1 : length < 0x10000 ? 2 : length < 0x1000000 ? 3 : 4
 }
 
+/** Up to this length a loop costs less than `set`. */
+const LOOPED_BYTES_MAX = 20
+
 function write(item: RlpItem, out: Uint8Array, at: number): number {
-  if (item instanceof Uint8Array) {
-    if (item.length === 1 && (item[0] as number) < 0x80) {
-      out[at] = item[0] as number
-      return at + 1
-    }
-    const from = writePrefix(0x80, item.length, out, at)
-    out.set(item, from)
-    return from + item.length
+  if (isList(item)) {
+    let to = writePrefix(0xc0, payloadLength(item), out, at)
+    for (let i = 0; i < item.length; i++) to = write(item[i] as RlpItem, out, to)
+    return to
   }
-  let to = writePrefix(0xc0, payloadLength(item), out, at)
-  for (const child of item) to = write(child, out, to)
-  return to
+  const { length } = item
+  const from = length === 1 && (item[0] as number) < 0x80 ? at : writePrefix(0x80, length, out, at)
+  if (length > LOOPED_BYTES_MAX) out.set(item, from)
+  else for (let i = 0; i < length; i++) out[from + i] = item[i] as number
+  return from + length
 }
 
 function writePrefix(base: number, length: number, out: Uint8Array, at: number): number {
@@ -114,13 +129,13 @@ function read(reading: Reading, at: number, limit: number, depth: number): RlpIt
   if (prefix === undefined || at >= limit) throw malformed('an item is missing', at)
   if (--reading.itemsLeft < 0) throw malformed('there are more items than allowed', at)
   if (prefix < 0x80) return bytes.subarray(at, (reading.end = at + 1))
-  const isList = prefix >= 0xc0
-  const code = prefix - (isList ? 0xc0 : 0x80)
+  const hasItems = prefix >= 0xc0
+  const code = prefix - (hasItems ? 0xc0 : 0x80)
   const from = at + 1 + (code < 56 ? 0 : code - 55)
   const end = from + (code < 56 ? code : readLength(bytes, at, limit, code))
   if (end > limit) throw malformed('an item is longer than its list or than allowed', at)
   reading.end = end
-  if (!isList) {
+  if (!hasItems) {
     if (end === from + 1 && (bytes[from] as number) < 0x80) throw malformed('a small byte has a prefix', at)
     return bytes.subarray(from, end)
   }

@@ -30,7 +30,12 @@ export function headerFromRlp(rlp: Uint8Array): Header {
       `a header has ${FIXED_FIELDS} to ${FIELDS_MAX} fields, not ${list.length}`,
     )
   }
-  return { hash: hashText(keccak256(rlp)), rlp, ...fixedFields(list), ...laterFields(list) }
+  const header: Record<string, unknown> & Header = fixedFields(list, rlp)
+  for (let i = FIXED_FIELDS; i < list.length; i++) {
+    const [name, read] = LATER[i - FIXED_FIELDS] as (typeof LATER)[number]
+    header[name as string] = read(list[i])
+  }
+  return header
 }
 
 /**
@@ -72,11 +77,13 @@ export function timestampIn(rlp: Uint8Array): number {
   return seconds
 }
 
-function fixedFields(list: readonly RlpItem[]): Pick<HeaderFields, RequiredField> {
+function fixedFields(list: readonly RlpItem[], rlp: Uint8Array) {
   const extraData = rlpBytes(list[12], 'extraData')
   if (extraData.length > EXTRA_BYTES_MAX)
     throw new Fault('chain/malformed', `extraData is over ${EXTRA_BYTES_MAX} bytes`)
   return {
+    hash: hashText(keccak256(rlp)),
+    rlp,
     parentHash: hashText(rlpFixed(list[0], 32, 'parentHash')),
     ommersHash: rlpFixed(list[1], 32, 'ommersHash'),
     beneficiary: rlpFixed(list[2], 20, 'beneficiary'),
@@ -94,9 +101,6 @@ function fixedFields(list: readonly RlpItem[]): Pick<HeaderFields, RequiredField
     nonce: rlpFixed(list[14], 8, 'nonce'),
   }
 }
-type RequiredField = {
-  [K in keyof HeaderFields]-?: undefined extends HeaderFields[K] ? never : K
-}[keyof HeaderFields]
 
 /** The optional fields in their order on the chain, each with its decoder and encoder. */
 const LATER = [
@@ -109,12 +113,6 @@ const LATER = [
   ['blockAccessListHash', (item: RlpItem | undefined) => rlpFixed(item, 32, 'blockAccessListHash')],
   ['slotNumber', (item: RlpItem | undefined) => rlpBigint(item, 'slotNumber', 8)],
 ] as const
-
-function laterFields(list: readonly RlpItem[]): Partial<HeaderFields> {
-  return Object.fromEntries(
-    LATER.slice(0, list.length - FIXED_FIELDS).map(([name, read], i) => [name, read(list[FIXED_FIELDS + i])]),
-  )
-}
 
 function laterValues(fields: HeaderFields): RlpItem[] {
   const values = LATER.map(([name]) => fields[name])

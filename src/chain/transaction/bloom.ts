@@ -10,11 +10,15 @@ type Hash = (value: Uint8Array) => Uint8Array
 
 export function logsBloom(logs: readonly Log[], hash: Hash = keccak256): Uint8Array {
   const bloom = new Uint8Array(BLOOM_BYTES)
+  addLogs(bloom, logs, hash)
+  return bloom
+}
+
+export function addLogs(bloom: Uint8Array, logs: readonly Log[], hash: Hash): void {
   for (const log of logs) {
     addToBloom(bloom, log.address, hash)
     for (const topic of log.topics) addToBloom(bloom, topic, hash)
   }
-  return bloom
 }
 
 export function addToBloom(bloom: Uint8Array, value: Uint8Array, hash: Hash = keccak256): void {

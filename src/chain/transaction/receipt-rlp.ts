@@ -1,10 +1,10 @@
 /** Receipts in their consensus form: type ‖ rlp([status or root, cumulative gas, bloom, logs]). */
-import { concatBytes } from '#kernel/bytes.ts'
+import { shortLived } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import { BLOOM_BYTES, logsBloom } from './bloom.ts'
 import { splitEnvelope } from '#chain/block/envelope.ts'
 import type { Log, Receipt } from './receipt.ts'
-import { decodeRlp, type RlpItem, shortLivedRlp } from '#chain/codec/rlp.ts'
+import { decodeRlp, type RlpItem, typedRlp } from '#chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#chain/codec/rlp-fields.ts'
 import { systemTypeOf } from './system-types.ts'
 
@@ -12,11 +12,11 @@ import { systemTypeOf } from './system-types.ts'
 const TOPICS_MAX = 4
 
 export function encodeReceipt(receipt: Receipt): Uint8Array {
-  return encodeReceiptWith(receipt, logsBloom(receipt.logs))
+  return shortLivedReceipt(receipt, logsBloom(receipt.logs)).slice()
 }
 
-/** Encodes a receipt whose bloom is already known. */
-export function encodeReceiptWith(receipt: Receipt, bloom: Uint8Array): Uint8Array {
+/** Encodes a receipt whose bloom is already known. See {@link shortLived}. */
+export function shortLivedReceipt(receipt: Receipt, bloom: Uint8Array): Uint8Array {
   const { outcome, logs } = receipt
   const fields: RlpItem[] = [
     'status' in outcome ? rlpOf(outcome.status) : outcome.stateRoot,
@@ -25,8 +25,7 @@ export function encodeReceiptWith(receipt: Receipt, bloom: Uint8Array): Uint8Arr
     logs.map((log) => [log.address, log.topics, log.data]),
   ]
   if (receipt.extra !== undefined) fields.push(...receipt.extra.map(rlpOf))
-  const rlp = shortLivedRlp(fields)
-  return receipt.type === 0 ? rlp.slice() : concatBytes(Uint8Array.of(receipt.type), rlp)
+  return typedRlp(receipt.type, fields, shortLived)
 }
 
 /**

@@ -1,10 +1,10 @@
 /** Transactions and their canonical bytes (EIP-2718 and the EIPs of each type). */
 import { keccak256 } from '#core/keccak.ts'
-import { concatBytes } from '#kernel/bytes.ts'
+import { shortLived } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Address } from '#chain/block/block-ref.ts'
 import { splitEnvelope } from '#chain/block/envelope.ts'
-import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
+import { decodeRlp, type RlpItem, typedRlp } from '#chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#chain/codec/rlp-fields.ts'
 import type { AccessListItem, Authorization, SignedTransaction, Transaction } from './transaction.ts'
 import { systemTypeOf } from './system-types.ts'
@@ -49,9 +49,14 @@ export function assertKnownType(type: number): asserts type is SignedTransaction
   )
 }
 
-/** The canonical bytes of a transaction. */
-export function encodeTransaction(transaction: Unencoded): Uint8Array {
-  return wrap(transaction.type, [...signedFields(transaction), ...signature(transaction)])
+/** The canonical bytes of a transaction. @param allocate gives that many bytes */
+export function encodeTransaction(
+  transaction: Unencoded,
+  allocate = (length: number): Uint8Array => new Uint8Array(length),
+): Uint8Array {
+  const fields = signedFields(transaction)
+  fields.push(rlpOf(transaction.v), rlpOf(transaction.r), rlpOf(transaction.s))
+  return typedRlp(transaction.type, fields, allocate)
 }
 export type Unencoded = SignedTransaction extends infer T
   ? T extends Transaction
@@ -65,7 +70,7 @@ export function signingHash(transaction: Unencoded): Uint8Array {
   if (transaction.type === 0 && transaction.chainId !== undefined) {
     fields.push(rlpOf(transaction.chainId), new Uint8Array(0), new Uint8Array(0))
   }
-  return keccak256(wrap(transaction.type, fields))
+  return keccak256(typedRlp(transaction.type, fields, shortLived))
 }
 
 /** 0 or 1. */
@@ -73,11 +78,6 @@ export function yParityOf(transaction: Unencoded): number {
   if (transaction.type !== 0) return Number(transaction.v)
   if (transaction.v === 27n || transaction.v === 28n) return Number(transaction.v - 27n)
   return Number((transaction.v - 35n) % 2n)
-}
-
-function wrap(type: number, fields: RlpItem[]): Uint8Array {
-  const rlp = encodeRlp(fields)
-  return type === 0 ? rlp : concatBytes(Uint8Array.of(type), rlp)
 }
 
 function fieldsOf(type: SignedTransaction['type'], list: readonly RlpItem[]): object {
@@ -130,25 +130,14 @@ function checkedV(type: SignedTransaction['type'], v: bigint): bigint {
 }
 
 function signedFields(t: Unencoded): RlpItem[] {
-  const to = t.to ?? new Uint8Array(0)
-  const fees =
-    t.type < 2
-      ? [rlpOf((t as { gasPrice: bigint }).gasPrice)]
-      : feesOf(t as { maxPriorityFeePerGas: bigint; maxFeePerGas: bigint })
-  const common = [rlpOf(t.nonce), ...fees, rlpOf(t.gasLimit), to, rlpOf(t.value), t.data]
-  if (t.type === 0) return common
-  const typed: RlpItem[] = [rlpOf(t.chainId), ...common, encodeAccessList(t.accessList)]
-  if (t.type === 3) typed.push(rlpOf(t.maxFeePerBlobGas), t.blobVersionedHashes)
-  if (t.type === 4) typed.push(encodeAuthorizations(t.authorizationList))
-  return typed
-}
-
-function feesOf(t: { maxPriorityFeePerGas: bigint; maxFeePerGas: bigint }): RlpItem[] {
-  return [rlpOf(t.maxPriorityFeePerGas), rlpOf(t.maxFeePerGas)]
-}
-
-function signature({ v, r, s }: Pick<Transaction, 'v' | 'r' | 's'>): RlpItem[] {
-  return [rlpOf(v), rlpOf(r), rlpOf(s)]
+  const fields: RlpItem[] = t.type === 0 ? [rlpOf(t.nonce)] : [rlpOf(t.chainId), rlpOf(t.nonce)]
+  if (t.type === 0 || t.type === 1) fields.push(rlpOf(t.gasPrice))
+  else fields.push(rlpOf(t.maxPriorityFeePerGas), rlpOf(t.maxFeePerGas))
+  fields.push(rlpOf(t.gasLimit), t.to ?? new Uint8Array(0), rlpOf(t.value), t.data)
+  if (t.type !== 0) fields.push(encodeAccessList(t.accessList))
+  if (t.type === 3) fields.push(rlpOf(t.maxFeePerBlobGas), t.blobVersionedHashes)
+  if (t.type === 4) fields.push(encodeAuthorizations(t.authorizationList))
+  return fields
 }
 
 function addressOrNone(item: RlpItem | undefined): Address | undefined {

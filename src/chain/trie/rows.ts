@@ -8,6 +8,7 @@
  * directly after all rows below it. In a sorted store, the rows that one leaf changes are therefore close
  * together, and a walk over a trie reads its rows in order.
  */
+import { toHex } from '#kernel/bytes.ts'
 import { nibbleAt } from './nibbles.ts'
 import type { Reference } from './reference.ts'
 
@@ -54,6 +55,24 @@ export function storageOwner(address: Uint8Array): Owner {
 export function ownerOf(key: Uint8Array): Owner {
   // A copy: a view would move a short array out of V8's heap first.
   return key.slice(0, key[0] === STORAGE ? STORAGE_OWNER_BYTES : ACCOUNTS.length)
+}
+
+export function isKeyOf(owner: Owner, key: Uint8Array): boolean {
+  for (let i = 0; i < owner.length; i++) if (key[i] !== owner[i]) return false
+  return true
+}
+
+/** With a leading 1, so many nibbles fit in a small integer of V8. */
+const NUMBERED_NIBBLES_MAX = 7
+
+/** Names a row within its trie, as a key of a map. Nearly all paths are short enough for a number, which is cheapest. */
+export function pathOf(owner: Owner, key: Uint8Array): number | string {
+  if (isRootKey(key)) return 0
+  const end = key.length - 1
+  if (end - owner.length > NUMBERED_NIBBLES_MAX) return toHex(key, owner.length, end)
+  let path = 1
+  for (let i = owner.length; i < end; i++) path = (path << 4) | (key[i] as number)
+  return path
 }
 
 /** The key of the root's reference. */

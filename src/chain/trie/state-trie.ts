@@ -10,7 +10,16 @@ import { shortLivedRlp } from '#chain/codec/rlp.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { assert } from '#kernel/assert.ts'
 import { compareBytes, fromHex, shortLived, shortLivedCopy, toHex, trimZeros } from '#kernel/bytes.ts'
-import { ACCOUNTS, ownerOf, storageOwner, type TrieReader, type TrieRows } from './rows.ts'
+import {
+  ACCOUNTS,
+  isKeyOf,
+  type Owner,
+  ownerOf,
+  pathOf,
+  storageOwner,
+  type TrieReader,
+  type TrieRows,
+} from './rows.ts'
 import { BranchRows, type LeafChange, removeTrie, trieRootOf, type Tries, updateTrie } from './update.ts'
 
 /**
@@ -126,26 +135,36 @@ function sorted(changes: LeafChange[]): LeafChange[] {
 export function stagedRows(base: TrieReader): TrieRows {
   /** By owner. */
   const tries = new Map<string, StagedTrie>()
+  /** An update stays in one trie for many rows. */
+  let last: StagedTrie | undefined
   const trieOf = (key: Uint8Array): StagedTrie => {
-    const owner = toHex(ownerOf(key))
-    const trie = tries.get(owner) ?? { rows: new Map(), isDropped: false }
-    tries.set(owner, trie)
-    return trie
+    if (last !== undefined && isKeyOf(last.owner, key)) return last
+    const owner = ownerOf(key)
+    const text = toHex(owner)
+    last = tries.get(text) ?? { owner, rows: new Map(), isDropped: false }
+    tries.set(text, last)
+    return last
+  }
+  const set = (key: Uint8Array, row: Uint8Array | undefined): void => {
+    const { owner, rows } = trieOf(key)
+    rows.set(pathOf(owner, key), row)
   }
   return {
     get(key) {
-      const { rows, isDropped } = trieOf(key)
-      const text = rows.size === 0 ? '' : toHex(key)
-      return isDropped || rows.has(text) ? rows.get(text) : base.get(key)
+      const { owner, rows, isDropped } = trieOf(key)
+      const path = pathOf(owner, key)
+      return isDropped || rows.has(path) ? rows.get(path) : base.get(key)
     },
-    put: (key, row) => void trieOf(key).rows.set(toHex(key), shortLivedCopy(row)),
-    remove: (key) => void trieOf(key).rows.set(toHex(key), undefined),
-    drop: (owner) => void tries.set(toHex(owner), { rows: new Map(), isDropped: true }),
+    put: (key, row) => set(key, shortLivedCopy(row)),
+    remove: (key) => set(key, undefined),
+    drop: (owner) => void tries.set(toHex(owner), (last = { owner, rows: new Map(), isDropped: true })),
   }
 }
 
 interface StagedTrie {
-  readonly rows: Map<string, Uint8Array | undefined>
+  readonly owner: Owner
+  /** By `pathOf`. */
+  readonly rows: Map<number | string, Uint8Array | undefined>
   /** The base's rows do not count any more. */
   readonly isDropped: boolean
 }

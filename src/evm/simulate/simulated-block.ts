@@ -57,7 +57,7 @@ export function simulateBlock(wanted: NumberedBlock, run: Run): SimulatedBlock |
   })
   const overridden = readOverrides(chain.state, wanted.state, own)
   if ('kind' in overridden) return overridden.kind === 'refused' ? failureOf(overridden) : overridden
-  chain.change(overridden.delta)
+  if (wanted.state.size > 0) chain.change(overridden.delta)
   const isCapped = run.manner.validation && own.spec >= SPEC.amsterdam
   const environment = {
     ...own,
