@@ -13,13 +13,18 @@ import { createServedHeads } from './served-heads.ts'
 const numbers = (first: number, last: number): number[] =>
   Array.from({ length: last - first + 1 }, (_, i) => first + i)
 
+/** The last block that all branches share. */
+const FORK = 150
+
 const placeAt = (number: number, switches = 0) => headAt(indexOf(switches, number), block(number))
 
 /** A poll at a gateway that has served these heads. It gives the numbers of blocks, removed ones negative. */
 function gatewayWith(served: readonly ReturnType<typeof placeAt>[], logCharacters = 0) {
   const heads = createServedHeads()
   for (const head of served) heads.served(head)
-  const ways = createWays({ parentOf: async ({ number }) => block(number - 1) })
+  const ways = createWays({
+    parentOf: async ({ number, hash }) => block(number - 1, number - 1 > FORK ? Number(hash) & 15 : 0),
+  })
   const data = 'f'.repeat(logCharacters)
   const ask = async (body: Uint8Array) => ({
     batch: true,
@@ -64,4 +69,12 @@ test('the logs of the blocks from before the start of a gateway come in parts, w
     const rest = await gatewayWith(served.map((number) => placeAt(number)))(first.end)
     assert.deepEqual(rest.told, numbers(165, 300))
   }
+})
+
+test('a long answer that crosses a reorganisation never leads back to the old branch', async () => {
+  const served = [...numbers(FORK, 200).map((number) => placeAt(number)), headAt(201, block(201, 1))]
+  const poll = gatewayWith(served, gatewayLimits.filterChangesBytesMax.value / 64)
+  const first = await poll(placeAt(200))
+  const told = [...first.told, ...(await poll(first.end)).told]
+  assert.deepEqual(told, [...numbers(151, 200).map((number) => -number), ...numbers(151, 201)])
 })

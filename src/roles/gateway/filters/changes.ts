@@ -70,7 +70,7 @@ export async function logChanges(
     blocks.push(
       ...toldOf(way).blocks.filter(({ block }) => block.number >= fromBlock && block.number <= toBlock),
     )
-    const { position } = end
+    const { position, head } = end
     end = next
     if (blocks.length < BLOCKS_AT_ONCE && next !== route.at(-1)) continue
     for (; blocks.length > 0; blocks = blocks.slice(BLOCKS_AT_ONCE)) {
@@ -83,7 +83,8 @@ export async function logChanges(
       characters += lists.reduce((sum, { length }) => sum + length, 0)
       // One way may have thousands of blocks, such as those from before this gateway's start.
       const last = blocks.length > BLOCKS_AT_ONCE ? blocks[BLOCKS_AT_ONCE - 1] : undefined
-      if (characters > ANSWER_CHARACTERS_MAX && last?.isRemoved === false)
+      // Not at the height of the way's start or below: the next answer would lead back along the old branch.
+      if (characters > ANSWER_CHARACTERS_MAX && last?.isRemoved === false && last.block.number > head.number)
         return { texts, end: { position, head: last.block } }
     }
     if (characters > ANSWER_CHARACTERS_MAX) break
