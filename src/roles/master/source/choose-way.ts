@@ -41,7 +41,7 @@ export async function chooseWay(client: ExecutionClient, parts: WayParts, isDev:
   const noWitnesses = await whyNoWitness(client, heavy)
   if (noWitnesses === undefined) {
     log.info('blocks are proven by witnesses of the client', { source: 'witness' })
-    return witnessWay(client, { heavy, proofs: proofsWay(client, 'proofs', parts), log })
+    return witnessWay(client, { heavy, proofs: proofsWay(client, 'proofs', parts), clock: parts.clock, log })
   }
   const noProofs = await whyNoProofs(client)
   if (noProofs === undefined) {

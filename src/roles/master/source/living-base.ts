@@ -13,7 +13,7 @@ import type { Generation } from '#protocol/feed/frames/records.ts'
 import type { ExecutionClient } from '#roles/master/client/client.ts'
 import { fetchHeaderAt, fetchRef } from '#roles/master/client/fetch.ts'
 import { devBase } from './dev-client.ts'
-import { oldestState } from './kept-states.ts'
+import { oldestStates } from './kept-states.ts'
 
 /** BLOCKHASH reads this far back. */
 const HASHES_BELOW = 256
@@ -50,7 +50,7 @@ export async function newLivingFeed(
     ? { number: await devBase(client, head.number), why: 'the client is for development' }
     : chooseBase({
         ...{ head: head.number, finalized: finalized?.number },
-        oldest: await oldestState(client, head.number),
+        oldest: (await oldestStates(client, head.number)).provable,
       })
   const base = await fetchHeaderAt(client, number)
   if (base === undefined) throw changed(`it has no block ${number}`)

@@ -80,8 +80,9 @@ function living({ head, finalized }: { head: number; finalized?: number }, other
     run: () => assert.fail('it is connected'),
   }
   const brief = { ask: async () => [] }
-  const source = livingSource({ heavy: client, brief, clock: createVirtualClock(), log: silent })
-  return { client, headers, identify: () => source.identify(client) }
+  const clock = createVirtualClock()
+  const source = livingSource({ heavy: client, brief, clock, log: silent })
+  return { client, headers, clock, identify: () => source.identify(client) }
 }
 
 async function newFeed(client: ReturnType<typeof living>): Promise<Generation> {
@@ -232,12 +233,15 @@ test('a block comes with its witness, and one whose state is gone is a gap', asy
   assert.equal(await chain.fetch(`0x${'ab'.repeat(32)}` as BlockHash), undefined)
 })
 
-test('an archive that has old values without their tries has a gap too', async () => {
+test('an archive that has old values without their tries has a gap, once it keeps refusing a witness', async () => {
   const eth_capabilities = () => ({
     result: { state: { oldestBlock: '0x0' }, stateproofs: { oldestBlock: '0xad' } }, // 173
   })
   const client = living({ head: 300, finalized: 100 }, { eth_capabilities })
-  assert.equal(await (await opened(client)).fetch(client.headers[173]?.hash ?? assert.fail()), 'gap')
+  const [chain, hash] = [await opened(client), client.headers[173]?.hash ?? assert.fail()]
+  await assert.rejects(chain.fetch(hash), { code: 'master/client-error' })
+  await client.clock.advance(15_000)
+  assert.equal(await chain.fetch(hash), 'gap')
   assert.equal((await newFeed(client)).base.number, 236)
 })
 

@@ -5,6 +5,8 @@
  * do not prove that an account is absent.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
+import { Fault } from '#kernel/fault.ts'
+import type { Clock } from '#ports/clock.ts'
 import { type Logger, logTrouble } from '#ports/logger.ts'
 import { CODE } from '#rpc/errors.ts'
 import { isTimeout } from '#roles/master/client/calls.ts'
@@ -12,18 +14,31 @@ import type { ExecutionClient } from '#roles/master/client/client.ts'
 import { fetchBlock } from '#roles/master/client/fetch.ts'
 import { fetchWitness } from '#roles/master/client/fetch-witness.ts'
 import { executeWhole } from '#roles/master/execute/messages.ts'
-import { isGap } from './kept-states.ts'
+import { lacksFor } from './kept-states.ts'
 import type { Way } from './source.ts'
+
+/** A gap skips blocks for good. So a client that has a block's old values must refuse its witness for this long. */
+const GAP_AFTER_MS = 15_000
+const REFUSED_BLOCKS_MAX = 1_024
 
 export interface WitnessParts {
   /** A connection of its own for witnesses, so that no light call waits behind megabytes. */
   readonly heavy: ExecutionClient
   /** For blocks whose witness is refused, too large, too slow or incomplete. */
   readonly proofs: Way
+  readonly clock: Clock
   readonly log: Logger
 }
 
-export function witnessWay(client: ExecutionClient, { heavy, proofs, log }: WitnessParts): Way {
+export function witnessWay(client: ExecutionClient, { heavy, proofs, clock, log }: WitnessParts): Way {
+  const firstRefusedMs = new Map<BlockHash, number>()
+  const gapIfLasting = (hash: BlockHash, reason: string): 'gap' => {
+    if (firstRefusedMs.size >= REFUSED_BLOCKS_MAX) firstRefusedMs.clear()
+    const sinceMs = firstRefusedMs.get(hash) ?? clock.nowMs()
+    firstRefusedMs.set(hash, sinceMs)
+    if (clock.nowMs() - sinceMs >= GAP_AFTER_MS) return 'gap'
+    throw new Fault('master/client-error', `the execution client gave no witness: ${reason}`)
+  }
   const noWitness = logTrouble(log, {
     says: 'the client gives no witness of a block: the block is proven by eth_getProof',
     over: 'the client gives witnesses again',
@@ -41,8 +56,10 @@ export function witnessWay(client: ExecutionClient, { heavy, proofs, log }: Witn
         noWitness.over()
         return { block, witness: outcome.witness }
       }
-      const isRefused = outcome !== undefined && outcome.error.code !== CODE.tooLarge
-      if (isRefused && (await isGap(block.header.number, client))) return 'gap'
+      if (outcome !== undefined && outcome.error.code !== CODE.tooLarge) {
+        const lacks = await lacksFor(block.header.number, client)
+        if (lacks !== 'nothing') return lacks === 'all' ? 'gap' : gapIfLasting(hash, outcome.error.message)
+      }
       noWitness.met({ block: block.header.number, reason: outcome?.error.message ?? 'it is too slow' })
       return proofs.fetch(hash)
     },
