@@ -72,3 +72,14 @@ test('of two members with one name, the one that is gone is told of once', () =>
   }
   assert.deepEqual(texts(diary), ['r1 is gone.'])
 })
+
+test('a member that comes back at another address is back, and keeps its time away', () => {
+  const diary = createDiary()
+  const see = (address: string, state: MemberState, at: number) =>
+    diary.see({ id: 'r1', role: 'replica', address, state }, at)
+  see('old', 'at head', 0)
+  for (const at of [1_000, 3_000]) see('old', 'gone', at)
+  assert.deepEqual(see('new', 'at head', 5_000).away, [{ state: 'gone', from: 1_000, to: 5_000 }])
+  see('old', 'gone', 6_000)
+  assert.deepEqual(texts(diary), ['r1 is back after 4.0 s.', 'r1 is gone.'])
+})

@@ -14,6 +14,8 @@ interface Entered {
 }
 
 interface Page {
+  /** The member's role and name. */
+  readonly of: string
   now: Entered
   /** The last state that the list of events knows. */
   told: Entered
@@ -48,13 +50,17 @@ export function createDiary(): Diary {
   const tell: Diary['tell'] = (level, text, at) => {
     events = [{ at, level, text }, ...events].slice(0, EVENTS_MAX)
   }
+  /** A member that comes back at another address continues its page. */
+  const leftBy = (member: Seen): Page | undefined => {
+    const left = [...pages.values()].findLast(({ of, now }) => of === nameOf(member) && now.state === 'gone')
+    return left && { ...left }
+  }
   return {
     see(member, at) {
       const key = member.address ?? member.id
-      const known = pages.get(key)
-      const page = known ?? begin(member, at)
-      if (known === undefined) pages.set(key, page)
-      else if (page.now.state !== member.state) enter(page, member, at)
+      const page = pages.get(key) ?? leftBy(member) ?? begin(member, at)
+      pages.set(key, page)
+      if (page.now.state !== member.state) enter(page, member, at)
       const isLasting = member.state === 'at head' || at - page.now.since > WORTH_TELLING_MS
       if (isLasting && page.told.state !== member.state) {
         const news = sentence(member, page.told, at)
@@ -69,9 +75,13 @@ export function createDiary(): Diary {
   }
 }
 
-function begin({ state, began, knownSince }: Seen, at: number): Page {
-  const now = { state, since: began ?? knownSince ?? at }
-  return { now, told: now, away: absenceOf(now) }
+function nameOf({ role, id }: Seen): string {
+  return `${role} ${id}`
+}
+
+function begin(member: Seen, at: number): Page {
+  const now = { state: member.state, since: member.began ?? member.knownSince ?? at }
+  return { of: nameOf(member), now, told: now, away: absenceOf(now) }
 }
 
 function enter(page: Page, { state, began }: Seen, at: number): void {
