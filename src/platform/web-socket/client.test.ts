@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import { after, before, test } from 'node:test'
-import { WebSocketServer } from 'ws'
+import { type WebSocket, WebSocketServer } from 'ws'
 import { createWebSocketClient } from './client.ts'
 
 let server: WebSocketServer
@@ -81,4 +82,27 @@ test('any other message over the limit loses the connection instead of filling m
 
 test('nobody there is unreachable', async () => {
   await assert.rejects(client.connect('ws://127.0.0.1:1', limits), { code: 'net/unreachable' })
+})
+
+test('a peer that says nothing gets pings, and is lost a minute after its last word', async (t) => {
+  t.mock.timers.enable({ apis: ['setInterval'] })
+  const mute = new WebSocketServer({ port: 0, host: '127.0.0.1', autoPong: false })
+  t.after(() => mute.close())
+  await once(mute, 'listening')
+  const accepted = once(mute, 'connection')
+  const connection = await client.connect(`ws://127.0.0.1:${(mute.address() as AddressInfo).port}`, limits)
+  const [heard, lost] = [Promise.withResolvers<string>(), Promise.withResolvers<unknown>()]
+  connection.onMessage(heard.resolve)
+  connection.onLost(lost.resolve)
+  const [peer] = (await accepted) as [WebSocket]
+  const pinged = (afterMs: number): Promise<unknown> => {
+    t.mock.timers.tick(afterMs)
+    return once(peer, 'ping')
+  }
+  await pinged(45_000)
+  peer.send('here')
+  await heard.promise
+  await pinged(60_000)
+  t.mock.timers.tick(15_000)
+  assert.match(String(await lost.promise), /not even a pong/)
 })

@@ -15,6 +15,9 @@ import { clientFrame, frameReader, OPCODE } from './frames.ts'
 
 /** RFC 6455 §1.3. */
 const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
+/** Silence is counted in checks, so that a pause of this process is not taken for one of the peer. */
+const SILENT_CHECKS_MAX = 4
+const CHECK_EVERY_MS = 15_000
 
 export function createWebSocketClient(): WebSocketClient {
   return {
@@ -100,6 +103,7 @@ function connectionOf(socket: Socket, messageBytesMax: number): WebSocketConnect
         malformed: (what) => void socket.destroy(new Fault('net/protocol', `no WebSocket: ${what}`)),
       })
       socket.on('data', read)
+      cutIfSilent(socket, () => send(OPCODE.ping, Buffer.alloc(0)))
     },
     onLost(handler) {
       onLost = handler
@@ -107,4 +111,19 @@ function connectionOf(socket: Socket, messageBytesMax: number): WebSocketConnect
     },
     close: () => void socket.destroy(),
   }
+}
+
+/** A machine that has vanished closes nothing, and TCP takes 15 minutes to notice, or never if nothing is sent. */
+function cutIfSilent(socket: Socket, ping: () => void): void {
+  let [readBytes, silentChecks] = [socket.bytesRead, 0]
+  const checks = setInterval(() => {
+    if (socket.destroyed) return clearInterval(checks)
+    silentChecks = socket.bytesRead === readBytes ? silentChecks + 1 : 0
+    readBytes = socket.bytesRead
+    if (silentChecks === SILENT_CHECKS_MAX)
+      socket.destroy(
+        new Fault('net/lost', `nothing came for ${SILENT_CHECKS_MAX * CHECK_EVERY_MS} ms, not even a pong`),
+      )
+    else if (silentChecks > 0) ping()
+  }, CHECK_EVERY_MS).unref()
 }
