@@ -31,12 +31,12 @@ function parse(path: string): Record<string, unknown> {
   try {
     parsed = JSON.parse(readFileSync(path, 'utf8'))
   } catch (thrown) {
-    throw new Fault(
-      'options/config-file',
-      `the config file ${path} cannot be read as JSON: ${messageOf(thrown)}`,
-      {},
-      { cause: thrown },
-    )
+    // The message of a syntax error may quote the file, and so a secret.
+    const isSyntax = thrown instanceof SyntaxError
+    const why = isSyntax
+      ? (/\(line \d+ column \d+\)$/.exec(thrown.message)?.[0] ?? '')
+      : `(${messageOf(thrown)})`
+    throw new Fault('options/config-file', `the config file ${path} cannot be read as JSON ${why}`.trimEnd())
   }
   if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed)) {
     throw new Fault(

@@ -1,0 +1,19 @@
+import assert from 'node:assert/strict'
+import { mkdtempDisposableSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { readConfigFile } from './config-file.ts'
+
+test('the error for a file that is not JSON names the place if it is known, and quotes nothing', () => {
+  using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-config-'))
+  const path = join(dir.path, 'config.json')
+  for (const [text, place] of [
+    ['{"secret": hunter2}', ''],
+    ['{\n"secret": "hunter2",}', ' (line 2 column 21)'],
+  ] as const) {
+    writeFileSync(path, text)
+    const message = `the config file ${path} cannot be read as JSON${place}`
+    assert.throws(() => readConfigFile(['--config', path], {}), { message })
+  }
+})
