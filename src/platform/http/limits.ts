@@ -17,7 +17,7 @@ export const httpLimits = {
   silentConnectionsMax: {
     value: 64,
     unit: 'connections',
-    what: 'connections of a client that has sent no request on any of them, and nothing on the oldest for a second',
+    what: 'connections of a client that has sent no request on any of them, though the oldest is open for a second',
     over: 'the next limit applies',
   },
   silentOpeningsMax: {

@@ -169,6 +169,20 @@ test('a silent client is slowed, but a user at its address gets in and ends that
     },
   ))
 
+test('a client that sends single bytes of its heads is slowed like a silent one', () =>
+  using({ silentConnectionsMax: 1, silentOpeningsMax: 0 }, small, async ({ port }) => {
+    const loris = converse(port)
+    loris.send('POST / HTTP/1.1\r\nX-Slow: ')
+    const drip = setInterval(() => loris.send('x'), 20)
+    for (let i = 0; i < 3; i++) await sweep()
+    const next = converse(port)
+    next.send(`${POST}Connection: close\r\n\r\n`)
+    const answers = await next.ended()
+    clearInterval(drip)
+    for (const one of [loris, next]) one.close()
+    assert.deepEqual(answers, [])
+  }))
+
 test('each read of an upgraded connection keeps no other bytes alive', async () => {
   const heard = Promise.withResolvers<Uint8Array>()
   const owner: SocketOwner = { onBytes: heard.resolve, onRoom() {}, onDraining() {}, onClosed() {} }

@@ -11,11 +11,11 @@ import type { HttpLimits } from './limits.ts'
 import { withoutMapping } from './connection/connection.ts'
 import type { Connections } from './connection/connections.ts'
 
-/** A pool that has just opened its connections is not silent. */
+/** A pool that has just opened its connections is not silent. Single bytes excuse nothing: a slow loris sends them. */
 const SILENT_MS = 750
 const EXCUSED_MS = 60_000
 
-type Counts = Pick<Connections, 'countOf' | 'quietSinceMs'>
+type Counts = Pick<Connections, 'countOf' | 'openedMs'>
 type Limits = Pick<HttpLimits, 'silentConnectionsMax' | 'silentOpeningsMax'>
 
 export class SilentClients extends BlockList {
@@ -42,7 +42,7 @@ export class SilentClients extends BlockList {
     const silent = this.#newcomers.countOf(client)
     if (silent < this.#limits.silentConnectionsMax || silent < this.#all.countOf(client)) return false
     if (this.#excusedUntilMs.has(client)) return false
-    if (this.#nowMs - this.#newcomers.quietSinceMs(client) < SILENT_MS) return false
+    if (this.#nowMs - this.#newcomers.openedMs(client) < SILENT_MS) return false
     const openings = (this.#openings.get(client) ?? 0) + 1
     this.#openings.set(client, openings)
     return openings > this.#limits.silentOpeningsMax

@@ -36,6 +36,7 @@ const LATE = new Refusal(408, 'the request took too long')
 const TOO_MUCH = new Refusal(503, 'too much arrives at once, try again')
 
 export class HttpConnection implements TurnTaker {
+  readonly openedMs: number
   readonly #socket: Socket
   readonly #host: ConnectionHost
   #phase: Phase = 'head'
@@ -74,7 +75,7 @@ export class HttpConnection implements TurnTaker {
       outbox: this.#outbox,
       deadline: this.#deadline,
     })
-    this.#heardMs = host.nowMs
+    this.openedMs = this.#heardMs = host.nowMs
     readDirectly(socket, (length, lent) => this.#onData(this.#taken(lent, length)))
     socket.on('data', (bytes: Buffer) => this.#onData(bytes))
     socket.on('drain', () => this.#onDrain())

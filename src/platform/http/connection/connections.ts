@@ -49,9 +49,9 @@ export class Connections {
     return this.#byClient.get(client)?.size ?? 0
   }
 
-  /** When the client's first connection in turn was last heard. */
-  quietSinceMs(client: string): number {
-    return this.#byClient.get(client)?.values().next().value?.quietSinceMs ?? Infinity
+  /** When the client's first connection in turn was opened. */
+  openedMs(client: string): number {
+    return this.#byClient.get(client)?.values().next().value?.openedMs ?? Infinity
   }
 
   *[Symbol.iterator](): Generator<HttpConnection, void> {
