@@ -57,17 +57,18 @@ export const bench: Bench = {
       ['snapshot', 'serve', '--data', folder, '--listen', peer],
     ])
       await stack.adopt(new DroverProcess(...words), (one) => one.stop()).start()
+    const feed = await feedOpener(feedIn(dir), NO_SECURITY, { chainId: CHAIN_ID, mayCreate: false })()
     if (!existsSync(join(folder, 'manifests'))) {
-      const feed = await feedOpener(feedIn(dir), NO_SECURITY, { chainId: CHAIN_ID, mayCreate: false })()
       const grow = await beginFeed(feed)
       await grow(wholeFlag(flags, 'blocks', quick ? 30 : 300))
       await writeSnapshot(dir, wholeFlag(flags, 'megabytes', quick ? 200 : 10_000))
-      await grow(wholeFlag(flags, 'behind', 64)).then(() => feed.close())
+      await grow(wholeFlag(flags, 'behind', 64))
       say('the snapshot is written')
     }
+    await appendBeat(feed).then(() => feed.close())
     const rows: BenchRow[] = []
     for (const [what, place] of Object.entries({ folder, peer: `peer:${peer}` })) {
-      rows.push(await restore(dir, what, place))
+      rows.push(await restore(dir, { what, place }, say))
       say(JSON.stringify(rows.at(-1)))
     }
     const startedMs = performance.now()
@@ -80,7 +81,11 @@ export const bench: Bench = {
 
 const feedIn = (dir: string): string => `unix:${join(dir, 'feed.link')}`
 
-async function restore(dir: string, what: string, place: string): Promise<BenchRow> {
+async function restore(
+  dir: string,
+  { what, place }: { readonly what: string; readonly place: string },
+  say: (line: string) => void,
+): Promise<BenchRow> {
   const [{ block }] = (await openOwnChunks({ dataPath: dir }).list('manifests')).found as [Manifest]
   await using replica = await replicaIn(dir, '--snapshots', place)
   const { url, process, secondsUntil } = replica
@@ -91,7 +96,10 @@ async function restore(dir: string, what: string, place: string): Promise<BenchR
     )
   const [first, head, chunks, blocks] = await Promise.all([
     // The state of the snapshot's block is dropped when it falls below the horizon.
-    secondsUntil(async () => (await isRightAt(block.hash)) || isRightAt('latest')),
+    secondsUntil(async () => (await isRightAt(block.hash)) || isRightAt('latest')).then((seconds) => {
+      say(`${what}: the first answer has come after ${seconds.toFixed(1)} s`)
+      return seconds
+    }),
     secondsUntil(() => isRightAt('latest')),
     secondsUntil(async () => process.log.includes('has all chunks')),
     secondsUntil(() => result(url, 'eth_getBlockTransactionCountByNumber', ['0x1'])),
@@ -175,6 +183,13 @@ async function beginFeed(feed: RecordLog): Promise<(blocks: number) => Promise<v
       )
     }
   }
+}
+
+/** As the masters of a real feed do. Without a beat, a restore reads all records in search of a gap. */
+async function appendBeat(feed: RecordLog): Promise<void> {
+  const [client, { next }] = [{ id: 'bench', version: 'bench' }, await feed.bounds()]
+  const head = refOf(genesis.header)
+  await feed.append([record({ kind: 'beat', phase: 'syncing', head, client, livingFrom: 0, readTo: next })])
 }
 
 async function writeSnapshot(dir: string, megabytes: number): Promise<void> {
