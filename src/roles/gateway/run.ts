@@ -171,7 +171,7 @@ export class Run {
   async #fromMaster(call: Call, send?: Transactions['send']): Promise<Settled> {
     const answer = await (send?.(call.params, this.#limits) ?? this.#forward(call))
     if (answer === undefined) return failure(call, NO_MASTER)
-    this.forwarded ||= true
+    if (!answer.isOwn) this.forwarded ||= true
     return success(call, answer)
   }
 

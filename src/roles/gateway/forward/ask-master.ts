@@ -3,7 +3,7 @@ import { utf8 } from '#kernel/bytes.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Link } from '#link/link.ts'
 import type { Asker } from '#link/requests.ts'
-import { CODE } from '#rpc/errors.ts'
+import { CODE, type RpcError } from '#rpc/errors.ts'
 import { type LinkAnswer, responseText } from '#wire/link-answer.ts'
 import { BEFORE_RESULT } from '#wire/link-master.ts'
 
@@ -30,6 +30,8 @@ export interface Forwarded {
   readonly isUnknown?: true
   /** It comes from outside the cluster. */
   readonly isUpstream?: true
+  /** The gateway has made it. */
+  readonly isOwn?: true
 }
 
 export async function askMaster(
@@ -71,6 +73,10 @@ function readAnswer(response: LinkAnswer): Forwarded | undefined {
 }
 
 export const TOO_LARGE = forwardedOf({ error: { code: CODE.tooLarge, message: 'response too large' } })
+
+export function ownRefusal(error: RpcError): Forwarded {
+  return { kind: 'error', json: JSON.stringify(error), isOwn: true }
+}
 
 export interface ClientResponse {
   readonly result?: unknown

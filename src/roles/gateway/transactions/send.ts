@@ -13,7 +13,7 @@ import type { Asker } from '#link/requests.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
 import type { Router } from '#roles/gateway/route/router.ts'
-import type { Forwarded } from '#roles/gateway/forward/ask-master.ts'
+import { type Forwarded, ownRefusal } from '#roles/gateway/forward/ask-master.ts'
 import type { Lane, Ledger } from './ledger.ts'
 import { placeOf } from './signed.ts'
 import type { Submit } from './submit.ts'
@@ -50,8 +50,9 @@ export function createSend(parts: {
   const { clock, router } = parts
   const waiting = new Room(WAITING_MAX)
 
-  const sendIn = async (lane: Lane, params: unknown, { untilMs, asker: { client } }: Limits) => {
-    const answer = await parts.lanes[lane](params, untilMs, client)
+  const sendIn = async (lane: Lane, params: unknown, { untilMs, asker }: Limits) => {
+    const { client } = asker
+    const answer = await parts.lanes[lane](params, untilMs, asker)
     const outcome = answer === undefined ? 'unavailable' : answer.kind === 'result' ? 'accepted' : 'refused'
     parts.metrics.transactionsSent.add(1, { outcome })
     const raw: unknown = Array.isArray(params) ? params[0] : undefined
@@ -83,9 +84,9 @@ export function createSend(parts: {
     sendPrivate: (params, limits) => sendIn('private', params, limits),
     async sendSync(params, { untilMs, asker }) {
       const wanted = timeoutIn(params)
-      if (typeof wanted === 'object') return refusal(wanted)
+      if (typeof wanted === 'object') return ownRefusal(wanted)
       if (!waiting.admits(asker.client))
-        return refusal({ code: CODE.limit, message: 'too many wait for their transactions, try again' })
+        return ownRefusal({ code: CODE.limit, message: 'too many wait for their transactions, try again' })
       waiting.enter(asker.client)
       try {
         const answer = await send((params as unknown[]).slice(0, 1), { untilMs, asker })
@@ -96,16 +97,12 @@ export function createSend(parts: {
         const receipt = await receiptOf(hash, { untilMs: startMs + timeoutMs, asker })
         if (receipt !== undefined) return { kind: 'result', json: receipt }
         const message = `The transaction was added to the transaction pool but wasn't processed in ${timeoutMs / 1_000}s`
-        return refusal({ code: NOT_IN_TIME, message, data: hash })
+        return ownRefusal({ code: NOT_IN_TIME, message, data: hash })
       } finally {
         waiting.leave(asker.client)
       }
     },
   }
-}
-
-function refusal(error: RpcError): Forwarded {
-  return { kind: 'error', json: JSON.stringify(error) }
 }
 
 /** The second parameter in milliseconds, or what is wrong with the parameters. */

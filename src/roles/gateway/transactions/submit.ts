@@ -3,11 +3,10 @@
  * block. The answer is that of the clients at the head. A client that lags accepts nonces that are used
  * already, so its acceptance counts only if no client at the head answers.
  */
-import type { ClientKey } from '#kernel/client/room.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Asker } from '#link/requests.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
-import { askMaster, bodyOf, type Forwarded, forwardedOf } from '#roles/gateway/forward/ask-master.ts'
+import { askMaster, bodyOf, type Forwarded, ownRefusal } from '#roles/gateway/forward/ask-master.ts'
 import type { Masters } from '#roles/gateway/forward/masters.ts'
 import type { Endpoint } from '#roles/gateway/forward/endpoint.ts'
 import { CODE } from '#rpc/errors.ts'
@@ -20,16 +19,22 @@ export const NONCE_USED = /nonce too low/i
 /** Refusals that describe one client's pool or settings, and say little about the transaction. */
 const OF_ONE_POOL =
   /txpool is full|^transaction underpriced|below minimum|limit (exceeded|reached)|configured cap|not supported/i
-export const RELAYS_AWAY = forwardedOf({
-  error: { code: CODE.limit, message: 'no private relay has answered, try again' },
+export const RELAYS_AWAY = ownRefusal({
+  code: CODE.limit,
+  message: 'no private relay has answered, try again',
 })
-const UNSIGNED = forwardedOf({ error: { code: CODE.invalidParams, message: 'not a signed transaction' } })
-const NO_RELAY = forwardedOf({
-  error: { code: CODE.server, message: 'this gateway has no private relay: the transaction was not sent' },
+const UNSIGNED = ownRefusal({ code: CODE.invalidParams, message: 'not a signed transaction' })
+const NO_RELAY = ownRefusal({
+  code: CODE.server,
+  message: 'this gateway has no private relay: the transaction was not sent',
 })
 
 /** Undefined if no master can be asked. A transaction that was known before is a success. */
-export type Submit = (params: unknown, untilMs: number, client?: ClientKey) => Promise<Forwarded | undefined>
+export type Submit = (
+  params: unknown,
+  untilMs: number,
+  user?: Pick<Asker, 'client' | 'explain'>,
+) => Promise<Forwarded | undefined>
 
 export function createSubmit({
   masters,
@@ -38,11 +43,12 @@ export function createSubmit({
   readonly masters: Masters
   readonly clock: Clock
 }): Submit {
-  return async (params, untilMs, client) => {
+  return async (params, untilMs, { client, explain } = {}) => {
     const leading = await masters.wait(masters.atHead, untilMs)
     const [first] = leading
     const links = [...leading, ...masters.alive().filter((link) => !leading.includes(link))]
     const body = bodyOf('eth_sendRawTransaction', params)
+    for (const { member } of links) explain?.(`sent to the client of ${member.name}`)
     const answers = links.map((): Forwarded | undefined => undefined)
     const changed = new Set<() => void>()
     let open = links.length
@@ -78,9 +84,10 @@ export function createSubmit({
 
 /** Gives a raw transaction to all relays, and never to a master's client. The first acceptance is the answer. */
 export function createPrivateSubmit(relays: readonly Endpoint[]): Submit {
-  return async (params, untilMs, client) => {
+  return async (params, untilMs, { client, explain } = {}) => {
     if (relays.length === 0) return NO_RELAY
     if (placeOf(params) === undefined) return UNSIGNED
+    explain?.(`sent to ${relays.length} private relays`)
     const accepted = Promise.withResolvers<Forwarded>()
     const hash = JSON.stringify(transactionHash(params))
     const answers = relays.map(async (relay) => {

@@ -204,6 +204,21 @@ test('without a working relay a private transaction is refused, and not sent in 
   }
 })
 
+test('the headers name the masters that got a transaction, and none for one that was not sent', async () => {
+  await using stage = await rig([forgetful([])])
+  const headersOf = async (method: string) => {
+    const { headers } = await stage.post(rpc(method, [await signed(0)]), {
+      headers: { 'x-drover-explain': '1' },
+    })
+    return [headers['x-drover-forwarded'], headers['x-drover-explain']]
+  }
+  assert.deepEqual(await headersOf('eth_sendRawTransaction'), ['1', 'sent to the client of master at m0:1'])
+  assert.deepEqual(await headersOf('drover_sendPrivateRawTransaction'), [
+    undefined,
+    'answered by the gateway',
+  ])
+})
+
 test('the hash of a transaction with blobs leaves out its sidecar', () => {
   const sidecar = encodeRlp([decodeRlp(fromHex('0xc20102')), [new Uint8Array(64)], [], []])
   assert.equal(transactionHash([`0x03${toHex(sidecar).slice(2)}`]), hashOf('0x03c20102'))
