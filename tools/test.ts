@@ -23,6 +23,7 @@ const { status, error } = spawnSync(
   [
     '--test',
     '--test-timeout=400000',
+    `--import=${new URL('test-linger.ts', import.meta.url).href}`,
     `--test-concurrency=${rig === undefined ? availableParallelism() : 1}`,
     `--test-reporter=${process.env['CI'] === 'true' ? new URL('test-reporter.ts', import.meta.url).href : 'spec'}`,
     ...(patterns.length > 0 ? patterns : everything),

@@ -31,6 +31,7 @@ import token from '#cli/dev/token.json' with { type: 'json' }
 import { Anvil } from '#test/master/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
 
 /** anvil's well-known first and second keys. */
 const KEYS: readonly Hex[] = [
@@ -40,6 +41,11 @@ const KEYS: readonly Hex[] = [
 const [, , holder] = DEV_ACCOUNTS
 const abi = token.abi as Abi
 const bytecode = token.bytecode as Hex
+const HEARD_MS_MAX = 60_000
+
+interface Transfer {
+  readonly args: { readonly value: bigint }
+}
 
 async function withCluster(run: (url: string, anvil: Anvil) => Promise<void>): Promise<void> {
   const dir = mkdtempSync(join(tmpdir(), 'drover-clients-'))
@@ -78,6 +84,31 @@ test('viem and ethers work through the gateway', { ...needs('anvil'), timeout: 1
   })
 })
 
+/**
+ * Mints 1,000 tokens, transfers 7, and checks that the watcher hears both. Neither library tells when its watcher
+ * has begun, so empty mints come first, until one is heard.
+ * @returns the number of all events
+ */
+async function mintAndTransfer(
+  write: (name: string, args: readonly unknown[]) => Promise<void>,
+  owner: string,
+  heard: readonly unknown[],
+): Promise<number> {
+  let empty = 0
+  for (const end = performance.now() + HEARD_MS_MAX; heard.length === 0; empty++) {
+    assert.ok(performance.now() < end, 'the watcher begins')
+    await write('mint', [owner, 0n])
+  }
+  await write('mint', [owner, 1_000n])
+  await write('transfer', [holder, 7n])
+  await waitFor('the event of the transfer', HEARD_MS_MAX, () => heard.find((value) => value === 7n))
+  assert.deepEqual(
+    heard.filter((value) => value !== 0n),
+    [1_000n, 7n],
+  )
+  return empty + 2
+}
+
 async function useViem(url: string, transport: Transport): Promise<void> {
   const chain = defineChain({
     id: DEV_CHAIN_ID,
@@ -96,14 +127,12 @@ async function useViem(url: string, transport: Transport): Promise<void> {
   assert.ok(address)
   assert.ok(((await reader.getCode({ address })) ?? '0x').length > 100)
 
-  const seen = Promise.withResolvers<bigint>()
+  const heard: unknown[] = []
   const stop = reader.watchContractEvent({
     ...{ address, abi, eventName: 'Transfer', pollingInterval: 50 },
-    onLogs: (logs) => {
-      const { args } = logs[0] as unknown as { args: { value: bigint } }
-      if (args.value === 7n) seen.resolve(args.value)
-    },
-    onError: (error) => seen.reject(error),
+    // One poll may bring the logs of several blocks.
+    onLogs: (logs) => heard.push(...logs.map((log) => (log as unknown as Transfer).args.value)),
+    onError: (error) => heard.push(error),
   })
   const write = async (functionName: string, args: readonly unknown[]): Promise<void> => {
     const receipt = await reader.waitForTransactionReceipt({
@@ -111,10 +140,7 @@ async function useViem(url: string, transport: Transport): Promise<void> {
     })
     assert.equal(receipt.status, 'success')
   }
-  await write('mint', [account.address, 1_000n])
-  await write('transfer', [holder, 7n])
-  assert.equal(await seen.promise, 7n)
-  stop()
+  const count = await mintAndTransfer(write, account.address, heard).finally(stop)
   assert.equal(await reader.readContract({ address, abi, functionName: 'balanceOf', args: [holder] }), 7n)
   assert.equal(
     await reader.readContract({ address, abi, functionName: 'balanceOf', args: [account.address] }),
@@ -126,7 +152,7 @@ async function useViem(url: string, transport: Transport): Promise<void> {
   assert.ok((await reader.getBlockNumber({ cacheTime: 0 })) >= receipt.blockNumber, 'its block is served')
 
   const events = await reader.getContractEvents({ address, abi, eventName: 'Transfer', fromBlock: 0n })
-  assert.equal(events.length, 2)
+  assert.equal(events.length, count)
   await assert.rejects(
     reader.simulateContract({ address, abi, functionName: 'transfer', args: [holder, 10n ** 30n], account }),
     /balance/,
@@ -158,17 +184,14 @@ async function useEthers(provider: JsonRpcApiProvider): Promise<void> {
     const contract = new Contract(await deployed.getAddress(), token.abi, wallet)
     const method = (name: string) => contract.getFunction(name)
 
-    const seen = Promise.withResolvers<bigint>()
-    await contract.on('Transfer', (_from: string, _to: string, value: bigint) => {
-      if (value === 5n) seen.resolve(value)
-    })
-    await (await method('mint')(from, 100n)).wait()
-    const receipt = await (await method('transfer')(holder, 5n)).wait()
-    assert.equal(receipt.status, 1)
-    assert.equal(await seen.promise, 5n)
+    const heard: unknown[] = []
+    await contract.on('Transfer', (_from: string, _to: string, value: bigint) => heard.push(value))
+    const write = async (name: string, args: readonly unknown[]): Promise<void> =>
+      assert.equal((await (await method(name)(...args)).wait()).status, 1)
+    const count = await mintAndTransfer(write, from, heard)
     await contract.removeAllListeners()
-    assert.equal(await method('balanceOf')(holder), 5n)
-    assert.equal((await contract.queryFilter('Transfer', 0)).length, 2)
+    assert.equal(await method('balanceOf')(holder), 7n)
+    assert.equal((await contract.queryFilter('Transfer', 0)).length, count)
     await assert.rejects(method('transfer').staticCall(holder, 10n ** 30n), /balance/)
     const before = await provider.getBlockNumber()
     assert.ok(((await provider.getBlock('latest'))?.number ?? -1) >= before, 'the head never steps back')
