@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fromUtf8, utf8 } from '#kernel/bytes.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
-import { createBroadcast } from './broadcast.ts'
+import { type Broadcast, createBroadcast } from './broadcast.ts'
 import { eventLimits } from './limits.ts'
 
 /** The owner of a consumer is the first letter of its id. */
@@ -11,8 +11,9 @@ function rig() {
   const told = new Map<string, string>()
   const order: string[] = []
   const gone = new Set<string>()
-  const broadcast = createBroadcast<string, number>(clock, {
-    ownerOf: ([owner]) => (gone.has(owner as string) ? undefined : owner),
+  const owners: Record<string, object> = {}
+  const { lineOf, tell: broadcast }: Broadcast<string, number> = createBroadcast(clock, {
+    lineOf: ([owner = '']) => (gone.has(owner) ? undefined : lineOf((owners[owner] ??= {}))),
     tell(id, result) {
       order.push(id)
       told.set(id, (told.get(id) ?? '') + fromUtf8(result))

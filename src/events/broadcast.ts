@@ -23,11 +23,15 @@ const FRESH_MAX = eventLimits.unsortedEventsMax.value
 const LONG_LINE = 2_048
 const ALL_WAITING_MAX = eventLimits.allWaitingEventsMax.value
 
-export type Broadcast<Id, At> = (ids: readonly Id[], result: Uint8Array, at: At) => void
+export interface Broadcast<Id, At> {
+  /** The consumers of an owner keep its line. A lookup for each notification would miss the processor's cache. */
+  lineOf(owner: object): Line<Id, At>
+  tell(ids: readonly Id[], result: Uint8Array, at: At): void
+}
 
 export interface BroadcastEvents<Id, At> {
   /** Undefined for a consumer that is closed. */
-  readonly ownerOf: (id: Id) => unknown
+  readonly lineOf: (id: Id) => Line<Id, At> | undefined
   /** Called at once for the first consumers, and in later turns for the others. */
   readonly tell: (id: Id, result: Uint8Array, at: At) => void
   /** Too many events wait for the owner of this consumer. They are dropped. */
@@ -43,10 +47,12 @@ interface Waiting<Id, At> {
 }
 
 /** The notifications of one owner, as a linked list. */
-interface Line<Id, At> {
+export interface Line<Id, At> {
   first: Notification<Id, At> | undefined
-  last: Notification<Id, At>
+  last: Notification<Id, At> | undefined
   length: number
+  /** The line waits for its share. It may have been emptied meanwhile. */
+  isDue: boolean
 }
 
 interface Notification<Id, At> {
@@ -57,12 +63,13 @@ interface Notification<Id, At> {
 
 export function createBroadcast<Id, At>(
   clock: Clock,
-  { ownerOf, tell, behind }: BroadcastEvents<Id, At>,
+  { lineOf, tell, behind }: BroadcastEvents<Id, At>,
 ): Broadcast<Id, At> {
   /** Events whose consumers are not in the lines yet. */
   const fresh: Waiting<Id, At>[] = []
+  const lines = new WeakMap<object, Line<Id, At>>()
   /** The one that waits longest for its share is first. */
-  const lines = new Map<unknown, Line<Id, At>>()
+  const due: Line<Id, At>[] = []
   let perTurn = FIRST_TURN_MAX
   let room = perTurn
   let sortRoom = SORTED_PER_TURN_MAX
@@ -70,30 +77,31 @@ export function createBroadcast<Id, At>(
   let allWaiting = 0
 
   const queue = (id: Id, event: Waiting<Id, At>): void => {
-    const owner = ownerOf(id)
-    if (owner === undefined) return
+    const line = lineOf(id)
+    if (line === undefined) return
     const last = { id, event, next: undefined }
-    const line = lines.get(owner)
-    if (line === undefined) lines.set(owner, { first: last, last, length: 1 })
-    else {
-      line.last.next = last
-      line.last = last
-      if (++line.length > WAITING_MAX) giveUp([owner, line])
-    }
+    if (line.last === undefined) line.first = last
+    else line.last.next = last
+    line.last = last
+    if (!line.isDue) due.push(line)
+    line.isDue = true
     allWaiting++
+    if (++line.length > WAITING_MAX) giveUp(line)
   }
   /** Once in a turn, because it looks at all lines. */
   const makeRoom = (): void => {
     if (allWaiting < ALL_WAITING_MAX - PER_TURN_MAX) return
-    const longest = [...lines].reduce((a, b) => (b[1].length > a[1].length ? b : a))
-    if (longest[1].length > LONG_LINE || fresh.length > FRESH_MAX) giveUp(longest)
+    const longest = due.reduce((a, b) => (b.length > a.length ? b : a))
+    if (longest.length > LONG_LINE || fresh.length > FRESH_MAX) giveUp(longest)
   }
-  const giveUp = ([owner, line]: [unknown, Line<Id, At>]): void => {
-    lines.delete(owner)
+  const giveUp = (line: Line<Id, At>): void => {
+    const { first } = line
     allWaiting -= line.length
+    line.first = line.last = undefined
+    line.length = 0
     // Its last consumers may be closed, while others still wait.
-    for (let one = line.first; one !== undefined; one = one.next)
-      if (ownerOf(one.id) !== undefined) return behind(one.id)
+    for (let one = first; one !== undefined; one = one.next)
+      if (lineOf(one.id) !== undefined) return behind(one.id)
   }
   const sort = (): void => {
     for (
@@ -104,36 +112,40 @@ export function createBroadcast<Id, At>(
       if (event.sorted < event.ids.length) queue(event.ids[event.sorted++] as Id, event)
       else fresh.shift()
   }
-  const tellShare = (owner: unknown, line: Line<Id, At>): void => {
+  const tellShare = (line: Line<Id, At>): void => {
     for (let told = 0; line.first !== undefined && told < SHARE_MAX && room > 0; told++, room--) {
       const { id, event, next } = line.first
       line.first = next
-      line.length--
+      if (--line.length === 0) line.last = undefined
       allWaiting--
-      if (ownerOf(id) !== undefined) tell(id, event.result, event.at)
+      if (lineOf(id) !== undefined) tell(id, event.result, event.at)
     }
-    lines.delete(owner)
-    if (line.first !== undefined) lines.set(owner, line)
+    if (line.length > 0) due.push(line)
+    else line.isDue = false
   }
   const send = (): void => {
     sort()
-    for (const [owner, line] of lines) {
-      if (room === 0) break
-      tellShare(owner, line)
-    }
+    while (room > 0 && due.length > 0) tellShare(due.shift() as Line<Id, At>)
     if (isPlanned) return
     isPlanned = true
     clock.after(0, () => {
       isPlanned = false
       makeRoom()
-      const isDone = fresh.length === 0 && lines.size === 0
+      const isDone = fresh.length === 0 && due.length === 0
       room = perTurn = isDone ? FIRST_TURN_MAX : Math.min(2 * perTurn, PER_TURN_MAX)
       sortRoom = SORTED_PER_TURN_MAX
       if (!isDone) send()
     })
   }
-  return (ids, result, at) => {
-    fresh.push({ ids, result, at, sorted: 0 })
-    send()
+  return {
+    lineOf(owner) {
+      const line = lines.get(owner) ?? { first: undefined, last: undefined, length: 0, isDue: false }
+      lines.set(owner, line)
+      return line
+    },
+    tell(ids, result, at) {
+      fresh.push({ ids, result, at, sorted: 0 })
+      send()
+    },
   }
 }

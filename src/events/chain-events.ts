@@ -20,7 +20,7 @@ import {
   type Loss,
   type SubscriptionInput,
 } from '#protocol/subscriptions/subscriptions.ts'
-import { createBroadcast } from './broadcast.ts'
+import { createBroadcast, type Line } from './broadcast.ts'
 import { type Cursor, cursorAt, NO_EVENT } from './resume/cursor.ts'
 import { eventLimits } from './limits.ts'
 import { createMachine } from './machine.ts'
@@ -82,7 +82,7 @@ export interface ChainEventsParts {
 interface Entry extends Pick<Consumer, 'tell' | 'lost' | 'wantsCursors'> {
   readonly id: string
   /** Undefined once the consumer is closed. */
-  owner: object | undefined
+  line: Line<Entry | undefined, Cursor> | undefined
 }
 
 type Waiting =
@@ -106,7 +106,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
   /** The logs of a block share their lists of consumers. */
   const entriesOf = new WeakMap<readonly string[], readonly (Entry | undefined)[]>()
   const broadcast = createBroadcast<Entry | undefined, Cursor>(clock, {
-    ownerOf: (entry) => entry?.owner,
+    lineOf: (entry) => entry?.line,
     tell: (entry, result, at) => entry?.tell(result, at),
     behind(entry) {
       const { id, lost } = entry as Entry
@@ -122,7 +122,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
         metrics.events.add(ids.length)
         const entries = entriesOf.get(ids) ?? ids.map((id) => consumers.get(id))
         entriesOf.set(ids, entries)
-        broadcast(entries, utf8(result), { ...event, logIndex })
+        broadcast.tell(entries, utf8(result), { ...event, logIndex })
       },
       lose({ ids, why }) {
         log.warn('subscribers are closed, because events would be missing', {
@@ -144,11 +144,11 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
     if (last.head.number < renewedAtNumber + CURSOR_AGE_BLOCKS_MAX) return
     renewedAtNumber = last.head.number
     const wanting = [...consumers.values()].filter(({ wantsCursors }) => wantsCursors)
-    if (wanting.length > 0) broadcast(wanting, NO_EVENT, cursorAt(last))
+    if (wanting.length > 0) broadcast.tell(wanting, NO_EVENT, cursorAt(last))
   }
   const forget = (id: string): boolean => {
     const entry = consumers.get(id)
-    if (entry !== undefined) entry.owner = undefined
+    if (entry !== undefined) entry.line = undefined
     const isOpen = consumers.delete(id)
     metrics.subscriptions.set(consumers.size)
     return isOpen
@@ -183,7 +183,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
   const open = (id: string, interest: Interest, consumer: Consumer): Promise<ServedPlace | undefined> => {
     const { promise, resolve } = Promise.withResolvers<ServedPlace | undefined>()
     const { tell, lost, wantsCursors = false, owner = consumer } = consumer
-    consumers.set(id, { id, tell, lost, wantsCursors, owner })
+    consumers.set(id, { id, tell, lost, wantsCursors, line: broadcast.lineOf(owner) })
     metrics.subscriptions.set(consumers.size)
     const begun = (at: ServedPlace | undefined): void => {
       if (at !== undefined && wantsCursors && consumers.has(id)) tell(NO_EVENT, cursorAt(at))

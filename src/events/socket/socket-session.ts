@@ -199,7 +199,7 @@ export class SocketSession {
   }
 
   #write(messages: readonly Parts[]): void {
-    const readBytes = Math.max(0, this.#unreadBytes - this.#socket.unreadBytes())
+    const readBytes = this.#unreadBytes && Math.max(0, this.#unreadBytes - this.#socket.unreadBytes())
     this.#socket.send(...messages)
     this.#unreadBytes = this.#socket.unreadBytes()
     this.#notifiedBytes = Math.min(Math.max(0, this.#notifiedBytes - readBytes), this.#unreadBytes)

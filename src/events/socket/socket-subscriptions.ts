@@ -117,12 +117,15 @@ export function createSocketSubscriptions({
     const id = randomId(random)
     held.set(id, [])
     if (wanted.kind === 'traceChain') return traceChain(id, wanted, callBytes)
-    const before = `${startOf('eth_subscription', id)},"result":`
+    // Joined, because V8 keeps a concatenation as a tree of its pieces.
+    const before = [startOf('eth_subscription', id), ',"result":'].join('')
+    let mayBeHeld = true
     const tell = (result: Uint8Array, at?: Cursor): void => {
       const after = cursor === undefined || at === undefined ? END : `,"cursor":"${cursorText(at)}"}}`
       const notification =
         result === NO_EVENT ? [startOf('drover_cursor', id), after] : [before, result, after]
-      const waiting = held.get(id)
+      const waiting = mayBeHeld ? held.get(id) : undefined
+      mayBeHeld = waiting !== undefined
       if (waiting === undefined) send(notification)
       else hold(id, notification, waiting)
     }

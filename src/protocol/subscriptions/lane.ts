@@ -34,6 +34,8 @@ export class Lane<Wanted> {
   readonly #audience: Audience<Wanted>
   /** Of each consumer, the last move before it was opened. */
   readonly #openedAt = new Map<string, number>()
+  /** The same of the newest consumer. All are due for the events of later moves. */
+  #lastOpenedAt = 0
   #events: BlockEvent[] = []
 
   constructor(audience: Audience<Wanted>, part: Part) {
@@ -43,6 +45,7 @@ export class Lane<Wanted> {
 
   open(id: string, wanted: Wanted, move: number): void {
     this.#openedAt.set(id, move)
+    this.#lastOpenedAt = move
     this.#audience.add(id, wanted)
   }
 
@@ -69,7 +72,7 @@ export class Lane<Wanted> {
   tell(json: string): readonly Told[] {
     const event = this.#events.shift()
     if (event === undefined) return []
-    const isDue = (id: string): boolean => (this.#openedAt.get(id) as number) < event.move
+    const isDue = (id: string): boolean => this.#lastOpenedAt < event.move || (this.#openedAt.get(id) as number) < event.move
     return this.#audience.tell(event, json, isDue).filter(({ ids }) => ids.length > 0)
   }
 

@@ -2,7 +2,7 @@
  * Pending transactions for subscriptions. Hashes are sent as they come. Whole transactions are looked up
  * first, some at a time and in their order; a flood of them is cut and counted.
  */
-import { createBroadcast } from '#events/broadcast.ts'
+import { createBroadcast, type Line } from '#events/broadcast.ts'
 import type { PendingEvents, PendingReader } from '#events/pending-events.ts'
 import { utf8 } from '#kernel/bytes.ts'
 import type { Clock } from '#ports/clock.ts'
@@ -17,6 +17,8 @@ const LOOK_UP_MS_MAX = gatewayLimits.waitTimeMaxMs.value
 
 interface Reader extends PendingReader {
   readonly sinceMs: number
+  /** Undefined once the reader is closed. */
+  line: Line<Reader, undefined> | undefined
 }
 
 export function createPendingEvents(parts: {
@@ -32,15 +34,14 @@ export function createPendingEvents(parts: {
   let leave = (): void => {}
 
   const broadcast = createBroadcast<Reader, undefined>(clock, {
-    ownerOf: (reader) =>
-      readers.hash.has(reader) || readers.whole.has(reader) ? (reader.owner ?? reader) : undefined,
+    lineOf: ({ line }) => line,
     tell: ({ tell }, result) => tell(result),
     behind: ({ lost }) => lost('behind'),
   })
   /** A master starts by sending older transactions, which new readers must not get. */
   const tellAll = (form: keyof typeof readers, { atMs }: Announced, json: string): void => {
     const due = [...readers[form]].filter(({ sinceMs }) => atMs >= sinceMs)
-    broadcast(due, utf8(json), undefined)
+    broadcast.tell(due, utf8(json), undefined)
   }
   const lookUp = async (): Promise<void> => {
     if (isLookingUp) return
@@ -65,10 +66,12 @@ export function createPendingEvents(parts: {
   return {
     begun: pending.begun,
     open(form, consumer) {
-      const reader = { ...consumer, sinceMs: clock.nowMs() }
+      const line = broadcast.lineOf(consumer.owner ?? consumer)
+      const reader: Reader = { ...consumer, sinceMs: clock.nowMs(), line }
       if (readers.hash.size + readers.whole.size === 0) leave = pending.want(onNews)
       readers[form].add(reader)
       return () => {
+        reader.line = undefined
         readers[form].delete(reader)
         if (readers.hash.size + readers.whole.size === 0) leave()
       }
