@@ -5,7 +5,7 @@
 //! that before the first, so those are checked as a whole.
 use crate::{
     global::Global,
-    host,
+    host, log_places,
     rules::{Chain, RuleSet},
     sprint::sprint,
 };
@@ -48,6 +48,7 @@ pub fn refill() {
     *SPRINTS.get() = true;
     *FUEL.get() = TANK;
     *ABORTED.get() = false;
+    log_places::restart();
 }
 
 /// True where the run ended because the embedder wanted it to.
@@ -126,7 +127,9 @@ fn create2<DB: Database>(at: At<'_, DB>) -> Result<(), InstructionResult> {
 
 fn log<const TOPICS: usize, DB: Database>(at: At<'_, DB>) -> Result<(), InstructionResult> {
     need(TOPICS + 2, &at)?;
-    host_instructions::log::<TOPICS, _>(at)
+    host_instructions::log::<TOPICS, _>(InstructionContext { interpreter: &mut *at.interpreter, host: &mut *at.host })?;
+    log_places::note(at.host.journaled_state.logs.len());
+    Ok(())
 }
 
 /// The instructions of a fork, with those that burn fuel or begin a sprint.
@@ -137,6 +140,7 @@ pub fn instructions<DB: Database>(spec: SpecId, set: RuleSet) -> EthInstructions
     let ours = [
         (0x60, Instruction::new(push::<1, DB>)),
         (0x61, Instruction::new(push::<2, DB>)),
+        (0xa0, Instruction::new(log::<0, DB>)),
         (0xa1, Instruction::new(log::<1, DB>)),
         (0xa2, Instruction::new(log::<2, DB>)),
         (0xa3, Instruction::new(log::<3, DB>)),

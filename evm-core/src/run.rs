@@ -57,7 +57,7 @@ fn build<DB: Database>(db: DB, Environment { cfg, block, precompiles, rules }: E
         inspector: Watch::default(),
         instruction: instructions(spec, rules.set),
         precompiles: Precompiles::new(spec, rules.precompiles, precompiles),
-        frame_stack: FrameStack::new_prealloc(8),
+        frame_stack: FrameStack::new(),
     }
 }
 

@@ -27,6 +27,7 @@ export interface CoreExports {
   block_access_index(index: number): number
   block_tx(length: number, kinds: number, stepsBytesMax: number): void
   block_system_call(length: number): void
+  log_places(kept: number): void
   block_credit(length: number): number
   block_account(): number
   block_slot(): number

@@ -16,7 +16,7 @@ import {
   encodeSystemCalls,
   encodeTransaction,
 } from './evm-codec.ts'
-import { FlatWriter } from './flat-bytes.ts'
+import { FlatReader, FlatWriter } from './flat-bytes.ts'
 import type {
   BlockChanges,
   EvmEnvironment,
@@ -50,6 +50,11 @@ export interface Evm {
   /** Sets the index in the block's access list (EIP-7928) for the following runs; `begin` sets it to 0. */
   accessIndex(index: number): void
   transact(transaction: EvmTransaction, watcher?: RunWatcher): EvmOutcome
+  /**
+   * Counts the logs that instructions of the last run have made, those of reverted frames too.
+   * @param kept the number of logs in its outcome. `places` has the position of each in that count, from 0.
+   */
+  logPlaces(kept: number): { readonly made: number; readonly places: readonly number[] }
   /** A call by the system address, kept in the session. */
   systemCall(address: Uint8Array, data: Uint8Array): EvmOutcome
   /**
@@ -227,6 +232,15 @@ export function createEvm(): Evm {
       return watched(watcher, (kinds, stepsBytesMax) =>
         outcomeOf(input, ({ exports }) => exports.block_tx(input.length, kinds, stepsBytesMax)),
       )
+    },
+    logPlaces(kept) {
+      const reader = new FlatReader(
+        enter((entered) => {
+          entered.exports.log_places(kept)
+          return entered.outputView()
+        }),
+      )
+      return { made: reader.u32(), places: reader.list(kept, () => reader.u32()) }
     },
     systemCall: (to, data) => evm.systemCalls([{ to, data }]),
     systemCalls(calls) {

@@ -53,7 +53,8 @@ export class FlatWriter {
   }
   zeros(count: number): void {
     const at = this.#room(count)
-    this.#bytes.fill(0, at, at + count)
+    // `fill` calls into V8's runtime, which costs more for so few bytes.
+    for (let i = at; i < at + count; i++) this.#bytes[i] = 0
   }
   bytes(bytes: Uint8Array, length = bytes.length): void {
     assert(bytes.length === length, 'the bytes have the length of their field')

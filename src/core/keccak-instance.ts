@@ -13,17 +13,19 @@ const LAST = 0x80
 export class KeccakInstance {
   readonly #exports: KeccakExports
   readonly #bytes: Uint8Array
+  readonly #words: Int32Array
 
   constructor() {
     const instance = new WebAssembly.Instance(new WebAssembly.Module(keccakModule()))
     this.#exports = instance.exports as unknown as KeccakExports
     this.#bytes = new Uint8Array(this.#exports.memory.buffer)
+    this.#words = new Int32Array(this.#exports.memory.buffer)
   }
 
   /** 32 bytes. */
   hash(data: Uint8Array): Uint8Array {
     const bytes = this.#bytes
-    bytes.fill(0, 0, STATE_BYTES)
+    this.#clear(0, STATE_BYTES)
     let at = 0
     for (; data.length - at >= PAGE_BYTES; at += PAGE_BYTES) {
       bytes.set(data.subarray(at, at + PAGE_BYTES), INPUT_AT)
@@ -32,12 +34,18 @@ export class KeccakInstance {
     const left = data.length - at
     const blocks = Math.floor(left / RATE_BYTES) + 1
     const end = INPUT_AT + blocks * RATE_BYTES
+    this.#clear(end - RATE_BYTES, end)
     bytes.set(at === 0 ? data : data.subarray(at), INPUT_AT)
-    bytes.fill(0, INPUT_AT + left, end)
     pad(bytes, INPUT_AT + left, FIRST)
     pad(bytes, end - 1, LAST)
     this.#exports.absorb(INPUT_AT, blocks)
     return bytes.slice(0, HASH_BYTES)
+  }
+
+  /** `fill` calls into V8's runtime, which costs more than this loop. */
+  #clear(from: number, to: number): void {
+    const words = this.#words
+    for (let i = from >> 2; i < to >> 2; i++) words[i] = 0
   }
 }
 

@@ -1,6 +1,6 @@
 /**
- * Generates a WebAssembly module with a single function: Keccak-f[1600] with all rounds unrolled and the 25
- * lanes of the state in locals. The core compiled from Rust hashes at 145 MB/s, because its rounds are loops
+ * Generates a WebAssembly module with a single function: Keccak-f[1600] with all steps of a round unrolled and the
+ * 25 lanes of the state in locals. The core compiled from Rust hashes at 145 MB/s, because its rounds are loops
  * over memory; this module reaches 330 MB/s (Node 24). Hashing is a tenth of the time to apply a block. A
  * loop emits the instructions in the binary format, because no available compiler produces faster code.
  * Sources: the Keccak reference, version 3.0, chapter 1.2; WebAssembly core specification, chapter 5.
@@ -18,6 +18,11 @@ export interface KeccakExports {
 }
 
 const LANES = 25
+/** The round constants fill the end of the memory's only page. */
+const PAGE_BYTES = 65_536
+const CONSTANTS_AT = PAGE_BYTES - 24 * 8
+/** All 24 would not fit in the processor's instruction cache. */
+const ROUNDS_IN_LOOP = 2
 const ROUND_CONSTANTS = [
   0x1n, 0x8082n, 0x800000000000808an, 0x8000000080008000n, 0x808bn, 0x80000001n, 0x8000000080008081n, 0x8000000000008009n, 0x8an,
   0x88n, 0x80008009n, 0x8000000an, 0x8000808bn, 0x800000000000008bn, 0x8000000000008089n, 0x8000000000008003n, 0x8000000000008002n,
@@ -30,7 +35,7 @@ const ROTATIONS = [
 
 const Op = {
   loop: 0x03, end: 0x0b, branchIf: 0x0d, get: 0x20, set: 0x21, tee: 0x22, load64: 0x29, store64: 0x37, const32: 0x41, const64: 0x42,
-  add32: 0x6a, sub32: 0x6b, and: 0x83, xor: 0x85, rotateLeft: 0x89,
+  add32: 0x6a, sub32: 0x6b, differs32: 0x47, and: 0x83, xor: 0x85, rotateLeft: 0x89,
 } as const // biome-ignore format: one table
 const NO_RESULT = 0x40
 const I32 = 0x7f
@@ -47,12 +52,17 @@ const moved = (i: number): number => 2 + LANES + i
 const parity = (x: number): number => 2 + 2 * LANES + (x % 5)
 const added = (x: number): number => 2 + 2 * LANES + 5 + x
 const LOCALS = 2 * LANES + 10
+/** The address of the round's constant. */
+const ROUND = 2 + LOCALS
 
 export function keccakModule(): Uint8Array {
   const type = [1, 0x60, 2, I32, I32, 0]
   const onePage = [1, 0, 1]
   const exported = [2, ...name('memory'), 2, 0, ...name('absorb'), 0, 0]
-  const body = [1, ...unsigned(LOCALS), I64, ...absorb()]
+  const body = [2, ...unsigned(LOCALS), I64, 1, I32, ...absorb()]
+  const constants = new Uint8Array(24 * 8)
+  ROUND_CONSTANTS.forEach((value, i) => new DataView(constants.buffer).setBigUint64(8 * i, value, true))
+  const data = [1, 0, ...constant(CONSTANTS_AT), Op.end, ...unsigned(constants.length), ...constants]
   const code = [1, ...unsigned(body.length), ...body]
   const magic = [0x00, 0x61, 0x73, 0x6d, 0x01, 0x00, 0x00, 0x00]
   return Uint8Array.from([
@@ -62,18 +72,21 @@ export function keccakModule(): Uint8Array {
     ...section(5, onePage),
     ...section(7, exported),
     ...section(10, code),
+    ...section(11, data),
   ])
 }
 
 function absorb(): number[] {
   const out: number[] = []
-  const constant = (value: number): number[] => [Op.const32, ...signed(BigInt(value))]
   for (let i = 0; i < LANES; i++)
     out.push(...constant(0), Op.load64, ALIGNED_8, ...unsigned(8 * i), Op.set, lane(i))
   out.push(Op.loop, NO_RESULT)
   for (let i = 0; i < RATE_BYTES / 8; i++)
     out.push(Op.get, lane(i), Op.get, AT, Op.load64, 0, ...unsigned(8 * i), Op.xor, Op.set, lane(i))
-  for (const roundConstant of ROUND_CONSTANTS) out.push(...round(roundConstant))
+  out.push(...constant(CONSTANTS_AT), Op.set, ROUND, Op.loop, NO_RESULT)
+  for (let i = 0; i < ROUNDS_IN_LOOP; i++) out.push(...round(i))
+  out.push(Op.get, ROUND, ...constant(8 * ROUNDS_IN_LOOP), Op.add32, Op.tee, ROUND)
+  out.push(...constant(PAGE_BYTES), Op.differs32, Op.branchIf, 0, Op.end)
   out.push(Op.get, AT, ...constant(RATE_BYTES), Op.add32, Op.set, AT)
   out.push(Op.get, COUNT, ...constant(1), Op.sub32, Op.tee, COUNT, Op.branchIf, 0, Op.end)
   for (let i = 0; i < LANES; i++)
@@ -82,7 +95,7 @@ function absorb(): number[] {
   return out
 }
 
-function round(roundConstant: bigint): number[] {
+function round(inLoop: number): number[] {
   const out: number[] = []
   const rotated = (by: number): number[] =>
     by === 0 ? [] : [Op.const64, ...signed(BigInt(by)), Op.rotateLeft]
@@ -106,10 +119,14 @@ function round(roundConstant: bigint): number[] {
     for (let x = 0; x < 5; x++) {
       const at = (i: number): number => moved((i % 5) + 5 * y)
       out.push(Op.get, at(x), Op.get, at(x + 1), ...allOnes, Op.xor, Op.get, at(x + 2), Op.and, Op.xor)
-      if (x + y === 0) out.push(Op.const64, ...signed(BigInt.asIntN(64, roundConstant)), Op.xor)
+      if (x + y === 0) out.push(Op.get, ROUND, Op.load64, ALIGNED_8, ...unsigned(8 * inLoop), Op.xor)
       out.push(Op.set, lane(x + 5 * y))
     }
   return out
+}
+
+function constant(value: number): number[] {
+  return [Op.const32, ...signed(BigInt(value))]
 }
 
 function section(id: number, bytes: readonly number[]): number[] {

@@ -12,15 +12,15 @@ function rig() {
   const order: string[] = []
   const gone = new Set<string>()
   const owners: Record<string, object> = {}
-  const { lineOf, tell: broadcast }: Broadcast<string, number> = createBroadcast(clock, {
-    lineOf: ([owner = '']) => (gone.has(owner) ? undefined : lineOf((owners[owner] ??= {}))),
+  const made: Broadcast<string, number> = createBroadcast(clock, {
+    lineOf: ([owner = '']) => (gone.has(owner) ? undefined : made.lineOf((owners[owner] ??= {}))),
     tell(id, result) {
       order.push(id)
       told.set(id, (told.get(id) ?? '') + fromUtf8(result))
     },
     behind: ([owner]) => void gone.add(owner as string),
   })
-  return { clock, told, order, gone, broadcast }
+  return { clock, told, order, gone, broadcast: made.tell }
 }
 const idsOf = (owner: string, count: number) => Array.from({ length: count }, (_, i) => `${owner}${i}`)
 

@@ -25,8 +25,8 @@ const ALL_WAITING_MAX = eventLimits.allWaitingEventsMax.value
 
 export interface Broadcast<Id, At> {
   /** The consumers of an owner keep its line. A lookup for each notification would miss the processor's cache. */
-  lineOf(owner: object): Line<Id, At>
-  tell(ids: readonly Id[], result: Uint8Array, at: At): void
+  readonly lineOf: (owner: object) => Line<Id, At>
+  readonly tell: (ids: readonly Id[], result: Uint8Array, at: At) => void
 }
 
 export interface BroadcastEvents<Id, At> {

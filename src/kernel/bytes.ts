@@ -60,9 +60,10 @@ function longHex(bytes: Uint8Array, from: number, to: number): Hex {
 }
 
 /** The bytes of a `0x…` text of even length, or undefined for any other text. */
-export function tryFromHex(text: string): Uint8Array | undefined {
+export function tryFromHex(text: string, allocate?: (length: number) => Uint8Array): Uint8Array | undefined {
   if (text.length % 2 !== 0 || !text.startsWith('0x')) return undefined
-  const out = new Uint8Array(text.length / 2 - 1)
+  const length = text.length / 2 - 1
+  const out = allocate?.(length) ?? new Uint8Array(length)
   for (let i = 0; i < out.length; i++) {
     const high = VALUES[text.charCodeAt(2 + 2 * i)] ?? -1
     const low = VALUES[text.charCodeAt(3 + 2 * i)] ?? -1
@@ -141,11 +142,11 @@ export function bigintTo(value: bigint, length: number): Uint8Array {
 
 const limb = new DataView(new ArrayBuffer(8))
 
-/** The bytes without leading zeros (a view). */
-export function trimZeros(bytes: Uint8Array): Uint8Array {
-  let i = 0
-  while (i < bytes.length && bytes[i] === 0) i++
-  return i === 0 ? bytes : bytes.subarray(i)
+/** A number without its leading zeros. Not a view: V8 would first move a short array out of its heap. */
+export function trimZeros(bytes: Uint8Array, from = 0, to = bytes.length): Uint8Array {
+  let i = from
+  while (i < to && bytes[i] === 0) i++
+  return to - i === bytes.length ? bytes : bytes.slice(i, to)
 }
 
 const encoder = new TextEncoder()

@@ -26,6 +26,8 @@ const NOTIFICATION: Case = { what: 'eth_subscribe, one notification', bodies: []
  * them.
  */
 const WARM_SECONDS = { quick: 0.6, full: 4 }
+/** Heavy calls are fewer in a second, and run far more code. */
+const HEAVY_WARM_FACTOR = 3
 /** Number of different bodies for one case. */
 const VARIANTS = 256
 /** A request that takes longer is measured once. anvil takes seconds for the traces of a block. */
@@ -115,9 +117,11 @@ async function warm(
   cases: readonly Case[],
   seconds: number,
 ): Promise<void> {
-  for (const { bodies, isKept } of cases)
+  for (const { bodies, isKept, connections } of cases) {
+    const until = { seconds: seconds * (connections === HEAVY_CONNECTIONS ? HEAVY_WARM_FACTOR : 1) }
     if (isKept === true || server !== NOTHING_KEPT)
-      await load.run({ host: '127.0.0.1', port, connections: 8, bodies, until: { seconds } })
+      await load.run({ host: '127.0.0.1', port, connections: 8, bodies, until })
+  }
 }
 
 /** On a busy machine a server may refuse requests. Such a round is reported and ignored. */

@@ -24,7 +24,7 @@ export function commitToReceipts(receipts: readonly Receipt[]): { root: Uint8Arr
   const own = shortLived(BLOOM_BYTES)
   const encoded = receipts.map((receipt) => {
     addLogs(own.fill(0), receipt.logs, hash)
-    orInto(bloom, own)
+    if (receipt.logs.length > 0) orInto(bloom, own)
     return shortLivedReceipt(committed(receipt), own)
   })
   return { root: orderedTrieRoot(encoded), bloom }

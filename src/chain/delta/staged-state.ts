@@ -4,7 +4,7 @@
  */
 import { bigintFrom, bigintTo, equalBytes, fromHex, toHex } from '#kernel/bytes.ts'
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
-import { accountAt, makeDelta, slotAt } from './delta-builder.ts'
+import { accountAt, makeDelta } from './delta-builder.ts'
 import type { AccountChange, Code, Delta, SlotChange } from './delta.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 
@@ -32,10 +32,12 @@ export class StagedState implements StateView {
       const { address, after } = accountAt(delta, i)
       this.#accounts.set(toHex(address), after)
     }
-    for (let i = 0; i < delta.slots.count; i++) {
-      const { address, key, value } = slotAt(delta, i)
-      const words = this.#slots.get(toHex(address)) ?? new Map<string, Uint8Array>()
-      this.#slots.set(toHex(address), words.set(toHex(key), value))
+    const { count, addresses, keys, values } = delta.slots
+    for (let i = 0; i < count; i++) {
+      const address = toHex(addresses, 20 * i, 20 * i + 20)
+      const words = this.#slots.get(address) ?? new Map<string, Uint8Array>()
+      words.set(toHex(keys, 32 * i, 32 * i + 32), values.slice(32 * i, 32 * i + 32))
+      if (words.size === 1) this.#slots.set(address, words)
     }
     for (const code of delta.codes) this.#codes.set(toHex(code.hash), code)
   }

@@ -6,7 +6,7 @@ import { keccak256 } from '#core/keccak.ts'
 import { fromHex } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Header } from './header.ts'
-import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
+import { decodeRlp, encodeRlp, type RlpItem, shortLivedRlp } from '#chain/codec/rlp.ts'
 import { payloadFrom, payloadTo } from '#chain/codec/rlp-scan.ts'
 import { hashText, rlpBigint, rlpBytes, rlpFixed, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
 
@@ -43,7 +43,17 @@ export function headerFromRlp(rlp: Uint8Array): Header {
  * @throws Fault chain/malformed where the fields do not form a header
  */
 export function headerFromFields(fields: HeaderFields): Header {
-  const rlp = encodeRlp([
+  return headerFromRlp(encodeRlp(itemsOf(fields)))
+}
+
+/** The same without any check, for fields that come from a header and from hashes. See {@link shortLivedRlp}. */
+export function withHash(fields: HeaderFields): Header {
+  const rlp = shortLivedRlp(itemsOf(fields))
+  return { ...fields, hash: hashText(keccak256(rlp)), rlp }
+}
+
+function itemsOf(fields: HeaderFields): RlpItem {
+  return [
     fromHex(fields.parentHash),
     fields.ommersHash,
     fields.beneficiary,
@@ -60,8 +70,7 @@ export function headerFromFields(fields: HeaderFields): Header {
     fields.mixHash,
     fields.nonce,
     ...laterValues(fields),
-  ])
-  return headerFromRlp(rlp)
+  ]
 }
 
 /** The number of fields before the timestamp. The timestamp lies in the first 600 bytes. */

@@ -28,13 +28,13 @@ export function sharedNibbles(a: Uint8Array, b: Uint8Array, from: number): numbe
   return (a[i] as number) >> 4 === (b[i] as number) >> 4 ? 2 * i + 1 : 2 * i
 }
 
-/** @param nibbles one per byte */
-export function hexPrefix(nibbles: Uint8Array, isLeaf: boolean): Uint8Array {
-  const odd = nibbles.length % 2
-  const out = new Uint8Array(1 + (nibbles.length - odd) / 2)
-  out[0] = ((isLeaf ? 2 : 0) + odd) * 16 + (odd === 1 ? (nibbles[0] as number) : 0)
-  for (let i = odd; i < nibbles.length; i += 2) {
-    out[1 + (i - odd) / 2] = (nibbles[i] as number) * 16 + (nibbles[i + 1] as number)
+/** @param nibbles one per byte, of which those before `from` are left out */
+export function hexPrefix(nibbles: Uint8Array, isLeaf: boolean, from = 0): Uint8Array {
+  const odd = (nibbles.length - from) % 2
+  const out = new Uint8Array(1 + ((nibbles.length - from) >> 1))
+  out[0] = ((isLeaf ? 2 : 0) + odd) * 16 + (odd === 1 ? (nibbles[from] as number) : 0)
+  for (let i = from + odd, at = 1; i < nibbles.length; i += 2) {
+    out[at++] = (nibbles[i] as number) * 16 + (nibbles[i + 1] as number)
   }
   return out
 }

@@ -4,7 +4,6 @@
  */
 import { keccak256 } from '#core/keccak.ts'
 import type { Address } from '#chain/block/block-ref.ts'
-import { slotAt } from '#chain/delta/delta-builder.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { shortLivedRlp } from '#chain/codec/rlp.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
@@ -70,25 +69,25 @@ export function accountLeaf(
   const record = shortLived(ACCOUNT_BYTES)
   if (state.account(address, record) !== Lookup.found) return undefined
   return shortLivedRlp([
-    trimZeros(record.subarray(0, 8)),
-    trimZeros(record.subarray(8, 40)),
+    trimZeros(record, 0, 8),
+    trimZeros(record, 8, 40),
     storageRoot(address),
     record.subarray(40, 72),
   ])
 }
 
-/** The leaf value of a slot; undefined where the slot is zero. */
-export function slotLeaf(value: Uint8Array): Uint8Array | undefined {
-  const trimmed = trimZeros(value)
+/** The leaf value of the slot whose 32 bytes begin at `at`; undefined where the slot is zero. */
+export function slotLeaf(bytes: Uint8Array, at = 0): Uint8Array | undefined {
+  const trimmed = trimZeros(bytes, at, at + 32)
   return trimmed.length === 0 ? undefined : shortLivedRlp(trimmed)
 }
 
 function encodeAccountLeaf(accounts: Delta['accounts'], i: number, storageRoot: Uint8Array): Uint8Array {
   return shortLivedRlp([
-    trimZeros(accounts.nonces.subarray(8 * i, 8 * i + 8)),
-    trimZeros(accounts.balances.subarray(32 * i, 32 * i + 32)),
+    trimZeros(accounts.nonces, 8 * i, 8 * i + 8),
+    trimZeros(accounts.balances, 32 * i, 32 * i + 32),
     storageRoot,
-    accounts.codeHashes.subarray(32 * i, 32 * i + 32),
+    accounts.codeHashes.slice(32 * i, 32 * i + 32),
   ])
 }
 
@@ -104,15 +103,15 @@ function updateStorage(
     removeTrie(rows, storageOwner(address))
     roots.set(toHex(address), trieRootOf(rows, storageOwner(address)))
   }
-  const { count, addresses } = delta.slots
+  const { count, addresses, keys, values } = delta.slots
   const word = new Uint8Array(32)
   for (let from = 0; from < count; ) {
-    const address = addresses.subarray(20 * from, 20 * from + 20)
+    const address = addresses.slice(20 * from, 20 * from + 20)
     const changes: LeafChange[] = []
     let to = from
-    for (; to < count && compareBytes(addresses.subarray(20 * to, 20 * to + 20), address) === 0; to++) {
-      const { key, value } = slotAt(delta, to)
-      changes.push({ key: keccak256(key), plain: key, value: slotLeaf(value) })
+    for (; to < count && hasAt(addresses, 20 * to, address); to++) {
+      const plain = keys.slice(32 * to, 32 * to + 32)
+      changes.push({ key: keccak256(plain), plain, value: slotLeaf(values, 32 * to) })
     }
     const valueOf = (slot: Uint8Array): Uint8Array => {
       after.slot(address, slot, word)
@@ -127,13 +126,26 @@ function updateStorage(
   return roots
 }
 
+function hasAt(bytes: Uint8Array, at: number, part: Uint8Array): boolean {
+  for (let i = 0; i < part.length; i++) if (bytes[at + i] !== part[i]) return false
+  return true
+}
+
 function sorted(changes: LeafChange[]): LeafChange[] {
   return changes.sort((a, b) => compareBytes(a.key, b.key))
 }
 
-/** Changes rows in memory over an unchanged base. Used to compute roots without storing anything. */
-export function stagedRows(base: TrieReader): TrieRows {
-  /** By owner. */
+/** By owner. */
+export type StagedTries = ReadonlyMap<string, StagedTrie>
+
+/**
+ * Changes rows in memory over an unchanged base. Used to compute roots without storing anything.
+ * @param earlier changes over the same base, which stay as they are. `tries` has only those that were used.
+ */
+export function stagedRows(
+  base: TrieReader,
+  earlier?: StagedTries,
+): Required<Omit<TrieRows, 'changed'>> & { readonly tries: StagedTries } {
   const tries = new Map<string, StagedTrie>()
   /** An update stays in one trie for many rows. */
   let last: StagedTrie | undefined
@@ -141,7 +153,10 @@ export function stagedRows(base: TrieReader): TrieRows {
     if (last !== undefined && isKeyOf(last.owner, key)) return last
     const owner = ownerOf(key)
     const text = toHex(owner)
-    last = tries.get(text) ?? { owner, rows: new Map(), isDropped: false }
+    last = tries.get(text)
+    if (last !== undefined) return last
+    const before = earlier?.get(text)
+    last = { owner, rows: new Map(before?.rows), isDropped: before?.isDropped ?? false }
     tries.set(text, last)
     return last
   }
@@ -150,6 +165,7 @@ export function stagedRows(base: TrieReader): TrieRows {
     rows.set(pathOf(owner, key), row)
   }
   return {
+    tries,
     get(key) {
       const { owner, rows, isDropped } = trieOf(key)
       const path = pathOf(owner, key)

@@ -41,7 +41,7 @@ interface Leaf {
 /** The node above the leaves from..to, which share their first `depth` nibbles. */
 function node(leaves: readonly Leaf[], from: number, to: number, depth: number): RlpItem {
   const { nibbles, value } = leaves[from] as Leaf
-  if (to - from === 1) return [hexPrefix(nibbles.slice(depth), true), value]
+  if (to - from === 1) return [hexPrefix(nibbles, true, depth), value]
   const last = (leaves[to - 1] as Leaf).nibbles
   let shared = depth
   while (shared < nibbles.length && nibbles[shared] === last[shared]) shared++

@@ -29,12 +29,8 @@ export function collectRequests(
   rules: Rules,
 ): Uint8Array[] | Failure | undefined {
   if (rules.set.requests !== 'collected') return rules.set.requests === 'empty' ? [] : undefined
-  const deposits = depositsIn(
-    receipts.flatMap(({ logs }) => logs),
-    rules,
-  )
-  if (!(deposits instanceof Uint8Array)) return deposits
-  const requests = [concatBytes(Uint8Array.of(0), deposits)]
+  const requests = withDeposits([], receipts, rules)
+  if ('reason' in requests) return requests
   for (const [type, address] of [
     [1, WITHDRAWAL_REQUESTS],
     [2, CONSOLIDATION_REQUESTS],
@@ -52,6 +48,21 @@ export function collectRequests(
     requests.push(concatBytes(Uint8Array.of(type), outcome.output))
   }
   return requests
+}
+
+/** The requests, with the deposits of these receipts as the first. */
+export function withDeposits(
+  requests: readonly Uint8Array[],
+  receipts: readonly Receipt[],
+  rules: Rules,
+): Uint8Array[] | Failure {
+  if (rules.set.requests !== 'collected') return []
+  const logs: Log[] = []
+  for (const receipt of receipts) for (const log of receipt.logs) logs.push(log)
+  const deposits = depositsIn(logs, rules)
+  return deposits instanceof Uint8Array
+    ? [concatBytes(Uint8Array.of(0), deposits), ...requests.slice(1)]
+    : deposits
 }
 
 /** EIP-6110: the data of all deposits, one after another. */

@@ -7,7 +7,7 @@ import { type CallOutcome, outcomeInGethsWords } from '#evm/call/call.ts'
 import { TRANSACTION_GAS_MAX } from '#evm/call/estimate-gas.ts'
 import { type CallInput, type Message, messageFrom, transactionFrom } from '#evm/message.ts'
 import { type Missing, nonceOf, preCheck } from '#evm/pre-check.ts'
-import { type PlacedLog, watchLogs } from '#evm/trace/transfers.ts'
+import { type LogWatcher, type PlacedLog, watchLogs } from '#evm/trace/transfers.ts'
 import { unsignedTransaction } from '#evm/unsigned-transaction.ts'
 import { failure, failureOf, type SimulationFailure } from './failure.ts'
 
@@ -77,8 +77,9 @@ export class BlockCalls {
     if (wanted > left)
       return failure('blockGas', `block gas limit reached: remaining: ${left}, required: ${wanted}`)
     const gas = wanted < this.#budget.gas ? wanted : this.#budget.gas
-    const message = messageFrom({ ...input, ...this.#blobFee(input), nonce }, this.#environment, gas)
+    const message = messageFrom(this.#withBlobFee(input), this.#environment, gas)
     if ('kind' in message) return failureOf(message)
+    Object.assign(message, { nonce })
     const rigour = this.#manner.validation ? 'validated' : 'called'
     const refusal = preCheck(message, this.#environment, this.#evm, rigour)
     if (refusal?.kind === 'refused') return failureOf(refusal, gas)
@@ -86,12 +87,10 @@ export class BlockCalls {
   }
 
   /** Without validation, blobs for which no fee is named are paid at the block's price. */
-  #blobFee({
-    blobVersionedHashes: blobs,
-    maxFeePerBlobGas = 0n,
-  }: CallInput): Pick<CallInput, 'maxFeePerBlobGas'> {
-    if (blobs === undefined || maxFeePerBlobGas !== 0n || this.#manner.validation) return {}
-    return { maxFeePerBlobGas: this.#environment.blob?.gasPrice ?? 0n }
+  #withBlobFee(input: CallInput): CallInput {
+    const { blobVersionedHashes: blobs, maxFeePerBlobGas = 0n } = input
+    if (blobs === undefined || maxFeePerBlobGas !== 0n || this.#manner.validation) return input
+    return { ...input, maxFeePerBlobGas: this.#environment.blob?.gasPrice ?? 0n }
   }
 
   /** Receipts before Byzantium have the state root after their transaction, in place of a status. */
@@ -105,21 +104,42 @@ export class BlockCalls {
     message: Message,
     isGasCapped: boolean,
   ): SimulationFailure | Missing | undefined {
-    // From Amsterdam on, transfers are logs of their own (EIP-7708).
-    const isTraced = this.#manner.traceTransfers && this.#environment.spec < SPEC.amsterdam
-    const watcher = watchLogs(this.#nextLog, isTraced ? 'traced' : 'untraced')
+    const watcher = this.#watcher()
     const ran = this.#evm.transact(transactionFrom(message, this.#environment), watcher)
     const outcome = outcomeInGethsWords(ran, message, this.#environment)
     if (outcome.kind === 'missing') return outcome
     if (outcome.kind === 'refused') return failureOf(outcome, message.gas)
-    this.#nextLog = watcher.end()
-    const call = { outcome, logs: watcher.logs(), isGasCapped }
+    const call = { outcome, logs: this.#logsOf(outcome, watcher), isGasCapped }
     this.#budget.bytes -= bytesOf(call)
     if (this.#budget.bytes < 0) return failure('resultSize', 'response too large')
     this.#spend(outcome, ran)
     this.results.push(call)
     this.#include(input, message, outcome)
     return undefined
+  }
+
+  /** The core alone numbers the logs of instructions. Only a watcher sees transfers. */
+  #watcher(): LogWatcher | undefined {
+    // From Amsterdam on, transfers are logs of their own (EIP-7708).
+    if (this.#environment.spec >= SPEC.amsterdam) return watchLogs(this.#nextLog, 'untraced')
+    return this.#manner.traceTransfers ? watchLogs(this.#nextLog, 'traced') : undefined
+  }
+
+  #logsOf(outcome: Ended, watcher: LogWatcher | undefined): readonly PlacedLog[] {
+    if (watcher !== undefined) {
+      this.#nextLog = watcher.end()
+      return watcher.logs()
+    }
+    const logs = outcome.kind === 'returned' ? outcome.logs : []
+    const { made, places } = this.#evm.logPlaces(logs.length)
+    const first = this.#nextLog
+    this.#nextLog += made
+    return logs.map(({ address, topics, data }, i) => ({
+      address,
+      topics,
+      data,
+      index: first + (places[i] as number),
+    }))
   }
 
   #spend({ gasUsed }: Ended, ran: EvmOutcome): void {

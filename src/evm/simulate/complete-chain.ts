@@ -32,7 +32,7 @@ export function completeChain(
   let last = base
   const append = (block: BlockOfCalls, number: number, timestamp: number): void => {
     last = { number, timestamp }
-    out.push({ ...block, ...last })
+    out.push({ block: block.block, state: block.state, calls: block.calls, number, timestamp })
   }
   for (const each of blocks) {
     const { number = last.number + 1 } = each.block

@@ -1,10 +1,17 @@
-/** The header of a simulated block before its calls run (geth's makeHeaders), and its rules. */
+/** The header of a simulated block before its calls run (geth's makeHeaders), its rules and its environment. */
 import { nextBaseFee, nextExcessBlobGas } from '#chain/block/fees.ts'
 import { ommersHash, withdrawalsRoot } from '#chain/block/roots.ts'
 import { type ChainConfig, isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
 import { BLOOM_BYTES } from '#chain/transaction/bloom.ts'
+import type { EvmEnvironment } from '#core/evm-values.ts'
+import { impossibleHeader } from '#evm/block/execute-block.ts'
+import type { Failure } from '#evm/block/system-calls.ts'
+import { TRANSACTION_GAS_MAX } from '#evm/call/estimate-gas.ts'
+import { overrideEnvironment } from '#evm/call/overrides.ts'
+import { environmentOf } from '#evm/environment.ts'
+import type { Manner } from './block-calls.ts'
 import type { NumberedBlock } from './complete-chain.ts'
 
 const ZEROS = new Uint8Array(32)
@@ -14,14 +21,35 @@ const UNKNOWN = ZEROS
 export interface Draft {
   readonly header: Header
   readonly rules: Rules
+  readonly environment: EvmEnvironment
+}
+
+export function draftOf(
+  wanted: NumberedBlock,
+  parent: Header,
+  { config, manner }: { readonly config: ChainConfig; readonly manner: Manner },
+): Draft | Failure {
+  const { header, rules } = draftHeader(wanted, parent, { config, validates: manner.validation })
+  const impossible = impossibleHeader({ header }, rules)
+  if (impossible !== undefined) return impossible
+  const { blobBaseFee } = wanted.block
+  const isCapped = manner.validation && isActive(rules, 'amsterdam')
+  const environment = {
+    ...overrideEnvironment(
+      environmentOf(header, rules, 'call'),
+      blobBaseFee === undefined ? {} : { blobBaseFee },
+    ),
+    ...(isCapped && { executionGasMax: TRANSACTION_GAS_MAX }),
+  }
+  return { header, rules, environment }
 }
 
 /** @param validates the base fee follows from the parent's, as in a real block; else it is 0 */
-export function draftHeader(
+function draftHeader(
   { block, number, timestamp }: NumberedBlock,
   parent: Header,
   { config, validates }: { readonly config: ChainConfig; readonly validates: boolean },
-): Draft {
+): Pick<Draft, 'header' | 'rules'> {
   const inherited = isAfterMerge(config, number, timestamp) ? 0n : parent.difficulty
   const difficulty = inherited === 0n ? 0n : (block.difficulty ?? inherited)
   const rules = config.pretendedRules({ number, timestamp, merged: difficulty === 0n })

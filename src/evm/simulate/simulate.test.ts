@@ -8,6 +8,7 @@ import { code, returning } from '#evm/testing/bytecode.ts'
 import { address, createWorld, type World } from '#evm/testing/world.ts'
 import { bigintFrom, bigintTo, type Hex, toHex } from '#kernel/bytes.ts'
 import { unpaced } from '#kernel/pace.ts'
+import type { Manner } from './block-calls.ts'
 import type { BlockOfCalls } from './complete-chain.ts'
 import { simulate, type SimulationContext } from './simulate.ts'
 import type { SimulatedBlock } from './simulated-block.ts'
@@ -19,14 +20,14 @@ const COUNTER = code('0 SLOAD 1 ADD DUP1 0 SSTORE 0 MSTORE 32 0 RETURN')
 function outcomeOn(
   world: World,
   blocks: readonly Partial<BlockOfCalls>[],
-  more: Partial<SimulationContext> = {},
+  { validation = false, traceTransfers = false, ...more }: Partial<SimulationContext & Manner> = {},
 ) {
   const { view, header, config } = world
   const trie = stagedRows(NO_ROWS)
   updateStateTrie(trie, makeDelta({ ...view.contents(), cleared: [], codes: [] }), view)
   const whole = blocks.map((block) => ({ block: {}, state: new Map(), calls: [], ...block }))
   return simulate(
-    { blocks: whole, validation: false, traceTransfers: false },
+    { blocks: whole, validation, traceTransfers },
     {
       base: { header, view, trie },
       ...{ config, blocksMax: 256, gasMax: 50_000_000n, bytesMax: 1_000_000, pace: unpaced, ...more },
@@ -145,4 +146,24 @@ test('a stateDiff without slots does not create its account', () => {
     rootWith({ state: new Map([[toHex(address(4)), { stateDiff: new Map() }]]) }),
     rootWith({}),
   )
+})
+
+const LOGS = '0 0 LOG0'
+/** Calls the account with this number. */
+const calling = (n: number): string => `0 0 0 0 0 ${toHex(address(n))} GAS CALL POP`
+
+test('the index of a log counts the logs of reverted frames and of failed calls', () => {
+  const world = createWorld({
+    2: { code: code(`${LOGS} ${calling(3)} ${LOGS} ${calling(4)} ${calling(3)}`) },
+    3: { code: code(`${LOGS} 7 0 0 LOG1 0 0 REVERT`) },
+    4: { code: code(LOGS) },
+  })
+  const calls = [2, 3, 4].map((n) => ({ from: SENDER, to: address(n) }))
+  for (const traceTransfers of [false, true]) {
+    const [block] = simulated(world, [{ calls }], { traceTransfers })
+    assert.deepEqual(
+      block?.calls.map(({ logs }) => logs.map(({ index }) => index)),
+      [[0, 3, 4], [], [9]],
+    )
+  }
 })

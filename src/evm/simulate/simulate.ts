@@ -5,11 +5,12 @@
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import type { Missing } from '#evm/pre-check.ts'
 import type { Pace } from '#kernel/pace.ts'
-import { type BlockOfCalls, completeChain } from './complete-chain.ts'
+import { type BlockOfCalls, completeChain, type NumberedBlock } from './complete-chain.ts'
 import type { Manner } from './block-calls.ts'
 import type { SimulationFailure } from './failure.ts'
-import { type SimulatedBlock, simulateBlock } from './simulated-block.ts'
+import { type SimulatedBlock, simulateBlock, type UsualBlock } from './simulated-block.ts'
 import { type Base, SimulatedChain } from './simulated-chain.ts'
+import type { UsualBlocks } from './usual-blocks.ts'
 
 export interface Simulation extends Manner {
   readonly blocks: readonly BlockOfCalls[]
@@ -25,21 +26,34 @@ export interface SimulationContext {
   /** Of return data and logs. */
   readonly bytesMax: number
   readonly pace: Pace
+  /** Shared by the simulations of a thread. It changes no result. */
+  readonly usualBlocks?: UsualBlocks
 }
 
+type Outcome = readonly SimulatedBlock[] | SimulationFailure | Missing
+
 /** @throws Fault core/trap; what the base's state or the pace throws */
-export function simulate(
-  { blocks, ...manner }: Simulation,
-  { base, config, blocksMax, gasMax, bytesMax, pace }: SimulationContext,
-): readonly SimulatedBlock[] | SimulationFailure | Missing {
-  const completed = completeChain(blocks, base.header, blocksMax)
-  if ('kind' in completed) return completed
-  const chain = new SimulatedChain(base, pace)
+export function simulate(manner: Simulation, context: SimulationContext): Outcome {
+  const { base, config, blocksMax, pace, usualBlocks } = context
+  const blocks = completeChain(manner.blocks, base.header, blocksMax)
+  if ('kind' in blocks) return blocks
+  const usual = blocks[0] && usualBlocks?.find(blocks[0], base, { config, manner, pace })
+  const outcome = simulateAll(blocks, { manner, usual }, context)
+  const needsAll = usual !== undefined && 'kind' in outcome && outcome.kind === 'missing'
+  return needsAll ? simulateAll(blocks, { manner, usual: undefined }, context) : outcome
+}
+
+function simulateAll(
+  blocks: readonly NumberedBlock[],
+  { manner, usual }: { readonly manner: Manner; readonly usual: UsualBlock | undefined },
+  { base, config, gasMax, bytesMax, pace }: SimulationContext,
+): Outcome {
+  const chain = new SimulatedChain(base, pace, usual?.changes)
   const run = { chain, config, manner, budget: { gas: gasMax, bytes: bytesMax }, pace }
   const out: SimulatedBlock[] = []
-  for (const block of completed) {
+  for (const block of blocks) {
     pace()
-    const simulated = simulateBlock(block, run)
+    const simulated = simulateBlock(block, run, out.length === 0 ? usual : undefined)
     if ('kind' in simulated) return simulated
     out.push(simulated)
   }

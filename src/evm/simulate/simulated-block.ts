@@ -2,36 +2,38 @@
  * One simulated block: overrides, system calls, calls, withdrawals, requests, and a header with all its roots. Its calls
  * run in one session of the EVM, so each sees what those before it have changed.
  */
-import { TRANSACTION_GAS_MAX } from '#evm/call/estimate-gas.ts'
+import type { Address } from '#chain/block/block-ref.ts'
 import type { Block } from '#chain/block/frame.ts'
 import { commitToReceipts, requestsHash, transactionsRoot } from '#chain/block/roots.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
 import { type ChainConfig, isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
-import { headerFromFields } from '#chain/header/header-rlp.ts'
+import { withHash } from '#chain/header/header-rlp.ts'
+import { Lookup, type StateView } from '#chain/state-view.ts'
 import { type Evm, threadEvm } from '#core/evm.ts'
-import { SPEC } from '#core/evm-values.ts'
+import type { EvmEnvironment } from '#core/evm-values.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { deltaFrom } from '#evm/block/block-changes.ts'
 import { creditBlock } from '#evm/block/block-credits.ts'
-import { impossibleHeader } from '#evm/block/execute-block.ts'
-import { collectRequests } from '#evm/block/requests.ts'
+import { collectRequests, withDeposits } from '#evm/block/requests.ts'
 import { callBeforeTransactions, type Failure } from '#evm/block/system-calls.ts'
-import { overrideEnvironment, readOverrides } from '#evm/call/overrides.ts'
-import { environmentOf } from '#evm/environment.ts'
+import { readOverrides, type StateOverrides } from '#evm/call/overrides.ts'
 import type { CallInput } from '#evm/message.ts'
 import type { Missing } from '#evm/pre-check.ts'
+import { equalBytes } from '#kernel/bytes.ts'
 import type { Pace } from '#kernel/pace.ts'
 import { BlockCalls, type Budget, type Manner, type SimulatedCall } from './block-calls.ts'
 import type { NumberedBlock } from './complete-chain.ts'
-import { draftHeader } from './draft-header.ts'
+import { type Draft, draftOf } from './draft-header.ts'
 import { failure, failureOf, type SimulationFailure } from './failure.ts'
-import type { SimulatedChain } from './simulated-chain.ts'
+import type { ChainChanges, SimulatedChain } from './simulated-chain.ts'
 
 export interface SimulatedBlock {
   readonly block: Block
   /** One for each transaction. */
   readonly calls: readonly SimulatedCall[]
+  /** EIP-7685: type ‖ data each; undefined before Prague. */
+  readonly requests: Requests
 }
 
 export interface Run {
@@ -42,44 +44,70 @@ export interface Run {
   readonly pace: Pace
 }
 
-/** Adds the block to the chain of the run. */
-export function simulateBlock(wanted: NumberedBlock, run: Run): SimulatedBlock | SimulationFailure | Missing {
+/** A block without calls and overrides, which has run already (`usual-blocks.ts`). */
+export interface UsualBlock {
+  readonly draft: Draft
+  readonly changes: ChainChanges
+  readonly requests: Requests
+  /** The accounts that it has read. */
+  readonly read: readonly Address[]
+}
+
+type Requests = readonly Uint8Array[] | undefined
+
+/**
+ * Adds the block to the chain of the run.
+ * @param usual the chain has its changes already. The outcome is `missing` if the block depends on them.
+ */
+export function simulateBlock(
+  wanted: NumberedBlock,
+  run: Run,
+  usual?: UsualBlock,
+): SimulatedBlock | SimulationFailure | Missing {
   const { chain } = run
-  const { header, rules } = draftHeader(wanted, chain.head, {
-    config: run.config,
-    validates: run.manner.validation,
-  })
-  const impossible = impossibleHeader({ header }, rules)
-  if (impossible !== undefined) return failed(impossible)
-  const { blobBaseFee } = wanted.block
-  const own = overrideEnvironment(environmentOf(header, rules, 'call'), {
-    ...(blobBaseFee !== undefined && { blobBaseFee }),
-  })
-  const overridden = readOverrides(chain.state, wanted.state, own)
-  if ('kind' in overridden) return overridden.kind === 'refused' ? failureOf(overridden) : overridden
-  if (wanted.state.size > 0) chain.change(overridden.delta)
-  const isCapped = run.manner.validation && own.spec >= SPEC.amsterdam
-  const environment = {
-    ...own,
-    ...(isCapped && { executionGasMax: TRANSACTION_GAS_MAX }),
-    precompiles: overridden.precompiles,
-  }
+  const drafted = usual?.draft ?? draftOf(wanted, chain.head, run)
+  if ('reason' in drafted) return failed(drafted)
+  const { header, rules } = drafted
+  const view = usual === undefined ? chain.state : hiding(chain.state, usual.read)
+  const environment = applyOverrides(wanted.state, drafted.environment, { view, chain })
+  if ('kind' in environment) return environment
+  // A system call may reach a precompile that has moved.
+  if (usual !== undefined && environment.precompiles !== undefined) return { kind: 'missing', keys: [] }
   const evm = threadEvm()
-  evm.bind(chain.state, environment, run.pace)
+  evm.bind(view, environment, run.pace)
   const calls = new BlockCalls({ environment, manner: run.manner }, { evm, budget: run.budget })
-  const draft = {
-    header,
-    transactions: [],
-    senders: [],
-    ommers: [],
-    ...(isActive(rules, 'shanghai') && { withdrawals: wanted.block.withdrawals ?? [] }),
-  }
-  const ended = runSession(evm, wanted.calls, { draft, rules, calls, run })
+  const draft: Block = { header, transactions: [], senders: [], ommers: [] }
+  if (isActive(rules, 'shanghai')) Object.assign(draft, { withdrawals: wanted.block.withdrawals ?? [] })
+  const ended = runSession(evm, wanted.calls, { draft, rules, calls, run, usual })
   if ('kind' in ended) return ended
   const { transactions, senders } = calls
   const block = { ...draft, header: finished(header, calls, ended), transactions, senders }
   chain.extend(block.header)
-  return { block, calls: calls.results }
+  return { block, calls: calls.results, requests: ended.requests }
+}
+
+/** Changes the chain's state, and returns the environment for the calls. */
+function applyOverrides(
+  overrides: StateOverrides,
+  environment: EvmEnvironment,
+  { view, chain }: { readonly view: StateView; readonly chain: SimulatedChain },
+): EvmEnvironment | SimulationFailure | Missing {
+  if (overrides.size === 0) return environment
+  const overridden = readOverrides(view, overrides, environment)
+  if ('kind' in overridden) return overridden.kind === 'refused' ? failureOf(overridden) : overridden
+  const { delta, precompiles } = overridden
+  chain.change(delta)
+  return precompiles.length === 0 ? environment : { ...environment, precompiles }
+}
+
+function hiding(view: StateView, hidden: readonly Address[]): StateView {
+  return {
+    account: (address, out) =>
+      hidden.some((one) => equalBytes(one, address)) ? Lookup.missing : view.account(address, out),
+    slot: (address, slot, out) => view.slot(address, slot, out),
+    code: (hash) => view.code(hash),
+    blockHash: (number, out) => view.blockHash(number, out),
+  }
 }
 
 interface Session {
@@ -88,12 +116,13 @@ interface Session {
   readonly rules: Rules
   readonly calls: BlockCalls
   readonly run: Run
+  readonly usual: UsualBlock | undefined
 }
 
 /** What the header says of the state after the block. */
 interface Ended {
   readonly stateRoot: Uint8Array
-  readonly requests: readonly Uint8Array[] | undefined
+  readonly requests: Requests
   readonly accessList: Uint8Array | undefined
 }
 
@@ -102,18 +131,19 @@ function runSession(
   inputs: readonly CallInput[],
   session: Session,
 ): Ended | SimulationFailure | Missing {
-  const { draft, rules } = session
+  const { draft, rules, usual } = session
   evm.begin()
   let isWhole = false
   try {
-    const before = callBeforeTransactions(evm, draft.header, rules)
+    const before = usual === undefined ? callBeforeTransactions(evm, draft.header, rules) : undefined
     const refused = before === undefined ? runCalls(evm, inputs, session) : failed(before)
     if (refused !== undefined) return refused
     evm.accessIndex(inputs.length + 1)
     const requests = endBlock(evm, session)
     if (requests !== undefined && 'reason' in requests) return failed(requests)
     isWhole = true
-    return { ...settle(evm, session), requests }
+    const { stateRoot, accessList } = settle(evm, session)
+    return { stateRoot, accessList, requests }
   } finally {
     if (!isWhole) evm.abandon()
   }
@@ -138,7 +168,8 @@ function runCalls(
 }
 
 /** Withdrawals or rewards, then requests. */
-function endBlock(evm: Evm, { draft, rules, calls }: Session): readonly Uint8Array[] | Failure | undefined {
+function endBlock(evm: Evm, { draft, rules, calls, usual }: Session): Requests | Failure {
+  if (usual !== undefined) return usual.requests && withDeposits(usual.requests, calls.receipts, rules)
   // A block without difficulty gives no reward, even where its rules are from before the Merge.
   const isCredited = draft.header.difficulty !== 0n || isActive(rules, 'merge')
   const failure = isCredited ? creditBlock(evm, draft, rules) : undefined
@@ -162,15 +193,16 @@ function finished(
 ): Header {
   const { root, bloom } = commitToReceipts(receipts)
   const blobs = transactions.reduce((n, t) => n + (t.type === 3 ? t.blobVersionedHashes.length : 0), 0)
-  return headerFromFields({
+  const fields = {
     ...header,
     stateRoot,
     transactionsRoot: transactionsRoot(transactions),
     receiptsRoot: root,
     logsBloom: bloom,
     gasUsed,
-    ...(header.blobGasUsed !== undefined && { blobGasUsed: BigInt(blobs) * GAS_PER_BLOB }),
-    ...(requests && { requestsHash: requestsHash(requests) }),
-    ...(accessList && { blockAccessListHash: keccak256(accessList) }),
-  })
+  }
+  if (blobs > 0) fields.blobGasUsed = BigInt(blobs) * GAS_PER_BLOB
+  if (requests) fields.requestsHash = requestsHash(requests)
+  if (accessList) fields.blockAccessListHash = keccak256(accessList)
+  return withHash(fields)
 }

@@ -7,7 +7,7 @@ import { StagedState } from '#chain/delta/staged-state.ts'
 import type { Header } from '#chain/header/header.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
 import type { TrieReader, TrieRows } from '#chain/trie/rows.ts'
-import { stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
+import { stagedRows, type StagedTries, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { fromHex } from '#kernel/bytes.ts'
 import type { Pace } from '#kernel/pace.ts'
 
@@ -18,18 +18,29 @@ export interface Base {
   readonly trie: TrieReader
 }
 
+/** What blocks have changed over a base. It does not refer to the base. */
+export interface ChainChanges {
+  readonly delta: Delta
+  readonly tries: StagedTries
+}
+
 export class SimulatedChain {
   readonly state: StagedState
   readonly #rows: TrieRows
-  readonly #hashes = new Map<number, Uint8Array>()
+  readonly #tries: StagedTries
+  readonly #hashes = new Map<number, string>()
   #head: Header
 
-  constructor({ header, view, trie }: Base, pace: Pace) {
+  /** @param earlier of another chain on the same base, to go on from */
+  constructor({ header, view, trie }: Base, pace: Pace, earlier?: ChainChanges) {
     this.#head = header
     this.state = new StagedState(withHashes(view, this.#hashes))
-    const rows = stagedRows(trie)
+    if (earlier !== undefined) this.state.apply(earlier.delta)
+    const rows = stagedRows(trie, earlier?.tries)
+    this.#tries = rows.tries
     this.#rows = {
-      ...rows,
+      remove: rows.remove,
+      drop: rows.drop,
       get(key) {
         pace()
         return rows.get(key)
@@ -51,14 +62,18 @@ export class SimulatedChain {
     return updateStateTrie(this.#rows, delta, this.state)
   }
 
+  changes(): ChainChanges {
+    return { delta: this.state.net(), tries: this.#tries }
+  }
+
   extend(header: Header): void {
-    this.#hashes.set(header.number, fromHex(header.hash))
+    this.#hashes.set(header.number, header.hash)
     this.#head = header
   }
 }
 
 /** The same state, in which BLOCKHASH also finds the simulated blocks. */
-function withHashes(view: StateView, hashes: ReadonlyMap<number, Uint8Array>): StateView {
+function withHashes(view: StateView, hashes: ReadonlyMap<number, string>): StateView {
   return {
     account: (address, out) => view.account(address, out),
     slot: (address, slot, out) => view.slot(address, slot, out),
@@ -66,7 +81,7 @@ function withHashes(view: StateView, hashes: ReadonlyMap<number, Uint8Array>): S
     blockHash(number, out) {
       const hash = hashes.get(number)
       if (hash === undefined) return view.blockHash(number, out)
-      out.set(hash)
+      out.set(fromHex(hash))
       return Lookup.found
     },
   }

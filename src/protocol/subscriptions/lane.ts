@@ -72,7 +72,8 @@ export class Lane<Wanted> {
   tell(json: string): readonly Told[] {
     const event = this.#events.shift()
     if (event === undefined) return []
-    const isDue = (id: string): boolean => this.#lastOpenedAt < event.move || (this.#openedAt.get(id) as number) < event.move
+    const isDue = (id: string): boolean =>
+      this.#lastOpenedAt < event.move || (this.#openedAt.get(id) as number) < event.move
     return this.#audience.tell(event, json, isDue).filter(({ ids }) => ids.length > 0)
   }
 

@@ -1,5 +1,6 @@
 /** geth's TransactionArgs: the call object of eth_call and of all methods that simulate or fill transactions. */
 import type { AccessListItem, Authorization } from '#chain/transaction/transaction.ts'
+import { shortLived } from '#kernel/bytes.ts'
 import { anyBytes, cannot, fixedBytes, goKind, type Into, invalid, quantity } from './geth-hex.ts'
 import {
   fieldName,
@@ -40,7 +41,7 @@ type Read = (value: unknown, into: (type: string) => Into, remembered: Remembere
 const bytes20: Read = (value, into) => fixedBytes(value, 20, into('common.Address'))
 const big: Read = (value, into) => quantity(value, 256, into('*hexutil.Big'))
 const uint64: Read = (value, into) => quantity(value, 64, into('hexutil.Uint64'))
-const bytes: Read = (value, into) => anyBytes(value, into('hexutil.Bytes'))
+const bytes: Read = (value, into) => anyBytes(value, into('hexutil.Bytes'), shortLived)
 /** A part of a blob sidecar. geth decodes it in calls but does not use it. */
 const sidecar =
   (size: number, type: string, read?: true): Read =>
@@ -86,6 +87,7 @@ export function transactionArgs(value: object, place: StructPlace, remembered: R
   const { index } = place
   const json = value as Readonly<Record<string, unknown>>
   const out: Record<string, unknown> = {}
+  const struct = fieldName('TransactionArgs', '', place)
   let data: unknown
   for (const key of Object.keys(json)) {
     const name = nameOf(NAMES, key)
@@ -94,11 +96,7 @@ export function transactionArgs(value: object, place: StructPlace, remembered: R
     const read =
       given === null
         ? undefined
-        : FIELDS[name](
-            given,
-            (type) => ({ index, type, field: fieldName('TransactionArgs', name, place) }),
-            remembered,
-          )
+        : FIELDS[name](given, (type) => ({ index, type, field: struct + name }), remembered)
     if (name === 'data') data = read
     else if (read !== undefined) out[name] = read
     else delete out[name]

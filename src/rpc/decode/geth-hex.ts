@@ -51,11 +51,11 @@ export function fixedBytes(value: unknown, length: number, into: Into): Uint8Arr
 }
 
 /** Bytes of any length. */
-export function anyBytes(value: unknown, into: Into): Uint8Array {
+export function anyBytes(value: unknown, into: Into, allocate?: (length: number) => Uint8Array): Uint8Array {
   if (typeof value !== 'string') throw cannot('non-string', into)
   if (value === '') return new Uint8Array(0)
   const text = withSmallPrefix(value)
-  const bytes = tryFromHex(text)
+  const bytes = tryFromHex(text, allocate)
   if (bytes !== undefined) return bytes
   if (!text.startsWith('0x')) throw cannot('hex string without 0x prefix', into)
   throw cannot(writtenSize(text) % 2 !== 0 ? 'hex string of odd length' : 'invalid hex string', into)

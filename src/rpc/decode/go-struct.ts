@@ -31,14 +31,16 @@ export function reading<T>(read: (remembered: Remembered) => T): T {
 }
 
 /** The fields of an object that are in `names`, in the order of the text. A null value stays null. */
-export function* structFields<Name extends string>(
+export function structFields<Name extends string>(
   json: object,
   names: ReadonlyMap<string, Name>,
-): Generator<readonly [name: Name, value: unknown]> {
-  for (const [key, value] of Object.entries(json)) {
+): (readonly [name: Name, value: unknown])[] {
+  const fields: [Name, unknown][] = []
+  for (const key of Object.keys(json)) {
     const name = nameOf(names, key)
-    if (name !== undefined) yield [name, value]
+    if (name !== undefined) fields.push([name, (json as Readonly<Record<string, unknown>>)[key]])
   }
+  return fields
 }
 
 /** The field that a key belongs to; undefined for an unknown key. */
@@ -46,9 +48,10 @@ export function nameOf<Name extends string>(names: ReadonlyMap<string, Name>, ke
   return names.get(key) ?? names.get(folded(key))
 }
 
-/** The fields of a struct by name, and by the folded form of the name. */
+/** The fields of a struct by name, by the form that clients send, and by the folded form. */
 export function fieldNames<Name extends string>(...names: readonly Name[]): ReadonlyMap<string, Name> {
-  return new Map(names.flatMap((name) => [[name, name] as const, [folded(name), name] as const]))
+  const sent = (name: string): string => name.charAt(0).toLowerCase() + name.slice(1)
+  return new Map(names.flatMap((name) => [name, sent(name), folded(name)].map((key) => [key, name] as const)))
 }
 
 /**

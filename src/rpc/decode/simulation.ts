@@ -65,7 +65,7 @@ function requestFields(
   for (const [name, given] of structFields(json ?? {}, REQUEST)) {
     const place = { index, field: fieldName('simOpts', name, { index }) }
     if (name === 'BlockStateCalls')
-      blocks = Array.from(structList(given, { place, type: 'ethapi.simBlock' }, remembered), (one) =>
+      blocks = structList(given, { place, type: 'ethapi.simBlock', remembered }, (one) =>
         blockOfCalls(one, place, remembered),
       )
     else if (typeof given === 'boolean') is[name] = given
@@ -88,9 +88,8 @@ function blockOfCalls(json: object, outer: StructPlace, remembered: Remembered):
   for (const [name, given] of structFields(json, BLOCK)) {
     const place = { index: outer.index, field: fieldName('simBlock', name, outer) }
     if (name === 'Calls')
-      out.calls = Array.from(
-        structList(given, { place, type: 'ethapi.TransactionArgs' }, remembered),
-        (one) => transactionArgs(one, place, remembered),
+      out.calls = structList(given, { place, type: 'ethapi.TransactionArgs', remembered }, (one) =>
+        transactionArgs(one, place, remembered),
       )
     else if (name === 'BlockOverrides')
       out.block = given === null ? {} : headerOverrides(given, place, remembered)
@@ -99,15 +98,20 @@ function blockOfCalls(json: object, outer: StructPlace, remembered: Remembered):
   return out
 }
 
-/** The structs of a list, one at a time, so that errors are met in Go's order. As in Go, null is an empty list or struct. */
-function* structList(
+/** Reads the structs of a list one at a time, so that errors are met in Go's order. As in Go, null is an empty list or struct. */
+function structList<T>(
   value: unknown,
-  { place, type }: { readonly place: StructPlace; readonly type: string },
-  remembered: Remembered,
-): Generator<object> {
-  if (value === null) return
-  for (const one of listOf(value, { ...place, type: `[]${type}` }, remembered) ?? []) {
+  {
+    place,
+    type,
+    remembered,
+  }: { readonly place: StructPlace; readonly type: string; readonly remembered: Remembered },
+  read: (json: object) => T,
+): T[] {
+  if (value === null) return []
+  const list = Array.isArray(value) ? value : listOf(value, { ...place, type: `[]${type}` }, remembered)
+  return (list ?? []).map((one) => {
     if (one !== null && !isPlainObject(one)) remembered.error ??= cannot(goKind(one), { ...place, type })
-    yield isPlainObject(one) ? one : {}
-  }
+    return read(isPlainObject(one) ? one : {})
+  })
 }

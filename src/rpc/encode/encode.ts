@@ -54,8 +54,8 @@ export interface BlockParts {
 
 export function blockJson(block: BlockParts, transactions: 'full' | 'hashes'): Json {
   const { header } = block
-  return {
-    ...headerJson(header),
+  // Not a spread, which costs several times as much where fields follow it.
+  const json = Object.assign(headerJson(header), {
     size: quantityText(block.size),
     transactions:
       transactions === 'hashes'
@@ -64,21 +64,14 @@ export function blockJson(block: BlockParts, transactions: 'full' | 'hashes'): J
             transactionJson(transaction, block.senders[i] as Uint8Array, header, i),
           ),
     uncles: block.ommers.map(({ hash }) => hash),
-    ...(block.withdrawals && { withdrawals: block.withdrawals.map(withdrawalJson) }),
-  }
+  })
+  return block.withdrawals
+    ? Object.assign(json, { withdrawals: block.withdrawals.map(withdrawalJson) })
+    : json
 }
 
 export function headerJson(h: Header): { [key: string]: Json } {
-  const later: { [key: string]: Json } = {}
-  if (h.baseFeePerGas !== undefined) later['baseFeePerGas'] = quantityText(h.baseFeePerGas)
-  if (h.withdrawalsRoot !== undefined) later['withdrawalsRoot'] = toHex(h.withdrawalsRoot)
-  if (h.blobGasUsed !== undefined) later['blobGasUsed'] = quantityText(h.blobGasUsed)
-  if (h.excessBlobGas !== undefined) later['excessBlobGas'] = quantityText(h.excessBlobGas)
-  if (h.parentBeaconBlockRoot !== undefined) later['parentBeaconBlockRoot'] = toHex(h.parentBeaconBlockRoot)
-  if (h.requestsHash !== undefined) later['requestsHash'] = toHex(h.requestsHash)
-  if (h.blockAccessListHash !== undefined) later['blockAccessListHash'] = toHex(h.blockAccessListHash)
-  if (h.slotNumber !== undefined) later['slotNumber'] = quantityText(h.slotNumber)
-  return {
+  const json: { [key: string]: Json } = {
     number: quantityText(h.number),
     hash: h.hash,
     parentHash: h.parentHash,
@@ -95,8 +88,16 @@ export function headerJson(h: Header): { [key: string]: Json } {
     timestamp: quantityText(h.timestamp),
     transactionsRoot: toHex(h.transactionsRoot),
     receiptsRoot: toHex(h.receiptsRoot),
-    ...later,
   }
+  if (h.baseFeePerGas !== undefined) json['baseFeePerGas'] = quantityText(h.baseFeePerGas)
+  if (h.withdrawalsRoot !== undefined) json['withdrawalsRoot'] = toHex(h.withdrawalsRoot)
+  if (h.blobGasUsed !== undefined) json['blobGasUsed'] = quantityText(h.blobGasUsed)
+  if (h.excessBlobGas !== undefined) json['excessBlobGas'] = quantityText(h.excessBlobGas)
+  if (h.parentBeaconBlockRoot !== undefined) json['parentBeaconBlockRoot'] = toHex(h.parentBeaconBlockRoot)
+  if (h.requestsHash !== undefined) json['requestsHash'] = toHex(h.requestsHash)
+  if (h.blockAccessListHash !== undefined) json['blockAccessListHash'] = toHex(h.blockAccessListHash)
+  if (h.slotNumber !== undefined) json['slotNumber'] = quantityText(h.slotNumber)
+  return json
 }
 
 /** An ommer in geth's format: a block that consists only of its header. */

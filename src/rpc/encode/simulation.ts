@@ -33,16 +33,18 @@ export function simulatedBlockJson(
   transactions: 'full' | 'hashes',
 ): Json {
   const place = placeOf(block.header)
-  return {
-    ...(blockJson({ ...block, size: blockSize(block) }, transactions) as { [key: string]: Json }),
-    calls: calls.map((call, i) => {
-      const hash = toHex(block.transactions[i]?.hash as Uint8Array)
-      return callJson(
-        call,
-        call.logs.map((log) => logJson(log, place, hash, i, log.index)),
-      )
-    }),
-  }
+  return Object.assign(
+    blockJson({ size: blockSize(block), ...block }, transactions) as { [key: string]: Json },
+    {
+      calls: calls.map((call, i) => {
+        const hash = toHex(block.transactions[i]?.hash as Uint8Array)
+        return callJson(
+          call,
+          call.logs.map((log) => logJson(log, place, hash, i, log.index)),
+        )
+      }),
+    },
+  )
 }
 
 function callJson({ outcome, isGasCapped }: SimulatedCallParts, logs: readonly Json[]): Json {

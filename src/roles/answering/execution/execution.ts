@@ -5,7 +5,7 @@ import type { AnswerContext } from '#roles/answering/view/answer-context.ts'
 import { createAccessList } from './access-list.ts'
 import { callMethods } from './calls.ts'
 import { fillTransaction } from './fill-transaction.ts'
-import { simulateV1 } from './simulate.ts'
+import { createSimulate } from './simulate.ts'
 
 export function executionMethods(suggestedTip: (context: AnswerContext) => bigint) {
   const caller = createCallRunner()
@@ -13,6 +13,6 @@ export function executionMethods(suggestedTip: (context: AnswerContext) => bigin
     ...callMethods(caller),
     eth_createAccessList: createAccessList(caller, suggestedTip),
     eth_fillTransaction: fillTransaction(caller, suggestedTip),
-    eth_simulateV1: simulateV1,
+    eth_simulateV1: createSimulate(),
   } satisfies Handlers
 }

@@ -4,6 +4,7 @@
  */
 import type { FailureCause } from '#evm/simulate/failure.ts'
 import { simulate } from '#evm/simulate/simulate.ts'
+import { UsualBlocks } from '#evm/simulate/usual-blocks.ts'
 import type { Json } from '#rpc/encode/encode.ts'
 import { simulatedBlockJson } from '#rpc/encode/simulation.ts'
 import { type BlockPlace, blockPlace, LATEST, optional, readParams, required } from '#rpc/decode/params.ts'
@@ -11,7 +12,13 @@ import { type SimulationRequest, simulationRequest } from '#rpc/decode/simulatio
 import { type CODE, failed } from '#rpc/errors.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import type { Handler } from '#roles/answering/call/handler.ts'
-import { forwardByRules, missingState, noTrie, stateAt } from '#roles/answering/view/answer-context.ts'
+import {
+  type AnswerContext,
+  forwardByRules,
+  missingState,
+  noTrie,
+  stateAt,
+} from '#roles/answering/view/answer-context.ts'
 import { paceOfCode } from './call-context.ts'
 
 const CODE_OF = {
@@ -31,7 +38,12 @@ const CODE_OF = {
   other: 'internal',
 } as const satisfies Record<FailureCause, keyof typeof CODE>
 
-export const simulateV1: Handler = (params, context) => {
+export function createSimulate(): Handler {
+  const usualBlocks = new UsualBlocks()
+  return (params, context) => simulateV1(params, context, usualBlocks)
+}
+
+function simulateV1(params: Parameters<Handler>[0], context: AnswerContext, usualBlocks: UsualBlocks): Json {
   const [request, where] = readParams(
     params,
     required(simulationRequest),
@@ -51,13 +63,14 @@ export const simulateV1: Handler = (params, context) => {
     gasMax,
     bytesMax: rpcLimits.simulatedBytesMax.value,
     pace,
+    usualBlocks,
   })
   if ('kind' in simulated) {
     if (simulated.kind === 'missing') throw missingState(context)
     throw failed(CODE_OF[simulated.cause], simulated.reason)
   }
-  return simulated.map((block): Json => {
-    pace()
+  return simulated.map((block, i): Json => {
+    if (i > 0) pace()
     return simulatedBlockJson(block, request.fullTransactions ? 'full' : 'hashes')
   })
 }
