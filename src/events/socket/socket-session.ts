@@ -87,7 +87,7 @@ export class SocketSession {
     this.#subscriptions = createSocketSubscriptions({
       ...parts,
       gate,
-      send: (notification) => this.#notify(notification),
+      send: this.#notify.bind(this),
       mayBegin:
         parts.isCurrent &&
         (async () => (await parts.isCurrent?.(this.#gone.signal)) === true && !this.#isClosed),

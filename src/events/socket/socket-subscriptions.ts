@@ -20,6 +20,7 @@ const SUBSCRIPTIONS_MAX = eventLimits.subscriptionsMax.value
 const HELD_BYTES_MAX = eventLimits.heldEventsBytesMax.value
 const TRACE_CHAINS_MAX = eventLimits.traceChainsMax.value
 const ID_BYTES = 16
+const START = utf8(startOf('eth_subscription', '').slice(0, -1))
 const END = utf8('}}')
 
 export function isSubscriptionCall({ method }: Pick<Call, 'method'>): boolean {
@@ -117,13 +118,13 @@ export function createSocketSubscriptions({
     const id = randomId(random)
     held.set(id, [])
     if (wanted.kind === 'traceChain') return traceChain(id, wanted, callBytes)
-    // Joined, because V8 keeps a concatenation as a tree of its pieces.
-    const before = [startOf('eth_subscription', id), ',"result":'].join('')
+    // A copy this short lies in V8's heap, and takes half the memory.
+    const own = utf8(`${id}","result":`).slice()
     let mayBeHeld = true
     const tell = (result: Uint8Array, at?: Cursor): void => {
       const after = cursor === undefined || at === undefined ? END : `,"cursor":"${cursorText(at)}"}}`
       const notification =
-        result === NO_EVENT ? [startOf('drover_cursor', id), after] : [before, result, after]
+        result === NO_EVENT ? [startOf('drover_cursor', id), after] : [START, own, result, after]
       const waiting = mayBeHeld ? held.get(id) : undefined
       mayBeHeld = waiting !== undefined
       if (waiting === undefined) send(notification)

@@ -97,7 +97,7 @@ export function createWebSocketServer(options: {
         framed: made,
         ping: () => made.readyState === WebSocket.OPEN && made.ping(),
         cut: () => made.terminate(),
-        unreadBytes: () => socket.unreadBytes(),
+        unreadBytes: socket.unreadBytes,
         ...{ heardMs: performance.now(), isAsked: false, unreadBefore: 0, unfinishedBytes: 0 },
       }
       watched = one
@@ -164,7 +164,7 @@ function greediest(open: Iterable<Watched>): Watched | undefined {
 
 function servedSocket(
   framed: WebSocket,
-  socket: UpgradedSocket,
+  { write, unreadBytes }: UpgradedSocket,
   onDraining: ServedWebSocket['onDraining'],
 ): ServedWebSocket {
   framed.on('error', () => {}) // `close` follows
@@ -177,9 +177,9 @@ function servedSocket(
         frames.push(frameHead(message))
         for (const part of message) frames.push(part)
       }
-      socket.write(frames)
+      write(frames)
     },
-    unreadBytes: () => socket.unreadBytes(),
+    unreadBytes,
     onMessage(handler) {
       framed.on('message', (data) => handler(data as Buffer)) // `nodebuffer` is how `ws` gives them
     },

@@ -8,9 +8,9 @@ export interface UpgradedSocket {
    * The bytes must not change afterwards. Ignored once the connection has ended.
    * @returns false where the client has not taken enough yet: `onRoom` follows, and a writer that goes on may be cut
    */
-  write(parts: Parts): boolean
+  readonly write: (parts: Parts) => boolean
   /** Written and not taken by the client's side. */
-  unreadBytes(): number
+  readonly unreadBytes: () => number
   /** Holds `onBytes` back until `resume`. While it does, a client that leaves may go unnoticed. */
   pause(): void
   resume(): void

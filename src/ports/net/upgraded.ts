@@ -14,9 +14,10 @@ export class Upgraded {
   }
 
   start(upgrade: (socket: UpgradedSocket) => SocketOwner): void {
+    const { write: send } = this.#socket
     const write = (parts: Parts): boolean => {
-      const hasRoom = this.#socket.write(parts)
-      this.#waits = !hasRoom
+      const hasRoom = send(parts)
+      if (!hasRoom) this.#waits = true
       return hasRoom
     }
     this.#guard(() => {

@@ -270,7 +270,7 @@ export class HttpConnection implements TurnTaker {
     this.#deadline.clear()
     const early = this.#reader.clear()
     this.#socket.resume()
-    const socket = upgradedSocket(this.#socket, this, (parts) => this.#sendUpgraded(parts))
+    const socket = upgradedSocket(this.#socket, this, this.#sendUpgraded.bind(this))
     this.#upgraded = new Upgraded(socket, (cause) => this.#host.onBroken(cause))
     this.#upgraded.start(answer.upgrade)
     this.#flush()

@@ -74,7 +74,9 @@ export class ResponseSender {
   /** Sends parts of a longer whole. @param taken called when the system has them: until then they must not change */
   send(parts: Parts, taken?: () => void): void {
     if (taken !== undefined) this.#lent.push(taken)
-    if (this.#writeShort(parts)) return this.#countUnread()
+    const short = this.#writeShort(parts)
+    if (short === 'taken' && taken === undefined) return
+    if (short !== 'refused') return this.#countUnread()
     this.#socket.cork()
     this.#writeText()
     for (const piece of piecesOf(parts)) this.#keep(piece)
@@ -121,24 +123,25 @@ export class ResponseSender {
     this.#giveBack()
   }
 
-  /** Without garbage, for notifications to thousands of sockets. False if the parts are long or have to wait. */
-  #writeShort(parts: Parts): boolean {
-    if (!this.written || this.blocked || this.#text !== '' || this.#socket.writableLength > 0) return false
+  /** Without garbage, for notifications to thousands of sockets. Refuses parts that are long or have to wait. */
+  #writeShort(parts: Parts): 'taken' | 'queued' | 'refused' {
+    if (this.unreadBytes > 0 || this.blocked || this.#text !== '' || this.#socket.writableLength > 0)
+      return 'refused'
     let length = 0
     for (const part of parts) {
       const isText = typeof part === 'string'
-      if (length + part.length * (isText ? 3 : 1) > scratch.length) return false
+      if (length + part.length * (isText ? 3 : 1) > scratch.length) return 'refused'
       if (!isText) scratch.set(part, length)
       length += isText ? scratch.write(part, length) : part.length
     }
     const taken = this.#direct.write(scratch, length)
-    if (taken === length) return true
+    if (taken === length) return 'taken'
     this.blocked = !this.#socket.write(scratch.subarray(taken, length))
-    if (this.#socket.writableLength === 0) return true
+    if (this.#socket.writableLength === 0) return 'queued'
     // The system has not taken all, so the socket keeps this memory.
     scratch = Buffer.allocUnsafeSlow(TEXT_BYTES_MAX)
     this.#socket.write(EMPTY, this.#written)
-    return true
+    return 'queued'
   }
 
   #writeText(): void {
