@@ -57,7 +57,8 @@ fn build<DB: Database>(db: DB, Environment { cfg, block, precompiles, rules }: E
         inspector: Watch::default(),
         instruction: instructions(spec, rules.set),
         precompiles: Precompiles::new(spec, rules.precompiles, precompiles),
-        frame_stack: FrameStack::new(),
+        // Not none: `stopped` would make a frame that nobody frees, after each run without code.
+        frame_stack: FrameStack::new_prealloc(1),
     }
 }
 

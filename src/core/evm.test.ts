@@ -160,3 +160,15 @@ test('after the memory is freed the next run allocates it again, and an open ses
   dropInstances()
   assert.doesNotThrow(() => evm.finish())
 })
+
+test('runs without any code leave no memory behind, as calls and in a session', () => {
+  const evm = createEvm()
+  evm.bind(world.view, environment)
+  evm.begin()
+  const before = process.memoryUsage().external
+  for (let i = 0; i < 2_000; i++) {
+    evm.call(callTo(9))
+    evm.transact(callTo(9))
+  }
+  assert.ok(process.memoryUsage().external - before < 16 * 1024 * 1024)
+})
