@@ -139,7 +139,8 @@ Made from the table of methods by \`node tools/docs.ts\`. \`rpc.discover\` gives
 \`?\` marks a parameter that may be left out, and a result that may be \`null\`. Where a replica and a client are
 named, the client is asked for what no replica has: pending state, its pool, what is older than the feed. That
 needs a gateway with a master. Types in capitals are those of the
-[execution API](https://ethereum.github.io/execution-apis/).
+[execution API](https://ethereum.github.io/execution-apis/). A WebSocket also answers \`eth_subscribe\`,
+\`eth_unsubscribe\` and \`debug_subscribe\` ([subscriptions](subscriptions.md)).
 
 | method | parameters | result | what | answered by |
 |---|---|---|---|---|

@@ -125,7 +125,10 @@ export function createBroadcast<Id, At>(
   }
   const send = (): void => {
     sort()
-    while (room > 0 && due.length > 0) tellShare(due.shift() as Line<Id, At>)
+    // Not `shift`, which moves the whole of a long array each time.
+    let served = 0
+    while (room > 0 && served < due.length) tellShare(due[served++] as Line<Id, At>)
+    if (served > 0) due.splice(0, served)
     if (isPlanned) return
     isPlanned = true
     clock.after(0, () => {

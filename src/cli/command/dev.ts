@@ -67,7 +67,7 @@ const options = {
   trie: {
     flag: 'trie',
     type: 'switch',
-    help: 'masters and replicas keep a state trie: every block is proven by its state root, and eth_getProof answers',
+    help: 'masters and replicas keep a state trie: every block is proven by its state root, and replicas answer eth_getProof and eth_simulateV1',
   },
   blockTimeMs: {
     flag: 'block-time',

@@ -4,6 +4,7 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { BlockChange, ServedPlace } from '#protocol/subscriptions/served-move.ts'
+import { invalid } from '#rpc/decode/geth-hex.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { failed, type RpcFailure } from '#rpc/errors.ts'
 
@@ -52,6 +53,13 @@ export function isAfter(event: Cursor, other: Cursor): boolean {
   if (event.isRemoved !== other.isRemoved) return other.isRemoved
   if (event.block.number !== other.block.number) return event.block.number > other.block.number
   return event.logIndex > other.logIndex
+}
+
+/** @param index of the parameter @throws RpcFailure for any other text */
+export function cursorParam(text: string, index: number): Cursor {
+  const cursor = cursorIn(text)
+  if (cursor === undefined) throw invalid(index, 'this is no cursor of a notification or of a page')
+  return cursor
 }
 
 /** The refusal of a cursor. Logs up to the finalized block never change, so a client can start again there. */

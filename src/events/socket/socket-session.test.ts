@@ -170,7 +170,7 @@ test('a client that asks for cursors can go on behind one', async () => {
   const errors = second.got.slice(4).map((message) => (message as { error: { code: number } }).error.code)
   assert.deepEqual(
     errors.toSorted((a, b) => a - b),
-    [-32602, -32602, -32000],
+    [-32602, -32602, -32602],
   )
   await scope.close()
 })

@@ -11,7 +11,7 @@ import type { Call } from '#rpc/envelope.ts'
 import type { MessageGate } from '#rpc/gate.ts'
 import { errorText, failed, resultText, RpcFailure } from '#rpc/errors.ts'
 import type { ChainEvents, Consumer } from '#events/chain-events.ts'
-import { type Cursor, cursorIn, cursorText, NO_EVENT, unknownCursor } from '#events/resume/cursor.ts'
+import { type Cursor, cursorParam, cursorText, NO_EVENT, unknownCursor } from '#events/resume/cursor.ts'
 import { eventLimits } from '#events/limits.ts'
 import type { PendingEvents } from '#events/pending-events.ts'
 import { openTraceChain, type TraceChainParts, type TraceReader } from '#events/trace/trace-chain.ts'
@@ -101,6 +101,7 @@ export function createSocketSubscriptions({
   const subscribe = async ({ method, params: given, requestText }: Call): Promise<Granted> => {
     const { params, cursor } = cursorWish(given)
     const wanted = subscribed(method, params)
+    const behind = typeof cursor === 'string' ? cursorParam(cursor, 1) : undefined
     if (wanted.kind === 'newPendingTransactions' && pending === undefined)
       throw failed('methodNotFound', 'a replica hears of no pending transactions: subscribe at a gateway')
     if (mayBegin !== undefined && wanted.kind !== 'newPendingTransactions' && !(await mayBegin()))
@@ -131,12 +132,12 @@ export function createSocketSubscriptions({
       else hold(id, notification, waiting)
     }
     const consumer = { tell, lost, owner: open, client: gate.client, wantsCursors: cursor !== undefined }
-    const stop = typeof cursor === 'string' ? () => events.close(id) : begin(id, wanted, consumer)
+    const stop = behind !== undefined ? () => events.close(id) : begin(id, wanted, consumer)
     open.set(id, () => {
       stop()
       gate.ended(callBytes)
     })
-    if (typeof cursor === 'string') await resume(id, wanted as ChainWish, consumer, cursor)
+    if (behind !== undefined) await resume(id, wanted as ChainWish, consumer, behind)
     // Wait, so that the client is notified of the next transaction that it sends.
     if (wanted.kind === 'newPendingTransactions') await pending?.begun()
     return { result: JSON.stringify(id), granted: id }
@@ -176,10 +177,9 @@ export function createSocketSubscriptions({
     events.open(id, interestOf(wanted), consumer)
     return () => events.close(id)
   }
-  const resume = async (id: string, wanted: ChainWish, consumer: Consumer, text: string): Promise<void> => {
-    const cursor = cursorIn(text)
+  const resume = async (id: string, wanted: ChainWish, consumer: Consumer, cursor: Cursor): Promise<void> => {
     replays.set(id, 'running')
-    const outcome = cursor && (await events.resume(id, interestOf(wanted), consumer, cursor))
+    const outcome = await events.resume(id, interestOf(wanted), consumer, cursor)
     const isCrowded = replays.get(id) === 'crowded'
     replays.delete(id)
     if (outcome === 'resumed' && !isCrowded) return

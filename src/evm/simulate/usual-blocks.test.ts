@@ -3,7 +3,7 @@ import test from 'node:test'
 import fc from 'fast-check'
 import '#test/support/core.ts'
 import { makeDelta } from '#chain/delta/delta-builder.ts'
-import type { Fork } from '#chain/fork/rules.ts'
+import type { ChainConfig, Fork } from '#chain/fork/rules.ts'
 import { NO_ROWS, stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { keccak256 } from '#core/keccak.ts'
 import type { AccountOverride } from '#evm/call/overrides.ts'
@@ -30,6 +30,9 @@ const DEPOSIT_WORDS = [[0, 160], [32, 256], [64, 320], [96, 384], [128, 512], [1
 const DEPOSITING = code(
   `${DEPOSIT_WORDS.map(([at, word]) => `${word} ${at} MSTORE`).join(' ')} ${DEPOSIT_EVENT} 576 0 LOG1`,
 )
+
+/** Rigs of one fork have the same config. */
+const CONFIGS = new Map<Fork, ChainConfig>()
 
 function rig(fork: Fork, helperWei = 5n) {
   const { view, header, config } = createWorld(
@@ -58,15 +61,16 @@ function rig(fork: Fork, helperWei = 5n) {
     if (equalBytes(at, BEACON_ROOTS)) seen.systemReads++
     return account(at, out)
   }
-  const withDeposits: typeof config = {
+  const withDeposits = CONFIGS.get(fork) ?? {
     ...config,
     pretendedRules: (block) => ({ ...config.pretendedRules(block), depositContract: DEPOSITS }),
   }
+  CONFIGS.set(fork, withDeposits)
   const limits = { blocksMax: 256, gasMax: 50_000_000n, bytesMax: 1_000_000, pace: unpaced }
   const context = { base: { header, view, trie }, config: withDeposits, ...limits }
-  const run = (simulation: Simulation, usualBlocks?: UsualBlocks) =>
-    simulate(simulation, usualBlocks ? { ...context, usualBlocks } : context)
-  return { seen, run }
+  const run = (simulation: Simulation, usualBlocks?: UsualBlocks, other = context.config) =>
+    simulate(simulation, { ...context, config: other, ...(usualBlocks && { usualBlocks }) })
+  return { seen, run, config: context.config }
 }
 
 const anyAccount = fc.oneof(
@@ -143,4 +147,11 @@ test('the same block with another state has system calls of its own', () => {
   const usualBlocks = new UsualBlocks()
   for (let i = 0; i < 3; i++) first.run(COUNT, usualBlocks)
   assert.deepEqual(second.run(COUNT, usualBlocks), second.run(COUNT))
+})
+
+test('a fork that is told later counts for the next simulation', () => {
+  const [{ run }, { config }] = [rig('cancun'), rig('osaka')]
+  const usualBlocks = new UsualBlocks()
+  for (let i = 0; i < 3; i++) run(COUNT, usualBlocks)
+  assert.deepEqual(run(COUNT, usualBlocks, config), run(COUNT, undefined, config))
 })

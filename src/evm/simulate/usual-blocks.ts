@@ -23,10 +23,11 @@ const READ_ACCOUNTS_MAX = 16
 
 type Terms = Pick<Run, 'config' | 'manner' | 'pace'>
 
-/** For one chain config. */
 export class UsualBlocks {
   /** A base that is named only once, as most old blocks are, is not worth an empty block. */
   readonly #kept = new Map<string, UsualBlock | 'namedOnce' | 'unfit'>()
+  /** A master may tell of a new fork while this process runs. */
+  #config: object | undefined
 
   /**
    * @param first the first block of a simulation on this base
@@ -34,6 +35,8 @@ export class UsualBlocks {
    */
   find(first: NumberedBlock, base: Base, terms: Terms): UsualBlock | undefined {
     if (Object.keys(first.block).length > 0) return undefined
+    if (terms.config.json !== this.#config) this.#kept.clear()
+    this.#config = terms.config.json
     // The root too, because a frame that is derived again may give a block another state.
     const key = `${base.header.hash}${toHex(trieRootOf(base.trie, ACCOUNTS))}${terms.manner.validation}`
     const known = this.#kept.get(key)

@@ -12,12 +12,14 @@ import { withoutSecrets } from '#kernel/shown-url.ts'
 import { createTextJoiner } from '#platform/net/text-joiner.ts'
 import type { WebSocketClient, WebSocketConnection } from '#ports/net/web-socket.ts'
 import { clientFrame, frameReader, OPCODE } from './frames.ts'
+import { webSocketLimits } from './limits.ts'
 
 /** RFC 6455 §1.3. */
 const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
 /** Silence is counted in checks, so that a pause of this process is not taken for one of the peer. */
 const SILENT_CHECKS_MAX = 4
-const CHECK_EVERY_MS = 15_000
+const SILENT_MS_MAX = webSocketLimits.clientSilenceMaxMs.value
+const CHECK_EVERY_MS = SILENT_MS_MAX / SILENT_CHECKS_MAX
 
 export function createWebSocketClient(): WebSocketClient {
   return {
@@ -121,9 +123,7 @@ function cutIfSilent(socket: Socket, ping: () => void): void {
     silentChecks = socket.bytesRead === readBytes ? silentChecks + 1 : 0
     readBytes = socket.bytesRead
     if (silentChecks === SILENT_CHECKS_MAX)
-      socket.destroy(
-        new Fault('net/lost', `nothing came for ${SILENT_CHECKS_MAX * CHECK_EVERY_MS} ms, not even a pong`),
-      )
+      socket.destroy(new Fault('net/lost', `nothing came for ${SILENT_MS_MAX} ms, not even a pong`))
     else if (silentChecks > 0) ping()
   }, CHECK_EVERY_MS).unref()
 }

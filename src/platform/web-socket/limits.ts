@@ -1,4 +1,4 @@
-/** Limits of WebSockets with users. */
+/** Limits of WebSockets with users, and with an execution client. */
 import type { LimitTable } from '#kernel/limit.ts'
 
 export const webSocketLimits = {
@@ -19,5 +19,11 @@ export const webSocketLimits = {
     unit: 'requests',
     what: 'pings and pongs of one WebSocket in a second',
     over: 'it is not read for one to two seconds',
+  },
+  clientSilenceMaxMs: {
+    value: 60_000,
+    unit: 'ms',
+    what: 'time in which an execution client sends nothing on its WebSocket, not even a pong',
+    over: 'the connection is cut and dialled again',
   },
 } as const satisfies LimitTable

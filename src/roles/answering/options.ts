@@ -82,7 +82,7 @@ export const replicaOptions = {
   trie: {
     flag: 'trie',
     type: 'switch',
-    help: "keep a state trie: every block's state root is proven before it is served, and eth_getProof answers within the horizon; decided when the store is made",
+    help: "keep a state trie: every block's state root is proven before it is served, and eth_getProof and eth_simulateV1 answer within the horizon; decided when the store is made",
   },
   horizon: {
     flag: 'horizon',

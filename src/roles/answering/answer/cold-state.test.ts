@@ -103,6 +103,8 @@ test('a tracer that a client would run as JavaScript is refused, and does not go
     for (const question of questions)
       assert.match((await ask(...question)).error?.message, /JavaScript are not supported/)
   }
+  const native = await ask('debug_traceBlockByNumber', '0x65', { tracer: 'erc7562Tracer' })
+  assert.match(native.error?.message, /^erc7562Tracer is not supported: use one of/)
 })
 
 test('what an old block misses is fetched at the head, whose state clients do not forget', async () => {

@@ -10,7 +10,7 @@ import {
   BEHIND_ALL_LOGS,
   type Cursor,
   cursorAt,
-  cursorIn,
+  cursorParam,
   cursorText,
   unknownCursor,
 } from '#events/resume/cursor.ts'
@@ -92,9 +92,7 @@ export function pagedLogs(params: unknown, context: AnswerContext): EncodedResul
 }
 
 function cursor(value: unknown, index: number): Cursor {
-  const read = cursorIn(string(value, index))
-  if (read === undefined) throw invalid(index, 'this is no cursor of a notification or of a page')
-  return read
+  return cursorParam(string(value, index), index)
 }
 
 function numberAt(context: AnswerContext, place: NumberPlace): number {

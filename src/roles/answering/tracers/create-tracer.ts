@@ -60,6 +60,7 @@ export function refuseJavaScript({ tracer, tracerConfig }: TraceConfig): void {
       refuseJavaScript({ tracer: name, tracerConfig: own as unknown })
 }
 
+const NATIVE_OF_GETH = /^(erc7562|keccak256Preimage)Tracer$/
 /** Further tracers that geth knows by name. */
 const OF_GETH_ALONE =
   /^(unigram|bigram|trigram|evmdis|opcount|erc7562|keccak256Preimage)Tracer$|TracerLegacy$/
@@ -72,7 +73,8 @@ function refuseOthers(name: string): void {
   if (name === '')
     throw failed('server', 'SyntaxError: SyntaxError: (anonymous): Line 1:3 Unexpected token )')
   const known = Object.keys(TRACERS).join(', ')
-  throw failed('server', `tracers in JavaScript are not supported: use one of ${known}, or none`)
+  const what = NATIVE_OF_GETH.test(name) ? `${name} is` : 'tracers in JavaScript are'
+  throw failed('server', `${what} not supported: use one of ${known}, or none`)
 }
 
 /** A struct of booleans. Unknown fields are ignored, and the first wrong one is the error. */
