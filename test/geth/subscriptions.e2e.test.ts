@@ -29,7 +29,7 @@ test('subscribers hear what geth tells, while replicas are killed', {
   try {
     await scenario.block(net)
     cluster = await startCluster({ client: node.webSocket, genesisFile: net.genesisFile, replicas: 2 })
-    const { gateway, replicas } = cluster
+    const { gateway, replicas, master } = cluster
     const [first, second] = replicas.map(({ process }) => process) as [DroverProcess, DroverProcess]
     const served = async (url: string): Promise<void> => {
       const hash = scenario.chain.at(-1)?.hash
@@ -38,7 +38,6 @@ test('subscribers hear what geth tells, while replicas are killed', {
         return latest.hash === hash ? true : undefined
       })
     }
-    /** Each head is served before the next one comes, so that no head is skipped. */
     const grow = async (blocks: number): Promise<void> => {
       for (let i = 0; i < blocks; i++) {
         await scenario.block(net)
@@ -52,6 +51,13 @@ test('subscribers hear what geth tells, while replicas are killed', {
     await t.test('blocks and a reorganisation', async () => {
       await grow(4)
       await scenario.reorg(net, 1)
+      await served(gateway.url)
+      await sameEvents(geth, user)
+    })
+    await t.test('the master is busy while the client has several heads', async () => {
+      master.signal('SIGSTOP')
+      for (let i = 0; i < 3; i++) await scenario.block(net)
+      master.signal('SIGCONT')
       await served(gateway.url)
       await sameEvents(geth, user)
     })

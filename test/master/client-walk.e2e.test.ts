@@ -73,7 +73,7 @@ async function withClient(
   const client = createExecutionClient({ url: url(anvil), timeoutMs: 5_000 }, parts)
   const stop = new AbortController()
   const connected = Promise.withResolvers<void>()
-  const ended = client.run(connected.resolve, stop.signal)
+  const ended = client.run(() => connected.resolve(), stop.signal)
   try {
     await connected.promise
     await run(anvil, client)

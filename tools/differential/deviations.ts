@@ -50,6 +50,11 @@ export const DEVIATIONS = {
       sides.some((hash) => text.includes(hash))
     )
   },
+  /** geth fills the transaction in, and looks into its pool, before it misses the key. Both refuse. */
+  'no-keys': ({ request, geth, ours }) =>
+    /^eth_(resend|signTransaction)$/.test(request.method) &&
+    geth.error !== undefined &&
+    ours.error?.message === 'unknown account',
   /** geth runs a tracer that it does not know by name as JavaScript. Drover refuses it before all else. */
   'javascript-tracer': ({ ours }) =>
     /^(tracers in JavaScript are not supported|ReferenceError: |SyntaxError: )/.test(

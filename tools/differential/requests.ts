@@ -28,6 +28,8 @@ const METHODS: Readonly<
   eth_pendingTransactions: { takes: [] },
   eth_sign: { takes: [address, draw.bytes] },
   eth_sendTransaction: { takes: [draw.callObject] },
+  eth_signTransaction: { takes: [draw.callObject] },
+  eth_resend: { takes: [draw.callObject, index, index], required: 1 },
   eth_accounts: { takes: [] },
   eth_capabilities: { takes: [] },
   eth_config: { takes: [] },

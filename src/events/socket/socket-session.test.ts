@@ -410,3 +410,16 @@ test('traceChain never goes on with the blocks of another branch', async () => {
   assert.match(JSON.stringify(socket.closed), /1013/)
   await scope.close()
 })
+
+test('a server without pending transactions refuses their subscription, and says where they are', async () => {
+  const { open, scope } = rig()
+  const socket = open()
+  socket.say(call(1, 'eth_subscribe', 'newPendingTransactions'))
+  await settle()
+  const error = {
+    code: -32601,
+    message: 'a replica hears of no pending transactions: subscribe at a gateway',
+  }
+  assert.deepEqual(socket.got, [{ jsonrpc: '2.0', id: 1, error }])
+  await scope.close()
+})

@@ -40,6 +40,7 @@ import {
   setPhase,
 } from './session/session.ts'
 import { isForDevelopment } from './source/dev-client.ts'
+import { AnnouncedHeads } from './announced-heads.ts'
 import { createWalk } from './client/walk.ts'
 import { type Fencing, fencingBy } from './trust/fence-page.ts'
 import { backToTrusted, ceilingOf, obeyFences } from './trust/obey.ts'
@@ -81,6 +82,11 @@ export function createFollower(options: FollowerOptions, given: FollowerCollabor
     standingChanged: () => standing.changed(),
     farewell: async () => {},
   }
+  const announced = new AnnouncedHeads()
+  const onNews = (hash?: string): void => {
+    if (hash !== undefined) announced.add(hash)
+    session.news.ring()
+  }
   let lines: MaintenanceLines | undefined
   const maintenance = createMaintenance(session, () => lines)
   let fencing: Fencing | undefined
@@ -99,9 +105,11 @@ export function createFollower(options: FollowerOptions, given: FollowerCollabor
       const scope = openScope('follower')
       scope.defer(() => parts.executor.close())
       try {
-        scope.spawn('client', (until) => parts.client.run(session.news.ring, until))
+        scope.spawn('client', (until) => parts.client.run(onNews, until))
         scope.spawn('watch client and feed', (until) => watchStanding(session, until))
-        scope.spawn('follow', (until) => follow(session, { maintenance, opened, standing }, scope, until))
+        scope.spawn('follow', (until) =>
+          follow(session, { maintenance, opened, standing, announced }, scope, until),
+        )
         await Promise.race([scope.failed, aborted(signal)])
         setPhase(session, 'draining')
         await Promise.race([session.farewell(), scope.failed, parts.clock.sleep(FAREWELL_MS_MAX)])
@@ -118,10 +126,12 @@ async function follow(
     maintenance,
     opened,
     standing,
+    announced,
   }: {
     readonly maintenance: Maintenance
     readonly opened: (lines: MaintenanceLines, fencing: Fencing) => void
     readonly standing: OwnStanding
+    readonly announced: AnnouncedHeads
   },
   scope: Scope,
   signal: AbortSignal,
@@ -196,6 +206,7 @@ async function follow(
   })
   const walk = createWalk(start, {
     ...parts,
+    announced,
     onFrame: publisher.frame,
     onHead: publisher.head,
     ceiling: () => ceilingOf(readBack),

@@ -103,6 +103,12 @@ export const masterLimits = {
     what: 'whole blocks fetched ahead of the one that is executed',
     over: 'fetching waits',
   },
+  announcedHeadsMax: {
+    value: 256,
+    unit: 'blocks',
+    what: 'heads that the client has announced, and that a busy master has not reached yet',
+    over: 'the oldest get no head event of their own, so subscribers get only their logs',
+  },
   refusedBlocksMax: {
     value: 64,
     unit: 'blocks',

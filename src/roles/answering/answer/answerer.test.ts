@@ -696,3 +696,35 @@ test('a call that pretends to be in the next block sees the hash of the head', a
   )
   assert.equal(result(item), hash)
 })
+
+test('any override turns a precompile into an ordinary account', async () => {
+  const { add, items } = replica()
+  add()
+  const identity = toHex(bigintTo(4n, 20))
+  const overrides = [
+    {},
+    { [identity]: { code: '0x60aa60005360016000f3' } },
+    { [identity]: { balance: '0x5' } },
+  ]
+  const answers = await items(
+    overrides.map((override) => call('eth_call', { to: identity, input: '0x07' }, 'latest', override)),
+  )
+  assert.deepEqual(
+    answers.map((item) => JSON.parse(textOf(item)).result),
+    ['0x07', '0xaa', '0x'],
+  )
+})
+
+test('methods that sign know no account, and never go to a client', async () => {
+  const { add, items } = replica()
+  add()
+  const whole = { from: alice, to: alice, gas: '0x5208', gasPrice: '0x1', nonce: '0x0' }
+  const answers = await items([
+    call('eth_sign', alice, '0x01'),
+    ...['eth_sendTransaction', 'eth_signTransaction', 'eth_resend'].map((method) => call(method, whole)),
+  ])
+  for (const item of answers) {
+    assert.equal(item.kind, 'answered')
+    assert.deepEqual(JSON.parse(textOf(item)).error, { code: -32000, message: 'unknown account' })
+  }
+})

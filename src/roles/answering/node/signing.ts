@@ -25,7 +25,7 @@ export const signingMethods = {
     throw unknownAccount()
   },
   eth_resend(params) {
-    const [{ nonce }] = readParams(params, CALL, bits(256, 'hexutil.Big'), bits(64, 'hexutil.Uint64'))
+    const [{ nonce }] = readParams(params, CALL, bits(256, '*hexutil.Big'), bits(64, 'hexutil.Uint64'))
     if (nonce === undefined) throw failed('server', 'missing transaction nonce in transaction spec')
     throw unknownAccount()
   },

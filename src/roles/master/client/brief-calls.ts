@@ -49,7 +49,7 @@ function dialled(
   signal: AbortSignal,
 ): { connected: Promise<void>; ended: Promise<void> } {
   const { promise: connected, resolve } = Promise.withResolvers<void>()
-  return { connected, ended: client.run(resolve, signal) }
+  return { connected, ended: client.run(() => resolve(), signal) }
 }
 
 async function answerOf(

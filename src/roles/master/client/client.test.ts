@@ -197,7 +197,7 @@ test("only listed methods go over a client's own socket", async () => {
   )
   const stop = new AbortController()
   const { promise: connected, resolve: onNews } = Promise.withResolvers<void>()
-  const ended = client.run(onNews, stop.signal)
+  const ended = client.run(() => onNews(), stop.signal)
   await connected
   assert.equal(await client.call('eth_getBalance', []), 1)
   for (const method of ['miner_stop', 'debug_chaindbCompact', 'engine_forkchoiceUpdatedV3'])

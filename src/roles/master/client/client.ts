@@ -17,6 +17,9 @@ import { type Calls, createCalls, type RpcOutcome, notificationIn } from './call
 import { pollHeads } from './poll-heads.ts'
 import { checkSocketMethod } from './socket-methods.ts'
 
+/** @param announced the hash of the new head, if the client has named it */
+type OnNews = (announced?: string) => void
+
 export interface ExecutionClient {
   /** The result of a call.
    *  @throws Fault master/client-lost, master/client-timeout, master/client-busy, master/client-error (the client's own refusal) */
@@ -27,7 +30,7 @@ export interface ExecutionClient {
   /** What ended the last connection; undefined while there is one. */
   whyLost?(): string | undefined
   /** Connects and stays connected until the signal is aborted. `onNews` runs at each new head and each new connection. */
-  run(onNews: () => void, signal: AbortSignal): Promise<void>
+  run(onNews: OnNews, signal: AbortSignal): Promise<void>
 }
 
 export interface ClientOptions {
@@ -84,7 +87,7 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
     })
   }
   /** Lasts as long as the connection. */
-  const bySocket = async (onNews: () => void, signal: AbortSignal): Promise<void> => {
+  const bySocket = async (onNews: OnNews, signal: AbortSignal): Promise<void> => {
     const connection = await parts.webSocket.connect(headsUrl, {
       timeoutMs: limits.CONNECT_TIMEOUT_MS,
       messageBytesMax: limits.RESPONSE_BYTES_MAX,
@@ -107,7 +110,7 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
   }
   let dialAgainMs = Number.NEGATIVE_INFINITY
   /** A client that gives no heads by WebSocket is polled, and dialled again now and then. */
-  const bySocketOrPoll = async (onNews: () => void, signal: AbortSignal): Promise<void> => {
+  const bySocketOrPoll = async (onNews: OnNews, signal: AbortSignal): Promise<void> => {
     const refusal =
       parts.clock.nowMs() < dialAgainMs
         ? undefined
@@ -152,15 +155,16 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
 async function listen(
   connection: WebSocketConnection,
   calls: Calls,
-  {
-    url,
-    onNews,
-    signal,
-  }: { readonly url: string; readonly onNews: () => void; readonly signal: AbortSignal },
+  { url, onNews, signal }: { readonly url: string; readonly onNews: OnNews; readonly signal: AbortSignal },
 ): Promise<void> {
   const { promise: ended, reject: fail } = Promise.withResolvers<never>()
   connection.onLost((cause) => fail(lost(url, cause)))
-  connection.onMessage((text) => (notificationIn(text) ? onNews() : calls.receive(text)))
+  connection.onMessage((text) => {
+    const notification = notificationIn(text)
+    if (notification === undefined) return calls.receive(text)
+    const hash = (notification.result as { readonly hash?: unknown } | null | undefined)?.hash
+    onNews(typeof hash === 'string' ? hash : undefined)
+  })
   const subscribed = await orAborted(Promise.race([ended, calls.ask('eth_subscribe', ['newHeads'])]), signal)
   if (subscribed !== undefined && 'error' in subscribed)
     throw new Fault('master/no-heads', `${url} gives no new heads: ${subscribed.error.message}`, {})
@@ -173,14 +177,14 @@ async function listen(
  * @throws the end of a connection that sent heads
  */
 async function refusalOf(
-  connect: (onNews: () => void) => Promise<void>,
-  onNews: () => void,
+  connect: (onNews: OnNews) => Promise<void>,
+  onNews: OnNews,
 ): Promise<string | undefined> {
   let gaveHeads = false
   try {
-    await connect(() => {
+    await connect((announced) => {
       gaveHeads = true
-      onNews()
+      onNews(announced)
     })
     return undefined
   } catch (thrown) {

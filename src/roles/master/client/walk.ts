@@ -51,6 +51,8 @@ export interface WalkCollaborators {
    * the next.
    */
   readonly onFrame: (frame: EncodedFrame, role: 'head' | 'passed') => Promise<void>
+  /** Heads of the client that came while this master was busy. */
+  readonly announced?: { take(hash: BlockHash): boolean }
   /** The highest number that may be executed now. */
   readonly ceiling?: () => number
   /** Takes blocks above the local head from elsewhere, up to a number; gives the new local head. */
@@ -159,7 +161,8 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
         return 'refused'
       }
       own = outcome.frame.block
-      const isNamed = ++unnamed === NAMED_EVERY_BLOCKS || own.hash === last
+      const wasHead = parts.announced?.take(own.hash) === true
+      const isNamed = ++unnamed === NAMED_EVERY_BLOCKS || own.hash === last || wasHead
       if (isNamed) unnamed = 0
       await parts.onFrame(outcome.frame, isNamed ? 'head' : 'passed')
     }
