@@ -7,6 +7,8 @@ import { headerFromFields } from '#chain/header/header-rlp.ts'
 import { executionDifference } from '#chain/block/verify-block.ts'
 import { executeBlock } from './block/execute-block.ts'
 import { fromHex, toHex } from '#kernel/bytes.ts'
+import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { createdAddress } from '#chain/transaction/sender.ts'
 import { SPEC } from '#core/evm-values.ts'
 import { createCallRunner } from './call/call.ts'
 import { estimateGas } from './call/estimate-gas.ts'
@@ -99,4 +101,12 @@ test('an estimate gives execution no more gas than a transaction has for it, and
   const estimate = estimateGas(caller, input, context)
   assert.equal(estimate.kind === 'failed' && estimate.outcome.kind, 'reverted')
   assert.equal(estimateGas(caller, { ...input, to: address(3) }, context).kind, 'estimated')
+})
+
+test('a creation pays for its new account, also where the first contract of its sender exists (EIP-8037)', () => {
+  const world = createWorld({ 1: { nonce: 1 } }, 'amsterdam')
+  const first = { nonce: 1n, balance: 0n, codeHash: fromHex(EMPTY_CODE_HASH) }
+  world.view.accounts.set(toHex(createdAddress(address(1), 0n)), first)
+  const outcome = createCallRunner().call({ from: address(1) }, { ...world, gasMax: 50_000_000n, pace: unpaced })
+  assert.equal(outcome.kind === 'returned' && outcome.gasUsed, 207_600n) // as in geth 1.17.8
 })

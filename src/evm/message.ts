@@ -125,8 +125,11 @@ function feesOf(
   return { gasPrice: price < feeCap ? price : feeCap, feeCap, tipCap }
 }
 
-/** The transaction type that carries what the message has. */
-export function transactionFrom(message: Message, { spec, chainId }: EvmEnvironment): EvmTransaction {
+/**
+ * The transaction type that carries what the message has.
+ * @param nonce see `creatorsNonce`
+ */
+export function transactionFrom(message: Message, { spec, chainId }: EvmEnvironment, nonce: bigint): EvmTransaction {
   const { accessList, blobHashes, authorizations, to } = message
   const type = authorizations ? 4 : blobHashes ? 3 : spec >= SPEC.london ? 2 : accessList ? 1 : 0
   return {
@@ -137,8 +140,7 @@ export function transactionFrom(message: Message, { spec, chainId }: EvmEnvironm
     gasPrice: type >= 2 ? message.feeCap : message.gasPrice,
     priorityFee: type >= 2 ? message.tipCap : undefined,
     value: message.value,
-    // The nonce is not checked, and a new contract gets its address from the account's own.
-    nonce: 0n,
+    nonce,
     chainId,
     data: message.data,
     accessList,

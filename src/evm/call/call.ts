@@ -24,7 +24,7 @@ import {
 } from '#evm/message.ts'
 import { modexpGas } from '#evm/modexp-gas.ts'
 import { MODEXP_TOO_LONG } from '#evm/text/precompile-text.ts'
-import { type Missing, preCheck } from '#evm/pre-check.ts'
+import { creatorsNonce, type Missing, preCheck } from '#evm/pre-check.ts'
 
 export type { CallInput } from '#evm/message.ts'
 
@@ -84,8 +84,10 @@ export function createCallRunner(): CallRunner {
 }
 
 function run(evm: Evm, message: Message, environment: EvmEnvironment, context: CallContext): CallOutcome {
+  const nonce = creatorsNonce(message, environment, context.view)
+  if (typeof nonce !== 'bigint') return nonce
   evm.bind(context.view, environment, context.pace)
-  const outcome = evm.call(transactionFrom(message, environment), context.watcher)
+  const outcome = evm.call(transactionFrom(message, environment, nonce), context.watcher)
   return outcomeInGethsWords(outcome, message, environment)
 }
 

@@ -6,7 +6,7 @@ import { type EvmEnvironment, type EvmOutcome, SPEC } from '#core/evm-values.ts'
 import { type CallOutcome, outcomeInGethsWords } from '#evm/call/call.ts'
 import { TRANSACTION_GAS_MAX } from '#evm/call/estimate-gas.ts'
 import { type CallInput, type Message, messageFrom, transactionFrom } from '#evm/message.ts'
-import { type Missing, nonceOf, preCheck } from '#evm/pre-check.ts'
+import { creatorsNonce, type Missing, nonceOf, preCheck } from '#evm/pre-check.ts'
 import { type LogWatcher, type PlacedLog, watchLogs } from '#evm/trace/transfers.ts'
 import { unsignedTransaction } from '#evm/unsigned-transaction.ts'
 import { failure, failureOf, type SimulationFailure } from './failure.ts'
@@ -104,8 +104,10 @@ export class BlockCalls {
     message: Message,
     isGasCapped: boolean,
   ): SimulationFailure | Missing | undefined {
+    const nonce = creatorsNonce(message, this.#environment, this.#evm)
+    if (typeof nonce !== 'bigint') return nonce
     const watcher = this.#watcher()
-    const ran = this.#evm.transact(transactionFrom(message, this.#environment), watcher)
+    const ran = this.#evm.transact(transactionFrom(message, this.#environment, nonce), watcher)
     const outcome = outcomeInGethsWords(ran, message, this.#environment)
     if (outcome.kind === 'missing') return outcome
     if (outcome.kind === 'refused') return failureOf(outcome, message.gas)
