@@ -107,6 +107,9 @@ test('a creation pays for its new account, also where the first contract of its 
   const world = createWorld({ 1: { nonce: 1 } }, 'amsterdam')
   const first = { nonce: 1n, balance: 0n, codeHash: fromHex(EMPTY_CODE_HASH) }
   world.view.accounts.set(toHex(createdAddress(address(1), 0n)), first)
-  const outcome = createCallRunner().call({ from: address(1) }, { ...world, gasMax: 50_000_000n, pace: unpaced })
+  const outcome = createCallRunner().call(
+    { from: address(1) },
+    { ...world, gasMax: 50_000_000n, pace: unpaced },
+  )
   assert.equal(outcome.kind === 'returned' && outcome.gasUsed, 207_600n) // as in geth 1.17.8
 })

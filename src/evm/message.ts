@@ -129,7 +129,11 @@ function feesOf(
  * The transaction type that carries what the message has.
  * @param nonce see `creatorsNonce`
  */
-export function transactionFrom(message: Message, { spec, chainId }: EvmEnvironment, nonce: bigint): EvmTransaction {
+export function transactionFrom(
+  message: Message,
+  { spec, chainId }: EvmEnvironment,
+  nonce: bigint,
+): EvmTransaction {
   const { accessList, blobHashes, authorizations, to } = message
   const type = authorizations ? 4 : blobHashes ? 3 : spec >= SPEC.london ? 2 : accessList ? 1 : 0
   return {

@@ -145,7 +145,11 @@ export function nonceOf(address: Uint8Array, view: Accounts): bigint | Missing {
  * The nonce for the core, which does not check it. A new contract gets its address from the account's own nonce. But
  * from Amsterdam on, revm 43 takes the transaction's to see whether that address is new and costs state gas (EIP-8037).
  */
-export function creatorsNonce({ from, to }: Message, { spec }: EvmEnvironment, view: Accounts): bigint | Missing {
+export function creatorsNonce(
+  { from, to }: Message,
+  { spec }: EvmEnvironment,
+  view: Accounts,
+): bigint | Missing {
   if (to !== undefined || spec < SPEC.amsterdam) return 0n
   const nonce = nonceOf(from, view)
   // revm refuses a transaction with the last nonce. geth runs it, and its creation fails.

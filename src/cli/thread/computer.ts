@@ -14,6 +14,9 @@ import { traceSpools } from '#cli/process/threads/trace-spools.ts'
 import { createClock } from '#platform/clock/clock.ts'
 import { createZstd } from '#platform/compress/zstd.ts'
 import { openLmdb } from '#platform/lmdb/key-value.ts'
+import { dropInstances } from '#core/evm.ts'
+import { releaseWhenIdle, threadUse } from '#platform/memory/idle-release.ts'
+import { collectGarbage } from '#platform/memory/memory.ts'
 import { createMailbox } from '#platform/thread/mailbox.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { sharedCells } from '#ports/meter/shared-meters.ts'
@@ -60,6 +63,12 @@ await runThread('computer', async ({ scope }) => {
     queue.close()
     data.cold?.close()
   })
+  const clock = createClock()
+  const release = (): void => {
+    dropInstances()
+    collectGarbage()
+  }
+  scope.spawn('release memory', (signal) => releaseWhenIdle({ use: threadUse, release, clock }, signal))
   const compress = createZstd()
   const [copy, chunks] = [openCopyReads(options, scope), openChunkReads(options, scope)]
   startComputer(
@@ -84,7 +93,7 @@ await runThread('computer', async ({ scope }) => {
       spools: traceSpools(options),
       board: createBoard(data.board),
       config: configIn(options),
-      clock: createClock(),
+      clock,
       log: loggerFor(options.id, options),
       meter: createMeterRegistry(sharedCells(data.meters, data.region)),
       cancelled: createCancelled(data.cancelled),
