@@ -1,7 +1,7 @@
 /** The commitments of a header (roots, hashes, bloom), computed from the content of the block. */
 import { keccak256, sha256 } from '#core/keccak.ts'
 import { concatBytes, shortLived, toHex, trimZeros } from '#kernel/bytes.ts'
-import { addLogs, BLOOM_BYTES, orInto, rememberingHash } from '#chain/transaction/bloom.ts'
+import { addLogs, BLOOM_BYTES, rememberingHash } from '#chain/transaction/bloom.ts'
 import type { AccountChange, SlotChange } from '#chain/delta/delta.ts'
 import type { Withdrawal } from './frame.ts'
 import type { Header } from '#chain/header/header.ts'
@@ -23,8 +23,7 @@ export function commitToReceipts(receipts: readonly Receipt[]): { root: Uint8Arr
   const hash = rememberingHash()
   const own = shortLived(BLOOM_BYTES)
   const encoded = receipts.map((receipt) => {
-    addLogs(own.fill(0), receipt.logs, hash)
-    if (receipt.logs.length > 0) orInto(bloom, own)
+    addLogs(own.fill(0), receipt.logs, hash, bloom)
     return shortLivedReceipt(committed(receipt), own)
   })
   return { root: orderedTrieRoot(encoded), bloom }

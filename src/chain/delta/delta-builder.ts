@@ -62,54 +62,53 @@ export function slotAt({ slots }: Delta, i: number): SlotChange {
 }
 
 function accountColumns(changes: readonly AccountChange[]): AccountColumns {
-  const none = new Uint8Array(32)
-  return {
-    count: changes.length,
-    addresses: column(
-      changes.map(({ address }) => address),
-      20,
-    ),
-    exists: new Uint8Array(changes.map(({ after }) => (after === undefined ? 0 : 1))),
-    nonces: column(
-      changes.map(({ after }) => bigintTo(after?.nonce ?? 0n, 8)),
-      8,
-    ),
-    balances: column(
-      changes.map(({ after }) => bigintTo(after?.balance ?? 0n, 32)),
-      32,
-    ),
-    codeHashes: column(
-      changes.map(({ after }) => after?.codeHash ?? none),
-      32,
-    ),
+  const count = changes.length
+  const columns = {
+    count,
+    addresses: new Uint8Array(20 * count),
+    exists: new Uint8Array(count),
+    nonces: new Uint8Array(8 * count),
+    balances: new Uint8Array(32 * count),
+    codeHashes: new Uint8Array(32 * count),
   }
+  for (let i = 0; i < count; i++) {
+    const { address, after } = changes[i] as AccountChange
+    put(columns.addresses, i, address, 20)
+    if (after === undefined) continue
+    columns.exists[i] = 1
+    put(columns.nonces, i, bigintTo(after.nonce, 8), 8)
+    put(columns.balances, i, bigintTo(after.balance, 32), 32)
+    put(columns.codeHashes, i, after.codeHash, 32)
+  }
+  return columns
 }
 
 function slotColumns(changes: readonly SlotChange[]): SlotColumns {
-  return {
-    count: changes.length,
-    addresses: column(
-      changes.map(({ address }) => address),
-      20,
-    ),
-    keys: column(
-      changes.map(({ key }) => key),
-      32,
-    ),
-    values: column(
-      changes.map(({ value }) => value),
-      32,
-    ),
+  const count = changes.length
+  const columns = {
+    count,
+    addresses: new Uint8Array(20 * count),
+    keys: new Uint8Array(32 * count),
+    values: new Uint8Array(32 * count),
   }
+  for (let i = 0; i < count; i++) {
+    const { address, key, value } = changes[i] as SlotChange
+    put(columns.addresses, i, address, 20)
+    put(columns.keys, i, key, 32)
+    put(columns.values, i, value, 32)
+  }
+  return columns
 }
 
 function column(rows: readonly Uint8Array[], width: number): Uint8Array {
   const out = new Uint8Array(rows.length * width)
-  for (const [i, bytes] of rows.entries()) {
-    assert(bytes.length === width, 'a row has the width of its column')
-    out.set(bytes, i * width)
-  }
+  rows.forEach((bytes, i) => put(out, i, bytes, width))
   return out
+}
+
+function put(into: Uint8Array, i: number, bytes: Uint8Array, width: number): void {
+  assert(bytes.length === width, 'a row has the width of its column')
+  into.set(bytes, i * width)
 }
 
 function row(bytes: Uint8Array, i: number, width: number): Uint8Array {

@@ -14,28 +14,22 @@ export function logsBloom(logs: readonly Log[], hash: Hash = keccak256): Uint8Ar
   return bloom
 }
 
-export function addLogs(bloom: Uint8Array, logs: readonly Log[], hash: Hash): void {
-  for (const log of logs) {
-    addToBloom(bloom, log.address, hash)
-    for (const topic of log.topics) addToBloom(bloom, topic, hash)
-  }
-}
-
-export function addToBloom(bloom: Uint8Array, value: Uint8Array, hash: Hash = keccak256): void {
-  forBits(hash(value), (byte, bit) => {
+/** @param also a second bloom, which gets the same bits */
+export function addLogs(bloom: Uint8Array, logs: readonly Log[], hash: Hash, also = bloom): void {
+  const add = (byte: number, bit: number): boolean => {
     bloom[byte] = (bloom[byte] as number) | bit
+    also[byte] = (also[byte] as number) | bit
     return true
-  })
+  }
+  for (const log of logs) {
+    forBits(hash(log.address), add)
+    for (const topic of log.topics) forBits(hash(topic), add)
+  }
 }
 
 /** False: no log of the block has the value as its address or as a topic. True: a log may have it. */
 export function bloomMayContain(bloom: Uint8Array, value: Uint8Array): boolean {
   return forBits(keccak256(value), (byte, bit) => ((bloom[byte] as number) & bit) !== 0)
-}
-
-/** Adds all bits of `other` to `bloom`. */
-export function orInto(bloom: Uint8Array, other: Uint8Array): void {
-  for (let i = 0; i < BLOOM_BYTES; i++) bloom[i] = (bloom[i] as number) | (other[i] as number)
 }
 
 const REMEMBERED = 1_024

@@ -5,7 +5,7 @@ import '#test/support/core.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { concatBytes, equalBytes, toHex, utf8 } from '#kernel/bytes.ts'
 import { faultCode } from '#kernel/fault.ts'
-import { addToBloom, bloomMayContain, logsBloom, orInto, rememberingHash } from './bloom.ts'
+import { addLogs, bloomMayContain, logsBloom, rememberingHash } from './bloom.ts'
 import type { Receipt } from './receipt.ts'
 import { decodeReceipt, encodeReceipt } from './receipt-rlp.ts'
 import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
@@ -77,24 +77,26 @@ test('bytes that cannot be a receipt are refused', () => {
   )
 })
 
+const logOf = (address: Uint8Array) => ({ address, topics: [], data: new Uint8Array(0) })
+
 test('a bloom always contains an added value, and has three bits for it', () => {
   fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 32 }), { minLength: 1, maxLength: 20 }), (values) => {
       const bloom = new Uint8Array(256)
-      for (const value of values) addToBloom(bloom, value)
+      const both = new Uint8Array(256)
+      addLogs(bloom, values.map(logOf), keccak256, both)
       assert.ok(values.every((value) => bloomMayContain(bloom, value)))
       const bits = bloom.reduce((sum, byte) => sum + byte.toString(2).replaceAll('0', '').length, 0)
       assert.ok(bits >= 1 && bits <= 3 * values.length)
-      const both = Uint8Array.from(bloom)
-      orInto(both, bloom)
       assert.ok(equalBytes(both, bloom))
     }),
   )
 })
 
 test('a known bloom of a hundred texts has its known hash', () => {
-  const bloom = new Uint8Array(256)
-  for (let i = 0; i < 100; i++) addToBloom(bloom, utf8(`xxxxxxxxxx data ${i} yyyyyyyyyyyyyy`))
+  const bloom = logsBloom(
+    Array.from({ length: 100 }, (_, i) => logOf(utf8(`xxxxxxxxxx data ${i} yyyyyyyyyyyyyy`))),
+  )
   assert.equal(toHex(keccak256(bloom)), '0xc8d3ca65cdb4874300a9e39475508f23ed6da09fdbc487f89a2dcf50b09eb263')
 })
 

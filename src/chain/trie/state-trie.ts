@@ -24,13 +24,15 @@ import { BranchRows, type LeafChange, removeTrie, trieRootOf, type Tries, update
 /**
  * Updates the tries to the state after the delta and returns the new state root (32 bytes).
  * @param after the state after the delta, from which the values of leaves that move without changing are read
+ * @param branches buffers, which a caller with many small deltas may reuse
  */
 export function updateStateTrie(
   rows: TrieRows,
   delta: Delta,
   after: Pick<StateView, 'account' | 'slot'>,
+  branches = new BranchRows(),
 ): Uint8Array {
-  const tries = { rows, branches: new BranchRows() }
+  const tries = { rows, branches }
   const roots = updateStorage(tries, delta, after)
   const storageRoot = (address: Address): Uint8Array =>
     roots.get(toHex(address)) ?? trieRootOf(rows, storageOwner(address))
@@ -140,7 +142,7 @@ export type StagedTries = ReadonlyMap<string, StagedTrie>
 
 /**
  * Changes rows in memory over an unchanged base. Used to compute roots without storing anything.
- * @param earlier changes over the same base, which stay as they are. `tries` has only those that were used.
+ * @param earlier changes over the same base, which stay as they are. `tries` does not include them.
  */
 export function stagedRows(
   base: TrieReader,
@@ -156,7 +158,7 @@ export function stagedRows(
     last = tries.get(text)
     if (last !== undefined) return last
     const before = earlier?.get(text)
-    last = { owner, rows: new Map(before?.rows), isDropped: before?.isDropped ?? false }
+    last = { owner, rows: new Map(), earlier: before?.rows, isDropped: before?.isDropped ?? false }
     tries.set(text, last)
     return last
   }
@@ -167,13 +169,15 @@ export function stagedRows(
   return {
     tries,
     get(key) {
-      const { owner, rows, isDropped } = trieOf(key)
-      const path = pathOf(owner, key)
-      return isDropped || rows.has(path) ? rows.get(path) : base.get(key)
+      const trie = trieOf(key)
+      const path = pathOf(trie.owner, key)
+      if (trie.rows.has(path)) return trie.rows.get(path)
+      return trie.isDropped || trie.earlier?.has(path) ? trie.earlier?.get(path) : base.get(key)
     },
     put: (key, row) => set(key, shortLivedCopy(row)),
     remove: (key) => set(key, undefined),
-    drop: (owner) => void tries.set(toHex(owner), (last = { owner, rows: new Map(), isDropped: true })),
+    drop: (owner) =>
+      void tries.set(toHex(owner), (last = { owner, rows: new Map(), earlier: undefined, isDropped: true })),
   }
 }
 
@@ -181,6 +185,7 @@ interface StagedTrie {
   readonly owner: Owner
   /** By `pathOf`. */
   readonly rows: Map<number | string, Uint8Array | undefined>
+  readonly earlier: StagedTrie['rows'] | undefined
   /** The base's rows do not count any more. */
   readonly isDropped: boolean
 }

@@ -8,6 +8,7 @@ import type { Header } from '#chain/header/header.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
 import type { TrieReader, TrieRows } from '#chain/trie/rows.ts'
 import { stagedRows, type StagedTries, updateStateTrie } from '#chain/trie/state-trie.ts'
+import { BranchRows } from '#chain/trie/update.ts'
 import { fromHex } from '#kernel/bytes.ts'
 import type { Pace } from '#kernel/pace.ts'
 
@@ -22,12 +23,15 @@ export interface Base {
 export interface ChainChanges {
   readonly delta: Delta
   readonly tries: StagedTries
+  /** Buffers to reuse. */
+  readonly branches: BranchRows
 }
 
 export class SimulatedChain {
   readonly state: StagedState
   readonly #rows: TrieRows
   readonly #tries: StagedTries
+  readonly #branches: BranchRows
   readonly #hashes = new Map<number, string>()
   #head: Header
 
@@ -38,6 +42,7 @@ export class SimulatedChain {
     if (earlier !== undefined) this.state.apply(earlier.delta)
     const rows = stagedRows(trie, earlier?.tries)
     this.#tries = rows.tries
+    this.#branches = earlier?.branches ?? new BranchRows()
     this.#rows = {
       remove: rows.remove,
       drop: rows.drop,
@@ -59,11 +64,11 @@ export class SimulatedChain {
   /** The state root after the changes, 32 bytes. */
   change(delta: Delta): Uint8Array {
     this.state.apply(delta)
-    return updateStateTrie(this.#rows, delta, this.state)
+    return updateStateTrie(this.#rows, delta, this.state, this.#branches)
   }
 
   changes(): ChainChanges {
-    return { delta: this.state.net(), tries: this.#tries }
+    return { delta: this.state.net(), tries: this.#tries, branches: this.#branches }
   }
 
   extend(header: Header): void {
