@@ -81,3 +81,20 @@ test('thousands of owners that each want a whole block of logs all get it', asyn
   assert.equal(gone.size, 0)
   assert.deepEqual(new Set(told.values()), new Set(['.'.repeat(events)]))
 })
+
+test('a consumer that causes another event while it is told makes no owner lose its place', async () => {
+  const clock = createVirtualClock()
+  const told = new Set<number>()
+  const owners = Array.from({ length: 1_000 }, () => ({}))
+  const made: Broadcast<number, undefined> = createBroadcast(clock, {
+    lineOf: (id) => made.lineOf(owners[id] as object),
+    tell(id, result) {
+      told.add(id)
+      if (id === 150) made.tell([], result, undefined)
+    },
+    behind: () => assert.fail('no line is long'),
+  })
+  made.tell([...owners.keys()], utf8('a'), undefined)
+  await clock.advance(1)
+  assert.equal(told.size, owners.length)
+})

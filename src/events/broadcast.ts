@@ -70,6 +70,8 @@ export function createBroadcast<Id, At>(
   const lines = new WeakMap<object, Line<Id, At>>()
   /** The one that waits longest for its share is first. */
   const due: Line<Id, At>[] = []
+  /** Lines of `due` that the running `send` has served. A consumer may cause another `send` while it is told. */
+  let served = 0
   let perTurn = FIRST_TURN_MAX
   let room = perTurn
   let sortRoom = SORTED_PER_TURN_MAX
@@ -126,9 +128,9 @@ export function createBroadcast<Id, At>(
   const send = (): void => {
     sort()
     // Not `shift`, which moves the whole of a long array each time.
-    let served = 0
     while (room > 0 && served < due.length) tellShare(due[served++] as Line<Id, At>)
     if (served > 0) due.splice(0, served)
+    served = 0
     if (isPlanned) return
     isPlanned = true
     clock.after(0, () => {

@@ -11,7 +11,7 @@ export interface Scenario {
   /** Adds a block to the head of the devnet. */
   block(net: BlockMaker): Promise<BuiltBlock>
   /** Replaces the last `depth` blocks with `depth + 1` others, in one change of head. */
-  reorg(net: BlockMaker, depth: number): Promise<void>
+  reorg(net: BlockMaker, depth: number, afterBlock?: () => Promise<unknown>): Promise<void>
   readonly chain: readonly BuiltBlock[]
 }
 
@@ -140,14 +140,17 @@ export function createScenario(weight: 'full' | 'light' = 'full'): Scenario {
       genesis ??= await genesisHash(net)
       return add(net)
     },
-    async reorg(net, depth) {
+    async reorg(net, depth, afterBlock) {
       const [node] = net.nodes
       if (node === undefined) throw new Error('a devnet has a node')
       chain.splice(-depth)
       const undone = nonces.splice(-depth)
       for (const [i, wallet] of wallets.entries()) wallet.nonce = undone[0]?.[i] ?? wallet.nonce
       const feeRecipient: Hex = `0x${(0xfee01 + depth).toString(16).padStart(40, '0')}`
-      for (let i = 0; i <= depth; i++) await add(net, feeRecipient)
+      for (let i = 0; i <= depth; i++) {
+        await add(net, feeRecipient)
+        await afterBlock?.()
+      }
     },
   }
 }

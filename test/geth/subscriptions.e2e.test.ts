@@ -29,7 +29,7 @@ test('subscribers hear what geth tells, while replicas are killed', {
   try {
     await scenario.block(net)
     cluster = await startCluster({ client: node.webSocket, genesisFile: net.genesisFile, replicas: 2 })
-    const { gateway, replicas, master } = cluster
+    const { gateway, replicas, master, operators } = cluster
     const [first, second] = replicas.map(({ process }) => process) as [DroverProcess, DroverProcess]
     const served = async (url: string): Promise<void> => {
       const hash = scenario.chain.at(-1)?.hash
@@ -44,13 +44,19 @@ test('subscribers hear what geth tells, while replicas are killed', {
         await served(gateway.url)
       }
     }
+    /** A busy master would leave out the heads of a new branch that lie below its old head. */
+    const heard = (): Promise<unknown> =>
+      waitFor('the master to hear of the head', WAIT_MS, async () => {
+        const metrics = await (await fetch(`${operators[0]}/metrics`)).text()
+        return metrics.includes(`drover_master_client_head_block ${scenario.chain.length}\n`) || undefined
+      })
     await served(gateway.url)
     const [geth, user] = [await subscribe(node.webSocket), await subscribe(gateway.url, 'cursors')]
     subscribers.push(geth, user)
 
     await t.test('blocks and a reorganisation', async () => {
       await grow(4)
-      await scenario.reorg(net, 1)
+      await scenario.reorg(net, 1, heard)
       await served(gateway.url)
       await sameEvents(geth, user)
     })
@@ -64,7 +70,7 @@ test('subscribers hear what geth tells, while replicas are killed', {
     await t.test('a replica is killed, and the chain is reorganised without it', async () => {
       await first.kill('SIGKILL')
       await grow(2)
-      await scenario.reorg(net, 3)
+      await scenario.reorg(net, 3, heard)
       await served(gateway.url)
       await sameEvents(geth, user)
     })
@@ -73,7 +79,7 @@ test('subscribers hear what geth tells, while replicas are killed', {
       await served(replicas[0]?.url ?? '')
       await second.kill('SIGKILL')
       await grow(2)
-      await scenario.reorg(net, 2)
+      await scenario.reorg(net, 2, heard)
       await served(gateway.url)
       await sameEvents(geth, user)
     })

@@ -8,8 +8,8 @@ import type { Clock } from '#ports/clock.ts'
 const LOOK_EVERY_MS = 250
 /** A thread that worked for a smaller part of the time between two looks is idle. */
 const IDLE_SHARE = 0.1
-/** Less is not worth a collection and empty caches. */
-const GROWN_BYTES_MIN = 64 * 1024 * 1024
+/** Well above what an EVM's full cache of code takes. */
+const GROWN_BYTES_MIN = 128 * 1024 * 1024
 
 export interface ThreadUse {
   /** Of the heap, with buffers and WebAssembly memories. */

@@ -5,7 +5,8 @@ import { refOf } from '#chain/block/frame.ts'
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
-import type { ExecutorDoor } from '#roles/master/execute/messages.ts'
+import { AnnouncedHeads } from '#roles/master/announced-heads.ts'
+import type { Executed, ExecutorDoor, ToExecute } from '#roles/master/execute/messages.ts'
 import { createMasterMetrics } from '#roles/master/metrics.ts'
 import { headerJson } from '#rpc/encode/encode.ts'
 import { createChainBuilder } from '#state/testing/frame-builder.ts'
@@ -105,4 +106,35 @@ test('a client far ahead that refuses calls for a while is not taken for a forei
     metrics: createMasterMetrics(createMeterRegistry()),
   })
   assert.equal(await walk.advance(refAt(2_000), new AbortController().signal), 'left')
+})
+
+test('heads that the client has announced are named on the way, but none below the old head', async () => {
+  const chain = createChainBuilder()
+  const headers = Array.from({ length: 6 }, () => chain.next().block.header)
+  const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
+  const first = refOf(headers[0] ?? assert.fail())
+  const own = new Map([first, refAt(2), refAt(3)].map(({ number, hash }) => [number, hash]))
+  const ask = async (what: string, { number }: BlockRef) => (what === 'undoTo' ? first : own.get(number))
+  const announced = new AnnouncedHeads()
+  for (const { number, hash } of headers) if (number !== 5) announced.add(hash)
+  const named: number[] = []
+  const walk = createWalk(refAt(3), {
+    client: {
+      call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
+    } as unknown as ExecutionClient,
+    executor: { ask } as unknown as ExecutorDoor,
+    fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ToExecute,
+    execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as Executed,
+    async onFrame({ block }, role) {
+      own.set(block.number, block.hash)
+      if (role === 'head') named.push(block.number)
+    },
+    onHead: () => assert.fail('every head has a new frame'),
+    ...{ announced, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+  })
+  assert.equal(
+    await walk.advance(refOf(headers[5] ?? assert.fail()), new AbortController().signal),
+    'reached',
+  )
+  assert.deepEqual(named, [3, 4, 6])
 })

@@ -146,6 +146,7 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
 
   const execute = async (branch: Branch, signal: AbortSignal): Promise<Advance> => {
     if (branch.hashes.some((hash) => refused.has(hash))) return 'refused'
+    const before = own.number
     await undoTo(branch.ancestor)
     const last = branch.hashes.at(-1)
     for await (const fetched of fetchAhead(parts.fetch, branch.hashes)) {
@@ -161,7 +162,8 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
         return 'refused'
       }
       own = outcome.frame.block
-      const wasHead = parts.announced?.take(own.hash) === true
+      // Half a reorganisation must not lower the head.
+      const wasHead = parts.announced?.take(own.hash) === true && own.number >= before
       const isNamed = ++unnamed === NAMED_EVERY_BLOCKS || own.hash === last || wasHead
       if (isNamed) unnamed = 0
       await parts.onFrame(outcome.frame, isNamed ? 'head' : 'passed')
