@@ -86,7 +86,9 @@ for (const { fork, gasScale } of [
         await waitFor('m2 to serve', WAIT_MS, () =>
           second.follower.phase() === 'serving' ? true : undefined,
         )
-        assert.match(second.metrics, new RegExp(`engine_blocks_total ${BLOCKS + 1}$`, 'm'))
+        // The master counts the blocks only after it has read the client's new head back.
+        const counted = new RegExp(`engine_blocks_total ${BLOCKS + 1}$`, 'm')
+        await waitFor(`${counted}`, WAIT_MS, () => counted.test(second.metrics) || undefined)
       })
       await t.test('it is helped again, also while a consensus client gives it blocks', async () => {
         const blocks: BuiltBlock[] = []
