@@ -61,9 +61,9 @@ export function slotAt({ slots }: Delta, i: number): SlotChange {
   }
 }
 
-function accountColumns(changes: readonly AccountChange[]): AccountColumns {
-  const count = changes.length
-  const columns = {
+/** Columns for this many accounts, all zero, for the caller to fill. */
+export function zeroAccountColumns(count: number): AccountColumns {
+  return {
     count,
     addresses: new Uint8Array(20 * count),
     exists: new Uint8Array(count),
@@ -71,7 +71,11 @@ function accountColumns(changes: readonly AccountChange[]): AccountColumns {
     balances: new Uint8Array(32 * count),
     codeHashes: new Uint8Array(32 * count),
   }
-  for (let i = 0; i < count; i++) {
+}
+
+function accountColumns(changes: readonly AccountChange[]): AccountColumns {
+  const columns = zeroAccountColumns(changes.length)
+  for (let i = 0; i < changes.length; i++) {
     const { address, after } = changes[i] as AccountChange
     put(columns.addresses, i, address, 20)
     if (after === undefined) continue

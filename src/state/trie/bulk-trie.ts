@@ -4,6 +4,7 @@
  * So the trie is updated once, in memory, with the last value of each key. Its root is compared with the last
  * header before anything is written.
  */
+import { zeroAccountColumns } from '#chain/delta/delta-builder.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import type { TrieRows } from '#chain/trie/rows.ts'
@@ -121,15 +122,7 @@ function deltaOf({ accounts, slots, cleared }: Latest): Delta {
 }
 
 function accountColumns(latest: readonly LatestValue[]): Delta['accounts'] {
-  const count = latest.length
-  const columns = {
-    count,
-    addresses: new Uint8Array(20 * count),
-    exists: new Uint8Array(count),
-    nonces: new Uint8Array(8 * count),
-    balances: new Uint8Array(32 * count),
-    codeHashes: new Uint8Array(32 * count),
-  }
+  const columns = zeroAccountColumns(latest.length)
   const account = new Uint8Array(ACCOUNT_BYTES)
   latest.forEach(({ key, value }, i) => {
     columns.addresses.set(key, 20 * i)
