@@ -116,6 +116,7 @@ test('a cluster is upgraded one process after the other', {
       assert.notEqual(await master.ended(), 0)
       assert.match(master.log, /run "drover feed raise" of the release before this one/)
       await master.from(next).start()
+      await waitFor('every member at the gateway', WAIT_MS, () => allServe(cluster))
     })
     await t.test('masters write the old schema until an operator raises it', async () => {
       const before = await recordsOf(cluster, 0)
