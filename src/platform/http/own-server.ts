@@ -13,7 +13,7 @@ import { Connections } from './connection/connections.ts'
 import { createHeadReader } from './message/head-reader.ts'
 import { type HttpLimits, limitValues } from './limits.ts'
 import { SilentClients } from './silent-clients.ts'
-import { createSweeper } from './connection/sweeper.ts'
+import { createSweeper } from '#platform/clock/sweeper.ts'
 import { listenAt } from './listening.ts'
 import { createResponseHeadWriter } from './message/response-head.ts'
 
@@ -70,7 +70,7 @@ export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServe
       server.maxConnections = all.connectionsMax + 1
       const place = { host, port, ...(shared !== undefined && { shared }) }
       const bound = await listenAt(server, place)
-      const sweepAll = createSweeper(connections)
+      const sweepAll = createSweeper(connections, (connection) => connection.sweep())
       const sweep = setInterval(() => {
         shares.nowMs = performance.now()
         shares.dateSeconds = Math.floor(Date.now() / 1_000)

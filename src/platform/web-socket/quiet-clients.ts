@@ -2,8 +2,6 @@
 import { webSocketLimits } from './limits.ts'
 
 const QUIET_MS_MAX = webSocketLimits.quietTimeMaxMs.value
-/** Clients that came together would otherwise be asked together, and delay a block. This is enough for 30,000. */
-const PINGS_PER_SWEEP_MAX = 1_000
 
 export interface QuietClient {
   readonly ping: () => void
@@ -19,20 +17,16 @@ export interface QuietClient {
   unreadBefore: number
 }
 
-/** Each second or so. */
-export function sweep(clients: Iterable<QuietClient>, nowMs: number): void {
-  let pings = 0
-  for (const client of clients) {
-    const unread = client.unreadBytes()
-    if (unread < client.unreadBefore) hear(client, nowMs)
-    client.unreadBefore = unread
-    if (nowMs < client.heardMs + QUIET_MS_MAX) continue
-    if (client.isAsked) client.cut()
-    else if (pings++ < PINGS_PER_SWEEP_MAX) {
-      Object.assign(client, { isAsked: true, heardMs: nowMs })
-      client.ping()
-    }
-  }
+/** For each client, every second or so. */
+export function checkQuiet(client: QuietClient, nowMs: number): void {
+  const unread = client.unreadBytes()
+  if (unread < client.unreadBefore) hear(client, nowMs)
+  client.unreadBefore = unread
+  if (nowMs < client.heardMs + QUIET_MS_MAX) return
+  if (client.isAsked) return client.cut()
+  client.isAsked = true
+  client.heardMs = nowMs
+  client.ping()
 }
 
 export function hear(client: QuietClient, nowMs: number): void {

@@ -7,13 +7,14 @@ import type { IncomingMessage } from 'node:http'
 import { Duplex } from 'node:stream'
 import { WebSocket, WebSocketServer as Framing } from 'ws'
 import type { Parts } from '#kernel/bytes.ts'
+import { createSweeper } from '#platform/clock/sweeper.ts'
 import { keepHeapSmall } from '#platform/memory/memory.ts'
 import { type HttpResponse, offersUpgrade, type WholeBody } from '#ports/net/http.ts'
 import type { SocketOwner, UpgradedSocket } from '#ports/net/upgraded-socket.ts'
 import type { ServedWebSocket, WebSocketServer } from '#ports/net/web-socket.ts'
 import { Intake } from './intake.ts'
 import { webSocketLimits } from './limits.ts'
-import { hear, type QuietClient, sweep } from './quiet-clients.ts'
+import { checkQuiet, hear, type QuietClient } from './quiet-clients.ts'
 
 /** RFC 6455 §1.3. */
 const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
@@ -40,7 +41,8 @@ export function createWebSocketServer(options: {
     autoPong: false,
   })
   const open = new Set<Watched>()
-  setInterval(() => sweep(open, performance.now()), SWEEP_MS).unref()
+  const sweep = createSweeper(open, (one) => checkQuiet(one, performance.now()))
+  setInterval(sweep, SWEEP_MS).unref()
   let unfinishedBytes = 0
   const hold = (one: Watched, changeBytes: number): void => {
     one.unfinishedBytes += changeBytes

@@ -142,6 +142,9 @@ export class Run implements AnswerContext {
   #nowMs: number
   #callEndsMs = 0
   #callLeavesMs = 0
+  #pacedMs = 0
+  /** The longest time between two calls of `pace` in the running call. */
+  #longestStepMs = 0
   #sliceEndsMs: number
   #snapshotEndsMs: number
   readonly #endsMs: number
@@ -182,7 +185,11 @@ export class Run implements AnswerContext {
   readonly pace = (): void => {
     const nowMs = this.#parts.clock.nowMs()
     if (nowMs > this.#callEndsMs) throw new TimeOver()
-    if (nowMs > this.#callLeavesMs) throw new TooHeavy()
+    // The longest step does not count: the thread may have been preempted. Otherwise light calls would run twice,
+    // just when the processors are busy.
+    this.#longestStepMs = Math.max(this.#longestStepMs, nowMs - this.#pacedMs)
+    this.#pacedMs = nowMs
+    if (nowMs - this.#longestStepMs > this.#callLeavesMs) throw new TooHeavy()
   }
 
   begin(body: Calls): InView | Promise<InView> {
@@ -299,6 +306,8 @@ export class Run implements AnswerContext {
     const startMs = this.#nowMs
     this.#callEndsMs = startMs + this.timeMaxMs
     this.#callLeavesMs = aside === undefined ? Number.POSITIVE_INFINITY : startMs + OWN_MS_MAX
+    this.#pacedMs = startMs
+    this.#longestStepMs = 0
     const refusal =
       this.#length > RESPONSE_LENGTH_MAX ? TOO_LARGE : startMs > this.#endsMs ? TIMED_OUT : undefined
     const outcome = refusal === undefined ? runCall(call, this, methods, log) : failure(call, refusal)

@@ -8,13 +8,10 @@ function slicesOf(t: TestContext, connections: number): number[] {
   let nowMs = 0
   t.mock.method(performance, 'now', () => nowMs)
   const slices = [0]
-  const timedOut = {
-    sweep() {
-      nowMs++
-      slices.push((slices.pop() as number) + 1)
-    },
-  }
-  createSweeper(Array(connections).fill(timedOut))()
+  createSweeper(Array(connections).keys(), () => {
+    nowMs++
+    slices.push((slices.pop() as number) + 1)
+  })()
   while (slices.at(-1) !== 0) {
     slices.push(0)
     t.mock.timers.tick(2)

@@ -1,6 +1,6 @@
 /**
- * Sweeps all connections in short slices, with pauses between them. In a flood thousands time out together, and
- * closing each takes time.
+ * Sweeps all connections in short slices, with pauses between them. Thousands that came together time out together, and
+ * a ping or a close for each would delay requests and notifications.
  */
 import { performance } from 'node:perf_hooks'
 
@@ -9,13 +9,14 @@ const PAUSE_MS = 2
 /** Slices grow with the number of connections, so that a sweep ends in a few seconds, even if all of them time out. */
 const SLICES_MAX = 2_000
 
-export function createSweeper(connections: Iterable<{ sweep(): void }>): () => void {
-  let rest: { sweep(): void }[] = []
+/** @returns begins a sweep, unless one is running. `sweep` may get a connection that has closed since it began. */
+export function createSweeper<T>(connections: Iterable<T>, sweep: (connection: T) => void): () => void {
+  let rest: T[] = []
   let sliceMin = 0
   const slice = (): void => {
     const endMs = performance.now() + SLICE_MS
     for (let count = 1; rest.length > 0; count++) {
-      rest.pop()?.sweep()
+      sweep(rest.pop() as T)
       if (count % sliceMin === 0 && performance.now() > endMs) return void setTimeout(slice, PAUSE_MS).unref()
     }
   }
