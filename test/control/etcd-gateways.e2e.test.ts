@@ -5,13 +5,14 @@ import { test } from 'node:test'
 import { startFront, statusAt } from '#test/cluster/front.ts'
 import { CHANGING_ACCOUNT, openGethRig } from '#test/cluster/geth-rig.ts'
 import { grows } from '#test/cluster/judge.ts'
+import { freePort } from '#test/geth/node.ts'
 import { makeAuthority } from '#test/support/certificates.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { post } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Clients } from '#tools/history/clients.ts'
-import { EtcdProcess, lastingPort } from './rig.ts'
+import { EtcdProcess } from './rig.ts'
 
 const NUMBER = { jsonrpc: '2.0', id: 1, method: 'eth_blockNumber' }
 const WAIT_MS = 60_000
@@ -60,7 +61,7 @@ test('gateways on a real etcd', { ...needs('geth', 'etcd', 'openssl'), timeout: 
 async function startSecuredEtcd(dir: string, ends: AsyncDisposableStack) {
   const authority = makeAuthority(dir, 'etcd-ca')
   const [host, caller] = [authority.issue('localhost'), authority.issue('gateway')]
-  const [port, peer] = [await lastingPort(), `http://127.0.0.1:${await lastingPort()}`]
+  const [port, peer] = [await freePort(), `http://127.0.0.1:${await freePort()}`]
   const client = `https://127.0.0.1:${port}`
   const flags = {
     ...{ 'data-dir': join(dir, 'etcd'), 'initial-cluster': `default=${peer}` },

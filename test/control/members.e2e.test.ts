@@ -3,16 +3,17 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { controlContract } from '#ports/control/control.contract.ts'
+import { freePort } from '#test/geth/node.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { lastingPort, postJson, type RigMember, startControlRig } from './rig.ts'
+import { postJson, type RigMember, startControlRig } from './rig.ts'
 
 test('three real members of the control store', async (t) => {
   await using rig = await startControlRig('drover')
   const run = (...words: string[]) =>
     DroverProcess.run('control', ...words, ...rig.flags, '--control-timeout=60s')
   const [first] = rig.members as [RigMember]
-  const listen = `127.0.0.1:${await lastingPort()}`
+  const listen = `127.0.0.1:${await freePort()}`
   const carrier = new DroverProcess(
     ...[
       'feed',

@@ -5,8 +5,8 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { openControl } from '#cli/command/control/open.ts'
-import { freePortFrom } from '#cli/dev/free-port.ts'
 import { silent } from '#ports/logger.ts'
+import { freePort } from '#test/geth/node.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { ETCD } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
@@ -40,8 +40,8 @@ export async function startControlRig(
   const places: Omit<RigMember, 'process'>[] = []
   for (let id = 1; id <= count; id++)
     places.push({
-      address: `127.0.0.1:${await lastingPort()}`,
-      port: await lastingPort(),
+      address: `127.0.0.1:${await freePort()}`,
+      port: await freePort(),
       dir: join(dir, `${id}`),
     })
   const members = places.map((place, i): RigMember => {
@@ -79,16 +79,6 @@ export async function startControlRig(
     await rig[Symbol.asyncDispose]()
     throw thrown
   }
-}
-
-let nextPort = 12_000 + (process.pid % 400) * 40
-
-/** Below the ports that the system gives to callers, so that it is still free after a restart. */
-export async function lastingPort(): Promise<number> {
-  const port = await freePortFrom(nextPort)
-  if (port === undefined) throw new Error(`no port is free from ${nextPort} on`)
-  nextPort = port + 1
-  return port
 }
 
 export async function postJson(

@@ -2,9 +2,10 @@
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#kernel/fault.ts'
-import { type ControlRig, lastingPort, startControlRig } from '#test/control/rig.ts'
+import { type ControlRig, startControlRig } from '#test/control/rig.ts'
 import { type LivingRig, startLivingRig } from '#test/geth/living/rig.ts'
 import { drover, killedWhen, shellCommandFor, WAIT_MS } from '#test/snapshots/commands.ts'
+import { freePort } from '#test/geth/node.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
@@ -70,7 +71,7 @@ async function generationOf(number: number, { socket }: LivingRig, { dir, flags 
   const [feed, master, replica] = ['feed', 'm', 'r'].map(
     (name) => `unix:${join(dir, `${name}${number}.link`)}`,
   ) as [string, string, string]
-  const [port, masterPort] = [await lastingPort(), await lastingPort()]
+  const [port, masterPort] = [await freePort(), await freePort()]
   const own = (id: string): string[] => [
     '--id',
     id + number,
@@ -134,7 +135,7 @@ async function startGateways(
   ]
   const urls: string[] = []
   for (const id of ['g1', 'g2']) {
-    const port = await lastingPort()
+    const port = await freePort()
     const gateway = new DroverProcess(
       'gateway',
       '--id',
