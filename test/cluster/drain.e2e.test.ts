@@ -56,7 +56,11 @@ class Client {
 }
 
 test('replicas come and go', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
-  const rig = await openRig({ blockTimeMs: 200, replicas: 2 })
+  const rig = await openRig({
+    blockTimeMs: 200,
+    replicas: 2,
+    replicaOptions: ['--call-time-max', '30s'], // threads of low priority get little time on a busy machine
+  })
   let clients: Client[] = []
   try {
     const { cluster } = rig
@@ -94,7 +98,7 @@ test('replicas come and go', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
       const { code, output } = await DroverProcess.run('drain', '--only-threads', '--data', folder(0))
       assert.equal(code, 0, output)
       assert.equal(replicas[0]?.process.pid, pid)
-      assert.match(replicas[0]?.process.log ?? '', /an answer thread was replaced/)
+      await replicas[0]?.process.logged(/an answer thread was replaced/)
       await allReady(gateway.url)
       await noneFailed()
     })

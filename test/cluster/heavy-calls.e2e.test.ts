@@ -24,6 +24,8 @@ function countdown(n: number): string {
 const HEAVY = { data: countdown(1_850_000) }
 /** More gas than any call may use. */
 const ENDLESS = { data: '0x5b5f56' }
+const ANSWERED = { status: 200, said: ANSWER }
+const REFUSED = { status: 503, said: -32005 }
 
 test('heavy calls', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
   const rig = await openRig({
@@ -83,28 +85,17 @@ test('heavy calls', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
       await waitFor('the file to go', WAIT_MS, () => readdirSync(spool).length === 0 || undefined)
     })
     await t.test('light calls do not wait for heavy ones', async () => {
-      let ended = 0
-      const heavy = Array.from({ length: 12 }, async () => {
-        assert.equal(await result(replica.url, 'eth_call', [HEAVY, 'latest']), ANSWER)
-        ended++
-      })
+      const crowd = sendHeavy(replica.url, 12)
       for (let i = 0; i < 5; i++) await result(replica.url, 'eth_getBalance', [ACCOUNT, 'latest'])
-      assert.ok(ended < heavy.length, 'five light calls were answered before twelve heavy ones')
-      await Promise.all(heavy)
+      assert.ok(crowd.outcomes.length < 12, 'five light calls were answered before twelve heavy ones')
+      const outcomes = await crowd.until(() => crowd.outcomes.length >= 2)
+      for (const outcome of outcomes) assert.deepEqual(outcome, ANSWERED)
     })
     await t.test('when too many calls wait, the next one is refused with a clear error', async () => {
-      const responses = await Promise.all(
-        Array.from({ length: 100 }, async () => {
-          const body = { jsonrpc: '2.0', id: 1, method: 'eth_call', params: [HEAVY, 'latest'] }
-          const response = await post(replica.url, body)
-          const { error } = (await response.json()) as RpcAnswer
-          return { status: response.status, code: error?.code, message: error?.message }
-        }),
-      )
-      const refused = responses.filter(({ code }) => code !== undefined)
-      assert.ok(refused.length > 0 && refused.length < 100, `${refused.length} refused`)
-      for (const { status, code, message } of refused)
-        assert.deepEqual({ status, code }, { status: 503, code: -32005 }, message)
+      const crowd = sendHeavy(replica.url, 100)
+      const has = (status: number): boolean => crowd.outcomes.some((one) => one.status === status)
+      const outcomes = await crowd.until(() => has(200) && has(503))
+      for (const outcome of outcomes) assert.deepEqual(outcome, outcome.status === 200 ? ANSWERED : REFUSED)
     })
     await t.test('heavy calls are counted', async () => {
       const metrics = await (await fetch(`${replica.url}/metrics`)).text()
@@ -114,10 +105,39 @@ test('heavy calls', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
             metrics,
           )?.[1],
         )
-      assert.ok(count('answered') >= 20)
+      assert.ok(count('answered') >= 12) // four at each place, the trace, and three of the crowds
       assert.ok(count('full') > 0)
     })
   } finally {
     await rig.close()
   }
 })
+
+/** Sends many heavy calls at once. A busy machine cannot run them all within the time that a call may wait. */
+function sendHeavy(url: string, count: number) {
+  const body = { jsonrpc: '2.0', id: 1, method: 'eth_call', params: [HEAVY, 'latest'] }
+  const outcomes: { readonly status: number; readonly said: unknown }[] = []
+  const users = Array.from({ length: count }, () => new AbortController())
+  const calls = users.map(async ({ signal }) => {
+    try {
+      const response = await post(url, body, {}, signal)
+      const { result: value, error } = (await response.json()) as RpcAnswer
+      outcomes.push({ status: response.status, said: error?.code ?? value })
+    } catch (thrown) {
+      if (!signal.aborted) outcomes.push({ status: 0, said: thrown })
+    }
+  })
+  return {
+    outcomes,
+    /** Cancels the remaining calls as soon as `isEnough` is true. */
+    async until(isEnough: () => boolean) {
+      try {
+        await waitFor('enough answers to heavy calls', 2 * WAIT_MS, () => isEnough() || undefined)
+      } finally {
+        for (const user of users) user.abort()
+        await Promise.all(calls)
+      }
+      return outcomes
+    },
+  }
+}

@@ -14,6 +14,7 @@ import { openRig, rigNeeds } from './rig.ts'
 const WAIT_MS = 60_000
 
 interface Status {
+  readonly ready: boolean
   readonly open: readonly { readonly lease: string; readonly holder: string }[]
   readonly masters: readonly { readonly master: string; readonly why: string | null }[]
 }
@@ -44,20 +45,55 @@ test('maintenance under a lease', { ...rigNeeds(), timeout: 400_000 }, async (t)
       ...['--', process.execPath, '-e'],
       `const fs = require("fs"); fs.appendFileSync(${JSON.stringify(log)}, "+${name}"); setTimeout(() => { fs.appendFileSync(${JSON.stringify(log)}, "-${name}"); process.exit(3) }, 1500)`,
     ]
+    const leasesAt = (url: string, count: number): Promise<true> =>
+      waitFor(`${count} leases at ${url}`, WAIT_MS, async () => {
+        const { ready, open } = await status(url)
+        return (ready && open.length === count) || undefined
+      })
+    const standsAs = (url: string, id: string, state: string): Promise<true> =>
+      waitFor(
+        `${id} ${state}`,
+        WAIT_MS,
+        async () =>
+          (await status(url)).masters.some(({ master, why }) => master === id && why === state) || undefined,
+      )
+    // A master that pauses for three beats counts as silent. So a lease may be refused even after `bothServe`.
+    const begin = (reason: string, alarmAfterMs: number): Promise<string> =>
+      waitFor('a lease', WAIT_MS, async () => {
+        const response = await fetch(`${first}/maintenance`, {
+          method: 'POST',
+          headers: { 'content-type': 'application/json' },
+          body: JSON.stringify({ do: 'begin', reason, alarmAfterMs }),
+        })
+        const { lease, error } = (await response.json()) as { lease?: string; error?: string }
+        return lease ?? assert.fail(error)
+      })
+    /** Runs `meanwhile` during a command under a lease of the first master. The command then ends with `code`. */
+    const during = async (code: number, meanwhile: () => Promise<unknown>): Promise<void> => {
+      const atWork = join(rig.dir, 'at-work')
+      const script = `touch "$0"; while [ -e "$0" ]; do sleep 0.1; done; exit ${code}`
+      const done = maintain(first, '--wait', '60s', '--', 'sh', '-c', script, atWork)
+      try {
+        // Wait for the command, not only for the lease: the lease is on the feed before `drover maintain` has
+        // its answer.
+        await waitFor('the command', WAIT_MS, () => existsSync(atWork) || undefined)
+        await leasesAt(second, 1)
+        await meanwhile()
+      } finally {
+        rmSync(atWork, { force: true })
+      }
+      const ended = await done
+      assert.equal(ended.code, code, ended.output)
+      assert.deepEqual((await status(first)).open, [])
+      await leasesAt(second, 0)
+    }
 
     await t.test('a command runs while the other client serves; its exit code comes back', async () => {
       await bothServe()
-      const done = maintain(first, ...work('a'))
-      await waitFor('the lease', WAIT_MS, async () =>
-        (await status(second)).open.length === 1 ? true : undefined,
-      )
-      await grows(gateway.url, 2)
-      assert.equal((await done).code, 3)
-      assert.deepEqual((await status(first)).open, [])
+      await during(3, () => grows(gateway.url, 2))
     })
     await t.test('two simultaneous commands run one after the other', async () => {
       await bothServe()
-      rmSync(log)
       const both = await Promise.all(
         [first, second].map((url, i) => maintain(url, '--wait', '60s', ...work(String(i)))),
       )
@@ -72,53 +108,30 @@ test('maintenance under a lease', { ...rigNeeds(), timeout: 400_000 }, async (t)
       'a master that is killed during maintenance keeps its lease while the command runs',
       async () => {
         await bothServe()
-        const begun = join(rig.dir, 'begun')
-        const long = `require("fs").writeFileSync(${JSON.stringify(begun)}, ""); setTimeout(() => process.exit(4), 8000)`
-        const done = maintain(first, '--', process.execPath, '-e', long)
-        // Wait for the command, not only for the lease: the lease is on the feed before `drover maintain` has
-        // its answer.
-        await waitFor('the command', WAIT_MS, () => (existsSync(begun) ? true : undefined))
-        await waitFor('the lease', WAIT_MS, async () =>
-          (await status(second)).open.length === 1 ? true : undefined,
-        )
-        await masters[0]?.kill('SIGKILL')
-        await masters[0]?.start()
-        await waitFor('the lease in its next life', WAIT_MS, async () => {
-          const { open, masters: standing } = await status(second)
-          if (open.length === 0) throw new Error('it has ended')
-          return standing.some(({ master, why }) => master === 'm1' && why === 'is maintaining')
-            ? true
-            : undefined
+        await during(4, async () => {
+          await masters[0]?.kill('SIGKILL')
+          await standsAs(second, 'm1', 'is silent')
+          await masters[0]?.start()
+          await standsAs(second, 'm1', 'is maintaining')
+          await grows(gateway.url, 2)
+          for (const url of [first, second]) await leasesAt(url, 1)
         })
-        const { code, output } = await done
-        assert.equal(code, 4, output)
-        assert.deepEqual((await status(second)).open, [])
       },
     )
     await t.test('if the operator is gone too, the lease ends when the client serves again', async () => {
       await bothServe()
-      const begun = await fetch(`${first}/maintenance`, {
-        method: 'POST',
-        headers: { 'content-type': 'application/json' },
-        body: JSON.stringify({ do: 'begin', reason: 'a reboot', alarmAfterMs: 60_000 }),
-      })
-      assert.equal(begun.status, 200, await begun.text())
+      await begin('a reboot', 60_000)
       await masters[0]?.kill('SIGKILL')
+      await leasesAt(second, 1)
       await masters[0]?.start()
-      await waitFor('its end', WAIT_MS, async () =>
-        (await status(second)).open.length === 0 ? true : undefined,
-      )
+      await leasesAt(second, 0)
     })
     await t.test(
       'without another serving client, maintenance is refused with the reason, unless the operator overrides it',
       async () => {
         await bothServe()
         await masters[1]?.kill('SIGKILL')
-        await waitFor('m2 to be missed', WAIT_MS, async () =>
-          (await status(first)).masters.some(({ master, why }) => master === 'm2' && why === null)
-            ? undefined
-            : true,
-        )
+        await standsAs(first, 'm2', 'is silent')
         const refused = await maintain(first, '--', 'true')
         assert.equal(refused.code, 75, refused.output)
         assert.match(refused.output, /m2 is silent.*maintain\/refused/)
@@ -131,26 +144,13 @@ test('maintenance under a lease', { ...rigNeeds(), timeout: 400_000 }, async (t)
       'the operator is warned if the other client fails, and an abandoned lease is released',
       async () => {
         await bothServe()
-        const lease = (await (
-          await fetch(`${first}/maintenance`, {
-            method: 'POST',
-            headers: { 'content-type': 'application/json' },
-            body: JSON.stringify({ do: 'begin', reason: 'a long one', alarmAfterMs: 500 }),
-          })
-        ).json()) as { lease?: string }
-        assert.ok(lease.lease)
-        await fetch(`${first}/maintenance?lease=${lease.lease}`) // the holder of a lease must keep asking for its status
+        const lease = await begin('a long one', 500)
+        await fetch(`${first}/maintenance?lease=${lease}`) // the holder of a lease must keep asking for its status
         await masters[1]?.kill('SIGKILL')
-        await waitFor('the alarms', WAIT_MS, () =>
-          /too few clients serve/.test(masters[0]?.log ?? '') &&
-          /longer than was said/.test(masters[0]?.log ?? '')
-            ? true
-            : undefined,
-        )
-        assert.equal((await maintain(first, '--release', lease.lease)).code, 0)
-        await waitFor('its end', WAIT_MS, async () =>
-          (await status(first)).open.length === 0 ? true : undefined,
-        )
+        for (const alarm of ['too few clients serve', 'longer than was said'])
+          await masters[0]?.logged(new RegExp(`${alarm}.*${lease}`))
+        assert.equal((await maintain(first, '--release', lease)).code, 0)
+        await leasesAt(first, 0)
         await grows(gateway.url, 2)
         await masters[1]?.start()
       },

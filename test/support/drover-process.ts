@@ -1,6 +1,8 @@
 /** A drover process that a test can start, kill and restart. Its log is kept for error messages. */
+import assert from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { join } from 'node:path'
+import { waitFor } from './wait.ts'
 
 /** The folder of this project. A test can run a copy with another source. */
 const PROJECT = join(import.meta.dirname, '..', '..')
@@ -11,6 +13,7 @@ const STOP_MS = 10_000
  * wait a minute.
  */
 const END_MS = 120_000
+const LOGGED_MS = 60_000
 const LOG_BYTES_MAX = 200_000
 
 export interface Ended {
@@ -85,6 +88,14 @@ export class DroverProcess {
     } finally {
       clearTimeout(timer)
     }
+  }
+
+  /** Waits for a line of the log. A line may arrive after its effect, and even after the end of the process. */
+  async logged(line: RegExp): Promise<void> {
+    await waitFor(`${line} in the log`, LOGGED_MS, () => {
+      assert.match(this.#log, line)
+      return true
+    })
   }
 
   /**
