@@ -45,19 +45,22 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
     replicaOptions: ['--verify', 'strict', '--history', 'all'],
   })
   t.after(cluster.stop)
+  const { url } = cluster.gateway
+  const serves = (number: number) =>
+    waitFor(
+      `block ${number}`,
+      120_000,
+      async () =>
+        Number(await result(url, 'eth_blockNumber').catch(String)) === number ||
+        assert.fail(`${cluster.master.log}${cluster.replicas[0]?.process.log}`),
+    )
+  await serves(79) // else the cluster could begin at a later block, and not execute these
   for (let number = 80; number <= 96; number++)
     await bor.produce([
       await user.sign({ to: pad('0xaa', { size: 20 }), value: 1n, tip: 3n }),
       ...(number === 80 ? [STATE_SYNC] : []),
     ])
-  const { url } = cluster.gateway
-  await waitFor(
-    'block 96',
-    120_000,
-    async () =>
-      (await result(url, 'eth_blockNumber').catch(String)) === '0x60' ||
-      assert.fail(`${cluster.master.log}${cluster.replicas[0]?.process.log}`),
-  )
+  await serves(96)
 
   const ask = (method: string, ...params: unknown[]) => result(cluster.replicas[0]?.url ?? '', method, params)
   assert.equal(Number(await ask('eth_getBalance', producer.address, 'latest')), 17 * 21_000 * 3)

@@ -44,9 +44,13 @@ test('an unknown fork is announced, refused, and passed by an upgrade in place',
   await upgradeClient(net, node)
   await waitForText(`${operators[0]}/metrics`, `drover_master_unknown_fork_timestamp_seconds ${FORK_TIME}`)
   await waitForText(`${replica.url}/metrics`, 'code="fork/ahead"} 1')
-  const { output } = await DroverProcess.run('status', '--gateway', gateway.url)
-  assert.match(output, /next fork {2}unnamed, .*, in 21 days/)
-  assert.match(output, /m1: the chain has scheduled a fork that this release does not know/)
+  // The gateway hears of the fork from the master and from the replica, each in its own time.
+  await waitFor('the fork in the status', WAIT_MS, async () => {
+    const { output } = await DroverProcess.run('status', '--gateway', gateway.url)
+    assert.match(output, /next fork {2}unnamed, .*, in 21 days/)
+    assert.match(output, /m1: the chain has scheduled a fork that this release does not know/)
+    return true
+  })
 
   // The master meets the last blocks before the fork together with the first ones after it.
   master.signal('SIGSTOP')
@@ -55,7 +59,7 @@ test('an unknown fork is announced, refused, and passed by an upgrade in place',
   for (let i = 0; i < 4; i++) await produce(FORK_TIME + 12 * i)
   master.signal('SIGCONT')
   await serves(3, 'fork/stopped')
-  assert.match(master.log, new RegExp(`stopped before a fork.*unnamedTime ${FORK_TIME}`))
+  await master.logged(new RegExp(`stopped before a fork.*unnamedTime ${FORK_TIME}`))
   await waitForText(`${replica.url}/ready`, 'ready, but a master has stopped before a fork')
   assert.equal(await result(gateway.url, 'eth_getTransactionCount', [user.address, 'latest']), '0x3')
   assert.equal(Number(await result(gateway.url, 'eth_estimateGas', TO_SELF)), 21_000)

@@ -41,7 +41,8 @@ test('gateways with one control store', { ...needs('geth'), timeout: 400_000 }, 
     pauseMs: 20,
   })
   ends.defer(async () => void (await clients.stop()))
-  const switchTo = (...words: string[]) => DroverProcess.run('switch', ...words, ...front.control)
+  const switchTo = (...words: string[]) =>
+    DroverProcess.run('switch', ...words, ...front.control, '--control-timeout=60s')
 
   await t.test('go on while their coordinator is paused', async () => {
     const coordinator = await front.coordinator()
@@ -85,7 +86,12 @@ test('gateways with one control store', { ...needs('geth'), timeout: 400_000 }, 
     )
     socket.close()
     assert.match(JSON.stringify(refusal), /-32005/)
+    // Each gateway notices the loss by itself.
+    await waitFor(
+      'a marked answer',
+      60_000,
+      async () => (await post(lenient, NUMBER)).headers.get('x-consistency') === 'session' || undefined,
+    )
     await grows(lenient, 1)
-    assert.equal((await post(lenient, NUMBER)).headers.get('x-consistency'), 'session')
   })
 })

@@ -12,6 +12,8 @@ interface Block {
 
 /** Longer than any request may take. No answer within this time is an error. */
 const ANSWER_MS_MAX = 45_000
+/** Without a pause, refused connections take the CPU from the gateway that is starting. */
+const RECONNECT_MS = 10
 
 export class Hammer {
   highest = -1
@@ -49,6 +51,7 @@ export class Hammer {
         // The test also kills the gateway, so a refused connection is not an error. A missing answer is.
         if ((thrown as Error).name === 'TimeoutError')
           this.wrongs.push(`no answer within ${ANSWER_MS_MAX} ms`)
+        else await sleep(RECONNECT_MS)
       }
     }
   }

@@ -67,6 +67,7 @@ export async function likeFromScratch(cluster: Cluster, genesisFile: string): Pr
     ...['--id', 'scratch', '--genesis', genesisFile, '--feed', cluster.feedAddress, '--data', data],
     ...['--port', '0', '--link', `unix:${join(cluster.dir, 'scratch.sock')}`, '--log-format', 'people'],
   )
+  await using _ = { [Symbol.asyncDispose]: () => scratch.stop() }
   await scratch.start()
   await waitFor('the new replica at the end of the feed', RETURN_MS, () =>
     scratch.log.includes('at the end of the feed') ? true : undefined,
@@ -88,7 +89,6 @@ export async function likeFromScratch(cluster: Cluster, genesisFile: string): Pr
     await sleep(LOOK_EVERY_MS)
     ;[expected, ...found] = await dumps()
   }
-  await scratch.stop()
   assert.ok(expected !== undefined && expected.accounts.length > 0 && expected.headers.length > 10)
   for (const [i, one] of found.entries())
     for (const table of Object.keys(one) as (keyof Dumped)[])

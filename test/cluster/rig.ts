@@ -112,6 +112,8 @@ async function openEmbeddedRig(options: RigOptions): Promise<Rig> {
       async quiet() {
         clearInterval(traffic)
         await answer(anvil.http, 'evm_setIntervalMining', [0])
+        // A block may be under way. anvil mines one at a time, so this one comes after it.
+        await anvil.mine()
       },
       close: () => closed(ends),
     }

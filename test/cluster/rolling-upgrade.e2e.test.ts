@@ -28,8 +28,8 @@ const SCHEMA = RECORD_VERSIONS_WRITTEN.to
 /** Polls the head and the nonce of an account that sends transactions all the time. Neither may go back. */
 class Client {
   answers = 0
-  /** True while the gateway itself restarts: then a request may find no listener. */
-  isGatewayAway = false
+  /** True while the gateway itself starts: then a request may find no listener, or no replica. */
+  isGatewayAway = true
   readonly wrongs: string[] = []
   readonly #url: string
   #running = true
@@ -83,12 +83,14 @@ test('a cluster is upgraded one process after the other', {
       client.isGatewayAway = one === gateway.process
       await one.stop()
       await one.from(release).start()
-      client.isGatewayAway = false
       await waitFor('every member at the gateway', WAIT_MS, () => allServe(cluster))
+      client.isGatewayAway = false
       await grows(gateway.url, 1)
     }
   }
   try {
+    await waitFor('every member at the gateway', WAIT_MS, () => allServe(cluster))
+    client.isGatewayAway = false
     const next = makeLaterRelease(join(rig.dir, 'next'), 1)
     const afterNext = makeLaterRelease(join(rig.dir, 'after-next'), 2)
     const onFeedAddress = ['--feed', cluster.feedAddress]
@@ -114,7 +116,7 @@ test('a cluster is upgraded one process after the other', {
         .start()
         .catch(() => {}) // it may end before it is ready
       assert.notEqual(await master.ended(), 0)
-      assert.match(master.log, /run "drover feed raise" of the release before this one/)
+      await master.logged(/run "drover feed raise" of the release before this one/)
       await master.from(next).start()
       await waitFor('every member at the gateway', WAIT_MS, () => allServe(cluster))
     })

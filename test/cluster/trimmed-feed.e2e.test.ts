@@ -8,6 +8,7 @@ import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
+import { fetchMasterPlaces } from '#cli/command/feed/master-place.ts'
 import { fetchStatus } from '#cli/command/status.ts'
 import { DEV_ACCOUNTS, devGenesis } from '#cli/dev/genesis.ts'
 import type { GatewayStatus } from '#roles/gateway/status/status.ts'
@@ -95,6 +96,10 @@ test('retention and killed masters', { ...needs('anvil'), timeout: 300_000 }, as
       return (await DroverProcess.run('feed', 'trim', ...feed, ...said)).output
     }
     await t.test('a manual trim stops at the checkpoints of all masters', async () => {
+      await waitFor('each master to know the other', WAIT_MS, async () => {
+        const places = await fetchMasterPlaces(operators, undefined)
+        return places.every((place) => place.kind === 'kept' && place.seen.length === 2) || undefined
+      })
       const { first, next } = await bounds(cluster)
       const faraway = 1_000 * next // whatever the masters keep meanwhile
       assert.match(await trim(1, operators[0] as string), /m2 is a master of this feed/)
@@ -126,30 +131,34 @@ test('retention and killed masters', { ...needs('anvil'), timeout: 300_000 }, as
       'after records were deleted, the status says so, and for how long each store is covered',
       async () => {
         while ((await bounds(cluster)).first === 0) await mine()
-        const { first } = await bounds(cluster)
-        const [replica] = await waitFor('the replica to know', WAIT_MS, async () => {
-          const { replicas } = await status()
-          return replicas[0]?.feedFirst === first && replicas[0].feedCoverSeconds !== null
-            ? replicas
-            : undefined
+        // The beats of the masters fill segments too, so the first position may move at any time.
+        await waitFor('the status to say so', WAIT_MS, async () => {
+          const { first } = await bounds(cluster)
+          const [replica] = (await status()).replicas
+          assert.equal(replica?.feedFirst, first)
+          assert.ok((replica.feedCoverSeconds ?? 0) > 0, String(replica.feedCoverSeconds))
+          const { output } = await DroverProcess.run('status', '--gateway', gateway.url)
+          assert.match(output, new RegExp(`begins at position ${first}: a new master needs a snapshot`))
+          assert.match(output, /^r1 .* \d+ (s|min|h|d) /m)
+          return true
         })
-        assert.ok((replica?.feedCoverSeconds ?? 0) > 0, String(replica?.feedCoverSeconds))
-        const { output } = await DroverProcess.run('status', '--gateway', gateway.url)
-        assert.match(output, new RegExp(`begins at position ${first}: a new master needs a snapshot`))
-        assert.match(output, /^r1 .* \d+ (s|min|h|d) /m)
       },
     )
 
     await t.test("the feed host's metrics count stored, appended and deleted records", async () => {
       const ofHost = (name: string): Promise<number> =>
         metricAt(cluster.feedMetrics, `drover_feedhost_${name}`)
-      const { first } = await bounds(cluster)
-      assert.equal(await ofHost('first_position'), first)
+      // Retention drops a segment a moment after the next one has begun, and counts it after that.
+      const first = await waitFor('retention to be done', WAIT_MS, async () => {
+        const kept = await bounds(cluster)
+        assert.equal(await ofHost('first_position'), kept.first)
+        assert.ok((await ofHost('dropped_bytes_total')) >= 64 * KIB)
+        assert.ok((await ofHost('log_bytes')) <= RETAIN_BYTES)
+        return kept.first
+      })
       const next = await ofHost('next_position')
       assert.ok(next > first && next <= (await bounds(cluster)).next)
       assert.ok((await ofHost('records_appended_total')) >= next)
-      assert.ok((await ofHost('dropped_bytes_total')) >= 64 * KIB)
-      assert.ok((await ofHost('log_bytes')) <= RETAIN_BYTES)
       assert.ok((await ofHost('segments')) > 1)
       assert.ok((await ofHost('connections')) >= 3) // two masters and a replica
       assert.equal(await (await fetch(`${cluster.feedMetrics}/live`)).text(), 'live')
@@ -189,7 +198,7 @@ test('retention and killed masters', { ...needs('anvil'), timeout: 300_000 }, as
         await m2.start().catch(() => {})
         const ended = m2.isRunning ? await m2.ended() : 1
         assert.notEqual(ended, 0)
-        assert.match(m2.log, /feed\/too-old/)
+        await m2.logged(/feed\/too-old/)
         await m1.stop()
         rmSync(join(dir, 'm2'), { recursive: true })
         cpSync(join(dir, 'm1'), join(dir, 'm2'), { recursive: true })

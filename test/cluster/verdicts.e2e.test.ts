@@ -26,8 +26,7 @@ test('the page and drover status say what is wrong', { ...needs('anvil'), timeou
   const { url } = stage.cluster.gateway
   for (const [name, scene] of Object.entries(scenesOf(stage)))
     await t.test(name, () =>
-      play(scene, stage, async ({ title, effect }) => {
-        assert.match(effect, scene.effect ?? /./)
+      play(scene, stage, async ({ title }) => {
         if (scene.isOnlyOnPage) return
         await waitFor(
           `drover status with ${title}`,
@@ -72,13 +71,15 @@ test('beside a running node, reads that only the node can answer are lost with t
     const read = () => answer(gateway, 'eth_getBalance', [`0x${'77'.repeat(20)}`, 'latest'])
     assert.equal((await read()).result, '0x0')
     const master = /^ *m1 +(\S+)/m.exec(dev.log)?.[1] ?? ''
-    process.kill(listenerAt(master) as number, 'SIGSTOP')
+    const pid = listenerAt(master) as number
+    process.kill(pid, 'SIGSTOP')
+    // A paused master would outlive its supervisor, and keep this process alive through the pipe of its log.
+    using _ = { [Symbol.dispose]: () => void process.kill(pid, 'SIGCONT') }
     const { effect } = await verdict('The master is gone')
     assert.match(effect, /refused, and so are reads that only the client can answer\.$/)
     const { error } = await answer(gateway, 'eth_getBalance', [`0x${'78'.repeat(20)}`, 'latest'])
     assert.equal(error?.code, -32005)
     assert.notEqual((await fetchStatus(gateway)).failedInLastMinute, 0)
-    process.kill(listenerAt(master) as number, 'SIGCONT')
   } finally {
     await dev.stop()
     await anvil.stop()

@@ -16,7 +16,7 @@ import { startControlRig } from '#test/control/rig.ts'
 import { callData, Wallet } from '#test/geth/wallet.ts'
 import { makeAuthority } from '#test/support/certificates.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { answer, post, result } from '#test/support/json-rpc.ts'
+import { post, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 
@@ -193,7 +193,9 @@ test('the edge', { ...needs('geth', 'openssl'), timeout: 600_000 }, async (t) =>
       ]
       const { http } = await start(...words)
       const command = async (...more: string[]) =>
-        (await DroverProcess.run('control', 'key', ...more, ...control.flags)).output.trim()
+        (
+          await DroverProcess.run('control', 'key', ...more, ...control.flags, '--control-timeout=60s')
+        ).output.trim()
       const key = await command('add', 'shop', '--rate', '100')
       await waitFor('the new key', WAIT_MS, () => result(`${http}/${key}`, 'eth_chainId'))
       assert.match(
@@ -203,7 +205,7 @@ test('the edge', { ...needs('geth', 'openssl'), timeout: 600_000 }, async (t) =>
       await waitFor(
         'its new terms',
         WAIT_MS,
-        async () => (await answer(`${http}/${key}`, 'eth_chainId', [])).error,
+        async () => (await post(`${http}/${key}`, rpc('eth_chainId'))).status === 403 || undefined,
       )
       await control.members[0]?.process.kill('SIGKILL')
       assert.equal((await post(`${(await start(...words)).http}/${key}`, rpc('eth_chainId'))).status, 403)

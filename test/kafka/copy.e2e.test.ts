@@ -31,6 +31,7 @@ test('a feed moves from one machine to Kafka', { ...needs('kafka', 'anvil'), tim
     const count = (output: string): number =>
       Number(/(\d+) records are copied/.exec(output)?.[1] ?? Number.NaN)
 
+    await grows(cluster.gateway.url, 1) // a master is ready before it has written its first record
     const first = await run('copy', '--from', cluster.feedAddress, '--to', to)
     assert.equal(first.code, 0, first.output)
     await grows(cluster.gateway.url, 3)
@@ -59,6 +60,7 @@ test('a feed moves from one machine to Kafka', { ...needs('kafka', 'anvil'), tim
       '--listen',
       `unix:${join(dir, 'o.sock')}`,
     )
+    await using _ = { [Symbol.asyncDispose]: () => other.stop() }
     await other.start()
     const back = await run('copy', '--from', to, '--to', `unix:${join(dir, 'o.sock')}`)
     assert.equal(back.code, 0, back.output)

@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
+import { fetchStatus } from '#cli/command/status.ts'
 import { devGenesis } from '#cli/dev/genesis.ts'
 import { grows } from '#test/cluster/judge.ts'
 import { onFeed, publishedSince } from '#test/cluster/published.ts'
@@ -51,6 +52,10 @@ test('a topic without its first records', { ...needs('kafka', 'anvil'), timeout:
     await bothRanked()
     await grows(gateway.url, 3)
     const before = Math.min(...kept) + 1
+    await waitFor('the replica to pass the records that go', WAIT_MS, async () => {
+      const [replica] = (await fetchStatus(gateway.url)).replicas
+      return (replica?.position ?? -1) >= before || undefined
+    })
     const log = await cluster.openFeed()
     assert.equal((await log.trim(before)).first, before)
     await log.close()
@@ -59,8 +64,11 @@ test('a topic without its first records', { ...needs('kafka', 'anvil'), timeout:
     for (const master of masters) await master.start()
     await grows(gateway.url, 5)
     await bothRanked()
-    const { frames, blocks } = await onFeed(cluster, (feedLog) => publishedSince(feedLog, next))
-    assert.ok(blocks.size >= 5, `${frames} frames of ${blocks.size} blocks`)
+    // A gateway that is behind grows by older blocks too.
+    await waitFor('five blocks of the new lives on the feed', WAIT_MS, async () => {
+      const { blocks } = await onFeed(cluster, (feedLog) => publishedSince(feedLog, next))
+      return blocks.size >= 5 || undefined
+    })
   } finally {
     await cluster.stop()
     await anvil.stop()

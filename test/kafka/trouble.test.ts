@@ -111,11 +111,16 @@ test('with three brokers the feed survives a dead or paused leader without losin
     const leader = await leadingBroker(brokers, TOPIC)
     await leader.stop('SIGKILL')
     await write(20)
-    assert.notEqual(await waitFor('another leader', BACK_MS, () => leadingBroker(brokers, TOPIC)), leader)
+    // The brokers learn of a new leader one after another.
+    await waitFor(
+      'another leader',
+      BACK_MS,
+      async () => (await leadingBroker(brokers, TOPIC)) !== leader || undefined,
+    )
     await leader.start()
     await write(5)
     // The first broker in the list accepts connections but never answers.
-    const silent = await leadingBroker(brokers, TOPIC)
+    const silent = await waitFor('a leader', BACK_MS, () => leadingBroker(brokers, TOPIC))
     const others = addresses.filter((address) => address !== silent.address)
     open = feedOpener(`kafka://${[silent.address, ...others].join(',')}/test`, NO_SECURITY, CHAIN)
     await log.close()

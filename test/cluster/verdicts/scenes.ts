@@ -58,7 +58,7 @@ export async function play(
   try {
     await scene.begin()
     const fromMs = performance.now() + (scene.lastsMs ?? 0)
-    const verdict = await page.says(scene.title)
+    const verdict = await page.says(scene.title, scene.effect ?? /./)
     await seen(verdict, Math.round(performance.now() - fromMs))
   } finally {
     await scene.end?.()

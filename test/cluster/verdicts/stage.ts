@@ -50,8 +50,8 @@ export async function openStage(): Promise<Stage> {
 export interface Page {
   /** Of the dashboard. */
   readonly pid: number
-  /** The first verdict with this title from now on. @throws with the titles that came instead */
-  says(title: RegExp): Promise<Verdict>
+  /** The first verdict with this title and effect from now on. @throws with the verdicts that came instead */
+  says(title: RegExp, effect?: RegExp): Promise<Verdict>
   close(): Promise<void>
 }
 
@@ -64,13 +64,15 @@ export async function openPage(args: readonly string[]): Promise<Page> {
   const reading = followDocument(url, ({ verdict }) => verdicts.push(verdict), { signal: closed.signal })
   return {
     pid: dashboard.pid as number,
-    async says(title) {
+    async says(title, effect = /^/) {
       verdicts.splice(0, verdicts.length - 1)
       try {
-        return await waitFor(`${title}`, PATIENCE_MS, () => verdicts.find((one) => title.test(one.title)))
+        return await waitFor(`${title} and ${effect}`, PATIENCE_MS, () =>
+          verdicts.find((one) => title.test(one.title) && effect.test(one.effect)),
+        )
       } catch (cause) {
-        const said = new Set(verdicts.map((one) => one.title))
-        throw new Error(`the page said: ${[...said].join(', ')}`, { cause })
+        const said = new Set(verdicts.map((one) => `${one.title}. ${one.effect}`))
+        throw new Error(`the page said: ${[...said].join('\n')}`, { cause })
       }
     },
     async close() {
