@@ -30,6 +30,7 @@ import { DEV_ACCOUNTS, DEV_CHAIN_ID, devGenesis } from '#cli/dev/genesis.ts'
 import token from '#cli/dev/token.json' with { type: 'json' }
 import { Anvil } from '#test/master/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
+import { untilLinked } from '#test/support/linked.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 
@@ -55,6 +56,7 @@ async function withCluster(run: (url: string, anvil: Anvil) => Promise<void>): P
   let cluster: Cluster | undefined
   try {
     cluster = await startCluster({ client: anvil.webSocket, genesisFile, replicas: 2 })
+    await untilLinked(cluster.gateway.url)
     await run(cluster.gateway.url, anvil)
   } finally {
     await cluster?.stop()

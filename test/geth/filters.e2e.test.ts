@@ -4,10 +4,10 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
+import { untilLinked } from '#test/support/linked.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { type BuiltBlock, Devnet, type Hex } from './devnet.ts'
@@ -15,7 +15,6 @@ import { freePort } from './node.ts'
 import { Wallet } from './wallet.ts'
 
 const WAIT_MS = 60_000
-const ANNOUNCED_MS = 1_000
 /** Emits a log for each 32-byte word of its input. */
 const EMITTER = '0x1000000000000000000000000000000000000001'
 const EMITTER_CODE = '0x5f5b36811060095700' + '5b8035805f5260205fa1602001600156'
@@ -58,6 +57,14 @@ class Scene {
       }),
     ) as Promise<unknown[]>
   }
+  /** Reads until the transaction has come: geth and the cluster each announce it a moment after it is sent. */
+  async readUpTo(hash: Hex, kind: Kind, url?: string): Promise<unknown[]> {
+    const changes: unknown[] = []
+    return waitFor(`${hash} among the changes of ${kind}`, WAIT_MS, async () => {
+      changes.push(...(await this.read(kind, url)))
+      return JSON.stringify(changes).includes(hash) ? changes : undefined
+    })
+  }
   async emit(): Promise<Hex> {
     const data = `0x${(++this.#word).toString(16).padStart(64, '0')}` as Hex
     return this.wallet.sign({ to: EMITTER, data })
@@ -76,6 +83,10 @@ class Scene {
           | undefined
         return head?.hash === hash || undefined
       })
+  }
+  async samePendingUpTo(hash: Hex): Promise<void> {
+    for (const kind of ['transactions', 'whole'] as const)
+      assert.deepEqual(await this.readUpTo(hash, kind), await this.readUpTo(hash, kind, this.geth), kind)
   }
   async sameAsGeth(...kinds: readonly Kind[]): Promise<void> {
     for (const kind of kinds) assert.deepEqual(await this.read(kind), await this.read(kind, this.geth), kind)
@@ -100,13 +111,11 @@ test('filters tell what geth tells, and lose nothing when a gateway or a replica
     cluster = await startCluster({ client: node.webSocket, genesisFile: net.genesisFile, replicas: 2 })
     const { gateway, replicas, dir } = cluster
     const scene = new Scene(net, wallet, cluster)
-    /** A transaction that stays pending. Its announcement may take a moment. */
-    const send = async (): Promise<unknown> => {
-      const hash = await result(gateway.url, 'eth_sendRawTransaction', [await sender.sign({ to: EMITTER })])
-      await sleep(ANNOUNCED_MS)
-      return hash
-    }
+    /** A transaction that stays pending. */
+    const send = async (): Promise<Hex> =>
+      (await result(gateway.url, 'eth_sendRawTransaction', [await sender.sign({ to: EMITTER })])) as Hex
     await scene.grow()
+    await untilLinked(gateway.url)
     await scene.begin()
 
     await t.test('nothing, blocks, logs, and nothing again', async () => {
@@ -129,9 +138,10 @@ test('filters tell what geth tells, and lose nothing when a gateway or a replica
     })
 
     await t.test('pending transactions: hashes, and whole', async () => {
-      await scene.sameAsGeth('transactions', 'whole')
+      // The transaction of the removed block comes before this one.
+      await scene.samePendingUpTo(await send())
       await send()
-      await send()
+      await scene.samePendingUpTo(await send())
       await scene.sameAsGeth('transactions', 'whole')
     })
 
@@ -142,7 +152,7 @@ test('filters tell what geth tells, and lose nothing when a gateway or a replica
       await gateway.process.start()
       await scene.grow()
       await scene.sameAsGeth('blocks', 'logs')
-      assert.ok((await scene.read('transactions')).includes(hash))
+      await scene.readUpTo(hash, 'transactions')
     })
 
     await t.test('a replica is killed, and then the gateway', async () => {

@@ -7,6 +7,7 @@ import { freePort } from '#test/geth/node.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
+import { untilLinked } from '#test/support/linked.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const HORIZON_BLOCKS = 100_000
@@ -35,6 +36,7 @@ export async function startSuiteClusterOnGeth(suite: string): Promise<Pick<Suite
     const { url } = cluster.gateway
     for (const tag of ['latest', 'safe', 'finalized'])
       await waitForBlock(url, tag, await hashAt(node.http, tag))
+    await untilLinked(url)
     return { url, stop }
   } catch (thrown) {
     await stop()

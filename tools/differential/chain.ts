@@ -7,6 +7,7 @@ import { Wallet } from '#test/geth/wallet.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
+import { untilLinked } from '#test/support/linked.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { startGethOnSuite } from '#test/conformance/geth-on-suite.ts'
 import { startSuiteCluster, type SuiteCluster } from '#tools/conformance/cluster.ts'
@@ -71,6 +72,7 @@ export async function startJudgedCluster(options: {
       await mixed.reorg(net, depth)
       await inStep(urls, options)
     }
+    await untilLinked(urls.gateway)
     const facts = await readFacts(node.http, mixed.chain.at(-1)?.number ?? 0, {
       addresses: await accountsAtHead(node),
       sides,

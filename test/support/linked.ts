@@ -1,0 +1,14 @@
+/** A gateway that serves the head may still lack a link to a master. It then refuses what only a client can answer. */
+import type { GatewayStatus } from '#roles/gateway/status/status.ts'
+import { waitFor } from './wait.ts'
+
+const WAIT_MS = 60_000
+
+/** Waits until the gateway at `url` can ask each of its replicas, and the client of each of its masters. */
+export async function untilLinked(url: string): Promise<void> {
+  await waitFor(`every member at ${url}`, WAIT_MS, async () => {
+    const { replicas, masters } = (await (await fetch(new URL('/status', url))).json()) as GatewayStatus
+    const hasClients = masters.every(({ client }) => client === 'there')
+    return (hasClients && replicas.every(({ routable }) => routable)) || undefined
+  })
+}
