@@ -82,13 +82,14 @@ for (const { fork, gasScale } of [
         const startedMs = performance.now()
         await level(lagging)
         t.diagnostic(`${BLOCKS + 1} blocks in ${Math.round(performance.now() - startedMs)} ms`)
-        assert.equal((await head(lagging, 'finalized')).hash, (await head(leading, 'finalized')).hash)
         await waitFor('m2 to serve', WAIT_MS, () =>
           second.follower.phase() === 'serving' ? true : undefined,
         )
         // The master counts the blocks only after it has read the client's new head back.
         const counted = new RegExp(`engine_blocks_total ${BLOCKS + 1}$`, 'm')
         await waitFor(`${counted}`, WAIT_MS, () => counted.test(second.metrics) || undefined)
+        // Not before the count: geth moves its head first, and its finalized block afterwards.
+        assert.equal((await head(lagging, 'finalized')).hash, (await head(leading, 'finalized')).hash)
       })
       await t.test('it is helped again, also while a consensus client gives it blocks', async () => {
         const blocks: BuiltBlock[] = []

@@ -33,6 +33,19 @@ const persisted = (node: GethNode): number => node.logTail(5_000).split('Persist
 const state = (master: RunningMaster): string | undefined =>
   master.follower.maintenance.status().aids.find(({ what }) => what === 'flush control')?.state
 
+function keepProducing(net: Devnet): AsyncDisposable {
+  let isOver = false
+  const producing = (async () => {
+    for (; !isOver; await sleep(100)) await net.produce()
+  })()
+  return {
+    [Symbol.asyncDispose]() {
+      isOver = true
+      return producing
+    },
+  }
+}
+
 test('a geth with the hash scheme is flushed under a lease, and never by itself', {
   ...needs('geth'),
   timeout: 400_000,
@@ -65,10 +78,7 @@ test('a geth with the hash scheme is flushed under a lease, and never by itself'
     })
     const before = persisted(hash) // includes the flush of genesis
     await t.test('a flush is requested under a lease while the other client serves', async () => {
-      let isOver = false
-      const producing = (async () => {
-        for (; !isOver; await sleep(100)) await net.produce()
-      })()
+      await using _ = keepProducing(net)
       await waitFor('a lease of m1', WAIT_MS, () =>
         byPath.follower.maintenance.status().open.some((one) => one.holder === 'm1') ? true : undefined,
       )
@@ -77,8 +87,12 @@ test('a geth with the hash scheme is flushed under a lease, and never by itself'
       await waitFor('m1 to serve', WAIT_MS, () => (byHash.follower.phase() === 'serving' ? true : undefined))
       // The next flush may be due already, and wait for m2.
       await waitFor('the state "on"', WAIT_MS, () => state(byHash) === 'on' || undefined)
-      isOver = true
-      await producing
+      // Without m2 no further lease is granted, however long the next test takes.
+      await byPath.stop()
+      await waitFor('the end of the last lease', WAIT_MS, async () => {
+        const isLong = (await interval(hash)) === LONG
+        return (isLong && byHash.follower.maintenance.status().open.length === 0) || undefined
+      })
     })
     await t.test('geth has flushed once, and does not flush again', async () => {
       const flushes = persisted(hash)

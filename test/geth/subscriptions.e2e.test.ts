@@ -106,10 +106,13 @@ test('subscribers hear what geth tells, while replicas are killed', {
 async function sameEvents(wanted: Subscriber, got: Subscriber): Promise<void> {
   for (const kind of KINDS) {
     const [all, ours] = [wanted.events[kind], got.events[kind]]
-    assert.ok(all.length > 0)
-    await waitFor(`${all.length} events of ${kind}, not ${ours.length}`, WAIT_MS, () =>
-      ours.length >= all.length ? true : undefined,
-    )
+    // Either subscriber may be the later one.
+    await waitFor(`as many events of ${kind} as geth has sent`, WAIT_MS, () =>
+      all.length > 0 && ours.length === all.length ? true : undefined,
+    ).catch((thrown: unknown) => {
+      assert.deepEqual(ours, all, kind) // shows the difference
+      throw thrown
+    })
     assert.deepEqual(ours, all, kind)
   }
 }

@@ -68,13 +68,13 @@ test(
         assert.match(output, /"message":"imported".*"head":54.*"blocks":54/)
         await replica.start()
         const url = `http://127.0.0.1:${port}`
-        await waitFor('the replica at the head', WAIT_MS, async () =>
-          (await result(url, 'eth_blockNumber')) === '0x36' ? true : undefined,
-        )
-        for (const tag of ['latest', 'safe', 'finalized']) {
-          const block = (await result(url, 'eth_getBlockByNumber', [tag, false])) as { hash: string }
-          assert.equal(block.hash, HEAD, tag)
-        }
+        // The last block becomes safe and final in a later record than the one that makes it the head.
+        for (const tag of ['latest', 'safe', 'finalized'])
+          await waitFor(`the ${tag} block`, WAIT_MS, async () => {
+            const block = (await result(url, 'eth_getBlockByNumber', [tag, false])) as { hash: string }
+            return block.hash === HEAD || undefined
+          })
+        assert.equal(await result(url, 'eth_blockNumber'), '0x36')
         const old = (await result(url, 'eth_getBlockReceipts', ['0x2'])) as { root?: string }[]
         assert.ok(
           old.every(({ root }) => /^0x[0-9a-f]{64}$/.test(root ?? '')),

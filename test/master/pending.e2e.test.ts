@@ -36,7 +36,7 @@ async function listenTo(url: string, webSocket = socketsByAddress()) {
   await begun.promise
   return {
     heard,
-    async stop() {
+    async [Symbol.asyncDispose]() {
       stop.abort()
       await ended
       http.close()
@@ -52,7 +52,8 @@ test(
     const [from, to] = await anvil.rpc<string[]>('eth_accounts')
     const send = (): Promise<string> => anvil.rpc('eth_sendTransaction', { from, to, value: '0x1' })
     try {
-      for (const listener of [await listenTo(anvil.http), await listenTo(anvil.http, noSocket)]) {
+      for (const webSocket of [socketsByAddress(), noSocket]) {
+        await using listener = await listenTo(anvil.http, webSocket)
         const hashes = [await send(), await send(), await send()]
         await waitFor(
           'all are heard',
@@ -60,7 +61,6 @@ test(
           async () => listener.heard.includes(hashes[2] ?? '') || undefined,
         )
         assert.deepEqual(listener.heard.slice(-3), hashes)
-        await listener.stop()
       }
     } finally {
       await anvil.stop()
@@ -81,16 +81,21 @@ test('geth announces a transaction of a removed block again', {
     return (await node.rpc('eth_sendRawTransaction', raw)) as string
   }
   try {
-    const listener = await listenTo(node.webSocket)
+    await using listener = await listenTo(node.webSocket)
     const hash = await send()
+    const times = (): number => listener.heard.filter((one) => one === hash).length
+    // geth's pool works in the background: it offers a transaction late, and may skip a head that is left soon.
+    await waitFor('it is announced', WAIT_MS, () => times() > 0 || undefined)
     const { parentHash } = await net.produce({ txs: 'pool' })
+    await waitFor('it has left the pool', WAIT_MS, async () => {
+      const { pending } = (await node.rpc('txpool_status')) as { pending: string }
+      return Number(pending) === 0 || undefined
+    })
     const sibling = await net.build(node, { parent: parentHash })
     await net.importBlock(node, sibling)
     await net.setHead(node, sibling.hash)
-    const times = (): number => listener.heard.filter((one) => one === hash).length
     await waitFor('it is announced again', WAIT_MS, async () => times() > 1 || undefined)
     assert.equal(times(), 2)
-    await listener.stop()
   } finally {
     await net.stop()
   }
