@@ -15,7 +15,7 @@ const LONG = JSON.stringify(Array.from({ length: 30_000 }, (_, i) => ({ number: 
 const JSON_TYPE = { 'content-type': 'application/json' }
 
 /** By the target of the request. */
-let answers: Record<string, () => HttpResponse> = {}
+let answers: Record<string, () => HttpResponse | Promise<HttpResponse>> = {}
 let listener: HttpListener
 const broken: unknown[] = []
 
@@ -87,12 +87,18 @@ test('a handler hears that its compressed answer was sent', async () => {
 })
 
 test('while many answers are compressed, further ones are sent as they are', async () => {
-  answers = { text: () => ({ status: 200, headers: JSON_TYPE, body: LONG }) }
-  const codings = async (): Promise<(string | undefined)[]> => {
-    const got = await Promise.all(Array.from({ length: 8 }, () => get('text')))
-    return got.map(({ headers }) => headers['content-encoding'])
+  const CLIENTS = 8
+  const together = Promise.withResolvers<void>()
+  let asked = 0
+  answers = {
+    async text() {
+      if (++asked === CLIENTS) together.resolve()
+      await together.promise
+      return { status: 200, headers: JSON_TYPE, body: LONG }
+    },
   }
-  assert.ok((await codings()).includes(undefined))
+  const got = await Promise.all(Array.from({ length: CLIENTS }, () => get('text')))
+  assert.equal(got.filter(({ headers }) => headers['content-encoding'] === 'gzip').length, WHOLE_MAX)
   assert.equal((await get('text')).headers['content-encoding'], 'gzip')
 })
 

@@ -45,14 +45,16 @@ async function lockIn(folder: string): Promise<{ readonly child: ChildProcess; r
     let said = 'locked'
     try { lockFolder(${JSON.stringify(folder)}, ${JSON.stringify(FEED)}) } catch (thrown) { said = thrown.message }
     process.stdout.write(said + '\\n', () => { for (;;) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0) })`
-  const [command, ...args] = [...container, process.execPath, '--input-type=module', '-e', script]
+  // Not `--input-type`: the thread that probes the holder would inherit it and fail, which counts as alive.
+  const [command, ...args] = [...container, process.execPath, '-e', script]
   const child = spawn(command as string, args, { stdio: ['ignore', 'pipe', 'inherit'] })
   const [said] = (await once(child.stdout as NodeJS.ReadableStream, 'data')) as [Buffer]
   return { child, said: String(said).trim() }
 }
 
+/** The holder dies a moment after `unshare`, and only then its pipe closes. */
 async function kill(child: ChildProcess): Promise<void> {
-  const ended = once(child, 'exit')
+  const ended = once(child, 'close')
   child.kill('SIGKILL')
   await ended
 }

@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict'
 import type { Socket } from 'node:net'
-import { after, before, test } from 'node:test'
+import { after, before, suite, test } from 'node:test'
 import type { HttpHandler, HttpListener } from '#ports/net/http.ts'
 import { converse } from '#ports/testing/raw-http.ts'
 import { createNodeHttpServer } from './node-server.ts'
@@ -15,7 +15,10 @@ const POST = 'POST / HTTP/1.1\r\nHost: x\r\n'
 const TWO = 'Content-Length: 2\r\n\r\nhi'
 const CHUNKED = `${POST}Transfer-Encoding: chunked\r\n\r\n`
 const PROBE = 'GET /probe HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n'
-const LIMITS = { headersMax: 64, headTimeMaxMs: 1_000, requestTimeMaxMs: 1_000 }
+const LIMITS = { headersMax: 64 }
+/** Only for requests that never end. On a busy machine, others may take this long too. */
+const HASTY = { ...LIMITS, headTimeMaxMs: 1_000, requestTimeMaxMs: 1_000 }
+const LATE = '408 closed'
 
 /** Statuses with what the handler saw of the body; `open`: the probe that follows is answered; `closed`: the server ends it. */
 type Outcome = `${string}${'open' | 'closed'}`
@@ -141,8 +144,8 @@ const echo: HttpHandler = ({ target, body }) => ({
 const servers = {
   own: createOwnHttpServer(LIMITS),
   node: createNodeHttpServer(LIMITS),
-  // Bytes that come one at a time take long on a busy machine.
-  patient: createOwnHttpServer({ headersMax: LIMITS.headersMax }),
+  hastyOwn: createOwnHttpServer(HASTY),
+  hastyNode: createNodeHttpServer(HASTY),
 }
 const listeners = new Map<string, HttpListener>()
 before(async () => {
@@ -154,16 +157,24 @@ after(async () => {
 })
 
 for (const [name, bytes, own, node = own] of cases) {
+  if (own === LATE) continue
   test(`own: ${name}`, () => meets('own', bytes, own))
   if (node !== 'not asked') test(`node:http: ${name}`, () => meets('node', bytes, node))
 }
 
+suite('requests that never end', { concurrency: true }, () => {
+  for (const [name, bytes] of cases.filter(([, , own]) => own === LATE)) {
+    test(`own: ${name}`, () => meets('hastyOwn', bytes, LATE))
+    test(`node:http: ${name}`, () => meets('hastyNode', bytes, LATE))
+  }
+})
+
 test('own: the same bytes one at a time have the same end', async () => {
-  const slow = ['408 closed', '431 closed']
+  const slow = [LATE, '431 closed']
   await Promise.all(
     cases.map(async ([name, bytes, own]) => {
       if (slow.includes(own)) return
-      await meets('patient', bytes, own, 'byte by byte').catch((thrown: unknown) => {
+      await meets('own', bytes, own, 'byte by byte').catch((thrown: unknown) => {
         throw new Error(`${name}, byte by byte`, { cause: thrown })
       })
     }),

@@ -1,5 +1,6 @@
 import { httpExchangeContract } from '#ports/net/http-exchange.contract.ts'
 import { openExchange } from '#ports/testing/http-exchange.ts'
+import { runFor } from '#ports/testing/running-time.ts'
 import { createHttpServer, type HttpServerKind } from './server.ts'
 
 const rig = (kind: HttpServerKind) => () => ({
@@ -7,7 +8,7 @@ const rig = (kind: HttpServerKind) => () => ({
   port: 0,
   open: ({ port }: { readonly port: number }, request: Parameters<typeof openExchange>[1]) =>
     openExchange(port, request),
-  settle: () => new Promise<void>((resolve) => setTimeout(resolve, 200)),
+  settle: () => runFor(200),
   close() {},
 })
 

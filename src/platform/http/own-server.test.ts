@@ -8,6 +8,7 @@ import { fromUtf8, type Parts } from '#kernel/bytes.ts'
 import type { HttpGate, HttpHandler, HttpListener, HttpResponse, HttpUpgrade } from '#ports/net/http.ts'
 import type { SocketOwner } from '#ports/net/upgraded-socket.ts'
 import { converse, type RawConversation } from '#ports/testing/raw-http.ts'
+import { runFor } from '#ports/testing/running-time.ts'
 import type { HttpLimits } from './limits.ts'
 import { createOwnHttpServer } from './own-server.ts'
 
@@ -29,7 +30,7 @@ async function using(
 }
 
 /** Long enough for the listener to look at its clock. */
-const sweep = (): Promise<void> => new Promise((resolve) => setTimeout(resolve, 600))
+const sweep = (): Promise<void> => runFor(600)
 
 const small: HttpHandler = () => ({ status: 200, headers: {}, body: 'x' })
 
@@ -407,6 +408,9 @@ const streaming: HttpHandler = ({ target }) => {
 /** Memory of all buffers that something still holds. */
 function buffersBytes(): number {
   setFlagsFromString('--expose-gc')
-  ;(runInNewContext('gc') as () => void)()
+  const collect = runInNewContext('gc') as () => void
+  // V8 frees the bytes in another thread, and waits for that at its next collection.
+  collect()
+  collect()
   return process.memoryUsage().arrayBuffers
 }

@@ -87,10 +87,7 @@ function streams(scenario: Scenario): void {
       async ({ ask, rig }) => {
         const answer = await ask()
         await answer.read()
-        await rig.settle()
-        const made = stream.made()
-        await rig.settle()
-        assert.equal(stream.made(), made, 'nobody reads, so nothing is made')
+        const made = await standstillOf(stream.made, rig)
         while (stream.made() < made + 10) assert.notEqual(await answer.read(), undefined)
         answer.leave()
         await rig.settle()
@@ -204,10 +201,7 @@ function upgraded(scenario: Scenario): void {
       async (running) => {
         const client = await running.ask({ headers: ASKS })
         client.send(utf8('go'))
-        await running.rig.settle()
-        const full = told.length
-        await running.rig.settle()
-        assert.equal(told.length, full)
+        const full = await standstillOf(() => told.length, running.rig)
         while (told.length < full + 2) assert.notEqual(await client.read(), undefined)
         client.leave()
       },
@@ -235,6 +229,17 @@ function upgraded(scenario: Scenario): void {
 }
 
 const X = 'x'.charCodeAt(0)
+const SETTLES_MAX = 10
+
+/** The count at which a writer stops. The buffers of the system fill first, at a pace of their own. */
+async function standstillOf(count: () => number, rig: ExchangeRig): Promise<number> {
+  for (let settles = 0; settles < SETTLES_MAX; settles++) {
+    const before = count()
+    await rig.settle()
+    if (before > 0 && count() === before) return before
+  }
+  assert.fail('the writer goes on, though its client reads nothing')
+}
 
 function upgradeTo(upgrade: HttpUpgrade['upgrade']): Handler {
   return (request) =>

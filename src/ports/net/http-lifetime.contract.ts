@@ -163,20 +163,21 @@ export function httpLifetimeContract(name: string, create: () => HttpServer): vo
   test(`${name}: closing lets an open request end, and cuts what does not`, async () => {
     const release = Promise.withResolvers<void>()
     const reached = Promise.withResolvers<void>()
+    let inside = 0
     const server = await listen(async ({ target }) => {
+      if (++inside === 2) reached.resolve()
       if (target === '/never') return new Promise<HttpResponse>(() => {})
-      reached.resolve()
       await release.promise
       return plain('late')
     })
     const here = `http://127.0.0.1:${server.port}`
-    const never = fetch(`${here}/never`)
+    const cut = assert.rejects(fetch(`${here}/never`))
     const late = fetch(here)
     await reached.promise
     const closed = server.close({ graceMs: 300 })
     release.resolve()
     assert.equal(await (await late).text(), 'late')
-    await assert.rejects(never)
+    await cut
     await closed
   })
 
