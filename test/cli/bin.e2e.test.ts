@@ -46,13 +46,15 @@ test('the real process ends when the one that started it is killed, and in order
     const killed = await startHost(oldNode as string, dir)
     started.push(killed.child)
     killed.child.kill('SIGKILL')
-    await waitFor('its socket to go', WAIT_MS, () => (existsSync(join(dir, 'socket')) ? undefined : true))
+    // The real process holds the pipe of the log. At its end the log is complete, and the folder is free.
+    await once(killed.child, 'close', { signal: AbortSignal.timeout(WAIT_MS) })
+    assert.ok(!existsSync(join(dir, 'socket')))
     assert.match(killed.log(), /supervisor gone/)
 
     const told = await startHost(oldNode as string, dir)
     started.push(told.child)
     told.child.kill('SIGTERM')
-    const [code, signal] = (await once(told.child, 'exit')) as [number | null, string | null]
+    const [code, signal] = (await once(told.child, 'close')) as [number | null, string | null]
     assert.deepEqual([code, signal], [0, null])
     assert.match(told.log(), /"stopping".*SIGTERM/)
   } finally {

@@ -30,12 +30,17 @@ const sees = (page: Page, selector: string, text: RegExp): Promise<string> =>
     return text.test(seen) ? seen : undefined
   })
 
+/** Waits until an expression is true in the page. */
+const holds = (page: Page, expression: string): Promise<true> =>
+  waitFor(expression, SEEN_MS, async () => (await page.evaluate(expression)) === true || undefined)
+
 test('a page shows the way of each block, and what a kill and a reorganisation do', {
   ...needs('anvil', 'chromium'),
   timeout: 400_000,
-}, async () => {
+}, async (t) => {
   const ports = ['--port', String(await freePort()), '--dashboard-port', String(await freePort())]
   const dev = new DroverProcess('dev', '--replicas', '2', ...ports)
+  t.after(() => dev.stop())
   const { page: url, gateway: address } = (await dev.start()) as { page: string; gateway: string }
   const browser = await startBrowser()
   try {
@@ -43,8 +48,8 @@ test('a page shows the way of each block, and what a kill and a reorganisation d
     await sees(page, '#verdict h1', /^All is well$/)
     await sees(page, '#chosen', /^Block [\d,]+ · \d+ transactions? · .* · users had it after \d+ ms$/)
     await sees(page, '#load', /eth_call/)
-    const dots = await page.evaluate(`document.querySelectorAll('#columns .column .dot').length`)
-    assert.ok(Number(dots) >= 4, `${dots} dots: master, two replicas and gateway have a block`)
+    // Master, two replicas and gateway have a block.
+    await holds(page, `document.querySelectorAll('#columns .column .dot').length >= 4`)
 
     await page.evaluate(KEEP_TITLES)
     await page.evaluate(`document.querySelector('[data-kill=r2]').click()`)
@@ -64,12 +69,11 @@ test('a page shows the way of each block, and what a kill and a reorganisation d
 
     const gateway = listenerAt(address) as number
     process.kill(gateway, 'SIGSTOP')
-    await sees(page, '#verdict h1', /^The gateway is gone$/)
     const dimmed = `getComputedStyle(document.querySelector('#figures')).opacity`
-    assert.ok(Number(await page.evaluate(dimmed)) < 1)
+    const title = `document.querySelector('#verdict h1').textContent`
+    await holds(page, `${title} === 'The gateway is gone' && ${dimmed} < 1`)
     process.kill(gateway, 'SIGCONT')
-    await sees(page, '#verdict h1', /^All is well$/)
-    assert.equal(await page.evaluate(dimmed), '1')
+    await holds(page, `${title} === 'All is well' && ${dimmed} === '1'`)
 
     await dev.stop()
     await sees(page, '#verdict h1', /^This page has lost its server$/)
@@ -77,15 +81,15 @@ test('a page shows the way of each block, and what a kill and a reorganisation d
     assert.deepEqual(broken, [])
 
     let refused = 0
-    await using proxy = createServer((request, response) => {
+    const proxy = createServer((request, response) => {
       if (request.url === '/stream') refused++
       response.writeHead(502, { connection: 'close' }).end()
     })
+    t.after(() => proxy.close().closeAllConnections())
     proxy.listen(Number(new URL(url).port), '127.0.0.1')
     await waitFor('the page to try again after a 502', SEEN_MS, () => refused > 1 || undefined)
   } finally {
     await browser.close()
-    await dev.stop()
   }
 })
 

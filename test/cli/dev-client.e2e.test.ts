@@ -14,6 +14,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
+import { untilServing } from './serving.ts'
 
 const FOLLOWED_MS = 30_000
 const [ALICE, BOB, STRANGER, BROKE] = [
@@ -70,6 +71,7 @@ for (const begun of ['by itself', 'with a genesis file'])
     )
     try {
       const { gateway } = (await dev.start()) as { gateway: string }
+      await untilServing(gateway, 1)
       const followed = async (what: string, contract?: string): Promise<void> => {
         const { hash } = await anvil.block('latest')
         await waitFor(what, FOLLOWED_MS, async () => {
@@ -145,7 +147,10 @@ for (const whose of ['its own anvil', 'a running anvil'])
     )
     try {
       const { gateway } = (await dev.start()) as { gateway: string }
-      const client = running?.http ?? (/client +(http:\S+)/.exec(dev.log)?.[1] as string)
+      await untilServing(gateway, 1)
+      const client =
+        running?.http ??
+        (await waitFor('the address', FOLLOWED_MS, () => /client +(http:\S+) /.exec(dev.log)?.[1]))
       const send = (more: object): Promise<unknown> =>
         result(client, 'eth_sendTransaction', [{ from: ALICE, ...more }])
       const expect = async (answer: string, method: string, ...params: unknown[]): Promise<void> =>

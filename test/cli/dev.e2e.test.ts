@@ -49,7 +49,8 @@ test('a cluster with two masters survives the kill of one, restarts it, and leav
     await grows()
     children = childrenWith(pid)
   } finally {
-    await dev.stop()
+    // Not `stop`: it kills a supervisor that is slow to stop its children, one after another.
+    await dev.kill('SIGTERM')
   }
   assert.ok(children.length >= 6)
   const alive = children.filter((child) => {

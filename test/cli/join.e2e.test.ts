@@ -16,6 +16,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
+import { untilServing } from './serving.ts'
 
 const WAIT_MS = 60_000
 
@@ -39,6 +40,7 @@ test(
     )
     stack.defer(() => dev.stop())
     const { gateway } = (await dev.start()) as { gateway: string }
+    await untilServing(gateway, 1)
     const contact = await waitFor('the address', WAIT_MS, () => /^ {2}overlay +(\S+)/m.exec(dev.log)?.[1])
     const place = ['--id', 'new', '--data', dir, '--port', '0', '--link', `unix:${join(dir, 'link')}`]
     const replica = new DroverProcess('replica', '--join', contact, ...place)
@@ -70,6 +72,7 @@ test(
     assert.equal(await replica.kill('SIGTERM'), 0)
     await until('its leave', async () => (await atGateway()) === undefined)
     assert.deepEqual((await fetchStatus(gateway)).unlisted, ['new'])
+    await until('its leave at the contact', async () => (await inOverlay())?.health === 'left')
     await until('the trend', async () => (await look()).trending.methods[0]?.name === 'eth_getBalance')
     isAsking = false
     await Promise.all(users)

@@ -4,6 +4,7 @@ import test from 'node:test'
 import { freePort } from '#test/geth/node.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/needs.ts'
+import { untilServing } from './serving.ts'
 
 test('one picture of a cluster is printed, whichever member is asked', {
   ...needs('anvil'),
@@ -13,11 +14,12 @@ test('one picture of a cluster is printed, whichever member is asked', {
   const dev = new DroverProcess('dev', '--replicas', '2', ...ports)
   try {
     const { gateway, page } = (await dev.start()) as { readonly gateway: string; readonly page: string }
-    for (const source of [
-      ['--gateway', gateway],
-      ['--dashboard', page],
-    ]) {
-      const { code, output } = await DroverProcess.run('top', ...source)
+    await untilServing(gateway, 2)
+    const pictures = await Promise.all([
+      DroverProcess.run('top', '--gateway', gateway),
+      DroverProcess.run('top', '--dashboard', page),
+    ])
+    for (const { code, output } of pictures) {
       assert.equal(code, 0, output)
       assert.match(output, /^[●▲] .+\n {2}.*replica/)
       assert.match(output, /^ {2}block that users see {2}\d+ /m)

@@ -1,6 +1,6 @@
 /** The commands and a replica as processes, on a feed of synthetic blocks. They need no execution client. */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, renameSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
@@ -85,7 +85,7 @@ test('a schedule shows its newest snapshot and its failed rounds', async (t) => 
       (await metricAt(port, `drover_snapshots_rounds_total{outcome="${outcome}"}`)) > 0 ? true : undefined,
     )
   await round('done')
-  rmSync(path('r1/store'), { recursive: true })
+  renameSync(path('r1/store'), path('gone')) // in one step, because a round may open the store at any time
   await round('failed')
   assert.equal(await metricAt(port, 'drover_snapshots_newest_block'), 0)
   assert.ok(
