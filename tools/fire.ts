@@ -23,12 +23,13 @@ if (part === undefined || (part !== 'all' && !names.includes(part))) {
   process.exit(2)
 }
 
-const parts: Fire[] = []
-for (const name of part === 'all' ? names : [part])
-  parts.push(((await import(join(dir, `${name}.fire.ts`))) as { fire: Fire }).fire)
+const load = async (name: string): Promise<Fire> =>
+  ((await import(join(dir, `${name}.fire.ts`))) as { fire: Fire }).fire
 // Flags belong to single parts, so `all` has none.
-const known = { names: parts.length === 1 ? (parts[0] as Fire).flags : [], switches: ['quick'] } as const
+const known = { names: part === 'all' ? [] : (await load(part)).flags, switches: ['quick'] } as const
 const { switches, flags } = partFlags(`fire ${part}`, known, words)
+const parts: Fire[] = []
+for (const name of part === 'all' ? names : [part]) parts.push(await load(name))
 
 // Exit normally on a signal, so that started processes end too.
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))

@@ -13,13 +13,9 @@ import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
 import type { SeedRun } from '#sim/scenario/run-seed.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
-import { runWorlds, runWorldsApart } from './sim/run-worlds.ts'
-import { runOverlay } from './overlay/command.ts'
-import { runHere } from './sim/run-here.ts'
-import { runMany } from './sim/run-many.ts'
-import { runMutants } from './sim/run-mutants.ts'
 
 if (process.argv[2] === 'overlay') {
+  const { runOverlay } = await import('./overlay/command.ts')
   runOverlay(process.argv.slice(3))
   process.exit()
 }
@@ -54,6 +50,12 @@ const options: ScenarioOptions = {
 const from = wholeFlag(values, 'from', 1, 0)
 const jobs = wholeFlag(values, 'jobs', 1)
 const seeds = wholeFlag(values, 'seeds', 100)
+
+// These load all roles, which takes a second. A wrong flag is reported before that.
+const { runWorlds, runWorldsApart } = await import('./sim/run-worlds.ts')
+const { runHere } = await import('./sim/run-here.ts')
+const { runMany } = await import('./sim/run-many.ts')
+const { runMutants } = await import('./sim/run-mutants.ts')
 
 let isClean: boolean
 if (values.mutants)
