@@ -101,7 +101,8 @@ export class GethNode {
     for (const end = Date.now() + START_MS; ; ) {
       if (child.exitCode !== null || Date.now() > end)
         throw new Error(`geth did not start: ${this.logTail()}`)
-      if (await this.rpc('eth_chainId').catch(() => undefined)) return
+      // geth opens its ports one after the other, and the authenticated one last.
+      if (await this.engine('eth_chainId').catch(() => undefined)) return
       await sleep(50)
     }
   }

@@ -61,10 +61,10 @@ test('the clients of two masters become peers', {
       await second.stop()
       await second.start() // port 0 gives another port
       await connected()
-      // m1 removes the old address at its next check. That also ends a connection that the client has made since.
-      await waitFor('one peer', WAIT_MS, async () =>
-        ((await first.rpc('admin_peers')) as unknown[]).length === 1 ? true : undefined,
+      const given = ((await first.rpc('admin_peers')) as { network: { static: boolean } }[]).map(
+        ({ network }) => network.static,
       )
+      assert.equal(given.length, 1)
     })
   } finally {
     await Promise.all(masters.map((master) => master.stop().catch(() => {})))

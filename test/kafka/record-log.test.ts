@@ -37,13 +37,10 @@ suite('a feed on Kafka', needs('kafka'), () => {
   /** Reopens the feed until it works, as masters and replicas do. */
   const reopened = (topic: string): Promise<TrimmableLog> =>
     waitFor('the feed to be back', BACK_MS, () => open(topic, false))
-  /** A broker names a new topic before it has made the partition's files. Until then it refuses to read. */
-  const boundsOfNew = (log: TrimmableLog) => waitFor('the new partition', BACK_MS, () => log.bounds())
 
   recordLogContract('kafka', async () => {
     const topic = newTopic()
     const log = await open(topic)
-    await boundsOfNew(log)
     return { log, again: () => open(topic, false), end: () => log.close() }
   })
 
@@ -139,7 +136,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
       await made.close()
       return undefined
     })
-    assert.deepEqual(await boundsOfNew(again), { first: 0, next: 0 })
+    assert.deepEqual(await again.bounds(), { first: 0, next: 0 })
     await again.close()
   })
 

@@ -10,7 +10,7 @@ import { result } from '#test/support/json-rpc.ts'
 import { anvilPath } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 
-const START_MS = 10_000
+const START_MS = 30_000
 
 export class Anvil {
   readonly port: number

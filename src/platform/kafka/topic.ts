@@ -3,7 +3,7 @@
  * that corrects its settings.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Fault } from '#kernel/fault.ts'
+import { Fault, faultCode } from '#kernel/fault.ts'
 import type { KafkaClient, KafkaTopic } from './client.ts'
 import { kafkaLimits } from './limits.ts'
 
@@ -93,6 +93,7 @@ export async function openTopic(
     for (let looks = 0; found === undefined && looks < LOOKS_MAX; looks++) {
       await sleep(LOOK_EVERY_MS)
       found = await client.topic(topic)
+      if (found !== undefined && !(await isReadable(client, topic))) found = undefined
     }
   }
   if (found === undefined || found.leader < 0)
@@ -129,6 +130,17 @@ export async function openTopic(
       ? ' (or accept the loss of old records with --kafka-may-forget)'
       : ''
     return `the topic ${name} cannot hold a feed (${said.join('; ')}); correct it with: kafka-configs.sh --bootstrap-server ${where} --alter --entity-type topics --entity-name ${name} --add-config ${mended}${hint}`
+  }
+}
+
+/** A broker names a new topic before it has made the partition's files. Until then it refuses to read. */
+async function isReadable(client: KafkaClient, topic: string): Promise<boolean> {
+  try {
+    await client.offsets(topic)
+    return true
+  } catch (thrown) {
+    if (faultCode(thrown) === 'feed/lost') return false
+    throw thrown
   }
 }
 

@@ -26,6 +26,20 @@ test('a process ends with its exit code and complete output, even if a timer is 
   assert.equal(run('process.exitCode = 2; setInterval(() => {}, 1_000); endSoon()').status, 2)
 })
 
+test('a slow reader gets the whole output', () => {
+  const words = wordsOf(`process.stdout.write('x'.repeat(300_000)); setInterval(() => {}, 1_000); endSoon()`)
+  // The first byte shows that the process has started.
+  const reader = '"$0" "$@" | { dd bs=1 count=1 2>/dev/null; sleep 1; cat; }'
+  const { stdout } = spawnSync('sh', ['-c', reader, process.execPath, ...words], { timeout: 20_000 })
+  assert.equal(stdout.length, 300_000)
+})
+
+test('a process ends if its reader has left', () => {
+  const code = `process.stdout.on('error', () => {}).write('x'.repeat(300_000)); setInterval(() => {}, 1_000); endSoon()`
+  const words = ['-c', '"$0" "$@" | head -c 1', process.execPath, ...wordsOf(code)]
+  assert.equal(spawnSync('sh', words, { timeout: 20_000 }).status, 0)
+})
+
 test('an open IPC channel to a supervisor does not delay the end of a process', async () => {
   const code = `process.on('disconnect', () => {}); process.on('beforeExit', () => console.log('by itself')); endSoon()`
   const child = spawn(process.execPath, wordsOf(code), { stdio: ['ignore', 'pipe', 'inherit', 'ipc'] })

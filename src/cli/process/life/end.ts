@@ -10,10 +10,11 @@
  */
 const LINGER_MS = 200
 
-/** Ends this process with `process.exitCode`, as soon as no handle is open. */
+/** Ends this process with `process.exitCode`, as soon as its output is read and no handle is open. */
 export function endSoon(): void {
   process.channel?.unref() // the channel to a supervisor must not keep the process alive
-  setTimeout(() => process.exit(), LINGER_MS).unref()
+  // A pager may take any time. Logs go to stderr, so a stalled collector of logs does not keep a service alive.
+  setInterval(() => process.stdout.writableLength > 0 || process.exit(), LINGER_MS).unref()
 }
 
 /** Dies of the signal immediately, as if it had no handlers. */

@@ -2,8 +2,8 @@
  * Brings a client that lags to the feed's head through the Engine API, if its operator allows it (`--engine`). The master gives the client
  * proven blocks of the feed (`engine_newPayload`), and the client executes them. After some blocks the master moves the client's head
  * (`engine_forkchoiceUpdated`) and reads it back, because the client's answer alone is not enough. All blocks are on top of the client's own
- * head, so the client never moves back or to another branch. If a consensus client moves the head meanwhile, the help stops and starts again
- * later. After each attempt without progress the master waits longer.
+ * head. If a consensus client moves the head meanwhile, the help stops and starts again later. The Engine API has no conditional move, so a
+ * move between the master's check and its own move is undone until the next one. After each attempt without progress the master waits longer.
  */
 import { type BlockRef, describeBlock, sameBlock } from '#chain/block/block-ref.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'

@@ -72,9 +72,13 @@ async function look(
   const wanted = othersIn(clients, session.options.clientId, own)
   for (const [master, enode] of wanted) {
     const before = given.get(master)
-    if (before !== undefined && before.enode !== enode) await client.ask('admin_removePeer', [before.enode])
-    if (before?.enode !== enode) log.info('the client shall have a peer', { master, enode })
     const isThere = peers.has(keyOf(enode) as string)
+    if (before !== undefined && before.enode !== enode) {
+      // geth removes a peer by its key, so it would also end a connection that the moved client has made.
+      if (isThere && keyOf(before.enode) === keyOf(enode)) continue
+      await client.ask('admin_removePeer', [before.enode])
+    }
+    if (before?.enode !== enode) log.info('the client shall have a peer', { master, enode })
     const missed = isThere ? 0 : before?.enode === enode ? before.missed + 1 : 1
     given.set(master, { enode, missed })
     if (missed >= (dials(own, enode) ? 1 : MISSED_BEFORE_BOTH_DIAL)) {
