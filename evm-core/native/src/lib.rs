@@ -1,6 +1,7 @@
 //! The core's cryptography as a Node addon: the same precompiles, on libsecp256k1 and blst. It keeps no state, so all
 //! threads share it. It answers successes only. The core repeats what the addon declines, and words the failure.
 pub mod process;
+pub mod sockets;
 
 use napi::bindgen_prelude::Uint8ArraySlice;
 use napi_derive::napi;

@@ -9,6 +9,7 @@ import { keccak256 } from '#core/keccak.ts'
 import { ECRECOVER } from '#core/recover.ts'
 import { trimZeros } from '#kernel/bytes.ts'
 import type { Allocator } from '#platform/memory/allocator.ts'
+import type { ManySender } from '#platform/net/direct/short-writes.ts'
 import type { DescriptorTable } from '#platform/process/descriptors.ts'
 
 const CRATE = '../../../evm-core'
@@ -19,7 +20,7 @@ export function installCommittedCore(): void {
 }
 
 /** All precompiles, keccak-256, and some calls of the system. */
-export function loadAddon(): (NativeCode & Allocator & DescriptorTable) | undefined {
+export function loadAddon(): (NativeCode & Allocator & DescriptorTable & ManySender) | undefined {
   return optional(`${CRATE}/native/${process.platform}-${process.arch}.node`)
 }
 

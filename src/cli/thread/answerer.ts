@@ -3,7 +3,7 @@
  */
 import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
-import { installCommittedCore } from '#cli/process/core.ts'
+import { installCommittedCore, loadAddon } from '#cli/process/core.ts'
 import { configIn } from '#cli/process/genesis-path.ts'
 import { httpServerFor, type HttpSettings } from '#cli/process/http.ts'
 import { loggerFor, type LogSettings } from '#cli/process/logging.ts'
@@ -185,7 +185,11 @@ async function listen(serving: Serving, scope: Scope): Promise<Close> {
   const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
   const listener = await httpServerFor(options).listen(
     { host, port, bodyBytesMax, gate: serving.gate, onBroken: serving.onBroken, ...shared },
-    withSockets(serving.handle, serving.sockets, createWebSocketServer({ messageBytesMax: bodyBytesMax })),
+    withSockets(
+      serving.handle,
+      serving.sockets,
+      createWebSocketServer({ messageBytesMax: bodyBytesMax, sender: loadAddon() }),
+    ),
   )
   let closing: Promise<void> | undefined
   const close: Close = (grace) => (closing ??= listener.close(grace))

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Room } from '#kernel/client/room.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { fromUtf8, utf8 } from '#kernel/bytes.ts'
 import { createPrng } from '#kernel/prng.ts'
@@ -15,7 +14,7 @@ import type { AnswerBody } from '#events/answer-texts.ts'
 import { createChainEvents } from '#events/chain-events.ts'
 import { eventLimits } from '#events/limits.ts'
 import { createEventMetrics } from '#events/metrics.ts'
-import { SocketSession } from './socket-session.ts'
+import { sessionParts, SocketSession } from './socket-session.ts'
 import { createTestSocket, UPGRADE } from '#events/testing/test-socket.ts'
 
 const MAX = eventLimits.unreadEventsBytesMax.value
@@ -53,15 +52,11 @@ function rig({ answer = echo, clientRequestsMax = 10_000, extraData = '0x' } = {
   )
   const gate = createGate({ clientRequestsMax, bodyBytesMax: 1_000 }, { isShort: () => false, refused() {} })
   const parts = { answer, events, gate, clock, random: createPrng('ids'), log: silent, metrics }
+  const shared = sessionParts(parts)
   let ended = 0
   const open = () => {
     const socket = createTestSocket()
-    new SocketSession(
-      socket,
-      gate.messagesOf(UPGRADE),
-      { ...parts, collected: new Room(2 ** 27) },
-      () => ended++,
-    )
+    new SocketSession(socket, gate.messagesOf(UPGRADE), shared, () => ended++)
     return socket
   }
   let position = 1

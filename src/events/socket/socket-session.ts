@@ -5,11 +5,11 @@
  */
 import type { Burst } from '#chain/block/head-context.ts'
 import { type Parts, sizeOf } from '#kernel/bytes.ts'
-import type { Room } from '#kernel/client/room.ts'
+import { Room } from '#kernel/client/room.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
-import type { ServedWebSocket } from '#ports/net/web-socket.ts'
+import type { ServedWebSocket, WebSocketServer } from '#ports/net/web-socket.ts'
 import type { Random } from '#ports/random.ts'
 import { type Body, type Call, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
@@ -54,7 +54,21 @@ export interface SocketParts {
   readonly metrics: EventMetrics
 }
 
-type SessionParts = SocketParts & { readonly collected: Room }
+interface SessionParts extends SocketParts {
+  readonly collected: Room
+  readonly together: WebSocketServer['together']
+  /** Sessions that got notifications in this turn. */
+  readonly notified: SocketSession[]
+}
+
+/** Adds what all sessions of a server share. */
+export function sessionParts(
+  parts: SocketParts,
+  together: SessionParts['together'] = (run) => run(),
+): SessionParts {
+  return { ...parts, together, collected: new Room(eventLimits.socketCollectedBytesMax.value), notified: [] }
+}
+
 type Calls = Extract<Body, { kind: 'calls' }>
 /** An answer that the session produces itself. */
 type Own = SubscriptionAnswer | undefined
@@ -196,13 +210,19 @@ export class SocketSession {
     if (message.length === 0 || this.#isClosed) return
     this.#flush()
     this.#write([message])
+    this.#countUnread()
   }
 
   #write(messages: readonly Parts[]): void {
     const readBytes = this.#unreadBytes && Math.max(0, this.#unreadBytes - this.#socket.unreadBytes())
+    this.#notifiedBytes = Math.max(0, this.#notifiedBytes - readBytes)
     this.#socket.send(...messages)
+  }
+
+  /** After each write. */
+  #countUnread(): void {
     this.#unreadBytes = this.#socket.unreadBytes()
-    this.#notifiedBytes = Math.min(Math.max(0, this.#notifiedBytes - readBytes), this.#unreadBytes)
+    this.#notifiedBytes = Math.min(this.#notifiedBytes, this.#unreadBytes)
   }
 
   #notify(notification: Parts): void {
@@ -210,14 +230,31 @@ export class SocketSession {
     this.#notifiedBytes += sizeOf(notification)
     if (this.#unsent !== undefined) return void this.#unsent.push(notification)
     this.#unsent = [notification]
-    void Promise.resolve().then(() => this.#flush())
+    if (this.#parts.notified.push(this) === 1) void Promise.resolve().then(() => this.#flushAll())
+  }
+
+  #flushAll(): void {
+    const sessions = this.#parts.notified.splice(0).filter((session) => session.#unsent !== undefined)
+    this.#parts.together(() => {
+      for (const session of sessions) session.#writeUnsent()
+    })
+    for (const session of sessions) session.#closeIfSlow()
   }
 
   #flush(): void {
+    if (this.#unsent === undefined) return
+    this.#writeUnsent()
+    this.#closeIfSlow()
+  }
+
+  #writeUnsent(): void {
     const unsent = this.#unsent
-    if (unsent === undefined) return
     this.#unsent = undefined
-    this.#write(unsent)
+    if (unsent !== undefined) this.#write(unsent)
+  }
+
+  #closeIfSlow(): void {
+    this.#countUnread()
     if (this.#notifiedBytes > UNREAD_BYTES_MAX) this.#close('slow')
   }
 

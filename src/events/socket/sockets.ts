@@ -1,5 +1,4 @@
 /** WebSockets on the port of HTTP: a request to upgrade opens a session, any other one goes to the HTTP handler. */
-import { Room } from '#kernel/client/room.ts'
 import {
   type HttpHandler,
   type HttpRequest,
@@ -8,8 +7,7 @@ import {
   offersUpgrade,
 } from '#ports/net/http.ts'
 import type { ServedWebSocket, WebSocketServer } from '#ports/net/web-socket.ts'
-import { eventLimits } from '#events/limits.ts'
-import { type SocketParts, SocketSession } from './socket-session.ts'
+import { sessionParts, type SocketParts, SocketSession } from './socket-session.ts'
 
 /** Gives the socket and the parts that a session uses in place of these. */
 type SocketGuard = (
@@ -24,7 +22,7 @@ export function withSockets(
   guard: SocketGuard = (_request, ...own) => own,
 ): HttpHandler<HttpResponse | HttpUpgrade> {
   const { sockets } = parts.metrics
-  const shared = { ...parts, collected: new Room(eventLimits.socketCollectedBytesMax.value) }
+  const shared = sessionParts(parts, server.together)
   let open = 0
   return (request) => {
     if (request.target !== '/' || !offersUpgrade(request, 'websocket')) return http(request)

@@ -56,7 +56,7 @@ export class MessageOutbox {
     const out = this.#socket.writableLength > 0 ? Buffer.allocUnsafe(bytes) : this.#scratch
     let at = 0
     for (const part of queued) at = copy(part, out, at)
-    const taken = this.#direct.write(out, bytes)
+    const taken = this.#direct.write(out, 0, bytes)
     if (taken < bytes) this.#socket.write(out.subarray(taken, bytes))
   }
 

@@ -9,6 +9,7 @@ import { WebSocket, WebSocketServer as Framing } from 'ws'
 import type { Parts } from '#kernel/bytes.ts'
 import { createSweeper } from '#platform/clock/sweeper.ts'
 import { keepHeapSmall } from '#platform/memory/memory.ts'
+import { type ManySender, writeTogether } from '#platform/net/direct/short-writes.ts'
 import { type HttpResponse, offersUpgrade, type WholeBody } from '#ports/net/http.ts'
 import type { SocketOwner, UpgradedSocket } from '#ports/net/upgraded-socket.ts'
 import type { ServedWebSocket, WebSocketServer } from '#ports/net/web-socket.ts'
@@ -29,10 +30,12 @@ const PIECE_BYTES = 256
 
 export function createWebSocketServer(options: {
   readonly messageBytesMax: number
+  /** Without it, messages to many clients leave one by one. */
+  readonly sender?: ManySender | undefined
   /** Another limit than the named one, for tests. */
   readonly unfinishedBytesMax?: number
 }): WebSocketServer {
-  const { unfinishedBytesMax = webSocketLimits.unfinishedBytesMax.value } = options
+  const { sender, unfinishedBytesMax = webSocketLimits.unfinishedBytesMax.value } = options
   const framing = new Framing({
     noServer: true,
     clientTracking: false,
@@ -50,6 +53,7 @@ export function createWebSocketServer(options: {
     if (changeBytes > 0 && unfinishedBytes > unfinishedBytesMax) greediest(open)?.framed.terminate()
   }
   return {
+    together: (run) => (sender === undefined ? run() : writeTogether(sender, run)),
     accept(head, onConnection) {
       const key = head.headers['sec-websocket-key']
       if (!offersUpgrade(head, 'websocket') || head.headers['sec-websocket-version'] !== '13')

@@ -28,6 +28,11 @@ export interface WebSocketServer {
     head: HttpHead,
     onConnection: (connection: ServedWebSocket) => void,
   ): HttpUpgrade | HttpResponse<WholeBody>
+  /**
+   * Makes messages to many connections cheaper. `run` may only call their `send`. Until `together` returns,
+   * `unreadBytes` may lack these messages.
+   */
+  readonly together: (run: () => void) => void
 }
 
 /** The connection of a user. */

@@ -11,7 +11,7 @@ export const answeringLimits = {
   answerTimeMaxMs: {
     value: 3,
     unit: 'ms',
-    what: 'time of one call in an answer thread',
+    what: 'time of one call in an answer thread, without its longest step',
     over: 'it is run again in a compute thread, at the same block',
   },
   historySeeksMax: {

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Room } from '#kernel/client/room.ts'
 import '#test/support/core.ts'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { keccak256 } from '#core/keccak.ts'
@@ -15,7 +14,7 @@ import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { startGateway } from './gateway.ts'
 import { type StubMaster, startStubMaster } from './testing/stub-master.ts'
 import { resultText } from '#rpc/errors.ts'
-import { SocketSession } from '#events/socket/socket-session.ts'
+import { sessionParts, SocketSession } from '#events/socket/socket-session.ts'
 import { createTestSocket, UPGRADE } from '#events/testing/test-socket.ts'
 import { block, echoHead, headAt, SECRET, startStubReplica } from './testing/stub-replica.ts'
 
@@ -594,12 +593,7 @@ test('subscribers hear of each head that the cluster had, and never before it is
   const { clock, gateway, replicas, scope } = await rig({ replicas: 2 })
   const [base, b106, b107, other107] = [block(105), block(106), block(107), block(107, 1)]
   const socket = createTestSocket()
-  new SocketSession(
-    socket,
-    gateway.sockets.gate.messagesOf(UPGRADE),
-    { ...gateway.sockets, collected: new Room(2 ** 27) },
-    () => {},
-  )
+  new SocketSession(socket, gateway.sockets.gate.messagesOf(UPGRADE), sessionParts(gateway.sockets), () => {})
   const subscribe = { jsonrpc: '2.0', id: 1, method: 'eth_subscribe', params: ['newHeads'] }
   socket.say([subscribe, { jsonrpc: '2.0', id: 2, method: 'eth_blockNumber' }])
   await clock.advance(10)

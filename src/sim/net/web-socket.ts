@@ -22,6 +22,7 @@ export function createWebSocketClient(life: Life, network: Network): WebSocketCl
 /** For handlers of the simulated HTTP server. Each part that one end sends is a message. A close frame is none, so a client sees only the end. */
 export function createWebSocketServer(): WebSocketServer {
   return {
+    together: (run) => run(),
     accept(head, onConnection) {
       if (!offersUpgrade(head, 'websocket')) return { status: 426, headers: {}, body: '' }
       return {

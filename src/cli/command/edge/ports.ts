@@ -1,6 +1,7 @@
 /** Opens the ports of a gateway: the public one behind its guard, and the one for operators. */
 import type { Home } from '#cli/process/life/home.ts'
 import { certificateFrom } from '#cli/process/tls.ts'
+import { loadAddon } from '#cli/process/core.ts'
 import { withSockets } from '#events/socket/sockets.ts'
 import { messageOf } from '#kernel/fault.ts'
 import { urlOf } from '#kernel/shown-url.ts'
@@ -30,7 +31,7 @@ export async function openPorts(
 ): Promise<Record<string, string>> {
   const { bodyBytesMax, adminHost, adminPort } = values
   const { guard, accounts } = await guardFor(values, gateway, home)
-  const sockets = createWebSocketServer({ messageBytesMax: bodyBytesMax })
+  const sockets = createWebSocketServer({ messageBytesMax: bodyBytesMax, sender: loadAddon() })
   const rpc = withSockets(gateway.handle, gateway.sockets, sockets, (...opened) => guard.socket(...opened))
   const handle: typeof rpc = (request) =>
     request.target === '/status' && offersUpgrade(request, 'websocket')

@@ -65,6 +65,7 @@ export class HttpConnection implements TurnTaker {
     this.#outbox = new ResponseSender(socket, (changeBytes) => {
       host.onUnread(changeBytes)
       if (this.#outbox.unreadBytes === 0) this.#onTaken()
+      else if (changeBytes > 0 && this.#phase === 'upgraded') this.#limitTaking()
     })
     this.#writer = new AnswerWriter(this.#outbox, host)
     this.#deadline = new Deadline(host)
@@ -281,7 +282,6 @@ export class HttpConnection implements TurnTaker {
   #sendUpgraded(parts: Parts): boolean {
     if (this.#phase !== 'upgraded') return true
     this.#outbox.send(parts)
-    this.#limitTaking()
     return !this.#outbox.blocked
   }
 

@@ -7,18 +7,18 @@ import type { Socket } from 'node:net'
 import type { Parts } from '#kernel/bytes.ts'
 import { DirectWriter } from '#platform/net/direct/direct-write.ts'
 import { bufferOf, piecesOf } from '#platform/net/direct/pieces.ts'
+import { flushShortWrites, type ShortWriter, writeShort } from '#platform/net/direct/short-writes.ts'
 import type { HttpResponse, WholeBody } from '#ports/net/http.ts'
 
 /** Up to this size Node sends a text from the stack; a longer one is copied on the heap first. */
 const TEXT_BYTES_MAX = 16_384
 const PIECE_BYTES = 256 * 1024
 const EMPTY = Buffer.alloc(0)
-/** Shared by all sockets of a thread. It holds nothing between two writes. */
-let scratch = Buffer.allocUnsafeSlow(TEXT_BYTES_MAX)
 
-export class ResponseSender {
+export class ResponseSender implements ShortWriter {
   readonly #socket: Socket
-  readonly #direct: DirectWriter
+  /** For `writeShort` only, as are `isWaiting`, `queue` and `onQueued`. */
+  readonly direct: DirectWriter
   /** Called with each change of `unreadBytes`. */
   readonly #onUnread: (changeBytes: number) => void
   #text = ''
@@ -29,6 +29,7 @@ export class ResponseSender {
   /** Called once when the system has taken these answers whole. */
   #sent: (() => void)[] = []
   #flushPlanned = false
+  isWaiting = false
   #closed = false
   /** The system takes no more for now: wait for `drained`. */
   blocked = false
@@ -37,7 +38,7 @@ export class ResponseSender {
 
   constructor(socket: Socket, onUnread: (changeBytes: number) => void) {
     this.#socket = socket
-    this.#direct = new DirectWriter(socket)
+    this.direct = new DirectWriter(socket)
     this.#onUnread = onUnread
   }
 
@@ -64,7 +65,7 @@ export class ResponseSender {
     // Only now: the flush would call them together with those of earlier answers.
     if (taken !== undefined) this.#lent.push(taken)
     if (sent !== undefined) this.#sent.push(sent)
-    this.#rest = this.#direct.writeAll(piecesOf([Buffer.from(head, 'latin1'), ...parts]))
+    this.#rest = this.direct.writeAll(piecesOf([Buffer.from(head, 'latin1'), ...parts]))
     this.#socket.cork()
     this.#writeRest()
     this.#socket.uncork()
@@ -73,10 +74,15 @@ export class ResponseSender {
 
   /** Sends parts of a longer whole. @param taken called when the system has them: until then they must not change */
   send(parts: Parts, taken?: () => void): void {
+    if (this.isWaiting) flushShortWrites()
+    const isClear =
+      this.unreadBytes === 0 && !this.blocked && this.#text === '' && this.#socket.writableLength === 0
+    if (isClear && writeShort(parts, this)) {
+      if (taken === undefined) return
+      this.#lent.push(taken)
+      return this.#countUnread()
+    }
     if (taken !== undefined) this.#lent.push(taken)
-    const short = this.#writeShort(parts)
-    if (short === 'taken' && taken === undefined) return
-    if (short !== 'refused') return this.#countUnread()
     this.#socket.cork()
     this.#writeText()
     for (const piece of piecesOf(parts)) this.#keep(piece)
@@ -123,32 +129,19 @@ export class ResponseSender {
     this.#giveBack()
   }
 
-  /** Without garbage, for notifications to thousands of sockets. Refuses parts that are long or have to wait. */
-  #writeShort(parts: Parts): 'taken' | 'queued' | 'refused' {
-    if (this.unreadBytes > 0 || this.blocked || this.#text !== '' || this.#socket.writableLength > 0)
-      return 'refused'
-    let length = 0
-    for (const part of parts) {
-      const isText = typeof part === 'string'
-      if (length + part.length * (isText ? 3 : 1) > scratch.length) return 'refused'
-      if (!isText) scratch.set(part, length)
-      length += isText ? scratch.write(part, length) : part.length
-    }
-    const taken = this.#direct.write(scratch, length)
-    if (taken === length) return 'taken'
-    this.blocked = !this.#socket.write(scratch.subarray(taken, length))
-    if (this.#socket.writableLength === 0) return 'queued'
-    // The system has not taken all, so the socket keeps this memory.
-    scratch = Buffer.allocUnsafeSlow(TEXT_BYTES_MAX)
-    this.#socket.write(EMPTY, this.#written)
-    return 'queued'
+  queue(rest: Buffer): void {
+    if (!this.#closed) this.blocked = !this.#socket.write(rest, this.#written)
+  }
+
+  onQueued(): void {
+    this.#written()
   }
 
   #writeText(): void {
     const text = this.#text
     this.#text = ''
     if (this.#closed || text === '') return
-    const rest = text.slice(this.#direct.write(text))
+    const rest = text.slice(this.direct.write(text))
     if (rest !== '' && !this.#socket.write(rest, 'latin1', this.#written)) this.blocked = true
   }
 

@@ -15,13 +15,13 @@ export class DirectWriter {
     this.#fd = 'encrypted' in socket ? -1 : ((socket as { _handle?: { fd?: number } })._handle?.fd ?? -1)
   }
 
-  /** Never blocks. @param data a text has one byte a character @returns the number of bytes that the system took */
-  write(data: Uint8Array | string, length = data.length): number {
+  /** Never blocks. @param data a text has one byte a character, and is written whole @returns the number of bytes that the system took */
+  write(data: Uint8Array | string, from = 0, to = data.length): number {
     if (!this.#isFree()) return 0
     try {
       return typeof data === 'string'
         ? writeSync(this.#fd, data, null, 'latin1')
-        : writeSync(this.#fd, data, 0, length)
+        : writeSync(this.#fd, data, from, to - from)
     } catch {
       return 0 // buffer full or reset: the stream will hit the same condition
     }
@@ -42,6 +42,11 @@ export class DirectWriter {
       taken -= piece.length
     }
     return rest
+  }
+
+  /** For a write in this turn. -1 if the bytes must go through the stream. */
+  freeDescriptor(): number {
+    return this.#isFree() ? this.#fd : -1
   }
 
   /** The descriptor of a destroyed socket may belong to another one already. */

@@ -29,6 +29,7 @@ import { BOARD_BYTES, createBoard } from '#state/progress/board.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 
 const ROW_MS = 0.05
+const PAUSE_MS = 10
 /** A call gets its time, plus the current loop iteration: one block, one proof or one piece of the index. */
 const HELD_MS_MAX = answeringLimits.answerTimeMaxMs.value + 4
 const BLOCKS = 100
@@ -82,9 +83,13 @@ const LARGE_BLOCK = { eth_getBlockReceipts: [[old]], debug_getRawReceipts: [[old
 /** A store whose rows take time to read, and the time. */
 function slowStore() {
   let nowMs = 0
+  let row = 0
+  let pausedRows: readonly number[] = []
+  /** The thread is preempted at these rows, counted from now. */
+  const pauseAtRows = (...rows: number[]) => void (pausedRows = rows.map((one) => row + one))
   const slow = <A extends unknown[], T>(read: (...args: A) => T): ((...args: A) => T) => {
     return (...args) => {
-      nowMs += ROW_MS
+      nowMs += pausedRows.includes(++row) ? PAUSE_MS : ROW_MS
       return read(...args)
     }
   }
@@ -123,10 +128,15 @@ function slowStore() {
     if (i === INDEXED) store.commit((writer) => void writer.index(1e9))
     world = next
   }
-  return { store, config: builder.genesis.config, clock: { ...createVirtualClock(), nowMs: () => nowMs } }
+  return {
+    store,
+    pauseAtRows,
+    config: builder.genesis.config,
+    clock: { ...createVirtualClock(), nowMs: () => nowMs },
+  }
 }
 
-const { store, config, clock } = slowStore()
+const { store, pauseAtRows, config, clock } = slowStore()
 
 /** How long a call holds its answer thread before it goes aside; undefined if it stays. */
 async function heldMsOf(
@@ -163,6 +173,14 @@ for (const [method, cases] of Object.entries({ ...HEAVY, ...LARGE_BLOCK }))
       assert.ok(heldMs <= HELD_MS_MAX, `it held its thread for ${heldMs} ms`)
     }
   })
+
+test('a light call stays in its thread after one pause of that thread, but not after two', async () => {
+  const light = [{ [who]: slots.slice(0, 10) }, old]
+  pauseAtRows(5)
+  assert.equal(await heldMsOf('eth_getStorageValues', light), undefined)
+  pauseAtRows(5, 9)
+  assert.notEqual(await heldMsOf('eth_getStorageValues', light), undefined)
+})
 
 test('the read of one key goes aside if it may search a long history', async () => {
   const seeksAt = (): number => answeringLimits.historySeeksMax.value + 1

@@ -35,6 +35,7 @@ async function rig(terms: KeyTerms) {
   )
   const socket = createTestSocket()
   const server: WebSocketServer = {
+    together: (run) => run(),
     accept(_, opened) {
       opened(socket)
       return { status: 101, headers: {}, body: '' }

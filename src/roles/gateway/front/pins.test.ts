@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Room } from '#kernel/client/room.ts'
 import '#test/support/core.ts'
-import { SocketSession } from '#events/socket/socket-session.ts'
+import { sessionParts, SocketSession } from '#events/socket/socket-session.ts'
 import { createTestSocket, UPGRADE } from '#events/testing/test-socket.ts'
 import { utf8 } from '#kernel/bytes.ts'
 import { createPrng } from '#kernel/prng.ts'
@@ -62,7 +61,7 @@ async function rig() {
     new SocketSession(
       socket,
       gateway.sockets.gate.messagesOf(UPGRADE),
-      { ...gateway.sockets, collected: new Room(2 ** 27) },
+      sessionParts(gateway.sockets),
       () => {},
     )
     for (const id of [1, 2]) socket.say({ jsonrpc: '2.0', id, method: 'eth_getBalance', params: [id] })
