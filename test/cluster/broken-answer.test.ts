@@ -110,7 +110,7 @@ test('a replica ends the connection of an answer whose next page fails, and coun
       applier: { post: () => {}, onMessage: (take) => take({ kind: 'opened' }) },
       transport: createMemoryTransport(clock),
       // Every call is too long for the answer thread.
-      clock: { ...clock, nowMs: () => clock.nowMs() + 4 * ++looks },
+      clock: { ...clock, nowMs: () => clock.nowMs() + 100 * ++looks },
       renderMetrics: () => meter.render(),
       compute: failingAfterOnePage(),
     },

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
+import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
 import type { NativeCode } from '#core/core.ts'
@@ -21,6 +21,8 @@ const dir = join(SHARED, 'conformance', 'precompiles')
 const NOBODY = new Uint8Array(20)
 const NATIVE =
   process.platform === 'linux' && process.arch === 'x64' ? {} : { skip: 'the addon is for linux-x64' }
+const threads = (): number => ('skip' in NATIVE ? 0 : readdirSync('/proc/self/task').length)
+const THREADS_AT_START = threads()
 
 test(
   'every precompile matches the outputs and gas of the public vectors, and fails with geth’s messages',
@@ -62,9 +64,14 @@ test('the addon answers each precompile, and secp256k1 answers ecrecover', {
   }
 })
 
-test('the addon cannot start threads, which would take the cores of light calls', () => {
-  const addon = readFileSync(new URL('../../evm-core/native/linux-x64.node', import.meta.url))
-  assert.ok(!addon.includes('pthread_create'))
+// A pool stays once it is started, so this sees the pools of the tests above too.
+test('no precompile starts a pool of threads, which would take the cores of light calls', {
+  ...needs('shared'),
+  ...NATIVE,
+}, () => {
+  for (const file of ['blsG1MultiExp.json', 'blsG2MultiExp.json', 'pointEvaluation.json'])
+    for (const one of readCases(dir, file).slice(0, 5)) callPrecompile(one)
+  assert.equal(threads(), THREADS_AT_START)
 })
 
 /** Spoils the way's answer, and looks whether the call's output changes. */

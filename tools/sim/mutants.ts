@@ -648,6 +648,22 @@ export const mutants: readonly Mutant[] = [
     scenario: 'reorgs',
   },
   {
+    name: 'subscribers hear of each head twice',
+    file: 'src/protocol/subscriptions/subscriptions.ts',
+    find: 'for (const block of heads)',
+    replace: 'for (const block of [...heads, ...heads.slice(-1)])',
+    caughtBy: ['P5'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'subscribers miss the head that a reorganisation brings',
+    file: 'src/protocol/subscriptions/subscriptions.ts',
+    find: 'for (const block of heads)',
+    replace: 'for (const block of moved.change.removed.length > 0 ? [] : heads)',
+    caughtBy: ['P5'],
+    scenario: 'reorgs',
+  },
+  {
     name: 'subscribers are not told that logs are gone',
     file: 'src/protocol/subscriptions/served-move.ts',
     find: 'removed.toReversed()',

@@ -85,7 +85,8 @@ export async function openTopic(
   },
 ): Promise<KafkaTopic> {
   let found = await client.topic(topic)
-  if (found === undefined && mayCreate) {
+  const isNew = found === undefined
+  if (isNew && mayCreate) {
     const brokers = Math.max(await client.brokers(), brokersNamed)
     const replicas = brokers >= REPLICAS_WANTED ? REPLICAS_WANTED : 1
     await client.create(topic, replicas, wantedOf(rulesFor(replicas, false)))
@@ -93,7 +94,6 @@ export async function openTopic(
     for (let looks = 0; found === undefined && looks < LOOKS_MAX; looks++) {
       await sleep(LOOK_EVERY_MS)
       found = await client.topic(topic)
-      if (found !== undefined && !(await isReadable(client, topic))) found = undefined
     }
   }
   if (found === undefined || found.leader < 0)
@@ -106,6 +106,7 @@ export async function openTopic(
     )
   const wrong = await whatIsWrong(client, topic, found)
   if (wrong !== undefined) throw new Fault('feed/topic-settings', wrong, { topic })
+  if (isNew) await untilReadable(client, topic)
   if (warn !== undefined && found.replicas < REPLICAS_WANTED) {
     const brokers = await client.brokers()
     if (brokers >= REPLICAS_WANTED) warn(fewCopies(topic, found.replicas, brokers))
@@ -134,14 +135,13 @@ export async function openTopic(
 }
 
 /** A broker names a new topic before it has made the partition's files. Until then it refuses to read. */
-async function isReadable(client: KafkaClient, topic: string): Promise<boolean> {
-  try {
-    await client.offsets(topic)
-    return true
-  } catch (thrown) {
-    if (faultCode(thrown) === 'feed/lost') return false
-    throw thrown
-  }
+async function untilReadable(client: KafkaClient, topic: string): Promise<void> {
+  for (const endMs = performance.now() + LOOKS_MAX * LOOK_EVERY_MS; ; await sleep(LOOK_EVERY_MS))
+    try {
+      return void (await client.offsets(topic))
+    } catch (thrown) {
+      if (faultCode(thrown) !== 'feed/lost' || performance.now() > endMs) throw thrown
+    }
 }
 
 function rulesFor(replicas: number, mayForget: boolean): readonly Rule[] {

@@ -11,8 +11,14 @@ export const answeringLimits = {
   answerTimeMaxMs: {
     value: 3,
     unit: 'ms',
-    what: 'time of one call in an answer thread, without its longest step',
+    what: 'time of one call in an answer thread',
     over: 'it is run again in a compute thread, at the same block',
+  },
+  pauseTimeMaxMs: {
+    value: 20,
+    unit: 'ms',
+    what: 'one pause of that call, which may be a preemption and does not count',
+    over: 'the rest of the pause counts',
   },
   historySeeksMax: {
     value: 512, // `finalized` of a 200 ms chain needs about 400

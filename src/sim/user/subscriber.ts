@@ -1,6 +1,7 @@
 /**
- * A subscriber of the gateway gets the logs of each block that joins or leaves the served chain, without a gap or
- * a repeat (P5), and never before the block is served (P3). It follows one life of the gateway after the other.
+ * A subscriber of the gateway gets each served head, and the logs of each block that joins or leaves the served chain.
+ * They come without a gap or a repeat (P5), and never before the block is served (P3). The subscriber follows one life
+ * of the gateway after the other.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { fromUtf8 } from '#kernel/bytes.ts'
@@ -18,29 +19,37 @@ interface Log {
 
 export function createSubscribedChecker({ world, consensus, cluster }: CheckerParts): Checker {
   let followed: Subscriber | undefined
+  let subscribers = 0
   const attach = (): void => {
     const gateway = cluster.runningGateway()
     const head = headOf(gateway)
-    if (gateway === undefined || head === undefined || followed?.gateway === gateway) return
+    if (gateway === undefined || head === undefined) return
+    if (followed?.gateway === gateway) return followed.served(head)
     const subscriber = new Subscriber(gateway, head)
     followed = subscriber
-    gateway.sockets.events.open(
-      'logs',
-      { kind: 'logs', addresses: [], topics: [] },
-      {
-        tell(result) {
-          const log = JSON.parse(fromUtf8(result)) as Log
-          const block = consensus.block(log.blockHash) as BuiltBlock
-          if (!log.removed && isAbove(block, headOf(gateway)))
-            world.violate('P3', `a subscriber heard of ${describe(block)} before it was served`)
-          const wrong = subscriber.take(block, log)
-          if (wrong !== undefined) world.violate('P5', wrong)
-        },
-        lost() {
-          if (followed === subscriber) followed = undefined
-        },
-      },
-    )
+    const { events } = gateway.sockets
+    const id = `subscriber ${++subscribers}`
+    const lost = (): void => {
+      if (followed === subscriber) followed = undefined
+      events.close(`${id}, logs`)
+      events.close(`${id}, heads`)
+    }
+    const judge = (block: BuiltBlock | undefined, wrong: string | undefined): void => {
+      if (block !== undefined && isAbove(block, headOf(gateway)))
+        world.violate('P3', `a subscriber heard of ${describe(block)} before it was served`)
+      if (wrong !== undefined) world.violate('P5', wrong)
+    }
+    const tellLog = (result: Uint8Array): void => {
+      const log = JSON.parse(fromUtf8(result)) as Log
+      const block = consensus.block(log.blockHash) as BuiltBlock
+      judge(log.removed ? undefined : block, subscriber.take(block, log))
+    }
+    const tellHead = (result: Uint8Array): void => {
+      const block = consensus.block((JSON.parse(fromUtf8(result)) as { hash: BlockHash }).hash) as BuiltBlock
+      judge(block, subscriber.takeHead(block))
+    }
+    events.open(`${id}, logs`, { kind: 'logs', addresses: [], topics: [] }, { tell: tellLog, lost })
+    events.open(`${id}, heads`, { kind: 'headers' }, { tell: tellHead, lost })
   }
   const missing = (): string | undefined => {
     const head = headOf(followed?.gateway)
@@ -67,10 +76,29 @@ class Subscriber {
   /** Blocks that it was told of, and whether they are on the chain. */
   readonly #told = new Map<BuiltBlock, boolean>()
   #nextIndex = 0
+  #lastHead: BuiltBlock
+  readonly #toldHeads = new Set<BuiltBlock>()
+  /** Heads that the gateway was seen to serve, and that were not told yet. */
+  readonly #dueHeads = new Set<BuiltBlock>()
 
   constructor(gateway: Gateway, from: BuiltBlock) {
     this.gateway = gateway
-    this.#from = from
+    this.#from = this.#lastHead = from
+    this.#toldHeads.add(from)
+  }
+
+  served(head: BuiltBlock): void {
+    if (!this.#toldHeads.has(head)) this.#dueHeads.add(head)
+  }
+
+  /** @returns what is wrong with this event */
+  takeHead(head: BuiltBlock): string | undefined {
+    const last = this.#lastHead
+    this.#lastHead = head
+    this.#toldHeads.add(head)
+    this.#dueHeads.delete(head)
+    // An ancestor may follow: the served head steps down if the chain returns to it from another branch.
+    return head === last ? `a subscriber heard twice of the head ${describe(head)}` : undefined
   }
 
   /** @returns what is wrong with this event */
@@ -86,6 +114,8 @@ class Subscriber {
 
   /** The first block whose events are missing at this head. */
   missing(head: BuiltBlock): string | undefined {
+    const [due = head === this.#lastHead ? undefined : head] = this.#dueHeads
+    if (due !== undefined) return `a subscriber never heard of the head ${describe(due)}`
     for (let block: BuiltBlock | undefined = head; block !== undefined; block = block.parent) {
       if (logCount(block) > 0 && !this.#has(block)) return `a subscriber never heard of ${describe(block)}`
       if (isOn(this.#from, block)) break

@@ -5,8 +5,8 @@
  */
 
 /**
- * An open socket or timer delays the end by at most this time. By then no compilation is running, so
- * process.exit() is safe.
+ * Once the output is read, an open socket or timer delays the end by at most this time. By then no
+ * compilation is running, so process.exit() is safe.
  */
 const LINGER_MS = 200
 

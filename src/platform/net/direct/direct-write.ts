@@ -44,6 +44,10 @@ export class DirectWriter {
     return rest
   }
 
+  get hasDescriptor(): boolean {
+    return this.#fd >= 0
+  }
+
   /** For a write in this turn. -1 if the bytes must go through the stream. */
   freeDescriptor(): number {
     return this.#isFree() ? this.#fd : -1

@@ -10,8 +10,8 @@ import type { DirectWriter } from './direct-write.ts'
 const WRITE_BYTES_MAX = 16_384
 const JOINED_BYTES_MAX = 1024 * 1024
 const THREADS_MAX = Math.min(4, availableParallelism())
-/** Fewer writes are not worth the start of a thread. */
-const WRITES_PER_THREAD_MIN = 32
+/** The caller waits for each thread, and a busy machine may take milliseconds to start one. */
+const WRITES_PER_THREAD_MIN = 100
 
 /** Part of the native addon (`evm-core/native/src/sockets.rs`). */
 export interface ManySender {
@@ -34,7 +34,7 @@ let usedBytes = 0
 /** Defined while writes are collected. */
 let sender: ManySender | undefined
 
-/** Short writes that `run` causes leave when it returns, at the latest. It must not write in another way, or end a socket. */
+/** Short writes that `run` causes leave when it returns, at the latest. It must not end a socket. */
 export function writeTogether(through: ManySender, run: () => void): void {
   sender = through
   try {
@@ -55,7 +55,7 @@ export function writeShort(parts: Parts, writer: ShortWriter): boolean {
     if (!isText) joined.set(part, to)
     to += isText ? joined.write(part, to) : part.length
   }
-  if (sender === undefined) {
+  if (sender === undefined || !writer.direct.hasDescriptor) {
     if (queueRest(writer, from + writer.direct.write(joined, from, to), to)) writer.onQueued()
     return true
   }

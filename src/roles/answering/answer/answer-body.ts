@@ -55,6 +55,7 @@ const RESPONSE_LENGTH_MAX = answeringLimits.responseCharactersMax.value
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
 const HEAVY_WAIT_MS_MAX = answeringLimits.heavyWaitMaxMs.value
 const OWN_MS_MAX = answeringLimits.answerTimeMaxMs.value
+const PAUSE_MS_MAX = answeringLimits.pauseTimeMaxMs.value
 const TOO_MANY = 'too many heavy calls wait, try again'
 const FAILED: RpcError = { code: CODE.internal, message: 'internal error' }
 
@@ -187,7 +188,7 @@ export class Run implements AnswerContext {
     if (nowMs > this.#callEndsMs) throw new TimeOver()
     // The longest step does not count: the thread may have been preempted. Otherwise light calls would run twice,
     // just when the processors are busy.
-    this.#longestStepMs = Math.max(this.#longestStepMs, nowMs - this.#pacedMs)
+    this.#longestStepMs = Math.max(this.#longestStepMs, Math.min(nowMs - this.#pacedMs, PAUSE_MS_MAX))
     this.#pacedMs = nowMs
     if (nowMs - this.#longestStepMs > this.#callLeavesMs) throw new TooHeavy()
   }

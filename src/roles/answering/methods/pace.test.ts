@@ -30,7 +30,7 @@ import { answeringLimits } from '#roles/answering/limits.ts'
 
 const ROW_MS = 0.05
 const PAUSE_MS = 10
-/** A call gets its time, plus the current loop iteration: one block, one proof or one piece of the index. */
+/** A call gets its time, plus its longest loop iteration and the current one: a block, one proof or one piece of the index. */
 const HELD_MS_MAX = answeringLimits.answerTimeMaxMs.value + 4
 const BLOCKS = 100
 const INDEXED = 50
