@@ -109,7 +109,8 @@ export const DEVIATIONS = {
   'number-form': ({ request: { method, params }, geth, ours }) =>
     (method === 'eth_feeHistory' && Array.isArray(params) && params[0] instanceof Raw) ||
     (method === 'eth_sendRawTransactionSync' && Array.isArray(params) && params[1] instanceof Raw) ||
-    (ours.error === undefined &&
+    // Drover takes the limit, and may then find that the transaction or the block is unknown.
+    ((ours.error === undefined || / not found$/.test(ours.error.message ?? '')) &&
       /cannot unmarshal number \d+e\d+ into .*TraceConfig/.test(geth.error?.message ?? '')) ||
     /cannot unmarshal number \d\S*e\S+ into/.test(ours.error?.message ?? ''),
   /** If a key is repeated, Drover only reads the last value. geth also checks the earlier ones. */
