@@ -22,6 +22,7 @@ import {
   readCodes,
   type RecordedBlock,
 } from '#tools/conformance/recorded-block.ts'
+import { wholeFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 
 /** The file of public vectors, and the vector. */
@@ -33,6 +34,8 @@ const PRECOMPILES = [
   ['pointEvaluation', 'pointEvaluation1'],
 ] as const
 const CALLS = 50
+/** V8 optimises a function after thousands of calls. A node makes them in its first seconds, but one small block does not. */
+const WARM_MS = 15_000
 
 /** Sends an order to geth-blocks/main.go. Gives the microseconds of CPU that it took. */
 type Geth = (order: object) => Promise<number>
@@ -46,7 +49,7 @@ interface Row extends BenchRow {
 export const bench: Bench = {
   name: 'blocks',
   summary: 'CPU of real mainnet blocks and of dear precompiles, beside geth’s state processor (needs Go)',
-  flags: ['dir', 'only'],
+  flags: ['dir', 'only', 'warm-ms'],
   async run({ quick, flags, say }) {
     const { dir = join(SHARED, 'conformance', 'mainnet-blocks'), only = '' } = flags
     const rounds = quick ? 3 : 7
@@ -57,8 +60,8 @@ export const bench: Bench = {
       .filter((file) => file.includes(only))
       .map((file) => readBlock(join(dir, file), codes))
       .filter(({ file }) => file.chain === undefined)
-    // These first runs also let V8 optimise the core.
     const loads = blocks.map((recorded) => forGeth(recorded, codes))
+    warmUp(blocks, wholeFlag(flags, 'warm-ms', quick ? 0 : WARM_MS, 0))
     const rows: Row[] = []
     for (const [i, recorded] of blocks.entries()) {
       await peer.ask({ load: loads[i] })
@@ -72,6 +75,15 @@ export const bench: Bench = {
       more: { ratio: all.ratio, worst: Math.max(...rows.map(({ ratio }) => ratio)) },
     }
   },
+}
+
+/** Each block gets the same time, in several passes. */
+function warmUp(blocks: readonly RecordedBlock[], durationMs: number): void {
+  const passes = 3
+  for (let pass = 0; pass < passes; pass++)
+    for (const recorded of blocks)
+      for (const endMs = performance.now() + durationMs / passes / blocks.length; performance.now() < endMs; )
+        execute(recorded, recorded.state)
 }
 
 function startGeth(): { ask: Geth } & Disposable {
