@@ -7,10 +7,10 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
-import type { GatewayStatus } from '#roles/gateway/status/status.ts'
 import type { Cluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { answer } from '#test/support/json-rpc.ts'
+import { untilLinked } from '#test/support/linked.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { type Record as RecordMessage, RecordSchema } from '#wire/gen/drover/feed/v1/feed_pb.js'
 import { fromBinary } from '#wire/protobuf.ts'
@@ -83,13 +83,13 @@ test('a cluster is upgraded one process after the other', {
       client.isGatewayAway = one === gateway.process
       await one.stop()
       await one.from(release).start()
-      await waitFor('every member at the gateway', WAIT_MS, () => allServe(cluster))
+      await untilLinked(gateway.url, WAIT_MS)
       client.isGatewayAway = false
       await grows(gateway.url, 1)
     }
   }
   try {
-    await waitFor('every member at the gateway', WAIT_MS, () => allServe(cluster))
+    await untilLinked(gateway.url, WAIT_MS)
     client.isGatewayAway = false
     const next = makeLaterRelease(join(rig.dir, 'next'), 1)
     const afterNext = makeLaterRelease(join(rig.dir, 'after-next'), 2)
@@ -118,7 +118,7 @@ test('a cluster is upgraded one process after the other', {
       assert.notEqual(await master.ended(), 0)
       await master.logged(/run "drover feed raise" of the release before this one/)
       await master.from(next).start()
-      await waitFor('every member at the gateway', WAIT_MS, () => allServe(cluster))
+      await untilLinked(gateway.url, WAIT_MS)
     })
     await t.test('masters write the old schema until an operator raises it', async () => {
       const before = await recordsOf(cluster, 0)
@@ -144,14 +144,6 @@ test('a cluster is upgraded one process after the other', {
     await rig.close()
   }
 })
-
-/** True if the gateway would send requests to every replica and every master. */
-async function allServe({ gateway }: Cluster): Promise<true | undefined> {
-  const status = (await (await fetch(new URL('/status', gateway.url))).json()) as GatewayStatus
-  const isWhole =
-    status.replicas.every(({ routable }) => routable) && status.masters.every((one) => one.client === 'there')
-  return isWhole ? true : undefined
-}
 
 /** Decoded without a check of the schema, because this release does not read the later ones. */
 function recordsOf(cluster: Cluster, from: number): Promise<RecordMessage[]> {

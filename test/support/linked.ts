@@ -5,8 +5,8 @@ import { waitFor } from './wait.ts'
 const WAIT_MS = 60_000
 
 /** Waits until the gateway at `url` can ask each of its replicas, and the client of each of its masters. */
-export async function untilLinked(url: string): Promise<void> {
-  await waitFor(`every member at ${url}`, WAIT_MS, async () => {
+export async function untilLinked(url: string, withinMs = WAIT_MS): Promise<void> {
+  await waitFor(`every member at ${url}`, withinMs, async () => {
     const { replicas, masters } = (await (await fetch(new URL('/status', url))).json()) as GatewayStatus
     const hasClients = masters.every(({ client }) => client === 'there')
     return (hasClients && replicas.every(({ routable }) => routable)) || undefined

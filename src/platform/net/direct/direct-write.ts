@@ -15,7 +15,11 @@ export class DirectWriter {
     this.#fd = 'encrypted' in socket ? -1 : ((socket as { _handle?: { fd?: number } })._handle?.fd ?? -1)
   }
 
-  /** Never blocks. @param data a text has one byte a character, and is written whole @returns the number of bytes that the system took */
+  /**
+   * Never blocks.
+   * @param data a text has one byte a character. `from` and `to` apply to bytes only.
+   * @returns the number of bytes that the system took
+   */
   write(data: Uint8Array | string, from = 0, to = data.length): number {
     if (!this.#isFree()) return 0
     try {

@@ -85,11 +85,12 @@ function slowStore() {
   let nowMs = 0
   let row = 0
   let pausedRows: readonly number[] = []
-  /** The thread is preempted at these rows, counted from now. */
+  /** The thread is preempted at these rows, counted from now. Repeating a row lengthens its pause. */
   const pauseAtRows = (...rows: number[]) => void (pausedRows = rows.map((one) => row + one))
   const slow = <A extends unknown[], T>(read: (...args: A) => T): ((...args: A) => T) => {
     return (...args) => {
-      nowMs += pausedRows.includes(++row) ? PAUSE_MS : ROW_MS
+      row++
+      nowMs += PAUSE_MS * pausedRows.filter((paused) => paused === row).length || ROW_MS
       return read(...args)
     }
   }
@@ -180,6 +181,12 @@ test('a light call stays in its thread after one pause of that thread, but not a
   assert.equal(await heldMsOf('eth_getStorageValues', light), undefined)
   pauseAtRows(5, 9)
   assert.notEqual(await heldMsOf('eth_getStorageValues', light), undefined)
+})
+
+test('a light call goes aside after one pause that is longer than the limit', async () => {
+  const pauses = Math.ceil(answeringLimits.pauseTimeMaxMs.value / PAUSE_MS) + 1
+  pauseAtRows(...Array<number>(pauses).fill(5))
+  assert.notEqual(await heldMsOf('eth_getStorageValues', [{ [who]: slots.slice(0, 10) }, old]), undefined)
 })
 
 test('the read of one key goes aside if it may search a long history', async () => {
