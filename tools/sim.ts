@@ -6,10 +6,12 @@
  *   --scenario control     the control store instead of the cluster (docs/control.md)
  *   --scenario flip        the read grants of several gateways alone (docs/gateways.md)
  *   --seed S               runs one seed and prints its full trace
+ *   --notable              runs the seeds that once found a bug (src/sim/notable-seeds.json)
  *   --mutants [--only T]   applies one deliberate bug after another, and fails if no seed detects it; --skip N skips the first N
  *   overlay …              runs worlds of thousands of overlay nodes instead (overlay/command.ts)
  */
 import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
+import notable from '#sim/notable-seeds.json' with { type: 'json' }
 import { defaultOptions, type ScenarioOptions } from '#sim/scenario/options.ts'
 import type { SeedRun } from '#sim/scenario/run-seed.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
@@ -26,6 +28,7 @@ const values = readFlags('sim', {
   seed: { type: 'string' },
   jobs: { type: 'string', default: '1' },
   'until-failure': { type: 'boolean', default: false },
+  notable: { type: 'boolean', default: false },
   mutants: { type: 'boolean', default: false },
   only: { type: 'string' },
   skip: { type: 'string', default: '0' },
@@ -63,6 +66,7 @@ if (values.mutants)
     { only: values.only, skip: wholeFlag(values, 'skip', 0, 0) },
     { from, seeds, jobs },
   )
+else if (values.notable) isClean = await runNotable()
 else if (isSubject && jobs > 1 && values.seed === undefined)
   isClean = await runWorldsApart(values.scenario, { from, seeds, jobs })
 else if (isSubject)
@@ -84,6 +88,24 @@ async function runOne(seed: number): Promise<boolean> {
   console.log(run.trace.join('\n'))
   console.log(summary(run))
   return run.violation === undefined
+}
+
+async function runNotable(): Promise<boolean> {
+  const run = runHere()
+  let failed = 0
+  for (const { seed, scenario, found } of notable) {
+    const { violation, trace } = await run(
+      seed,
+      { ...defaultOptions, scenario: scenarioOf(scenario) },
+      'short',
+    )
+    if (violation === undefined) continue
+    failed++
+    console.log(`${trace.join('\n')}\nseed ${seed} failed. It once found that ${found}`)
+    console.log(`Replay it: npm run sim -- --seed ${seed} --scenario ${scenario}\n`)
+  }
+  console.log(`${notable.length} notable seeds, ${failed} failed`)
+  return failed === 0
 }
 
 function summary({ seed, turns, virtualMs, blocks, answers, violation }: SeedRun): string {

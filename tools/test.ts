@@ -1,8 +1,9 @@
 /**
- * `npm test [-- [--rig NAME] [PATTERN …]]`: runs the unit, port and simulation tests beside the sources, and
+ * `npm test [-- [--full] [--rig NAME] [PATTERN …]]`: runs the unit, port and simulation tests beside the sources, and
  * the tests with several processes under test/. With --rig kafka the suites of test/cluster run on a Kafka
  * broker, two geth nodes with a master each, and four replicas (test/cluster/rig.ts). A test that needs a
  * missing program is skipped with a message; DROVER_TEST_REQUIRE=geth,anvil turns those skips into failures.
+ * With --full, tests take more seeds, blocks, requests and kills (test/support/size.ts).
  */
 import { spawnSync } from 'node:child_process'
 import { availableParallelism, tmpdir } from 'node:os'
@@ -13,6 +14,7 @@ import { startProcessesFromBundle } from './release/bundle.ts'
 const LIMIT_MS = 70 * 60_000
 
 const words = process.argv.slice(2)
+const isFull = words[0] === '--full' && words.shift() !== undefined
 const rig = words[0] === '--rig' ? words.splice(0, 2)[1] : undefined
 const patterns = rig !== undefined && words.length === 0 ? ['test/cluster/*.e2e.test.ts'] : words
 const everything = ['src/**/*.test.ts', 'tools/**/*.test.ts', 'test/**/*.test.ts']
@@ -34,6 +36,7 @@ const { status, error } = spawnSync(
     env: {
       NODE_COMPILE_CACHE: join(tmpdir(), 'node-compile-cache'),
       ...process.env,
+      ...(isFull && { DROVER_TEST_SIZE: 'full' }),
       ...(rig !== undefined && { DROVER_TEST_RIG: rig }),
     },
     timeout: LIMIT_MS,

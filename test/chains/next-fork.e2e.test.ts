@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
-import { copySource } from '#test/cluster/later-release.ts'
+import { makeRelease } from '#test/cluster/later-release.ts'
 import { compareChains } from '#test/geth/compare.ts'
 import { Devnet } from '#test/geth/devnet.ts'
 import type { GethNode } from '#test/geth/node.ts'
@@ -32,7 +32,7 @@ test('an unknown fork is announced, refused, and passed by an upgrade in place',
   await produce()
   const cluster = await startCluster({
     ...{ client: node.http, genesisFile: net.genesisFile, isAttached: true, replicas: 1 },
-    release: releaseBeforeAmsterdam(join(net.dir, 'release')),
+    release: await releaseBeforeAmsterdam(join(net.dir, 'release')),
   })
   await using _ = { [Symbol.asyncDispose]: cluster.stop }
   const { master, gateway, operators } = cluster
@@ -86,13 +86,9 @@ test('an unknown fork is announced, refused, and passed by an upgrade in place',
 })
 
 /** This source with other names in the place of Amsterdam's. */
-function releaseBeforeAmsterdam(folder: string): string {
-  copySource(folder)
-  for (const name of ['schedule', 'blob-schedule', 'reported-names']) {
-    const path = join(folder, 'src', 'chain', 'ethereum', `${name}.ts`)
-    writeFileSync(path, readFileSync(path, 'utf8').replaceAll(/amsterdamTime|BUILDER_/g, 'not$&'))
-  }
-  return folder
+function releaseBeforeAmsterdam(folder: string): Promise<string> {
+  const files = ['schedule', 'blob-schedule', 'reported-names'].map((name) => `chain/ethereum/${name}.ts`)
+  return makeRelease(folder, files, (text) => text.replaceAll(/amsterdamTime|BUILDER_/g, 'not$&'))
 }
 
 function schedule({ genesisFile }: Devnet, amsterdamTime: number | undefined): void {

@@ -2,19 +2,23 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import test from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import type { GatewayStatus } from '#roles/gateway/status/status.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { post, type RpcAnswer } from '#test/support/json-rpc.ts'
+import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { openRig, rigNeeds } from './rig.ts'
 
 const CLIENTS = 6
+/** After each round of four requests. */
+const PAUSE_MS = sized(100, 0)
 const WAIT_MS = 30_000
 /** Requests answered between two steps, so that each step happens under load. */
 const REQUESTS_BETWEEN = 100
-/** Runs for some tens of milliseconds in a compute thread. */
-const HEAVY = { data: '0x630007a1205b6001900380600557602a5f5260205ff3' }
+/** A loop of 100,000 or 500,000 rounds. It runs in a compute thread. */
+const HEAVY = { data: `0x63${sized('000186a0', '0007a120')}5b6001900380600557602a5f5260205ff3` }
 
 /** A client that sends one request after another and records all failures. */
 class Client {
@@ -41,6 +45,7 @@ class Client {
     ] as const
     let i = 0
     while (this.#running) {
+      if (i % kinds.length === 0) await sleep(PAUSE_MS)
       const [method, params] = kinds[i++ % kinds.length] as (typeof kinds)[number]
       try {
         const response = await post(this.#url, { jsonrpc: '2.0', id: i, method, params })

@@ -3,7 +3,8 @@
  * shown stay known, and a batch is read at one block.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { answer, post, type RpcAnswer } from '#test/support/json-rpc.ts'
+import { answer, type RpcAnswer } from '#test/support/json-rpc.ts'
+import { postText } from '#test/support/post-text.ts'
 
 interface Block {
   readonly number: string
@@ -71,8 +72,8 @@ export class Hammer {
       call(1, 'eth_getBlockByNumber', ['latest', false]),
       call(2, 'eth_getBlockByNumber', ['latest', true]),
     ]
-    const response = await post(this.#url, calls, {}, AbortSignal.timeout(ANSWER_MS_MAX))
-    const items: unknown = await response.json()
+    const signal = AbortSignal.timeout(ANSWER_MS_MAX)
+    const items: unknown = JSON.parse(await postText(this.#url, JSON.stringify(calls), { signal }))
     if (!Array.isArray(items)) return // refused as a whole
     const [number, one, other] = (items as readonly RpcAnswer[]).map((item) => item.result)
     if (number === undefined || one === undefined || other === undefined) return

@@ -5,9 +5,13 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { DroverProcess } from '#test/support/drover-process.ts'
+import { sized } from '#test/support/size.ts'
 import { Hammer } from './hammer.ts'
 import { exactReplicas, framesOf, grows, likeFromScratch } from './judge.ts'
 import { openRig, rigNeeds } from './rig.ts'
+
+const KILLS = sized(2, 3)
+const ASK_EVERY_MS = sized(20, 0)
 
 test('each process may be killed at any time', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
   const rig = await openRig({ blockTimeMs: 200, replicas: 2 })
@@ -16,27 +20,27 @@ test('each process may be killed at any time', { ...rigNeeds(), timeout: 400_000
     const { cluster, keeper } = rig
     const { gateway, replicas, masters } = cluster
     await grows(gateway.url, 3)
-    hammers = Array.from({ length: 4 }, () => new Hammer(gateway.url))
+    hammers = Array.from({ length: 4 }, () => new Hammer(gateway.url, ASK_EVERY_MS))
 
-    const killed = async (process: DroverProcess, times: number): Promise<void> => {
-      for (let i = 0; i < times; i++) {
+    const killed = async (process: DroverProcess): Promise<void> => {
+      for (let i = 0; i < KILLS; i++) {
         await process.kill('SIGKILL')
         await process.start()
         await grows(gateway.url, 2)
       }
     }
-    await t.test('a replica', () => killed(replicas[0]?.process as DroverProcess, 3))
+    await t.test('a replica', () => killed(replicas[0]?.process as DroverProcess))
     await t.test('a master', async () => {
-      for (const master of masters) await killed(master, 3)
+      for (const master of masters) await killed(master)
     })
     await t.test('the feed host or broker', async () => {
-      for (let i = 0; i < 3; i++) {
+      for (let i = 0; i < KILLS; i++) {
         await keeper.kill()
         await keeper.start()
         await grows(gateway.url, 2)
       }
     })
-    await t.test('the gateway', () => killed(gateway.process, 3))
+    await t.test('the gateway', () => killed(gateway.process))
     await t.test('all of them at once', async () => {
       const all = [...masters, ...replicas.map(({ process }) => process), gateway.process]
       await Promise.all([keeper.kill(), ...all.map((process) => process.kill('SIGKILL'))])

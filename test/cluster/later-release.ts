@@ -1,34 +1,43 @@
-/** A copy of the source that speaks newer versions of every format, as a later release would. */
-import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+/** Other releases for tests: this source with some changes, bundled as the package is. */
+import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { bundle, ROOT } from '#tools/release/bundle.ts'
 
-const PROJECT = join(import.meta.dirname, '..', '..')
 /** The table of the newest versions in src/wire/versions.ts. */
 const NEWEST = /(?<=const NEWEST = \{)[^}]*/
 
 /**
- * Writes the copy into `folder`, which must not exist.
+ * Writes a release that speaks newer versions of every format into `folder`, which must not exist.
  * @param releases how many releases later: each raises every version by one
  */
-export function makeLaterRelease(folder: string, releases: number): string {
-  copySource(folder)
-  const versions = join(folder, 'src', 'wire', 'versions.ts')
-  const text = readFileSync(versions, 'utf8')
-  const raised = text.replace(NEWEST, (table) =>
-    table.replaceAll(/\d+/g, (version) => String(Number(version) + releases)),
+export function makeLaterRelease(folder: string, releases: number): Promise<string> {
+  return makeRelease(folder, ['wire/versions.ts'], (text) =>
+    text.replace(NEWEST, (table) =>
+      table.replaceAll(/\d+/g, (version) => String(Number(version) + releases)),
+    ),
   )
-  if (raised === text) throw new Error('src/wire/versions.ts has no table of the newest versions')
-  writeFileSync(versions, raised)
-  return folder
 }
 
-/** Copies what a process needs into `folder`, which must not exist. */
-export function copySource(folder: string): void {
+/**
+ * Writes a release into `folder`, which must not exist.
+ * @param files paths below src/. @throws if `change` leaves one of them as it is
+ */
+export async function makeRelease(
+  folder: string,
+  files: readonly string[],
+  change: (text: string) => string,
+): Promise<string> {
+  const source = join(folder, 'src')
   mkdirSync(folder)
-  cpSync(join(PROJECT, 'src'), join(folder, 'src'), {
-    recursive: true,
-    filter: (path) => !path.endsWith('.test.ts'),
-  })
-  cpSync(join(PROJECT, 'package.json'), join(folder, 'package.json'))
-  for (const name of ['node_modules', 'evm-core']) symlinkSync(join(PROJECT, name), join(folder, name))
+  cpSync(join(ROOT, 'src'), source, { recursive: true, filter: (path) => !path.endsWith('.test.ts') })
+  for (const name of ['package.json', 'tsconfig.json']) cpSync(join(ROOT, name), join(folder, name))
+  for (const name of ['node_modules', 'evm-core']) symlinkSync(join(ROOT, name), join(folder, name))
+  for (const file of files) {
+    const text = readFileSync(join(source, file), 'utf8')
+    if (change(text) === text) throw new Error(`src/${file} has nothing to change`)
+    writeFileSync(join(source, file), change(text))
+  }
+  await bundle(folder)
+  rmSync(source, { recursive: true })
+  return folder
 }

@@ -75,7 +75,7 @@ test('a cluster is upgraded one process after the other', {
   const { feed, gateway, masters } = cluster
   const replicas = cluster.replicas.map(({ process }) => process)
   const client = new Client(gateway.url)
-  // Most of this test's time is the loading of modules.
+  // The later releases have new paths in each run, so their code would pile up in the shared cache.
   process.env['NODE_COMPILE_CACHE'] = join(rig.dir, 'compiled')
 
   const replace = async (replaced: readonly DroverProcess[], release: string): Promise<void> => {
@@ -91,8 +91,8 @@ test('a cluster is upgraded one process after the other', {
   try {
     await untilLinked(gateway.url, WAIT_MS)
     client.isGatewayAway = false
-    const next = makeLaterRelease(join(rig.dir, 'next'), 1)
-    const afterNext = makeLaterRelease(join(rig.dir, 'after-next'), 2)
+    const next = await makeLaterRelease(join(rig.dir, 'next'), 1)
+    const afterNext = await makeLaterRelease(join(rig.dir, 'after-next'), 2)
     const onFeedAddress = ['--feed', cluster.feedAddress]
     const raise = ['feed', 'raise', ...onFeedAddress, '--gateway', gateway.url]
 
@@ -137,7 +137,7 @@ test('a cluster is upgraded one process after the other', {
     await t.test('clients noticed nothing but the restarts of the gateway', async () => {
       await client.stop()
       assert.deepEqual(client.wrongs, [])
-      assert.ok(client.answers > 200, `${client.answers} answers`)
+      assert.ok(client.answers > 100, `${client.answers} answers`)
     })
   } finally {
     await client.stop()

@@ -7,13 +7,14 @@ import test from 'node:test'
 import type { FeedRecord } from '#protocol/feed/frames/records.ts'
 import { recordsOf } from '#test/master/feed.ts'
 import { answer, result } from '#test/support/json-rpc.ts'
+import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { openRig, rigNeeds } from './rig.ts'
 
 const RETURN_MS = 30_000
 /** Blocks before the first kill. */
 const CALM_BLOCKS = 20
-const KILLS = 4
+const KILLS = sized(2, 4)
 
 interface Published {
   readonly number: number

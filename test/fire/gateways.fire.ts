@@ -128,7 +128,7 @@ async function disturb(
 ): Promise<{ faults: number; wrongs: string[] }> {
   const wanted = wholeFlag(flags, 'answers', quick ? 100_000 : 10_000_000)
   const { counts } = clients.checker
-  const all = faultsOf(rig, front)
+  const all = await faultsOf(rig, front)
   const wrongs: string[] = []
   const [startMs, maxMs] = [performance.now(), 1_000 * numberFlag(flags, 'seconds', Infinity)]
   const progress = (): number => Math.max(counts.answers / wanted, (performance.now() - startMs) / maxMs)
@@ -150,8 +150,8 @@ async function disturb(
 
 type Fault = readonly [name: string, strike: (round: number) => Promise<unknown>]
 
-function faultsOf({ cluster, dir }: KafkaRig, front: TestFront): readonly Fault[] {
-  const release = makeLaterRelease(join(dir, 'release'), 1)
+async function faultsOf({ cluster, dir }: KafkaRig, front: TestFront): Promise<readonly Fault[]> {
+  const release = await makeLaterRelease(join(dir, 'release'), 1)
   const replicas = cluster.replicas.map(({ process }) => process)
   const of = (all: readonly DroverProcess[], round: number) => all[round % all.length] as DroverProcess
   const follower = async () => of(front.gateways, front.gateways.indexOf(await front.coordinator()) + 1)

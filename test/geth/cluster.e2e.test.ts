@@ -7,19 +7,21 @@ import test from 'node:test'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
+import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { compareChains, compareStates } from './compare.ts'
 import { Devnet } from './devnet.ts'
 import { createScenario } from './scenario.ts'
 
-const BLOCKS = 300
-const HORIZON = 128
+const BLOCKS = sized(80, 300)
+const HORIZON = sized(32, 128)
+const VALUES_MIN = sized(5_000, 50_000)
 const CATCH_UP_MS = 30_000
 
 const head = async (url: string): Promise<string> =>
   ((await result(url, 'eth_getBlockByNumber', ['latest', false])) as { hash: string }).hash
 
-test('300 difficult blocks with two reorganisations match geth in every value', {
+test(`${BLOCKS} difficult blocks with two reorganisations match geth in every value`, {
   ...needs('geth'),
   timeout: 300_000,
 }, async (t) => {
@@ -53,13 +55,13 @@ test('300 difficult blocks with two reorganisations match geth in every value', 
 
     await t.test('the cluster catches up with blocks that are older than itself', atHead)
     await t.test('a reorganisation of depth 1', async () => {
-      while (scenario.chain.length < 60) await scenario.block(net)
+      while (scenario.chain.length < 0.3 * BLOCKS) await scenario.block(net)
       await atHead()
       await scenario.reorg(net, 1)
       await atHead()
     })
     await t.test('a reorganisation of depth 5', async () => {
-      while (scenario.chain.length < 120) await scenario.block(net)
+      while (scenario.chain.length < 0.7 * BLOCKS) await scenario.block(net)
       await atHead()
       await scenario.reorg(net, 5)
       await atHead()
@@ -70,7 +72,7 @@ test('300 difficult blocks with two reorganisations match geth in every value', 
     await t.test('state at the head and at every block within the horizon', async () => {
       const to = scenario.chain.length
       const compared = await compareStates(node, urls[0] ?? '', to - HORIZON, to)
-      assert.ok(compared > 50_000, `${compared} values`)
+      assert.ok(compared > VALUES_MIN, `${compared} values`)
     })
     await t.test('blocks, receipts and logs as JSON, also through the gateway', async () => {
       await compareChains(node, urls[0] ?? '', 0, scenario.chain.length)

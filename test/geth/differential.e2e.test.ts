@@ -6,6 +6,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { SUITE } from '#test/conformance/suite-answerer.ts'
 import { needs } from '#test/support/needs.ts'
+import { sized } from '#test/support/size.ts'
 import {
   type JudgedCluster,
   obituaries,
@@ -15,9 +16,9 @@ import {
 import { compareEnvelopes } from '#tools/differential/envelopes.ts'
 import { runDifferential } from '#tools/differential/run.ts'
 
-const REQUESTS = 2_000
+const REQUESTS = sized(600, 2_000)
 const BLOCKS = 45
-const SUITE_REQUESTS = 1_000
+const SUITE_REQUESTS = sized(400, 1_000)
 
 async function judge({ urls, facts, processes, stop }: JudgedCluster, requests: number): Promise<void> {
   try {

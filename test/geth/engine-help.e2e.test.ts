@@ -12,6 +12,7 @@ import { createMemoryRecordLog } from '#ports/testing/memory-record-log.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { type RunningMaster, startMaster } from '#test/master/one-master.ts'
 import { needs } from '#test/support/needs.ts'
+import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { type BuiltBlock, Devnet, type Hex } from './devnet.ts'
 import type { GethNode } from './node.ts'
@@ -20,7 +21,7 @@ import { fund, Wallet } from './wallet.ts'
 
 const WAIT_MS = 60_000
 /** `BLOCKS=300` measures the figure in docs/execution-clients.md. */
-const BLOCKS = Number(process.env['BLOCKS'] ?? 60)
+const BLOCKS = Number(process.env['BLOCKS'] ?? sized(24, 60))
 const BLOCKS_MORE = Math.ceil(BLOCKS / 2)
 /** EIP-7002. */
 const WITHDRAWAL_REQUESTS: Hex = '0x00000961ef480eb55e80d19ad83579a64c007002'

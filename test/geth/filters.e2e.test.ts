@@ -9,6 +9,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { untilLinked } from '#test/support/linked.ts'
 import { needs } from '#test/support/needs.ts'
+import { NoConnection } from '#test/support/post-text.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { type BuiltBlock, Devnet, type Hex } from './devnet.ts'
 import { freePort } from './node.ts'
@@ -52,7 +53,7 @@ class Scene {
     const id = this.#ids.get(`${url === this.geth} ${kind}`)
     return waitFor(`changes of ${kind}`, WAIT_MS, async () =>
       result(url, 'eth_getFilterChanges', [id]).catch((thrown: unknown) => {
-        if (String(thrown).includes('try again') || String(thrown).includes('fetch failed')) return undefined
+        if (String(thrown).includes('try again') || thrown instanceof NoConnection) return undefined
         throw thrown
       }),
     ) as Promise<unknown[]>

@@ -7,6 +7,7 @@ import test, { type TestContext } from 'node:test'
 import { type AttachedCluster, startAttached } from '#test/support/attached-cluster.ts'
 import { answer, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
+import { sized } from '#test/support/size.ts'
 import { compareParity, compareParityCall } from '#tools/differential/beyond/derived.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { isRight, summary } from '#tools/differential/living/command.ts'
@@ -19,7 +20,7 @@ const SIZES = { accounts: 2_000, slots: 6_000 }
  * The last block is traced. It has a SELFDESTRUCT that is reverted.
  */
 const HISTORY = 149
-const REQUESTS = 300
+const REQUESTS = sized(120, 300)
 const REORG_DEPTH = 3
 /** Most of it is the start of six processes, which takes about 19 s of CPU. */
 const FIRST_ANSWER_MS_MAX = 120_000

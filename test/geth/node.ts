@@ -7,6 +7,7 @@ import { closeSync, mkdirSync, openSync, readFileSync, rmSync } from 'node:fs'
 import { createServer, type ListenOptions, type Server } from 'node:net'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { postText } from '#test/support/post-text.ts'
 
 export type Json = Record<string, unknown>
 
@@ -177,13 +178,8 @@ export class GethNode {
     headers: Record<string, string>,
   ): Promise<unknown> {
     const body = JSON.stringify({ jsonrpc: '2.0', id: ++this.#id, method, params })
-    const response = await fetch(url, {
-      method: 'POST',
-      headers: { 'content-type': 'application/json', ...headers },
-      body,
-      signal: AbortSignal.timeout(ANSWER_MS),
-    })
-    const answer = (await response.json()) as { result?: unknown; error?: { message: string } }
+    const text = await postText(url, body, { headers, signal: AbortSignal.timeout(ANSWER_MS) })
+    const answer = JSON.parse(text) as { result?: unknown; error?: { message: string } }
     if (answer.error !== undefined) throw new Error(`${method}: ${answer.error.message}`)
     return answer.result
   }

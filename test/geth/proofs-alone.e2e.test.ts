@@ -30,12 +30,13 @@ import { masterLimits } from '#roles/master/limits.ts'
 import { livingSource } from '#roles/master/source/living.ts'
 import { stored } from '#state/testing/stored.ts'
 import { needs } from '#test/support/needs.ts'
+import { sized } from '#test/support/size.ts'
 import { mixture, together } from './adversarial/mixture.ts'
 import { createVectors } from './adversarial/vectors.ts'
 import { Devnet, type Hex } from './devnet.ts'
 import { Wallet } from './wallet.ts'
 
-const BLOCKS = 60
+const BLOCKS = sized(30, 60)
 const DEFAULT_NAMESPACES = /^(eth|net|web3)_/
 
 /** Refuses the other namespaces in geth's words, and counts the keys that it is asked for. */

@@ -10,12 +10,13 @@ import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { answer, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
+import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Devnet, toHex } from './devnet.ts'
 import { createScenario } from './scenario.ts'
 
 const BLOCKS = 50
-const PROOFS = 150
+const PROOFS = sized(80, 150)
 const WAIT_MS = 60_000
 
 test('proofs within the horizon match geth’s, and every block is verified by its state root', {

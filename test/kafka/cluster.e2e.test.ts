@@ -1,5 +1,5 @@
 /**
- * A whole cluster on a Kafka feed: two geth nodes with the same chain, a master for each, four replicas and a
+ * A whole cluster on a Kafka feed: two geth nodes with the same chain, a master for each, some replicas and a
  * gateway. The broker, the leading master, its client and a replica fail in turn, and users notice nothing.
  */
 import assert from 'node:assert/strict'
@@ -9,6 +9,7 @@ import { exactReplicas, framesOf, grows, likeFromScratch } from '#test/cluster/j
 import { onFeed } from '#test/cluster/published.ts'
 import { leaderOf, openKafkaRig, rigNeeds } from '#test/cluster/rig.ts'
 import { leasesOn, overlapsIn, stallsOf, stallUnderLease } from '#test/cluster/windows.ts'
+import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const BLOCKS = 3
@@ -19,7 +20,12 @@ const WAIT_MS = 60_000
 const LOG_BYTES = 3_000
 
 test('a cluster on Kafka', { ...rigNeeds('kafka'), timeout: 300_000 }, async (t) => {
-  const rig = await openKafkaRig({ blockTimeMs: 400, masters: 2, replicas: 4 })
+  const rig = await openKafkaRig({
+    blockTimeMs: 400,
+    masters: 2,
+    replicas: sized(2, 4),
+    blocks: sized('light', 'full'),
+  })
   const { cluster, network, keeper } = rig
   const { gateway, masters, replicas } = cluster
   const hammers = Array.from({ length: CLIENTS }, () => new Hammer(gateway.url, ASK_EVERY_MS))

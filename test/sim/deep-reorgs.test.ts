@@ -1,9 +1,12 @@
 /** Reorganisations to depth 64, mixed with crashes and catch-up; `npm run sim -- --scenario deep-reorgs --seeds 500` is the full size. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { sized } from '#test/support/size.ts'
 import { simulate } from './simulate.ts'
 
-test('20 seeds pass with reorganisations of up to 64 blocks', async () => {
-  const output = await simulate('--seeds', '20', '--from', '1', '--scenario', 'deep-reorgs')
-  assert.match(output, /^20 seeds from 1, 0 failed, [1-9]\d{2,} answers checked/m)
+const SEEDS = sized(4, 20)
+
+test(`${SEEDS} seeds pass with reorganisations of up to 64 blocks`, async () => {
+  const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'deep-reorgs')
+  assert.match(output, new RegExp(`^${SEEDS} seeds from 1, 0 failed, [1-9]\\d{2,} answers checked`, 'm'))
 })

@@ -4,9 +4,15 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { sized } from '#test/support/size.ts'
 import { simulate } from './simulate.ts'
 
-test('on 10 seeds, maintenances never stall two clients at once, and all of them end', async () => {
-  const output = await simulate('--seeds', '10', '--from', '1', '--scenario', 'maintenance')
-  assert.match(output, /^10 seeds from 1, 0 failed, \d+ answers checked, [1-9]\d+ maintenances/m)
+const SEEDS = sized(3, 10)
+
+test(`on ${SEEDS} seeds, maintenances never stall two clients at once, and all of them end`, async () => {
+  const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'maintenance')
+  assert.match(
+    output,
+    new RegExp(`^${SEEDS} seeds from 1, 0 failed, \\d+ answers checked, [1-9]\\d+ maintenances`, 'm'),
+  )
 })

@@ -4,15 +4,17 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { sized } from '#test/support/size.ts'
 import notable from '#sim/notable-seeds.json' with { type: 'json' }
 import { simulate } from './simulate.ts'
 
 const DAY_MS = 86_400_000
+const SEEDS = sized(33, 100)
 
-test('100 new seeds of the day pass', async () => {
+test(`${SEEDS} new seeds of the day pass`, async () => {
   const from = 1_000_000 + 100 * Math.floor(Date.now() / DAY_MS)
-  const output = await simulate('--seeds', '100', '--from', String(from), '--scenario', 'all')
-  assert.match(output, new RegExp(`^100 seeds from ${from}, 0 failed`, 'm'))
+  const output = await simulate('--seeds', `${SEEDS}`, '--from', String(from), '--scenario', 'all')
+  assert.match(output, new RegExp(`^${SEEDS} seeds from ${from}, 0 failed`, 'm'))
 })
 
 test('a seed always gives the same trace, byte for byte', async () => {
@@ -27,8 +29,6 @@ test('a deliberate bug is caught, and the command that replays it is printed', a
   assert.match(output, /^caught {4}an undone slot keeps its value: \w+ on seed \d+ of reorgs/m)
 })
 
-for (const { seed, scenario, found } of notable) {
-  test(`seed ${seed} of ${scenario}, which found that ${found}`, async () => {
-    await simulate('--seed', String(seed), '--scenario', scenario)
-  })
-}
+test('the seeds that once found a bug pass', async () => {
+  assert.match(await simulate('--notable'), new RegExp(`^${notable.length} notable seeds, 0 failed`, 'm'))
+})

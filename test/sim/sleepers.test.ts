@@ -4,9 +4,12 @@
  */
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { sized } from '#test/support/size.ts'
 import { simulate } from './simulate.ts'
 
-test('on 20 seeds, masters that were suspended read the feed before they publish', async () => {
-  const output = await simulate('--seeds', '20', '--from', '1', '--scenario', 'sleepers')
-  assert.match(output, /^20 seeds from 1, 0 failed/m)
+const SEEDS = sized(4, 20)
+
+test(`on ${SEEDS} seeds, masters that were suspended read the feed before they publish`, async () => {
+  const output = await simulate('--seeds', `${SEEDS}`, '--from', '1', '--scenario', 'sleepers')
+  assert.match(output, new RegExp(`^${SEEDS} seeds from 1, 0 failed`, 'm'))
 })

@@ -1,6 +1,7 @@
 /** A drover process that a test can start, kill and restart. Its log is kept for error messages. */
 import assert from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { waitFor } from './wait.ts'
 
@@ -151,9 +152,10 @@ export class DroverProcess {
 }
 
 function wordsOf(project: string, args: readonly string[]): string[] {
-  // Only this project's bundle: a run may also load this file from the clone of another release.
-  const bundled = [process.env['TEST_DROVER_MAIN']].find((main) => main === join(project, 'dist', 'main.js'))
-  return ['--disable-warning=ExperimentalWarning', bundled ?? join(project, 'src', 'cli', 'main.ts'), ...args]
+  const [bundle, source] = [join(project, 'dist', 'main.js'), join(project, 'src', 'cli', 'main.ts')]
+  // The clone of another release runs its sources, because its bundle may be old.
+  const isBundled = process.env['TEST_DROVER_MAIN'] === bundle || !existsSync(source)
+  return ['--disable-warning=ExperimentalWarning', isBundled ? bundle : source, ...args]
 }
 
 function endOf(child: ChildProcess, args: readonly string[]): Promise<number | null> {

@@ -1,4 +1,6 @@
 /** A simple JSON-RPC client. */
+import { postText } from './post-text.ts'
+
 export interface RpcAnswer {
   readonly jsonrpc: '2.0'
   readonly id: unknown
@@ -26,8 +28,8 @@ export async function answer(
   params: readonly unknown[],
   signal?: AbortSignal,
 ): Promise<RpcAnswer> {
-  const response = await post(url, { jsonrpc: '2.0', id: 1, method, params }, {}, signal)
-  return (await response.json()) as RpcAnswer
+  const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })
+  return JSON.parse(await postText(url, body, { signal })) as RpcAnswer
 }
 
 /** Returns the result of a call. @throws if the answer is an error */
@@ -48,7 +50,7 @@ export async function resultsOf(
     const batch = calls
       .slice(at, at + size)
       .map(([method, params], id) => ({ jsonrpc: '2.0', id, method, params }))
-    const answers = (await (await post(url, batch)).json()) as RpcAnswer[]
+    const answers = JSON.parse(await postText(url, JSON.stringify(batch))) as RpcAnswer[]
     if (!Array.isArray(answers)) throw new Error(`a batch was refused: ${JSON.stringify(answers)}`)
     const byId = new Map(answers.map((one) => [one.id, one]))
     for (const { id, method } of batch) {

@@ -155,8 +155,9 @@ export async function makeBrokers(
 
 function javaOptions(): string[] {
   if (!existsSync(KAFKA_LIBS)) throw new Error('Kafka is not installed: npm run setup:peers')
-  // Tests are too short for the second compiler to pay off.
-  return ['-XX:+UseSerialGC', '-XX:TieredStopAtLevel=1', '-cp', `${KAFKA_LIBS}/*`]
+  // Tests are too short for the second compiler to pay off, and verifying the classes is a quarter of a start.
+  const unverified = ['-XX:+UnlockDiagnosticVMOptions', '-XX:-BytecodeVerificationRemote']
+  return ['-XX:+UseSerialGC', '-XX:TieredStopAtLevel=1', ...unverified, '-cp', `${KAFKA_LIBS}/*`]
 }
 
 function settingsOf(

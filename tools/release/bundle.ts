@@ -23,33 +23,44 @@ const ENTRIES = [
 const INLINED = ['@bufbuild/protobuf']
 const OWN_URL = /(['`])[\w./-]*\/([\w${}-]+)\.ts\1,\s*import\.meta\.url|import\.meta\.url/g
 
-/** Returns the path of the main file. A file that has not changed is not written, because it may be in use. */
-export async function bundle(): Promise<string> {
-  const entryPoints = globSync(ENTRIES, { cwd: ROOT, exclude: ['**/*.test.ts'] }).sort()
-  const { dependencies } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as {
+/**
+ * Returns the path of the main file. A file that has not changed is not written, because it may be in use.
+ * @param root the folder of this project, or of a copy
+ */
+export async function bundle(root = ROOT): Promise<string> {
+  const dist = join(root, 'dist')
+  const entryPoints = globSync(ENTRIES, { cwd: root, exclude: ['**/*.test.ts'] }).sort()
+  const { dependencies } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
     dependencies: object
   }
   const { outputFiles } = await build({
-    absWorkingDir: ROOT,
+    absWorkingDir: root,
     entryPoints,
     entryNames: '[name]',
-    outdir: DIST,
+    outdir: dist,
     bundle: true,
     splitting: true,
     format: 'esm',
     platform: 'node',
     external: Object.keys(dependencies).filter((name) => !INLINED.includes(name)),
-    plugins: [ownUrls(entryPoints.map((entry) => basename(entry, '.ts'))), httpWithoutFetch, keptNotices],
+    plugins: [
+      ownUrls(
+        dist,
+        entryPoints.map((entry) => basename(entry, '.ts')),
+      ),
+      httpWithoutFetch,
+      keptNotices,
+    ],
     write: false,
   })
-  mkdirSync(DIST, { recursive: true })
-  for (const old of globSync('*', { cwd: DIST }))
-    if (!outputFiles.some(({ path }) => basename(path) === old)) rmSync(join(DIST, old))
+  mkdirSync(dist, { recursive: true })
+  for (const old of globSync('*', { cwd: dist }))
+    if (!outputFiles.some(({ path }) => basename(path) === old)) rmSync(join(dist, old))
   for (const { path, text } of outputFiles) {
     const code = await withConstants(text)
     if (!existsSync(path) || readFileSync(path, 'utf8') !== code) writeFileSync(path, code)
   }
-  return join(DIST, 'main.js')
+  return join(dist, 'main.js')
 }
 
 /** From now on, tests, benches and runs under fire start the code that is shipped (test/support/drover-process.ts). */
@@ -77,10 +88,10 @@ const keptNotices: Plugin = {
     })),
 }
 
-function ownUrls(entries: readonly string[]): Plugin {
+function ownUrls(dist: string, entries: readonly string[]): Plugin {
   const rewritten = (path: string): string =>
     readFileSync(path, 'utf8').replaceAll(OWN_URL, (_, quote?: string, name?: string) => {
-      if (name === undefined) return `new URL(${JSON.stringify(relative(DIST, path))}, import.meta.url).href`
+      if (name === undefined) return `new URL(${JSON.stringify(relative(dist, path))}, import.meta.url).href`
       if (quote === "'" && !entries.includes(name))
         throw new Error(`${path} starts ${name}.ts: add that file to ENTRIES in tools/release/bundle.ts`)
       return `${quote}./${name}.js${quote}, import.meta.url`

@@ -2,7 +2,7 @@
 import { parentPort } from 'node:worker_threads'
 import { assert } from '#kernel/assert.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'
-import { collectGarbage } from '#platform/memory/memory.ts'
+import { collectAfterLoading } from '#platform/memory/memory.ts'
 import { openScope, type Scope } from '#ports/scope.ts'
 import type { ThreadNews, ThreadOrder, ThreadSays } from '#cli/process/threads/worker.ts'
 
@@ -35,7 +35,7 @@ export async function runThread(name: string, start: (life: ThreadLife) => Promi
         for (const order of early) next(order)
       },
     })
-    collectGarbage() // garbage from loading the program, which an idle thread would keep for hours
+    collectAfterLoading()
     tell({ kind: 'started' })
     await Promise.race([told.promise, scope.failed])
     await scope.close()

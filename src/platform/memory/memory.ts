@@ -122,6 +122,14 @@ export function collectGarbage(): void {
   collector()()
 }
 
+/**
+ * Collects the garbage from loading the program, about 10 MB in each thread, which an idle thread would keep for
+ * hours. Not if memory is ample: this and the collections that V8 then adds take a third of the CPU of a start.
+ */
+export function collectAfterLoading(): void {
+  if (!isAmple(createProcessMemory({ maxBytes: undefined }))) collectGarbage()
+}
+
 function collector(): Collector {
   if (collect === undefined) {
     // The flag applies to all threads and is never reset: another thread may be between this line and the

@@ -4,7 +4,7 @@
  */
 import { Fault, messageOf } from '#kernel/fault.ts'
 import type { Logger } from '#ports/logger.ts'
-import { collectGarbage } from '#platform/memory/memory.ts'
+import { collectAfterLoading } from '#platform/memory/memory.ts'
 import type { Scope } from '#ports/scope.ts'
 import { dieOf } from './end.ts'
 
@@ -57,7 +57,7 @@ export async function runService(
     // A start that still waits for other processes can be stopped too.
     const early = stop.promise.then(() => undefined)
     const facts = await Promise.race([start(), scope.failed.then(() => undefined), early])
-    collectGarbage() // garbage from loading the program
+    collectAfterLoading()
     // Errors are ignored here: `disconnect` reports a supervisor that has ended.
     if (facts !== undefined) process.send?.({ kind: 'ready', ...facts }, undefined, undefined, () => {})
     const reason = await Promise.race([stop.promise, scope.failed.then(() => 'closed')])

@@ -1,0 +1,47 @@
+/** An HTTP client for tests and tools that send thousands of requests. `fetch` takes three times the CPU. */
+import * as http from 'node:http'
+import * as https from 'node:https'
+import { text } from 'node:stream/consumers'
+
+/** An idle connection is closed before Node's own servers would close it, after 5 s. */
+const KEPT = { keepAlive: true, timeout: 4_000 }
+const PLAIN = { request: http.request, agent: new http.Agent(KEPT) }
+const SECURE = { request: https.request, agent: new https.Agent(KEPT) }
+
+/** The connection could not be made, or it broke. */
+export class NoConnection extends Error {
+  /** Of the system, for example ECONNRESET. */
+  readonly code: string | undefined
+
+  constructor(url: string, cause: NodeJS.ErrnoException) {
+    super(`${url}: ${cause.message}`, { cause })
+    this.code = cause.code
+  }
+}
+
+/**
+ * Posts JSON, and returns the body of the answer, whatever its status.
+ * @throws NoConnection, or the reason of the signal
+ */
+export async function postText(
+  url: string,
+  body: string,
+  more: {
+    readonly headers?: Readonly<Record<string, string>>
+    readonly signal?: AbortSignal | undefined
+  } = {},
+): Promise<string> {
+  const { request, agent } = url.startsWith('https:') ? SECURE : PLAIN
+  const headers = { 'content-type': 'application/json', ...more.headers }
+  try {
+    return await new Promise<string>((resolve, reject) => {
+      const options = { method: 'POST', agent, headers, signal: more.signal }
+      request(url, options, (response) => resolve(text(response)))
+        .on('error', reject)
+        .end(body)
+    })
+  } catch (thrown) {
+    more.signal?.throwIfAborted()
+    throw new NoConnection(url, thrown as NodeJS.ErrnoException)
+  }
+}
