@@ -9,7 +9,7 @@ import { isMainThread } from 'node:worker_threads'
 const IDLE_MS_MAX = 300_000
 
 // Threads and forked processes of a test inherit this import.
-if (isMainThread && process.argv[1]?.endsWith('.test.ts')) {
+if (isMainThread && /\.test\.(ts|mjs)$/.test(process.argv[1] ?? '')) {
   let running = 0
   let timer: NodeJS.Timeout | undefined
   beforeEach(() => {

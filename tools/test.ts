@@ -6,9 +6,11 @@
  * With --full, tests take more seeds, blocks, requests and kills (test/support/size.ts).
  */
 import { spawnSync } from 'node:child_process'
+import { mkdtempDisposableSync } from 'node:fs'
 import { availableParallelism, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { startProcessesFromBundle } from './release/bundle.ts'
+import { unitTestFiles } from './test-groups.ts'
 
 /** After this time a test must be hanging, and the runner names it. */
 const LIMIT_MS = 70 * 60_000
@@ -17,7 +19,8 @@ const words = process.argv.slice(2)
 const isFull = words[0] === '--full' && words.shift() !== undefined
 const rig = words[0] === '--rig' ? words.splice(0, 2)[1] : undefined
 const patterns = rig !== undefined && words.length === 0 ? ['test/cluster/*.e2e.test.ts'] : words
-const everything = ['src/**/*.test.ts', 'tools/**/*.test.ts', 'test/**/*.test.ts']
+using groups = mkdtempDisposableSync(join(tmpdir(), 'drover-tests-'))
+const everything = (): string[] => [...unitTestFiles(groups.path), 'tools/**/*.test.ts', 'test/**/*.test.ts']
 
 await startProcessesFromBundle()
 const { status, error } = spawnSync(
@@ -28,7 +31,7 @@ const { status, error } = spawnSync(
     `--import=${new URL('test-linger.ts', import.meta.url).href}`,
     `--test-concurrency=${rig === undefined ? availableParallelism() : 1}`,
     `--test-reporter=${process.env['CI'] === 'true' ? new URL('test-reporter.ts', import.meta.url).href : 'spec'}`,
-    ...(patterns.length > 0 ? patterns : everything),
+    ...(patterns.length > 0 ? patterns : everything()),
   ],
   {
     stdio: 'inherit',

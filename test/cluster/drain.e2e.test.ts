@@ -13,12 +13,12 @@ import { openRig, rigNeeds } from './rig.ts'
 
 const CLIENTS = 6
 /** After each round of four requests. */
-const PAUSE_MS = sized(100, 0)
+const PAUSE_MS = sized(150, 0)
 const WAIT_MS = 30_000
 /** Requests answered between two steps, so that each step happens under load. */
 const REQUESTS_BETWEEN = 100
-/** A loop of 100,000 or 500,000 rounds. It runs in a compute thread. */
-const HEAVY = { data: `0x63${sized('000186a0', '0007a120')}5b6001900380600557602a5f5260205ff3` }
+/** A loop of 200,000 or 500,000 rounds. It runs in a compute thread. */
+const HEAVY = { data: `0x63${sized('00030d40', '0007a120')}5b6001900380600557602a5f5260205ff3` }
 
 /** A client that sends one request after another and records all failures. */
 class Client {

@@ -6,10 +6,15 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import test from 'node:test'
 import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { startGethOnSuite } from './geth-on-suite.ts'
 import { SUITE } from './suite-answerer.ts'
 
-test('geth passes every file of the suite', { ...needs('shared', 'geth'), timeout: 400_000 }, async () => {
+test('geth passes every file of the suite', {
+  ...needs('shared', 'geth'),
+  ...FULL_SIZE_ONLY,
+  timeout: 400_000,
+}, async () => {
   const { node, stop } = await startGethOnSuite()
   const run = (...more: string[]) => {
     const words = ['tools/conformance.ts', '--suite', SUITE, '--url', node.http, ...more]

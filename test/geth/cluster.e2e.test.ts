@@ -13,9 +13,10 @@ import { compareChains, compareStates } from './compare.ts'
 import { Devnet } from './devnet.ts'
 import { createScenario } from './scenario.ts'
 
-const BLOCKS = sized(80, 300)
-const HORIZON = sized(32, 128)
-const VALUES_MIN = sized(5_000, 50_000)
+const BLOCKS = sized(60, 300)
+const HORIZON = 128
+const STATES = sized(20, HORIZON)
+const VALUES_MIN = sized(3_000, 50_000)
 const CATCH_UP_MS = 30_000
 
 const head = async (url: string): Promise<string> =>
@@ -42,7 +43,7 @@ test(`${BLOCKS} difficult blocks with two reorganisations match geth in every va
     }
   }
   try {
-    for (let i = 0; i < 20; i++) await scenario.block(net)
+    for (let i = 0; i < sized(10, 20); i++) await scenario.block(net)
     cluster = await startCluster({
       client: node.webSocket,
       genesisFile: net.genesisFile,
@@ -55,13 +56,13 @@ test(`${BLOCKS} difficult blocks with two reorganisations match geth in every va
 
     await t.test('the cluster catches up with blocks that are older than itself', atHead)
     await t.test('a reorganisation of depth 1', async () => {
-      while (scenario.chain.length < 0.3 * BLOCKS) await scenario.block(net)
+      while (scenario.chain.length < 0.2 * BLOCKS) await scenario.block(net)
       await atHead()
       await scenario.reorg(net, 1)
       await atHead()
     })
     await t.test('a reorganisation of depth 5', async () => {
-      while (scenario.chain.length < 0.7 * BLOCKS) await scenario.block(net)
+      while (scenario.chain.length < 0.4 * BLOCKS) await scenario.block(net)
       await atHead()
       await scenario.reorg(net, 5)
       await atHead()
@@ -69,9 +70,9 @@ test(`${BLOCKS} difficult blocks with two reorganisations match geth in every va
     while (scenario.chain.length < BLOCKS) await scenario.block(net)
     await atHead()
 
-    await t.test('state at the head and at every block within the horizon', async () => {
+    await t.test(`state at the head and at the ${STATES} blocks below it`, async () => {
       const to = scenario.chain.length
-      const compared = await compareStates(node, urls[0] ?? '', to - HORIZON, to)
+      const compared = await compareStates(node, urls[0] ?? '', to - STATES, to)
       assert.ok(compared > VALUES_MIN, `${compared} values`)
     })
     await t.test('blocks, receipts and logs as JSON, also through the gateway', async () => {

@@ -14,6 +14,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { answer, result } from '#test/support/json-rpc.ts'
 import { makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { createLivingJudge, type LivingJudge } from '#tools/differential/living/run.ts'
 
@@ -26,6 +27,7 @@ const WAIT_MS = 180_000
 
 test('a cluster beside a living geth keeps its feed on Kafka', {
   ...needs('geth', 'kafka'),
+  ...FULL_SIZE_ONLY,
   timeout: 900_000,
 }, async (t) => {
   await using stack = new AsyncDisposableStack()

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
@@ -10,13 +10,16 @@ import { freePort } from '#test/geth/node.ts'
 import { Anvil } from '#test/master/anvil.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/needs.ts'
+import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { parseYaml, renderYaml } from '#tools/conformance/yaml.ts'
 
 const deploy = join(import.meta.dirname, '..', '..', 'deploy', 'prometheus')
 const SCRAPED_MS = 60_000
-/** The rule wants it to be so for 30 s. */
+/** The rule wants it to be so for 30 s. At the usual size the test shortens that. */
 const FIRES_MS = 120_000
+
+const EVERY_SECOND = { scrape_interval: '1s', evaluation_interval: '1s' }
 
 interface Alert {
   readonly state: string
@@ -46,8 +49,12 @@ function writeConfig(dir: string, addresses: Record<string, readonly string[]>):
     static_configs[0].targets = addresses[job_name]
   }
   const file = join(dir, 'prometheus.yml')
-  writeFileSync(file, renderYaml(config))
-  copyFileSync(join(deploy, 'drover.rules.yml'), join(dir, 'drover.rules.yml'))
+  writeFileSync(file, renderYaml({ ...config, ...sized({ global: EVERY_SECOND }, {}) }))
+  const rules = readFileSync(join(deploy, 'drover.rules.yml'), 'utf8')
+  writeFileSync(
+    join(dir, 'drover.rules.yml'),
+    rules.replace(/(?<=DroverClientGone\n.*\n *for: )30s/, sized('2s', '$&')),
+  )
   return file
 }
 

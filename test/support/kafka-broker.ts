@@ -3,7 +3,6 @@ import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { openKafkaClient } from '#platform/kafka/client.ts'
 import { KAFKA_LIBS } from './needs.ts'
 import { freePort } from '#test/geth/node.ts'
 import { waitFor } from './wait.ts'
@@ -123,6 +122,8 @@ export class KafkaBroker {
 
 /** The broker that leads a topic's only partition. `brokers` must be in order of creation. */
 export async function leadingBroker(brokers: readonly KafkaBroker[], topic: string): Promise<KafkaBroker> {
+  // Loading it takes most of a second, and few of the tests that import this file need it.
+  const { openKafkaClient } = await import('#platform/kafka/client.ts')
   const addresses = brokers.map(({ address }) => address)
   const asked = openKafkaClient(addresses, { tlsAuthorities: undefined, sasl: undefined })
   try {

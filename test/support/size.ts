@@ -2,3 +2,6 @@
 export function sized<T>(usual: T, full: T): T {
   return process.env['DROVER_TEST_SIZE'] === 'full' ? full : usual
 }
+
+/** Options for node:test, for a test of the tests' own tools, or one that only combines what others check. */
+export const FULL_SIZE_ONLY: { skip?: string } = sized({ skip: 'only with npm test -- --full' }, {})

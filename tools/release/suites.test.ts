@@ -1,0 +1,36 @@
+import assert from 'node:assert/strict'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import { lineOf, runSuites, verdictsOf } from './suites.ts'
+
+test('only suites that have not held run again, and their failures stay on record', async (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-suites-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  const mended = join(dir, 'mended')
+  const suites = {
+    good: ['-e', 'console.log("3 passed\\n{}")'],
+    bad: ['-e', 'console.error("why"); process.exit(fs.existsSync(process.argv[1]) ? 0 : 1)', mended],
+    lacking: ['-e', 'console.log("fire lacking: not run, no geth")'],
+  }
+  const lines = (): string[] =>
+    [...Object.keys(suites), 'new'].map((name) =>
+      lineOf(name, verdictsOf(dir, name)).replace(/ \(\d+ s\)/, ''),
+    )
+  await runSuites(suites, dir, () => {})
+  assert.deepEqual(lines(), [
+    'good: held: 3 passed',
+    'bad: FAILED: why',
+    'lacking: not run: fire lacking: not run, no geth',
+    'new: waits',
+  ])
+  writeFileSync(mended, '')
+  await runSuites(suites, dir, () => {})
+  assert.equal(lines()[1], 'bad: held after 1 failed run: why')
+  assert.deepEqual(
+    Object.keys(suites).map((name) => verdictsOf(dir, name).length),
+    [1, 2, 2],
+  )
+  assert.equal(readFileSync(join(dir, 'bad.1.log'), 'utf8'), 'why\n')
+})

@@ -1,0 +1,69 @@
+/**
+ * `npm run suites [-- --list | NAME …]`: runs all suites at their full size on the present commit, or those that
+ * are named (docs/releasing.md). Verdicts and logs stay in .suites/COMMIT/, and a suite that has held is not run
+ * again. The exit code is 0 if all chosen suites have held.
+ */
+import { execFileSync } from 'node:child_process'
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { SHARED } from '#test/support/needs.ts'
+import { refuse } from './flags.ts'
+import { startProcessesFromBundle } from './release/bundle.ts'
+import { lineOf, runSuites, type Suites, verdictsOf } from './release/suites.ts'
+
+const tool = (line: string, ...more: readonly string[]): string[] => [...`tools/${line}`.split(' '), ...more]
+const data = (name: string): string => join(SHARED, 'conformance', name)
+const seeds = (scenario: string, count: number): Suites => ({
+  [`seeds-${scenario}`]: tool(`sim.ts --jobs 2 --scenario ${scenario} --seeds ${count}`),
+})
+// `upgrade` needs a clone of the release before.
+const fires = readdirSync('test/fire')
+  .flatMap((file) => /^(.*)\.fire\.ts$/.exec(file)?.[1] ?? [])
+  .filter((name) => name !== 'upgrade')
+
+const SUITES: Suites = {
+  conformance: tool('conformance.ts --suite', data('execution-apis')),
+  streams: tool('conformance.ts --streams', data('geth-streams')),
+  traces: tool('conformance.ts --traces', data('geth-traces')),
+  blocks: tool('conformance.ts --blocks', data('mainnet-blocks')),
+  precompiles: tool('conformance.ts --precompiles', data('precompiles')),
+  raft: tool('conformance.ts --raft', data('etcd-raft')),
+  linearizability: tool('linearizability.ts', data('porcupine')),
+  history: tool('history.ts'),
+  overlay: tool('sim.ts overlay --seeds 20'),
+  adversarial: tool('adversarial.ts --blocks 1000'),
+  differential: tool('differential.ts --requests 100000'),
+  'differential-living': tool('differential.ts --living --requests 10000'),
+  ...seeds('all', 5_000),
+  ...seeds('deep-reorgs', 500),
+  ...seeds('strays', 500),
+  ...seeds('sleepers', 2_000),
+  ...seeds('maintenance', 150),
+  ...seeds('control', 20_000),
+  mutants: tool('sim.ts --mutants --jobs 2'),
+  tests: tool('test.ts --full'),
+  ...Object.fromEntries(fires.map((name) => [`fire-${name}`, tool(`fire.ts ${name}`)])),
+}
+
+const words = process.argv.slice(2)
+const isList = words[0] === '--list' && words.shift() !== undefined
+const names = words.length > 0 ? words : Object.keys(SUITES)
+const known = Object.keys(SUITES).join(', ')
+const chosen = Object.fromEntries(
+  names.map((name) => [name, SUITES[name] ?? refuse('suites', `there is no suite ${name}, only: ${known}`)]),
+)
+const git = (...args: string[]): string => execFileSync('git', args, { encoding: 'utf8' }).trim()
+const commit = git('rev-parse', '--short=12', 'HEAD')
+const dir = join('.suites', commit)
+
+if (!isList) {
+  if (git('status', '--porcelain') !== '')
+    refuse('suites', 'verdicts belong to a commit: commit your changes first')
+  await startProcessesFromBundle()
+  process.env['CI'] = 'true' // for a closing line of `npm test` that can be read
+  await runSuites(chosen, dir, console.error)
+}
+for (const name of names) console.log(lineOf(name, verdictsOf(dir, name)))
+const held = names.filter((name) => verdictsOf(dir, name).at(-1)?.outcome === 'held').length
+console.log(`${held} of ${names.length} suites have held at ${commit}`)
+process.exitCode = held === names.length ? 0 : 1
