@@ -14,8 +14,8 @@ interface Verdict {
   readonly seconds: number
 }
 
-/** The compiler is written in Go. With this it collects garbage less often. */
-const ENV = { GOGC: '400', ...process.env }
+/** The compiler is written in Go. With these it collects garbage only near 2 GiB, and keeps its pages. */
+const ENV = { GOGC: 'off', GOMEMLIMIT: '2GiB', GODEBUG: 'madvdontneed=0', ...process.env }
 
 const run = (name: string, command: string, args: readonly string[]): Promise<Verdict> => {
   const started = performance.now()

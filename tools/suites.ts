@@ -39,7 +39,13 @@ const SUITES: Suites = {
   ...seeds('strays', 500),
   ...seeds('sleepers', 2_000),
   ...seeds('maintenance', 150),
+  ...seeds('liars', 300),
+  ...seeds('gateways', 300),
   ...seeds('control', 20_000),
+  ...seeds('flip-gateways', 20_000),
+  ...seeds('flip-machines', 800),
+  'flip-search': tool('sim.ts --scenario flip-search'),
+  'fuzz-http': tool('fuzz-http.ts'),
   mutants: tool('sim.ts --mutants --jobs 2'),
   tests: tool('test.ts --full'),
   ...Object.fromEntries(fires.map((name) => [`fire-${name}`, tool(`fire.ts ${name}`)])),
@@ -56,12 +62,17 @@ const git = (...args: string[]): string => execFileSync('git', args, { encoding:
 const commit = git('rev-parse', '--short=12', 'HEAD')
 const dir = join('.suites', commit)
 
+function assertSameCode(): void {
+  if (git('status', '--porcelain') !== '' || !git('rev-parse', 'HEAD').startsWith(commit))
+    refuse('suites', 'verdicts belong to a commit: commit your changes, and make no others during the run')
+}
+
 if (!isList) {
-  if (git('status', '--porcelain') !== '')
-    refuse('suites', 'verdicts belong to a commit: commit your changes first')
+  assertSameCode()
   await startProcessesFromBundle()
-  process.env['CI'] = 'true' // for a closing line of `npm test` that can be read
-  await runSuites(chosen, dir, console.error)
+  process.env['CI'] = 'true' // for closing lines of `npm test` that can be read
+  process.env['DROVER_TEST_REQUIRE'] = 'shared,geth,anvil,kafka,etcd,chromium,prometheus'
+  await runSuites(chosen, dir, { say: console.error, assertSameCode })
 }
 for (const name of names) console.log(lineOf(name, verdictsOf(dir, name)))
 const held = names.filter((name) => verdictsOf(dir, name).at(-1)?.outcome === 'held').length

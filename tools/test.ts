@@ -4,47 +4,78 @@
  * broker, two geth nodes with a master each, and four replicas (test/cluster/rig.ts). A test that needs a
  * missing program is skipped with a message; DROVER_TEST_REQUIRE=geth,anvil turns those skips into failures.
  * With --full, tests take more seeds, blocks, requests and kills (test/support/size.ts).
+ *
+ * Tests in real time get one process for each core. They often wait, so the tests in virtual time run beside them
+ * with a low priority. Their output comes afterwards, and then a line with the counts of both.
  */
-import { spawnSync } from 'node:child_process'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { mkdtempDisposableSync } from 'node:fs'
-import { availableParallelism, tmpdir } from 'node:os'
+import { availableParallelism, constants, getPriority, setPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { startProcessesFromBundle } from './release/bundle.ts'
-import { unitTestFiles } from './test-groups.ts'
+import { allTestFiles, closingLines } from './test-groups.ts'
 
 /** After this time a test must be hanging, and the runner names it. */
 const LIMIT_MS = 70 * 60_000
+const TEST_MS = { inRealTime: 400_000, inVirtualTime: 1_800_000 }
 
 const words = process.argv.slice(2)
 const isFull = words[0] === '--full' && words.shift() !== undefined
 const rig = words[0] === '--rig' ? words.splice(0, 2)[1] : undefined
 const patterns = rig !== undefined && words.length === 0 ? ['test/cluster/*.e2e.test.ts'] : words
-using groups = mkdtempDisposableSync(join(tmpdir(), 'drover-tests-'))
-const everything = (): string[] => [...unitTestFiles(groups.path), 'tools/**/*.test.ts', 'test/**/*.test.ts']
 
 await startProcessesFromBundle()
-const { status, error } = spawnSync(
-  process.execPath,
-  [
-    '--test',
-    '--test-timeout=400000',
-    `--import=${new URL('test-linger.ts', import.meta.url).href}`,
-    `--test-concurrency=${rig === undefined ? availableParallelism() : 1}`,
-    `--test-reporter=${process.env['CI'] === 'true' ? new URL('test-reporter.ts', import.meta.url).href : 'spec'}`,
-    ...(patterns.length > 0 ? patterns : everything()),
-  ],
-  {
-    stdio: 'inherit',
-    // Without the cache, each test file strips the types of hundreds of modules again.
-    env: {
-      NODE_COMPILE_CACHE: join(tmpdir(), 'node-compile-cache'),
-      ...process.env,
-      ...(isFull && { DROVER_TEST_SIZE: 'full' }),
-      ...(rig !== undefined && { DROVER_TEST_RIG: rig }),
+if (patterns.length > 0) await run(patterns, 'inRealTime')
+else {
+  using groups = mkdtempDisposableSync(join(tmpdir(), 'drover-tests-'))
+  const files = allTestFiles(groups.path)
+  const outputs = await Promise.all([
+    run(files.inRealTime, 'inRealTime'),
+    run(files.inVirtualTime, 'inVirtualTime'),
+  ])
+  process.stdout.write(`${outputs[1]}\n${closingLines(outputs)}\n`)
+}
+
+/** Returns the output, and prints it at once for tests in real time. A failure sets the exit code. */
+async function run(files: readonly string[], kind: keyof typeof TEST_MS): Promise<string> {
+  const isBeside = kind === 'inVirtualTime'
+  const lanes =
+    rig !== undefined ? 1 : isBeside ? Math.ceil(availableParallelism() / 2) : availableParallelism()
+  const child = spawn(
+    process.execPath,
+    [
+      '--test',
+      `--test-timeout=${TEST_MS[kind]}`,
+      `--import=${new URL('test-linger.ts', import.meta.url).href}`,
+      `--test-concurrency=${lanes}`,
+      `--test-reporter=${process.env['CI'] === 'true' ? new URL('test-reporter.ts', import.meta.url).href : 'spec'}`,
+      ...files,
+    ],
+    {
+      stdio: ['inherit', 'pipe', 'inherit'],
+      // Without the cache, each test file strips the types of hundreds of modules again.
+      env: {
+        NODE_COMPILE_CACHE: join(tmpdir(), 'node-compile-cache'),
+        ...process.env,
+        ...(isFull && { DROVER_TEST_SIZE: 'full' }),
+        ...(rig !== undefined && { DROVER_TEST_RIG: rig }),
+      },
+      timeout: LIMIT_MS,
+      killSignal: 'SIGINT',
     },
-    timeout: LIMIT_MS,
-    killSignal: 'SIGINT',
-  },
-)
-if (error !== undefined) console.error(`the tests were ended: ${error.message}`)
-process.exitCode = status ?? 1
+  )
+  if (isBeside) lowerPriority(child.pid)
+  else child.stdout.pipe(process.stdout, { end: false })
+  const chunks: Buffer[] = []
+  child.stdout.on('data', (bytes: Buffer) => chunks.push(bytes))
+  const [code] = (await once(child, 'close')) as [number | null]
+  if (child.killed) console.error(`the tests were ended after ${LIMIT_MS / 60_000} minutes`)
+  if (code !== 0) process.exitCode = 1
+  return Buffer.concat(chunks).toString()
+}
+
+function lowerPriority(pid: number | undefined): void {
+  // Only root could raise a priority that is lower already.
+  if (pid !== undefined) setPriority(pid, Math.max(constants.priority.PRIORITY_BELOW_NORMAL, getPriority()))
+}

@@ -13,13 +13,13 @@ export const CHANGING_ACCOUNT = '0x00000000000000000000000000000000000051c4'
 /** @param start that of another release, which knows the options of its own processes */
 export async function openGethRig(options: RigOptions, ends: AsyncDisposableStack, start = startCluster) {
   const network = await Network.start({
-    clients: 1,
+    clients: 0, // it has no reorganisations, so the cluster can follow the builder
     blockTimeMs: options.blockTimeMs,
     scenario: createScenario('light'),
   })
   ends.defer(() => network.stop())
   network.begin()
-  const chain = { client: network.clients[0]?.node.webSocket as string, genesisFile: network.net.genesisFile }
+  const chain = { client: network.builder.webSocket, genesisFile: network.net.genesisFile }
   const cluster = ends.adopt(await start({ ...options, ...chain }), (it) => it.stop())
   return { cluster, chain, reference: network.builder }
 }

@@ -14,6 +14,7 @@ import { Devnet } from './devnet.ts'
 import { createScenario } from './scenario.ts'
 
 const BLOCKS = sized(60, 300)
+/** The least there is. Only the full size goes beyond it, and so prunes history. */
 const HORIZON = 128
 const STATES = sized(20, HORIZON)
 const VALUES_MIN = sized(3_000, 50_000)

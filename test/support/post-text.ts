@@ -1,7 +1,8 @@
 /** An HTTP client for tests and tools that send thousands of requests. `fetch` takes three times the CPU. */
 import * as http from 'node:http'
 import * as https from 'node:https'
-import { text } from 'node:stream/consumers'
+import { buffer } from 'node:stream/consumers'
+import { gunzipSync } from 'node:zlib'
 
 /** An idle connection is closed before Node's own servers would close it, after 5 s. */
 const KEPT = { keepAlive: true, timeout: 4_000 }
@@ -20,7 +21,7 @@ export class NoConnection extends Error {
 }
 
 /**
- * Posts JSON, and returns the body of the answer, whatever its status.
+ * Posts JSON, and returns the body of the answer, whatever its status. An answer in gzip is expanded.
  * @throws NoConnection, or the reason of the signal
  */
 export async function postText(
@@ -36,7 +37,7 @@ export async function postText(
   try {
     return await new Promise<string>((resolve, reject) => {
       const options = { method: 'POST', agent, headers, signal: more.signal }
-      request(url, options, (response) => resolve(text(response)))
+      request(url, options, (response) => resolve(textOf(response)))
         .on('error', reject)
         .end(body)
     })
@@ -44,4 +45,9 @@ export async function postText(
     more.signal?.throwIfAborted()
     throw new NoConnection(url, thrown as NodeJS.ErrnoException)
   }
+}
+
+async function textOf(response: http.IncomingMessage): Promise<string> {
+  const bytes = await buffer(response)
+  return (response.headers['content-encoding'] === 'gzip' ? gunzipSync(bytes) : bytes).toString()
 }

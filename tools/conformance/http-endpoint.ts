@@ -7,6 +7,8 @@ const REQUEST_MS = 60_000
 /** A node may close an idle connection at any time. The request is then retried on a new connection. */
 const TRIES = 3
 const CLOSED: readonly unknown[] = ['ECONNRESET', 'EPIPE']
+/** Most libraries take compressed answers, so those are judged. */
+const AS_USERS = { 'accept-encoding': 'gzip' }
 const SHOWN = 2_000
 
 export function httpEndpoint(url: string): Endpoint {
@@ -14,7 +16,7 @@ export function httpEndpoint(url: string): Endpoint {
     async ask(request) {
       for (let tries = 1; ; tries++) {
         try {
-          return await postText(url, request, { signal: AbortSignal.timeout(REQUEST_MS) })
+          return await postText(url, request, { headers: AS_USERS, signal: AbortSignal.timeout(REQUEST_MS) })
         } catch (thrown) {
           const isClosed = thrown instanceof NoConnection && CLOSED.includes(thrown.code)
           // Never send a transaction twice.

@@ -1,4 +1,5 @@
 /** The studies of docs/overlay.md. Each gives the rows of its table. */
+import assert from 'node:assert/strict'
 import { createPrng } from '#kernel/prng.ts'
 import { PEER_OPTIONS } from '#protocol/hyparview/messages.ts'
 import { capacity, POLICIES, runAdmission } from '#sim/overlay/collapse.ts'
@@ -17,7 +18,7 @@ type Study = (size: { readonly nodes: number; readonly seed: number; readonly se
 
 const ORIGINS = 40
 
-/** The last row has the means of all seeds. */
+/** The last row has the means of all seeds. @throws if a link is one-sided, or if a tree misses a node */
 const graph: Study = ({ nodes, seed, seeds }) => {
   const rows = Array.from({ length: seeds }, (_, i) => {
     const prng = createPrng(seed + i)
@@ -33,6 +34,10 @@ const graph: Study = ({ nodes, seed, seeds }) => {
       ...{ symmetric: symmetry(links), seconds, first_payloads: payloads(), second_payloads: payloads() },
     }
   })
+  for (const row of rows) {
+    assert.equal(row.symmetric, 1, `seed ${row.seed}: all links are symmetric`)
+    assert.equal(row.second_payloads, nodes - 1, `seed ${row.seed}: the tree reaches each node once`)
+  }
   const names = ['clustering', 'path', 'full_degree', 'symmetric', 'seconds'] as const
   return {
     rows: [...rows, Object.fromEntries(names.map((name) => [name, mean(rows.map((row) => row[name]))]))],

@@ -5,6 +5,8 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { lineOf, runSuites, verdictsOf } from './suites.ts'
 
+const quiet = { say: () => {}, assertSameCode: () => {} }
+
 test('only suites that have not held run again, and their failures stay on record', async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-suites-'))
   t.after(() => rmSync(dir, { recursive: true }))
@@ -18,7 +20,7 @@ test('only suites that have not held run again, and their failures stay on recor
     [...Object.keys(suites), 'new'].map((name) =>
       lineOf(name, verdictsOf(dir, name)).replace(/ \(\d+ s\)/, ''),
     )
-  await runSuites(suites, dir, () => {})
+  await runSuites(suites, dir, quiet)
   assert.deepEqual(lines(), [
     'good: held: 3 passed',
     'bad: FAILED: why',
@@ -26,11 +28,14 @@ test('only suites that have not held run again, and their failures stay on recor
     'new: waits',
   ])
   writeFileSync(mended, '')
-  await runSuites(suites, dir, () => {})
+  await runSuites(suites, dir, quiet)
   assert.equal(lines()[1], 'bad: held after 1 failed run: why')
   assert.deepEqual(
     Object.keys(suites).map((name) => verdictsOf(dir, name).length),
     [1, 2, 2],
   )
+  const changed = { ...quiet, assertSameCode: () => assert.fail('changed') }
+  await assert.rejects(runSuites({ new: suites.good }, dir, changed), /changed/)
+  assert.equal(lines()[3], 'new: waits')
   assert.equal(readFileSync(join(dir, 'bad.1.log'), 'utf8'), 'why\n')
 })

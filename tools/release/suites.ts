@@ -11,13 +11,17 @@ export interface Verdict {
   /** `not run`: the suite lacks a program. */
   readonly outcome: 'held' | 'FAILED' | 'not run'
   readonly seconds: number
-  /** The suite's last line of text. */
+  /** The suite's last lines of text. */
   readonly said: string
 }
 
 /** After this time a suite must be hanging. */
 const LIMIT_MS = 90 * 60_000
-const SAID_MAX = 400
+const SAID = { lines: 3, lineLength: 300 }
+/** Not progress, JSON, stack traces, or the version that Node prints after an exception. */
+const TELLING = /^(?!Node\.js v)[\w|]|^ +(violated|missing here):|^# FAILED /
+/** A part of `fire` that lacks a program, or the programs of all its checks. */
+const NOT_RUN = /^fire \S+: (not run|held: {2})/
 
 /** The verdicts of all runs of a suite, oldest first. @param dir the folder of one commit */
 export function verdictsOf(dir: string, name: string): readonly Verdict[] {
@@ -25,8 +29,15 @@ export function verdictsOf(dir: string, name: string): readonly Verdict[] {
   return existsSync(path) ? (JSON.parse(readFileSync(path, 'utf8')) as Verdict[]) : []
 }
 
-/** Runs each suite whose last run has not held. The output of run N goes to `dir/NAME.N.log`. */
-export async function runSuites(suites: Suites, dir: string, say: (line: string) => void): Promise<void> {
+/**
+ * Runs each suite whose last run has not held. The output of run N goes to `dir/NAME.N.log`.
+ * @param assertSameCode called before a verdict is kept
+ */
+export async function runSuites(
+  suites: Suites,
+  dir: string,
+  { say, assertSameCode }: { readonly say: (line: string) => void; readonly assertSameCode: () => void },
+): Promise<void> {
   mkdirSync(dir, { recursive: true })
   for (const [name, args] of Object.entries(suites)) {
     const earlier = verdictsOf(dir, name)
@@ -34,6 +45,7 @@ export async function runSuites(suites: Suites, dir: string, say: (line: string)
     const log = join(dir, `${name}.${earlier.length + 1}.log`)
     say(`${name} runs: ${log}`)
     const verdict = await run(args, log)
+    assertSameCode()
     writeFileSync(join(dir, `${name}.json`), JSON.stringify([...earlier, verdict]))
     say(lineOf(name, [...earlier, verdict]))
   }
@@ -54,12 +66,14 @@ async function run(args: readonly string[], log: string): Promise<Verdict> {
   const child = spawn(process.execPath, args, { stdio: ['ignore', file, file], timeout: LIMIT_MS })
   closeSync(file)
   const [code] = (await once(child, 'exit')) as [number | null]
-  const lines = readFileSync(log, 'utf8').split('\n')
-  const said = lines.findLast((line) => /^\w|^# fail/.test(line)) ?? ''
-  const isSkipped = /^fire \S+: not run/.test(said)
+  const lines = readFileSync(log, 'utf8')
+    .split('\n')
+    .filter((line) => TELLING.test(line))
+    .slice(-SAID.lines)
+  const isSkipped = NOT_RUN.test(lines.at(-1) ?? '')
   return {
     outcome: code !== 0 ? 'FAILED' : isSkipped ? 'not run' : 'held',
     seconds: Math.round((performance.now() - startedMs) / 1_000),
-    said: said.slice(0, SAID_MAX),
+    said: lines.map((line) => line.trim().slice(0, SAID.lineLength)).join(' / '),
   }
 }
