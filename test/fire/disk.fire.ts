@@ -62,13 +62,15 @@ export const fire: Fire = {
       for (const [name, play] of Object.entries(scenes)) {
         if (flags['only'] !== undefined && flags['only'] !== name) continue
         try {
+          const startedMs = performance.now()
           await play(scene)
           await grows(rig.cluster.gateway.url, 2)
           passed++
-          say(`${name}: held`)
+          say(`${name}: held (${Math.round((performance.now() - startedMs) / 1_000)} s)`)
         } catch (thrown) {
           violations.push(`${name}: ${messageOf(thrown)}`)
           say(`${name}: ${messageOf(thrown)}`)
+          for (const disk of mounts) disk.empty() // or all later scenes would fail too
         }
       }
       await rig.quiet()
@@ -205,10 +207,14 @@ function bigTraffic({ anvil }: Rig): NodeJS.Timeout {
 /** Waits for a message in the process's log, from now on. */
 async function said(process: DroverProcess, what: RegExp): Promise<void> {
   const before = process.log.length
-  await waitFor(`drover ${process.args[0]} to say ${what}`, SEEN_MS, () => {
-    if (!process.isRunning) throw new Error(`it ended: ${process.log.slice(-500)}`)
-    return what.test(process.log.slice(Math.min(before, process.log.length - 1))) ? true : undefined
-  })
+  const isSaid = (): boolean => what.test(process.log.slice(Math.min(before, process.log.length - 1)))
+  await waitFor(
+    `drover ${process.args[0]} to say ${what}`,
+    SEEN_MS,
+    () => isSaid() || !process.isRunning || undefined,
+  )
+  if (!process.isRunning)
+    throw new Error(`drover ${process.args[0]} ended (${process.ending}): ${process.log.slice(-500)}`)
 }
 
 /** Checks that none of the processes ends, and that the gateway still answers. */

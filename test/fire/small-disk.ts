@@ -29,7 +29,7 @@ export function mountSmallDisk(dir: string, megabytes: number): SmallDisk {
         closeSync(file)
       }
     },
-    empty: () => rmSync(filler),
+    empty: () => rmSync(filler, { force: true }),
     unmount: () => run('umount', dir),
   }
 }

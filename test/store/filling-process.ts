@@ -1,5 +1,5 @@
 /**
- * Runs a transaction that does not fit on a small disk, and reports the result. It needs its own process,
+ * Runs a transaction that does not fit on a small disk, and reports the result. Arguments: the store's folder, and `durable` or `mapped`. It needs its own process,
  * because a bug here would end the process.
  */
 import { openLmdb } from '#platform/lmdb/key-value.ts'
@@ -9,7 +9,7 @@ import { faultCode } from '#kernel/fault.ts'
 const ROWS = 30_000
 const VALUE_BYTES = 1_800
 
-const kv = openLmdb({ path: process.argv[2] ?? '', mode: 'writer', durable: false })
+const kv = openLmdb({ path: process.argv[2] ?? '', mode: 'writer', durable: process.argv[3] === 'durable' })
 const key = (i: number): Uint8Array => Uint8Array.of(i * 7, i >>> 8, i)
 const value = (i: number): Uint8Array => new Uint8Array(VALUE_BYTES).fill(i)
 kv.write((tx) => tx.put('meta', utf8('before'), value(1)))

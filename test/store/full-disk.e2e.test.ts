@@ -8,25 +8,26 @@ import { mountSmallDisk, smallDisksMissing } from '#test/fire/small-disk.ts'
 
 const skip = smallDisksMissing()
 
-test('a transaction that does not fit on the disk is rolled back, and the store still works', {
-  skip,
-}, () => {
-  const directory = mkdtempSync(join(tmpdir(), 'drover-full-'))
-  const disk = mountSmallDisk(join(directory, 'small'), 40)
-  try {
-    const entry = new URL('./filling-process.ts', import.meta.url).pathname
-    const child = spawnSync(process.execPath, [entry, join(directory, 'small', 'store')], {
-      encoding: 'utf8',
-    })
-    assert.equal(child.signal, null, child.stderr)
-    assert.deepEqual(JSON.parse(child.stdout), {
-      outcome: 'store/disk-low',
-      before: 1,
-      after: 2,
-      storage: false,
-    })
-  } finally {
-    disk.unmount()
-    rmSync(directory, { recursive: true })
-  }
-})
+for (const kind of ['mapped', 'durable'])
+  test(`a transaction that does not fit on the disk is rolled back, and the ${kind} store still works`, {
+    skip,
+  }, () => {
+    const directory = mkdtempSync(join(tmpdir(), 'drover-full-'))
+    const disk = mountSmallDisk(join(directory, 'small'), 40)
+    try {
+      const entry = new URL('./filling-process.ts', import.meta.url).pathname
+      const child = spawnSync(process.execPath, [entry, join(directory, 'small', 'store'), kind], {
+        encoding: 'utf8',
+      })
+      assert.equal(child.signal, null, child.stderr)
+      assert.deepEqual(JSON.parse(child.stdout), {
+        outcome: 'store/disk-low',
+        before: 1,
+        after: 2,
+        storage: false,
+      })
+    } finally {
+      disk.unmount()
+      rmSync(directory, { recursive: true })
+    }
+  })

@@ -5,6 +5,7 @@
  * checks the free space while it grows, and gives up if the disk is nearly full.
  */
 import { closeSync, openSync, statfsSync, writeSync } from 'node:fs'
+import { constants } from 'node:os'
 import { Fault } from '#kernel/fault.ts'
 import { PAGE_BYTES } from './data-file.ts'
 import { storeLimits } from './limits.ts'
@@ -67,17 +68,23 @@ function freeBytesOf(path: string): number {
   return bavail * bsize
 }
 
-/** Turns a full disk or quota into a fault. Returns any other error unchanged. */
+/** Node gives names, and LMDB numbers. */
+const NO_ROOM: readonly unknown[] = ['ENOSPC', 'EDQUOT', constants.errno.ENOSPC, constants.errno.EDQUOT]
+
+/**
+ * Turns a full disk or quota into a fault. Returns any other error unchanged. Where a part of a write still fits, LMDB
+ * reports EIO (lmdb 3.5.6). Only the free space tells that from a failing disk.
+ */
 export function diskLow(path: string, cause: unknown): unknown {
   const { code } = cause as NodeJS.ErrnoException
-  if (code !== 'ENOSPC' && code !== 'EDQUOT' && (code as unknown) !== 28) return cause
-  return noRoom(path, cause)
+  const isShort = (code as unknown) === constants.errno.EIO && freeBytesOf(path) < RESERVE_BYTES
+  return isShort || NO_ROOM.includes(code) ? noRoom(path, cause) : cause
 }
 
 function noRoom(path: string, cause?: unknown): Fault {
   return new Fault(
     'store/disk-low',
-    `the disk of ${path} has less than ${RESERVE_BYTES >> 20} MiB free: free some space, and the replica continues to apply blocks`,
+    `the disk of ${path} has less than ${RESERVE_BYTES >> 20} MiB free: free some space, and writing continues`,
     { path },
     cause === undefined ? {} : { cause },
   )
