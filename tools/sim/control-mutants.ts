@@ -1,6 +1,5 @@
 /** Deliberate bugs in the control store, by the world of its simulation that must find them. */
-import type { TestedMutant } from './copy-mutants.ts'
-import type { Mutant } from './mutants.ts'
+import type { Mutant, TestedMutant } from './mutants.ts'
 
 type Row = readonly [name: string, file: string, find: string, replace: string]
 

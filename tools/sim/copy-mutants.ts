@@ -1,10 +1,5 @@
 /** Deliberate bugs in the copy of the state, which has a simulation of its own. */
-import type { Mutant } from './mutants.ts'
-
-export interface TestedMutant extends Pick<Mutant, 'name' | 'file' | 'find' | 'replace'> {
-  /** A file of tests, and words in the name of the test that must fail. */
-  readonly test: readonly [file: string, words: string]
-}
+import type { TestedMutant } from './mutants.ts'
 
 const TESTS = 'src/roles/copying/copier.sim.test.ts'
 

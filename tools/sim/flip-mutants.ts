@@ -1,6 +1,5 @@
 /** Deliberate bugs in the flip of several gateways, by the world or the test that must find them. */
-import type { TestedMutant } from './copy-mutants.ts'
-import type { Mutant } from './mutants.ts'
+import type { Mutant, TestedMutant } from './mutants.ts'
 
 type Row = readonly [name: string, find: string, replace: string]
 

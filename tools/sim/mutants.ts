@@ -15,7 +15,12 @@ export interface Mutant {
   readonly seedsMin?: number
 }
 
-export const mutants: readonly Mutant[] = [
+export interface TestedMutant extends Pick<Mutant, 'name' | 'file' | 'find' | 'replace'> {
+  /** A file of tests, and words in the name of the test that must fail. */
+  readonly test: readonly [file: string, words: string]
+}
+
+export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a reorganisation does not undo the old branch',
     file: 'src/state/progress/switch-plan.ts',
@@ -316,8 +321,8 @@ export const mutants: readonly Mutant[] = [
     file: 'src/protocol/head/claims.ts',
     find: 'const vote = countVotes(voters, byVoter)',
     replace: 'const vote = countVotes(new Set(byVoter.keys()), byVoter)',
-    caughtBy: ['P1', 'P3'],
-    scenario: 'strays',
+    // 100 seeds of `strays` do not find it: their masters contradict the wrong replica.
+    test: ['src/protocol/head/claims.test.ts', 'every order of speaking'],
   },
   {
     name: 'a replica that names wrong heads is asked on',
@@ -333,7 +338,7 @@ export const mutants: readonly Mutant[] = [
     name: 'requests stay with a replica that stands still',
     file: 'src/roles/gateway/head/feed-view.ts',
     find: 'if (silent.size > 0) leaveSilent()',
-    replace: 'if (able.length < 0) leaveSilent()',
+    replace: 'if (silent.size < 0) leaveSilent()',
     caughtBy: ['P7'],
     scenario: 'strays',
   },

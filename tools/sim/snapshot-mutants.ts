@@ -1,5 +1,5 @@
 /** Deliberate bugs in taking snapshots and folding into them (docs/decisions/0030). */
-import type { TestedMutant } from './copy-mutants.ts'
+import type { TestedMutant } from './mutants.ts'
 
 const SWEEP = {
   file: 'src/state/chunks/sweep.ts',

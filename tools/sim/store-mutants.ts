@@ -1,5 +1,5 @@
 /** Deliberate bugs in waiting blocks and sorted runs. The rules are those of src/state/waiting/README.md. */
-import type { TestedMutant } from './copy-mutants.ts'
+import type { TestedMutant } from './mutants.ts'
 
 const TESTS = 'src/state/waiting/waiting.test.ts'
 const WHOLE = [TESTS, 'with a whole state'] as const
