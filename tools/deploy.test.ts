@@ -8,7 +8,7 @@ import test from 'node:test'
 import type { Command } from '#cli/command/command.ts'
 import { commands } from '#cli/commands.ts'
 import { environmentName, parseOptions } from '#cli/options/parse.ts'
-import { parseYaml } from './conformance/yaml.ts'
+import { parseYaml } from './yaml.ts'
 
 const deploy = join(import.meta.dirname, '..', 'deploy')
 const read = (name: string): string => readFileSync(join(deploy, name), 'utf8')

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/core.ts'
 import { fillFees } from './fill-fees.ts'
-import type { CallInput } from './message.ts'
+import type { CallInput } from '#chain/call-input.ts'
 import { createWorld } from './testing/world.ts'
 
 const GWEI = 1_000_000_000n

@@ -5,7 +5,8 @@
 import { blobBaseFee } from '#chain/block/fees.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Header } from '#chain/header/header.ts'
-import { type CallInput, refused, type Refusal } from './message.ts'
+import type { CallInput } from '#chain/call-input.ts'
+import { refused, type Refusal } from './message.ts'
 
 export interface FeeContext {
   readonly header: Header

@@ -4,24 +4,7 @@
  */
 import type { AccessListItem, Authorization } from '#chain/transaction/transaction.ts'
 import { type EvmEnvironment, type EvmTransaction, SPEC } from '#core/evm-values.ts'
-
-/** What eth_call and eth_estimateGas take; `rpc/decode/call-object.ts` reads one. */
-export interface CallInput {
-  readonly from?: Uint8Array
-  readonly to?: Uint8Array
-  readonly gas?: bigint
-  readonly gasPrice?: bigint
-  readonly maxFeePerGas?: bigint
-  readonly maxPriorityFeePerGas?: bigint
-  readonly value?: bigint
-  readonly nonce?: bigint
-  readonly input?: Uint8Array
-  readonly chainId?: bigint
-  readonly accessList?: readonly AccessListItem[]
-  readonly maxFeePerBlobGas?: bigint
-  readonly blobVersionedHashes?: readonly Uint8Array[]
-  readonly authorizationList?: readonly Authorization[]
-}
+import type { CallInput } from '#chain/call-input.ts'
 
 /** geth's core.Message. */
 export interface Message {

@@ -1,7 +1,7 @@
 /** The time from the SIGKILL of a leader to the answer of a write that was called after it. Other clients work meanwhile. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Control } from '#ports/control/control.ts'
-import { percentile } from '#test/control/http-load.ts'
+import { percentile } from './control-load.ts'
 import { type Engine, ENGINES, startControlRig } from '#test/control/rig.ts'
 import { needs } from '#test/support/needs.ts'
 import { wholeFlag, wordFlag } from '#tools/flags.ts'

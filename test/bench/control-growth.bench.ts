@@ -1,6 +1,6 @@
 /** 300,000 writes to one member, to one key and to as many keys: its journal, snapshot, memory and time. `--plot FILE` draws them. */
 import { readFileSync, writeFileSync } from 'node:fs'
-import { VALUE } from '#test/control/http-load.ts'
+import { VALUE } from './control-load.ts'
 import { type RigMember, startControlRig } from '#test/control/rig.ts'
 import type { Bench, BenchRow } from './bench.ts'
 

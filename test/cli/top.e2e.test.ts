@@ -1,7 +1,7 @@
 /** `drover top` without a terminal: one picture of a running cluster, from its gateway and from its dashboard. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { freePort } from '#test/geth/node.ts'
+import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/needs.ts'
 import { untilServing } from './serving.ts'

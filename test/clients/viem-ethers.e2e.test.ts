@@ -28,7 +28,7 @@ import {
 import { privateKeyToAccount } from 'viem/accounts'
 import { DEV_ACCOUNTS, DEV_CHAIN_ID, devGenesis } from '#cli/dev/genesis.ts'
 import token from '#cli/dev/token.json' with { type: 'json' }
-import { Anvil } from '#test/master/anvil.ts'
+import { Anvil } from '#test/support/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { untilLinked } from '#test/support/linked.ts'
 import { needs } from '#test/support/needs.ts'

@@ -1,7 +1,7 @@
 /** Gateways with a control store before the replicas and masters of running clusters. */
 import { join } from 'node:path'
 import type { GatewayStatus } from '#roles/gateway/status/status.ts'
-import { freePort } from '#test/geth/node.ts'
+import { freePort } from '#test/support/free-port.ts'
 import type { Cluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'

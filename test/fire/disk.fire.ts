@@ -15,7 +15,7 @@ import { anvilPath } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import type { Fire } from './fire.ts'
 import { openRig, type Rig } from './rig.ts'
-import { limitFileSize, mountSmallDisk, type SmallDisk, smallDisksMissing } from './small-disk.ts'
+import { limitFileSize, mountSmallDisk, type SmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
 
 const SEEN_MS = 60_000
 /** Long enough for a process to end if it cannot survive the fault. */

@@ -2,7 +2,7 @@
  * Measures how long users wait for a new block: from the first execution client that has it until the gateway
  * shows it.
  */
-import type { HeadWatch } from '#test/cluster/head-watch.ts'
+import type { HeadWatch } from './head-watch.ts'
 import type { Hex } from '#test/geth/devnet.ts'
 import type { FedClient } from '#test/geth/fed-client.ts'
 import type { Network } from '#test/geth/network.ts'

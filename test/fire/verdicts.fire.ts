@@ -12,7 +12,7 @@ import { LIES, startWorld } from '#test/geth/lying/world.ts'
 import { startCluster } from '#test/support/cluster.ts'
 import { needs } from '#test/support/needs.ts'
 import type { Fire } from './fire.ts'
-import { smallDisksMissing } from './small-disk.ts'
+import { smallDisksMissing } from '#test/support/small-disk.ts'
 
 const VERDICT_MS_MAX = 2_000
 const CORE_PERCENT_MAX = 3

@@ -12,7 +12,7 @@ import { needs } from '#test/support/needs.ts'
 import { NoConnection } from '#test/support/post-text.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { type BuiltBlock, Devnet, type Hex } from './devnet.ts'
-import { freePort } from './node.ts'
+import { freePort } from '#test/support/free-port.ts'
 import { Wallet } from './wallet.ts'
 
 const WAIT_MS = 60_000

@@ -4,10 +4,10 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createHmac } from 'node:crypto'
 import { closeSync, mkdirSync, openSync, readFileSync, rmSync } from 'node:fs'
-import { createServer, type ListenOptions, type Server } from 'node:net'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { postText } from '#test/support/post-text.ts'
+import { freePort } from '#test/support/free-port.ts'
 
 export type Json = Record<string, unknown>
 
@@ -183,34 +183,4 @@ export class GethNode {
     if (answer.error !== undefined) throw new Error(`${method}: ${answer.error.message}`)
     return answer.result
   }
-}
-
-/**
- * Below the range that systems use for outgoing connections, so that the port of a killed process stays free
- * until its restart.
- */
-const PORTS = { from: 10_000, to: 32_000 }
-
-/** A port that no other test gets while this process runs, even if nothing listens on it yet. */
-export async function freePort(): Promise<number> {
-  for (;;) {
-    const port = PORTS.from + Math.floor(Math.random() * (PORTS.to - PORTS.from))
-    // Linux frees the name of an abstract socket when its process ends.
-    if (process.platform === 'linux' && !(await listen({ path: `\0drover-test-port-${port}` }))) continue
-    const server = await listen({ port, host: '127.0.0.1' })
-    if (server === undefined) continue
-    await new Promise((closed) => server.ref().close(closed))
-    return port
-  }
-}
-
-/** Undefined if the address is taken. The server does not keep the process alive. */
-function listen(address: ListenOptions): Promise<Server | undefined> {
-  return new Promise((resolve, reject) => {
-    const server = createServer()
-    server.on('error', (thrown: NodeJS.ErrnoException) =>
-      thrown.code === 'EADDRINUSE' ? resolve(undefined) : reject(thrown),
-    )
-    server.listen(address, () => resolve(server.unref()))
-  })
 }

@@ -16,7 +16,7 @@ import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import type { Store } from '#state/store.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { Anvil } from './anvil.ts'
+import { Anvil } from '#test/support/anvil.ts'
 import { bodiesOf, framesOf, recordsOf, wholeCounts } from './feed.ts'
 import { type RunningMaster, startMaster, stored } from './one-master.ts'
 

@@ -26,7 +26,7 @@ import { type ExecutorDoor, executeWhole } from '#roles/master/execute/messages.
 import { createMasterMetrics } from '#roles/master/metrics.ts'
 import { createWalk } from '#roles/master/client/walk.ts'
 import { needs } from '#test/support/needs.ts'
-import { Anvil } from './anvil.ts'
+import { Anvil } from '#test/support/anvil.ts'
 
 const skip = needs('anvil')
 const dir = mkdtempSync(join(tmpdir(), 'drover-walk-'))

@@ -12,7 +12,7 @@ import { createMemoryRecordLog } from '#ports/testing/memory-record-log.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { Anvil } from './anvil.ts'
+import { Anvil } from '#test/support/anvil.ts'
 import { bodiesOf, wholeCounts } from './feed.ts'
 import { startMaster } from './one-master.ts'
 

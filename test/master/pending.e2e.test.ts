@@ -14,7 +14,7 @@ import { Devnet } from '#test/geth/devnet.ts'
 import { Wallet } from '#test/geth/wallet.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { Anvil } from './anvil.ts'
+import { Anvil } from '#test/support/anvil.ts'
 
 const WAIT_MS = 30_000
 const noSocket: WebSocketClient = {

@@ -15,7 +15,7 @@ import { GRACE_MS_MIN } from '#protocol/feed/grace.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { Anvil } from './anvil.ts'
+import { Anvil } from '#test/support/anvil.ts'
 import { recordsOf } from './feed.ts'
 import { type RunningMaster, startMaster } from './one-master.ts'
 

@@ -6,13 +6,13 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
-import { freePort } from '#test/geth/node.ts'
-import { Anvil } from '#test/master/anvil.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { Anvil } from '#test/support/anvil.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/needs.ts'
 import { sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
-import { parseYaml, renderYaml } from '#tools/conformance/yaml.ts'
+import { parseYaml, renderYaml } from '#tools/yaml.ts'
 
 const deploy = join(import.meta.dirname, '..', '..', 'deploy', 'prometheus')
 const SCRAPED_MS = 60_000

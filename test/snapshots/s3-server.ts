@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { freePort } from '#test/geth/node.ts'
+import { freePort } from '#test/support/free-port.ts'
 import { VERSITYGW } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { mountSmallDisk, smallDisksMissing } from '#test/fire/small-disk.ts'
+import { mountSmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
 
 const skip = smallDisksMissing()
 

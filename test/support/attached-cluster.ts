@@ -6,7 +6,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { freePort } from '#test/geth/node.ts'
+import { freePort } from './free-port.ts'
 import { DroverProcess } from './drover-process.ts'
 import { waitFor } from './wait.ts'
 

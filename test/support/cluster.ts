@@ -9,7 +9,7 @@ import { feedOpener, type FeedSettings } from '#cli/process/feed.ts'
 import type { RecordLog, TrimmableLog } from '#ports/record-log/record-log.ts'
 import './core.ts'
 import { DroverProcess } from './drover-process.ts'
-import { freePort } from '#test/geth/node.ts'
+import { freePort } from './free-port.ts'
 
 export const NO_SECURITY: FeedSettings = {
   secret: undefined,

@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { freePort } from '#test/geth/node.ts'
+import { freePort } from './free-port.ts'
 import { waitFor } from './wait.ts'
 
 export async function startHaproxy(

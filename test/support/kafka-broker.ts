@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync, wri
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { KAFKA_LIBS } from './needs.ts'
-import { freePort } from '#test/geth/node.ts'
+import { freePort } from './free-port.ts'
 import { waitFor } from './wait.ts'
 
 const HEAP_MB = 256

@@ -1,5 +1,5 @@
 /** A cluster on one machine, for Docker Compose. */
-import { renderYaml } from '#tools/conformance/yaml.ts'
+import { renderYaml } from '#tools/yaml.ts'
 import { CLUSTER, commandOf } from './command.ts'
 
 const KAFKA_IMAGE = 'apache/kafka:4.1.0'

@@ -3,7 +3,7 @@
  * because a process needs the same id after a restart. The overlay finds replicas, so `kubectl scale` adds one.
  */
 import { ownRelease } from '#cli/process/life/release.ts'
-import { renderYaml } from '#tools/conformance/yaml.ts'
+import { renderYaml } from '#tools/yaml.ts'
 import { commandOf } from './command.ts'
 
 export interface Workload {

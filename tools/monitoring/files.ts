@@ -1,5 +1,5 @@
 /** The files for Prometheus and Grafana in deploy/. A name of a metric, label or value that the code does not declare is an error. */
-import { renderYaml } from '#tools/conformance/yaml.ts'
+import { renderYaml } from '#tools/yaml.ts'
 import { alerts, JOBS, SEVERITIES } from './alerts.ts'
 import { board, expressionsOf } from './board.ts'
 import { declaredMetrics, type Metric, unknownNames } from './metrics.ts'

@@ -26,6 +26,7 @@ import { masterLimits } from '#roles/master/limits.ts'
 import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#roles/master/execute/messages.ts'
 import { createMasterMetrics } from '#roles/master/metrics.ts'
 import { masterOptions } from '#roles/master/options.ts'
+import { aborted } from '#ports/abort.ts'
 import { defineCommand } from './command.ts'
 
 const BEAT_MS = 1_000
@@ -157,7 +158,7 @@ Reads blocks as RLP, as execution clients export them. Every block is executed a
       })
       if (values.stay && !stop.aborted) {
         sink.phase('serving')
-        await new Promise<void>((resolve) => stop.addEventListener('abort', () => resolve()))
+        await aborted(stop)
       }
       sink.phase('draining')
       await sink.flushed()

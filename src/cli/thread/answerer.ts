@@ -1,15 +1,12 @@
 /**
  * Entry file of a replica's answer thread. It serves HTTP and the gateways' link from snapshots of the store.
  */
-import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedCore, loadAddon } from '#cli/process/core.ts'
 import { configIn } from '#cli/process/genesis-path.ts'
 import { httpServerFor, type HttpSettings } from '#cli/process/http.ts'
 import { loggerFor, type LogSettings } from '#cli/process/logging.ts'
 import { secretIn, type SecretSettings } from '#cli/process/secret.ts'
-import { openBaseReads } from '#cli/process/threads/cold-state.ts'
-import { openCopyReads } from '#cli/process/threads/state-copy.ts'
 import { traceSpools } from '#cli/process/threads/trace-spools.ts'
 import { type TlsSettings, transportFor } from '#cli/process/tls.ts'
 import { tracerFor, type TraceSettings } from '#cli/process/life/traces.ts'
@@ -17,8 +14,6 @@ import { dropInstances } from '#core/evm.ts'
 import { withSockets } from '#events/socket/sockets.ts'
 import { urlOf } from '#kernel/shown-url.ts'
 import { createClock } from '#platform/clock/clock.ts'
-import { createZstd } from '#platform/compress/zstd.ts'
-import { openLmdb } from '#platform/lmdb/key-value.ts'
 import { createHeapMemory, joinMemories } from '#platform/memory/memory.ts'
 import { readShared } from '#platform/memory/shared.ts'
 import { createRandom } from '#platform/random/random.ts'
@@ -35,10 +30,9 @@ import { type ReplicaOptions, servingOf } from '#roles/answering/options.ts'
 import type { HttpListener } from '#ports/net/http.ts'
 import { type Serving, startServing } from '#roles/answering/serving/serving.ts'
 import { relayTo } from '#roles/copying/give/relay.ts'
-import { openStore } from '#state/open-store.ts'
 import { runThread } from './entry.ts'
-import { openChunkReads } from '#cli/process/snapshots/places.ts'
 import type { RepositoryOptions } from '#roles/snapshots/options.ts'
+import { storeOpener } from '#cli/process/threads/reader-store.ts'
 
 export interface AnswererThreadData {
   readonly options: ReplicaOptions &
@@ -90,8 +84,7 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
     data.compute?.close()
     data.cold?.close()
   })
-  const compress = createZstd()
-  const [copy, chunks] = [openCopyReads(options, scope), openChunkReads(options, scope)]
+  const openStore = storeOpener(options, { hasBase: data.cold !== undefined }, scope)
   const clock = createClock()
   const guard = startMemoryGuard(
     {
@@ -125,16 +118,7 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
       trustedProxies: options.trustedProxies,
     },
     {
-      openStore: () => {
-        const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
-        scope.defer(() => kv.close())
-        return openStore(kv, {
-          compress,
-          copy,
-          chunks,
-          base: data.cold && openBaseReads(options, scope.defer),
-        })
-      },
+      openStore,
       spools: traceSpools(options),
       missed: (cold) => data.cold?.postMessage(cold),
       giveState: data.copier && relayTo(createMailbox(data.copier)),

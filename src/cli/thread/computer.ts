@@ -3,17 +3,12 @@
  * the answer threads.
  */
 import { getPriority, setPriority } from 'node:os'
-import { join } from 'node:path'
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedCore } from '#cli/process/core.ts'
 import { configIn } from '#cli/process/genesis-path.ts'
 import { loggerFor, type LogSettings } from '#cli/process/logging.ts'
-import { openBaseReads } from '#cli/process/threads/cold-state.ts'
-import { openCopyReads } from '#cli/process/threads/state-copy.ts'
 import { traceSpools } from '#cli/process/threads/trace-spools.ts'
 import { createClock } from '#platform/clock/clock.ts'
-import { createZstd } from '#platform/compress/zstd.ts'
-import { openLmdb } from '#platform/lmdb/key-value.ts'
 import { dropInstances } from '#core/evm.ts'
 import { releaseWhenIdle, threadUse } from '#platform/memory/idle-release.ts'
 import { collectGarbage } from '#platform/memory/memory.ts'
@@ -28,10 +23,9 @@ import {
 } from '#roles/answering/compute/compute-messages.ts'
 import { startComputer } from '#roles/answering/compute/computer.ts'
 import type { ReplicaOptions } from '#roles/answering/options.ts'
-import { openStore } from '#state/open-store.ts'
 import { runThread } from './entry.ts'
-import { openChunkReads } from '#cli/process/snapshots/places.ts'
 import type { RepositoryOptions } from '#roles/snapshots/options.ts'
+import { storeOpener } from '#cli/process/threads/reader-store.ts'
 
 export interface ComputerThreadData {
   readonly options: ReplicaOptions & RepositoryOptions & LogSettings
@@ -69,8 +63,7 @@ await runThread('computer', async ({ scope }) => {
     collectGarbage()
   }
   scope.spawn('release memory', (signal) => releaseWhenIdle({ use: threadUse, release, clock }, signal))
-  const compress = createZstd()
-  const [copy, chunks] = [openCopyReads(options, scope), openChunkReads(options, scope)]
+  const openStore = storeOpener(options, { hasBase: data.cold !== undefined }, scope)
   startComputer(
     {
       clientVersion: data.clientVersion,
@@ -78,18 +71,9 @@ await runThread('computer', async ({ scope }) => {
       callTimeMaxMs: options.callTimeMaxMs,
     },
     {
-      openStore: () => {
-        const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
-        scope.defer(() => kv.close())
-        return openStore(kv, {
-          compress,
-          copy,
-          chunks,
-          base: data.cold && openBaseReads(options, scope.defer),
-        })
-      },
       giveWay: () => void Atomics.wait(neverSet, 0, 0, GIVE_WAY_MS),
       missed: (cold) => data.cold?.postMessage(cold),
+      openStore,
       spools: traceSpools(options),
       board: createBoard(data.board),
       config: configIn(options),

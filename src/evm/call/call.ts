@@ -14,19 +14,13 @@ import type { RunWatcher } from '#core/run-watcher.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { haltText } from '#evm/text/halt-text.ts'
 import { intrinsicGas } from '#evm/intrinsic-gas.ts'
-import {
-  type CallInput,
-  type Message,
-  messageFrom,
-  refused,
-  type Refusal,
-  transactionFrom,
-} from '#evm/message.ts'
+import type { CallInput } from '#chain/call-input.ts'
+import { type Message, messageFrom, refused, type Refusal, transactionFrom } from '#evm/message.ts'
 import { modexpGas } from '#evm/modexp-gas.ts'
 import { MODEXP_TOO_LONG } from '#evm/text/precompile-text.ts'
 import { creatorsNonce, type Missing, preCheck } from '#evm/pre-check.ts'
 
-export type { CallInput } from '#evm/message.ts'
+export type { CallInput } from '#chain/call-input.ts'
 
 export interface CallContext {
   readonly view: StateView

@@ -7,7 +7,7 @@ import { equalBytes, toHex } from '#kernel/bytes.ts'
 import { unpaced } from '#kernel/pace.ts'
 import { createCallRunner } from './call.ts'
 import { type Estimate, estimateGas } from './estimate-gas.ts'
-import type { CallInput } from '#evm/message.ts'
+import type { CallInput } from '#chain/call-input.ts'
 import { code, deploying } from '#evm/testing/bytecode.ts'
 import { address, createWorld, type World } from '#evm/testing/world.ts'
 

@@ -2,7 +2,6 @@
  * State and block overrides of calls (geth's internal/ethapi/override), as changes of a state and an environment made
  * from another.
  */
-import type { Withdrawal } from '#chain/block/frame.ts'
 import { checksumText } from '#chain/codec/checksum.ts'
 import { makeDelta } from '#chain/delta/delta-builder.ts'
 import type { AccountChange, Code, Delta, SlotChange } from '#chain/delta/delta.ts'
@@ -10,42 +9,11 @@ import { StagedState } from '#chain/delta/staged-state.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { type EvmEnvironment, type PrecompileChange, SPEC } from '#core/evm-values.ts'
 import { keccak256 } from '#core/keccak.ts'
-import { bigintFrom, fromHex, type Hex, toHex } from '#kernel/bytes.ts'
+import { bigintFrom, fromHex, toHex } from '#kernel/bytes.ts'
 import { refused, type Refusal } from '#evm/message.ts'
 import type { Missing } from '#evm/pre-check.ts'
 import { type EvmVersion, precompilesOf } from '#evm/precompiles.ts'
-
-export interface AccountOverride {
-  readonly nonce?: bigint
-  readonly balance?: bigint
-  readonly code?: Uint8Array
-  /** All of the account's storage, 32-byte values by 32-byte keys. */
-  readonly state?: ReadonlyMap<Hex, Uint8Array>
-  /** Single slots of it. Not with `state`. */
-  readonly stateDiff?: ReadonlyMap<Hex, Uint8Array>
-  readonly movePrecompileTo?: Uint8Array
-}
-/** By address, in lower case. */
-export type StateOverrides = ReadonlyMap<Hex, AccountOverride>
-
-export interface BlockOverrides {
-  readonly number?: number
-  readonly timestamp?: number
-  readonly gasLimit?: bigint
-  readonly beneficiary?: Uint8Array
-  readonly prevRandao?: Uint8Array
-  readonly difficulty?: bigint
-  readonly baseFee?: bigint
-  /** Wei per blob gas. */
-  readonly blobBaseFee?: bigint
-}
-
-/** Of a simulated block, which has a header of its own. */
-export interface HeaderOverrides extends BlockOverrides {
-  /** Of the parent's beacon block (EIP-4788). */
-  readonly beaconRoot?: Uint8Array
-  readonly withdrawals?: readonly Withdrawal[]
-}
+import type { BlockOverrides, StateOverrides } from '#chain/call-input.ts'
 
 export function overrideEnvironment(environment: EvmEnvironment, overrides: BlockOverrides): EvmEnvironment {
   const { blobBaseFee, difficulty, ...fields } = overrides

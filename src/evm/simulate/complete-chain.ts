@@ -3,8 +3,8 @@
  * seconds later, and an empty block for each number that is left out.
  */
 import type { Header } from '#chain/header/header.ts'
-import type { CallInput } from '#evm/message.ts'
-import type { HeaderOverrides, StateOverrides } from '#evm/call/overrides.ts'
+import type { CallInput } from '#chain/call-input.ts'
+import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
 import { failure, type SimulationFailure } from './failure.ts'
 
 /** What a user wants of one block. */

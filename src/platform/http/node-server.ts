@@ -18,6 +18,7 @@ import {
   isStream,
   type WholeBody,
   wholeBody,
+  plain,
 } from '#ports/net/http.ts'
 import { type HttpLimits, limitValues } from './limits.ts'
 import { listenAt } from './listening.ts'
@@ -181,10 +182,6 @@ function view(bytes: Uint8Array): Uint8Array {
 function tooLarge(request: IncomingMessage, bytesMax: number): HttpResponse<WholeBody> {
   const length = request.headers['content-length'] ?? 'chunked'
   return plain(413, `content length too large (${length}>${bytesMax})`)
-}
-
-function plain(status: number, body: string): HttpResponse<WholeBody> {
-  return { status, headers: { 'content-type': 'text/plain' }, body }
 }
 
 function send(response: ServerResponse, answer: HttpResponse<WholeBody>): void {

@@ -1,5 +1,5 @@
 /** The pages of a process whose only HTTP port is for monitoring: /live and /metrics. */
-import type { HttpHandler } from '#ports/net/http.ts'
+import { type HttpHandler, plain } from '#ports/net/http.ts'
 
 /** @param metrics gives Prometheus text */
 export function createMetricsPages(metrics: () => string): HttpHandler {
@@ -14,11 +14,4 @@ export function createMetricsPages(metrics: () => string): HttpHandler {
         return plain(404, 'not found: there are /live and /metrics')
     }
   }
-}
-
-function plain(
-  status: number,
-  body: string,
-): { status: number; headers: Record<string, string>; body: string } {
-  return { status, headers: { 'content-type': 'text/plain' }, body }
 }

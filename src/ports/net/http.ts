@@ -174,3 +174,8 @@ export interface HttpClient {
     readonly body: Uint8Array
   }>
 }
+
+/** An answer in plain text. */
+export function plain(status: number, body: string): HttpResponse<string> {
+  return { status, headers: { 'content-type': 'text/plain' }, body }
+}

@@ -3,7 +3,7 @@
  * operators, who prove the secret of the cluster if there is one.
  */
 import { createRequestGuard } from '#door/operator.ts'
-import type { HttpHandler, HttpRequest, HttpResponse } from '#ports/net/http.ts'
+import { type HttpHandler, type HttpRequest, type HttpResponse, plain } from '#ports/net/http.ts'
 import type { Random } from '#ports/random.ts'
 import type { Maintenance } from './maintenance/maintenance.ts'
 import { maintenancePage, readyPage } from './maintenance/maintenance-page.ts'
@@ -36,10 +36,6 @@ function page({ method, target }: HttpRequest, parts: OperatorPortParts): HttpRe
   if (path !== '/metrics') return undefined
   const headers = { 'content-type': 'text/plain; version=0.0.4' }
   return { status: 200, headers, body: parts.renderMetrics() }
-}
-
-function plain(status: number, body: string): HttpResponse {
-  return { status, headers: { 'content-type': 'text/plain' }, body }
 }
 
 const NO_PAGE = plain(404, 'here are GET /live, /ready, /metrics and /maintenance. JSON-RPC is at a gateway')

@@ -1,6 +1,7 @@
 /** geth's TransactionArgs: the call object of eth_call and of all methods that simulate or fill transactions. */
 import type { AccessListItem, Authorization } from '#chain/transaction/transaction.ts'
 import { shortLived } from '#kernel/bytes.ts'
+import type { CallInput } from '#chain/call-input.ts'
 import { anyBytes, cannot, fixedBytes, goKind, type Into, invalid, quantity } from './geth-hex.ts'
 import {
   fieldName,
@@ -15,23 +16,9 @@ import {
   type StructPlace,
 } from './go-struct.ts'
 
-export interface CallObject {
-  readonly from?: Uint8Array
-  readonly to?: Uint8Array
-  readonly gas?: bigint
-  readonly gasPrice?: bigint
-  readonly maxFeePerGas?: bigint
-  readonly maxPriorityFeePerGas?: bigint
-  readonly value?: bigint
-  readonly nonce?: bigint
-  readonly input?: Uint8Array
+export interface CallObject extends CallInput {
   /** The old name of `input`, where both are given. Calls ignore it. */
   readonly data?: Uint8Array
-  readonly chainId?: bigint
-  readonly accessList?: readonly AccessListItem[]
-  readonly maxFeePerBlobGas?: bigint
-  readonly blobVersionedHashes?: readonly Uint8Array[]
-  readonly authorizationList?: readonly Authorization[]
   /** Blobs are checked, but not kept. */
   readonly blobs?: true
 }

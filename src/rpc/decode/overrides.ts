@@ -5,6 +5,7 @@
 import type { Withdrawal } from '#chain/block/frame.ts'
 import { type Hex, toHex } from '#kernel/bytes.ts'
 import { failed } from '#rpc/errors.ts'
+import type { AccountOverride, HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
 import { anyBytes, fixedBytes, type Into, quantity } from './geth-hex.ts'
 import {
   fieldName,
@@ -16,32 +17,6 @@ import {
   structFields,
   type StructPlace,
 } from './go-struct.ts'
-
-export interface AccountOverride {
-  readonly nonce?: bigint
-  readonly balance?: bigint
-  readonly code?: Uint8Array
-  readonly state?: ReadonlyMap<Hex, Uint8Array>
-  readonly stateDiff?: ReadonlyMap<Hex, Uint8Array>
-  readonly movePrecompileTo?: Uint8Array
-}
-
-/** By lower-case address. */
-export type StateOverrides = ReadonlyMap<Hex, AccountOverride>
-
-export interface BlockOverrides {
-  readonly number?: number
-  readonly timestamp?: number
-  readonly gasLimit?: bigint
-  readonly beneficiary?: Uint8Array
-  readonly prevRandao?: Uint8Array
-  readonly difficulty?: bigint
-  readonly baseFee?: bigint
-  readonly blobBaseFee?: bigint
-  /** Only eth_simulateV1 accepts these two fields; calls refuse them. */
-  readonly beaconRoot?: Uint8Array
-  readonly withdrawals?: readonly Withdrawal[]
-}
 
 type Read = (value: unknown, into: (type: string) => Into, remembered: Remembered) => unknown
 
@@ -111,12 +86,12 @@ export function accountOverrides(value: unknown, place: StructPlace, remembered:
   return out
 }
 
-export function blockOverrides(value: unknown, index: number): BlockOverrides {
+export function blockOverrides(value: unknown, index: number): HeaderOverrides {
   return supported(reading((remembered) => headerOverrides(value, { index }, remembered)))
 }
 
 /** Overrides with numbers of any size. */
-export type WrittenBlock = Omit<BlockOverrides, 'number' | 'timestamp'> & {
+export type WrittenBlock = Omit<HeaderOverrides, 'number' | 'timestamp'> & {
   readonly number?: bigint
   readonly timestamp?: bigint
 }
@@ -128,7 +103,7 @@ export function headerOverrides(value: unknown, place: StructPlace, remembered: 
 }
 
 /** @throws RpcFailure where a number is above {@link BITS} */
-export function supported(given: WrittenBlock): BlockOverrides {
+export function supported(given: WrittenBlock): HeaderOverrides {
   const number = small(given.number, 'Number')
   const timestamp = small(given.timestamp, 'Time')
   small(given.baseFee, 'BaseFeePerGas')

@@ -1,12 +1,6 @@
 /** geth's simOpts: what eth_simulateV1 is to simulate. */
-import {
-  type BlockOverrides,
-  accountOverrides,
-  headerOverrides,
-  type StateOverrides,
-  supported,
-  type WrittenBlock,
-} from './overrides.ts'
+import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
+import { accountOverrides, headerOverrides, supported, type WrittenBlock } from './overrides.ts'
 import { type CallObject, transactionArgs } from './call-object.ts'
 import { cannot, goKind } from './geth-hex.ts'
 import {
@@ -29,7 +23,7 @@ export interface SimulationRequest {
 }
 
 export interface BlockOfCalls {
-  readonly block: BlockOverrides
+  readonly block: HeaderOverrides
   readonly state: StateOverrides
   readonly calls: readonly CallObject[]
 }
@@ -48,7 +42,7 @@ export function simulationRequest(value: unknown, index: number): SimulationRequ
 }
 
 /** No simulation reaches a number above 2^53, so its exact value does not matter. */
-function supportedBlock(block: WrittenBlock): BlockOverrides {
+function supportedBlock(block: WrittenBlock): HeaderOverrides {
   const { number } = block
   const highest = BigInt(Number.MAX_SAFE_INTEGER)
   return supported(number === undefined || number <= highest ? block : { ...block, number: highest })

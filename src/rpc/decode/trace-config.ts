@@ -2,13 +2,8 @@
 import { failed } from '#rpc/errors.ts'
 import { cannot, goKind, type Into, quantity } from './geth-hex.ts'
 import { fieldNames, objectOf, reading, type Remembered, structFields } from './go-struct.ts'
-import {
-  accountOverrides,
-  type BlockOverrides,
-  headerOverrides,
-  type StateOverrides,
-  supported,
-} from './overrides.ts'
+import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
+import { accountOverrides, headerOverrides, supported } from './overrides.ts'
 
 /** Of the default tracer, which tells single steps. */
 export interface StepOptions {
@@ -30,7 +25,7 @@ export interface TraceConfig extends StepOptions {
 
 export interface TraceCallConfig extends TraceConfig {
   readonly stateOverrides?: StateOverrides
-  readonly blockOverrides?: BlockOverrides
+  readonly blockOverrides?: HeaderOverrides
   readonly txIndex?: bigint
 }
 
@@ -56,7 +51,7 @@ const CALL_FIELDS = {
     (value, { index }, remembered) =>
       accountOverrides(value, { index, field: 'TraceCallConfig.StateOverrides' }, remembered),
   ],
-  BlockOverrides: [
+  HeaderOverrides: [
     'blockOverrides',
     (value, { index }, remembered) =>
       supported(headerOverrides(value, { index, field: 'TraceCallConfig.BlockOverrides' }, remembered)),

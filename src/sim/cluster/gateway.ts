@@ -9,7 +9,7 @@ import { createTransport } from '#sim/net/transport.ts'
 import { uncounted } from '#sim/world/meter.ts'
 import type { Program } from '#sim/world/life.ts'
 import { GATEWAY_PORT, linkAddress, masterLinkAddress, SECRET } from './addresses.ts'
-import { untilStopped } from './until-stopped.ts'
+import { aborted } from '#ports/abort.ts'
 
 export interface GatewayParts {
   readonly replicas: readonly string[]
@@ -66,7 +66,7 @@ export function gatewayProgram({ replicas, masters, network, store, started }: G
       gateway.handle,
     )
     scope.defer(() => listener.close({ graceMs: 0 }))
-    await Promise.race([untilStopped(life.signal), scope.failed])
+    await Promise.race([aborted(life.signal), scope.failed])
     await scope.close()
   }
 }

@@ -20,7 +20,7 @@ import { EAGER_MERGES } from '#state/testing/eager-merges.ts'
 import { streamAddress } from '#wire/link.ts'
 import { FEED, linkAddress, SECRET } from './addresses.ts'
 import { startColdState } from './cold-state.ts'
-import { untilStopped } from './until-stopped.ts'
+import { aborted } from '#ports/abort.ts'
 import { type Wrongness, wrongAtLink } from './wrong-replica.ts'
 
 export interface ReplicaParts {
@@ -120,7 +120,7 @@ export function replicaProgram(parts: ReplicaParts): Program {
       )
     }
     for (let thread = 0; thread < parts.streams; thread++) await serve(thread)
-    await Promise.race([untilStopped(life.signal), scope.failed])
+    await Promise.race([aborted(life.signal), scope.failed])
     await scope.close()
   }
 }

@@ -6,7 +6,7 @@ import { membersOf } from '#protocol/raft/membership.ts'
 import { startControlMember } from '#roles/control/control.ts'
 import type { Member } from '#roles/control/member/member.ts'
 import { DRIFT, type MemberSettings } from '#roles/control/settings.ts'
-import { untilStopped } from '#sim/cluster/until-stopped.ts'
+import { aborted } from '#ports/abort.ts'
 import { createNetwork, type Network } from '#sim/net/network.ts'
 import { createTransport } from '#sim/net/transport.ts'
 import { checksum } from '#sim/storage/checksum.ts'
@@ -80,7 +80,7 @@ export class ControlCluster {
       const running = await startControlMember({ ...this.#settings, id, listen: addressOf(id) }, parts)
       machine.member = running.driver.member
       life.onEnd(() => Object.assign(machine, { member: undefined, seenIndex: 0 }))
-      await Promise.race([running.failed, untilStopped(life.signal)])
+      await Promise.race([running.failed, aborted(life.signal)])
       await running.close()
     })
     const machine: Machine = {

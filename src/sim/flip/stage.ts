@@ -10,7 +10,7 @@ import type { FrontHead } from '#protocol/head/grants/messages.ts'
 import { Front } from '#roles/gateway/front/front.ts'
 import type { FrontSettings } from '#roles/gateway/front/options.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#roles/gateway/metrics.ts'
-import { untilStopped } from '#sim/cluster/until-stopped.ts'
+import { aborted } from '#ports/abort.ts'
 import { lifeIn } from '#sim/control/run-seed.ts'
 import { createNetwork, type Network } from '#sim/net/network.ts'
 import { createTransport } from '#sim/net/transport.ts'
@@ -165,7 +165,7 @@ export class Stage {
       life.after(STATUS_MS, beat)
     }
     beat()
-    await Promise.race([untilStopped(life.signal), scope.failed])
+    await Promise.race([aborted(life.signal), scope.failed])
     await scope.close()
   }
 

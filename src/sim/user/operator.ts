@@ -11,7 +11,7 @@ import { operatorUrl, SECRET } from '#sim/cluster/addresses.ts'
 import { createHttpClient } from '#sim/net/http.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { Life, Program } from '#sim/world/life.ts'
-import { untilStopped } from '#sim/cluster/until-stopped.ts'
+import { aborted } from '#ports/abort.ts'
 import type { Lying } from '#sim/fault/liar.ts'
 
 export interface OperatorParts {
@@ -88,7 +88,7 @@ export function fencingProgram(
       await life.clock.sleep(HEARD_EVERY_MS)
     }
     fenced()
-    await untilStopped(life.signal)
+    await aborted(life.signal)
   }
 }
 

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { followDocument, readDocument } from '#cli/command/dashboard/remote-document.ts'
 import type { Verdict } from '#roles/dashboard/contract.ts'
 import { openRig, type Rig } from '#test/fire/rig.ts'
-import { mountSmallDisk, type SmallDisk, smallDisksMissing } from '#test/fire/small-disk.ts'
+import { mountSmallDisk, type SmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { waitFor } from '#test/support/wait.ts'
 

@@ -8,7 +8,7 @@ import { overrideEnvironment, overrideState } from '#evm/call/overrides.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { toHex } from '#kernel/bytes.ts'
 import type { Pace } from '#kernel/pace.ts'
-import type { BlockOverrides, StateOverrides } from '#rpc/decode/overrides.ts'
+import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
 import { revertMessage } from '#rpc/encode/revert.ts'
 import { failed, type RpcFailure } from '#rpc/errors.ts'
 import {
@@ -21,12 +21,12 @@ import {
 
 export interface Pretended {
   readonly state: StateOverrides
-  readonly block: BlockOverrides
+  readonly block: HeaderOverrides
   /** Whether a block counts as one of proof of stake. */
   readonly merges: (header: Header) => boolean
 }
 
-export function mergesAsInCalls({ prevRandao }: BlockOverrides): Pretended['merges'] {
+export function mergesAsInCalls({ prevRandao }: HeaderOverrides): Pretended['merges'] {
   return ({ difficulty }) => difficulty === 0n || prevRandao !== undefined
 }
 

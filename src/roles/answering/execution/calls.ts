@@ -4,12 +4,8 @@ import type { CallContext, CallInput, CallRunner } from '#evm/call/call.ts'
 import { estimateGas } from '#evm/call/estimate-gas.ts'
 import { toHex } from '#kernel/bytes.ts'
 import { callObject } from '#rpc/decode/call-object.ts'
-import {
-  type BlockOverrides,
-  blockOverrides,
-  type StateOverrides,
-  stateOverrides,
-} from '#rpc/decode/overrides.ts'
+import type { BlockOverrides, StateOverrides } from '#chain/call-input.ts'
+import { blockOverrides, stateOverrides } from '#rpc/decode/overrides.ts'
 import { type BlockPlace, blockPlace, LATEST, optional, readParams, required } from '#rpc/decode/params.ts'
 import { quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'

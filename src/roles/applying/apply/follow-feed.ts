@@ -5,7 +5,7 @@
  */
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { faultCode, messageOf } from '#kernel/fault.ts'
-import { firstOf } from '#ports/abort.ts'
+import { firstOf, aborted } from '#ports/abort.ts'
 import type { Clock } from '#ports/clock.ts'
 import { type Conditions, createConditions } from '#ports/conditions.ts'
 import type { Mailbox } from '#ports/mailbox.ts'
@@ -278,11 +278,4 @@ function createProgress(applier: Applier, { board, clock, log, conditions, answe
       log.info('catching up', { position: applier.position(), of: board.feedEnd(), secondsLeft })
     },
   }
-}
-
-function aborted(signal: AbortSignal): Promise<void> {
-  const { promise, resolve } = Promise.withResolvers<void>()
-  if (signal.aborted) resolve()
-  signal.addEventListener('abort', () => resolve(), { once: true })
-  return promise
 }

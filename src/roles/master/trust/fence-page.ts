@@ -1,6 +1,6 @@
 /** POST /fence with `{"master": ID, "from": NUMBER}`: this master checks an operator's fence and puts it on the feed. */
 import { fromUtf8 } from '#kernel/bytes.ts'
-import type { HttpRequest, HttpResponse } from '#ports/net/http.ts'
+import { type HttpRequest, type HttpResponse, plain } from '#ports/net/http.ts'
 import type { Fence } from '#protocol/feed/frames/records.ts'
 import type { ReadBack } from '#roles/master/feed/read-back.ts'
 import type { Publisher } from '#roles/master/publish/publisher.ts'
@@ -24,12 +24,12 @@ export function fencingBy(
 export async function fencePage(request: HttpRequest, fencing: Fencing | undefined): Promise<HttpResponse> {
   // A web page in a browser on this machine can only send other types.
   if (request.method !== 'POST' || !(request.headers['content-type'] ?? '').startsWith('application/json'))
-    return text(415, 'a fence is a POST with content-type application/json')
+    return plain(415, 'a fence is a POST with content-type application/json')
   const fence = readFence(request.body)
-  if (fence === undefined) return text(400, 'the body must be {"master": ID, "from": BLOCK NUMBER}')
-  if (fencing === undefined) return text(503, 'this master is starting: try again')
+  if (fence === undefined) return plain(400, 'the body must be {"master": ID, "from": BLOCK NUMBER}')
+  if (fencing === undefined) return plain(503, 'this master is starting: try again')
   const why = await fencing(fence)
-  return why === undefined ? text(200, 'fenced') : text(409, why)
+  return why === undefined ? plain(200, 'fenced') : plain(409, why)
 }
 
 function readFence(body: Uint8Array): Fence | undefined {
@@ -40,8 +40,4 @@ function readFence(body: Uint8Array): Fence | undefined {
   } catch {
     return undefined // no JSON object
   }
-}
-
-function text(status: number, body: string): HttpResponse {
-  return { status, headers: { 'content-type': 'text/plain' }, body }
 }

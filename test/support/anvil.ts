@@ -5,10 +5,10 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { freePort } from '#test/geth/node.ts'
-import { result } from '#test/support/json-rpc.ts'
-import { anvilPath } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { freePort } from './free-port.ts'
+import { result } from './json-rpc.ts'
+import { anvilPath } from './needs.ts'
+import { waitFor } from './wait.ts'
 
 const START_MS = 30_000
 
