@@ -4,7 +4,7 @@ import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import type { Command } from './command/command.ts'
 import { renderHelp } from './options/help.ts'
 import { nearestCommand } from './options/nearest.ts'
-import { dieOf, endSoon } from './process/life/end.ts'
+import { dieOf, endSoon, endWithReader } from './process/life/end.ts'
 import { ownRelease } from './process/life/release.ts'
 import { Logged } from './process/life/service.ts'
 
@@ -88,6 +88,7 @@ function endWithParent(): void {
   if (process.listenerCount('disconnect') === 0) dieOf('SIGTERM')
 }
 
+endWithReader()
 if (process.connected) process.once('disconnect', endWithParent)
 try {
   await main(process.argv.slice(2))

@@ -47,6 +47,7 @@ export const fire: Fire = {
           await attempt(violations, `after kill ${kills} (${name})`, () => grows(gateway.url, 2))
         }
         say(`round ${round + 1} of ${times}: ${kills} kills, ${violations.length} violations`)
+        if (violations.length > 0) break // each later kill would wait for a minute in vain
       }
       return await judge(rig, hammers, violations, kills)
     } finally {
@@ -85,14 +86,16 @@ async function killed(process: DroverProcess): Promise<void> {
 
 /**
  * anvil keeps its chain only in memory. So no block may come between the dump of its state and the kill; the
- * new process loads the dump.
+ * new process loads the dump. The master sleeps until then, or it would follow the empty anvil back to block 0.
  */
-async function restarted({ anvil, miner }: Rig): Promise<void> {
+async function restarted({ anvil, miner, cluster: { master } }: Rig): Promise<void> {
   await miner.stop()
   const state = await anvil.rpc('anvil_dumpState', true)
   await anvil.stop()
+  master.signal('SIGSTOP')
   await anvil.start()
   await anvil.rpc('anvil_loadState', state)
+  master.signal('SIGCONT')
   miner.start()
 }
 

@@ -76,10 +76,13 @@ function alarm(what: Alarm): FeedEffect[] {
   return [{ kind: 'alarm', alarm: what }]
 }
 
-/** 2: a user has set the leader's client back to an ancestor of H, as only clients for development allow it. */
+/**
+ * 2: a user has set the leader's client back to an ancestor of H, as only clients for development allow it. The
+ * children of that block must still be kept, or the head could never leave it.
+ */
 function isSetBack(state: FeedState, id: string, { head }: KeptEvent): boolean {
   if (!state.goesBack || id !== state.leader) return false
-  return head.number >= state.floor.number && head.number < state.head.number
+  return head.number >= keptAbove(state.floor.number, state.highest) && head.number < state.head.number
 }
 
 function wins(state: FeedState, tree: BlockTree, id: string, event: KeptEvent, path: Joined): boolean {

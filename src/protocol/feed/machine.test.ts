@@ -295,3 +295,17 @@ test('the safe block stays when finality stalls for longer than the machine reme
   const { head, safe, finalized } = machine.heads() ?? assert.fail()
   assert.deepEqual([head.number, safe.number, finalized.number], [65_655, 4, 2])
 })
+
+test('a client for development takes the head back only as far as the feed can go on from', () => {
+  const headsAfter = (...commands: readonly string[]): number | undefined => {
+    const [history, machine] = [new History(), createFeedMachine()]
+    for (const command of ['generation m1 back', 'chain m1 1 1030', 'head m1 1030', ...commands])
+      history.command(command)
+    history.records.forEach((record, position) => machine.step(position, record))
+    return machine.heads()?.head.number
+  }
+  assert.equal(headsAfter('head m1 6', 'frame m1 7b 6', 'head m1 7b'), 7)
+  assert.equal(headsAfter('head m1 5'), 1_030)
+  // anvil starts empty, and then loads its chain again.
+  assert.equal(headsAfter('head m1 0', 'chain m1 1031 1031', 'head m1 1031'), 1_031)
+})

@@ -9,7 +9,7 @@ const END = join(import.meta.dirname, 'end.ts')
 const wordsOf = (code: string): string[] => [
   '--input-type=module',
   '-e',
-  `import { dieOf, endSoon } from ${JSON.stringify(END)}; ${code}`,
+  `import { dieOf, endSoon, endWithReader } from ${JSON.stringify(END)}; ${code}`,
 ]
 const run = (code: string) => {
   const { status, signal, stdout } = spawnSync(process.execPath, wordsOf(code), {
@@ -38,6 +38,13 @@ test('a process ends if its reader has left', () => {
   const code = `process.stdout.on('error', () => {}).write('x'.repeat(300_000)); setInterval(() => {}, 1_000); endSoon()`
   const words = ['-c', '"$0" "$@" | head -c 1', process.execPath, ...wordsOf(code)]
   assert.equal(spawnSync('sh', words, { timeout: 20_000 }).status, 0)
+})
+
+test('a command that writes without end dies quietly when its reader has left', () => {
+  const code = `endWithReader(); setInterval(() => process.stdout.write('line\\n'), 1)`
+  const words = ['-c', '{ "$0" "$@"; echo $? >&2; } | head -n 1', process.execPath, ...wordsOf(code)]
+  const { stdout, stderr } = spawnSync('sh', words, { encoding: 'utf8', timeout: 20_000 })
+  assert.deepEqual([stdout, stderr], ['line\n', '141\n'])
 })
 
 test('an open IPC channel to a supervisor does not delay the end of a process', async () => {

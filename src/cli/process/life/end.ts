@@ -17,6 +17,15 @@ export function endSoon(): void {
   setInterval(() => process.stdout.writableLength > 0 || process.exit(), LINGER_MS).unref()
 }
 
+/** From now on this process ends quietly when its output has no reader, as in `drover feed inspect | head`. */
+export function endWithReader(): void {
+  process.stdout.on('error', (thrown: NodeJS.ErrnoException) => {
+    if (thrown.code !== 'EPIPE') throw thrown
+    process.on('SIGPIPE', () => {}) // Node ignores this signal until a handler for it is removed
+    dieOf('SIGPIPE')
+  })
+}
+
 /** Dies of the signal immediately, as if it had no handlers. */
 export function dieOf(signal: NodeJS.Signals): void {
   process.removeAllListeners(signal)
