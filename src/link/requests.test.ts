@@ -3,19 +3,18 @@ import { test } from 'node:test'
 import { createChunks } from '#kernel/chunks.ts'
 import { type Connection, MESSAGE_BYTES_MAX } from '#ports/net/transport.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { COLLECTED_BYTES_MAX, PIECE_BYTES_MAX } from '#wire/link-answer.ts'
 import { createRequests } from './requests.ts'
+
+const idle: Connection = {
+  ...{ peer: 'm:1', drained: async () => {}, queuedBytes: () => 0 },
+  ...{ send() {}, onMessage() {}, onLost() {}, close() {} },
+}
 
 test('a body that does not fit into a message is refused, and the link goes on', async () => {
   const sentBytes: number[] = []
   const connection: Connection = {
-    ...{
-      peer: 'm:1',
-      drained: async () => {},
-      queuedBytes: () => 0,
-      onMessage() {},
-      onLost() {},
-      close() {},
-    },
+    ...idle,
     send(...parts) {
       const bytes = parts.reduce((sum, { length }) => sum + length, 0)
       assert(bytes <= MESSAGE_BYTES_MAX, 'a real connection throws for such a message')
@@ -30,4 +29,16 @@ test('a body that does not fit into a message is refused, and the link goes on',
   assert.deepEqual([sentBytes, requests.count()], [[], 0])
   void ask(MESSAGE_BYTES_MAX - 65_536)
   assert.equal(sentBytes.length, 1, 'the largest body that is let through fits')
+})
+
+test('requests that end in the middle of their answers leave no bytes behind', async () => {
+  const clock = createVirtualClock()
+  const requests = createRequests(idle, { clock, chunks: createChunks(65_536, 16), version: 7 })
+  const bytes = new Uint8Array(PIECE_BYTES_MAX)
+  for (let id = 0; id <= COLLECTED_BYTES_MAX / bytes.length; id++) {
+    const outcome = requests.ask({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
+    assert.doesNotThrow(() => requests.take({ kind: 'piece', id, last: false, bytes }))
+    await clock.advance(10)
+    assert.deepEqual(await outcome, { kind: 'late' })
+  }
 })

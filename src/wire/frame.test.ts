@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import test from 'node:test'
 import fc from 'fast-check'
 import '#test/support/core.ts'
+import type { BlockHash } from '#chain/block/block-ref.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
 import { makeDelta } from '#chain/delta/delta-builder.ts'
 import type { ValuesBefore } from '#chain/delta/delta.ts'
@@ -15,7 +16,8 @@ import { concatBytes, toHex, utf8 } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import { createZstd } from '#platform/compress/zstd.ts'
 import type { FeedRecord } from '#protocol/feed/frames/records.ts'
-import { decodeFrame, encodeFrame, PART_BYTES_MAX, splitFrame } from './frame.ts'
+import { checkFrame } from './frame-check.ts'
+import { decodeFrame, encodeFrame, frameDigestOf, PART_BYTES_MAX, splitFrame } from './frame.ts'
 import { RecordSchema } from './gen/drover/feed/v1/feed_pb.js'
 import { create, toBinary } from './protobuf.ts'
 import { decodeRecord, encodeRecord } from './record.ts'
@@ -93,6 +95,27 @@ function sample(payload: Uint8Array): Frame {
 test('decoding an encoded frame returns the same frame', () => {
   const frame = sample(utf8('payload'))
   assert.deepEqual(decodeFrame(encodeFrame(frame, zstd), zstd), frame)
+})
+
+test('a frame is bad if its feed records name another block, parent, delta or digest', () => {
+  const frame = sample(utf8('payload'))
+  const bytes = encodeFrame(frame, zstd)
+  const block = refOf(frame.block.header)
+  const named = {
+    ...{ block, parent: frame.block.header.parentHash, level: frame.level },
+    ...{ frameDigest: frameDigestOf(bytes), deltaHash: toHex(frame.deltaHash) },
+  }
+  const other = toHex(word(1)) as BlockHash
+  const verdict = (wrong: object) => checkFrame(bytes, { ...named, ...wrong }, 'digest', zstd).kind
+  assert.equal(verdict({}), 'good')
+  for (const wrong of [
+    { block: { ...block, hash: other } },
+    { block: { ...block, number: block.number + 1 } },
+    { parent: other },
+    { deltaHash: other },
+    { frameDigest: other },
+  ])
+    assert.equal(verdict(wrong), 'bad', JSON.stringify(wrong))
 })
 
 test('a frame on a living base also has the values that its delta replaces', () => {

@@ -224,6 +224,26 @@ test('there is a limit for what one subscription may have missed', async () => {
   await scope.close()
 })
 
+test('a subscription resumes over a limited number of blocks', async () => {
+  await using scope = openScope('test')
+  const most = eventLimits.resumedBlocksMax.value
+  const block = (number: number): BlockRef => ({
+    number,
+    hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
+  })
+  const chain = Array.from({ length: most + 2 }, (_, number) => block(number))
+  const gateway = gatewayOf([chain.slice(0, 1), chain.slice(0, 2), chain.slice(0, -1), chain], scope)
+  const cursor = {
+    ...{ from: { position: 0, head: block(0) }, to: { position: 1, head: block(1) } },
+    ...{ block: block(1), isRemoved: false, logIndex: 0 },
+  }
+  const resume = (id: string) => gateway.resume(id, LOGS, { tell() {}, lost: assert.fail }, cursor)
+  for (const position of [0, 1, 2]) gateway.serve(position)
+  assert.equal(await resume('a'), 'resumed')
+  gateway.serve(3)
+  assert.equal(await resume('b'), 'unknown')
+})
+
 test('a limited number of subscriptions resumes at once, and one client cannot take all places', async () => {
   const scope = openScope('test')
   const block = (number: number): BlockRef => ({

@@ -107,3 +107,13 @@ test('where a price is named, the balance bounds the gas, and one that pays noth
     reason: 'insufficient funds for transfer',
   })
 })
+
+test('the value that a call sends cannot pay for its gas', () => {
+  const gasPrice = world.header.baseFeePerGas ?? assert.fail('a base fee')
+  const nearlyAll = { to: address(2), gasPrice, value: ETHER - 100_000n * gasPrice }
+  assert.ok(gasOf(estimateAt(world, nearlyAll)) <= 100_000n)
+  assert.deepEqual(estimateAt(world, { ...nearlyAll, to: address(4) }), {
+    kind: 'exceeds',
+    allowance: 100_000n,
+  })
+})

@@ -3,9 +3,11 @@ import { after, before, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createHttpServer } from '#platform/http/server.ts'
 import type { HttpListener } from '#ports/net/http.ts'
+import type { UpgradedSocket } from '#ports/net/upgraded-socket.ts'
 import { fromUtf8 } from '#kernel/bytes.ts'
 import { openExchange } from '#ports/testing/http-exchange.ts'
 import { createWebSocketClient } from './client.ts'
+import { webSocketLimits } from './limits.ts'
 import { createWebSocketServer } from './server.ts'
 
 const UPGRADE = {
@@ -181,4 +183,40 @@ test('an owner that is told of the drain closes the connection when it is ready'
   await own.close({ graceMs: 10_000 })
   assert.match(String(await lost.promise), /1001/)
   assert.deepEqual(texts, ['the last word'])
+})
+
+test('clients that fall quiet together are pinged one at a time, and are cut if they stay quiet', (t) => {
+  t.mock.timers.enable({ apis: ['setInterval', 'setTimeout'] })
+  let nowMs = 0
+  t.mock.method(performance, 'now', () => nowMs)
+  const own = createWebSocketServer({ messageBytesMax: 1 })
+  const seen: string[] = []
+  /** Each takes longer than a slice of the sweep. */
+  const see = (event: string): boolean => {
+    seen.push(event)
+    nowMs++
+    return true
+  }
+  const socket: UpgradedSocket = {
+    ...{ remote: '192.0.2.1', unreadBytes: () => 0, pause() {}, resume() {}, end() {} },
+    write: ([head]) => see(head?.[0] === 0x89 ? 'ping' : 'another frame'),
+    cut: () => see('cut'),
+  }
+  for (let i = 0; i < 3; i++) {
+    const accepted = own.accept(
+      { method: 'GET', target: '/', remote: socket.remote, headers: UPGRADE },
+      () => {},
+    )
+    assert.ok('upgrade' in accepted)
+    accepted.upgrade(socket)
+  }
+  const seenIn = (ms: number): string[] => {
+    t.mock.timers.tick(ms)
+    return seen.splice(0)
+  }
+  t.mock.timers.tick(6) // a sweep begins each second
+  for (const event of ['ping', 'cut']) {
+    nowMs += webSocketLimits.quietTimeMaxMs.value
+    assert.deepEqual([994, 2, 2, 2].map(seenIn), [[event], [event], [event], []])
+  }
 })

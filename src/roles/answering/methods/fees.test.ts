@@ -134,16 +134,16 @@ test('a fee history read from rows, and one read from what was kept, are those o
   )
 })
 
-/** Each block has one transaction, with its own tip and gas. */
-function longChain(blockCount: number) {
+/** Each block has one transaction, with its own tip and gas. `extra` gives another branch, with higher tips. */
+function longChain(blockCount: number, extra = '') {
   const chain = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, chain.genesis)
   let parent: Frame | undefined
   for (let i = 1; i <= blockCount; i++) {
-    const frame = chain.next({ ...(parent && { parent }), logs: [[]] })
+    const frame = chain.next({ ...(parent && { parent }), logs: [[]], extra })
     const header = headerFromFields({ ...frame.block.header, gasUsed: BigInt(21_000 + i) })
-    const paying = { isLegacy: true, price: BigInt(7 + i), tip: 0n }
+    const paying = { isLegacy: true, price: BigInt(7 + i + extra.length), tip: 0n }
     parent = { ...frame, block: { ...frame.block, header, transactions: [transactionOf(paying, i)] } }
     const made = parent
     store.commit((writer) => writer.apply(made))
@@ -180,6 +180,17 @@ test('a long fee history says of each block what a history of this block alone s
     }),
   )
   snapshot.release()
+})
+
+test('after a reorg, a fee history has the tips of the new branch', () => {
+  const cache = createResultCache(1e6, createMeterRegistry())
+  const rewards = ['', 'x'].map((branch) => {
+    const { snapshot, config } = longChain(2, branch)
+    const { reward } = feeHistory([2, 'latest', [50]], { ...contextOf(snapshot, config), cache })
+    snapshot.release()
+    return reward.join()
+  })
+  assert.deepEqual(rewards, ['0x1,0x2', '0x2,0x3'])
 })
 
 test('a fee history of more than 32 blocks leaves its answer thread at once', () => {

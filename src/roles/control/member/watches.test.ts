@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import { controlLimits } from '#door/control/limits.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { memberLimits } from '#roles/control/limits.ts'
 import { Store } from '#roles/control/store/store.ts'
@@ -14,4 +15,14 @@ test('a watch over the limit is refused, and the others wait on', () => {
   for (let i = 0; i <= memberLimits.controlWaitingReadsMax.value; i++)
     watches.add({ prefix: '', after: 1 }, (reply) => void replies.push(reply))
   assert.deepEqual(replies, [BUSY])
+})
+
+test('a member that lags behind a watcher does not send it back to an earlier revision', () => {
+  const store = new Store({ revision: 1, addresses: [] })
+  const member: Pick<Member, 'clock' | 'store'> = { clock: createVirtualClock(), store }
+  const watches = new Watches(member as Member)
+  const replies: unknown[] = []
+  watches.add({ prefix: '', after: 5 }, (reply) => void replies.push(reply))
+  watches.advance(controlLimits.controlPollMaxMs.value)
+  assert.deepEqual(replies, [{ revision: 5, changes: [] }])
 })

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { gatewayLimits } from '#roles/gateway/limits.ts'
 import { type Admitted, createAdmission } from './admission.ts'
 
 function rig(inFlightMax: number, queuedMax: number) {
@@ -57,4 +58,12 @@ test('requests that have ended or given up leave all room behind', async () => {
   for (const request of running.splice(0)) admission.leave(request)
   assert.deepEqual([admission.inFlight(), admission.queued()], [0, 0])
   assert.deepEqual(flood(1, 50), first)
+})
+
+test('a large body that gives up in the queue gives its bytes back', async () => {
+  const { clock, enter } = rig(1, 10)
+  const allBytes = gatewayLimits.bodiesBytesMax.value
+  assert.deepEqual([enter(1), enter(2, allBytes), enter(3, allBytes)], ['runs', 'waits', 'refused'])
+  await clock.advance(1_000)
+  assert.equal(enter(3, allBytes), 'waits')
 })
