@@ -19,7 +19,7 @@ export interface Verdict {
 const LIMIT_MS = 90 * 60_000
 const SAID = { lines: 3, lineLength: 300 }
 /** Not progress, JSON, stack traces, or the version that Node prints after an exception. */
-const TELLING = /^(?!Node\.js v)[\w|]|^ +(violated|missing here):|^# FAILED /
+const TELLING = /^(?!Node\.js v|.* min left;)[\w|]|^ +(violated|missing here):|^# FAILED /
 /** A part of `fire` that lacks a program, or the programs of all its checks. */
 const NOT_RUN = /^fire \S+: (not run|held: {2})/
 
