@@ -17,6 +17,7 @@ import { BLOCK_TIME_MS, PATIENCE_MS, type Stage, TRIM_SECRET } from './stage.ts'
 /** More code than EIP-170 allows. */
 const DEPLOYS_28_KB = '0x6170005ff3'
 const BLOCKS_MISSED = 600
+const THROTTLE = { runsMs: 30, pausesMs: 170 }
 const MAINTENANCE_MS = 1_000
 const WELL = /^All is well$/
 const OLD_BLOCK = /^Users can read up to block [\d,]+/
@@ -180,7 +181,9 @@ function backlogs(stage: Stage): Scenes {
       ...{ title: /^The masters catch up/, effect: /the client is [\d,]+ blocks? ahead/, isOnlyOnPage: true },
     },
     'a replica has missed many blocks': {
-      ...{ after: /^r2 is gone$/, begin: r2.end, title: /^r2 catches up/, isOnlyOnPage: true },
+      // At full speed it may catch up between two updates of the page.
+      ...throttle(membersOf(stage).r2),
+      ...{ after: /^r2 is gone$/, title: /^r2 catches up/, isOnlyOnPage: true },
     },
   }
 }
@@ -227,6 +230,25 @@ function pause(...members: readonly DroverProcess[]) {
   return {
     begin: () => members.forEach((each) => each.signal('SIGSTOP')),
     end: () => members.forEach((each) => each.signal('SIGCONT')),
+  }
+}
+
+/** Lets a member run for a small share of the time, in pauses that are too short to count as an absence. */
+function throttle(member: DroverProcess) {
+  let timer: NodeJS.Timeout | undefined
+  const run = (): void => {
+    member.signal('SIGCONT')
+    timer = setTimeout(() => {
+      member.signal('SIGSTOP')
+      timer = setTimeout(run, THROTTLE.pausesMs)
+    }, THROTTLE.runsMs)
+  }
+  return {
+    begin: run,
+    end() {
+      clearTimeout(timer)
+      member.signal('SIGCONT')
+    },
   }
 }
 
