@@ -77,7 +77,7 @@ test('viem and ethers work through the gateway', { ...needs('anvil'), timeout: 1
     })
     const polling = { staticNetwork: true, polling: true, pollingInterval: 50, cacheTimeout: -1 }
     await t.test(`ethers over HTTP: ${what}`, () =>
-      useEthers(new JsonRpcProvider(url, DEV_CHAIN_ID, polling)),
+      useEthers(new JsonRpcProvider(url, DEV_CHAIN_ID, polling), { mayRepeat: true }),
     )
     await t.test(`ethers over HTTP with a filter, its default: ${what}`, () =>
       useEthers(new JsonRpcProvider(url, DEV_CHAIN_ID, { ...polling, polling: false })),
@@ -177,7 +177,8 @@ async function useViem(url: string, transport: Transport): Promise<void> {
   )
 }
 
-async function useEthers(provider: JsonRpcApiProvider): Promise<void> {
+/** @param mayRepeat ethers polls overlapping ranges if two blocks come between its polls (docs/clients.md) */
+async function useEthers(provider: JsonRpcApiProvider, { mayRepeat = false } = {}): Promise<void> {
   try {
     const wallet = new NonceManager(new Wallet(KEYS[1] as string, provider))
     const from = await wallet.getAddress()
@@ -187,7 +188,9 @@ async function useEthers(provider: JsonRpcApiProvider): Promise<void> {
     const method = (name: string) => contract.getFunction(name)
 
     const heard: unknown[] = []
-    await contract.on('Transfer', (_from: string, _to: string, value: bigint) => heard.push(value))
+    await contract.on('Transfer', (_from: string, _to: string, value: bigint) => {
+      if (!mayRepeat || !heard.includes(value)) heard.push(value)
+    })
     const write = async (name: string, args: readonly unknown[]): Promise<void> =>
       assert.equal((await (await method(name)(...args)).wait()).status, 1)
     const count = await mintAndTransfer(write, from, heard)
