@@ -58,7 +58,7 @@ async function run(files: readonly string[], kind: keyof typeof TEST_MS): Promis
       env: {
         NODE_COMPILE_CACHE: join(tmpdir(), 'node-compile-cache'),
         ...process.env,
-        ...(isFull && { DROVER_TEST_SIZE: 'full' }),
+        ...(isFull && { TEST_DROVER_SIZE: 'full' }),
         ...(rig !== undefined && { DROVER_TEST_RIG: rig }),
       },
       timeout: LIMIT_MS,

@@ -1,6 +1,6 @@
 /** The two sizes of a test that repeats its work. `npm test -- --full` chooses the larger one. */
 export function sized<T>(usual: T, full: T): T {
-  return process.env['DROVER_TEST_SIZE'] === 'full' ? full : usual
+  return process.env['TEST_DROVER_SIZE'] === 'full' ? full : usual
 }
 
 /** Options for node:test, for a test of the tests' own tools, or one that only combines what others check. */
