@@ -6,12 +6,12 @@
  * With --full, tests take more seeds, blocks, requests and kills (test/support/size.ts).
  *
  * Tests in real time get one process for each core. They often wait, so the tests in virtual time run beside them
- * with a low priority. Their output comes afterwards, and then a line with the counts of both.
+ * with the lowest priority. Their output comes afterwards, and then a line with the counts of both.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempDisposableSync } from 'node:fs'
-import { availableParallelism, constants, getPriority, setPriority, tmpdir } from 'node:os'
+import { availableParallelism, constants, setPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { startProcessesFromBundle } from './release/bundle.ts'
 import { allTestFiles, closingLines } from './test-groups.ts'
@@ -39,16 +39,13 @@ else {
 
 /** Returns the output, and prints it at once for tests in real time. A failure sets the exit code. */
 async function run(files: readonly string[], kind: keyof typeof TEST_MS): Promise<string> {
-  const isBeside = kind === 'inVirtualTime'
-  const lanes =
-    rig !== undefined ? 1 : isBeside ? Math.ceil(availableParallelism() / 2) : availableParallelism()
   const child = spawn(
     process.execPath,
     [
       '--test',
       `--test-timeout=${TEST_MS[kind]}`,
       `--import=${new URL('test-linger.ts', import.meta.url).href}`,
-      `--test-concurrency=${lanes}`,
+      `--test-concurrency=${rig === undefined ? availableParallelism() : 1}`,
       `--test-reporter=${process.env['CI'] === 'true' ? new URL('test-reporter.ts', import.meta.url).href : 'spec'}`,
       ...files,
     ],
@@ -65,17 +62,12 @@ async function run(files: readonly string[], kind: keyof typeof TEST_MS): Promis
       killSignal: 'SIGINT',
     },
   )
-  if (isBeside) lowerPriority(child.pid)
-  else child.stdout.pipe(process.stdout, { end: false })
+  if (kind === 'inRealTime') child.stdout.pipe(process.stdout, { end: false })
+  else if (child.pid !== undefined) setPriority(child.pid, constants.priority.PRIORITY_LOW)
   const chunks: Buffer[] = []
   child.stdout.on('data', (bytes: Buffer) => chunks.push(bytes))
   const [code] = (await once(child, 'close')) as [number | null]
   if (child.killed) console.error(`the tests were ended after ${LIMIT_MS / 60_000} minutes`)
   if (code !== 0) process.exitCode = 1
   return Buffer.concat(chunks).toString()
-}
-
-function lowerPriority(pid: number | undefined): void {
-  // Only root could raise a priority that is lower already.
-  if (pid !== undefined) setPriority(pid, Math.max(constants.priority.PRIORITY_BELOW_NORMAL, getPriority()))
 }

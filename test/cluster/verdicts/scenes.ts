@@ -165,6 +165,8 @@ function heldHead(stage: Stage): Scenes {
 function backlogs(stage: Stage): Scenes {
   const { cluster, anvil } = stage
   const [masters, r2] = [pause(...cluster.masters), pause(membersOf(stage).r2)]
+  // At full speed it may catch up between two updates of the page.
+  const slowR2 = throttle(membersOf(stage).r2)
   return {
     'the masters have missed many blocks': {
       async begin() {
@@ -181,8 +183,14 @@ function backlogs(stage: Stage): Scenes {
       ...{ title: /^The masters catch up/, effect: /the client is [\d,]+ blocks? ahead/, isOnlyOnPage: true },
     },
     'a replica has missed many blocks': {
-      // At full speed it may catch up between two updates of the page.
-      ...throttle(membersOf(stage).r2),
+      async begin() {
+        slowR2.begin()
+        await waitFor('r2 to be back', PATIENCE_MS, async () => {
+          const { replicas } = await fetchStatus(cluster.gateway.url)
+          return replicas[1]?.phase !== 'away' || undefined
+        })
+      },
+      end: slowR2.end,
       ...{ after: /^r2 is gone$/, title: /^r2 catches up/, isOnlyOnPage: true },
     },
   }
