@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { durationMs } from './trace-config.ts'
+import { durationMs, traceCallConfig } from './trace-config.ts'
 
 test('a duration is read as Go reads it, and one without an end is refused before it is split', () => {
   for (const [text, ms] of [
@@ -12,4 +12,15 @@ test('a duration is read as Go reads it, and one without an end is refused befor
     assert.equal(durationMs(text), ms)
   for (const text of ['soon', '', '1s'.repeat(501)])
     assert.throws(() => durationMs(text), /time: invalid duration "/)
+})
+
+test("the options of debug_traceCall have geth's names", () => {
+  const address = `0x${'11'.repeat(20)}` as const
+  const given = {
+    blockOverrides: { number: '0x5' },
+    stateOverrides: { [address]: { nonce: '0x7' } },
+    txIndex: '0x2',
+  }
+  const { blockOverrides, stateOverrides, txIndex } = traceCallConfig(given, 2)
+  assert.deepEqual([blockOverrides?.number, stateOverrides?.get(address)?.nonce, txIndex], [5, 7n, 2n])
 })

@@ -51,7 +51,7 @@ const CALL_FIELDS = {
     (value, { index }, remembered) =>
       accountOverrides(value, { index, field: 'TraceCallConfig.StateOverrides' }, remembered),
   ],
-  HeaderOverrides: [
+  BlockOverrides: [
     'blockOverrides',
     (value, { index }, remembered) =>
       supported(headerOverrides(value, { index, field: 'TraceCallConfig.BlockOverrides' }, remembered)),
