@@ -137,7 +137,7 @@ test('a cluster is upgraded one process after the other', {
     await t.test('clients noticed nothing but the restarts of the gateway', async () => {
       await client.stop()
       assert.deepEqual(client.wrongs, [])
-      assert.ok(client.answers > 100, `${client.answers} answers`)
+      assert.ok(client.answers > 200, `${client.answers} answers`)
     })
   } finally {
     await client.stop()
