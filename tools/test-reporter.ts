@@ -5,6 +5,8 @@
 import { tap } from 'node:test/reporters'
 import type { TestEvent } from 'node:test/reporters'
 
+const CAUSES_MAX = 4
+
 /** Prints TAP for `source`, and each failed test as a comment before the plan line at the end. */
 export default async function* report(source: AsyncIterable<TestEvent>): AsyncGenerator<string> {
   const failures: string[] = []
@@ -21,7 +23,14 @@ export default async function* report(source: AsyncIterable<TestEvent>): AsyncGe
 }
 
 function failure({ name, file, line, details }: Extract<TestEvent, { type: 'test:fail' }>['data']): string {
-  const reason = details.error.cause ?? details.error
-  const text = reason instanceof Error ? (reason.stack ?? reason.message) : String(reason)
+  const text = withCauses(details.error.cause ?? details.error)
   return `# FAILED ${name} (${file}:${line})\n${text.replace(/^/gm, '#   ')}\n`
+}
+
+/** Many tests wrap what went wrong in an error that carries a log. */
+function withCauses(reason: unknown, depth = 0): string {
+  if (!(reason instanceof Error)) return String(reason)
+  const text = reason.stack ?? reason.message
+  if (reason.cause === undefined || depth === CAUSES_MAX) return text
+  return `${text}\nbecause of ${withCauses(reason.cause, depth + 1)}`
 }

@@ -157,6 +157,7 @@ for (const whose of ['its own anvil', 'a running anvil'])
         assert.equal(await result(gateway, method, [...params, 'latest']), answer, `${method} ${params}`)
 
       for (const wei of ['0x1000', '0x2000']) {
+        await result(client, 'anvil_mine', ['0x3']) // the cluster is then behind the client
         await result(client, 'anvil_setBalance', [STRANGER, wei])
         await expect(wei, 'eth_getBalance', STRANGER)
       }

@@ -232,7 +232,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   const upstreams = createUpstreams(endpoints('upstream'), { links, clock, log, metrics })
   const direct = createForward({ masters, upstreams, clock, metrics })
   const forward = options.cacheBytes ? joinForwards(direct, metrics) : direct
-  const lastWord = createLastWord({ forward, clock, conditions })
+  const lastWord = createLastWord({ forward, head, clock, conditions })
   const admission = createAdmission(
     { inFlightMax: options.requestsInFlightMax, queuedMax: options.requestsQueuedMax },
     clock,

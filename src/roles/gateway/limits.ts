@@ -136,6 +136,12 @@ export const gatewayLimits = {
     what: 'time in which a client for development confirms a read of state',
     over: "the replica's answer counts",
   },
+  lastWordCatchUpMaxMs: {
+    value: 3_000,
+    unit: 'ms',
+    what: 'time that a read of state waits until the newest block of a client for development is served',
+    over: 'it is answered at the served head, and no read waits until that block is served',
+  },
   differencesMax: {
     value: 1_024,
     unit: 'calls',

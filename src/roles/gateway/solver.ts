@@ -84,6 +84,8 @@ async function solveCalls(parts: Parts, calls: Calls, { limits, early }: How): P
   const toReplicas = calls.items.filter((item): item is Call => !isSettled(item) && item.where === 'replica')
   if (toReplicas.length === 0)
     return await solveInParts(parts, calls, { limits, bound: undefined, toReplicas })
+  const isConfirmed = toReplicas.some(parts.lastWord.isWanted)
+  if (isConfirmed) await parts.lastWord.caughtUp(limits)
   const how = asking(
     limits,
     toReplicas.every((call) => call.repeatable),
@@ -96,7 +98,7 @@ async function solveCalls(parts: Parts, calls: Calls, { limits, early }: How): P
       toReplicas,
     })
   const routed = early ?? (await parts.router.ask(calls.body, how))
-  const passed = toReplicas.some(parts.lastWord.isWanted) ? undefined : passOn(calls, routed)
+  const passed = isConfirmed ? undefined : passOn(calls, routed)
   return passed ?? solveInParts(parts, calls, { limits, bound: Promise.resolve(routed), toReplicas })
 }
 

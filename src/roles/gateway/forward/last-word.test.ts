@@ -5,6 +5,7 @@ import { createConditions } from '#ports/conditions.ts'
 import { silent } from '#ports/logger.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { type Method, methodOf } from '#rpc/method-table.ts'
+import { createWaits } from '#roles/gateway/head/waits.ts'
 import { headAt } from '#roles/gateway/testing/stub-replica.ts'
 import type { Forwarded, ToForward } from './ask-master.ts'
 import { GATEWAY_CONDITIONS } from '#roles/gateway/metrics.ts'
@@ -20,7 +21,22 @@ function beside(
 ) {
   const conditions = createConditions(GATEWAY_CONDITIONS, { log: silent, gauge: { set() {} } })
   const forward = { ask: async (asked: ToForward) => client(asked) }
-  const lastWord = createLastWord({ forward, conditions, clock: createVirtualClock() })
+  const clock = createVirtualClock()
+  const waits = createWaits(clock)
+  let served = HEAD
+  const head = { wait: waits.wait, served: () => served as never }
+  const lastWord = createLastWord({ forward, head, conditions, clock })
+  /** The time that a read waits, if this block is served 100 ms after it came. */
+  const waitedMs = async (number = served.head.number): Promise<number> => {
+    const startMs = clock.nowMs()
+    const limits = { untilMs: startMs + 5_000, asker: new AbortController() }
+    const waited = lastWord.caughtUp(limits).then(() => clock.nowMs() - startMs)
+    await clock.advance(100)
+    served = headAt(number - 100)
+    waits.wake()
+    await clock.advance(5_000)
+    return waited
+  }
   const link = { address: 'm1:1', member: { headOptions } } as unknown as Link
   const hear = (state: string): void =>
     lastWord.heard(link, { kind: 'masterStatus', phase: 'ready', client: { state } } as Status)
@@ -31,7 +47,7 @@ function beside(
     const at = { head: HEAD, untilMs: 1_000, asker: new AbortController() }
     return (await lastWord.against(`{"jsonrpc":"2.0","id":7,${own}}`, call, at))?.json
   }
-  return { lastWord, link, hear, read, conditions }
+  return { lastWord, link, hear, read, waitedMs, conditions }
 }
 
 test('the answer of a client for development counts where it differs, and a condition says so until they agree', async () => {
@@ -85,6 +101,25 @@ test('a revert of the client counts, its other errors do not, nor does its silen
   )
   assert.equal(await error(-32601).read(own, 'eth_getStorageValues', {}), undefined)
   assert.equal(await beside(() => undefined).read(own, 'eth_call', {}), undefined)
+})
+
+test("a read waits for the client's newest block, but only once for a cluster that stays below it", async () => {
+  let newest: number | undefined = 105
+  const { waitedMs } = beside(() => ({
+    kind: 'result',
+    json: newest === undefined ? 'null' : `{"number":"0x${newest.toString(16)}"}`,
+  }))
+  assert.equal(await waitedMs(), 0)
+  newest = 107
+  assert.equal(await waitedMs(107), 100)
+  newest = 120
+  assert.equal(await waitedMs(108), 3_000)
+  newest = 121
+  assert.equal(await waitedMs(109), 0)
+  newest = 110 // after evm_revert
+  assert.equal(await waitedMs(110), 100)
+  newest = undefined
+  assert.equal(await waitedMs(), 0)
 })
 
 test('only reads of state are confirmed, and only while a client for development is there', () => {

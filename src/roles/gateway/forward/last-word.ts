@@ -3,6 +3,9 @@
  * So beside such a client each read of state has two answers: a replica's, and the client's at the same
  * block. The client has the last word if they differ. While no such client can be asked, the replica's answer
  * counts.
+ *
+ * Such a change belongs to the client's newest block, and older blocks do not show it. So a read first waits
+ * until that block is served.
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { Link, Status } from '#link/link.ts'
@@ -11,15 +14,19 @@ import type { Clock } from '#ports/clock.ts'
 import { CODE } from '#rpc/errors.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { FOR_DEVELOPMENT } from '#wire/door/member.ts'
+import type { Head } from '#roles/gateway/head/head.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 import type { GatewayConditions } from '#roles/gateway/metrics.ts'
 import type { Forwarded } from './ask-master.ts'
 import { type Call, success } from './calls.ts'
+import type { CallLimits } from './endpoint.ts'
 import type { Forward } from './forward.ts'
 
 const TIME_MAX_MS = gatewayLimits.lastWordTimeMaxMs.value
+const CATCH_UP_MS = gatewayLimits.lastWordCatchUpMaxMs.value
 const DIFFERENCES_MAX = gatewayLimits.differencesMax.value
 const REVERTED = 3
+const NEWEST = { method: 'eth_getBlockByNumber', params: ['latest', false] }
 
 /** Proofs are left out: they are valid for the header's root, which the client does not change. */
 const VALUES = ['eth_getBalance', 'eth_getTransactionCount', 'eth_getCode', 'eth_getStorageAt'] as const
@@ -36,6 +43,8 @@ export interface LastWord {
   lost(link: Link): void
   /** False for all calls beside a client of a real chain. */
   isWanted(call?: Pick<Call, 'method'>): boolean
+  /** Resolves when the client's present head is served, or after a limited time. */
+  caughtUp(limits: CallLimits): Promise<void>
   /** The client's answer if it differs from `own`, the replica's response at this head. */
   against(
     own: string,
@@ -46,6 +55,7 @@ export interface LastWord {
 
 export function createLastWord(parts: {
   readonly forward: Pick<Forward, 'ask'>
+  readonly head: Pick<Head, 'served' | 'wait'>
   readonly clock: Clock
   readonly conditions: GatewayConditions
 }): LastWord {
@@ -54,7 +64,11 @@ export function createLastWord(parts: {
   const there = new Set<string>()
   /** Reads of values that differed when they were last made. */
   const differences = new Set<string>()
+  /** The last block that was waited for in vain. Reads do not wait again for a cluster that is still below it. */
+  let missed = 0
 
+  const served = (): number => parts.head.served()?.head.number ?? 0
+  const within = (ms: number, untilMs: number): number => Math.min(untilMs, clock.nowMs() + ms)
   const note = (call: Call, differs: boolean): void => {
     if (!(VALUES as readonly string[]).includes(call.method)) return // clients estimate gas differently, for example
     const key = JSON.stringify([call.method, call.params])
@@ -71,8 +85,17 @@ export function createLastWord(parts: {
     },
     lost: ({ address }) => void there.delete(address),
     isWanted: (call) => there.size > 0 && (call === undefined || READS.has(call.method)),
+    async caughtUp({ untilMs, asker }) {
+      const said = await forward.ask(NEWEST, { untilMs: within(TIME_MAX_MS, untilMs), asker })
+      if (said?.kind !== 'result') return
+      const newest = Number((JSON.parse(said.json) as { readonly number?: unknown } | null)?.number)
+      if (!Number.isSafeInteger(newest) || (served() < missed && missed <= newest)) return
+      const isServed = () => served() >= newest || undefined
+      const isInTime = await parts.head.wait(isServed, within(CATCH_UP_MS, untilMs), asker.signal)
+      if (!asker.signal.aborted) missed = isInTime ? 0 : newest
+    },
     async against(own, call, { head, untilMs, asker }) {
-      const limits = { untilMs: Math.min(untilMs, clock.nowMs() + TIME_MAX_MS), asker }
+      const limits = { untilMs: within(TIME_MAX_MS, untilMs), asker }
       const { method, params } = call
       const pinned = pinnedTo(head, call)
       let said = await forward.ask({ method, params: pinned }, limits)
