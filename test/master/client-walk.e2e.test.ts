@@ -98,6 +98,7 @@ async function walkOn(client: ExecutionClient, refusedNumber?: number) {
       return block && { block }
     },
     execute: (fetched) => executeWhole(fetched, door),
+    clock: createClock(),
     log: silent,
     metrics: createMasterMetrics(createMeterRegistry()),
     onFrame: async ({ block }, role) => {

@@ -115,6 +115,12 @@ export const masterLimits = {
     what: 'refused blocks that are remembered',
     over: 'all are forgotten',
   },
+  refusedBlockPauseMs: {
+    value: 30_000,
+    unit: 'ms',
+    what: 'time in which a refused block is not executed again',
+    over: 'the next head above it has it fetched and executed again',
+  },
   unagreedBlocksMax: {
     value: 128,
     unit: 'blocks',

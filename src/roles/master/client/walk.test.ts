@@ -5,6 +5,7 @@ import { refOf } from '#chain/block/frame.ts'
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
+import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { AnnouncedHeads } from '#roles/master/announced-heads.ts'
 import type { Executed, ExecutorDoor, ToExecute } from '#roles/master/execute/messages.ts'
 import { createMasterMetrics } from '#roles/master/metrics.ts'
@@ -25,6 +26,7 @@ test('a killed client that goes back below the remembered chain is waited for', 
       number < 500 ? undefined : refAt(number).hash,
   } as unknown as ExecutorDoor
   const walk = createWalk(refAt(790), {
+    clock: createVirtualClock(),
     client: { call: () => assert.fail('no branch is followed') } as unknown as ExecutionClient,
     executor,
     fetch: () => assert.fail('no block is fetched'),
@@ -44,6 +46,7 @@ test('a walk that finds no parent says once which block is missing', async () =>
   const missing: unknown[] = []
   const nothing = () => assert.fail('nothing is executed or named')
   const walk = createWalk(refAt(7), {
+    clock: createVirtualClock(),
     client: { call: async () => null } as unknown as ExecutionClient,
     executor: { ask: nothing, close: nothing },
     ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing },
@@ -63,6 +66,7 @@ test('a branch from below the remembered chain is a foreign chain when it has gr
   const other = (number: unknown) => ({ number, hash: refAt(1e6 + Number(number)).hash })
   const hashAt = async (_: 'hashAt', { number }: BlockRef) => (number < 500 ? undefined : refAt(number).hash)
   const walk = createWalk(refAt(502), {
+    clock: createVirtualClock(),
     client: {
       ask: async (_: string, [number]: unknown[]) => ({ result: other(number) }),
     } as unknown as ExecutionClient,
@@ -83,6 +87,7 @@ test('a near head on a branch from below the remembered chain is refused, and th
     headers.map(headerJson).find((one) => one['hash'] === hash)
   const hashAt = async (_: 'hashAt', { number }: BlockRef) => (number < 4 ? undefined : refAt(number).hash)
   const walk = createWalk(refAt(4), {
+    clock: createVirtualClock(),
     client: { call } as unknown as ExecutionClient,
     executor: { ask: hashAt } as unknown as ExecutorDoor,
     ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
@@ -98,6 +103,7 @@ test('a client far ahead that refuses calls for a while is not taken for a forei
   const nothing = () => assert.fail('nothing is executed or named')
   const hashAt = async (_: 'hashAt', { number }: BlockRef) => refAt(number).hash
   const walk = createWalk(refAt(502), {
+    clock: createVirtualClock(),
     client: {
       ask: async () => ({ error: { code: -32005, message: 'rate limit' } }),
     } as unknown as ExecutionClient,
@@ -119,6 +125,7 @@ test('heads that the client has announced are named on the way, but none below t
   for (const { number, hash } of headers) if (number !== 5) announced.add(hash)
   const named: number[] = []
   const walk = createWalk(refAt(3), {
+    clock: createVirtualClock(),
     client: {
       call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
     } as unknown as ExecutionClient,
@@ -137,4 +144,36 @@ test('heads that the client has announced are named on the way, but none below t
     'reached',
   )
   assert.deepEqual(named, [3, 4, 6])
+})
+
+test('a refused block is not executed for each head above it, but again after a pause', async () => {
+  const clock = createVirtualClock()
+  const chain = createChainBuilder()
+  const headers = Array.from({ length: 3 }, () => chain.next().block.header)
+  const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
+  const [first, second, third] = headers.map(refOf) as [BlockRef, BlockRef, BlockRef]
+  const own = new Map([[first.number, first.hash]])
+  const outcomes: unknown[] = [{ refusal: {} }, 'gap']
+  let executions = 0
+  const walk = createWalk(first, {
+    client: {
+      call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
+    } as unknown as ExecutionClient,
+    executor: { ask: async (_: string, { number }: BlockRef) => own.get(number) } as unknown as ExecutorDoor,
+    fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ToExecute,
+    execute: async ({ block }) =>
+      (outcomes[executions++] ?? { frame: { block: refOf(block.header) } }) as Executed,
+    onFrame: async ({ block }) => void own.set(block.number, block.hash),
+    onHead: () => assert.fail('every head has a new frame'),
+    ...{ clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+  })
+  const { signal } = new AbortController()
+  assert.equal(await walk.advance(second, signal), 'refused')
+  await clock.advance(29_000)
+  assert.deepEqual([await walk.advance(third, signal), executions], ['refused', 1])
+  await clock.advance(1_000)
+  assert.deepEqual([await walk.advance(third, signal), executions], ['refused', 2], 'it is no gap')
+  assert.deepEqual([await walk.advance(third, signal), executions], ['refused', 2])
+  await clock.advance(30_000)
+  assert.deepEqual([await walk.advance(third, signal), walk.head()], ['reached', third])
 })

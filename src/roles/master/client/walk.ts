@@ -7,6 +7,7 @@
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { describeBlock, sameBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#kernel/fault.ts'
+import type { Clock } from '#ports/clock.ts'
 import { type Logger, logTrouble } from '#ports/logger.ts'
 import type { ExecutionClient } from './client.ts'
 import { fetchHeader, fetchRef } from './fetch.ts'
@@ -30,6 +31,8 @@ const FROM_FEED_BLOCKS = 32
 const NAMED_EVERY_BLOCKS = 32
 /** Blocks remembered as refused, so that each new head on top of one is not executed again. */
 const REFUSED_MAX = masterLimits.refusedBlocksMax.value
+/** The cause may have been a wrong answer that the client does not repeat. */
+const REFUSED_MS = masterLimits.refusedBlockPauseMs.value
 
 /**
  * `left`: the client no longer has that branch, or is far behind; its next head tells where it went.
@@ -44,6 +47,7 @@ export interface WalkCollaborators {
   /** A block with all that its execution needs; undefined if the client does not have it (any more). */
   readonly fetch: (hash: BlockHash) => Promise<ToExecute | 'gap' | undefined>
   readonly execute: (fetched: ToExecute) => Promise<Executed | 'gap'>
+  readonly clock: Clock
   readonly log: Logger
   readonly metrics: MasterMetrics
   /**
@@ -70,7 +74,7 @@ export interface Walk {
 }
 
 export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
-  const { client, executor, log, metrics, ceiling = () => Number.POSITIVE_INFINITY } = parts
+  const { client, executor, clock, log, metrics, ceiling = () => Number.POSITIVE_INFINITY } = parts
   const orphaned = logTrouble(log, {
     says: 'the client does not give a block between its head and the own chain: the next poll tries again',
     over: "the client's head leads to the own chain again",
@@ -79,7 +83,8 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     says: "the client's branch begins below the oldest block that this master can undo: it waits for another head",
     over: 'the client is on a branch that this master can follow again',
   })
-  const refused = new Set<BlockHash>()
+  /** The time from which each refused block may be executed again. */
+  const refused = new Map<BlockHash, number>()
   let own = start
   /** Blocks handed on since a head was last named, including those of abandoned branches. */
   let unnamed = 0
@@ -144,8 +149,22 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     own = await executor.ask('undoTo', { number: ancestor.number })
   }
 
+  const refuse = (hash: BlockHash): 'refused' => {
+    if (refused.size >= REFUSED_MAX) refused.clear()
+    refused.set(hash, clock.nowMs() + REFUSED_MS)
+    return 'refused'
+  }
+
+  /** A block that was refused is never skipped as a gap: only an operator may decide that, by a restart. */
+  const executeUnlessRefused = async (branch: Branch, signal: AbortSignal): Promise<Advance> => {
+    const doubted = branch.hashes.find((hash) => refused.has(hash))
+    if (doubted === undefined) return execute(branch, signal)
+    if (clock.nowMs() < (refused.get(doubted) as number)) return 'refused'
+    const outcome = await execute(branch, signal)
+    return outcome === 'gap' && refused.has(doubted) ? refuse(doubted) : outcome
+  }
+
   const execute = async (branch: Branch, signal: AbortSignal): Promise<Advance> => {
-    if (branch.hashes.some((hash) => refused.has(hash))) return 'refused'
     const before = own.number
     await undoTo(branch.ancestor)
     const last = branch.hashes.at(-1)
@@ -156,12 +175,9 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
       if (fetched?.block.header.parentHash !== own.hash) return 'left'
       const outcome = await parts.execute(fetched)
       if (outcome === 'gap') return 'gap'
-      if ('refusal' in outcome) {
-        if (refused.size >= REFUSED_MAX) refused.clear()
-        refused.add(fetched.block.header.hash)
-        return 'refused'
-      }
+      if ('refusal' in outcome) return refuse(fetched.block.header.hash)
       own = outcome.frame.block
+      refused.delete(own.hash)
       // Half a reorganisation must not lower the head.
       const wasHead = parts.announced?.take(own.hash) === true && own.number >= before
       const isNamed = ++unnamed === NAMED_EVERY_BLOCKS || own.hash === last || wasHead
@@ -180,7 +196,7 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     }
     const before = own.number
     try {
-      const outcome = await execute(branch, signal)
+      const outcome = await executeUnlessRefused(branch, signal)
       if (outcome !== 'left') await nameOwn()
       return outcome
     } catch (thrown) {
