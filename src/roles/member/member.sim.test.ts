@@ -203,7 +203,7 @@ test("an operator's setting reaches all, also a later member, and a wrong one is
     const wish = { join: ['unix:none', 'unix:m1'], secret: undefined, timeoutMs: 500, set: { name, value } }
     return (await Promise.all([visit(wish, { transport, clock, random }), clock.advance(1_000)]))[0]
   }
-  assert.deepEqual((await set('avoid', 'r0,r2')).replicas.load?.sum, { value: 30, error: 0 })
+  assert.deepEqual((await set('avoid', 'r0, r2')).replicas.load?.sum, { value: 30, error: 0 })
   const { knowledge } = (await start(3)).member
   await clock.advance(1_000)
   assert.deepEqual(directoryIn(knowledge).replica, ['unix:link1', 'unix:link3'])

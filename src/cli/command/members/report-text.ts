@@ -1,6 +1,7 @@
 /** The output of `drover members` for people. */
 import { columns } from '#cli/options/shown.ts'
 import type { Bounded } from '#roles/member/facts/answers.ts'
+import { namesIn } from '#roles/member/facts/settings.ts'
 import type { Ranked } from '#roles/member/facts/trending.ts'
 import type { Report } from '#roles/member/visit.ts'
 
@@ -27,6 +28,9 @@ export function reportText({
       one.link ?? '-',
     ]
   })
+  const strangers = namesIn(settings['avoid'] ?? '').filter(
+    (name) => !members.some((one) => one.name === name && one.link !== undefined),
+  )
   const summary = [
     ['replicas', load ? `${bounded(load.count)}, with ${bounded(load.sum)} calls a second` : ''],
     ['their heads', head ? `${bounded(head.min)} to ${bounded(head.max)}` : ''],
@@ -41,6 +45,7 @@ export function reportText({
         .map((pair) => pair.join('='))
         .join(' '),
     ],
+    ['avoided, but no replica or master', strangers.join(', ')],
   ]
   const titles = ['name', 'role', 'health', 'heard', 'head', 'load', 'overlay', 'link']
   return [columns([titles, ...rows]), '', columns(summary.filter(([, text]) => text !== ''))]

@@ -4,6 +4,7 @@ import { isLocal } from '#ports/net/transport.ts'
 import { overlayLimits } from '#roles/member/limits.ts'
 import type { Known } from './health.ts'
 import type { Knowledge } from './knowledge.ts'
+import { namesIn } from './settings.ts'
 
 /**
  * Failing members stay listed until they are forgotten. A gateway's own link knows better and sooner whether a member
@@ -106,7 +107,7 @@ export function chainIn(
 
 /** Without those that the setting `avoid` names, unless no member that serves would be left. */
 export function linksOf(members: readonly Known[], { self, settings }: Knowledge): string[] {
-  const avoided = settings.get('avoid').split(',')
+  const avoided = namesIn(settings.get('avoid'))
   const reached = members.filter(
     ({ owner, card }) => card.link !== undefined && reaches(self, owner, card.link),
   )

@@ -49,6 +49,11 @@ export class Settings {
   }
 }
 
+/** The names in a value of `avoid`. */
+export function namesIn(list: string): string[] {
+  return list.split(',').flatMap((name) => name.trim() || [])
+}
+
 function whyWrong(name: string, value: string): string | undefined {
   if (!Object.hasOwn(SETTINGS, name))
     return `there is no setting "${name}", only ${Object.keys(SETTINGS).join(', ')}`
