@@ -168,13 +168,20 @@ function runCalls(
   return undefined
 }
 
-/** Withdrawals or rewards, then requests. */
+/**
+ * Withdrawals or rewards, then requests. But revm drops a credit from the access list (EIP-7928) if a system call
+ * to that account follows. So from Amsterdam on credits come last, as in real blocks: no system contract reads a balance.
+ */
 function endBlock(evm: Evm, { draft, rules, calls, usual }: Session): Requests | Failure {
   if (usual !== undefined) return usual.requests && withDeposits(usual.requests, calls.receipts, rules)
   // A block without difficulty gives no reward, even where its rules are from before the Merge.
   const isCredited = draft.header.difficulty !== 0n || isActive(rules, 'merge')
-  const failure = isCredited ? creditBlock(evm, draft, rules) : undefined
-  return failure ?? (isActive(rules, 'prague') ? collectRequests(evm, calls.receipts, rules) : undefined)
+  const credit = (): Failure | undefined => (isCredited ? creditBlock(evm, draft, rules) : undefined)
+  const collect = (): Requests | Failure =>
+    isActive(rules, 'prague') ? collectRequests(evm, calls.receipts, rules) : undefined
+  if (!isActive(rules, 'amsterdam')) return credit() ?? collect()
+  const requests = collect()
+  return credit() ?? requests
 }
 
 /** Ends the session of the EVM, whose changes then belong to the state. */

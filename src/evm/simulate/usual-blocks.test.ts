@@ -155,3 +155,14 @@ test('a fork that is told later counts for the next simulation', () => {
   for (let i = 0; i < 3; i++) run(COUNT, usualBlocks)
   assert.deepEqual(run(COUNT, usualBlocks, config), run(COUNT, undefined, config))
 })
+
+test('a withdrawal to a system contract is in the access list, although a system call to it follows', () => {
+  const listHashWith = (amount: bigint): unknown => {
+    const withdrawals = [{ index: 0n, validatorIndex: 0n, address: WITHDRAWALS, amount }]
+    const blocks = [{ block: { withdrawals }, state: new Map(), calls: [] }]
+    const simulated = rig('amsterdam').run({ ...COUNT, blocks })
+    assert.ok(!('kind' in simulated))
+    return simulated[0]?.block.header.blockAccessListHash
+  }
+  assert.notDeepEqual(listHashWith(1n), listHashWith(2n))
+})
