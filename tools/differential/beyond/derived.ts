@@ -33,7 +33,7 @@ export function compareParity(pair: Pair, number: number): Promise<Judged> {
     }
     const all: Traced[] = []
     for (const { hash } of transactions) {
-      const traced = await tracedBy(geth, 'debug_traceTransaction', [hash])
+      const traced = await tracedBy(geth, at, 'debug_traceTransaction', [hash])
       all.push(traced)
       await judge('trace_transaction', [hash], () => traced.flat)
       const last = traced.flat.at(-1) as { traceAddress: number[] }
@@ -56,7 +56,7 @@ export function compareParityCall(pair: Pair, call: object, at: string): Promise
 }
 
 async function judgeCall(judge: Judge, geth: string, call: object, at: string): Promise<void> {
-  const traced = await tracedBy(geth, 'debug_traceCall', [call, at])
+  const traced = await tracedBy(geth, at, 'debug_traceCall', [call, at])
   await judge('trace_call', [call, TYPES, at], (got) => replayed(traced, got))
   await judge('trace_callMany', [[[call, TYPES]], at], (got: Replayed[]) => [replayed(traced, got[0])])
 }
@@ -100,6 +100,7 @@ async function judging({ ours }: Pair, run: (judge: Judge) => Promise<void>): Pr
 
 type Accounts = Readonly<Record<string, Json & { readonly storage?: Readonly<Record<string, string>> }>>
 interface Traced {
+  readonly block: Json
   readonly flat: readonly Json[]
   readonly diff: { readonly pre: Accounts; readonly post: Accounts }
   readonly steps: { readonly structLogs: readonly StructLog[]; readonly returnValue: string }
@@ -109,9 +110,15 @@ interface Replayed {
   readonly stateDiff: Changes
 }
 
-async function tracedBy(geth: string, method: string, params: readonly unknown[]): Promise<Traced> {
+async function tracedBy(
+  geth: string,
+  at: string,
+  method: string,
+  params: readonly unknown[],
+): Promise<Traced> {
   const ask = (config: object) => result(geth, method, [...params, { ...config, timeout: '25s' }])
   return {
+    block: (await result(geth, 'eth_getBlockByNumber', [at, false])) as Json,
     // Parity names the missing result of a self-destruct.
     flat: ((await ask(FLAT)) as Json[]).map((trace) =>
       'error' in trace ? trace : { result: null, ...trace },
@@ -121,13 +128,16 @@ async function tracedBy(geth: string, method: string, params: readonly unknown[]
   }
 }
 
-function replayed({ flat, diff, steps }: Traced, got: Replayed | undefined): object {
+function replayed(traced: Traced, got: Replayed | undefined): object {
+  const { block, flat, diff, steps } = traced
+  const changes = changesOfGeth(diff, got?.stateDiff ?? {})
+  if ('blockAccessListHash' in block) keepBalances(changes, traced, got?.stateDiff ?? {})
   return {
     output: steps.returnValue,
     trace: flat.map((trace) =>
       Object.fromEntries(Object.entries(trace).filter(([key]) => !/^(block|transaction)/.test(key))),
     ),
-    stateDiff: { ...changesOfGeth(diff, got?.stateDiff ?? {}), ...ofSurvivors(flat, got?.stateDiff ?? {}) },
+    stateDiff: { ...changes, ...ofSurvivors(flat, got?.stateDiff ?? {}) },
     vmTrace: expectedVmTrace([...steps.structLogs], got?.vmTrace),
   }
 }
@@ -172,12 +182,47 @@ function changesOfGeth({ pre, post }: Traced['diff'], got: Changes): Changes {
 
 /** geth's diff lacks a new contract whose SELFDESTRUCT was reverted, so it cannot judge the changes of that one. */
 function ofSurvivors(flat: Traced['flat'], got: Changes): Changes {
-  const pathOf = (trace: Json): string => (trace['traceAddress'] as number[]).map((i) => `${i}.`).join('')
-  const failed = flat.filter((trace) => 'error' in trace).map(pathOf)
   const survivors = flat
-    .filter((trace) => trace['type'] === 'suicide' && failed.some((path) => pathOf(trace).startsWith(path)))
+    .filter((trace) => trace['type'] === 'suicide' && isUndone(trace, flat))
     .map((trace) => (trace['action'] as Json)['address'])
   return Object.fromEntries(Object.entries(got).filter(([key]) => survivors.includes(key.split(' ')[0])))
+}
+
+function isUndone(trace: Json, flat: Traced['flat']): boolean {
+  const pathOf = (one: Json): string => (one['traceAddress'] as number[]).map((i) => `${i}.`).join('')
+  return flat.some((outer) => 'error' in outer && pathOf(trace).startsWith(pathOf(outer)))
+}
+
+/**
+ * A destroyed contract keeps its balance (EIP-8246), but geth's diff calls it gone (see findings/). That balance
+ * follows from the frames, unless the contract also gets the fee.
+ */
+function keepBalances(changes: Changes, { block, flat, diff: { pre, post } }: Traced, got: Changes): void {
+  const done = flat.filter((trace) => !isUndone(trace, flat))
+  const transfers = done.flatMap(transferOf)
+  for (const { type, action } of done) {
+    const address = (action as Json)['address'] as string
+    if (type !== 'suicide' || address in post) continue
+    const before = BigInt((pre[address]?.['balance'] as string | undefined) ?? 0)
+    const after = transfers.reduce(
+      (sum, { from, to, wei }) => sum + (to === address ? wei : 0n) - (from === address ? wei : 0n),
+      before,
+    )
+    const key = `${address} balance`
+    const values = [before, after].map((wei) => `0x${wei.toString(16)}`)
+    delete changes[key]
+    note(changes, [address, 'balance'], (address === block['miner'] && got[key]?.split(' ')) || values)
+  }
+}
+
+function transferOf(trace: Json): { from: unknown; to: unknown; wei: bigint } | [] {
+  const { callType = 'call', ...action } = trace['action'] as Json
+  if (callType !== 'call') return []
+  return {
+    from: action['from'] ?? action['address'],
+    to: action['to'] ?? action['refundAddress'] ?? (trace['result'] as Json)['address'],
+    wei: BigInt((action['value'] ?? action['balance']) as string),
+  }
 }
 
 function changesOfParity(diff: Accounts): Changes {
