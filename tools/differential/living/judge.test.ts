@@ -54,6 +54,7 @@ async function sides(cluster: (call: Call) => unknown, twin: (call: Call) => unk
     twin: await node(twin),
     ancestor: (head, number) => (head === HEAD.hash && number <= HEAD.number ? hashOf(number) : undefined),
     markAt: () => ({ number: FINAL, hash: hashOf(FINAL) }),
+    tip: () => HEAD,
   }
 }
 
@@ -103,6 +104,20 @@ test('a finalized block far from the announced one is a difference', async () =>
     const { verdict } = await judge(balance(new Place('finalized', 'finalized')), both)
     assert.equal(whatOf(verdict), `finalized is ${wrong} at 20`)
   }
+})
+
+test('a cluster that catches up may know a later finalized block, if the client has announced it', async () => {
+  const [finalized, lag] = [HEAD.number, 15]
+  const markAt: Sides['markAt'] = ({ number }) => ({ number: number - lag, hash: hashOf(number - lag) })
+  const both = await sides(
+    ({ method }) => (method === 'eth_getBalance' ? '0x5' : block(finalized)),
+    () => '0x5',
+  )
+  const kindAt = async (number: number): Promise<string> => {
+    const tip = () => ({ number, hash: hashOf(number) })
+    return (await judge(balance(new Place('finalized', 'finalized')), { ...both, markAt, tip })).verdict.kind
+  }
+  assert.deepEqual([await kindAt(finalized + lag - 1), await kindAt(finalized + lag)], ['different', 'equal'])
 })
 
 test('logs are only compared while the archive has the chain of the cluster’s head', async () => {

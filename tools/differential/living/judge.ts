@@ -33,6 +33,8 @@ export interface Sides {
   ancestor(head: Hex, number: number): Hex | undefined
   /** The block that the chain has announced as safe or final with this head. */
   markAt(head: BlockName, tag: 'safe' | 'finalized'): BlockName | undefined
+  /** The newest block of the chain. */
+  tip(): BlockName
 }
 
 const TRIES = 20
@@ -52,9 +54,7 @@ export async function judge(question: Question, sides: Sides): Promise<Judged> {
     if (head === undefined) return wrong('the answer does not name its head')
     if (sides.ancestor(head.hash, head.number) !== head.hash)
       return wrong(`no chain has the head ${head.hash}`)
-    const late = marksOf(question).find(
-      (tag) => !isMark(own.marks.get(tag), sides.markAt(head, tag), head, sides),
-    )
+    const late = marksOf(question).find((tag) => !isMark(own.marks.get(tag), tag, head, sides))
     if (late !== undefined) return wrong(`${late} is ${own.marks.get(late)?.number} at ${head.number}`)
 
     const pinned = asPinned(question, (place) => meaningOf(place, head, own, sides))
@@ -66,15 +66,18 @@ export async function judge(question: Question, sides: Sides): Promise<Judged> {
   }
 }
 
+/** A cluster that is far behind its client may know a later mark than the one that came with its head. */
 function isMark(
   got: BlockName | undefined,
-  announced: BlockName | undefined,
+  tag: 'safe' | 'finalized',
   head: BlockName,
-  { ancestor }: Sides,
+  { ancestor, markAt, tip }: Sides,
 ): boolean {
+  const announced = markAt(head, tag)
   if (got === undefined || announced === undefined) return got === announced
   const isOnChain = ancestor(head.hash, got.number) === got.hash
-  return isOnChain && Math.abs(got.number - announced.number) <= MARK_APART_BLOCKS
+  const highest = Math.max(announced.number + MARK_APART_BLOCKS, markAt(tip(), tag)?.number ?? 0)
+  return isOnChain && got.number >= announced.number - MARK_APART_BLOCKS && got.number <= highest
 }
 
 function meaningOf(

@@ -2,6 +2,7 @@
  * Asks a cluster many questions while its chain goes on, and counts: equal answers, different ones, and how
  * many an execution client had to give.
  */
+import assert from 'node:assert/strict'
 import { createPrng } from '#kernel/prng.ts'
 import type { LivingRig } from '#test/geth/living/rig.ts'
 import { requestText } from '#tools/differential/requests.ts'
@@ -51,7 +52,8 @@ export async function createLivingJudge(
   const { twin, world } = rig
   const known = createKnowledge({ ...{ world, twin, first, older }, branches: rig })
   await known.learn(first)
-  const sides = { cluster: url, twin, ancestor: rig.ancestor, markAt: rig.markAt }
+  const tip = () => rig.network.chain.at(-1) ?? assert.fail('a living chain has blocks')
+  const sides = { cluster: url, twin, ancestor: rig.ancestor, markAt: rig.markAt, tip }
   return {
     async run({ requests, seed, atOnce = AT_ONCE, isLeftOut }) {
       const tally = createTally(say, sides)
