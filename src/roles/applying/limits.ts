@@ -178,6 +178,12 @@ export const applyingLimits = {
     what: 'shortest block time that counts for holding back a lower head (two block times)',
     over: 'a shorter block time counts as this',
   },
+  setBackHoldMaxMs: {
+    value: 500,
+    unit: 'ms',
+    what: 'time for which a lower head of a client for development is held back',
+    over: 'the head steps down',
+  },
   reorgHoldMaxMs: {
     value: 15_000,
     unit: 'ms',

@@ -274,6 +274,22 @@ test('a branch that stays shorter is applied once, after two block times', async
   assert.match(meter.render(), /drover_replica_head_step_downs_total 1\n/)
 })
 
+test('a lower head of a client for development is held back too, but for a shorter time', async () => {
+  const feed = new Feed()
+  await feed.begin(1, true)
+  const chain = feed.branch(undefined, '', 4)
+  await feed.say('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(chain[3] as Frame))
+  const { take, head, clock, applier } = await replica(feed)
+  await take()
+  const [short] = feed.branch(undefined, 'short', 1)
+  await feed.say('m1', ...partsOf(short as Frame), headAt(short as Frame))
+  await take()
+  assert.deepEqual([head(), applier.heldForMs()], [refAt(chain[3]), 500])
+  await clock.advance(500)
+  applier.flush()
+  assert.deepEqual(head(), refAt(short))
+})
+
 test('a frame that fails its checks stops the applier at its parent, also after a restart', async () => {
   const feed = new Feed()
   await feed.begin()

@@ -46,6 +46,8 @@ const BLOCKS_PER_COMMIT_MAX = applyingLimits.commitBlocksMax.value
 /** Limit of the bytes that are read but not written, even if nothing is decided yet. */
 const UNWRITTEN_BYTES_MAX = applyingLimits.unwrittenBytesMax.value
 const UNWRITTEN_RECORDS_MAX = applyingLimits.unwrittenRecordsMax.value
+/** After `evm_revert` a user waits for the lower head. But `anvil_reorg` shows lower heads too, for a moment. */
+const SET_BACK_HOLD_MS = applyingLimits.setBackHoldMaxMs.value
 
 export interface ApplierOptions extends SwitchWriterOptions {
   readonly horizon: Horizon
@@ -279,8 +281,8 @@ export class Applier {
     return this.#halted !== undefined || (this.#pending.apply.at(-1)?.number ?? 0) >= voidFrom
   }
   #holdMs(): number {
-    if (this.#machine.goesBack()) return 0 // the user is waiting for it
-    return this.#hold.waitMs(this.#writer.head().number, this.#decidedHeads().head.number)
+    const maxMs = this.#machine.goesBack() ? SET_BACK_HOLD_MS : Number.POSITIVE_INFINITY
+    return this.#hold.waitMs(this.#writer.head().number, this.#decidedHeads().head.number, maxMs)
   }
   #isHeld(): boolean {
     const wasHolding = this.#hold.isHolding()

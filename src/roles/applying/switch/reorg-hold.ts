@@ -33,13 +33,14 @@ export class ReorgHold {
   }
 
   /** Milliseconds that a switch from `served` to the lower `decided` must still wait; 0 when it need not. */
-  waitMs(served: number, decided: number): number {
+  waitMs(served: number, decided: number, maxMs: number): number {
     if (decided >= served) {
       this.#sinceMs = undefined
       return 0
     }
     this.#sinceMs ??= this.#clock.nowMs()
-    return Math.max(0, this.#sinceMs + HOLD_BLOCK_TIMES * this.#blockTimeMs() - this.#clock.nowMs())
+    const holdMs = Math.min(maxMs, HOLD_BLOCK_TIMES * this.#blockTimeMs())
+    return Math.max(0, this.#sinceMs + holdMs - this.#clock.nowMs())
   }
 
   /** The switch was made. */

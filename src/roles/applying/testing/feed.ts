@@ -33,7 +33,7 @@ export class Feed {
     this.chain = chain
   }
 
-  async begin(agree = 1): Promise<void> {
+  async begin(agree = 1, goesBack = false): Promise<void> {
     const { header, config } = this.chain.genesis
     await this.say('m1', {
       kind: 'generation',
@@ -43,7 +43,7 @@ export class Feed {
       base: refOf(header),
       baseHeader: header.rlp,
       baseStateRoot: toHex(header.stateRoot),
-      settings: { agree },
+      settings: { agree, ...(goesBack && { goesBack }) },
     })
   }
   /** Appends the records of one producer. */
