@@ -30,8 +30,12 @@ export interface ClientSource {
 export function followClient({ client, time, had }: ClientSource, scope: Scope): void {
   const known = new Set<string>()
   let reading = Promise.resolve()
+  /** The time of the last notice, while a read waits for its turn. One read covers all notices before it. */
+  let noticedAt: number | undefined
 
-  const read = async (at: number): Promise<void> => {
+  const read = async (): Promise<void> => {
+    const at = noticedAt as number
+    noticedAt = undefined
     const found: HeardBlock[] = []
     let next = await blockAt(client, 'eth_getBlockByNumber', 'latest')
     while (next !== undefined) {
@@ -49,13 +53,13 @@ export function followClient({ client, time, had }: ClientSource, scope: Scope):
     if (!isFirst) had(found, at)
   }
   const onNews = (): void => {
-    const at = time()
-    reading = reading
-      .then(() => read(at))
-      .catch((thrown: unknown) => {
-        // The next notice, or the next connection, reads what is missing.
-        if (!(thrown instanceof Fault)) throw thrown
-      })
+    const isWaiting = noticedAt !== undefined
+    noticedAt = time()
+    if (isWaiting) return
+    reading = reading.then(read).catch((thrown: unknown) => {
+      // The next notice, or the next connection, reads what is missing.
+      if (!(thrown instanceof Fault)) throw thrown
+    })
   }
   scope.spawn('follow the client', (signal) => client.run(onNews, signal))
 }
