@@ -64,6 +64,15 @@ test('where nobody knows what a master has kept nothing is trimmed, unless it ma
   assert.equal(whyNotTrim(10, known, { ...MASTERS_ALONE, mastersToo: true }), undefined)
 })
 
+test('a retired master stops no trim, and the others stay protected', () => {
+  const masters = [master('m1', 200, ['m1', 'm2', 'm3'])]
+  const whyWith = (before: number, ...retired: string[]) =>
+    whyNotTrim(before, { statuses: [], masters }, { ...MASTERS_ALONE, retired }) ?? 'may'
+  assert.match(whyWith(200, 'm2'), /m3 is a master of this feed.* --retired m3 /)
+  assert.equal(whyWith(200, 'm2', 'm3'), 'may')
+  assert.match(whyWith(201, 'm2', 'm3'), /m1 would need/)
+})
+
 test('a master that is away is named, with what can be done', async () => {
   const away = await fetchMasterPlaces(['http://127.0.0.1:1'], undefined)
   assert.match(

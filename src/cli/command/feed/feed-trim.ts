@@ -27,6 +27,12 @@ const options = {
     help: 'gateways that know the positions of the replicas',
   },
   ...mastersOptions,
+  retired: {
+    flag: 'retired',
+    type: 'list',
+    value: 'NAME,NAME',
+    help: 'former masters that will not be started again; the others stay protected',
+  },
   retainWithoutBase: {
     flag: 'retain-without-base',
     type: 'switch',
@@ -81,17 +87,20 @@ interface Known {
   readonly masters: readonly MasterPlace[]
 }
 
+interface Said {
+  readonly retainWithoutBase: boolean
+  readonly replicasToo: boolean
+  readonly mastersToo: boolean
+  readonly retired?: readonly string[] | undefined
+}
+
 /** The reason to refuse; undefined if no known member needs the records. */
-export function whyNotTrim(
-  before: number,
-  { statuses, masters }: Known,
-  said: { readonly retainWithoutBase: boolean; readonly replicasToo: boolean; readonly mastersToo: boolean },
-): string | undefined {
+export function whyNotTrim(before: number, { statuses, masters }: Known, said: Said): string | undefined {
   if (!said.retainWithoutBase)
     return 'a new master begins at the first record, and so does a new replica without a join point: once it is gone they cannot be started. Add --retain-without-base if that is what you want, or let drover snapshot retain trim the feed safely'
   return (
     (said.replicasToo ? undefined : whyNotReplicas(before, statuses)) ??
-    (said.mastersToo ? undefined : whyNotMasters(before, masters))
+    (said.mastersToo ? undefined : whyNotMasters(before, masters, said))
   )
 }
 
@@ -113,15 +122,19 @@ function whyNotReplicas(before: number, statuses: readonly GatewayStatus[]): str
   return undefined
 }
 
-function whyNotMasters(before: number, masters: readonly MasterPlace[]): string | undefined {
+function whyNotMasters(
+  before: number,
+  masters: readonly MasterPlace[],
+  { retired = [] }: Said,
+): string | undefined {
   if (masters.length === 0)
     return 'the positions of the masters are unknown: name their HTTP ports with --master, or add --masters-too'
   const silent = masters.find((master) => master.kind === 'silent')
   if (silent !== undefined)
     return `the master at ${silent.url} does not say where it stands: ${silent.why}. Start it, or add --masters-too and lose it`
-  const [unnamed] = unheardMasters(masters)
+  const unnamed = unheardMasters(masters).find((id) => !retired.includes(id))
   if (unnamed !== undefined)
-    return `${unnamed} is a master of this feed, and its position is unknown: name its HTTP port with --master, too, or add --masters-too and lose it`
+    return `${unnamed} is a master of this feed, and its position is unknown: name its HTTP port with --master, too, or add --retired ${unnamed} and lose it`
   const behind = masters
     .filter((master) => master.kind === 'kept')
     .find(({ needsFrom }) => needsFrom < before)
