@@ -22,6 +22,7 @@ const DIFF = { tracer: 'prestateTracer', tracerConfig: { diffMode: true } }
 const TYPES = ['trace', 'stateDiff', 'vmTrace']
 const ZERO = `0x${'0'.repeat(64)}`
 const PAGE_SLOTS = 3
+const NEW_ACCOUNT_GAS = 183_600
 
 /** Every `trace_…` method at one block after the merge. The calls repeat its first transactions on top of it. */
 export function compareParity(pair: Pair, number: number): Promise<Judged> {
@@ -131,15 +132,34 @@ async function tracedBy(
 function replayed(traced: Traced, got: Replayed | undefined): object {
   const { block, flat, diff, steps } = traced
   const changes = changesOfGeth(diff, got?.stateDiff ?? {})
-  if ('blockAccessListHash' in block) keepBalances(changes, traced, got?.stateDiff ?? {})
+  const isAmsterdam = 'blockAccessListHash' in block
+  const logs = isAmsterdam ? withStateGas(traced, got?.vmTrace) : [...steps.structLogs]
+  if (isAmsterdam) keepBalances(changes, traced, got?.stateDiff ?? {})
   return {
     output: steps.returnValue,
     trace: flat.map((trace) =>
       Object.fromEntries(Object.entries(trace).filter(([key]) => !/^(block|transaction)/.test(key))),
     ),
     stateDiff: { ...changes, ...ofSurvivors(flat, got?.stateDiff ?? {}) },
-    vmTrace: expectedVmTrace([...steps.structLogs], got?.vmTrace),
+    vmTrace: expectedVmTrace(logs, got?.vmTrace),
   }
+}
+
+/**
+ * The `gasCost` of a SELFDESTRUCT leaves out the state gas for a new account (EIP-8037). An inner frame tells
+ * what gas was left. The outermost one does not, so there both prices are accepted.
+ */
+function withStateGas({ flat, steps }: Traced, got: VmTrace | undefined): StructLog[] {
+  const ends = flat.filter(({ type }) => type === 'suicide')
+  return steps.structLogs.map((step) => {
+    if (step.op !== 'SELFDESTRUCT' || step.error !== undefined) return step
+    const path = (ends.shift()?.['traceAddress'] as number[] | undefined)?.slice(0, -1).join()
+    const paid = step.gas - step.gasCost - NEW_ACCOUNT_GAS
+    if (path === '') return got?.ops.at(-1)?.ex?.used === paid ? { ...step, gasLeft: paid } : step
+    const frame = flat.find((trace) => (trace['traceAddress'] as number[]).join() === path)
+    const { action, result: ended } = (frame ?? {}) as Readonly<Record<string, Json | undefined>>
+    return { ...step, gasLeft: Number(action?.['gas']) - Number(ended?.['gasUsed']) }
+  })
 }
 
 /** Both forms of a state diff as `address field` with `before after`. A missing account has the empty values. */
@@ -194,8 +214,8 @@ function isUndone(trace: Json, flat: Traced['flat']): boolean {
 }
 
 /**
- * A destroyed contract keeps its balance (EIP-8246), but geth's diff calls it gone (see findings/). That balance
- * follows from the frames, unless the contract also gets the fee.
+ * A destroyed contract keeps its balance (EIP-8246), but geth's diff calls it gone (see findings/). That
+ * balance follows from the frames, unless the contract also gets the fee.
  */
 function keepBalances(changes: Changes, { block, flat, diff: { pre, post } }: Traced, got: Changes): void {
   const done = flat.filter((trace) => !isUndone(trace, flat))

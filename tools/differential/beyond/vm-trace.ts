@@ -8,6 +8,8 @@ export interface StructLog {
   readonly stack: readonly string[]
   readonly memory?: readonly string[]
   readonly error?: string
+  /** Not from geth: the gas after a SELFDESTRUCT, where `gasCost` is only a part of its price. */
+  readonly gasLeft?: number | undefined
 }
 
 export interface VmTrace {
@@ -22,8 +24,6 @@ interface Operation {
   readonly ex: { readonly used: number } | null
 }
 
-/** State gas (EIP-8037), which `gasCost` leaves out. */
-const NEW_ACCOUNT_GAS = 183_600
 const CALLS = /^(CALL|CALLCODE|DELEGATECALL|STATICCALL|CREATE2?)$/
 const ENDS = /^(STOP|RETURN|REVERT|SELFDESTRUCT)$/
 const PUSHES_NOTHING = /^(POP|[MST]STORE8?|JUMP(I|DEST)?|LOG\d|\w+COPY)$/
@@ -48,13 +48,7 @@ export function expectedVmTrace(logs: StructLog[], got: VmTrace | null | undefin
     const sub = hasSub ? expectedVmTrace(logs, got?.ops[ops.length]?.sub, depth + 1) : null
     const next = logs[0]?.depth === depth ? logs[0] : undefined
     if (next !== undefined && !fitsCode(step, next, code)) code = `a code with ${op} at ${pc}`
-    ops.push({
-      pc,
-      op,
-      cost,
-      sub,
-      ex: next === undefined ? lastEffect(step, got?.ops[ops.length]) : effect(step, next),
-    })
+    ops.push({ pc, op, cost, sub, ex: next === undefined ? lastEffect(step) : effect(step, next) })
   }
   return { code: ops.length === 0 ? '0x' : code, ops }
 }
@@ -65,12 +59,10 @@ function fitsCode({ op, pc }: StructLog, next: StructLog, code: string): boolean
   return digits === 0 || (code.startsWith('0x') && BigInt(`0x${pushed}`) === BigInt(next.stack.at(-1) ?? -1))
 }
 
-/** No later step tells whether a SELFDESTRUCT has paid for a new account. The frame's `gasUsed` does, and is judged too. */
-function lastEffect({ op, gas, gasCost, error }: StructLog, got: Operation | undefined): object | null {
-  if (!ENDS.test(op) || error !== undefined) return null
-  const left = gas - gasCost
-  const hasPaid = op === 'SELFDESTRUCT' && got?.ex?.used === left - NEW_ACCOUNT_GAS
-  return { used: hasPaid ? left - NEW_ACCOUNT_GAS : left, push: [], mem: null, store: null }
+function lastEffect({ op, gas, gasCost, gasLeft, error }: StructLog): object | null {
+  return ENDS.test(op) && error === undefined
+    ? { used: gasLeft ?? gas - gasCost, push: [], mem: null, store: null }
+    : null
 }
 
 function effect({ op, stack }: StructLog, next: StructLog): object {
