@@ -133,7 +133,7 @@ export const gatewayLimits = {
   lastWordTimeMaxMs: {
     value: 1_000,
     unit: 'ms',
-    what: 'time in which a client for development confirms a read of state',
+    what: 'time in which a client for development names its head, and again to confirm a read of state',
     over: "the replica's answer counts",
   },
   lastWordCatchUpMaxMs: {

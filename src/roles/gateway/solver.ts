@@ -85,9 +85,10 @@ async function solveCalls(parts: Parts, calls: Calls, { limits, early }: How): P
   if (toReplicas.length === 0)
     return await solveInParts(parts, calls, { limits, bound: undefined, toReplicas })
   const isConfirmed = toReplicas.some(parts.lastWord.isWanted)
-  if (isConfirmed) await parts.lastWord.caughtUp(limits)
+  // As `minBlock`, it also frees the body from an older head that its burst was bound to.
+  const newest = isConfirmed ? await parts.lastWord.caughtUp(toReplicas, limits) : 0
   const how = asking(
-    limits,
+    newest > limits.minBlock ? { ...limits, minBlock: newest } : limits,
     toReplicas.every((call) => call.repeatable),
     toReplicas.map(({ method }) => needsOf(method)).reduce(joinNeeds),
   )

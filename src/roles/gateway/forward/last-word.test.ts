@@ -9,6 +9,7 @@ import { createWaits } from '#roles/gateway/head/waits.ts'
 import { headAt } from '#roles/gateway/testing/stub-replica.ts'
 import type { Forwarded, ToForward } from './ask-master.ts'
 import { GATEWAY_CONDITIONS } from '#roles/gateway/metrics.ts'
+import type { Call } from './calls.ts'
 import { createLastWord } from './last-word.ts'
 
 const HEAD = headAt(5)
@@ -27,10 +28,14 @@ function beside(
   const head = { wait: waits.wait, served: () => served as never }
   const lastWord = createLastWord({ forward, head, conditions, clock })
   /** The time that a read waits, if this block is served 100 ms after it came. */
-  const waitedMs = async (number = served.head.number): Promise<number> => {
+  const waitedMs = async (
+    number = served.head.number,
+    { tag = 'latest', leftMs = 30_000 } = {},
+  ): Promise<number> => {
     const startMs = clock.nowMs()
-    const limits = { untilMs: startMs + 5_000, asker: new AbortController() }
-    const waited = lastWord.caughtUp(limits).then(() => clock.nowMs() - startMs)
+    const limits = { untilMs: startMs + leftMs, asker: new AbortController() }
+    const calls = [{ method: 'eth_getBalance', params: ['0xaa', tag] } as Call]
+    const waited = lastWord.caughtUp(calls, limits).then(() => clock.nowMs() - startMs)
     await clock.advance(100)
     served = headAt(number - 100)
     waits.wake()
@@ -118,6 +123,9 @@ test("a read waits for the client's newest block, but only once for a cluster th
   assert.equal(await waitedMs(109), 0)
   newest = 110 // after evm_revert
   assert.equal(await waitedMs(110), 100)
+  newest = 111
+  assert.equal(await waitedMs(110, { tag: 'finalized' }), 0)
+  assert.equal(await waitedMs(110, { leftMs: 2_000 }), 1_000)
   newest = undefined
   assert.equal(await waitedMs(), 0)
 })

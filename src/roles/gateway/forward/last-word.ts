@@ -43,8 +43,11 @@ export interface LastWord {
   lost(link: Link): void
   /** False for all calls beside a client of a real chain. */
   isWanted(call?: Pick<Call, 'method'>): boolean
-  /** Resolves when the client's present head is served, or after a limited time. */
-  caughtUp(limits: CallLimits): Promise<void>
+  /**
+   * If a call reads `latest`, waits for a limited time until the client's present head is served.
+   * @returns the number of that block if it is served now, and 0 otherwise
+   */
+  caughtUp(calls: readonly Call[], limits: CallLimits): Promise<number>
   /** The client's answer if it differs from `own`, the replica's response at this head. */
   against(
     own: string,
@@ -64,7 +67,7 @@ export function createLastWord(parts: {
   const there = new Set<string>()
   /** Reads of values that differed when they were last made. */
   const differences = new Set<string>()
-  /** The last block that was waited for in vain. Reads do not wait again for a cluster that is still below it. */
+  /** The last block that was waited for in vain. Reads do not wait again while the cluster is below it. */
   let missed = 0
 
   const served = (): number => parts.head.served()?.head.number ?? 0
@@ -85,14 +88,17 @@ export function createLastWord(parts: {
     },
     lost: ({ address }) => void there.delete(address),
     isWanted: (call) => there.size > 0 && (call === undefined || READS.has(call.method)),
-    async caughtUp({ untilMs, asker }) {
+    async caughtUp(calls, { untilMs: endMs, asker }) {
+      if (!calls.some(readsLatest)) return 0
+      const untilMs = (clock.nowMs() + endMs) / 2 // the other half is for the read itself
       const said = await forward.ask(NEWEST, { untilMs: within(TIME_MAX_MS, untilMs), asker })
-      if (said?.kind !== 'result') return
+      if (said?.kind !== 'result') return 0
       const newest = Number((JSON.parse(said.json) as { readonly number?: unknown } | null)?.number)
-      if (!Number.isSafeInteger(newest) || (served() < missed && missed <= newest)) return
+      if (!Number.isSafeInteger(newest) || (served() < missed && missed <= newest)) return 0
       const isServed = () => served() >= newest || undefined
       const isInTime = await parts.head.wait(isServed, within(CATCH_UP_MS, untilMs), asker.signal)
       if (!asker.signal.aborted) missed = isInTime ? 0 : newest
+      return isInTime ? newest : 0
     },
     async against(own, call, { head, untilMs, asker }) {
       const limits = { untilMs: within(TIME_MAX_MS, untilMs), asker }
@@ -122,6 +128,11 @@ function isWord({ kind, json }: Forwarded, own: string, { idText }: Call): boole
   if (kind === 'result') return !own.startsWith(`${error}{"code":${CODE.invalidParams},`)
   const failedHere = own.startsWith(error)
   return !failedHere && (JSON.parse(json) as { readonly code?: unknown }).code === REVERTED
+}
+
+function readsLatest({ method, params = [] }: Call): boolean {
+  if (!READS.has(method) || !Array.isArray(params)) return false
+  return (params[METHODS[method as (typeof VALUES)[number]].block.index] ?? 'latest') === 'latest'
 }
 
 /** The parameters with a block's hash in the place of its tag. */
