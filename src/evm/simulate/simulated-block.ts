@@ -169,8 +169,9 @@ function runCalls(
 }
 
 /**
- * Withdrawals or rewards, then requests. But revm drops a credit from the access list (EIP-7928) if a system call
- * to that account follows. So from Amsterdam on credits come last, as in real blocks: no system contract reads a balance.
+ * Withdrawals or rewards, then requests. But revm drops a credit from the access list (EIP-7928) if a system
+ * call to that account follows. So from Amsterdam on credits come last, as in real blocks. No system contract
+ * reads a balance.
  */
 function endBlock(evm: Evm, { draft, rules, calls, usual }: Session): Requests | Failure {
   if (usual !== undefined) return usual.requests && withDeposits(usual.requests, calls.receipts, rules)

@@ -46,7 +46,7 @@ const BLOCKS_PER_COMMIT_MAX = applyingLimits.commitBlocksMax.value
 /** Limit of the bytes that are read but not written, even if nothing is decided yet. */
 const UNWRITTEN_BYTES_MAX = applyingLimits.unwrittenBytesMax.value
 const UNWRITTEN_RECORDS_MAX = applyingLimits.unwrittenRecordsMax.value
-/** After `evm_revert` a user waits for the lower head. But `anvil_reorg` shows lower heads too, for a moment. */
+/** After `evm_revert` a user waits for the lower head. But `anvil_reorg` passes through lower heads too. */
 const SET_BACK_HOLD_MS = applyingLimits.setBackHoldMaxMs.value
 
 export interface ApplierOptions extends SwitchWriterOptions {
