@@ -70,11 +70,13 @@ test('a geth that was killed is brought to the head of the feed, though it takes
     await waitFor('the killed geth to be level', WAIT_MS, async () =>
       (await headOf(killed)) === BLOCKS + BLOCKS_MORE ? true : undefined,
     )
+    // The help may take several rounds, and each is counted after it has moved the head.
+    const missing = BLOCKS + BLOCKS_MORE - lost
     const given = await waitFor('the blocks to be counted', WAIT_MS, () => {
       const [, count] = /engine_blocks_total (\d+)$/m.exec(masters[1]?.metrics ?? '') ?? []
-      return Number(count) > 0 ? Number(count) : undefined
+      return Number(count) >= missing ? Number(count) : undefined
     })
-    assert.equal(given, BLOCKS + BLOCKS_MORE - lost, 'it counts the blocks that moved the head')
+    assert.equal(given, missing, 'it counts the blocks that moved the head')
   } finally {
     await Promise.all(masters.map((master) => master.stop().catch(() => {})))
     await net.stop()

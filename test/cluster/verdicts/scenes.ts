@@ -17,6 +17,9 @@ import { BLOCK_TIME_MS, PATIENCE_MS, type Stage, TRIM_SECRET } from './stage.ts'
 /** More code than EIP-170 allows. */
 const DEPLOYS_28_KB = '0x6170005ff3'
 const BLOCKS_MISSED = 600
+/** With a smaller lag, the page may never show it. The replica is then made to miss blocks again. */
+const BLOCKS_BEHIND_MIN = 100
+const TRIES_MAX = 5
 const THROTTLE = { runsMs: 30, pausesMs: 170 }
 const MAINTENANCE_MS = 1_000
 const WELL = /^All is well$/
@@ -167,28 +170,42 @@ function backlogs(stage: Stage): Scenes {
   const [masters, r2] = [pause(...cluster.masters), pause(membersOf(stage).r2)]
   // At full speed it may catch up between two updates of the page.
   const slowR2 = throttle(membersOf(stage).r2)
+  const mine = () => anvil.rpc('anvil_mine', `0x${BLOCKS_MISSED.toString(16)}`)
+  const published = () =>
+    waitFor('the masters to publish all blocks', PATIENCE_MS, async () => {
+      const mined = Number(await anvil.rpc('eth_blockNumber'))
+      return mined - Number(await result(cluster.gateway.url, 'eth_blockNumber')) < 3 || undefined
+    })
+  /** After its pause a replica may say that the feed is silent. That verdict is graver, and can outlast its lag. */
+  const lagOfR2 = () =>
+    waitFor('r2 to be back', PATIENCE_MS, async () => {
+      const { head, replicas } = await fetchStatus(cluster.gateway.url)
+      const line = replicas[1]
+      if (line === undefined || line.phase === 'away' || line.conditions.includes('feed/silent'))
+        return undefined
+      return (head?.number ?? 0) - (line.head ?? 0)
+    })
   return {
     'the masters have missed many blocks': {
       async begin() {
         masters.begin()
         r2.begin()
-        await anvil.rpc('anvil_mine', `0x${BLOCKS_MISSED.toString(16)}`)
+        await mine()
         masters.end()
       },
-      end: () =>
-        waitFor('the masters to publish all blocks', PATIENCE_MS, async () => {
-          const mined = Number(await anvil.rpc('eth_blockNumber'))
-          return mined - Number(await result(cluster.gateway.url, 'eth_blockNumber')) < 3 || undefined
-        }),
+      end: published,
       ...{ title: /^The masters catch up/, effect: /the client is [\d,]+ blocks? ahead/, isOnlyOnPage: true },
     },
     'a replica has missed many blocks': {
       async begin() {
         slowR2.begin()
-        await waitFor('r2 to be back', PATIENCE_MS, async () => {
-          const { replicas } = await fetchStatus(cluster.gateway.url)
-          return replicas[1]?.phase !== 'away' || undefined
-        })
+        for (let tries = 1; tries < TRIES_MAX && (await lagOfR2()) < BLOCKS_BEHIND_MIN; tries++) {
+          slowR2.end()
+          r2.begin()
+          await mine()
+          await published()
+          slowR2.begin()
+        }
       },
       end: slowR2.end,
       ...{ after: /^r2 is gone$/, title: /^r2 catches up/, isOnlyOnPage: true },
