@@ -176,7 +176,7 @@ function backlogs(stage: Stage): Scenes {
       const mined = Number(await anvil.rpc('eth_blockNumber'))
       return mined - Number(await result(cluster.gateway.url, 'eth_blockNumber')) < 3 || undefined
     })
-  /** After its pause a replica may say that the feed is silent. That verdict is graver, and can outlast its lag. */
+  /** After its pause a replica may call the feed silent. That graver verdict can outlast its lag. */
   const lagOfR2 = () =>
     waitFor('r2 to be back', PATIENCE_MS, async () => {
       const { head, replicas } = await fetchStatus(cluster.gateway.url)

@@ -130,6 +130,18 @@ test("a read waits for the client's newest block, but only once for a cluster th
   assert.equal(await waitedMs(), 0)
 })
 
+test("a read is bound to the client's newest block only if that block is served", async () => {
+  const boundTo = (newest: number): Promise<number> => {
+    const { lastWord } = beside(() => ({ kind: 'result', json: `{"number":"0x${newest.toString(16)}"}` }))
+    const calls = [{ method: 'eth_getBalance', params: ['0xaa'] } as Call]
+    return lastWord.caughtUp(calls, { untilMs: Number.MIN_SAFE_INTEGER, asker: new AbortController() })
+  }
+  assert.deepEqual(
+    [await boundTo(HEAD.head.number), await boundTo(HEAD.head.number + 1)],
+    [HEAD.head.number, 0],
+  )
+})
+
 test('only reads of state are confirmed, and only while a client for development is there', () => {
   const { lastWord, link, hear } = beside(() => undefined)
   const isWanted = (method: string): boolean => lastWord.isWanted({ method })
