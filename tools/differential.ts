@@ -30,6 +30,7 @@ import { compareEnvelopes } from './differential/envelopes.ts'
 import { readFacts } from './differential/facts.ts'
 import { runLiving, SUBJECTS } from './differential/living/command.ts'
 import { runDifferential } from './differential/run.ts'
+import { compareStackEdges } from './differential/stack-edges.ts'
 import { readFlags, refuse, wholeFlag, wordFlag } from './flags.ts'
 
 const values = readFlags('differential', {
@@ -112,7 +113,10 @@ try {
   )
   if (envelopes > 0) console.log(`${envelopes} envelopes differ`)
   process.exitCode = different + envelopes > 0 ? 1 : 0
-  if (isWhole) await compareDerived(cluster)
+  if (isWhole) {
+    tell([await compareStackEdges(cluster.urls)], 'of single instructions')
+    await compareDerived(cluster)
+  }
   if (values.keep) {
     console.log(JSON.stringify(cluster.urls))
     await once(process, 'SIGINT')

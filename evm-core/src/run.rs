@@ -164,9 +164,9 @@ fn watched<DB: Database>(evm: &mut Evm<DB>, wanted: Wanted) -> Ran<DB::Error> {
 fn stopped<DB: Database>(evm: &mut Evm<DB>) -> Stopped {
     let mut frame = evm.frame_stack.start_init();
     let interpreter = &frame.get(Default::default).interpreter;
-    let at = interpreter.bytecode.pc().checked_sub(1);
-    let opcode = at.and_then(|at| interpreter.bytecode.bytecode_slice().get(at).copied()).unwrap_or(0);
-    Stopped { opcode, stack: interpreter.stack.len() as u32, operands: Vec::new() }
+    let next = interpreter.bytecode.pc();
+    let byte = |at: usize| interpreter.bytecode.bytecode_slice().get(at).copied().unwrap_or(0);
+    Stopped { opcode: next.checked_sub(1).map_or(0, byte), immediate: byte(next), stack: interpreter.stack.len() as u32, operands: Vec::new() }
 }
 
 /// What an instruction on memory had taken from the stack when it failed for its costs or sizes.

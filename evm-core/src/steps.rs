@@ -5,7 +5,7 @@ use crate::{
     unpaid::{store_price, Target, Unpaid, OUT_OF_GAS},
 };
 use revm::{
-    bytecode::opcode::OPCODE_INFO,
+    bytecode::opcode::{DUPN, EXCHANGE, OPCODE_INFO, SWAPN},
     interpreter::{
         instructions::GasTable,
         interpreter_types::{InputsTr, Jumps, LegacyBytecode, LoopControl, MemoryTr, ReturnData, RuntimeFlag},
@@ -206,7 +206,10 @@ impl Steps {
             _ if self.stack_items < self.operand_count() => {
                 return Some((fixed, Some(format!("stack underflow ({} \\u003c=\\u003e {})", self.stack_items, self.operand_count()))))
             }
-            StackOverflow => return Some((fixed, Some(format!("stack limit reached {} ({})", self.stack_items, STACK_ITEMS_MAX - 1)))),
+            // revm has the same name for a DUPN that reaches below the stack. geth finds that after it has begun.
+            _ if self.stack_items == STACK_ITEMS_MAX && (result == StackOverflow || self.opcode == DUPN) => {
+                return Some((fixed, Some(format!("stack limit reached {} ({})", self.stack_items, STACK_ITEMS_MAX - 1))))
+            }
             ReentrancySentryOOG => return Some((fixed, Some("out of gas: not enough gas for reentrancy sentry".into()))),
             // geth finds these after it has taken the price. A creation pays for its state later too (EIP-8037).
             OutOfOffset | StateChangeDuringStaticCall => true,
@@ -219,8 +222,13 @@ impl Steps {
         Some((price, error.or_else(|| (!has_begun).then(|| OUT_OF_GAS.into()))))
     }
 
+    /// Of the instructions of EIP-8024, what geth asks for before it reads the immediate.
     fn operand_count(&self) -> usize {
-        OPCODE_INFO[self.opcode as usize].map(|info| info.inputs() as usize).unwrap_or_default()
+        match self.opcode {
+            DUPN => 1,
+            SWAPN | EXCHANGE => 2,
+            opcode => OPCODE_INFO[opcode as usize].map(|info| info.inputs() as usize).unwrap_or_default(),
+        }
     }
 }
 

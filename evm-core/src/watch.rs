@@ -11,11 +11,12 @@ use crate::{
     touched::Touched,
 };
 use revm::{
+    bytecode::opcode::{DUPN, EXCHANGE},
     context::{result::HaltReason, TxEnv},
     handler::FrameResult,
     interpreter::{
         instructions::GasTable,
-        interpreter_types::{InputsTr, Jumps, LoopControl},
+        interpreter_types::{InputsTr, Jumps, LegacyBytecode, LoopControl},
         CallInputs, CallOutcome, CallScheme, CreateInputs, CreateOutcome, CreateScheme, FrameInput, InstructionResult, Interpreter,
         SuccessOrHalt,
     },
@@ -83,6 +84,7 @@ pub struct Watch {
     has_begun: bool,
     /// The instruction at hand and the items on its stack: where a frame that fails has stopped.
     opcode: u8,
+    immediate: u8,
     stack: u32,
     /// Whom a SELFDESTRUCT at hand pays, and how much.
     heir: Option<(Address, U256)>,
@@ -157,7 +159,8 @@ impl Watch {
         self.record.end_event();
     }
 
-    /// kind 2, status u8 (as of an outcome), gas used u64, n u32 reason, stopped at opcode u8 with stack u32, n u32 output
+    /// kind 2, status u8 (as of an outcome), gas used u64, n u32 reason, stopped at opcode u8 and immediate u8 with stack u32,
+    /// n u32 output
     fn exit(&mut self, result: InstructionResult, gas_used: u64, output: &[u8]) {
         let (status, reason) = match SuccessOrHalt::<HaltReason>::from(result) {
             SuccessOrHalt::Success(_) => (0, String::new()),
@@ -176,7 +179,7 @@ impl Watch {
         out.extend_from_slice(&[EXIT, status]);
         out.extend_from_slice(&gas_used.to_le_bytes());
         put_bytes(out, reason.as_bytes());
-        out.push(self.opcode);
+        out.extend_from_slice(&[self.opcode, self.immediate]);
         out.extend_from_slice(&self.stack.to_le_bytes());
         put_bytes(out, output);
         self.record.end_event();
@@ -212,6 +215,9 @@ impl<DB: Database> Inspector<Ctx<DB>> for Watch {
             self.operations.step(interpreter);
         }
         self.opcode = interpreter.bytecode.opcode();
+        if matches!(self.opcode, DUPN..=EXCHANGE) {
+            self.immediate = interpreter.bytecode.bytecode_slice().get(interpreter.bytecode.pc() + 1).copied().unwrap_or(0);
+        }
         self.stack = interpreter.stack.len() as u32;
         if self.kinds & TOUCHED != 0 {
             self.touched.step(self.opcode, interpreter);

@@ -186,6 +186,7 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
   const output = r.sized()
   const reason = r.text()
   const opcode = r.u8()
+  const immediate = r.u8()
   const stackItems = r.u32()
   const operandCount = r.u8()
   const operands = operandCount === 0 ? NONE : r.list(operandCount, () => bigintFrom(r.bytes(32)))
@@ -197,7 +198,7 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
     case 'revert':
       return { kind, ...ran, logs: decodeLogs(r) }
     case 'halt':
-      return { kind, ...ran, logs: decodeLogs(r), reason, opcode, stackItems, operands }
+      return { kind, ...ran, logs: decodeLogs(r), reason, opcode, immediate, stackItems, operands }
     case 'invalid':
       return { kind, reason }
     default:

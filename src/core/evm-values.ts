@@ -177,6 +177,8 @@ export interface Halted extends Ran {
    */
   readonly opcode: number
   readonly stackItems: number
+  /** The operand in the code of a `DUPN`, `SWAPN` or `EXCHANGE` (EIP-8024). */
+  readonly immediate: number
   /**
    * The operands of an instruction on memory or of a creation that failed for its cost or size, the top of the
    * stack first. Topics and salts are not included. Empty if the constant cost of the instruction was not paid.

@@ -29,6 +29,7 @@ export interface LeftFrame {
   /** revm's name of the reason of a halt, with where the frame stopped. Empty otherwise. */
   readonly reason: string
   readonly opcode: number
+  readonly immediate: number
   readonly stackItems: number
   readonly output: Uint8Array
 }
@@ -168,7 +169,7 @@ function readLeft(r: FlatReader): LeftFrame {
   assert(kind !== undefined, 'a frame ends in a known way')
   const gasUsed = r.u64()
   const reason = r.text()
-  return { kind, gasUsed, reason, opcode: r.u8(), stackItems: r.u32(), output: r.sized() }
+  return { kind, gasUsed, reason, opcode: r.u8(), immediate: r.u8(), stackItems: r.u32(), output: r.sized() }
 }
 
 export function readLog(r: FlatReader): EvmLog {

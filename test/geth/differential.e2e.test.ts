@@ -15,13 +15,19 @@ import {
 } from '#tools/differential/chain.ts'
 import { compareEnvelopes } from '#tools/differential/envelopes.ts'
 import { runDifferential } from '#tools/differential/run.ts'
+import { compareStackEdges, WITH_IMMEDIATES } from '#tools/differential/stack-edges.ts'
 
 const REQUESTS = sized(600, 2_000)
 const BLOCKS = 45
 const SUITE_REQUESTS = sized(400, 1_000)
 
-async function judge({ urls, facts, processes, stop }: JudgedCluster, requests: number): Promise<void> {
+async function judge(
+  { urls, facts, processes, stop }: JudgedCluster,
+  requests: number,
+  instructions: readonly string[] = [],
+): Promise<void> {
   try {
+    assert.deepEqual((await compareStackEdges(urls, instructions)).differences, [])
     const said: string[] = []
     assert.equal(await compareEnvelopes(urls, (line) => said.push(line)), 0, said.join('\n'))
     const report = await runDifferential({ requests, seed: 'test', urls, facts }, (line) => said.push(line))
@@ -42,7 +48,12 @@ for (const fork of ['osaka', 'amsterdam'] as const)
       ...needs('geth'),
       timeout: 400_000,
     },
-    async () => judge(await startJudgedCluster({ seed: 'test', blocks: BLOCKS, fork }), REQUESTS),
+    async () =>
+      judge(
+        await startJudgedCluster({ seed: 'test', blocks: BLOCKS, fork }),
+        REQUESTS,
+        fork === 'amsterdam' ? WITH_IMMEDIATES : [],
+      ),
   )
 
 test(
