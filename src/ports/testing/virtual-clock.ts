@@ -8,6 +8,8 @@ import type { Clock } from '#ports/clock.ts'
 export interface VirtualClock extends Clock {
   /** Advances the time and fires all timers that become due. */
   advance(ms: number): Promise<void>
+  /** Lets time pass in which no timer fires, as in a stopped process. The next `advance` fires them late. */
+  pause(ms: number): void
 }
 
 export function createVirtualClock(): VirtualClock {
@@ -36,6 +38,7 @@ export function createVirtualClock(): VirtualClock {
       })
       return promise
     },
+    pause: (ms) => void (nowMs += ms),
     async advance(ms) {
       const endMs = nowMs + ms
       await settle()

@@ -145,7 +145,7 @@ export const applyingLimits = {
   feedSilentTimeMaxMs: {
     value: 12_000, // beats are 10 s apart at most (--beat-interval)
     unit: 'ms',
-    what: 'time without a record of the feed',
+    what: 'time without a record of the feed, while the process runs',
     over: 'the replica is in the condition `feed/silent`',
   },
   healthLookEveryMs: {

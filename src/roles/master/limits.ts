@@ -214,7 +214,7 @@ export const masterLimits = {
   feedSilentTimeMaxMs: {
     value: 12_000, // a master reads back its own beats, which --beat-interval puts 10 s apart at most
     unit: 'ms',
-    what: 'time without a record of the feed',
+    what: 'time without a record of the feed, while the process runs',
     over: 'the master is in the condition `feed/silent`',
   },
   engineAgainMaxMs: {

@@ -176,13 +176,11 @@ function backlogs(stage: Stage): Scenes {
       const mined = Number(await anvil.rpc('eth_blockNumber'))
       return mined - Number(await result(cluster.gateway.url, 'eth_blockNumber')) < 3 || undefined
     })
-  /** After its pause a replica may call the feed silent. That graver verdict can outlast its lag. */
   const lagOfR2 = () =>
     waitFor('r2 to be back', PATIENCE_MS, async () => {
       const { head, replicas } = await fetchStatus(cluster.gateway.url)
       const line = replicas[1]
-      if (line === undefined || line.phase === 'away' || line.conditions.includes('feed/silent'))
-        return undefined
+      if (line === undefined || line.phase === 'away') return undefined
       return (head?.number ?? 0) - (line.head ?? 0)
     })
   return {

@@ -84,6 +84,23 @@ test('a replica whose feed is silent leaves, and comes back when it is at the en
   end()
 })
 
+test('a replica that stood still does not blame the feed, but leaves if that was too long', async () => {
+  const { board, clock, conditions, live, end } = replica()
+  const isSilentAfter = async (pausedMs: number, runMs: number): Promise<boolean> => {
+    clock.pause(pausedMs)
+    await clock.advance(runMs)
+    return conditions.has('feed/silent')
+  }
+  await live(2_000, 2_000)
+  assert.equal(await isSilentAfter(30_000, 9_000), false)
+  assert.equal(await isSilentAfter(0, 4_000), true)
+  assert.equal(await isSilentAfter(5_000, 0), true, 'a pause does not end a silence')
+  await live(2_000, 2_000)
+  assert.equal(await isSilentAfter(61_000, 0), false)
+  assert.equal(board.isStale(), true)
+  end()
+})
+
 test('a chain that stands still is told from a feed that is silent, in block times', async () => {
   const { board, value, live, clock, end } = replica()
   board.announce(1)

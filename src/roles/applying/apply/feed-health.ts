@@ -53,7 +53,9 @@ export function createFeedHealth(
 ): FeedHealth {
   const { board, clock, metrics, conditions } = parts
   let heardMs = clock.nowMs()
-  let awayMs = heardMs
+  let lookedMs = heardMs
+  /** When the silence began, moved on by the time in which this process could not listen. */
+  let listenedSinceMs = heardMs
   let backSinceMs: number | undefined
   const heard = (): void => {
     heardMs = clock.nowMs()
@@ -66,8 +68,12 @@ export function createFeedHealth(
     metrics.silent.set(silentMs / 1_000)
     board.setSilentSeconds(silentMs / 1_000)
     // An unreachable feed is also silent. Report only one of the two conditions.
-    if (conditions.has('feed/away')) awayMs = nowMs
-    conditions.set('feed/silent', nowMs - Math.max(heardMs, awayMs) > SILENT_MS_MAX)
+    if (conditions.has('feed/away')) listenedSinceMs = nowMs
+    // A late check means that this process stood still, which is no fault of the feed.
+    const lateMs = Math.max(0, nowMs - lookedMs - 2 * LOOK_EVERY_MS)
+    listenedSinceMs = Math.min(nowMs, Math.max(heardMs, listenedSinceMs) + lateMs)
+    lookedMs = nowMs
+    conditions.set('feed/silent', nowMs - listenedSinceMs > SILENT_MS_MAX)
     if (!conditions.has('feed/stale')) {
       conditions.set('feed/stale', silentMs > options.staleAfterMs)
       backSinceMs = undefined

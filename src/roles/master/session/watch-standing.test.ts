@@ -43,7 +43,7 @@ function master() {
       await clock.advance(500)
     }
   }
-  return { seen, lines, ready, pass, end: () => stop.abort() }
+  return { clock, seen, lines, ready, pass, end: () => stop.abort() }
 }
 
 test('a master whose client lags or is away is not ready, and says each once', async () => {
@@ -74,5 +74,17 @@ test('a master that does not read back its own beats says that the feed is silen
   await pass(20_000)
   assert.deepEqual(lines, ['the feed is silent: no record of any master comes'])
   assert.equal(ready(), '200 ready')
+  end()
+})
+
+test('a master that stood still blames neither the feed nor its client for that time', async () => {
+  const { clock, seen, lines, pass, end } = master()
+  await pass(2_000)
+  Object.assign(seen, { heard: false, cluster: 120 })
+  clock.pause(60_000)
+  await pass(1_000)
+  assert.deepEqual(lines, [])
+  await pass(20_000)
+  assert.equal(lines.length, 2)
   end()
 })

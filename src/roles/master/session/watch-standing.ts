@@ -19,8 +19,13 @@ export async function watchStanding(session: Session, signal: AbortSignal): Prom
   const { client, clock } = parts
   let levelMs = clock.nowMs()
   while (!signal.aborted) {
+    const dueMs = clock.nowMs() + options.beatMs
     await clock.sleep(options.beatMs, signal).catch(() => {})
     if (signal.aborted) return
+    // A late check means that this process stood still, which is no fault of the feed or the client.
+    const lateMs = Math.max(0, clock.nowMs() - dueMs - options.beatMs)
+    session.heardMs = Math.min(clock.nowMs(), session.heardMs + lateMs)
+    levelMs += lateMs
     const reason = client.whyLost?.()
     conditions.set('master/client-away', !client.connected(), reason === undefined ? {} : { reason })
     const behind = session.phase === 'serving' ? (session.clusterHead() ?? 0) - clientNumber(session) : 0
