@@ -542,3 +542,16 @@ test('a fence at once voids the frames that have left the chain', async () => {
   await take()
   assert.ok(!isKept())
 })
+
+test('a fence ends the halt at a bad frame, and the good frame of the same block is applied', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const { take, head, applier } = await replica(feed)
+  const frame = feed.block(undefined, '', 1)
+  await feed.say('m1', ...damaged(partsOf(frame)), headAt(frame))
+  await take()
+  assert.match(applier.halted() ?? '', /^block 1 /)
+  await feed.say('m2', { kind: 'fence', master: 'm1', from: 1 }, ...partsOf(frame), headAt(frame))
+  await take()
+  assert.deepEqual([head(), applier.halted()], [refAt(frame), undefined])
+})

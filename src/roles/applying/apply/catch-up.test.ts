@@ -3,13 +3,16 @@ import test from 'node:test'
 import fc from 'fast-check'
 import '#test/support/core.ts'
 import { type Frame, refOf } from '#chain/block/frame.ts'
+import { valuesBefore } from '#chain/delta/values-before.ts'
 import type { Part } from '#chain/part.ts'
+import { Lookup } from '#chain/state-view.ts'
 import type { KeyValue } from '#ports/storage/key-value.ts'
 import { type Logger, silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { type BlockRows, blockRows } from '#state/rows/block-rows.ts'
 import { openStore } from '#state/open-store.ts'
+import { createChainBuilder } from '#state/testing/frame-builder.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { after, difference, genesisWorld, rootOf, worldBuilder } from '#state/testing/trie-world.ts'
 import { Applier, type ApplierOptions } from './applier.ts'
@@ -209,6 +212,61 @@ for (const reader of [undefined, {}])
     assert.equal(snapshot.catchingUpTo, undefined)
     snapshot.release()
   })
+
+/** Blocks 301 to 312 over a base without a state. Those up to 305 are final. */
+async function livingFeed(unfit: number, fault: 'wipes storage' | 'values before'): Promise<Feed> {
+  const feed = new Feed(createChainBuilder({ number: 300 }))
+  await feed.begin(1, false, { chainConfig: '{"chainId":1}', hashesBelow: new Uint8Array(255 * 32) })
+  const frames = Array.from({ length: 12 }, (_, i) => {
+    const isUnfit = 301 + i === unfit
+    const cleared = isUnfit && fault === 'wipes storage' ? [address(1)] : []
+    const frame = feed.chain.next({ accounts: [{ address: address(1), after: undefined }], cleared })
+    const before = valuesBefore(frame.delta, { account: () => Lookup.absent, slot: () => Lookup.absent })
+    return isUnfit && fault === 'values before' ? frame : { ...frame, before }
+  })
+  const [settled, last] = [frames[4], frames[11]] as [Frame, Frame]
+  await feed.say('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(settled, settled))
+  await feed.say('m1', headAt(last, settled))
+  return feed
+}
+
+test('a store without a first state refuses the same frames, however it takes them', async () => {
+  const atOnce = { blocksAtOnce: 20, blocksMin: 1 }
+  for (const fault of ['wipes storage', 'values before'] as const)
+    for (const unfit of [303, 310])
+      for (const [limits, reader] of [['block by block'], [atOnce], [atOnce, {}]] as const) {
+        const applier = await live(await livingFeed(unfit, fault), memoryKeyValue(), limits, { reader })
+        assert.match(applier.halted() ?? '', new RegExp(`^block ${unfit} .*${fault}`))
+      }
+})
+
+test('a bad frame that waits above the last block of a catch-up stops the applier later', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const frames = feed.branch(undefined, '', 12)
+  const [settled, last] = [frames[4], frames[11]] as [Frame, Frame]
+  await feed.say(
+    'm1',
+    ...frames.flatMap((frame) => (frame === last ? damaged(partsOf(frame)) : partsOf(frame))),
+  )
+  await feed.say('m1', headAt(settled, settled), headAt(last, settled))
+  const applier = await live(feed, memoryKeyValue(), { blocksAtOnce: 20, blocksMin: 1 })
+  assert.match(applier.halted() ?? '', /^block 12 .* failed its checks/)
+})
+
+test('after a catch-up the verified block is the parent of the first unproven one', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const proven = feed.block(undefined, '', 1)
+  const unproven = feed.block(proven, '', 2, 'none')
+  for (const frame of [proven, unproven, ...feed.branch(unproven, '', 10)])
+    await feed.say('m1', ...partsOf(frame), headAt(frame, frame))
+  const kv = memoryKeyValue()
+  await live(feed, kv, { blocksAtOnce: 20, blocksMin: 1 })
+  const snapshot = openStore(kv, { compress: stored }).snapshot()
+  snapshot.release()
+  assert.deepEqual([snapshot.heads.head.number, snapshot.heads.verified], [12, refOf(proven.block.header)])
+})
 
 test('a store that is half way to a block which its feed does not have is refused', async () => {
   const feed = new Feed()

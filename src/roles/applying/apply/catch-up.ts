@@ -114,6 +114,7 @@ async function takeAll(
     from: standing.position,
     end,
     verify: options.verify,
+    hasHoles: store.hasHoles(),
     holds: store.identity()?.holds,
     aheadBytesMax,
   }

@@ -178,7 +178,7 @@ export class Taking {
       readyFrame(
         this.#bytesOf(hash),
         named,
-        { verify: this.#options.verify, holds: this.#holds() },
+        { verify: this.#options.verify, hasHoles: this.#parts.store.hasHoles(), holds: this.#holds() },
         this.#parts.compress,
       )
     )

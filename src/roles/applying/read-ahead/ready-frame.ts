@@ -7,10 +7,10 @@ import { Fault } from '#kernel/fault.ts'
 import type { Compress } from '#ports/compress.ts'
 import type { LogRecord } from '#ports/record-log/record-log.ts'
 import type { WholeFrame } from '#protocol/feed/effects.ts'
+import { checkForStore, type StoreNeeds } from '#roles/applying/shelf/check-for-store.ts'
 import { type BlockRows, blockRows } from '#state/rows/block-rows.ts'
 import { heldOf } from '#state/rows/held-frame.ts'
 import { decodeRecord } from '#wire/record.ts'
-import { checkFrame, type Verify } from '#wire/frame-check.ts'
 
 export type ReadyFrame =
   | { readonly kind: 'good'; readonly rows: BlockRows }
@@ -30,10 +30,9 @@ export interface Reader {
 }
 
 /** Records from one position to before another, with the checks that the replica wants. */
-export interface Stretch {
+export interface Stretch extends StoreNeeds {
   readonly from: number
   readonly end: number
-  readonly verify: Verify
   /** The part that the store holds; undefined means `all`. */
   readonly holds?: Part | undefined
   /** Limit of the bytes that all readers together have read ahead. */
@@ -42,19 +41,19 @@ export interface Stretch {
   readonly share?: { readonly index: number; readonly of: number; readonly runRecords: number }
 }
 
-type Wishes = Pick<Stretch, 'verify' | 'holds'>
+type Wishes = Pick<Stretch, 'verify' | 'hasHoles' | 'holds'>
 
 export type StartReader = (stretch: Stretch, signal: AbortSignal) => Promise<Reader>
 
 export function readyFrame(
   bytes: Uint8Array,
   named: WholeFrame,
-  { verify, holds = 'all' }: Wishes,
+  wishes: Wishes,
   compress: Compress,
 ): ReadyFrame {
-  const verdict = checkFrame(bytes, named, verify, compress)
+  const verdict = checkForStore(bytes, named, wishes, compress)
   return verdict.kind === 'good'
-    ? { kind: 'good', rows: blockRows(heldOf(verdict.frame, holds), compress) }
+    ? { kind: 'good', rows: blockRows(heldOf(verdict.frame, wishes.holds ?? 'all'), compress) }
     : verdict
 }
 

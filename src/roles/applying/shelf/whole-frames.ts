@@ -12,7 +12,8 @@ import type { WholeFrame } from '#protocol/feed/effects.ts'
 import type { ApplierMetrics } from '#roles/applying/metrics.ts'
 import type { Store, StoreWriter } from '#state/store.ts'
 import { decodeFrame } from '#wire/frame.ts'
-import { checkFrame, type FrameVerdict, type Verify } from '#wire/frame-check.ts'
+import type { Verify } from '#wire/frame-check.ts'
+import { checkForStore } from './check-for-store.ts'
 import type { SideShelf } from './side-shelf.ts'
 
 interface WholeFramesParts {
@@ -36,10 +37,15 @@ export class WholeFrames {
 
   /** Takes the frame whose last part has come. A bad one is logged, and the shelf knows why. */
   keep(named: WholeFrame): void {
-    const { compress, log, metrics } = this.#parts
+    const { store, compress, log, metrics } = this.#parts
     const { block, producer } = named
     const bytes = this.#shelf.takeParts(producer)
-    const verdict = this.#fitting(checkFrame(bytes, named, this.#verify, compress))
+    const verdict = checkForStore(
+      bytes,
+      named,
+      { verify: this.#verify, hasHoles: store.hasHoles() },
+      compress,
+    )
     if (verdict.kind === 'good') {
       this.#shelf.putFrame(block.hash, bytes)
       this.#decoded.set(block.hash, verdict.frame)
@@ -72,15 +78,5 @@ export class WholeFrames {
 
   committed(): void {
     this.#decoded.clear()
-  }
-
-  /** A store that began without a state learns from the frame what the block replaces. */
-  #fitting(verdict: FrameVerdict): FrameVerdict {
-    if (verdict.kind === 'bad' || !this.#parts.store.hasHoles()) return verdict
-    const { before, delta } = verdict.frame
-    if (before === undefined) return { kind: 'bad', why: 'it does not have the values before the block' }
-    if (delta.cleared.length > 0)
-      return { kind: 'bad', why: 'it wipes storage that this store does not have' }
-    return verdict
   }
 }

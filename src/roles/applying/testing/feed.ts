@@ -4,7 +4,7 @@ import { type Frame, type Level, refOf } from '#chain/block/frame.ts'
 import { toHex } from '#kernel/bytes.ts'
 import type { Compress } from '#ports/compress.ts'
 import { createMemoryRecordLog } from '#ports/testing/memory-record-log.ts'
-import type { FramePart, RecordBody } from '#protocol/feed/frames/records.ts'
+import type { FramePart, LivingBase, RecordBody } from '#protocol/feed/frames/records.ts'
 import { type ChainBuilder, createChainBuilder } from '#state/testing/frame-builder.ts'
 import { encodeFrame, splitFrame } from '#wire/frame.ts'
 import { encodeRecord } from '#wire/record.ts'
@@ -33,7 +33,8 @@ export class Feed {
     this.chain = chain
   }
 
-  async begin(agree = 1, goesBack = false): Promise<void> {
+  /** @param living with it, replicas get no first state */
+  async begin(agree = 1, goesBack = false, living?: LivingBase): Promise<void> {
     const { header, config } = this.chain.genesis
     await this.say('m1', {
       kind: 'generation',
@@ -44,6 +45,7 @@ export class Feed {
       baseHeader: header.rlp,
       baseStateRoot: toHex(header.stateRoot),
       settings: { agree, ...(goesBack && { goesBack }) },
+      ...(living && { living }),
     })
   }
   /** Appends the records of one producer. */
