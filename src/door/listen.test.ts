@@ -96,3 +96,19 @@ test('a flood of strangers does not cut off a caller that has greeted', async ()
   await clock.advance(10)
   assert.equal(lost, 0)
 })
+
+test('a greeting above the size limit ends the connection unread, so it gets no refusal', async () => {
+  const { clock, connect } = await rig()
+  const eventsAfter = async (length: number): Promise<string[]> => {
+    const events: string[] = []
+    const connection = await connect()
+    connection.onMessage(() => void events.push('refusal'))
+    connection.onLost(() => void events.push('lost'))
+    connection.send(new Uint8Array(length))
+    await clock.advance(10)
+    return events
+  }
+  const max = doorLimits.greetingBytesMax.value
+  assert.deepEqual(await eventsAfter(max), ['refusal', 'lost'])
+  assert.deepEqual(await eventsAfter(max + 1), ['lost'])
+})

@@ -1,11 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/core.ts'
+import { concatBytes, utf8 } from '#kernel/bytes.ts'
 import { createPrng } from '#kernel/prng.ts'
 import { silent } from '#ports/logger.ts'
 import type { Connection } from '#ports/net/transport.ts'
 import { createMemoryTransport } from '#ports/testing/memory-transport.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { decodeToCaller, encodeToPort, type ToCaller } from '#wire/link.ts'
 import { createLinkCaller } from './caller.ts'
 import { portLimits } from './limits.ts'
 
@@ -32,4 +34,29 @@ test('a caller that reads nothing gets statuses up to a limit, and is then cut o
   assert.equal(isClosed, true)
   const limit = portLimits.linkUnreadBytesMax.value
   assert.ok(queuedBytes > limit && queuedBytes <= limit + status.length, `${queuedBytes} bytes wait`)
+})
+
+test('a request is refused as overloaded while its link runs the most requests that it may', () => {
+  const clock = createVirtualClock()
+  const told: ToCaller[] = []
+  let receive = (_message: Uint8Array): void => {}
+  const connection: Connection = {
+    ...{ peer: 'g:1', drained: async () => {}, queuedBytes: () => 0, onLost() {}, close() {} },
+    onMessage: (handler) => void (receive = handler),
+    send: (...parts) => void told.push(decodeToCaller(concatBytes(...parts))),
+  }
+  const caller = createLinkCaller(
+    connection,
+    { name: 'g', version: 6 },
+    {
+      ...{ clock, transport: createMemoryTransport(clock), random: createPrng(1), log: silent },
+      ...{ status: () => undefined, onChange: () => () => {}, isDraining: () => false, ended() {} },
+      forward: () => new Promise<never>(() => {}),
+    },
+  )
+  const max = portLimits.linkRequestsMax.value
+  for (let id = 1; id <= max + 1; id++)
+    receive(encodeToPort({ kind: 'request', id, head: undefined, deadlineMs: 1_000, body: utf8('{}') }))
+  assert.deepEqual(told, [{ kind: 'refused', id: max + 1, why: 'overloaded' }])
+  assert.equal(caller.inFlight(), max)
 })

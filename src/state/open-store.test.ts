@@ -185,7 +185,14 @@ test('a store with another identity is refused, and the error names both identit
   const { store, builder, kv } = started()
   open(kv).initialise(builder.identity, builder.genesis)
   assert.deepEqual(store.identity(), builder.identity)
-  const others = [{ cluster: 'other' }, { chainId: 1n }, { generation: 2 }, { feed: 'other' }]
+  const genesisHash = builder.next().block.header.hash
+  const others = [
+    { cluster: 'other' },
+    { chainId: 1n },
+    { genesisHash },
+    { generation: 2 },
+    { feed: 'other' },
+  ]
   for (const other of others) {
     assert.throws(
       () => store.initialise({ ...builder.identity, ...other }, builder.genesis),

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { refOf } from '#chain/block/frame.ts'
+import { headerFromFields } from '#chain/header/header-rlp.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { toHex } from '#kernel/bytes.ts'
@@ -112,6 +113,21 @@ test('a store with a wrong transaction is not published', async () => {
     writer.apply({ ...frame, receipts, block: { ...block, header: frame.block.header } })
   })
   await assert.rejects(take(), { code: 'snapshot/unproven', message: /block 1 is wrong/ })
+})
+
+test('a store with an orphan among its blocks is not published', async () => {
+  const { take, store, grow } = await liveStore(3)
+  await grow()
+  const block = inSnapshot(store, (view) => view.block(1)) ?? assert.fail()
+  const orphan = { ...block, header: headerFromFields({ ...block.header, extraData: Uint8Array.of(1) }) }
+  const snapshot: Store['snapshot'] = () => {
+    const view = store.snapshot()
+    return { ...view, block: (number) => (number === 1 ? orphan : view.block(number)) }
+  }
+  await assert.rejects(take({ store: { snapshot } }), {
+    code: 'snapshot/unproven',
+    message: /block 2 is wrong: it does not follow the block before it/,
+  })
 })
 
 test('old blocks outlive damaged state, and damaged ones need a replica that has them', async () => {

@@ -187,6 +187,18 @@ test('short answers pass while an answer that fills the outbox is not read', asy
   assert.equal((await short).kind, 'answer')
 })
 
+test('a long answer is refused while an answer that fills the outbox is not read', async () => {
+  const items: AnswerItem[] = [
+    { kind: 'encoded', parts: [new Uint8Array(portLimits.linkOutboxBytesMax.value)] },
+    { kind: 'encoded', parts: [new Uint8Array(3 * WINDOW)] },
+  ]
+  const { clock, link } = await rig(() => items.shift() as AnswerItem)
+  await ask(link, () => clock.advance(20))
+  const long = link.ask({ head, body: utf8('{}'), deadlineMs: 1_000 }, new AbortController())
+  await clock.advance(20)
+  assert.deepEqual(await long, { kind: 'refused', why: 'overloaded' })
+})
+
 test('a long answer that gets no reader is cancelled', async () => {
   const { made, item } = counting(50)
   const { clock, link } = await rig(item)

@@ -1,12 +1,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/core.ts'
+import { doorLimits } from '#door/limits.ts'
 import { proveRequest } from '#door/operator.ts'
 import { utf8 } from '#kernel/bytes.ts'
 import { createPrng } from '#kernel/prng.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
+import type { ReadBack } from './feed/read-back.ts'
 import { createMasterMetrics } from './metrics.ts'
 import { createOperatorPort } from './operator-port.ts'
+import { fencingBy } from './trust/fence-page.ts'
 
 const meter = createMeterRegistry()
 const metrics = createMasterMetrics(meter)
@@ -68,4 +71,39 @@ test('an operator proves the secret for one request, and the proof fits no other
   )
   assert.equal((await ask('GET', target, await prove('sesame'))).status, 401, 'another method')
   assert.equal((await ask('POST', target, { authorization: 'Bearer sesame' })).status, 401)
+})
+
+test('the oldest nonce is dropped when too many wait for their proofs', async () => {
+  const ask = port('sesame')
+  const request = { method: 'POST', target: '/maintenance', body: utf8('{}') }
+  const challenges: (string | undefined)[] = []
+  while (challenges.length <= doorLimits.operatorNoncesMax.value)
+    challenges.push((await ask('POST', request.target)).challenge)
+  const statusWith = async (challenge: string | undefined): Promise<number> => {
+    const authorization = proveRequest(challenge, 'sesame', request) ?? assert.fail()
+    return (await ask('POST', request.target, { authorization })).status
+  }
+  assert.equal(await statusWith(challenges[1]), 503, 'the second oldest nonce still counts')
+  assert.equal(await statusWith(challenges[0]), 401)
+})
+
+test('a fence is refused with the content types that any web page can send', async () => {
+  const statusWith = async (headers: Record<string, string>): Promise<number> =>
+    (await port()('POST', '/fence', headers, '{"master":"m2","from":1}')).status
+  for (const type of ['text/plain', 'application/x-www-form-urlencoded', 'multipart/form-data'])
+    assert.equal(await statusWith({ 'content-type': type }), 415, type)
+  assert.equal(await statusWith({}), 415)
+  assert.equal(await statusWith({ 'content-type': 'application/json' }), 503, 'the master is starting')
+})
+
+test('a master publishes a fence of another master, but none of itself', async () => {
+  const said: unknown[] = []
+  const fencing = fencingBy('m1', {
+    readBack: { trust: () => ({ whyNotFence: () => undefined }) } as unknown as ReadBack,
+    publisher: { say: async (body) => said.push(body) > 0 },
+  })
+  const fence = { kind: 'fence', master: 'm2', from: 1 } as const
+  assert.match((await fencing({ ...fence, master: 'm1' })) ?? '', /m1 itself/)
+  assert.equal(await fencing(fence), undefined)
+  assert.deepEqual(said, [fence])
 })

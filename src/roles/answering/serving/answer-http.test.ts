@@ -6,6 +6,7 @@ import { Fault } from '#kernel/fault.ts'
 import { silent } from '#ports/logger.ts'
 import type { HttpRequest } from '#ports/net/http.ts'
 import type { Answer, AnswerItem } from '#rpc/answer.ts'
+import { createAnswerRenderer } from '#rpc/http.ts'
 import { createAnswerHttp } from './answer-http.ts'
 import type { RequestContext } from '#roles/answering/answer/answer-body.ts'
 
@@ -58,6 +59,15 @@ test('an answer names its block, so that browsers may read it too', async () => 
     headers['access-control-expose-headers'] as string,
     /X-Block-Number, X-Block-Hash, X-Verified-Number/,
   )
+})
+
+test('each answer at one block names its own verified number', () => {
+  const render = createAnswerRenderer()
+  const facts = { batch: false, jsons: ['1'], retry: false, block: { number: 7, hash: HASH } }
+  const named = [5, 6, 4, undefined].map(
+    (verifiedNumber) => render({ ...facts, verifiedNumber }).headers['x-verified-number'],
+  )
+  assert.deepEqual(named, ['5', '6', '4', undefined])
 })
 
 test('a batch is a list without its notifications; notifications alone are answered with nothing', async () => {

@@ -14,6 +14,7 @@ import { costsIn } from './costs.ts'
 import { Guard } from './guard.ts'
 
 const KEY = 'a-key-of-some-length'
+const OTHER_KEY = 'another-key-of-some-length'
 const BALANCE = rpc('eth_getBalance')
 const KEYLESS = { target: '/' }
 const UPGRADE = { method: 'GET', headers: { connection: 'upgrade', upgrade: 'websocket' } }
@@ -170,4 +171,31 @@ test('a request whose key could not pay at its head is refused, although its bod
   assert.equal(status, 429)
   assert.equal(JSON.parse(body).id, 'late')
   assert.equal(await edge.status(BALANCE), 200)
+})
+
+test('a key that is replaced under the same name loses its WebSockets', async () => {
+  await using edge = await rig({})
+  assert.equal(await edge.status('', UPGRADE), 101)
+  edge.accounts.set(new Map([['shop', { digest: digestOf(OTHER_KEY) }]]))
+  assert.equal(edge.socket.closed[0]?.[0], 1008)
+  assert.equal(await edge.status(BALANCE), 401)
+})
+
+test('one key is one client from any address, and two keys at one address are two clients', async () => {
+  await using edge = await rig({})
+  edge.accounts.set(
+    new Map(Object.entries({ shop: { digest: digestOf(KEY) }, bank: { digest: digestOf(OTHER_KEY) } })),
+  )
+  const call = rpc('eth_sendRawTransaction', ['0x01'])
+  for (const remote of ['192.0.2.1', '192.0.2.2']) await edge.send(call, { remote })
+  assert.equal(edge.masters[0]?.users.size, 1)
+  await edge.send(call, { remote: '192.0.2.1', target: `/${OTHER_KEY}` })
+  assert.equal(edge.masters[0]?.users.size, 2)
+})
+
+test('a refused body costs the units of its bytes', async () => {
+  await using edge = await rig({ rate: 5, deny: ['eth_getLogs'] })
+  assert.equal(await edge.status(rpc('eth_getLogs', ['x'.repeat(20 * 4_096)])), 403)
+  assert.deepEqual(edge.accounts.usage(), { shop: { calls: 0, units: 20, refusals: 1 } })
+  assert.equal(await edge.status(BALANCE), 429)
 })

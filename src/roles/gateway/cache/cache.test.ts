@@ -1,8 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/core.ts'
+import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
+import { createGatewayMetrics } from '#roles/gateway/metrics.ts'
 import { openStage, rpc, type Server } from '#roles/gateway/testing/stage.ts'
-import { echoHead } from '#roles/gateway/testing/stub-replica.ts'
+import { block, echoHead } from '#roles/gateway/testing/stub-replica.ts'
+import { joinForwards } from './forwards.ts'
 
 async function rig(says: Server, cacheBytes = 1_000_000) {
   const stage = await openStage({ replicas: [{ says }], cacheBytes })
@@ -112,4 +115,38 @@ test('identical calls that only a client can answer reach it once, unless they r
   await stage.clock.advance(100)
   for (const { json } of await answers) assert.deepEqual(json.result, [])
   assert.deepEqual(stage.masters[0]?.asked.toSorted(), ['eth_getLogs', 'txpool_status', 'txpool_status'])
+})
+
+test('an answer that arrives after the head has moved is not kept for the new head', async () => {
+  await using stage = await rig(() => undefined)
+  stage.replica.answer = (body, { head }) => stage.clock.sleep(200).then(() => echoHead(body, head))
+  const call = rpc('eth_getBalance')
+  await stage.post(call)
+  const slow = stage.begin(call)
+  await stage.grow()
+  // The cache learns of the new head from the next call.
+  await stage.post(rpc('eth_getCode'))
+  assert.equal((await slow).json.result, 105)
+  for (let i = 0; i < 3; i++) assert.equal((await stage.post(call)).json.result, 106)
+})
+
+test('identical forwarded calls share an answer only if they are pinned to the same block', async () => {
+  let asks = 0
+  const forward = joinForwards(
+    { ask: async () => ({ kind: 'result', json: String(++asks) }), askAll: async () => [] },
+    createGatewayMetrics(createMeterRegistry()),
+  )
+  const limits = { untilMs: 1_000, asker: new AbortController() }
+  const answers = await Promise.all(
+    [block(105), block(105), block(105, 1), block(106)].map(({ number, hash }) =>
+      forward.ask(
+        { method: 'eth_getLogs', params: [{}], at: { number: `0x${number.toString(16)}`, hash } },
+        limits,
+      ),
+    ),
+  )
+  assert.deepEqual(
+    answers.map((answer) => answer?.json),
+    ['1', '1', '2', '3'],
+  )
 })

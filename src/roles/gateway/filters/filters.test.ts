@@ -353,3 +353,23 @@ test('a filter keeps its place while a header cannot be read', async () => {
   assert.deepEqual(await user.poll(id), [106])
   await user.close()
 })
+
+test('a filter of logs tells only of the blocks from its fromBlock to its toBlock', async () => {
+  const { open, grow } = await rig()
+  const user = await open()
+  const { result: id } = await user.call('eth_newFilter', [{ fromBlock: '0x6b', toBlock: '0x6c' }])
+  for (let i = 0; i < 4; i++) await grow()
+  assert.deepEqual(await user.poll(id), [107, 108])
+  await user.close()
+})
+
+test('a gateway that cannot ask the holders of a filter does not say that the filter is gone', async () => {
+  const { open, replicas, clock } = await rig()
+  const [first, second] = [await open(), await open()]
+  const { result: id } = await first.call('eth_newBlockFilter')
+  for (const { port } of replicas) await port.close()
+  const [{ error }] = await Promise.all([second.call('eth_getFilterChanges', [id]), clock.advance(2_000)])
+  assert.equal(error?.code, -32005)
+  await first.close()
+  await second.close()
+})

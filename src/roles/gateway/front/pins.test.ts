@@ -12,6 +12,7 @@ import { openScope } from '#ports/scope.ts'
 import { createMemoryTransport } from '#ports/testing/memory-transport.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { startGateway } from '#roles/gateway/gateway.ts'
+import { startStubMaster } from '#roles/gateway/testing/stub-master.ts'
 import {
   block,
   echoHead,
@@ -22,8 +23,8 @@ import {
 } from '#roles/gateway/testing/stub-replica.ts'
 import { resultText } from '#rpc/errors.ts'
 
-/** A gateway at block 105 that answers one request at a time. */
-async function rig() {
+/** A gateway at block 105 that answers one request at a time. @param anvilAt the head of an anvil beside it */
+async function rig(anvilAt?: number) {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
   const addresses = ['a:1', 'b:1', 'c:1']
@@ -31,7 +32,12 @@ async function rig() {
     addresses.map((address) => startStubReplica({ address, at: headAt(5) }, { transport, clock })),
   )
   const limits = { bodyBytesMax: 10_000, requestTimeMaxMs: 5_000, clientRequestsMax: 9, requestsQueuedMax: 9 }
-  const directory = createDirectory({ replica: addresses, master: [] })
+  if (anvilAt !== undefined) {
+    const master = await startStubMaster('m:1', { transport, clock, headOptions: { client: 'development' } })
+    master.answer = (method) =>
+      method === 'eth_getBlockByNumber' ? { result: { number: `0x${anvilAt.toString(16)}` } } : undefined
+  }
+  const directory = createDirectory({ replica: addresses, master: anvilAt === undefined ? [] : ['m:1'] })
   const gateway = startGateway(
     { id: 'test', secret: SECRET, requestsInFlightMax: 1, ...limits },
     { transport, directory, clock, random: createPrng(1), log: silent, meter: createMeterRegistry() },
@@ -56,7 +62,7 @@ async function rig() {
   const answerBy = (answer: StubReplica['answer']): void =>
     replicas.forEach((replica) => (replica.answer = answer))
   /** Sends two messages at once, and gives the blocks of their answers. */
-  const burst = async (): Promise<unknown[]> => {
+  const burst = async (tags: readonly unknown[] = ['latest', 'latest']): Promise<unknown[]> => {
     const socket = createTestSocket()
     new SocketSession(
       socket,
@@ -64,7 +70,8 @@ async function rig() {
       sessionParts(gateway.sockets),
       () => {},
     )
-    for (const id of [1, 2]) socket.say({ jsonrpc: '2.0', id, method: 'eth_getBalance', params: [id] })
+    for (const [id, tag] of tags.entries())
+      socket.say({ jsonrpc: '2.0', id, method: 'eth_getBalance', params: ['0xaa', tag] })
     await clock.advance(200)
     return socket.got.map((one) => (one as { result: unknown }).result)
   }
@@ -138,4 +145,10 @@ test('a burst whose block is reorganised away goes on at the new head', async ()
     return head.position === 5 ? { kind: 'notHeld' } : echoHead(body, head)
   })
   assert.deepEqual(await burst(), [106, 106])
+})
+
+test("beside anvil, a read of latest leaves the block of its burst for the client's newer one", async () => {
+  const { burst, apply, clock } = await rig(106)
+  clock.after(50, () => apply(headAt(6)))
+  assert.deepEqual(await burst(['0x69', 'latest']), [105, 106])
 })

@@ -38,6 +38,7 @@ export async function startStubMaster(
     readonly transport: Transport
     readonly clock: Clock
     readonly pending?: PendingSource
+    readonly headOptions?: Readonly<Record<string, string>>
   },
 ): Promise<StubMaster> {
   const listeners = new Set<() => void>()
@@ -56,7 +57,7 @@ export async function startStubMaster(
       address,
       secret: SECRET,
       member: {
-        ...{ role: 'master', name: `master at ${address}`, streams: 1, headOptions: {} },
+        ...{ role: 'master', name: `master at ${address}`, streams: 1, headOptions: parts.headOptions ?? {} },
         ...{ cluster: 'test', chainId: 1337, genesisHash: block(0).hash, generation: 1 },
       },
     },

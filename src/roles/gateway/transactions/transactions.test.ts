@@ -289,3 +289,40 @@ test('one move of the head ends all mined transactions, also while a client is s
   assert.equal(waiting(), 0)
   await stage.clock.advance(100)
 })
+
+test('a transaction that its sender replaces during a round is not sent again in that round', async () => {
+  const got: unknown[] = []
+  const client = forgetful(got)
+  await using stage = await rig([client])
+  const [first, second, replacement] = [await signed(0), await signed(1), await signed(1, 2n)]
+  for (const raw of [first, second]) await stage.call('eth_sendRawTransaction', [raw])
+  for (const master of stage.masters)
+    master.answer = (method, params) => {
+      const answer = client(method, params)
+      return params[0] === first ? stage.clock.sleep(200).then(() => answer) : answer
+    }
+  await stage.grow(1_000)
+  await stage.call('eth_sendRawTransaction', [replacement])
+  await stage.clock.advance(1_000)
+  assert.deepEqual(got, [first, second, first, replacement])
+})
+
+test('over the limit of ended transactions the oldest is forgotten', () => {
+  const ledger = new Ledger(createVirtualClock())
+  const place = { from: wallet.address, nonce: 0 }
+  for (let i = 0; i < gatewayLimits.endedTransactionsMax.value + 2; i++)
+    ledger.accept({ hash: `${i}`, place, lane: 'public', client: 1 }, '0x')
+  assert.deepEqual([ledger.find('0', 1)?.status, ledger.find('1', 1)?.status], [undefined, 'replaced'])
+})
+
+test('a transaction that has waited too long is dropped and leaves its nonce free', async () => {
+  const clock = createVirtualClock()
+  const ledger = new Ledger(clock)
+  const place = { from: wallet.address, nonce: 0 }
+  ledger.accept({ hash: 'old', place, lane: 'public', client: 1 }, '0x')
+  await clock.advance(gatewayLimits.keptTransactionTimeMaxMs.value)
+  assert.equal(ledger.waiting().length, 1)
+  await clock.advance(1)
+  assert.deepEqual(ledger.waiting(), [])
+  assert.deepEqual([ledger.find('old', 1)?.status, ledger.nextNonce(place, 1)], ['dropped', 0])
+})

@@ -16,6 +16,7 @@ import type { ExecutorDoor, LivingStart } from '#roles/master/execute/messages.t
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import type { ReadBack } from '#roles/master/feed/read-back.ts'
 import { createChainBuilder } from '#state/testing/frame-builder.ts'
+import { orGap } from './kept-states.ts'
 import type { OpenFeed } from './source.ts'
 import { livingSource } from './living.ts'
 
@@ -231,6 +232,13 @@ test('a block comes with its witness, and one whose state is gone is a gap', asy
   assert.deepEqual(fetched.witness, { state: [Uint8Array.of(0x80)], codes: [Uint8Array.of(0)], headers: [] })
   assert.equal(await chain.fetch(hash(173)), 'gap')
   assert.equal(await chain.fetch(`0x${'ab'.repeat(32)}` as BlockHash), undefined)
+})
+
+test('an error of the client is a gap only if the client no longer keeps the state', async () => {
+  const { client } = living({ head: 300 })
+  const read = () => Promise.reject(new Fault('master/client-error', 'eth_getProof failed'))
+  await assert.rejects(orGap(174, client, read), { code: 'master/client-error' })
+  assert.equal(await orGap(173, client, read), 'gap')
 })
 
 test('an archive that has old values without their tries has a gap, once it keeps refusing a witness', async () => {

@@ -1,0 +1,28 @@
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import { trimSecretIn, type TrimSecretSettings } from './secret.ts'
+
+test('the secret to trim has at least 16 characters, and comes from one option only', (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-secret-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  const inFile = (secret: string): TrimSecretSettings => {
+    const trimSecretPath = join(dir, 'secret')
+    writeFileSync(trimSecretPath, `${secret}\n`)
+    return { trimSecretPath }
+  }
+  const refuses = (settings: TrimSecretSettings, message: RegExp): void =>
+    assert.throws(() => trimSecretIn(settings), { code: 'options/secret', message })
+  const enough = 'x'.repeat(16)
+
+  assert.equal(trimSecretIn({}), undefined)
+  assert.equal(trimSecretIn({ trimSecret: enough }), enough)
+  assert.equal(trimSecretIn(inFile(enough)), enough)
+  for (const short of ['', enough.slice(1)]) {
+    refuses({ trimSecret: short }, /at least 16/)
+    refuses(inFile(short), /at least 16/)
+  }
+  refuses({ ...inFile(enough), trimSecret: enough }, /are both given/)
+})

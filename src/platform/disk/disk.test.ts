@@ -1,0 +1,38 @@
+import assert from 'node:assert/strict'
+import { existsSync } from 'node:fs'
+import { type FileHandle, mkdtemp, open, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type TestContext } from 'node:test'
+import { createDisk } from './disk.ts'
+
+/** A test cannot cut the power, so these tests watch the calls to the prototype of Node's file handles. */
+async function rig(t: TestContext) {
+  const dir = await mkdtemp(join(tmpdir(), 'drover-disk-'))
+  t.after(() => rm(dir, { recursive: true }))
+  await using handle = await open(join(dir, 'any'), 'w')
+  return { dir, disk: createDisk(dir), handles: Object.getPrototypeOf(handle) as FileHandle }
+}
+
+test('the sync of a file flushes its data to the disk', async (t) => {
+  const { disk, handles } = await rig(t)
+  const { mock } = t.mock.method(handles, 'datasync')
+  const file = await disk.open('a')
+  await file.write(0, [Uint8Array.of(1)])
+  await file.sync()
+  await file.close()
+  assert.equal(mock.callCount(), 1)
+})
+
+test('a replaced file is flushed before it gets its name, and its directory afterwards', async (t) => {
+  const { dir, disk, handles } = await rig(t)
+  const flushed: { isDirectory: boolean; isNamed: boolean }[] = []
+  t.mock.method(handles, 'sync', async function (this: FileHandle) {
+    flushed.push({ isDirectory: (await this.stat()).isDirectory(), isNamed: existsSync(join(dir, 'a')) })
+  })
+  await disk.replace('a', Uint8Array.of(1))
+  assert.deepEqual(flushed, [
+    { isDirectory: false, isNamed: false },
+    { isDirectory: true, isNamed: true },
+  ])
+})
