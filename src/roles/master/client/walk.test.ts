@@ -177,3 +177,41 @@ test('a refused block is not executed for each head above it, but again after a 
   await clock.advance(30_000)
   assert.deepEqual([await walk.advance(third, signal), walk.head()], ['reached', third])
 })
+
+test('at a gap near the head, the blocks come from the feed, but only once for a head', async () => {
+  const chain = createChainBuilder()
+  const headers = Array.from({ length: 4 }, () => chain.next().block.header)
+  const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
+  const [first, second, , fourth] = headers.map(refOf) as [BlockRef, BlockRef, BlockRef, BlockRef]
+  /** The client lacks the state for the second block. */
+  const outcomeWith = async (onFeed: BlockRef) => {
+    const own = new Map([[first.number, first.hash]])
+    const ask = async (what: string, { number }: BlockRef) => {
+      if (what === 'hashAt') return own.get(number)
+      own.delete(number + 1)
+      return first
+    }
+    let takings = 0
+    const walk = createWalk(first, {
+      client: {
+        call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
+      } as unknown as ExecutionClient,
+      executor: { ask } as unknown as ExecutorDoor,
+      fetch: async (hash) =>
+        hash === second.hash ? 'gap' : ({ block: { header: headerOf(hash) } } as ToExecute),
+      execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as Executed,
+      async fromFeed() {
+        assert.equal(++takings, 1)
+        own.set(onFeed.number, onFeed.hash)
+        return onFeed
+      },
+      onFrame: async ({ block }) => void own.set(block.number, block.hash),
+      onHead: () => assert.fail('every head has a new frame'),
+      ...{ clock: createVirtualClock(), log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+    })
+    return [await walk.advance(fourth, new AbortController().signal), walk.head()]
+  }
+  assert.deepEqual(await outcomeWith(second), ['reached', fourth])
+  assert.deepEqual(await outcomeWith(first), ['gap', first], 'the feed has nothing new')
+  assert.deepEqual(await outcomeWith(refAt(second.number)), ['gap', first], 'it is on another branch')
+})

@@ -25,7 +25,7 @@ const WINDOW_BLOCKS = 128
 const WALK_BLOCKS_MAX = masterLimits.walkBlocksMax.value
 /** Whole blocks fetched ahead of the one that is executed. */
 const AHEAD_BLOCKS_MAX = masterLimits.aheadBlocksMax.value
-/** Further behind than this, blocks are taken from the feed as far as they are there. */
+/** Further behind than this, or at a gap, blocks are taken from the feed as far as they are there. */
 const FROM_FEED_BLOCKS = 32
 /** A head is named at least this often while a long branch is executed. */
 const NAMED_EVERY_BLOCKS = 32
@@ -206,6 +206,13 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     }
   }
 
+  /** Whether the feed had a block. */
+  const takeFromFeed = async (target: BlockRef, signal: AbortSignal): Promise<boolean> => {
+    const before = own
+    own = (await parts.fromFeed?.(own, target.number, signal)) ?? own
+    return own.number > before.number
+  }
+
   /** Saves the client a walk. On another branch there would be lower blocks to execute. */
   const isAtCeiling = async (): Promise<boolean> =>
     own.number >= ceiling() && (await fetchRef(client, own.number))?.hash === own.hash
@@ -218,15 +225,20 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     },
     async advance(target, signal) {
       let named = false
+      let hasMetGap = false
       if (await isForgotten(target)) return 'left'
       while (!(await isOwn(target))) {
-        if (target.number > own.number + FROM_FEED_BLOCKS)
-          own = (await parts.fromFeed?.(own, target.number, signal)) ?? own
+        if (target.number > own.number + FROM_FEED_BLOCKS) await takeFromFeed(target, signal)
         if (await isOwn(target)) break
         if (await isAtCeiling()) return 'held'
         const far = target.number > own.number + FAR_BEHIND_BLOCKS
         const branch = far ? await byNumbers(target) : await byParents(target)
         const outcome = typeof branch === 'string' ? branch : await executeGood(branch, signal)
+        // A restarted client may lack even recent states. Other masters may have published those blocks.
+        if (outcome === 'gap' && !hasMetGap) {
+          hasMetGap = true // the feed may be on another branch, which the next round undoes
+          if (await takeFromFeed(target, signal)) continue
+        }
         if (outcome !== 'reached') return outcome
         named = true
         if (far) log.info('catching up', { head: own.number, target: target.number })
