@@ -18,6 +18,7 @@ import type { Links } from './route/links.ts'
 import { type GatewayMetrics, OWN_CALLS } from './metrics.ts'
 import { atServedHead, isUnknowable, mayHide } from './forward/not-in-a-block.ts'
 import type { AnswerCache } from './cache/cache.ts'
+import { type NonceWish, nonceWishOf } from './transactions/next-nonce.ts'
 import type { Transactions } from './transactions/transactions.ts'
 import type { Asker } from '#link/requests.ts'
 import type { Routed, Router } from './route/router.ts'
@@ -176,14 +177,19 @@ export class Run {
   }
 
   async #ask(call: ToForward): Promise<Forwarded | undefined> {
-    const [address, tag] = call.method === 'eth_getTransactionCount' ? (call.params as [string, unknown]) : []
-    const { transactions } = this.#parts
-    const isForAllPools = transactions.searchesAllPools(call, this.#limits.asker.client)
-    const answer = await (address !== undefined && tag === 'pending'
-      ? transactions.pendingNonce(address, this.#limits)
-      : this.#forward({ ...call, isForAllPools }))
+    const isForAllPools = this.#parts.transactions.searchesAllPools(call, this.#limits.asker.client)
+    const wish = nonceWishOf(call)
+    const answer = await (wish === undefined
+      ? this.#forward({ ...call, isForAllPools })
+      : this.#withNextNonce(wish))
     if (answer !== undefined) this.forwarded = answer.isUpstream ? 'upstream' : this.forwarded || true
     return answer
+  }
+
+  async #withNextNonce({ address, withNonce }: NonceWish): Promise<Forwarded | undefined> {
+    const nonce = await this.#parts.transactions.pendingNonce(address, this.#limits)
+    if (withNonce === undefined || nonce?.kind !== 'result') return nonce
+    return this.#forward(withNonce(JSON.parse(nonce.json) as string))
   }
 
   /** All answers of a batch stay in memory until its last one has come. */

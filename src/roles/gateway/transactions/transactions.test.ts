@@ -326,3 +326,20 @@ test('a transaction that has waited too long is dropped and leaves its nonce fre
   assert.deepEqual(ledger.waiting(), [])
   assert.deepEqual([ledger.find('old', 1)?.status, ledger.nextNonce(place, 1)], ['dropped', 0])
 })
+
+test('each way to learn the next nonce counts a private transaction', async () => {
+  const client: Server = (method, params) =>
+    method === 'eth_fillTransaction' ? { result: params[0] } : forgetful([])(method, params)
+  await using stage = await rig([client], [forgetful([])])
+  await stage.call('drover_sendPrivateRawTransaction', [await signed(0)])
+  const from = wallet.address
+  assert.equal(await stage.call('eth_getTransactionCount', [from, { blockNumber: 'pending' }]), '0x1')
+  const filled = (fields: object) => stage.call('eth_fillTransaction', [fields])
+  assert.deepEqual(await filled({ from }), { from, nonce: '0x1' })
+  assert.equal(
+    JSON.stringify(await filled({ nonce: null, From: from, Nonce: null })).slice(-14),
+    '"nonce":"0x1"}',
+  )
+  for (const unchanged of [{ from, nonce: '0x7' }, {}, { from: 'nobody' }])
+    assert.deepEqual(await filled(unchanged), unchanged)
+})
