@@ -21,7 +21,7 @@ import {
 import { Admitted } from './access/caller.ts'
 import { Explanation } from './route/explanation.ts'
 import type { Admission } from './route/admission.ts'
-import { type Calls, failure, isSettled, readCalls } from './forward/calls.ts'
+import { type Call, type Calls, failure, isSettled, readCalls } from './forward/calls.ts'
 import { type Glance, glanceAt } from './forward/glance.ts'
 import { type Pin, pinIn, type Pins } from './front/pins.ts'
 import type { GatewayMetrics } from './metrics.ts'
@@ -182,16 +182,17 @@ async function solvePinned(
   limits: Limits & { readonly pin: Pin },
   { pins, solver }: EdgeParts,
 ): Promise<Solution | string> {
-  if (await pins.reach(limits.pin, limits.asker.signal)) return solver.solve(asked, limits)
+  const needsHead = asked.kind !== 'calls' || asked.items.some(isBoundToHead)
+  if (!needsHead || (await pins.reach(limits.pin, limits.asker.signal))) return solver.solve(asked, limits)
   const calls = readCalls(asked.body)
   if (typeof calls === 'string') return calls
-  const refusals = calls.items.map((item) => (isSettled(item) ? item : failure(item, TOO_OLD)).json)
-  return {
-    batch: calls.batch,
-    jsons: refusals.filter((text) => text !== undefined),
-    retryLater: true,
-    forwarded: false,
-  }
+  const items = calls.items.map((item) => (isBoundToHead(item) ? failure(item, TOO_OLD) : item))
+  return solver.solve({ ...calls, items }, limits)
+}
+
+/** Transactions and calls about the pool are not. */
+function isBoundToHead(item: Calls['items'][number]): item is Call {
+  return !isSettled(item) && item.where !== 'master'
 }
 
 class HttpAsker implements Asker {

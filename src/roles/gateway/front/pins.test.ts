@@ -12,6 +12,7 @@ import { openScope } from '#ports/scope.ts'
 import { createMemoryTransport } from '#ports/testing/memory-transport.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { startGateway } from '#roles/gateway/gateway.ts'
+import { openStage, rpc } from '#roles/gateway/testing/stage.ts'
 import { startStubMaster } from '#roles/gateway/testing/stub-master.ts'
 import {
   block,
@@ -151,4 +152,15 @@ test("beside anvil, a read of latest leaves the block of its burst for the clien
   const { burst, apply, clock } = await rig(106)
   clock.after(50, () => apply(headAt(6)))
   assert.deepEqual(await burst(['0x69', 'latest']), [105, 106])
+})
+
+test('no pin holds back a call about the pool, alone or in a batch', async () => {
+  const says = () => ({ result: 'said' })
+  await using stage = await openStage({ replicas: [{ says }], masters: [says] })
+  for (const headers of [{ 'x-min-block': '999' }, { 'x-max-lag': '2' }, { 'x-session': '999-999-far/1' }]) {
+    const alone = await stage.post(rpc('txpool_status'), { headers })
+    assert.deepEqual([alone.json.result, alone.ms, alone.headers['x-session']], ['said', 0, undefined])
+    const { json } = await stage.post([rpc('txpool_status'), rpc('eth_blockNumber')], { headers })
+    assert.deepEqual([json[0].result, json[1].error.code], ['said', -32005])
+  }
 })
