@@ -12,6 +12,7 @@ import { methodOf } from '#rpc/method-table.ts'
 import {
   type AnswerContext,
   Beside,
+  BelowHorizon,
   ForwardWanted,
   HeadGone,
   MarkGone,
@@ -49,6 +50,8 @@ export interface Answered {
   readonly spool?: string
   /** The item is used only if this need cannot be met. */
   readonly need?: Need | undefined
+  /** The call is forwarded because the state of its block is pruned. */
+  readonly isBelowHorizon?: boolean
 }
 export type Outcome = Answered | NotHereYet | TooHeavy
 
@@ -75,7 +78,8 @@ export function runCall(call: Call, context: AnswerContext, methods: Methods, lo
       const isOwn = methodOf(call.method)?.forwarded === false
       const { otherwise, need } = thrown
       if (isOwn && 'error' in otherwise) return { ...failure(call, otherwise.error), need }
-      return { ...forward(call, otherwise, forwardedRequest(call, context)), need }
+      const isBelowHorizon = thrown instanceof BelowHorizon
+      return { ...forward(call, otherwise, forwardedRequest(call, context)), need, isBelowHorizon }
     }
     if (thrown instanceof NotHereYet || thrown instanceof TooHeavy) return thrown
     if (thrown instanceof MarkGone) return retryLater(call, thrown.message)

@@ -103,7 +103,7 @@ export function startComputer(options: CallOptions, parts: ComputerParts): void 
       if (ran instanceof NotHereYet) return post({ kind: 'tooLow', number: ran.number })
       // A call that began in an answer thread found its state there: meanwhile its block has fallen below the horizon.
       const hasState = !view.snapshot.hasHoles
-      if (hasState && ran.item.kind === 'forward' && methods.get(call.method)?.lane !== 'compute')
+      if (hasState && ran.isBelowHorizon && methods.get(call.method)?.lane !== 'compute')
         throw new HeadGone(head.head)
       if (ran.need !== undefined)
         return queue.post({ job, outcome: { kind: 'answered', item: ran.item }, need: ran.need })

@@ -16,7 +16,7 @@ import { stored } from '#state/testing/stored.ts'
 import { type Aside, createAside } from './aside.ts'
 import { createAnswerer } from '#roles/answering/answer/answerer.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
-import { findNumber } from '#roles/answering/view/answer-context.ts'
+import { BelowHorizon, findNumber, NO_CLIENT, onlyClient } from '#roles/answering/view/answer-context.ts'
 import type { Handler, Methods } from '#roles/answering/call/handler.ts'
 import { ResultPage } from '#roles/answering/view/result-page.ts'
 import { createMethods } from '#roles/answering/methods/methods.ts'
@@ -66,6 +66,10 @@ function replica(answerAside?: (real: Aside) => Aside, traces: Handler = () => n
   const methods: Methods = new Map([
     ...createMethods('test'),
     ['test_trace', { handler: traces, lane: 'compute' }],
+    [
+      'test_leaves',
+      { handler: (params, context) => (context.leave?.(), traces(params, context)), lane: 'light' },
+    ],
   ])
   const chain = createChainBuilder()
   const store = openStore(memoryKeyValue(), { compress: stored })
@@ -247,6 +251,18 @@ test('a method of lane `compute` waits for an announced block, and is forwarded 
   const { items } = await ask({ method: 'test_trace', params: 'pending' })
   assert.equal(items[0]?.kind, 'forward')
 })
+
+test('a call that has left its answer thread may be forwarded, unless its state was pruned meanwhile', async () => {
+  const outcomeOf = async (wanted: Error) => {
+    const { items, answers } = await replica(undefined, () => {
+      throw wanted
+    }).ask({ method: 'test_leaves', params: [] })
+    return answers[0]?.error?.code ?? items[0]?.kind
+  }
+  assert.equal(await outcomeOf(onlyClient('the next base fee')), 'forward')
+  assert.equal(await outcomeOf(new BelowHorizon({ error: NO_CLIENT })), -32005)
+})
+
 const TWO = { kind: 'number', number: 2 } as const
 
 /** Counts to four, a page each. */

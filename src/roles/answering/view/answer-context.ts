@@ -46,6 +46,9 @@ export class ForwardWanted extends Error {
   }
 }
 
+/** The state of the block is pruned here. */
+export class BelowHorizon extends ForwardWanted {}
+
 export const NO_CLIENT: RpcError = {
   code: CODE.server,
   message: 'only an execution client can do this, and none can be asked here',
@@ -333,7 +336,7 @@ function stateNumber(context: AnswerContext, place: BlockPlace): number {
         ? 'its branch begins below the horizon'
         : `this replica holds the state of blocks ${range}`
     const message = `historical state of block ${number} is not available: ${why}`
-    throw new ForwardWanted({ error: { code: -32000, message } })
+    throw new BelowHorizon({ error: { code: -32000, message } })
   }
   return number
 }
