@@ -50,6 +50,7 @@ export async function catchUp(
   { blocksAtOnce, blocksMin } = LIMITS,
 ): Promise<StartingPoint> {
   const { feed, store, log } = parts
+  store.finishRestart() // a full disk may have ended the last attempt in one
   finishSwitch(options, parts)
   store.dropAboveHead()
   const marked = mark(parts)

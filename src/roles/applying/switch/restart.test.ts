@@ -3,6 +3,7 @@ import test from 'node:test'
 import '#test/support/core.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
 import { refOf } from '#chain/block/frame.ts'
+import { Fault, faultCode } from '#kernel/fault.ts'
 import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import type { KeyValue } from '#ports/storage/key-value.ts'
@@ -104,4 +105,27 @@ test('a store that is far behind takes no block from before the gap', async () =
     moves.flatMap(({ change }) => (change === 'cut' ? [] : change.added.map(({ number }) => number))),
     [501, 502, 503],
   )
+})
+
+test('a catch-up that meets a full disk at a gap can be tried again', async () => {
+  const { feed } = await feedWithGap()
+  for (const failing of [1, 2]) {
+    const kv = memoryKeyValue()
+    let writesLeft = Number.POSITIVE_INFINITY
+    const write: KeyValue['write'] = (change) => {
+      if (--writesLeft === 0) throw new Fault('store/disk-low', 'the disk is full')
+      return kv.write(change)
+    }
+    const store = openStore({ ...kv, write }, { compress: stored })
+    const parts = {
+      ...{ compress: stored, log: silent, clock: createVirtualClock(), store, feed: feed.log },
+      board: createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+      metrics: createApplierMetrics(createMeterRegistry()),
+    }
+    await startingPointOf(store, undefined, feed.log, signal)
+    writesLeft = failing
+    const run = () => catchUp(options, parts, signal, ALWAYS)
+    assert.equal(await run().catch(faultCode), 'store/disk-low')
+    assert.equal((await run()).heads.head.number, 500)
+  }
 })
