@@ -3,8 +3,9 @@
  */
 import assert from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
-import { basename, join } from 'node:path'
+import { basename, join, matchesGlob } from 'node:path'
 import test from 'node:test'
+import { build } from 'esbuild'
 import type { Command } from '#cli/command/command.ts'
 import { commands } from '#cli/commands.ts'
 import { environmentName, parseOptions } from '#cli/options/parse.ts'
@@ -127,3 +128,18 @@ for (const unit of units)
     for (const name of values.keys())
       assert.ok(name.startsWith('DROVER_') || text.includes(`\${${name}}`), `no command reads ${name}`)
   })
+
+test('the build of the image gets each file that its bundler reads', async () => {
+  const { metafile } = await build({
+    ...{ absWorkingDir: join(deploy, '..'), entryPoints: ['tools/release/bundle.ts', 'src/cli/main.ts'] },
+    ...{ bundle: true, format: 'esm', platform: 'node', outdir: 'unwritten', write: false, metafile: true },
+    external: ['esbuild', '@aws-sdk/*', '@platformatic/*', '@node-rs/*', 'lmdb'],
+  })
+  const given = read('../.dockerignore').match(/(?<=^!).*/gm) ?? []
+  const isGiven = (file: string): boolean =>
+    file.startsWith('node_modules/') || given.some((glob) => matchesGlob(file, `${glob}{,/**}`))
+  assert.deepEqual(
+    Object.keys(metafile.inputs).filter((file) => !isGiven(file)),
+    [],
+  )
+})
