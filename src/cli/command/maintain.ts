@@ -167,7 +167,7 @@ async function carryOut(
 
 async function end(lease: string, master: Master): Promise<void> {
   await untilThere(() => master.status(lease))
-  const ended = await untilThere(() => master.post({ do: 'end' }))
+  const ended = await untilThere(() => master.post({ do: 'end', lease }))
   if (!ended.ok)
     process.stderr.write(`${ended.why}: another operator has ended it, or the master was restarted\n`)
   for (let told = false; ; told = true) {

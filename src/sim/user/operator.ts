@@ -61,7 +61,7 @@ export function operatorProgram(parts: OperatorParts): Program {
       // Repeat the request until the feed shows the lease as closed: the master may be down or may have lost
       // the request.
       while ((await isOpen(life, parts, lease)) && !life.signal.aborted) {
-        await ask(life, parts, { do: 'end' })
+        await ask(life, parts, { do: 'end', lease })
         await pause({ min: HEARD_EVERY_MS, max: HEARD_EVERY_MS })
       }
       watch.ended(master)

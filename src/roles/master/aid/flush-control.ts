@@ -73,7 +73,7 @@ export async function controlFlushes(
       return await flush(answer.lease)
     } finally {
       await keepLong().catch(unlessTrouble) // the next check retries a failure
-      if (!signal.aborted) maintenance.end()
+      if (!signal.aborted) maintenance.end(answer.lease)
     }
   }
 

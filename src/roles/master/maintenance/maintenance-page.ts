@@ -15,7 +15,7 @@ const LEASE = /^[0-9a-f]{16}$/
 
 type Wish =
   | ({ readonly do: 'begin' } & MaintenanceWish)
-  | { readonly do: 'end' }
+  | { readonly do: 'end'; readonly lease?: bigint }
   | { readonly do: 'release'; readonly lease: bigint }
 
 /** Undefined if the request is for another page. @param maintenance undefined while the master is starting */
@@ -58,7 +58,9 @@ async function carryOut(wish: Wish, maintenance: Maintenance, signal: AbortSigna
         : json(409, { error: answer.why })
     }
     case 'end':
-      return maintenance.end() ? json(200, {}) : json(409, { error: 'this master is not under maintenance' })
+      return maintenance.end(wish.lease)
+        ? json(200, {})
+        : json(409, { error: 'this master is not under that maintenance' })
     case 'release':
       return (await maintenance.release(wish.lease))
         ? json(200, {})
@@ -75,14 +77,14 @@ function readWish(body: Uint8Array): Wish | string {
     return 'the body is not JSON'
   }
   if (typeof fields !== 'object' || fields === null) return 'the body is not a JSON object'
-  if (fields['do'] === 'end') return { do: 'end' }
-  if (fields['do'] === 'release') {
-    const { lease } = fields
+  const { do: what, lease } = fields
+  if (what === 'end' && lease === undefined) return { do: what }
+  if (what === 'end' || what === 'release') {
     return typeof lease === 'string' && LEASE.test(lease)
-      ? { do: 'release', lease: BigInt(`0x${lease}`) }
+      ? { do: what, lease: BigInt(`0x${lease}`) }
       : 'lease: 16 hex digits'
   }
-  if (fields['do'] !== 'begin') return 'do: begin, end or release'
+  if (what !== 'begin') return 'do: begin, end or release'
   const { reason, others = 1, alarmAfterMs, override = false } = fields
   if (typeof reason !== 'string' || reason === '' || reason.length > REASON_CHARACTERS_MAX)
     return `reason: a text of at most ${REASON_CHARACTERS_MAX} characters`

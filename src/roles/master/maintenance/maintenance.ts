@@ -58,8 +58,11 @@ export interface Maintenance {
   whyNotReady(): string | undefined
   /** Resolves when the feed has said whether the client may stall, or the signal is aborted; then a lease granted later is given back. */
   begin(wish: MaintenanceWish, signal: AbortSignal): Promise<MaintenanceAnswer>
-  /** The work is done: the lease ends when the client has been seen at work again. False if there is none. */
-  end(): boolean
+  /**
+   * The work is done: the lease ends when the client has been seen at work again. False if there is none.
+   * @param lease only this one ends. It may have ended already, and another caller may hold a new one.
+   */
+  end(lease?: bigint): boolean
   /** Ends the lease of any master, for an operator. False if it is not open. */
   release(lease: bigint): Promise<boolean>
   /**
@@ -171,8 +174,8 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
       })
       return { kind: 'refused', why: 'its caller has stopped waiting' }
     },
-    end() {
-      if (held === undefined) return false
+    end(lease = held) {
+      if (held === undefined || lease !== held) return false
       serveAgain()
       return true
     },
