@@ -23,6 +23,8 @@ export interface FeedSink {
   frame(frame: EncodedFrame, role: 'head' | 'passed'): Promise<void>
   /** This block is safe and finalized. */
   final(block: BlockRef): void
+  /** The same for the last block of an earlier import, which may have been killed before it said so. */
+  finish(block: BlockRef): Promise<void>
   /** Resolves when all is on the feed. */
   flushed(): Promise<void>
   /** Publishes the importer's phase on the feed. */
@@ -90,6 +92,13 @@ export async function openFeedSink(
       return publisher.frame(frame, role)
     },
     final: (block) => publisher.marks(block, block),
+    async finish(block) {
+      const heads = readBack.heads()
+      if (heads === undefined || heads.head.number > block.number || heads.finalized.number >= block.number)
+        return
+      publisher.marks(block, block)
+      await publisher.head(block)
+    },
     flushed: () => publisher.flushed(),
     phase(next) {
       phase = next
@@ -112,5 +121,6 @@ export async function openNoSink(
     feed: 'none',
   }
   const start = await executor.ask('open', { identity, baseHeader: genesis.header.rlp })
-  return { sink: { frame: async () => {}, final() {}, flushed: async () => {}, phase() {} }, start }
+  const done = async (): Promise<void> => {}
+  return { sink: { frame: done, final() {}, finish: done, flushed: done, phase() {} }, start }
 }

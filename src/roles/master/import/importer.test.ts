@@ -14,15 +14,18 @@ import { Fault } from '#kernel/fault.ts'
 import { createPrng } from '#kernel/prng.ts'
 import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
+import { openScope } from '#ports/scope.ts'
+import { createMemoryRecordLog } from '#ports/testing/memory-record-log.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { openStore } from '#state/open-store.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { stored } from '#state/testing/stored.ts'
 import { needs, SHARED } from '#test/support/needs.ts'
 import { decodeFrame } from '#wire/frame.ts'
+import { decodeRecord } from '#wire/record.ts'
 import { blocksIn, type ReadableFile } from './chain-file.ts'
 import { createExecutor } from '#roles/master/execute/executor.ts'
-import { openNoSink } from './feed-sink.ts'
+import { type FeedSink, openFeedSink, openNoSink } from './feed-sink.ts'
 import { importChain } from './importer.ts'
 import { mailboxPair } from '#ports/mailbox.ts'
 import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#roles/master/execute/messages.ts'
@@ -53,15 +56,19 @@ function createImports(genesis: Genesis) {
   const frames: Frame[] = []
   return {
     frames,
+    executor,
     undoTo: (number: number) => executor.ask('undoTo', { number }),
-    async take(bytes: Uint8Array): Promise<BlockRef> {
-      const { sink, start } = await openNoSink(executor, genesis)
+    async take(bytes: Uint8Array, into?: { sink: FeedSink; start: BlockRef }): Promise<BlockRef> {
+      const { sink, start } = into ?? (await openNoSink(executor, genesis))
       return importChain(
         {
           file: fileOf(bytes),
           genesis,
           executor,
-          sink: { ...sink, frame: async (frame) => void frames.push(decodeFrame(frame.bytes, stored)) },
+          sink: into?.sink ?? {
+            ...sink,
+            frame: async (frame) => void frames.push(decodeFrame(frame.bytes, stored)),
+          },
           recoverSenders: async (transactions, fork) => {
             const senders = transactions.map((transaction) => recoverSender(transaction, fork))
             return senders.some((sender) => sender === undefined)
@@ -164,5 +171,43 @@ test(
       flips++
     }
     assert.ok(flips > 40)
+  },
+)
+
+test(
+  'an import that was killed before it made its last block final does so the next time',
+  needs('shared'),
+  async () => {
+    const { genesis, blocks } = await load()
+    const { executor, take } = createImports(genesis)
+    const log = createMemoryRecordLog()
+    /** Returns the finalized blocks of all head events so far. */
+    const run = async (lost: Partial<FeedSink> = {}) => {
+      const [scope, clock] = [openScope('import'), createVirtualClock()]
+      const parts = { executor, genesis, clock, log: silent, random: createPrng((await log.bounds()).next) }
+      const openLog = async () => ({ ...log, close: async () => {} })
+      const metrics = createMasterMetrics(createMeterRegistry())
+      let isOver = false
+      const taken = openFeedSink(
+        { id: 'file', cluster: undefined, beatMs: 500 },
+        { ...parts, openLog, metrics },
+        scope,
+      )
+        .then(({ sink, start }) =>
+          take(concatBytes(...blocks.slice(0, 3)), { sink: { ...sink, ...lost }, start }),
+        )
+        .finally(() => (isOver = true))
+      while (!isOver) await clock.advance(10)
+      await taken
+      await scope.close()
+      const bodies = []
+      while (bodies.length < (await log.bounds()).next)
+        for (const { bytes } of await log.read(bodies.length, { maxBytes: 1 }))
+          bodies.push(decodeRecord(bytes).body)
+      return bodies.flatMap((body) => (body.kind === 'headEvent' ? [body.finalized?.number] : []))
+    }
+    assert.deepEqual(await run({ final() {} }), [undefined])
+    assert.deepEqual(await run(), [undefined, 3])
+    assert.deepEqual(await run(), [undefined, 3], 'a third one changes nothing')
   },
 )

@@ -89,7 +89,7 @@ export async function importChain(
     gasUsed += block.header.gasUsed
     parts.onProgress({ block: head, blocks, gasUsed, bytes: end, ofBytes })
   }
-  if (blocks === 0 && start.number > genesis.header.number) sink.final(start)
+  if (blocks === 0 && start.number > genesis.header.number) await sink.finish(start)
   await sink.flushed()
   return head
 }
