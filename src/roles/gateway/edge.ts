@@ -21,7 +21,7 @@ import {
 import { Admitted } from './access/caller.ts'
 import { Explanation } from './route/explanation.ts'
 import type { Admission } from './route/admission.ts'
-import { type Call, type Calls, failure, isSettled, readCalls } from './forward/calls.ts'
+import { type Calls, failure, isSettled, readCalls } from './forward/calls.ts'
 import { type Glance, glanceAt } from './forward/glance.ts'
 import { type Pin, pinIn, type Pins } from './front/pins.ts'
 import type { GatewayMetrics } from './metrics.ts'
@@ -182,17 +182,19 @@ async function solvePinned(
   limits: Limits & { readonly pin: Pin },
   { pins, solver }: EdgeParts,
 ): Promise<Solution | string> {
-  const needsHead = asked.kind !== 'calls' || asked.items.some(isBoundToHead)
-  if (!needsHead || (await pins.reach(limits.pin, limits.asker.signal))) return solver.solve(asked, limits)
+  const isOfPool =
+    asked.kind === 'calls' && asked.items.every((item) => isSettled(item) || item.where === 'master')
+  if (isOfPool || (await pins.reach(limits.pin, limits.asker.signal))) return solver.solve(asked, limits)
   const calls = readCalls(asked.body)
   if (typeof calls === 'string') return calls
-  const items = calls.items.map((item) => (isBoundToHead(item) ? failure(item, TOO_OLD) : item))
-  return solver.solve({ ...calls, items }, limits)
-}
-
-/** Transactions and calls about the pool are not. */
-function isBoundToHead(item: Calls['items'][number]): item is Call {
-  return !isSettled(item) && item.where !== 'master'
+  // A transaction among reads is refused too. ethers asks for the head in the same batch, and would report a failure.
+  const refusals = calls.items.map((item) => (isSettled(item) ? item : failure(item, TOO_OLD)).json)
+  return {
+    batch: calls.batch,
+    jsons: refusals.filter((text) => text !== undefined),
+    retryLater: true,
+    forwarded: false,
+  }
 }
 
 class HttpAsker implements Asker {

@@ -153,7 +153,8 @@ export class Run {
       )
     const request = JSON.parse(item.request) as ToForward
     let answer = await this.#ask(request)
-    if (answer === undefined && isUnknowable(call.method)) return failure(call, NO_MASTER)
+    if (answer === undefined && (isUnknowable(call.method) || nonceWishOf(request)))
+      return failure(call, NO_MASTER)
     const isHeld = request.held === true || request.isAtReplica === true
     // A development client may have gone back to a block before the served head.
     if (answer?.isElsewhere && isHeld && this.#parts.lastWord.isWanted(call)) answer = await this.#ask(call)
@@ -172,6 +173,7 @@ export class Run {
   async #fromMaster(call: Call, send?: Transactions['send']): Promise<Settled> {
     const answer = await (send?.(call.params, this.#limits) ?? this.#forward(call))
     if (answer === undefined) return failure(call, NO_MASTER)
+    if (answer.isOwn && answer.kind === 'error') return failure(call, JSON.parse(answer.json) as RpcError)
     if (!answer.isOwn) this.forwarded ||= true
     return success(call, answer)
   }

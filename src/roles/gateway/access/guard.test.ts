@@ -95,10 +95,10 @@ test('each call costs its units, and a batch above the burst leaves a debt', asy
   await using edge = await rig({ rate: 5 })
   assert.equal(await edge.status([rpc('eth_call'), BALANCE]), 200)
   const { status, headers, body } = await edge.send(rpc('eth_call', [], 'mine'))
-  assert.deepEqual([status, headers['retry-after'], JSON.parse(body).id], [429, '1', 'mine'])
+  assert.deepEqual([status, headers['retry-after'], JSON.parse(body).id], [429, '01', 'mine'])
   await edge.clock.advance(2_000)
   assert.equal(await edge.status(Array(30).fill(BALANCE)), 200)
-  assert.equal((await edge.send(BALANCE)).headers['retry-after'], '5')
+  assert.equal((await edge.send(BALANCE)).headers['retry-after'], '05')
   assert.deepEqual(edge.accounts.usage(), { shop: { calls: 32, units: 38, refusals: 2 } })
 })
 

@@ -224,7 +224,8 @@ export class Guard {
     const { status, waitMs } = bill.refusal
     this.#record(bill, request, { over: 'http', status })
     return json(status, refusalText(bill.refusal, bill.body), {
-      ...(waitMs !== undefined && { 'retry-after': String(Math.ceil(waitMs / 1_000)) }),
+      // Without the zero, ethers 6.17 takes the seconds for milliseconds, and uses up its attempts at once.
+      ...(waitMs !== undefined && { 'retry-after': `0${Math.ceil(waitMs / 1_000)}` }),
       ...(status === NO_KEY.status && { 'www-authenticate': 'Bearer' }),
       ...(request.id !== undefined && { 'x-request-id': request.id }),
     })

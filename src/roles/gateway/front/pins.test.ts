@@ -154,13 +154,14 @@ test("beside anvil, a read of latest leaves the block of its burst for the clien
   assert.deepEqual(await burst(['0x69', 'latest']), [105, 106])
 })
 
-test('no pin holds back a call about the pool, alone or in a batch', async () => {
+test('no pin holds back a call about the pool, but a batch with a read is refused as a whole', async () => {
   const says = () => ({ result: 'said' })
   await using stage = await openStage({ replicas: [{ says }], masters: [says] })
   for (const headers of [{ 'x-min-block': '999' }, { 'x-max-lag': '2' }, { 'x-session': '999-999-far/1' }]) {
     const alone = await stage.post(rpc('txpool_status'), { headers })
     assert.deepEqual([alone.json.result, alone.ms, alone.headers['x-session']], ['said', 0, undefined])
-    const { json } = await stage.post([rpc('txpool_status'), rpc('eth_blockNumber')], { headers })
-    assert.deepEqual([json[0].result, json[1].error.code], ['said', -32005])
   }
+  const batch = [rpc('txpool_content'), rpc('eth_blockNumber')]
+  assert.equal((await stage.post(batch, { headers: { 'x-max-lag': '2' } })).status, 503)
+  assert.ok(!stage.masters[0]?.asked.includes('txpool_content'))
 })

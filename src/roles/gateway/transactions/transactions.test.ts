@@ -343,3 +343,15 @@ test('each way to learn the next nonce counts a private transaction', async () =
   for (const unchanged of [{ from, nonce: '0x7' }, {}, { from: 'nobody' }])
     assert.deepEqual(await filled(unchanged), unchanged)
 })
+
+test('without a client or a relay, the user is told to try again', async () => {
+  await using stage = await rig([() => undefined], [() => undefined])
+  for (const call of [
+    rpc('eth_getTransactionCount', [wallet.address, 'pending']),
+    rpc('eth_fillTransaction', [{ from: wallet.address }]),
+    rpc('drover_sendPrivateRawTransaction', [await signed(0)]),
+  ]) {
+    const { status, json } = await stage.post(call)
+    assert.deepEqual([status, json.error.code], [503, -32005], call.method)
+  }
+})
