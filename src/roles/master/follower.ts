@@ -225,7 +225,7 @@ async function follow(
   const obedient = obeyFences(walk, publisher, feed)
   await followHeads(
     session,
-    crossGaps(obedient, { ...parts, ...joined, chain, publisher }),
+    crossGaps(obedient, { ...parts, ...joined, chain, publisher }, session.options.peerFillWaitMs),
     blockTime,
     signal,
   )

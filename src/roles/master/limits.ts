@@ -53,7 +53,7 @@ export const masterLimits = {
     value: 15_000,
     unit: 'ms',
     what: "time in which every attempt to follow the client's head fails",
-    over: 'the beats say `syncing`, so that no other master waits for this one',
+    over: 'the beats say `syncing`, so that no other master waits for this one. A block that failed so long is taken from the feed',
   },
   forwardBodyBytesMax: {
     value: 4 * 1024 * 1024, // a raw transaction with blobs is under 3 MB as hex
@@ -216,6 +216,12 @@ export const masterLimits = {
     unit: 'ms',
     what: 'time without a record of the feed, while the process runs',
     over: 'the master is in the condition `feed/silent`',
+  },
+  peerFillWaitMs: {
+    value: 30_000,
+    unit: 'ms',
+    what: 'time at a gap in which no other master publishes a frame, if the feed has known another',
+    over: 'the feed goes on at a newer block, and replicas reset their stores',
   },
   engineAgainMaxMs: {
     value: 30_000,

@@ -79,7 +79,7 @@ export function masterProgram(parts: MasterParts): Program {
     scope.defer(() => listener.close({ graceMs: 0 }))
     const openFeed = feedDoor(FEED, 'master', { life, network })
     const options = {
-      ...{ id, cluster: undefined, beatMs: parts.beatMs },
+      ...{ id, cluster: undefined, beatMs: parts.beatMs, peerFillWaitMs: 2 * parts.beatMs },
       ...{
         clientId: parts.clientId,
         agree: parts.agree,

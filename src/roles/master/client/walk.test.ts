@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import '#test/support/core.ts'
 import { refOf } from '#chain/block/frame.ts'
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { Fault, faultCode } from '#kernel/fault.ts'
 import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
@@ -184,7 +185,10 @@ test('at a gap near the head, the blocks come from the feed, but only once for a
   const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
   const [first, second, , fourth] = headers.map(refOf) as [BlockRef, BlockRef, BlockRef, BlockRef]
   /** The client lacks the state for the second block. */
-  const outcomeWith = async (onFeed: BlockRef) => {
+  const outcomeWith = async (onFeed: BlockRef, failingMs?: number) => {
+    const clock = createVirtualClock()
+    const lacking = () =>
+      failingMs === undefined ? 'gap' : Promise.reject(new Fault('master/client-error', 'no node'))
     const own = new Map([[first.number, first.hash]])
     const ask = async (what: string, { number }: BlockRef) => {
       if (what === 'hashAt') return own.get(number)
@@ -198,7 +202,7 @@ test('at a gap near the head, the blocks come from the feed, but only once for a
       } as unknown as ExecutionClient,
       executor: { ask } as unknown as ExecutorDoor,
       fetch: async (hash) =>
-        hash === second.hash ? 'gap' : ({ block: { header: headerOf(hash) } } as ToExecute),
+        hash === second.hash ? lacking() : ({ block: { header: headerOf(hash) } } as ToExecute),
       execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as Executed,
       async fromFeed() {
         assert.equal(++takings, 1)
@@ -207,11 +211,15 @@ test('at a gap near the head, the blocks come from the feed, but only once for a
       },
       onFrame: async ({ block }) => void own.set(block.number, block.hash),
       onHead: () => assert.fail('every head has a new frame'),
-      ...{ clock: createVirtualClock(), log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+      ...{ clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
     })
-    return [await walk.advance(fourth, new AbortController().signal), walk.head()]
+    const advance = () => walk.advance(fourth, new AbortController().signal).catch(faultCode)
+    if (failingMs !== undefined) await advance().then(() => clock.advance(failingMs))
+    return [await advance(), walk.head()]
   }
   assert.deepEqual(await outcomeWith(second), ['reached', fourth])
   assert.deepEqual(await outcomeWith(first), ['gap', first], 'the feed has nothing new')
   assert.deepEqual(await outcomeWith(refAt(second.number)), ['gap', first], 'it is on another branch')
+  assert.deepEqual(await outcomeWith(second, 14_000), ['master/client-error', first])
+  assert.deepEqual(await outcomeWith(second, 15_000), ['reached', fourth], 'geth does not admit the gap')
 })

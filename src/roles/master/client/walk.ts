@@ -6,7 +6,7 @@
  */
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { describeBlock, sameBlock } from '#chain/block/block-ref.ts'
-import { Fault } from '#kernel/fault.ts'
+import { Fault, faultCode } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import { type Logger, logTrouble } from '#ports/logger.ts'
 import type { ExecutionClient } from './client.ts'
@@ -27,6 +27,7 @@ const WALK_BLOCKS_MAX = masterLimits.walkBlocksMax.value
 const AHEAD_BLOCKS_MAX = masterLimits.aheadBlocksMax.value
 /** Further behind than this, or at a gap, blocks are taken from the feed as far as they are there. */
 const FROM_FEED_BLOCKS = 32
+const FAILING_MS_MAX = masterLimits.followTroubleTimeMaxMs.value
 /** A head is named at least this often while a long branch is executed. */
 const NAMED_EVERY_BLOCKS = 32
 /** Blocks remembered as refused, so that each new head on top of one is not executed again. */
@@ -88,6 +89,8 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
   let own = start
   /** Blocks handed on since a head was last named, including those of abandoned branches. */
   let unnamed = 0
+  /** The client has refused what the block above this one needs, from that time on. */
+  let failing: { readonly above: BlockHash; readonly sinceMs: number } | undefined
 
   /** A killed client may go back thousands of blocks, and comes forward again. An executor without a store does not know them. */
   const isForgotten = async ({ number }: BlockRef): Promise<boolean> =>
@@ -213,6 +216,26 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     return own.number > before.number
   }
 
+  /**
+   * A restarted client may lack even recent states, and other masters may have published those blocks. geth does
+   * not admit such a gap, but keeps failing. One error is no reason to trust another master.
+   */
+  const executeOrTake = async (
+    branch: Branch,
+    take: () => Promise<boolean>,
+    signal: AbortSignal,
+  ): Promise<Advance | 'taken'> => {
+    try {
+      const outcome = await executeGood(branch, signal)
+      return outcome === 'gap' && (await take()) ? 'taken' : outcome
+    } catch (thrown) {
+      if (faultCode(thrown) !== 'master/client-error' || signal.aborted) throw thrown
+      if (failing?.above !== own.hash) failing = { above: own.hash, sinceMs: clock.nowMs() }
+      if (clock.nowMs() - failing.sinceMs >= FAILING_MS_MAX && (await take())) return 'taken'
+      throw thrown
+    }
+  }
+
   /** Saves the client a walk. On another branch there would be lower blocks to execute. */
   const isAtCeiling = async (): Promise<boolean> =>
     own.number >= ceiling() && (await fetchRef(client, own.number))?.hash === own.hash
@@ -225,7 +248,9 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     },
     async advance(target, signal) {
       let named = false
-      let hasMetGap = false
+      // Only once: the feed may be on another branch, which the next round undoes.
+      let hasTaken = false
+      const take = async () => !hasTaken && (hasTaken = await takeFromFeed(target, signal))
       if (await isForgotten(target)) return 'left'
       while (!(await isOwn(target))) {
         if (target.number > own.number + FROM_FEED_BLOCKS) await takeFromFeed(target, signal)
@@ -233,12 +258,8 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
         if (await isAtCeiling()) return 'held'
         const far = target.number > own.number + FAR_BEHIND_BLOCKS
         const branch = far ? await byNumbers(target) : await byParents(target)
-        const outcome = typeof branch === 'string' ? branch : await executeGood(branch, signal)
-        // A restarted client may lack even recent states. Other masters may have published those blocks.
-        if (outcome === 'gap' && !hasMetGap) {
-          hasMetGap = true // the feed may be on another branch, which the next round undoes
-          if (await takeFromFeed(target, signal)) continue
-        }
+        const outcome = typeof branch === 'string' ? branch : await executeOrTake(branch, take, signal)
+        if (outcome === 'taken') continue
         if (outcome !== 'reached') return outcome
         named = true
         if (far) log.info('catching up', { head: own.number, target: target.number })

@@ -4,6 +4,7 @@ import test from 'node:test'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { createPrng } from '#kernel/prng.ts'
 import { silent } from '#ports/logger.ts'
+import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import type { Generation, RecordBody } from '#protocol/feed/frames/records.ts'
 import { History, refNamed } from '#protocol/feed/testing/history.ts'
 import type { Advance, Walk } from '#roles/master/client/walk.ts'
@@ -31,6 +32,7 @@ function master(...commands: readonly string[]) {
     restart: (at) => (own = at),
     advance: async (target): Promise<Advance> => (target.number - own.number > 128 ? 'gap' : 'reached'),
   }
+  const clock = createVirtualClock()
   const living = { chainConfig: '{}', hashesBelow: new Uint8Array() }
   const { advance } = crossGaps(walk, {
     chain: {
@@ -46,9 +48,17 @@ function master(...commands: readonly string[]) {
       ...silent,
       warn: (line: string, facts: object) => void lines.push(`${line} ${JSON.stringify(facts)}`),
     },
-    readBack,
+    ...{ readBack, clock },
   } as unknown as GapParts)
-  return { read, said, lines, done, walk, advance: () => advance(refNamed('420'), signal) }
+  const once = () => advance(refNamed('420'), signal)
+  /** Tries before and after a time, by default that for which a master waits for its peers. */
+  const patiently = async (waitMs = 30_000): Promise<Advance> => {
+    const outcome = await once()
+    if (outcome !== 'gap' || said.length > 0) return outcome
+    await clock.advance(waitMs)
+    return once()
+  }
+  return { read, said, lines, done, walk, once, advance: patiently }
 }
 
 test('where nobody can fill a gap, a master writes that the feed goes on behind it, and says why', async () => {
@@ -88,13 +98,32 @@ test('a master whose only peer is silent for three of its beats goes on alone', 
 })
 
 test('a master goes on behind a gap also where its client has left the end of the feed', async () => {
-  const { said, walk, advance } = master('beat m1 syncing', 'beat m2 syncing')
+  const { said, walk, once, advance } = master('beat m1 syncing', 'beat m2 syncing')
   walk.restart(refNamed('13')) // where the branches part
-  await advance()
+  await once()
   assert.equal(said.length, 0, 'the feed may have the next blocks')
   await advance()
   assert.deepEqual(
     said.map((body) => body.kind === 'rebase' && body.after.number),
     [14],
   )
+})
+
+test('a master skips no block while a peer that does not serve yet fills the gap', async () => {
+  const { read, said, once, advance } = master('beat m1 syncing', 'beat m2 syncing')
+  await advance(20_000)
+  for (const number of [15, 16, 17]) {
+    read(`frame m1 ${number} ${number - 1}`)
+    await advance(20_000)
+  }
+  await once()
+  assert.deepEqual(said, [])
+  await advance(10_000)
+  assert.equal(said.length, 1)
+})
+
+test('a master without a peer does not wait', async () => {
+  const { said, once } = master('beat m2 syncing', 'beat m2 syncing', 'beat m2 syncing')
+  await once()
+  assert.equal(said.length, 1)
 })

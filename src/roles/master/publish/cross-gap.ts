@@ -6,10 +6,12 @@
  */
 import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { assert } from '#kernel/assert.ts'
+import type { Clock } from '#ports/clock.ts'
 import { type Logger, logTrouble } from '#ports/logger.ts'
 import { orAborted } from '#ports/abort.ts'
 import type { Walk } from '#roles/master/client/walk.ts'
 import type { ExecutorDoor } from '#roles/master/execute/messages.ts'
+import { masterLimits } from '#roles/master/limits.ts'
 import type { KnownChain, OpenFeed } from '#roles/master/source/source.ts'
 import type { Publisher } from './publisher.ts'
 
@@ -17,18 +19,33 @@ export interface GapParts extends OpenFeed {
   readonly chain: Pick<KnownChain, 'newFeed' | 'open'>
   readonly executor: ExecutorDoor
   readonly publisher: Pick<Publisher, 'say' | 'restart'>
+  readonly clock: Clock
   readonly log: Logger
 }
 
-export function crossGaps(walk: Walk, parts: GapParts): Pick<Walk, 'advance'> {
-  const { chain, executor, publisher, readBack, log } = parts
+export function crossGaps(
+  walk: Walk,
+  parts: GapParts,
+  peerWaitMs: number = masterLimits.peerFillWaitMs.value,
+): Pick<Walk, 'advance'> {
+  const { chain, executor, publisher, readBack, clock, log } = parts
   let { hash: openedAt } = readBack.base().base
   /** The feed's head when there was last a gap below it. */
   let metBelow: BlockHash | undefined
   const waiting = logTrouble(log, {
-    says: 'the next blocks can no longer be executed here: this master waits for the frames of a serving one',
+    says: 'the next blocks can no longer be executed here: this master waits for the frames of another one',
     over: 'blocks are executed again',
   })
+
+  /** The peers' frames when this master met the gap, or when the last one came. */
+  let quiet: { readonly frames: number; readonly sinceMs: number } | undefined
+  /** A peer that fills the gap does not say `serving` before it has reached the head. */
+  const mayPeerFill = (): boolean => {
+    const frames = readBack.framesOfPeers()
+    if (frames === undefined) return false
+    if (quiet?.frames !== frames) quiet = { frames, sinceMs: clock.nowMs() }
+    return clock.nowMs() - quiet.sinceMs < peerWaitMs
+  }
 
   /** If the record does not count, or is not read back yet, the next head tries again. */
   const writeRebase = async (after: BlockRef, signal: AbortSignal): Promise<void> => {
@@ -61,6 +78,7 @@ export function crossGaps(walk: Walk, parts: GapParts): Pick<Walk, 'advance'> {
         return 'gap'
       }
       if (outcome !== 'gap') {
+        if (outcome === 'reached') quiet = undefined
         waiting.over()
         return outcome
       }
@@ -73,7 +91,7 @@ export function crossGaps(walk: Walk, parts: GapParts): Pick<Walk, 'advance'> {
         metBelow = head.hash
         return outcome
       }
-      if (readBack.mayRebase()) await writeRebase(head, signal)
+      if (!mayPeerFill() && readBack.mayRebase()) await writeRebase(head, signal)
       else waiting.met({ feedEnds: describeBlock(head) })
       return outcome
     },

@@ -32,6 +32,8 @@ export interface FollowerOptions {
   readonly clientId: string
   /** Most bytes of a frame in one record. The default is the wire format's limit. */
   readonly partBytesMax?: number
+  /** Overrides the limit of this name, in a simulation. */
+  readonly peerFillWaitMs?: number
   /**
    * Flushes of the client's trie are asked for under leases this often; undefined if they are left to the
    * client.
