@@ -9,7 +9,7 @@ import type { Block } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import { headerFromJson } from '#chain/header/header-json.ts'
 import { jsonHash, jsonList, jsonNumber, jsonObject } from '#chain/codec/json-fields.ts'
-import { Fault, messageOf } from '#kernel/fault.ts'
+import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import type { ExecutionClient } from './client.ts'
 
 /**
@@ -63,6 +63,25 @@ export async function fetchHead(
 export async function fetchHeaderAt(client: ExecutionClient, number: number): Promise<Header | undefined> {
   const json = await client.call('eth_getBlockByNumber', [`0x${number.toString(16)}`, false])
   return json === null ? undefined : decode(String(number), () => headerFromJson(json))
+}
+
+/**
+ * geth drops the body of block 0 with the rest of its old history (EIP-4444), and then gives only the header.
+ * @throws Fault master/client-error, master/client-garbled, and those of ExecutionClient.call
+ */
+export async function fetchGenesisHeader(client: ExecutionClient): Promise<Header> {
+  let reason = 'is it still starting?'
+  try {
+    const header = await fetchHeaderAt(client, 0)
+    if (header !== undefined) return header
+  } catch (thrown) {
+    if (faultCode(thrown) !== 'master/client-error') throw thrown
+    reason = messageOf(thrown)
+  }
+  const outcome = await client.ask('eth_getHeaderByNumber', ['0x0'])
+  if ('error' in outcome || outcome.result === null)
+    throw new Fault('master/client-error', `the execution client has no block 0: ${reason}`)
+  return decode('0', () => headerFromJson(outcome.result))
 }
 
 /** Before the Merge only. */

@@ -4,7 +4,7 @@ import { Fault } from '#kernel/fault.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { ExecutionClient } from './client.ts'
-import { fetchHeaderAt } from './fetch.ts'
+import { fetchGenesisHeader } from './fetch.ts'
 
 /** The root of a trie without entries. */
 const EMPTY_ROOT = '0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421'
@@ -20,9 +20,7 @@ export interface Identified {
 export async function identify(client: ExecutionClient, genesis: Genesis): Promise<Identified> {
   const chainId = BigInt(String(await client.call('eth_chainId', [])))
   const version = String(await client.call('web3_clientVersion', []))
-  const baseHeader = await fetchHeaderAt(client, 0)
-  if (baseHeader === undefined)
-    throw new Fault('master/client-error', 'the execution client has no block 0: is it still starting?')
+  const baseHeader = await fetchGenesisHeader(client)
   if (chainId !== genesis.config.chainId || !isBlockZero(baseHeader, genesis.header, version))
     throw new Fault(
       'master/foreign-client',

@@ -7,7 +7,7 @@ import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Generation } from '#protocol/feed/frames/records.ts'
 import type { ExecutionClient } from '#roles/master/client/client.ts'
-import { fetchHead, fetchHeaderAt, fetchRef } from '#roles/master/client/fetch.ts'
+import { fetchGenesisHeader, fetchHead, fetchRef } from '#roles/master/client/fetch.ts'
 import type { ExecutorDoor } from '#roles/master/execute/messages.ts'
 import { masterLimits } from '#roles/master/limits.ts'
 import { fetchChainConfig, type FollowedRules, followRules } from './chain-config.ts'
@@ -33,9 +33,7 @@ export function livingSource(parts: WayParts & { readonly askReplicas?: AskRepli
     async identify(client) {
       const chainId = BigInt(String(await client.call('eth_chainId', [])))
       const version = String(await client.call('web3_clientVersion', []))
-      const genesisHash = (await fetchHeaderAt(client, 0))?.hash
-      if (genesisHash === undefined)
-        throw new Fault('master/client-error', 'the execution client has no block 0: is it still starting?')
+      const genesisHash = (await fetchGenesisHeader(client)).hash
       const isDev = isForDevelopment(version)
       const own = await chooseWay(client, parts, isDev)
       let opened: OpenFeed | undefined
