@@ -60,9 +60,9 @@ export function wellFormed(json: string): string {
   return json.replace(/\\(?:\\|ud[89a-f][0-9a-f]{2})/g, (found) => (found.length === 2 ? found : '\ufffd'))
 }
 
-/** geth's messages for a missing block or state. */
+/** geth's messages for a missing block, state or index. */
 const NOT_THERE =
-  /^(header (for hash )?not found$|unknown block$|missing trie node|(required )?historical state|pruned history|state .* is not available)/
+  /^(header (for hash )?not found$|unknown block$|missing trie node|(required )?historical state|pruned history|state .* is not available|transaction indexing is in progress)/
 
 /** Undefined if the master says `retry`: its client is away, slow or under maintenance. */
 function readAnswer(response: LinkAnswer): Forwarded | undefined {

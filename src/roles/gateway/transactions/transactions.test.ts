@@ -355,3 +355,14 @@ test('without a client or a relay, the user is told to try again', async () => {
     assert.deepEqual([status, json.error.code], [503, -32005], call.method)
   }
 })
+
+test('a client that still indexes its transactions leaves a lookup to the others', async () => {
+  const indexing = refusing('transaction indexing is in progress')
+  const lookUp = async (masters: Server[]) => {
+    await using stage = await rig(masters)
+    return (await stage.post(rpc('eth_getTransactionByHash', [hashOf(await signed(0))]))).json
+  }
+  assert.equal((await lookUp([indexing, forgetful([])])).result, null)
+  assert.equal((await lookUp([forgetful([]), indexing])).result, null)
+  assert.match((await lookUp([indexing])).error.message, /indexing/)
+})
