@@ -8,7 +8,7 @@ function newsIn(words: string, keptMax = 100): string {
   const announcements = createAnnouncements<string>(keptMax)
   const news = words.split(' ').filter((word) => {
     const [client = '', transaction = ''] = word
-    if (client !== '-') return announcements.isNews(client, `0x${transaction}` as Hex)
+    if (client !== '-') return announcements.isNews(client, `0x${transaction}` as Hex, { nowMs: 0, ageMs: 0 })
     announcements.lost(transaction)
     return false
   })
@@ -29,4 +29,17 @@ test('a client that was linked again repeats its announcements, which are no new
 
 test('a transaction is news again once it is forgotten', () => {
   assert.equal(newsIn('a1 a2 a3 b1', 2), 'a1 a2 a3 b1')
+})
+
+test('a client that is back with more than is remembered has no news but the latest', () => {
+  const announcements = createAnnouncements<string>(100)
+  const isNews = (client: string, n: number, nowMs: number, heardMs: number) =>
+    announcements.isNews(client, `0x${n}`, { nowMs, ageMs: nowMs - heardMs })
+  for (let n = 0; n < 200; n++) assert.ok(isNews('a', n, n * 1_000, n * 1_000))
+  const repeated = Array.from({ length: 111 }, (_, i) => 90 + i)
+  // It has heard of each three seconds later.
+  assert.deepEqual(
+    repeated.filter((n) => isNews('b', n, 203_000, n * 1_000 + 3_000)),
+    [200],
+  )
 })

@@ -7,7 +7,7 @@ import type { Hex } from '#kernel/bytes.ts'
 
 export interface Announcements<Client> {
   /** Whether users should hear of the transaction now. */
-  isNews(client: Client, hash: Hex): boolean
+  isNews(client: Client, hash: Hex, when: { readonly nowMs: number; readonly ageMs: number }): boolean
   /**
    * Forgets a client. It may come back and announce all its transactions again, which does not count as news.
    */
@@ -16,26 +16,34 @@ export interface Announcements<Client> {
 
 /** @param keptMax newest transactions that are remembered, for each client */
 export function createAnnouncements<Client>(keptMax: number): Announcements<Client> {
-  const heard: Counts = new Map()
-  const byClient = new Map<Client, Counts>()
-  const count = (counts: Counts, hash: Hex, times: number): void => {
-    counts.delete(hash) // a transaction that is announced again counts as new
-    counts.set(hash, times)
-    if (counts.size <= keptMax) return
-    const [oldest] = counts.keys()
-    counts.delete(oldest as Hex)
+  const heard = new Map<Hex, { readonly times: number; readonly atMs: number }>()
+  const byClient = new Map<Client, Map<Hex, number>>()
+  /** When the newest of the forgotten transactions was announced. */
+  let forgottenMs = Number.NEGATIVE_INFINITY
+  /** Returns the value that has made room. */
+  const keep = <T>(map: Map<Hex, T>, hash: Hex, value: T): T | undefined => {
+    map.delete(hash) // a transaction that is announced again counts as new
+    map.set(hash, value)
+    const [oldest] = map.size > keptMax ? map : []
+    if (oldest !== undefined) map.delete(oldest[0])
+    return oldest?.[1]
   }
   return {
-    isNews(client, hash) {
-      const own: Counts = byClient.get(client) ?? new Map()
+    isNews(client, hash, { nowMs, ageMs }) {
+      const own = byClient.get(client) ?? new Map<Hex, number>()
       byClient.set(client, own)
       const times = (own.get(hash) ?? 0) + 1
-      count(own, hash, times)
-      if (times <= (heard.get(hash) ?? 0)) return false
-      count(heard, hash, times)
+      keep(own, hash, times)
+      if (times <= (heard.get(hash)?.times ?? 0)) return false
+      // A client that is back may repeat more than is remembered. As news, each of those would push out the next.
+      // Clients hear of a transaction at different times, so the older half of the remembered time counts too.
+      if (ageMs > (nowMs - forgottenMs) / 2) return false
+      forgottenMs = Math.max(
+        forgottenMs,
+        keep(heard, hash, { times, atMs: nowMs - ageMs })?.atMs ?? forgottenMs,
+      )
       return true
     },
     lost: (client) => void byClient.delete(client),
   }
 }
-type Counts = Map<Hex, number>

@@ -83,7 +83,7 @@ export function createPending(parts: { readonly clock: Clock; readonly metrics: 
       masters.set(by, true)
       const nowMs = clock.nowMs()
       const news = transactions
-        .filter(({ hash }) => announcements.isNews(by, hash))
+        .filter(({ hash, ageMs }) => announcements.isNews(by, hash, { nowMs, ageMs }))
         .map(({ hash, ageMs }) => ({ hash, atMs: nowMs - ageMs, by }))
       if (news.length === 0) return
       metrics.pending.add(news.length)
