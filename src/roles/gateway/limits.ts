@@ -239,9 +239,9 @@ export const gatewayLimits = {
     over: 'further such calls are refused with -32003',
   },
   filterChangesBytesMax: {
-    value: 16 * 1024 * 1024,
+    value: 4 * 1024 * 1024, // viem 2.57 drops an answer above 10 MiB, and the filter has moved on by then
     unit: 'bytes',
-    what: 'changes of one answer to eth_getFilterChanges, and at most those of 128 blocks or one reorganisation more',
+    what: 'changes of one answer to eth_getFilterChanges, and at most those of one block or one reorganisation more',
     over: 'the next answer has the rest',
   },
   statusReadersMax: {

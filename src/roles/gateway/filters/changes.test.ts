@@ -78,3 +78,15 @@ test('a long answer that crosses a reorganisation never leads back to the old br
   const told = [...first.told, ...(await poll(first.end)).told]
   assert.deepEqual(told, [...numbers(151, 200).map((number) => -number), ...numbers(151, 201)])
 })
+
+test('a backlog of a few large blocks comes in parts too', async () => {
+  const served = numbers(100, 110).map((number) => placeAt(number))
+  const poll = gatewayWith(served, gatewayLimits.filterChangesBytesMax.value / 4)
+  const parts: number[][] = []
+  for (let from: ServedPlace = placeAt(100); parts.length < 4; ) {
+    const { told, end } = await poll(from)
+    parts.push(told)
+    from = end
+  }
+  assert.deepEqual(parts, [numbers(101, 104), numbers(105, 108), [109, 110], []])
+})

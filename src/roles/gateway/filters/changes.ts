@@ -62,15 +62,18 @@ export async function logChanges(
   const texts: string[] = []
   let characters = 0
   let end = from
-  let blocks: BlockChange[] = []
+  let blocks: Step[] = []
   const route = heads.after(from, until)
   for (const next of route) {
     const way = await events.way(end, next)
     if (way === undefined) return undefined
-    blocks.push(
-      ...toldOf(way).blocks.filter(({ block }) => block.number >= fromBlock && block.number <= toBlock),
+    const told = toldOf(way).blocks.filter(
+      ({ block }) => block.number >= fromBlock && block.number <= toBlock,
     )
-    const { position, head } = end
+    const start = end
+    blocks.push(
+      ...told.map((change) => ({ ...change, end: change === told.at(-1) ? next : within(start, change) })),
+    )
     end = next
     if (blocks.length < BLOCKS_AT_ONCE && next !== route.at(-1)) continue
     for (; blocks.length > 0; blocks = blocks.slice(BLOCKS_AT_ONCE)) {
@@ -79,15 +82,24 @@ export async function logChanges(
         signal,
       })
       if (lists === undefined) return undefined
-      texts.push(...lists)
-      characters += lists.reduce((sum, { length }) => sum + length, 0)
-      // One way may have thousands of blocks, such as those from before this gateway's start.
-      const last = blocks.length > BLOCKS_AT_ONCE ? blocks[BLOCKS_AT_ONCE - 1] : undefined
-      // Not at the height of the way's start or below: the next answer would lead back along the old branch.
-      if (characters > ANSWER_CHARACTERS_MAX && last?.isRemoved === false && last.block.number > head.number)
-        return { texts, end: { position, head: last.block } }
+      for (const [i, list] of lists.entries()) {
+        if (list !== '') texts.push(list)
+        characters += list.length
+        const cut = blocks[i]?.end
+        if (characters > ANSWER_CHARACTERS_MAX && cut !== undefined) return { texts, end: cut }
+      }
     }
-    if (characters > ANSWER_CHARACTERS_MAX) break
   }
   return { texts, end }
+}
+
+/** `end` is where the next answer begins if this one ends with that block; undefined if it may not end there. */
+type Step = BlockChange & { readonly end: ServedPlace | undefined }
+
+/**
+ * One way may have thousands of blocks, such as those from before this gateway's start. An answer does not end at
+ * the height of the way's start or below, because the next one would lead back along the old branch.
+ */
+function within({ position, head }: ServedPlace, { block, isRemoved }: BlockChange): ServedPlace | undefined {
+  return isRemoved || block.number <= head.number ? undefined : { position, head: block }
 }

@@ -15,7 +15,7 @@ const UNKNOWN_BLOCK = 'unknown block'
 export type LogWishes = Readonly<Record<string, unknown>>
 
 /**
- * JSON texts of log lists, each without its brackets. Undefined if the replicas that were asked lack one of the blocks.
+ * The JSON text of each block's logs, without its brackets. Undefined if the replicas that were asked lack a block.
  * @throws RpcFailure -32005 if no replica can answer now, and the replica's own
  */
 export async function readLogs(
@@ -67,7 +67,7 @@ async function readOnce(
       // All text in a log is hex, so this is the field.
       lists.push(blocks[i]?.isRemoved ? text.replaceAll('"removed":false', '"removed":true') : text)
     }
-    return lists.filter((text) => text !== '')
+    return lists
   } finally {
     answer.free?.()
   }
