@@ -27,7 +27,7 @@ import { netLimits } from '#platform/net/limits.ts'
 import { createMailbox } from '#platform/thread/mailbox.ts'
 import { silent } from '#ports/logger.ts'
 import { renderSharedMeters, sharedCells, sharedMetersBytes } from '#ports/meter/shared-meters.ts'
-import { createBriefCalls } from '#roles/master/client/brief-calls.ts'
+import { createAskApart, createBriefCalls } from '#roles/master/client/brief-calls.ts'
 import { createEngineClient, type EngineClient } from '#roles/master/client/engine-client.ts'
 import { createExecutionClient, type ExecutionClient } from '#roles/master/client/client.ts'
 import { createFollower, type Follower } from '#roles/master/follower.ts'
@@ -110,6 +110,9 @@ With --genesis the feed begins at the chain's first block.
       const heavy = genesis === undefined && !isHttp ? connect() : undefined
       const connectBriefly = (): ExecutionClient => connect(masterLimits.accessListTimeMaxMs.value, silent)
       const brief = createBriefCalls(connectBriefly, { isDialled: !isHttp, clock })
+      const askApart = isHttp
+        ? undefined
+        : createAskApart(() => connect(undefined, silent), values.clientTimeoutMs, clock)
       const engine = engineIn(values, { http, clock })
       const askReplicas = askingReplicas(
         { ...values, secret, findGivers: member?.findGivers },
@@ -193,7 +196,7 @@ With --genesis the feed begins at the chain's first block.
       )
       startMasterLink(
         { id: values.id, link: values.link, secret },
-        { standing: follower.standing, client, transport, clock, random, log, metrics, pending },
+        { standing: follower.standing, client, askApart, transport, clock, random, log, metrics, pending },
         scope,
       )
       if (member !== undefined) scope.spawn('be a member', (signal) => member.run(follower.standing, signal))

@@ -20,8 +20,8 @@ const PAID = makeAddress(1)
 const COLD = toHex(makeAddress(2))
 
 /** A store that began at block 100 without its state; block 101 has paid one account, and an empty block may follow. */
-function replica({ isFurther = false } = {}) {
-  const chain = createChainBuilder({ number: FIRST })
+function replica({ isFurther = false, first = FIRST } = {}) {
+  const chain = createChainBuilder({ number: first })
   const store = openStore(memoryKeyValue(), { compress: stored })
   store.initialise(chain.identity, { header: chain.genesis.header, hashesBelow: new Uint8Array(0) })
   const frame = chain.next({
@@ -139,4 +139,12 @@ test('what is older than the store is asked of a client, and an unknown hash may
     { fromBlock: '0x1', toBlock: '0x65' },
   ])
   assert.deepEqual((await ask('eth_feeHistory', 5, 'latest', [])).asked, [5, '0x65', []])
+})
+
+test('a search of old logs has the same limit of blocks as any other', async () => {
+  const { ask } = replica({ first: 20_000 })
+  for (const fromBlock of ['earliest', '0x2711'])
+    assert.match((await ask('eth_getLogs', { fromBlock })).error.message, /limit of 10000 blocks/)
+  for (const range of [{ fromBlock: '0x2712' }, { fromBlock: '0x1', toBlock: '0x2710' }])
+    assert.equal((await ask('eth_getLogs', range)).asked[0].fromBlock, range.fromBlock)
 })

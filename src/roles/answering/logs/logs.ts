@@ -121,14 +121,22 @@ function rangeOf(filter: LogFilter, context: AnswerContext): Range {
     throw failed('invalidParams', 'pending logs are not supported')
   // `latest` counts as higher than any number, even the head's.
   if (height(begin, context) > height(end, context)) throw invalidRange()
+  // Before the call may be forwarded: geth has no limit of its own.
+  const lowest = height(begin, context)
+  if (lowest < context.snapshot.chainFrom)
+    checkWidth(lowest, Math.min(height(end, context), context.head.head.number))
   const from = findNumber(context, begin)
   if (from === undefined && isLatest(end)) throw invalidRange()
   const to = findNumber(context, end)
   if (from === undefined || to === undefined)
     throw failed('invalidParams', 'block range extends beyond current head block')
+  checkWidth(from, to)
+  return { from, to }
+}
+
+function checkWidth(from: number, to: number): void {
   if (to - from >= LOG_BLOCKS_MAX)
     throw suggestion(`query exceeds the limit of ${LOG_BLOCKS_MAX} blocks`, from, from + LOG_BLOCKS_MAX - 1)
-  return { from, to }
 }
 
 function isLatest(place: BlockPlace): boolean {

@@ -3,7 +3,9 @@
  * working on them. On the common connection an abandoned call would keep a core of the client busy.
  */
 import { faultCode } from '#kernel/fault.ts'
+import { aborted, firstOf } from '#ports/abort.ts'
 import type { Clock } from '#ports/clock.ts'
+import type { RpcOutcome } from './calls.ts'
 import type { ExecutionClient } from './client.ts'
 
 export interface BriefCalls {
@@ -41,6 +43,32 @@ export function createBriefCalls(
       await running?.ended
       return [...answers]
     },
+  }
+}
+
+/** As `ExecutionClient.ask`, but the client stops working when the signal is aborted or the time is over. */
+export type AskApart = (
+  method: string,
+  params: readonly unknown[],
+  signal: AbortSignal,
+) => Promise<RpcOutcome>
+
+/** For IPC and WebSockets. Over HTTP, geth ends a call by itself. */
+export function createAskApart(connect: () => ExecutionClient, timeMaxMs: number, clock: Clock): AskApart {
+  return async (method, params, signal) => {
+    const stop = new AbortController()
+    const timer = clock.after(timeMaxMs, () => stop.abort())
+    const until = firstOf(signal, stop.signal)
+    const client = connect()
+    const running = dialled(client, until)
+    try {
+      await Promise.race([running.connected, aborted(until)])
+      return await client.ask(method, params) // it fails without the connection
+    } finally {
+      timer.cancel()
+      stop.abort()
+      await running.ended
+    }
   }
 }
 

@@ -2,10 +2,13 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { utf8 } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
+import { aborted } from '#ports/abort.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import type { ClientState } from '#wire/link-master.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { type AskApart, createAskApart } from '#roles/master/client/brief-calls.ts'
 import { createCalls, type RpcOutcome } from '#roles/master/client/calls.ts'
+import type { ExecutionClient } from '#roles/master/client/client.ts'
 import { masterLimits } from '#roles/master/limits.ts'
 import { createMasterMetrics } from '#roles/master/metrics.ts'
 import { createForwarder } from './forwarder.ts'
@@ -17,9 +20,9 @@ interface Said {
 }
 type Ask = (method: string, params: readonly unknown[]) => Promise<RpcOutcome>
 
-function forwarderTo(ask: Ask, state: ClientState = 'there') {
+function forwarderTo(ask: Ask, state: ClientState = 'there', askApart?: AskApart) {
   const metrics = createMasterMetrics(createMeterRegistry())
-  const forwarder = createForwarder({ client: { ask }, clientState: () => state, metrics })
+  const forwarder = createForwarder({ client: { ask }, askApart, clientState: () => state, metrics })
   return async (body: unknown, signal = new AbortController().signal, client?: number): Promise<Said> => {
     const text = utf8(typeof body === 'string' ? body : JSON.stringify(body))
     const answer = await forwarder(text, { head: undefined, client, signal, keepPlace() {} })
@@ -148,4 +151,34 @@ test("one user's slow reads keep out no other user, and those of many users no t
   assert(await reaches('eth_getTransactionCount'))
   for (let user = 2; user < 256; user++) void forward(call('eth_call'), undefined, user)
   assert(await reaches('eth_sendRawTransaction'))
+})
+
+test('a search of logs has its own connection, which closes when it is answered, cancelled or too slow', async () => {
+  const clock = createVirtualClock()
+  let open = 0
+  const connect = () => {
+    const lost = Promise.withResolvers<never>()
+    lost.promise.catch(() => {}) // a call that was answered does not wait for it
+    const run: ExecutionClient['run'] = async (onNews, signal) => {
+      open++
+      onNews()
+      await aborted(signal)
+      open--
+      lost.reject(new Fault('master/client-lost', 'closed'))
+    }
+    const ask: Ask = (_, [how]) => (how === 'fast' ? Promise.resolve({ result: [] }) : lost.promise)
+    return { run, ask } as ExecutionClient
+  }
+  const onChain: Ask = async () => ({ result: { hash: '0xaa' } })
+  const forward = forwarderTo(onChain, 'there', createAskApart(connect, 1_000, clock))
+  const search = (how: string, signal?: AbortSignal) =>
+    forward({ ...call('eth_getLogs', [how]), at: { number: '0x1', hash: '0xaa' } }, signal)
+  assert.deepEqual([(await search('fast')).result, open], [[], 0])
+  const user = new AbortController()
+  const [cancelled, slow] = [search('slow', user.signal), search('slow')]
+  await clock.advance(999)
+  user.abort()
+  assert.deepEqual([(await cancelled).kind, open], ['retry', 1])
+  await clock.advance(1)
+  assert.deepEqual([(await slow).kind, open], ['retry', 0])
 })

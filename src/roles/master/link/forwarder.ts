@@ -10,6 +10,7 @@ import type { Answer } from '#rpc/answer.ts'
 import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import { BEFORE_RESULT, type ClientState } from '#wire/link-master.ts'
+import type { AskApart } from '#roles/master/client/brief-calls.ts'
 import type { RpcError } from '#roles/master/client/calls.ts'
 import type { ExecutionClient } from '#roles/master/client/client.ts'
 import { methodNotFound, toGethDialect } from '#roles/master/client/dialect.ts'
@@ -31,10 +32,12 @@ interface Call {
 
 export function createForwarder(parts: {
   readonly client: Pick<ExecutionClient, 'ask'>
+  /** For a search of logs in a range. geth never gives one up while its connection is open. */
+  readonly askApart?: AskApart | undefined
   readonly clientState: () => ClientState
   readonly metrics: MasterMetrics
 }): Answering<undefined> {
-  const { client, clientState, metrics } = parts
+  const { client, askApart, clientState, metrics } = parts
   const places = new Places(USERS_IN_FLIGHT_MAX)
   const lanes = { reads: new Lane(), transactions: new Lane() }
   return async (body, work) => {
@@ -59,7 +62,8 @@ export function createForwarder(parts: {
       // A transaction still goes to this client when another master has answered first.
       if (work.signal.aborted && !isTransaction) return retryLater('the call was cancelled')
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
-      const outcome = await client.ask(method, list)
+      const isSearch = method === 'eth_getLogs' && at !== undefined && askApart !== undefined
+      const outcome = await (isSearch ? askApart(method, list, work.signal) : client.ask(method, list))
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
       return 'error' in outcome
         ? failure(toGethDialect(method, outcome.error))

@@ -12,6 +12,7 @@ import type { Transport } from '#ports/net/transport.ts'
 import type { Scope } from '#ports/scope.ts'
 import { FOR_DEVELOPMENT } from '#wire/door/member.ts'
 import type { ClientState, MasterStatus } from '#wire/link-master.ts'
+import type { AskApart } from '#roles/master/client/brief-calls.ts'
 import type { MasterMetrics } from '#roles/master/metrics.ts'
 import { createForwarder } from './forwarder.ts'
 import { introduceClient } from './introduce.ts'
@@ -28,6 +29,7 @@ export interface MasterLinkOptions {
 export interface MasterLinkParts {
   readonly standing: OwnFacts
   readonly client: WatchedClient
+  readonly askApart?: AskApart | undefined
   readonly transport: Transport
   readonly clock: Clock
   readonly random: Random
