@@ -107,14 +107,15 @@ test('for their age segments go one a look, and a wall clock that jumps while th
     assert.ok(begun >= 3)
     await clock.advance(HOUR_MS)
     assert.equal(log.segments().length, begun)
-    let before = begun
+    // The disk may finish a drop after the next look was due, so the sums are compared.
+    const gone: number[] = []
     await waitFor('all but the one that is written to go', WAIT_MS, async () => {
       await clock.advance(LOOK_MS)
       const { length } = log.segments()
-      assert.ok(length >= before - 1, 'one a look')
-      before = length
+      gone.push(begun - length)
       return length === 1 ? true : undefined
     })
+    for (const [look, count] of gone.entries()) assert.ok(count <= look + 1, `one a look: ${gone}`)
   })
 })
 
