@@ -60,6 +60,8 @@ test('the oldest segment goes for the whole log’s size or its own age, the one
 interface Kept {
   readonly log: SegmentedLog
   readonly clock: ReturnType<typeof createVirtualClock>
+  /** Counts the looks that have ended. The disk takes real time. */
+  readonly rests: () => number
 }
 
 async function withLog(retain: Partial<RetentionOptions>, run: (kept: Kept) => Promise<void>): Promise<void> {
@@ -75,9 +77,15 @@ async function withLog(retain: Partial<RetentionOptions>, run: (kept: Kept) => P
   const log = await openSegmentedLog({ segmentBytesMax: SEGMENT_BYTES }, parts)
   const stop = new AbortController()
   const meter = createMeterRegistry()
-  const kept = keepRetention({ ...NEITHER, ...retain }, { log, clock, logger: silent, meter }, stop.signal)
+  let rests = 0
+  const sleep: typeof clock.sleep = (ms, signal) => {
+    rests++
+    return clock.sleep(ms, signal)
+  }
+  const counted = { log, clock: { ...clock, sleep }, logger: silent, meter }
+  const kept = keepRetention({ ...NEITHER, ...retain }, counted, stop.signal)
   try {
-    await run({ log, clock })
+    await run({ log, clock, rests: () => rests })
   } finally {
     stop.abort()
     await kept
@@ -101,21 +109,18 @@ test('a log that is written on and on stays within its size', async () => {
 })
 
 test('for their age segments go one a look, and a wall clock that jumps while the host runs moves nothing', async () => {
-  await withLog({ retainAgeMs: HOUR_MS }, async ({ log, clock }) => {
+  await withLog({ retainAgeMs: HOUR_MS }, async ({ log, clock, rests }) => {
     await append(log, 12)
     const begun = log.segments().length
     assert.ok(begun >= 3)
     await clock.advance(HOUR_MS)
     assert.equal(log.segments().length, begun)
-    // The disk may finish a drop after the next look was due, so the sums are compared.
-    const gone: number[] = []
-    await waitFor('all but the one that is written to go', WAIT_MS, async () => {
+    for (let left = begun - 1; left >= 1; left--) {
+      const before = rests()
       await clock.advance(LOOK_MS)
-      const { length } = log.segments()
-      gone.push(begun - length)
-      return length === 1 ? true : undefined
-    })
-    for (const [look, count] of gone.entries()) assert.ok(count <= look + 1, `one a look: ${gone}`)
+      await waitFor('the look to end', WAIT_MS, () => rests() > before || undefined)
+      assert.equal(log.segments().length, left)
+    }
   })
 })
 
