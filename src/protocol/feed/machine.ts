@@ -52,6 +52,8 @@ export interface FeedMachine {
   first(id: string): string | undefined
   /** True where a rebase of this master would count now: the feed has a living base, and no other master serves. */
   mayRebase(id: string): boolean
+  /** Its newest beat says `serving`. */
+  isServing(id: string): boolean
   /** The number of the living base, which each rebase raises. Undefined on a feed that began at the genesis. */
   livingFrom(): number | undefined
   /** True where the head may be set back to an ancestor. */
@@ -137,6 +139,7 @@ function machine(restored: Born | undefined): FeedMachine {
     },
     first: (id) => (born === undefined ? undefined : ranking(born.state, id)[0]),
     mayRebase: (id) => born !== undefined && mayRebase(born.state, id),
+    isServing: (id) => born?.state.producers.get(id)?.phase === 'serving',
     livingFrom: () => born?.state.livingFrom ?? undefined,
     goesBack: () => born?.state.goesBack === true,
     agree: () => born?.state.agree ?? 1,

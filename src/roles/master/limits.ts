@@ -220,7 +220,7 @@ export const masterLimits = {
   peerFillWaitMs: {
     value: 30_000,
     unit: 'ms',
-    what: 'time at a gap in which no other master publishes a frame, if the feed has known another',
+    what: 'time at a gap in which no other master fills a part of it, if the feed has known another',
     over: 'the feed goes on at a newer block, and replicas reset their stores',
   },
   engineAgainMaxMs: {

@@ -81,8 +81,11 @@ export interface ReadBack {
   generation(): { readonly cluster: string; readonly body: Generation } | undefined
   /** The block on which the feed's first frame builds, or the first one after the newest gap. */
   base(): Base
-  /** Counts the frames of other masters that this process has read. Undefined if the feed knows no other. */
-  framesOfPeers(): number | undefined
+  /**
+   * Rises while other masters fill a gap: with each move of the head, and each frame of one that does not serve yet.
+   * The frames of a serving one may wait for this master's vote for ever. Undefined if the feed knows no other master.
+   */
+  progressOfPeers(): number | undefined
   /** A rebase of this master would count now. */
   mayRebase(): boolean
   /**
@@ -145,8 +148,9 @@ export function createReadBack(
   let rebased: { readonly body: Rebase; readonly bytes: Uint8Array } | undefined
   let epoch: number | undefined
   let sequence = 0
-  let framesOfPeers = 0
+  let progress = 0
   let redo: Redo | undefined
+  const isFilling = (master: string): boolean => master !== id && !machine.isServing(master)
   const canonical = (): readonly BlockRef[] =>
     machine.canonical().filter(({ number }) => number < (machine.voidFrom() ?? Number.POSITIVE_INFINITY))
   const withoutVoid = (heads: Heads): Heads =>
@@ -200,7 +204,8 @@ export function createReadBack(
       const effects = machine.step(position, record)
       for (const effect of effects) {
         if (effect.kind === 'alarm') told.onAlarm(effect.alarm)
-        if (effect.kind === 'frameWhole' && effect.frame.producer !== id) framesOfPeers++
+        if (effect.kind === 'headMoved' || (effect.kind === 'frameWhole' && isFilling(effect.frame.producer)))
+          progress++
         if (effect.kind === 'fenced') {
           frames.keepOnly(canonical())
           clients.delete(effect.master)
@@ -243,7 +248,7 @@ export function createReadBack(
       assert(base !== undefined, 'a feed has a base from its generation on')
       return base
     },
-    framesOfPeers: () => (clients.size > (clients.has(id) ? 1 : 0) ? framesOfPeers : undefined),
+    progressOfPeers: () => (clients.size > (clients.has(id) ? 1 : 0) ? progress : undefined),
     mayRebase: () => machine.mayRebase(id),
     isBaseWanted: () => machine.proposals().some(({ producer }) => producer !== id) && machine.mayRebase(id),
     proposedBase: () => machine.proposals().find(({ producer }) => producer === id)?.base,

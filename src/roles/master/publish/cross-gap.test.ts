@@ -15,14 +15,17 @@ import { crossGaps, type GapParts } from './cross-gap.ts'
 const { signal } = new AbortController()
 
 /** Master m2, whose client has lost the state of block 14, at which the feed ends. */
-function master(...commands: readonly string[]) {
+const master = (...commands: readonly string[]) =>
+  masterAfter('generation m1 base=10', 'chain m1 11 14', 'head m1 14', ...commands)
+
+function masterAfter(...commands: readonly string[]) {
   const history = new History()
   const readBack = createReadBack('m2', createPrng(1), { onAlarm: () => {}, onLease: () => {} })
   const read = (command: string): void => {
     for (const record of history.command(command))
       readBack.take({ position: history.records.indexOf(record), bytes: encodeRecord(record) })
   }
-  for (const command of ['generation m1 base=10', 'chain m1 11 14', 'head m1 14', ...commands]) read(command)
+  for (const command of commands) read(command)
   const said: RecordBody[] = []
   const lines: string[] = []
   const done: string[] = []
@@ -119,6 +122,20 @@ test('a master skips no block while a peer that does not serve yet fills the gap
   await once()
   assert.deepEqual(said, [])
   await advance(10_000)
+  assert.equal(said.length, 1)
+})
+
+test('a master does not wait for ever for a peer whose frames need its vote', async () => {
+  const { read, said, advance } = masterAfter(
+    'generation m1 agree=2 base=14',
+    'beat m1 serving',
+    'beat m2 syncing',
+  )
+  for (const number of [15, 16]) {
+    assert.deepEqual(said, [])
+    read(`frame m1 ${number} ${number - 1}`)
+    await advance(20_000)
+  }
   assert.equal(said.length, 1)
 })
 

@@ -37,13 +37,13 @@ export function crossGaps(
     over: 'blocks are executed again',
   })
 
-  /** The peers' frames when this master met the gap, or when the last one came. */
-  let quiet: { readonly frames: number; readonly sinceMs: number } | undefined
+  /** The peers' progress when this master met the gap, or when it last rose. */
+  let quiet: { readonly progress: number; readonly sinceMs: number } | undefined
   /** A peer that fills the gap does not say `serving` before it has reached the head. */
   const mayPeerFill = (): boolean => {
-    const frames = readBack.framesOfPeers()
-    if (frames === undefined) return false
-    if (quiet?.frames !== frames) quiet = { frames, sinceMs: clock.nowMs() }
+    const progress = readBack.progressOfPeers()
+    if (progress === undefined) return false
+    if (quiet?.progress !== progress) quiet = { progress, sinceMs: clock.nowMs() }
     return clock.nowMs() - quiet.sinceMs < peerWaitMs
   }
 
