@@ -60,7 +60,7 @@ export const callerLimits = {
     value: COLLECTED_BYTES_MAX,
     unit: 'bytes',
     what: 'memory for the unfinished answers of one link that are held until they are whole: batches, short ones, and those of masters',
-    over: 'one such answer is refused; where several together are longer, the connection is made anew',
+    over: 'one such answer is refused; where several together are longer, the connection is made anew. While memory is short, all are refused with -32005 and 503',
   },
   linkPauseTimeMaxMs: {
     value: 30_000, // a page may wait 20 s for a compute thread

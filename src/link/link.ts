@@ -5,15 +5,13 @@
 import { greetHost } from '#door/greet.ts'
 import type { Host } from '#door/greeting.ts'
 import type { HeadMove } from '#chain/block/head-move.ts'
-import type { Chunks } from '#kernel/chunks.ts'
-import type { Clock } from '#ports/clock.ts'
 import type { Connection } from '#ports/net/transport.ts'
 import type { Random } from '#ports/random.ts'
 import { decodeMember, type Member } from '#wire/door/member.ts'
 import { decodeToCaller, encodeToPort, type ReplicaStatus } from '#wire/link.ts'
 import type { MasterStatus, PendingTransaction } from '#wire/link-master.ts'
 import { LINK_VERSIONS } from '#wire/versions.ts'
-import { type Ask, createRequests } from './requests.ts'
+import { type Ask, createRequests, type RequestParts } from './requests.ts'
 
 export type Status = ReplicaStatus | MasterStatus
 
@@ -56,11 +54,7 @@ export interface LinkOptions {
   readonly secret: string | undefined
 }
 
-export type LinkParts = {
-  readonly clock: Clock
-  readonly random: Random
-  readonly chunks: Chunks
-} & LinkEvents
+export type LinkParts = { readonly random: Random } & RequestParts & LinkEvents
 
 /** @throws Fault door/*, wire/link, net/lost, net/timeout, and what `onOpen` throws */
 export function openLink(

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { createChunks } from '#kernel/chunks.ts'
 import { type Connection, MESSAGE_BYTES_MAX } from '#ports/net/transport.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { encodeToPort } from '#wire/link.ts'
 import { COLLECTED_BYTES_MAX, PIECE_BYTES_MAX } from '#wire/link-answer.ts'
 import { createRequests } from './requests.ts'
 
@@ -41,4 +42,22 @@ test('requests that end in the middle of their answers leave no bytes behind', a
     await clock.advance(10)
     assert.deepEqual(await outcome, { kind: 'late' })
   }
+})
+
+test('while memory is short, a long answer is dropped and its sender is told', async () => {
+  const sent: Uint8Array[] = []
+  const wanted: unknown[] = []
+  const requests = createRequests(
+    { ...idle, send: (...parts) => void sent.push(...parts) },
+    {
+      ...{ clock: createVirtualClock(), chunks: createChunks(65_536, 16), version: 7 },
+      memory: { isShort: (bytes) => wanted.push(bytes) > 1 },
+    },
+  )
+  const outcome = requests.ask({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
+  for (const last of [false, false, true])
+    requests.take({ kind: 'piece', id: 0, last, bytes: new Uint8Array(1_000) })
+  assert.deepEqual(await outcome, { kind: 'refused', why: 'overloaded' })
+  assert.deepEqual(wanted, [1_000, 2_000])
+  assert.deepEqual(sent.at(-1), encodeToPort({ kind: 'cancel', id: 0 }))
 })

@@ -7,6 +7,7 @@ import type { Chunks } from '#kernel/chunks.ts'
 import type { ClientKey } from '#kernel/client/room.ts'
 import { TransientMap } from '#kernel/transient-map.ts'
 import type { Clock } from '#ports/clock.ts'
+import type { MemoryGuard } from '#ports/memory-guard.ts'
 import { type Connection, MESSAGE_BYTES_MAX } from '#ports/net/transport.ts'
 import { encodeToPort, type Refusal, type ToCaller } from '#wire/link.ts'
 import { createAnswerCollector, type LinkAnswer, type Piece } from '#wire/link-answer.ts'
@@ -78,10 +79,17 @@ interface Waiting {
   gone: (() => void) | undefined
 }
 
+export interface RequestParts {
+  readonly clock: Clock
+  readonly chunks: Chunks
+  /** While memory is short, an answer that would have to be collected ends as `overloaded`. */
+  readonly memory?: MemoryGuard
+}
+
 /** The requests under way on one stream. */
 export function createRequests(
   connection: Connection,
-  { clock, chunks, version }: { readonly clock: Clock; readonly chunks: Chunks; readonly version: number },
+  { clock, chunks, memory, version }: RequestParts & { readonly version: number },
 ) {
   const waiting = new TransientMap<number, Waiting>()
   const collector = createAnswerCollector(chunks)
@@ -141,6 +149,12 @@ export function createRequests(
     return promise
   }
   const collect = (piece: Piece): LinkAnswer | undefined => {
+    const keptBytes = collector.bytesOf(piece.id)
+    // After its last piece an answer may be copied once more.
+    if (keptBytes > 0 && memory?.isShort(piece.last ? keptBytes : piece.bytes.length)) {
+      abandon(piece.id, { kind: 'refused', why: 'overloaded' })
+      return undefined
+    }
     const answer = collector.add(piece)
     // The sender may be ahead by one window. A short answer fits into it and needs no acknowledgement.
     if (answer === undefined && collector.bytesOf(piece.id) > WINDOW_BYTES / 2)

@@ -54,6 +54,13 @@ test('memory is short when less than 15 % is free, until 22.5 % is free again', 
   await close()
 })
 
+test('a caller that takes 4 MiB makes the guard look before its time', async () => {
+  const { guard, use, close } = await guarded(100 * MB)
+  assert.equal(await use(90 * MB, 0, 0), false)
+  assert.deepEqual([guard.isShort(3 * MB), guard.isShort(3 * MB)], [false, true])
+  await close()
+})
+
 test('the reserve of a large limit is at most 512 MiB', async () => {
   const { use, close } = await guarded(24_000 * MB)
   assert.equal(await use(23_400 * MB), false)

@@ -45,6 +45,7 @@ export const memoryLimits = {
 const RESERVE_SHARE = memoryLimits.memoryReservePercent.value / 100
 const RESERVE_BYTES_MAX = memoryLimits.memoryReserveBytesMax.value
 const READ_EVERY_MS = memoryLimits.memoryReadEveryMs.value
+const READ_EVERY_BYTES = 4 * 1024 * 1024
 /** A shortage ends when this multiple of the reserve is free. */
 const ENOUGH_RESERVES = 1.5
 /** Garbage collection delays requests, so it is rate-limited. */
@@ -53,8 +54,11 @@ const RECLAIM_EVERY_MS = 1_000
 const LOG_EVERY_MS = 10_000
 
 export interface MemoryGuard {
-  /** New work is refused while this is so. */
-  isShort(): boolean
+  /**
+   * New work is refused while this is so.
+   * @param wantedBytes what the caller is about to take: a fast link fills the reserve between two timed looks
+   */
+  isShort(wantedBytes?: number): boolean
 }
 
 export function startMemoryGuard(
@@ -73,12 +77,14 @@ export function startMemoryGuard(
   const metrics = declareMetrics(parts.meter)
   let short = false
   let lookedMs = 0
+  let unseenBytes = 0
   let reclaimedMs = Number.NEGATIVE_INFINITY
   let loggedMs = Number.NEGATIVE_INFINITY
   /** True if a shortage has been logged but its end has not. */
   let told = false
   const look = (): void => {
     lookedMs = clock.nowMs()
+    unseenBytes = 0
     const uses = memory.read()
     for (const { source, usedBytes, limitBytes } of uses) {
       metrics.used.set(usedBytes, { source })
@@ -113,9 +119,10 @@ export function startMemoryGuard(
     }
   })
   return {
-    isShort() {
+    isShort(wantedBytes = 0) {
+      unseenBytes += wantedBytes
       // A busy thread runs its timers late, and keeps allocating meanwhile.
-      if (clock.nowMs() - lookedMs > READ_EVERY_MS) look()
+      if (clock.nowMs() - lookedMs > READ_EVERY_MS || unseenBytes > READ_EVERY_BYTES) look()
       return short
     },
   }

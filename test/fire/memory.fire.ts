@@ -44,6 +44,7 @@ export const fire: Fire = {
     const confined: DroverProcess[] = []
     const violations: string[] = []
     const counts: Record<string, number> = { seconds }
+    let kills = 0
     const missing =
       statfsSync(rig.dir).type === TMPFS ? ['a disk: the store is on tmpfs, which counts as memory'] : []
     try {
@@ -63,6 +64,7 @@ export const fire: Fire = {
           (await fetch(`${target.url}/ready`)).ok ? true : undefined,
         )
         await flood({ name, url: target.url, process, group, seconds }, counts, violations)
+        kills += group.kills()
         say(`${name}: ${JSON.stringify(counts)}`)
       }
     } finally {
@@ -70,7 +72,7 @@ export const fire: Fire = {
       await rig.close()
       for (const group of groups) group.remove()
     }
-    const verdict = `replica: ${counts['replica_answered']} answered, ${counts['replica_refused']} refused; gateway: ${counts['gateway_answered']} answered, ${counts['gateway_refused']} refused; nobody killed`
+    const verdict = `replica: ${counts['replica_answered']} answered, ${counts['replica_refused']} refused; gateway: ${counts['gateway_answered']} answered, ${counts['gateway_refused']} refused; ${kills} killed`
     return { verdict, violations, counts, missing }
   },
 }

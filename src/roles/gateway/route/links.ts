@@ -11,6 +11,7 @@ import { type Link, type LinkEvents, openLink } from '#link/link.ts'
 import { firstOf } from '#ports/abort.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Directory, MemberRole } from '#ports/directory.ts'
+import type { MemoryGuard } from '#ports/memory-guard.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Random } from '#ports/random.ts'
 import type { Scope } from '#ports/scope.ts'
@@ -56,6 +57,7 @@ export interface LinksParts extends Omit<LinkEvents, 'onOpen'> {
   readonly log: Logger
   /** For the answers that are collected. */
   readonly chunks: Chunks
+  readonly memory?: MemoryGuard
   readonly onLost: (link: Link) => void
 }
 
