@@ -204,7 +204,8 @@ test('at a gap near the head, the blocks come from the feed, but only once for a
       fetch: async (hash) =>
         hash === second.hash ? lacking() : ({ block: { header: headerOf(hash) } } as ToExecute),
       execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as Executed,
-      async fromFeed() {
+      async fromFeed(_, upTo) {
+        assert.equal(upTo, fourth.number - 1, 'the head must be executed here')
         assert.equal(++takings, 1)
         own.set(onFeed.number, onFeed.hash)
         return onFeed

@@ -209,10 +209,10 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     }
   }
 
-  /** Whether the feed had a block. */
+  /** Whether the feed had a block. Never the target: a master that cannot execute a head does not serve. */
   const takeFromFeed = async (target: BlockRef, signal: AbortSignal): Promise<boolean> => {
     const before = own
-    own = (await parts.fromFeed?.(own, target.number, signal)) ?? own
+    own = (await parts.fromFeed?.(own, target.number - 1, signal)) ?? own
     return own.number > before.number
   }
 
