@@ -182,7 +182,7 @@ test(
     const { executor, take } = createImports(genesis)
     const log = createMemoryRecordLog()
     /** Returns the finalized blocks of all head events so far. */
-    const run = async (lost: Partial<FeedSink> = {}) => {
+    const run = async (lost: Partial<FeedSink> = {}, count = 3) => {
       const [scope, clock] = [openScope('import'), createVirtualClock()]
       const parts = { executor, genesis, clock, log: silent, random: createPrng((await log.bounds()).next) }
       const openLog = async () => ({ ...log, close: async () => {} })
@@ -194,7 +194,7 @@ test(
         scope,
       )
         .then(({ sink, start }) =>
-          take(concatBytes(...blocks.slice(0, 3)), { sink: { ...sink, ...lost }, start }),
+          take(concatBytes(...blocks.slice(0, count)), { sink: { ...sink, ...lost }, start }),
         )
         .finally(() => (isOver = true))
       while (!isOver) await clock.advance(10)
@@ -207,6 +207,7 @@ test(
       return bodies.flatMap((body) => (body.kind === 'headEvent' ? [body.finalized?.number] : []))
     }
     assert.deepEqual(await run({ final() {} }), [undefined])
+    assert.deepEqual(await run({}, 2), [undefined], 'a block beyond the file is not final')
     assert.deepEqual(await run(), [undefined, 3])
     assert.deepEqual(await run(), [undefined, 3], 'a third one changes nothing')
   },

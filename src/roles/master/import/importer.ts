@@ -54,7 +54,8 @@ export async function importChain(
 ): Promise<BlockRef> {
   const { executor, sink, genesis } = parts
   const ofBytes = await parts.file.size()
-  const reading = readFrom(parts, start)
+  let hasStart = false
+  const reading = readFrom(parts, start, () => (hasStart = true))
   const ahead: Prepared[] = []
   let aheadBytes = 0
   let ended = false
@@ -89,7 +90,8 @@ export async function importChain(
     gasUsed += block.header.gasUsed
     parts.onProgress({ block: head, blocks, gasUsed, bytes: end, ofBytes })
   }
-  if (blocks === 0 && start.number > genesis.header.number) await sink.finish(start)
+  // A master may have gone on from the file's end, and its blocks are not final.
+  if (blocks === 0 && hasStart && start.number > genesis.header.number) await sink.finish(start)
   await sink.flushed()
   return head
 }
@@ -108,12 +110,15 @@ interface Prepared {
 async function* readFrom(
   { file, genesis, recoverSenders }: ImportParts,
   start: BlockRef,
+  metStart: () => void,
 ): AsyncGenerator<Prepared, void, undefined> {
   let parent: Header | undefined = start.number === genesis.header.number ? genesis.header : undefined
   for await (const found of blocksIn(file)) {
     const said = headerIn(found, parent && parent.number + 1)
     if (passesOver(said, start, genesis)) {
-      if (said.number === start.number) parent = said
+      if (said.number !== start.number) continue
+      parent = said
+      metStart()
       continue
     }
     if (parent === undefined) throw gap(found, start)
