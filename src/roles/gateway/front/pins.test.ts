@@ -96,6 +96,13 @@ test('a session of another feed counts by its block number', async () => {
   assert.equal((await post({ 'x-session': '106-1-far/1' })).status, 503)
 })
 
+test('a session of a feed that was made again counts once its block is final', async () => {
+  const { post } = await rig()
+  const feed = String((await post({ 'x-session': 'new' })).headers['x-session']).replace('105-5-', '')
+  assert.equal((await post({ 'x-session': `81-999-${feed}` })).status, 503)
+  assert.equal((await post({ 'x-session': `80-999-${feed}` })).status, 200)
+})
+
 test('X-Max-Lag counts the blocks up to the highest that a member has', async () => {
   const { post, replicas, clock } = await rig()
   replicas[0]?.apply(headAt(8))

@@ -77,9 +77,12 @@ export class Pins {
     return `${at.head.number}-${feedPositionOf(at)}-${encodeURI(this.#parts.feedOf(at))}`
   }
 
-  /** Positions also order the branches of a reorganisation. Two feeds have only block numbers in common. */
+  /**
+   * Positions also order the branches of a reorganisation. Two feeds have only block numbers in common. A lost feed
+   * may be made again under its name, with lower positions, so these do not count for a final block.
+   */
   #continues(at: HeadContext, session: Pin['session']): boolean {
-    if (session === undefined) return true
+    if (session === undefined || at.finalized.number >= session.number) return true
     const isSameFeed = encodeURI(this.#parts.feedOf(at)) === session.feed
     return ((isSameFeed && feedPositionOf(at) - session.position) || at.head.number - session.number) >= 0
   }
