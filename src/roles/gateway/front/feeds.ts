@@ -11,6 +11,7 @@ import {
   type FeedInput,
   type FeedView,
   type FeedViewParts,
+  showHeld,
 } from '#roles/gateway/head/feed-view.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 import type { WholeFeed } from '#wire/door/flip.ts'
@@ -76,6 +77,14 @@ export class Feeds {
   /** From now on `hasReachedEnd` refers to feed ends that are read after this call. */
   readEndsAgain(): void {
     for (const { view } of this.#feeds.values()) view.take({ kind: 'readEnd', nonce: this.#nonce() })
+  }
+
+  /** @param served undefined before the first head: then any feed counts */
+  showHeld(served: string | undefined): void {
+    const held = [...this.#feeds].flatMap(
+      ([feed, { view }]) => ((served ?? feed) === feed && view.held()) || [],
+    )
+    showHeld(this.#parts, held[0])
   }
 
   hasReachedEnd(feed: string): boolean {

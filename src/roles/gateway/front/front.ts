@@ -216,6 +216,7 @@ export class Front implements Head {
     this.#judgeCutOff()
     this.#refresh()
     const { head } = this.#shown
+    this.#feeds.showHeld(head?.feed)
     const unheldMs = this.#parts.clock.nowMs() - Math.max(this.#heldMs, this.#fitMs)
     const isMissing =
       head !== undefined &&

@@ -19,9 +19,13 @@ import type { GatewayConditions, GatewayMetrics } from '#roles/gateway/metrics.t
 export interface FeedView {
   /** To be read only. */
   readonly state: ServedHead
+  /** Why its head stands still; undefined while it does not. */
+  held(): Held | undefined
   take(input: FeedInput): void
   close(): void
 }
+
+type Held = { readonly position: number; readonly why: string }
 
 export type FeedInput = Timeless<HeadInput>
 type Timeless<T> = T extends { readonly nowMs: number } ? Omit<T, 'nowMs'> : never
@@ -50,9 +54,11 @@ export function createFeedView(nonce: number, parts: FeedViewParts, changed: () 
   /** Silent, and perhaps only slow: their requests stay with them until another replica can be asked. */
   const silent = new Set<string>()
   let timer: Timer | undefined
+  let held: Held | undefined
 
   const perform = createEffects(parts, {
     evicted: (address) => silent.add(address),
+    held: (now) => (held = now),
     arm(atMs) {
       timer?.cancel()
       timer = clock.after(atMs - clock.nowMs(), () => take({ kind: 'tick' }))
@@ -69,13 +75,23 @@ export function createFeedView(nonce: number, parts: FeedViewParts, changed: () 
     if (silent.size > 0) leaveSilent()
     changed()
   }
-  return { state, take, close: () => timer?.cancel() }
+  return { state, take, held: () => held, close: () => timer?.cancel() }
+}
+
+/** @param held of the feed that is served: a dispute in another one is no alarm */
+export function showHeld({ conditions, metrics }: FeedViewParts, held: Held | undefined): void {
+  conditions.set('gateway/head-held', held !== undefined, held)
+  metrics.headHeld.set(held === undefined ? 0 : 1)
 }
 
 /** Carries out one effect: logs and counts it, and tells the parts of the gateway that it concerns. */
 function createEffects(
-  { log, metrics, conditions, ...parts }: FeedViewParts,
-  own: { readonly evicted: (address: string) => void; readonly arm: (atMs: number) => void },
+  { log, metrics, ...parts }: FeedViewParts,
+  own: {
+    readonly evicted: (address: string) => void
+    readonly held: (held: Held | undefined) => void
+    readonly arm: (atMs: number) => void
+  },
 ): (effect: HeadEffect) => void {
   return (effect) => {
     switch (effect.kind) {
@@ -101,13 +117,9 @@ function createEffects(
         })
         return
       case 'held':
-        conditions.set('gateway/head-held', true, { position: effect.position, why: WHY_HELD[effect.why] })
-        metrics.headHeld.set(1)
-        return
+        return own.held({ position: effect.position, why: WHY_HELD[effect.why] })
       case 'released':
-        conditions.set('gateway/head-held', false)
-        metrics.headHeld.set(0)
-        return
+        return own.held(undefined)
       case 'arm':
         return own.arm(effect.atMs)
       default:

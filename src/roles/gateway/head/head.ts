@@ -9,7 +9,7 @@ import type { Logger } from '#ports/logger.ts'
 import { type DecidedHead, sameHead } from '#protocol/head/decided-head.ts'
 import { servedHead } from '#protocol/head/served-head.ts'
 import { type Entry, groupsOf, holdersOf } from '#protocol/head/streams.ts'
-import { createFeedView, type FeedInput, type FeedViewParts } from './feed-view.ts'
+import { createFeedView, showHeld, type FeedInput, type FeedViewParts } from './feed-view.ts'
 import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
 import { createWaits, type Waits } from './waits.ts'
 
@@ -43,6 +43,7 @@ export function createHead(nonce: number, parts: HeadParts): Head {
   const waits = createWaits(parts.clock)
   const shown = new Shown(parts)
   const view = createFeedView(nonce, parts, () => {
+    showHeld(parts, view.held())
     const head = servedHead(view.state)
     if (head !== undefined && shown.set(head, holdersOf(view.state, head))) waits.wake()
   })

@@ -1,0 +1,37 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createPrng } from '#kernel/prng.ts'
+import { silent } from '#ports/logger.ts'
+import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
+import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import { createGatewayMetrics } from '#roles/gateway/metrics.ts'
+import { block, headAt } from '#roles/gateway/testing/stub-replica.ts'
+import { Feeds } from './feeds.ts'
+
+test('only a dispute in the served feed raises the alarm of a held head', async () => {
+  const clock = createVirtualClock()
+  const nonces: number[] = []
+  const shown: boolean[] = []
+  const feeds = new Feeds(
+    {
+      ...{ clock, log: silent, metrics: createGatewayMetrics(createMeterRegistry()), random: createPrng(1) },
+      conditions: { set: (_: string, isOn: boolean) => shown.push(isOn) } as never,
+      askFeedEnd: (_, nonce) => nonces.push(nonce),
+      giveUp() {},
+    },
+    () => {},
+  )
+  const say = (feed: string, id: string, position: number, branch = 0): void => {
+    const head = headAt(position, block(100 + position, branch))
+    const facts = { role: 'replica', servesProven: false, holds: undefined, routable: true } as const
+    feeds.take({ kind: 'status', id, group: id, applied: position + 1, passed: [], head, ...facts }, feed)
+    for (const nonce of nonces.splice(0)) feeds.take({ kind: 'feedEnd', nonce, next: 0 }, feed)
+  }
+  for (let position = 1; position < 50; position++) {
+    for (const id of ['a', 'b']) say('c/1', id, position, Number(id === 'b' && position > 5))
+    for (const id of ['c', 'd']) say('c/2', id, position)
+    await clock.advance(100)
+  }
+  for (const served of ['c/2', 'c/1', undefined]) feeds.showHeld(served)
+  assert.deepEqual(shown, [false, true, true])
+})
