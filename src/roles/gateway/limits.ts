@@ -241,7 +241,7 @@ export const gatewayLimits = {
   filterChangesBytesMax: {
     value: 4 * 1024 * 1024, // viem 2.57 drops an answer above 10 MiB, and the filter has moved on by then
     unit: 'bytes',
-    what: 'changes of one answer to eth_getFilterChanges, and at most those of one block or one reorganisation more',
+    what: 'changes of one answer to eth_getFilterChanges, and at most those of one block, one reorganisation or 16 pending transactions more',
     over: 'the next answer has the rest',
   },
   statusReadersMax: {

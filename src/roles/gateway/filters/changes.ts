@@ -12,7 +12,7 @@ import { gatewayLimits } from '#roles/gateway/limits.ts'
 import { type LogWishes, readLogs } from './read-logs.ts'
 import type { ServedHeads } from './served-heads.ts'
 
-const ANSWER_CHARACTERS_MAX = gatewayLimits.filterChangesBytesMax.value
+export const ANSWER_CHARACTERS_MAX = gatewayLimits.filterChangesBytesMax.value
 /** Blocks that one body asks for. */
 const BLOCKS_AT_ONCE = 64
 
@@ -21,6 +21,8 @@ export interface Changes {
   readonly texts: readonly string[]
   /** Where the next answer begins. */
   readonly end: ServedPlace
+  /** Pending transactions that are left for the next answer. */
+  readonly left?: number
 }
 
 /** From the end of the last answer to the head of this request. */

@@ -283,6 +283,21 @@ test('a filter of whole pending transactions loses none while no master answers'
   await user.close()
 })
 
+test('a long list of whole pending transactions comes in parts', async () => {
+  const { open, announce, master } = await rig()
+  master.answer = (_, [hash]) => ({ result: { hash, input: 'f'.repeat(300_000) } })
+  const user = await open()
+  const id = (await user.call('eth_newPendingTransactionFilter', [true])).result
+  const numbers = Array.from({ length: 20 }, (_, i) => i + 1)
+  for (const number of numbers) await announce(number)
+  const poll = async () =>
+    ((await user.call('eth_getFilterChanges', [id])).result as { hash: string }[]).map(
+      ({ hash }) => Number(hash) / 16,
+    )
+  assert.deepEqual([await poll(), await poll(), await poll()], [numbers.slice(0, 16), numbers.slice(16), []])
+  await user.close()
+})
+
 test('changes end at the head of their request, though the head moves while they are read', async () => {
   const { open, grow } = await rig()
   const user = await open()

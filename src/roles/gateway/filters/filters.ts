@@ -16,7 +16,13 @@ import { failed } from '#rpc/errors.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 import type { PendingObjects } from '#roles/gateway/pending/objects.ts'
 import type { Pending } from '#roles/gateway/pending/pending.ts'
-import { blockChanges, type Changes, type ChangesParts, logChanges } from './changes.ts'
+import {
+  ANSWER_CHARACTERS_MAX,
+  blockChanges,
+  type Changes,
+  type ChangesParts,
+  logChanges,
+} from './changes.ts'
 import type { KnownFilter, KnownFilters, Place } from './known-filters.ts'
 import type { FilterRecords } from './records.ts'
 import type { LogWishes } from './read-logs.ts'
@@ -111,7 +117,8 @@ export class Filters {
       json: `[${changes.texts.join(',')}]`,
       sent: () => {
         if (reads <= filter.reads) return // two polls at once had the same changes
-        Object.assign(filter, { reads, place: { ...place, from: changes.end } })
+        const transaction = place.transaction - (changes.left ?? 0)
+        Object.assign(filter, { reads, place: { ...place, from: changes.end, transaction } })
         // Not the user's signal: replicas hear of it also when the user has gone.
         void records.keep(id, this.#record(filter), new AbortController())
       },
@@ -162,9 +169,15 @@ export class Filters {
     }
     const news = pending.from(transaction).filter(({ atMs }) => atMs >= sinceMs)
     const texts =
-      param === true ? await pendingObjects(news, limits) : news.map(({ hash }) => JSON.stringify(hash))
+      param === true
+        ? await pendingObjects(news, limits, ANSWER_CHARACTERS_MAX)
+        : news.map(({ hash }) => JSON.stringify(hash))
     if (texts.some((json) => json === null)) throw tryAgain()
-    return { texts: texts.filter((json) => typeof json === 'string'), end: from }
+    return {
+      texts: texts.filter((json) => typeof json === 'string'),
+      end: from,
+      left: news.length - texts.length,
+    }
   }
 
   #placeNow(from: ServedPlace, sinceMs: number): Place {

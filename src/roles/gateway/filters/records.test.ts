@@ -43,3 +43,20 @@ test('a replica whose answer was late is asked again', async () => {
   await clock.advance(3_000)
   assert.equal(await finding, 'ended')
 })
+
+test('each of two generations holds a copy of every record', async () => {
+  const clock = createVirtualClock()
+  const record = { reads: 0 } as never
+  const items = [{ kind: 'answered', json: JSON.stringify({ result: record }) }]
+  const asked: number[] = []
+  const replicas = [1, 1, 1, 2, 2].map((generation, i) => ({
+    ...{ address: `r${i}`, group: `r${i}`, member: { cluster: 'c', generation }, heard: () => undefined },
+    ask: async () => (asked.push(generation), { kind: 'answer', answer: { items } }),
+  }))
+  const links = { all: () => replicas as never, members: () => [] }
+  const records = createFilterRecords({ clock, times: createTimes(clock), links })
+  for (let id = 0; id < 50; id++) {
+    await records.keep(`0x${id}`, record, new AbortController())
+    assert.deepEqual(new Set(asked.splice(0)), new Set([1, 2]))
+  }
+})

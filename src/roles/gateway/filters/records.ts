@@ -7,7 +7,7 @@ import type { FilterAsk, FilterRecord, FilterWord } from '#link/filter-records.t
 import type { Link } from '#link/link.ts'
 import type { Asker } from '#link/requests.ts'
 import type { Clock } from '#ports/clock.ts'
-import type { Links } from '#roles/gateway/route/links.ts'
+import { feedOf, type Links } from '#roles/gateway/route/links.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 import type { Times } from '#roles/gateway/status/times.ts'
 import { responseText } from '#wire/link-answer.ts'
@@ -101,13 +101,20 @@ export function createFilterRecords({
   }
 }
 
-/** One stream of each replica, in an order that depends on the id. */
+/**
+ * One stream of each replica, in an order that depends on the id. The second is of another feed if there is one,
+ * because all replicas of a generation or a site may stop at once.
+ */
 function holdersOf(id: string, streams: readonly Link[]): Link[] {
   const ranked = streams
     .map((link) => ({ link, rank: rankOf(`${link.address} ${id}`) }))
     .toSorted((a, b) => a.rank - b.rank)
     .map(({ link }) => link)
-  return ranked.filter(({ group }, i) => ranked.findIndex((other) => other.group === group) === i)
+  const holders = ranked.filter(({ group }, i) => ranked.findIndex((other) => other.group === group) === i)
+  const feeds = holders.map(({ member }) => feedOf(member))
+  const apart = feeds.findIndex((feed) => feed !== feeds[0])
+  if (apart > 1) holders.splice(1, 0, ...holders.splice(apart, 1))
+  return holders
 }
 
 /** Rendezvous hashing: a replica that joins or leaves changes the holders of few filters. */

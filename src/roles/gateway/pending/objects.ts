@@ -13,10 +13,12 @@ const AT_ONCE_MAX = gatewayLimits.forwardsMax.value
 /**
  * The JSON text of each transaction as it was before a block had it; undefined if no client has it any more,
  * because another one took its nonce. It is null if no master has answered.
+ * @param charactersMax the list ends soon after this length, and after a null
  */
 export type PendingObjects = (
   announced: readonly Announced[],
   limits: { readonly untilMs: number; readonly asker: Asker },
+  charactersMax?: number,
 ) => Promise<readonly (string | null | undefined)[]>
 
 export function createPendingObjects(parts: {
@@ -24,7 +26,7 @@ export function createPendingObjects(parts: {
   readonly clock: Clock
 }): PendingObjects {
   const { masters, clock } = parts
-  return async (announced, limits) => {
+  return async (announced, limits, charactersMax) => {
     const lookUp = async ({ hash, by }: Announced): Promise<string | null | undefined> => {
       let isAnswered = false
       const body = bodyOf('eth_getTransactionByHash', [hash])
@@ -37,8 +39,13 @@ export function createPendingObjects(parts: {
       return isAnswered ? undefined : null
     }
     const found: (string | null | undefined)[] = []
-    for (let at = 0; at < announced.length; at += AT_ONCE_MAX)
-      found.push(...(await Promise.all(announced.slice(at, at + AT_ONCE_MAX).map(lookUp))))
+    let length = 0
+    for (let at = 0; at < announced.length; at += AT_ONCE_MAX) {
+      const texts = await Promise.all(announced.slice(at, at + AT_ONCE_MAX).map(lookUp))
+      found.push(...texts)
+      for (const text of texts) length += text?.length ?? 0
+      if (charactersMax !== undefined && (length > charactersMax || texts.includes(null))) break
+    }
     return found
   }
 }
