@@ -44,6 +44,15 @@ test('requests that end in the middle of their answers leave no bytes behind', a
   }
 })
 
+test('the read for all subscribers goes on while memory is short', () => {
+  const parts = { clock: createVirtualClock(), chunks: createChunks(65_536, 16), version: 7 }
+  const requests = createRequests(idle, { ...parts, memory: { isShort: () => true } })
+  const { signal } = new AbortController()
+  void requests.ask({ body: new Uint8Array(1), deadlineMs: 10 }, { signal, isShared: true })
+  for (let i = 0; i < 3; i++) requests.take({ kind: 'piece', id: 0, last: false, bytes: new Uint8Array(9) })
+  assert.equal(requests.count(), 1)
+})
+
 test('while memory is short, a long answer is dropped and its sender is told', async () => {
   const sent: Uint8Array[] = []
   const wanted: unknown[] = []

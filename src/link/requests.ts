@@ -50,6 +50,8 @@ export interface Asker {
   readonly explain?: ((step: string) => void) | undefined
   /** Transactions of this user go to private relays only. */
   readonly isPrivate?: boolean | undefined
+  /** One read for all subscribers. Its answer is collected also while memory is short. */
+  readonly isShared?: boolean | undefined
 }
 
 /** Never rejects. A request for a master names no head, and its answer is whole: the gateway reads it. */
@@ -148,10 +150,10 @@ export function createRequests(
     connection.send(encodeToPort({ kind: 'request', id, head, body, deadlineMs, traceparent, client }, memo))
     return promise
   }
-  const collect = (piece: Piece): LinkAnswer | undefined => {
+  const collect = (piece: Piece, { isShared }: Asker): LinkAnswer | undefined => {
     const keptBytes = collector.bytesOf(piece.id)
     // After its last piece an answer may be copied once more.
-    if (keptBytes > 0 && memory?.isShort(piece.last ? keptBytes : piece.bytes.length)) {
+    if (keptBytes > 0 && !isShared && memory?.isShort(piece.last ? keptBytes : piece.bytes.length)) {
       abandon(piece.id, { kind: 'refused', why: 'overloaded' })
       return undefined
     }
@@ -183,7 +185,7 @@ export function createRequests(
       if (request === undefined) return // cancelled or late
       if (message.kind === 'piece') {
         const mayBegin = request.takesStream && !collector.has(message.id)
-        const answer = (mayBegin ? streams.begin(message) : undefined) ?? collect(message)
+        const answer = (mayBegin ? streams.begin(message) : undefined) ?? collect(message, request.asker)
         if (answer !== undefined) settle(message.id, { kind: 'answer', answer })
       } else if (message.kind === 'notHeld') settle(message.id, { kind: 'notHeld' })
       else settle(message.id, { kind: 'refused', why: message.why })

@@ -131,7 +131,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     changed: push.changed,
   })
   const shown = createShownCondition()
-  const isShort = (): boolean => parts.memory?.isShort() === true
+  const isShort = (wantedBytes?: number): boolean => parts.memory?.isShort(wantedBytes) === true
 
   const nonce = parts.random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
   const headParts: HeadParts = {
@@ -211,18 +211,21 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   const known = new KnownFilters({ pending, clock })
   const heads = createServedHeads()
   const router = createRouter({ head, links, clock, metrics, log })
-  const ask: AskBody = async (body, signal, client) => {
-    const untilMs = clock.nowMs() + options.requestTimeMaxMs
-    const routed = await router.ask(body, {
-      minBlock: 0,
-      untilMs,
-      asker: { signal, client },
-      repeatable: true,
-    })
-    return routed.kind === 'answer' ? routed.answer : undefined
-  }
+  const asking =
+    (isShared: boolean): AskBody =>
+    async (body, signal, client) => {
+      const untilMs = clock.nowMs() + options.requestTimeMaxMs
+      const routed = await router.ask(body, {
+        minBlock: 0,
+        untilMs,
+        asker: { signal, client, isShared },
+        repeatable: true,
+      })
+      return routed.kind === 'answer' ? routed.answer : undefined
+    }
+  const ask = asking(false)
   const eventMetrics = createEventMetrics(parts.meter)
-  const events = createChainEvents({ ask, clock, log, metrics: eventMetrics }, scope)
+  const events = createChainEvents({ ask: asking(true), clock, log, metrics: eventMetrics }, scope)
   const masters = createMasters({ links, clock, served: () => head.served()?.head.number ?? 0 })
   const { outside } = parts
   const endpoints = (kind: 'upstream' | 'relay'): Endpoint[] =>
@@ -230,7 +233,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
       (url, index) => new Endpoint(url, { kind, index }, { http: outside.http, clock, log, metrics }),
     ) ?? []
   const upstreams = createUpstreams(endpoints('upstream'), { links, clock, log, metrics })
-  const direct = createForward({ masters, upstreams, clock, metrics })
+  const direct = createForward({ masters, upstreams, clock, metrics, isShort })
   const forward = options.cacheBytes ? joinForwards(direct, metrics) : direct
   const lastWord = createLastWord({ forward, head, clock, conditions })
   const admission = createAdmission(
@@ -250,7 +253,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     records: createFilterRecords({ links, clock, times }),
   })
   const solver = createSolver({
-    ...{ filters, router, forward, lastWord, transactions, links, clock, metrics },
+    ...{ filters, router, forward, lastWord, transactions, links, clock, metrics, isShort },
     cache: new AnswerCache(options.cacheBytes ?? 0, { router, head, metrics }),
   })
 
@@ -266,7 +269,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
 
   scope.defer(() => head.close())
   const gate = createGate(options, {
-    isShort: () => parts.memory?.isShort() === true,
+    isShort,
     refused(reason) {
       metrics.refused.add(1, { reason })
       failures.count()

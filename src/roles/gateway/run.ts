@@ -11,7 +11,7 @@ import { CODE, type RpcError, RpcFailure } from '#rpc/errors.ts'
 import { readParams } from '#rpc/decode/params.ts'
 import type { Filters } from './filters/filters.ts'
 import { settleFilterCalls } from './filters/settle.ts'
-import { type Forwarded, TOO_LARGE, type ToForward } from './forward/ask-master.ts'
+import { type Forwarded, ownRefusal, TOO_LARGE, type ToForward } from './forward/ask-master.ts'
 import type { Forward } from './forward/forward.ts'
 import type { LastWord } from './forward/last-word.ts'
 import type { Links } from './route/links.ts'
@@ -31,6 +31,7 @@ const NO_MASTER = { code: RETRY_LATER, message: 'no master can be asked for this
 const NO_REPLICA = { code: RETRY_LATER, message: 'no replica can answer at the current head now, try again' }
 const BELOW_MIN = { code: RETRY_LATER, message: 'the served head is below X-Min-Block, try again' }
 const OVERLOADED = { code: RETRY_LATER, message: 'too many requests, try again' }
+const SHORT = ownRefusal(OVERLOADED)
 
 export interface Limits {
   readonly minBlock: number
@@ -48,6 +49,8 @@ export interface Parts {
   readonly links: Links
   readonly clock: Clock
   readonly metrics: GatewayMetrics
+  /** See MemoryGuard. */
+  readonly isShort: (wantedBytes?: number) => boolean
 }
 
 export class Run {
@@ -153,6 +156,7 @@ export class Run {
       )
     const request = JSON.parse(item.request) as ToForward
     let answer = await this.#ask(request)
+    if (answer === SHORT) return failure(call, OVERLOADED)
     if (answer === undefined && (isUnknowable(call.method) || nonceWishOf(request)))
       return failure(call, NO_MASTER)
     const isHeld = request.held === true || request.isAtReplica === true
@@ -197,7 +201,11 @@ export class Run {
   /** All answers of a batch stay in memory until its last one has come. */
   async #forward(call: ToForward): Promise<Forwarded | undefined> {
     if (this.#forwardedBytes > FORWARDED_BYTES_MAX) return TOO_LARGE
-    const answer = await this.#parts.forward.ask(call, this.#limits)
+    const { forward, isShort } = this.#parts
+    if (isShort()) return SHORT
+    const answer = await forward.ask(call, this.#limits)
+    // An answer that was dropped for memory must not look as if no client had it.
+    if (isShort(answer?.json.length) && answer === undefined) return SHORT
     this.#forwardedBytes += answer?.json.length ?? 0
     return this.#forwardedBytes > FORWARDED_BYTES_MAX ? TOO_LARGE : answer
   }

@@ -259,7 +259,7 @@ export class Run implements AnswerContext {
 
   /** Runs the heavy calls in sequence, so that a batch takes at most one slot in the queue. */
   async #runAside(answer: Answer): Promise<InView> {
-    const { aside, clock, metrics } = this.#parts
+    const { aside, clock, metrics, isShort } = this.#parts
     assert(aside !== undefined, 'a call is set aside where a compute thread runs it')
     this.release() // nothing more is read here
     const endsMs = this.#endsMs + HEAVY_WAIT_MS_MAX
@@ -269,6 +269,8 @@ export class Run implements AnswerContext {
         this.#items[at] = failure(call, TOO_LARGE).item
         continue
       }
+      // Batches take turns at the compute threads, so their results grow side by side.
+      if (this.#length > FIRST_TURN_LENGTH_MAX && isShort?.() === true) return BUSY
       // A batch is sent whole, so its long results are not paged.
       const asked = answer.batch ? call : { ...call, paging: {} }
       const outcome = await aside(asked, this.head, this.#request)

@@ -62,7 +62,7 @@ function pair<A, B>(): [Mailbox<A, B>, Mailbox<B, A>] {
 }
 
 /** A replica whose answerer sets aside what a computer then runs, or what the test answers. `traces` is of lane `compute`. */
-function replica(answerAside?: (real: Aside) => Aside, traces: Handler = () => null) {
+function replica(answerAside?: (real: Aside) => Aside, traces: Handler = () => null, isShort = () => false) {
   const methods: Methods = new Map([
     ...createMethods('test'),
     ['test_trace', { handler: traces, lane: 'compute' }],
@@ -95,7 +95,7 @@ function replica(answerAside?: (real: Aside) => Aside, traces: Handler = () => n
     wakes.add(wake)
     return () => wakes.delete(wake)
   }
-  const answerer = createAnswerer(OPTIONS, { ...parts, store, meter, onceMoved, aside })
+  const answerer = createAnswerer(OPTIONS, { ...parts, store, meter, onceMoved, aside, isShort })
   const write = (change: (writer: StoreWriter) => void): void => {
     board.setSequence(board.sequence() + 1)
     store.commit(change)
@@ -126,8 +126,21 @@ function replica(answerAside?: (real: Aside) => Aside, traces: Handler = () => n
     assert.ok('items' in answer)
     return answer.items[0]
   }
-  return { add, ask, askOne, board, meter, chain, write, gaveWay }
+  return { add, ask, askOne, answerer, board, meter, chain, write, gaveWay }
 }
+
+test('a batch gathers no more long results while memory is short', async () => {
+  let traced = 0
+  const { answerer } = replica(
+    undefined,
+    () => 'f'.repeat(++traced * 300_000),
+    () => traced > 0,
+  )
+  const calls = [1, 2, 3].map((id) => ({ jsonrpc: '2.0', id, method: 'test_trace' }))
+  const answer = await answerer.answer(utf8(JSON.stringify(calls)), new AbortController())
+  assert.ok('items' in answer)
+  assert.deepEqual([answer.items.map(({ kind }) => kind), traced], [['retry', 'retry', 'retry'], 1])
+})
 
 test('a heavy call offers its core to other threads again and again', async () => {
   const { add, ask, gaveWay } = replica()

@@ -37,6 +37,8 @@ export function createForward(parts: {
   readonly upstreams: AskUpstreams
   readonly clock: Clock
   readonly metrics: GatewayMetrics
+  /** While memory is short, no upstream is asked. */
+  readonly isShort?: () => boolean
 }): Forward {
   const { masters, clock, metrics } = parts
 
@@ -56,6 +58,7 @@ export function createForward(parts: {
       })
       if (answer !== undefined) metrics.forwarded.add(1)
       if (isPending || (answer !== undefined && canTell(answer))) return answer
+      if (parts.isShort?.()) return undefined
       const last = (await parts.upstreams(call, { untilMs, asker })) ?? answer
       // The client of a master that has not answered may have the transaction.
       const isOpen = isUnknowable(method) && answers < masters.count()

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
+import { mock, test } from 'node:test'
 import '#test/support/core.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 import { openStage, PROVIDER_KEY, rpc, type Server } from '#roles/gateway/testing/stage.ts'
@@ -124,6 +124,19 @@ test('a call that no client can answer goes to the first capable upstream, and i
     /asked master .*; upstream 1: of another chain; upstream 2: no answer; upstream 3: lacks the data; upstream 4: answered$/,
   )
   assert.deepEqual((await stage.post(rpc('eth_getBalance', ['0x1', 'pending']))).json.error, pruned.error)
+})
+
+test('a forwarded answer that is dropped for memory is a reason to retry, and no upstream is asked', async () => {
+  let isShort = false
+  const says = mock.fn(() => ({ result: 'old' }))
+  await using stage = await openStage({
+    replicas: [cannot],
+    masters: [() => ((isShort = true), { result: 'x'.repeat(200_000) })],
+    upstream: [ofChain('0x539', says)],
+    isShort: () => isShort,
+  })
+  const { status, json } = await stage.post(OLD_BALANCE)
+  assert.deepEqual([status, json.error.code, says.mock.callCount()], [503, -32005, 0])
 })
 
 test('an upstream that leaves the served chain during a call by numbers gives no answer, and its errors show no key', async () => {

@@ -24,6 +24,7 @@ interface Cast {
   readonly upstream?: readonly Server[]
   readonly relay?: readonly Server[]
   readonly cacheBytes?: number
+  readonly isShort?: () => boolean
 }
 
 export const PROVIDER_KEY = 'the-key-of-the-provider'
@@ -66,6 +67,7 @@ export async function openStage(cast: Cast) {
     log: silent,
     meter: createMeterRegistry(),
     outside: outsideOf(cast),
+    memory: { isShort: cast.isShort ?? (() => false) },
   }
   const gateway = startGateway(
     { id: 'test', secret: SECRET, ...LIMITS, cacheBytes: cast.cacheBytes ?? 0 },
