@@ -106,8 +106,9 @@ export class Finder {
       if (hasMajority(heard)) enough.resolve()
     })
     await Promise.any(asking).catch(({ errors }: AggregateError) => {
-      // A wrong secret says more than a member that is down.
-      throw (errors as Fault[]).find(({ code }) => code === 'door/secret') ?? errors[0]
+      // A wrong secret says more than a member that is down, unless only a remembered address refuses it.
+      const ofSeeds = (errors as Fault[]).slice(0, new Set(this.#seeds).size)
+      throw ofSeeds.find(({ code }) => code === 'door/secret') ?? errors[0]
     })
     await Promise.race([
       Promise.allSettled(asking),
