@@ -27,10 +27,9 @@ const options = {
   others: {
     flag: 'others',
     type: 'integer',
-    default: '1',
     min: 0,
     max: 64,
-    help: 'number of other clients that must serve at the head',
+    help: 'number of other clients that must serve at the head (default: --agree of the feed, usually 1)',
   },
   waitMs: {
     flag: 'wait',

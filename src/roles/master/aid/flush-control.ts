@@ -17,8 +17,6 @@ const REASON = 'a flush of the trie'
 const LONG_TIMES = 2
 /** geth flushes at the first block that it takes after the interval is set; the first new head may be one that it had taken before. */
 const HEADS_AFTER = 2
-/** Number of other clients that must serve during the flush. */
-const OTHERS = 1
 const LOOK_EVERY_MS = masterLimits.flushLookEveryMs.value
 const ASK_AGAIN_MS = masterLimits.flushAskAgainMs.value
 const ALARM_AFTER_MS = masterLimits.flushAlarmTimeMs.value
@@ -63,7 +61,7 @@ export async function controlFlushes(
 
   /** True if the flush has happened. */
   const flushUnderLease = async (): Promise<boolean> => {
-    const wish = { reason: REASON, others: OTHERS, alarmAfterMs: ALARM_AFTER_MS, override: false }
+    const wish = { reason: REASON, alarmAfterMs: ALARM_AFTER_MS, override: false }
     const answer = await maintenance.begin(wish, signal)
     if (answer.kind === 'refused') {
       aids.tell('flush control', `waits: ${answer.why}`, 'info')

@@ -42,6 +42,8 @@ export interface LeaseBook {
   standing(): ReturnType<Leases['standing']>
   /** Why our client may not stall now; undefined if it may. */
   whyNot(client: string, others: number): string | undefined
+  /** Clients that the head needs: the feed's `--agree`. */
+  needed(): number
 }
 
 /** Everything read so far, as plain data. Resuming from it is the same as reading the feed from the start. */
@@ -95,6 +97,8 @@ export interface ReadBack {
   isBaseWanted(): boolean
   /** The new base that this master has named, while it lacks votes. */
   proposedBase(): BlockHash | undefined
+  /** Those of all masters. */
+  proposedBases(): readonly BlockHash[]
   /** Schema of the feed's records; undefined until it has a generation. */
   schema(): number | undefined
   /** A record of ours in the feed's schema, with the next sequence; `cluster` only for the generation record. */
@@ -251,6 +255,7 @@ export function createReadBack(
     progressOfPeers: () => (clients.size > (clients.has(id) ? 1 : 0) ? progress : undefined),
     mayRebase: () => machine.mayRebase(id),
     isBaseWanted: () => machine.proposals().some(({ producer }) => producer !== id) && machine.mayRebase(id),
+    proposedBases: () => machine.proposals().map(({ base }) => base),
     proposedBase: () => machine.proposals().find(({ producer }) => producer === id)?.base,
     schema: () => machine.schema(),
     envelope(body, cluster = founded?.cluster) {
@@ -286,6 +291,7 @@ export function createReadBack(
     leases: {
       open: () => leases.open(),
       standing: () => leases.standing(headNumber()),
+      needed: () => machine.agree(),
       whyNot: (client, others) => leases.whyNot(id, client, others, headNumber()),
     },
   }

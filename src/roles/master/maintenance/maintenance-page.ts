@@ -85,10 +85,10 @@ function readWish(body: Uint8Array): Wish | string {
       : 'lease: 16 hex digits'
   }
   if (what !== 'begin') return 'do: begin, end or release'
-  const { reason, others = 1, alarmAfterMs, override = false } = fields
+  const { reason, others, alarmAfterMs, override = false } = fields
   if (typeof reason !== 'string' || reason === '' || reason.length > REASON_CHARACTERS_MAX)
     return `reason: a text of at most ${REASON_CHARACTERS_MAX} characters`
-  if (!isWhole(others, 0, OTHERS_MAX)) return `others: 0 to ${OTHERS_MAX}`
+  if (others !== undefined && !isWhole(others, 0, OTHERS_MAX)) return `others: 0 to ${OTHERS_MAX}`
   if (!isWhole(alarmAfterMs, 1, ALARM_MS_MAX)) return `alarmAfterMs: 1 to ${ALARM_MS_MAX}`
   if (typeof override !== 'boolean') return 'override: true or false'
   return { do: 'begin', reason, others, alarmAfterMs, override }

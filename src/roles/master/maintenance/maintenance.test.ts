@@ -22,7 +22,7 @@ function master() {
   } as unknown as Session
   const open: OpenLease[] = []
   const lines: MaintenanceLines = {
-    book: { open: () => open, whyNot: () => undefined, standing: () => [] },
+    book: { open: () => open, whyNot: () => undefined, standing: () => [], needed: () => 2 },
     async say(body) {
       assert.ok(body.kind === 'maintenanceLease')
       open[0] = { ...body, id: body.lease, holder: 'm1', position: 1 }
@@ -42,8 +42,19 @@ function master() {
     return { status: answer?.status, ...(JSON.parse(String(answer?.body)) as { lease?: string }) }
   }
   const release = () => maintenance.take({ kind: 'ended', lease: open.pop() as OpenLease, by: 'operator' })
-  return { session, post, release }
+  return { session, post, release, open }
 }
+
+test('a lease asks for as many other clients as the head needs, unless the operator names a number', async () => {
+  for (const [others, asked] of [
+    [undefined, 2],
+    [1, 1],
+  ]) {
+    const { post, open } = master()
+    await post({ do: 'begin', reason: 'a test', alarmAfterMs: 1_000, others })
+    assert.equal(open[0]?.others, asked)
+  }
+})
 
 test('the end of work whose lease was released does not end the next lease', async () => {
   const { session, post, release } = master()

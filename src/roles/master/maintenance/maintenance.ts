@@ -17,8 +17,8 @@ import { type Session, setPhase } from '#roles/master/session/session.ts'
 
 export interface MaintenanceWish {
   readonly reason: string
-  /** Other clients that must serve at the head meanwhile. */
-  readonly others: number
+  /** Other clients that must serve at the head meanwhile. By default as many as the head needs. */
+  readonly others?: number | undefined
   readonly alarmAfterMs: number
   readonly override: boolean
 }
@@ -135,7 +135,7 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
   }
   const ask = async (
     lease: bigint,
-    { reason, others, alarmAfterMs, override }: MaintenanceWish,
+    { reason, others, alarmAfterMs, override }: MaintenanceWish & { readonly others: number },
     to: MaintenanceLines,
   ) => {
     const { promise, resolve } = Promise.withResolvers<MaintenanceAnswer>()
@@ -162,11 +162,12 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
       if (to === undefined) return NOT_YET
       if (session.maintaining) return { kind: 'refused', why: 'this master is under maintenance already' }
       // A leader that asks loses its rank, so it does not ask for a lease that would be refused.
-      const why = wish.override ? undefined : to.book.whyNot(options.clientId, wish.others)
+      const others = wish.others ?? to.book.needed()
+      const why = wish.override ? undefined : to.book.whyNot(options.clientId, others)
       if (why !== undefined) return { kind: 'refused', why }
       session.maintaining = true
       session.beatNow()
-      const asking = ask(bigintFrom(random.bytes(LEASE_BYTES)), wish, to).then(settle)
+      const asking = ask(bigintFrom(random.bytes(LEASE_BYTES)), { ...wish, others }, to).then(settle)
       const answer = await Promise.race([asking, aborted(signal).then(() => undefined)])
       if (answer !== undefined) return answer
       void asking.then(({ kind }) => {

@@ -49,7 +49,7 @@ export function crossGaps(
 
   /** If the record does not count, or is not read back yet, the next head tries again. */
   const writeRebase = async (after: BlockRef, signal: AbortSignal): Promise<void> => {
-    const { base, baseHeader, living } = await chain.newFeed()
+    const { base, baseHeader, living } = await chain.newFeed(readBack.proposedBases())
     assert(living !== undefined, 'only a feed with a living base has gaps')
     if (base.number <= after.number || base.hash === readBack.proposedBase()) return
     log.warn(

@@ -11,7 +11,7 @@ import { Fault } from '#kernel/fault.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Generation } from '#protocol/feed/frames/records.ts'
 import type { ExecutionClient } from '#roles/master/client/client.ts'
-import { fetchHeaderAt, fetchRef } from '#roles/master/client/fetch.ts'
+import { fetchHeader, fetchHeaderAt, fetchRef } from '#roles/master/client/fetch.ts'
 import { devBase } from './dev-client.ts'
 import { oldestStates } from './kept-states.ts'
 
@@ -42,6 +42,7 @@ export async function newLivingFeed(
   client: ExecutionClient,
   { chainId, genesisHash, chainConfig, isDev }: LivingChain,
   log: Logger,
+  proposed: readonly BlockHash[] = [],
 ): Promise<Generation> {
   const tags = isDev ? ['latest'] : ['latest', 'safe', 'finalized']
   const [head, safe, finalized] = await Promise.all(tags.map((tag) => fetchRef(client, tag)))
@@ -51,6 +52,7 @@ export async function newLivingFeed(
     : chooseBase({
         ...{ head: head.number, finalized: finalized?.number },
         oldest: (await oldestStates(client, head.number)).provable,
+        proposed: await numbersOf(client, proposed),
       })
   const base = await fetchHeaderAt(client, number)
   if (base === undefined) throw changed(`it has no block ${number}`)
@@ -68,15 +70,35 @@ export async function newLivingFeed(
   }
 }
 
-/** @param numbers.oldest the oldest state that the client keeps */
+/** Of those that are on the client's chain. */
+async function numbersOf(client: ExecutionClient, hashes: readonly BlockHash[]): Promise<number[]> {
+  const numbers: number[] = []
+  for (const hash of hashes) {
+    const header = await fetchHeader(client, hash)
+    if (header !== undefined && (await fetchRef(client, header.number))?.hash === hash)
+      numbers.push(header.number)
+  }
+  return numbers
+}
+
+/**
+ * Masters that must agree would never name one block if their clients keep different states, or if one always
+ * trails. So all take the highest block that was proposed and that they can use.
+ * @param numbers.oldest the oldest state that the client keeps
+ */
 export function chooseBase(numbers: {
   readonly head: number
   readonly finalized: number | undefined
   readonly oldest: number
+  readonly proposed?: readonly number[]
 }): { readonly number: number; readonly why: string } {
-  const { head, finalized, oldest } = numbers
+  const { head, finalized, oldest, proposed = [] } = numbers
   const spare = Math.min(SPARE_BLOCKS, Math.ceil((head - oldest) * SPARE_SHARE))
   const lowest = oldest === 0 ? 0 : oldest + spare
+  // One client cannot make the others begin at a block that may still be reorganised.
+  const highest = Math.max(head - SETTLED_BLOCKS / 2, finalized ?? 0, lowest)
+  const usable = proposed.filter((number) => number >= lowest && number <= highest)
+  if (usable.length > 0) return { number: Math.max(...usable), why: 'a master has proposed it' }
   if (finalized !== undefined && finalized >= lowest) return { number: finalized, why: 'it is finalized' }
   const why =
     finalized === undefined

@@ -86,6 +86,15 @@ function living({ head, finalized }: { head: number; finalized?: number }, other
   return { client, headers, clock, identify: () => source.identify(client) }
 }
 
+test('after a gap a master takes the highest base that was proposed, if it is settled and its state is kept', async () => {
+  const { identify, headers } = living({ head: 300 })
+  const chain = await identify()
+  const chosen = async (...numbers: number[]) =>
+    (await chain.newFeed(numbers.map((number) => (headers[number] as Header).hash))).base.number
+  assert.deepEqual([await chosen(), await chosen(230, 240), await chosen(100, 230, 290)], [236, 240, 230])
+  assert.equal((await chain.newFeed([`0x${'ab'.repeat(32)}` as never])).base.number, 236, 'of another chain')
+})
+
 async function newFeed(client: ReturnType<typeof living>): Promise<Generation> {
   return (await client.identify()).newFeed()
 }

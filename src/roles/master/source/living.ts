@@ -50,9 +50,14 @@ export function livingSource(parts: WayParts & { readonly askReplicas?: AskRepli
       const rules = async (): Promise<string> => (await follow().refresh()).text
       return {
         ...{ chainId, version, source: way.source },
-        newFeed: async () =>
+        newFeed: async (proposed) =>
           withNetworkId(
-            await newLivingFeed(client, { ...chain, chainConfig: await firstConfig(client, chain) }, log),
+            await newLivingFeed(
+              client,
+              { ...chain, chainConfig: await firstConfig(client, chain) },
+              log,
+              proposed,
+            ),
             client,
           ),
         rules: follow,

@@ -33,9 +33,10 @@ export interface KnownChain {
   readonly source: FrameSource
   /**
    * The first record of a new feed. A feed that continues after a gap has the same base.
+   * @param proposed bases that masters have named for that gap
    * @throws those of ExecutionClient.call
    */
-  newFeed(): Promise<Generation>
+  newFeed(proposed?: readonly BlockHash[]): Promise<Generation>
   /**
    * Checks that this source can continue with a feed that another master began, or an earlier run.
    * @throws Fault master/foreign-generation, and those of ExecutionClient.call
