@@ -5,6 +5,7 @@ import { headerFromFields } from '#chain/header/header-rlp.ts'
 import { ACCOUNT_BYTES } from '#chain/state-view.ts'
 import { keccak256 } from '#core/keccak.ts'
 import { toHex } from '#kernel/bytes.ts'
+import { Fault } from '#kernel/fault.ts'
 import { createRandom } from '#platform/random/random.ts'
 import { silent } from '#ports/logger.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
@@ -140,6 +141,16 @@ test('old blocks outlive damaged state, and damaged ones need a replica that has
   objects.readAll(chunkName(blocks[0]?.hash ?? ''))?.reverse()
   await assert.rejects(take({ store: young }), { message: /--drop-old-blocks/ })
   assert.deepEqual((await take()).blocks[0], blocks[0])
+})
+
+test('no snapshot is taken while the earlier ones cannot be listed', async (t) => {
+  const { take, objects } = await liveStore(10)
+  await take()
+  const list = objects.list.bind(objects)
+  t.mock.method(objects, 'list', (kind: Parameters<typeof list>[0]) =>
+    kind === 'manifests' ? Promise.reject(new Fault('snapshot/storage', 'away')) : list(kind),
+  )
+  await assert.rejects(take(), { code: 'snapshot/storage' })
 })
 
 test('a start prefers a whole snapshot to a newer one that lacks a chunk', async () => {

@@ -86,9 +86,11 @@ async function publish({ still, state, takenAtMs, dropsBlocks }: Taken, parts: T
   const { repository } = parts
   const { header, joined, identity } = still.point
   const { cluster, chainId, generation, feed } = identity
-  const last = (await repository.list('manifests')).found.find(
-    (one) => one.feed === feed && one.position <= joined.position,
-  )
+  const { found, faults } = await repository.list('manifests')
+  const last = found.find((one) => one.feed === feed && one.position <= joined.position)
+  // The last snapshot may hold old blocks that the replica lacks, and a pruning would remove them for good.
+  const away = faults.find(({ code }) => code === 'snapshot/storage')
+  if (last === undefined && away !== undefined && !dropsBlocks) throw away
   const checkpoint = await parts.checkpointAt?.(still.point)
   const fields = {
     ...{ cluster, chainId: String(chainId), generation, feed, position: joined.position },
