@@ -21,8 +21,8 @@ export interface Changes {
   readonly texts: readonly string[]
   /** Where the next answer begins. */
   readonly end: ServedPlace
-  /** Pending transactions that are left for the next answer. */
-  readonly left?: number
+  /** The pending transactions from the first one that is left for the next answer. */
+  readonly left?: readonly { readonly atMs: number }[]
 }
 
 /** From the end of the last answer to the head of this request. */

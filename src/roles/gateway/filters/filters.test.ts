@@ -290,11 +290,17 @@ test('a long list of whole pending transactions comes in parts', async () => {
   const id = (await user.call('eth_newPendingTransactionFilter', [true])).result
   const numbers = Array.from({ length: 20 }, (_, i) => i + 1)
   for (const number of numbers) await announce(number)
-  const poll = async () =>
-    ((await user.call('eth_getFilterChanges', [id])).result as { hash: string }[]).map(
+  const poll = async (at = user) =>
+    ((await at.call('eth_getFilterChanges', [id])).result as { hash: string }[]).map(
       ({ hash }) => Number(hash) / 16,
     )
   assert.deepEqual([await poll(), await poll(), await poll()], [numbers.slice(0, 16), numbers.slice(16), []])
+  const other = await open()
+  await poll(other)
+  for (const number of numbers) await announce(20 + number)
+  assert.equal((await poll()).length, 16)
+  assert.deepEqual((await poll(other)).slice(-4), [37, 38, 39, 40], 'another gateway has the rest')
+  await other.close()
   await user.close()
 })
 

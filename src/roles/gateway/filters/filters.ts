@@ -117,8 +117,11 @@ export class Filters {
       json: `[${changes.texts.join(',')}]`,
       sent: () => {
         if (reads <= filter.reads) return // two polls at once had the same changes
-        const transaction = place.transaction - (changes.left ?? 0)
-        Object.assign(filter, { reads, place: { ...place, from: changes.end, transaction } })
+        const { left = [] } = changes
+        const transaction = place.transaction - left.length
+        // Other gateways know the place only by its time.
+        const atMs = left.reduce((first, each) => Math.min(first, each.atMs), place.atMs)
+        Object.assign(filter, { reads, place: { ...place, from: changes.end, transaction, atMs } })
         // Not the user's signal: replicas hear of it also when the user has gone.
         void records.keep(id, this.#record(filter), new AbortController())
       },
@@ -167,17 +170,16 @@ export class Filters {
       const bounds = deliveredLogs(logFilter(param, 0))
       return logChanges({ from, until }, { wishes: param as LogWishes, bounds }, this.#parts, limits.asker)
     }
-    const news = pending.from(transaction).filter(({ atMs }) => atMs >= sinceMs)
+    const all = pending.from(transaction)
+    const news = all.filter(({ atMs }) => atMs >= sinceMs)
     const texts =
       param === true
         ? await pendingObjects(news, limits, ANSWER_CHARACTERS_MAX)
         : news.map(({ hash }) => JSON.stringify(hash))
     if (texts.some((json) => json === null)) throw tryAgain()
-    return {
-      texts: texts.filter((json) => typeof json === 'string'),
-      end: from,
-      left: news.length - texts.length,
-    }
+    const next = news[texts.length]
+    const left = next === undefined ? [] : all.slice(all.indexOf(next))
+    return { texts: texts.filter((json) => typeof json === 'string'), end: from, left }
   }
 
   #placeNow(from: ServedPlace, sinceMs: number): Place {

@@ -99,8 +99,8 @@ test('a session of another feed counts by its block number', async () => {
 test('a session of a feed that was made again counts once its block is final', async () => {
   const { post } = await rig()
   const feed = String((await post({ 'x-session': 'new' })).headers['x-session']).replace('105-5-', '')
-  assert.equal((await post({ 'x-session': `81-999-${feed}` })).status, 503)
-  assert.equal((await post({ 'x-session': `80-999-${feed}` })).status, 200)
+  assert.equal((await post({ 'x-session': `80-999-${feed}` })).status, 503)
+  assert.equal((await post({ 'x-session': `79-999-${feed}` })).status, 200)
 })
 
 test('X-Max-Lag counts the blocks up to the highest that a member has', async () => {

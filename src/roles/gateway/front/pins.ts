@@ -79,10 +79,10 @@ export class Pins {
 
   /**
    * Positions also order the branches of a reorganisation. Two feeds have only block numbers in common. A lost feed
-   * may be made again under its name, with lower positions, so these do not count for a final block.
+   * may be made again under its name, with lower positions, so these do not count below the finalized block.
    */
   #continues(at: HeadContext, session: Pin['session']): boolean {
-    if (session === undefined || at.finalized.number >= session.number) return true
+    if (session === undefined || at.finalized.number > session.number) return true
     const isSameFeed = encodeURI(this.#parts.feedOf(at)) === session.feed
     return ((isSameFeed && feedPositionOf(at) - session.position) || at.head.number - session.number) >= 0
   }

@@ -48,7 +48,10 @@ export function createPendingEvents(parts: {
     isLookingUp = true
     while (waiting.length > 0) {
       const some = waiting.splice(0, AT_ONCE_MAX)
-      const limits = { untilMs: clock.nowMs() + LOOK_UP_MS_MAX, asker: new AbortController() }
+      const limits = {
+        untilMs: clock.nowMs() + LOOK_UP_MS_MAX,
+        asker: { signal: new AbortController().signal, isShared: true },
+      }
       const found = readers.whole.size === 0 ? [] : await objects(some, limits)
       for (const [i, json] of found.entries())
         if (json === null) metrics.pendingCut.add(1)

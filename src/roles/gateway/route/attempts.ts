@@ -93,10 +93,10 @@ export class Attempts {
     if (holder === undefined) return
     this.#credit -= HEDGE_PRICE
     this.#parts.metrics.hedges.add(1)
-    const { client, traceparent, explain } = errand.asker
+    const { client, traceparent, explain, isShared } = errand.asker
     explain?.(`${slow.link.member.name}: slow`)
     const over = new AbortController()
-    const asker = { signal: over.signal, client, traceparent, explain }
+    const asker = { signal: over.signal, client, traceparent, explain, isShared }
     const attempt = this.begin({ ...errand, asker }, { holder, head }, 'alone')
     const cancel = (taken: Outcome): void => {
       over.abort()
