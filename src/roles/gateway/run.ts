@@ -18,6 +18,7 @@ import type { Links } from './route/links.ts'
 import { type GatewayMetrics, OWN_CALLS } from './metrics.ts'
 import { atServedHead, isUnknowable, mayHide } from './forward/not-in-a-block.ts'
 import type { AnswerCache } from './cache/cache.ts'
+import { UNKNOWN } from './transactions/knowledge.ts'
 import { type NonceWish, nonceWishOf } from './transactions/next-nonce.ts'
 import type { Transactions } from './transactions/transactions.ts'
 import type { Asker } from '#link/requests.ts'
@@ -150,14 +151,17 @@ export class Run {
   ): Promise<Settled> {
     const status = from.heard()?.status
     const searched = { head, chainFrom: status?.kind === 'status' ? status.chainFrom : 0 }
+    const request: ToForward = { ...(JSON.parse(item.request) as ToForward), chainFrom: searched.chainFrom }
     if (call.method === 'drover_transactionStatus')
-      return this.#fromMaster(call, (params, limits) =>
-        this.#parts.transactions.status((params as [string])[0], searched, limits),
-      )
-    const request = JSON.parse(item.request) as ToForward
+      return this.#fromMaster(call, async (params, limits) => {
+        const said = await this.#parts.transactions.status((params as [string])[0], searched, limits)
+        return request.isAtReplica === true && said === UNKNOWN ? undefined : said // see mayHide
+      })
     let answer = await this.#ask(request)
     if (answer === SHORT) return failure(call, OVERLOADED)
-    if (answer === undefined && (isUnknowable(call.method) || nonceWishOf(request)))
+    // A master that is away now will be back, so the replica's error is not final.
+    const isPassing = () => this.#parts.links.members('master').length > 0 && isFinalError(item.otherwise)
+    if (answer === undefined && (isUnknowable(call.method) || nonceWishOf(request) || isPassing()))
       return failure(call, NO_MASTER)
     const isHeld = request.held === true || request.isAtReplica === true
     // A development client may have gone back to a block before the served head.
@@ -236,6 +240,11 @@ export class Run {
       ) ?? router.head(this.#limits.minBlock, this.#limits.asker)
     return this.#head
   }
+}
+
+function isFinalError(response: string): boolean {
+  const { error } = JSON.parse(response) as { readonly error?: RpcError }
+  return error !== undefined && error.code !== CODE.limit
 }
 
 /** With `data`, the same code names a smaller range, and a retry would not help. */

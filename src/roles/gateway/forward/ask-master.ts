@@ -18,6 +18,8 @@ export interface ToForward {
   readonly isAtReplica?: unknown
   /** The call looks a transaction up, and each client's pool is searched for it. */
   readonly isForAllPools?: boolean
+  /** The replica's first block. A client that has not reached it cannot say that nothing is below. */
+  readonly chainFrom?: number
 }
 
 /** `json` is the text of the result or of the error object, without the id. */

@@ -13,7 +13,7 @@ import type { GatewayMetrics } from '#roles/gateway/metrics.ts'
 import { gatewayLimits } from '#roles/gateway/limits.ts'
 import { askMaster, bodyOf, type Forwarded, type ToForward } from './ask-master.ts'
 import type { CallLimits } from './endpoint.ts'
-import type { Masters } from './masters.ts'
+import { type Masters, masterStatus } from './masters.ts'
 import { isAbsent, isUnknowable } from './not-in-a-block.ts'
 import type { AskUpstreams } from './upstreams.ts'
 
@@ -53,7 +53,9 @@ export function createForward(parts: {
       const answer = await way(chosen, { asker, clock }, async (link, each) => {
         asker.explain?.(`asked ${link.member.name} for its client's answer to ${method}`)
         const said = await askMaster(link, body, { untilMs, asker: each, clock })
-        if (said !== undefined) answers++
+        const { number = Infinity } = masterStatus(link.heard()?.status)?.client ?? {}
+        if (said === undefined || (isAbsent(said) && number + 1 < (call.chainFrom ?? 0))) return undefined
+        answers++
         return said
       })
       if (answer !== undefined) metrics.forwarded.add(1)

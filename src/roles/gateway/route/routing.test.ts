@@ -171,6 +171,39 @@ test('an archive that is slow, or late with the head, is waited for; one that la
   assert.equal((await stage.post(OLD_BALANCE)).status, 503)
 })
 
+test("while the masters give no answer, a replica's error is a reason to retry", async () => {
+  await using stage = await openStage({ replicas: [cannot], masters: [() => undefined] })
+  const { status, json } = await stage.post(OLD_BALANCE)
+  assert.deepEqual([status, json.error.code], [503, -32005])
+})
+
+test('a client that has not reached the old blocks cannot say that they lack a receipt', async () => {
+  const replicas = [{ ...cannot, chainFrom: 50 }]
+  await using stage = await openStage({ replicas, masters: [() => ({ result: null })] })
+  const [master = assert.fail()] = stage.masters
+  for (const [number, status] of [
+    [48, 503],
+    [49, 200],
+  ] as const) {
+    master.client = { state: 'there', number, behind: 105 - number }
+    master.changed()
+    await stage.clock.advance(10)
+    assert.equal((await stage.post(rpc('eth_getTransactionReceipt', ['0x1']))).status, status)
+  }
+})
+
+test('a transaction is not called unknown while an archive that may have it lags', async () => {
+  const small = { ...cannot, historyFrom: 90, chainFrom: 90 }
+  await using stage = await openStage({
+    replicas: [cannot, small, small],
+    masters: [() => ({ result: null })],
+  })
+  for (const replica of stage.replicas.slice(1)) replica.apply(headAt(20))
+  for (const master of stage.masters) master.client = { state: 'there', number: 120, behind: 0 }
+  await stage.clock.advance(1_500)
+  assert.equal((await stage.post(rpc('drover_transactionStatus', [`0x${'11'.repeat(32)}`]))).status, 503)
+})
+
 test('the breaker of an upstream opens when it is down, and not over the calls of one user', async () => {
   let [isDown, asked] = [false, 0]
   const says: Server = (method) => (

@@ -58,8 +58,10 @@ export async function transactionStatus(
   if (own?.status === 'pending') return result({ status: own.status, lane: own.lane, refusal: own.refusal })
   if (found.length > 0 && own?.replacedBy === undefined) return result({ status: 'pending', lane: 'public' })
   if (own !== undefined) return result({ status: own.status, lane: own.lane, replacedBy: own.replacedBy })
-  return said.length > 0 ? result({ status: 'unknown' }) : answers[0]
+  return said.length > 0 ? UNKNOWN : answers[0]
 }
+
+export const UNKNOWN = result({ status: 'unknown' })
 
 function result(value: unknown): Forwarded {
   return { kind: 'result', json: JSON.stringify(value) }

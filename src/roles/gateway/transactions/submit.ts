@@ -29,7 +29,7 @@ const NO_RELAY = ownRefusal({
   message: 'this gateway has no private relay: the transaction was not sent',
 })
 
-/** Undefined if no master can be asked. A transaction that was known before is a success. */
+/** Undefined if no master can be asked, or if its fate is unknown. A transaction that was known before is a success. */
 export type Submit = (
   params: unknown,
   untilMs: number,
@@ -78,7 +78,10 @@ export function createSubmit({
       return said.kind === 'result' || leadingOpen === 0 || NONCE_USED.test(said.json)
     }
     await until(isDecided, { changed, clock, timeMs: Math.max(0, untilMs - clock.nowMs()) })
-    return ofLeading() ?? best(answers)
+    const said = ofLeading() ?? best(answers)
+    // A client at the head whose answer is lost may have taken it. Who hears a refusal may sign another one.
+    const isOpen = answers.slice(0, leading.length).includes(undefined)
+    return isOpen && said?.kind === 'error' && !NONCE_USED.test(said.json) ? undefined : said
   }
 }
 

@@ -64,6 +64,16 @@ test('the pending nonce is the highest of all pools, and counts waiting transact
   assert.equal(await stage.nonce(), '0x3', 'a transaction that all clients refuse leaves its nonce free')
 })
 
+test('a refusal is not final while another client at the head may have taken the transaction', async () => {
+  for (const [refusal, heard] of [
+    ['txpool is full', /try again/],
+    ['nonce too low', /nonce too low/],
+  ] as const) {
+    await using stage = await rig([refusing(refusal), () => undefined])
+    assert.match(await stage.call('eth_sendRawTransaction', [await signed(0)]), heard)
+  }
+})
+
 test('a transaction is sent again until it is replaced, by its sender or by a block', async () => {
   const got: unknown[] = []
   await using stage = await rig([forgetful(got)])
