@@ -425,9 +425,9 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a transaction that nobody took is said to be taken',
     file: 'src/roles/gateway/transactions/submit.ts',
-    find: 'return ofLeading() ?? best(answers)',
+    find: 'const said = ofLeading() ?? best(answers)',
     replace:
-      "return ofLeading() ?? best(answers) ?? { kind: 'result', json: JSON.stringify(transactionHash(params)) }",
+      "const said = ofLeading() ?? best(answers) ?? { kind: 'result', json: JSON.stringify(transactionHash(params)) }",
     caughtBy: ['P5'],
     scenario: 'crashes',
   },
@@ -633,7 +633,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     // 30 ms late, which is no bug, and widens the window.
     name: 'subscribers follow the fastest replica instead of the served head',
     file: 'src/roles/gateway/gateway.ts',
-    find: 'const events = createChainEvents({ ask, clock, log, metrics: eventMetrics }, scope)',
+    find: 'const events = createChainEvents({ ask: asking(true), clock, log, metrics: eventMetrics }, scope)',
     replace: `let told = -1, isOpen = false
       const { take } = head
       head.take = (input) => clock.after(30, () => take(input))
