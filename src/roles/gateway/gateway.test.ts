@@ -371,9 +371,10 @@ for (const masters of [1, 2])
         await clock.advance(495)
         assert.equal(gateway.status().head?.number, 99 + position)
         assert.equal((await call('eth_getBalance')).result, 99 + position)
-        assert.match(meter.render(), /^drover_gateway_head_held 0$/m)
       }
-      assert.match(meter.render(), /^drover_gateway_distrusts_total 0$/m)
+      const metrics = meter.render()
+      assert.match(metrics, /^drover_gateway_distrusts_total 0$/m)
+      assert.doesNotMatch(metrics, /^drover_gateway_head_held \d/m, 'the head was never held')
       await scope.close()
     })
 

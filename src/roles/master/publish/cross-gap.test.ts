@@ -29,6 +29,7 @@ function masterAfter(...commands: readonly string[]) {
   const said: RecordBody[] = []
   const lines: string[] = []
   const done: string[] = []
+  const offered: string[] = []
   let own: BlockRef = refNamed('14')
   const walk: Walk = {
     head: () => own,
@@ -39,8 +40,10 @@ function masterAfter(...commands: readonly string[]) {
   const living = { chainConfig: '{}', hashesBelow: new Uint8Array() }
   const { advance } = crossGaps(walk, {
     chain: {
-      newFeed: async () =>
-        ({ base: refNamed('400'), baseHeader: new Uint8Array(), living }) as unknown as Generation,
+      async newFeed(proposed: readonly string[]) {
+        offered.push(...proposed)
+        return { base: refNamed('400'), baseHeader: new Uint8Array(), living } as unknown as Generation
+      },
       open: async () => (done.push('opened'), readBack.base().base),
     },
     publisher: {
@@ -61,7 +64,7 @@ function masterAfter(...commands: readonly string[]) {
     await clock.advance(waitMs)
     return once()
   }
-  return { read, said, lines, done, walk, once, advance: patiently }
+  return { read, said, lines, done, offered, walk, once, advance: patiently }
 }
 
 test('where nobody can fill a gap, a master writes that the feed goes on behind it, and says why', async () => {
@@ -137,6 +140,16 @@ test('a master does not wait for ever for a peer whose frames need its vote', as
     await advance(20_000)
   }
   assert.equal(said.length, 1)
+})
+
+test("the choice of a base is told a peer's proposal", async () => {
+  const { offered, once } = masterAfter(
+    'generation m1 agree=2 base=14',
+    'beat m1 syncing',
+    'rebase m1 after=14 base=390 client=c1',
+  )
+  await once()
+  assert.deepEqual(offered, [refNamed('390').hash])
 })
 
 test('a master without a peer does not wait', async () => {
