@@ -1,21 +1,22 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createPrng } from '#kernel/prng.ts'
+import { createConditions } from '#ports/conditions.ts'
 import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
-import { createGatewayMetrics } from '#roles/gateway/metrics.ts'
+import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#roles/gateway/metrics.ts'
 import { block, headAt } from '#roles/gateway/testing/stub-replica.ts'
 import { Feeds } from './feeds.ts'
 
 test('only a dispute in the served feed raises the alarm of a held head', async () => {
   const clock = createVirtualClock()
   const nonces: number[] = []
-  const shown: boolean[] = []
+  const conditions = createConditions(GATEWAY_CONDITIONS, { log: silent, gauge: { set() {} } })
   const feeds = new Feeds(
     {
       ...{ clock, log: silent, metrics: createGatewayMetrics(createMeterRegistry()), random: createPrng(1) },
-      conditions: { set: (_: string, isOn: boolean) => shown.push(isOn) } as never,
+      conditions,
       askFeedEnd: (_, nonce) => nonces.push(nonce),
       giveUp() {},
     },
@@ -32,6 +33,9 @@ test('only a dispute in the served feed raises the alarm of a held head', async 
     for (const id of ['c', 'd']) say('c/2', id, position)
     await clock.advance(100)
   }
-  for (const served of ['c/2', 'c/1', undefined]) feeds.showHeld(served)
+  const shown = ['c/2', 'c/1', undefined].map((served) => {
+    feeds.showHeld(served)
+    return conditions.has('gateway/head-held')
+  })
   assert.deepEqual(shown, [false, true, true])
 })

@@ -81,10 +81,9 @@ export class Feeds {
 
   /** @param served undefined before the first head: then any feed counts */
   showHeld(served: string | undefined): void {
-    const held = [...this.#feeds].flatMap(
-      ([feed, { view }]) => ((served ?? feed) === feed && view.held()) || [],
-    )
-    showHeld(this.#parts, held[0])
+    const feeds = served === undefined ? [...this.#feeds.keys()] : [served]
+    const [held] = feeds.flatMap((feed) => this.#feeds.get(feed)?.view.held() ?? [])
+    showHeld(this.#parts, held)
   }
 
   hasReachedEnd(feed: string): boolean {

@@ -80,8 +80,10 @@ export function createFeedView(nonce: number, parts: FeedViewParts, changed: () 
 
 /** @param held of the feed that is served: a dispute in another one is no alarm */
 export function showHeld({ conditions, metrics }: FeedViewParts, held: Held | undefined): void {
-  conditions.set('gateway/head-held', held !== undefined, held)
-  metrics.headHeld.set(held === undefined ? 0 : 1)
+  const isHeld = held !== undefined
+  if (conditions.has('gateway/head-held') === isHeld) return
+  conditions.set('gateway/head-held', isHeld, held)
+  metrics.headHeld.set(Number(isHeld))
 }
 
 /** Carries out one effect: logs and counts it, and tells the parts of the gateway that it concerns. */
