@@ -31,6 +31,7 @@ import { readFacts } from './differential/facts.ts'
 import { runLiving, SUBJECTS } from './differential/living/command.ts'
 import { runDifferential } from './differential/run.ts'
 import { compareStackEdges } from './differential/stack-edges.ts'
+import { compareTraceEdges } from './differential/trace-edges.ts'
 import { readFlags, refuse, wholeFlag, wordFlag } from './flags.ts'
 
 const values = readFlags('differential', {
@@ -114,7 +115,10 @@ try {
   if (envelopes > 0) console.log(`${envelopes} envelopes differ`)
   process.exitCode = different + envelopes > 0 ? 1 : 0
   if (isWhole) {
-    tell([await compareStackEdges(cluster.urls)], 'of single instructions')
+    tell(
+      [await compareStackEdges(cluster.urls), await compareTraceEdges(cluster.urls)],
+      'of single instructions',
+    )
     await compareDerived(cluster)
   }
   if (values.keep) {

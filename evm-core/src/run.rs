@@ -8,19 +8,14 @@ use crate::{
     global::{input, output, Global},
     host::{report_panics, HostDb},
     instructions::{aborted, instructions, refill, single_steps, Ctx},
+    operands::{depends_on_operands, operands},
     precompiles::Precompiles,
     rules::{handler, system_calls},
     watch::{Wanted, Watch, OPERATIONS, STEPS},
 };
 use alloy_rlp::encode_list;
 use revm::{
-    context::{
-        result::{
-            ExecutionResult,
-            HaltReason::{CreateContractSizeLimit, CreateInitCodeSizeLimit, OutOfGas, OutOfOffset},
-        },
-        Context, FrameStack,
-    },
+    context::{result::ExecutionResult, Context, FrameStack},
     context_interface::{journaled_state::account::JournaledAccountTr, ContextTr, JournalTr},
     database::{
         states::{bundle_state::BundleRetention, BundleAccount, BundleState},
@@ -143,8 +138,8 @@ fn run<DB: Database>(evm: &mut Option<Evm<DB>>, length: usize, wanted: Wanted, s
     }
     let mut stopped = stopped(evm);
     if let Ok(ExecutionResult::Halt { reason, .. }) = &ran {
-        if matches!(reason, OutOfGas(_) | OutOfOffset | CreateInitCodeSizeLimit | CreateContractSizeLimit) {
-            stopped.operands = operands(evm, stopped.opcode);
+        if depends_on_operands(reason) {
+            stopped.operands = operands(&mut evm.frame_stack.start_init().get(Default::default).interpreter, stopped.opcode);
         }
     }
     write_outcome(out, &ran, aborted(), stopped);
@@ -167,34 +162,6 @@ fn stopped<DB: Database>(evm: &mut Evm<DB>) -> Stopped {
     let next = interpreter.bytecode.pc();
     let byte = |at: usize| interpreter.bytecode.bytecode_slice().get(at).copied().unwrap_or(0);
     Stopped { opcode: next.checked_sub(1).map_or(0, byte), immediate: byte(next), stack: interpreter.stack.len() as u32, operands: Vec::new() }
-}
-
-/// What an instruction on memory had taken from the stack when it failed for its costs or sizes.
-fn operands<DB: Database>(evm: &mut Evm<DB>, opcode: u8) -> Vec<U256> {
-    // Of an instruction with a result, the last operand is not taken but overwritten.
-    let (count, left) = match opcode {
-        0x51 => (1, 1),                                    // MLOAD
-        0x20 => (2, 1),                                    // KECCAK256
-        0x52 | 0x53 | 0xa0..=0xa4 | 0xf3 | 0xfd => (2, 0), // MSTORE, MSTORE8, LOG without topics, RETURN, REVERT
-        0x37 | 0x39 | 0x3e | 0x5e | 0xf0 | 0xf5 => (3, 0), // copies, CREATE, CREATE2 without its salt
-        0x3c => (4, 0),                                    // EXTCODECOPY
-        0xf4 | 0xfa => (6, 0),                             // DELEGATECALL, STATICCALL
-        0xf1 | 0xf2 => (7, 0),                             // CALL, CALLCODE
-        _ => return Vec::new(),
-    };
-    let mut frame = evm.frame_stack.start_init();
-    let interpreter = &mut frame.get(Default::default).interpreter;
-    // The gas of an instruction that could not even pay its constant cost has wrapped.
-    if interpreter.gas.remaining() > interpreter.gas.limit() {
-        return Vec::new();
-    }
-    let stack = interpreter.stack.data_mut();
-    let mut operands: Vec<U256> = stack.iter().rev().take(left).copied().collect();
-    let taken = stack.spare_capacity_mut().iter().take(count - left);
-    // SAFETY: these words were on the stack when the instruction began, and nothing has been written there since.
-    operands.extend(taken.map(|word| unsafe { word.assume_init() }));
-    operands.reverse();
-    operands
 }
 
 /// Calls by the system address, at least one; their outcome is the output.

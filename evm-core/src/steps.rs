@@ -36,7 +36,7 @@ pub struct Steps {
     bytes_max: f64,
     bytes: f64,
     /// What each instruction costs at least.
-    costs: Vec<u16>,
+    pub costs: Vec<u16>,
     pc: usize,
     opcode: u8,
     gas: u64,
@@ -57,7 +57,7 @@ pub struct Steps {
     storage: HashMap<Address, BTreeMap<U256, U256>>,
     /// What the frames around had refunded when they called.
     refunds: Vec<i64>,
-    refund: i64,
+    pub refund: i64,
 }
 
 impl Steps {

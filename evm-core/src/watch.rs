@@ -1,9 +1,10 @@
 //! What a run does, recorded as it happens: its frames and logs, and the accounts and slots that it touched. The embedder gets the record
 //! in pieces of whole events and may end the run at each, so no record is held here. A run that nobody watches never comes here.
 use crate::{
-    codec::put_bytes,
+    codec::{put_bytes, put_operands},
     host,
     instructions::{abort, Ctx},
+    operands::{depends_on_operands, operands, IS_UNPAID},
     operations::Operations,
     precompiles::REFUSAL,
     rules::Terms,
@@ -86,6 +87,8 @@ pub struct Watch {
     opcode: u8,
     immediate: u8,
     stack: u32,
+    /// Of an instruction that has just ended its frame.
+    operands: Vec<U256>,
     /// Whom a SELFDESTRUCT at hand pays, and how much.
     heir: Option<(Address, U256)>,
 }
@@ -94,6 +97,11 @@ impl Watch {
     /// `costs` are those of the instructions.
     pub fn new(Wanted { kinds, steps_bytes_max }: Wanted, costs: &GasTable) -> Self {
         Self { kinds, steps: Steps::new(kinds, steps_bytes_max, costs), ..Default::default() }
+    }
+
+    /// What the transaction's authorizations have refunded before its code begins (EIP-7702).
+    pub fn begin_with_refund(&mut self, gas: u64) {
+        self.steps.refund = gas as i64;
     }
 
     /// The rest of the record, after a run and before its changes leave the journal.
@@ -160,7 +168,7 @@ impl Watch {
     }
 
     /// kind 2, status u8 (as of an outcome), gas used u64, n u32 reason, stopped at opcode u8 and immediate u8 with stack u32,
-    /// n u32 output
+    /// n u8 × operand 32, n u32 output
     fn exit(&mut self, result: InstructionResult, gas_used: u64, output: &[u8]) {
         let (status, reason) = match SuccessOrHalt::<HaltReason>::from(result) {
             SuccessOrHalt::Success(_) => (0, String::new()),
@@ -181,6 +189,7 @@ impl Watch {
         put_bytes(out, reason.as_bytes());
         out.extend_from_slice(&[self.opcode, self.immediate]);
         out.extend_from_slice(&self.stack.to_le_bytes());
+        put_operands(out, &core::mem::take(&mut self.operands));
         put_bytes(out, output);
         self.record.end_event();
     }
@@ -207,6 +216,7 @@ impl<DB: Database> Inspector<Ctx<DB>> for Watch {
             interpreter.halt(abort(context));
             return;
         }
+        *IS_UNPAID.get() = interpreter.gas.remaining() < self.steps.costs[interpreter.bytecode.opcode() as usize].into();
         if self.kinds & STEPS != 0 {
             return self.steps.step(interpreter, context);
         }
@@ -243,7 +253,14 @@ impl<DB: Database> Inspector<Ctx<DB>> for Watch {
         if self.kinds & TOUCHED != 0 && !result.is_some_and(InstructionResult::is_halt) {
             self.touched.step_end(self.opcode, interpreter.input.target_address(), context);
         }
-        if self.kinds & FRAMES != 0 && result == Some(InstructionResult::SelfDestruct) {
+        let Some(result) = result.filter(|_| self.kinds & FRAMES != 0) else { return };
+        // A creation may still fail for the size of what it returns.
+        let returns_code = result == InstructionResult::Return && interpreter.input.bytecode_address().is_none();
+        let halt = SuccessOrHalt::<HaltReason>::from(result).to_halt();
+        if returns_code || halt.as_ref().is_some_and(depends_on_operands) {
+            self.operands = operands(interpreter, self.opcode);
+        }
+        if result == InstructionResult::SelfDestruct {
             self.leaves_by_selfdestruct(interpreter.input.target_address());
         }
     }

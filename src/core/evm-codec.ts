@@ -1,5 +1,4 @@
 /** EVM values in the flat layouts of `evm-core/src/codec.rs` and `run.rs`. */
-import { bigintFrom } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import {
   type BlockChanges,
@@ -14,7 +13,7 @@ import {
   PRECOMPILE_VERSIONS,
 } from './evm-values.ts'
 import { FlatReader, FlatWriter } from './flat-bytes.ts'
-import { readLog } from './run-watcher.ts'
+import { readLog, readOperands } from './run-watcher.ts'
 
 const NO_LIMIT = (1n << 64n) - 1n
 /** Memory limit of one run. geth has no such limit, but gas bounds memory at about this size. */
@@ -188,8 +187,7 @@ export function decodeOutcome(bytes: Uint8Array, missing: readonly MissingKey[])
   const opcode = r.u8()
   const immediate = r.u8()
   const stackItems = r.u32()
-  const operandCount = r.u8()
-  const operands = operandCount === 0 ? NONE : r.list(operandCount, () => bigintFrom(r.bytes(32)))
+  const operands = readOperands(r)
   if (missing.length > 0) return { kind: 'missing', keys: missing }
   const ran = { gasUsed, gasSpent, blockGas, output }
   switch (kind) {

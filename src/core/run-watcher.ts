@@ -31,6 +31,8 @@ export interface LeftFrame {
   readonly opcode: number
   readonly immediate: number
   readonly stackItems: number
+  /** As in `Halted`. */
+  readonly operands: readonly bigint[]
   readonly output: Uint8Array
 }
 
@@ -169,7 +171,16 @@ function readLeft(r: FlatReader): LeftFrame {
   assert(kind !== undefined, 'a frame ends in a known way')
   const gasUsed = r.u64()
   const reason = r.text()
-  return { kind, gasUsed, reason, opcode: r.u8(), immediate: r.u8(), stackItems: r.u32(), output: r.sized() }
+  const [opcode, immediate, stackItems] = [r.u8(), r.u8(), r.u32()]
+  const operands = readOperands(r)
+  return { kind, gasUsed, reason, opcode, immediate, stackItems, operands, output: r.sized() }
+}
+
+const NO_OPERANDS: readonly bigint[] = []
+
+export function readOperands(r: FlatReader): readonly bigint[] {
+  const count = r.u8()
+  return count === 0 ? NO_OPERANDS : r.list(count, () => r.u256())
 }
 
 export function readLog(r: FlatReader): EvmLog {

@@ -16,6 +16,7 @@ import {
 import { compareEnvelopes } from '#tools/differential/envelopes.ts'
 import { runDifferential } from '#tools/differential/run.ts'
 import { compareStackEdges, WITH_IMMEDIATES } from '#tools/differential/stack-edges.ts'
+import { compareTraceEdges } from '#tools/differential/trace-edges.ts'
 
 const REQUESTS = sized(600, 2_000)
 const BLOCKS = 45
@@ -28,6 +29,7 @@ async function judge(
 ): Promise<void> {
   try {
     assert.deepEqual((await compareStackEdges(urls, instructions)).differences, [])
+    assert.deepEqual((await compareTraceEdges(urls)).differences, [])
     const said: string[] = []
     assert.equal(await compareEnvelopes(urls, (line) => said.push(line)), 0, said.join('\n'))
     const report = await runDifferential({ requests, seed: 'test', urls, facts }, (line) => said.push(line))

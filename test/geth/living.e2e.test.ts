@@ -75,7 +75,9 @@ async function tracesCold({ twin, world }: LivingRig, { url }: AttachedCluster):
   )
   // PUSH20 holder, BALANCE: more cold accounts than a trace may fetch one by one.
   const reads = Array.from({ length: 60 }, (_, i) => `73${world.holder(i).slice(2)}31`)
-  const call = await compareParityCall(pair, { input: `0x${reads.join('')}` }, head)
+  // Calls to a precompile without ether, with it, and without again.
+  const calls = ['00', '01', '00'].map((wei) => `5f5f5f5f60${wei}60045af1`)
+  const call = await compareParityCall(pair, { input: `0x${[...reads, ...calls].join('')}` }, head)
   const block = await compareParity(pair, Number(head))
   assert.deepEqual([...call.differences, ...block.differences], [])
   await result(url, 'trace_filter', [{ fromBlock: `0x${(Number(head) - 10).toString(16)}`, toBlock: head }])

@@ -5,7 +5,7 @@ mod op_stack;
 
 pub use op_stack::Surcharge;
 
-use crate::{codec::Ran, instructions::Ctx, precompiles::PrecompileRule, run::Evm};
+use crate::{codec::Ran, instructions::Ctx, operands::run_frame, precompiles::PrecompileRule, run::Evm};
 use core::marker::PhantomData;
 use revm::{
     context::{
@@ -15,7 +15,7 @@ use revm::{
     context_interface::{context::take_error, JournalTr, LocalContextTr},
     handler::{post_execution, pre_execution, validation, EvmTr, FrameResult, Handler, ItemOrResult, SystemCallTx},
     inspector::{InspectorEvmTr, InspectorHandler},
-    interpreter::{interpreter::EthInterpreter, interpreter_action::FrameInit, InitialAndFloorGas},
+    interpreter::{interpreter::EthInterpreter, interpreter_action::FrameInit, GasTracker, InitialAndFloorGas},
     primitives::{Address, Bytes, U256},
     Database,
 };
@@ -122,6 +122,12 @@ impl<DB: Database> Handler for Rules<DB> {
         pre_execution::validate_against_state_and_deduct_caller(&mut evm.ctx)
     }
 
+    fn apply_eip7702_auth_list(&self, evm: &mut Evm<DB>, gas: &mut GasTracker) -> Result<Option<u64>, Failure<DB>> {
+        let refund = pre_execution::apply_eip7702_auth_list::<_, Failure<DB>>(&mut evm.ctx, gas)?;
+        evm.inspector.begin_with_refund(refund.unwrap_or(0));
+        Ok(refund)
+    }
+
     fn run_exec_loop(&mut self, evm: &mut Evm<DB>, first: FrameInit) -> Result<FrameResult, Failure<DB>> {
         run_frames::<false, DB>(evm, first)
     }
@@ -190,7 +196,7 @@ fn frame_loop<const WATCHED: bool, DB: Database>(evm: &mut Evm<DB>, first: Frame
         return Ok(result);
     }
     loop {
-        let ended = match if WATCHED { evm.inspect_frame_run()? } else { evm.frame_run()? } {
+        let ended = match if WATCHED { evm.inspect_frame_run()? } else { run_frame(evm)? } {
             ItemOrResult::Item(inner) => begin_frame::<WATCHED, DB>(evm, inner)?,
             ItemOrResult::Result(result) => Some(result),
         };

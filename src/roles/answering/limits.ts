@@ -269,7 +269,7 @@ export const answeringLimits = {
   traceTimeMaxMs: {
     value: 5_000, // geth's
     unit: 'ms',
-    what: 'time to trace one transaction, where the call names none',
+    what: 'time to trace one transaction, where the call names none; --call-time-max limits the whole call',
     over: 'refused with -32000, `execution timeout`',
   },
   resultPageBytesMax: {

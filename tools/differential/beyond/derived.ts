@@ -18,6 +18,7 @@ export interface Judged {
 type Judge = (method: string, params: readonly unknown[], expected: (got: never) => unknown) => Promise<void>
 
 const FLAT = { tracer: 'flatCallTracer', tracerConfig: { convertParityErrors: true } }
+const WITH_PRECOMPILES = { ...FLAT, tracerConfig: { ...FLAT.tracerConfig, includePrecompiles: true } }
 const DIFF = { tracer: 'prestateTracer', tracerConfig: { diffMode: true } }
 const TYPES = ['trace', 'stateDiff', 'vmTrace']
 const ZERO = `0x${'0'.repeat(64)}`
@@ -121,12 +122,35 @@ async function tracedBy(
   return {
     block: (await result(geth, 'eth_getBlockByNumber', [at, false])) as Json,
     // Parity names the missing result of a self-destruct.
-    flat: ((await ask(FLAT)) as Json[]).map((trace) =>
+    flat: withPayments((await ask(FLAT)) as Flat[], (await ask(WITH_PRECOMPILES)) as Flat[]).map((trace) =>
       'error' in trace ? trace : { result: null, ...trace },
     ),
     diff: (await ask(DIFF)) as Traced['diff'],
     steps: (await ask({ enableMemory: true, disableStorage: true })) as Traced['steps'],
   }
+}
+
+type Flat = Json & {
+  readonly action: { readonly callType?: string; readonly to?: string; readonly value?: string }
+  readonly traceAddress: readonly number[]
+}
+
+/** geth lists all calls to precompiles or none. Parity lists those that carry ether. */
+function withPayments(none: readonly Flat[], all: readonly Flat[]): Json[] {
+  const isCall = ({ action, traceAddress }: Flat): boolean =>
+    traceAddress.length > 0 && (action.callType === 'call' || action.callType === 'staticcall')
+  const contracts = new Set(none.filter(isCall).map(({ action }) => action.to))
+  const kept = all.filter((one) => !isCall(one) || contracts.has(one.action.to) || one.action.value !== '0x0')
+  /** The frames from the root down to the latest one. */
+  const path: { traceAddress: readonly number[]; subtraces: number }[] = []
+  return kept.map((trace) => {
+    path.length = trace.traceAddress.length
+    const parent = path.at(-1)
+    const traceAddress = parent === undefined ? [] : [...parent.traceAddress, parent.subtraces++]
+    const renumbered = { ...trace, traceAddress, subtraces: 0 }
+    path.push(renumbered)
+    return renumbered
+  })
 }
 
 function replayed(traced: Traced, got: Replayed | undefined): object {

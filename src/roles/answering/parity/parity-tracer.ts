@@ -1,6 +1,6 @@
 /**
  * Traces as Parity (OpenEthereum) gave them and as Erigon, Nethermind and Reth still do. Frames are those of
- * geth's flatCallTracer, with Parity's words for failures.
+ * geth's flatCallTracer, with Parity's words for failures, and with the payments to precompiles.
  */
 import type { TouchedAccount } from '#core/run-watcher.ts'
 import { toHex } from '#kernel/bytes.ts'
@@ -12,12 +12,14 @@ import { stateDiff } from './state-diff.ts'
 
 export type FlatTrace = Readonly<Record<string, Json | undefined>>
 
+const AS_PARITY = { convertParityErrors: true, includePayments: true }
+
 /** The traces of one transaction, with its place. */
 export function createPlacedTracer(
   { traced, budget }: TracerParts,
   take: (traces: readonly FlatTrace[]) => void,
 ): Tracer {
-  const flat = watchFlatFrames({ convertParityErrors: true }, traced, budget)
+  const flat = watchFlatFrames(AS_PARITY, traced, budget)
   return { watcher: flat, write: (ended) => take(flat.traces(ended).map(withResult)) }
 }
 
@@ -38,7 +40,7 @@ export function createReplayTracer(
       'invalidParams',
       `the trace type ${unknown} is not supported: use trace, stateDiff or vmTrace`,
     )
-  const flat = watchFlatFrames({ convertParityErrors: true }, traced, budget)
+  const flat = watchFlatFrames(AS_PARITY, traced, budget)
   const accounts = touched ?? []
   const hasDiff = types.includes('stateDiff')
   const hasOperations = types.includes('vmTrace')

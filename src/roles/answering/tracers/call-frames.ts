@@ -1,5 +1,4 @@
 /** The frames of a transaction as a tree, with their failures in geth's words (eth/tracers/native/call.go). */
-import { SPEC } from '#core/evm-values.ts'
 import type { EvmLog } from '#core/evm-values.ts'
 import { type EnteredFrame, FRAME_OPCODE, type LeftFrame, type RunWatcher } from '#core/run-watcher.ts'
 import { haltText } from '#evm/text/halt-text.ts'
@@ -74,7 +73,7 @@ export function watchFrames(traced: Traced, options: FrameOptions, budget: Budge
         const parent = open.at(-2)?.frame
         if (isKept()) budget.take(2 * left.output.length)
         open.pop()
-        finish(frame, left)
+        finish(frame, left, traced.spec)
         if (frame.error !== undefined) {
           logs = logsBefore
           forgetLogs(frame)
@@ -95,17 +94,16 @@ export function watchFrames(traced: Traced, options: FrameOptions, budget: Budge
 
 const NO_BYTES = new Uint8Array(0)
 
-function finish(frame: Frame, left: LeftFrame): void {
+function finish(frame: Frame, left: LeftFrame, spec: number): void {
   frame.gasUsed = left.gasUsed
-  frame.error = errorOf(frame, left)
+  frame.error = errorOf(frame, left, spec)
   if (left.kind !== 'halt') frame.output = left.output
 }
 
-function errorOf({ opcode }: Frame, left: LeftFrame): string | undefined {
+function errorOf({ opcode }: Frame, left: LeftFrame, spec: number): string | undefined {
   if (left.kind === 'success') return undefined
   if (left.kind === 'revert') return REVERTED
-  // The fork only matters to instructions whose operands are known.
-  return haltText({ ...left, operands: [] }, isCreation(opcode), SPEC.frontier)
+  return haltText(left, isCreation(opcode), spec)
 }
 
 export function isCreation(opcode: number): boolean {

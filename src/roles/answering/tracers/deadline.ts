@@ -1,9 +1,12 @@
-/** The timeout of a traced transaction. As in geth, each transaction has its own. */
+/** The timeout of a traced transaction. As in geth, each transaction has its own. The whole call has one too. */
 import type { Pace } from '#kernel/pace.ts'
 import { durationMs } from '#rpc/decode/trace-config.ts'
 import { failed } from '#rpc/errors.ts'
 import { answeringLimits } from '#roles/answering/limits.ts'
 import { type AnswerContext, TimeOver } from '#roles/answering/view/answer-context.ts'
+
+const CALL_TIME_OVER =
+  'execution timeout: the whole call took longer than this server allows (--call-time-max), whatever its own timeout. Trace fewer blocks or transactions at once'
 
 export interface Deadline {
   /** Asked while code runs. @throws RpcFailure `execution timeout`, and what the context's pace throws */
@@ -20,7 +23,7 @@ export function createDeadline({ nowMs, pace }: Pick<AnswerContext, 'nowMs' | 'p
       try {
         pace()
       } catch (thrown) {
-        throw thrown instanceof TimeOver ? failed('server', 'execution timeout') : thrown
+        throw thrown instanceof TimeOver ? failed('server', CALL_TIME_OVER) : thrown
       }
     },
     start(timeout) {

@@ -29,13 +29,19 @@ export interface FlatFrames {
   traces(ended: Ended): FlatTrace[]
 }
 
+interface FlatOptions extends FlatCallTracerConfig {
+  /** Keeps a call to a precompile that carries ether. geth hides it, Parity and Erigon do not. */
+  readonly includePayments?: boolean
+}
+
 export function watchFlatFrames(
-  { convertParityErrors = false, includePrecompiles = false }: FlatCallTracerConfig,
+  { convertParityErrors = false, includePrecompiles = false, includePayments = false }: FlatOptions,
   traced: Traced,
   budget: Budget,
 ): FlatFrames {
-  const isHidden = ({ opcode, to }: Frame): boolean =>
+  const isHidden = ({ opcode, to, value = 0n }: Frame): boolean =>
     (opcode === FRAME_OPCODE.call || opcode === FRAME_OPCODE.staticCall) &&
+    !(includePayments && value > 0n) &&
     precompilesOf(traced).has(toHex(to))
   const keeps = (frame: Frame): boolean => includePrecompiles || !isHidden(frame)
   const tree = watchFrames(traced, { hasCalls: true, hasLogs: false, keeps }, budget)

@@ -9,6 +9,7 @@ import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { RpcFailure } from '#rpc/errors.ts'
 import { createTracer } from './create-tracer.ts'
 import { traceTransactions } from './trace-block.ts'
+import { TimeOver } from '#roles/answering/view/answer-context.ts'
 import { createBudget } from '#roles/answering/view/trace-output.ts'
 
 const world = createWorld({
@@ -19,9 +20,14 @@ const world = createWorld({
 })
 const send = (to: number, nonce: number) => ({ from: address(1), to: address(to), nonce })
 
-function trace(config: TraceConfig, block: ReturnType<typeof nextBlock>, nowMs = () => 0): void {
+function trace(
+  config: TraceConfig,
+  block: ReturnType<typeof nextBlock>,
+  nowMs = () => 0,
+  pace = unpaced,
+): void {
   traceTransactions(
-    { nowMs, pace: unpaced, snapshot: { hasHoles: false } },
+    { nowMs, pace, snapshot: { hasHoles: false } },
     { block, rules: world.rules, view: world.view },
     {
       tracer: (parts) => createTracer(config, parts),
@@ -40,6 +46,17 @@ test('a transaction that runs for too long ends its trace with geth’s words', 
   assert.throws(
     () => trace({ tracer: 'callTracer', timeout: '50ms' }, endless, () => now++),
     (thrown) => thrown instanceof RpcFailure && thrown.error.message === 'execution timeout',
+  )
+})
+
+test('a trace that outlasts the whole call says that its own timeout does not help', () => {
+  const endless = nextBlock(world, [{ ...send(3, 0), gas: 16_000_000n }])
+  const over = (): never => {
+    throw new TimeOver()
+  }
+  assert.throws(
+    () => trace({ timeout: '60s', tracer: 'callTracer' }, endless, () => 0, over),
+    /execution timeout: .*--call-time-max/,
   )
 })
 

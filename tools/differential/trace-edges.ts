@@ -1,0 +1,60 @@
+/** Traces that random programs seldom give: failures whose words depend on operands, and what precedes the code. */
+import { privateKeyToAccount } from 'viem/accounts'
+import { askBoth, type Urls } from './ask-both.ts'
+import type { Judged } from './beyond/derived.ts'
+import type { Request } from './requests.ts'
+
+const [OUTER, INNER] = [`0x${'c0'.repeat(20)}`, `0x${'c1'.repeat(20)}`]
+const INTRINSIC_GAS = 21_000
+const PROGRAMS = {
+  'a cold call that cannot be paid': { code: '5f5f5f5f5f61ffff5af1', gas: 1_000 },
+  'a call that cannot pay its constant cost': { code: '5f5f5f5f5f61ffff5af1', gas: 50 },
+  // These two leave large words above the top of the stack, which are no operands.
+  'a store that cannot pay its constant cost': { code: '5f5f5f195f19505052', gas: 20 },
+  'a creation that cannot pay its constant cost': { code: '5f5f5f5f195f195f19505050f0', gas: 1_000 },
+  'a call to a precompile with too little gas': { code: '5f5f5f5f5f60016001f1', gas: 1_000 },
+  'memory beyond 64 bits': { code: '5f195150', gas: 1_000 },
+  'memory that has no price': { code: '6501000000000051', gas: 1_000 },
+  'returned data that is not there': { code: '60015f5f3e', gas: 1_000 },
+  'init code that is too long': { code: '620400005f5ff0', gas: 4_000_000 },
+  'created code that is too long': { code: '65620060015ff35f526006601a5ff0', gas: 6_000_000 },
+}
+
+export async function compareTraceEdges(urls: Urls): Promise<Judged> {
+  const pair = askBoth(urls, [])
+  const cases = Object.entries(PROGRAMS).map(([name, program]) => ({ name, requests: tracesOf(program) }))
+  cases.push({ name: 'the refund of an authorization', requests: [await authorizing()] })
+  const differences: string[] = []
+  for (const { name, requests } of cases) {
+    const outcome = await pair.askAll(requests, 'replica')
+    if (outcome.kind === 'different') differences.push(`${name} differs: ${outcome.what}`)
+  }
+  return { asked: cases.flatMap(({ requests }) => requests).length, differences }
+}
+
+/** The program gets this gas: in the outermost frame of a call and of a trace, and in an inner frame. */
+function tracesOf({ code, gas }: { readonly code: string; readonly gas: number }): Request[] {
+  const caller = `0x5f5f5f5f5f73${INNER.slice(2)}63${gas.toString(16).padStart(8, '0')}f1`
+  const stateOverrides = { [OUTER]: { code: caller }, [INNER]: { code: `0x${code}` } }
+  const direct = { to: INNER, gas: `0x${(INTRINSIC_GAS + gas).toString(16)}` }
+  const traces = [direct, { to: OUTER, gas: '0x800000' }].flatMap((call) =>
+    ['callTracer', 'flatCallTracer'].map((tracer) => ({
+      method: 'debug_traceCall',
+      params: [call, 'latest', { stateOverrides, tracer }],
+    })),
+  )
+  return [{ method: 'eth_call', params: [direct, 'latest', stateOverrides] }, ...traces]
+}
+
+/** EIP-7702 refunds gas if the signer's account exists. */
+async function authorizing(): Promise<Request> {
+  const signer = privateKeyToAccount(`0x${'77'.repeat(32)}`)
+  const address = INNER as `0x${string}`
+  const { r, s, yParity } = await signer.signAuthorization({ address, chainId: 0, nonce: 0 })
+  const quantity = (word: string | number = 0): string => `0x${BigInt(word).toString(16)}`
+  const signature = { r: quantity(r), s: quantity(s), yParity: quantity(yParity) }
+  const call = { to: signer.address, gas: '0x100000' }
+  const authorizationList = [{ address, chainId: '0x0', nonce: '0x0', ...signature }]
+  const stateOverrides = { [signer.address]: { balance: '0x1' }, [INNER]: { code: '0x5f50' } }
+  return { method: 'debug_traceCall', params: [{ ...call, authorizationList }, 'latest', { stateOverrides }] }
+}
