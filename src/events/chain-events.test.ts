@@ -126,7 +126,7 @@ test('where moves are missing, headers tell the way, and later openings and head
     asked.slice(0, 4).toSorted(),
     ['2', '2b', '3', '3b'].map((hash) => `eth_getHeaderByHash ${hash}`),
   )
-  assert.deepEqual([told('a'), told('b')], [['3b', '4b'], ['4b']])
+  assert.deepEqual([told('a'), told('b')], [['2b', '3b', '4b'], ['4b']])
   await scope.close()
 })
 
@@ -166,5 +166,16 @@ test('a consumer that closes while it is told of an event does not change the or
       ['2', '3', '4'],
     ],
   )
+  await scope.close()
+})
+
+test('blocks whose moves no replica remembers are told as heads', async () => {
+  const { serve, learn, open, told, clock, scope } = rig('0 1', '0 1 2', '0 1 2 3', '0 1 2 3 4 5')
+  serve(1)
+  open('a')
+  learn(4)
+  serve(4)
+  await clock.advance(1)
+  assert.deepEqual(told('a'), ['2', '3', '5'])
   await scope.close()
 })

@@ -25,7 +25,7 @@ import { type Cursor, cursorAt, NO_EVENT } from './resume/cursor.ts'
 import { eventLimits } from './limits.ts'
 import { createMachine } from './machine.ts'
 import type { EventMetrics } from './metrics.ts'
-import { type AskBody, createBlockReader } from './read-block.ts'
+import { type AskBody, type BlockReader, createBlockReader } from './read-block.ts'
 import { replay } from './resume/replay.ts'
 import { shareReads } from './resume/shared-reads.ts'
 import { createWays } from './ways.ts'
@@ -58,8 +58,8 @@ export interface ChainEvents {
   open(id: string, interest: Interest, consumer: Consumer): void
   /**
    * The consumer first gets the events after a cursor, which may come from another gateway.
-   * @returns `later` if the cursor's head is not served here yet, or too many consumers are resuming.
-   * `unknown` if the missed events are too many or no longer available. In both cases the consumer is not
+   * @returns `later` if the cursor's head is not served here yet, too many consumers are resuming, or no member
+   * answers. `unknown` if the missed events are too many or no longer available. In both cases the consumer is not
    * opened.
    */
   resume(
@@ -203,7 +203,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
     inbox = []
   })
   return {
-    way: ways.missed,
+    way: ways.find,
     close,
     learn: ways.learn,
     finalized: () => final,
@@ -225,11 +225,15 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
       const now = await open(id, interest, { ...consumer, tell })
       const isEarly = now === undefined || now.position < cursor.to.position
       const missed = { interest, cursor, until: now ?? cursor.to }
-      const isTold = !isEarly && (await replay(missed, consumer.tell, { blocks: missedBlocks, ways, scope }))
+      const timeouts = blocks.timeouts()
+      // A consumer that is closed meanwhile gives its place back at the next block.
+      const part: BlockReader['part'] = async (...of) =>
+        consumers.has(id) ? missedBlocks.part(...of) : undefined
+      const isTold = !isEarly && (await replay(missed, consumer.tell, { blocks: { part }, ways, scope }))
       resuming.leave(consumer.client)
       if (!isTold) {
         close(id)
-        return isEarly ? 'later' : 'unknown'
+        return isEarly || blocks.timeouts() > timeouts ? 'later' : 'unknown'
       }
       for (const event of held) consumer.tell(...event)
       held = undefined

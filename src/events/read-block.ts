@@ -17,7 +17,10 @@ const ABSENT_MAX = 12
 /** A result in its response. */
 const [BEFORE = '', AFTER = ''] = resultText('1', '|').split('|')
 
-/** Answers one body at the served head or later; undefined where no member can be asked now. */
+/**
+ * Answers one body at the served head or later; undefined where no member can be asked now. If the same object is
+ * asked again, a member that has not answered it yet comes first.
+ */
 export type AskBody = (
   body: Uint8Array,
   signal: AbortSignal,
@@ -28,9 +31,12 @@ export interface BlockReader {
   /** JSON text; undefined where no member had the block in time. */
   part(block: BlockHash, part: Part): Promise<string | undefined>
   parentOf(block: BlockRef): Promise<BlockRef | undefined>
+  /** How many reads have run out of time. Their blocks may still be there. */
+  timeouts(): number
 }
 
 export function createBlockReader(ask: AskBody, clock: Clock, signal: AbortSignal): BlockReader {
+  let timeouts = 0
   const read = async (method: string, block: BlockHash): Promise<string | undefined> => {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [block] }))
     const untilMs = clock.nowMs() + eventLimits.blockReadTimeMaxMs.value
@@ -43,6 +49,7 @@ export function createBlockReader(ask: AskBody, clock: Clock, signal: AbortSigna
       else pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX)
       await clock.sleep(pauseMs, signal).catch(() => {}) // the loop ends where it was aborted
     }
+    if (absent < ABSENT_MAX) timeouts++
     return undefined
   }
   const header = async (block: BlockHash): Promise<Readonly<Record<string, string>> | undefined> => {
@@ -50,6 +57,7 @@ export function createBlockReader(ask: AskBody, clock: Clock, signal: AbortSigna
     return json === undefined ? undefined : JSON.parse(json)
   }
   return {
+    timeouts: () => timeouts,
     async part(block, part) {
       if (part === 'receipts') return read('eth_getBlockReceipts', block)
       const found = await header(block)

@@ -1,6 +1,7 @@
 /**
  * Finds the path between two served heads from the moves of the cluster's head. If moves are missing, block
- * headers fill the gap.
+ * headers fill the gap. Replicas keep only the latest moves, so a gateway that is new or was cut off cannot know which
+ * older blocks were heads. All of these blocks are listed as heads.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadChange, HeadMove } from '#chain/block/head-move.ts'
@@ -15,11 +16,6 @@ export interface Ways {
   known(from: ServedPlace, to: ServedPlace): ServedMove | undefined
   /** Undefined where the way cannot be known any more, or is too long. */
   find(from: ServedPlace, to: ServedPlace): Promise<ServedMove | undefined>
-  /**
-   * Like `find`, for a reader that was disconnected. A new gateway gets only the latest moves, so it cannot
-   * know which older blocks were heads. All of these blocks are listed as heads.
-   */
-  missed(from: ServedPlace, to: ServedPlace): Promise<ServedMove | undefined>
 }
 
 export function createWays({ parentOf }: Pick<BlockReader, 'parentOf'>): Ways {
@@ -30,7 +26,7 @@ export function createWays({ parentOf }: Pick<BlockReader, 'parentOf'>): Ways {
     // finality.
     const since = lineage.headAt(from.head.hash) ?? from.position
     const wasHead = ({ hash }: BlockRef): boolean =>
-      hash === to.head.hash || (lineage.headAt(hash) ?? 0) > since
+      hash === to.head.hash || !lineage.isNamed(hash) || (lineage.headAt(hash) ?? 0) > since
     return { from, to, change, heads: change.added.filter(wasHead) }
   }
   const find: Ways['find'] = async (from, to) => {
@@ -49,15 +45,6 @@ export function createWays({ parentOf }: Pick<BlockReader, 'parentOf'>): Ways {
     known(from, to) {
       const change = lineage.between(from.head, to.head)
       return 'parentless' in change ? undefined : moveOf(change, from, to)
-    },
-    async missed(from, to) {
-      const move = await find(from, to)
-      if (move === undefined) return undefined
-      const known = new Set(move.heads)
-      return {
-        ...move,
-        heads: move.change.added.filter((block) => known.has(block) || !lineage.isNamed(block.hash)),
-      }
     },
   }
 }

@@ -11,7 +11,7 @@ import { type Cursor, isAfter } from './cursor.ts'
 
 export interface ReplayParts {
   readonly blocks: Pick<BlockReader, 'part'>
-  readonly ways: Pick<Ways, 'missed'>
+  readonly ways: Pick<Ways, 'find'>
   readonly scope: Scope
 }
 
@@ -25,8 +25,8 @@ export async function replay(
   { blocks, ways, scope }: ReplayParts,
 ): Promise<boolean> {
   const { interest, cursor, until } = missed
-  const first = await ways.missed(cursor.from, cursor.to)
-  const second = first && (await ways.missed(cursor.to, until))
+  const first = await ways.find(cursor.from, cursor.to)
+  const second = first && (await ways.find(cursor.to, until))
   if (first === undefined || second === undefined) return false
   const changed = [first, second].flatMap(({ change }) => [...change.removed, ...change.added])
   if (changed.length > eventLimits.resumedBlocksMax.value) return false

@@ -8,9 +8,10 @@ import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { openScope, type Scope } from '#ports/scope.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
+import type { ServedPlace } from '#protocol/subscriptions/served-move.ts'
 import type { Interest } from '#protocol/subscriptions/subscriptions.ts'
 import { resultText } from '#rpc/errors.ts'
-import { type ChainEvents, createChainEvents } from '#events/chain-events.ts'
+import { createChainEvents } from '#events/chain-events.ts'
 import { type Cursor, cursorIn, cursorText, NO_EVENT } from './cursor.ts'
 import { eventLimits } from '#events/limits.ts'
 import { createEventMetrics } from '#events/metrics.ts'
@@ -50,13 +51,10 @@ function changeOf(from: Chain, to: Chain): HeadChange {
 }
 
 /** A gateway of a cluster with these heads; two logs a block. */
-function gatewayOf(
-  chains: readonly Chain[],
-  scope: Scope,
-  data = '0x',
-): ChainEvents & { serve(position: number): void } {
+function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
   const parents = new Map(chains.flatMap((chain) => chain.map(({ hash }, i) => [hash, chain[i - 1]?.hash])))
   const clock = createVirtualClock()
+  const replicas = { isAway: false, reads: 0 }
   const events = createChainEvents(
     {
       ...{
@@ -66,6 +64,8 @@ function gatewayOf(
       },
       async ask(body) {
         const { method, params } = JSON.parse(fromUtf8(body))
+        if (replicas.isAway) return undefined
+        replicas.reads++
         const [hash] = params
         const logs = [0, 1].map((i) => ({
           address: '0x1',
@@ -88,8 +88,8 @@ function gatewayOf(
     scope,
   )
   return {
-    ...events,
-    serve(position) {
+    ...{ ...events, replicas, clock },
+    serve(position: number) {
       const [from, to] = [chains[position - 1] ?? [], chains[position] as Chain]
       if (position > 0) events.learn({ position, change: changeOf(from, to) })
       const head = to.at(-1) as BlockRef
@@ -328,4 +328,42 @@ test('a subscription gets cursors without events too, and none overtakes an even
 
 test('other texts are no cursors', () => {
   for (const text of ['', 'x', '1-2-3', `${'9'.repeat(99)}-1-1-1`]) assert.equal(cursorIn(text), undefined)
+})
+
+/** A gateway that has served each of these blocks, and a cursor at the first. */
+function afterHeads(count: number, scope: Scope) {
+  const chain = Array.from({ length: count + 1 }, (_, number) => ({
+    number,
+    hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
+  }))
+  const gateway = gatewayOf(
+    chain.map(({ number }) => chain.slice(0, number + 1)),
+    scope,
+  )
+  for (const { number } of chain) gateway.serve(number)
+  const [from, to] = chain.map((head) => ({ position: head.number, head })) as [ServedPlace, ServedPlace]
+  const cursor = { from, to, block: to.head, isRemoved: false, logIndex: 0 }
+  return { gateway, resume: () => gateway.resume('a', LOGS, { tell() {}, lost: assert.fail }, cursor) }
+}
+
+test('a cursor stays good while no replica answers', async () => {
+  const scope = openScope('test')
+  const { gateway, resume } = afterHeads(3, scope)
+  gateway.replicas.isAway = true
+  const outcome = resume()
+  await gateway.clock.advance(2 * eventLimits.blockReadTimeMaxMs.value)
+  assert.equal(await outcome, 'later')
+  gateway.replicas.isAway = false
+  assert.equal(await resume(), 'resumed')
+  await scope.close()
+})
+
+test('no more blocks are read for a subscription that is closed while it resumes', async () => {
+  const scope = openScope('test')
+  const { gateway, resume } = afterHeads(200, scope)
+  const outcome = resume()
+  gateway.close('a')
+  await outcome
+  assert.equal(gateway.replicas.reads, 0)
+  await scope.close()
 })

@@ -4,7 +4,6 @@
  * masters the calls that replicas cannot answer (`forward.ts`, `transactions.ts`). It answers users over HTTP
  * and WebSockets (`edge.ts`). It owns no state of the chain.
  */
-import type { AskBody } from '#events/read-block.ts'
 import { createChainEvents } from '#events/chain-events.ts'
 import { createEventMetrics } from '#events/metrics.ts'
 import type { SocketParts } from '#events/socket/socket-session.ts'
@@ -52,6 +51,7 @@ import { startTransactions } from './transactions/transactions.ts'
 import { createPendingEvents } from './pending/pending-events.ts'
 import { createPendingObjects } from './pending/objects.ts'
 import { createPending } from './pending/pending.ts'
+import { ownReads } from './route/own-reads.ts'
 import { createRouter } from './route/router.ts'
 import { type Counts, Topics } from './route/topics.ts'
 import { createSolver } from './solver.ts'
@@ -211,18 +211,8 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   const known = new KnownFilters({ pending, clock })
   const heads = createServedHeads()
   const router = createRouter({ head, links, clock, metrics, log })
-  const asking =
-    (isShared: boolean): AskBody =>
-    async (body, signal, client) => {
-      const untilMs = clock.nowMs() + options.requestTimeMaxMs
-      const routed = await router.ask(body, {
-        minBlock: 0,
-        untilMs,
-        asker: { signal, client, isShared },
-        repeatable: true,
-      })
-      return routed.kind === 'answer' ? routed.answer : undefined
-    }
+  const asking = (isShared: boolean) =>
+    ownReads(router, { clock, isShared, timeMaxMs: options.requestTimeMaxMs })
   const ask = asking(false)
   const eventMetrics = createEventMetrics(parts.meter)
   const events = createChainEvents({ ask: asking(true), clock, log, metrics: eventMetrics }, scope)
@@ -252,9 +242,9 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     ...{ known, heads, events, ask, pending, pendingObjects, clock, random: parts.random },
     records: createFilterRecords({ links, clock, times }),
   })
+  const cache = new AnswerCache(options.cacheBytes ?? 0, { router, head, metrics })
   const solver = createSolver({
-    ...{ filters, router, forward, lastWord, transactions, links, clock, metrics, isShort },
-    cache: new AnswerCache(options.cacheBytes ?? 0, { router, head, metrics }),
+    ...{ filters, router, forward, lastWord, transactions, links, clock, metrics, isShort, cache },
   })
 
   const servedLinks = () => {
@@ -272,6 +262,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     isShort,
     refused(reason) {
       metrics.refused.add(1, { reason })
+      if (isShort()) cache.clear()
       failures.count()
     },
   })

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import '#test/support/core.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { createGatewayMetrics } from '#roles/gateway/metrics.ts'
-import { openStage, rpc, type Server } from '#roles/gateway/testing/stage.ts'
+import { openStage, requestOf, rpc, type Server } from '#roles/gateway/testing/stage.ts'
 import { block, echoHead } from '#roles/gateway/testing/stub-replica.ts'
 import { joinForwards } from './forwards.ts'
 
@@ -149,4 +149,21 @@ test('identical forwarded calls share an answer only if they are pinned to the s
     answers.map((answer) => answer?.json),
     ['1', '1', '2', '3'],
   )
+})
+
+test('the cache is emptied while memory is short', async () => {
+  let isShort = false
+  await using stage = await openStage({
+    replicas: [{ says: () => ({ result: 'some' }) }],
+    cacheBytes: 100_000,
+    isShort: () => isShort,
+  })
+  const call = rpc('eth_getBalance')
+  for (let i = 0; i < 3; i++) await stage.post(call)
+  assert.equal(stage.replicas[0]?.asked.length, 2)
+  isShort = true
+  assert.equal(stage.gateway.gate.enter(requestOf(call))?.status, 503)
+  isShort = false
+  await stage.post(call)
+  assert.equal(stage.replicas[0]?.asked.length, 3)
 })

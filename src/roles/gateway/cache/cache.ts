@@ -61,6 +61,11 @@ export class AnswerCache {
     this.#parts = parts
   }
 
+  clear(): void {
+    this.#age()
+    this.#old.clear()
+  }
+
   /** As `Router.ask`. */
   ask(asked: Glance, asking: Asking): Routed | Promise<Routed> {
     const { router } = this.#parts
@@ -92,8 +97,8 @@ export class AnswerCache {
     const flight = new Flight<SharedAnswer>(asking.asker)
     const own = { print, flight, body: known.body, call: known.call }
     this.#flights[print % FINGERPRINTS] ??= own
-    const { minBlock, untilMs, repeatable, needs } = asking
-    const forAll: Required<Asking> = { minBlock, untilMs, asker: flight, repeatable, needs }
+    const { minBlock, untilMs, repeatable, needs, avoided } = asking
+    const forAll: Required<Asking> = { minBlock, untilMs, asker: flight, repeatable, needs, avoided }
     return this.#parts.router.ask(own.body, forAll).then((routed) => {
       if (this.#flights[print % FINGERPRINTS] === own) this.#flights[print % FINGERPRINTS] = undefined
       const { call } = own
@@ -145,8 +150,7 @@ export class AnswerCache {
 
   #moveTo(head: HeadContext): void {
     this.#head = head
-    this.#age()
-    this.#old.clear()
+    this.clear()
   }
 }
 

@@ -37,7 +37,7 @@ function gatewayWith(served: readonly ReturnType<typeof placeAt>[], logCharacter
     const changes = await logChanges(
       { from, until: served.at(-1) as ServedPlace },
       { wishes: {}, bounds: { fromBlock: 0, toBlock: Infinity } },
-      { heads, events: { way: ways.missed }, ask },
+      { heads, events: { way: ways.find }, ask },
       new AbortController(),
     )
     assert.ok(changes)

@@ -3,7 +3,7 @@ import type { AskBody } from '#events/read-block.ts'
 import { fromUtf8, utf8 } from '#kernel/bytes.ts'
 import { collectBody } from '#ports/net/http.ts'
 import type { BlockChange } from '#protocol/subscriptions/served-move.ts'
-import type { AnswerItem } from '#rpc/answer.ts'
+import type { Answer, AnswerItem } from '#rpc/answer.ts'
 import { writtenFilter } from '#rpc/decode/filter.ts'
 import { CODE, failed, type RpcError, RpcFailure } from '#rpc/errors.ts'
 
@@ -23,9 +23,15 @@ export async function readLogs(
   wishes: LogWishes,
   { ask, signal }: { readonly ask: AskBody; readonly signal: AbortSignal },
 ): Promise<readonly string[] | undefined> {
+  const { address, topics } = writtenFilter(wishes)
+  const calls = blocks.map(({ block }) => ({
+    ...{ jsonrpc: '2.0', id: 1, method: 'eth_getLogs' },
+    params: [{ blockHash: block.hash, address, topics }],
+  }))
+  const body = utf8(JSON.stringify(calls))
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++)
     try {
-      return await readOnce(blocks, wishes, ask, signal)
+      return await listsIn(await ask(body, signal), blocks)
     } catch (thrown) {
       if (!(thrown instanceof RpcFailure)) throw thrown
       const { code, message } = thrown.error
@@ -45,18 +51,10 @@ async function readHalves(
   return second && [...(first ?? []), ...second]
 }
 
-async function readOnce(
+async function listsIn(
+  answer: Answer | undefined,
   blocks: readonly BlockChange[],
-  wishes: LogWishes,
-  ask: AskBody,
-  signal: AbortSignal,
 ): Promise<readonly string[]> {
-  const { address, topics } = writtenFilter(wishes)
-  const calls = blocks.map(({ block }) => ({
-    ...{ jsonrpc: '2.0', id: 1, method: 'eth_getLogs' },
-    params: [{ blockHash: block.hash, address, topics }],
-  }))
-  const answer = await ask(utf8(JSON.stringify(calls)), signal)
   if (answer === undefined) throw tryAgain()
   try {
     // One error for all: with criteria of thousands of values, the body is over a limit.

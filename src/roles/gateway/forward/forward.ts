@@ -61,10 +61,11 @@ export function createForward(parts: {
       if (answer !== undefined) metrics.forwarded.add(1)
       if (isPending || (answer !== undefined && canTell(answer))) return answer
       if (parts.isShort?.()) return undefined
-      const last = (await parts.upstreams(call, { untilMs, asker })) ?? answer
-      // The client of a master that has not answered may have the transaction.
-      const isOpen = isUnknowable(method) && answers < masters.count()
-      return last === undefined || (isOpen && !canTell(last)) ? undefined : last
+      const outside = await parts.upstreams(call, { untilMs, asker })
+      if (outside !== undefined) return outside === 'away' ? undefined : outside
+      // The client of a master that has not answered may have the transaction, or the block.
+      const needed = isUnknowable(method) ? masters.count() : answer?.isElsewhere ? chosen.length : 0
+      return answers < needed ? undefined : answer
     },
     async askAll({ method, params }, { untilMs, asker }) {
       const chosen = await masters.wait(masters.atHead, untilMs, asker.signal)

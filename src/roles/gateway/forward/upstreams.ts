@@ -19,8 +19,11 @@ const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
 const QUESTION_MS_MAX = 3_000
 const LOOK_MS = 250
 
-/** Undefined if no upstream knows the answer. */
-export type AskUpstreams = (call: ToForward, limits: CallLimits) => Promise<Forwarded | undefined>
+/** These may be gone at the next call. */
+const PASSING: readonly string[] = ['too many calls', 'no answer', 'lacks the served head']
+
+/** Undefined if no upstream knows the answer, `away` if one that may know it could not be asked. */
+export type AskUpstreams = (call: ToForward, limits: CallLimits) => Promise<Forwarded | 'away' | undefined>
 
 interface Learned {
   readonly atMs: number
@@ -39,12 +42,14 @@ export function createUpstreams(endpoints: readonly Endpoint[], parts: Parts): A
   const upstreams = endpoints.map((endpoint) => new Upstream(endpoint, parts))
   return async (call, limits) => {
     if (methodOf(call.method)?.forwarded !== true) return undefined
+    let isAway = false
     for (const upstream of upstreams) {
       const answer = await upstream.ask(call, limits)
       limits.asker.explain?.(`${upstream.endpoint.name}: ${typeof answer === 'string' ? answer : 'answered'}`)
       if (typeof answer !== 'string') return { ...answer, isUpstream: true }
+      isAway ||= PASSING.includes(answer)
     }
-    return undefined
+    return isAway ? 'away' : undefined
   }
 }
 

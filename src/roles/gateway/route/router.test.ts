@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
+import { mock, test } from 'node:test'
 import '#test/support/core.ts'
 import { utf8 } from '#kernel/bytes.ts'
 import { createChunks } from '#kernel/chunks.ts'
+import type { Link } from '#link/link.ts'
 import { createDirectory } from '#ports/directory.ts'
 import { createConditions } from '#ports/conditions.ts'
 import { silent } from '#ports/logger.ts'
@@ -14,6 +15,7 @@ import { CHUNK_BYTES } from '#wire/link-answer.ts'
 import { createHead } from '#roles/gateway/head/head.ts'
 import { openLinks } from './links.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#roles/gateway/metrics.ts'
+import { ownReads } from './own-reads.ts'
 import { createRouter, type Routed } from './router.ts'
 import { SECRET, block, echoHead, headAt, startStubReplica } from '#roles/gateway/testing/stub-replica.ts'
 
@@ -105,6 +107,18 @@ test('requests are spread over the holders of the served head', async () => {
   assert.deepEqual(
     replicas.map((replica) => replica.asked.length),
     [5, 5],
+  )
+  await scope.close()
+})
+
+test('a read of the gateway that is repeated goes to each holder, also to the busiest', async () => {
+  const { router, links, replicas, addresses, clock, scope } = await rig([5, 5, 5])
+  mock.method(links.get(addresses[0] as string) as Link, 'inFlight', () => 9)
+  const ask = ownReads(router, { clock, timeMaxMs: 1_000, isShared: true })
+  for (let i = 0; i < 3; i++) await Promise.all([ask(CALL, forEver), clock.advance(1)])
+  assert.deepEqual(
+    replicas.map(({ asked }) => asked.length),
+    [1, 1, 1],
   )
   await scope.close()
 })

@@ -43,6 +43,8 @@ export interface Asking {
   readonly repeatable: boolean
   /** Undefined for the gateway's own reads of blocks. */
   readonly needs?: Needs | undefined
+  /** These are asked only if no other holder can be. */
+  readonly avoided?: readonly Link[] | undefined
 }
 
 export interface Router {
@@ -154,11 +156,13 @@ class Journey implements Errand {
     if (at.position !== this.#position) this.#tried = NONE
     this.#position = at.position
     const tried = this.#tried
-    const holder = this.#parts.balancer.pick(
-      this.needs,
-      tried === NONE ? undefined : (link) => !tried.includes(link),
-    )
+    const { avoided } = this.#limits
+    const holder = (avoided && this.#pickExcept([...tried, ...avoided])) ?? this.#pickExcept(tried)
     return holder && { head: at, holder }
+  }
+
+  #pickExcept(links: readonly Link[]): Holder | undefined {
+    return this.#parts.balancer.pick(this.needs, links === NONE ? undefined : (link) => !links.includes(link))
   }
 
   #wait<T>(ready: () => T | undefined, sinceMs = this.#startMs): Promise<T | undefined> {

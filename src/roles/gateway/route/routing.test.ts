@@ -285,3 +285,19 @@ test('an old read goes to a client at the head before one that lags, and to none
   Object.assign(stage.masters[2] ?? {}, { answer: () => undefined })
   assert.equal((await stage.post(OLD_BALANCE)).json.result, 1)
 })
+
+test('history is not called pruned while a server that may have it cannot be asked', async () => {
+  const pruned = { error: { code: 4444, message: 'pruned history unavailable' } }
+  const silent: Server = () => new Promise(() => {})
+  const codeWith = async (others: { master?: Server; upstream?: Server }): Promise<unknown> => {
+    await using stage = await openStage({
+      replicas: [cannot],
+      masters: [() => pruned, ...(others.master ? [others.master] : [])],
+      upstream: others.upstream ? [ofChain('0x539', others.upstream)] : [],
+    })
+    return (await stage.post(OLD_BALANCE)).json.error.code
+  }
+  assert.equal(await codeWith({ master: silent }), -32005)
+  assert.equal(await codeWith({ upstream: () => undefined }), -32005)
+  assert.equal(await codeWith({ master: () => pruned, upstream: () => pruned }), 4444)
+})
