@@ -50,6 +50,9 @@ export const fire: Fire = {
     const { output } = await DroverProcess.run(...words, '--ready', first.url)
     if (!output.includes(`--ready: ${first.url} follows`))
       clients.violations.push(`an old replica counted as ready: ${output}`)
+    const stricter = await DroverProcess.run(...refresh, '--agree', '2')
+    if (!stricter.output.includes('has this feed with --agree 1'))
+      clients.violations.push(`another --agree was not refused: ${stricter.output}`)
     kills.push(await killedWhen((log) => /waiting:|gateways serve/.test(log), ...refresh))
     say(await drover(...refresh))
     const headAfter = clients.counts.head

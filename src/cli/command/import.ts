@@ -3,7 +3,7 @@ import { availableParallelism } from 'node:os'
 import { MessageChannel } from 'node:worker_threads'
 import { installCommittedCore } from '#cli/process/core.ts'
 import { readGenesis } from '#cli/process/genesis-path.ts'
-import { clusterIn, feedOpener, feedOptions } from '#cli/process/feed.ts'
+import { clusterIn, feedOpener, feedOptions, generationIn } from '#cli/process/feed.ts'
 import { loggerFor, logOptions } from '#cli/process/logging.ts'
 import { bar, startProgress, timeLeft } from '#cli/process/progress.ts'
 import { startSenderPool } from '#cli/process/threads/sender-pool.ts'
@@ -57,6 +57,13 @@ const importOptions = {
     help: 'host:port or unix:PATH of a feed host, or kafka://HOST:PORT[,HOST:PORT]/CLUSTER, where the blocks are published (default: they are only executed)',
   },
   cluster: masterOptions.cluster,
+  controlGeneration: {
+    flag: 'generation',
+    type: 'integer',
+    min: 1,
+    value: 'N',
+    help: 'the number that a new feed gets (default: that in an address on Kafka, or 1)',
+  },
   trie: {
     flag: 'trie',
     type: 'switch',
@@ -123,7 +130,12 @@ Reads blocks as RLP, as execution clients export them. Every block is executed a
         feed === undefined
           ? await openNoSink(executor, genesis)
           : await openFeedSink(
-              { id: values.id, cluster: clusterIn({ feed, cluster: values.cluster }), beatMs: BEAT_MS },
+              {
+                id: values.id,
+                cluster: clusterIn({ feed, cluster: values.cluster }),
+                generation: generationIn({ ...values, feed }),
+                beatMs: BEAT_MS,
+              },
               {
                 openLog: feedOpener(feed, values, { chainId: genesis.config.chainId, mayCreate: true }),
                 executor,

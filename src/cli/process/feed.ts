@@ -154,7 +154,7 @@ export function generationIn({
   controlGeneration,
 }: {
   readonly feed: string
-  readonly controlGeneration?: number
+  readonly controlGeneration?: number | undefined
 }): number {
   return controlGeneration ?? (isKafkaAddress(feed) ? parseKafkaAddress(feed).generation : 1)
 }

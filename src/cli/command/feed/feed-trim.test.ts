@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { gatewayStatus } from '#roles/gateway/testing/gateway-status.ts'
 import type { GatewayStatus, ReplicaLine } from '#roles/gateway/status/status.ts'
-import { whyNotTrim } from './feed-trim.ts'
+import { whyNotTrim, whyOtherFeed } from './feed-trim.ts'
 import { fetchMasterPlaces, type MasterPlace } from './master-place.ts'
 
 const replica = (id: string, position: number | null): ReplicaLine => ({
@@ -79,6 +79,14 @@ test('a master that is away is named, with what can be done', async () => {
     whyMasters(10, master('m1', 200, ['m1', 'm2']), ...away),
     /127\.0\.0\.1:1 does not say where it stands.*--masters-too/,
   )
+})
+
+test('the gateways of another feed permit no trim', () => {
+  const whyOf = (cluster: string, generation?: number) =>
+    whyOtherFeed({ cluster, generation }, [status()]) ?? 'may'
+  assert.deepEqual([whyOf('c', 1), whyOf('c')], ['may', 'may'])
+  assert.match(whyOf('c', 2), /serves c\/1, which is another feed/)
+  assert.match(whyOf('d'), /another feed/)
 })
 
 test('a feed keeps the newest join point that a replica offers', () => {

@@ -1,10 +1,13 @@
 /** `drover feed trim` drops the oldest records of a feed by hand, and refuses if a known member still needs them. */
 import { installCommittedCore } from '#cli/process/core.ts'
-import { chainIn, feedOpener, feedOptions, neededTrimSecret } from '#cli/process/feed.ts'
+import { chainIn, feedOpener, feedOptions, generationIn, neededTrimSecret } from '#cli/process/feed.ts'
 import { secretIn, trimSecretOptions } from '#cli/process/secret.ts'
 import { Fault } from '#kernel/fault.ts'
+import { isKafkaAddress } from '#platform/kafka/address.ts'
 import type { OptionTable } from '#ports/options.ts'
+import type { RecordLog } from '#ports/record-log/record-log.ts'
 import type { GatewayStatus } from '#roles/gateway/status/status.ts'
+import { decodeRecord } from '#wire/record.ts'
 import { defineCommand } from '#cli/command/command.ts'
 import { oneFeedOptions } from './address.ts'
 import { fetchMasterPlaces, type MasterPlace, mastersOptions, unheardMasters } from './master-place.ts'
@@ -72,6 +75,8 @@ Refuses while a replica of the gateways or a named master still needs the record
     const log = await feedOpener(values.feed, values, { ...chain, trimSecret })()
     try {
       const was = await log.bounds()
+      const other = values.replicasToo ? undefined : whyOtherFeed(await nameOf(log, values), known.statuses)
+      if (other !== undefined) throw new Fault('feed/trim', other, { before })
       const { first, next } = await log.trim(before)
       process.stdout.write(
         `${first - was.first} records are dropped; the feed is now ${first} to ${next - 1}\n`,
@@ -81,6 +86,36 @@ Refuses while a replica of the gateways or a named master still needs the record
     }
   },
 })
+
+interface FeedName {
+  readonly cluster: string
+  /** Only the first record and an address on Kafka tell it. */
+  readonly generation: number | undefined
+}
+
+/** Undefined for an empty feed. */
+async function nameOf(log: RecordLog, { feed }: { readonly feed: string }): Promise<FeedName | undefined> {
+  const [oldest] = await log.read((await log.bounds()).first, { maxBytes: 1 })
+  if (oldest === undefined) return undefined
+  const { cluster, body } = decodeRecord(oldest.bytes)
+  if (body.kind === 'generation') return { cluster, generation: body.generation }
+  return { cluster, generation: isKafkaAddress(feed) ? generationIn({ feed }) : undefined }
+}
+
+/** A gateway lists only the replicas of the feed that it serves, and their positions say nothing about another. */
+export function whyOtherFeed(
+  name: FeedName | undefined,
+  statuses: readonly GatewayStatus[],
+): string | undefined {
+  if (name === undefined) return undefined
+  const other = statuses.find(
+    ({ cluster, generation }) => cluster !== name.cluster || generation !== (name.generation ?? generation),
+  )
+  if (other === undefined) return undefined
+  const serves =
+    other.cluster === null ? 'no feed yet' : `${other.cluster}/${other.generation}, which is another feed`
+  return `a gateway serves ${serves}, so the positions of the replicas are unknown: name gateways of this feed, or add --replicas-too`
+}
 
 interface Known {
   readonly statuses: readonly GatewayStatus[]

@@ -50,7 +50,7 @@ const options = {
     type: 'integer',
     min: 1,
     value: 'N',
-    help: 'of the new generation (default: that of the served one)',
+    help: 'of the new generation (default: what the control store has for the served one, or else 1)',
   },
   front: { ...frontOptions.front, help: 'the --front of the gateways' },
   timeoutMs: {
@@ -86,12 +86,12 @@ The new generation has its own feed and its own stores. After a failure or a kil
 })
 
 async function refresh(values: Values, control: Control): Promise<void> {
-  const { cluster, old, generation, feeds } = await planned(values, control)
+  const { cluster, old, generation, feeds, agree } = await planned(values, control)
   const variablesOf = (number: number) => ({
     ...{ DROVER_CONTROL: values.control, DROVER_CLUSTER: cluster },
     ...{ DROVER_GENERATION: `${number}`, DROVER_FEED: feeds.get(number)?.feed ?? values.newFeed },
   })
-  say(`starting generation ${generation} beside ${old}`)
+  say(`starting generation ${generation} beside ${old}, with --agree ${agree}`)
   await runShell(values.start, variablesOf(generation))
   const step = createSteps(AbortSignal.timeout(values.timeoutMs))
   for (const url of values.readyUrls) await untilWhole(url, step, `${cluster}/${generation}`)
@@ -120,9 +120,14 @@ async function planned({ front, newFeed, agree }: Values, control: Control) {
       'control/invalid',
       `the control store lacks the served generation ${served}: add its feed with drover control generation add`,
     )
-  const generation =
-    [...feeds].find(([, { feed }]) => feed === newFeed)?.[0] ??
-    (await addGeneration(control, { feed: newFeed, agree: agree ?? plan.agree }))
+  const [earlier, next = { feed: newFeed, agree: agree ?? plan.agree }] =
+    [...feeds].find(([, { feed }]) => feed === newFeed) ?? []
+  if (agree !== undefined && agree !== (next.agree ?? 1))
+    throw new Fault(
+      'control/invalid',
+      `generation ${earlier} has this feed with --agree ${next.agree ?? 1}, which cannot be changed: name a new feed`,
+    )
+  const generation = earlier ?? (await addGeneration(control, next))
   const key = `fronts/${front}/before/${generation}`
   if (generation > served) await control.write([{ key, value: `${served}` }])
   const old = generation >= served ? await control.get(key) : undefined
@@ -131,5 +136,5 @@ async function planned({ front, newFeed, agree }: Values, control: Control) {
       'control/invalid',
       `${newFeed} is the feed of generation ${generation}, and ${served} is served: name a new feed`,
     )
-  return { cluster, old: Number(old.value), generation, feeds }
+  return { cluster, old: Number(old.value), generation, feeds, agree: next.agree ?? 1 }
 }

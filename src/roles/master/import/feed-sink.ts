@@ -1,6 +1,7 @@
 /** The target of an import's frames: a feed, where the importer is a master like any other, or nothing. */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
+import { Fault } from '#kernel/fault.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Random } from '#ports/random.ts'
@@ -34,6 +35,8 @@ export interface FeedSink {
 export interface SinkOptions {
   readonly id: string
   readonly cluster: string | undefined
+  /** Of a new feed. */
+  readonly generation: number
   readonly beatMs: number
 }
 
@@ -49,7 +52,10 @@ export interface SinkParts {
 
 const VERSION = 'file/1'
 
-/** Joins the feed, brings the local store to where the feed stands, and beats until the scope ends. */
+/**
+ * Joins the feed, brings the local store to where the feed stands, and beats until the scope ends.
+ * @throws Fault import/needs-agreement, and those of joinFeed
+ */
 export async function openFeedSink(
   options: SinkOptions,
   parts: SinkParts,
@@ -71,6 +77,13 @@ export async function openFeedSink(
   readBack.begin()
   const chain = feedFromGenesis(genesis, genesis.header)
   const identity = await joinFeed(options, { link, readBack, chain, random: parts.random })
+  const agree = readBack.trust().agree()
+  if (agree > 1)
+    throw new Fault(
+      'import/needs-agreement',
+      `the feed began with --agree ${agree}, so the blocks of a file alone never become its head: import onto a new feed`,
+      { agree },
+    )
   const publisher = createPublisher({ ...parts, link, readBack, work })
   const start = await lineUp(
     await executor.ask('open', { identity, baseHeader: genesis.header.rlp }),

@@ -14,6 +14,7 @@ import { Fault } from '#kernel/fault.ts'
 import { createPrng } from '#kernel/prng.ts'
 import { silent } from '#ports/logger.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
+import type { LogRecord, RecordLog } from '#ports/record-log/record-log.ts'
 import { openScope } from '#ports/scope.ts'
 import { createMemoryRecordLog } from '#ports/testing/memory-record-log.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
@@ -22,7 +23,7 @@ import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { stored } from '#state/testing/stored.ts'
 import { needs, SHARED } from '#test/support/needs.ts'
 import { decodeFrame } from '#wire/frame.ts'
-import { decodeRecord } from '#wire/record.ts'
+import { decodeRecord, encodeRecord } from '#wire/record.ts'
 import { blocksIn, type ReadableFile } from './chain-file.ts'
 import { createExecutor } from '#roles/master/execute/executor.ts'
 import { type FeedSink, openFeedSink, openNoSink } from './feed-sink.ts'
@@ -189,7 +190,7 @@ test(
       const metrics = createMasterMetrics(createMeterRegistry())
       let isOver = false
       const taken = openFeedSink(
-        { id: 'file', cluster: undefined, beatMs: 500 },
+        { id: 'file', cluster: undefined, generation: 1, beatMs: 500 },
         { ...parts, openLog, metrics },
         scope,
       )
@@ -210,5 +211,33 @@ test(
     assert.deepEqual(await run({}, 2), [undefined], 'a block beyond the file is not final')
     assert.deepEqual(await run(), [undefined, 3])
     assert.deepEqual(await run(), [undefined, 3], 'a third one changes nothing')
+  },
+)
+
+test(
+  'an import gives a new feed its generation, and refuses a feed that needs agreement',
+  needs('shared'),
+  async () => {
+    const { genesis } = await load()
+    const { executor } = createImports(genesis)
+    const open = async (log: RecordLog): Promise<void> => {
+      await using stack = new AsyncDisposableStack()
+      const scope = stack.adopt(openScope('import'), (one) => one.close())
+      const parts = { executor, genesis, clock: createVirtualClock(), log: silent, random: createPrng(1) }
+      const openLog = async () => ({ ...log, close: async () => {} })
+      const metrics = createMasterMetrics(createMeterRegistry())
+      const options = { id: 'file', cluster: undefined, generation: 2, beatMs: 500 }
+      await openFeedSink(options, { ...parts, openLog, metrics }, scope)
+    }
+    const [fresh, agreeing] = [createMemoryRecordLog(), createMemoryRecordLog()]
+    await open(fresh)
+    const [{ bytes }] = (await fresh.read(0, { maxBytes: 1 })) as [LogRecord]
+    const { body, ...envelope } = decodeRecord(bytes)
+    assert.ok(body.kind === 'generation')
+    assert.equal(body.generation, 2)
+    await agreeing.append([
+      encodeRecord({ ...envelope, body: { ...body, settings: { ...body.settings, agree: 2 } } }),
+    ])
+    await assert.rejects(open(agreeing), { code: 'import/needs-agreement' })
   },
 )
