@@ -13,6 +13,7 @@ import { Anvil } from '#test/support/anvil.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { untilServing } from './serving.ts'
 
@@ -29,6 +30,7 @@ const KEEPER = '0x67346001015f5500005f5260086018f3'
 for (const begun of ['by itself', 'with a genesis file'])
   test(`a cluster follows an anvil begun ${begun} through snapshots, reorganisations and impersonated accounts`, {
     ...needs('anvil'),
+    ...(begun !== 'by itself' && FULL_SIZE_ONLY),
     timeout: 400_000,
   }, async (t) => {
     const genesisFile = join(mkdtempSync(join(tmpdir(), 'drover-anvil-')), 'genesis.json')

@@ -86,8 +86,8 @@ test('replicas come and go', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
     }
     await noneFailed()
 
-    await t.test('each replica is drained and restarted in turn', async () => {
-      for (const [i, { process }] of replicas.entries()) {
+    await t.test('replicas are drained and restarted in turn', async () => {
+      for (const [i, { process }] of replicas.slice(0, sized(1, replicas.length)).entries()) {
         const ended = process.ended()
         const { code, output } = await DroverProcess.run('drain', '--data', folder(i))
         assert.equal(code, 0, output)

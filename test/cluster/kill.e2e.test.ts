@@ -10,7 +10,7 @@ import { Hammer } from './hammer.ts'
 import { exactReplicas, framesOf, grows, likeFromScratch } from './judge.ts'
 import { openRig, rigNeeds } from './rig.ts'
 
-const KILLS = sized(2, 3)
+const KILLS = sized(1, 3)
 const ASK_EVERY_MS = sized(20, 0)
 
 test('each process may be killed at any time', { ...rigNeeds(), timeout: 400_000 }, async (t) => {

@@ -12,6 +12,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { answer } from '#test/support/json-rpc.ts'
 import { untilLinked } from '#test/support/linked.ts'
 import { waitFor } from '#test/support/wait.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { type Record as RecordMessage, RecordSchema } from '#wire/gen/drover/feed/v1/feed_pb.js'
 import { fromBinary } from '#wire/protobuf.ts'
 import { RECORD_VERSIONS_WRITTEN } from '#wire/versions.ts'
@@ -131,7 +132,7 @@ test('a cluster is upgraded one process after the other', {
         return writers.has('m1') && writers.has('m2') ? true : undefined
       })
     })
-    await t.test('to the release after that, the feed host first and the gateway last', () =>
+    await t.test('to the release after that, the feed host first and the gateway last', FULL_SIZE_ONLY, () =>
       replace([feed, ...masters, ...replicas, gateway.process], afterNext),
     )
     await t.test('clients noticed nothing but the restarts of the gateway', async () => {

@@ -15,11 +15,16 @@ import { Anvil } from '#test/support/anvil.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { answer } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { play, scenesOf } from './verdicts/scenes.ts'
 import { openPage, openStage, PATIENCE_MS } from './verdicts/stage.ts'
 
-test('the page and drover status say what is wrong', { ...needs('anvil'), timeout: 1_200_000 }, async (t) => {
+test('the page and drover status say what is wrong', {
+  ...needs('anvil'),
+  ...FULL_SIZE_ONLY,
+  timeout: 1_200_000,
+}, async (t) => {
   const stage = await openStage()
   t.after(stage.close)
   if (stage.disk === undefined) t.diagnostic(`no disk is filled: ${smallDisksMissing()}`)

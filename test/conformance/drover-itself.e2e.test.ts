@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import test from 'node:test'
 import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { SUITE } from './suite-answerer.ts'
 
 function run(env: NodeJS.ProcessEnv, ...more: readonly string[]): string {
@@ -23,6 +24,7 @@ test('a cluster that follows a geth passes all files but those that build blocks
 
 test('without a geth, the files that need one are skipped by name', {
   ...needs('shared'),
+  ...FULL_SIZE_ONLY,
   timeout: 400_000,
 }, () => {
   assert.match(

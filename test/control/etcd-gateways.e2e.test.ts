@@ -10,6 +10,7 @@ import { makeAuthority } from '#test/support/certificates.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { post } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Clients } from '#tools/history/clients.ts'
 import { EtcdProcess } from './rig.ts'
@@ -17,7 +18,11 @@ import { EtcdProcess } from './rig.ts'
 const NUMBER = { jsonrpc: '2.0', id: 1, method: 'eth_blockNumber' }
 const WAIT_MS = 60_000
 
-test('gateways on a real etcd', { ...needs('geth', 'etcd', 'openssl'), timeout: 300_000 }, async (t) => {
+test('gateways on a real etcd', {
+  ...needs('geth', 'etcd', 'openssl'),
+  ...FULL_SIZE_ONLY,
+  timeout: 300_000,
+}, async (t) => {
   await using ends = new AsyncDisposableStack()
   const { cluster, reference } = await openGethRig({ blockTimeMs: 300, replicas: 1 }, ends)
   await cluster.gateway.process.stop()

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { SUITE } from '#test/conformance/suite-answerer.ts'
 import { needs } from '#test/support/needs.ts'
-import { sized } from '#test/support/size.ts'
+import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
 import {
   type JudgedCluster,
   obituaries,
@@ -62,6 +62,7 @@ test(
   'random requests on a chain with all forks get geth’s answers',
   {
     ...needs('geth', 'shared'),
+    ...FULL_SIZE_ONLY,
     timeout: 400_000,
   },
   async () => judge(await startJudgedSuite(SUITE), SUITE_REQUESTS),

@@ -12,7 +12,7 @@ import { createMemoryRecordLog } from '#ports/testing/memory-record-log.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { type RunningMaster, startMaster } from '#test/master/one-master.ts'
 import { needs } from '#test/support/needs.ts'
-import { sized } from '#test/support/size.ts'
+import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { type BuiltBlock, Devnet, type Hex } from './devnet.ts'
 import type { GethNode } from './node.ts'
@@ -39,6 +39,7 @@ for (const { fork, gasScale } of [
 ] as const) {
   test(`a lagging geth is brought to the head of the feed with blocks of ${fork}`, {
     ...needs('geth'),
+    ...(fork === 'amsterdam' && FULL_SIZE_ONLY),
     timeout: 400_000,
   }, async (t) => {
     Wallet.gasScale = gasScale

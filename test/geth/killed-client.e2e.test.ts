@@ -10,6 +10,7 @@ import { createMemoryRecordLog } from '#ports/testing/memory-record-log.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { type RunningMaster, startMaster } from '#test/master/one-master.ts'
 import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Devnet } from './devnet.ts'
 import type { GethNode } from './node.ts'
@@ -23,6 +24,7 @@ const headOf = async (node: GethNode): Promise<number> => Number(await node.rpc(
 
 test('a geth that was killed is brought to the head of the feed, though it takes lost blocks for known', {
   ...needs('geth'),
+  ...FULL_SIZE_ONLY,
   timeout: 400_000,
 }, async (t) => {
   const wallet = new Wallet('payer')

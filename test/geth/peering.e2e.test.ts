@@ -9,6 +9,7 @@ import { createMemoryRecordLog } from '#ports/testing/memory-record-log.ts'
 import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { type RunningMaster, startMaster } from '#test/master/one-master.ts'
 import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { Devnet } from './devnet.ts'
 import type { GethNode } from './node.ts'
@@ -57,7 +58,7 @@ test('the clients of two masters become peers', {
       assert.match(why, /^not offered by the client: .*admin_nodeInfo does not exist/)
       assert.equal(await peers(third), 0)
     })
-    await t.test('a client that restarts at another address is found again', async () => {
+    await t.test('a client that restarts at another address is found again', FULL_SIZE_ONLY, async () => {
       await second.stop()
       await second.start() // port 0 gives another port
       await connected()

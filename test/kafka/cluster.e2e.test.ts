@@ -9,7 +9,7 @@ import { exactReplicas, framesOf, grows, likeFromScratch } from '#test/cluster/j
 import { onFeed } from '#test/cluster/published.ts'
 import { leaderOf, openKafkaRig, rigNeeds } from '#test/cluster/rig.ts'
 import { leasesOn, overlapsIn, stallsOf, stallUnderLease } from '#test/cluster/windows.ts'
-import { sized } from '#test/support/size.ts'
+import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 const BLOCKS = 3
@@ -33,8 +33,8 @@ test('a cluster on Kafka', { ...rigNeeds('kafka'), timeout: 300_000 }, async (t)
    * Runs a step. If it fails, the logs of masters and clients are printed: a rare failure is hard to
    * reproduce.
    */
-  const step = (what: string, work: () => Promise<void>): Promise<void> =>
-    t.test(what, async (part) => {
+  const step = (what: string, work: () => Promise<void>, options = {}): Promise<void> =>
+    t.test(what, options, async (part) => {
       try {
         await work()
       } catch (thrown) {
@@ -61,16 +61,20 @@ test('a cluster on Kafka', { ...rigNeeds('kafka'), timeout: 300_000 }, async (t)
       await master.start()
       await grows(gateway.url, BLOCKS)
     })
-    await step("continues while the leader's client is paused, late or wiped", async () => {
-      const { client } = await leaderOf(rig)
-      client.node.pause()
-      await grows(gateway.url, BLOCKS)
-      client.node.resume()
-      client.delayMs = 900
-      await grows(gateway.url, BLOCKS)
-      client.delayMs = 0
-      await Promise.all([client.kill({ wipe: true }), grows(gateway.url, BLOCKS)])
-    })
+    await step(
+      "continues while the leader's client is paused, late or wiped",
+      async () => {
+        const { client } = await leaderOf(rig)
+        client.node.pause()
+        await grows(gateway.url, BLOCKS)
+        client.node.resume()
+        client.delayMs = 900
+        await grows(gateway.url, BLOCKS)
+        client.delayMs = 0
+        await Promise.all([client.kill({ wipe: true }), grows(gateway.url, BLOCKS)])
+      },
+      FULL_SIZE_ONLY,
+    )
     await step(
       'two clients under maintenance stall one after the other, and users notice neither',
       async () => {
@@ -87,6 +91,7 @@ test('a cluster on Kafka', { ...rigNeeds('kafka'), timeout: 300_000 }, async (t)
           { granted: 2, ended: 2, openMax: 1, openNow: 0 },
         )
       },
+      FULL_SIZE_ONLY,
     )
     await step('continues after a reorganisation', async () => {
       await network.reorg(2)

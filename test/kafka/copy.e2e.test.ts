@@ -14,8 +14,13 @@ import { startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 
-test('a feed moves from one machine to Kafka', { ...needs('kafka', 'anvil'), timeout: 400_000 }, async () => {
+test('a feed moves from one machine to Kafka', {
+  ...needs('kafka', 'anvil'),
+  ...FULL_SIZE_ONLY,
+  timeout: 400_000,
+}, async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-copy-'))
   const genesisFile = join(dir, 'genesis.json')
   writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))

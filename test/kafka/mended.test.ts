@@ -16,6 +16,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { mountSmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
 import { type BrokerOptions, type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { textsOf } from './texts.ts'
 
@@ -50,7 +51,7 @@ const opener = (broker: KafkaBroker) => (): Promise<RecordLog> =>
 
 test(
   'the error for a too small max.message.bytes names the command that corrects it, and the command works',
-  needs('kafka'),
+  { ...needs('kafka'), ...FULL_SIZE_ONLY },
   () =>
     withBroker({}, async (broker) => {
       const open = opener(broker)
@@ -77,56 +78,59 @@ test(
     }),
 )
 
-test(
-  'a refused user gets access as soon as the brokers know it, without any restart',
-  needs('kafka'),
-  async () => {
-    const users = `127.0.0.1:${await freePort()}`
-    const options: BrokerOptions = {
-      listeners: [`USERS://${users}`],
-      settings: {
-        'listener.security.protocol.map': 'CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,USERS:SASL_PLAINTEXT',
-        'sasl.enabled.mechanisms': 'SCRAM-SHA-512',
-        'listener.name.users.scram-sha-512.sasl.jaas.config':
-          'org.apache.kafka.common.security.scram.ScramLoginModule required;',
-      },
-    }
-    await withBroker(options, async (broker) => {
-      const sasl: KafkaSasl = { mechanism: 'SCRAM-SHA-512', username: 'drover', password: 'sesame' }
-      const open = (): Promise<RecordLog> =>
-        openKafkaRecordLog({ ...OPEN, brokers: [users], topic: TOPIC, mayCreate: true, sasl })
-      await assert.rejects(open(), fails('feed/refused', /refuse the user/))
-      const user = ['--alter', '--entity-type', 'users', '--entity-name', 'drover']
-      broker.command(CONFIGS, ...user, '--add-config', 'SCRAM-SHA-512=[password=sesame]')
-      const log = await waitFor('to be let in', BACK_MS, open)
-      assert.deepEqual(await log.append([utf8('a')]), [0])
-      await log.close()
-    })
-  },
-)
-
-test("a master's clock that jumps two hours ahead and back does no harm", needs('kafka'), () =>
-  withBroker({}, async (broker) => {
-    const log = await opener(broker)()
-    const realNow = Date.now
-    const written: string[] = []
-    try {
-      for (const jumpMs of [0, 2 * HOUR_MS, -2 * HOUR_MS, 0]) {
-        Date.now = () => realNow() + jumpMs
-        written.push(`at ${jumpMs}`)
-        assert.deepEqual(await log.append([utf8(`at ${jumpMs}`)]), [written.length - 1])
-      }
-    } finally {
-      Date.now = realNow
-    }
-    assert.deepEqual(await textsOf(log), written)
+test('a refused user gets access as soon as the brokers know it, without any restart', {
+  ...needs('kafka'),
+  ...FULL_SIZE_ONLY,
+}, async () => {
+  const users = `127.0.0.1:${await freePort()}`
+  const options: BrokerOptions = {
+    listeners: [`USERS://${users}`],
+    settings: {
+      'listener.security.protocol.map': 'CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,USERS:SASL_PLAINTEXT',
+      'sasl.enabled.mechanisms': 'SCRAM-SHA-512',
+      'listener.name.users.scram-sha-512.sasl.jaas.config':
+        'org.apache.kafka.common.security.scram.ScramLoginModule required;',
+    },
+  }
+  await withBroker(options, async (broker) => {
+    const sasl: KafkaSasl = { mechanism: 'SCRAM-SHA-512', username: 'drover', password: 'sesame' }
+    const open = (): Promise<RecordLog> =>
+      openKafkaRecordLog({ ...OPEN, brokers: [users], topic: TOPIC, mayCreate: true, sasl })
+    await assert.rejects(open(), fails('feed/refused', /refuse the user/))
+    const user = ['--alter', '--entity-type', 'users', '--entity-name', 'drover']
+    broker.command(CONFIGS, ...user, '--add-config', 'SCRAM-SHA-512=[password=sesame]')
+    const log = await waitFor('to be let in', BACK_MS, open)
+    assert.deepEqual(await log.append([utf8('a')]), [0])
     await log.close()
-  }),
+  })
+})
+
+test(
+  "a master's clock that jumps two hours ahead and back does no harm",
+  { ...needs('kafka'), ...FULL_SIZE_ONLY },
+  () =>
+    withBroker({}, async (broker) => {
+      const log = await opener(broker)()
+      const realNow = Date.now
+      const written: string[] = []
+      try {
+        for (const jumpMs of [0, 2 * HOUR_MS, -2 * HOUR_MS, 0]) {
+          Date.now = () => realNow() + jumpMs
+          written.push(`at ${jumpMs}`)
+          assert.deepEqual(await log.append([utf8(`at ${jumpMs}`)]), [written.length - 1])
+        }
+      } finally {
+        Date.now = realNow
+      }
+      assert.deepEqual(await textsOf(log), written)
+      await log.close()
+    }),
 )
 
 const disk = smallDisksMissing()
 test('a broker with a full disk loses no acknowledged record, and continues when there is room', {
   ...(disk === undefined ? needs('kafka') : { skip: disk }),
+  ...FULL_SIZE_ONLY,
   timeout: 400_000,
 }, async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-kafka-disk-'))

@@ -15,6 +15,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { leadingBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { textsOf } from './texts.ts'
 
@@ -25,7 +26,10 @@ const BACK_MS = 90_000
 
 const fails = (code: string) => (thrown: unknown) => faultCode(thrown) === code
 
-test('an unknown user and a wrong password get a clear error', needs('kafka'), async () => {
+test('an unknown user and a wrong password get a clear error', {
+  ...needs('kafka'),
+  ...FULL_SIZE_ONLY,
+}, async () => {
   const port = await freePort()
   const users = `127.0.0.1:${port}`
   const login = 'org.apache.kafka.common.security.plain.PlainLoginModule'
@@ -55,6 +59,7 @@ test('an unknown user and a wrong password get a clear error', needs('kafka'), a
 
 test('with three brokers the feed survives a dead or paused leader without losing, repeating or reordering records', {
   ...needs('kafka'),
+  ...FULL_SIZE_ONLY,
   timeout: 300_000,
 }, async () => {
   const { brokers, end } = await makeBrokers(3)

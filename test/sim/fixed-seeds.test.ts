@@ -4,7 +4,7 @@ import test from 'node:test'
 import { sized } from '#test/support/size.ts'
 import { simulate } from './simulate.ts'
 
-const SEEDS = sized(55, 150)
+const SEEDS = sized(33, 150)
 
 // Few processes, because the first seeds of each cost twice as much. Two at full size, for the time limit.
 for (const from of sized([1_000], [1_000, 1_150]))

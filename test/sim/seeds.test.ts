@@ -9,7 +9,7 @@ import notable from '#sim/notable-seeds.json' with { type: 'json' }
 import { simulate } from './simulate.ts'
 
 const DAY_MS = 86_400_000
-const SEEDS = sized(33, 100)
+const SEEDS = sized(11, 100)
 
 test(`${SEEDS} new seeds of the day pass`, async () => {
   const from = 1_000_000 + 100 * Math.floor(Date.now() / DAY_MS)

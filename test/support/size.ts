@@ -3,5 +3,5 @@ export function sized<T>(usual: T, full: T): T {
   return process.env['TEST_DROVER_SIZE'] === 'full' ? full : usual
 }
 
-/** Options for node:test, for a test of the tests' own tools, or one that only combines what others check. */
+/** Options for node:test, for an expensive test whose feature has a cheaper one too (docs/simulation.md). */
 export const FULL_SIZE_ONLY: { skip?: string } = sized({ skip: 'only with npm test -- --full' }, {})
