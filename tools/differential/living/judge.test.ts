@@ -24,7 +24,7 @@ interface Call {
   readonly params: readonly unknown[]
 }
 
-/** Starts a fake node that answers each call with `resultOf`. */
+/** Starts a fake node that answers each call with `resultOf`, which may be an error. */
 async function node(
   resultOf: (call: Call) => unknown,
   headers: Record<string, string> = {},
@@ -35,7 +35,12 @@ async function node(
     request.on('data', (text: string) => (body += text))
     request.on('end', () => {
       const asked = JSON.parse(body) as Call | Call[]
-      const one = (call: Call): object => ({ jsonrpc: '2.0', id: 1, result: resultOf(call) })
+      const one = (call: Call): object => {
+        const result = resultOf(call)
+        const said =
+          result instanceof Error ? { error: { code: -32000, message: result.message } } : { result }
+        return { jsonrpc: '2.0', id: 1, ...said }
+      }
       response.writeHead(200, headers)
       response.end(JSON.stringify(Array.isArray(asked) ? asked.map(one) : one(asked)))
     })
@@ -146,4 +151,17 @@ test('a transaction of a later block than the cluster’s head is asked for agai
   const { verdict } = await judge(transaction, both)
   assert.equal(verdict.kind, 'different', 'null is wrong for a transaction of the head')
   assert.equal(looks, 2)
+})
+
+test('the archive is asked again after a passing error of its log index, and after no other', async () => {
+  const kindAfter = async (message: string): Promise<string> => {
+    const answers = [new Error(message)]
+    const both = await sides(
+      () => [],
+      ({ method }) => (method === 'eth_getLogs' ? (answers.pop() ?? []) : block(HEAD.number)),
+    )
+    return (await judge({ method: 'eth_getLogs', params: [{}], about: 'chain' }, both)).verdict.kind
+  }
+  assert.equal(await kindAfter('failed to retrieve log value pointer after last block 20'), 'equal')
+  assert.equal(await kindAfter('invalid block range params'), 'different')
 })

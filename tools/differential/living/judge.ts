@@ -93,7 +93,10 @@ function meaningOf(
   return hash && { hash, number: names }
 }
 
-/** Undefined if the archive's chain is not the one that the cluster has answered from. */
+/** geth 1.17.8 has failed a valid `eth_getLogs` with this error of its log index, while its chain grew. */
+const INDEX_MOVED = 'failed to retrieve log value pointer'
+
+/** Undefined if the archive's chain is not the one that the cluster has answered from, or has just moved. */
 async function askTwin(
   url: string,
   request: Request,
@@ -108,7 +111,7 @@ async function askTwin(
   const text = await (await post(url, batchText([look, request, look]))).text()
   const [before, answer, after] = parseExactly(text) as Answer[]
   const isSame = [before, after].every((one) => (one?.result as { hash?: Hex } | null)?.hash === head.hash)
-  return isSame ? answer : undefined
+  return isSame && !answer?.error?.message?.startsWith(INDEX_MOVED) ? answer : undefined
 }
 
 /** The archive is ahead of the cluster, and may know a transaction of a later block. */
