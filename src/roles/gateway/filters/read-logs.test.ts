@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { fromUtf8 } from '#kernel/bytes.ts'
 import { readBody } from '#rpc/envelope.ts'
-import { resultText } from '#rpc/errors.ts'
+import { errorText, resultText } from '#rpc/errors.ts'
 import { readLogs } from './read-logs.ts'
 
 test('a filter with thousands of topics is read in bodies that a replica accepts', async () => {
@@ -50,4 +50,22 @@ test('criteria count in every spelling that geth takes', async () => {
       },
     },
   )
+})
+
+test('an unknown block is asked for with the same object, so that another replica gets it', async () => {
+  const blocks = [{ block: { number: 1, hash: '0x1' as BlockHash }, isRemoved: true }]
+  const json = errorText('1', { code: -32000, message: 'unknown block' })
+  const bodies: Uint8Array[] = []
+  const lists = await readLogs(
+    blocks,
+    {},
+    {
+      signal: new AbortController().signal,
+      async ask(bytes) {
+        bodies.push(bytes)
+        return { batch: true, items: [{ kind: 'answered', json }] }
+      },
+    },
+  )
+  assert.deepEqual([lists, bodies.length, new Set(bodies).size], [undefined, 4, 1])
 })
