@@ -14,6 +14,7 @@ RUN node tools/release/bundle.ts && npm prune --omit=dev \
 FROM ${BASE}
 COPY --from=build /build /opt/drover
 COPY --from=build --chown=1000:1000 /data /data
+RUN ln -s /opt/drover/bin/drover.mjs /usr/bin/drover
 USER 1000:1000
 WORKDIR /data
 ENTRYPOINT ["node", "/opt/drover/bin/drover.mjs"]

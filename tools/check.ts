@@ -1,6 +1,7 @@
 /** `npm run check`: runs all static checks in parallel and prints a verdict for each. */
 import { spawn } from 'node:child_process'
 import { enableCompileCache } from 'node:module'
+import { ownTempFolder } from '#platform/disk/own-temp-folder.ts'
 import { checkCoreHashes } from './core-hashes.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
 import { checkFolderSizes } from './folder-sizes.ts'
@@ -39,7 +40,8 @@ const said = async (name: string, check: () => Promise<readonly string[]>): Prom
 }
 
 // The checks for drift load all commands, so they are imported late: from this cache, and beside the other checks.
-enableCompileCache()
+const cache = ownTempFolder('drover-code')
+if (cache !== undefined) enableCompileCache(cache)
 const verdicts = await Promise.all([
   run('format', 'biome', ['format', 'clients', 'src', 'test', 'tools', 'web', 'oxlint.config.ts']),
   // The linter has TypeScript's compiler inside, so the program is checked once for both.

@@ -35,9 +35,10 @@ const everyFlag = commands.flatMap(({ options }) => Object.values(options).map((
 
 /** Checks the words after `drover`. @throws Fault if an option is unknown, invalid or missing */
 function checkCommand(words: readonly string[], environment: Readonly<Record<string, string>>): Command {
-  const command = commands.find(({ name }) => name === words[0])
+  const command = commands.find(({ name }) => words.slice(0, name.split(' ').length).join(' ') === name)
   assert.ok(command !== undefined, `there is no command ${words[0]}`)
-  const { operands } = parseOptions(command.options, { args: words.slice(1), environment }, everyFlag)
+  const args = words.slice(command.name.split(' ').length)
+  const { operands } = parseOptions(command.options, { args, environment }, everyFlag)
   assert.deepEqual(operands, [])
   const own = Object.values(command.options).map(({ flag }) => environmentName(flag))
   for (const name of Object.keys(environment)) assert.ok(own.includes(name), `${words[0]} reads no ${name}`)
@@ -111,20 +112,25 @@ for (const unit of units)
     assert.match(text, new RegExp(`^EnvironmentFile=/etc/drover/${role}\\.env$`, 'm'))
     const given = [...read(`systemd/${role}.env`).matchAll(/^(#?)([A-Z_]+)=(.*)$/gm)] // # marks an optional variable
     const values = new Map(
-      given.map(([, off, name, value]) => [name as string, off === '#' ? 'x' : (value as string)]),
+      given.map(([, off, name, value]) => [name as string, off === '#' ? '1' : (value as string)]),
     )
     const own = Object.fromEntries([...values].filter(([name]) => name.startsWith('DROVER_')))
     for (const line of lines) {
       const words = line.slice(line.indexOf(`${BIN} `) + BIN.length + 1).split(' ')
       const filled = words.map((word) =>
-        word.replaceAll('%i', 'x1').replaceAll(/\$\{(\w+)\}/g, (_, name: string) => {
+        word.replaceAll('%i', '1').replaceAll(/\$\{(\w+)\}/g, (_, name: string) => {
           const value = values.get(name)
           assert.ok(value !== undefined, `${role}.env has no ${name}`)
           return value
         }),
       )
-      checkCommand(filled, words[0] === role ? own : {})
+      const { options } = checkCommand(filled, words[0] === role ? own : {})
+      for (const { flag, secret } of Object.values(options))
+        assert.ok(secret === undefined || !words.includes(`--${flag}`), `ps would show --${flag}`)
     }
+    const [, folder] = /^StateDirectory=(.*)$/m.exec(text) ?? []
+    assert.equal(folder, `drover-${role}`, 'roles may run as different users')
+    assert.ok(values.get('DATA')?.startsWith(`/var/lib/${folder}/`) ?? true, 'DATA is read-only')
     for (const name of values.keys())
       assert.ok(name.startsWith('DROVER_') || text.includes(`\${${name}}`), `no command reads ${name}`)
   })

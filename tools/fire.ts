@@ -1,7 +1,7 @@
 /**
  * `npm run fire -- PART [--quick] [--flag value …]`: runs test/fire/PART.fire.ts, or all parts. Each part
  * prints a line with its verdict and a line of JSON with its counts. The exit code is 1 if a check failed. A
- * part that needs a missing program is skipped with a message.
+ * part that needs a missing program is skipped with a message. If no part ran, the exit code is 3.
  */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -36,9 +36,10 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => 
 
 await startProcessesFromBundle()
 let held = true
+let hasRun = false
 for (const fire of parts) {
   const { name } = fire
-  const missing = fire.missing?.()
+  const missing = fire.missing?.(flags)
   if (missing !== undefined) {
     console.log(`fire ${name}: not run, ${missing}`)
     console.log(JSON.stringify({ fire: name, ran: false, missing: [missing] }))
@@ -52,9 +53,10 @@ for (const fire of parts) {
     say: (line) => console.error(`  ${line}`),
   })
   print(name, report, (performance.now() - started) / 1_000)
+  hasRun = true
   held &&= report.violations.length === 0
 }
-process.exit(held ? 0 : 1)
+process.exit(!hasRun ? 3 : held ? 0 : 1)
 
 function print(
   name: string,

@@ -1,10 +1,13 @@
 /**
  * The first file of each process and thread. Modules that are imported after this call come from the compile cache,
- * which halves the start. So this file imports nothing else before. A thread is given its entry file.
+ * which halves the start. So this file imports next to nothing before. A thread is given its entry file.
  */
 import { enableCompileCache } from 'node:module'
 import { isMainThread } from 'node:worker_threads'
+import { ownTempFolder } from '#platform/disk/own-temp-folder.ts'
 
-enableCompileCache()
+// The cache holds code that this process runs, so no other user may write to it.
+const cache = ownTempFolder('drover-code')
+if (cache !== undefined) enableCompileCache(cache)
 if (isMainThread) await import('./run.ts')
 else await import(String(process.argv[2]))

@@ -3,7 +3,7 @@
  * Nothing hangs and no data is lost.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -39,6 +39,9 @@ const replicaArgs = (more: Record<string, string>): string[] =>
     ...more,
   }).flatMap(([flag, value]) => [`--${flag}`, value])
 
+const besideClient = join(dir, 'beside')
+mkdirSync(join(besideClient, 'feed'), { recursive: true })
+
 const cases: readonly (readonly [what: string, args: readonly string[], code: number, message: RegExp])[] = [
   ['an unknown command', ['gatewya'], 2, /no command "gatewya".*drover gateway/],
   ['an unknown flag', ['gateway', '--prot', '1'], 2, /--prot.*did you mean --port/],
@@ -46,6 +49,9 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
   ['an invalid number', ['gateway', '--replicas', 'a:1', '--port', 'x'], 2, /--port.*whole number/],
   ['a duration without a unit', ['dev', '--block-time', '5'], 2, /--block-time.*250ms/],
   ['a genesis without its client', ['dev', '--genesis', 'genesis.json'], 2, /add --client/],
+  ['a folder as the socket of a client', ['dev', '--client', `ipc:${dir}`], 2, /there is no socket/],
+  ['a client that does not run', ['dev', '--client', 'ws://127.0.0.1:1/key'], 2, /answers at 127.0.0.1:1 \(/],
+  ['the data of a client without it', ['dev', '--data', besideClient], 2, /give --client again/],
   ['a history that is no number', ['dev', '--history', '100k'], 2, /--history takes a number/],
   [
     'a copy without a client',

@@ -1,4 +1,4 @@
-/** The files of deploy/ and the Containerfile, each judged by its own program. A part without its programs is named. */
+/** The files of deploy/, the Containerfile and a release, each judged by its own program. A part without its programs is named. */
 import { spawnSync } from 'node:child_process'
 import { globSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -9,12 +9,14 @@ import { wordFlag } from '#tools/flags.ts'
 import { ROOT } from '#tools/release/bundle.ts'
 import { buildAndStartImage } from './deploy/image.ts'
 import { applyManifests, runPods } from './deploy/kubernetes.ts'
+import { makeRelease } from './deploy/release.ts'
 import type { Fire } from './fire.ts'
 
 const PARTS: Record<string, { programs: readonly string[]; run(dir: string): unknown }> = {
   systemd: { programs: ['systemd-analyze'], run: verifyUnits },
   image: { programs: ['buildah'], run: buildAndStartImage },
   manifests: { programs: ['kube-apiserver', 'kubectl', ETCD], run: applyManifests },
+  release: { programs: ['cargo'], run: makeRelease },
   pods: { programs: [anvilPath() ?? 'anvil'], run: runPods },
 }
 

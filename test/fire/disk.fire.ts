@@ -1,7 +1,7 @@
 /**
  * Full, failing and corrupted disks, and jumping clocks. Each case gives a clear error with a code. Processes
  * that can serve continue to serve, and all recover when the cause is gone. At the end no data is lost or
- * duplicated.
+ * duplicated. Only `Date` jumps: Drover measures time with the monotonic clock.
  */
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -87,9 +87,6 @@ export const fire: Fire = {
       verdict: `${passed} scenes: clear errors, nothing lost, recovery when the cause goes`,
       violations,
       counts: { scenes: passed },
-      missing: [
-        'libfaketime: only Date jumps in each process; the monotonic clock, which Drover uses to measure time, cannot jump',
-      ],
     }
   },
 }

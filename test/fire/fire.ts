@@ -9,8 +9,8 @@ export interface Fire {
   readonly summary: string
   /** Names of the part's own flags. Each takes a value. */
   readonly flags: readonly string[]
-  /** Names a missing program or right; undefined if the part can run here. */
-  missing?(): string | undefined
+  /** Names a missing program, right or flag; undefined if the part can run here. */
+  missing?(flags: FireOptions['flags']): string | undefined
   run(options: FireOptions): Promise<FireReport>
 }
 

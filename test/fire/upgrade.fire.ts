@@ -16,11 +16,9 @@ export const fire: Fire = {
   name: 'upgrade',
   summary: 'the release in the clone --from runs beside this one under load, and is replaced by it',
   flags: ['from', 'clients'],
-  missing: () => needs('geth').skip,
+  missing: ({ from }) => (from === undefined ? 'it needs --from DIR' : needs('geth').skip),
   async run({ flags, say }) {
-    const { from } = flags
-    if (from === undefined)
-      return { verdict: 'nothing was run', violations: [], counts: {}, missing: ['--from DIR'] }
+    const from = flags['from'] as string
     const earlier = (await import(join(resolve(from), 'test/support/cluster.ts'))) as {
       startCluster: typeof startCluster
     }
@@ -47,6 +45,7 @@ export const fire: Fire = {
       if (failed > 0 && one !== gateway.process) wrongs.push(`${one.args[0]}: ${clients.failure}`)
     }
     const { counts, violations } = await clients.stop()
+    if (counts.answers === 0) wrongs.push('no request was answered')
     return {
       verdict: `${counts.answers} answers`,
       violations: [...violations, ...wrongs],

@@ -4,8 +4,16 @@ import { parseOptions } from '#cli/options/parse.ts'
 
 export const CLUSTER = 'mainnet'
 
-/** `NAME --flag value …` @throws Fault if an option is unknown or a required one is missing */
-export function commandOf(name: string, options: Readonly<Record<string, string | true>>): string[] {
+/**
+ * `NAME --flag value …`
+ * @param environment the variables that the command will have
+ * @throws Fault if an option is unknown or a required one is missing
+ */
+export function commandOf(
+  name: string,
+  options: Readonly<Record<string, string | true>>,
+  environment: Readonly<Record<string, string>> = {},
+): string[] {
   const command = commands.find((each) => each.name === name)
   if (command === undefined) throw new Error(`there is no command ${name}`)
   const words = Object.entries(options).flatMap(([flag, value]) =>
@@ -13,6 +21,6 @@ export function commandOf(name: string, options: Readonly<Record<string, string 
   )
   // The variables of systemd and Kubernetes get a value that every option accepts.
   const concrete = words.map((word) => word.replaceAll(/\$[{(][A-Z_]+[})]|%i/g, '1'))
-  parseOptions(command.options, { args: concrete, environment: {} })
+  parseOptions(command.options, { args: concrete, environment })
   return [...name.split(' '), ...words]
 }

@@ -72,7 +72,7 @@ async function run(args: readonly string[], log: string): Promise<Verdict> {
     .slice(-SAID.lines)
   const isSkipped = NOT_RUN.test(lines.at(-1) ?? '')
   return {
-    outcome: code !== 0 ? 'FAILED' : isSkipped ? 'not run' : 'held',
+    outcome: isSkipped ? 'not run' : code === 0 ? 'held' : 'FAILED',
     seconds: Math.round((performance.now() - startedMs) / 1_000),
     said: lines.map((line) => line.trim().slice(0, SAID.lineLength)).join(' / '),
   }

@@ -30,7 +30,7 @@ export function parseChainConfig(value: unknown): ChainConfig {
   if (first.at > 0) return knownUntil(unknownForks, family.read(json))
   throw new Fault(
     'chain/unsupported-rules',
-    `the genesis begins with a fork that this release does not know: config.${first.key}`,
+    `the genesis begins with a fork that this release does not know: config.${first.key}. Upgrade drover, or make a test chain without that key (docs/operations.md, "A test chain of geth")`,
     { key: first.key },
   )
 }

@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { type Anvil, startAnvil } from '#cli/dev/anvil.ts'
+import { requireClient } from '#cli/dev/client.ts'
 import { anyFreePort, freePortFrom } from '#cli/dev/free-port.ts'
 import { DEV_ACCOUNTS, devGenesis } from '#cli/dev/genesis.ts'
 import { startDevDashboard } from '#cli/dev/dashboard.ts'
@@ -112,6 +113,8 @@ const options = {
 
 /** After this time the cluster is shown to the user, even if it is still catching up. */
 const SERVING_MS_MAX = 8_000
+/** In the data folder of a cluster with its own anvil. */
+const OWN_GENESIS = 'genesis.json'
 const PROBE_EVERY_MS = 25
 const PARENT_EVERY_MS = 500
 
@@ -171,18 +174,18 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
       '--genesis is that of the chain of a client: add --client, or leave it out',
     )
   olderBlocksIn(values) // refuses a wrong value before a role does
-  const socket = values.clientUrl?.startsWith('ipc:') ? values.clientUrl.slice('ipc:'.length) : undefined
-  if (socket !== undefined && !existsSync(socket))
-    throw new Fault(
-      'options/invalid',
-      `there is no socket ${socket}: start the client, and give the path that it logs ("IPC endpoint opened")`,
-    )
   if (values.genesisPath !== undefined) {
     // Also checked here, so that an invalid file gives one clear error instead of one from each role.
     installCommittedCore()
     readGenesis(values.genesisPath)
   }
+  if (values.clientUrl !== undefined) await requireClient(values.clientUrl)
   const dir = dataFolder(values.dataPath, scope)
+  if (values.clientUrl === undefined && existsSync(join(dir, 'feed')) && !existsSync(join(dir, OWN_GENESIS)))
+    throw new Fault(
+      'options/invalid',
+      `${dir} holds the chain of a client: give --client again, or another --data`,
+    )
   process.stdout.write('starting the cluster …\n')
   const ports = await gatewayPorts(values)
   const [port] = ports
@@ -190,7 +193,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   const genesisPath = isOwn ? writeGenesis(dir) : values.genesisPath
   const anvil = isOwn ? await startOwnAnvil(values, { dir, log }, scope) : undefined
   const client = values.clientUrl ?? (anvil as Anvil).webSocket
-  const starter = childStarter(values, log, scope)
+  const starter = childStarter(values, client, log, scope)
   const plan = {
     masters: values.masters,
     replicas: values.replicas,
@@ -198,7 +201,6 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     dir,
     ports,
     genesisPath,
-    client,
     copying: [
       ...['--history', values.history, '--copy-load', `${values.copyLoadPercent}`],
       ...['--copy-disk-free', `${values.copyDiskFreeBytes}`],
@@ -213,7 +215,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   const holder = DEV_ACCOUNTS[anvil === undefined ? 0 : 1]
   const example = `curl -s ${gateway} -H 'content-type: application/json' -d '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["${holder}","latest"]}'`
   const page = await startDevDashboard(
-    { port: values.dashboardPort, gateway, client, request: example },
+    { port: values.dashboardPort, gateway, request: example },
     { start: starter.start, roles, replaceBlocks: anvil?.replaceBlocks },
   )
   await Promise.all(gateways.map((url) => untilServing(url, values.replicas)))
@@ -259,7 +261,7 @@ async function isForDevelopment(client: string): Promise<boolean> {
  * A role that exits during startup has wrong options, folders or chains. A restart would not help, so the
  * whole start fails.
  */
-function childStarter(values: DevOptions, log: Logger, scope: Scope) {
+function childStarter(values: DevOptions, client: string, log: Logger, scope: Scope) {
   const main = fileURLToPath(new URL('../main.ts', import.meta.url))
   let isUp = false
   return {
@@ -270,6 +272,8 @@ function childStarter(values: DevOptions, log: Logger, scope: Scope) {
         [main, ...args, '--log-level', values.logLevel, '--log-format', values.logFormat],
         {
           log,
+          // For masters and the dashboard. The address may hold a key, and other users can read command lines.
+          variables: { DROVER_CLIENT: client },
           restart: () => isUp,
           onExit: (reason) =>
             failScope(
@@ -338,7 +342,7 @@ function dataFolder(path: string | undefined, scope: Scope): string {
 
 /** The genesis of a new dev chain, or the one that the folder already has. */
 function writeGenesis(dir: string): string {
-  const file = join(dir, 'genesis.json')
+  const file = join(dir, OWN_GENESIS)
   if (!existsSync(file))
     writeFileSync(file, JSON.stringify(devGenesis(Math.floor(Date.now() / 1_000)), null, 2))
   return file

@@ -14,7 +14,6 @@ export async function startDevDashboard(
   place: {
     readonly port: number
     readonly gateway: string
-    readonly client: string
     /** To paste into a terminal. */
     readonly request: string
   },
@@ -34,7 +33,7 @@ export async function startDevDashboard(
   const members = [...roles.masters, ...roles.replicas]
   const dashboard = parts.start(
     ...(['dashboard', 'dashboard', '--port', String(port), '--gateway', place.gateway] as const),
-    ...['--feed', roles.feed, '--client', place.client, '--join', roles.overlay],
+    ...['--feed', roles.feed, '--join', roles.overlay],
     ...['--metrics', members.map(({ id, url }) => `${id}=${url}`).join(',')],
   )
   await dashboard.ready

@@ -15,8 +15,6 @@ export interface RolesPlan {
   readonly ports: readonly number[]
   /** Undefined beside a living client, whose chain is followed from a recent block on. */
   readonly genesisPath: string | undefined
-  /** Address of the execution client that all masters follow. */
-  readonly client: string
   /** Replicas fetch and keep older state that users ask for. */
   readonly keepsOlder: boolean
   /** If so, the first replica also copies the client's whole state, and the others take it from there. */
@@ -47,7 +45,7 @@ export async function startRoles(
   { start }: { start(name: string, ...args: string[]): Child },
   scope: Scope,
 ): Promise<StartedRoles> {
-  const { dir, genesisPath, client } = plan
+  const { dir, genesisPath } = plan
   // Not in the data folder, whose path may be too long for a Unix socket.
   const sockets = mkdtempSync(join(tmpdir(), 'drover-'))
   scope.defer(() => rmSync(sockets, { recursive: true, force: true }))
@@ -67,7 +65,7 @@ export async function startRoles(
     const port = String(await anyFreePort())
     const link = `unix:${join(sockets, id)}`
     const place = ['--id', id, '--data', join(dir, id), '--port', port, '--link', link]
-    const child = start(id, 'master', '--client', client, ...chain, ...place, ...member(id))
+    const child = start(id, 'master', ...chain, ...place, ...member(id))
     masters.push({ id, link, url: `http://127.0.0.1:${port}`, child })
   }
   const replicas: Started[] = []

@@ -1,9 +1,10 @@
 /** Runs a thread's entry file in a scope. It reports the start to the parent, and stops on request. */
 import { parentPort } from 'node:worker_threads'
 import { assert } from '#kernel/assert.ts'
-import { faultCode, messageOf } from '#kernel/fault.ts'
+import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import { collectAfterLoading } from '#platform/memory/memory.ts'
 import { openScope, type Scope } from '#ports/scope.ts'
+import { ownRelease } from '#cli/process/life/release.ts'
 import type { ThreadNews, ThreadOrder, ThreadSays } from '#cli/process/threads/worker.ts'
 
 /** The interface between a thread and its entry file. */
@@ -26,6 +27,7 @@ export async function runThread(name: string, start: (life: ThreadLife) => Promi
   parent.on('message', (order: ThreadOrder) => (order.kind === 'stop' ? told.resolve() : take(order)))
   const tell = (news: ThreadNews): void => parent.postMessage(news)
   try {
+    assertRelease(process.argv[3])
     await start({
       scope,
       say: (kind) => tell({ kind }),
@@ -50,4 +52,12 @@ export async function runThread(name: string, start: (life: ThreadLife) => Promi
   } finally {
     parent.close()
   }
+}
+
+/** Threads share memory and a store, whose layouts may change with each release. @throws Fault thread/other-release */
+function assertRelease(running: string | undefined): void {
+  const installed = ownRelease()
+  if (installed === running) return
+  const message = `release ${installed} was installed over the files of this process (${running}): start it again`
+  throw new Fault('thread/other-release', message)
 }

@@ -4,7 +4,7 @@
  * supports sharing.
  */
 import { createServer } from 'node:net'
-import { tmpdir, userInfo } from 'node:os'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { LockTaken, lockFile } from '#platform/disk/folder-lock.ts'
 import { Fault } from '#kernel/fault.ts'
@@ -34,7 +34,8 @@ export async function claimPort(host: string, wanted: number): Promise<PortClaim
 
 /** The system shares a port among processes of one user only, so the lock need not be seen by others. */
 function lockPort(host: string, port: number): () => void {
-  const name = `drover-${userInfo().username}-${host.replaceAll(/[^\w.-]/g, '_')}-${port}.lock`
+  // By number, because a container may run as a user without a name.
+  const name = `drover-${process.geteuid?.() ?? 'own'}-${host.replaceAll(/[^\w.-]/g, '_')}-${port}.lock`
   try {
     return lockFile(join(tmpdir(), name))
   } catch (cause) {

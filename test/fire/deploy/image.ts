@@ -40,7 +40,9 @@ export async function buildAndStartImage(dir: string): Promise<void> {
   try {
     const live = await waitFor('the gateway', WAIT_MS, () => fetch(`http://127.0.0.1:${port}/live`))
     assert.equal(live.status, 200)
-    await waitFor('the feed host', WAIT_MS, () => buildah(...drover, 'feed', 'inspect', `--feed=${feed}`))
+    // As `kubectl exec` starts it.
+    const inspect = ['run', CHROOT, container, '--', 'drover', 'feed', 'inspect', `--feed=${feed}`]
+    await waitFor('the feed host', WAIT_MS, () => buildah(...inspect))
   } finally {
     for (const child of started) child.kill('SIGTERM')
     await ended
@@ -51,7 +53,7 @@ export async function buildAndStartImage(dir: string): Promise<void> {
 function fillBase(root: string): string[] {
   const copy = (from: string, to = from): void =>
     cpSync(from, join(root, to), { recursive: true, dereference: true })
-  const libraries = [process.execPath, '/bin/sh', '/usr/bin/env', '/bin/rm', '/bin/mkdir'].flatMap(
+  const libraries = [process.execPath, '/bin/sh', '/usr/bin/env', '/bin/rm', '/bin/mkdir', '/bin/ln'].flatMap(
     (program) => {
       copy(program, `/usr/bin/${basename(program)}`)
       return run('ldd', program).match(/\/\S+/g) ?? []

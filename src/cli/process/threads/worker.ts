@@ -5,6 +5,7 @@
 import { type MessagePort, type ResourceLimits, Worker } from 'node:worker_threads'
 import { Fault } from '#kernel/fault.ts'
 import type { Scope } from '#ports/scope.ts'
+import { ownRelease } from '#cli/process/life/release.ts'
 
 export interface ThreadPlan {
   readonly name: string
@@ -49,10 +50,12 @@ export type ThreadOrder =
   | { readonly kind: 'addAnswerer'; readonly port: MessagePort }
 
 const FIRST_FILE = new URL('../../main.ts', import.meta.url)
+/** A thread loads the files that are installed at its start. It compares their release with this one. */
+const RELEASE = ownRelease()
 
 export function openThread({ name, entry, data, transfer = [], resourceLimits }: ThreadPlan): Thread {
   const worker = new Worker(FIRST_FILE, {
-    argv: [entry.href],
+    argv: [entry.href, RELEASE],
     workerData: data,
     transferList: transfer as never,
     name,

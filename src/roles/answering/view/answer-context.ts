@@ -243,8 +243,8 @@ function tagNumber({ head, snapshot }: AnswerContext, tag: Tag): number {
 }
 
 /**
- * True for `safe` or `finalized` before any finality is reported. Both marks are at block 0 then, which no
- * client calls final.
+ * True for `safe` or `finalized` before any finality is reported. Both marks are at block 0 then. A client
+ * that calls block 0 final looks the same.
  */
 export function isUnmarked({ head }: Pick<AnswerContext, 'head'>, place: BlockPlace): boolean {
   return (

@@ -1,0 +1,39 @@
+import assert from 'node:assert/strict'
+import { chmodSync, chownSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type TestContext } from 'node:test'
+import { ownTempFolder } from './own-temp-folder.ts'
+
+const OTHER_USER = 12_345
+
+function made(t: TestContext): { parent: string; path: string } {
+  const parent = mkdtempSync(join(tmpdir(), 'drover-own-'))
+  t.after(() => rmSync(parent, { recursive: true }))
+  const path = ownTempFolder('cache', parent)
+  assert.ok(path !== undefined)
+  return { parent, path }
+}
+
+test('a private folder is found again, but not after others could write to it', (t) => {
+  const { parent, path } = made(t)
+  assert.equal(ownTempFolder('cache', parent), path)
+  chmodSync(path, 0o770)
+  assert.equal(ownTempFolder('cache', parent), undefined)
+})
+
+test('a link or a file in the place of the folder is not used', (t) => {
+  const { parent, path } = made(t)
+  rmSync(path, { recursive: true })
+  symlinkSync(parent, path)
+  assert.equal(ownTempFolder('cache', parent), undefined)
+  rmSync(path)
+  writeFileSync(path, '', { mode: 0o600 })
+  assert.equal(ownTempFolder('cache', parent), undefined)
+})
+
+test('the folder of another user is not used', { skip: process.geteuid?.() !== 0 && 'needs root' }, (t) => {
+  const { parent, path } = made(t)
+  chownSync(path, OTHER_USER, OTHER_USER)
+  assert.equal(ownTempFolder('cache', parent), undefined)
+})
