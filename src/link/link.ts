@@ -49,6 +49,8 @@ export interface LinkOptions {
   readonly group: string
   /** Of this end, for the member's log. */
   readonly name: string
+  /** An operator gets fewer heartbeats. Default: gateway. */
+  readonly role?: 'gateway' | 'operator'
   /** Undefined where this end does not know its cluster yet. */
   readonly cluster?: string | undefined
   readonly secret: string | undefined
@@ -59,10 +61,10 @@ export type LinkParts = { readonly random: Random } & RequestParts & LinkEvents
 /** @throws Fault door/*, wire/link, net/lost, net/timeout, and what `onOpen` throws */
 export function openLink(
   connection: Connection,
-  { name, cluster, secret, ...place }: LinkOptions,
+  { name, role = 'gateway', cluster, secret, ...place }: LinkOptions,
   parts: LinkParts,
 ): Promise<Link> {
-  const call = { role: 'gateway', door: 'link', versions: LINK_VERSIONS, name, cluster, secret } as const
+  const call = { role, door: 'link', versions: LINK_VERSIONS, name, cluster, secret } as const
   return greetHost(connection, call, { ...parts, take: (host) => begin(connection, host, place, parts) })
 }
 

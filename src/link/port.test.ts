@@ -9,14 +9,26 @@ import { createMemoryTransport } from '#ports/testing/memory-transport.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { CHUNK_BYTES } from '#wire/link-answer.ts'
-import { openLink } from './link.ts'
+import { type LinkOptions, openLink, type Status } from './link.ts'
 import { openLinkPort } from './port.ts'
+
+const STATUS: Status = {
+  kind: 'masterStatus',
+  phase: 'ready',
+  applied: 0,
+  head: undefined,
+  passed: [],
+  inFlight: 0,
+  client: { state: 'there', number: 0, behind: 0 },
+}
 
 async function rig(secret = 'sesame') {
   const clock = createVirtualClock()
   const transport = createMemoryTransport(clock)
   const member = { role: 'master', cluster: 'c', chainId: 1, generation: 1, name: 'm', streams: 1 } as const
   const headOptions = {}
+  let changed = (): void => {}
+  const statuses = { gateway: 0, operator: 0 }
   const genesisHash = `0x${'0'.repeat(64)}` as BlockHash
   await openLinkPort(
     { address: 'm:1', secret, member: { ...member, genesisHash, headOptions } },
@@ -26,33 +38,48 @@ async function rig(secret = 'sesame') {
         clock,
         random: createPrng(1),
         log: silent,
-        status: () => undefined,
-        onChange: () => () => {},
+        status: () => STATUS,
+        onChange(take) {
+          changed = take
+          return () => {}
+        },
       },
       forward: () => ({ batch: false, items: [{ kind: 'answered', json: '1' }] }),
     },
   )
-  const link = async (given: string | undefined = secret) => {
+  const link = async (given: string | undefined = secret, role: LinkOptions['role'] = 'gateway') => {
     const connection = await transport.connect('m:1', { timeoutMs: 1_000 })
     const opened = openLink(
       connection,
-      { address: 'm:1', group: 'm:1', name: 'test', secret: given },
+      { address: 'm:1', group: 'm:1', name: 'test', role, secret: given },
       {
         ...{ clock, random: createPrng(2), chunks: createChunks(CHUNK_BYTES, 1) },
-        ...{ onOpen() {}, onStatus() {}, onFeedEnd() {} },
+        ...{ onOpen() {}, onStatus: () => void statuses[role]++, onFeedEnd() {} },
       },
     )
     opened.catch(() => {})
     await clock.advance(10)
     return opened
   }
-  return { clock, link }
+  return { clock, link, statuses, change: () => changed() }
 }
 
 test('a port with a secret greets only callers that know it', async () => {
   const { link } = await rig()
   for (const wrong of ['', 'sesam', 'sesame ']) await assert.rejects(link(wrong), { code: 'door/secret' })
   assert.equal((await link()).member.name, 'm')
+})
+
+test('an operator gets a third of the heartbeats, and each change at once', async () => {
+  const { clock, link, statuses, change } = await rig()
+  await link(undefined, 'gateway')
+  await link(undefined, 'operator')
+  Object.assign(statuses, { gateway: 0, operator: 0 })
+  await clock.advance(3_000)
+  assert.deepEqual(statuses, { gateway: 30, operator: 10 })
+  change()
+  await clock.advance(10)
+  assert.deepEqual(statuses, { gateway: 31, operator: 11 })
 })
 
 test('a master answers requests without a head, and refuses those that name one', async () => {

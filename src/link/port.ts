@@ -1,6 +1,6 @@
 /**
- * The end of the link that answers, at a replica or a master. It tells each connected caller this member's status on change and every
- * 100 ms, and passes requests on to the role. `caller.ts` has the stream to one caller.
+ * The end of the link that answers, at a replica or a master. It tells each connected caller this member's status on change and at
+ * heartbeats, and passes requests on to the role. `caller.ts` has the stream to one caller.
  */
 import { serveExchange } from '#door/exchange.ts'
 import { doorLimits } from '#door/limits.ts'
@@ -9,7 +9,7 @@ import { listenAtDoor } from '#door/listen.ts'
 import type { Timer } from '#ports/clock.ts'
 import type { Connection } from '#ports/net/transport.ts'
 import { encodeMember } from '#wire/door/member.ts'
-import { encodeToCaller, STATUS_EVERY_MS } from '#wire/link.ts'
+import { encodeToCaller, HEARTBEATS_FOR_OPERATORS, STATUS_EVERY_MS } from '#wire/link.ts'
 import { LINK_VERSIONS, RECORD_VERSIONS_READ, STATE_VERSIONS } from '#wire/versions.ts'
 import { type LinkCaller, createLinkCaller } from './caller.ts'
 import { portLimits } from './limits.ts'
@@ -37,12 +37,14 @@ export interface Draining {
 /** @throws Fault door/open, net/port-in-use, net/refused */
 export async function openLinkPort(options: LinkPortOptions, parts: LinkPortParts): Promise<LinkPort> {
   const callers = new Set<LinkCaller>()
+  const operators = new WeakSet<LinkCaller>()
+  let heartbeats = 0
   let draining: Draining | undefined
   const done = Promise.withResolvers<void>()
   let timer: Timer | undefined
 
   const inFlight = (): number => [...callers].reduce((sum, caller) => sum + caller.inFlight(), 0)
-  const pushStatus = (): void => {
+  const pushStatus = (toOperators = true): void => {
     if (callers.size === 0) return
     const facts = parts.status()
     if (facts === undefined) return
@@ -50,13 +52,14 @@ export async function openLinkPort(options: LinkPortOptions, parts: LinkPortPart
     const status = { ...facts, ...phase, inFlight: inFlight() }
     const messages = new Map<number, Uint8Array>()
     for (const caller of callers) {
+      if (!toOperators && operators.has(caller)) continue
       const message = messages.get(caller.version) ?? encodeToCaller(status, caller.version)
       messages.set(caller.version, message)
       caller.status(message)
     }
   }
   const heartbeat = (): void => {
-    pushStatus()
+    pushStatus(++heartbeats % HEARTBEATS_FOR_OPERATORS === 0)
     if (draining !== undefined && [...callers].every((caller) => caller.isIdle())) done.resolve()
     timer = parts.clock.after(STATUS_EVERY_MS, heartbeat)
   }
@@ -69,7 +72,7 @@ export async function openLinkPort(options: LinkPortOptions, parts: LinkPortPart
     connection.onLost(() => exchanges.delete(connection))
     serveExchange(connection, parts.state)
   }
-  const take = (connection: Connection, { name, version, door }: Caller): void => {
+  const take = (connection: Connection, { name, role, version, door }: Caller): void => {
     if (door === 'state') return giveState(connection)
     if (callers.size >= LINKS_MAX) {
       parts.log.warn('a link was refused: there are too many', { caller: name, max: LINKS_MAX })
@@ -86,6 +89,7 @@ export async function openLinkPort(options: LinkPortOptions, parts: LinkPortPart
       },
     )
     callers.add(caller)
+    if (role === 'operator') operators.add(caller)
     pushStatus()
   }
   const listener = await listenAtDoor(options.address, houseOf(options, parts), {
@@ -93,7 +97,7 @@ export async function openLinkPort(options: LinkPortOptions, parts: LinkPortPart
     logger: parts.log,
     take,
   })
-  const stopWatching = parts.onChange(pushStatus)
+  const stopWatching = parts.onChange(() => pushStatus())
   heartbeat()
 
   return {

@@ -2,7 +2,7 @@
 import type { Status } from '#link/link.ts'
 import { createPace, type Pace } from './pace.ts'
 
-/** A member tells its status ten times a second. */
+/** A member tells its status three times a second. */
 const SILENT_MS = 1_000
 
 export interface HeardMember {

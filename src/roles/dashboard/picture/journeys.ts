@@ -55,7 +55,7 @@ export interface Journeys {
 
 export function createJourneys(): Journeys {
   const blocks = new Map<string, Journey>()
-  /** Members repeat their head ten times a second, so only the first report of each kind is kept. */
+  /** Members repeat their head with each heartbeat, so only the first report of each kind is kept. */
   const early = new Map<string, Map<string, (block: Journey) => void>>()
   let newest: string | undefined
 

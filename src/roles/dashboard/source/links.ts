@@ -1,5 +1,5 @@
 /**
- * Keeps a link to each replica and master, as a gateway does, and asks nothing over it: each tells its head on every change. The members
+ * Keeps a link to each replica and master, and asks nothing over it: each tells its head on every change. The members
  * that the gateway names may come and go.
  */
 import { createChunks } from '#kernel/chunks.ts'
@@ -63,7 +63,7 @@ async function listen(address: string, source: LinkSource, over: AbortSignal): P
     if (over.aborted) return
     const link = await openLink(
       connection,
-      { address, group: address, name: 'dashboard', secret },
+      { address, group: address, name: 'dashboard', role: 'operator', secret },
       {
         ...{ clock, random, chunks: createChunks(CHUNK_BYTES, 0) },
         ...{ onOpen() {}, onFeedEnd() {}, onStatus: (_, status) => source.told(address, status) },
