@@ -4,6 +4,7 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { messageOf } from '#kernel/fault.ts'
 import { createRandom } from '#platform/random/random.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
 import { leaseText } from '#protocol/feed/frames/records.ts'
@@ -49,10 +50,14 @@ export function stallUnderLease(
 /** Waits until every master reports that its client serves the head. */
 export async function allServe({ cluster }: KafkaRig, withinMs: number): Promise<void> {
   const url = `${cluster.operators[0]}/maintenance`
+  let said = 'nothing'
   await waitFor('all masters to serve', withinMs, async () => {
     const { masters } = (await (await fetch(url)).json()) as { masters: readonly { why: string | null }[] }
+    said = JSON.stringify(masters)
     const all = masters.length === cluster.masters.length
     return all && masters.every(({ why }) => why === null) ? true : undefined
+  }).catch((cause: unknown) => {
+    throw new Error(`${messageOf(cause)}; the first master said ${said}`, { cause })
   })
 }
 

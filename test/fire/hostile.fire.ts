@@ -3,6 +3,7 @@
  * parameters for each method, bombs, floods of subscriptions, and mutated HTTP heads besides. No process or thread
  * dies, memory is bounded, every answer is valid JSON-RPC, and another client's light reads go on.
  */
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Hex, keccak256 } from 'viem'
 import { messageOf } from '#kernel/fault.ts'
@@ -30,8 +31,8 @@ const SAID_MAX = 5
 const MIB = 1024 * 1024
 const PEAK_BYTES_MAX = 1_024 * MIB
 /**
- * Allowed growth from the first half of the rounds to the last two. It leaves room for uncollected
- * garbage and for filters, which are kept for ten minutes.
+ * Allowed growth from the first half of the rounds to the last two. It leaves room for what the allocator
+ * keeps, and for filters, which are kept for ten minutes.
  */
 const GROWTH_BYTES_MAX = 64 * MIB
 const SETTLE_MS = 1_000
@@ -45,7 +46,7 @@ interface Target {
   readonly url: string
   readonly process: DroverProcess
   peakBytes: number
-  /** Its memory after each round, in bytes. */
+  /** Its memory after each round and a collection of garbage, in bytes. */
   readonly settled: number[]
 }
 
@@ -62,7 +63,7 @@ export const fire: Fire = {
     say(`seed ${seed}`)
     // Each bomb runs until its gas ends, also on a busy machine.
     const replicaOptions = ['--call-time-max', '60s']
-    await using chain = await startTokenChain({ replicas: 1, replicaOptions })
+    await using chain = await collecting(() => startTokenChain({ replicas: 1, replicaOptions }))
     const violations: string[] = []
     const counts: Record<string, number> = { seed }
     const count = (name: string): void => void (counts[name] = (counts[name] ?? 0) + 1)
@@ -83,9 +84,11 @@ export const fire: Fire = {
           const siege = { url, prng, violations, count, calls: createHostileCalls(prng, hashesOf(chain)) }
           const attacks = SHARES.map(([attack, share]) => attack(part(requests * share), siege))
           await liveThrough(Promise.all([...attacks, mutatedHeads(part(heads), siege)]), chain, siege)
-          await sleep(SETTLE_MS)
+          const heldBytes = await collect(process, round)
           settled.push(anonymousBytes(process.pid))
-          say(`${name}, round ${round} of ${ROUNDS}: ${mib(settled.at(-1))}, ${violations.length} violations`)
+          say(
+            `${name}, round ${round} of ${ROUNDS}: ${mib(settled.at(-1))}, of which objects ${mib(heldBytes)}, ${violations.length} violations`,
+          )
           violations.slice(known, known + SAID_MAX).forEach(say)
         }
       await chain.grow()
@@ -104,6 +107,25 @@ export const fire: Fire = {
     const verdict = `${sent} requests and ${counts['heads']} heads beside ${counts['light_reads']} light reads; ${peaks.join(', ')}`
     return { verdict, violations, counts }
   },
+}
+
+/** The processes that `start` starts obey `collect`. */
+async function collecting<T>(start: () => Promise<T>): Promise<T> {
+  process.env['NODE_OPTIONS'] = `--expose-gc --import=${join(import.meta.dirname, 'collect-on-signal.ts')}`
+  try {
+    return await start()
+  } finally {
+    delete process.env['NODE_OPTIONS']
+  }
+}
+
+/** @returns the bytes that the threads hold after a collection */
+async function collect(target: DroverProcess, round: number): Promise<number> {
+  await sleep(SETTLE_MS)
+  process.kill(target.pid as number, 'SIGURG')
+  await sleep(SETTLE_MS)
+  const lines = target.log.matchAll(new RegExp(`collection ${round} leaves (\\d+) bytes`, 'g'))
+  return [...lines].reduce((sum, [, bytes]) => sum + Number(bytes), 0)
 }
 
 /** Of the newest block and its transactions. */
