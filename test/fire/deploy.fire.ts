@@ -10,7 +10,7 @@ import { ROOT } from '#tools/release/bundle.ts'
 import { buildAndStartImage } from './deploy/image.ts'
 import { applyManifests, runPods } from './deploy/kubernetes.ts'
 import { makeRelease } from './deploy/release.ts'
-import type { Fire } from './fire.ts'
+import type { Fire, FireOptions } from './fire.ts'
 
 const PARTS: Record<string, { programs: readonly string[]; run(dir: string): unknown }> = {
   systemd: { programs: ['systemd-analyze'], run: verifyUnits },
@@ -24,11 +24,14 @@ export const fire: Fire = {
   name: 'deploy',
   summary: 'systemd verifies the units, buildah builds and starts the image, Kubernetes takes the manifests',
   flags: ['only'],
+  missing(flags) {
+    const lacks = chosen(flags).map(([name]) => lacksOf(name))
+    return lacks.every(({ length }) => length > 0) ? `it needs ${lacks.flat().join(', ')}` : undefined
+  },
   async run({ flags, say }) {
-    const only = wordFlag(flags, 'only', Object.keys(PARTS))
     const [held, violations, missing]: [string[], string[], string[]] = [[], [], []]
-    for (const [name, part] of Object.entries(PARTS).filter(([each]) => each === (only ?? each))) {
-      const absent = part.programs.filter((program) => spawnSync(program, ['--help']).error !== undefined)
+    for (const [name, part] of chosen(flags)) {
+      const absent = lacksOf(name)
       missing.push(...absent)
       if (absent.length > 0) continue
       say(name)
@@ -44,6 +47,18 @@ export const fire: Fire = {
     }
     return { verdict: held.join(', '), violations, missing, counts: { parts: held.length } }
   },
+}
+
+function chosen(flags: FireOptions['flags']) {
+  const only = wordFlag(flags, 'only', Object.keys(PARTS))
+  return Object.entries(PARTS).filter(([name]) => name === (only ?? name))
+}
+
+function lacksOf(name: string): string[] {
+  const programs = PARTS[name]?.programs ?? []
+  const absent = programs.filter((program) => spawnSync(program, ['--help']).error !== undefined)
+  const isDirty = name === 'release' && spawnSync('git', ['status', '--porcelain']).stdout.length > 0
+  return isDirty ? [...absent, 'a tree without uncommitted changes'] : absent
 }
 
 /** An unknown key is only a warning to systemd, so any line about a unit counts. */

@@ -272,8 +272,8 @@ function childStarter(values: DevOptions, client: string, log: Logger, scope: Sc
         [main, ...args, '--log-level', values.logLevel, '--log-format', values.logFormat],
         {
           log,
-          // For masters and the dashboard. The address may hold a key, and other users can read command lines.
-          variables: { DROVER_CLIENT: client },
+          // The address may hold a key, and other users can read command lines.
+          variables: args[0] === 'master' || args[0] === 'dashboard' ? { DROVER_CLIENT: client } : {},
           restart: () => isUp,
           onExit: (reason) =>
             failScope(
