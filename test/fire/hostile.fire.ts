@@ -36,6 +36,8 @@ const PEAK_BYTES_MAX = 1_024 * MIB
  */
 const GROWTH_BYTES_MAX = 64 * MIB
 const SETTLE_MS = 1_000
+/** A process returns freed pages every five seconds (platform/memory/allocator.ts). */
+const TRIMMED_MS = 6_000
 const BLOCK_PAUSE_MS = 6_000
 const READ_EVERY_MS = 250
 /** Libraries try about as often. */
@@ -123,7 +125,7 @@ async function collecting<T>(start: () => Promise<T>): Promise<T> {
 async function collect(target: DroverProcess, round: number): Promise<number> {
   await sleep(SETTLE_MS)
   process.kill(target.pid as number, 'SIGURG')
-  await sleep(SETTLE_MS)
+  await sleep(TRIMMED_MS)
   const lines = target.log.matchAll(new RegExp(`collection ${round} leaves (\\d+) bytes`, 'g'))
   return [...lines].reduce((sum, [, bytes]) => sum + Number(bytes), 0)
 }
