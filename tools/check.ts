@@ -40,7 +40,7 @@ const said = async (name: string, check: () => Promise<readonly string[]>): Prom
 }
 
 // The checks for drift load all commands, so they are imported late: from this cache, and beside the other checks.
-const cache = ownTempFolder('drover-code')
+const cache = ownTempFolder('code-of-drover')
 if (cache !== undefined) enableCompileCache(cache)
 const verdicts = await Promise.all([
   run('format', 'biome', ['format', 'clients', 'src', 'test', 'tools', 'web', 'oxlint.config.ts']),

@@ -54,7 +54,7 @@ async function run(files: readonly string[], kind: keyof typeof TEST_MS): Promis
       stdio: ['inherit', 'pipe', 'inherit'],
       // Without the cache, each test file strips the types of hundreds of modules again.
       env: {
-        NODE_COMPILE_CACHE: ownTempFolder('drover-code'),
+        NODE_COMPILE_CACHE: ownTempFolder('code-of-drover'),
         ...process.env,
         ...(isFull && { TEST_DROVER_SIZE: 'full' }),
         ...(rig !== undefined && { DROVER_TEST_RIG: rig }),

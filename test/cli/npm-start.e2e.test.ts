@@ -27,8 +27,7 @@ test('a cluster cleans up when the shell of its npm has ended', {
   shell.stdout.on('data', (bytes: Buffer) => (output += bytes.toString()))
   try {
     await waitFor('the cluster', WAIT_MS, () => (output.includes('is running') ? true : undefined))
-    // The compile cache stays for the next start.
-    const folders = (): string[] => readdirSync(dir).filter((name) => /^drover-(?!code-)/.test(name))
+    const folders = (): string[] => readdirSync(dir).filter((name) => name.startsWith('drover-'))
     assert.ok(folders().length > 0)
     shell.kill('SIGKILL')
     await waitFor('its folders to go', WAIT_MS, () => (folders().length === 0 ? true : undefined))

@@ -14,7 +14,7 @@ export class Remote {
   readonly #asked: PromiseWithResolvers<unknown>[] = []
 
   constructor(n: number) {
-    const env = { ...process.env, NODE_COMPILE_CACHE: ownTempFolder('drover-code') }
+    const env = { ...process.env, NODE_COMPILE_CACHE: ownTempFolder('code-of-drover') }
     this.n = n
     this.child = fork(join(import.meta.dirname, 'member-process.ts'), [`${n}`], { env })
     this.child.on('exit', () =>
