@@ -1,7 +1,7 @@
 /** `npm run check`: runs all static checks in parallel and prints a verdict for each. */
 import { spawn } from 'node:child_process'
 import { enableCompileCache } from 'node:module'
-import { ownTempFolder } from '#platform/disk/own-temp-folder.ts'
+import { codeCacheFolder } from '#platform/disk/own-temp-folder.ts'
 import { checkCoreHashes } from './core-hashes.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
 import { checkFolderSizes } from './folder-sizes.ts'
@@ -40,15 +40,15 @@ const said = async (name: string, check: () => Promise<readonly string[]>): Prom
 }
 
 // The checks for drift load all commands, so they are imported late: from this cache, and beside the other checks.
-const cache = ownTempFolder('code-of-drover')
+const cache = codeCacheFolder()
 if (cache !== undefined) enableCompileCache(cache)
 const verdicts = await Promise.all([
   run('format', 'biome', ['format', 'clients', 'src', 'test', 'tools', 'web', 'oxlint.config.ts']),
   // The linter has TypeScript's compiler inside, so the program is checked once for both.
   run('types, lint, import direction, cycles', 'oxlint', ['--type-aware', '--type-check']),
   run('types of the page', 'tsc', ['-p', 'web/tsconfig.json']),
-  run('purity', 'tsc', ['-p', 'tsconfig.pure.json', '--singleThreaded']),
-  run('dead code', 'knip', []),
+  run('purity', 'tsc', ['-p', 'tsconfig.pure.json', '--singleThreaded', '--incremental']),
+  run('dead code', 'knip', ['--cache']),
   run('proto drift', process.execPath, ['tools/proto.ts', '--check']),
   said('deploy drift', async () => (await import('./deploy.ts')).checkDeploy()),
   said('core hashes', async () => checkCoreHashes()),

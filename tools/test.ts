@@ -13,7 +13,7 @@ import { once } from 'node:events'
 import { mkdtempDisposableSync } from 'node:fs'
 import { availableParallelism, constants, setPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { ownTempFolder } from '#platform/disk/own-temp-folder.ts'
+import { codeCacheFolder } from '#platform/disk/own-temp-folder.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 import { allTestFiles, closingLines } from './test-groups.ts'
 
@@ -54,7 +54,7 @@ async function run(files: readonly string[], kind: keyof typeof TEST_MS): Promis
       stdio: ['inherit', 'pipe', 'inherit'],
       // Without the cache, each test file strips the types of hundreds of modules again.
       env: {
-        NODE_COMPILE_CACHE: ownTempFolder('code-of-drover'),
+        NODE_COMPILE_CACHE: codeCacheFolder(),
         ...process.env,
         ...(isFull && { TEST_DROVER_SIZE: 'full' }),
         ...(rig !== undefined && { DROVER_TEST_RIG: rig }),

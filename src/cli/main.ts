@@ -4,10 +4,9 @@
  */
 import { enableCompileCache } from 'node:module'
 import { isMainThread } from 'node:worker_threads'
-import { ownTempFolder } from '#platform/disk/own-temp-folder.ts'
+import { codeCacheFolder } from '#platform/disk/own-temp-folder.ts'
 
-// The cache holds code that this process runs, so no other user may write to it.
-const cache = ownTempFolder('code-of-drover')
+const cache = codeCacheFolder()
 if (cache !== undefined) enableCompileCache(cache)
 if (isMainThread) await import('./run.ts')
 else await import(String(process.argv[2]))

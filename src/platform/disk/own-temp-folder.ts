@@ -6,6 +6,11 @@ import { join } from 'node:path'
 const OWNER_ALONE = 0o700
 const GROUP_OR_OTHERS = 0o077
 
+/** For Node's compile cache. It holds code that our processes run, so no other user may write to it. */
+export function codeCacheFolder(): string | undefined {
+  return ownTempFolder('code-of-drover')
+}
+
 /**
  * Makes the folder if it is missing. It stays for later processes of this user.
  * @returns its path; undefined if it cannot be made, or if its name is taken by anything but a private folder

@@ -1,7 +1,7 @@
 /** Starts member-process.ts, gives it orders, and keeps what it tells. */
 import { type ChildProcess, fork } from 'node:child_process'
 import { join } from 'node:path'
-import { ownTempFolder } from '#platform/disk/own-temp-folder.ts'
+import { codeCacheFolder } from '#platform/disk/own-temp-folder.ts'
 import type { Orders, View } from './member-process.ts'
 
 export class Remote {
@@ -14,7 +14,7 @@ export class Remote {
   readonly #asked: PromiseWithResolvers<unknown>[] = []
 
   constructor(n: number) {
-    const env = { ...process.env, NODE_COMPILE_CACHE: ownTempFolder('code-of-drover') }
+    const env = { ...process.env, NODE_COMPILE_CACHE: codeCacheFolder() }
     this.n = n
     this.child = fork(join(import.meta.dirname, 'member-process.ts'), [`${n}`], { env })
     this.child.on('exit', () =>
