@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { chmodSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import test from 'node:test'
@@ -61,4 +61,22 @@ test('the real process ends when the one that started it is killed, and in order
     for (const child of started) child.stderr?.destroy() // a process that is left would hold the test open
     rmSync(dir, { recursive: true, force: true })
   }
+})
+
+test('compiled code is kept in a private folder, and nowhere if others can write to that', {
+  skip: process.platform === 'win32' && 'needs modes of files',
+}, (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-bin-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  const run = (): string[] => {
+    execFileSync(process.execPath, [BIN, '--version'], { env: { TMPDIR: dir } })
+    return readdirSync(dir, { recursive: true, encoding: 'utf8' })
+  }
+  const own = `code-of-drover-${process.geteuid?.()}`
+  const files = run()
+  assert.ok(files.length > 1 && files.every((file) => file.startsWith(own)), String(files))
+
+  for (const name of readdirSync(join(dir, own))) rmSync(join(dir, own, name), { recursive: true })
+  chmodSync(join(dir, own), 0o777)
+  assert.deepEqual(run(), [own])
 })

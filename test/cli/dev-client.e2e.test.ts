@@ -10,7 +10,7 @@ import test from 'node:test'
 import { DEV_ACCOUNTS, devGenesis } from '#cli/dev/genesis.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { Anvil } from '#test/support/anvil.ts'
-import { DroverProcess } from '#test/support/drover-process.ts'
+import { childrenOf, DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
@@ -185,6 +185,12 @@ for (const whose of ['its own anvil', 'a running anvil'])
       await expect('0x2001', 'eth_getBalance', STRANGER)
       await expect(word, 'eth_call', { to: STRANGER })
       assert.doesNotMatch(dev.log, /"level":"error"/)
+      if (running !== undefined && process.platform === 'linux') {
+        // A client's address may hold a key, and other users can read command lines.
+        const words = childrenOf(dev.pid).flatMap((child) => child.words)
+        assert.ok(words.includes('master'))
+        assert.ok(!words.join(' ').includes(new URL(client).host), words.join(' '))
+      }
     } catch (thrown) {
       throw new Error(dev.log.slice(-5_000), { cause: thrown })
     } finally {

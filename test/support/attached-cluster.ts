@@ -2,12 +2,11 @@
  * `drover dev` beside an execution client, as an operator starts it: one command with the path of a socket.
  * The command supervises the roles, so a killed one comes back.
  */
-import { readdirSync, readFileSync } from 'node:fs'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort } from './free-port.ts'
-import { DroverProcess } from './drover-process.ts'
+import { childrenOf, DroverProcess } from './drover-process.ts'
 import { waitFor } from './wait.ts'
 
 const RETURN_MS = 60_000
@@ -77,16 +76,7 @@ const LOG_CHARACTERS = 4_000
 
 /** The child of `parent` that was started with `--id` and this id. */
 function processOf(parent: number | undefined, id: string): number | undefined {
-  const numbers = readdirSync('/proc').filter((name) => /^\d+$/.test(name))
-  const found = numbers.find((pid) => {
-    try {
-      const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
-      const [, owner] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-      const words = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0')
-      return Number(owner) === parent && words[words.indexOf('--id') + 1] === id && words.includes('--id')
-    } catch {
-      return false // the process has ended meanwhile
-    }
-  })
-  return found === undefined ? undefined : Number(found)
+  return childrenOf(parent).find(
+    ({ words }) => words.includes('--id') && words[words.indexOf('--id') + 1] === id,
+  )?.pid
 }

@@ -1,7 +1,7 @@
 /** A drover process that a test can start, kill and restart. Its log is kept for error messages. */
 import assert from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
-import { existsSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { waitFor } from './wait.ts'
 
@@ -168,5 +168,20 @@ function endOf(child: ChildProcess, args: readonly string[]): Promise<number | n
       clearTimeout(timer)
       resolve(code)
     })
+  })
+}
+
+/** The processes that `parent` has started, with their command lines. For Linux. */
+export function childrenOf(parent: number | undefined): { readonly pid: number; readonly words: string[] }[] {
+  const numbers = readdirSync('/proc').filter((name) => /^\d+$/.test(name))
+  return numbers.flatMap((pid) => {
+    try {
+      const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
+      const [, owner] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
+      if (Number(owner) !== parent) return []
+      return [{ pid: Number(pid), words: readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0') }]
+    } catch {
+      return [] // the process has ended meanwhile
+    }
   })
 }
