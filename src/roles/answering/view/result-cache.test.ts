@@ -8,7 +8,7 @@ function cache(bytesMax: number) {
   const results = createResultCache(bytesMax, meter)
   let made = 0
   /** True if it had to be made. */
-  const ask = (key: string, bytes = 800): boolean => {
+  const ask = (key: string, bytes = 800 - key.length): boolean => {
     const before = made
     results.get(key, () => (made++, new Uint8Array(bytes)))
     return made > before
@@ -32,6 +32,14 @@ test('over the limit what was not asked for the longest is dropped', () => {
   assert.equal(heldBytes(), 4_000)
   assert.deepEqual([ask('a'), ask('c'), ask('d'), ask('e')], [false, false, false, false])
   assert.ok(ask('b'))
+})
+
+test('long keys count against the limit', () => {
+  const { ask, heldBytes } = cache(4_000)
+  const keys = ['a', 'b', 'c', 'd', 'e'].map((letter) => letter.repeat(790))
+  for (const key of keys) ask(key, 10)
+  assert.equal(heldBytes(), 4_000)
+  assert.ok(ask(keys[0] as string, 10), 'the fifth has driven out the first')
 })
 
 test('an entry that would drive out too much is not kept, nor is anything where there is no room', () => {

@@ -32,15 +32,14 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
   const entries = new Map<string, Keepable>()
   let bytes = 0
 
-  const fits = (made: Keepable): boolean => sizeOf(made) <= bytesMax / SHARE_MAX
+  const fits = (key: string, made: Keepable): boolean => sizeOf(key, made) <= bytesMax / SHARE_MAX
   const keep = (key: string, made: Keepable): void => {
-    const size = sizeOf(made)
     entries.set(key, made)
-    bytes += size
+    bytes += sizeOf(key, made)
     for (const [oldest, entry] of entries) {
       if (bytes <= bytesMax) break
       entries.delete(oldest)
-      bytes -= sizeOf(entry)
+      bytes -= sizeOf(oldest, entry)
     }
     held.set(bytes)
   }
@@ -62,14 +61,14 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
       const found = find(key)
       if (found !== undefined) return found as T
       const made = make()
-      if (made !== undefined && fits(made)) keep(key, made)
+      if (made !== undefined && fits(key, made)) keep(key, made)
       return made
     },
     encoded(key, make) {
       const found = find(key)
       if (found !== undefined) return new EncodedResult(found as Uint8Array)
       const made = make()
-      if (made === undefined || !fits(made.bytes)) return made
+      if (made === undefined || !fits(key, made.bytes)) return made
       const owned = made.own()
       keep(key, owned.bytes)
       return owned
@@ -79,6 +78,7 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
 const FOUND = { outcome: 'found' } as const
 const MADE = { outcome: 'made' } as const
 
-function sizeOf(entry: Keepable): number {
-  return ENTRY_BYTES + ('heldBytes' in entry ? entry.heldBytes : entry.byteLength)
+/** A key may be longer than its entry: that of a fee history has the client's percentiles. */
+function sizeOf(key: string, entry: Keepable): number {
+  return ENTRY_BYTES + key.length + ('heldBytes' in entry ? entry.heldBytes : entry.byteLength)
 }
