@@ -17,6 +17,7 @@ import { allServe } from '#test/cluster/windows.ts'
 import { keepLogs, type KafkaRig, leaderOf, openKafkaRig } from '#test/cluster/rig.ts'
 import { GETH, KAFKA_LIBS } from '#test/support/needs.ts'
 import { existsSync } from 'node:fs'
+import type { FedClient } from '#test/geth/fed-client.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { wholeFlag, wordFlag } from '#tools/flags.ts'
 import { carryOut, describe, drawFaults } from './faults.ts'
@@ -30,6 +31,8 @@ const GATEWAY_EVERY_MS = 10
 const REPLICA_EVERY_MS = 50
 const HAMMER_EVERY_MS = 100
 const BACK_MS = 90_000
+/** On a quiet machine a block takes a quarter of this. */
+const IMPORT_MS_PER_BLOCK = 100
 /** Blocks that a recovered replica may be behind the chain. */
 const BEHIND_MAX = 2
 /**
@@ -173,6 +176,7 @@ async function disturb(
  */
 async function withoutLeader(run: Run): Promise<void> {
   const { rig, delays, say } = run
+  for (const client of rig.network.clients) await imported(client, rig.network.chain.length)
   await allServe(rig, BACK_MS)
   const { name, master, client } = await leaderOf(rig)
   const fromMs = performance.now()
@@ -183,6 +187,15 @@ async function withoutLeader(run: Run): Promise<void> {
     `block ${rig.network.chain.length}: kill the leader ${name}, slowest block after ${Math.round(slowest.ms)} ms: ${Math.round(slowest.toSurvivorMs)} to the other client, ${Math.round(slowest.toFeedMs)} to the feed`,
   )
   await master.start()
+}
+
+/** The rig gives a wiped client the whole chain again, block by block. That time is not Drover's. */
+async function imported(client: FedClient, blocks: number): Promise<void> {
+  await waitFor('a client at the head', BACK_MS + blocks * IMPORT_MS_PER_BLOCK, () =>
+    client.isUpToDate ? true : undefined,
+  ).catch((cause: unknown) => {
+    throw new Error(`a client does not reach the head: ${client.describe()}`, { cause })
+  })
 }
 
 /** Waits until all processes run and every server is at the chain's head. */
@@ -204,9 +217,7 @@ async function judge(run: Run): Promise<FireReport> {
   const { cluster, network } = rig
   await rig.quiet()
   for (const client of network.clients)
-    await attempt(run, 'a client at the head', async () => {
-      await waitFor('the newest block', BACK_MS, () => (client.isUpToDate ? true : undefined))
-    })
+    await attempt(run, 'a client at the head', () => imported(client, network.chain.length))
   await attempt(run, 'replicas and client', () => exactReplicas(cluster, rig.reference, rig.accounts))
   await Promise.all([hammer, ...watches].map((one) => one.stop()))
   violations.push(
