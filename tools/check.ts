@@ -48,7 +48,7 @@ const verdicts = await Promise.all([
   run('types, lint, import direction, cycles', 'oxlint', ['--type-aware', '--type-check']),
   run('types of the page', 'tsc', ['-p', 'web/tsconfig.json']),
   run('purity', 'tsc', ['-p', 'tsconfig.pure.json', '--singleThreaded', '--incremental']),
-  run('dead code', 'knip', ['--cache']),
+  run('dead code', 'knip', []),
   run('proto drift', process.execPath, ['tools/proto.ts', '--check']),
   said('deploy drift', async () => (await import('./deploy.ts')).checkDeploy()),
   said('core hashes', async () => checkCoreHashes()),
