@@ -1,6 +1,7 @@
 /**
  * Preloaded into each thread of a process. At SIGURG all threads collect their garbage, and each logs the bytes that
- * it still holds. So a fire can tell a leak from a heap that V8 has let grow.
+ * it still holds. So a fire can tell a leak from a heap that V8 has let grow. The memories of WebAssembly are counted
+ * apart, because each keeps the size of its largest call until the thread drops it.
  */
 import { writeSync } from 'node:fs'
 import { getHeapStatistics } from 'node:v8'
@@ -9,6 +10,15 @@ import { isMainThread } from 'node:worker_threads'
 const STDERR = 2
 
 let collections = 0
+const memories: WeakRef<WebAssembly.Memory>[] = []
+WebAssembly.Instance = new Proxy(WebAssembly.Instance, {
+  construct(Instance, args) {
+    const made = Reflect.construct(Instance, args) as WebAssembly.Instance
+    const { memory } = made.exports
+    if (memory instanceof WebAssembly.Memory) memories.push(new WeakRef(memory))
+    return made
+  },
+})
 const threads = new BroadcastChannel('collect')
 threads.onmessage = collect
 threads.unref()
@@ -22,5 +32,7 @@ function collect(): void {
   // The second collection finishes freeing the buffers of the first.
   for (let i = 0; i < 2; i++) gc?.()
   const { used_heap_size, external_memory } = getHeapStatistics()
-  writeSync(STDERR, `collection ${++collections} leaves ${used_heap_size + external_memory} bytes\n`)
+  const evmBytes = memories.reduce((sum, one) => sum + (one.deref()?.buffer.byteLength ?? 0), 0)
+  const objectBytes = used_heap_size + external_memory - evmBytes
+  writeSync(STDERR, `collection ${++collections} leaves ${objectBytes} and ${evmBytes} bytes\n`)
 }

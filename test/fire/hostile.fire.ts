@@ -86,10 +86,10 @@ export const fire: Fire = {
           const siege = { url, prng, violations, count, calls: createHostileCalls(prng, hashesOf(chain)) }
           const attacks = SHARES.map(([attack, share]) => attack(part(requests * share), siege))
           await liveThrough(Promise.all([...attacks, mutatedHeads(part(heads), siege)]), chain, siege)
-          const heldBytes = await collect(process, round)
+          const { objectBytes, evmBytes } = await collect(process, round)
           settled.push(anonymousBytes(process.pid))
           say(
-            `${name}, round ${round} of ${ROUNDS}: ${mib(settled.at(-1))}, of which objects ${mib(heldBytes)}, ${violations.length} violations`,
+            `${name}, round ${round} of ${ROUNDS}: ${mib(settled.at(-1))}, objects ${mib(objectBytes)}, EVMs ${mib(evmBytes)}, ${violations.length} violations`,
           )
           violations.slice(known, known + SAID_MAX).forEach(say)
         }
@@ -122,12 +122,13 @@ async function collecting<T>(start: () => Promise<T>): Promise<T> {
 }
 
 /** @returns the bytes that the threads hold after a collection */
-async function collect(target: DroverProcess, round: number): Promise<number> {
+async function collect(target: DroverProcess, round: number): Promise<{ objectBytes: number; evmBytes: number }> {
   await sleep(SETTLE_MS)
   process.kill(target.pid as number, 'SIGURG')
   await sleep(TRIMMED_MS)
-  const lines = target.log.matchAll(new RegExp(`collection ${round} leaves (\\d+) bytes`, 'g'))
-  return [...lines].reduce((sum, [, bytes]) => sum + Number(bytes), 0)
+  const lines = [...target.log.matchAll(new RegExp(`collection ${round} leaves (\\d+) and (\\d+) bytes`, 'g'))]
+  const sum = (group: number): number => lines.reduce((all, line) => all + Number(line[group]), 0)
+  return { objectBytes: sum(1), evmBytes: sum(2) }
 }
 
 /** Of the newest block and its transactions. */
