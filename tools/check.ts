@@ -1,6 +1,7 @@
 /** `npm run check`: runs all static checks in parallel and prints a verdict for each. */
 import { spawn } from 'node:child_process'
 import { enableCompileCache } from 'node:module'
+import { constants, setPriority } from 'node:os'
 import { codeCacheFolder } from '#platform/disk/own-temp-folder.ts'
 import { checkCoreHashes } from './core-hashes.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
@@ -39,13 +40,17 @@ const said = async (name: string, check: () => Promise<readonly string[]>): Prom
   return { name, ok: problems.length === 0, output: problems.join('\n'), seconds }
 }
 
+// The linter has TypeScript's compiler inside, so the program is checked once for both. It takes longest, so
+// everything after it yields the processor to it.
+const linted = run('types, lint, import direction, cycles', 'oxlint', ['--type-aware', '--type-check'])
+setPriority(constants.priority.PRIORITY_LOW)
+
 // The checks for drift load all commands, so they are imported late: from this cache, and beside the other checks.
 const cache = codeCacheFolder()
 if (cache !== undefined) enableCompileCache(cache)
 const verdicts = await Promise.all([
   run('format', 'biome', ['format', 'clients', 'src', 'test', 'tools', 'web', 'oxlint.config.ts']),
-  // The linter has TypeScript's compiler inside, so the program is checked once for both.
-  run('types, lint, import direction, cycles', 'oxlint', ['--type-aware', '--type-check']),
+  linted,
   run('types of the page', 'tsc', ['-p', 'web/tsconfig.json']),
   run('purity', 'tsc', ['-p', 'tsconfig.pure.json', '--singleThreaded', '--incremental']),
   run('dead code', 'knip', []),
