@@ -14,8 +14,7 @@ const memories: WeakRef<WebAssembly.Memory>[] = []
 WebAssembly.Instance = new Proxy(WebAssembly.Instance, {
   construct(Instance, args) {
     const made = Reflect.construct(Instance, args) as WebAssembly.Instance
-    const { memory } = made.exports
-    if (memory instanceof WebAssembly.Memory) memories.push(new WeakRef(memory))
+    memories.push(new WeakRef(made.exports['memory'] as WebAssembly.Memory))
     return made
   },
 })
@@ -34,5 +33,5 @@ function collect(): void {
   const { used_heap_size, external_memory } = getHeapStatistics()
   const evmBytes = memories.reduce((sum, one) => sum + (one.deref()?.buffer.byteLength ?? 0), 0)
   const objectBytes = used_heap_size + external_memory - evmBytes
-  writeSync(STDERR, `collection ${++collections} leaves ${objectBytes} and ${evmBytes} bytes\n`)
+  writeSync(STDERR, `collection ${++collections} leaves ${objectBytes} ${evmBytes} bytes\n`)
 }

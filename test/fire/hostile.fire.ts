@@ -3,6 +3,7 @@
  * parameters for each method, bombs, floods of subscriptions, and mutated HTTP heads besides. No process or thread
  * dies, memory is bounded, every answer is valid JSON-RPC, and another client's light reads go on.
  */
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Hex, keccak256 } from 'viem'
@@ -31,10 +32,16 @@ const SAID_MAX = 5
 const MIB = 1024 * 1024
 const PEAK_BYTES_MAX = 1_024 * MIB
 /**
- * Allowed growth from the first half of the rounds to the last two. It leaves room for what the allocator
- * keeps, and for filters, which are kept for ten minutes.
+ * Allowed growth of each part of a process's memory, from the first half of the rounds to the last two. Objects
+ * include filters, which are kept for ten minutes. A thread lets its EVMs grow by 128 MiB before it drops them
+ * (platform/memory/idle-release.ts). The sum is not judged, because V8's spare pages come and go, 110 MiB a thread.
  */
-const GROWTH_BYTES_MAX = 64 * MIB
+const GROWTH_BYTES_MAX = { objects: 64 * MIB, EVMs: 128 * MIB, malloc: 64 * MIB }
+type Part = keyof typeof GROWTH_BYTES_MAX
+const PARTS = Object.keys(GROWTH_BYTES_MAX) as Part[]
+const ARENA_BYTES = 64 * MIB
+/** On x64, V8 picks the addresses of its own mappings below this. */
+const V8_ADDRESSES_END = 2 ** 46
 const SETTLE_MS = 1_000
 /** A process returns freed pages every five seconds (platform/memory/allocator.ts). */
 const TRIMMED_MS = 6_000
@@ -49,7 +56,7 @@ interface Target {
   readonly process: DroverProcess
   peakBytes: number
   /** Its memory after each round and a collection of garbage, in bytes. */
-  readonly settled: number[]
+  readonly settled: Record<Part | 'all', number>[]
 }
 
 export const fire: Fire = {
@@ -86,10 +93,11 @@ export const fire: Fire = {
           const siege = { url, prng, violations, count, calls: createHostileCalls(prng, hashesOf(chain)) }
           const attacks = SHARES.map(([attack, share]) => attack(part(requests * share), siege))
           await liveThrough(Promise.all([...attacks, mutatedHeads(part(heads), siege)]), chain, siege)
-          const { objectBytes, evmBytes } = await collect(process, round)
-          settled.push(anonymousBytes(process.pid))
+          const bytes = await collect(process, round)
+          settled.push(bytes)
+          const parts = PARTS.map((part) => `${part} ${mib(bytes[part])}`).join(', ')
           say(
-            `${name}, round ${round} of ${ROUNDS}: ${mib(settled.at(-1))}, objects ${mib(objectBytes)}, EVMs ${mib(evmBytes)}, ${violations.length} violations`,
+            `${name}, round ${round} of ${ROUNDS}: ${mib(bytes.all)} (${parts}), ${violations.length} violations`,
           )
           violations.slice(known, known + SAID_MAX).forEach(say)
         }
@@ -121,14 +129,24 @@ async function collecting<T>(start: () => Promise<T>): Promise<T> {
   }
 }
 
-/** @returns the bytes that the threads hold after a collection */
-async function collect(target: DroverProcess, round: number): Promise<{ objectBytes: number; evmBytes: number }> {
+/** @returns the bytes that the process holds after a collection */
+async function collect(target: DroverProcess, round: number): Promise<Target['settled'][number]> {
   await sleep(SETTLE_MS)
   process.kill(target.pid as number, 'SIGURG')
   await sleep(TRIMMED_MS)
-  const lines = [...target.log.matchAll(new RegExp(`collection ${round} leaves (\\d+) and (\\d+) bytes`, 'g'))]
+  const lines = [...target.log.matchAll(new RegExp(`collection ${round} leaves (\\d+) (\\d+) bytes`, 'g'))]
+  if (lines.length === 0) throw new Error(`the ${target.args[0]} did not report its memory`)
   const sum = (group: number): number => lines.reduce((all, line) => all + Number(line[group]), 0)
-  return { objectBytes: sum(1), evmBytes: sum(2) }
+  return { all: anonymousBytes(target.pid), objects: sum(1), EVMs: sum(2), malloc: arenaBytes(target.pid) }
+}
+
+/** The used pages of glibc's arenas: the heap, and the mappings that begin at a multiple of an arena's size. */
+function arenaBytes(pid: number | undefined): number {
+  const isArena = (start: number): boolean => start >= V8_ADDRESSES_END && start % ARENA_BYTES === 0
+  const mappings = readFileSync(`/proc/${pid}/smaps`, 'utf8').matchAll(/^(\w+)-(.*)[^]*?^Anonymous: +(\d+)/gm)
+  return [...mappings]
+    .filter(([, start, name]) => name?.endsWith('[heap]') || isArena(Number(`0x${start}`)))
+    .reduce((sum, [, , , kibibytes]) => sum + Number(kibibytes) * 1_024, 0)
 }
 
 /** Of the newest block and its transactions. */
@@ -173,8 +191,13 @@ async function liveThrough(
 
 function excessOf({ name, peakBytes, settled }: Target): readonly string[] {
   if (peakBytes > PEAK_BYTES_MAX) return [`the ${name} took ${mib(peakBytes)}`]
-  const growthBytes = Math.min(...settled.slice(-2)) - Math.max(...settled.slice(0, ROUNDS / 2))
-  return growthBytes > GROWTH_BYTES_MAX ? [`the ${name} grew: ${settled.map(mib).join(', ')}`] : []
+  return PARTS.flatMap((part) => {
+    const bytes = settled.map((round) => round[part])
+    const growthBytes = Math.min(...bytes.slice(-2)) - Math.max(...bytes.slice(0, ROUNDS / 2))
+    return growthBytes > GROWTH_BYTES_MAX[part]
+      ? [`the ${name} grew (${part}): ${bytes.map(mib).join(', ')}`]
+      : []
+  })
 }
 
 function failuresOf({ args: [name], isRunning, log }: DroverProcess): readonly string[] {
