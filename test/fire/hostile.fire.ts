@@ -40,8 +40,6 @@ const GROWTH_BYTES_MAX = { objects: 64 * MIB, EVMs: 128 * MIB, malloc: 64 * MIB 
 type Part = keyof typeof GROWTH_BYTES_MAX
 const PARTS = Object.keys(GROWTH_BYTES_MAX) as Part[]
 const ARENA_BYTES = 64 * MIB
-/** On x64, V8 picks the addresses of its own mappings below this. */
-const V8_ADDRESSES_END = 2 ** 46
 const SETTLE_MS = 1_000
 /** A process returns freed pages every five seconds (platform/memory/allocator.ts). */
 const TRIMMED_MS = 6_000
@@ -140,13 +138,20 @@ async function collect(target: DroverProcess, round: number): Promise<Target['se
   return { all: anonymousBytes(target.pid), objects: sum(1), EVMs: sum(2), malloc: arenaBytes(target.pid) }
 }
 
-/** The used pages of glibc's arenas: the heap, and the mappings that begin at a multiple of an arena's size. */
+/**
+ * The used pages of glibc's arenas. The first is the heap. Each other one begins at a multiple of its size, and its
+ * unused rest is the next mapping. The memory of an EVM can begin at such an address too, but it reserves 8 GiB.
+ */
 function arenaBytes(pid: number | undefined): number {
-  const isArena = (start: number): boolean => start >= V8_ADDRESSES_END && start % ARENA_BYTES === 0
-  const mappings = readFileSync(`/proc/${pid}/smaps`, 'utf8').matchAll(/^(\w+)-(.*)[^]*?^Anonymous: +(\d+)/gm)
-  return [...mappings]
-    .filter(([, start, name]) => name?.endsWith('[heap]') || isArena(Number(`0x${start}`)))
-    .reduce((sum, [, , , kibibytes]) => sum + Number(kibibytes) * 1_024, 0)
+  const smaps = readFileSync(`/proc/${pid}/smaps`, 'utf8')
+  const mappings = [...smaps.matchAll(/^(\w+)-(\w+) (.*)[^]*?^Anonymous: +(\d+)/gm)].map((found) => ({
+    ...{ start: Number(`0x${found[1]}`), end: Number(`0x${found[2]}`) },
+    ...{ isHeap: found[3]?.endsWith('[heap]'), bytes: Number(found[4]) * 1_024 },
+  }))
+  const ends = new Set(mappings.map(({ end }) => end))
+  return mappings
+    .filter(({ start, isHeap }) => isHeap || (start % ARENA_BYTES === 0 && ends.has(start + ARENA_BYTES)))
+    .reduce((sum, { bytes }) => sum + bytes, 0)
 }
 
 /** Of the newest block and its transactions. */
