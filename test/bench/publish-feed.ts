@@ -7,9 +7,12 @@ import type { LogRecord, RecordLog } from '#ports/record-log/record-log.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
 import { wordFlag } from '#tools/flags.ts'
 import { decodeRecord } from '#wire/record.ts'
 import type { BenchOptions } from './bench.ts'
+
+const FEED_WAIT_MS = 30_000
 
 export const FEEDS = ['embedded', 'kafka'] as const
 export type FeedKind = (typeof FEEDS)[number]
@@ -40,7 +43,7 @@ export interface FeedWatch {
 
 /** Follows the feed continuously from its end, so that a block's time is its time of arrival. */
 export async function openFeedWatch(openLog: () => Promise<RecordLog>): Promise<FeedWatch> {
-  const log = await openLog()
+  const log = await waitFor('the feed, whose topic a master creates after its start', FEED_WAIT_MS, openLog)
   const stop = new AbortController()
   const from = (await log.bounds()).next
   const seen = new Set<string>()
