@@ -31,7 +31,7 @@ import {
 
 /** Longest time between two statuses of one port. */
 export const STATUS_EVERY_MS = 100
-/** A caller in the role `operator` only watches. It gets each change at once, but only one in so many heartbeats. */
+/** A caller in the role `operator` only watches. It gets each new head at once, but only one in so many heartbeats. */
 export const HEARTBEATS_FOR_OPERATORS = 3
 
 export type ToPort =

@@ -51,6 +51,12 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
   ['a genesis without its client', ['dev', '--genesis', 'genesis.json'], 2, /add --client/],
   ['a folder as the socket of a client', ['dev', '--client', `ipc:${dir}`], 2, /there is no socket/],
   ['a client that does not run', ['dev', '--client', 'ws://127.0.0.1:1/key'], 2, /answers at 127.0.0.1:1 \(/],
+  [
+    'a port out of range',
+    ['master', '--client', 'ws://127.0.0.1:99999/key'],
+    2,
+    /--client .*not a valid URL/,
+  ],
   ['the data of a client without it', ['dev', '--data', besideClient], 2, /give --client again/],
   ['a history that is no number', ['dev', '--history', '100k'], 2, /--history takes a number/],
   [

@@ -111,6 +111,11 @@ export class DroverProcess {
     return ended
   }
 
+  /** Closes the channel to the process, as the end of its supervisor does. */
+  disconnect(): void {
+    this.#child?.disconnect()
+  }
+
   /** Sends a signal that the process survives. Only a gateway with --members survives SIGHUP. */
   signal(signal: 'SIGSTOP' | 'SIGCONT' | 'SIGHUP'): void {
     this.#child?.kill(signal)

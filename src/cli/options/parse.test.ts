@@ -83,3 +83,22 @@ test('the error for a missing required option says how to set it', () => {
   assert.equal(fault.code, 'options/missing')
   assert.match(fault.message, /--client .*DROVER_CLIENT/)
 })
+
+test('a malformed URL is refused, also in a list, and its key is not shown', () => {
+  const urls = {
+    client: { flag: 'client', type: 'text', secret: 'url', help: '' },
+    upstreams: { flag: 'upstreams', type: 'list', secret: 'url', help: '' },
+  } as const satisfies OptionTable
+  const read = (...args: string[]) => parseOptions(urls, { args, environment: {} }).values
+  for (const args of [
+    ['--client', 'ws://node:99999/KEY'],
+    ['--upstreams', 'https://a/KEY, https://user:KEY@[b/KEY'],
+  ]) {
+    const { code, message } = faultOf(() => read(...args))
+    assert.equal(code, 'options/invalid')
+    assert.match(message, /is not a valid URL/)
+    assert.doesNotMatch(message, /KEY/)
+  }
+  assert.equal(read('--client', 'ipc:/run/geth.ipc').client, 'ipc:/run/geth.ipc')
+  assert.equal(read('--upstreams', 'https://a/KEY, http://[::1]:8545').upstreams?.length, 2)
+})

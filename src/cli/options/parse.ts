@@ -153,10 +153,16 @@ function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
     if (spec.max !== undefined && value > spec.max) throw invalid(`at most ${spec.max}`)
     return value
   }
+  const checked = (item: string): string => {
+    if (spec.secret !== 'url' || !item.includes('://') || URL.canParse(item)) return item
+    // The text is not shown: it may hold a key.
+    const advice = 'check its host and port, and percent-encode a password'
+    throw new Fault('options/invalid', `--${spec.flag} (from ${origin}) is not a valid URL: ${advice}`)
+  }
   switch (spec.type) {
     case 'text':
       if (text === '') throw invalid('a text that is not empty')
-      return text
+      return checked(text)
     case 'integer':
       return bounded(/^\d{1,15}$/.test(text) ? Number(text) : undefined, 'a whole number')
     case 'duration':
@@ -173,7 +179,7 @@ function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
       if (!spec.choices?.includes(text)) throw invalid(`one of ${spec.choices?.join(', ')}`)
       return text
     case 'list':
-      return text === '' ? [] : text.split(',').map((item) => item.trim())
+      return text === '' ? [] : text.split(',').map((item) => checked(item.trim()))
     case 'switch':
       if (text !== 'true' && text !== 'false') throw invalid('true or false')
       return text === 'true'

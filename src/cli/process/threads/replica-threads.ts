@@ -206,6 +206,7 @@ function createPool(shared: Shared, scope: Scope) {
   })
   return {
     async begin(plan: (region: number) => Planned): Promise<Thread> {
+      scope.signal.throwIfAborted() // nobody would end the thread
       const { region, leave } = shared.takeRegion()
       const planned = plan(region)
       const thread = openThread(planned)

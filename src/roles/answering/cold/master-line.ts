@@ -50,6 +50,7 @@ export function createMasterLine(
       const connection = await parts.transport.connect(address, { timeoutMs: DEADLINE_MS })
       close = () => connection.close()
       parts.signal.addEventListener('abort', close)
+      if (parts.signal.aborted) close()
       const { name, secret } = options
       const link = await openLink(
         connection,

@@ -7,6 +7,7 @@ import { type HeadMove, MOVES_KEPT_MAX } from '#chain/block/head-move.ts'
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
 import type { SocketParts } from '#events/socket/socket-session.ts'
+import { orAborted } from '#ports/abort.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { HttpGate, HttpHandler } from '#ports/net/http.ts'
 import type { Logger } from '#ports/logger.ts'
@@ -193,8 +194,7 @@ export async function startServing(
   const gate = createGate(options, { isShort, refused: (reason) => refused.add(1, { reason }) })
   const sockets = createAnswerSockets({ ...parts, answerer, gate }, scope)
   scope.spawn('open the link', async (signal) => {
-    signal.addEventListener('abort', () => opened.resolve(), { once: true })
-    await opened.promise
+    await orAborted(opened.promise, signal)
     if (signal.aborted) return
     store = parts.openStore()
     scope.defer(() => answerer.rest())

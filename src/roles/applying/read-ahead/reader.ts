@@ -123,7 +123,7 @@ export function readerAt(
   signal: AbortSignal,
 ): Reader {
   const waiting: ReaderNews[] = []
-  let isOver = false
+  let isOver = signal.aborted
   let wake: (() => void) | undefined
   box.onMessage((news) => {
     waiting.push(news)

@@ -5,6 +5,7 @@
 import { refuseOpen } from '#door/listen.ts'
 import { openLinkPort } from '#link/port.ts'
 import type { PendingSource } from '#link/port-parts.ts'
+import { orAborted } from '#ports/abort.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Random } from '#ports/random.ts'
@@ -63,9 +64,7 @@ export function startMasterLink(options: MasterLinkOptions, parts: MasterLinkPar
     )
   }
   scope.spawn('open the link', async (signal) => {
-    const closed = Promise.withResolvers<undefined>()
-    signal.addEventListener('abort', () => closed.resolve(undefined), { once: true })
-    const identity = await Promise.race([standing.joined, closed.promise])
+    const identity = await orAborted(standing.joined, signal)
     if (identity === undefined) return
     const { cluster, chainId, genesisHash, generation } = identity
     const port = await openLinkPort(

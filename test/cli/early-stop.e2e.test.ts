@@ -1,0 +1,41 @@
+/** A role that is told to stop before it has started ends in order, although its start goes on for a moment. */
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import { devGenesis } from '#cli/dev/genesis.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+
+const NOBODY = '127.0.0.1:1'
+const dir = mkdtempSync(join(tmpdir(), 'drover-early-'))
+test.after(() => rmSync(dir, { recursive: true, force: true }))
+const genesis = join(dir, 'genesis.json')
+writeFileSync(genesis, JSON.stringify(devGenesis(1_700_000_000)))
+
+const withStore = (role: string, ...more: readonly string[]): string[] => {
+  const own = mkdtempSync(join(dir, 'p'))
+  const places = ['--data', join(own, 'data'), '--link', `unix:${join(own, 'link')}`]
+  return [role, '--feed', NOBODY, '--port', '0', ...places, ...more]
+}
+
+const ROLES = {
+  'a replica': withStore('replica', '--genesis', genesis),
+  'a replica that copies state': withStore('replica', '--chain-id', '1337', '--state-from', NOBODY),
+  'a replica with snapshots': withStore('replica', '--genesis', genesis, '--snapshots', dir),
+  'a master': withStore('master', '--client', `ws://${NOBODY}`, '--genesis', genesis),
+  'a master without a genesis': withStore('master', '--client', `ws://${NOBODY}`),
+  'a gateway': ['gateway', '--replicas', NOBODY, '--port', '0'],
+  'a dashboard': ['dashboard', '--join', NOBODY, '--port', '0'],
+  'a feed host': ['feed', 'serve', '--data', join(dir, 'feed'), '--listen', `unix:${join(dir, 'socket')}`],
+}
+
+for (const [name, args] of Object.entries(ROLES))
+  test(`${name} ends in order if its supervisor is gone before the start`, { timeout: 150_000 }, async () => {
+    const role = new DroverProcess(...args)
+    const start = role.start().catch(() => {}) // it need not become ready
+    role.disconnect()
+    assert.equal(await role.ended(), 0, role.log)
+    await start
+    await role.logged(/supervisor gone/)
+  })
