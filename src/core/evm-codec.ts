@@ -42,10 +42,9 @@ const STATUS = [
   'unready',
   'fatal',
 ] as const
-const ENVIRONMENT_BYTES = 200
 
-export function encodeEnvironment(e: EvmEnvironment): Uint8Array {
-  const w = new FlatWriter(ENVIRONMENT_BYTES)
+export function encodeEnvironment(writer: FlatWriter, e: EvmEnvironment): Uint8Array {
+  const w = writer.restart()
   const isCall = e.checks === 'call'
   w.u32(isCall ? FLAG.call : 0)
   w.u8(e.spec)

@@ -127,7 +127,9 @@ export function createEvm(): Evm {
     if (instance === undefined) {
       instance = newInstance(host.imports)
       instance.exports.code_cache(CODE_CACHE_BYTES)
-      if (environment !== undefined) send(instance, environment)
+      // Not with `writer`, which holds the input of the run that needs this instance.
+      if (environment !== undefined)
+        send(instance, encodeEnvironment(new FlatWriter(INPUT_BYTES), environment))
     }
     return instance
   }
@@ -212,7 +214,7 @@ export function createEvm(): Evm {
       host.pace = pace
       if (environment === bound && instance !== undefined) return
       environment = bound
-      enter((entered) => send(entered, bound))
+      enter((entered) => send(entered, encodeEnvironment(writer, bound)))
     },
     call(transaction, watcher) {
       const input = encodeTransaction(writer, transaction)
@@ -272,10 +274,9 @@ export function createEvm(): Evm {
   return evm
 }
 
-function send(core: CoreInstance, environment: EvmEnvironment): void {
-  const bytes = encodeEnvironment(environment)
-  core.input(bytes)
-  expectDone(core.exports.set_env(bytes.length))
+function send(core: CoreInstance, environment: Uint8Array): void {
+  core.input(environment)
+  expectDone(core.exports.set_env(environment.length))
 }
 
 function expectDone(status: number): void {

@@ -1,7 +1,6 @@
 /** Keccak-256 on the module of `keccak-module.ts`. */
 import { INPUT_AT, type KeccakExports, keccakModule, RATE_BYTES } from './keccak-module.ts'
 
-const STATE_BYTES = 200
 const HASH_BYTES = 32
 /** As many blocks as fit in one page of memory. */
 const BLOCKS_AT_ONCE = 400
@@ -9,23 +8,26 @@ const PAGE_BYTES = BLOCKS_AT_ONCE * RATE_BYTES
 /** The first and the last bit of Keccak's padding. */
 const FIRST = 0x01
 const LAST = 0x80
+/** Copying zeros costs less than `fill`, which calls into V8's runtime. */
+const NO_STATE = new Uint8Array(200)
+const NO_BLOCK = new Uint8Array(RATE_BYTES)
 
 export class KeccakInstance {
   readonly #exports: KeccakExports
   readonly #bytes: Uint8Array
-  readonly #words: Int32Array
+  readonly #hash: Uint8Array
 
   constructor() {
     const instance = new WebAssembly.Instance(new WebAssembly.Module(keccakModule()))
     this.#exports = instance.exports as unknown as KeccakExports
     this.#bytes = new Uint8Array(this.#exports.memory.buffer)
-    this.#words = new Int32Array(this.#exports.memory.buffer)
+    this.#hash = this.#bytes.subarray(0, HASH_BYTES)
   }
 
-  /** 32 bytes. */
+  /** 32 bytes, valid until the next call. */
   hash(data: Uint8Array): Uint8Array {
     const bytes = this.#bytes
-    this.#clear(0, STATE_BYTES)
+    bytes.set(NO_STATE)
     let at = 0
     for (; data.length - at >= PAGE_BYTES; at += PAGE_BYTES) {
       bytes.set(data.subarray(at, at + PAGE_BYTES), INPUT_AT)
@@ -34,18 +36,12 @@ export class KeccakInstance {
     const left = data.length - at
     const blocks = Math.floor(left / RATE_BYTES) + 1
     const end = INPUT_AT + blocks * RATE_BYTES
-    this.#clear(end - RATE_BYTES, end)
+    bytes.set(NO_BLOCK, end - RATE_BYTES)
     bytes.set(at === 0 ? data : data.subarray(at), INPUT_AT)
     pad(bytes, INPUT_AT + left, FIRST)
     pad(bytes, end - 1, LAST)
     this.#exports.absorb(INPUT_AT, blocks)
-    return bytes.slice(0, HASH_BYTES)
-  }
-
-  /** `fill` calls into V8's runtime, which costs more than this loop. */
-  #clear(from: number, to: number): void {
-    const words = this.#words
-    for (let i = from >> 2; i < to >> 2; i++) words[i] = 0
+    return this.#hash
   }
 }
 

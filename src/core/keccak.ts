@@ -7,10 +7,15 @@ const nativeHash = new Uint8Array(32)
 
 /** keccak-256 (Yellow Paper's KEC), 32 bytes. */
 export function keccak256(data: Uint8Array): Uint8Array {
+  return new Uint8Array(transientKeccak256(data)) // cheaper than `slice`
+}
+
+/** The same, valid until the next hash. */
+export function transientKeccak256(data: Uint8Array): Uint8Array {
   const keccak = data.length < NATIVE_BYTES_MIN ? undefined : nativeCode()?.keccak
   if (keccak === undefined) return keccakInstance().hash(data)
   keccak(data, nativeHash)
-  return nativeHash.slice()
+  return nativeHash
 }
 
 /** SHA-256, 32 bytes (EIP-7685's requests hash). */

@@ -1,6 +1,6 @@
 /**
- * Real blocks, executed by Drover and by geth's state processor in turns. Both have the state in maps in memory,
- * know the senders, and have run the block before. Drover also makes the delta and its hash; geth the blooms.
+ * Real blocks, executed by Drover and by geth's state processor in turns on one core. Both have the same rows of state
+ * in maps, know the senders, and have run the block before. Drover also makes the delta and its hash; geth the blooms.
  * Before Byzantium both compute a root after each transaction, over the changed keys alone.
  */
 import assert from 'node:assert/strict'
@@ -8,6 +8,7 @@ import { execFileSync, spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import '#test/support/core.ts'
+import { addressKey, wordKey } from '#chain/codec/map-key.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
 import { recoverSender } from '#chain/transaction/sender.ts'
 import { NO_ROWS } from '#chain/trie/state-trie.ts'
@@ -24,6 +25,7 @@ import {
 } from '#tools/conformance/recorded-block.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
+import { pin } from './pinned-process.ts'
 
 /** The file of public vectors, and the vector. */
 const PRECOMPILES = [
@@ -34,6 +36,8 @@ const PRECOMPILES = [
   ['pointEvaluation', 'pointEvaluation1'],
 ] as const
 const CALLS = 50
+/** A small block runs several times in a turn. One run of 50 µs would measure the change of process. */
+const TURN_TRANSACTIONS_MIN = 100
 /** V8 optimises a function after thousands of calls. A node makes them in its first seconds, but one small block does not. */
 const WARM_MS = 15_000
 
@@ -60,12 +64,13 @@ export const bench: Bench = {
       .filter((file) => file.includes(only))
       .map((file) => readBlock(join(dir, file), codes))
       .filter(({ file }) => file.chain === undefined)
-    const loads = blocks.map((recorded) => forGeth(recorded, codes))
-    warmUp(blocks, wholeFlag(flags, 'warm-ms', quick ? 0 : WARM_MS, 0))
+    const loads = blocks.map((recorded) => flatten(recorded, codes))
+    warmUp(loads, wholeFlag(flags, 'warm-ms', quick ? 0 : WARM_MS, 0))
     const rows: Row[] = []
-    for (const [i, recorded] of blocks.entries()) {
-      await peer.ask({ load: loads[i] })
-      const sides = { ours: () => execute(recorded, recorded.state), geth: () => peer.ask({}) }
+    for (const { recorded, state, forGeth } of loads) {
+      await peer.ask({ load: forGeth })
+      const calls = Math.ceil(TURN_TRANSACTIONS_MIN / (1 + recorded.block.transactions.length))
+      const sides = { calls, ours: () => execute(recorded, state), geth: () => peer.ask({ calls }) }
       rows.push(await inTurns(`block ${recorded.block.header.number}`, rounds, sides))
     }
     const sum = (figure: 'us' | 'geth_us'): number => rows.reduce((all, row) => all + row[figure], 0)
@@ -78,12 +83,12 @@ export const bench: Bench = {
 }
 
 /** Each block gets the same time, in several passes. */
-function warmUp(blocks: readonly RecordedBlock[], durationMs: number): void {
+function warmUp(blocks: readonly Load[], durationMs: number): void {
   const passes = 3
   for (let pass = 0; pass < passes; pass++)
-    for (const recorded of blocks)
+    for (const { recorded, state } of blocks)
       for (const endMs = performance.now() + durationMs / passes / blocks.length; performance.now() < endMs; )
-        execute(recorded, recorded.state)
+        execute(recorded, state)
 }
 
 function startGeth(): { ask: Geth } & Disposable {
@@ -91,6 +96,8 @@ function startGeth(): { ask: Geth } & Disposable {
   const cwd = join(import.meta.dirname, 'geth-blocks')
   execFileSync('go', ['build', '-buildvcs=false', '-o', program, '.'], { cwd, stdio: 'inherit' })
   const child = spawn(program, { stdio: ['pipe', 'pipe', 'inherit'] })
+  // The speed of a virtual core changes from second to second, and not for all cores at once.
+  for (const pid of [process.pid, child.pid as number]) pin(pid, 0)
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]()
   return {
     async ask(order) {
@@ -106,32 +113,55 @@ function execute({ block, rules }: RecordedBlock, state: StateView): void {
   assert.equal(executed.kind === 'executed' ? executed.gasUsed : executed.reason, block.header.gasUsed)
 }
 
-/** The block with all state that Drover reads for it. */
-function forGeth(recorded: RecordedBlock, all: Codes): object {
-  const state: StateView = recorded.state
+interface Load {
+  readonly recorded: RecordedBlock
+  readonly state: StateView
+  readonly forGeth: object
+}
+
+/** All state that Drover reads for a block, as plain rows for both sides. */
+function flatten(recorded: RecordedBlock, all: Codes): Load {
+  const whole: StateView = recorded.state
   const [accounts, slots, codes, hashes] = [{}, {}, {}, {}] as [Texts, Texts, Texts, Texts]
+  const rows = new Map<string, Uint8Array>()
+  const words = new Map<string, Map<string, Uint8Array>>()
+  const state: StateView = {
+    account: (address, out) => copyRow(rows.get(addressKey(address)), out),
+    slot: (address, slot, out) => copyRow(words.get(addressKey(address))?.get(wordKey(slot)), out.fill(0)),
+    blockHash: (number, out) => whole.blockHash(number, out),
+    code: (hash) => whole.code(hash),
+    hasStorage: (address) => whole.hasStorage?.(address) ?? false,
+  }
   execute(recorded, {
+    ...state,
     account(address, out) {
-      const found = state.account(address, out)
+      const found = whole.account(address, out)
       if (found !== Lookup.found) return found
+      rows.set(addressKey(address), out.slice())
       accounts[toHex(address)] = toHex(out)
       codes[toHex(out, 40)] ??= toHex(all.get(toHex(out, 40)) ?? new Uint8Array())
       return found
     },
     slot(address, slot, out) {
-      const found = state.slot(address, slot, out)
+      const found = whole.slot(address, slot, out)
+      const ofAccount = words.get(addressKey(address)) ?? new Map()
+      if (found === Lookup.found) words.set(addressKey(address), ofAccount.set(wordKey(slot), out.slice()))
       slots[toHex(address) + toHex(slot).slice(2)] = toHex(out)
       return found
     },
     blockHash(number, out) {
-      const found = state.blockHash(number, out)
+      const found = whole.blockHash(number, out)
       hashes[number] = toHex(out)
       return found
     },
-    code: (hash) => state.code(hash),
-    hasStorage: (address) => state.hasStorage?.(address) ?? false,
   })
-  return { block: recorded.file.block, accounts, slots, codes, hashes }
+  return { recorded, state, forGeth: { block: recorded.file.block, accounts, slots, codes, hashes } }
+}
+
+function copyRow(row: Uint8Array | undefined, out: Uint8Array): Lookup {
+  if (row === undefined) return Lookup.absent
+  out.set(row)
+  return Lookup.found
 }
 
 type Texts = Record<string, string>
@@ -142,18 +172,13 @@ async function precompiles(geth: Geth, rounds: number): Promise<Row[]> {
   for (const [file, name] of PRECOMPILES) {
     const cases = readCases(join(SHARED, 'conformance', 'precompiles'), `${file}.json`)
     const call = cases.find(({ vector }) => vector?.Name === name) ?? assert.fail(`no vector ${name}`)
-    const { us, geth_us } = await inTurns(file, rounds, {
-      ours() {
-        for (let i = 0; i < CALLS; i++) assert.equal(callPrecompile(call).kind, 'returned')
-      },
-      geth: () =>
-        geth({
-          precompile: toHex(bigintTo(BigInt(call.address), 20)),
-          input: toHex(call.input),
-          calls: CALLS,
-        }),
-    })
-    rows.push(rowOf(file, us / CALLS, geth_us / CALLS))
+    const order = {
+      precompile: toHex(bigintTo(BigInt(call.address), 20)),
+      input: toHex(call.input),
+      calls: CALLS,
+    }
+    const ours = () => assert.equal(callPrecompile(call).kind, 'returned')
+    rows.push(await inTurns(file, rounds, { calls: CALLS, ours, geth: () => geth(order) }))
   }
   return rows
 }
@@ -168,12 +193,15 @@ function senders(blocks: readonly RecordedBlock[]): BenchRow {
 async function inTurns(
   what: string,
   rounds: number,
-  sides: { ours(): void; geth(): Promise<number> },
+  sides: { readonly calls: number; ours(): void; geth(): Promise<number> },
 ): Promise<Row> {
   const [ours, geths] = [[], []] as [number[], number[]]
   for (let round = 0; round <= rounds; round++) {
-    ours.push(cpuOf(sides.ours))
-    geths.push(await sides.geth())
+    const us = cpuOf(() => {
+      for (let i = 0; i < sides.calls; i++) sides.ours()
+    })
+    ours.push(us / sides.calls)
+    geths.push((await sides.geth()) / sides.calls)
   }
   const median = (all: number[]): number => all.slice(1).sort((a, b) => a - b)[rounds >> 1] as number
   return rowOf(what, median(ours), median(geths))

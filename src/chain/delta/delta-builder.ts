@@ -3,24 +3,47 @@ import { assert } from '#kernel/assert.ts'
 import { bigintFrom, bigintTo, compareBytes } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Address } from '#chain/block/block-ref.ts'
+import { Lookup } from '#chain/state-view.ts'
 import { codeHashProblem, deltaProblem } from './delta-check.ts'
 import type { AccountChange, AccountColumns, Code, Delta, SlotChange, SlotColumns } from './delta.ts'
 
+/** An integer, or its big-endian bytes in the width of its column. */
+type Quantity = bigint | Uint8Array
+
+/** An {@link AccountChange} whose numbers may be bytes already. */
+export interface AccountPart {
+  readonly address: Address
+  readonly after:
+    | { readonly nonce: Quantity; readonly balance: Quantity; readonly codeHash: Uint8Array }
+    | undefined
+}
+
 export interface DeltaParts {
-  readonly accounts: readonly AccountChange[]
+  readonly accounts: readonly AccountPart[]
   readonly slots: readonly SlotChange[]
   readonly cleared: readonly Address[]
   readonly codes: readonly Code[]
 }
 
-/** Sorts by unsigned bytes. Keys must be distinct, but the same code may be listed once for each account. */
-export function makeDelta(parts: DeltaParts): Delta {
+/** Gives that many zeros. */
+export type Allocate = (length: number) => Uint8Array
+
+const zeros: Allocate = (length) => new Uint8Array(length)
+
+/**
+ * Sorts by unsigned bytes. Keys must be distinct, but the same code may be listed once for each account.
+ * @param allocate for the columns
+ */
+export function makeDelta(parts: DeltaParts, allocate = zeros): Delta {
   const byAddress = (a: { address: Address }, b: { address: Address }): number =>
     compareBytes(a.address, b.address)
   const codes = parts.codes.toSorted((a, b) => compareBytes(a.hash, b.hash))
   const delta: Delta = {
-    accounts: accountColumns(parts.accounts.toSorted(byAddress)),
-    slots: slotColumns(parts.slots.toSorted((a, b) => byAddress(a, b) || compareBytes(a.key, b.key))),
+    accounts: accountColumns(parts.accounts.toSorted(byAddress), allocate),
+    slots: slotColumns(
+      parts.slots.toSorted((a, b) => byAddress(a, b) || compareBytes(a.key, b.key)),
+      allocate,
+    ),
     cleared: column(parts.cleared.toSorted(compareBytes), 20),
     codes: codes.filter((code, i) => i === 0 || compareBytes(code.hash, (codes[i - 1] as Code).hash) !== 0),
   }
@@ -52,6 +75,19 @@ export function accountAt({ accounts }: Delta, i: number): AccountChange & { rea
   }
 }
 
+/** Account `i` of the columns, as `StateView.account` gives it. */
+export function readAccount(columns: AccountColumns, i: number, out: Uint8Array): Lookup {
+  const { exists, nonces, balances, codeHashes } = columns
+  if (exists[i] !== 1) return Lookup.absent
+  // Loops, because a view costs more than copying these few bytes.
+  for (let k = 0; k < 8; k++) out[k] = nonces[8 * i + k] as number
+  for (let k = 0; k < 32; k++) {
+    out[8 + k] = balances[32 * i + k] as number
+    out[40 + k] = codeHashes[32 * i + k] as number
+  }
+  return Lookup.found
+}
+
 /** Slot `i` of a delta. */
 export function slotAt({ slots }: Delta, i: number): SlotChange {
   return {
@@ -62,38 +98,42 @@ export function slotAt({ slots }: Delta, i: number): SlotChange {
 }
 
 /** Columns for this many accounts, all zero, for the caller to fill. */
-export function zeroAccountColumns(count: number): AccountColumns {
+export function zeroAccountColumns(count: number, allocate = zeros): AccountColumns {
   return {
     count,
-    addresses: new Uint8Array(20 * count),
-    exists: new Uint8Array(count),
-    nonces: new Uint8Array(8 * count),
-    balances: new Uint8Array(32 * count),
-    codeHashes: new Uint8Array(32 * count),
+    addresses: allocate(20 * count),
+    exists: allocate(count),
+    nonces: allocate(8 * count),
+    balances: allocate(32 * count),
+    codeHashes: allocate(32 * count),
   }
 }
 
-function accountColumns(changes: readonly AccountChange[]): AccountColumns {
-  const columns = zeroAccountColumns(changes.length)
+function accountColumns(changes: readonly AccountPart[], allocate: Allocate): AccountColumns {
+  const columns = zeroAccountColumns(changes.length, allocate)
   for (let i = 0; i < changes.length; i++) {
-    const { address, after } = changes[i] as AccountChange
+    const { address, after } = changes[i] as AccountPart
     put(columns.addresses, i, address, 20)
     if (after === undefined) continue
     columns.exists[i] = 1
-    put(columns.nonces, i, bigintTo(after.nonce, 8), 8)
-    put(columns.balances, i, bigintTo(after.balance, 32), 32)
+    put(columns.nonces, i, bytesOf(after.nonce, 8), 8)
+    put(columns.balances, i, bytesOf(after.balance, 32), 32)
     put(columns.codeHashes, i, after.codeHash, 32)
   }
   return columns
 }
 
-function slotColumns(changes: readonly SlotChange[]): SlotColumns {
+function bytesOf(quantity: Quantity, width: number): Uint8Array {
+  return typeof quantity === 'bigint' ? bigintTo(quantity, width) : quantity
+}
+
+function slotColumns(changes: readonly SlotChange[], allocate: Allocate): SlotColumns {
   const count = changes.length
   const columns = {
     count,
-    addresses: new Uint8Array(20 * count),
-    keys: new Uint8Array(32 * count),
-    values: new Uint8Array(32 * count),
+    addresses: allocate(20 * count),
+    keys: allocate(32 * count),
+    values: allocate(32 * count),
   }
   for (let i = 0; i < count; i++) {
     const { address, key, value } = changes[i] as SlotChange
@@ -115,6 +155,7 @@ function put(into: Uint8Array, i: number, bytes: Uint8Array, width: number): voi
   into.set(bytes, i * width)
 }
 
-function row(bytes: Uint8Array, i: number, width: number): Uint8Array {
+/** A copy of entry `i` of a column. */
+export function row(bytes: Uint8Array, i: number, width: number): Uint8Array {
   return bytes.slice(i * width, (i + 1) * width)
 }

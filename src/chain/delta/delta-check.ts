@@ -41,12 +41,16 @@ export function beforeProblem(before: ValuesBefore, { accounts, slots }: Delta):
 function lengthProblem({ accounts, slots, cleared, codes }: Delta): string | undefined {
   const a = accounts.count
   const s = slots.count
-  const lengths = [
-    [accounts.addresses, 20 * a], [accounts.exists, a], [accounts.nonces, 8 * a], [accounts.balances, 32 * a], [accounts.codeHashes, 32 * a],
-    [slots.addresses, 20 * s], [slots.keys, 32 * s], [slots.values, 32 * s],
-  ] as const // biome-ignore format: one table
-  if (lengths.some(([bytes, length]) => bytes.length !== length))
-    return 'the length of a column does not match its count'
+  const fits =
+    accounts.addresses.length === 20 * a &&
+    accounts.exists.length === a &&
+    accounts.nonces.length === 8 * a &&
+    accounts.balances.length === 32 * a &&
+    accounts.codeHashes.length === 32 * a &&
+    slots.addresses.length === 20 * s &&
+    slots.keys.length === 32 * s &&
+    slots.values.length === 32 * s
+  if (!fits) return 'the length of a column does not match its count'
   if (cleared.length % 20 !== 0) return 'cleared is not whole addresses'
   return codes.every(({ hash }) => hash.length === 32) ? undefined : 'a code hash is not 32 bytes'
 }

@@ -36,7 +36,7 @@ export function deltaBytes({ accounts, slots, cleared, codes }: Delta): Uint8Arr
 /** Big-endian. */
 function u32s(values: readonly number[]): Uint8Array {
   const out = new Uint8Array(4 * values.length)
-  const view = new DataView(out.buffer)
-  for (const [i, value] of values.entries()) view.setUint32(4 * i, value)
+  // Not by a DataView: V8 would first move a short array out of its heap.
+  for (let at = 0; at < out.length; at++) out[at] = (values[at >> 2] as number) >>> (24 - 8 * (at & 3))
   return out
 }

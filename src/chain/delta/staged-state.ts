@@ -1,76 +1,86 @@
 /**
  * The state after some steps of a block, before it is stored: the parent's state with the changes of each
- * step. Also computes the net delta of all steps.
+ * step. Also computes the net delta of all steps. It reads the steps' deltas in place, so they must not change.
  */
-import { bigintFrom, bigintTo, equalBytes, fromHex, toHex } from '#kernel/bytes.ts'
+import { equalBytes, shortLived } from '#kernel/bytes.ts'
+import { addressKey, wordKey } from '#chain/codec/map-key.ts'
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
-import { accountAt, makeDelta } from './delta-builder.ts'
-import type { AccountChange, Code, Delta, SlotChange } from './delta.ts'
+import { type AccountPart, makeDelta, readAccount, row } from './delta-builder.ts'
+import type { AccountColumns, Code, Delta, SlotChange, SlotColumns } from './delta.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 
-type Account = AccountChange['after']
+/** The newest change of a key: entry `i` of a step's columns. */
+interface Entry<Columns> {
+  readonly columns: Columns
+  readonly i: number
+}
+
+interface Storage {
+  readonly address: Address
+  readonly slots: Map<string, Entry<SlotColumns>>
+  /** The account's storage in the base state was deleted. */
+  readonly isCleared: boolean
+}
 
 export class StagedState implements StateView {
   readonly #base: StateView
-  readonly #accounts = new Map<string, Account>()
-  readonly #slots = new Map<string, Map<string, Uint8Array>>()
-  /** Accounts whose storage in the base state was deleted. */
-  readonly #cleared = new Set<string>()
+  readonly #accounts = new Map<string, Entry<AccountColumns>>()
+  readonly #storages = new Map<string, Storage>()
   readonly #codes = new Map<string, Code>()
 
   constructor(base: StateView) {
     this.#base = base
   }
 
-  apply(delta: Delta): void {
-    for (let at = 0; at < delta.cleared.length; at += 20) {
-      const address = toHex(delta.cleared, at, at + 20)
-      this.#cleared.add(address)
-      this.#slots.set(address, new Map())
+  apply({ accounts, slots, cleared, codes }: Delta): void {
+    for (let at = 0; at < cleared.length; at += 20) this.#newStorage(cleared.slice(at, at + 20), true)
+    for (let i = 0; i < accounts.count; i++)
+      this.#accounts.set(addressKey(accounts.addresses, 20 * i), { columns: accounts, i })
+    for (let i = 0; i < slots.count; i++) {
+      const storage =
+        this.#storages.get(addressKey(slots.addresses, 20 * i)) ??
+        this.#newStorage(row(slots.addresses, i, 20), false)
+      storage.slots.set(wordKey(slots.keys, 32 * i), { columns: slots, i })
     }
-    for (let i = 0; i < delta.accounts.count; i++) {
-      const { address, after } = accountAt(delta, i)
-      this.#accounts.set(toHex(address), after)
-    }
-    const { count, addresses, keys, values } = delta.slots
-    for (let i = 0; i < count; i++) {
-      const address = toHex(addresses, 20 * i, 20 * i + 20)
-      const words = this.#slots.get(address) ?? new Map<string, Uint8Array>()
-      words.set(toHex(keys, 32 * i, 32 * i + 32), values.slice(32 * i, 32 * i + 32))
-      if (words.size === 1) this.#slots.set(address, words)
-    }
-    for (const code of delta.codes) this.#codes.set(toHex(code.hash), code)
+    for (const code of codes) this.#codes.set(wordKey(code.hash), code)
+  }
+
+  #newStorage(address: Address, isCleared: boolean): Storage {
+    const storage = { address, slots: new Map(), isCleared }
+    this.#storages.set(addressKey(address), storage)
+    return storage
   }
 
   account(address: Address, out: Uint8Array): Lookup {
-    const text = this.#accounts.size === 0 ? '' : toHex(address)
-    if (!this.#accounts.has(text)) return this.#base.account(address, out)
-    const account = this.#accounts.get(text)
-    if (account === undefined) return Lookup.absent
-    out.set(bigintTo(account.nonce, 8), 0)
-    out.set(bigintTo(account.balance, 32), 8)
-    out.set(account.codeHash, 40)
-    return Lookup.found
+    const entry = this.#accounts.size === 0 ? undefined : this.#accounts.get(addressKey(address))
+    return entry === undefined ? this.#base.account(address, out) : readAccount(entry.columns, entry.i, out)
   }
 
   slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
-    const text = this.#slots.size === 0 ? '' : toHex(address)
-    const value = this.#slots.get(text)?.get(toHex(slot))
-    if (value === undefined && !this.#cleared.has(text)) return this.#base.slot(address, slot, out)
-    if (value === undefined) out.fill(0, 0, 32)
-    else out.set(value)
-    return value === undefined || isZero(value) ? Lookup.absent : Lookup.found
+    const storage = this.#storages.size === 0 ? undefined : this.#storages.get(addressKey(address))
+    const entry = storage?.slots.get(wordKey(slot))
+    if (entry !== undefined) {
+      const { columns, i } = entry
+      for (let k = 0; k < 32; k++) out[k] = columns.values[32 * i + k] as number
+      return isZero(entry) ? Lookup.absent : Lookup.found
+    }
+    if (storage?.isCleared !== true) return this.#base.slot(address, slot, out)
+    out.fill(0, 0, 32)
+    return Lookup.absent
   }
 
   hasStorage(address: Address): boolean {
-    const text = toHex(address)
-    const words = this.#slots.get(text)
-    if (words !== undefined && [...words.values()].some((value) => !isZero(value))) return true
-    return !this.#cleared.has(text) && (this.#base.hasStorage?.(address) ?? true)
+    const storage = this.#storages.get(addressKey(address))
+    if (storage !== undefined && ![...storage.slots.values()].every(isZero)) return true
+    return storage?.isCleared !== true && this.#hadStorage(address)
+  }
+
+  #hadStorage(address: Address): boolean {
+    return this.#base.hasStorage?.(address) ?? true
   }
 
   code(codeHash: Hash32): Uint8Array | undefined {
-    return this.#codes.get(toHex(codeHash))?.code ?? this.#base.code(codeHash)
+    return this.#codes.get(wordKey(codeHash))?.code ?? this.#base.code(codeHash)
   }
 
   blockHash(number: number, out: Uint8Array): Lookup {
@@ -79,57 +89,46 @@ export class StagedState implements StateView {
 
   /** All differences from the base state, as one delta. */
   net(): Delta {
-    const accounts: AccountChange[] = []
-    const codes: Code[] = []
-    for (const [text, after] of this.#accounts) {
-      const address = fromHex(text)
-      const before = this.#before(address)
-      if (sameAccount(before, after)) continue
-      accounts.push({ address, after })
-      const code = after && this.#codes.get(toHex(after.codeHash))
-      if (code !== undefined && (before === undefined || !equalBytes(before.codeHash, code.hash)))
-        codes.push(code)
-    }
-    const cleared = [...this.#cleared]
-      .map(fromHex)
-      .filter((address) => this.#base.hasStorage?.(address) ?? true)
-    return makeDelta({
-      accounts,
-      slots: this.#netSlots(new Set(cleared.map((a) => toHex(a)))),
-      cleared,
-      codes,
-    })
-  }
-
-  #netSlots(cleared: ReadonlySet<string>): SlotChange[] {
+    const cleared: Address[] = []
+    const slots: SlotChange[] = []
     const before = new Uint8Array(32)
-    return [...this.#slots].flatMap(([text, words]) => {
-      const address = fromHex(text)
-      const changes = [...words].map(([key, value]): SlotChange => ({ address, key: fromHex(key), value }))
-      if (cleared.has(text)) return changes.filter(({ value }) => !isZero(value))
-      return changes.filter(({ key, value }) => {
-        this.#base.slot(address, key, before)
-        return !equalBytes(before, value)
-      })
-    })
-  }
-
-  #before(address: Address): Account {
-    const record = new Uint8Array(ACCOUNT_BYTES)
-    if (this.#base.account(address, record) !== Lookup.found) return undefined
-    return {
-      nonce: bigintFrom(record.subarray(0, 8)),
-      balance: bigintFrom(record.subarray(8, 40)),
-      codeHash: record.subarray(40, 72),
+    for (const storage of this.#storages.values()) {
+      const { address } = storage
+      const clears = storage.isCleared && this.#hadStorage(address)
+      if (clears) cleared.push(address)
+      for (const { columns, i } of storage.slots.values()) {
+        const [key, value] = [row(columns.keys, i, 32), row(columns.values, i, 32)]
+        if (clears) before.fill(0)
+        else this.#base.slot(address, key, before)
+        if (!equalBytes(before, value)) slots.push({ address, key, value })
+      }
     }
+    const { accounts, codes } = this.#netAccounts()
+    return makeDelta({ accounts, slots, cleared, codes })
+  }
+
+  #netAccounts(): { accounts: AccountPart[]; codes: Code[] } {
+    const accounts: AccountPart[] = []
+    const codes: Code[] = []
+    const [before, after] = [shortLived(ACCOUNT_BYTES), shortLived(ACCOUNT_BYTES)]
+    for (const { columns, i } of this.#accounts.values()) {
+      const address = row(columns.addresses, i, 20)
+      const existed = this.#base.account(address, before) === Lookup.found
+      if (readAccount(columns, i, after) !== Lookup.found) {
+        if (existed) accounts.push({ address, after: undefined })
+        continue
+      }
+      if (existed && equalBytes(before, after)) continue
+      const codeHash = after.slice(40)
+      accounts.push({ address, after: { nonce: after.slice(0, 8), balance: after.slice(8, 40), codeHash } })
+      const code = this.#codes.size === 0 ? undefined : this.#codes.get(wordKey(codeHash))
+      if (code !== undefined && !(existed && equalBytes(before.slice(40), codeHash))) codes.push(code)
+    }
+    return { accounts, codes }
   }
 }
 
-function sameAccount(a: Account, b: Account): boolean {
-  if (a === undefined || b === undefined) return a === b
-  return a.nonce === b.nonce && a.balance === b.balance && equalBytes(a.codeHash, b.codeHash)
-}
-
-function isZero(value: Uint8Array): boolean {
-  return value.every((byte) => byte === 0)
+function isZero({ columns, i }: Entry<SlotColumns>): boolean {
+  for (let k = 31; k >= 0; k--) if (columns.values[32 * i + k] !== 0) return false
+  return true
 }

@@ -22,15 +22,20 @@ const LIST = 0xc0
 const LONG_LIST = 0xf8
 const LONGER_LIST = 0xf9
 
+/** The parts of a row after its head: the RLP's prefix, sixteen items, the empty value, and sixteen rests. */
+const PREFIX = 0
+const ITEMS = 1
+const VALUE = 17
+const RESTS = 18
+const END = 34
+
+const NO_STARTS: readonly number[] = Array.from({ length: END + 1 }, () => HEAD_BYTES)
+
 /** A branch row that is changed in place. */
 export class BranchRow {
   readonly #bytes: Uint8Array
-  /**
-   * For each child, the position of its RLP item and of the length of its rest. Entry 16 is the end of the
-   * last child.
-   */
-  readonly #items = new Uint16Array(17)
-  readonly #rests = new Uint16Array(17)
+  /** The position of each part, and of the row's end. */
+  readonly #starts: number[] = NO_STARTS.slice()
 
   constructor(capacity = ROW_BYTES_MAX) {
     this.#bytes = shortLived(capacity)
@@ -39,61 +44,69 @@ export class BranchRow {
   /** A copy. */
   load(row: Uint8Array): this {
     const bytes = this.#bytes
+    const starts = this.#starts
     bytes.set(row)
     const first = bytes[HEAD_BYTES] as number
     let at = HEAD_BYTES + (first === LONGER_LIST ? 3 : first === LONG_LIST ? 2 : 1)
     for (let i = 0; i < 16; i++) {
-      this.#items[i] = at
+      starts[ITEMS + i] = at
       at += itemBytes(bytes[at] as number)
     }
-    this.#items[16] = at
+    starts[VALUE] = at
     const rlpEnd = HEAD_BYTES + (((bytes[0] as number) << 8) | (bytes[1] as number))
     assert(at + 1 === rlpEnd && bytes[at] === EMPTY, 'the row of a branch begins with its RLP')
     at = rlpEnd
     for (let i = 0; i < 16; i++) {
-      this.#rests[i] = at
+      starts[RESTS + i] = at
       if (this.has(i)) at += 1 + (bytes[at] as number)
     }
-    this.#rests[16] = at
+    starts[END] = at
     assert(at === row.length, 'the row of a branch is as long as its references')
     return this
   }
 
   has(nibble: number): boolean {
-    return this.#bytes[this.#items[nibble] as number] !== EMPTY
+    return this.#bytes[this.#start(ITEMS + nibble)] !== EMPTY
   }
 
   /** A copy. */
   child(nibble: number): Reference | undefined {
     const bytes = this.#bytes
-    const item = this.#items[nibble] as number
+    const item = this.#start(ITEMS + nibble)
     if (bytes[item] === EMPTY) return undefined
-    const from = bytes[item] === HASH ? item + 1 : item
-    const rest = this.#rests[nibble] as number
     return referenceIn(bytes, this.#isLeaf(nibble), {
-      from,
-      to: this.#items[nibble + 1] as number,
-      restFrom: rest + 1,
-      restTo: this.#rests[nibble + 1] as number,
+      from: bytes[item] === HASH ? item + 1 : item,
+      to: this.#start(ITEMS + nibble + 1),
+      restFrom: this.#start(RESTS + nibble) + 1,
+      restTo: this.#start(RESTS + nibble + 1),
     })
   }
 
   set(nibble: number, reference: Reference | undefined): void {
-    if (reference !== undefined && this.#fits(nibble, reference)) return this.#overwrite(nibble, reference)
-    const branch = this.toBranch()
-    branch[nibble] = reference
-    this.load(encodeBranch(branch))
+    const bytes = this.#bytes
+    const embedding = reference === undefined ? 0 : (reference[0] as number) & 0x7f
+    const hasPrefix = embedding === 0 || embedding === HASH_BYTES
+    this.#resize(RESTS + nibble, reference === undefined ? 0 : 1 + (reference[1] as number))
+    if (this.#resize(ITEMS + nibble, embedding + (hasPrefix ? 1 : 0))) this.#writeLengths()
+    const place = nibble < 8 ? 3 : 2
+    const bit = 1 << (nibble & 7)
+    bytes[place] =
+      ((bytes[place] as number) & ~bit) | (reference !== undefined && isLeaf(reference) ? bit : 0)
+    let at = this.#start(ITEMS + nibble)
+    if (hasPrefix) bytes[at++] = EMPTY + embedding
+    if (reference === undefined) return
+    let from = 2
+    // Loops, because creating a view costs more than copying these few bytes.
+    while (from < 2 + embedding) bytes[at++] = reference[from++] as number
+    at = this.#start(RESTS + nibble)
+    bytes[at++] = reference[1] as number
+    while (from < reference.length) bytes[at++] = reference[from++] as number
   }
 
-  /** The only child (−1: no child). Undefined where there are two or more. */
-  onlyChild(): { readonly nibble: number } | undefined {
-    let nibble = -1
-    for (let i = 0; i < 16; i++) {
-      if (!this.has(i)) continue
-      if (nibble >= 0) return undefined
-      nibble = i
-    }
-    return { nibble }
+  hasSeveralChildren(): boolean {
+    let children = 0
+    for (let i = 0; i < 16 && children < 2; i++) if (this.has(i)) children++
+    return children === 2
   }
 
   toBranch(): Branch {
@@ -104,41 +117,41 @@ export class BranchRow {
 
   /** A view. All results in this class are views unless marked as copies. */
   rlp(): Uint8Array {
-    return this.#bytes.subarray(HEAD_BYTES, (this.#items[16] as number) + 1)
+    return this.#bytes.subarray(HEAD_BYTES, this.#start(RESTS))
   }
 
   bytes(): Uint8Array {
-    return this.#bytes.subarray(0, this.#rests[16])
+    return this.#bytes.subarray(0, this.#start(END))
+  }
+
+  #start(part: number): number {
+    return this.#starts[part] as number
   }
 
   #isLeaf(nibble: number): boolean {
     return ((((this.#bytes[2] as number) << 8) | (this.#bytes[3] as number)) & (1 << nibble)) !== 0
   }
 
-  #fits(nibble: number, reference: Reference): boolean {
-    const item = this.#bytes[this.#items[nibble] as number] as number
-    const embedding = (reference[0] as number) & 0x7f
-    return (
-      item !== EMPTY &&
-      (item === HASH ? HASH_BYTES : item - LIST + 1) === embedding &&
-      this.#bytes[this.#rests[nibble] as number] === reference[1]
-    )
+  /** Moves the later parts. False where the part has this length already. */
+  #resize(part: number, length: number): boolean {
+    const end = this.#start(part + 1)
+    const more = this.#start(part) + length - end
+    if (more === 0) return false
+    this.#bytes.copyWithin(end + more, end, this.#start(END))
+    for (let i = part + 1; i <= END; i++) this.#starts[i] = this.#start(i) + more
+    return true
   }
 
-  #overwrite(nibble: number, reference: Reference): void {
+  #writeLengths(): void {
     const bytes = this.#bytes
-    const item = this.#items[nibble] as number
-    let at = bytes[item] === HASH ? item + 1 : item
-    const end = this.#items[nibble + 1] as number
-    let from = 2
-    // Loops, because creating a view costs more than copying these few bytes.
-    while (at < end) bytes[at++] = reference[from++] as number
-    at = (this.#rests[nibble] as number) + 1
-    while (from < reference.length) bytes[at++] = reference[from++] as number
-    const place = nibble < 8 ? 3 : 2
-    const bit = 1 << (nibble & 7)
-    if (isLeaf(reference)) bytes[place] = (bytes[place] as number) | bit
-    else bytes[place] = (bytes[place] as number) & ~bit
+    const payload = this.#start(RESTS) - this.#start(ITEMS)
+    const prefix = payload < 56 ? 1 : payload < 0x100 ? 2 : 3
+    this.#resize(PREFIX, prefix)
+    bytes[0] = (prefix + payload) >> 8
+    bytes[1] = prefix + payload
+    bytes[HEAD_BYTES] = prefix === 1 ? LIST + payload : prefix === 2 ? LONG_LIST : LONGER_LIST
+    if (prefix === 3) bytes[HEAD_BYTES + 1] = payload >> 8
+    if (prefix > 1) bytes[HEAD_BYTES + prefix - 1] = payload
   }
 }
 
@@ -170,6 +183,11 @@ export function encodeBranch(branch: Branch): Uint8Array {
     for (let i = child.length - rest; i < child.length; i++) out[at++] = child[i] as number
   }
   return out
+}
+
+/** A view of the branch's RLP. */
+export function rlpInRow(row: Uint8Array): Uint8Array {
+  return row.subarray(HEAD_BYTES, HEAD_BYTES + (((row[0] as number) << 8) | (row[1] as number)))
 }
 
 /** The references are copies. */

@@ -4,7 +4,7 @@
  * branch below it share one reference: it contains the extension's nibbles, and the row is stored at the
  * branch's path. As bytes: `kind and length of the embedding 1 ‖ length of the rest 1 ‖ embedding ‖ rest`.
  */
-import { keccak256 } from '#core/keccak.ts'
+import { keccak256, transientKeccak256 } from '#core/keccak.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { concatBytes, shortLived } from '#kernel/bytes.ts'
 import { hexPrefix, nibblesOf } from './nibbles.ts'
@@ -55,12 +55,12 @@ export function extensionOf(reference: Reference): Uint8Array {
  * @param rlp the leaf's RLP
  */
 export function leafReference(plain: Uint8Array, rlp: Uint8Array): Reference {
-  return referenceOf(true, embed(rlp), plain)
+  return referenceOf(true, transientEmbedding(rlp), plain)
 }
 
 /** @param branch the embedding of the branch without its extension */
 export function branchReference(branch: Uint8Array, extension: Uint8Array): Reference {
-  const embedding = extension.length === 0 ? branch : embed(extensionRlp(extension, branch))
+  const embedding = extension.length === 0 ? branch : transientEmbedding(extensionRlp(extension, branch))
   return referenceOf(false, embedding, extension)
 }
 
@@ -69,10 +69,8 @@ function referenceOf(leaf: boolean, embedding: Uint8Array, rest: Uint8Array): Re
   const out = shortLived(HEAD_BYTES + embedding.length + rest.length)
   out[0] = (leaf ? LEAF : 0) | embedding.length
   out[1] = rest.length
-  let at = HEAD_BYTES
-  // Loops, because `set` costs more for short arrays.
-  for (let i = 0; i < embedding.length; i++) out[at++] = embedding[i] as number
-  for (let i = 0; i < rest.length; i++) out[at++] = rest[i] as number
+  out.set(embedding, HEAD_BYTES)
+  if (rest.length > 0) out.set(rest, HEAD_BYTES + embedding.length)
   return out
 }
 
@@ -103,6 +101,11 @@ function restOf(reference: Reference): Uint8Array {
 
 export function embed(rlp: Uint8Array): Uint8Array {
   return rlp.length < HASH_BYTES ? rlp : keccak256(rlp)
+}
+
+/** The same, valid until the next hash. */
+export function transientEmbedding(rlp: Uint8Array): Uint8Array {
+  return rlp.length < HASH_BYTES ? rlp : transientKeccak256(rlp)
 }
 
 /**
@@ -148,8 +151,10 @@ export function extensionRlp(nibbles: Uint8Array, branch: Uint8Array): Uint8Arra
 /** Sixteen children. A branch has no value, because all keys have the same length. */
 export type Branch = (Reference | undefined)[]
 
+const NO_CHILDREN: Readonly<Branch> = Array.from({ length: 16 }, () => undefined)
+
 export function emptyBranch(): Branch {
-  return new Array<Reference | undefined>(16).fill(undefined)
+  return NO_CHILDREN.slice()
 }
 
 export function branchRlp(branch: Branch): Uint8Array {

@@ -9,6 +9,7 @@
  * together, and a walk over a trie reads its rows in order.
  */
 import { toHex } from '#kernel/bytes.ts'
+import { addressKey } from '#chain/codec/map-key.ts'
 import { nibbleAt } from './nibbles.ts'
 import type { Reference } from './reference.ts'
 
@@ -51,27 +52,22 @@ export function storageOwner(address: Uint8Array): Owner {
   return owner
 }
 
-/** The trie that a key belongs to. */
-export function ownerOf(key: Uint8Array): Owner {
-  // A copy: a view would move a short array out of V8's heap first.
-  return key.slice(0, key[0] === STORAGE ? STORAGE_OWNER_BYTES : ACCOUNTS.length)
-}
-
-export function isKeyOf(owner: Owner, key: Uint8Array): boolean {
-  for (let i = 0; i < owner.length; i++) if (key[i] !== owner[i]) return false
-  return true
+/** Names the trie of a row's key, or of an owner, as a key of a map. */
+export function ownerKey(key: Uint8Array): string {
+  return key[0] === STORAGE ? addressKey(key, 1) : ''
 }
 
 /** With a leading 1, so many nibbles fit in a small integer of V8. */
 const NUMBERED_NIBBLES_MAX = 7
 
 /** Names a row within its trie, as a key of a map. Nearly all paths are short enough for a number, which is cheapest. */
-export function pathOf(owner: Owner, key: Uint8Array): number | string {
+export function pathOf(key: Uint8Array): number | string {
   if (isRootKey(key)) return 0
   const end = key.length - 1
-  if (end - owner.length > NUMBERED_NIBBLES_MAX) return toHex(key, owner.length, end)
+  const from = key[0] === STORAGE ? STORAGE_OWNER_BYTES : ACCOUNTS.length
+  if (end - from > NUMBERED_NIBBLES_MAX) return toHex(key, from, end)
   let path = 1
-  for (let i = owner.length; i < end; i++) path = (path << 4) | (key[i] as number)
+  for (let i = from; i < end; i++) path = (path << 4) | (key[i] as number)
   return path
 }
 

@@ -5,20 +5,12 @@
 import { keccak256 } from '#core/keccak.ts'
 import type { Address } from '#chain/block/block-ref.ts'
 import type { Delta } from '#chain/delta/delta.ts'
-import { shortLivedRlp } from '#chain/codec/rlp.ts'
+import { readAccount, row } from '#chain/delta/delta-builder.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { assert } from '#kernel/assert.ts'
-import { compareBytes, fromHex, shortLived, shortLivedCopy, toHex, trimZeros } from '#kernel/bytes.ts'
-import {
-  ACCOUNTS,
-  isKeyOf,
-  type Owner,
-  ownerOf,
-  pathOf,
-  storageOwner,
-  type TrieReader,
-  type TrieRows,
-} from './rows.ts'
+import { compareBytes, shortLived, shortLivedCopy } from '#kernel/bytes.ts'
+import { addressKey } from '#chain/codec/map-key.ts'
+import { ACCOUNTS, ownerKey, pathOf, storageOwner, type TrieReader, type TrieRows } from './rows.ts'
 import { BranchRows, type LeafChange, removeTrie, trieRootOf, type Tries, updateTrie } from './update.ts'
 
 /**
@@ -34,27 +26,27 @@ export function updateStateTrie(
 ): Uint8Array {
   const tries = { rows, branches }
   const roots = updateStorage(tries, delta, after)
-  const storageRoot = (address: Address): Uint8Array =>
-    roots.get(toHex(address)) ?? trieRootOf(rows, storageOwner(address))
+  const storageRoot = (address: Address): Uint8Array => trieRootOf(rows, storageOwner(address))
   const valueOf = (address: Address): Uint8Array => {
     const value = accountLeaf(after, address, storageRoot)
     assert(value !== undefined, 'a leaf of the accounts has its account')
     return value
   }
   const changes: LeafChange[] = []
-  const listed = new Set<string>()
+  const record = shortLived(ACCOUNT_BYTES)
   for (let i = 0; i < delta.accounts.count; i++) {
-    const address = delta.accounts.addresses.slice(20 * i, 20 * i + 20)
-    const exists = delta.accounts.exists[i] === 1
-    listed.add(toHex(address))
+    const address = row(delta.accounts.addresses, i, 20)
+    const changed = roots.size === 0 ? undefined : roots.get(addressKey(address))
+    if (changed !== undefined) changed.isListed = true
+    const exists = readAccount(delta.accounts, i, record) === Lookup.found
     if (!exists) removeTrie(rows, storageOwner(address))
-    const value = exists ? encodeAccountLeaf(delta.accounts, i, storageRoot(address)) : undefined
+    const value = exists ? accountRlp(record, changed?.root ?? storageRoot(address)) : undefined
     changes.push({ key: keccak256(address), plain: address, value })
   }
-  for (const text of roots.keys()) {
-    if (listed.has(text)) continue
-    const address = fromHex(text)
-    changes.push({ key: keccak256(address), plain: address, value: accountLeaf(after, address, storageRoot) })
+  for (const { address, root, isListed } of roots.values()) {
+    if (isListed) continue
+    const value = after.account(address, record) === Lookup.found ? accountRlp(record, root) : undefined
+    changes.push({ key: keccak256(address), plain: address, value })
   }
   return updateTrie(ACCOUNTS, { changes: sorted(changes), valueOf }, tries)
 }
@@ -69,44 +61,70 @@ export function accountLeaf(
   storageRoot: (address: Address) => Uint8Array,
 ): Uint8Array | undefined {
   const record = shortLived(ACCOUNT_BYTES)
-  if (state.account(address, record) !== Lookup.found) return undefined
-  return shortLivedRlp([
-    trimZeros(record, 0, 8),
-    trimZeros(record, 8, 40),
-    storageRoot(address),
-    record.subarray(40, 72),
-  ])
+  return state.account(address, record) === Lookup.found
+    ? accountRlp(record, storageRoot(address))
+    : undefined
+}
+
+/** Written by hand, because each changed account needs one. The two hashes alone make it a long list. */
+function accountRlp(record: Uint8Array, storageRoot: Uint8Array): Uint8Array {
+  const length = quantityBytes(record, 0, 8) + quantityBytes(record, 8, 40) + 2 * 33
+  const out = shortLived(2 + length)
+  out[0] = 0xf8
+  out[1] = length
+  const at = writeQuantity(record, 8, 40, out, writeQuantity(record, 0, 8, out, 2))
+  out[at] = out[at + 33] = 0xa0
+  out.set(storageRoot, at + 1)
+  for (let i = 0; i < 32; i++) out[at + 34 + i] = record[40 + i] as number
+  return out
 }
 
 /** The leaf value of the slot whose 32 bytes begin at `at`; undefined where the slot is zero. */
 export function slotLeaf(bytes: Uint8Array, at = 0): Uint8Array | undefined {
-  const trimmed = trimZeros(bytes, at, at + 32)
-  return trimmed.length === 0 ? undefined : shortLivedRlp(trimmed)
+  const out = new Uint8Array(quantityBytes(bytes, at, at + 32))
+  writeQuantity(bytes, at, at + 32, out, 0)
+  return out[0] === 0x80 ? undefined : out
 }
 
-function encodeAccountLeaf(accounts: Delta['accounts'], i: number, storageRoot: Uint8Array): Uint8Array {
-  return shortLivedRlp([
-    trimZeros(accounts.nonces, 8 * i, 8 * i + 8),
-    trimZeros(accounts.balances, 32 * i, 32 * i + 32),
-    storageRoot,
-    accounts.codeHashes.slice(32 * i, 32 * i + 32),
-  ])
+/** The length of the RLP of a big-endian integer of at most 32 bytes. */
+function quantityBytes(bytes: Uint8Array, from: number, to: number): number {
+  let first = from
+  while (first < to && bytes[first] === 0) first++
+  return first === to - 1 && (bytes[first] as number) < 0x80 ? 1 : 1 + to - first
 }
 
-/** The new storage roots, by address, of all accounts whose storage may have changed. */
+/** Writes that RLP, and returns the position after it. */
+function writeQuantity(bytes: Uint8Array, from: number, to: number, out: Uint8Array, at: number): number {
+  const digits = quantityBytes(bytes, from, to) - 1
+  out[at] = digits === 0 ? (bytes[to - 1] as number) || 0x80 : 0x80 + digits
+  for (let i = 0; i < digits; i++) out[at + 1 + i] = bytes[to - digits + i] as number
+  return at + 1 + digits
+}
+
+interface StorageRoot {
+  readonly address: Address
+  readonly root: Uint8Array
+  /** The delta lists the account itself too. */
+  isListed: boolean
+}
+
+/** The new storage roots, by `addressKey`, of all accounts whose storage may have changed. */
 function updateStorage(
   { rows, branches }: Tries,
   delta: Delta,
   after: Pick<StateView, 'slot'>,
-): Map<string, Uint8Array> {
-  const roots = new Map<string, Uint8Array>()
+): Map<string, StorageRoot> {
+  const roots = new Map<string, StorageRoot>()
   for (let at = 0; at < delta.cleared.length; at += 20) {
     const address = delta.cleared.slice(at, at + 20)
     removeTrie(rows, storageOwner(address))
-    roots.set(toHex(address), trieRootOf(rows, storageOwner(address)))
+    roots.set(addressKey(address), {
+      address,
+      root: trieRootOf(rows, storageOwner(address)),
+      isListed: false,
+    })
   }
   const { count, addresses, keys, values } = delta.slots
-  const word = new Uint8Array(32)
   for (let from = 0; from < count; ) {
     const address = addresses.slice(20 * from, 20 * from + 20)
     const changes: LeafChange[] = []
@@ -116,13 +134,14 @@ function updateStorage(
       changes.push({ key: keccak256(plain), plain, value: slotLeaf(values, 32 * to) })
     }
     const valueOf = (slot: Uint8Array): Uint8Array => {
+      const word = new Uint8Array(32)
       after.slot(address, slot, word)
       const value = slotLeaf(word)
       assert(value !== undefined, 'a leaf of a storage has its slot')
       return value
     }
-    const owner = storageOwner(address)
-    roots.set(toHex(address), updateTrie(owner, { changes: sorted(changes), valueOf }, { rows, branches }))
+    const root = updateTrie(storageOwner(address), { changes: sorted(changes), valueOf }, { rows, branches })
+    roots.set(addressKey(address), { address, root, isListed: false })
     from = to
   }
   return roots
@@ -137,7 +156,7 @@ function sorted(changes: LeafChange[]): LeafChange[] {
   return changes.sort((a, b) => compareBytes(a.key, b.key))
 }
 
-/** By owner. */
+/** By `ownerKey`. */
 export type StagedTries = ReadonlyMap<string, StagedTrie>
 
 /**
@@ -149,44 +168,33 @@ export function stagedRows(
   earlier?: StagedTries,
 ): Required<Omit<TrieRows, 'changed'>> & { readonly tries: StagedTries } {
   const tries = new Map<string, StagedTrie>()
-  /** An update stays in one trie for many rows. */
-  let last: StagedTrie | undefined
-  const trieOf = (key: Uint8Array): StagedTrie => {
-    if (last !== undefined && isKeyOf(last.owner, key)) return last
-    const owner = ownerOf(key)
-    const text = toHex(owner)
-    last = tries.get(text)
-    if (last !== undefined) return last
-    const before = earlier?.get(text)
-    last = { owner, rows: new Map(), earlier: before?.rows, isDropped: before?.isDropped ?? false }
-    tries.set(text, last)
-    return last
-  }
-  const set = (key: Uint8Array, row: Uint8Array | undefined): void => {
-    const { owner, rows } = trieOf(key)
-    rows.set(pathOf(owner, key), row)
+  const rowsOf = (key: Uint8Array): StagedTrie['rows'] => {
+    const owner = ownerKey(key)
+    let trie = tries.get(owner)
+    if (trie === undefined) tries.set(owner, (trie = { rows: new Map(), isDropped: false }))
+    return trie.rows
   }
   return {
     tries,
     get(key) {
-      const trie = trieOf(key)
-      const path = pathOf(trie.owner, key)
-      if (trie.rows.has(path)) return trie.rows.get(path)
-      return trie.isDropped || trie.earlier?.has(path) ? trie.earlier?.get(path) : base.get(key)
+      const [owner, path] = [ownerKey(key), pathOf(key)]
+      const own = tries.get(owner)
+      const row = own?.rows.get(path)
+      if (row !== undefined || own?.isDropped) return row ?? undefined
+      const before = earlier?.get(owner)
+      const older = before?.rows.get(path)
+      return older !== undefined || before?.isDropped ? (older ?? undefined) : base.get(key)
     },
-    put: (key, row) => set(key, shortLivedCopy(row)),
-    remove: (key) => set(key, undefined),
-    drop: (owner) =>
-      void tries.set(toHex(owner), (last = { owner, rows: new Map(), earlier: undefined, isDropped: true })),
+    put: (key, row) => void rowsOf(key).set(pathOf(key), shortLivedCopy(row)),
+    remove: (key) => void rowsOf(key).set(pathOf(key), null),
+    drop: (owner) => void tries.set(ownerKey(owner), { rows: new Map(), isDropped: true }),
   }
 }
 
 interface StagedTrie {
-  readonly owner: Owner
-  /** By `pathOf`. */
-  readonly rows: Map<number | string, Uint8Array | undefined>
-  readonly earlier: StagedTrie['rows'] | undefined
-  /** The base's rows do not count any more. */
+  /** By `pathOf`. Null: removed. */
+  readonly rows: Map<number | string, Uint8Array | null>
+  /** Earlier rows and those of the base do not count any more. */
   readonly isDropped: boolean
 }
 

@@ -7,7 +7,7 @@ import { assert } from '#kernel/assert.ts'
 import { equalBytes, fromHex } from '#kernel/bytes.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { nibbleAt, nibblesOf, setNibble, sharedNibbles } from './nibbles.ts'
-import { BranchRow, decodeBranch, encodeBranch } from './branch-row.ts'
+import { BranchRow, decodeBranch, encodeBranch, rlpInRow } from './branch-row.ts'
 import {
   type Branch,
   branchReference,
@@ -21,6 +21,7 @@ import {
   leafReference,
   leafRlp,
   type Reference,
+  transientEmbedding,
 } from './reference.ts'
 import { branchKey, type Owner, rootKey, type TrieReader, type TrieRows } from './rows.ts'
 
@@ -106,8 +107,9 @@ export function readBranch(rows: TrieReader, owner: Owner, path: Uint8Array, dep
   return decodeBranch(row)
 }
 
-/** Reports the changed references of a branch. Returns false where none changed. */
-function notice(rows: TrieRows, key: Uint8Array, was: Branch | undefined, is: Branch | undefined): boolean {
+/** Reports the changed references of a branch. */
+function notice(rows: TrieRows, key: Uint8Array, was: Branch | undefined, is: Branch | undefined): void {
+  if (rows.changed === undefined) return
   const before: (Reference | undefined)[] = []
   let nibbles = 0
   for (let nibble = 0; nibble < 16; nibble++) {
@@ -115,8 +117,7 @@ function notice(rows: TrieRows, key: Uint8Array, was: Branch | undefined, is: Br
     nibbles |= 1 << nibble
     before.push(was?.[nibble])
   }
-  if (nibbles !== 0) rows.changed?.(key, nibbles, before)
-  return nibbles !== 0
+  if (nibbles !== 0) rows.changed(key, nibbles, before)
 }
 
 /** One reusable buffer for the branch at each depth, shared by all tries of a block. */
@@ -203,11 +204,10 @@ class Update {
       branch.set(nibble, is)
     }
     if (nibbles === 0) return reference
-    const only = branch.onlyChild()
-    if (only === undefined) {
+    if (branch.hasSeveralChildren()) {
       this.#rows.changed?.(key, nibbles, before)
       this.#rows.put(key, branch.bytes())
-      return branchReference(embed(branch.rlp()), extensionOf(reference))
+      return branchReference(transientEmbedding(branch.rlp()), extensionOf(reference))
     }
     return this.#dissolve(depth, at, path, { branch: branch.toBranch(), nibbles, before })
   }
@@ -272,7 +272,12 @@ class Update {
   }
 
   #there(from: number, to: number): Leaf[] {
-    return this.#changes.slice(from, to).filter((change): change is Leaf => change.value !== undefined)
+    const leaves: Leaf[] = []
+    for (let i = from; i < to; i++) {
+      const change = this.#changes[i] as LeafChange
+      if (change.value !== undefined) leaves.push(change as Leaf)
+    }
+    return leaves
   }
 
   #besideLeaf(depth: number, reference: Reference, from: number, to: number): Reference | undefined {
@@ -317,8 +322,9 @@ class Update {
     if (only === undefined) {
       const key = branchKey(this.#owner, path, at)
       notice(this.#rows, key, undefined, branch)
-      this.#rows.put(key, encodeBranch(branch))
-      return branchReference(embed(branchRlp(branch)), nibblesOf(path, depth, at))
+      const row = encodeBranch(branch)
+      this.#rows.put(key, row)
+      return branchReference(transientEmbedding(rlpInRow(row)), nibblesOf(path, depth, at))
     }
     if (only.nibble < 0) return undefined
     return this.#lifted(depth, at, path, only.nibble, branch[only.nibble] as Reference)

@@ -1,29 +1,25 @@
 /** The delta of a block from what the EVM says it changed, by the definition in architecture §4. */
 import type { Address } from '#chain/block/block-ref.ts'
-import { makeDelta } from '#chain/delta/delta-builder.ts'
-import type { AccountChange, Delta, SlotChange } from '#chain/delta/delta.ts'
+import { type AccountPart, type Allocate, makeDelta } from '#chain/delta/delta-builder.ts'
+import type { Delta, SlotChange } from '#chain/delta/delta.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import type { BlockChange, BlockChanges } from '#core/evm-values.ts'
-import { bigintFrom } from '#kernel/bytes.ts'
 
 /** @param view the state of the block's parent */
-export function deltaFrom(changes: BlockChanges, view: StateView, rules: Rules): Delta {
-  const accounts: AccountChange[] = []
+export function deltaFrom(changes: BlockChanges, view: StateView, rules: Rules, allocate?: Allocate): Delta {
+  const accounts: AccountPart[] = []
   const slots: SlotChange[] = []
   const cleared: Address[] = []
   for (const change of changes.accounts) {
     const { address } = change
-    if (change.changed || removesEmpty(change, view)) accounts.push({ address, after: accountAfter(change) })
+    if (change.changed || removesEmpty(change, view))
+      accounts.push({ address, after: change.exists ? change : undefined })
     // A wiped account with no storage to clear had only zeros, so all its listed slots have changed.
     if (clears(change, view, rules)) cleared.push(address)
     for (const { key, value } of change.slots) slots.push({ address, key, value })
   }
-  return makeDelta({ accounts, slots, cleared, codes: changes.codes })
-}
-
-function accountAfter({ exists, nonce, balance, codeHash }: BlockChange): AccountChange['after'] {
-  return exists ? { nonce, balance: bigintFrom(balance), codeHash } : undefined
+  return makeDelta({ accounts, slots, cleared, codes: changes.codes }, allocate)
 }
 
 /**

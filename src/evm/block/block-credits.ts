@@ -3,7 +3,7 @@ import type { Address } from '#chain/block/block-ref.ts'
 import type { Block } from '#chain/block/frame.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Evm } from '#core/evm.ts'
-import { toHex } from '#kernel/bytes.ts'
+import { addressKey } from '#chain/codec/map-key.ts'
 import { type Failure, failureOf, takeSteps } from './system-calls.ts'
 
 const GWEI = 1_000_000_000n
@@ -33,7 +33,7 @@ interface Credit {
 function byAccount(credits: readonly Credit[]): Iterable<Credit> {
   const sums = new Map<string, Credit>()
   for (const { address, wei } of credits) {
-    const key = toHex(address)
+    const key = addressKey(address)
     sums.set(key, { address, wei: wei + (sums.get(key)?.wei ?? 0n) })
   }
   return sums.values()

@@ -12,7 +12,9 @@ import { StagedState } from '#chain/delta/staged-state.ts'
 import type { StateView } from '#chain/state-view.ts'
 import type { TrieReader } from '#chain/trie/rows.ts'
 import { stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
+import { BranchRows } from '#chain/trie/update.ts'
 import { threadEvm } from '#core/evm.ts'
+import { shortLived } from '#kernel/bytes.ts'
 import type { Pace } from '#kernel/pace.ts'
 import { deltaFrom } from './block-changes.ts'
 import { creditBlock } from './block-credits.ts'
@@ -51,17 +53,17 @@ export function runInSteps(
     }
   const state = new StagedState(view)
   const rows = stagedRows(trie ?? { get: () => undefined })
-  let root: Uint8Array | undefined
-  const take = (delta: Delta): void => {
+  const branches = new BranchRows()
+  const rootAfter = (delta: Delta) => (hasRoots ? updateStateTrie(rows, delta, state, branches) : undefined)
+  if (rules.isDaoFork === true) {
+    const delta = makeDelta({ accounts: daoTransition(state, rules), slots: [], cleared: [], codes: [] })
     state.apply(delta)
-    if (hasRoots) root = updateStateTrie(rows, delta, state)
+    rootAfter(delta)
   }
-  if (rules.isDaoFork === true)
-    take(makeDelta({ accounts: daoTransition(state, rules), slots: [], cleared: [], codes: [] }))
 
   const evm = threadEvm()
   evm.bind(state, environmentOf(block.header, rules, 'transaction'), pace)
-  const step = (run: () => Failure | undefined): Failure | undefined => {
+  const step = (run: () => Failure | undefined): Failure | Delta => {
     evm.begin()
     let isWhole = false
     try {
@@ -71,23 +73,21 @@ export function runInSteps(
     } finally {
       if (!isWhole) evm.abandon()
     }
-    take(deltaFrom(evm.finish(), state, rules))
-    return undefined
+    const delta = deltaFrom(evm.finish(), state, rules, shortLived)
+    state.apply(delta)
+    return delta
   }
   const run = transactionRunner(evm, block, rules)
   const receipts: Receipt[] = []
   for (const [i] of block.transactions.entries()) {
     pace()
-    const failure = step(() => transact(run, block, i, { receipts, gas: { regular: 0n, state: 0n } }, rules))
-    if (failure !== undefined) return failure
-    if (root !== undefined) receipts.push({ ...(receipts.pop() as Receipt), outcome: { stateRoot: root } })
+    const delta = step(() => transact(run, block, i, { receipts, gas: { regular: 0n, state: 0n } }, rules))
+    if ('reason' in delta) return delta
+    const stateRoot = rootAfter(delta)
+    if (stateRoot !== undefined) receipts.push({ ...(receipts.pop() as Receipt), outcome: { stateRoot } })
   }
-  return (
-    step(() => creditBlock(evm, block, rules)) ?? {
-      receipts,
-      requests: undefined,
-      delta: state.net(),
-      gasUsed: receipts.at(-1)?.cumulativeGasUsed ?? 0n,
-    }
-  )
+  const rewards = step(() => creditBlock(evm, block, rules)) // no receipt has the root after them
+  if ('reason' in rewards) return rewards
+  const gasUsed = receipts.at(-1)?.cumulativeGasUsed ?? 0n
+  return { receipts, requests: undefined, delta: state.net(), gasUsed }
 }

@@ -112,8 +112,8 @@ export function encodeEntry(entry: Entry): Uint8Array {
 function writeEntry(out: Uint8Array, start: number, { key, nibbles, before }: Entry): void {
   let at = start
   out[at++] = key.length
-  // A loop, because `set` costs more for short keys.
-  for (let i = 0; i < key.length; i++) out[at++] = key[i] as number
+  out.set(key, at)
+  at += key.length
   const masksAt = at
   at += MASKS_BYTES
   let there = 0
@@ -123,7 +123,8 @@ function writeEntry(out: Uint8Array, start: number, { key, nibbles, before }: En
     const reference = before[next++]
     if (reference === undefined) continue
     there |= 1 << nibble
-    for (let i = 0; i < reference.length; i++) out[at++] = reference[i] as number
+    out.set(reference, at)
+    at += reference.length
   }
   out[masksAt] = nibbles >> 8
   out[masksAt + 1] = nibbles

@@ -29,7 +29,7 @@ import (
 	"github.com/holiman/uint256"
 )
 
-// An order loads a block or calls a precompile. An empty one runs the loaded block.
+// An order loads a block or calls a precompile. Any other runs the loaded block, Calls times.
 type order struct {
 	Load       *record
 	Precompile *common.Address
@@ -60,7 +60,9 @@ func main() {
 				must(err)
 			}
 		default:
-			loaded.run()
+			for range next.Calls {
+				loaded.run()
+			}
 		}
 		fmt.Println(cpu() - before)
 	}
