@@ -7,7 +7,7 @@ import test from 'node:test'
 import { devGenesis } from '#cli/dev/genesis.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 
-const NOBODY = '127.0.0.1:1'
+const CLOSED_PORT = '127.0.0.1:1'
 const dir = mkdtempSync(join(tmpdir(), 'drover-early-'))
 test.after(() => rmSync(dir, { recursive: true, force: true }))
 const genesis = join(dir, 'genesis.json')
@@ -16,17 +16,17 @@ writeFileSync(genesis, JSON.stringify(devGenesis(1_700_000_000)))
 const withStore = (role: string, ...more: readonly string[]): string[] => {
   const own = mkdtempSync(join(dir, 'p'))
   const places = ['--data', join(own, 'data'), '--link', `unix:${join(own, 'link')}`]
-  return [role, '--feed', NOBODY, '--port', '0', ...places, ...more]
+  return [role, '--feed', CLOSED_PORT, '--port', '0', ...places, ...more]
 }
 
 const ROLES = {
   'a replica': withStore('replica', '--genesis', genesis),
-  'a replica that copies state': withStore('replica', '--chain-id', '1337', '--state-from', NOBODY),
+  'a replica that copies state': withStore('replica', '--chain-id', '1337', '--state-from', CLOSED_PORT),
   'a replica with snapshots': withStore('replica', '--genesis', genesis, '--snapshots', dir),
-  'a master': withStore('master', '--client', `ws://${NOBODY}`, '--genesis', genesis),
-  'a master without a genesis': withStore('master', '--client', `ws://${NOBODY}`),
-  'a gateway': ['gateway', '--replicas', NOBODY, '--port', '0'],
-  'a dashboard': ['dashboard', '--join', NOBODY, '--port', '0'],
+  'a master': withStore('master', '--client', `ws://${CLOSED_PORT}`, '--genesis', genesis),
+  'a master without a genesis': withStore('master', '--client', `ws://${CLOSED_PORT}`),
+  'a gateway': ['gateway', '--replicas', CLOSED_PORT, '--port', '0'],
+  'a dashboard': ['dashboard', '--join', CLOSED_PORT, '--port', '0'],
   'a feed host': ['feed', 'serve', '--data', join(dir, 'feed'), '--listen', `unix:${join(dir, 'socket')}`],
 }
 

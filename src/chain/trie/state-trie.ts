@@ -37,14 +37,14 @@ export function updateStateTrie(
   for (let i = 0; i < delta.accounts.count; i++) {
     const address = row(delta.accounts.addresses, i, 20)
     const changed = roots.size === 0 ? undefined : roots.get(addressKey(address))
-    if (changed !== undefined) changed.isListed = true
+    if (changed !== undefined) roots.delete(addressKey(address))
     const exists = readAccount(delta.accounts, i, record) === Lookup.found
     if (!exists) removeTrie(rows, storageOwner(address))
     const value = exists ? accountRlp(record, changed?.root ?? storageRoot(address)) : undefined
     changes.push({ key: keccak256(address), plain: address, value })
   }
-  for (const { address, root, isListed } of roots.values()) {
-    if (isListed) continue
+  // The remaining accounts changed only in their storage.
+  for (const { address, root } of roots.values()) {
     const value = after.account(address, record) === Lookup.found ? accountRlp(record, root) : undefined
     changes.push({ key: keccak256(address), plain: address, value })
   }
@@ -104,8 +104,6 @@ function writeQuantity(bytes: Uint8Array, from: number, to: number, out: Uint8Ar
 interface StorageRoot {
   readonly address: Address
   readonly root: Uint8Array
-  /** The delta lists the account itself too. */
-  isListed: boolean
 }
 
 /** The new storage roots, by `addressKey`, of all accounts whose storage may have changed. */
@@ -118,11 +116,7 @@ function updateStorage(
   for (let at = 0; at < delta.cleared.length; at += 20) {
     const address = delta.cleared.slice(at, at + 20)
     removeTrie(rows, storageOwner(address))
-    roots.set(addressKey(address), {
-      address,
-      root: trieRootOf(rows, storageOwner(address)),
-      isListed: false,
-    })
+    roots.set(addressKey(address), { address, root: trieRootOf(rows, storageOwner(address)) })
   }
   const { count, addresses, keys, values } = delta.slots
   for (let from = 0; from < count; ) {
@@ -141,7 +135,7 @@ function updateStorage(
       return value
     }
     const root = updateTrie(storageOwner(address), { changes: sorted(changes), valueOf }, { rows, branches })
-    roots.set(addressKey(address), { address, root, isListed: false })
+    roots.set(addressKey(address), { address, root })
     from = to
   }
   return roots

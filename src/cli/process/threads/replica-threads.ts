@@ -206,7 +206,7 @@ function createPool(shared: Shared, scope: Scope) {
   })
   return {
     async begin(plan: (region: number) => Planned): Promise<Thread> {
-      scope.signal.throwIfAborted() // nobody would end the thread
+      scope.signal.throwIfAborted() // a closing scope would not end a new thread
       const { region, leave } = shared.takeRegion()
       const planned = plan(region)
       const thread = openThread(planned)
