@@ -2,25 +2,23 @@
 //! abandoned, or another is begun.
 use crate::{
     codec::{
-        put_bytes, read_environment, read_system_calls, read_transaction, write_failure, write_outcome, Environment, Ran, Reader,
-        Status, Stopped,
+        put_bytes, read_credits, read_environment, read_system_calls, read_transaction, write_failure, write_outcome,
+        Environment, Ran, Reader, Status, Stopped,
     },
     global::{input, output, Global},
     host::{report_panics, HostDb},
     instructions::{aborted, instructions, refill, single_steps, Ctx},
     operands::{depends_on_operands, operands},
     precompiles::Precompiles,
-    rules::{handler, system_calls},
+    rules::{handler, system_calls, Chain},
     watch::{Wanted, Watch, OPERATIONS, STEPS},
 };
 use alloy_rlp::encode_list;
+use core::mem::take;
 use revm::{
-    context::{result::ExecutionResult, Context, FrameStack},
+    context::{result::ExecutionResult, Context, FrameStack, JournalInner},
     context_interface::{journaled_state::account::JournaledAccountTr, ContextTr, JournalTr},
-    database::{
-        states::{bundle_state::BundleRetention, BundleAccount, BundleState},
-        State,
-    },
+    database::{State, TransitionAccount},
     database_interface::DatabaseCommitExt,
     handler::{instructions::EthInstructions, EthFrame, Handler, SYSTEM_ADDRESS},
     inspector::InspectorHandler,
@@ -29,7 +27,10 @@ use revm::{
         interpreter_types::{Jumps, LegacyBytecode},
     },
     primitives::{hardfork::SpecId, Address, Bytes, B256, KECCAK_EMPTY, U256},
-    state::{bal::BlockAccessIndex, AccountInfo, Bytecode},
+    state::{
+        bal::{Bal, BlockAccessIndex},
+        AccountInfo, Bytecode,
+    },
     Database, ExecuteCommitEvm, ExecuteEvm,
 };
 
@@ -39,22 +40,35 @@ pub type Evm<DB> =
 static ENVIRONMENT: Global<Option<Environment>> = Global::new(None);
 static CALL: Global<Option<Evm<HostDb>>> = Global::new(None);
 static BLOCK: Global<Option<Evm<State<HostDb>>>> = Global::new(None);
+/// The EVM of the last session that has ended. An old block has a session for each transaction.
+static SPARE: Global<Option<Evm<State<HostDb>>>> = Global::new(None);
 
 fn build<DB: Database>(db: DB, Environment { cfg, block, precompiles, rules }: Environment) -> Evm<DB> {
     let spec = cfg.spec;
     let mut context: Ctx<DB> = Context::new(db, spec);
     context.cfg = cfg;
     context.block = block;
-    context.chain.rules = rules.clone();
+    context.chain = Chain::of(rules.clone());
     context.journaled_state.set_spec_id(spec);
     Evm {
         ctx: context,
         inspector: Watch::default(),
         instruction: instructions(spec, rules.set),
         precompiles: Precompiles::new(spec, rules.precompiles, precompiles),
-        // Not none: `stopped` would make a frame that nobody frees, after each run without code.
+        // Not none: `stopped` would make a frame that is never freed, after each run without code.
         frame_stack: FrameStack::new_prealloc(1),
     }
+}
+
+/// Puts an EVM into the environment, if it was built for the same fork and chain.
+fn adapt<DB: Database>(evm: &mut Evm<DB>, Environment { cfg, block, precompiles, rules }: &Environment) -> bool {
+    if evm.ctx.cfg.spec != cfg.spec || evm.ctx.chain.rules != *rules {
+        return false;
+    }
+    evm.ctx.cfg = cfg.clone();
+    evm.ctx.block = block.clone();
+    evm.precompiles.change(precompiles.clone());
+    true
 }
 
 /// Sets the block and the rules of the runs that follow.
@@ -63,14 +77,8 @@ pub extern "C" fn set_env(length: usize) -> i32 {
     report_panics();
     let Ok(environment) = read_environment(input(length)) else { return Status::Malformed as i32 };
     let slot = CALL.get();
-    match slot {
-        Some(evm) if evm.ctx.cfg.spec == environment.cfg.spec && evm.ctx.chain.rules == environment.rules => {
-            let Environment { cfg, block, precompiles, .. } = environment.clone();
-            evm.ctx.cfg = cfg;
-            evm.ctx.block = block;
-            evm.precompiles.change(precompiles);
-        }
-        _ => *slot = Some(build(HostDb, environment.clone())),
+    if !slot.as_mut().is_some_and(|evm| adapt(evm, &environment)) {
+        *slot = Some(build(HostDb, environment.clone()));
     }
     *ENVIRONMENT.get() = Some(environment);
     Status::Success as i32
@@ -86,10 +94,17 @@ pub extern "C" fn call(length: usize, kinds: u32, steps_bytes_max: f64) {
 /// Begins a block session in the environment, before its first transaction.
 #[no_mangle]
 pub extern "C" fn block_begin() -> i32 {
-    let Some(environment) = ENVIRONMENT.get().clone() else { return Status::Unready as i32 };
+    let Some(environment) = ENVIRONMENT.get() else { return Status::Unready as i32 };
+    block_abandon();
+    let slot = BLOCK.get();
+    *slot = SPARE.get().take();
+    if !slot.as_mut().is_some_and(|evm| adapt(evm, environment)) {
+        *slot = None;
+    }
+    let evm = slot
+        .get_or_insert_with(|| build(State::builder().with_database(HostDb).with_bundle_update().build(), environment.clone()));
     let lists_access = environment.cfg.spec.is_enabled_in(SpecId::AMSTERDAM);
-    let state = State::builder().with_database(HostDb).with_bundle_update().with_bal_builder_if(lists_access).build();
-    *BLOCK.get() = Some(build(state, environment));
+    evm.ctx.journaled_state.db_mut().bal_state.bal_builder = lists_access.then(Bal::new);
     Status::Success as i32
 }
 
@@ -161,7 +176,12 @@ fn stopped<DB: Database>(evm: &mut Evm<DB>) -> Stopped {
     let interpreter = &frame.get(Default::default).interpreter;
     let next = interpreter.bytecode.pc();
     let byte = |at: usize| interpreter.bytecode.bytecode_slice().get(at).copied().unwrap_or(0);
-    Stopped { opcode: next.checked_sub(1).map_or(0, byte), immediate: byte(next), stack: interpreter.stack.len() as u32, operands: Vec::new() }
+    Stopped {
+        opcode: next.checked_sub(1).map_or(0, byte),
+        immediate: byte(next),
+        stack: interpreter.stack.len() as u32,
+        operands: Vec::new(),
+    }
 }
 
 /// Calls by the system address, at least one; their outcome is the output.
@@ -183,13 +203,13 @@ pub extern "C" fn block_system_call(length: usize) {
     write_outcome(out, &ran, aborted(), Stopped::default());
 }
 
-/// address 20 | wei u128. Withdrawals and rewards.
+/// Withdrawals or rewards. Each account is credited once: the access list (EIP-7928) holds one change for an account and an index,
+/// and revm loses that change if a zero credit follows.
 #[no_mangle]
 pub extern "C" fn block_credit(length: usize) -> i32 {
     let Some(evm) = BLOCK.get() else { return Status::Unready as i32 };
-    let mut reader = Reader(input(length));
-    let (Ok(address), Ok(wei)) = (reader.address(), reader.u128()) else { return Status::Malformed as i32 };
-    match evm.ctx.journaled_state.db_mut().increment_balances([(address, wei)]) {
+    let Ok(sums) = read_credits(input(length)) else { return Status::Malformed as i32 };
+    match evm.ctx.journaled_state.db_mut().increment_balances(sums) {
         Ok(_) => Status::Success as i32,
         Err(_) => Status::Host as i32,
     }
@@ -241,7 +261,30 @@ pub extern "C" fn block_set_code(length: usize) -> i32 {
 /// Forgets the session.
 #[no_mangle]
 pub extern "C" fn block_abandon() {
-    *BLOCK.get() = None;
+    let Some(evm) = BLOCK.get() else { return };
+    // A used journal has warm precompiles, which the system calls at the start of a block must not find.
+    evm.ctx.journaled_state.inner = JournalInner::new();
+    evm.ctx.journaled_state.set_spec_id(evm.ctx.cfg.spec);
+    evm.inspector = Watch::default();
+    evm.ctx.chain = Chain::of(take(&mut evm.ctx.chain.rules));
+    // All fields are named, so that a new one of revm's cannot reach the next session unnoticed.
+    let State {
+        cache,
+        transition_state,
+        block_hashes,
+        bal_state,
+        database: _,
+        bundle_state: _,
+        use_preloaded_bundle: _,
+        state_hook: _,
+    } = evm.ctx.journaled_state.db_mut();
+    *cache = Default::default();
+    *transition_state = Some(Default::default());
+    *bal_state = Default::default();
+    if block_hashes.iter().next().is_some() {
+        *block_hashes = Default::default();
+    }
+    *SPARE.get() = BLOCK.get().take();
 }
 
 /// Ends the session; what it changed, net, is the output:
@@ -249,18 +292,18 @@ pub extern "C" fn block_abandon() {
 /// n u32 access list (RLP; no bytes before Amsterdam)
 #[no_mangle]
 pub extern "C" fn block_finish() -> i32 {
-    let Some(mut evm) = BLOCK.get().take() else { return Status::Unready as i32 };
+    let Some(evm) = BLOCK.get() else { return Status::Unready as i32 };
     let clears_empty = evm.ctx.cfg.spec.is_enabled_in(SpecId::SPURIOUS_DRAGON);
     let state = evm.ctx.journaled_state.db_mut();
-    state.merge_transitions(BundleRetention::PlainState);
     let access_list = state.take_built_alloy_bal();
     let out = output();
-    write_changes(out, &state.take_bundle(), clears_empty);
+    write_changes(out, state, clears_empty);
     let mut encoded = Vec::new();
     if let Some(list) = access_list {
         encode_list(&list, &mut encoded);
     }
     put_bytes(out, &encoded);
+    block_abandon();
     Status::Success as i32
 }
 
@@ -271,14 +314,15 @@ const EXISTED: u8 = 4;
 /// Its existence, nonce, balance or code hash is another.
 const CHANGED: u8 = 8;
 
-fn write_changes(out: &mut Vec<u8>, bundle: &BundleState, clears_empty: bool) {
+/// The session's transitions are net already. revm's bundle would copy them, and build their reverts.
+fn write_changes(out: &mut Vec<u8>, state: &State<HostDb>, clears_empty: bool) {
     let mut codes: Vec<(B256, Bytes)> = Vec::new();
     let mut count = 0u32;
     out.extend_from_slice(&count.to_le_bytes());
-    for (address, account) in bundle.state.iter() {
+    for (address, account) in state.transition_state.iter().flat_map(|all| &all.transitions) {
         if write_account(out, address, account, clears_empty) {
             count += 1;
-            codes.extend(new_code(account, bundle));
+            codes.extend(new_code(account, state));
         }
     }
     out[..4].copy_from_slice(&count.to_le_bytes());
@@ -290,12 +334,15 @@ fn write_changes(out: &mut Vec<u8>, bundle: &BundleState, clears_empty: bool) {
 }
 
 /// False where nothing of it changed.
-fn write_account(out: &mut Vec<u8>, address: &Address, account: &BundleAccount, clears_empty: bool) -> bool {
+fn write_account(out: &mut Vec<u8>, address: &Address, account: &TransitionAccount, clears_empty: bool) -> bool {
+    if account.info.is_none() && account.previous_info.is_none() {
+        return false;
+    }
     // EIP-161: an empty account does not exist.
     let exists = |info: &&AccountInfo| !(clears_empty && info.is_empty());
     let after = account.info.as_ref().filter(exists);
-    let before = account.original_info.as_ref().filter(exists);
-    let wiped = account.was_destroyed();
+    let before = account.previous_info.as_ref().filter(exists);
+    let wiped = account.status.was_destroyed();
     let slots: Vec<(&U256, U256)> = account
         .storage
         .iter()
@@ -331,13 +378,13 @@ fn write_account(out: &mut Vec<u8>, address: &Address, account: &BundleAccount, 
 }
 
 /// The code that the account did not have before.
-fn new_code(account: &BundleAccount, bundle: &BundleState) -> Option<(B256, Bytes)> {
+fn new_code(account: &TransitionAccount, state: &State<HostDb>) -> Option<(B256, Bytes)> {
     let after = account.info.as_ref()?;
     let hash = after.code_hash;
-    let before = account.original_info.as_ref().map(|info| info.code_hash);
+    let before = account.previous_info.as_ref().map(|info| info.code_hash);
     if hash == KECCAK_EMPTY || before == Some(hash) {
         return None;
     }
-    let code = after.code.clone().or_else(|| bundle.contracts.get(&hash).cloned())?;
+    let code = after.code.clone().or_else(|| state.cache.contracts.get(&hash).cloned())?;
     Some((hash, code.original_bytes()))
 }

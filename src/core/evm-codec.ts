@@ -2,6 +2,7 @@
 import { Fault } from '#kernel/fault.ts'
 import {
   type BlockChanges,
+  type Credit,
   type CoreRules,
   type EvmEnvironment,
   type EvmLog,
@@ -162,10 +163,13 @@ export function encodeAddressed(w: FlatWriter, address: Uint8Array, data: Uint8A
   return w.written()
 }
 
-export function encodeCredit(w: FlatWriter, address: Uint8Array, wei: bigint): Uint8Array {
+export function encodeCredits(w: FlatWriter, credits: readonly Credit[]): Uint8Array {
   w.restart()
-  w.bytes(address, 20)
-  w.u128(wei)
+  w.u32(credits.length)
+  for (const { address, wei } of credits) {
+    w.bytes(address, 20)
+    w.u128(wei)
+  }
   return w.written()
 }
 
@@ -212,13 +216,12 @@ export function decodeChanges(bytes: Uint8Array): BlockChanges {
   const accounts = r.list(r.u32(), () => {
     const address = r.bytes(20)
     const flags = r.u8()
-    const has = (flag: number): boolean => (flags & flag) !== 0
     return {
       address,
-      exists: has(FLAG.exists),
-      wiped: has(FLAG.wiped),
-      existed: has(FLAG.existed),
-      changed: has(FLAG.changed),
+      exists: (flags & FLAG.exists) !== 0,
+      wiped: (flags & FLAG.wiped) !== 0,
+      existed: (flags & FLAG.existed) !== 0,
+      changed: (flags & FLAG.changed) !== 0,
       nonce: r.u64(),
       balance: r.bytes(32),
       codeHash: r.bytes(32),

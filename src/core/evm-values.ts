@@ -139,6 +139,12 @@ export interface SystemCall {
   readonly data: Uint8Array
 }
 
+/** A withdrawal or a reward. The sum for an address is below 2^128. */
+export interface Credit {
+  readonly address: Uint8Array
+  readonly wei: bigint
+}
+
 export interface EvmLog {
   readonly address: Uint8Array
   readonly topics: readonly Uint8Array[]

@@ -4,10 +4,10 @@ import '#test/support/core.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { code, returning } from '#evm/testing/bytecode.ts'
 import { address, createWorld } from '#evm/testing/world.ts'
-import { bigintFrom, toHex } from '#kernel/bytes.ts'
+import { bigintFrom, compareBytes, toHex } from '#kernel/bytes.ts'
 import { faultCode } from '#kernel/fault.ts'
-import { createEvm, dropInstances } from './evm.ts'
-import type { EvmOutcome, HostState } from './evm-values.ts'
+import { createEvm, dropInstances, type Evm } from './evm.ts'
+import type { BlockChange, BlockChanges, EvmOutcome, HostState } from './evm-values.ts'
 
 const LOOP = code('JUMPDEST 0 JUMP')
 /** Calls SHA-256 with 32 KB for ever. */
@@ -172,3 +172,56 @@ test('runs without any code leave no memory behind, as calls and in a session', 
   }
   assert.ok(process.memoryUsage().external - before < 16 * 1024 * 1024)
 })
+
+test('a session finds nothing of the one before it, whether that was finished, abandoned or left open', () => {
+  const { view, header, rules } = createWorld({
+    1: { balance: 10n ** 18n },
+    2: { code: returning('7 SLOAD 1 ADD DUP1 7 SSTORE') },
+    3: { code: returning('8 BLOCKHASH') },
+    4: { code: returning('GAS 1 BALANCE POP GAS SWAP1 SUB') }, // shows whether a precompile is warm
+  })
+  const inBlock = { ...environmentOf(header, rules, 'call'), number: 9 }
+  const session = (evm: Evm, hashByte: number) => {
+    const state: HostState = {
+      account: (a, out) => view.account(a, out),
+      slot: (a, slot, out) => view.slot(a, slot, out),
+      code: (hash) => view.code(hash),
+      blockHash(_, out) {
+        out.fill(hashByte)
+        return 1
+      },
+    }
+    evm.bind(state, inBlock)
+    evm.begin()
+    const system = evm.systemCall(address(4), new Uint8Array(0))
+    return [system, evm.transact(callTo(2)), evm.transact(callTo(3))].map(outputOf)
+  }
+  const fresh = createEvm()
+  const expected = { outputs: session(fresh, 2), changes: fresh.finish() }
+  assert.deepEqual(expected.outputs.slice(1), [1n, bigintFrom(new Uint8Array(32).fill(2))])
+  for (const end of ['finish', 'abandon', undefined] as const) {
+    const evm = createEvm()
+    session(evm, 1)
+    if (end !== undefined) evm[end]()
+    assert.deepEqual(session(evm, 2), expected.outputs, end)
+    assert.deepEqual(byAddress(evm.finish()), byAddress(expected.changes), end)
+  }
+})
+
+test('credits to one account are added up, and a missing account is named', () => {
+  const evm = createEvm()
+  evm.bind(world.view, environment)
+  evm.begin()
+  const credits = [9, 1, 9].map((n, i) => ({ address: address(n), wei: 10n ** BigInt(i) }))
+  assert.equal(evm.credit(credits), 'done')
+  const balances = byAddress(evm.finish()).map(({ balance }) => bigintFrom(balance))
+  assert.deepEqual(balances, [10n ** 18n + 10n, 101n])
+  evm.bind(stateWith({ account: () => -1 }), environment)
+  evm.begin()
+  const keys = [{ kind: 'account', address: toHex(address(1)) }]
+  assert.deepEqual(evm.credit(credits), { kind: 'missing', keys })
+})
+
+function byAddress({ accounts }: BlockChanges): BlockChange[] {
+  return accounts.toSorted((a, b) => compareBytes(a.address, b.address))
+}

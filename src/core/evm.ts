@@ -11,7 +11,7 @@ import {
   decodeChanges,
   decodeOutcome,
   encodeAddressed,
-  encodeCredit,
+  encodeCredits,
   encodeEnvironment,
   encodeSystemCalls,
   encodeTransaction,
@@ -19,6 +19,7 @@ import {
 import { FlatReader, FlatWriter } from './flat-bytes.ts'
 import type {
   BlockChanges,
+  Credit,
   EvmEnvironment,
   EvmOutcome,
   EvmTransaction,
@@ -62,8 +63,8 @@ export interface Evm {
    * the logs of all.
    */
   systemCalls(calls: readonly SystemCall[]): EvmOutcome
-  /** Adds wei to an account in the session. 'missing' where the host does not have the account's state. */
-  credit(address: Uint8Array, wei: bigint): Changed
+  /** Adds wei to accounts in the session, once to each. 'missing' where the host does not have one of them. */
+  credit(credits: readonly Credit[]): Changed
   /** Replaces the code of an account in the session. */
   setCode(address: Uint8Array, code: Uint8Array): Changed
   /** An account as the session has it, in the form of {@link HostState}. */
@@ -249,7 +250,7 @@ export function createEvm(): Evm {
       const input = encodeSystemCalls(writer, calls)
       return outcomeOf(input, ({ exports }) => exports.block_system_call(input.length))
     },
-    credit: (address, wei) => change('block_credit', encodeCredit(writer, address, wei)),
+    credit: (credits) => change('block_credit', encodeCredits(writer, credits)),
     setCode: (address, code) => change('block_set_code', encodeAddressed(writer, address, code)),
     account: (address, out) => read('block_account', address, out),
     slot: (address, slot, out) => read('block_slot', encodeAddressed(writer, address, slot), out),

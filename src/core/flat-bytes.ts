@@ -3,7 +3,7 @@
  * words.
  */
 import { assert } from '#kernel/assert.ts'
-import { bigintFrom, fromUtf8 } from '#kernel/bytes.ts'
+import { bigintFrom, copyOf, fromUtf8 } from '#kernel/bytes.ts'
 
 const TWO_TO_32 = 4_294_967_296
 /** Below this upper half, a 64-bit integer is exact as a number. */
@@ -109,8 +109,7 @@ export class FlatReader {
     return bigintFrom(this.bytes(32))
   }
   bytes(length: number): Uint8Array {
-    const at = this.skip(length)
-    return this.#bytes.slice(at, at + length)
+    return copyOf(this.#bytes, this.skip(length), length)
   }
   /** u32 length, then that many bytes. */
   sized(): Uint8Array {

@@ -97,9 +97,21 @@ export function compareBytes(a: Uint8Array, b: Uint8Array): number {
 }
 
 export function concatBytes(...parts: readonly Uint8Array[]): Uint8Array {
+  return joinInto(new Uint8Array(lengthOf(parts)), parts)
+}
+
+/** The same in an array of {@link shortLived}. */
+export function shortLivedJoin(parts: readonly Uint8Array[]): Uint8Array {
+  return joinInto(shortLived(lengthOf(parts)), parts)
+}
+
+function lengthOf(parts: readonly Uint8Array[]): number {
   let length = 0
   for (const part of parts) length += part.length
-  const out = new Uint8Array(length)
+  return length
+}
+
+function joinInto(out: Uint8Array, parts: readonly Uint8Array[]): Uint8Array {
   let at = 0
   for (const part of parts) {
     out.set(part, at)
@@ -208,6 +220,14 @@ export function shortLived(length: number): Uint8Array {
   if (length <= HEAP_BYTES_MAX || length > SLAB_BYTES / 8) return new Uint8Array(length)
   if (length > slabLeft) slab = new ArrayBuffer((slabLeft = SLAB_BYTES))
   return new Uint8Array(slab, (slabLeft -= length), length)
+}
+
+/** A copy of `length` bytes that are all in the array. For short ones it is faster than `slice`. */
+export function copyOf(bytes: Uint8Array, from: number, length: number): Uint8Array {
+  if (length > HEAP_BYTES_MAX) return bytes.slice(from, from + length)
+  const copy = new Uint8Array(length)
+  for (let i = 0; i < length; i++) copy[i] = bytes[from + i] as number
+  return copy
 }
 
 export function shortLivedCopy(bytes: Uint8Array): Uint8Array {

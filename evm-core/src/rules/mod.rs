@@ -56,6 +56,13 @@ pub struct Chain {
     leftovers: bor::Leftovers,
 }
 
+impl Chain {
+    /// Before its first run.
+    pub fn of(rules: ChainRules) -> Self {
+        Self { rules, ..Self::default() }
+    }
+}
+
 type Failure<DB> = EVMError<<DB as Database>::Error>;
 
 pub struct Rules<DB>(PhantomData<DB>);
@@ -209,7 +216,10 @@ fn frame_loop<const WATCHED: bool, DB: Database>(evm: &mut Evm<DB>, first: Frame
 
 /// The result of a frame that has no code to run.
 #[inline(always)]
-fn begin_frame<const WATCHED: bool, DB: Database>(evm: &mut Evm<DB>, init: FrameInit) -> Result<Option<FrameResult>, Failure<DB>> {
+fn begin_frame<const WATCHED: bool, DB: Database>(
+    evm: &mut Evm<DB>,
+    init: FrameInit,
+) -> Result<Option<FrameResult>, Failure<DB>> {
     let transfer = if evm.ctx.chain.rules.set == RuleSet::Bor { bor::Transfer::of(&init.frame_input, &evm.ctx) } else { None };
     let ended = match if WATCHED { evm.inspect_frame_init(init)? } else { evm.frame_init(init)? } {
         ItemOrResult::Item(_) => None,

@@ -1,6 +1,6 @@
 /** Builds canonical deltas from changes in any order, and checks deltas that come from outside. */
 import { assert } from '#kernel/assert.ts'
-import { bigintFrom, bigintTo, compareBytes } from '#kernel/bytes.ts'
+import { bigintFrom, bigintTo, compareBytes, copyOf } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Address } from '#chain/block/block-ref.ts'
 import { Lookup } from '#chain/state-view.ts'
@@ -30,19 +30,31 @@ export type Allocate = (length: number) => Uint8Array
 
 const zeros: Allocate = (length) => new Uint8Array(length)
 
+/** Bytes of an account and of a slot in all their columns. */
+const ACCOUNT_ROW_BYTES = 20 + 1 + 8 + 32 + 32
+const SLOT_ROW_BYTES = 20 + 32 + 32
+
+/** Hands out the parts of one array. A view costs a tenth of an array with its own buffer. */
+function partsOf({ buffer, byteOffset }: Uint8Array): Allocate {
+  let end = byteOffset
+  return (length) => new Uint8Array(buffer, (end += length) - length, length)
+}
+
 /**
  * Sorts by unsigned bytes. Keys must be distinct, but the same code may be listed once for each account.
- * @param allocate for the columns
+ * @param allocate for the one array that holds the columns
  */
 export function makeDelta(parts: DeltaParts, allocate = zeros): Delta {
   const byAddress = (a: { address: Address }, b: { address: Address }): number =>
     compareBytes(a.address, b.address)
   const codes = parts.codes.toSorted((a, b) => compareBytes(a.hash, b.hash))
+  const bytes = ACCOUNT_ROW_BYTES * parts.accounts.length + SLOT_ROW_BYTES * parts.slots.length
+  const part = partsOf(allocate(bytes))
   const delta: Delta = {
-    accounts: accountColumns(parts.accounts.toSorted(byAddress), allocate),
+    accounts: accountColumns(parts.accounts.toSorted(byAddress), part),
     slots: slotColumns(
       parts.slots.toSorted((a, b) => byAddress(a, b) || compareBytes(a.key, b.key)),
-      allocate,
+      part,
     ),
     cleared: column(parts.cleared.toSorted(compareBytes), 20),
     codes: codes.filter((code, i) => i === 0 || compareBytes(code.hash, (codes[i - 1] as Code).hash) !== 0),
@@ -157,5 +169,5 @@ function put(into: Uint8Array, i: number, bytes: Uint8Array, width: number): voi
 
 /** A copy of entry `i` of a column. */
 export function row(bytes: Uint8Array, i: number, width: number): Uint8Array {
-  return bytes.slice(i * width, (i + 1) * width)
+  return copyOf(bytes, i * width, width)
 }

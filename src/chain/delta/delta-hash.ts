@@ -1,6 +1,6 @@
 /** deltaHash: keccak-256 over a delta's canonical bytes. Byte layout and vectors: docs/feed.md §3. */
 import { keccak256 } from '#core/keccak.ts'
-import { concatBytes, utf8 } from '#kernel/bytes.ts'
+import { shortLivedJoin, utf8 } from '#kernel/bytes.ts'
 import type { Delta } from './delta.ts'
 
 const DOMAIN = utf8('drover/delta/1')
@@ -12,10 +12,10 @@ export function deltaHash(delta: Delta): Uint8Array {
 
 /**
  * The bytes to hash. Different deltas never have the same bytes, because the length of each part follows from
- * the parts before it.
+ * the parts before it. The array is short-lived.
  */
 export function deltaBytes({ accounts, slots, cleared, codes }: Delta): Uint8Array {
-  return concatBytes(
+  return shortLivedJoin([
     DOMAIN,
     u32s([accounts.count, slots.count, cleared.length / 20, codes.length]),
     accounts.addresses,
@@ -30,7 +30,7 @@ export function deltaBytes({ accounts, slots, cleared, codes }: Delta): Uint8Arr
     ...codes.map(({ hash }) => hash),
     u32s(codes.map(({ code }) => code.length)),
     ...codes.map(({ code }) => code),
-  )
+  ])
 }
 
 /** Big-endian. */

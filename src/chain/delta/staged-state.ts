@@ -2,7 +2,7 @@
  * The state after some steps of a block, before it is stored: the parent's state with the changes of each
  * step. Also computes the net delta of all steps. It reads the steps' deltas in place, so they must not change.
  */
-import { equalBytes, shortLived } from '#kernel/bytes.ts'
+import { copyOf, equalBytes, shortLived } from '#kernel/bytes.ts'
 import { addressKey, wordKey } from '#chain/codec/map-key.ts'
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { type AccountPart, makeDelta, readAccount, row } from './delta-builder.ts'
@@ -119,8 +119,8 @@ export class StagedState implements StateView {
         continue
       }
       if (existed && equalBytes(before, after)) continue
-      const codeHash = after.slice(40)
-      accounts.push({ address, after: { nonce: after.slice(0, 8), balance: after.slice(8, 40), codeHash } })
+      const [nonce, balance, codeHash] = [copyOf(after, 0, 8), copyOf(after, 8, 32), copyOf(after, 40, 32)]
+      accounts.push({ address, after: { nonce, balance, codeHash } })
       const code = this.#codes.size === 0 ? undefined : this.#codes.get(wordKey(codeHash))
       if (code !== undefined && !(existed && equalBytes(before.slice(40), codeHash))) codes.push(code)
     }

@@ -8,6 +8,7 @@ export const FORKS = [
   'muirGlacier', 'berlin', 'london', 'arrowGlacier', 'grayGlacier', 'merge', 'shanghai', 'cancun', 'prague', 'osaka', 'amsterdam',
 ] as const // biome-ignore format: one table
 export type Fork = (typeof FORKS)[number]
+const PLACES = Object.fromEntries(FORKS.map((fork, i) => [fork, i])) as Record<Fork, number>
 
 /** EIP-4844, EIP-7840, EIP-7892. */
 export interface BlobParameters {
@@ -95,7 +96,7 @@ export interface ChainConfig {
 
 /** True where `rules` are those of `fork` or later. */
 export function isActive(rules: Rules, fork: Fork): boolean {
-  return FORKS.indexOf(rules.fork) >= FORKS.indexOf(fork)
+  return PLACES[rules.fork] >= PLACES[fork]
 }
 
 /** True where the block is the fork's first or a later one. */

@@ -6,7 +6,7 @@
  */
 import { keccak256, transientKeccak256 } from '#core/keccak.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
-import { concatBytes, shortLived } from '#kernel/bytes.ts'
+import { concatBytes, copyOf, shortLived } from '#kernel/bytes.ts'
 import { hexPrefix, nibblesOf } from './nibbles.ts'
 
 /** A reference as bytes. */
@@ -96,7 +96,7 @@ export function referenceBytes(bytes: Uint8Array, at: number): number {
 
 function restOf(reference: Reference): Uint8Array {
   if (reference[1] === 0) return NOTHING
-  return reference.slice(HEAD_BYTES + ((reference[0] as number) & LENGTH))
+  return copyOf(reference, HEAD_BYTES + ((reference[0] as number) & LENGTH), reference[1] as number)
 }
 
 export function embed(rlp: Uint8Array): Uint8Array {

@@ -120,11 +120,11 @@ function updateStorage(
   }
   const { count, addresses, keys, values } = delta.slots
   for (let from = 0; from < count; ) {
-    const address = addresses.slice(20 * from, 20 * from + 20)
+    const address = row(addresses, from, 20)
     const changes: LeafChange[] = []
     let to = from
     for (; to < count && hasAt(addresses, 20 * to, address); to++) {
-      const plain = keys.slice(32 * to, 32 * to + 32)
+      const plain = row(keys, to, 32)
       changes.push({ key: keccak256(plain), plain, value: slotLeaf(values, 32 * to) })
     }
     const valueOf = (slot: Uint8Array): Uint8Array => {

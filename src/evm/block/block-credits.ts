@@ -1,42 +1,23 @@
 /** What a block does after its transactions: withdrawals or the rewards of proof of work, and the steps of its rule set. */
-import type { Address } from '#chain/block/block-ref.ts'
 import type { Block } from '#chain/block/frame.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import type { Evm } from '#core/evm.ts'
-import { addressKey } from '#chain/codec/map-key.ts'
+import type { Credit } from '#core/evm-values.ts'
 import { type Failure, failureOf, takeSteps } from './system-calls.ts'
 
 const GWEI = 1_000_000_000n
 const ETHER = 10n ** 18n
 
 /**
- * Credits each account once. The access list (EIP-7928) holds one change per account and index, and revm
- * loses that change if a zero credit follows. A zero credit creates no account (EIP-161), so it is skipped
- * before Amsterdam. From Amsterdam on, it lists the account as touched (EIP-7928).
+ * A zero credit creates no account (EIP-161), so it is skipped before Amsterdam. From Amsterdam on, it lists the
+ * account as touched (EIP-7928).
  */
 export function creditBlock(evm: Evm, block: Block, rules: Rules): Failure | undefined {
   const credits = isActive(rules, 'merge') ? withdrawals(block) : rewardsOf(block, rules)
-  for (const { address, wei } of byAccount(credits)) {
-    if (wei === 0n && !isActive(rules, 'amsterdam')) continue
-    const outcome = evm.credit(address, wei)
-    if (outcome !== 'done') return failureOf('a withdrawal or reward', outcome)
-  }
+  const outcome = evm.credit(isActive(rules, 'amsterdam') ? credits : credits.filter(({ wei }) => wei !== 0n))
+  if (outcome !== 'done') return failureOf('a withdrawal or reward', outcome)
   const steps = rules.set.after?.(block) ?? []
   return 'reason' in steps ? steps : takeSteps(evm, steps)
-}
-
-interface Credit {
-  readonly address: Address
-  readonly wei: bigint
-}
-
-function byAccount(credits: readonly Credit[]): Iterable<Credit> {
-  const sums = new Map<string, Credit>()
-  for (const { address, wei } of credits) {
-    const key = addressKey(address)
-    sums.set(key, { address, wei: wei + (sums.get(key)?.wei ?? 0n) })
-  }
-  return sums.values()
 }
 
 /** EIP-4895. */

@@ -32,7 +32,7 @@ export interface Run {
   readonly delta: Delta
   readonly gasUsed: bigint
   /** RLP of its access list (EIP-7928), from Amsterdam on. */
-  readonly accessList?: Uint8Array
+  readonly accessList?: Uint8Array | undefined
 }
 
 export function needsSteps(rules: Rules): boolean {

@@ -66,7 +66,17 @@ export function executeBlock(
     ? runInSteps(block, rules, view, { trie, pace })
     : runAtOnce(block, rules, view, pace)
   if ('reason' in run) return { kind: 'refused', ...run }
-  return { kind: 'executed', ...run, deltaHash: deltaHash(run.delta) }
+  const { receipts, requests, gasUsed, delta, accessList } = run
+  const hash = deltaHash(delta)
+  return {
+    kind: 'executed',
+    receipts,
+    requests,
+    gasUsed,
+    delta,
+    deltaHash: hash,
+    ...(accessList && { accessList }),
+  }
 }
 
 function runAtOnce(block: Block, rules: Rules, view: StateView, pace: Pace): Failure | Run {
@@ -81,8 +91,14 @@ function runAtOnce(block: Block, rules: Rules, view: StateView, pace: Pace): Fai
   }
   if ('reason' in run) return run
   const changes = evm.finish()
-  const { accessList } = changes
-  return { ...run, delta: deltaFrom(changes, view, rules), ...(accessList && { accessList }) }
+  const { receipts, requests, gasUsed } = run
+  return {
+    receipts,
+    requests,
+    gasUsed,
+    delta: deltaFrom(changes, view, rules),
+    accessList: changes.accessList,
+  }
 }
 
 function runBlock(evm: Evm, block: Block, rules: Rules, pace: Pace): Failure | Omit<Run, 'delta'> {

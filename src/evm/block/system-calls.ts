@@ -41,7 +41,7 @@ export function takeSteps(evm: Evm, steps: readonly Step[]): Failure | undefined
     if (outcome !== 'done' && (outcome.kind === 'missing' || outcome.kind === 'invalid'))
       return failureOf(`the ${step.kind} of the chain's protocol`, outcome)
     if (step.kind === 'code' && step.balance > 0n && balanceOf(step.address, evm) === 0n)
-      evm.credit(step.address, step.balance)
+      evm.credit([{ address: step.address, wei: step.balance }])
   }
   return undefined
 }
