@@ -10,6 +10,7 @@ import '#test/support/core.ts'
 import type { Frame } from '#chain/block/frame.ts'
 import { createZstd } from '#platform/compress/zstd.ts'
 import { openLmdb } from '#platform/lmdb/key-value.ts'
+import { collectLessOften, createProcessMemory } from '#platform/memory/memory.ts'
 import type { KeyValue } from '#ports/storage/key-value.ts'
 import type { RecordLog } from '#ports/record-log/record-log.ts'
 import type { StartReader } from '#roles/applying/read-ahead/ready-frame.ts'
@@ -92,6 +93,7 @@ async function measure(
   const far = openLmdb({ path: farPath, mode: 'writer', durable: false })
   const alone = openLmdb({ path: alonePath, mode: 'writer', durable: false })
   const replica = await startReplica(far, options, log, startReader)
+  collectLessOften(createProcessMemory({ maxBytes: undefined })) // as a replica does
   const many = await spent(() => replica.catchUp())
   const taken = replica.head()
   if (taken < HORIZON_BLOCKS) throw new Error(`only ${taken} blocks were taken at once`)

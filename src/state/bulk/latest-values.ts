@@ -4,7 +4,7 @@
  * that it saves. All buffers have the same size, so adding one copies nothing.
  */
 import { assert } from '#kernel/assert.ts'
-import { compareBytes, release } from '#kernel/bytes.ts'
+import { release } from '#kernel/bytes.ts'
 
 /** Limit of changes. The place of a change is a number of 21 bits. */
 export const CHANGES_MAX = 2 ** 21
@@ -122,13 +122,32 @@ export class LatestValues {
    * order.
    */
   *#lastOfEach(words: Uint32Array, from: number, to: number): Generator<LatestValue> {
-    const rows: LatestValue[] = []
-    for (let i = from; i < to; i++) rows.push(this.#row((words[2 * i] as number) & (CHANGES_MAX - 1)))
-    rows.sort((a, b) => compareBytes(a.key, b.key)) // stable: the last value of a key stays last
-    for (const [i, row] of rows.entries()) {
-      const following = rows[i + 1]
-      if (following === undefined || compareBytes(row.key, following.key) !== 0) yield row
+    const places: number[] = []
+    for (let i = from; i < to; i++) {
+      const place = (words[2 * i] as number) & (CHANGES_MAX - 1)
+      const last = places.length - 1
+      // Most often all are changes of one key.
+      if (last >= 0 && this.#compare(places[last] as number, place) === 0) places[last] = place
+      else places.push(place)
     }
+    if (places.length > 1) places.sort((a, b) => this.#compare(a, b)) // stable: the last value of a key stays last
+    for (let i = 0; i < places.length; i++) {
+      const [place, following] = [places[i] as number, places[i + 1]]
+      if (following === undefined || this.#compare(place, following) !== 0) yield this.#row(place)
+    }
+  }
+
+  /** Orders the keys of two changes. */
+  #compare(a: number, b: number): number {
+    const [startA, startB] = [this.#starts[a] as number, this.#starts[b] as number]
+    const bytesA = this.#buffers[startA >>> BUFFER_BITS] as Uint8Array
+    const bytesB = this.#buffers[startB >>> BUFFER_BITS] as Uint8Array
+    const [atA, atB] = [startA & (BUFFER_BYTES - 1), startB & (BUFFER_BYTES - 1)]
+    for (let k = 0; k < this.#keyBytes; k++) {
+      const difference = (bytesA[atA + k] as number) - (bytesB[atB + k] as number)
+      if (difference !== 0) return difference
+    }
+    return 0
   }
 
   #row(place: number): LatestValue {

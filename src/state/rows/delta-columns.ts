@@ -23,15 +23,10 @@ export function accountRow(
   { exists, nonces, balances, codeHashes }: Omit<AccountColumns, 'count' | 'addresses'>,
   i: number,
 ): Uint8Array {
-  if (exists[i] === 0) return ABSENT
-  return encodeAccount(
-    nonces.subarray(8 * i, 8 * i + 8),
-    balances.subarray(32 * i, 32 * i + 32),
-    codeHashes.subarray(32 * i, 32 * i + 32),
-  )
+  return exists[i] === 0 ? ABSENT : encodeAccount(nonces, balances, codeHashes, i)
 }
 
 /** The stored form of slot `i`; empty where the slot is zero. */
 export function slotRow({ values }: Pick<SlotColumns, 'values'>, i: number): Uint8Array {
-  return encodeSlot(values.subarray(32 * i, 32 * i + 32))
+  return encodeSlot(values, i)
 }

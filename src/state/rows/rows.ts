@@ -1,7 +1,7 @@
 /** Keys and values of the state tables. In history, a key has a tag in front of it. */
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { assert } from '#kernel/assert.ts'
-import { equalBytes, fromHex } from '#kernel/bytes.ts'
+import { copyOf, fromHex } from '#kernel/bytes.ts'
 
 /**
  * A tagged key is `tag ‖ address` or `tag ‖ address ‖ slot`. `changes` and `history` contain the same bytes.
@@ -27,19 +27,31 @@ export function tableOf(tagged: Uint8Array): 'accounts' | 'storage' {
 /**
  * `flags 1 ‖ nonce ‖ [code hash 32] ‖ balance`, with integers without leading zeros. The flags contain the
  * contract bit and the length of the nonce.
+ * @param i the entry, where the three arrays are columns of 8, 32 and 32 bytes
  */
-export function encodeAccount(nonce: Uint8Array, balance: Uint8Array, codeHash: Uint8Array): Uint8Array {
-  const nonceFrom = leadingZeros(nonce)
-  const balanceFrom = leadingZeros(balance)
-  const isContract = !equalBytes(codeHash, EMPTY_CODE)
-  const nonceEnd = 1 + 8 - nonceFrom
+export function encodeAccount(
+  nonce: Uint8Array,
+  balance: Uint8Array,
+  codeHash: Uint8Array,
+  i = 0,
+): Uint8Array {
+  const [nonceTo, to] = [8 * i + 8, 32 * i + 32]
+  const nonceFrom = afterZeros(nonce, 8 * i, nonceTo)
+  const balanceFrom = afterZeros(balance, 32 * i, to)
+  const isContract = !isEmptyCode(codeHash, 32 * i)
+  const nonceEnd = 1 + nonceTo - nonceFrom
   const codeEnd = nonceEnd + (isContract ? 32 : 0)
-  const out = new Uint8Array(codeEnd + 32 - balanceFrom)
-  out[0] = (isContract ? CONTRACT : 0) | (8 - nonceFrom)
-  copy(nonce, nonceFrom, 8, out, nonceEnd)
-  if (isContract) copy(codeHash, 0, 32, out, codeEnd)
-  copy(balance, balanceFrom, 32, out, out.length)
+  const out = new Uint8Array(codeEnd + to - balanceFrom)
+  out[0] = (isContract ? CONTRACT : 0) | (nonceTo - nonceFrom)
+  copy(nonce, nonceFrom, nonceTo, out, nonceEnd)
+  if (isContract) copy(codeHash, 32 * i, to, out, codeEnd)
+  copy(balance, balanceFrom, to, out, out.length)
   return out
+}
+
+function isEmptyCode(hashes: Uint8Array, at: number): boolean {
+  for (let k = 0; k < 32; k++) if (hashes[at + k] !== EMPTY_CODE[k]) return false
+  return true
 }
 
 /** Writes the {@link ACCOUNT_BYTES} of a stored account to `out`. */
@@ -61,9 +73,14 @@ export function codeHashIn(row: Uint8Array): Uint8Array | undefined {
   return flags & CONTRACT ? row.subarray(1 + (flags & 15), 33 + (flags & 15)) : undefined
 }
 
-/** A slot's value without leading zeros; empty where it is zero. */
-export function encodeSlot(value: Uint8Array): Uint8Array {
-  return value.subarray(leadingZeros(value))
+/**
+ * A copy of a slot's value without leading zeros; empty where it is zero.
+ * @param i the entry, where the array is a column of 32 bytes
+ */
+export function encodeSlot(value: Uint8Array, i = 0): Uint8Array {
+  const to = Math.min(value.length, 32 * i + 32)
+  const from = afterZeros(value, 32 * i, to)
+  return copyOf(value, from, to - from)
 }
 
 /** Writes 32 bytes to `out`. */
@@ -80,8 +97,9 @@ function copy(row: Uint8Array, from: number, to: number, out: Uint8Array, end: n
   for (let i = from, at = end - (to - from); i < to; i++, at++) out[at] = row[i] as number
 }
 
-function leadingZeros(bytes: Uint8Array): number {
-  let zeros = 0
-  while (zeros < bytes.length && bytes[zeros] === 0) zeros++
-  return zeros
+/** The position of the first byte that is not zero, or `to`. */
+function afterZeros(bytes: Uint8Array, from: number, to: number): number {
+  let at = from
+  while (at < to && bytes[at] === 0) at++
+  return at
 }

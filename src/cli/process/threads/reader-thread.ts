@@ -19,10 +19,12 @@ const READERS_MAX = 2
 /** Read-ahead bytes for each thread, about the size of its heap. With less, one thread is enough. */
 const READER_BYTES_MIN = 24_000_000
 /**
- * Limit of the young generation. Used arrays are only freed when it is collected. With the default limit that
- * is rare and costs 100 MB more.
+ * Limits of the young generation. In a small one, a frame's objects live through two collections, and then
+ * need a full one. A large one costs about twice its size, because used arrays wait for its collection.
  */
-const YOUNG_MB_MAX = 8
+const YOUNG_MB = { least: 8, most: 48 }
+/** Bytes that all readers may read ahead, for each MB of a young generation. */
+const AHEAD_BYTES_A_YOUNG_MB = 5_000_000
 /** Records that one thread reads before it is the next thread's turn: a few MB on a busy chain. */
 const RUN_RECORDS = 128
 
@@ -52,13 +54,14 @@ function startOne(
   ended: (thrown: unknown) => void,
   signal: AbortSignal,
 ): Reader {
+  const youngMb = Math.floor(data.stretch.aheadBytesMax / AHEAD_BYTES_A_YOUNG_MB)
   const { port1, port2 } = new MessageChannel()
   const thread = openThread({
     name: 'reader',
     entry: new URL('../../thread/reader.ts', import.meta.url),
     data: { ...data, box: port2 } satisfies ReaderThreadData,
     transfer: [port2],
-    resourceLimits: { maxYoungGenerationSizeMb: YOUNG_MB_MAX },
+    resourceLimits: { maxYoungGenerationSizeMb: Math.min(YOUNG_MB.most, Math.max(YOUNG_MB.least, youngMb)) },
   })
   void thread.ended.catch(ended)
   const end = async (): Promise<void> => {
