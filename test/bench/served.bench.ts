@@ -7,6 +7,7 @@
  * the file already has, so that a table can be measured in several runs.
  */
 import '#test/support/core.ts'
+import { execFileSync } from 'node:child_process'
 import { appendFileSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'
 import { tmpdir } from 'node:os'
@@ -165,6 +166,7 @@ async function measure(shape: Shape): Promise<BenchRow> {
   writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))
   const stops: (() => unknown)[] = [() => rmSync(dir, { recursive: true, force: true })]
   try {
+    execFileSync('sync') // or the feed's first syncs wait for what earlier work has left to write
     const blocks = generateFeed(readGenesis(genesisFile), PROFILES[shape.profile].profile)
     const kafka = shape.feed === 'kafka' ? await startKafka() : undefined
     if (kafka !== undefined) stops.push(() => kafka.stop())

@@ -25,6 +25,7 @@ import { netLimits } from '#platform/net/limits.ts'
 import { claimPort } from '#platform/net/port-claim.ts'
 import { collectLessOften, createProcessMemory } from '#platform/memory/memory.ts'
 import { SHARED_MEMORY_BYTES, shareMemory } from '#platform/memory/shared.ts'
+import { lowerPriority, V8_HELPERS } from '#platform/thread/priority.ts'
 import { webSocketLimits } from '#platform/web-socket/limits.ts'
 import { memoryLimits } from '#ports/memory-guard.ts'
 import { traceLimits } from '#ports/trace/tracer.ts'
@@ -44,6 +45,8 @@ import { chunkLimits } from '#state/chunks/limits.ts'
 
 /** Mostly for the sync of the store, without which a reboot loses it. */
 const STOP_MS = storeLimits.closeTimeMaxMs.value + 6_000
+/** Optimising and marking can wait a few milliseconds. A new block and a request cannot. */
+const HELPERS_NICE = 10
 
 export const replicaCommand = defineCommand({
   name: 'replica',
@@ -127,6 +130,7 @@ In an overlay it needs one address of any member, and gateways find it.
         home,
       )
       collectLessOften(processMemory) // not before the threads load: a flag invalidates the compile cache
+      void lowerPriority(V8_HELPERS, HELPERS_NICE)
       const carryOut = async (order: ReplicaOrder): Promise<void> => {
         if (order === 'renew') return threads.renew()
         await threads.drain(values.drainNoticeMs)

@@ -5,6 +5,8 @@ import { getPriority, setPriority } from 'node:os'
 const THREADS = '/proc/self/task'
 /** The name of the threads of Node's pool, which compress and use files. */
 export const POOL = /^libuv-worker/
+/** The name of V8's helpers, which optimise code and collect garbage beside the program's threads. */
+export const V8_HELPERS = /^V8Worker/
 
 /**
  * Lets these threads of the process give way to others when all cores are busy.
