@@ -42,8 +42,8 @@ export interface SegmentedLog {
   read(from: number, options: { readonly maxBytes: number }): Promise<readonly LogRecord[]>
   bounds(): LogBounds
   identity(): string
-  /** Calls back after records have become readable, until the returned function is called. */
-  onAppend(grown: () => void): () => void
+  /** Calls back with the bytes of records that have become readable, until the returned function is called. */
+  onAppend(grown: (bytes: number) => void): () => void
   /** Drops whole segments that lie below `position`, the oldest first, never the one that is written. A crash in between leaves a log that
    *  begins earlier. @throws Fault feed/trim, disk/* */
   trim(position: number): Promise<LogBounds>
@@ -84,7 +84,7 @@ class Log implements SegmentedLog {
   readonly #parts: LogParts
   readonly #identity: Uint8Array
   readonly #segments: Segment[]
-  readonly #listeners = new Set<() => void>()
+  readonly #listeners = new Set<(bytes: number) => void>()
   #waiting: Waiting[] = []
   #waitingBytes = 0
   #writing: Promise<void> | undefined
@@ -145,7 +145,7 @@ class Log implements SegmentedLog {
   identity(): string {
     return toHex(this.#identity).slice(2)
   }
-  onAppend(grown: () => void): () => void {
+  onAppend(grown: (bytes: number) => void): () => void {
     this.#listeners.add(grown)
     return () => this.#listeners.delete(grown)
   }
@@ -330,9 +330,10 @@ class Log implements SegmentedLog {
     // Only now: no record is read before it is synced.
     for (const offset of offsets) segment.offsets.push(offset)
     segment.next += offsets.length
+    const bytes = at - segment.end
     segment.end = at
     for (const [i, each] of group.entries()) each.settle(positions[i] as number[])
-    for (const grown of this.#listeners) grown()
+    for (const grown of this.#listeners) grown(bytes)
   }
 
   async #roomySegment(): Promise<Segment> {

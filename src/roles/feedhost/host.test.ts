@@ -141,7 +141,7 @@ test('a reader that takes nothing makes the host hold one window and one answer,
 
 test('a record that is appended while a tail finds the end of the log is pushed', async () => {
   const records: LogRecord[] = []
-  let grown = (): void => {}
+  let grown = (_bytes: number): void => {}
   let reads = 0
   const log = logWith({
     onAppend: (listener) => {
@@ -153,7 +153,7 @@ test('a record that is appended while a tail finds the end of the log is pushed'
       // The disk answers in the turn in which the next record is synced.
       if (reads++ === 0) {
         records.push({ position: 0, bytes: new Uint8Array(1) })
-        grown()
+        grown(0)
       }
       return found
     },

@@ -16,7 +16,7 @@ import { checksum } from '#platform/checksum/crc32c.ts'
 import { createDisk } from '#platform/disk/disk.ts'
 import { lockFolder } from '#platform/disk/folder-lock.ts'
 import { httpLimits } from '#platform/http/limits.ts'
-import { collectLessOften, createProcessMemory } from '#platform/memory/memory.ts'
+import { collectLessOften, createBufferSweeper, createProcessMemory } from '#platform/memory/memory.ts'
 import { netLimits } from '#platform/net/limits.ts'
 import type { OptionTable } from '#ports/options.ts'
 import type { LogRecord } from '#ports/record-log/record-log.ts'
@@ -71,7 +71,9 @@ Masters append to the feed and replicas read it through this process. To listen 
         { log: segments, transport, clock, random, logger: log, meter },
       )
       scope.defer(() => host.close())
-      collectLessOften(createProcessMemory({ maxBytes: undefined })) // a full collection delays an append by 14 ms
+      // A full collection delays an append by 14 ms, one of the young generation by half a millisecond.
+      collectLessOften(createProcessMemory({ maxBytes: undefined }))
+      scope.defer(segments.onAppend(createBufferSweeper()))
       scope.spawn('retention', (signal) =>
         keepRetention(values, { log: segments, clock, logger: log, meter }, signal),
       )
