@@ -41,23 +41,25 @@ export interface EvmEnvironment {
   readonly beneficiary: Uint8Array
   readonly difficulty: bigint
   /** Slot of the beacon chain, from Amsterdam on (EIP-7843). */
-  readonly slot?: bigint
+  readonly slot?: bigint | undefined
   /** From the Merge on. */
-  readonly prevRandao?: Uint8Array
+  readonly prevRandao?: Uint8Array | undefined
   /** From Cancun on. */
-  readonly blob?: {
-    readonly excessGas: bigint
-    /** Wei per blob gas. */
-    readonly gasPrice: bigint
-    readonly fraction: bigint
-    readonly blobsPerTransactionMax: number
-  }
+  readonly blob?:
+    | {
+        readonly excessGas: bigint
+        /** Wei per blob gas. */
+        readonly gasPrice: bigint
+        readonly fraction: bigint
+        readonly blobsPerTransactionMax: number
+      }
+    | undefined
   /**
    * Precompiles that are not at their fork's address. The set of warm addresses does not change, as in geth.
    */
   readonly precompiles?: readonly PrecompileChange[]
   /** Absent: Ethereum's. */
-  readonly chain?: CoreRules
+  readonly chain?: CoreRules | undefined
 }
 
 /** `RuleSet` of evm-core/src/rules. Ethereum's number is 0. */

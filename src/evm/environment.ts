@@ -45,24 +45,23 @@ export function environmentOf(
     timestamp: header.timestamp,
     gasLimit: header.gasLimit,
     baseFee: header.baseFeePerGas ?? 0n,
-    ...(header.baseFeePerGas === undefined && { legacyFees: true }),
+    legacyFees: header.baseFeePerGas === undefined,
     beneficiary: set.feeRecipient(header),
-    ...(set.core && { chain: set.core }),
+    chain: set.core,
     difficulty: header.difficulty,
-    ...(header.slotNumber !== undefined && { slot: header.slotNumber }),
-    ...(isActive(rules, 'merge') ? { prevRandao: set.randomness(header) } : {}),
+    slot: header.slotNumber,
+    prevRandao: isActive(rules, 'merge') ? set.randomness(header) : undefined,
     // A call may pretend that an older block is under rules with blobs: its header has no blob price.
-    ...(blob && (header.excessBlobGas !== undefined || checks === 'call')
-      ? {
-          blob: {
+    blob:
+      blob && (header.excessBlobGas !== undefined || checks === 'call')
+        ? {
             excessGas: header.excessBlobGas ?? 0n,
             gasPrice: header.excessBlobGas === undefined ? 0n : blobBaseFee(header.excessBlobGas, blob),
             fraction: blob.baseFeeUpdateFraction,
             blobsPerTransactionMax: isActive(rules, 'osaka')
               ? Math.min(BLOBS_PER_TRANSACTION_MAX, blob.max)
               : blob.max || Number.MAX_SAFE_INTEGER, // a call may name blobs where no block has any
-          },
-        }
-      : {}),
+          }
+        : undefined,
   }
 }

@@ -6,9 +6,11 @@ import {
   bigintTo,
   compareBytes,
   concatBytes,
+  copyOf,
   equalBytes,
   fromHex,
   shortLived,
+  sortedBy,
   toHex,
   trimZeros,
   tryFromHex,
@@ -48,4 +50,21 @@ test('short-lived arrays are zeros and never overlap', () => {
     return array.fill(i)
   })
   arrays.forEach((array, i) => assert.deepEqual(array, new Uint8Array(23 * i).fill(i)))
+})
+
+test('sortedBy equals toSorted, for short and long lists with equal items', () => {
+  const byFirst = (a: [number, number], b: [number, number]): number => a[0] - b[0]
+  fc.assert(
+    fc.property(fc.array(fc.tuple(fc.nat(3), fc.nat()), { maxLength: 12 }), (items) => {
+      assert.deepEqual(sortedBy(Object.freeze(items), byFirst), items.toSorted(byFirst))
+    }),
+  )
+})
+
+test('copyOf equals slice, on both sides of the length that V8 keeps in its heap', () => {
+  const bytes = Uint8Array.from({ length: 100 }, (_, i) => i + 1)
+  for (const length of [0, 1, 64, 65]) {
+    const copy = copyOf(bytes, 7, length)
+    assert.deepEqual([copy, copy.buffer.byteLength], [bytes.slice(7, 7 + length), length])
+  }
 })

@@ -96,6 +96,21 @@ export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   return a.length - b.length
 }
 
+/** Up to this length, insertion is several times faster than setting up V8's sort. */
+const INSERTED_MAX = 8
+
+/** `toSorted` for lists that are mostly short, such as the keys that one transaction changes. */
+export function sortedBy<T>(items: readonly T[], compare: (a: T, b: T) => number): T[] {
+  if (items.length > INSERTED_MAX) return items.toSorted(compare)
+  const sorted: T[] = []
+  for (const item of items) {
+    let at = sorted.length
+    for (; at > 0 && compare(sorted[at - 1] as T, item) > 0; at--) sorted[at] = sorted[at - 1] as T
+    sorted[at] = item
+  }
+  return sorted
+}
+
 export function concatBytes(...parts: readonly Uint8Array[]): Uint8Array {
   return joinInto(new Uint8Array(lengthOf(parts)), parts)
 }

@@ -1,6 +1,6 @@
 /** Builds canonical deltas from changes in any order, and checks deltas that come from outside. */
 import { assert } from '#kernel/assert.ts'
-import { bigintFrom, bigintTo, compareBytes, copyOf } from '#kernel/bytes.ts'
+import { bigintFrom, bigintTo, compareBytes, copyOf, sortedBy } from '#kernel/bytes.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Address } from '#chain/block/block-ref.ts'
 import { Lookup } from '#chain/state-view.ts'
@@ -30,6 +30,7 @@ export type Allocate = (length: number) => Uint8Array
 
 const zeros: Allocate = (length) => new Uint8Array(length)
 
+const NO_BYTES = new Uint8Array(0)
 /** Bytes of an account and of a slot in all their columns. */
 const ACCOUNT_ROW_BYTES = 20 + 1 + 8 + 32 + 32
 const SLOT_ROW_BYTES = 20 + 32 + 32
@@ -37,7 +38,7 @@ const SLOT_ROW_BYTES = 20 + 32 + 32
 /** Hands out the parts of one array. A view costs a tenth of an array with its own buffer. */
 function partsOf({ buffer, byteOffset }: Uint8Array): Allocate {
   let end = byteOffset
-  return (length) => new Uint8Array(buffer, (end += length) - length, length)
+  return (length) => (length === 0 ? NO_BYTES : new Uint8Array(buffer, (end += length) - length, length))
 }
 
 /**
@@ -47,16 +48,16 @@ function partsOf({ buffer, byteOffset }: Uint8Array): Allocate {
 export function makeDelta(parts: DeltaParts, allocate = zeros): Delta {
   const byAddress = (a: { address: Address }, b: { address: Address }): number =>
     compareBytes(a.address, b.address)
-  const codes = parts.codes.toSorted((a, b) => compareBytes(a.hash, b.hash))
+  const codes = sortedBy(parts.codes, (a, b) => compareBytes(a.hash, b.hash))
   const bytes = ACCOUNT_ROW_BYTES * parts.accounts.length + SLOT_ROW_BYTES * parts.slots.length
   const part = partsOf(allocate(bytes))
   const delta: Delta = {
-    accounts: accountColumns(parts.accounts.toSorted(byAddress), part),
+    accounts: accountColumns(sortedBy(parts.accounts, byAddress), part),
     slots: slotColumns(
-      parts.slots.toSorted((a, b) => byAddress(a, b) || compareBytes(a.key, b.key)),
+      sortedBy(parts.slots, (a, b) => byAddress(a, b) || compareBytes(a.key, b.key)),
       part,
     ),
-    cleared: column(parts.cleared.toSorted(compareBytes), 20),
+    cleared: column(sortedBy(parts.cleared, compareBytes), 20),
     codes: codes.filter((code, i) => i === 0 || compareBytes(code.hash, (codes[i - 1] as Code).hash) !== 0),
   }
   const problem = deltaProblem(delta)
@@ -157,6 +158,7 @@ function slotColumns(changes: readonly SlotChange[], allocate: Allocate): SlotCo
 }
 
 function column(rows: readonly Uint8Array[], width: number): Uint8Array {
+  if (rows.length === 0) return NO_BYTES
   const out = new Uint8Array(rows.length * width)
   rows.forEach((bytes, i) => put(out, i, bytes, width))
   return out

@@ -8,7 +8,7 @@ import type { Delta } from '#chain/delta/delta.ts'
 import { readAccount, row } from '#chain/delta/delta-builder.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
 import { assert } from '#kernel/assert.ts'
-import { compareBytes, shortLived, shortLivedCopy } from '#kernel/bytes.ts'
+import { compareBytes, shortLived, shortLivedCopy, sortedBy } from '#kernel/bytes.ts'
 import { addressKey } from '#chain/codec/map-key.ts'
 import { ACCOUNTS, ownerKey, pathOf, storageOwner, type TrieReader, type TrieRows } from './rows.ts'
 import { BranchRows, type LeafChange, removeTrie, trieRootOf, type Tries, updateTrie } from './update.ts'
@@ -147,7 +147,7 @@ function hasAt(bytes: Uint8Array, at: number, part: Uint8Array): boolean {
 }
 
 function sorted(changes: LeafChange[]): LeafChange[] {
-  return changes.sort((a, b) => compareBytes(a.key, b.key))
+  return sortedBy(changes, (a, b) => compareBytes(a.key, b.key))
 }
 
 /** By `ownerKey`. */
