@@ -55,7 +55,6 @@ fn build<DB: Database>(db: DB, Environment { cfg, block, precompiles, rules }: E
         inspector: Watch::default(),
         instruction: instructions(spec, rules.set),
         precompiles: Precompiles::new(spec, rules.precompiles, precompiles),
-        // Not none: `stopped` would make a frame that is never freed, after each run without code.
         frame_stack: FrameStack::new_prealloc(1),
     }
 }
@@ -146,17 +145,16 @@ fn run<DB: Database>(evm: &mut Option<Evm<DB>>, length: usize, wanted: Wanted, s
     evm.ctx.error = Ok(());
     evm.ctx.tx = transaction;
     evm.ctx.chain.terms = terms;
+    evm.ctx.chain.has_frame = false;
     let ran = if wanted.kinds == 0 { handler().run(evm) } else { watched(evm, wanted) };
     match ran {
         Ok(_) => settle(evm),
         Err(_) => drop(evm.finalize()),
     }
-    let mut stopped = stopped(evm);
-    if let Ok(ExecutionResult::Halt { reason, .. }) = &ran {
-        if depends_on_operands(reason) {
-            stopped.operands = operands(&mut evm.frame_stack.start_init().get(Default::default).interpreter, stopped.opcode);
-        }
-    }
+    let stopped = match &ran {
+        Ok(ExecutionResult::Halt { reason, .. }) if evm.ctx.chain.has_frame => stopped(evm, depends_on_operands(reason)),
+        _ => Stopped::default(),
+    };
     write_outcome(out, &ran, aborted(), stopped);
 }
 
@@ -171,17 +169,13 @@ fn watched<DB: Database>(evm: &mut Evm<DB>, wanted: Wanted) -> Ran<DB::Error> {
 }
 
 /// The outermost frame stays where it stopped until the next run.
-fn stopped<DB: Database>(evm: &mut Evm<DB>) -> Stopped {
+fn stopped<DB: Database>(evm: &mut Evm<DB>, with_operands: bool) -> Stopped {
     let mut frame = evm.frame_stack.start_init();
-    let interpreter = &frame.get(Default::default).interpreter;
+    let interpreter = &mut frame.get(Default::default).interpreter;
     let next = interpreter.bytecode.pc();
     let byte = |at: usize| interpreter.bytecode.bytecode_slice().get(at).copied().unwrap_or(0);
-    Stopped {
-        opcode: next.checked_sub(1).map_or(0, byte),
-        immediate: byte(next),
-        stack: interpreter.stack.len() as u32,
-        operands: Vec::new(),
-    }
+    let (opcode, immediate, stack) = (next.checked_sub(1).map_or(0, byte), byte(next), interpreter.stack.len() as u32);
+    Stopped { opcode, immediate, stack, operands: if with_operands { operands(interpreter, opcode) } else { Vec::new() } }
 }
 
 /// Calls by the system address, at least one; their outcome is the output.

@@ -4,7 +4,7 @@ import '#test/support/core.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { code, returning } from '#evm/testing/bytecode.ts'
 import { address, createWorld } from '#evm/testing/world.ts'
-import { bigintFrom, compareBytes, toHex } from '#kernel/bytes.ts'
+import { bigintFrom, bigintTo, compareBytes, toHex } from '#kernel/bytes.ts'
 import { faultCode } from '#kernel/fault.ts'
 import { createEvm, dropInstances, type Evm } from './evm.ts'
 import type { BlockChange, BlockChanges, EvmOutcome, HostState } from './evm-values.ts'
@@ -225,3 +225,19 @@ test('credits to one account are added up, and a missing account is named', () =
 function byAddress({ accounts }: BlockChanges): BlockChange[] {
   return accounts.toSorted((a, b) => compareBytes(a.address, b.address))
 }
+
+test('a halt without a frame says nothing of the frame of an earlier run', () => {
+  const { view, header, rules } = createWorld({ 2: { code: code('1 0xffffffffffffffff MSTORE') } })
+  const starved = { ...callTo(2), to: bigintTo(1n, 20), gas: 21_100n } // ecrecover costs 3,000
+  for (const run of ['call', 'transact'] as const) {
+    const evm = createEvm()
+    evm.bind(view, environmentOf(header, rules, 'call'))
+    evm.begin()
+    const alone = evm[run](starved)
+    assert.deepEqual([alone.kind, evm[run](callTo(2)).kind], ['halt', 'halt'])
+    assert.deepEqual(evm[run](starved), alone, run)
+    evm[run](callTo(2))
+    evm.begin()
+    assert.deepEqual(evm[run](starved), alone, `${run}, in the next session`)
+  }
+})

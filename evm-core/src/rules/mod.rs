@@ -53,6 +53,8 @@ pub enum Terms {
 pub struct Chain {
     pub rules: ChainRules,
     pub terms: Terms,
+    /// The run at hand has run code. A call of a precompile has not, and finds the frame of an earlier run.
+    pub has_frame: bool,
     leftovers: bor::Leftovers,
 }
 
@@ -202,6 +204,7 @@ fn frame_loop<const WATCHED: bool, DB: Database>(evm: &mut Evm<DB>, first: Frame
     if let Some(result) = begin_frame::<WATCHED, DB>(evm, first)? {
         return Ok(result);
     }
+    evm.ctx.chain.has_frame = true;
     loop {
         let ended = match if WATCHED { evm.inspect_frame_run()? } else { run_frame(evm)? } {
             ItemOrResult::Item(inner) => begin_frame::<WATCHED, DB>(evm, inner)?,
