@@ -224,11 +224,13 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     // Only now: no record is read before it is synced.
     for (const offset of offsets) segment.offsets.push(offset)
     segment.next += offsets.length
+    const bytes = at - segment.end
     segment.end = at`,
     replace: `    for (const offset of offsets) segment.offsets.push(offset)
     segment.next += offsets.length
+    const bytes = at - segment.end
     segment.end = at
-    for (const grown of this.#listeners) grown()
+    for (const grown of this.#listeners) grown(bytes)
     await segment.file.sync()`,
     caughtBy: ['P5', 'bug', 'live'],
     scenario: 'disk',
