@@ -96,7 +96,7 @@ export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   return a.length - b.length
 }
 
-/** Up to this length, insertion is several times faster than setting up V8's sort. */
+/** Lists up to this length are sorted by insertion, which saves setting up V8's sort. */
 const INSERTED_MAX = 8
 
 /** `toSorted` for lists that are mostly short, such as the keys that one transaction changes. */

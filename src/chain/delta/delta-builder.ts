@@ -35,7 +35,7 @@ const NO_BYTES = new Uint8Array(0)
 const ACCOUNT_ROW_BYTES = 20 + 1 + 8 + 32 + 32
 const SLOT_ROW_BYTES = 20 + 32 + 32
 
-/** Hands out the parts of one array. A view costs a tenth of an array with its own buffer. */
+/** Hands out the parts of one array. A view costs less than an array with its own buffer. */
 function partsOf({ buffer, byteOffset }: Uint8Array): Allocate {
   let end = byteOffset
   return (length) => (length === 0 ? NO_BYTES : new Uint8Array(buffer, (end += length) - length, length))
