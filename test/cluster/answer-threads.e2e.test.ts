@@ -3,10 +3,13 @@
  * shown.
  */
 import assert from 'node:assert/strict'
+import { readdirSync, readFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'
+import { getPriority } from 'node:os'
 import { join } from 'node:path'
 import test from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { V8_HELPERS } from '#platform/thread/priority.ts'
 import type { GatewayStatus } from '#roles/gateway/status/status.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
@@ -47,6 +50,16 @@ test('answer threads', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
       // Each request uses a new connection, which can reach any thread. So does each request for the metrics.
       for (let i = 0; i < 12; i++) assert.equal((await counted(replica.url)) - before, 60)
     })
+    await t.test(
+      "V8's helpers give way to the threads that apply and answer",
+      { skip: process.platform !== 'linux' || getPriority() > 0 },
+      () => {
+        const { pid } = replica.process
+        const helpers = readdirSync(`/proc/${pid}/task`).filter((id) => V8_HELPERS.test(threadName(id)))
+        assert.ok(helpers.length > 0)
+        for (const id of helpers) assert.ok(getPriority(Number(id)) > getPriority(pid))
+      },
+    )
     await t.test('a port of another process is refused by name, although ports can be shared', async () => {
       const { code, output } = await DroverProcess.run(
         ...['replica', '--id', 'second', '--genesis', rig.genesisFile, '--feed', 'unix:/nowhere'],
@@ -59,6 +72,15 @@ test('answer threads', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
     await rig.close()
   }
 })
+
+/** Empty if the thread has ended. */
+function threadName(id: string): string {
+  try {
+    return readFileSync(`/proc/${id}/comm`, 'utf8')
+  } catch {
+    return ''
+  }
+}
 
 /** A replica that has just started gets many blocks at once. From here on they come one by one. */
 async function atHead(url: string): Promise<void> {

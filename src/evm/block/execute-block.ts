@@ -66,6 +66,7 @@ export function executeBlock(
     ? runInSteps(block, rules, view, { trie, pace })
     : runAtOnce(block, rules, view, pace)
   if ('reason' in run) return { kind: 'refused', ...run }
+  // Here and below the fields are listed: spreading `run` is slow enough to show in an empty block.
   const { receipts, requests, gasUsed, delta, accessList } = run
   const hash = deltaHash(delta)
   return {
