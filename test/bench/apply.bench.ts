@@ -15,12 +15,13 @@ import { recording, writeRows } from './m1/bare.ts'
 import { createBlocks } from './m1/blocks.ts'
 import { createMeters, type Meters } from './m1/cpu.ts'
 import { genesis, preloadedStores, removeStores } from './m1/preload.ts'
-import { recordsOf, startReplica } from './m1/replica.ts'
+import { type BenchReplica, recordsOf, startReplica } from './m1/replica.ts'
 import { rootAfter } from './m1/root-after.ts'
 import { createWorld } from './m1/world.ts'
 
 const SERVE = 'until served'
 const IDLE = 'merge, index and pruning'
+const STEP = 'one idle step'
 const OWN = { preloadedStores, startReplica }
 const compress = createZstd()
 
@@ -84,7 +85,8 @@ async function startSubjects(
     const applier = await code.startReplica(kv, options)
     const take: Subject['take'] = (records, meters) => {
       meters.time(SERVE, server, () => applier.take(records))
-      meters.time(IDLE, server, applier.tidy)
+      // Another checkout may lack `tidyOnce`.
+      meters.time(IDLE, server, code === OWN ? () => tidyInSteps(applier, meters, server) : applier.tidy)
     }
     return { server, kv, take }
   }
@@ -105,6 +107,12 @@ async function startSubjects(
       : replica('beside', await codeOf(flags['beside']))),
     ...(flags['trie'] === undefined ? [] : [await replica('replica --trie', OWN, 'trie')]),
   ]
+}
+
+/** A replica looks for a new block after each step, and spreads a merge over several blocks. This loop does neither. */
+function tidyInSteps(applier: BenchReplica, meters: Meters, server: string): void {
+  let isMore = true
+  while (isMore) meters.time(STEP, server, () => (isMore = applier.tidyOnce()))
 }
 
 async function codeOf(checkout: string): Promise<typeof OWN> {

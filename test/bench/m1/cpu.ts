@@ -32,10 +32,11 @@ export function createMeters(): Meters {
           server,
           us: at(0.5),
           p99_us: at(0.99),
+          max_us: at(1),
           mean_us: Math.round(us.reduce((sum, one) => sum + one, 0) / us.length),
           // The kernel's share of the mean. Most of it is for the first write to a page after its last sync.
           system_us: Math.round(systemUs / us.length),
-          blocks: us.length,
+          times: us.length,
         }
       }),
   }

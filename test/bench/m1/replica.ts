@@ -68,6 +68,8 @@ export interface BenchReplica {
   head(): number
   /** Does all the work that waits for an idle moment. */
   tidy(): void
+  /** One transaction of that work; false if there was none. A block that comes meanwhile waits for its end. */
+  tidyOnce(): boolean
   snapshot(): Snapshot
 }
 
@@ -117,6 +119,7 @@ export async function startReplica(
     tidy() {
       while (applier.tidy());
     },
+    tidyOnce: () => applier.tidy(),
     snapshot: () => store.snapshot(),
   }
 }
