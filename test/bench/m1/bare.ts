@@ -1,11 +1,11 @@
 /**
- * The baseline: it writes the same rows with bare puts and removes, and reads and computes nothing. To find
+ * The baseline: it writes the same rows in the same transactions, and reads and computes nothing. To find
  * the rows, the production code applies the block to a separate store. In the measured store that would load
  * all affected pages into memory.
  */
 import type { KeyValue, Table, WriteTx } from '#ports/storage/key-value.ts'
 
-export interface RowChange {
+interface RowChange {
   readonly table: Table
   readonly key: Uint8Array
   /** Undefined if the row is removed. */
@@ -14,25 +14,33 @@ export interface RowChange {
   readonly isLast?: true
 }
 
+type Transactions = readonly (readonly RowChange[])[]
+
 /** A store that tells which rows some work has written to it. */
-export function recording(kv: KeyValue): { kv: KeyValue; rowsOf(work: () => void): readonly RowChange[] } {
-  const rows: RowChange[] = []
+export function recording(kv: KeyValue): { kv: KeyValue; rowsOf(work: () => void): Transactions } {
+  const transactions: RowChange[][] = []
+  const write: KeyValue['write'] = (each) => {
+    const rows: RowChange[] = []
+    transactions.push(rows)
+    return kv.write((tx) => each(watch(tx, rows)))
+  }
   return {
-    kv: { ...kv, write: (each) => kv.write((tx) => each(watch(tx, rows))) },
+    kv: { ...kv, write },
     rowsOf(work) {
       work()
-      return rows.splice(0)
+      return transactions.splice(0)
     },
   }
 }
 
-export function writeRows(kv: KeyValue, rows: readonly RowChange[]): void {
-  kv.write((tx) => {
-    for (const { table, key, value, isLast } of rows)
-      if (value === undefined) tx.remove(table, key)
-      else if (isLast === true) tx.append(table, key, value)
-      else tx.put(table, key, value)
-  })
+export function writeRows(kv: KeyValue, transactions: Transactions): void {
+  for (const rows of transactions)
+    kv.write((tx) => {
+      for (const { table, key, value, isLast } of rows)
+        if (value === undefined) tx.remove(table, key)
+        else if (isLast === true) tx.append(table, key, value)
+        else tx.put(table, key, value)
+    })
 }
 
 function watch(tx: WriteTx, into: RowChange[]): WriteTx {
