@@ -28,6 +28,12 @@ export const applyingLimits = {
     what: 'blocks of one transaction while catching up',
     over: 'a further transaction',
   },
+  gatheredRowsMax: {
+    value: 4_000, // a mainnet block; lmdb's time to load freed pages grows with their square (decision 19)
+    unit: 'rows',
+    what: 'rows of successive heads that are collected for one transaction, and at most one move of the head more',
+    over: 'a further transaction',
+  },
   commitRowsMax: {
     value: 30_000, // LMDB's list of dirty pages is bounded
     unit: 'rows',

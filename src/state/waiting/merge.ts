@@ -13,8 +13,8 @@ import type { MergePolicy } from './limits.ts'
 import { removeValues } from './waiting-block.ts'
 import { SortedChanges, type WaitingCache } from './waiting.ts'
 
-/** Of one transaction while nothing else waits for the store. */
-const SETTLED_CHANGES_MAX = 30_000
+/** Of one transaction while nothing else waits for the store. lmdb is slow after larger ones (decision 19). */
+const SETTLED_CHANGES_MAX = 2_000
 
 export interface Merging {
   readonly hasHoles: boolean

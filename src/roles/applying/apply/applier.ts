@@ -298,8 +298,7 @@ export class Applier {
   #isFull(): boolean {
     return (
       this.#pending.apply.length >= BLOCKS_PER_COMMIT_MAX ||
-      // Half, so that the next block still fits. A larger commit would need a plan, and that stops serving.
-      2 * this.#pendingRows >= this.#writer.gatheredRowsMax() ||
+      this.#pendingRows >= this.#writer.gatheredRowsMax() ||
       this.#isMuchUnwritten()
     )
   }

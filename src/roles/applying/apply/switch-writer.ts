@@ -17,7 +17,7 @@ import type { ApplierMetrics } from '#roles/applying/metrics.ts'
 import type { Board } from '#state/progress/board.ts'
 import { encodeFeedProgress } from '#state/progress/feed-progress.ts'
 import type { PendingSwitch } from '#roles/applying/switch/pending-switch.ts'
-import { areMore, gatheredRowsMaxOf } from '#roles/applying/switch/commit-size.ts'
+import { areMore } from '#roles/applying/switch/commit-size.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
 import type { SideShelf } from '#roles/applying/shelf/side-shelf.ts'
 import type { StartingPoint } from './starting-point.ts'
@@ -96,8 +96,9 @@ export class SwitchWriter {
   hasPlan(): boolean {
     return this.#plan !== undefined
   }
+  /** Half of a transaction at most, so that the next block still fits. A plan would stop serving. */
   gatheredRowsMax(): number {
-    return gatheredRowsMaxOf(this.#rowsMax(), this.#parts.store.keepsTrie())
+    return Math.min(applyingLimits.gatheredRowsMax.value, this.#rowsMax() / 2)
   }
 
   /** After `planned`, the caller must call `finishPlan`. After `wrongRoot`, the store is unchanged. */

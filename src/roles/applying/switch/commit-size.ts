@@ -6,17 +6,6 @@ const ROWS_OF_ANY_BLOCK = 20
 /** Assumed if the frame is not available. */
 const ROWS_OF_A_MIDDLING_BLOCK = 3_000
 
-/** Rows of the trie and its history for each row of state and history, about. */
-const ROWS_WITH_TRIE = 4
-
-/**
- * The rows that the applier may gather for one transaction; fewer if a state trie is kept too. A switch that is
- * decided already gets the whole limit, because a plan would stop serving on all replicas at once.
- */
-export function gatheredRowsMaxOf(rowsMax: number, keepsTrie: boolean): number {
-  return keepsTrie ? Math.ceil(rowsMax / ROWS_WITH_TRIE) : rowsMax
-}
-
 export function rowsOf(frame: Frame | undefined): number {
   if (frame === undefined) return ROWS_OF_A_MIDDLING_BLOCK
   const { delta, receipts } = frame

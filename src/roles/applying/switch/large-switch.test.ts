@@ -13,6 +13,7 @@ import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { FIRST, genesisWorld, rootOf, worldBuilder } from '#state/testing/trie-world.ts'
 import { createServedHeads } from '#roles/answering/view/answer-heads.ts'
 import { Applier, type ApplierOptions } from '#roles/applying/apply/applier.ts'
+import { applyingLimits } from '#roles/applying/limits.ts'
 import { createApplierMetrics } from '#roles/applying/metrics.ts'
 import { BOARD_BYTES, createBoard } from '#state/progress/board.ts'
 import { catchUp } from '#roles/applying/apply/catch-up.ts'
@@ -282,4 +283,23 @@ test('a burst of blocks that each have a head event never takes the replica out 
     look: ({ catchingUpTo }) => void marks.add(catchingUpTo),
   })
   assert.deepEqual([...marks], [undefined])
+})
+
+test('heads that come together share a transaction only until they have the rows of a mainnet block', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  // A slot counts as two rows, so two of these blocks reach the limit.
+  const slots = Array.from({ length: applyingLimits.gatheredRowsMax.value / 4 }, (_, i) => ({
+    address: address(1 + (i >> 8)),
+    key: word(i & 0xff),
+  }))
+  let parent: Frame | undefined
+  for (let number = 1; number <= 5; number++) {
+    const changes = slots.map((slot) => ({ ...slot, value: word(number) }))
+    parent = feed.chain.next({ parent: parent ?? feed.chain.genesis, slots: changes })
+    await feed.say('m1', ...partsOf(parent), headAt(parent))
+  }
+  const stops = new Set<number>()
+  await live(feed, memoryKeyValue(), { atOnce: 1_000, look: ({ heads }) => stops.add(heads.head.number) })
+  assert.deepEqual([...stops], [0, 2, 4, 5])
 })
