@@ -10,10 +10,11 @@ import { createInterface } from 'node:readline'
 import '#test/support/core.ts'
 import { addressKey, wordKey } from '#chain/codec/map-key.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
-import { recoverSender } from '#chain/transaction/sender.ts'
 import { NO_ROWS } from '#chain/trie/state-trie.ts'
+import { startSenderPool } from '#cli/process/threads/sender-pool.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
 import { bigintTo, toHex } from '#kernel/bytes.ts'
+import { openScope } from '#ports/scope.ts'
 import { SHARED } from '#test/support/needs.ts'
 import { callPrecompile, readCases } from '#tools/conformance/precompiles.ts'
 import {
@@ -76,7 +77,7 @@ export const bench: Bench = {
     const sum = (figure: 'us' | 'geth_us'): number => rows.reduce((all, row) => all + row[figure], 0)
     const all = rowOf(`${rows.length} blocks`, sum('us'), sum('geth_us'))
     return {
-      rows: [...rows, all, ...(await precompiles(peer.ask, rounds)), senders(blocks)],
+      rows: [...rows, all, ...(await precompiles(peer.ask, rounds)), await senders(blocks)],
       more: { ratio: all.ratio, worst: Math.max(...rows.map(({ ratio }) => ratio)) },
     }
   },
@@ -183,10 +184,22 @@ async function precompiles(geth: Geth, rounds: number): Promise<Row[]> {
   return rows
 }
 
-function senders(blocks: readonly RecordedBlock[]): BenchRow {
-  const all = blocks.flatMap(({ block }) => block.transactions)
-  const us = cpuOf(() => all.forEach((one) => recoverSender(one, 'frontier'))) / all.length
-  return { what: 'the sender of a transaction', server: 'drover', us }
+/** As `drover import` recovers them: in a thread of its pool, which decodes each transaction again. */
+async function senders(blocks: readonly RecordedBlock[]): Promise<BenchRow> {
+  await using scope = openScope('senders')
+  const pool = await startSenderPool(1, scope)
+  const recoverAll = async (): Promise<void> => {
+    for (const { block, rules } of blocks) {
+      const found = await pool.recover(block.transactions, rules.fork)
+      assert.equal(found?.length, 20 * block.transactions.length)
+    }
+  }
+  await recoverAll() // until the thread's code is compiled
+  const before = process.cpuUsage()
+  await recoverAll()
+  const { user, system } = process.cpuUsage(before)
+  const count = blocks.reduce((sum, { block }) => sum + block.transactions.length, 0)
+  return { what: 'a sender in an import', server: 'drover', us: (user + system) / count }
 }
 
 /** Medians, after one round that is not counted. */
