@@ -44,7 +44,8 @@ export interface BuiltBlock {
 const BASE_FEE = 7n
 const GAS_PRICE = 10n
 const GAS_LIMIT = 100_000n
-const BLOCK_SECONDS = 12
+/** As on chains with short blocks. The roles then go by the pace of a run, not by the timestamps. */
+const BLOCK_SECONDS = 1
 const RECIPIENTS = 8
 const SLOTS = 5
 const TRANSACTIONS_MAX = 3
