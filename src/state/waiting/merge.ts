@@ -13,7 +13,7 @@ import type { MergePolicy } from './limits.ts'
 import { removeValues } from './waiting-block.ts'
 import { SortedChanges, type WaitingCache } from './waiting.ts'
 
-/** Of one transaction while nothing else waits for the store. lmdb is slow after larger ones (decision 19). */
+/** Of one step while nothing else waits for the store. Settling commits each: lmdb is slow after large transactions. */
 const SETTLED_CHANGES_MAX = 2_000
 
 export interface Merging {
