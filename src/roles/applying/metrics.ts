@@ -51,7 +51,7 @@ export function createApplierMetrics(meter: Meter) {
     behind: meter.gauge('drover_replica_behind_blocks', "masters' highest head above the store's"),
     stalled: meter.gauge(
       'drover_replica_chain_stalled',
-      '1 while masters are heard and none has had a new block for ten block times',
+      '1 while masters are heard and none has had a new block for five block times',
     ),
     condition: meter.gauge(
       'drover_replica_condition',

@@ -1,7 +1,10 @@
 /**
- * Learns the chain's block time from the arrival of heads. A client that catches up sends heads in a burst, which would give a wrong time. So
- * each measurement takes at least a second, and the blocks' own timestamps bound it if they are far enough apart.
+ * Learns the chain's block time from the arrival of heads. A client that catches up sends heads in a burst, which would
+ * give a wrong time. So each measurement takes at least a second, and the blocks' own timestamps bound it if they are
+ * far enough apart.
  */
+import { isBlockTime } from '#chain/header/timestamps.ts'
+
 export interface BlockTime {
   /** @param head its timestamp in seconds, if it is known */
   headArrived(nowMs: number, head: { readonly number: number; readonly timestamp?: number | undefined }): void
@@ -20,10 +23,6 @@ interface Seen {
 /** Weight of the newest stretch: one missed slot changes little. */
 const NEWEST = 0.2
 const STRETCH_MS_MIN = 1_000
-/** Faster chains must count a whole second for each block, so their timestamps run ahead of every clock. */
-const TIMESTAMP_MS_MIN = 1_500
-/** A longer time comes from a clock that was set, as in chains for tests. */
-const TIMESTAMP_MS_MAX = 60_000
 
 export function createBlockTime(): BlockTime {
   let start: Seen | undefined
@@ -59,8 +58,7 @@ function paceOf(from: Seen, to: Seen): number {
   const seen = (to.atMs - from.atMs) / blocks
   if (from.timestamp === undefined || to.timestamp === undefined) return seen
   const tookMs = (to.timestamp - from.timestamp) * 1_000
-  const said = tookMs / blocks
-  if (said < TIMESTAMP_MS_MIN || said > TIMESTAMP_MS_MAX) return seen
+  if (!isBlockTime(tookMs / blocks)) return seen
   // Timestamps are whole seconds.
   return Math.min(Math.max(seen, (tookMs - 1_000) / blocks), (tookMs + 1_000) / blocks)
 }

@@ -274,6 +274,26 @@ test('a branch that stays shorter is applied once, after two block times', async
   assert.match(meter.render(), /drover_replica_head_step_downs_total 1\n/)
 })
 
+test('neither a burst of blocks nor a restart shortens the hold of a lower head', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const first = await replica(feed)
+  first.board.setReady()
+  const chain = feed.branch(undefined, '', 41) // with timestamps 12 s apart
+  for (const frame of chain) {
+    await feed.say('m1', ...partsOf(frame), headAt(frame))
+    await first.clock.advance(500)
+    await first.take()
+  }
+  const [short] = feed.branch(undefined, 'short', 1)
+  await feed.say('m1', ...partsOf(short as Frame), headAt(short as Frame))
+  for (const life of [first, await replica(feed, first.kv)]) {
+    await life.take()
+    assert.deepEqual(life.head(), refAt(chain.at(-1)))
+    assert.equal(Math.round((life.applier.heldForMs() ?? 0) / 1_000), 24)
+  }
+})
+
 test('a lower head of a client for development is held back too, but for a shorter time', async () => {
   const feed = new Feed()
   await feed.begin(1, true)

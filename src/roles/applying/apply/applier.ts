@@ -21,7 +21,7 @@ import type { Dispute, FeedEffect, WholeFrame } from '#protocol/feed/effects.ts'
 import type { FeedHeads, FeedMachine } from '#protocol/feed/machine.ts'
 import type { RecordBody } from '#protocol/feed/frames/records.ts'
 import type { HeadContext } from '#chain/block/head-context.ts'
-import type { StoreWriter } from '#state/store.ts'
+import { inSnapshot, type StoreWriter } from '#state/store.ts'
 import { decodeRecord } from '#wire/record.ts'
 import { createAlarmLog } from '#roles/applying/switch/alarm-log.ts'
 import type { Verify } from '#wire/frame-check.ts'
@@ -35,6 +35,7 @@ import type { StartingPoint } from './starting-point.ts'
 import { tellSwitch } from '#roles/applying/switch/switch-log.ts'
 import { type Restart, restartAfter, restartStore } from '#roles/applying/switch/restart.ts'
 import { type Made, SwitchWriter, type SwitchWriterOptions, type SwitchWriterParts } from './switch-writer.ts'
+import { stampedBlockMs } from './horizon.ts'
 import { Tidying } from './tidying.ts'
 import { WholeFrames } from '#roles/applying/shelf/whole-frames.ts'
 import { UntoldMoves } from '#roles/applying/switch/untold-moves.ts'
@@ -99,7 +100,7 @@ export class Applier {
     this.#decidedAt = standing.decidedAt
     this.#tidying = new Tidying(options.horizon, parts)
     if (standing.plan !== undefined) this.#pending = PendingSwitch.of(standing.plan)
-    this.#hold = new ReorgHold(parts.clock)
+    this.#hold = new ReorgHold(parts.clock, () => inSnapshot(parts.store, stampedBlockMs))
     this.#tellAlarm = createAlarmLog(parts)
   }
 

@@ -11,7 +11,7 @@ import { createFeedHealth } from './feed-health.ts'
 const NO_BLOCKS = 0
 
 /** A replica whose feed is what the test says. */
-function replica({ staleAfterMs = 60_000 } = {}) {
+function replica({ staleAfterMs = 60_000, stampedBlockMs = undefined as number | undefined } = {}) {
   const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
   const clock = createVirtualClock()
   const meter = createMeterRegistry()
@@ -35,6 +35,7 @@ function replica({ staleAfterMs = 60_000 } = {}) {
     {
       ...{ board, clock, metrics, conditions },
       head: () => head,
+      stampedBlockMs: () => stampedBlockMs,
       position: () => feed.read,
       feed: () => ({ bounds: async () => ({ first: 0, next: feed.next }), read: async () => [] }),
     },
@@ -98,6 +99,17 @@ test('a replica that stood still does not blame the feed, but leaves if that was
   await live(2_000, 2_000)
   assert.equal(await isSilentAfter(61_000, 0), false)
   assert.equal(board.isStale(), true)
+  end()
+})
+
+test('the first slow block after a burst is no stalled chain', async () => {
+  const { board, value, live, end } = replica({ stampedBlockMs: 12_000 })
+  board.announce(1)
+  await live(30_000, 500)
+  await live(59_000, NO_BLOCKS)
+  assert.equal(value('chain_stalled'), 0)
+  await live(3_000, NO_BLOCKS)
+  assert.equal(value('chain_stalled'), 1)
   end()
 })
 

@@ -41,6 +41,8 @@ export interface FeedHealthParts {
   readonly conditions: Conditions<ReplicaCondition>
   /** Number of the store's head. */
   readonly head: () => number
+  /** The block time by the stored headers, if they tell it. */
+  readonly stampedBlockMs: () => number | undefined
   /** Next position that the applier reads; undefined before it begins. */
   readonly position: () => number | undefined
   /** Undefined while it is away. */
@@ -102,7 +104,7 @@ export function createFeedHealth(
 }
 
 /** Distinguishes a stalled chain from a stalled feed, measured in block times. */
-function createChainWatch({ board, clock, metrics, conditions, head }: FeedHealthParts) {
+function createChainWatch({ board, clock, metrics, conditions, head, stampedBlockMs }: FeedHealthParts) {
   let announced = board.announcedNumber()
   let announcedMs = clock.nowMs()
   let blockMs: number | undefined
@@ -116,8 +118,11 @@ function createChainWatch({ board, clock, metrics, conditions, head }: FeedHealt
       announced = number
       announcedMs = nowMs
     }
-    const limitMs = Math.max(STALLED_MS_MIN, STALLED_BLOCK_TIMES * (blockMs ?? Number.POSITIVE_INFINITY))
-    const isStalled = isHeard && nowMs - announcedMs > limitMs
+    const stillMs = nowMs - announcedMs
+    // The learned time is too short after a client or this replica has caught up.
+    const limitMs = (): number =>
+      STALLED_BLOCK_TIMES * (stampedBlockMs() ?? blockMs ?? Number.POSITIVE_INFINITY)
+    const isStalled = isHeard && stillMs > STALLED_MS_MIN && stillMs > limitMs()
     conditions.set('chain/stalled', isStalled, { number: announced })
     metrics.stalled.set(isStalled ? 1 : 0)
     metrics.behind.set(Math.max(0, announced - head()))

@@ -18,6 +18,7 @@ import { REPLICA_CONDITIONS, type ReplicaCondition } from '#roles/applying/metri
 import type { AnswererAsks, ApplierNews } from '#state/progress/board.ts'
 import { watchFeedCover } from './feed-cover.ts'
 import { createFeedHealth } from './feed-health.ts'
+import { stampedBlockMs } from './horizon.ts'
 import { catchUp } from './catch-up.ts'
 import type { StartReader } from '#roles/applying/read-ahead/ready-frame.ts'
 import { joinTrimmed, matchFeed, startingPointOf } from './starting-point.ts'
@@ -74,6 +75,7 @@ export async function followFeed(
   const health = createFeedHealth(options, {
     ...parts,
     head: () => (applier === undefined ? 0 : headNumber(store)),
+    stampedBlockMs: () => applier && inSnapshot(store, stampedBlockMs),
     position: () => applier?.position(),
     feed: () => current,
   })

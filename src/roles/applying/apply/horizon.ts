@@ -3,6 +3,7 @@
  * everything. History that is not final is always kept, because its blocks may have to be undone.
  */
 import type { Header } from '#chain/header/header.ts'
+import { isBlockTime } from '#chain/header/timestamps.ts'
 import { assert } from '#kernel/assert.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Compress } from '#ports/compress.ts'
@@ -83,6 +84,12 @@ export function blockSecondsInStore(snapshot: Reads): number | undefined {
   const { number } = snapshot.heads.head
   const from = Math.max(snapshot.chainFrom + 1, number - SAMPLE_BLOCKS)
   return from < number ? blockSecondsBetween(snapshot.header(from), snapshot.header(number)) : undefined
+}
+
+/** The same in milliseconds, for timers; undefined also if the chain's timestamps do not tell its block time. */
+export function stampedBlockMs(snapshot: Reads): number | undefined {
+  const ms = 1_000 * (blockSecondsInStore(snapshot) ?? 0)
+  return isBlockTime(ms) ? ms : undefined
 }
 
 /** The block time in the last records of a range of the feed; undefined if they have too few blocks. */
