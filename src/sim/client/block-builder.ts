@@ -44,8 +44,6 @@ export interface BuiltBlock {
 const BASE_FEE = 7n
 const GAS_PRICE = 10n
 const GAS_LIMIT = 100_000n
-/** As on chains with short blocks. The roles then go by the pace of a run, not by the timestamps. */
-const BLOCK_SECONDS = 1
 const RECIPIENTS = 8
 const SLOTS = 5
 const TRANSACTIONS_MAX = 3
@@ -59,8 +57,8 @@ const VARIANTS = 4
 export interface BlockBuilder {
   readonly genesis: Genesis
   readonly first: BuiltBlock
-  /** Returns one of a few possible children of `parent`. */
-  next(parent: BuiltBlock, random: Prng): BuiltBlock
+  /** Returns one of a few possible children of `parent`. Its timestamp is `blockMs` later, and a second at least. */
+  next(parent: BuiltBlock, random: Prng, blockMs: number): BuiltBlock
   /**
    * Clears the cache if it is large. Call it only between runs: within a run each block must be one object.
    */
@@ -79,14 +77,15 @@ export function createBlockBuilder(genesis: Genesis, roots: StateRoots): BlockBu
   return {
     genesis,
     first,
-    next(parent, random) {
-      const key = `${parent.hash} ${random.between(1, VARIANTS)}`
+    next(parent, random, blockMs) {
+      const seconds = Math.max(1, Math.round(blockMs / 1_000))
+      const key = `${parent.hash} ${seconds} ${random.between(1, VARIANTS)}`
       const known = kept.get(key)
       if (known !== undefined) return known
       const built = build(
         parent,
         bigintFrom(keccak256(concatBytes(fromHex(parent.hash), Uint8Array.of(Number(key.at(-1)))))),
-        { genesis, roots },
+        { genesis, roots, seconds },
       )
       kept.set(key, built)
       return built
@@ -119,7 +118,11 @@ function firstBlock(genesis: Genesis): BuiltBlock {
 function build(
   parent: BuiltBlock,
   dice: bigint,
-  { genesis, roots }: { readonly genesis: Genesis; readonly roots: StateRoots },
+  {
+    genesis,
+    roots,
+    seconds,
+  }: { readonly genesis: Genesis; readonly roots: StateRoots; readonly seconds: number },
 ): BuiltBlock {
   const draw = (bound: number): number => {
     const value = Number(dice % BigInt(bound))
@@ -141,7 +144,10 @@ function build(
         ]
       : []
   const unproven: Block = {
-    header: headerFromFields(fieldsOn(parent.header, transactions, withdrawals, draw(1 << 16))),
+    header: headerFromFields({
+      ...fieldsOn(parent.header, transactions, withdrawals, draw(1 << 16)),
+      timestamp: parent.header.timestamp + seconds,
+    }),
     transactions,
     senders: wishes.map(({ from }) => from),
     ommers: [],
@@ -237,7 +243,6 @@ function fieldsOn(
     transactionsRoot: transactionsRoot(transactions),
     withdrawalsRoot: withdrawalsRoot(withdrawals),
     number: parent.number + 1,
-    timestamp: parent.timestamp + BLOCK_SECONDS,
     extraData: bigintTo(BigInt(extra), 2),
     baseFeePerGas: BASE_FEE,
   }

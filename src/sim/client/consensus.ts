@@ -87,7 +87,7 @@ export function createConsensus(options: ConsensusOptions, builder: BlockBuilder
   let mode: 'wild' | 'settled' | 'stopped' = 'wild'
 
   const grow = (branch: Branch): void => {
-    branch.tip = builder.next(branch.tip, random)
+    branch.tip = builder.next(branch.tip, random, blockMs)
     highest = Math.max(highest, branch.tip.number)
     blocks.set(branch.tip.hash, branch.tip)
   }
