@@ -199,7 +199,8 @@ test('a slow chain does not stand still after its client has caught up with many
     cluster.at,
   )
   cluster.at += 20_000
-  assert.equal(cluster.document().members[0]?.state, 'at head')
+  const { members, chain } = cluster.document()
+  assert.deepEqual([members[0]?.state, chain.blockTimeMs], ['at head', 12_000])
 })
 
 test('a slow chain does not stand still because the page has seen only one block of it', () => {

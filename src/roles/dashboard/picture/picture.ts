@@ -3,6 +3,7 @@
  * what they heard and when, and each of them may go and come back. Then its member's state says so, and
  * everything else continues.
  */
+import { isBlockTime } from '#chain/header/timestamps.ts'
 import type { Status } from '#link/link.ts'
 import type { FeedRecord } from '#protocol/feed/frames/records.ts'
 import type { ClusterStatus, Cost, DevOffers, Traffic } from '#roles/dashboard/contract.ts'
@@ -68,9 +69,12 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
   let perSecond: readonly number[] = []
   let told = { title: '', at: startedAt }
 
-  const blockTimeMs = (): number | null =>
-    medianGapMs(journeys.list().flatMap(({ replaced, bornAt }) => (replaced ? [] : bornAt))) ??
-    (page === undefined ? null : paceOf(page))
+  const blockTimeMs = (): number | null => {
+    const stampedMs = journeys.stampedGapMs() ?? 0
+    if (isBlockTime(stampedMs)) return stampedMs
+    const seenMs = medianGapMs(journeys.list().flatMap(({ replaced, bornAt }) => (replaced ? [] : bornAt)))
+    return seenMs ?? (page === undefined ? null : paceOf(page))
+  }
   const isGatewayThere = (at: number): boolean => !isGatewayLost && at - gatewayAt < GATEWAY_SILENT_MS
   const factsAt = (at: number): MemberFacts => ({
     ...{ at, startedAt, page, gatewayAt, askedAt, isClientThere, clientVersion, feedHead },
