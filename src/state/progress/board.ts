@@ -42,9 +42,10 @@ export interface Board {
   /** Of the newest commit, or the one that is about to be made. */
   sequence(): number
   setSequence(sequence: number): void
-  /** The highest block number that any master announced. */
+  /** The highest block number that any master announced since the head last moved down. */
   announcedNumber(): number
   announce(number: number): void
+  setAnnounced(number: number): void
   /** One past the last feed position whose consequences are all in the store; not past a head that is held back. */
   applied(): number
   setApplied(position: number): void
@@ -133,6 +134,7 @@ export function createBoard(buffer: SharedArrayBuffer): Board {
     announce: (number) => {
       if (number > get('announced')) set('announced', number)
     },
+    setAnnounced: (number) => set('announced', number),
     applied: () => get('applied'),
     setApplied: (position) => set('applied', position),
     headAtMs: () => get('headAt'),

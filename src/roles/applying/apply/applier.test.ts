@@ -260,7 +260,7 @@ test('a branch that stays shorter is applied once, after two block times', async
   await feed.begin()
   const long = feed.branch(undefined, '', 4)
   await feed.say('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(long.at(-1) as Frame))
-  const { take, head, clock, applier, meter } = await replica(feed)
+  const { take, head, clock, applier, meter, board } = await replica(feed)
   await take()
   const [short] = feed.branch(undefined, 'short', 1)
   await feed.say('m1', ...partsOf(short as Frame), headAt(short as Frame))
@@ -272,6 +272,7 @@ test('a branch that stays shorter is applied once, after two block times', async
   applier.flush()
   assert.deepEqual(head(), refAt(short))
   assert.match(meter.render(), /drover_replica_head_step_downs_total 1\n/)
+  assert.equal(board.announcedNumber(), 1, 'a request for block 2 does not wait for it')
 })
 
 test('neither a burst of blocks nor a restart shortens the hold of a lower head', async () => {
@@ -290,7 +291,7 @@ test('neither a burst of blocks nor a restart shortens the hold of a lower head'
   for (const life of [first, await replica(feed, first.kv)]) {
     await life.take()
     assert.deepEqual(life.head(), refAt(chain.at(-1)))
-    assert.equal(Math.round((life.applier.heldForMs() ?? 0) / 1_000), 24)
+    assert.equal(life.applier.heldForMs(), 24_000)
   }
 })
 

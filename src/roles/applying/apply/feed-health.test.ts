@@ -113,6 +113,18 @@ test('the first slow block after a burst is no stalled chain', async () => {
   end()
 })
 
+test('a chain has not stalled before any block is announced, nor while it grows again from a lower head', async () => {
+  const { board, value, live, end } = replica({ stampedBlockMs: 2_000 })
+  await live(30_000, NO_BLOCKS)
+  assert.equal(value('chain_stalled'), 0)
+  board.announce(100)
+  await live(2_000, 2_000)
+  board.setAnnounced(50)
+  await live(30_000, 2_000)
+  assert.equal(value('chain_stalled'), 0)
+  end()
+})
+
 test('a chain that stands still is told from a feed that is silent, in block times', async () => {
   const { board, value, live, clock, end } = replica()
   board.announce(1)

@@ -115,14 +115,14 @@ function createChainWatch({ board, clock, metrics, conditions, head, stampedBloc
       // The first interval begins at this process's start, not at a block.
       blockMs =
         announced === 0 ? undefined : blockMs === undefined ? eachMs : blockMs + NEWEST * (eachMs - blockMs)
-      announced = number
-      announcedMs = nowMs
     }
+    if (number !== announced) announcedMs = nowMs
+    announced = number
     const stillMs = nowMs - announcedMs
     // The learned time is too short after a client or this replica has caught up.
     const limitMs = (): number =>
       STALLED_BLOCK_TIMES * (stampedBlockMs() ?? blockMs ?? Number.POSITIVE_INFINITY)
-    const isStalled = isHeard && stillMs > STALLED_MS_MIN && stillMs > limitMs()
+    const isStalled = isHeard && announced > 0 && stillMs > STALLED_MS_MIN && stillMs > limitMs()
     conditions.set('chain/stalled', isStalled, { number: announced })
     metrics.stalled.set(isStalled ? 1 : 0)
     metrics.behind.set(Math.max(0, announced - head()))

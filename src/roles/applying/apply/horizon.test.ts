@@ -5,7 +5,13 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Horizon } from '#ports/options.ts'
 import { Feed, partsOf, stored } from '#roles/applying/testing/feed.ts'
-import { blockSecondsInFeed, blockSecondsInStore, blocksWithHistory, oldestKept } from './horizon.ts'
+import {
+  blockSecondsInFeed,
+  blockSecondsInStore,
+  blocksWithHistory,
+  oldestKept,
+  stampedBlockMs,
+} from './horizon.ts'
 
 /** A chain to block 1,000 with a block every 12 s, final to 930, with history from 100. */
 const ref = (number: number): BlockRef => ({ number, hash: '0x' as BlockRef['hash'] })
@@ -43,6 +49,18 @@ test('a horizon of bytes drops some blocks while there is too much', () => {
 test('an archive drops nothing, and takes no block without its history', () => {
   assert.equal(kept({ kind: 'all' }, 1e12), 100)
   assert.equal(blocksWithHistory({ kind: 'all' }), Number.POSITIVE_INFINITY)
+})
+
+test('timers go by the usual distance of the timestamps, if it can be a block time', () => {
+  /** The chain halted for an hour after block 995. */
+  const stamped = (seconds: number, chainFrom = 0) =>
+    stampedBlockMs({
+      ...snapshot,
+      chainFrom,
+      header: (n) => ({ timestamp: seconds * n + (n > 995 ? 3_600 : 0) }) as Header,
+    })
+  assert.deepEqual([stamped(12), stamped(2), stamped(12, 998)], [12_000, 2_000, 12_000])
+  for (const ms of [stamped(1), stamped(0), stamped(600), stamped(12, 999)]) assert.equal(ms, undefined)
 })
 
 test('a store that is far behind takes history of rather more blocks than a time needs', () => {

@@ -21,6 +21,7 @@ const LEAST_BLOCK_SECONDS = 0.2
 /** The assumed size of a block's history if it is unknown: that of an empty block. */
 const LEAST_BLOCK_BYTES = 4_096
 const SAMPLE_BLOCKS = 100
+const MEDIAN_BLOCKS = 16
 /** The newest records of the feed that are searched for blocks. On mainnet most of them are beats. */
 const SAMPLE_RECORDS = 512
 
@@ -86,9 +87,16 @@ export function blockSecondsInStore(snapshot: Reads): number | undefined {
   return from < number ? blockSecondsBetween(snapshot.header(from), snapshot.header(number)) : undefined
 }
 
-/** The same in milliseconds, for timers; undefined also if the chain's timestamps do not tell its block time. */
+/** For timers: the median, which a halt of the chain does not move. Undefined if the timestamps do not tell it. */
 export function stampedBlockMs(snapshot: Reads): number | undefined {
-  const ms = 1_000 * (blockSecondsInStore(snapshot) ?? 0)
+  const { number } = snapshot.heads.head
+  const seconds: number[] = []
+  for (let n = Math.max(snapshot.chainFrom, number - MEDIAN_BLOCKS) + 1; n <= number; n++) {
+    const header = snapshot.header(n)
+    if (header !== undefined) seconds.push(header.timestamp)
+  }
+  const gaps = seconds.slice(1).map((at, i) => at - (seconds[i] as number))
+  const ms = 1_000 * (gaps.sort((a, b) => a - b)[gaps.length >> 1] ?? 0)
   return isBlockTime(ms) ? ms : undefined
 }
 

@@ -19,6 +19,7 @@ import { decodeRecord } from '#wire/record.ts'
 import { createAlarmLog } from '#roles/applying/switch/alarm-log.ts'
 import type { ApplierOptions, ApplierParts } from './applier.ts'
 import { encodeFeedProgress } from '#state/progress/feed-progress.ts'
+import { announce } from '#roles/applying/switch/announce.ts'
 import { PendingSwitch } from '#roles/applying/switch/pending-switch.ts'
 import { createWaitingBeats, type WaitingBeats } from '#roles/applying/switch/waiting-beats.ts'
 import { type ReadyFrame, readyFrame, type ReadyRecord } from '#roles/applying/read-ahead/ready-frame.ts'
@@ -99,9 +100,10 @@ export class Taking {
   #step({ position, bytes, frame }: ReadyRecord): void {
     const { machine } = this.#standing
     const { body, ...envelope } = decodeRecord(bytes)
-    if (body.kind === 'beat' || body.kind === 'headEvent') this.#parts.board.announce(body.head.number)
     if (body.kind === 'beat') this.#beats.add(envelope.producer, body)
-    for (const effect of machine.step(position, { ...envelope, body })) {
+    const effects = machine.step(position, { ...envelope, body })
+    announce(this.#parts.board, body, effects)
+    for (const effect of effects) {
       if (effect.kind === 'headMoved' || effect.kind === 'marksMoved') this.#decidedAt = position
       this.#note(effect, body.kind === 'framePart' ? body : undefined, frame)
     }
