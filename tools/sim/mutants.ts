@@ -130,7 +130,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     file: 'src/state/waiting/undo-delta.ts',
     find: 'putLatest(tx, tagged, before, how)',
     replace: 'if (tagged[0] !== Tag.slot || before.length > 0) putLatest(tx, tagged, before, how)',
-    caughtBy: ['P1', 'live'],
+    caughtBy: ['P1', 'live', 'bug'], // a bug where the delta of an undone block then has another hash
     scenario: 'reorgs',
   },
   {
@@ -250,6 +250,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
     replace: 'if (id !== state.leader) return false',
     caughtBy: ['P3', 'bug'],
     scenario: 'reorgs',
+    seedsMin: 400,
   },
   {
     name: 'safe goes down when a master reports a lower block',
