@@ -188,6 +188,25 @@ test('when the feed is lost the replica finds it again, and goes on where it was
   await close()
 })
 
+test('a replica that has seen no block come knows from its store when the chain has stalled', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const chain = feed.branch(undefined, '', 4) // with timestamps 12 s apart
+  await publish(feed, chain)
+  const { clock, value, close } = follow(feed)
+  const beat = async (seconds: number): Promise<void> => {
+    for (let i = 0; i < seconds; i++) {
+      await feed.say('m1', beatAt(refAt(last(chain))))
+      await clock.advance(1_000)
+    }
+  }
+  await beat(58)
+  assert.equal(value('chain_stalled'), 0)
+  await beat(5)
+  assert.equal(value('chain_stalled'), 1)
+  await close()
+})
+
 test('a held head is applied when its time is up though nothing more comes from the feed', async () => {
   const feed = new Feed()
   await feed.begin()
