@@ -1,4 +1,4 @@
-/** Says when the timestamps of headers tell a chain's block time. */
+/** Finds a chain's block time in the times of its blocks, and says when the timestamps of headers tell it. */
 
 /** Faster chains must count a whole second for each block, so their timestamps run ahead of every clock. */
 const STAMPED_MS_MIN = 1_500
@@ -8,4 +8,14 @@ const STAMPED_MS_MAX = 60_000
 /** @param stampedMs milliseconds for each block, by the timestamps */
 export function isBlockTime(stampedMs: number): boolean {
   return stampedMs >= STAMPED_MS_MIN && stampedMs <= STAMPED_MS_MAX
+}
+
+/** The usual time between blocks, which a halt does not move. Null with fewer than two. @param times in ms, oldest first */
+export function medianGapMs(times: readonly number[]): number | null {
+  const gaps = times
+    .slice(1)
+    .map((at, i) => at - (times[i] as number))
+    .sort((a, b) => a - b)
+  const median = gaps[gaps.length >> 1]
+  return median === undefined ? null : Math.round(median)
 }

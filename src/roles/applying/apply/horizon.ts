@@ -3,7 +3,7 @@
  * everything. History that is not final is always kept, because its blocks may have to be undone.
  */
 import type { Header } from '#chain/header/header.ts'
-import { isBlockTime } from '#chain/header/timestamps.ts'
+import { isBlockTime, medianGapMs } from '#chain/header/timestamps.ts'
 import { assert } from '#kernel/assert.ts'
 import { Fault } from '#kernel/fault.ts'
 import type { Compress } from '#ports/compress.ts'
@@ -90,13 +90,12 @@ export function blockSecondsInStore(snapshot: Reads): number | undefined {
 /** For timers: the median, which a halt of the chain does not move. Undefined if the timestamps do not tell it. */
 export function stampedBlockMs(snapshot: Reads): number | undefined {
   const { number } = snapshot.heads.head
-  const seconds: number[] = []
+  const times: number[] = []
   for (let n = Math.max(snapshot.chainFrom, number - MEDIAN_BLOCKS) + 1; n <= number; n++) {
     const header = snapshot.header(n)
-    if (header !== undefined) seconds.push(header.timestamp)
+    if (header !== undefined) times.push(1_000 * header.timestamp)
   }
-  const gaps = seconds.slice(1).map((at, i) => at - (seconds[i] as number))
-  const ms = 1_000 * (gaps.sort((a, b) => a - b)[gaps.length >> 1] ?? 0)
+  const ms = medianGapMs(times) ?? 0
   return isBlockTime(ms) ? ms : undefined
 }
 

@@ -5,7 +5,7 @@
  * are kept for it.
  */
 import type { BlockJourney } from '#roles/dashboard/contract.ts'
-import { medianGapMs } from './pace.ts'
+import { medianGapMs } from '#chain/header/timestamps.ts'
 
 /** Blocks that are kept; the page shows fewer. */
 export const JOURNEYS_MAX = 40

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createLeader } from './leader.ts'
-import { createPace, levelInMs, medianGapMs } from './pace.ts'
+import { medianGapMs } from '#chain/header/timestamps.ts'
+import { createPace, levelInMs } from './pace.ts'
 
 test('the time until a member is level counts the blocks that come meanwhile', () => {
   const pace = createPace()

@@ -31,12 +31,3 @@ export function levelInMs(behind: number | null, pace: Pace, blockTimeMs: number
   const gain = pace.gain(blockTimeMs ?? Number.POSITIVE_INFINITY)
   return behind === null || behind === 0 || gain === undefined || gain <= 0 ? null : behind / gain
 }
-
-export function medianGapMs(times: readonly number[]): number | null {
-  const gaps = times
-    .slice(1)
-    .map((at, i) => at - (times[i] as number))
-    .sort((a, b) => a - b)
-  const median = gaps[gaps.length >> 1]
-  return median === undefined ? null : Math.round(median)
-}

@@ -3,7 +3,7 @@
  * what they heard and when, and each of them may go and come back. Then its member's state says so, and
  * everything else continues.
  */
-import { isBlockTime } from '#chain/header/timestamps.ts'
+import { isBlockTime, medianGapMs } from '#chain/header/timestamps.ts'
 import type { Status } from '#link/link.ts'
 import type { FeedRecord } from '#protocol/feed/frames/records.ts'
 import type { ClusterStatus, Cost, DevOffers, Traffic } from '#roles/dashboard/contract.ts'
@@ -17,7 +17,6 @@ import { independenceOf } from './independence.ts'
 import { createJourneys, type HeardBlock, type Journeys } from './journeys.ts'
 import { createLeader } from './leader.ts'
 import { describeMembers, type MemberFacts } from './members.ts'
-import { medianGapMs } from './pace.ts'
 import type { Load } from './traffic.ts'
 
 /** Longest pause between two statuses of a gateway that is there: it sends two a second. */
