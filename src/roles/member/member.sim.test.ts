@@ -109,6 +109,24 @@ test('one liar evicts no member; three reporters do, until the member is heard a
   assert.equal(verdicts(others, [target]), 'alive')
 })
 
+test('void votes stay void when later news of the voters arrives late', async () => {
+  const { clock, gather } = createHerd()
+  const [target, judge, ...voters] = await gather(5)
+  await clock.advance(3_000)
+  for (const { member } of voters) member.witness.vote(target.address)
+  await clock.advance(1_000)
+  assert.equal(verdicts([judge], [target]), 'failing')
+  await clock.advance(6_000)
+  assert.equal(verdicts([judge], [target]), 'alive')
+  // A broadcast keeps the uptime with which it left, however long it takes.
+  const news = voters.map(({ member: { knowledge } }) =>
+    knowledge.tell('votes', knowledge.own.facts.votes?.value ?? []),
+  )
+  judge.jump(4_000)
+  judge.member.knowledge.learn({ entries: news })
+  assert.equal(verdicts([judge], [target]), 'alive')
+})
+
 test('a member that leaves is out of the directory at once, and is back with a clock that is an hour behind', async () => {
   const { clock, gather, start } = createHerd()
   const [first, leaver, third] = await gather(3)

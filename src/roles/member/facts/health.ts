@@ -57,10 +57,9 @@ export function twinOf(own: Row, alive: readonly Known[]): Known | undefined {
 
 function reportersIn(rows: ReadonlyMap<string, Row>, nowMs: number): Map<string, Set<string>> {
   const reporters = new Map<string, Set<string>>()
-  for (const { owner, bornMs, heardMs, facts } of rows.values())
-    for (const { against, incarnation, atMs } of facts.votes?.value ?? []) {
+  for (const { owner, votes } of rows.values())
+    for (const { against, incarnation, votedMs } of votes) {
       const target = rows.get(against)
-      const votedMs = Math.min(bornMs + atMs, heardMs)
       if (target?.incarnation !== incarnation || nowMs - votedMs > VOTE_WINDOW_MS) continue
       if (target.heardMs < votedMs + AVOID_MS)
         reporters.set(against, (reporters.get(against) ?? new Set<string>()).add(owner))

@@ -14,8 +14,13 @@ export interface Row {
   /** By this process's clock: the start of the owner, and the moment of its newest fact. */
   readonly bornMs: number
   readonly heardMs: number
+  readonly votes: readonly DatedVote[]
   readonly bytes: number
 }
+
+type Vote = NonNullable<Facts['votes']>['value'][number]
+/** `votedMs` is by this process's clock. */
+type DatedVote = Vote & { readonly votedMs: number }
 
 /** `urgent`: a card or votes changed. */
 export type Merged = 'urgent' | 'new' | 'old' | 'full'
@@ -45,7 +50,12 @@ export class Table {
     if (whose !== 'own' && (hasNoPlace || allBytes > overlayLimits.memberFactsBytesMax.value)) return 'full'
     const bornMs = nowMs - upMs
     const heardMs = nowMs - silenceOf({ upMs, facts })
-    this.#rows.set(owner, { owner, incarnation, card: facts.card.value, facts, bornMs, heardMs, bytes })
+    const earlier = before?.incarnation === incarnation ? before.votes : []
+    const votes = (facts.votes?.value ?? []).map((vote) =>
+      dated(vote, Math.min(bornMs + vote.atMs, heardMs), earlier),
+    )
+    const card = facts.card.value
+    this.#rows.set(owner, { owner, incarnation, card, facts, bornMs, heardMs, votes, bytes })
     this.#bytes = allBytes
     return fresh.card === undefined && fresh.votes === undefined ? 'new' : 'urgent'
   }
@@ -91,6 +101,15 @@ export class Table {
 /** Milliseconds since the newest of these facts was told. */
 export function silenceOf({ upMs, facts }: Pick<Entry, 'upMs' | 'facts'>): number {
   return Math.max(0, upMs - Math.max(...versionsOf(facts)))
+}
+
+/**
+ * An entry that was long on its way makes all its facts look younger. A vote keeps the earliest time that was
+ * reckoned for it, or such an entry would move it past the sign of life that has voided it.
+ */
+function dated(vote: Vote, reckonedMs: number, earlier: readonly DatedVote[]): DatedVote {
+  const same = earlier.find(({ against, atMs }) => against === vote.against && atMs === vote.atMs)
+  return { ...vote, votedMs: Math.min(reckonedMs, same?.votedMs ?? reckonedMs) }
 }
 
 function versionsOf(facts: Facts): number[] {
