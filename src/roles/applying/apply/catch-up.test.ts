@@ -17,7 +17,7 @@ import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
 import { after, difference, genesisWorld, rootOf, worldBuilder } from '#state/testing/trie-world.ts'
 import { Applier, type ApplierOptions } from './applier.ts'
 import { createApplierMetrics } from '#roles/applying/metrics.ts'
-import { BOARD_BYTES, createBoard } from '#state/progress/board.ts'
+import { type Board, BOARD_BYTES, createBoard } from '#state/progress/board.ts'
 import { catchUp, type CatchUpLimits } from './catch-up.ts'
 import { startingPointOf } from './starting-point.ts'
 import { announcedStore } from '#roles/applying/testing/announced-store.ts'
@@ -41,6 +41,7 @@ interface Circumstances {
   readonly trie?: boolean
   readonly log?: Logger
   readonly commitRowsMax?: number
+  readonly board?: Board
 }
 
 /** One run of a replica: it catches up, applies the rest record by record, and tidies up. */
@@ -48,9 +49,16 @@ async function live(
   feed: Feed,
   kv: KeyValue,
   limits: CatchUpLimits | 'block by block',
-  { until, reader, trie = false, holds = 'all', log: logger = silent, ...more }: Circumstances = {},
+  {
+    until,
+    reader,
+    trie = false,
+    holds = 'all',
+    log: logger = silent,
+    board = createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+    ...more
+  }: Circumstances = {},
 ): Promise<Applier> {
-  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
   const store = openStore(kv, { compress: stored, trie, holds })
   const parts = {
     ...{ compress: stored, log: logger, clock: createVirtualClock(), moved: () => {} },
@@ -97,6 +105,18 @@ test('a store that took blocks many at once is row by row the one that took them
     }),
     { numRuns: 25 },
   )
+})
+
+test('a lower head among blocks taken at once lowers the announced number', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const long = feed.branch(undefined, 'long', 20)
+  await feed.say('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(long.at(-1) as Frame))
+  for (const frame of feed.branch(undefined, 'short', 12))
+    await feed.say('m1', ...partsOf(frame), headAt(frame, frame))
+  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  await live(feed, memoryKeyValue(), { blocksAtOnce: 12, blocksMin: 1 }, { board })
+  assert.equal(board.announcedNumber(), 12)
 })
 
 test('with threads that read ahead it is the same, also where one dies after any of its messages', async () => {
