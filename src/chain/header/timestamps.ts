@@ -12,10 +12,11 @@ export function isBlockTime(stampedMs: number): boolean {
 
 /** The usual time between blocks, which a halt does not move. Null with fewer than two. @param times in ms, oldest first */
 export function medianGapMs(times: readonly number[]): number | null {
-  const gaps = times
-    .slice(1)
-    .map((at, i) => at - (times[i] as number))
-    .sort((a, b) => a - b)
-  const median = gaps[gaps.length >> 1]
+  return medianMs(times.slice(1).map((at, i) => at - (times[i] as number)))
+}
+
+/** Null without any gap. */
+export function medianMs(gapsMs: readonly number[]): number | null {
+  const median = gapsMs.toSorted((a, b) => a - b)[gapsMs.length >> 1]
   return median === undefined ? null : Math.round(median)
 }

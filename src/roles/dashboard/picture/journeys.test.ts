@@ -41,6 +41,21 @@ test('a block that only the feed has told of is no replaced one', () => {
   assert.deepEqual([journeys.list()[1]?.bornAt, journeys.list()[1]?.transactions], [4, 7])
 })
 
+test('the block time is that from parent to child, whichever source tells of which blocks first', () => {
+  const gapMs = (isFeedFirst: (n: number) => boolean, isClientSilent: (n: number) => boolean) => {
+    const journeys = createJourneys()
+    for (let n = 1; n <= 12; n++) {
+      const block = { hash: `a${n}`, parent: `a${n - 1}`, number: n, transactions: null }
+      if (isFeedFirst(n)) journeys.heard({ ...block, stampedAt: null }, 0)
+      if (!isClientSilent(n)) journeys.heard({ ...block, stampedAt: n * 12_000 }, 0)
+    }
+    return journeys.stampedGapMs()
+  }
+  const [isOdd, never] = [(n: number) => n % 2 === 1, () => false]
+  assert.equal(gapMs(isOdd, never), 12_000)
+  assert.equal(gapMs(isOdd, isOdd), null)
+})
+
 test('what replicas, feed and gateway tell before the client is not lost', () => {
   const journeys = createJourneys()
   journeys.applied('a1', 'r1', 20)

@@ -5,7 +5,7 @@
  * are kept for it.
  */
 import type { BlockJourney } from '#roles/dashboard/contract.ts'
-import { medianGapMs } from '#chain/header/timestamps.ts'
+import { medianMs } from '#chain/header/timestamps.ts'
 
 /** Blocks that are kept; the page shows fewer. */
 export const JOURNEYS_MAX = 40
@@ -22,6 +22,7 @@ export interface HeardBlock {
 
 interface Journey extends HeardBlock {
   transactions: number | null
+  stampedAt: number | null
   bornAt: number
   published: BlockJourney['published']
   applied: Record<string, number>
@@ -80,6 +81,7 @@ export function createJourneys(): Journeys {
       if (known !== undefined) {
         known.bornAt = Math.min(known.bornAt, atMs)
         known.transactions ??= block.transactions
+        known.stampedAt ??= block.stampedAt
         return
       }
       const journey: Journey = {
@@ -123,7 +125,13 @@ export function createJourneys(): Journeys {
         }
       }),
     isCanonical: (hash) => blocks.get(hash)?.wasCanonical === true && blocks.get(hash)?.replaced === false,
-    stampedGapMs: () => medianGapMs([...blocks.values()].flatMap(({ stampedAt }) => stampedAt ?? [])),
+    stampedGapMs: () =>
+      medianMs(
+        [...blocks.values()].flatMap(({ stampedAt, parent }) => {
+          const parentAt = blocks.get(parent)?.stampedAt ?? null
+          return stampedAt === null || parentAt === null ? [] : stampedAt - parentAt
+        }),
+      ),
     newest: () => (newest === undefined ? undefined : blocks.get(newest)),
     list: () => [...blocks.values()].map(shown),
   }
