@@ -52,6 +52,8 @@ export interface FeedMachine {
   first(id: string): string | undefined
   /** True where a rebase of this master would count now: the feed has a living base, and no other master serves. */
   mayRebase(id: string): boolean
+  /** The block in its newest head event, which need not be the cluster's head. */
+  headOf(id: string): BlockRef | undefined
   /** Its newest beat says `serving`. */
   isServing(id: string): boolean
   /** The number of the living base, which each rebase raises. Undefined on a feed that began at the genesis. */
@@ -139,6 +141,7 @@ function machine(restored: Born | undefined): FeedMachine {
     },
     first: (id) => (born === undefined ? undefined : ranking(born.state, id)[0]),
     mayRebase: (id) => born !== undefined && mayRebase(born.state, id),
+    headOf: (id) => born?.state.producers.get(id)?.event?.event.head,
     isServing: (id) => born?.state.producers.get(id)?.phase === 'serving',
     livingFrom: () => born?.state.livingFrom ?? undefined,
     goesBack: () => born?.state.goesBack === true,

@@ -42,7 +42,7 @@ export interface Board {
   /** Of the newest commit, or the one that is about to be made. */
   sequence(): number
   setSequence(sequence: number): void
-  /** The highest block number that any master announced since the head last moved down. */
+  /** The highest block number that any master announced since a head last moved down. */
   announcedNumber(): number
   announce(number: number): void
   setAnnounced(number: number): void

@@ -275,6 +275,34 @@ test('a branch that stays shorter is applied once, after two block times', async
   assert.equal(board.announcedNumber(), 1, 'a request for block 2 does not wait for it')
 })
 
+test('a master that follows to a lower head later takes back what its beats announced meanwhile', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const long = feed.branch(undefined, '', 4)
+  const [old, short] = [long.at(-1), ...feed.branch(undefined, 'short', 1)] as [Frame, Frame]
+  await feed.say('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(old))
+  await feed.say('m2', headAt(old))
+  await feed.say('m1', ...partsOf(short), headAt(short), beatAt(refAt(short)))
+  await feed.say('m2', beatAt(refAt(old)))
+  const { take, board } = await replica(feed)
+  await take()
+  assert.equal(board.announcedNumber(), 4)
+  await feed.say('m2', headAt(short))
+  await take()
+  assert.equal(board.announcedNumber(), 1)
+})
+
+test('a master that alone loses blocks takes back none that the cluster has', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const chain = feed.branch(undefined, '', 4)
+  await feed.say('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(chain[3] as Frame))
+  await feed.say('m2', headAt(chain[3] as Frame), headAt(chain[0] as Frame))
+  const { take, board } = await replica(feed)
+  await take()
+  assert.equal(board.announcedNumber(), 4)
+})
+
 test('neither a burst of blocks nor a restart shortens the hold of a lower head', async () => {
   const feed = new Feed()
   await feed.begin()

@@ -28,7 +28,7 @@ import type { Verify } from '#wire/frame-check.ts'
 import { PASSED_HEADS_MAX } from '#wire/link-head.ts'
 import { PendingSwitch } from '#roles/applying/switch/pending-switch.ts'
 import { rowsOf } from '#roles/applying/switch/commit-size.ts'
-import { announce } from '#roles/applying/switch/announce.ts'
+import { stepAndAnnounce } from '#roles/applying/switch/announce.ts'
 import { ReorgHold } from '#roles/applying/switch/reorg-hold.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
 import type { SideShelf } from '#roles/applying/shelf/side-shelf.ts'
@@ -200,8 +200,7 @@ export class Applier {
     const { body, ...envelope } = decodeRecord(bytes)
     if (body.kind === 'beat')
       this.#parts.forks?.hear(envelope.producer, body, (change) => this.commitAside(change))
-    const effects = this.#machine.step(position, { ...envelope, body })
-    announce(this.#parts.board, body, effects)
+    const effects = stepAndAnnounce(this.#machine, this.#parts.board, position, { ...envelope, body })
     for (const effect of effects)
       if (effect.kind === 'rebased')
         this.#restart = restartAfter({ position, bytes }, effect.rebase, this.#machine)

@@ -19,7 +19,7 @@ import { decodeRecord } from '#wire/record.ts'
 import { createAlarmLog } from '#roles/applying/switch/alarm-log.ts'
 import type { ApplierOptions, ApplierParts } from './applier.ts'
 import { encodeFeedProgress } from '#state/progress/feed-progress.ts'
-import { announce } from '#roles/applying/switch/announce.ts'
+import { stepAndAnnounce } from '#roles/applying/switch/announce.ts'
 import { PendingSwitch } from '#roles/applying/switch/pending-switch.ts'
 import { createWaitingBeats, type WaitingBeats } from '#roles/applying/switch/waiting-beats.ts'
 import { type ReadyFrame, readyFrame, type ReadyRecord } from '#roles/applying/read-ahead/ready-frame.ts'
@@ -101,8 +101,7 @@ export class Taking {
     const { machine } = this.#standing
     const { body, ...envelope } = decodeRecord(bytes)
     if (body.kind === 'beat') this.#beats.add(envelope.producer, body)
-    const effects = machine.step(position, { ...envelope, body })
-    announce(this.#parts.board, body, effects)
+    const effects = stepAndAnnounce(machine, this.#parts.board, position, { ...envelope, body })
     for (const effect of effects) {
       if (effect.kind === 'headMoved' || effect.kind === 'marksMoved') this.#decidedAt = position
       this.#note(effect, body.kind === 'framePart' ? body : undefined, frame)
