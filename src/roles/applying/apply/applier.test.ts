@@ -292,6 +292,20 @@ test('a master that follows to a lower head later takes back what its beats anno
   assert.equal(board.announcedNumber(), 1)
 })
 
+test('when the frame of a lower head comes after its event, the announced number falls with the head', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const long = feed.branch(undefined, '', 4)
+  const [old, short] = [long.at(-1), ...feed.branch(undefined, 'short', 1)] as [Frame, Frame]
+  await feed.say('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(old), headAt(short))
+  const { take, board } = await replica(feed)
+  await take()
+  assert.equal(board.announcedNumber(), 4)
+  await feed.say('m1', ...partsOf(short))
+  await take()
+  assert.equal(board.announcedNumber(), 1)
+})
+
 test('a master that alone loses blocks takes back none that the cluster has', async () => {
   const feed = new Feed()
   await feed.begin()
