@@ -54,6 +54,8 @@ export interface FeedMachine {
   mayRebase(id: string): boolean
   /** The block in its newest head event, which need not be the cluster's head. */
   headOf(id: string): BlockRef | undefined
+  /** The position of its newest record that counted. Undefined once it is fenced or forgotten. */
+  positionOf(id: string): number | undefined
   /** Its newest beat says `serving`. */
   isServing(id: string): boolean
   /** The number of the living base, which each rebase raises. Undefined on a feed that began at the genesis. */
@@ -142,6 +144,7 @@ function machine(restored: Born | undefined): FeedMachine {
     first: (id) => (born === undefined ? undefined : ranking(born.state, id)[0]),
     mayRebase: (id) => born !== undefined && mayRebase(born.state, id),
     headOf: (id) => born?.state.producers.get(id)?.event?.event.head,
+    positionOf: (id) => born?.state.producers.get(id)?.lastPosition,
     isServing: (id) => born?.state.producers.get(id)?.phase === 'serving',
     livingFrom: () => born?.state.livingFrom ?? undefined,
     goesBack: () => born?.state.goesBack === true,

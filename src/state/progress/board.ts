@@ -15,7 +15,7 @@ import {
 import type { HeadContext } from '#chain/block/head-context.ts'
 
 /** Bytes of the shared buffer. */
-export const BOARD_BYTES = 18 * 8
+export const BOARD_BYTES = 20 * 8
 
 const FIELDS = {
   sequence: 0,
@@ -36,16 +36,20 @@ const FIELDS = {
   basePermille: 15,
   baseSeconds: 16,
   heldFrom: 17,
+  aheadNumber: 18,
+  aheadUntil: 19,
 } as const
 
 export interface Board {
   /** Of the newest commit, or the one that is about to be made. */
   sequence(): number
   setSequence(sequence: number): void
-  /** The highest block number that any master announced since a head last moved down. */
+  /** The highest block number that a master has announced and not taken back. */
   announcedNumber(): number
+  /** The number according to the records that the applier has taken. */
   announce(number: number): void
-  setAnnounced(number: number): void
+  /** A record that the applier has not taken names this block. It counts until that record is applied. */
+  announceAhead(number: number, position: number): void
   /** One past the last feed position whose consequences are all in the store; not past a head that is held back. */
   applied(): number
   setApplied(position: number): void
@@ -127,14 +131,16 @@ export function createBoard(buffer: SharedArrayBuffer): Board {
   const set = (field: keyof typeof FIELDS, value: number): void =>
     void Atomics.store(numbers, FIELDS[field], BigInt(value))
   const conditions = (): readonly ConditionCode[] => conditionsIn(get('conditions') | get('copyConditions'))
+  const ahead = (): number => (get('applied') < get('aheadUntil') ? get('aheadNumber') : 0)
   return {
     sequence: () => get('sequence'),
     setSequence: (sequence) => set('sequence', sequence),
-    announcedNumber: () => get('announced'),
-    announce: (number) => {
-      if (number > get('announced')) set('announced', number)
+    announcedNumber: () => Math.max(ahead(), get('announced')),
+    announce: (number) => set('announced', number),
+    announceAhead(number, position) {
+      set('aheadNumber', Math.max(number, ahead()))
+      set('aheadUntil', position + 1)
     },
-    setAnnounced: (number) => set('announced', number),
     applied: () => get('applied'),
     setApplied: (position) => set('applied', position),
     headAtMs: () => get('headAt'),

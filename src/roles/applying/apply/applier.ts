@@ -28,7 +28,7 @@ import type { Verify } from '#wire/frame-check.ts'
 import { PASSED_HEADS_MAX } from '#wire/link-head.ts'
 import { PendingSwitch } from '#roles/applying/switch/pending-switch.ts'
 import { rowsOf } from '#roles/applying/switch/commit-size.ts'
-import { stepAndAnnounce } from '#roles/applying/switch/announce.ts'
+import { type AnnouncingStep, announcingStep } from '#roles/applying/switch/announce.ts'
 import { ReorgHold } from '#roles/applying/switch/reorg-hold.ts'
 import { applyingLimits } from '#roles/applying/limits.ts'
 import type { SideShelf } from '#roles/applying/shelf/side-shelf.ts'
@@ -68,6 +68,7 @@ export interface ApplierParts extends Omit<SwitchWriterParts, 'frames'> {
 export class Applier {
   readonly #parts: ApplierParts
   readonly #machine: FeedMachine
+  readonly #stepMachine: AnnouncingStep
   readonly #shelf: SideShelf
   readonly #hold: ReorgHold
   readonly #tellAlarm: ReturnType<typeof createAlarmLog>
@@ -93,6 +94,7 @@ export class Applier {
   constructor(options: ApplierOptions, parts: ApplierParts, standing: StartingPoint) {
     this.#parts = parts
     this.#machine = standing.machine
+    this.#stepMachine = announcingStep(standing.machine, parts)
     this.#shelf = standing.shelf
     this.#frames = new WholeFrames(standing.shelf, options.verify, parts)
     this.#writer = new SwitchWriter(options, { ...parts, frames: this.#frames }, standing)
@@ -200,7 +202,7 @@ export class Applier {
     const { body, ...envelope } = decodeRecord(bytes)
     if (body.kind === 'beat')
       this.#parts.forks?.hear(envelope.producer, body, (change) => this.commitAside(change))
-    const effects = stepAndAnnounce(this.#machine, this.#parts.board, position, { ...envelope, body })
+    const effects = this.#stepMachine(position, { ...envelope, body })
     for (const effect of effects)
       if (effect.kind === 'rebased')
         this.#restart = restartAfter({ position, bytes }, effect.rebase, this.#machine)

@@ -1,11 +1,14 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
 import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
 import { createConditions } from '#ports/conditions.ts'
 import { silent } from '#ports/logger.ts'
 import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
 import { createApplierMetrics, REPLICA_CONDITIONS } from '#roles/applying/metrics.ts'
+import { beatAt } from '#roles/applying/testing/feed.ts'
 import { BOARD_BYTES, createBoard } from '#state/progress/board.ts'
+import { encodeRecord } from '#wire/record.ts'
 import { createFeedHealth } from './feed-health.ts'
 
 const NO_BLOCKS = 0
@@ -20,7 +23,7 @@ function replica({ staleAfterMs = 60_000, stampedBlockMs = undefined as number |
   let head = 0
   const metrics = createApplierMetrics(meter)
   /** One past its last record, and the next that the applier reads. */
-  const feed = { next: 0, read: 0 }
+  const feed = { next: 0, read: 0, last: [] as { position: number; bytes: Uint8Array }[] }
   const conditions = createConditions(REPLICA_CONDITIONS, {
     log: silent,
     gauge: metrics.condition,
@@ -37,7 +40,7 @@ function replica({ staleAfterMs = 60_000, stampedBlockMs = undefined as number |
       head: () => head,
       stampedBlockMs: () => stampedBlockMs,
       position: () => feed.read,
-      feed: () => ({ bounds: async () => ({ first: 0, next: feed.next }), read: async () => [] }),
+      feed: () => ({ bounds: async () => ({ first: 0, next: feed.next }), read: async () => feed.last }),
     },
   )
   void health.watch(stop.signal)
@@ -119,7 +122,7 @@ test('a chain has not stalled before any block is announced, nor while it grows 
   assert.equal(value('chain_stalled'), 0)
   board.announce(100)
   await live(2_000, 2_000)
-  board.setAnnounced(50)
+  board.announce(50)
   await live(30_000, 2_000)
   assert.equal(value('chain_stalled'), 0)
   end()
@@ -151,6 +154,21 @@ test('how far the store is behind the masters is counted in blocks', async () =>
   apply(11)
   await live(500, NO_BLOCKS)
   assert.equal(value('behind_blocks'), 0)
+  end()
+})
+
+test('while the applier stands still, the last record of the feed announces its block', async () => {
+  const { board, clock, feed, end } = replica()
+  const body = beatAt({ number: 20, hash: `0x${'11'.repeat(32)}` as BlockHash })
+  const envelope = { schema: 1, cluster: 'test', producer: 'm1', epoch: 1, incarnation: 1n, sequence: 1 }
+  feed.last = [{ position: 9, bytes: encodeRecord({ ...envelope, body }) }]
+  feed.next = 10
+  await clock.advance(5_000)
+  board.announce(4)
+  board.setApplied(9)
+  assert.equal(board.announcedNumber(), 20)
+  board.setApplied(10)
+  assert.equal(board.announcedNumber(), 4)
   end()
 })
 

@@ -153,7 +153,7 @@ function createEndWatch(parts: FeedHealthParts, heard: () => void) {
     if (next <= position || position !== lastPosition) return
     const [last] = await feed.read(next - 1, { maxBytes: 1 })
     const body = last && decodeRecord(last.bytes).body
-    if (body?.kind === 'beat' || body?.kind === 'headEvent') board.announce(body.head.number)
+    if (body?.kind === 'beat' || body?.kind === 'headEvent') board.announceAhead(body.head.number, next - 1)
   }
   const measure = (nowMs: number, position: number): void => {
     const isExplained = conditions.has('store/disk-low') || conditions.has('replica/bad-frame')

@@ -19,7 +19,7 @@ import { decodeRecord } from '#wire/record.ts'
 import { createAlarmLog } from '#roles/applying/switch/alarm-log.ts'
 import type { ApplierOptions, ApplierParts } from './applier.ts'
 import { encodeFeedProgress } from '#state/progress/feed-progress.ts'
-import { stepAndAnnounce } from '#roles/applying/switch/announce.ts'
+import { type AnnouncingStep, announcingStep } from '#roles/applying/switch/announce.ts'
 import { PendingSwitch } from '#roles/applying/switch/pending-switch.ts'
 import { createWaitingBeats, type WaitingBeats } from '#roles/applying/switch/waiting-beats.ts'
 import { type ReadyFrame, readyFrame, type ReadyRecord } from '#roles/applying/read-ahead/ready-frame.ts'
@@ -37,6 +37,7 @@ export class Taking {
   readonly #options: ApplierOptions
   readonly #parts: TakingParts
   readonly #standing: StartingPoint
+  readonly #stepMachine: AnnouncingStep
   /** The target block of an earlier run that was interrupted. */
   readonly #begun: number | undefined
   readonly #tellAlarm: ReturnType<typeof createAlarmLog>
@@ -64,6 +65,7 @@ export class Taking {
     this.#options = options
     this.#parts = parts
     this.#standing = standing
+    this.#stepMachine = announcingStep(standing.machine, parts)
     this.#bulk = parts.store.bulk(catchUpRoom(parts.memory).batchBytesMax)
     this.#tellAlarm = createAlarmLog(parts)
     this.#beats = createWaitingBeats(this.#taken, parts)
@@ -98,10 +100,9 @@ export class Taking {
   }
 
   #step({ position, bytes, frame }: ReadyRecord): void {
-    const { machine } = this.#standing
     const { body, ...envelope } = decodeRecord(bytes)
     if (body.kind === 'beat') this.#beats.add(envelope.producer, body)
-    const effects = stepAndAnnounce(machine, this.#parts.board, position, { ...envelope, body })
+    const effects = this.#stepMachine(position, { ...envelope, body })
     for (const effect of effects) {
       if (effect.kind === 'headMoved' || effect.kind === 'marksMoved') this.#decidedAt = position
       this.#note(effect, body.kind === 'framePart' ? body : undefined, frame)
