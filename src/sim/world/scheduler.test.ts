@@ -27,6 +27,7 @@ test('cancelled events do not run, and nothing runs after the end time', () => {
   scheduler.after(1, undefined, () => ran.push('cancelled')).cancel()
   scheduler.after(5, undefined, () => ran.push('in time'))
   scheduler.after(11, undefined, () => ran.push('late'))
+  assert.equal(scheduler.waiting(), 2)
   while (scheduler.turn(10)) continue
   assert.deepEqual(ran, ['in time'])
 })

@@ -37,9 +37,9 @@ export class Scheduler {
   nowMs(): number {
     return this.#nowMs
   }
-  /** Events that have not run. */
+  /** Events that have not run and are not cancelled. A cancelled one stays in the heap until it is due. */
   waiting(): number {
-    return this.#heap.length
+    return this.#heap.reduce((count, { cancelled }) => (cancelled ? count : count + 1), 0)
   }
   /** Events that have run. */
   turns(): number {
