@@ -83,6 +83,11 @@ test('a lower head of the cluster takes back at once what all masters have said'
   assert.equal(await stepDown(), 2)
 })
 
+test('the head of the cluster stays announced when the client of its only master loses blocks', async () => {
+  const { at, say } = await reader()
+  assert.equal(await say('m1', beat(at(2))), 4)
+})
+
 test('a fenced master announces nothing, nor does a second process with the id of a master', async () => {
   const { at, say, sayAsTwin } = await reader()
   assert.equal(await say('m2', beat(at(9))), 9)
