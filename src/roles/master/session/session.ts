@@ -76,7 +76,8 @@ export interface Session {
   clusterHead: () => number | undefined
   /** When a record of the feed was heard last, its own among them. */
   heardMs: number
-  phase: Phase
+  /** Only `setPhase` changes it. */
+  readonly phase: Phase
   /** The client may stall, or has been asked to: beats say so whatever the phase is. */
   maintaining: boolean
   /** The source of the state on which blocks are executed, once it is chosen. */
@@ -105,10 +106,11 @@ export interface Session {
   farewell: () => Promise<void>
 }
 
+/** Changes the phase and announces it. `draining` is final: work that ends during the shutdown cannot undo it. */
 export function setPhase(session: Session, phase: Phase): void {
-  if (phase === session.phase) return
+  if (phase === session.phase || session.phase === 'draining') return
   session.parts.log.info('the phase of this master has changed', { from: session.phase, to: phase })
-  session.phase = phase
+  Object.assign(session, { phase })
   session.beatNow() // the others' ranks depend on it
 }
 
