@@ -6,6 +6,7 @@
 import { assert } from '#kernel/assert.ts'
 import { equalBytes } from '#kernel/bytes.ts'
 import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
+import { orAborted } from '#ports/abort.ts'
 import type { Clock } from '#ports/clock.ts'
 import type { Logger } from '#ports/logger.ts'
 import type { Random } from '#ports/random.ts'
@@ -97,11 +98,16 @@ export async function openFeedLink(
       )
     while (next < bounds.next) takeNew(await log().read(next, { maxBytes: READ_BYTES_MAX }))
   }
-  const reopen = async (): Promise<void> => {
-    await current?.close().catch((thrown: unknown) => {
+  const discard = async (unused: RecordLog | undefined): Promise<void> => {
+    await unused?.close().catch((thrown: unknown) => {
       parts.log.debug('a lost feed did not close', { reason: messageOf(thrown) })
     })
-    current = await parts.openLog()
+  }
+  const reopen = async (signal: AbortSignal): Promise<void> => {
+    await discard(current)
+    const opened = await parts.openLog()
+    if (signal.aborted) return discard(opened) // the caller has left, so nobody else would close it
+    current = opened
     const found = await current.identity()
     if (identity === undefined) next = await whereFrom(current, found)
     identity ??= found
@@ -121,7 +127,9 @@ export async function openFeedLink(
   const reopenUntilDone = async (signal: AbortSignal): Promise<void> => {
     for (let pauseMs = REOPEN_MS_MIN; ; pauseMs = Math.min(2 * pauseMs, REOPEN_MS_MAX)) {
       try {
-        return await reopen()
+        // An unreachable feed may not answer for a long time. A shutdown must not wait for it.
+        await orAborted(reopen(signal), signal)
+        return signal.throwIfAborted()
       } catch (thrown) {
         if (!isTransient(thrown)) throw thrown
         parts.conditions.set('feed/away', true, { reason: messageOf(thrown) })
@@ -147,7 +155,12 @@ export async function openFeedLink(
     if (recovering !== undefined) throw new Fault('feed/lost', 'the feed is being opened again')
   }
 
-  await reopenUntilDone(signal)
+  try {
+    await reopenUntilDone(signal)
+  } catch (thrown) {
+    await discard(current)
+    throw thrown
+  }
   parts.conditions.set('feed/away', false)
   assert(identity !== undefined, 'an opened feed has an identity')
   return {
