@@ -1,6 +1,7 @@
 /**
  * `npm run sim`: runs the production roles in simulated worlds, one world per seed (docs/simulation.md).
  *   --seeds N [--from S]   runs N seeds; for a failed one it prints the end of the trace and the command that replays it
+ *                          without --from it starts at a new seed, and prints it; --mutants starts at 1
  *   --jobs J               runs J seeds or mutants in parallel, each in its own process
  *   --scenario all         rotates through the scenarios; a long run prints its progress and the command that continues it
  *   --scenario control     the control store instead of the cluster (docs/control.md)
@@ -24,7 +25,7 @@ if (process.argv[2] === 'overlay') {
 
 const values = readFlags('sim', {
   seeds: { type: 'string' },
-  from: { type: 'string', default: '1' },
+  from: { type: 'string' },
   seed: { type: 'string' },
   jobs: { type: 'string', default: '1' },
   'until-failure': { type: 'boolean', default: false },
@@ -50,7 +51,10 @@ const options: ScenarioOptions = {
   users: wholeFlag(values, 'users', defaultOptions.users, 0),
   faultsMs: wholeFlag(values, 'faults-ms', defaultOptions.faultsMs, 0),
 }
-const from = wholeFlag(values, 'from', 1, 0)
+// Mutants must be caught reproducibly, and `flip-search` numbers its searches from 1.
+const isFixed =
+  values.mutants || values.notable || values.seed !== undefined || values.scenario === 'flip-search'
+const from = wholeFlag(values, 'from', isFixed ? 1 : Date.now(), 0)
 const jobs = wholeFlag(values, 'jobs', 1)
 const seeds = wholeFlag(values, 'seeds', 100)
 
@@ -59,6 +63,8 @@ const { runWorlds, runWorldsApart } = await import('./sim/run-worlds.ts')
 const { runHere } = await import('./sim/run-here.ts')
 const { runMany } = await import('./sim/run-many.ts')
 const { runMutants } = await import('./sim/run-mutants.ts')
+
+if (!isFixed && values.from === undefined) console.log(`starting at seed ${from}; repeat with --from ${from}`)
 
 let isClean: boolean
 if (values.mutants)

@@ -13,6 +13,7 @@ import { lineOf, runSuites, type Suites, verdictsOf } from './release/suites.ts'
 
 const tool = (line: string, ...more: readonly string[]): string[] => [...`tools/${line}`.split(' '), ...more]
 const data = (name: string): string => join(SHARED, 'conformance', name)
+/** Without `--from`, each run starts at a new seed and prints it. */
 const seeds = (scenario: string, count: number): Suites => ({
   [`seeds-${scenario}`]: tool(`sim.ts --jobs 2 --scenario ${scenario} --seeds ${count}`),
 })
@@ -30,7 +31,7 @@ const SUITES: Suites = {
   raft: tool('conformance.ts --raft', data('etcd-raft')),
   linearizability: tool('linearizability.ts', data('porcupine')),
   history: tool('history.ts'),
-  overlay: tool('sim.ts overlay --seeds 20'),
+  overlay: tool(`sim.ts overlay --seeds 20 --seed ${Date.now()}`),
   adversarial: tool('adversarial.ts --blocks 1000'),
   differential: tool('differential.ts --requests 100000'),
   'differential-living': tool('differential.ts --living --requests 10000'),

@@ -6,8 +6,12 @@ import { test } from 'node:test'
 const SIM = join(import.meta.dirname, '..', '..', 'tools', 'sim.ts')
 
 test('the control store keeps its promises in the first seeds of each of its worlds', () => {
-  const output = execFileSync(process.execPath, [SIM, '--scenario', 'control', '--seeds', '20'], {
-    encoding: 'utf8',
-  })
+  const output = execFileSync(
+    process.execPath,
+    [SIM, '--scenario', 'control', '--seeds', '20', '--from', '1'],
+    {
+      encoding: 'utf8',
+    },
+  )
   assert.match(output, /20 seeds of control are clean/)
 })

@@ -4,7 +4,10 @@ import { simulate } from './simulate.ts'
 
 // Seed 7 found that a backlog of asks for grants of no length never shrank.
 test('read grants keep one head in the first seeds of their worlds', async () => {
-  assert.match(await simulate('--scenario', 'flip', '--seeds', '30'), /30 seeds of flip are clean/)
+  assert.match(
+    await simulate('--scenario', 'flip', '--seeds', '30', '--from', '1'),
+    /30 seeds of flip are clean/,
+  )
 })
 
 test('no order of the steps of one flip shows a step back', async () => {
@@ -12,5 +15,5 @@ test('no order of the steps of one flip shows a step back', async () => {
 })
 
 test('a whole cluster with three gateways keeps its promises', async () => {
-  assert.match(await simulate('--scenario', 'gateways', '--seeds', '2'), /2 seeds/)
+  assert.match(await simulate('--scenario', 'gateways', '--seeds', '2', '--from', '1'), /2 seeds/)
 })
