@@ -5,8 +5,8 @@ import type { BlobParameters } from '#chain/fork/rules.ts'
 
 /** Keys of forks that may set blob parameters, oldest first. */
 export const BLOB_FORKS = [
-  'cancunTime', 'pragueTime', 'osakaTime', 'bpo1Time', 'bpo2Time', 'bpo3Time', 'bpo4Time', 'bpo5Time',
-  'amsterdamTime',
+  'cancunTime', 'pragueTime', 'osakaTime', 'bpo1Time', 'bpo2Time', 'amsterdamTime',
+  'bpo3Time', 'bpo4Time', 'bpo5Time',
 ] // biome-ignore format: one table
 
 /**

@@ -34,8 +34,10 @@ const OPTIONAL = new Set([
   'bpo3Time', 'bpo4Time', 'bpo5Time',
 ]) // biome-ignore format: one table
 
-/** Keys that look like forks but do not change the rules of execution. */
-const OTHER_KEYS = ['mergeNetsplitBlock']
+const LATE_BPO_FORKS = ['bpo3Time', 'bpo4Time', 'bpo5Time']
+
+/** Keys that look like forks but do not change the rules of execution. `checkEip170` ensures that for EIP-170. */
+const OTHER_KEYS = ['mergeNetsplitBlock', 'eip170Block', 'eip170Time']
 const FORK_KEYS = [...BLOCK_FORKS, ...TIME_FORKS].map(([key]) => key)
 const KNOWN = [...new Set([...FORK_KEYS, ...BLOB_FORKS, ...OTHER_KEYS])]
 const ALL_KEYS = [
@@ -93,13 +95,38 @@ function read(config: JsonObject): ChainConfig {
 }
 
 /**
+ * geth 1.17.11 can schedule the code size limit (EIP-170) separately. Drover's EVM activates it together with
+ * EIP-158, so any other schedule is refused.
+ * @throws Fault chain/unsupported-rules, chain/malformed
+ */
+export function checkEip170(config: JsonObject): void {
+  for (const key of ['eip170Block', 'eip170Time']) {
+    const at = whenOf(config, key)
+    if (at === undefined) continue
+    // A timestamp and a block number are comparable only at genesis.
+    if (at === whenOf(config, 'eip158Block') && (key === 'eip170Block' || at === 0)) continue
+    throw new Fault(
+      'chain/unsupported-rules',
+      `config.${key} is ${at}, but this release can activate EIP-170 only together with config.eip158Block`,
+      { key },
+    )
+  }
+}
+
+/**
  * Refuses a schedule that geth refuses too: a fork before an older one, or without it. This check is separate
  * from parsing, because the prestates of traces contain partial schedules of real chains.
  * @throws Fault chain/malformed
  */
 export function checkForkOrder(value: unknown): void {
   const config = spelledConfig(value)
-  for (const keys of [BLOCK_FORKS.map(([key]) => key), ['shanghaiTime', ...BLOB_FORKS]]) {
+  // BPO3 to BPO5 follow Amsterdam since geth 1.17.10, and precede it in older releases. Both orders are valid.
+  const times = ['shanghaiTime', ...BLOB_FORKS]
+  for (const keys of [
+    BLOCK_FORKS.map(([key]) => key),
+    times.filter((key) => !LATE_BPO_FORKS.includes(key)),
+    times.filter((key) => key !== 'amsterdamTime'),
+  ]) {
     let last: { key: string; at: number | undefined } | undefined
     for (const key of keys) {
       const at = whenOf(config, key)
@@ -128,7 +155,7 @@ function scheduleOf(
     const blob = blobs.find((entry) => entry.key === key)?.parameters
     return at === undefined ? [] : [{ at, ...(blob && { blob }) }]
   })
-  return { blocks: [...new Set(blocks)].sort((a, b) => a - b), times }
+  return { blocks: [...new Set(blocks)].sort((a, b) => a - b), times: times.sort((a, b) => a.at - b.at) }
 }
 
 function scheduled(

@@ -3,6 +3,8 @@ import test from 'node:test'
 import { faultCode, messageOf } from '#kernel/fault.ts'
 import { checkForkOrder } from '#chain/ethereum/schedule.ts'
 import { parseChainConfig } from './fork-schedule.ts'
+import { forksAfter } from './later-forks.ts'
+import { presetConfig } from './presets.ts'
 
 const MAINNET = {
   chainId: 1, homesteadBlock: 1_150_000, daoForkBlock: 1_920_000, daoForkSupport: true, eip150Block: 2_463_000, eip155Block: 2_675_000,
@@ -134,4 +136,50 @@ test('forks out of order are refused, as in geth', () => {
     /pragueTime is at 1, but config\.cancunTime/,
   )
   assert.equal(refusal({ ...MAINNET, muirGlacierBlock: undefined }, checkForkOrder), 'accepted')
+})
+
+test('EIP-170 keys are accepted when they coincide with eip158Block', () => {
+  for (const [base, extra] of [
+    [MAINNET, { eip170Block: 2_675_000 }],
+    [presetConfig('sepolia'), { eip170Block: 0 }],
+    [presetConfig('hoodi'), { eip170Time: 0 }],
+  ] as const) {
+    const [config, plain] = [parseChainConfig({ ...base, ...extra }), parseChainConfig(base)]
+    const genesis = { number: 0, timestamp: 0 }
+    assert.deepEqual(config.unknownForks, [])
+    assert.deepEqual(config.schedule, plain.schedule)
+    assert.deepEqual(forksAfter(config.json, genesis), forksAfter(plain.json, genesis))
+  }
+})
+
+test('EIP-170 keys are refused when they differ from eip158Block', () => {
+  for (const config of [
+    { ...MAINNET, eip170Block: 0 },
+    { ...MAINNET, eip170Block: 2_675_001 },
+    { ...MAINNET, eip170Time: 0 },
+    { ...MAINNET, eip170Time: 2_675_000 },
+    { ...presetConfig('hoodi'), eip170Time: 1 },
+    { ...TEN, eip170Block: 0 },
+  ])
+    assert.match(refusal(config), /^chain\/unsupported-rules: config.eip170/)
+})
+
+test('the Hoodi preset activates Amsterdam', () => {
+  const { rulesAt } = parseChainConfig(presetConfig('hoodi'))
+  assert.equal(rulesAt(1, 1_797_361_943).fork, 'osaka')
+  assert.equal(rulesAt(2, 1_797_361_944).fork, 'amsterdam')
+})
+
+test('BPO3 may follow or precede Amsterdam, but not precede BPO2', () => {
+  const amsterdamTime = 1_800_000_000
+  const bpo3 = { target: 21, max: 32, baseFeeUpdateFraction: 20_609_697 }
+  const base = { ...MAINNET, amsterdamTime, blobSchedule: { ...MAINNET.blobSchedule, bpo3 } }
+  for (const bpo3Time of [amsterdamTime - 10, amsterdamTime, amsterdamTime + 10]) {
+    checkForkOrder({ ...base, bpo3Time })
+    const { rulesAt } = parseChainConfig({ ...base, bpo3Time })
+    assert.equal(rulesAt(30_000_000, bpo3Time - 1).blob?.max, 21)
+    assert.equal(rulesAt(30_000_000, bpo3Time).blob?.max, 32)
+    assert.equal(rulesAt(30_000_000, amsterdamTime + 10).fork, 'amsterdam')
+  }
+  assert.match(refusal({ ...base, bpo3Time: 1 }, checkForkOrder), /bpo3Time is at 1, but config.bpo2Time/)
 })

@@ -4,7 +4,7 @@
  */
 import { borFamily } from '#chain/bor/schedule.ts'
 import { type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
-import { ethereumFamily, spelledConfig } from '#chain/ethereum/schedule.ts'
+import { checkEip170, ethereumFamily, spelledConfig } from '#chain/ethereum/schedule.ts'
 import { opStackFamily } from '#chain/op-stack/schedule.ts'
 import { Fault } from '#kernel/fault.ts'
 import { type ChainConfig, type ChainFamily, FORK_KEY, hasReached, type ScheduledFork } from './rules.ts'
@@ -23,6 +23,7 @@ const OTHER_RULES: Record<string, string> = {
 export function parseChainConfig(value: unknown): ChainConfig {
   const json = spelledConfig(value)
   refuseOtherRules(json)
+  checkEip170(json)
   const family = FAMILIES[familyKey(json) ?? ''] ?? ethereumFamily
   const unknownForks = forksIn(json).filter(({ key }) => !family.forkKeys.includes(key))
   const [first] = unknownForks

@@ -37,8 +37,8 @@ const PRESETS: Readonly<Record<string, JsonObject>> = {
   },
   hoodi: {
     chainId: 560_048, ...FROM_GENESIS_TO_LONDON, muirGlacierBlock: 0, mergeNetsplitBlock: 0, terminalTotalDifficulty: 0, shanghaiTime: 0,
-    cancunTime: 0, pragueTime: 1_742_999_832, osakaTime: 1_761_677_592, bpo1Time: 1_762_365_720, bpo2Time: 1_762_955_544, ethash: {},
-    blobSchedule: FUSAKA, depositContractAddress: '0x00000000219ab540356cbb839cbe05303d7705fa',
+    cancunTime: 0, pragueTime: 1_742_999_832, osakaTime: 1_761_677_592, bpo1Time: 1_762_365_720, bpo2Time: 1_762_955_544,
+    amsterdamTime: 1_797_361_944, ethash: {}, blobSchedule: FUSAKA, depositContractAddress: '0x00000000219ab540356cbb839cbe05303d7705fa',
   },
 } // biome-ignore format: one table
 

@@ -4,6 +4,7 @@
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
+import { checkEip170 } from '#chain/ethereum/schedule.ts'
 import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 import { configText, forksAfter, withForks } from '#chain/fork/later-forks.ts'
 import { presetOf } from '#chain/fork/presets.ts'
@@ -81,6 +82,7 @@ function createReader({ config, base, takes }: Start) {
   const reported = (...entries: unknown[]) =>
     reportedForks(entries, withForks(config, settled), base.timestamp)
   return (own: JsonObject | undefined, report: JsonObject | undefined): ClientRules => {
+    if (own) checkEip170(own) // beside a genesis file, nothing else would look at these keys
     settled.push(...reported(report?.['current']))
     const forks = own ? forksAfter(own, base) : [...settled, ...reported(report?.['next'], report?.['last'])]
     const whole = own && takes === 'config' ? parseChainConfig(own) : withForks(config, forks)
