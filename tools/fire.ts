@@ -30,6 +30,7 @@ const known = { names: part === 'all' ? [] : (await load(part)).flags, switches:
 const { switches, flags } = partFlags(`fire ${part}`, known, words)
 const parts: Fire[] = []
 for (const name of part === 'all' ? names : [part]) parts.push(await load(name))
+for (const fire of parts) fire.checkFlags?.({ quick: switches.has('quick'), flags })
 
 // Exit normally on a signal, so that started processes end too.
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))

@@ -17,7 +17,7 @@ import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { answer } from '#test/support/json-rpc.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire } from './fire.ts'
+import type { Fire, FireOptions } from './fire.ts'
 import { groupsMissing, openMemoryGroup } from './memory-group.ts'
 
 const MB = 1_000_000
@@ -33,9 +33,10 @@ export const fire: Fire = {
   name: 'catch-up',
   summary: 'replicas on empty stores catch up --blocks N of M1 in ever less memory',
   flags: ['blocks'],
+  checkFlags: parseFlags,
   missing: groupsMissing,
   async run({ quick, flags, say }) {
-    const blocks = wholeFlag(flags, 'blocks', quick ? 500 : 3_000)
+    const { blocks } = parseFlags({ quick, flags })
     const dir = mkdtempSync(join(tmpdir(), 'drover-fire-'))
     const violations: string[] = []
     const counts: Record<string, number> = { blocks }
@@ -130,4 +131,10 @@ async function serves(url: string, block: number): Promise<boolean> {
 function anonymousMBOf(pid: number | undefined): number {
   const status = readFileSync(`/proc/${pid}/status`, 'utf8')
   return Math.round(Number(/^RssAnon:\s+(\d+) kB$/m.exec(status)?.[1] ?? 0) / 1_000)
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    blocks: wholeFlag(flags, 'blocks', quick ? 500 : 3_000),
+  } as const
 }

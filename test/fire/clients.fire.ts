@@ -8,7 +8,7 @@ import { Hammer } from '#test/cluster/hammer.ts'
 import { grows } from '#test/cluster/judge.ts'
 import { anvilPath } from '#test/support/needs.ts'
 import { numberFlag } from '#tools/flags.ts'
-import type { Fire } from './fire.ts'
+import type { Fire, FireOptions } from './fire.ts'
 import { openRig, type Rig } from './rig.ts'
 
 const CROWDS = [16, 256]
@@ -18,9 +18,10 @@ export const fire: Fire = {
   name: 'clients',
   summary: '16 and 256 clients at one gateway under kills and reorgs (--seconds N for each crowd)',
   flags: ['seconds'],
+  checkFlags: parseFlags,
   missing: () => (anvilPath() === undefined ? 'anvil has no package for this platform' : undefined),
   async run({ quick, flags, say }) {
-    const seconds = numberFlag(flags, 'seconds', quick ? 12 : 300)
+    const { seconds } = parseFlags({ quick, flags })
     const violations: string[] = []
     const counts: Record<string, number> = { kills: 0, reorgs: 0 }
     for (const clients of CROWDS) {
@@ -77,4 +78,10 @@ async function disturb(
       violations.push(`turn ${turn}: ${messageOf(thrown)}`)
     }
   }
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    seconds: numberFlag(flags, 'seconds', quick ? 12 : 300),
+  } as const
 }

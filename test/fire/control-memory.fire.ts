@@ -6,7 +6,7 @@ import { connect, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type ControlRig, startControlRig } from '#test/control/rig.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire } from './fire.ts'
+import type { Fire, FireOptions } from './fire.ts'
 import { groupsMissing, openMemoryGroup } from './memory-group.ts'
 
 const LIMIT_BYTES = 128_000_000
@@ -18,12 +18,13 @@ export const fire: Fire = {
   name: 'control-memory',
   summary: 'members of the control store get 128 MB and ten times the load that they can serve',
   flags: ['seconds'],
+  checkFlags: parseFlags,
   missing: groupsMissing,
   async run({ quick, flags }) {
     const groups = [1, 2, 3].map((id) => openMemoryGroup(`control-${id}`, LIMIT_BYTES))
     try {
       await using rig = await startControlRig('drover', { groups: groups.map(({ procs }) => procs) })
-      const counts = await overload(rig, wholeFlag(flags, 'seconds', quick ? 8 : 30))
+      const counts = await overload(rig, parseFlags({ quick, flags }).seconds)
       const kills = groups.reduce((sum, group) => sum + group.kills(), 0)
       const checks = {
         'a member has ended': rig.members.some(({ process }) => !process.isRunning),
@@ -109,4 +110,10 @@ async function offer(
   while (busy.size > 0 && elapsed() < seconds + 30) await sleep(10)
   for (const socket of [...idle, ...busy]) socket.destroy()
   return { ...counts, broken: counts.broken + busy.size }
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    seconds: wholeFlag(flags, 'seconds', quick ? 8 : 30),
+  } as const
 }

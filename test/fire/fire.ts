@@ -9,6 +9,8 @@ export interface Fire {
   readonly summary: string
   /** Names of the part's own flags. Each takes a value. */
   readonly flags: readonly string[]
+  /** Exits on an invalid flag value. Called before `missing`, so the error is the same on every machine. */
+  checkFlags?(options: Pick<FireOptions, 'quick' | 'flags'>): void
   /** Names a missing program, right or flag; undefined if the part can run here. */
   missing?(flags: FireOptions['flags']): string | undefined
   run(options: FireOptions): Promise<FireReport>

@@ -30,6 +30,7 @@ export const fire: Fire = {
   name: 'gateways',
   summary: 'clients hop between three gateways while processes fail, beside two geth behind HAProxy',
   flags: ['answers', 'seconds', 'clients', 'geth-seconds', 'logs'],
+  checkFlags: parseFlags,
   missing: () => needs('geth', 'kafka', 'haproxy').skip,
   async run(options) {
     const { quick, flags, say } = options
@@ -45,11 +46,11 @@ export const fire: Fire = {
       reference: rig.reference.http,
       account: CHANGING_ACCOUNT,
       balances: BATCH_BALANCES,
-      clients: wholeFlag(flags, 'clients', 64),
+      clients: parseFlags({ quick, flags }).clients,
     }
     const geth = await askGeth(rig, chain, {
       ...asking,
-      forMs: 1_000 * wholeFlag(flags, 'geth-seconds', quick ? 4 : 60),
+      forMs: 1_000 * parseFlags({ quick, flags }).gethSeconds,
     })
     say(`two geth: ${summaryOf(geth)}`)
 
@@ -126,11 +127,11 @@ async function disturb(
   { rig, front, chain, clients }: { rig: KafkaRig; front: TestFront; chain: Chain; clients: Clients },
   { quick, flags, say }: FireOptions,
 ): Promise<{ faults: number; wrongs: string[] }> {
-  const wanted = wholeFlag(flags, 'answers', quick ? 100_000 : 10_000_000)
+  const wanted = parseFlags({ quick, flags }).answers
   const { counts } = clients.checker
   const all = await faultsOf(rig, front)
   const wrongs: string[] = []
-  const [startMs, maxMs] = [performance.now(), 1_000 * numberFlag(flags, 'seconds', Infinity)]
+  const [startMs, maxMs] = [performance.now(), 1_000 * parseFlags({ quick, flags }).seconds]
   const progress = (): number => Math.max(counts.answers / wanted, (performance.now() - startMs) / maxMs)
   let faults = 0
   for (; progress() < 1 || faults < (quick ? QUICK_FAULTS : all.length); faults++) {
@@ -187,4 +188,13 @@ function keepAllLogs(rig: KafkaRig, { gateways }: TestFront, dir: string | undef
   if (dir === undefined) return
   keepLogs(rig, dir)
   for (const [i, { log }] of gateways.entries()) writeFileSync(join(dir, `g${i + 1}.log`), log)
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    clients: wholeFlag(flags, 'clients', 64),
+    gethSeconds: wholeFlag(flags, 'geth-seconds', quick ? 4 : 60),
+    answers: wholeFlag(flags, 'answers', quick ? 100_000 : 10_000_000),
+    seconds: numberFlag(flags, 'seconds', Infinity),
+  } as const
 }

@@ -14,7 +14,7 @@ import type { DroverProcess } from '#test/support/drover-process.ts'
 import { post } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire } from './fire.ts'
+import type { Fire, FireOptions } from './fire.ts'
 import { bombs, mutatedHeads, overHttp, overSockets, type Siege, subscriptions } from './hostile-attacks.ts'
 import { createHostileCalls } from './hostile-calls.ts'
 import { anonymousBytes } from './rig.ts'
@@ -62,11 +62,10 @@ export const fire: Fire = {
   summary:
     'hostile requests over HTTP and WebSockets at a replica and a gateway (--requests N, --heads N, --seed N)',
   flags: ['requests', 'heads', 'seed'],
+  checkFlags: parseFlags,
   missing: () => needs('geth').skip,
   async run({ quick, flags, say }) {
-    const requests = wholeFlag(flags, 'requests', quick ? 10_000 : 1_000_000)
-    const heads = wholeFlag(flags, 'heads', quick ? 600 : 50_000)
-    const seed = wholeFlag(flags, 'seed', Math.floor(Math.random() * 2 ** 32), 0)
+    const { requests, heads, seed } = parseFlags({ quick, flags })
     say(`seed ${seed}`)
     // Each bomb runs until its gas ends, also on a busy machine.
     const replicaOptions = ['--call-time-max', '60s']
@@ -213,4 +212,12 @@ function failuresOf({ args: [name], isRunning, log }: DroverProcess): readonly s
 
 function mib(bytes = 0): string {
   return `${Math.round(bytes / MIB)} MiB`
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    requests: wholeFlag(flags, 'requests', quick ? 10_000 : 1_000_000),
+    heads: wholeFlag(flags, 'heads', quick ? 600 : 50_000),
+    seed: wholeFlag(flags, 'seed', Math.floor(Math.random() * 2 ** 32), 0),
+  } as const
 }

@@ -17,7 +17,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { callData } from '#test/geth/wallet.ts'
 import { LIBRARIES, needs } from '#test/support/needs.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire } from './fire.ts'
+import type { Fire, FireOptions } from './fire.ts'
 
 /** ponder reads all but the last 30 blocks in its other way, by ranges. */
 const HISTORY_BLOCKS = 40
@@ -36,9 +36,10 @@ export const fire: Fire = {
   name: 'indexer',
   summary: 'ponder at a gateway and at geth, through reorganisations and killed replicas (--reorgs N)',
   flags: ['reorgs'],
+  checkFlags: parseFlags,
   missing: () => needs('geth', 'libraries').skip,
   async run({ quick, flags, say }) {
-    const reorgs = wholeFlag(flags, 'reorgs', quick ? DEPTH_MAX : 5 * DEPTH_MAX)
+    const { reorgs } = parseFlags({ quick, flags })
     await using chain = await startTokenChain({ replicas: 2 })
     while (chain.blocks.length < HISTORY_BLOCKS) await chain.grow()
     await chain.served()
@@ -158,4 +159,10 @@ async function startIndexer(http: string, webSocket: string, say: (line: string)
       rmSync(dir, { recursive: true, force: true })
     },
   }
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    reorgs: wholeFlag(flags, 'reorgs', quick ? DEPTH_MAX : 5 * DEPTH_MAX),
+  } as const
 }

@@ -10,7 +10,7 @@ import { eachBlockOnce, exactReplicas, grows, likeFromScratch } from '#test/clus
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { anvilPath } from '#test/support/needs.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import { type Fire, type FireReport } from './fire.ts'
+import { type Fire, type FireOptions, type FireReport } from './fire.ts'
 import { openRig, type Rig } from './rig.ts'
 
 const BLOCK_TIME_MS = 200
@@ -23,9 +23,10 @@ export const fire: Fire = {
   summary:
     'SIGKILL of replica, master, gateway, feed host and client at random moments under load (--times N each)',
   flags: ['times'],
+  checkFlags: parseFlags,
   missing: () => (anvilPath() === undefined ? 'anvil has no package for this platform' : undefined),
   async run({ quick, flags, say }) {
-    const times = wholeFlag(flags, 'times', quick ? 1 : 25)
+    const { times } = parseFlags({ quick, flags })
     const rig = await openRig({ blockTimeMs: BLOCK_TIME_MS })
     const hammers = Array.from({ length: HAMMERS }, () => new Hammer(rig.cluster.gateway.url))
     const violations: string[] = []
@@ -105,4 +106,10 @@ async function attempt(violations: string[], what: string, check: () => Promise<
   } catch (thrown) {
     violations.push(`${what}: ${messageOf(thrown).slice(0, 1_000)}`)
   }
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    times: wholeFlag(flags, 'times', quick ? 1 : 25),
+  } as const
 }

@@ -16,7 +16,7 @@ import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire } from './fire.ts'
+import type { Fire, FireOptions } from './fire.ts'
 import { type Client, RawSubscribers } from './raw-subscribers.ts'
 
 const WAIT_MS = 90_000
@@ -47,10 +47,10 @@ export const fire: Fire = {
   summary:
     'replicas are killed under load, and one of three gateways under WebSockets (--kills N, --clients N)',
   flags: ['kills', 'clients'],
+  checkFlags: parseFlags,
   missing: () => needs('geth').skip,
   async run({ quick, flags, say }) {
-    const kills = wholeFlag(flags, 'kills', quick ? 1 : 6, 0)
-    const clients = wholeFlag(flags, 'clients', quick ? 300 : 10_000)
+    const { kills, clients } = parseFlags({ quick, flags })
     await using chain = await startTokenChain({ replicas: 3 })
     await chain.cluster.gateway.process.stop()
     await using front = await startFront([chain.cluster], {
@@ -208,4 +208,11 @@ class Follower {
     }
     return this
   }
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    kills: wholeFlag(flags, 'kills', quick ? 1 : 6, 0),
+    clients: wholeFlag(flags, 'clients', quick ? 300 : 10_000),
+  } as const
 }

@@ -22,7 +22,7 @@ import { waitFor } from '#test/support/wait.ts'
 import { wholeFlag, wordFlag } from '#tools/flags.ts'
 import { carryOut, describe, drawFaults } from './faults.ts'
 import { FeedTimes } from './feed-times.ts'
-import type { Fire, FireReport } from './fire.ts'
+import type { Fire, FireOptions, FireReport } from './fire.ts'
 import { createDelays, type Delays } from './head-delays.ts'
 
 const BLOCK_TIME_MS = 400
@@ -65,17 +65,14 @@ export const fire: Fire = {
   summary:
     'random SIGKILL, SIGSTOP and restarts of masters, clients and brokers (--blocks N --seed N --brokers 1|3 --pause-max MS --logs DIR --only faults|broker|leader|reorg)',
   flags: ['seed', 'blocks', 'calm', 'pause-max', 'only', 'brokers', 'logs'],
+  checkFlags: parseFlags,
   missing: () =>
     existsSync(GETH) && existsSync(join(KAFKA_LIBS, '.done'))
       ? undefined
       : 'geth or Kafka: npm run setup:peers',
   async run({ quick, flags, say }) {
     const seed = flags['seed'] ?? String(Math.floor(Math.random() * 1e9))
-    const blocks = wholeFlag(flags, 'blocks', quick ? 60 : 2_000)
-    const calm = wholeFlag(flags, 'calm', quick ? 10 : 100)
-    const pauseMsMax = wholeFlag(flags, 'pause-max', quick ? 2_000 : 40_000)
-    const only = wordFlag(flags, 'only', KINDS)
-    const brokers = wordFlag(flags, 'brokers', ['1', '3']) === '3' ? 3 : 1
+    const { blocks, calm, pauseMsMax, only, brokers } = parseFlags({ quick, flags })
     say(`seed ${seed}, brokers: ${brokers}`)
     const rig = await openKafkaRig({ blockTimeMs: BLOCK_TIME_MS, masters: MASTERS, replicas: 4, brokers })
     const { gateway, replicas } = rig.cluster
@@ -253,4 +250,14 @@ async function attempt(run: Run, what: string, check: () => Promise<unknown>): P
     run.violations.push(`${what}: ${messageOf(thrown).slice(0, 2_000)}`)
     run.say(`violated: ${what}: ${messageOf(thrown).slice(0, 300)}`)
   }
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    blocks: wholeFlag(flags, 'blocks', quick ? 60 : 2_000),
+    calm: wholeFlag(flags, 'calm', quick ? 10 : 100),
+    pauseMsMax: wholeFlag(flags, 'pause-max', quick ? 2_000 : 40_000),
+    only: wordFlag(flags, 'only', KINDS),
+    brokers: wordFlag(flags, 'brokers', ['1', '3']) === '3' ? 3 : 1,
+  } as const
 }

@@ -10,7 +10,7 @@ import { answer, result } from '#test/support/json-rpc.ts'
 import { anvilPath } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { numberFlag } from '#tools/flags.ts'
-import type { Fire } from './fire.ts'
+import type { Fire, FireOptions } from './fire.ts'
 import { startFlood } from './flood.ts'
 import { groupsMissing, type MemoryGroup, openMemoryGroup } from './memory-group.ts'
 import { UNCACHED } from '#test/support/cluster.ts'
@@ -29,9 +29,10 @@ export const fire: Fire = {
   summary:
     'a replica in 512 MB and a gateway in 256 MB under ten times what they can serve (--seconds N each)',
   flags: ['seconds'],
+  checkFlags: parseFlags,
   missing: () => (anvilPath() === undefined ? 'anvil has no package for this platform' : groupsMissing()),
   async run({ quick, flags, say }) {
-    const seconds = numberFlag(flags, 'seconds', quick ? 10 : 120)
+    const { seconds } = parseFlags({ quick, flags })
     const rig = await openRig({
       ...UNCACHED,
       blockTimeMs: 500,
@@ -124,4 +125,10 @@ async function flood(
     [`${it.name}_highest_bytes`]: it.group.highestBytes(),
     [`${it.name}_back_ms`]: Math.round(performance.now() - left),
   })
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    seconds: numberFlag(flags, 'seconds', quick ? 10 : 120),
+  } as const
 }

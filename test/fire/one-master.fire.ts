@@ -16,7 +16,7 @@ import { answer } from '#test/support/json-rpc.ts'
 import { GETH } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { numberFlag, wholeFlag } from '#tools/flags.ts'
-import type { Fire } from './fire.ts'
+import type { Fire, FireOptions } from './fire.ts'
 
 const BLOCK_TIME_MS = 1_000
 const BEHIND_BLOCKS = 20
@@ -31,10 +31,10 @@ export const fire: Fire = {
   summary:
     'one of two masters hangs, is unplugged or lags, beside forwarded reads and transactions (--seconds N a fault, --transactions N)',
   flags: ['seconds', 'transactions'],
+  checkFlags: parseFlags,
   missing: () => (existsSync(GETH) ? undefined : 'geth: npm run setup:peers'),
   async run({ quick, flags, say }) {
-    const seconds = numberFlag(flags, 'seconds', quick ? 6 : 30)
-    const transactions = wholeFlag(flags, 'transactions', quick ? 200 : 1_000)
+    const { seconds, transactions } = parseFlags({ quick, flags })
     const rig = await openRig()
     const violations: string[] = []
     const counts: Record<string, number | string> = { seconds }
@@ -295,4 +295,11 @@ async function lostOf(url: string, sent: readonly Hex[]): Promise<readonly Hex[]
     await sleep(BLOCK_TIME_MS)
   }
   return missing
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    seconds: numberFlag(flags, 'seconds', quick ? 6 : 30),
+    transactions: wholeFlag(flags, 'transactions', quick ? 200 : 1_000),
+  } as const
 }

@@ -2,16 +2,17 @@
 import { messageOf } from '#kernel/fault.ts'
 import { needs } from '#test/support/needs.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire } from './fire.ts'
+import type { Fire, FireOptions } from './fire.ts'
 
 export const fire: Fire = {
   name: 'op-stack',
   summary:
     'clusters follow a real op-geth from Bedrock to Jovian, through deposits, failures and reorganisations',
   flags: ['blocks', 'seed'],
+  checkFlags: parseFlags,
   missing: () => needs('op-geth').skip,
   async run({ quick, flags, say }) {
-    const counts = { blocks: wholeFlag(flags, 'blocks', quick ? 70 : 1_000, 70), seed: flags['seed'] ?? '1' }
+    const counts = { blocks: parseFlags({ quick, flags }).blocks, seed: flags['seed'] ?? '1' }
     const { playOpStack } = await import('#test/chains/op-stack.ts')
     const violations = await playOpStack(counts, say).then(
       () => [],
@@ -19,4 +20,10 @@ export const fire: Fire = {
     )
     return { verdict: `${counts.blocks} blocks of op-geth`, violations, counts }
   },
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    blocks: wholeFlag(flags, 'blocks', quick ? 70 : 1_000, 70),
+  } as const
 }

@@ -17,7 +17,7 @@ import { startTokenChain } from '#test/clients/token-chain.ts'
 import { UNCACHED } from '#test/support/cluster.ts'
 import { needs } from '#test/support/needs.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire } from './fire.ts'
+import type { Fire, FireOptions } from './fire.ts'
 import { anonymousBytes } from './rig.ts'
 import { ATTACKS, CALL, CONNECTIONS_PER_SECOND, FREE_KEY, postHead } from './siege/attacks.ts'
 
@@ -41,11 +41,10 @@ export const fire: Fire = {
   summary:
     'attacks on the public port of a gateway, beside a paying client (--rounds N, --seconds N each, --connections N in all, --only TEXT)',
   flags: ['rounds', 'seconds', 'connections', 'only'],
+  checkFlags: parseFlags,
   missing: () => needs('geth').skip,
   async run({ quick, flags, say }) {
-    const rounds = wholeFlag(flags, 'rounds', quick ? 1 : 5)
-    const seconds = wholeFlag(flags, 'seconds', quick ? 2 : 12)
-    const connections = wholeFlag(flags, 'connections', quick ? 4_000 : 100_000)
+    const { rounds, seconds, connections } = parseFlags({ quick, flags })
     using dir = mkdtempDisposableSync(join(tmpdir(), 'drover-siege-'))
     const keys = join(dir.path, 'keys.json')
     writeFileSync(keys, JSON.stringify(KEYS))
@@ -138,4 +137,12 @@ async function pay(port: number, seconds: number, violations: string[]): Promise
 
 function p99Of(latenciesMs: readonly number[]): number {
   return Float64Array.from(latenciesMs).sort()[Math.floor(latenciesMs.length * 0.99)] ?? Number.NaN
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    rounds: wholeFlag(flags, 'rounds', quick ? 1 : 5),
+    seconds: wholeFlag(flags, 'seconds', quick ? 2 : 12),
+    connections: wholeFlag(flags, 'connections', quick ? 4_000 : 100_000),
+  } as const
 }

@@ -11,7 +11,7 @@ import { HOLDERS, startTokenChain, TOKEN, type TokenChain } from '#test/clients/
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire } from './fire.ts'
+import type { Fire, FireOptions } from './fire.ts'
 import { type Client, RawSubscribers } from './raw-subscribers.ts'
 
 const CROWDS = [
@@ -38,9 +38,10 @@ export const fire: Fire = {
   name: 'subscribers',
   summary: '1,000 and 10,000 WebSockets with newHeads and logs at one gateway (--blocks N for each crowd)',
   flags: ['blocks'],
+  checkFlags: parseFlags,
   missing: () => needs('geth').skip,
   async run({ quick, flags, say }) {
-    const blocks = wholeFlag(flags, 'blocks', quick ? 10 : 60)
+    const { blocks } = parseFlags({ quick, flags })
     await using chain = await startTokenChain({ replicas: 1 })
     const { gateway } = chain.cluster
     const sockets = new RawSubscribers()
@@ -138,4 +139,10 @@ function wishesOf(place: number): readonly unknown[] {
 
 function peakResidentBytes(pid: number | undefined): number {
   return Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) * 1_024
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    blocks: wholeFlag(flags, 'blocks', quick ? 10 : 60),
+  } as const
 }

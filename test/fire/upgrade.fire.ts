@@ -10,12 +10,13 @@ import { needs } from '#test/support/needs.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import { Clients } from '#tools/history/clients.ts'
 import { ROOT } from '#tools/release/bundle.ts'
-import type { Fire } from './fire.ts'
+import type { Fire, FireOptions } from './fire.ts'
 
 export const fire: Fire = {
   name: 'upgrade',
   summary: 'the release in the clone --from runs beside this one under load, and is replaced by it',
   flags: ['from', 'clients'],
+  checkFlags: parseFlags,
   missing: ({ from }) => (from === undefined ? 'it needs --from DIR' : needs('geth').skip),
   async run({ flags, say }) {
     const from = flags['from'] as string
@@ -30,7 +31,7 @@ export const fire: Fire = {
       urls: [gateway.url],
       reference: rig.reference.http,
       account: CHANGING_ACCOUNT,
-      clients: wholeFlag(flags, 'clients', 16),
+      clients: parseFlags({ flags }).clients,
     })
     const wrongs: string[] = []
     // In this order each role meets both releases of the others.
@@ -52,4 +53,10 @@ export const fire: Fire = {
       counts: { ...counts },
     }
   },
+}
+
+function parseFlags({ flags }: Pick<FireOptions, 'flags'>) {
+  return {
+    clients: wholeFlag(flags, 'clients', 16),
+  } as const
 }

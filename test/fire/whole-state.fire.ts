@@ -3,20 +3,16 @@ import { messageOf } from '#kernel/fault.ts'
 import { playIndependence } from '#test/geth/living/independence.ts'
 import { needs } from '#test/support/needs.ts'
 import { wholeFlag, wordFlag } from '#tools/flags.ts'
-import type { Fire } from './fire.ts'
+import type { Fire, FireOptions } from './fire.ts'
 
 export const fire: Fire = {
   name: 'whole-state',
   summary: 'replicas copy the state of a living geth through kills and a gap, and then answer without it',
   flags: ['accounts', 'kills', 'requests', 'finds-by'],
+  checkFlags: parseFlags,
   missing: () => needs('geth').skip,
   async run({ quick, flags, say }) {
-    const counts = {
-      accounts: wholeFlag(flags, 'accounts', quick ? 10_000 : 100_000),
-      kills: wholeFlag(flags, 'kills', quick ? 1 : 8),
-      requests: wholeFlag(flags, 'requests', quick ? 400 : 100_000),
-      findsBy: wordFlag(flags, 'finds-by', ['options', 'overlay']) ?? 'options',
-    }
+    const counts = parseFlags({ quick, flags })
     const violations = await playIndependence(counts, async (name, scene) =>
       say(`${name}: ${await scene()}`),
     ).then(
@@ -29,4 +25,13 @@ export const fire: Fire = {
       counts,
     }
   },
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    accounts: wholeFlag(flags, 'accounts', quick ? 10_000 : 100_000),
+    kills: wholeFlag(flags, 'kills', quick ? 1 : 8),
+    requests: wholeFlag(flags, 'requests', quick ? 400 : 100_000),
+    findsBy: wordFlag(flags, 'finds-by', ['options', 'overlay']) ?? 'options',
+  } as const
 }

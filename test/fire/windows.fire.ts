@@ -17,7 +17,7 @@ import { allServe, leasesOn, overlapsIn, stallsOf, stallUnderLease } from '#test
 import { GETH, KAFKA_LIBS } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { wholeFlag } from '#tools/flags.ts'
-import type { Fire, FireReport } from './fire.ts'
+import type { Fire, FireOptions, FireReport } from './fire.ts'
 
 const BLOCK_TIME_MS = 400
 const MASTERS = 2
@@ -38,12 +38,13 @@ export const fire: Fire = {
   summary:
     'maintenance windows of two clients, with kills of masters and the broker (--windows N --seed N --logs DIR)',
   flags: ['windows', 'seed', 'logs'],
+  checkFlags: parseFlags,
   missing: () =>
     existsSync(GETH) && existsSync(join(KAFKA_LIBS, '.done'))
       ? undefined
       : 'geth or Kafka: npm run setup:peers',
   async run({ quick, flags, say }) {
-    const windows = wholeFlag(flags, 'windows', quick ? 3 : 20)
+    const { windows } = parseFlags({ quick, flags })
     const seed = flags['seed'] ?? String(Math.floor(Math.random() * 1e9))
     say(`seed ${seed}`)
     const rig = await openKafkaRig({ blockTimeMs: BLOCK_TIME_MS, masters: MASTERS, replicas: 1 })
@@ -197,4 +198,10 @@ async function judge(
       blocks: rig.network.chain.length,
     },
   }
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    windows: wholeFlag(flags, 'windows', quick ? 3 : 20),
+  } as const
 }
