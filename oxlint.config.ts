@@ -1,6 +1,15 @@
-import { readdirSync } from 'node:fs'
+import { basename } from 'node:path'
 import { defineConfig } from 'oxlint'
-import { below, doors, onNode, sharedBySiblings, siblings } from './tools/layers.ts'
+import manifest from './package.json' with { type: 'json' }
+import { allowedImports, deterministicPackages, nodeFolders, stateMachines } from './tools/layers.ts'
+
+const PACKAGES = Object.keys({
+  ...manifest.dependencies,
+  ...manifest.devDependencies,
+  ...manifest.optionalDependencies,
+})
+
+const ALIASES = Object.keys(manifest.imports).map((alias) => alias.slice(1, -2))
 
 const ambient = [
   'Date',
@@ -16,64 +25,64 @@ const ambient = [
   'Buffer',
 ]
 
-// An override replaces the base rule, it does not extend it: every folder's list is written out whole.
-const borders = (folder: string, subject: string | undefined, mayNamePackages: boolean) => [
-  'error',
-  {
-    patterns: [
-      { regex: '^\\.\\./', message: 'use ./ inside a folder and #folder/ across one' },
-      {
-        group: [
-          '#*/**',
-          ...(below[folder] ?? []).map((name) => `!#${name}/**`),
-          ...(subject === undefined ? [] : [`!#${folder}/${subject}/**`]),
-          ...(subject === undefined
-            ? []
-            : (sharedBySiblings[folder] ?? []).map((file) => `!#${folder}/${file}`)),
-        ],
-        message: `${folder} may import only: ${below[folder]?.join(', ') || 'nothing'}`,
-      },
-      ...(mayNamePackages
-        ? []
-        : [{ regex: '^[a-z@]', message: `${folder} names no package and no node: module` }]),
-    ],
-  },
+const NOT_PRODUCT = ['**/*.test.ts', '**/*.contract.ts', '**/testing/**']
+
+/** Builds the override for one folder of src/. An override replaces earlier rules, so each one is complete. */
+function override(folder: string, allowed: readonly string[]) {
+  const isOnNode = nodeFolders.includes(folder)
+  const patterns = [
+    { regex: '^\\.\\./', message: 'use ./ inside a folder and #folder/ across one' },
+    {
+      // A negated group would exempt its imports from the other patterns too. That is harmless only for a state
+      // machine, whose allowed folders have no Node code.
+      ...(folder in stateMachines
+        ? { group: ['#*/**', ...allowed.map((path) => `!#${path}/**`)] }
+        : { regex: `^#(${ALIASES.filter((name) => !allowed.includes(name)).join('|')})/` }),
+      message: `${folder} may import only: ${allowed.join(', ')}`,
+    },
+  ]
+  const deterministic = [
+    {
+      regex: `^#(${nodeFolders.join('|')})/|^\\./(.*/)?(${nodeFolders.map((path) => basename(path)).join('|')})/`,
+      message: `${folder} is deterministic and must not import code that runs on Node`,
+    },
+    {
+      regex: '^node:',
+      message: `${folder} is deterministic and must not import Node's modules`,
+    },
+    {
+      regex: `^(${PACKAGES.filter((name) => !deterministicPackages.includes(name)).join('|')})(/|$)`,
+      message: `${folder} is deterministic and may import only these packages: ${deterministicPackages.join(', ')}`,
+    },
+  ]
+  return {
+    files: [`src/${folder}/**/*.ts`],
+    excludeFiles: NOT_PRODUCT,
+    rules: {
+      'no-restricted-imports': ['error', { patterns: isOnNode ? patterns : [...patterns, ...deterministic] }],
+      'no-restricted-globals': isOnNode ? 'off' : ['error', ...ambient],
+      'no-restricted-properties': isOnNode ? 'off' : ['error', { object: 'Math', property: 'random' }],
+    },
+  }
+}
+
+const withOwn = (top: string) => [top, ...(allowedImports[top] ?? [])]
+const importRules = [
+  ...Object.keys(allowedImports).map((top) => override(top, withOwn(top))),
+  ...nodeFolders.map((folder) => override(folder, withOwn(folder.split('/')[0] ?? ''))),
+  ...Object.entries(stateMachines).map(([folder, more]) =>
+    override(folder, [folder, 'lib', 'chain', ...more]),
+  ),
 ]
-
-const purity = (folder: string) =>
-  onNode.includes(folder)
-    ? {}
-    : {
-        'no-restricted-globals': ['error', ...ambient],
-        'no-restricted-properties': ['error', { object: 'Math', property: 'random' }],
-      }
-
-const folders = Object.keys(below).flatMap((folder) => {
-  const files = siblings.includes(folder)
-    ? readdirSync(`src/${folder}`, { withFileTypes: true }).flatMap((d) => (d.isDirectory() ? [d.name] : []))
-    : [undefined]
-  return files.map((subject) => ({
-    files: [subject === undefined ? `src/${folder}/**/*.ts` : `src/${folder}/${subject}/**/*.ts`],
-    excludeFiles: ['**/*.test.ts', '**/*.contract.ts', '**/testing/**'],
-    rules: { 'no-restricted-imports': borders(folder, subject, onNode.includes(folder)), ...purity(folder) },
-  }))
-})
-
-const shared = Object.entries(sharedBySiblings).flatMap(([folder, files]) =>
-  files.map((file) => ({
-    files: [`src/${folder}/${file}`],
-    rules: { 'no-restricted-imports': borders(folder, undefined, false), ...purity(folder) },
-  })),
-)
 
 export default defineConfig({
   plugins: ['typescript', 'import'],
   categories: { correctness: 'error' },
   ignorePatterns: [
-    'src/wire/gen/**',
-    'src/kernel/ambient.d.ts',
-    'test/clients/ponder/**',
-    'evm-core/**',
+    'src/feed/codec/gen/**',
+    'src/lib/ambient.d.ts',
+    'test/e2e/clients/ponder/**',
+    'crates/**',
     'node_modules/**',
   ],
   rules: {
@@ -95,11 +104,6 @@ export default defineConfig({
       files: ['test/**/*.ts', '**/*.test.ts', '**/*.contract.ts'],
       rules: { 'typescript/no-floating-promises': 'off' },
     },
-    ...folders,
-    ...shared,
-    ...Object.keys(doors).map((file) => ({
-      files: [file],
-      rules: { 'no-restricted-imports': borders(file.split('/')[1] ?? '', undefined, true) },
-    })),
+    ...importRules,
   ],
 } as never)

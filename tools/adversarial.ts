@@ -5,7 +5,7 @@
  * compares proofs with geth's. A failure names the seed, the block and its contents. With --out the chain is
  * saved as chain.rlp and genesis.json.
  */
-import { runAdversarial } from '#test/geth/adversarial/run.ts'
+import { runAdversarial } from '#test/e2e/geth/adversarial/run.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
 
 const values = readFlags('adversarial', {

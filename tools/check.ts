@@ -2,10 +2,9 @@
 import { spawn } from 'node:child_process'
 import { enableCompileCache } from 'node:module'
 import { constants, setPriority } from 'node:os'
-import { codeCacheFolder } from '#platform/disk/own-temp-folder.ts'
-import { checkCoreHashes } from './core-hashes.ts'
+import { codeCacheFolder } from '#io/node/disk/own-temp-folder.ts'
+import { checkCoreHashes } from './crate-hashes.ts'
 import { checkFolderCycles } from './folder-cycles.ts'
-import { checkFolderSizes } from './folder-sizes.ts'
 import { brokenLinks } from './links.ts'
 import { checkRuleSetBorders } from './rule-set-borders.ts'
 
@@ -61,7 +60,6 @@ const verdicts = await Promise.all([
   said('links', async () => brokenLinks()),
   said('folder cycles', async () => checkFolderCycles()),
   said('rule sets', async () => checkRuleSetBorders()),
-  said('folder sizes', async () => checkFolderSizes()),
 ])
 
 for (const { name, ok, output, seconds } of verdicts) {

@@ -6,9 +6,9 @@ import { globSync, readFileSync } from 'node:fs'
 import { basename, join, matchesGlob } from 'node:path'
 import test from 'node:test'
 import { build } from 'esbuild'
-import type { Command } from '#cli/command/command.ts'
+import type { Command } from '#cli/shared/command.ts'
 import { commands } from '#cli/commands.ts'
-import { environmentName, parseOptions } from '#cli/options/parse.ts'
+import { environmentName, parseOptions } from '#cli/shared/options/parse.ts'
 import { parseYaml } from './yaml.ts'
 
 const deploy = join(import.meta.dirname, '..', 'deploy')

@@ -23,15 +23,20 @@
 import { once } from 'node:events'
 import { resolve } from 'node:path'
 import { result } from '#test/support/json-rpc.ts'
-import { compareParity, compareStorage, type Judged } from './differential/beyond/derived.ts'
-import { compareEvents } from './differential/beyond/events.ts'
-import { type JudgedCluster, obituaries, startJudgedCluster, startJudgedSuite } from './differential/chain.ts'
-import { compareEnvelopes } from './differential/envelopes.ts'
-import { readFacts } from './differential/facts.ts'
-import { runLiving, SUBJECTS } from './differential/living/command.ts'
-import { runDifferential } from './differential/run.ts'
-import { compareStackEdges } from './differential/stack-edges.ts'
-import { compareTraceEdges } from './differential/trace-edges.ts'
+import { compareParity, compareStorage, type Judged } from '#test/differential/beyond/derived.ts'
+import { compareEvents } from '#test/differential/beyond/events.ts'
+import {
+  type JudgedCluster,
+  obituaries,
+  startJudgedCluster,
+  startJudgedSuite,
+} from '#test/differential/chain.ts'
+import { compareEnvelopes } from '#test/differential/envelopes.ts'
+import { readFacts } from '#test/differential/facts.ts'
+import { runLiving, SUBJECTS } from '#test/differential/attached/command.ts'
+import { runDifferential } from '#test/differential/run.ts'
+import { compareStackEdges } from '#test/differential/stack-edges.ts'
+import { compareTraceEdges } from '#test/differential/trace-edges.ts'
 import { readFlags, refuse, wholeFlag, wordFlag } from './flags.ts'
 
 const values = readFlags('differential', {

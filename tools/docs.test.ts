@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { createMeterRegistry } from '#ports/meter/meter-registry.ts'
-import { createGatewayMetrics } from '#roles/gateway/metrics.ts'
-import { createMasterMetrics } from '#roles/master/metrics.ts'
-import { createApplierMetrics } from '#roles/applying/metrics.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createGatewayMetrics } from '#gateway/metrics.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { renderMetrics } from './docs.ts'
 
 test('every metric that a process serves is in the page of metrics', () => {

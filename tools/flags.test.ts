@@ -26,11 +26,11 @@ test('an unknown or invalid flag is named in the error, and the tool does not st
     ['bench masters --feed paper', /--feed: one of embedded, kafka is wanted, not paper/],
     ['bench feed-start --starts 0', /--starts: a whole number from 1 on is wanted, not 0/],
     ['bench archive --blocks x', /--blocks: a number is wanted, not x/],
-    ['fire kill --times', /'--times <value>' argument missing/],
-    ['fire all --times 3', /Unknown option '--times'/],
+    ['chaos kill --times', /'--times <value>' argument missing/],
+    ['chaos all --times 3', /Unknown option '--times'/],
     ['bench catch-up --feed x', /--feed: one of embedded, kafka is wanted, not x/],
     ['bench served --feed x', /--feed: values from embedded, kafka are wanted, not x/],
-    ['fire masters --brokers 2', /--brokers: one of 1, 3 is wanted, not 2/],
+    ['chaos masters --brokers 2', /--brokers: one of 1, 3 is wanted, not 2/],
     ['differential --requests many', /--requests: a number is wanted, not many/],
     ['conformance', /--suite DIR is required/],
   ] as const) {
@@ -41,6 +41,6 @@ test('an unknown or invalid flag is named in the error, and the tool does not st
 })
 
 test('--help lists the flags of a tool', () => {
-  const { status, stdout } = run('fire', 'kill', '--help')
-  assert.deepEqual([status, stdout], [0, 'usage: npm run fire kill -- [--quick] [--times …]\n'])
+  const { status, stdout } = run('chaos', 'kill', '--help')
+  assert.deepEqual([status, stdout], [0, 'usage: npm run test:chaos kill -- [--quick] [--times …]\n'])
 })

@@ -3,7 +3,7 @@
  * that shows the usage.
  */
 import { parseArgs, type ParseArgsOptionsConfig } from 'node:util'
-import { messageOf } from '#kernel/fault.ts'
+import { messageOf } from '#lib/fault.ts'
 
 /** `--flag value` pairs by name. */
 export type Flags = Readonly<Record<string, string | boolean | undefined>>

@@ -2,7 +2,7 @@
  * `npm run fuzz:http -- [HEADS] [SEED]`: compares our HTTP parser with llhttp on mutated request heads. Exits
  * with 1 after a forbidden difference.
  */
-import { compareHeads } from '#platform/http/testing/compare-heads.ts'
+import { compareHeads } from '#io/node/http/testing/compare-heads.ts'
 
 const count = Number(process.argv[2] ?? 300_000)
 const seed = Number(process.argv[3] ?? Date.now() & 0xffff_ffff)

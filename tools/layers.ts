@@ -1,84 +1,75 @@
-/** The folders that each folder of src/ may import, lowest first. The import checks read only this table. */
-export const below: Record<string, readonly string[]> = {
-  kernel: [],
-  core: ['kernel'],
-  chain: ['kernel', 'core', 'chain'],
-  protocol: ['kernel', 'chain'],
-  wire: ['kernel', 'core', 'chain', 'protocol', 'wire'],
-  rpc: ['kernel', 'chain', 'rpc'],
-  evm: ['kernel', 'core', 'chain', 'evm'],
-  ports: ['kernel', 'ports'],
-  state: ['kernel', 'core', 'chain', 'ports', 'state'],
-  door: ['kernel', 'wire', 'ports', 'door'],
-  link: ['kernel', 'core', 'chain', 'protocol', 'wire', 'rpc', 'ports', 'door', 'link'],
-  events: ['kernel', 'chain', 'protocol', 'rpc', 'ports', 'events'],
-  roles: [
-    'kernel',
-    'core',
-    'chain',
-    'protocol',
-    'wire',
-    'rpc',
-    'evm',
-    'ports',
-    'state',
-    'door',
-    'link',
-    'events',
-  ],
-  platform: ['kernel', 'ports', 'platform'],
-  sim: [
-    'kernel',
-    'core',
-    'chain',
-    'protocol',
-    'wire',
-    'rpc',
-    'evm',
-    'ports',
-    'state',
-    'door',
-    'link',
-    'events',
-    'roles',
-    'sim',
-  ],
-  cli: [
-    'kernel',
-    'core',
-    'chain',
-    'protocol',
-    'wire',
-    'rpc',
-    'evm',
-    'ports',
-    'state',
-    'door',
-    'link',
-    'events',
-    'roles',
-    'platform',
-    'cli',
-  ],
+/** The import rules of src/. The linter, the purity check and the cycle check read only these tables. */
+
+const BASE = ['lib', 'wasm', 'io', 'telemetry']
+const ROLE = [...BASE, 'chain', 'net', 'link']
+const ROLES = ['master', 'replica', 'gateway']
+
+/** The top-level folders that each top-level folder may import. The roles never import each other. */
+export const allowedImports: Record<string, readonly string[]> = {
+  lib: [],
+  wasm: ['lib'],
+  io: ['lib'],
+  telemetry: ['lib', 'io'],
+  net: ['lib', 'wasm', 'io'],
+  chain: ['lib', 'wasm'],
+  evm: ['lib', 'wasm', 'chain'],
+  rpc: ['lib', 'io', 'telemetry', 'chain'],
+  store: [...BASE, 'chain'],
+  link: [...BASE, 'chain', 'net', 'rpc'],
+  feed: [...BASE, 'chain', 'net'],
+  control: [...BASE, 'net', 'link'],
+  gossip: [...BASE, 'net', 'link'],
+  snapshot: [...ROLE, 'feed', 'gossip', 'store'],
+  master: [...ROLE, 'evm', 'feed', 'rpc', 'store'],
+  replica: [...ROLE, 'evm', 'feed', 'rpc', 'store'],
+  gateway: [...ROLE, 'control', 'rpc'],
+  dashboard: [...ROLE, 'feed'],
+  sim: [...ROLE, ...ROLES, 'control', 'evm', 'feed', 'gossip', 'rpc', 'store'],
+  cli: [...ROLE, ...ROLES, 'control', 'dashboard', 'feed', 'gossip', 'rpc', 'snapshot', 'store'],
 }
 
-/** Folders whose subfolders must not import each other. */
-export const siblings: readonly string[] = ['roles', 'protocol']
-
-/** Files beside such subfolders that each of them may import. They import no subfolder themselves. */
-export const sharedBySiblings: Record<string, readonly string[]> = { protocol: ['quorum.ts'] }
+/** Pure state machines. They import `lib`, `chain` and the listed folders, and no I/O, not even its interfaces. */
+export const stateMachines: Record<string, readonly string[]> = {
+  'control/raft': [],
+  'feed/fork-choice': ['feed/records'],
+  'feed/records': ['feed/fork-choice'],
+  'gateway/head/leases': [],
+  'gateway/head/machine': [],
+  'gossip/admission': [],
+  'gossip/hyparview': [],
+  'gossip/plumtree': [],
+  'rpc/subscriptions/machine': [],
+}
 
 /**
- * Folders of subjects whose own folders are layers. Inside a subject, imports between folders never form a
- * cycle (folder-cycles.ts). A file beside the folders counts as a folder of one file.
+ * Folders that may use Node's modules and globals, and any package. All other code is deterministic, so that the
+ * simulator can run it, and must not import these folders.
  */
-export const layered: readonly string[] = ['roles']
+export const nodeFolders: readonly string[] = [
+  'cli',
+  'control/etcd/node',
+  'feed/kafka',
+  'io/node',
+  'replica/state-sync/rlpx',
+  'snapshot/storage',
+  'store/lmdb',
+  'telemetry/node',
+]
 
-/** Folders that know they run on Node. All others are deterministic: no packages, no node: modules, no ambient clock. */
-export const onNode: readonly string[] = ['platform', 'cli']
+/** Packages that deterministic code may import. */
+export const deterministicPackages: readonly string[] = ['@bufbuild/protobuf', 'lru-cache', 'valibot']
 
-/** The few files outside those folders that may import a package, one package each. */
-export const doors: Record<string, string> = {
-  'src/wire/gen/drover/feed/v1/feed_pb.js': '@bufbuild/protobuf',
-  'src/wire/protobuf.ts': '@bufbuild/protobuf',
-}
+/** Folders whose direct children must not import each other in a cycle (folder-cycles.ts). */
+export const acyclicFolders: readonly string[] = [
+  'control/server',
+  'dashboard',
+  'feed/server',
+  'gateway',
+  'gossip',
+  'master',
+  'replica',
+  'replica/rpc',
+  'replica/state-sync',
+  'replica/sync',
+  'snapshot',
+]

@@ -4,7 +4,7 @@
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { judgeHistories } from './conformance/histories.ts'
+import { judgeHistories } from '#test/conformance/runner/histories.ts'
 import { refuse } from './flags.ts'
 
 const [dir, ...rest] = process.argv.slice(2)

@@ -1,7 +1,7 @@
-/** `npm run playground`: the overlay and its trees in a browser (docs/overlay.md). */
-import { messageOf } from '#kernel/fault.ts'
+/** `npm run playground`: the overlay and its trees in a browser (docs/gossip.md). */
+import { messageOf } from '#lib/fault.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
-import { servePlayground } from './overlay/playground-server.ts'
+import { servePlayground } from './gossip/playground-server.ts'
 
 const flags = readFlags('playground', { port: { type: 'string' } })
 const { url } = await servePlayground(wholeFlag(flags, 'port', 8710, 0)).catch((thrown: unknown) =>

@@ -1,5 +1,5 @@
 /**
- * `npm run build:proto`: generates src/wire/gen/ from proto/ with buf and protoc-gen-es, offline. With
+ * `npm run build:proto`: generates src/feed/codec/gen/ from proto/ with buf and protoc-gen-es, offline. With
  * --check it changes nothing, and fails if the committed files are stale.
  */
 import { spawnSync } from 'node:child_process'
@@ -7,7 +7,7 @@ import { globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 
-const OUT = 'src/wire/gen'
+const OUT = 'src/feed/codec/gen'
 
 function generate(out: string): void {
   const template = {

@@ -1,7 +1,7 @@
 /**
  * `npm run setup:peers`: fetches the real programs that tests need (geth, Kafka, etcd) into .peers/, which is
  * not committed. With `-- --system` it also installs Chromium and Prometheus with apt-get, which needs root.
- * With `-- --libraries` it also fetches the programs of users that `npm run fire` runs.
+ * With `-- --libraries` it also fetches the programs of users that `npm run test:chaos` runs.
  * With `-- --op-stack` it also builds op-geth, and fetches the OP stack's extension of ethers.
  * With `-- --s3` it also builds versitygw, an S3 server for the tests of snapshots.
  * It only uses package registries, and skips programs that are installed already.

@@ -9,7 +9,7 @@
  *   --seed S               runs one seed and prints its full trace
  *   --notable              runs the seeds that once found a bug (src/sim/notable-seeds.json)
  *   --mutants [--only T]   applies one deliberate bug after another, and fails if no seed detects it; --skip N skips the first N
- *   overlay …              runs worlds of thousands of overlay nodes instead (overlay/command.ts)
+ *   overlay …              runs worlds of thousands of overlay nodes instead (tools/gossip/command.ts)
  */
 import { SCENARIOS, type ScenarioName } from '#sim/fault/probabilities.ts'
 import notable from '#sim/notable-seeds.json' with { type: 'json' }
@@ -18,7 +18,7 @@ import type { SeedRun } from '#sim/scenario/run-seed.ts'
 import { readFlags, refuse, wholeFlag } from './flags.ts'
 
 if (process.argv[2] === 'overlay') {
-  const { runOverlay } = await import('./overlay/command.ts')
+  const { runOverlay } = await import('./gossip/command.ts')
   runOverlay(process.argv.slice(3))
   process.exit()
 }
@@ -59,10 +59,10 @@ const jobs = wholeFlag(values, 'jobs', 1)
 const seeds = wholeFlag(values, 'seeds', 100)
 
 // These load all roles, which takes a second. A wrong flag is reported before that.
-const { runWorlds, runWorldsApart } = await import('./sim/run-worlds.ts')
-const { runHere } = await import('./sim/run-here.ts')
-const { runMany } = await import('./sim/run-many.ts')
-const { runMutants } = await import('./sim/run-mutants.ts')
+const { runWorlds, runWorldsApart } = await import('#test/sim/runner/run-worlds.ts')
+const { runHere } = await import('#test/sim/runner/run-here.ts')
+const { runMany } = await import('#test/sim/runner/run-many.ts')
+const { runMutants } = await import('#test/sim/runner/run-mutants.ts')
 
 if (!isFixed && values.from === undefined) console.log(`starting at seed ${from}; repeat with --from ${from}`)
 

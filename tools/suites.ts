@@ -18,8 +18,8 @@ const seeds = (scenario: string, count: number): Suites => ({
   [`seeds-${scenario}`]: tool(`sim.ts --jobs 2 --scenario ${scenario} --seeds ${count}`),
 })
 // `upgrade` needs a clone of the release before.
-const fires = readdirSync('test/fire')
-  .flatMap((file) => /^(.*)\.fire\.ts$/.exec(file)?.[1] ?? [])
+const fires = readdirSync('test/chaos')
+  .flatMap((file) => /^(.*)\.chaos\.ts$/.exec(file)?.[1] ?? [])
   .filter((name) => name !== 'upgrade')
 
 const SUITES: Suites = {
@@ -49,7 +49,7 @@ const SUITES: Suites = {
   'fuzz-http': tool('fuzz-http.ts'),
   mutants: tool('sim.ts --mutants --jobs 2'),
   tests: tool('test.ts --full'),
-  ...Object.fromEntries(fires.map((name) => [`fire-${name}`, tool(`fire.ts ${name}`)])),
+  ...Object.fromEntries(fires.map((name) => [`chaos-${name}`, tool(`chaos.ts ${name}`)])),
 }
 
 const words = process.argv.slice(2)

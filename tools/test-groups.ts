@@ -5,12 +5,14 @@
 import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, sep } from 'node:path'
 import { pathToFileURL } from 'node:url'
+import { nodeFolders } from './layers.ts'
 
 /** Layers whose tests use real timers, sockets and processes. */
-const REAL_LAYERS = ['platform', 'cli']
+const isOnNode = (file: string): boolean =>
+  nodeFolders.some((folder) => file.startsWith(join('src', folder, sep)))
 /** A real timer or clock, or a hook that would run for the tests of all files in the process. */
 const NEEDS_OWN_PROCESS =
-  /'node:timers|\bset(Timeout|Interval)\(|'#platform\/(clock|net|http)|^(test\.)?(before|after)(Each)?\(/m
+  /'node:timers|\bset(Timeout|Interval)\(|'#io\/node\/(clock|net|http)|^(test\.)?(before|after)(Each)?\(/m
 
 export interface TestFiles {
   readonly inRealTime: readonly string[]
@@ -37,9 +39,8 @@ export function allTestFiles(dir: string): TestFiles {
 function groupOf(file: string): string {
   const [top, layer = '', subject = ''] = file.split(sep)
   if (top === 'test' && layer === 'sim') return 'simulation'
-  if (top !== 'src' || REAL_LAYERS.includes(layer) || NEEDS_OWN_PROCESS.test(readFileSync(file, 'utf8')))
-    return 'real'
-  return layer === 'roles' ? `${layer}-${subject}` : layer
+  if (top !== 'src' || isOnNode(file) || NEEDS_OWN_PROCESS.test(readFileSync(file, 'utf8'))) return 'real'
+  return layer === 'replica' ? `${layer}-${subject}` : layer
 }
 
 /** The failures that the reporter of CI has named, and the counts of all runs. @param outputs of Node's test runner */

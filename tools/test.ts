@@ -1,7 +1,7 @@
 /**
  * `npm test [-- [--full] [--rig NAME] [PATTERN …]]`: runs the unit, port and simulation tests beside the sources, and
- * the tests with several processes under test/. With --rig kafka the suites of test/cluster run on a Kafka
- * broker, two geth nodes with a master each, and four replicas (test/cluster/rig.ts). A test that needs a
+ * the tests with several processes under test/. With --rig kafka the suites of test/e2e/cluster run on a Kafka
+ * broker, two geth nodes with a master each, and four replicas (test/e2e/cluster/rig.ts). A test that needs a
  * missing program is skipped with a message; DROVER_TEST_REQUIRE=geth,anvil turns those skips into failures.
  * With --full, tests take more seeds, blocks, requests and kills (test/support/size.ts).
  *
@@ -13,7 +13,7 @@ import { once } from 'node:events'
 import { mkdtempDisposableSync } from 'node:fs'
 import { availableParallelism, constants, setPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { codeCacheFolder } from '#platform/disk/own-temp-folder.ts'
+import { codeCacheFolder } from '#io/node/disk/own-temp-folder.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 import { allTestFiles, closingLines } from './test-groups.ts'
 
@@ -24,7 +24,7 @@ const TEST_MS = { inRealTime: 400_000, inVirtualTime: 1_800_000 }
 const words = process.argv.slice(2)
 const isFull = words[0] === '--full' && words.shift() !== undefined
 const rig = words[0] === '--rig' ? words.splice(0, 2)[1] : undefined
-const patterns = rig !== undefined && words.length === 0 ? ['test/cluster/*.e2e.test.ts'] : words
+const patterns = rig !== undefined && words.length === 0 ? ['test/e2e/cluster/*.e2e.test.ts'] : words
 
 await startProcessesFromBundle()
 if (patterns.length > 0) await run(patterns, 'inRealTime')

@@ -1,7 +1,7 @@
 /** What the cluster carries, what it costs, and what happened. */
 import { bytes, clockTime, duration, element, escape, roughly, sign, write } from './words.js'
 
-/** @import { ClusterStatus, Cost, Member, Traffic } from '../src/roles/dashboard/contract.ts' */
+/** @import { ClusterStatus, Cost, Member, Traffic } from '../src/dashboard/contract.ts' */
 
 const SECONDS = 60
 const BAR = 10

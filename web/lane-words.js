@@ -1,7 +1,7 @@
 /** The words beside the lanes: each member with its state, and when it had the chosen block. */
 import { bytes, count, duration, escape, plural, sign, write } from './words.js'
 
-/** @import { BlockJourney, Level, Member } from '../src/roles/dashboard/contract.ts' */
+/** @import { BlockJourney, Level, Member } from '../src/dashboard/contract.ts' */
 
 /** Where the line of the feed is: below the masters. @param {readonly Member[]} members */
 export const lastMaster = (members) =>

@@ -7,7 +7,7 @@
 import { drawNames, drawTimes, lastMaster } from './lane-words.js'
 import { count, element, forget, write } from './words.js'
 
-/** @import { BlockJourney, ClusterStatus, Member } from '../src/roles/dashboard/contract.ts' */
+/** @import { BlockJourney, ClusterStatus, Member } from '../src/dashboard/contract.ts' */
 
 const TOP = 22
 const LANE = 30

@@ -5,7 +5,7 @@ import { drawFigures, drawVerdict } from './top.js'
 import { drawOffers } from './try.js'
 import { clockTime, duration, roughly, write } from './words.js'
 
-/** @import { ClusterStatus, Verdict } from '../src/roles/dashboard/contract.ts' */
+/** @import { ClusterStatus, Verdict } from '../src/dashboard/contract.ts' */
 
 /** The server sends something each second. */
 const SILENT_MS = 3_000

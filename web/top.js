@@ -1,7 +1,7 @@
 /** The verdict, and the four figures below it. */
 import { clockTime, count, duration, element, escape, plural, sign, write } from './words.js'
 
-/** @import { ClusterStatus, Verdict } from '../src/roles/dashboard/contract.ts' */
+/** @import { ClusterStatus, Verdict } from '../src/dashboard/contract.ts' */
 
 /** @param {Verdict} verdict */
 export function drawVerdict({ level, title, effect, since, advice }) {

@@ -1,7 +1,7 @@
 /** What a person may try in a dev cluster: break it, and ask it. */
 import { element, escape, plural, write } from './words.js'
 
-/** @import { DevOffers } from '../src/roles/dashboard/contract.ts' */
+/** @import { DevOffers } from '../src/dashboard/contract.ts' */
 
 const COPIED_MS = 1_500
 

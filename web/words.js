@@ -1,6 +1,6 @@
 /** Numbers, times and signs as people read them. What is not known is a dash, never 0. */
 
-/** @import { Level } from '../src/roles/dashboard/contract.ts' */
+/** @import { Level } from '../src/dashboard/contract.ts' */
 
 const UNKNOWN = '–'
 

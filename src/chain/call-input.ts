@@ -1,7 +1,7 @@
 /** The arguments of a call, as `rpc/decode/` reads them and `evm/` runs them (geth's internal/ethapi). */
 import type { Withdrawal } from '#chain/block/frame.ts'
 import type { AccessListItem, Authorization } from '#chain/transaction/transaction.ts'
-import type { Hex } from '#kernel/bytes.ts'
+import type { Hex } from '#lib/bytes.ts'
 
 /** What eth_call and eth_estimateGas take. */
 export interface CallInput {

@@ -4,7 +4,7 @@
  */
 import { enableCompileCache } from 'node:module'
 import { isMainThread } from 'node:worker_threads'
-import { codeCacheFolder } from '#platform/disk/own-temp-folder.ts'
+import { codeCacheFolder } from '#io/node/disk/own-temp-folder.ts'
 
 const cache = codeCacheFolder()
 if (cache !== undefined) enableCompileCache(cache)

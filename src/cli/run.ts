@@ -1,12 +1,12 @@
 /** `drover`: finds the command, runs it, and says in one clear line what went wrong. Exit codes: 0 done, 1 failed, 2 wrong options, 75 try again later. */
 import { flushCompileCache } from 'node:module'
-import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
-import type { Command } from './command/command.ts'
-import { renderHelp } from './options/help.ts'
-import { nearestCommand } from './options/nearest.ts'
-import { dieOf, endSoon, endWithReader } from './process/life/end.ts'
-import { ownRelease } from './process/life/release.ts'
-import { Logged } from './process/life/service.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import type { Command } from './shared/command.ts'
+import { renderHelp } from './shared/options/help.ts'
+import { nearestCommand } from './shared/options/nearest.ts'
+import { dieOf, endSoon, endWithReader } from './shared/end.ts'
+import { ownRelease } from './shared/release.ts'
+import { Logged } from './shared/service.ts'
 
 const NAME_WIDTH = 27
 
@@ -29,9 +29,9 @@ async function main(words: readonly string[]): Promise<void> {
   // The code of all commands takes 50 MB, and a member of the control store must live in 128 MB.
   if (startsWith(words, ['control', 'serve'])) {
     try {
-      const { controlServeCommand } = await import('./command/control/serve.ts')
+      const { controlServeCommand } = await import('./control/serve.ts')
       // With a client's command, whose variables are often set beside a member's.
-      const { keyCommands } = await import('./command/control/keys.ts')
+      const { keyCommands } = await import('./control/keys.ts')
       return await runAmong([controlServeCommand, ...keyCommands], words)
     } catch (thrown) {
       // A shared environment or config file may hold options of other commands.

@@ -2,7 +2,7 @@
 import { blobBaseFee } from '#chain/block/fees.ts'
 import type { Header } from '#chain/header/header.ts'
 import { type Fork, isActive, type Rules } from '#chain/fork/rules.ts'
-import { type EvmEnvironment, SPEC, type Spec } from '#core/evm-values.ts'
+import { type EvmEnvironment, SPEC, type Spec } from '#wasm/evm-values.ts'
 
 const SPEC_OF: Record<Fork, Spec> = {
   frontier: SPEC.frontier,

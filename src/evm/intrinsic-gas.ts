@@ -1,6 +1,6 @@
 /** Gas that a transaction costs before it runs (Yellow Paper §6.2; EIP-2028, 2930, 3860, 7623, 7702; Amsterdam: EIP-2780, 7976, 7981, 8038). */
-import { SPEC, type Spec } from '#core/evm-values.ts'
-import { equalBytes } from '#kernel/bytes.ts'
+import { SPEC, type Spec } from '#wasm/evm-values.ts'
+import { equalBytes } from '#lib/bytes.ts'
 import type { Message } from './message.ts'
 
 export const TRANSACTION_GAS = 21_000n

@@ -3,7 +3,7 @@
  * geth's defaults, and both styles of fees become one. A message without a price runs in a block without a base fee.
  */
 import type { AccessListItem, Authorization } from '#chain/transaction/transaction.ts'
-import { type EvmEnvironment, type EvmTransaction, SPEC } from '#core/evm-values.ts'
+import { type EvmEnvironment, type EvmTransaction, SPEC } from '#wasm/evm-values.ts'
 import type { CallInput } from '#chain/call-input.ts'
 
 /** geth's core.Message. */

@@ -1,5 +1,5 @@
 /** What MODEXP costs from Osaka on (EIP-7883): geth asks for it before it looks at the lengths (EIP-7823). */
-import { bigintFrom } from '#kernel/bytes.ts'
+import { bigintFrom } from '#lib/bytes.ts'
 
 const WORD = 32
 const HEADER_BYTES = 3 * WORD

@@ -1,4 +1,4 @@
-/** Blocks that op-geth would never give. `npm run fire -- op-stack` and recorded blocks judge the right ones. */
+/** Blocks that op-geth would never give. `npm run test:chaos -- op-stack` and recorded blocks judge the right ones. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/core.ts'
@@ -9,7 +9,7 @@ import { headerFromFields, type HeaderFields } from '#chain/header/header-rlp.ts
 import { DEPOSIT } from '#chain/op-stack/deposit.ts'
 import { opConfig } from '#chain/testing/other-configs.ts'
 import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
-import { toHex } from '#kernel/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import { deriveBlock } from './block/derive-block.ts'
 import { MapState } from './testing/map-state.ts'
 import { sealBlock, wholeWitness } from './testing/witness.ts'

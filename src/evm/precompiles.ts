@@ -1,6 +1,6 @@
 /** The addresses of a fork's precompiles. */
-import { type CoreRules, SPEC, type Spec } from '#core/evm-values.ts'
-import type { Hex } from '#kernel/bytes.ts'
+import { type CoreRules, SPEC, type Spec } from '#wasm/evm-values.ts'
+import type { Hex } from '#lib/bytes.ts'
 
 /** Precompiles have the addresses from 1 to this, by the fork that added the last of them; P256VERIFY (EIP-7951) is apart. */
 const LAST: readonly (readonly [from: Spec, last: number])[] = [

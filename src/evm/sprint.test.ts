@@ -1,12 +1,12 @@
-/** The core's fast loop (`evm-core/src/sprint.rs`) against revm alone, which runs when the steps are watched. */
+/** The core's fast loop (`crates/src/sprint.rs`) against revm alone, which runs when the steps are watched. */
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { createEvm } from '#core/evm.ts'
-import type { EvmOutcome } from '#core/evm-values.ts'
-import { bigintTo, concatBytes, toHex } from '#kernel/bytes.ts'
-import { createPrng, type Prng } from '#kernel/prng.ts'
-import { keccak256 } from '#core/keccak.ts'
+import { createEvm } from '#wasm/evm.ts'
+import type { EvmOutcome } from '#wasm/evm-values.ts'
+import { bigintTo, concatBytes, toHex } from '#lib/bytes.ts'
+import { createPrng, type Prng } from '#lib/prng.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import { environmentOf } from './environment.ts'
 import { code } from './testing/bytecode.ts'
 import { address, createWorld, type World } from './testing/world.ts'

@@ -2,9 +2,9 @@
 import type { Unencoded } from '#chain/transaction/transaction-rlp.ts'
 import { encodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
-import { keccak256 } from '#core/keccak.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import type { CallInput } from '#chain/call-input.ts'
-import { shortLived } from '#kernel/bytes.ts'
+import { shortLived } from '#lib/bytes.ts'
 
 /** The chain id that geth reads out of a legacy transaction whose v is 0: (0 − 35) / 2 in 64 bits. */
 const CHAIN_OF_NO_SIGNATURE = 0x7fffffffffffffeen

@@ -2,10 +2,10 @@
  * One caller at a port, from the end of its handshake to its loss. Answers leave in pieces and take turns, so a big answer never delays the light ones.
  * Each request has a deadline and can be cancelled, and the number of requests is limited.
  */
-import type { ByteStream } from '#kernel/byte-stream.ts'
-import { messageOf } from '#kernel/fault.ts'
-import type { Logger } from '#ports/logger.ts'
-import type { Connection } from '#ports/net/transport.ts'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import { messageOf } from '#lib/fault.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Connection } from '#io/net/transport.ts'
 import type { Answer } from '#rpc/answer.ts'
 import {
   decodeToPort,
@@ -14,14 +14,14 @@ import {
   type Refusal,
   type ToCaller,
   type ToPort,
-} from '#wire/link.ts'
-import { COLLECTED_BYTES_MAX, encodeAnswer, PIECE_BYTES_MAX } from '#wire/link-answer.ts'
-import { BlockMemo } from '#wire/link-bytes.ts'
-import { createHeadMemo } from '#wire/link-head.ts'
+} from '#link/codec/link.ts'
+import { COLLECTED_BYTES_MAX, encodeAnswer, PIECE_BYTES_MAX } from '#link/codec/response.ts'
+import { BlockMemo } from '#link/codec/bytes.ts'
+import { createHeadMemo } from '#link/codec/head.ts'
 import { portLimits } from './limits.ts'
 import { createMoveTeller } from './moves.ts'
 import { createOutbox } from './outbox.ts'
-import type { Answered, Answering, LinkPortParts, PendingReader } from './port-parts.ts'
+import type { Answered, Answering, LinkPortParts, PendingReader } from './server-deps.ts'
 import { traced } from './traced.ts'
 import { LinkWork } from './work.ts'
 

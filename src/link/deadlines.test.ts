@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
-import { TransientMap } from '#kernel/transient-map.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { TransientMap } from '#lib/transient-map.ts'
 import { watchDeadlines } from './deadlines.ts'
 
 function deadlines() {

@@ -1,6 +1,6 @@
 /** Watches the deadlines of many requests with one timer. Nearly all requests end long before theirs. */
-import type { TransientMap } from '#kernel/transient-map.ts'
-import type { Clock, Timer } from '#ports/clock.ts'
+import type { TransientMap } from '#lib/transient-map.ts'
+import type { Clock, Timer } from '#io/clock.ts'
 
 export interface Deadlines {
   /** Call it with the `dueMs` of each new request. */

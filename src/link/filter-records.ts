@@ -3,8 +3,8 @@
  * position is kept in a small record. Replicas store these records, because a gateway may stop between two
  * polls. The records travel as JSON in requests that name no head.
  */
-import type { LimitTable } from '#kernel/limit.ts'
-import type { ServedPlace } from '#protocol/subscriptions/served-move.ts'
+import type { LimitTable } from '#lib/limit.ts'
+import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
 
 export interface FilterRecord {
   readonly kind: 'blocks' | 'logs' | 'transactions'

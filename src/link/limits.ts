@@ -1,6 +1,6 @@
 /** Limits of both ends of a link. Each role that has an end adds them to its own table. */
-import type { LimitTable } from '#kernel/limit.ts'
-import { COLLECTED_BYTES_MAX } from '#wire/link-answer.ts'
+import type { LimitTable } from '#lib/limit.ts'
+import { COLLECTED_BYTES_MAX } from '#link/codec/response.ts'
 
 /** The end that answers. */
 export const portLimits = {

@@ -1,7 +1,7 @@
 import type { HeadMove } from '#chain/block/head-move.ts'
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { decodeToCaller } from '#wire/link.ts'
+import { decodeToCaller } from '#link/codec/link.ts'
 import { createMoveTeller } from './moves.ts'
 
 test('a caller is told each move once and in order, and nothing before it asks', () => {

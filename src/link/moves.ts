@@ -1,7 +1,7 @@
 /** Tells one caller each move of the cluster's head once, in order, after it has asked for them. */
-import type { Connection } from '#ports/net/transport.ts'
-import { encodeToCaller } from '#wire/link.ts'
-import type { LinkPortParts } from './port-parts.ts'
+import type { Connection } from '#io/net/transport.ts'
+import { encodeToCaller } from '#link/codec/link.ts'
+import type { LinkPortParts } from './server-deps.ts'
 
 export interface MoveTeller {
   /** Begins with the moves that the port still has. */

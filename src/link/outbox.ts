@@ -2,13 +2,13 @@
  * Answers on their way to one caller: a piece of each in turn while the socket takes more, so a light answer overtakes a big one. A long answer
  * may be ahead of its reader by one window; the caller tells how much the reader has taken.
  */
-import type { ByteStream } from '#kernel/byte-stream.ts'
-import type { Clock, Timer } from '#ports/clock.ts'
-import type { Connection } from '#ports/net/transport.ts'
-import { encodePiece } from '#wire/link.ts'
-import { PIECE_BYTES_MAX } from '#wire/link-answer.ts'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import type { Clock, Timer } from '#io/clock.ts'
+import type { Connection } from '#io/net/transport.ts'
+import { encodePiece } from '#link/codec/link.ts'
+import { PIECE_BYTES_MAX } from '#link/codec/response.ts'
 import { portLimits } from './limits.ts'
-import { type Pieces, streamedPieces, wholePieces } from '#link/long/pieces.ts'
+import { type Pieces, streamedPieces, wholePieces } from '#link/streaming/pieces.ts'
 
 /** Limit of bytes queued on the socket. A short answer waits behind at most this many. */
 const SOCKET_BYTES_MAX = portLimits.linkSocketBytesMax.value

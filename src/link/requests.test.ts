@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { createChunks } from '#kernel/chunks.ts'
-import { type Connection, MESSAGE_BYTES_MAX } from '#ports/net/transport.ts'
-import { createVirtualClock } from '#ports/testing/virtual-clock.ts'
-import { encodeToPort } from '#wire/link.ts'
-import { COLLECTED_BYTES_MAX, PIECE_BYTES_MAX } from '#wire/link-answer.ts'
+import { createChunks } from '#lib/chunks.ts'
+import { type Connection, MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { encodeToPort } from '#link/codec/link.ts'
+import { COLLECTED_BYTES_MAX, PIECE_BYTES_MAX } from '#link/codec/response.ts'
 import { createRequests } from './requests.ts'
 
 const idle: Connection = {

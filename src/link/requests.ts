@@ -3,17 +3,17 @@
  * leaves or the stream is lost.
  */
 import type { Burst } from '#chain/block/head-context.ts'
-import type { Chunks } from '#kernel/chunks.ts'
-import type { ClientKey } from '#kernel/client/room.ts'
-import { TransientMap } from '#kernel/transient-map.ts'
-import type { Clock } from '#ports/clock.ts'
-import type { MemoryGuard } from '#ports/memory-guard.ts'
-import { type Connection, MESSAGE_BYTES_MAX } from '#ports/net/transport.ts'
-import { encodeToPort, type Refusal, type ToCaller } from '#wire/link.ts'
-import { createAnswerCollector, type LinkAnswer, type Piece } from '#wire/link-answer.ts'
-import { createHeadMemo, type LinkHead } from '#wire/link-head.ts'
+import type { Chunks } from '#lib/chunks.ts'
+import type { ClientKey } from '#lib/fairness/room.ts'
+import { TransientMap } from '#lib/transient-map.ts'
+import type { Clock } from '#io/clock.ts'
+import type { MemoryGuard } from '#io/memory-guard.ts'
+import { type Connection, MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
+import { encodeToPort, type Refusal, type ToCaller } from '#link/codec/link.ts'
+import { createAnswerCollector, type LinkAnswer, type Piece } from '#link/codec/response.ts'
+import { createHeadMemo, type LinkHead } from '#link/codec/head.ts'
 import { watchDeadlines } from './deadlines.ts'
-import { createIncomingStreams } from '#link/long/incoming-streams.ts'
+import { createIncomingStreams } from '#link/streaming/incoming-streams.ts'
 import { callerLimits, portLimits } from './limits.ts'
 
 const REQUESTS_PER_LINK_MAX = callerLimits.linkRequestsMax.value

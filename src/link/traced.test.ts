@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { concatBytes, utf8 } from '#kernel/bytes.ts'
+import { concatBytes, utf8 } from '#lib/bytes.ts'
 import { nameOf } from './traced.ts'
 
 test('a span has the name of its method, also if the body is cut inside a character or is no UTF-8', () => {

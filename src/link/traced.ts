@@ -1,9 +1,9 @@
 /** A span of a member for each request that brings the `traceparent` of its gateway. */
-import { goText } from '#kernel/go-text.ts'
-import type { Tracer } from '#ports/trace/tracer.ts'
+import { goText } from '#lib/go-text.ts'
+import type { Tracer } from '#telemetry/tracing/tracer.ts'
 import { methodOf } from '#rpc/method-table.ts'
-import type { LinkRequest } from '#wire/link.ts'
-import type { Answered, Answering } from './port-parts.ts'
+import type { LinkRequest } from '#link/codec/link.ts'
+import type { Answered, Answering } from './server-deps.ts'
 
 /** Only this many leading bytes are searched for the method name. */
 const LOOKED_AT_BYTES = 4_096

@@ -1,6 +1,6 @@
 /** One request at a port that did not end at once. Its signal and its timer are made on demand: most requests need neither. */
-import type { ClientKey } from '#kernel/client/room.ts'
-import type { Clock, Timer } from '#ports/clock.ts'
+import type { ClientKey } from '#lib/fairness/room.ts'
+import type { Clock, Timer } from '#io/clock.ts'
 
 /** @typeParam Head the head at which a replica answers; undefined at a master */
 export class LinkWork<Head> {

@@ -1,7 +1,7 @@
 /** The answer to one body of JSON-RPC, before it becomes an HTTP response or a response on a link. */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import type { ByteStream } from '#kernel/byte-stream.ts'
-import type { Parts } from '#kernel/bytes.ts'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import type { Parts } from '#lib/bytes.ts'
 
 /** One call's outcome: the JSON text of its response object, or a request to forward it to a master. */
 export type AnswerItem =

@@ -7,7 +7,7 @@ import type { Header } from '#chain/header/header.ts'
 import { anyTransaction } from '#chain/testing/any-transaction.ts'
 import { decodeTransaction, encodeTransaction } from '#chain/transaction/transaction-rlp.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
-import { bigintTo, concatBytes, fromUtf8, toHex } from '#kernel/bytes.ts'
+import { bigintTo, concatBytes, fromUtf8, toHex } from '#lib/bytes.ts'
 import {
   type Json,
   logJson,

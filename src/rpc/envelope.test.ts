@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import { utf8 } from '#kernel/bytes.ts'
+import { utf8 } from '#lib/bytes.ts'
 import { BODY_LIMITS, type Body, readBody } from './envelope.ts'
 
 const read = (text: string): Body => readBody(utf8(text))

@@ -2,9 +2,9 @@
  * Reads the envelope of JSON-RPC 2.0 like geth. A body becomes a list of calls in order. Each call keeps the
  * original JSON text of its id and of the whole request, so that it can go to a replica unchanged.
  */
-import { assert } from '#kernel/assert.ts'
-import { utf8 } from '#kernel/bytes.ts'
-import { goText } from '#kernel/go-text.ts'
+import { assert } from '#lib/assert.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { goText } from '#lib/go-text.ts'
 import { CODE, errorText, type RpcError } from './errors.ts'
 import { outline, type OutlineLimits, trimmed } from './outline.ts'
 import { rpcLimits } from './limits.ts'

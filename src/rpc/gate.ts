@@ -3,9 +3,9 @@
  * is short, or when one client or all clients together have too many requests or bytes in flight. Client
  * libraries retry after this answer. Pages for operators always pass.
  */
-import { createClientFinder } from '#kernel/client/client-of.ts'
-import { Fault } from '#kernel/fault.ts'
-import { type ClientKey, clientKey } from '#kernel/client/room.ts'
+import { createClientFinder } from '#lib/fairness/client-of.ts'
+import { Fault } from '#lib/fault.ts'
+import { type ClientKey, clientKey } from '#lib/fairness/room.ts'
 import { CODE, errorText, type RpcError } from './errors.ts'
 import { json, RETRY_AFTER, type RpcHttpRequest, type RpcHttpResponse } from './http.ts'
 import { rpcLimits } from './limits.ts'

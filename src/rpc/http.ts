@@ -3,11 +3,11 @@
  * serves pages for operators, and everything else is refused with geth's messages. A user may request a
  * minimum block (X-Min-Block), but never a specific head.
  */
-import { type ByteStream, inARow } from '#kernel/byte-stream.ts'
-import type { Parts } from '#kernel/bytes.ts'
+import { type ByteStream, inARow } from '#lib/byte-stream.ts'
+import type { Parts } from '#lib/bytes.ts'
 import type { ResponseText } from './answer.ts'
 import { CODE, errorText } from './errors.ts'
-import { conditionText } from '#kernel/condition.ts'
+import { conditionText } from '#telemetry/condition-table.ts'
 
 /** The fields of requests and responses that this layer uses. They match the types of the HTTP port. */
 export interface RpcHttpRequest {

@@ -1,5 +1,5 @@
 /** Limits of one JSON-RPC body, the same in replicas and gateways. */
-import type { LimitTable } from '#kernel/limit.ts'
+import type { LimitTable } from '#lib/limit.ts'
 
 export const rpcLimits = {
   batchCallsMax: {

@@ -1,6 +1,6 @@
 /**
  * Every method that exists, how it is answered, and what it is. Gateway, replica, master, metrics, docs and rpc.discover read this one
- * table: a new method is one line here and one handler in `roles/answering/methods`.
+ * table: a new method is one line here and one handler in `replica/rpc/methods`.
  */
 export interface Method {
   /**

@@ -2,7 +2,7 @@
  * Parses the signatures in the table of methods. A line is `name:type, name? → type: text`. Without a type,
  * the name is also the type. `?` marks a value that may be omitted or null, and `[]` a list.
  */
-import { assert } from '#kernel/assert.ts'
+import { assert } from '#lib/assert.ts'
 import type { Json } from './encode/encode.ts'
 import type { Method } from './method-table.ts'
 

@@ -1,8 +1,8 @@
 /** The simulated ports fulfil the same contracts as the real ones. */
-import { keyValueContract } from '#ports/storage/key-value.contract.ts'
-import { transportContract } from '#ports/net/transport.contract.ts'
-import { recordLogContract } from '#ports/record-log/record-log.contract.ts'
-import { createPrng } from '#kernel/prng.ts'
+import { keyValueContract } from '#io/storage/key-value.contract.ts'
+import { transportContract } from '#io/net/transport.contract.ts'
+import { recordLogContract } from '#io/record-log/record-log.contract.ts'
+import { createPrng } from '#lib/prng.ts'
 import '#test/support/core.ts'
 import { FEED } from './cluster/addresses.ts'
 import { createFeedWatch } from './cluster/feed-watch.ts'

@@ -41,8 +41,8 @@ function timeUs(work: () => unknown): number {
 async function workOf(project: string) {
   const load = <T>(path: string) => import(join(project, path)) as Promise<T>
   await load('test/support/core.ts')
-  const recorded = await load<typeof import('#tools/conformance/recorded-block.ts')>(
-    'tools/conformance/recorded-block.ts',
+  const recorded = await load<typeof import('#test/conformance/runner/recorded-block.ts')>(
+    'test/conformance/runner/recorded-block.ts',
   )
   const { executeBlock } = await load<typeof import('#evm/block/execute-block.ts')>(
     'src/evm/block/execute-block.ts',

@@ -11,19 +11,19 @@ import '#test/support/core.ts'
 import { addressKey, wordKey } from '#chain/codec/map-key.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
 import { NO_ROWS } from '#chain/trie/state-trie.ts'
-import { startSenderPool } from '#cli/process/threads/sender-pool.ts'
+import { startSenderPool } from '#cli/master/sender-pool.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
-import { bigintTo, toHex } from '#kernel/bytes.ts'
-import { openScope } from '#ports/scope.ts'
+import { bigintTo, toHex } from '#lib/bytes.ts'
+import { openScope } from '#lib/scope.ts'
 import { SHARED } from '#test/support/needs.ts'
-import { callPrecompile, readCases } from '#tools/conformance/precompiles.ts'
+import { callPrecompile, readCases } from '#test/conformance/runner/precompiles.ts'
 import {
   blockFiles,
   type Codes,
   readBlock,
   readCodes,
   type RecordedBlock,
-} from '#tools/conformance/recorded-block.ts'
+} from '#test/conformance/runner/recorded-block.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { pin } from './pinned-process.ts'

@@ -1,8 +1,8 @@
 /** The time from the SIGKILL of a leader to the answer of a write that was called after it. Other clients work meanwhile. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Control } from '#ports/control/control.ts'
+import type { Control } from '#control/control.ts'
 import { percentile } from './control-load.ts'
-import { type Engine, ENGINES, startControlRig } from '#test/control/rig.ts'
+import { type Engine, ENGINES, startControlRig } from '#test/e2e/control/rig.ts'
 import { needs } from '#test/support/needs.ts'
 import { wholeFlag, wordFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'

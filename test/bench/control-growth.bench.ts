@@ -1,7 +1,7 @@
 /** 300,000 writes to one member, to one key and to as many keys: its journal, snapshot, memory and time. `--plot FILE` draws them. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { VALUE } from './control-load.ts'
-import { type RigMember, startControlRig } from '#test/control/rig.ts'
+import { type RigMember, startControlRig } from '#test/e2e/control/rig.ts'
 import type { Bench, BenchRow } from './bench.ts'
 
 const SAMPLES = 60

@@ -1,7 +1,7 @@
 /** The same HTTP client for both engines: raw sockets with one JSON request in flight on each. */
-import { toEtcd } from '#door/control/etcd/api.ts'
+import { toEtcd } from '#control/etcd/api.ts'
 import type { LoadOrder } from './load.ts'
-import type { Engine } from '#test/control/rig.ts'
+import type { Engine } from '#test/e2e/control/rig.ts'
 
 const KEYS = Array.from({ length: 1_000 }, (_, i) => `key-${i}`)
 export const VALUE = 'v'.repeat(100)

@@ -1,6 +1,6 @@
 /** Three members of each engine take turns under one HTTP client. Both sync each write on a majority before they answer. */
 import { loadOf, percentile, type Work } from './control-load.ts'
-import { type ControlRig, startControlRig } from '#test/control/rig.ts'
+import { type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
 import { needs } from '#test/support/needs.ts'
 import { refuse, wholeFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'

@@ -5,9 +5,9 @@
 import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { bytesOnDisk } from '#platform/lmdb/data-file.ts'
-import { COPIED, type Pool, type PoolMember, startPool } from '#test/geth/living/pool.ts'
-import { type LivingRig, startLivingRig } from '#test/geth/living/rig.ts'
+import { bytesOnDisk } from '#store/lmdb/data-file.ts'
+import { COPIED, type Pool, type PoolMember, startPool } from '#test/e2e/geth/attached/pool.ts'
+import { type LivingRig, startLivingRig } from '#test/e2e/geth/attached/rig.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 

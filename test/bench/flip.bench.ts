@@ -1,7 +1,7 @@
 /** Measures for how long each of three gateways holds new requests when the head moves, by their own histograms. */
-import { holdMsAtMost, holdsAt, startFront } from '#test/cluster/front.ts'
+import { holdMsAtMost, holdsAt, startFront } from '#test/e2e/cluster/front.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { openRig } from '#test/cluster/rig.ts'
+import { openRig } from '#test/e2e/cluster/rig.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { Bench } from './bench.ts'
 

@@ -1,8 +1,8 @@
 /** Entry file of a server that gives every request the same answer. It measures the cost of HTTP alone. */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { createHttpServer } from '#platform/http/server.ts'
-import type { HttpServer } from '#ports/net/http.ts'
+import { createHttpServer } from '#io/node/http/server.ts'
+import type { HttpServer } from '#io/net/http.ts'
 
 export const CONSTANT_SERVERS = ['node:http', 'port over node:http', 'own'] as const
 export type ConstantServer = (typeof CONSTANT_SERVERS)[number]

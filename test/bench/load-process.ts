@@ -3,7 +3,7 @@
  * answers without parsing them. It bypasses Node's streams, or it would be slower than the servers.
  */
 import { connect, type Socket } from 'node:net'
-import { DirectWriter } from '#platform/net/direct/direct-write.ts'
+import { DirectWriter } from '#io/node/net/direct/direct-write.ts'
 import type { LoadNews, LoadOrder, LoadReport } from './load.ts'
 
 /** Maximum number of recorded latencies. A longer run keeps only the first ones. */

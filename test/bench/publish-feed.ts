@@ -1,15 +1,15 @@
 /** The feed as the publish benchmark needs it: when a frame is there, and what the same bytes cost a bare append and tail. */
 import { NO_SECURITY } from '#test/support/cluster.ts'
-import { feedOpener } from '#cli/process/feed.ts'
+import { feedOpener } from '#cli/shared/feed.ts'
 import { join } from 'node:path'
-import { openKafkaRecordLog } from '#platform/kafka/record-log.ts'
-import type { LogRecord, RecordLog } from '#ports/record-log/record-log.ts'
+import { openKafkaRecordLog } from '#feed/kafka/record-log.ts'
+import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { wordFlag } from '#tools/flags.ts'
-import { decodeRecord } from '#wire/record.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
 import type { BenchOptions } from './bench.ts'
 
 const FEED_WAIT_MS = 30_000

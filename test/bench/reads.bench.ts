@@ -2,7 +2,7 @@
  * Measures the cost of reads: CPU µs per request at 1 and 32 connections. Each round measures all servers in
  * turn, with load from another core.
  */
-import { callData } from '#test/geth/wallet.ts'
+import { callData } from '#test/e2e/geth/wallet.ts'
 import { numberFlag, wholeFlag } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { type LoadGenerator, measure, median, startLoad } from './load.ts'

@@ -3,7 +3,7 @@
  * block. The baseline is the prestate tracer, which gives the same values without a proof. All are asked for
  * the same blocks through the socket, in turns of a few blocks.
  */
-import { startLivingRig } from '#test/geth/living/rig.ts'
+import { startLivingRig } from '#test/e2e/geth/attached/rig.ts'
 import { needs } from '#test/support/needs.ts'
 import { askSocket } from '#test/support/socket-rpc.ts'
 import { wholeFlag } from '#tools/flags.ts'

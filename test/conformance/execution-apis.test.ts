@@ -5,12 +5,12 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import test from 'node:test'
-import { fromUtf8, joinParts, utf8 } from '#kernel/bytes.ts'
-import { createMethods } from '#roles/answering/methods/methods.ts'
+import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
+import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { needs, SHARED } from '#test/support/needs.ts'
-import { readResultSchemas } from '#tools/conformance/result-schemas.ts'
-import { runRecording } from '#tools/conformance/run.ts'
-import { readRecording, suiteFiles } from '#tools/conformance/suite.ts'
+import { readResultSchemas } from '#test/conformance/runner/result-schemas.ts'
+import { runRecording } from '#test/conformance/runner/run.ts'
+import { readRecording, suiteFiles } from '#test/conformance/runner/suite.ts'
 import { SUITE, suiteAnswerer } from './suite-answerer.ts'
 
 const FILES_MIN = 80

@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { GethNode } from '#test/geth/node.ts'
+import { GethNode } from '#test/e2e/geth/node.ts'
 import { GETH } from '#test/support/needs.ts'
 import { SUITE } from './suite-answerer.ts'
 

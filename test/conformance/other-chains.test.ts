@@ -2,8 +2,8 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import test from 'node:test'
 import { needs, SHARED } from '#test/support/needs.ts'
-import { runBlocks } from '#tools/conformance/blocks.ts'
-import { blockFiles } from '#tools/conformance/recorded-block.ts'
+import { runBlocks } from '#test/conformance/runner/blocks.ts'
+import { blockFiles } from '#test/conformance/runner/recorded-block.ts'
 
 test('recorded blocks of the OP stack and of Polygon give what their headers say', needs('shared'), () => {
   const dir = join(SHARED, 'conformance', 'other-chains')

@@ -1,10 +1,10 @@
 /** Parity's trace_… methods on the chain of the recorded suite, against what other methods say of it. */
 import assert from 'node:assert/strict'
 import test, { before } from 'node:test'
-import { fromUtf8, joinParts, utf8 } from '#kernel/bytes.ts'
-import type { Answerer } from '#roles/answering/answer/answerer.ts'
+import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
+import type { Answerer } from '#replica/rpc/batch/answerer.ts'
 import { needs } from '#test/support/needs.ts'
-import { expectedVmTrace, type StructLog, type VmTrace } from '#tools/differential/beyond/vm-trace.ts'
+import { expectedVmTrace, type StructLog, type VmTrace } from '#test/differential/beyond/vm-trace.ts'
 import { suiteAnswerer } from './suite-answerer.ts'
 
 type Json = Readonly<Record<string, unknown>>

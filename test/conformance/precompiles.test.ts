@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
-import type { NativeCode } from '#core/core.ts'
-import { SPEC } from '#core/evm-values.ts'
+import type { NativeCode } from '#wasm/core.ts'
+import { SPEC } from '#wasm/evm-values.ts'
 import { intrinsicGas } from '#evm/intrinsic-gas.ts'
-import { bigintTo, toHex } from '#kernel/bytes.ts'
+import { bigintTo, toHex } from '#lib/bytes.ts'
 import { needs, SHARED } from '#test/support/needs.ts'
 import {
   callPrecompile,
@@ -15,7 +15,7 @@ import {
   vectorFiles,
   WAYS,
   withNativeCode,
-} from '#tools/conformance/precompiles.ts'
+} from '#test/conformance/runner/precompiles.ts'
 
 const dir = join(SHARED, 'conformance', 'precompiles')
 const NOBODY = new Uint8Array(20)

@@ -7,7 +7,7 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'node:test'
 import { decodeRlp } from '#chain/codec/rlp.ts'
-import { fromHex, utf8 } from '#kernel/bytes.ts'
+import { fromHex, utf8 } from '#lib/bytes.ts'
 import { needs, SHARED } from '#test/support/needs.ts'
 import { createExecutedChain } from './executed-chain.ts'
 

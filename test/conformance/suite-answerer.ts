@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { decodeRlpAt } from '#chain/codec/rlp.ts'
-import type { Answerer } from '#roles/answering/answer/answerer.ts'
+import type { Answerer } from '#replica/rpc/batch/answerer.ts'
 import { SHARED } from '#test/support/needs.ts'
 import { createExecutedChain, type ExecutedChain } from './executed-chain.ts'
 

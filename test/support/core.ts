@@ -1,4 +1,4 @@
 /** Installs the committed core in this test process. Import it once, for its effect. */
-import { installCommittedCore } from '#cli/process/core.ts'
+import { installCommittedCore } from '#cli/shared/core.ts'
 
 installCommittedCore()

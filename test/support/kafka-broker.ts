@@ -123,7 +123,7 @@ export class KafkaBroker {
 /** The broker that leads a topic's only partition. `brokers` must be in order of creation. */
 export async function leadingBroker(brokers: readonly KafkaBroker[], topic: string): Promise<KafkaBroker> {
   // Loading it takes most of a second, and few of the tests that import this file need it.
-  const { openKafkaClient } = await import('#platform/kafka/client.ts')
+  const { openKafkaClient } = await import('#feed/kafka/client.ts')
   const addresses = brokers.map(({ address }) => address)
   const asked = openKafkaClient(addresses, { tlsAuthorities: undefined, sasl: undefined })
   try {

@@ -1,5 +1,5 @@
 /** A gateway that serves the head may still lack a link to a master. It then refuses what only a client can answer. */
-import type { GatewayStatus } from '#roles/gateway/status/status.ts'
+import type { GatewayStatus } from '#gateway/status/status.ts'
 import { waitFor } from './wait.ts'
 
 const WAIT_MS = 60_000

@@ -1,6 +1,6 @@
 /** Command lines for deployments. Each is parsed with its command's own option table, so it has no unknown option. */
 import { commands } from '#cli/commands.ts'
-import { parseOptions } from '#cli/options/parse.ts'
+import { parseOptions } from '#cli/shared/options/parse.ts'
 
 export const CLUSTER = 'mainnet'
 

@@ -2,7 +2,7 @@
  * A cluster for Kubernetes 1.31 or newer, beside running execution clients and a Kafka. Each role is a StatefulSet,
  * because a process needs the same id after a restart. The overlay finds replicas, so `kubectl scale` adds one.
  */
-import { ownRelease } from '#cli/process/life/release.ts'
+import { ownRelease } from '#cli/shared/release.ts'
 import { renderYaml } from '#tools/yaml.ts'
 import { commandOf } from './command.ts'
 

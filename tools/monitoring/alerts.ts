@@ -1,9 +1,9 @@
 /**
- * The alerts of a cluster. Each trouble that the dashboard can name (roles/dashboard/troubles.ts) and each condition of a member
- * (kernel/condition.ts) has one, in the same words. A few more watch what neither of them shows.
+ * The alerts of a cluster. Each trouble that the dashboard can name (dashboard/troubles.ts) and each condition of a member
+ * (telemetry/condition-table.ts) has one, in the same words. A few more watch what neither of them shows.
  */
-import { CONDITIONS, type ConditionCode } from '#kernel/condition.ts'
-import { REPLICA_CONDITIONS } from '#roles/applying/metrics.ts'
+import { CONDITIONS, type ConditionCode } from '#telemetry/condition-table.ts'
+import { REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
 import {
   fadingState,
   type Figures,
@@ -12,9 +12,9 @@ import {
   type Trouble,
   TROUBLES,
   type Words,
-} from '#roles/dashboard/troubles.ts'
-import { GATEWAY_CONDITIONS } from '#roles/gateway/metrics.ts'
-import { MASTER_CONDITIONS } from '#roles/master/metrics.ts'
+} from '#dashboard/troubles.ts'
+import { GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
+import { MASTER_CONDITIONS } from '#master/metrics.ts'
 
 /** Names of the scrape jobs (deploy/prometheus/prometheus.yml). */
 export const JOBS = {

@@ -1,8 +1,8 @@
 /** All metrics that the code declares, read from the declarations themselves, and a check of the names in an expression of Prometheus. */
 import { globSync, readFileSync } from 'node:fs'
-import { REPLICA_CONDITIONS } from '#roles/applying/metrics.ts'
-import { GATEWAY_CONDITIONS } from '#roles/gateway/metrics.ts'
-import { MASTER_CONDITIONS } from '#roles/master/metrics.ts'
+import { REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
+import { GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
+import { MASTER_CONDITIONS } from '#master/metrics.ts'
 
 export interface Metric {
   readonly name: string

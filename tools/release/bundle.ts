@@ -15,9 +15,9 @@ export const DIST = join(ROOT, 'dist')
 
 const ENTRIES = [
   'src/cli/main.ts',
-  'src/cli/thread/*.ts',
+  'src/cli/*/workers/*.ts',
   'src/cli/dev/keeper.ts',
-  'src/platform/disk/life-probe.ts',
+  'src/io/node/disk/life-probe.ts',
 ]
 /** Each thread loads them, and finding their many small files would slow its start. */
 const INLINED = ['@bufbuild/protobuf']

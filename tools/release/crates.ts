@@ -5,8 +5,8 @@ import { dirname, join } from 'node:path'
 import { ROOT } from './bundle.ts'
 
 export const BINARIES = [
-  { folder: 'evm-core', file: 'drover_evm.wasm', target: 'wasm32-unknown-unknown' },
-  { folder: 'evm-core/native', file: 'linux-x64.node', target: 'x86_64-unknown-linux-gnu' },
+  { folder: 'crates', file: 'drover_evm.wasm', target: 'wasm32-unknown-unknown' },
+  { folder: 'crates/native', file: 'linux-x64.node', target: 'x86_64-unknown-linux-gnu' },
 ] as const
 const OUTPUT_BYTES_MAX = 64 * 1024 * 1024
 
@@ -59,7 +59,6 @@ export function licenceTexts(crates: readonly Crate[]): string {
   const texts = [...Map.groupBy(carried, ({ text }) => text)].map(
     ([text, all]) => `===== ${[...new Set(all.map(({ name }) => name))].join(', ')}\n\n${text}\n`,
   )
-  const head =
-    "The binaries in evm-core/ contain Rust's standard library (MIT OR Apache-2.0) and these crates."
+  const head = "The binaries in crates/ contain Rust's standard library (MIT OR Apache-2.0) and these crates."
   return [head, '', ...list, '', ...texts].join('\n')
 }

@@ -14,7 +14,7 @@ test('only suites that have not held run again, and their failures stay on recor
   const suites = {
     good: ['-e', 'console.log("3 passed\\n{}")'],
     bad: ['-e', 'console.error("why"); process.exit(fs.existsSync(process.argv[1]) ? 0 : 1)', mended],
-    lacking: ['-e', 'console.log("fire lacking: not run, no geth"); process.exitCode = 3'],
+    lacking: ['-e', 'console.log("chaos lacking: not run, no geth"); process.exitCode = 3'],
   }
   const lines = (): string[] =>
     [...Object.keys(suites), 'new'].map((name) =>
@@ -24,7 +24,7 @@ test('only suites that have not held run again, and their failures stay on recor
   assert.deepEqual(lines(), [
     'good: held: 3 passed',
     'bad: FAILED: why',
-    'lacking: not run: fire lacking: not run, no geth',
+    'lacking: not run: chaos lacking: not run, no geth',
     'new: waits',
   ])
   writeFileSync(mended, '')

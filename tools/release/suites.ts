@@ -20,8 +20,8 @@ const LIMIT_MS = 90 * 60_000
 const SAID = { lines: 3, lineLength: 300 }
 /** Not progress, JSON, stack traces, or the version that Node prints after an exception. */
 const TELLING = /^(?!Node\.js v|.* min left;)[\w|]|^ +(violated|missing here):|^# FAILED /
-/** A part of `fire` that lacks a program. */
-const NOT_RUN = /^fire \S+: not run/
+/** A part of `test:chaos` that lacks a program. */
+const NOT_RUN = /^chaos \S+: not run/
 
 /** The verdicts of all runs of a suite, oldest first. @param dir the folder of one commit */
 export function verdictsOf(dir: string, name: string): readonly Verdict[] {

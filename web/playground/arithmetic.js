@@ -1,7 +1,7 @@
 /** What one piece of news costs in each shape of a network. */
-import { createPrng } from '#kernel/prng.ts'
-import { grow } from '#sim/overlay/grow.ts'
-import { World } from '#sim/overlay/world.ts'
+import { createPrng } from '#lib/prng.ts'
+import { grow } from '#sim/gossip/grow.ts'
+import { World } from '#sim/gossip/world.ts'
 import { byId, fillTable } from './elements.js'
 
 const TITLES = ['', 'links', 'most links of a node', 'payloads', 'hops', 'reached', 'if a node dies']

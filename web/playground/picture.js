@@ -1,7 +1,7 @@
 /** Draws one moment as SVG. Nodes stand on a ring, so none moves when links change. */
-import { nameOf } from '#sim/overlay/play.ts'
+import { nameOf } from '#sim/gossip/play.ts'
 
-/** @typedef {import('#sim/overlay/play.ts').Moment} Moment @typedef {{ x: number, y: number }} Point */
+/** @typedef {import('#sim/gossip/play.ts').Moment} Moment @typedef {{ x: number, y: number }} Point */
 
 /** In this order few of the article's links cross. */
 const RING = 'FJIHCADBGEKLMNOPQRSTUVWXYZ'.split('').map((name) => name.charCodeAt(0) - 65)

@@ -1,9 +1,9 @@
 /** The page keeps a list of actions and a place in time. Everything else is played again from the seed. */
-import { NODES_MAX, nameOf, play } from '#sim/overlay/play.ts'
+import { NODES_MAX, nameOf, play } from '#sim/gossip/play.ts'
 import { byId, fillTable } from './elements.js'
 import { pictureOf } from './picture.js'
 
-/** @import { Action, Moment, Script } from '#sim/overlay/play.ts' */
+/** @import { Action, Moment, Script } from '#sim/gossip/play.ts' */
 
 const STEP_MS = 600
 const ARTICLE_ROOT = 5

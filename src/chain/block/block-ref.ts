@@ -2,7 +2,7 @@
  * References to blocks, and byte types of the chain. A block reference is number *and* hash; a number alone
  * is only a height.
  */
-import type { Hex } from '#kernel/bytes.ts'
+import type { Hex } from '#lib/bytes.ts'
 
 declare const brand: unique symbol
 

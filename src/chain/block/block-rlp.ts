@@ -2,7 +2,7 @@
  * Encodes and decodes blocks as RLP: [header, transactions, ommers, withdrawals?], as in eth/68 and chain
  * files.
  */
-import { Fault } from '#kernel/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import type { Block, Withdrawal } from './frame.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 import { withdrawalRlp } from './roots.ts'

@@ -1,5 +1,5 @@
 /** The typed envelope of transactions and receipts (EIP-2718): type ‖ payload, or a bare list for type 0. */
-import { Fault } from '#kernel/fault.ts'
+import { Fault } from '#lib/fault.ts'
 
 /** @throws Fault chain/malformed where the first byte is neither a type nor the beginning of a list */
 export function splitEnvelope(bytes: Uint8Array, what: string): { type: number; payload: Uint8Array } {

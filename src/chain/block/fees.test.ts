@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/core.ts'
-import { faultCode } from '#kernel/fault.ts'
+import { faultCode } from '#lib/fault.ts'
 import { blobBaseFee, fakeExponential, nextBaseFee, nextExcessBlobGas } from './fees.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { BlobParameters, Rules } from '#chain/fork/rules.ts'

@@ -2,7 +2,7 @@
  * Fees computed from a header: the blob base fee (EIP-4844, 7691, 7892, 7918) and the next base fee
  * (EIP-1559).
  */
-import { Fault } from '#kernel/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import type { Header } from '#chain/header/header.ts'
 import { isActive, type BlobParameters, type Rules } from '#chain/fork/rules.ts'
 import { GAS_PER_BLOB } from './verify-block.ts'

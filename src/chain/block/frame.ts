@@ -4,7 +4,7 @@ import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
-import type { SystemCall } from '#core/evm-values.ts'
+import type { SystemCall } from '#wasm/evm-values.ts'
 
 /** EIP-4895. */
 export interface Withdrawal {

@@ -1,6 +1,6 @@
 /** The commitments of a header (roots, hashes, bloom), computed from the content of the block. */
-import { keccak256, sha256 } from '#core/keccak.ts'
-import { concatBytes, shortLived, toHex, trimZeros } from '#kernel/bytes.ts'
+import { keccak256, sha256 } from '#wasm/keccak.ts'
+import { concatBytes, shortLived, toHex, trimZeros } from '#lib/bytes.ts'
 import { addLogs, BLOOM_BYTES, rememberingHash } from '#chain/transaction/bloom.ts'
 import type { AccountChange, SlotChange } from '#chain/delta/delta.ts'
 import type { Withdrawal } from './frame.ts'

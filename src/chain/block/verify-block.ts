@@ -2,8 +2,8 @@
  * Compares a block's content with the commitments of its header. Each check returns the first field that
  * differs.
  */
-import { keccak256 } from '#core/keccak.ts'
-import { equalBytes, toHex } from '#kernel/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { equalBytes, toHex } from '#lib/bytes.ts'
 import type { Block } from './frame.ts'
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import { commitToReceipts, ommersHash, requestsHash, transactionsRoot, withdrawalsRoot } from './roots.ts'

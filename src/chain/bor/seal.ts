@@ -3,9 +3,9 @@ import type { Address } from '#chain/block/block-ref.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpList } from '#chain/codec/rlp-fields.ts'
 import type { Header } from '#chain/header/header.ts'
-import { keccak256 } from '#core/keccak.ts'
-import { recoverAddress } from '#core/recover.ts'
-import { bigintFrom } from '#kernel/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { recoverAddress } from '#wasm/recover.ts'
+import { bigintFrom } from '#lib/bytes.ts'
 
 const VANITY_BYTES = 32
 const SEAL_BYTES = 65

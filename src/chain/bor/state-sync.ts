@@ -5,8 +5,8 @@
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#chain/codec/rlp-fields.ts'
 import type { SystemType } from '#chain/transaction/system-type.ts'
-import { bigintTo, concatBytes, fromHex } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
+import { bigintTo, concatBytes, fromHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 
 const NO_BYTES = new Uint8Array(0)
 /** `commitState(uint256 syncTime, bytes record)` of the state receiver. */

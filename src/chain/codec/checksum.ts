@@ -1,6 +1,6 @@
 /** Addresses with a checksum in the case of their digits (EIP-55). */
-import { keccak256 } from '#core/keccak.ts'
-import { toHex, utf8 } from '#kernel/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { toHex, utf8 } from '#lib/bytes.ts'
 import type { Address } from '#chain/block/block-ref.ts'
 
 export function checksumText(address: Address): string {

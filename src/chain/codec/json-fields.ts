@@ -1,6 +1,6 @@
 /** Typed fields of JSON-RPC objects: quantities and data as execution clients write them. */
-import { type Hex, tryFromHex } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
+import { type Hex, tryFromHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 
 export type JsonObject = Readonly<Record<string, unknown>>
 

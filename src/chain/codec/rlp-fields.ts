@@ -2,8 +2,8 @@
  * Decodes typed fields of RLP lists and encodes integers. An integer is big-endian without leading zeros;
  * zero is empty.
  */
-import { bigintFrom, fromHex, toHex, trimZeros, bigintTo } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
+import { bigintFrom, fromHex, toHex, trimZeros, bigintTo } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import type { RlpItem } from './rlp.ts'
 

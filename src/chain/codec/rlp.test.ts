@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import fc from 'fast-check'
-import { fromHex, toHex, utf8 } from '#kernel/bytes.ts'
-import { faultCode } from '#kernel/fault.ts'
+import { fromHex, toHex, utf8 } from '#lib/bytes.ts'
+import { faultCode } from '#lib/fault.ts'
 import { decodeRlp, decodeRlpAt, encodeRlp, type RlpItem } from './rlp.ts'
 
 /** A literal translation of the Yellow Paper's equations. It is slow and writes numbers as hex text. */

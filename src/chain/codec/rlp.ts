@@ -2,8 +2,8 @@
  * Recursive Length Prefix (Yellow Paper appendix B), strict: only the canonical encoding of an item is
  * accepted, because hashes and roots are computed over these bytes.
  */
-import { shortLived } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
+import { shortLived } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 
 /** Bytes, or a list of items. */
 export type RlpItem = Uint8Array | readonly RlpItem[]

@@ -1,7 +1,7 @@
 /** Builds canonical deltas from changes in any order, and checks deltas that come from outside. */
-import { assert } from '#kernel/assert.ts'
-import { bigintFrom, bigintTo, compareBytes, copyOf, sortedBy } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
+import { assert } from '#lib/assert.ts'
+import { bigintFrom, bigintTo, compareBytes, copyOf, sortedBy } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 import type { Address } from '#chain/block/block-ref.ts'
 import { Lookup } from '#chain/state-view.ts'
 import { codeHashProblem, deltaProblem } from './delta-check.ts'

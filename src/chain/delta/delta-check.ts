@@ -2,8 +2,8 @@
  * Checks that a delta is canonical, as far as this is possible without the states. Canonical deltas with the
  * same changes have the same bytes, and no part of a delta contradicts another.
  */
-import { keccak256 } from '#core/keccak.ts'
-import { compareBytes, equalBytes, toHex } from '#kernel/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { compareBytes, equalBytes, toHex } from '#lib/bytes.ts'
 import type { AccountColumns, Code, Delta, ValuesBefore } from './delta.ts'
 
 /** Describes the first problem of the delta; undefined where the delta is canonical. */

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import '#test/support/core.ts'
-import { createChainBuilder } from '#state/testing/frame-builder.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
 import { firstDifference } from './delta-difference.ts'
 
 const [address, word] = [(n: number) => new Uint8Array(20).fill(n), (n: number) => new Uint8Array(32).fill(n)]

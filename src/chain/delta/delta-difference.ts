@@ -1,6 +1,6 @@
 /** Finds the first key in which two deltas of one block differ. An operator asks a trusted client for that key. */
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
-import { bigintFrom, toHex } from '#kernel/bytes.ts'
+import { bigintFrom, toHex } from '#lib/bytes.ts'
 import type { Delta } from './delta.ts'
 
 /** For people, such as `the account 0x…` with `nonce 1, balance 5` and `no change`. */

@@ -1,6 +1,6 @@
 /** deltaHash: keccak-256 over a delta's canonical bytes. Byte layout and vectors: docs/feed.md §3. */
-import { keccak256 } from '#core/keccak.ts'
-import { shortLivedJoin, utf8 } from '#kernel/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { shortLivedJoin, utf8 } from '#lib/bytes.ts'
 import type { Delta } from './delta.ts'
 
 const DOMAIN = utf8('drover/delta/1')

@@ -2,7 +2,7 @@
  * The state after some steps of a block, before it is stored: the parent's state with the changes of each
  * step. Also computes the net delta of all steps. It reads the steps' deltas in place, so they must not change.
  */
-import { copyOf, equalBytes, shortLived } from '#kernel/bytes.ts'
+import { copyOf, equalBytes, shortLived } from '#lib/bytes.ts'
 import { addressKey, wordKey } from '#chain/codec/map-key.ts'
 import type { Address, Hash32 } from '#chain/block/block-ref.ts'
 import { type AccountPart, makeDelta, readAccount, row } from './delta-builder.ts'

@@ -1,6 +1,6 @@
 /** Reads the values that a delta replaces. */
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
-import { assert } from '#kernel/assert.ts'
+import { assert } from '#lib/assert.ts'
 import type { Delta, ValuesBefore } from './delta.ts'
 
 /** @param view the state before the delta, which has all keys of the delta */

@@ -1,5 +1,5 @@
 /** The limits and price parameters of blobs, by time (EIP-4844, EIP-7840, EIP-7892). */
-import { Fault } from '#kernel/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import { jsonBigint, jsonNumber, jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
 import type { BlobParameters } from '#chain/fork/rules.ts'
 

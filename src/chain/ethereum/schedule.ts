@@ -1,5 +1,5 @@
 /** Ethereum's forks, from a genesis `config` in geth's format. Other chains have most of them too. */
-import { Fault } from '#kernel/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import { BLOB_FORKS, parseBlobSchedule } from './blob-schedule.ts'
 import { jsonBigint, jsonFixed, jsonNumber, type JsonObject, withKeysOf } from '#chain/codec/json-fields.ts'
 import type {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { fromHex } from '#kernel/bytes.ts'
+import { fromHex } from '#lib/bytes.ts'
 import { forkId } from './fork-id.ts'
 
 const MAINNET = {

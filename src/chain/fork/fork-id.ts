@@ -1,5 +1,5 @@
 /** The fork id: four bytes that identify a chain and its active forks (EIP-2124, EIP-6122). */
-import { type Hex, toHex } from '#kernel/bytes.ts'
+import { type Hex, toHex } from '#lib/bytes.ts'
 import type { Schedule } from './rules.ts'
 
 /** The fork id at `timestamp`. All forks by block number count as passed. */

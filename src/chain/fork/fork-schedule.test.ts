@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { faultCode, messageOf } from '#kernel/fault.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
 import { checkForkOrder } from '#chain/ethereum/schedule.ts'
 import { parseChainConfig } from './fork-schedule.ts'
 import { forksAfter } from './later-forks.ts'

@@ -6,7 +6,7 @@ import { borFamily } from '#chain/bor/schedule.ts'
 import { type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
 import { checkEip170, ethereumFamily, spelledConfig } from '#chain/ethereum/schedule.ts'
 import { opStackFamily } from '#chain/op-stack/schedule.ts'
-import { Fault } from '#kernel/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import { type ChainConfig, type ChainFamily, FORK_KEY, hasReached, type ScheduledFork } from './rules.ts'
 
 /** By the key of a config that has their parameters. A config without such a key is Ethereum's. */

@@ -2,9 +2,9 @@
  * Reads a genesis file in geth's format: the chain's rules, the first state, and the same header that geth
  * builds.
  */
-import { keccak256 } from '#core/keccak.ts'
-import { bigintTo, equalBytes, fromHex, toHex, trimZeros } from '#kernel/bytes.ts'
-import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { bigintTo, equalBytes, fromHex, toHex, trimZeros } from '#lib/bytes.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Address, BlockHash } from '#chain/block/block-ref.ts'
 import type { AccountChange, Code, SlotChange } from '#chain/delta/delta.ts'
 import { checkForkOrder } from '#chain/ethereum/schedule.ts'

@@ -6,7 +6,7 @@
 import { type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
 import { blobParameters } from '#chain/ethereum/blob-schedule.ts'
 import { ethereumFamily } from '#chain/ethereum/schedule.ts'
-import { faultCode } from '#kernel/fault.ts'
+import { faultCode } from '#lib/fault.ts'
 import { forksIn, parseChainConfig, scheduledValuesIn } from './fork-schedule.ts'
 import { type ChainConfig, hasReached, type ScheduledFork } from './rules.ts'
 

@@ -2,7 +2,7 @@
  * The `config` of public chains by name. A genesis file may contain the name of its chain instead of a list
  * of forks.
  */
-import { Fault } from '#kernel/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import type { JsonObject } from '#chain/codec/json-fields.ts'
 
 const FUSAKA = {

@@ -3,7 +3,7 @@
  * A report names no forks, but the precompiles and system contracts of each show which one it is.
  */
 import { jsonNumber, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
-import { Fault } from '#kernel/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import { PRECOMPILES, SYSTEM_CONTRACTS } from '#chain/ethereum/reported-names.ts'
 import { blobParameters } from '#chain/ethereum/blob-schedule.ts'
 import { forksIn } from './fork-schedule.ts'

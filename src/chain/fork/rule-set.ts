@@ -10,7 +10,7 @@ import type { Block } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
 import type { RpcFields } from '#chain/transaction/system-type.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
-import type { CoreRules, Payment, SystemCall } from '#core/evm-values.ts'
+import type { CoreRules, Payment, SystemCall } from '#wasm/evm-values.ts'
 
 export interface RuleSet {
   /** Fields that headers lack, though Ethereum's have them at the same fork. */

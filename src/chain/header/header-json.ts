@@ -2,7 +2,7 @@
  * Reads a header from the result of eth_getBlockByHash. The header is encoded as RLP again and accepted only
  * if its hash is the block's hash.
  */
-import { Fault } from '#kernel/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Header } from './header.ts'
 import { headerFromFields, type HeaderFields } from './header-rlp.ts'

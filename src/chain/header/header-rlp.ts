@@ -2,9 +2,9 @@
  * Converts between headers and RLP. The hash is computed over the RLP bytes, and every field is read from
  * them.
  */
-import { keccak256 } from '#core/keccak.ts'
-import { fromHex } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { fromHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 import type { Header } from './header.ts'
 import { decodeRlp, encodeRlp, type RlpItem, shortLivedRlp } from '#chain/codec/rlp.ts'
 import { payloadFrom, payloadTo } from '#chain/codec/rlp-scan.ts'

@@ -3,7 +3,7 @@
  * chains that no execution client has validated. Seals, the difficulty of proof of work, and the commitments
  * to the block's own content are not checked.
  */
-import { toHex } from '#kernel/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import { nextExcessBlobGas } from '#chain/block/fees.ts'
 import type { Header } from './header.ts'
 import { ommersHash } from '#chain/block/roots.ts'

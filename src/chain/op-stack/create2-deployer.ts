@@ -1,6 +1,6 @@
 /** The contract that Canyon's first block puts in place. Address and code are constants of the specification ("Preinstalls"). */
 import type { Step } from '#chain/fork/rule-set.ts'
-import { fromHex } from '#kernel/bytes.ts'
+import { fromHex } from '#lib/bytes.ts'
 
 export function create2Deployer(): Step {
   const address = fromHex('0x13b0d85ccb8bf860b6b79af3029fca081ae9bef2')

@@ -3,8 +3,8 @@ import { jsonBigint, jsonBytes, jsonFixed } from '#chain/codec/json-fields.ts'
 import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpBigint, rlpBytes, rlpFixed, rlpList, rlpOf } from '#chain/codec/rlp-fields.ts'
 import type { SystemType } from '#chain/transaction/system-type.ts'
-import { concatBytes, toHex } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
+import { concatBytes, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 import { footprint, footprintScalar } from './l1-fee.ts'
 
 const TYPE = 0x7e

@@ -3,8 +3,8 @@
  * of each block writes L1's prices into a contract. Execution reads that contract, and receipts read the deposit.
  */
 import type { RpcFields } from '#chain/transaction/system-type.ts'
-import type { Payment } from '#core/evm-values.ts'
-import { bigintFrom } from '#kernel/bytes.ts'
+import type { Payment } from '#wasm/evm-values.ts'
+import { bigintFrom } from '#lib/bytes.ts'
 import { estimatedSize } from './compressed-size.ts'
 import { isFrom, type OpFork } from './forks.ts'
 

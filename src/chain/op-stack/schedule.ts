@@ -2,7 +2,7 @@
 import { jsonBigint, type JsonObject, jsonObject } from '#chain/codec/json-fields.ts'
 import { ethereumFamily, whenOf } from '#chain/ethereum/schedule.ts'
 import type { BlobParameters, ChainConfig, ChainFamily, Rules } from '#chain/fork/rules.ts'
-import { Fault } from '#kernel/fault.ts'
+import { Fault } from '#lib/fault.ts'
 import { EVM_OF, isFrom, OP_FORKS, type OpFork } from './forks.ts'
 import { type OpParameters, opRuleSet } from './rule-set.ts'
 

@@ -1,6 +1,6 @@
 /** The 2,048-bit filter of a block's logs (Yellow Paper §4.3.1): three bits for each address and topic. */
-import { keccak256 } from '#core/keccak.ts'
-import { equalBytes } from '#kernel/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { equalBytes } from '#lib/bytes.ts'
 import type { Log } from './receipt.ts'
 
 export const BLOOM_BYTES = 256

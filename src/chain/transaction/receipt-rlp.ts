@@ -1,6 +1,6 @@
 /** Receipts in their consensus form: type ‖ rlp([status or root, cumulative gas, bloom, logs]). */
-import { shortLived } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
+import { shortLived } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 import { BLOOM_BYTES, logsBloom } from './bloom.ts'
 import { splitEnvelope } from '#chain/block/envelope.ts'
 import type { Log, Receipt } from './receipt.ts'

@@ -1,7 +1,7 @@
 /** The sender of a transaction, and the address of a created contract (Yellow Paper §7, appendix F). */
-import { concatBytes } from '#kernel/bytes.ts'
-import { keccak256 } from '#core/keccak.ts'
-import { recoverAddress } from '#core/recover.ts'
+import { concatBytes } from '#lib/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { recoverAddress } from '#wasm/recover.ts'
 import type { Address } from '#chain/block/block-ref.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'

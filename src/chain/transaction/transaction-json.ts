@@ -2,8 +2,8 @@
  * Reads a transaction from the JSON of a block. The transaction is encoded again and accepted only if the
  * bytes have its hash. For one without a signature only the block's root of transactions can tell.
  */
-import { toHex } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
+import { toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 import {
   jsonBigint,
   jsonBytes,

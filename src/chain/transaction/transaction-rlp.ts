@@ -1,7 +1,7 @@
 /** Transactions and their canonical bytes (EIP-2718 and the EIPs of each type). */
-import { keccak256 } from '#core/keccak.ts'
-import { shortLived } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { shortLived } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
 import type { Address } from '#chain/block/block-ref.ts'
 import { splitEnvelope } from '#chain/block/envelope.ts'
 import { decodeRlp, type RlpItem, typedRlp } from '#chain/codec/rlp.ts'

@@ -4,8 +4,8 @@
  * So a changed child of the same length, the usual case, is an overwrite of 32 bytes, and the other children
  * are not touched.
  */
-import { assert } from '#kernel/assert.ts'
-import { shortLived } from '#kernel/bytes.ts'
+import { assert } from '#lib/assert.ts'
+import { shortLived } from '#lib/bytes.ts'
 import { type Branch, branchRlp, emptyBranch, isLeaf, type Reference, referenceIn } from './reference.ts'
 
 const HEAD_BYTES = 4

@@ -2,8 +2,8 @@
  * Merkle proofs: the nodes on a key's path from the root, as many as prove the key or its absence
  * (eth_getProof, EIP-1186).
  */
-import { keccak256 } from '#core/keccak.ts'
-import { assert } from '#kernel/assert.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { assert } from '#lib/assert.ts'
 import { nibbleAt, setNibble } from './nibbles.ts'
 import {
   type Branch,

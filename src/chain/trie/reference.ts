@@ -4,9 +4,9 @@
  * branch below it share one reference: it contains the extension's nibbles, and the row is stored at the
  * branch's path. As bytes: `kind and length of the embedding 1 ‖ length of the rest 1 ‖ embedding ‖ rest`.
  */
-import { keccak256, transientKeccak256 } from '#core/keccak.ts'
+import { keccak256, transientKeccak256 } from '#wasm/keccak.ts'
 import { encodeRlp } from '#chain/codec/rlp.ts'
-import { concatBytes, copyOf, shortLived } from '#kernel/bytes.ts'
+import { concatBytes, copyOf, shortLived } from '#lib/bytes.ts'
 import { hexPrefix, nibblesOf } from './nibbles.ts'
 
 /** A reference as bytes. */

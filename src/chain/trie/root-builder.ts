@@ -3,9 +3,9 @@
  * holds only the branches above the last leaf, so a trie of any size takes the same memory. `trie-root.ts` is
  * its slow twin.
  */
-import { keccak256 } from '#core/keccak.ts'
-import { assert } from '#kernel/assert.ts'
-import { fromHex } from '#kernel/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { assert } from '#lib/assert.ts'
+import { fromHex } from '#lib/bytes.ts'
 import { nibbleAt, sharedNibbles } from './nibbles.ts'
 import { EMPTY_TRIE_ROOT } from './trie-root.ts'
 

@@ -8,7 +8,7 @@
  * directly after all rows below it. In a sorted store, the rows that one leaf changes are therefore close
  * together, and a walk over a trie reads its rows in order.
  */
-import { toHex } from '#kernel/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import { addressKey } from '#chain/codec/map-key.ts'
 import { nibbleAt } from './nibbles.ts'
 import type { Reference } from './reference.ts'

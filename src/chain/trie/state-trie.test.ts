@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { Lookup } from '#chain/state-view.ts'
-import { bigintTo, concatBytes, trimZeros } from '#kernel/bytes.ts'
+import { bigintTo, concatBytes, trimZeros } from '#lib/bytes.ts'
 import { ACCOUNTS, branchKey, rootKey, storageOwner } from './rows.ts'
 import { accountLeaf, NO_ROWS, slotLeaf, stagedRows } from './state-trie.ts'
 

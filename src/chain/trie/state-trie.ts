@@ -2,13 +2,13 @@
  * Applies a block's delta to the tries of a state: first to the storage tries of the changed accounts, then
  * to the accounts' trie.
  */
-import { keccak256 } from '#core/keccak.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import type { Address } from '#chain/block/block-ref.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { readAccount, row } from '#chain/delta/delta-builder.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
-import { assert } from '#kernel/assert.ts'
-import { compareBytes, shortLived, shortLivedCopy, sortedBy } from '#kernel/bytes.ts'
+import { assert } from '#lib/assert.ts'
+import { compareBytes, shortLived, shortLivedCopy, sortedBy } from '#lib/bytes.ts'
 import { addressKey } from '#chain/codec/map-key.ts'
 import { ACCOUNTS, ownerKey, pathOf, storageOwner, type TrieReader, type TrieRows } from './rows.ts'
 import { BranchRows, type LeafChange, removeTrie, trieRootOf, type Tries, updateTrie } from './update.ts'

@@ -3,9 +3,9 @@
  * over sorted keys. Used for the lists of a block (keys are the RLP of the index) and for small, complete
  * states (keys are hashes).
  */
-import { keccak256 } from '#core/keccak.ts'
-import { assert } from '#kernel/assert.ts'
-import { compareBytes, fromHex } from '#kernel/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { assert } from '#lib/assert.ts'
+import { compareBytes, fromHex } from '#lib/bytes.ts'
 import { shortLivedRlp, type RlpItem } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
 import { hexPrefix, nibblesOf } from './nibbles.ts'

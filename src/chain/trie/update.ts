@@ -2,10 +2,10 @@
  * Changes many leaves of a trie in one walk. Each branch on their paths is read, hashed and written once. The
  * result is the canonical trie (Yellow Paper appendix D) of the remaining leaves, in the rows of `rows.ts`.
  */
-import { keccak256 } from '#core/keccak.ts'
-import { assert } from '#kernel/assert.ts'
-import { equalBytes, fromHex } from '#kernel/bytes.ts'
-import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { assert } from '#lib/assert.ts'
+import { equalBytes, fromHex } from '#lib/bytes.ts'
+import { EMPTY_TRIE_ROOT } from './trie-root.ts'
 import { nibbleAt, nibblesOf, setNibble, sharedNibbles } from './nibbles.ts'
 import { BranchRow, decodeBranch, encodeBranch, rlpInRow } from './branch-row.ts'
 import {

@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { statSync } from 'node:fs'
 import { connect, type NetConnectOpts } from 'node:net'
-import { Fault, messageOf } from '#kernel/fault.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
 
 const CONNECT_MS_MAX = 5_000
 const IPC = 'ipc:'

@@ -1,6 +1,6 @@
 /** Starts the page of a dev cluster, and carries out what it orders: a kill, or blocks of anvil replaced. */
-import { Fault } from '#kernel/fault.ts'
-import type { Order } from '#roles/dashboard/page/orders.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Order } from '#dashboard/page/orders.ts'
 import { freePortFrom } from './free-port.ts'
 import { offerOrders } from './orders.ts'
 import type { StartedRoles } from './roles.ts'

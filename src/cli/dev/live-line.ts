@@ -3,7 +3,7 @@
  * itself on a terminal; elsewhere it prints a line every ten seconds.
  */
 
-import type { GatewayStatus } from '#roles/gateway/status/status.ts'
+import type { GatewayStatus } from '#gateway/status/status.ts'
 
 const TERMINAL_EVERY_MS = 250
 const ELSEWHERE_EVERY_MS = 10_000

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import type { Order } from '#roles/dashboard/page/orders.ts'
+import type { Order } from '#dashboard/page/orders.ts'
 import { offerOrders, type Peer, takeOffers } from './orders.ts'
 
 /** The two ends of a channel. */

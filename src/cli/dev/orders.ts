@@ -2,8 +2,8 @@
  * The channel between `drover dev` and its dashboard. The dev cluster offers faults, and the page requests
  * them. Only a child process of `drover dev` has this channel.
  */
-import type { DevOffers } from '#roles/dashboard/contract.ts'
-import type { DevControl, Order } from '#roles/dashboard/page/orders.ts'
+import type { DevOffers } from '#dashboard/contract.ts'
+import type { DevControl, Order } from '#dashboard/page/orders.ts'
 
 type ToDashboard =
   | { readonly kind: 'offers'; readonly offers: DevOffers }

@@ -2,7 +2,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { Scope } from '#ports/scope.ts'
+import type { Scope } from '#lib/scope.ts'
 import { anyFreePort } from './free-port.ts'
 import type { Child } from './supervisor.ts'
 

@@ -4,8 +4,8 @@
  * group, so ctrl-C only reaches the supervisor, which stops the children in order.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
-import type { Fault } from '#kernel/fault.ts'
-import type { Logger } from '#ports/logger.ts'
+import type { Fault } from '#lib/fault.ts'
+import type { Logger } from '#io/logger.ts'
 
 const PAUSE_MS_FIRST = 200
 const PAUSE_MS_MAX = 5_000

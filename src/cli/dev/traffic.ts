@@ -2,7 +2,7 @@
  * Generates traffic on the dev chain. It deploys an ERC-20, transfers tokens and ether, and sends a wallet's
  * typical requests to the gateway.
  */
-import type { Logger } from '#ports/logger.ts'
+import type { Logger } from '#io/logger.ts'
 import { DEV_ACCOUNTS } from './genesis.ts'
 import { call, type JsonRpcUrl } from './json-rpc.ts'
 import token from './token.json' with { type: 'json' }

@@ -4,7 +4,7 @@ import { type AccountPart, type Allocate, makeDelta } from '#chain/delta/delta-b
 import type { Delta, SlotChange } from '#chain/delta/delta.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
-import type { BlockChange, BlockChanges } from '#core/evm-values.ts'
+import type { BlockChange, BlockChanges } from '#wasm/evm-values.ts'
 
 /** @param view the state of the block's parent */
 export function deltaFrom(changes: BlockChanges, view: StateView, rules: Rules, allocate?: Allocate): Delta {

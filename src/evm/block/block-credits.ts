@@ -1,8 +1,8 @@
 /** What a block does after its transactions: withdrawals or the rewards of proof of work, and the steps of its rule set. */
 import type { Block } from '#chain/block/frame.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
-import type { Evm } from '#core/evm.ts'
-import type { Credit } from '#core/evm-values.ts'
+import type { Evm } from '#wasm/evm.ts'
+import type { Credit } from '#wasm/evm-values.ts'
 import { type Failure, failureOf, takeSteps } from './system-calls.ts'
 
 const GWEI = 1_000_000_000n

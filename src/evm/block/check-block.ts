@@ -7,8 +7,8 @@ import type { Block } from '#chain/block/frame.ts'
 import { blockDifference, type Difference, executionDifference } from '#chain/block/verify-block.ts'
 import type { Rules } from '#chain/fork/rules.ts'
 import type { StateView } from '#chain/state-view.ts'
-import type { MissingKey } from '#core/evm-values.ts'
-import { assert } from '#kernel/assert.ts'
+import type { MissingKey } from '#wasm/evm-values.ts'
+import { assert } from '#lib/assert.ts'
 import { type ExecutedBlock, executeBlock, type Execution } from './execute-block.ts'
 
 /** A block that is not what its header says. */

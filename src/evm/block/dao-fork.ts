@@ -3,7 +3,7 @@
  * owners could take them back.
  */
 import type { Address } from '#chain/block/block-ref.ts'
-import { bigintFrom, fromHex, toHex } from '#kernel/bytes.ts'
+import { bigintFrom, fromHex, toHex } from '#lib/bytes.ts'
 import type { AccountChange } from '#chain/delta/delta.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'

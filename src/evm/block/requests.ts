@@ -1,8 +1,8 @@
 /** A block's requests to the consensus layer (EIP-7685): deposits from logs, withdrawals and consolidations from system contracts. */
 import type { Log, Receipt } from '#chain/transaction/receipt.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
-import type { Evm } from '#core/evm.ts'
-import { bigintFrom, concatBytes, equalBytes, fromHex } from '#kernel/bytes.ts'
+import type { Evm } from '#wasm/evm.ts'
+import { bigintFrom, concatBytes, equalBytes, fromHex } from '#lib/bytes.ts'
 import { type Failure, failureOf } from './system-calls.ts'
 
 const WITHDRAWAL_REQUESTS = fromHex('0x00000961ef480eb55e80d19ad83579a64c007002')

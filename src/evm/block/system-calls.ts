@@ -1,9 +1,9 @@
 /** What happens in a block before its first transaction: the steps of its rule set, EIP-4788 and EIP-2935. */
 import type { Header } from '#chain/header/header.ts'
 import { isActive, type Rules } from '#chain/fork/rules.ts'
-import type { Evm } from '#core/evm.ts'
-import type { EvmOutcome, MissingKey } from '#core/evm-values.ts'
-import { fromHex } from '#kernel/bytes.ts'
+import type { Evm } from '#wasm/evm.ts'
+import type { EvmOutcome, MissingKey } from '#wasm/evm-values.ts'
+import { fromHex } from '#lib/bytes.ts'
 import type { Step } from '#chain/fork/rule-set.ts'
 import { balanceOf } from '#evm/pre-check.ts'
 

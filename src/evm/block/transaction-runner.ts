@@ -5,11 +5,11 @@ import type { BlockState } from '#chain/fork/rule-set.ts'
 import type { Rules } from '#chain/fork/rules.ts'
 import { Lookup } from '#chain/state-view.ts'
 import { isSystem, type Transaction } from '#chain/transaction/transaction.ts'
-import type { Evm } from '#core/evm.ts'
-import type { EvmOutcome, EvmTransaction, MissingKey, SystemCall } from '#core/evm-values.ts'
-import type { RunWatcher } from '#core/run-watcher.ts'
+import type { Evm } from '#wasm/evm.ts'
+import type { EvmOutcome, EvmTransaction, MissingKey, SystemCall } from '#wasm/evm-values.ts'
+import type { RunWatcher } from '#wasm/run-watcher.ts'
 import { nonceOf } from '#evm/pre-check.ts'
-import { bigintFrom, bigintTo, equalBytes, toHex } from '#kernel/bytes.ts'
+import { bigintFrom, bigintTo, equalBytes, toHex } from '#lib/bytes.ts'
 
 const U64_MAX = (1n << 64n) - 1n
 const U128_MAX = (1n << 128n) - 1n

@@ -4,13 +4,13 @@
  */
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { createdAddress, recoverAuthority } from '#chain/transaction/sender.ts'
-import { TRANSACTION_GAS_MAX } from '#evm/call/estimate-gas.ts'
+import { TRANSACTION_GAS_MAX } from './estimate-gas.ts'
 import type { AccessListItem } from '#chain/transaction/transaction.ts'
-import { type EvmEnvironment, SPEC } from '#core/evm-values.ts'
+import { type EvmEnvironment, SPEC } from '#wasm/evm-values.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { precompilesOf } from '#evm/precompiles.ts'
 import { watchAccess } from '#evm/trace/access-list.ts'
-import { equalBytes, type Hex, toHex } from '#kernel/bytes.ts'
+import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
 import type { CallContext, CallInput, CallOutcome, CallRunner } from './call.ts'
 
 export interface FoundAccess {

@@ -1,8 +1,8 @@
 /** The calls of one simulated block, in the EVM session that is open: their results, and what is left of the gas. */
 import type { Receipt } from '#chain/transaction/receipt.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
-import type { Evm } from '#core/evm.ts'
-import { type EvmEnvironment, type EvmOutcome, SPEC } from '#core/evm-values.ts'
+import type { Evm } from '#wasm/evm.ts'
+import { type EvmEnvironment, type EvmOutcome, SPEC } from '#wasm/evm-values.ts'
 import { type CallOutcome, outcomeInGethsWords } from '#evm/call/call.ts'
 import { TRANSACTION_GAS_MAX } from '#evm/call/estimate-gas.ts'
 import type { CallInput } from '#chain/call-input.ts'

@@ -4,7 +4,7 @@
  */
 import type { ChainConfig } from '#chain/fork/rules.ts'
 import type { Missing } from '#evm/pre-check.ts'
-import type { Pace } from '#kernel/pace.ts'
+import type { Pace } from '#lib/pace.ts'
 import { type BlockOfCalls, completeChain, type NumberedBlock } from './complete-chain.ts'
 import type { Manner } from './block-calls.ts'
 import type { SimulationFailure } from './failure.ts'

@@ -9,8 +9,8 @@ import { Lookup, type StateView } from '#chain/state-view.ts'
 import type { TrieReader, TrieRows } from '#chain/trie/rows.ts'
 import { stagedRows, type StagedTries, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { BranchRows } from '#chain/trie/update.ts'
-import { fromHex } from '#kernel/bytes.ts'
-import type { Pace } from '#kernel/pace.ts'
+import { fromHex } from '#lib/bytes.ts'
+import type { Pace } from '#lib/pace.ts'
 
 export interface Base {
   readonly header: Header

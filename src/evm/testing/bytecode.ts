@@ -1,5 +1,5 @@
 /** EVM code for tests, written as it reads: names of instructions and hex of what is pushed. */
-import { bigintTo, concatBytes, fromHex } from '#kernel/bytes.ts'
+import { bigintTo, concatBytes, fromHex } from '#lib/bytes.ts'
 
 const OPCODES: Record<string, number> = {
   STOP: 0x00, ADD: 0x01, MUL: 0x02, SUB: 0x03, ISZERO: 0x15, KECCAK256: 0x20, ADDRESS: 0x30, BALANCE: 0x31, ORIGIN: 0x32, CALLER: 0x33,

@@ -4,7 +4,7 @@ import { accountAt, slotAt } from '#chain/delta/delta-builder.ts'
 import type { AccountChange, Delta, SlotChange } from '#chain/delta/delta.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { Lookup, type StateView } from '#chain/state-view.ts'
-import { bigintTo, fromHex, toHex } from '#kernel/bytes.ts'
+import { bigintTo, fromHex, toHex } from '#lib/bytes.ts'
 
 type Account = Exclude<AccountChange['after'], undefined>
 

@@ -1,6 +1,6 @@
 /**
  * Programs that fail for an operand that is too large, each with geth 1.17.8's words for it.
- * `UPDATE=1 node --test test/geth/calls.e2e.test.ts` writes them anew.
+ * `UPDATE=1 node --test test/e2e/geth/calls.e2e.test.ts` writes them anew.
  */
 import { readFileSync, writeFileSync } from 'node:fs'
 
@@ -10,7 +10,7 @@ export interface SizeCase {
   readonly words: string
 }
 
-const FILE = new URL('../text/testdata/sizes.txt', import.meta.url)
+const FILE = new URL('../error-text/testdata/sizes.txt', import.meta.url)
 
 export function readSizeTable(): SizeCase[] {
   const lines = readFileSync(FILE, 'utf8').trimEnd().split('\n')

@@ -5,7 +5,7 @@ import type { Header } from '#chain/header/header.ts'
 import { headerFromFields } from '#chain/header/header-rlp.ts'
 import type { ChainConfig, Fork, Rules } from '#chain/fork/rules.ts'
 import type { SetCodeTransaction, Transaction } from '#chain/transaction/transaction.ts'
-import { toHex } from '#kernel/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import { MapState } from './map-state.ts'
 
 export interface WorldAccount {

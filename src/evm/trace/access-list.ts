@@ -2,8 +2,8 @@
  * The access list of a run, as geth's eth_createAccessList makes it (eth/tracers/logger/access_list_tracer.go):
  * each slot that an instruction names, and each account but the excluded ones. Also in frames that are reverted.
  */
-import type { RunWatcher } from '#core/run-watcher.ts'
-import { fromHex, type Hex, toHex } from '#kernel/bytes.ts'
+import type { RunWatcher } from '#wasm/run-watcher.ts'
+import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
 
 export interface AccessListItem {
   readonly address: Uint8Array

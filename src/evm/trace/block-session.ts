@@ -7,14 +7,14 @@ import type { Block } from '#chain/block/frame.ts'
 import { StagedState } from '#chain/delta/staged-state.ts'
 import type { Rules } from '#chain/fork/rules.ts'
 import type { StateView } from '#chain/state-view.ts'
-import { type Evm, threadEvm } from '#core/evm.ts'
-import type { EvmOutcome } from '#core/evm-values.ts'
-import type { RunWatcher } from '#core/run-watcher.ts'
+import { type Evm, threadEvm } from '#wasm/evm.ts'
+import type { EvmOutcome } from '#wasm/evm-values.ts'
+import type { RunWatcher } from '#wasm/run-watcher.ts'
 import { deltaFrom } from '#evm/block/block-changes.ts'
 import { transactionRunner } from '#evm/block/transaction-runner.ts'
 import { callBeforeTransactions, type Failure } from '#evm/block/system-calls.ts'
 import { environmentOf } from '#evm/environment.ts'
-import type { Pace } from '#kernel/pace.ts'
+import type { Pace } from '#lib/pace.ts'
 
 export type ReplayedBlock = Pick<Block, 'header' | 'transactions' | 'senders'>
 

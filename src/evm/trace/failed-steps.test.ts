@@ -7,11 +7,11 @@ import { readFileSync } from 'node:fs'
 import test from 'node:test'
 import '#test/support/core.ts'
 import type { Fork } from '#chain/fork/rules.ts'
-import { createEvm } from '#core/evm.ts'
+import { createEvm } from '#wasm/evm.ts'
 import { environmentOf } from '#evm/environment.ts'
 import { code } from '#evm/testing/bytecode.ts'
 import { address, createWorld } from '#evm/testing/world.ts'
-import { fromUtf8, toHex } from '#kernel/bytes.ts'
+import { fromUtf8, toHex } from '#lib/bytes.ts'
 
 const [SENDER, INNER, OUTER, UNUSED] = [1, 2, 3, 9]
 const hexOf = (n: number) => toHex(address(n))

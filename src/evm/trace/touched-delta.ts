@@ -2,8 +2,8 @@
 import { makeDelta } from '#chain/delta/delta-builder.ts'
 import type { Delta } from '#chain/delta/delta.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
-import type { AccountValues, TouchedAccount } from '#core/run-watcher.ts'
-import { equalBytes, toHex } from '#kernel/bytes.ts'
+import type { AccountValues, TouchedAccount } from '#wasm/run-watcher.ts'
+import { equalBytes, toHex } from '#lib/bytes.ts'
 
 /** An empty account does not exist (EIP-161). */
 export function exists({ nonce, balance, codeHash }: AccountValues): boolean {

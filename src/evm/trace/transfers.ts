@@ -3,9 +3,9 @@
  * `traceTransfers` of eth_simulateV1 (geth's internal/ethapi/logtracer.go). Each looks like an ERC-20
  * transfer at ERC-7528's address. Reverted logs are dropped, but their indexes are not reused.
  */
-import type { EvmLog } from '#core/evm-values.ts'
-import { type EnteredFrame, FRAME_OPCODE, type RunWatcher } from '#core/run-watcher.ts'
-import { bigintTo, fromHex } from '#kernel/bytes.ts'
+import type { EvmLog } from '#wasm/evm-values.ts'
+import { type EnteredFrame, FRAME_OPCODE, type RunWatcher } from '#wasm/run-watcher.ts'
+import { bigintTo, fromHex } from '#lib/bytes.ts'
 
 const ETHER_ADDRESS = fromHex('0xeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeeee')
 /** keccak-256 of `Transfer(address,address,uint256)`. */

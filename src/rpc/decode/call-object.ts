@@ -1,6 +1,6 @@
 /** geth's TransactionArgs: the call object of eth_call and of all methods that simulate or fill transactions. */
 import type { AccessListItem, Authorization } from '#chain/transaction/transaction.ts'
-import { shortLived } from '#kernel/bytes.ts'
+import { shortLived } from '#lib/bytes.ts'
 import type { CallInput } from '#chain/call-input.ts'
 import { anyBytes, cannot, fixedBytes, goKind, type Into, invalid, quantity } from './geth-hex.ts'
 import {

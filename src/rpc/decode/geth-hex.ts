@@ -3,7 +3,7 @@
  * searches depend on them. As in geth, `0X` is also a valid prefix, and an empty string is the quantity 0 or
  * no bytes.
  */
-import { tryFromHex, utf8 } from '#kernel/bytes.ts'
+import { tryFromHex, utf8 } from '#lib/bytes.ts'
 import { failed, type RpcFailure } from '#rpc/errors.ts'
 
 /**

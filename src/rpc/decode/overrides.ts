@@ -3,7 +3,7 @@
  * (internal/ethapi/override).
  */
 import type { Withdrawal } from '#chain/block/frame.ts'
-import { type Hex, toHex } from '#kernel/bytes.ts'
+import { type Hex, toHex } from '#lib/bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import type { AccountOverride, HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
 import { anyBytes, fixedBytes, type Into, quantity } from './geth-hex.ts'

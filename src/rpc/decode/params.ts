@@ -3,7 +3,7 @@
  * ones with geth's messages (`-32602 invalid argument N: …`). The first invalid parameter is reported.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { fromHex, type Hex, toHex, utf8 } from '#kernel/bytes.ts'
+import { fromHex, type Hex, toHex, utf8 } from '#lib/bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import { cannot, decodeNumber, fixedBytes, goKind, invalid, quantity } from './geth-hex.ts'
 import { fieldNames, listOf, objectOf, reading, structFields } from './go-struct.ts'

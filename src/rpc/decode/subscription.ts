@@ -1,6 +1,6 @@
 /** Decodes the parameters of `eth_subscribe` and `eth_unsubscribe` with geth's messages. */
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { toHex } from '#kernel/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import { CODE, failed, RpcFailure } from '#rpc/errors.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { checkAlternatives, type LogFilter, logFilter } from './filter.ts'

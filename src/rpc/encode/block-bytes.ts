@@ -4,8 +4,8 @@
  */
 import type { Withdrawal } from '#chain/block/frame.ts'
 import type { Header } from '#chain/header/header.ts'
-import { toHex } from '#kernel/bytes.ts'
-import { type Pace, unpaced } from '#kernel/pace.ts'
+import { toHex } from '#lib/bytes.ts'
+import { type Pace, unpaced } from '#lib/pace.ts'
 import { headerJson, quantityText, withdrawalJson } from './encode.ts'
 import type { EncodedResult } from '#rpc/answer.ts'
 import { encodedJson, JSON_TEXT, type JsonBytes } from './json-bytes.ts'

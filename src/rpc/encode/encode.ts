@@ -9,7 +9,7 @@ import { effectiveNonce, systemTypeOf } from '#chain/transaction/system-types.ts
 import { type AccessListItem, isSystem, type Transaction } from '#chain/transaction/transaction.ts'
 import { yParityOf } from '#chain/transaction/transaction-rlp.ts'
 import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
-import { type Hex, toHex, toOddHex } from '#kernel/bytes.ts'
+import { type Hex, toHex, toOddHex } from '#lib/bytes.ts'
 
 export type Json =
   | string

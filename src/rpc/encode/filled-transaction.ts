@@ -1,6 +1,6 @@
 /** The answer of eth_fillTransaction: an unsigned transaction, as Go's types.Transaction writes itself. */
 import type { Transaction } from '#chain/transaction/transaction.ts'
-import { toHex } from '#kernel/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import { type Json, quantityText, typedFields } from './encode.ts'
 
 export function filledTransactionJson(t: Transaction): Json {

@@ -3,8 +3,8 @@
  * ASCII. They are written directly into one growing array, without intermediate strings. The caller is
  * responsible for valid JSON, including commas.
  */
-import { assert } from '#kernel/assert.ts'
-import { release, utf8 } from '#kernel/bytes.ts'
+import { assert } from '#lib/assert.ts'
+import { release, utf8 } from '#lib/bytes.ts'
 import { EncodedResult } from '#rpc/answer.ts'
 
 const FIRST_BYTES = 4_096

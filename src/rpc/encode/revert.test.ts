@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { bigintTo, concatBytes, fromHex } from '#kernel/bytes.ts'
+import { bigintTo, concatBytes, fromHex } from '#lib/bytes.ts'
 import { revertReason } from './revert.ts'
 
 /** Solidity's Error(string). */

@@ -1,6 +1,6 @@
 /** The reason inside revert data (Solidity's Error(string) and Panic(uint256)), with geth's texts. */
-import { bigintFrom, toHex } from '#kernel/bytes.ts'
-import { goText } from '#kernel/go-text.ts'
+import { bigintFrom, toHex } from '#lib/bytes.ts'
+import { goText } from '#lib/go-text.ts'
 
 const ERROR = '0x08c379a0'
 const PANIC = '0x4e487b71'

@@ -2,7 +2,7 @@
  * Finds the positions of the fields in an RLP list without decoding them. Only for bytes that are known to be
  * canonical, such as stored blocks: they were strictly decoded before (chain/codec/rlp.ts).
  */
-import { assert } from '#kernel/assert.ts'
+import { assert } from '#lib/assert.ts'
 
 /** A blob transaction's list is the longest: 14 fields. */
 const FIELDS_MAX = 14

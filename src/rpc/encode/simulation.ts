@@ -2,7 +2,7 @@
 import type { Block } from '#chain/block/frame.ts'
 import { blockSize } from '#chain/block/block-rlp.ts'
 import type { Log } from '#chain/transaction/receipt.ts'
-import { toHex } from '#kernel/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import { CODE } from '#rpc/errors.ts'
 import { blockJson, type Json, logJson, placeOf, quantityText } from './encode.ts'
 import { revertMessage } from './revert.ts'

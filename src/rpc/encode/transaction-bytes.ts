@@ -4,8 +4,8 @@
  * them.
  */
 import type { Header } from '#chain/header/header.ts'
-import { assert } from '#kernel/assert.ts'
-import { bigintFrom } from '#kernel/bytes.ts'
+import { assert } from '#lib/assert.ts'
+import { bigintFrom } from '#lib/bytes.ts'
 import { JSON_TEXT, type JsonBytes, type Literal, literal, memberNames } from './json-bytes.ts'
 import { RlpPlaces } from './rlp-places.ts'
 import { systemFields, transactionJson } from './encode.ts'

@@ -8,7 +8,7 @@ import type { Cluster } from '#sim/cluster/cluster.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { Exchange } from '#sim/user/exchange.ts'
 import type { World } from '#sim/world/world.ts'
-import type { Snapshot } from '#state/snapshot.ts'
+import type { Snapshot } from '#store/snapshot.ts'
 import type { Decisions } from '#sim/expected/decisions.ts'
 
 export interface Checker {

@@ -3,9 +3,9 @@
  * key that was changed since then is in the store itself. So a value from any other block is wrong for ever.
  */
 import { stored } from '#sim/storage/stored.ts'
-import { readBase } from '#state/base/base.ts'
-import { openStore } from '#state/open-store.ts'
-import type { Snapshot } from '#state/snapshot.ts'
+import { readBase } from '#store/base-state/base.ts'
+import { openStore } from '#store/open-store.ts'
+import type { Snapshot } from '#store/snapshot.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { reachOf } from '#sim/expected/reach.ts'
 import { isOfState, placed, type StateQuestion, valueOf } from '#sim/expected/state-answer.ts'

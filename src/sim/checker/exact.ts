@@ -3,14 +3,14 @@
  * and slots must equal the plain model's; receipts and logs must equal the builder's. The check runs at every
  * commit, and at the end for every block that is kept.
  */
-import { toHex } from '#kernel/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { NOTEBOOK_CODE } from '#sim/client/genesis.ts'
 import { placed, valueOf } from '#sim/expected/state-answer.ts'
 import type { Item, Question } from '#sim/user/exchange.ts'
-import { openStore } from '#state/open-store.ts'
-import { copyLog } from '#state/logs/log-rows.ts'
-import type { Snapshot } from '#state/snapshot.ts'
+import { openStore } from '#store/open-store.ts'
+import { copyLog } from '#store/log-index/log-rows.ts'
+import type { Snapshot } from '#store/snapshot.ts'
 import { stored } from '#sim/storage/stored.ts'
 import type { Checker, CheckerParts } from './checker.ts'
 import { firstBlock } from './cold-state.ts'

@@ -6,7 +6,7 @@
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { type Reach, reachOf } from '#sim/expected/reach.ts'
 import { RETRIED, type Item, type Question } from '#sim/user/exchange.ts'
-import { toHex } from '#kernel/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import type { Checker, CheckerParts } from './checker.ts'
 import { placed } from '#sim/expected/state-answer.ts'
 

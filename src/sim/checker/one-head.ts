@@ -5,7 +5,7 @@
  * for a while. Its head is always the one that the feed's records decide.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import { assert } from '#kernel/assert.ts'
+import { assert } from '#lib/assert.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { describe } from '#sim/client/consensus.ts'
 import type { Item } from '#sim/user/exchange.ts'

@@ -3,7 +3,7 @@
  * maintenance ends. The check only uses the permissions that operators received and their actions, not the
  * feed's leases.
  */
-import { createReadBack } from '#roles/master/feed/read-back.ts'
+import { createReadBack } from '#master/feed/read-back.ts'
 import type { FeedWatch } from '#sim/cluster/feed-watch.ts'
 import type { World } from '#sim/world/world.ts'
 

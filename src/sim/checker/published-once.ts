@@ -5,7 +5,7 @@
  * so it also knows all records readable at that moment. Two masters that have not read each other's records
  * yet may both publish a frame.
  */
-import { decodeRecord } from '#wire/record.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
 import type { Checker, CheckerParts } from './checker.ts'
 
 export function createPublishedOnceChecker({ world, cluster }: CheckerParts): Checker {

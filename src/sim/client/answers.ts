@@ -1,7 +1,7 @@
 /** The JSON-RPC that a master asks of an execution client, answered from built blocks. */
 import type { Transaction } from '#chain/transaction/transaction.ts'
-import { keccak256 } from '#core/keccak.ts'
-import { fromHex, toHex } from '#kernel/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { fromHex, toHex } from '#lib/bytes.ts'
 import { logJson, placeOf, receiptJson, transactionJson } from '#rpc/encode/encode.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import { ancestorAt, type ClientView } from './consensus.ts'

@@ -3,7 +3,7 @@
  * is restarted. A restart may lose its newest blocks until it learns of them again. Its other blocks survive
  * restarts.
  */
-import type { Prng } from '#kernel/prng.ts'
+import type { Prng } from '#lib/prng.ts'
 import type { End, Network } from '#sim/net/network.ts'
 import type { Life, Program } from '#sim/world/life.ts'
 import { ancestor, type ClientView, type Consensus, describe } from './consensus.ts'

@@ -5,7 +5,7 @@
  * every branch. `settle` ends all this and leaves one branch that only grows.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { assert } from '#kernel/assert.ts'
+import { assert } from '#lib/assert.ts'
 import type { World } from '#sim/world/world.ts'
 import type { BlockBuilder, BuiltBlock } from './block-builder.ts'
 

@@ -5,7 +5,7 @@
 import type { Genesis } from '#chain/fork/genesis.ts'
 import { parseGenesis } from '#chain/fork/genesis-file.ts'
 import { code } from '#evm/testing/bytecode.ts'
-import { fromHex, toHex } from '#kernel/bytes.ts'
+import { fromHex, toHex } from '#lib/bytes.ts'
 
 export const CHAIN_ID = 1_337n
 /** Initial balance of each sending account. */

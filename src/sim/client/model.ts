@@ -2,7 +2,7 @@
  * The expected state after a block: balances, nonces and the contract's slots. It is computed by plain
  * arithmetic from the transactions, without any production code. Only the gas used comes from the receipts.
  */
-import { toHex } from '#kernel/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import { FUNDS_WEI, sender, SENDERS } from './genesis.ts'
 
 export interface Model {

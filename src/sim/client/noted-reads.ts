@@ -1,5 +1,5 @@
 import type { StateView } from '#chain/state-view.ts'
-import { type Hex, toHex } from '#kernel/bytes.ts'
+import { type Hex, toHex } from '#lib/bytes.ts'
 
 /** A view that notes the accounts that are read through it. */
 export function noteReads(state: Required<StateView>): {

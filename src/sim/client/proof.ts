@@ -1,5 +1,5 @@
 /** The result of eth_getProof at a block, as JSON text with the fields that Drover and simulated users read. */
-import { equalBytes, fromHex, toHex } from '#kernel/bytes.ts'
+import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import { notebook } from './genesis.ts'

@@ -2,7 +2,7 @@
  * A client's answers about states: accounts, proofs and witnesses. As geth on default flags, a client may keep only
  * the states of its newest blocks, and then refuses older ones in geth's words.
  */
-import { bigintTo, fromHex, equalBytes, toHex } from '#kernel/bytes.ts'
+import { bigintTo, fromHex, equalBytes, toHex } from '#lib/bytes.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import type { ClientView } from './consensus.ts'
 import { notebook, NOTEBOOK_CODE } from './genesis.ts'

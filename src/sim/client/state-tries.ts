@@ -5,12 +5,12 @@
  */
 import { encodeRlp } from '#chain/codec/rlp.ts'
 import { rlpOf } from '#chain/codec/rlp-fields.ts'
-import { type PlacedNode, trieNodes } from '#chain/proven/testing/trie-nodes.ts'
+import { type PlacedNode, trieNodes } from '#chain/proof/testing/trie-nodes.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import { nibblesOf } from '#chain/trie/nibbles.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
-import { keccak256 } from '#core/keccak.ts'
-import { bigintTo, fromHex, type Hex, toHex, trimZeros } from '#kernel/bytes.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { bigintTo, fromHex, type Hex, toHex, trimZeros } from '#lib/bytes.ts'
 import { notebook, NOTEBOOK_CODE } from './genesis.ts'
 import { type Model, slotOf } from './model.ts'
 

@@ -1,5 +1,5 @@
 /** Witnesses as geth gives them: the part of the state before a block that its execution reads. */
-import { equalBytes, fromHex, toHex } from '#kernel/bytes.ts'
+import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import type { BuiltBlock } from './block-builder.ts'
 import { notebook, NOTEBOOK_CODE } from './genesis.ts'
 import { wayTo } from './state-tries.ts'

@@ -1,5 +1,5 @@
 /** Reads the feed from its first record on, anew after each loss of the connection, and shows every record to the watch. */
-import { faultCode } from '#kernel/fault.ts'
+import { faultCode } from '#lib/fault.ts'
 import type { Network } from '#sim/net/network.ts'
 import { feedDoor } from '#sim/net/feed-door.ts'
 import type { Program } from '#sim/world/life.ts'

@@ -1,10 +1,10 @@
 /** One cluster: execution clients, masters, feed host, replicas and gateways, each a process of the world. */
-import type { Gateway } from '#roles/gateway/gateway.ts'
+import type { Gateway } from '#gateway/gateway.ts'
 import type { BlockBuilder } from '#sim/client/block-builder.ts'
 import { createSimClient, type SimClient } from '#sim/client/client.ts'
 import type { Consensus } from '#sim/client/consensus.ts'
 import { KEPT_STATES } from '#sim/client/state-answers.ts'
-import { SimStore } from '#sim/flip/store.ts'
+import { SimStore } from '#sim/head-switch/store.ts'
 import type { Network } from '#sim/net/network.ts'
 import { createSimDisk, type SimDisk } from '#sim/storage/disk.ts'
 import { createStoreDisk, type StoreDisk, type StoreFaults } from '#sim/storage/key-value.ts'

@@ -1,6 +1,6 @@
 /** The production feed host over a simulated disk. */
-import { startFeedHost } from '#roles/feedhost/host.ts'
-import { openSegmentedLog } from '#ports/record-log/segmented-log.ts'
+import { startFeedHost } from '#feed/server/host.ts'
+import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
 import type { Network } from '#sim/net/network.ts'
 import { FEED_SECRETS } from '#sim/net/feed-door.ts'
 import { createTransport } from '#sim/net/transport.ts'

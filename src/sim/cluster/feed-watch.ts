@@ -2,10 +2,10 @@
  * Remembers each position that the feed acknowledged to a master, and each record that it gave to the
  * auditor. A position always holds the same record (P5). A record becomes readable when it is synced (P3).
  */
-import { equalBytes } from '#kernel/bytes.ts'
-import type { LogRecord, RecordLog } from '#ports/record-log/record-log.ts'
+import { equalBytes } from '#lib/bytes.ts'
+import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
 import type { Life } from '#sim/world/life.ts'
-import { ASLEEP_MS } from '#protocol/feed/publishing.ts'
+import { ASLEEP_MS } from '#feed/fork-choice/publishing.ts'
 import type { World } from '#sim/world/world.ts'
 
 /** A pause that a master sees, however slow its clock is. */

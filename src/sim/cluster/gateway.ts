@@ -1,15 +1,15 @@
 /** The production gateway behind a simulated HTTP server. */
-import { createDirectory } from '#ports/directory.ts'
-import { openScope } from '#ports/scope.ts'
-import { type Gateway, startGateway } from '#roles/gateway/gateway.ts'
-import type { SimStore } from '#sim/flip/store.ts'
+import { createDirectory } from '#link/directory.ts'
+import { openScope } from '#lib/scope.ts'
+import { type Gateway, startGateway } from '#gateway/gateway.ts'
+import type { SimStore } from '#sim/head-switch/store.ts'
 import { createHttpServer } from '#sim/net/http.ts'
 import type { Network } from '#sim/net/network.ts'
 import { createTransport } from '#sim/net/transport.ts'
 import { uncounted } from '#sim/world/meter.ts'
 import type { Program } from '#sim/world/life.ts'
 import { GATEWAY_PORT, linkAddress, masterLinkAddress, SECRET } from './addresses.ts'
-import { aborted } from '#ports/abort.ts'
+import { aborted } from '#lib/abort.ts'
 
 export interface GatewayParts {
   readonly replicas: readonly string[]

@@ -1,17 +1,17 @@
 /** A production master with both halves on one queue. The simulation may stand between the follower and its source. */
-import { createFollower, type Follower } from '#roles/master/follower.ts'
-import type { BriefCalls } from '#roles/master/client/brief-calls.ts'
-import type { ExecutionClient } from '#roles/master/client/client.ts'
-import { createExecutor, type ExecutorCollaborators } from '#roles/master/execute/executor.ts'
-import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#roles/master/execute/messages.ts'
+import { createFollower, type Follower } from '#master/follower.ts'
+import type { BriefCalls } from '#master/client/brief-calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { createExecutor, type ExecutorCollaborators } from '#master/execute/executor.ts'
+import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#master/execute/messages.ts'
 import {
   createStatelessExecutor,
   type StatelessExecutorCollaborators,
-} from '#roles/master/execute/stateless-executor.ts'
-import { mailboxPair } from '#ports/mailbox.ts'
-import type { FollowerCollaborators, FollowerOptions } from '#roles/master/session/session.ts'
-import { executeSource } from '#roles/master/source/execute.ts'
-import { livingSource } from '#roles/master/source/living.ts'
+} from '#master/execute/stateless-executor.ts'
+import { mailboxPair } from '#io/mailbox.ts'
+import type { FollowerCollaborators, FollowerOptions } from '#master/session/session.ts'
+import { executeSource } from '#master/source/execute.ts'
+import { livingSource } from '#master/source/living.ts'
 import { lyingSource } from '#sim/fault/liar.ts'
 
 /** The simulated client has witnesses, so no master asks for access lists. */

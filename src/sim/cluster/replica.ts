@@ -1,12 +1,17 @@
 /** A production replica: applier and answer threads, with message ports between them, over a store that outlives it. */
 import type { Genesis } from '#chain/fork/genesis.ts'
-import type { Prng } from '#kernel/prng.ts'
-import { openScope } from '#ports/scope.ts'
-import { createApplierMetrics } from '#roles/applying/metrics.ts'
-import { joinAnswerers } from '#roles/answering/serving/answerers.ts'
-import { type AnswererAsks, type ApplierNews, BOARD_BYTES, createBoard } from '#state/progress/board.ts'
-import { followFeed } from '#roles/applying/apply/follow-feed.ts'
-import { startServing } from '#roles/answering/serving/serving.ts'
+import type { Prng } from '#lib/prng.ts'
+import { openScope } from '#lib/scope.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { joinAnswerers } from '#replica/rpc/server/answerers.ts'
+import {
+  type AnswererAsks,
+  type ApplierNews,
+  BOARD_BYTES,
+  createBoard,
+} from '#store/progress/shared-status.ts'
+import { followFeed } from '#replica/sync/follow/follow-feed.ts'
+import { startServing } from '#replica/rpc/server/serving.ts'
 import { mailboxPair } from '#sim/net/mailbox.ts'
 import type { Network } from '#sim/net/network.ts'
 import { feedDoor } from '#sim/net/feed-door.ts'
@@ -15,12 +20,12 @@ import type { StoreDisk, StoreFaults } from '#sim/storage/key-value.ts'
 import { stored } from '#sim/storage/stored.ts'
 import { uncounted } from '#sim/world/meter.ts'
 import type { Program } from '#sim/world/life.ts'
-import { openStore } from '#state/open-store.ts'
-import { EAGER_MERGES } from '#state/testing/eager-merges.ts'
-import { streamAddress } from '#wire/link.ts'
+import { openStore } from '#store/open-store.ts'
+import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
+import { streamAddress } from '#link/codec/link.ts'
 import { FEED, linkAddress, SECRET } from './addresses.ts'
 import { startColdState } from './cold-state.ts'
-import { aborted } from '#ports/abort.ts'
+import { aborted } from '#lib/abort.ts'
 import { type Wrongness, wrongAtLink } from './wrong-replica.ts'
 
 export interface ReplicaParts {

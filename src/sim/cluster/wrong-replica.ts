@@ -4,10 +4,10 @@
  * head, and changes the first digit of quantities in answers at that head. Earlier positions and heads that
  * are already safe are unaffected.
  */
-import { concatBytes } from '#kernel/bytes.ts'
-import type { Connection, Transport } from '#ports/net/transport.ts'
-import { decodeToCaller, decodeToPort, encodeToCaller } from '#wire/link.ts'
-import type { LinkHead } from '#wire/link-head.ts'
+import { concatBytes } from '#lib/bytes.ts'
+import type { Connection, Transport } from '#io/net/transport.ts'
+import { decodeToCaller, decodeToPort, encodeToCaller } from '#link/codec/link.ts'
+import type { LinkHead } from '#link/codec/head.ts'
 
 export interface Wrongness {
   /** It becomes wrong with the next head that is decided. */

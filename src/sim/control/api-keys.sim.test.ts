@@ -1,8 +1,14 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { addApiKey, changeApiKey, followApiKeys, listApiKeys, removeApiKey } from '#door/control/api-keys.ts'
-import { openEtcdControl } from '#door/control/etcd/client.ts'
-import type { EtcdGateway } from '#ports/control/etcd-gateway.ts'
+import {
+  addApiKey,
+  changeApiKey,
+  followApiKeys,
+  listApiKeys,
+  removeApiKey,
+} from '#control/client/api-keys.ts'
+import { openEtcdControl } from '#control/etcd/client.ts'
+import type { EtcdGateway } from '#control/etcd-gateway.ts'
 import { EtcdModel } from './etcd-model.ts'
 import { stage } from './testing/stage.ts'
 

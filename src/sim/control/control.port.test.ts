@@ -1,6 +1,6 @@
 import { test } from 'node:test'
-import { openEtcdControl } from '#door/control/etcd/client.ts'
-import { controlContract } from '#ports/control/control.contract.ts'
+import { openEtcdControl } from '#control/etcd/client.ts'
+import { controlContract } from '#control/control.contract.ts'
 import { ControlCluster } from './cluster.ts'
 import { EtcdModel } from './etcd-model.ts'
 import { stage } from './testing/stage.ts'

@@ -2,10 +2,10 @@
  * An etcd for the simulation: the part of its JSON API that Drover calls, on one map. It loses requests and
  * answers, delivers requests after their caller has left, and serves old states. The contract test holds it to the real one.
  */
-import { type EtcdAnswer, type EtcdPair, NOT_FOUND, UNAVAILABLE } from '#door/control/etcd/api.ts'
-import { Fault } from '#kernel/fault.ts'
-import type { Prng } from '#kernel/prng.ts'
-import type { EtcdGateway } from '#ports/control/etcd-gateway.ts'
+import { type EtcdAnswer, type EtcdPair, NOT_FOUND, UNAVAILABLE } from '#control/etcd/api.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Prng } from '#lib/prng.ts'
+import type { EtcdGateway } from '#control/etcd-gateway.ts'
 import type { World } from '#sim/world/world.ts'
 
 type Range = { readonly key: string; readonly range_end?: string }

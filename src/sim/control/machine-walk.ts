@@ -2,14 +2,14 @@
  * A random walk of five bare machines. It is far rougher than any network: each message may come late, twice or
  * never, and a write may be under way for many terms. Steps are cheap, so rare orders do occur.
  */
-import type { Prng } from '#kernel/prng.ts'
-import { type Effects, takeEffects } from '#protocol/raft/effects.ts'
-import { type Membership, membersOf, NO_MEMBERS, type Seat } from '#protocol/raft/membership.ts'
-import type { EntryId, Message } from '#protocol/raft/messages.ts'
-import { propose } from '#protocol/raft/proposals.ts'
-import { type RaftEvent, step } from '#protocol/raft/raft.ts'
-import { createRaft, type Raft, type RaftOptions, type Stored } from '#protocol/raft/state.ts'
-import { raftOptionsOf, usualSizes } from '#roles/control/settings.ts'
+import type { Prng } from '#lib/prng.ts'
+import { type Effects, takeEffects } from '#control/raft/effects.ts'
+import { type Membership, membersOf, NO_MEMBERS, type Seat } from '#control/raft/membership.ts'
+import type { EntryId, Message } from '#control/raft/messages.ts'
+import { propose } from '#control/raft/proposals.ts'
+import { type RaftEvent, step } from '#control/raft/raft.ts'
+import { createRaft, type Raft, type RaftOptions, type Stored } from '#control/raft/state.ts'
+import { raftOptionsOf, usualSizes } from '#control/server/settings.ts'
 import type { World } from '#sim/world/world.ts'
 import { RaftChecker } from './raft-checker.ts'
 

@@ -1,7 +1,7 @@
 /** Looks into machines and holds them to the guarantees of Raft (paper, figure 3) and of its leases. */
-import type { Entry } from '#protocol/raft/messages.ts'
-import { leasedIndex } from '#protocol/raft/reads.ts'
-import type { Raft } from '#protocol/raft/state.ts'
+import type { Entry } from '#control/raft/messages.ts'
+import { leasedIndex } from '#control/raft/reads.ts'
+import type { Raft } from '#control/raft/state.ts'
 import type { World } from '#sim/world/world.ts'
 
 export class RaftChecker {

@@ -2,9 +2,9 @@
  * One seed of the control store, in up to three worlds: bare machines, whole members with their clients, and the
  * client of etcd on a model. Each has a time of faults, and must recover after it.
  */
-import { openEtcdControl } from '#door/control/etcd/client.ts'
-import { faultCode } from '#kernel/fault.ts'
-import type { Control } from '#ports/control/control.ts'
+import { openEtcdControl } from '#control/etcd/client.ts'
+import { faultCode } from '#lib/fault.ts'
+import type { Control } from '#control/control.ts'
 import type { Host } from '#sim/scenario/run-seed.ts'
 import type { Life } from '#sim/world/life.ts'
 import { SimProcess } from '#sim/world/process.ts'

@@ -2,10 +2,10 @@
  * Users of a Control port, and the judge of all that they see. The same code runs in the simulation and against
  * real processes, on both engines. Each written value is new, so a value names its write.
  */
-import { faultCode } from '#kernel/fault.ts'
-import type { Prng } from '#kernel/prng.ts'
-import type { Clock } from '#ports/clock.ts'
-import type { Change, Control, Item, Read } from '#ports/control/control.ts'
+import { faultCode } from '#lib/fault.ts'
+import type { Prng } from '#lib/prng.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Change, Control, Item, Read } from '#control/control.ts'
 import { checkHistory, type Operation } from './linearizability.ts'
 
 export interface User {

@@ -4,12 +4,12 @@
  * production code, so it detects any change in the production judge.
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import { assert } from '#kernel/assert.ts'
-import type { LogRecord } from '#ports/record-log/record-log.ts'
-import type { Checked, FeedRecord, Fence, HeadEvent, Rebase } from '#protocol/feed/frames/records.ts'
+import { assert } from '#lib/assert.ts'
+import type { LogRecord } from '#io/record-log/record-log.ts'
+import type { Checked, FeedRecord, Fence, HeadEvent, Rebase } from '#feed/records/records.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { ancestorAt } from '#sim/client/consensus.ts'
-import { decodeRecord } from '#wire/record.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
 
 export interface Decided {
   readonly head: BuiltBlock

@@ -1,6 +1,6 @@
 /** Compares a view of the state with the plain model, key by key. */
 import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
-import { bigintFrom, fromHex } from '#kernel/bytes.ts'
+import { bigintFrom, fromHex } from '#lib/bytes.ts'
 import { notebook } from '#sim/client/genesis.ts'
 import { type Model, slotOf } from '#sim/client/model.ts'
 

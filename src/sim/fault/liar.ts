@@ -2,13 +2,13 @@
 import type { Frame } from '#chain/block/frame.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
 import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
-import { bigintTo, concatBytes, fromHex } from '#kernel/bytes.ts'
-import type { Prng } from '#kernel/prng.ts'
-import { encodedFrame } from '#roles/master/execute/answers.ts'
-import type { Source } from '#roles/master/source/source.ts'
+import { bigintTo, concatBytes, fromHex } from '#lib/bytes.ts'
+import type { Prng } from '#lib/prng.ts'
+import { encodedFrame } from '#master/execute/answers.ts'
+import type { Source } from '#master/source/source.ts'
 import { stored } from '#sim/storage/stored.ts'
-import { decodeFrame } from '#wire/frame.ts'
-import type { Snapshot } from '#state/snapshot.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+import type { Snapshot } from '#store/snapshot.ts'
 
 /** No block touches it. It is the last of every delta. */
 const INVENTED = new Uint8Array(20).fill(0xff)

@@ -3,7 +3,7 @@
  * links heal, after a delay or when `heal` ends the run's first phase. Each fault has its own random
  * generator.
  */
-import type { Prng } from '#kernel/prng.ts'
+import type { Prng } from '#lib/prng.ts'
 import type { Cluster, Machine, Replica } from '#sim/cluster/cluster.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { SimProcess } from '#sim/world/process.ts'

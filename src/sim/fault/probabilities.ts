@@ -2,7 +2,7 @@
  * Faults by name, each with its probability per check (`plan.ts`). A scenario is a table of them. `mixed`
  * gives each seed its own subset and intensities, because faults that always occur together hide each other.
  */
-import type { Prng } from '#kernel/prng.ts'
+import type { Prng } from '#lib/prng.ts'
 
 export const FAULTS = [
   'kill', 'stop', 'killAtCommit', 'powerLoss', 'pause', 'breakConnection', 'partition', 'isolate', 'slowNetwork', 'slowDisk', 'fullDisk',

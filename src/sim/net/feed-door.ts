@@ -1,7 +1,7 @@
 /** The simulated feed host's door: the secrets of the cluster, and a way through it for each process. */
-import { openRemoteRecordLog } from '#door/feed/remote-record-log.ts'
-import type { Role } from '#door/greeting.ts'
-import type { TrimmableLog } from '#ports/record-log/record-log.ts'
+import { openRemoteRecordLog } from '#feed/client/remote-record-log.ts'
+import type { Role } from '#net/handshake-machine.ts'
+import type { TrimmableLog } from '#io/record-log/record-log.ts'
 import type { Life } from '#sim/world/life.ts'
 import { SECRET } from '#sim/cluster/addresses.ts'
 import type { Network } from './network.ts'

@@ -1,6 +1,6 @@
 /** The server's side of one simulated HTTP connection, from the answer of the handler on. */
-import type { ByteStream } from '#kernel/byte-stream.ts'
-import { joinParts } from '#kernel/bytes.ts'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import { joinParts } from '#lib/bytes.ts'
 import {
   type HttpHead,
   type HttpResponse,
@@ -8,9 +8,9 @@ import {
   isStream,
   offersUpgrade,
   wholeBody,
-} from '#ports/net/http.ts'
-import { StreamPump } from '#ports/net/stream-pump.ts'
-import { Upgraded } from '#ports/net/upgraded.ts'
+} from '#io/net/http.ts'
+import { StreamPump } from '#io/net/stream-pump.ts'
+import { Upgraded } from '#io/net/upgraded.ts'
 import type { Life } from '#sim/world/life.ts'
 import { HEAD_BYTES, type Message } from './http-message.ts'
 import type { End } from './network.ts'

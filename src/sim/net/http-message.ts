@@ -1,5 +1,5 @@
 /** What simulated HTTP sends over a connection, and how its client reads an answer. */
-import type { HttpExchange } from '#ports/net/http-exchange.ts'
+import type { HttpExchange } from '#io/net/http-exchange.ts'
 import type { End } from './network.ts'
 
 export interface AnswerHead {

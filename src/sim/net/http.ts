@@ -2,10 +2,10 @@
  * The Http ports over the simulated network: a connection for each request, lost like any other. A whole answer is one message; streams and
  * upgraded connections wait for their reader as over TCP.
  */
-import { concatBytes, utf8 } from '#kernel/bytes.ts'
-import { Fault, messageOf } from '#kernel/fault.ts'
-import type { HttpClient, HttpServer } from '#ports/net/http.ts'
-import type { ExchangeRequest, HttpExchange } from '#ports/net/http-exchange.ts'
+import { concatBytes, utf8 } from '#lib/bytes.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { HttpClient, HttpServer } from '#io/net/http.ts'
+import type { ExchangeRequest, HttpExchange } from '#io/net/http-exchange.ts'
 import type { Life } from '#sim/world/life.ts'
 import { sendAnswer, type Underway } from './http-answer.ts'
 import { type AnswerReader, HEAD_BYTES, type Message, readAnswer } from './http-message.ts'

@@ -1,5 +1,5 @@
 /** Two ends of a message port between threads of one simulated process: in order, each message in a turn of its own, a little later. */
-import type { Mailbox } from '#ports/mailbox.ts'
+import type { Mailbox } from '#io/mailbox.ts'
 import type { Life } from '#sim/world/life.ts'
 
 const HOP_MS_MAX = 0.2

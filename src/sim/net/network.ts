@@ -3,8 +3,8 @@
  * path's latency. A lost connection drops all messages in flight. A cut path delivers nothing until it is
  * healed, but its connections stay open.
  */
-import { Fault } from '#kernel/fault.ts'
-import type { Prng } from '#kernel/prng.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Prng } from '#lib/prng.ts'
 import type { Life } from '#sim/world/life.ts'
 import type { World } from '#sim/world/world.ts'
 

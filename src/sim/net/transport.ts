@@ -1,6 +1,6 @@
 /** The Transport port over the simulated network: whole messages, copied as a socket copies them. */
-import { concatBytes } from '#kernel/bytes.ts'
-import type { Fault } from '#kernel/fault.ts'
+import { concatBytes } from '#lib/bytes.ts'
+import type { Fault } from '#lib/fault.ts'
 import {
   type Connection,
   lending,
@@ -8,7 +8,7 @@ import {
   MESSAGE_BYTES_MAX,
   tooLong,
   type Transport,
-} from '#ports/net/transport.ts'
+} from '#io/net/transport.ts'
 import type { Life } from '#sim/world/life.ts'
 import type { End, Network } from './network.ts'
 

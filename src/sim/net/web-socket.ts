@@ -1,7 +1,7 @@
 /** The WebSocket ports over the simulated network, which keeps the borders of messages: no framing is needed. */
-import { joinParts } from '#kernel/bytes.ts'
-import { offersUpgrade } from '#ports/net/http.ts'
-import type { WebSocketClient, WebSocketServer } from '#ports/net/web-socket.ts'
+import { joinParts } from '#lib/bytes.ts'
+import { offersUpgrade } from '#io/net/http.ts'
+import type { WebSocketClient, WebSocketServer } from '#io/net/web-socket.ts'
 import type { Life } from '#sim/world/life.ts'
 import type { Network } from './network.ts'
 

@@ -21,7 +21,7 @@ import { type Reach, reachOf } from '#sim/expected/reach.ts'
 import type { ScenarioName } from '#sim/fault/probabilities.ts'
 import { stored } from '#sim/storage/stored.ts'
 import { type Exchange, type Question, RETRIED } from '#sim/user/exchange.ts'
-import { openStore } from '#state/open-store.ts'
+import { openStore } from '#store/open-store.ts'
 
 export interface Checkers {
   told(exchange: Exchange): void

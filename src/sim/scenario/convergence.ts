@@ -5,7 +5,7 @@
 import { ancestorAt, type Consensus } from '#sim/client/consensus.ts'
 import type { Cluster } from '#sim/cluster/cluster.ts'
 import { stored } from '#sim/storage/stored.ts'
-import { openStore } from '#state/open-store.ts'
+import { openStore } from '#store/open-store.ts'
 
 /** Describes the first process that is not there yet; undefined if the cluster is at rest. */
 export function atRest(cluster: Cluster, consensus: Consensus): string | undefined {

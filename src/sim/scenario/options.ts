@@ -2,7 +2,7 @@
  * The size of a run and its faults. Missing options are drawn from the seed, so that one number replays a run
  * exactly.
  */
-import type { Prng } from '#kernel/prng.ts'
+import type { Prng } from '#lib/prng.ts'
 import type { ScenarioName } from '#sim/fault/probabilities.ts'
 
 export interface ScenarioOptions {

@@ -3,10 +3,10 @@
  * the last write may be torn or have a hole of zeros. File creations and removals that were not synced may be
  * undone. Writes and syncs may be slow, fail, or find the disk full.
  */
-import { concatBytes } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
-import type { Prng } from '#kernel/prng.ts'
-import type { Disk, DiskFile } from '#ports/storage/disk.ts'
+import { concatBytes } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Prng } from '#lib/prng.ts'
+import type { Disk, DiskFile } from '#io/storage/disk.ts'
 import type { Life } from '#sim/world/life.ts'
 
 export interface DiskFaults {

@@ -2,12 +2,12 @@
  * A store that outlives its process. As with LMDB, a kill keeps every committed transaction and nothing else.
  * A life may be killed directly before or after any commit, even between two commits of one turn.
  */
-import { memoryKeyValue } from '#state/testing/memory-key-value.ts'
-import type { KeyValue } from '#ports/storage/key-value.ts'
-import { Fault } from '#kernel/fault.ts'
-import type { Prng } from '#kernel/prng.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import type { KeyValue } from '#io/storage/key-value.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Prng } from '#lib/prng.ts'
 import { Killed, type Life } from '#sim/world/life.ts'
-import { openStore } from '#state/open-store.ts'
+import { openStore } from '#store/open-store.ts'
 import { stored } from './stored.ts'
 
 export interface StoreDisk {

@@ -1,6 +1,6 @@
 /** The Compress port without compression: frames are stored as they are. */
-import { Fault } from '#kernel/fault.ts'
-import type { Compress } from '#ports/compress.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Compress } from '#io/compress.ts'
 
 export const stored: Compress = {
   codec: 'stored',

@@ -1,5 +1,5 @@
 /** A user's request and its response. The checkers test these exchanges. */
-import { toHex } from '#kernel/bytes.ts'
+import { toHex } from '#lib/bytes.ts'
 import { notebook } from '#sim/client/genesis.ts'
 import { slotOf } from '#sim/client/model.ts'
 

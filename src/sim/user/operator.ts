@@ -3,15 +3,15 @@
  * client for a while, and returns the lease. If a response is lost, it asks again. Another operator fences
  * a master that lies.
  */
-import { proveRequest } from '#door/operator.ts'
-import { messageOf } from '#kernel/fault.ts'
-import { fromUtf8, utf8 } from '#kernel/bytes.ts'
+import { proveRequest } from '#net/admin-auth.ts'
+import { messageOf } from '#lib/fault.ts'
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import type { MaintenanceWatch } from '#sim/checker/one-maintenance.ts'
 import { operatorUrl, SECRET } from '#sim/cluster/addresses.ts'
 import { createHttpClient } from '#sim/net/http.ts'
 import type { Network } from '#sim/net/network.ts'
 import type { Life, Program } from '#sim/world/life.ts'
-import { aborted } from '#ports/abort.ts'
+import { aborted } from '#lib/abort.ts'
 import type { Lying } from '#sim/fault/liar.ts'
 
 export interface OperatorParts {

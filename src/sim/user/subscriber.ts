@@ -4,8 +4,8 @@
  * of the gateway after the other.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { fromUtf8 } from '#kernel/bytes.ts'
-import type { Gateway } from '#roles/gateway/gateway.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import type { Gateway } from '#gateway/gateway.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { describe } from '#sim/client/consensus.ts'
 import { isOn } from '#sim/expected/decisions.ts'

@@ -2,9 +2,9 @@
  * A user of the gateway. It sends one batch after another, remembers the blocks in the answers, and asks
  * about those too.
  */
-import { messageOf } from '#kernel/fault.ts'
-import { fromUtf8, toHex } from '#kernel/bytes.ts'
-import type { Prng } from '#kernel/prng.ts'
+import { messageOf } from '#lib/fault.ts'
+import { fromUtf8, toHex } from '#lib/bytes.ts'
+import type { Prng } from '#lib/prng.ts'
 import type { BuiltBlock } from '#sim/client/block-builder.ts'
 import { address, notebook, sender, SENDERS } from '#sim/client/genesis.ts'
 import { gatewayUrl } from '#sim/cluster/addresses.ts'

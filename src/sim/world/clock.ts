@@ -1,5 +1,5 @@
 /** The Clock port of one life. Its rate and its wall clock may differ from the simulated time. */
-import type { Clock } from '#ports/clock.ts'
+import type { Clock } from '#io/clock.ts'
 import type { Life } from './life.ts'
 import type { World } from './world.ts'
 

@@ -2,9 +2,9 @@
  * One run of a program, from start to end, as the program and its ports see it. After its process is killed,
  * no code of this life is called again.
  */
-import type { Prng } from '#kernel/prng.ts'
-import type { Clock } from '#ports/clock.ts'
-import type { Logger } from '#ports/logger.ts'
+import type { Prng } from '#lib/prng.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
 import type { Owner, Scheduled } from './scheduler.ts'
 
 export interface Life extends Owner {

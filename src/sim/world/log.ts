@@ -2,7 +2,7 @@
  * The Logger port of one life. It writes warnings and errors to the trace, and in a full trace all other
  * lines too.
  */
-import type { Fields, Logger } from '#ports/logger.ts'
+import type { Fields, Logger } from '#io/logger.ts'
 import type { World } from './world.ts'
 
 /** Messages that production code only logs after a bug or a damaged store. */

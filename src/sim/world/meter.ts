@@ -1,5 +1,5 @@
 /** A Meter that counts nothing. No checker needs metrics, and they would take a tenth of a run's time. */
-import type { MeterRegistry } from '#ports/meter/meter-registry.ts'
+import type { MeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 
 export const uncounted: MeterRegistry = {
   counter: () => ({ add: () => {} }),

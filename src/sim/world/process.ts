@@ -4,9 +4,9 @@
  * receives no messages. Calls that it still makes while its stack unwinds have no effect. Disks and stores
  * outlive the process, and the creator of the program keeps them.
  */
-import { assert } from '#kernel/assert.ts'
-import { Fault, faultCode, messageOf } from '#kernel/fault.ts'
-import type { Prng } from '#kernel/prng.ts'
+import { assert } from '#lib/assert.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import type { Prng } from '#lib/prng.ts'
 import { createLifeClock } from './clock.ts'
 import type { ClockFacts, Life, Program } from './life.ts'
 import { createLifeLog } from './log.ts'

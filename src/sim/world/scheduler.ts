@@ -4,7 +4,7 @@
  * before it asks for the next turn. So a chain of awaits of any length takes no simulated time, as between
  * two turns of a real event loop.
  */
-import { assert } from '#kernel/assert.ts'
+import { assert } from '#lib/assert.ts'
 
 export interface Scheduled {
   cancel(): void

@@ -1,5 +1,5 @@
 /** Shared parts of one run: time, randomness, the trace, and the record of the first violation. */
-import { createPrng, type Prng } from '#kernel/prng.ts'
+import { createPrng, type Prng } from '#lib/prng.ts'
 import { Scheduler } from './scheduler.ts'
 import { createTrace, type Trace } from './trace.ts'
 import { type Promised, Violation } from './violation.ts'

@@ -3,7 +3,7 @@
  * the rows, the production code applies the block to a separate store. In the measured store that would load
  * all affected pages into memory.
  */
-import type { KeyValue, Table, WriteTx } from '#ports/storage/key-value.ts'
+import type { KeyValue, Table, WriteTx } from '#io/storage/key-value.ts'
 
 interface RowChange {
   readonly table: Table

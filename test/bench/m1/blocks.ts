@@ -16,7 +16,7 @@ import { rlpOf } from '#chain/codec/rlp-fields.ts'
 import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
 import type { Transaction } from '#chain/transaction/transaction.ts'
 import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
-import { concatBytes, fromHex, toHex, trimZeros } from '#kernel/bytes.ts'
+import { concatBytes, fromHex, toHex, trimZeros } from '#lib/bytes.ts'
 import { addressOf, codeHashOf, createRandom, slotKey, slotValue, type World, zipf } from './world.ts'
 
 /** Numbers for each block. */

@@ -1,8 +1,8 @@
 /** A feed without a client: what a master appends for each block of a generator, from the genesis on. */
 import { type Frame, refOf } from '#chain/block/frame.ts'
 import type { Genesis } from '#chain/fork/genesis.ts'
-import { toHex } from '#kernel/bytes.ts'
-import { createZstd } from '#platform/compress/zstd.ts'
+import { toHex } from '#lib/bytes.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
 import { createBlocks, type Profile } from './blocks.ts'
 import { record, recordsOf } from './replica.ts'
 import { createWorld } from './world.ts'

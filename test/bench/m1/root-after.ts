@@ -1,10 +1,10 @@
 /** Computes the state root after a generated block, which is never executed. */
 import type { Frame } from '#chain/block/frame.ts'
-import { fromHex } from '#kernel/bytes.ts'
-import { Fault } from '#kernel/fault.ts'
-import type { Compress } from '#ports/compress.ts'
-import type { KeyValue } from '#ports/storage/key-value.ts'
-import { openStore } from '#state/open-store.ts'
+import { fromHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Compress } from '#io/compress.ts'
+import type { KeyValue } from '#io/storage/key-value.ts'
+import { openStore } from '#store/open-store.ts'
 
 /** Finds the root by asking the store, which refuses a block with a wrong root and names the right one. */
 export function rootAfter(kv: KeyValue, compress: Compress): (frame: Frame) => Uint8Array {

@@ -3,7 +3,7 @@
  * law. Slots and accounts are computed from their numbers. So ten million of them need no memory, and a block
  * can use an old slot without reading the store.
  */
-import { assert } from '#kernel/assert.ts'
+import { assert } from '#lib/assert.ts'
 
 const ADDRESS_SEED = 7
 const KEY_SEED = 1_000

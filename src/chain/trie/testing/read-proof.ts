@@ -1,8 +1,8 @@
 /** A verifier of proofs that shares no code with the prover. */
-import { keccak256 } from '#core/keccak.ts'
+import { keccak256 } from '#wasm/keccak.ts'
 import { decodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
-import { assert } from '#kernel/assert.ts'
-import { equalBytes } from '#kernel/bytes.ts'
+import { assert } from '#lib/assert.ts'
+import { equalBytes } from '#lib/bytes.ts'
 
 /**
  * The value that the proof proves for the key, or undefined where it proves that the key is absent. Throws

@@ -1,6 +1,6 @@
 /** A simulated world that runs while a test awaits, with one process and one disk for the test's own code. */
 import type { TestContext } from 'node:test'
-import { installCommittedCore } from '#cli/process/core.ts'
+import { installCommittedCore } from '#cli/shared/core.ts'
 import { lifeIn } from '#sim/control/run-seed.ts'
 import { checksum } from '#sim/storage/checksum.ts'
 import { createSimDisk } from '#sim/storage/disk.ts'

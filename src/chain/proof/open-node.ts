@@ -1,0 +1,56 @@
+/** Reads a trie node from its RLP. */
+import { payloadFrom, payloadTo } from '#chain/codec/rlp-scan.ts'
+import { nibblesOf, setNibble } from '#chain/trie/nibbles.ts'
+import { Fault } from '#lib/fault.ts'
+import { Branch, type Closed, closedAt, Extension, Leaf, type Node } from './trie-node.ts'
+
+const KEY_NIBBLES = 64
+const BRANCH_ITEMS = 17
+/** Flags in the first nibble of a hex prefix. */
+const ODD = 1
+const LEAF = 2
+
+/**
+ * @param key a key that leads to the node
+ * @param depth the number of nibbles above the node
+ * @throws Fault chain/malformed
+ */
+export function openNode(rlp: Uint8Array, reference: Closed, key: Uint8Array, depth: number): Node {
+  const pathAt = payloadFrom(rlp, 0)
+  const valueAt = payloadTo(rlp, pathAt)
+  if (payloadTo(rlp, valueAt) !== rlp.length) {
+    if (itemsOf(rlp) !== BRANCH_ITEMS) throw malformed('has neither 2 nor 17 items')
+    return new Branch(rlp, reference)
+  }
+  const prefix = rlp.subarray(payloadFrom(rlp, pathAt), valueAt)
+  const flags = (prefix[0] as number) >> 4
+  const path = nibblesOf(prefix, flags & ODD ? 1 : 2)
+  const isLeaf = (flags & LEAF) !== 0
+  const end = depth + path.length
+  if (isLeaf ? end !== KEY_NIBBLES : path.length === 0 || end >= KEY_NIBBLES)
+    throw malformed('does not fit in the length of a key')
+  if (isLeaf)
+    return new Leaf(keyOf(key, depth, path), depth, rlp.subarray(payloadFrom(rlp, valueAt)), reference)
+  const child = closedAt(rlp, valueAt)
+  if (child === undefined) throw malformed('leads to nothing')
+  return new Extension(path, child, reference)
+}
+
+function itemsOf(rlp: Uint8Array): number {
+  let items = 0
+  let at = payloadFrom(rlp, 0)
+  for (; at < rlp.length && items <= BRANCH_ITEMS; items++) at = payloadTo(rlp, at)
+  return at === rlp.length ? items : 0
+}
+
+/** The first `depth` nibbles of `key`, then `path`. */
+function keyOf(key: Uint8Array, depth: number, path: Uint8Array): Uint8Array {
+  const whole = key.slice()
+  for (let i = 0; i < path.length; i++) setNibble(whole, depth + i, path[i] as number)
+  return whole
+}
+
+/** Such a node has the hash that a state root names. So the chain itself is broken. */
+function malformed(why: string): Fault<'chain/malformed'> {
+  return new Fault('chain/malformed', `a trie node ${why}`)
+}

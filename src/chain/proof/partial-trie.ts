@@ -1,0 +1,185 @@
+/**
+ * A Merkle-Patricia trie (Yellow Paper appendix D) of which only some nodes are known. Reads and changes walk
+ * down from the root. A node that the walk needs and that was not given ends it with {@link MissingNode}, because an
+ * unknown leaf must never count as absent.
+ */
+import { nibbleAt, nibblesOf, setNibble, sharedNibbles } from '#chain/trie/nibbles.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { concatBytes, equalBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import { openNode } from './open-node.ts'
+import type { Preimages } from './preimages.ts'
+import { Branch, type Child, type Closed, Extension, Leaf, type Node, rootOf } from './trie-node.ts'
+
+const HASH_BYTES = 32
+const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
+
+export class MissingNode extends Error {
+  readonly hash: Hex
+  constructor(hash: Hex) {
+    super(`the trie node ${hash} is missing`)
+    this.hash = hash
+  }
+}
+
+export interface LeafChange {
+  /** Hashed, 32 bytes. It must not change later. */
+  readonly key: Uint8Array
+  /** Undefined removes the leaf. */
+  readonly value: Uint8Array | undefined
+}
+
+export class PartialTrie {
+  readonly #nodes: Preimages
+  #root: Child | undefined
+  /** Closed children that took the place of their branch and are not known, by the removed key: see `#lifted`. */
+  readonly #assumed = new Map<Uint8Array, Hex>()
+
+  constructor(root: Uint8Array, nodes: Preimages) {
+    this.#nodes = nodes
+    this.#root = equalBytes(root, EMPTY_ROOT) ? undefined : root
+  }
+
+  /** @throws MissingNode */
+  get(key: Uint8Array): Uint8Array | undefined {
+    let depth = 0
+    let node = this.#openRoot(key)
+    for (;;) {
+      if (node === undefined) return undefined
+      if (node instanceof Leaf) return equalBytes(node.key, key) ? node.value : undefined
+      if (node instanceof Branch) node = this.#openChild(node, key, depth++)
+      else if (followed(node.path, key, depth) < node.path.length) return undefined
+      else node = this.#openBelow(node, key, (depth += node.path.length))
+    }
+  }
+
+  /**
+   * Removed leaves come last. A branch that has got a new child by then does not dissolve, so fewer nodes must
+   * be known.
+   * @throws MissingNode; the trie then has some of the changes
+   */
+  change(changes: readonly LeafChange[]): void {
+    for (const { key, value } of changes)
+      if (value !== undefined) this.#root = this.#put(this.#openRoot(key), key, 0, value)
+    for (const { key, value } of changes)
+      if (value === undefined) this.#root = this.#remove(this.#openRoot(key), key, 0)
+  }
+
+  /** 32 bytes. */
+  root(): Uint8Array {
+    return this.#root === undefined ? EMPTY_ROOT : rootOf(this.#root)
+  }
+
+  /**
+   * Hashes of unknown nodes that were assumed to be branches, by the removed key next to them. If an
+   * assumption is false, the root is wrong.
+   */
+  get assumed(): ReadonlyMap<Uint8Array, Hex> {
+    return this.#assumed
+  }
+
+  #put(node: Node | undefined, key: Uint8Array, depth: number, value: Uint8Array): Node {
+    if (node === undefined) return new Leaf(key, depth, value)
+    if (node instanceof Branch) {
+      const child = this.#openChild(node, key, depth)
+      node.change(nibbleAt(key, depth), this.#put(child, key, depth + 1, value))
+      return node
+    }
+    if (node instanceof Leaf) {
+      if (equalBytes(node.key, key)) return new Leaf(key, depth, value)
+      const at = sharedNibbles(node.key, key, depth)
+      const branch = new Branch()
+      branch.change(nibbleAt(node.key, at), new Leaf(node.key, at + 1, node.value))
+      branch.change(nibbleAt(key, at), new Leaf(key, at + 1, value))
+      return extended(nibblesOf(key, depth, at), branch)
+    }
+    const { path } = node
+    const shared = followed(path, key, depth)
+    const at = depth + shared
+    if (shared === path.length)
+      return new Extension(path, this.#put(this.#openBelow(node, key, at), key, at, value))
+    const branch = new Branch()
+    branch.change(path[shared] as number, extended(path.subarray(shared + 1), node.child))
+    branch.change(nibbleAt(key, at), new Leaf(key, at + 1, value))
+    return extended(path.subarray(0, shared), branch)
+  }
+
+  #remove(node: Node | undefined, key: Uint8Array, depth: number): Node | undefined {
+    if (node === undefined) return undefined
+    if (node instanceof Leaf) return equalBytes(node.key, key) ? undefined : node
+    if (node instanceof Branch) {
+      const was = this.#openChild(node, key, depth)
+      const child = this.#remove(was, key, depth + 1)
+      node.change(nibbleAt(key, depth), child)
+      const only = child === undefined ? node.onlyNibble() : undefined
+      if (only === undefined) return node
+      return this.#lifted(Uint8Array.of(only), node.child(only) as Child, key, depth)
+    }
+    const { path } = node
+    if (followed(path, key, depth) < path.length) return node
+    const at = depth + path.length
+    const child = this.#remove(this.#openBelow(node, key, at), key, at)
+    return child && this.#lifted(path, child, key, depth)
+  }
+
+  /** The child of a former branch or extension at `depth`, which now takes its place. */
+  #lifted(path: Uint8Array, child: Child, key: Uint8Array, depth: number): Node {
+    const node = this.#openNeighbour(path, child, key, depth)
+    if (node instanceof Leaf) return new Leaf(node.key, depth, node.value)
+    if (node instanceof Extension) return new Extension(concatBytes(path, node.path), node.child)
+    return new Extension(path, node)
+  }
+
+  /**
+   * Some witnesses leave out the last child of a branch where that child is a branch too. Its content is not
+   * needed, so an unknown node counts as a branch here.
+   */
+  #openNeighbour(path: Uint8Array, child: Child, key: Uint8Array, depth: number): Child {
+    if (!(child instanceof Uint8Array)) return child
+    if (child.length === HASH_BYTES && this.#nodes.get(child) === undefined) {
+      this.#assumed.set(key, toHex(child))
+      return child
+    }
+    const whole = key.slice()
+    path.forEach((nibble, i) => setNibble(whole, depth + i, nibble))
+    return this.#open(child, whole, depth + path.length)
+  }
+
+  #openRoot(key: Uint8Array): Node | undefined {
+    if (this.#root instanceof Uint8Array) this.#root = this.#open(this.#root, key, 0)
+    return this.#root
+  }
+
+  #openChild(branch: Branch, key: Uint8Array, depth: number): Node | undefined {
+    const nibble = nibbleAt(key, depth)
+    const child = branch.child(nibble)
+    if (!(child instanceof Uint8Array)) return child
+    const node = this.#open(child, key, depth + 1)
+    branch.opened(nibble, node)
+    return node
+  }
+
+  #openBelow(extension: Extension, key: Uint8Array, depth: number): Node {
+    const { child } = extension
+    if (!(child instanceof Uint8Array)) return child
+    const node = this.#open(child, key, depth)
+    extension.opened(node)
+    return node
+  }
+
+  #open(closed: Closed, key: Uint8Array, depth: number): Node {
+    const rlp = closed.length === HASH_BYTES ? this.#nodes.get(closed) : closed
+    if (rlp === undefined) throw new MissingNode(toHex(closed))
+    return openNode(rlp, closed, key, depth)
+  }
+}
+
+/** The number of nibbles of `path` that the key follows from `depth`. */
+function followed(path: Uint8Array, key: Uint8Array, depth: number): number {
+  let i = 0
+  while (i < path.length && path[i] === nibbleAt(key, depth + i)) i++
+  return i
+}
+
+function extended<T extends Child>(path: Uint8Array, child: T): T | Extension {
+  return path.length === 0 ? child : new Extension(path, child)
+}

@@ -1,0 +1,203 @@
+/**
+ * The state at one block as far as a witness has it: a view for the EVM, and the state root after a delta. Each
+ * account and slot is hashed and looked up once.
+ */
+import type { Address, Hash32 } from '#chain/block/block-ref.ts'
+import type { Witness } from '#chain/block/witness.ts'
+import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
+import { rlpBytes } from '#chain/codec/rlp-fields.ts'
+import type { Delta } from '#chain/delta/delta.ts'
+import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
+import { slotLeaf } from '#chain/trie/state-trie.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { assert } from '#lib/assert.ts'
+import { fromHex, type Hex, toHex, trimZeros } from '#lib/bytes.ts'
+import { type AccountLeaf, accountLeaf } from './account-leaf.ts'
+import type { Ancestors } from './ancestors.ts'
+import { type LeafChange, MissingNode, PartialTrie } from './partial-trie.ts'
+import { Preimages } from './preimages.ts'
+
+const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
+/** Integers in a leaf have no leading zeros. */
+const NONCE_END = 8
+const BALANCE_END = 40
+
+interface Account {
+  readonly hashedAddress: Uint8Array
+  /** Undefined where the account does not exist. */
+  readonly leaf: AccountLeaf | undefined
+  readonly storage: PartialTrie
+  readonly slots: Map<Hex, Slot>
+}
+
+interface Slot {
+  readonly hashedKey: Uint8Array
+  /** Without leading zeros; undefined where the slot is zero. */
+  readonly value: Uint8Array | undefined
+}
+
+/** An unknown node beside an account or slot that was removed. */
+export interface AssumedNode {
+  readonly hash: Hex
+  readonly address: Hex
+  readonly slot?: Hex
+}
+
+export class ProvenState implements StateView {
+  readonly #nodes: Preimages
+  readonly #codes: Preimages
+  readonly #ancestors: Ancestors
+  readonly #trie: PartialTrie
+  readonly #accounts = new Map<Hex, Account>()
+
+  /** @param root the state root of the block */
+  constructor(root: Uint8Array, witness: Pick<Witness, 'state' | 'codes'>, ancestors: Ancestors) {
+    this.#nodes = new Preimages(witness.state)
+    this.#codes = new Preimages(witness.codes)
+    this.#ancestors = ancestors
+    this.#trie = new PartialTrie(root, this.#nodes)
+  }
+
+  account(address: Address, out: Uint8Array): Lookup {
+    return orMissing(() => {
+      const { leaf } = this.#account(address)
+      if (leaf === undefined) return Lookup.absent
+      out.fill(0, 0, BALANCE_END)
+      out.set(leaf.nonce, NONCE_END - leaf.nonce.length)
+      out.set(leaf.balance, BALANCE_END - leaf.balance.length)
+      out.set(leaf.codeHash, BALANCE_END)
+      return Lookup.found
+    })
+  }
+
+  slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
+    return orMissing(() => {
+      const { value } = this.#slot(this.#account(address), slot)
+      out.fill(0, 0, 32)
+      if (value === undefined) return Lookup.absent
+      out.set(value, 32 - value.length)
+      return Lookup.found
+    })
+  }
+
+  code(codeHash: Hash32): Uint8Array | undefined {
+    return this.#codes.get(codeHash)
+  }
+
+  blockHash(number: number, out: Uint8Array): Lookup {
+    const hash = this.#ancestors.hashAt(number)
+    if (hash === undefined) return Lookup.missing
+    out.set(fromHex(hash))
+    return Lookup.found
+  }
+
+  /**
+   * The state root after a block's delta. Only for blocks from Cancun on, which clear no storage (EIP-6780). Call
+   * it once, because the view then has some of the changes.
+   * @throws MissingNode
+   */
+  rootAfter(delta: Delta): Uint8Array {
+    assert(delta.cleared.length === 0, 'a block from Cancun on clears no storage')
+    const written = this.#writeSlots(delta)
+    const { count, addresses, exists, nonces, balances, codeHashes } = delta.accounts
+    const changes: LeafChange[] = []
+    for (let i = 0; i < count; i++) {
+      const account = this.#account(addresses.subarray(20 * i, 20 * i + 20))
+      written.delete(account)
+      const leaf = {
+        nonce: trimZeros(nonces.subarray(8 * i, 8 * i + 8)),
+        balance: trimZeros(balances.subarray(32 * i, 32 * i + 32)),
+        codeHash: codeHashes.subarray(32 * i, 32 * i + 32),
+      }
+      changes.push(leafChange(account, exists[i] === 1 ? leaf : undefined))
+    }
+    for (const account of written) {
+      assert(account.leaf !== undefined, 'an account with a changed slot exists')
+      changes.push(leafChange(account, account.leaf))
+    }
+    this.#trie.change(changes)
+    return this.#trie.root()
+  }
+
+  /** With the changes of {@link rootAfter}. Undefined where the witness does not show that the account exists. */
+  storageRoot(address: Address): Uint8Array | undefined {
+    const isThere = this.account(address, new Uint8Array(ACCOUNT_BYTES)) === Lookup.found
+    return isThere ? this.#account(address).storage.root() : undefined
+  }
+
+  /**
+   * Unknown nodes that {@link rootAfter} assumed to be branches. If an assumption is false, the root is
+   * wrong.
+   */
+  assumed(): readonly AssumedNode[] {
+    const all: AssumedNode[] = []
+    for (const [address, { hashedAddress, storage, slots }] of this.#accounts) {
+      const hash = this.#trie.assumed.get(hashedAddress)
+      if (hash !== undefined) all.push({ hash, address })
+      for (const [slot, { hashedKey }] of storage.assumed.size === 0 ? [] : slots) {
+        const beside = storage.assumed.get(hashedKey)
+        if (beside !== undefined) all.push({ hash: beside, address, slot })
+      }
+    }
+    return all
+  }
+
+  /** Returns the accounts whose storage has changed. */
+  #writeSlots({ slots: { count, addresses, keys, values } }: Delta): Set<Account> {
+    const written = new Map<Account, LeafChange[]>()
+    for (let i = 0; i < count; i++) {
+      const account = this.#account(addresses.subarray(20 * i, 20 * i + 20))
+      const changes = written.get(account) ?? []
+      if (changes.length === 0) written.set(account, changes)
+      const key = this.#slot(account, keys.subarray(32 * i, 32 * i + 32)).hashedKey
+      changes.push({ key, value: slotLeaf(values.subarray(32 * i, 32 * i + 32)) })
+    }
+    for (const [{ storage }, changes] of written) storage.change(changes)
+    return new Set(written.keys())
+  }
+
+  #account(address: Address): Account {
+    const text = toHex(address)
+    let account = this.#accounts.get(text)
+    if (account === undefined) {
+      const hashedAddress = keccak256(address)
+      const rlp = this.#trie.get(hashedAddress)
+      const leaf = rlp && accountLeaf(rlp)
+      const storage = new PartialTrie(leaf?.storageRoot ?? EMPTY_ROOT, this.#nodes)
+      account = { hashedAddress, leaf, storage, slots: new Map() }
+      this.#accounts.set(text, account)
+    }
+    return account
+  }
+
+  #slot({ storage, slots }: Account, key: Hash32): Slot {
+    const text = toHex(key)
+    let slot = slots.get(text)
+    if (slot === undefined) {
+      const hashedKey = keccak256(key)
+      const rlp = storage.get(hashedKey)
+      slot = { hashedKey, value: rlp && rlpBytes(decodeRlp(rlp), 'a slot') }
+      slots.set(text, slot)
+    }
+    return slot
+  }
+}
+
+/** @param leaf undefined where the account does not exist any more */
+function leafChange(
+  { hashedAddress, storage }: Account,
+  leaf: Omit<AccountLeaf, 'storageRoot'> | undefined,
+): LeafChange {
+  const value = leaf && encodeRlp([leaf.nonce, leaf.balance, storage.root(), leaf.codeHash])
+  return { key: hashedAddress, value }
+}
+
+function orMissing(read: () => Lookup): Lookup {
+  try {
+    return read()
+  } catch (thrown) {
+    if (thrown instanceof MissingNode) return Lookup.missing
+    throw thrown
+  }
+}

@@ -1,0 +1,96 @@
+import '#test/support/core.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { isDeepStrictEqual } from 'node:util'
+import { RootBuilder } from '#chain/trie/root-builder.ts'
+import type { TrieEntry } from '#chain/trie/trie-root.ts'
+import { toHex } from '#lib/bytes.ts'
+import { createPrng, type Prng } from '#lib/prng.ts'
+import { proveRange } from './range-proof.ts'
+import { type ServedTrie, serveTrie } from './testing/served-trie.ts'
+
+const prng = createPrng('ranges')
+const ZERO = new Uint8Array(32)
+const tries = Array.from({ length: 100 }, () => randomTrie(prng))
+
+/** Half of the keys differ from another in one bit, so there are extensions, and nodes shorter than a hash. */
+function randomTrie(random: Prng): ServedTrie {
+  const keys = [random.bytes(32)]
+  for (let more = random.between(0, 40); more > 0; more--)
+    keys.push(random.chance(0.5) ? random.bytes(32) : flipped(random.pick(keys)))
+  const leaves = keys.map((key) => ({ key, value: random.bytes(random.pick([1, 1, 2, 33, 55, 56, 110])) }))
+  return serveTrie([...new Map(leaves.map((leaf) => [toHex(leaf.key), leaf])).values()])
+}
+
+function flipped(bytes: Uint8Array): Uint8Array {
+  const at = prng.between(0, bytes.length - 1)
+  return bytes.with(at, (bytes[at] as number) ^ (1 << prng.between(0, 7)))
+}
+
+function anyRange(trie: ServedTrie) {
+  const { key } = prng.pick(trie.leaves)
+  return trie.range(prng.pick([ZERO, key, flipped(key), prng.bytes(32)]), prng.between(1, 12))
+}
+
+test('leaves in order give the root of the whole trie, again and again in one builder', () => {
+  const builder = new RootBuilder()
+  for (const { root, leaves } of [...tries, serveTrie([])]) {
+    for (const { key, value } of leaves) builder.leaf(key, value)
+    assert.deepEqual(builder.root(), root)
+  }
+})
+
+test('a true range is proven, and says whether the trie goes on', () => {
+  for (let i = 0; i < 2_000; i++) {
+    const trie = prng.pick(tries)
+    const range = anyRange(trie)
+    const goesOn = range.leaves.length > 0 && range.leaves.at(-1) !== trie.leaves.at(-1)
+    assert.equal(proveRange(trie.root, range), goesOn, `range ${i}`)
+  }
+})
+
+test('without a proof only the whole trie is a range', () => {
+  for (const { root, leaves } of tries) {
+    assert.equal(proveRange(root, { origin: ZERO, leaves, proof: [] }), false)
+    const part = { origin: ZERO, leaves: leaves.slice(0, -1), proof: [] }
+    assert.throws(() => proveRange(root, part), { code: 'chain/range-proof' })
+  }
+})
+
+const ALTERATIONS: Record<string, (leaves: TrieEntry[], at: number, leaf: TrieEntry) => TrieEntry[]> = {
+  'another value': (leaves, at, leaf) => leaves.with(at, { ...leaf, value: flipped(leaf.value) }),
+  'another key': (leaves, at, leaf) => leaves.with(at, { ...leaf, key: flipped(leaf.key) }),
+  'a shorter key': (leaves, at, leaf) => leaves.with(at, { ...leaf, key: leaf.key.subarray(1) }),
+  'an empty value': (leaves, at, leaf) => leaves.with(at, { ...leaf, value: new Uint8Array(0) }),
+  'a leaf less': (leaves, at) => leaves.toSpliced(at, 1),
+  'a leaf more': (leaves, at, leaf) => leaves.toSpliced(at + 1, 0, { ...leaf, key: flipped(leaf.key) }),
+  'a leaf twice': (leaves, at, leaf) => leaves.toSpliced(at, 0, leaf),
+  'no beginning': (leaves, at) => leaves.slice(at + 1),
+  'no leaves': () => [],
+  'another order': (leaves) => leaves.toReversed(),
+}
+
+test('of 10,000 altered pages none is taken, although each has the best proof that there is for it', () => {
+  for (const [name, alter] of Object.entries(ALTERATIONS))
+    for (let refused = 0; refused < 1_000; ) {
+      const trie = prng.pick(tries)
+      const { origin, leaves: honest, proof } = anyRange(trie)
+      if (honest.length === 0) continue
+      const at = prng.between(0, honest.length - 1)
+      const leaves = alter(honest, at, honest[at] as TrieEntry)
+      // A page that only ends earlier is true.
+      if (isDeepStrictEqual(leaves, trie.range(origin, Math.max(1, leaves.length)).leaves)) continue
+      const page = { origin, leaves, proof: [...proof, ...trie.proof(leaves.at(-1)?.key ?? origin)] }
+      assert.throws(() => proveRange(trie.root, page), { code: 'chain/range-proof' }, name)
+      refused++
+    }
+})
+
+test('a proof with an altered node is refused', () => {
+  for (const trie of tries) {
+    const range = anyRange(trie)
+    const node = toHex(prng.pick(range.proof))
+    const proof = range.proof.map((each) => (toHex(each) === node ? flipped(each) : each))
+    assert.throws(() => proveRange(trie.root, { ...range, proof }), /lacks a node/)
+  }
+})

@@ -1,0 +1,30 @@
+/** A whole trie that gives ranges with their proofs, as a node does that serves snap/1. */
+import { nibbleAt } from '#chain/trie/nibbles.ts'
+import { type TrieEntry, trieRoot } from '#chain/trie/trie-root.ts'
+import { compareBytes } from '#lib/bytes.ts'
+import { type PlacedNode, trieNodes } from './trie-nodes.ts'
+
+export interface ServedTrie {
+  readonly root: Uint8Array
+  /** Ascending. */
+  readonly leaves: readonly TrieEntry[]
+  /** The nodes on the paths to these keys. */
+  proof(...keys: readonly Uint8Array[]): Uint8Array[]
+  range(origin: Uint8Array, count: number): { origin: Uint8Array; leaves: TrieEntry[]; proof: Uint8Array[] }
+}
+
+export function serveTrie(entries: readonly TrieEntry[]): ServedTrie {
+  const all = entries.toSorted((a, b) => compareBytes(a.key, b.key))
+  let nodes: readonly PlacedNode[] | undefined
+  const proof: ServedTrie['proof'] = (...keys) =>
+    (nodes ??= trieNodes(all))
+      .filter(({ path }) => keys.some((key) => path.every((nibble, i) => nibbleAt(key, i) === nibble)))
+      .map(({ rlp }) => rlp)
+  return {
+    ...{ proof, leaves: all, root: trieRoot(all) },
+    range(origin, count) {
+      const leaves = all.filter(({ key }) => compareBytes(key, origin) >= 0).slice(0, count)
+      return { origin, leaves, proof: proof(origin, leaves.at(-1)?.key ?? origin) }
+    },
+  }
+}

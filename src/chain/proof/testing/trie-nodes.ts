@@ -1,0 +1,52 @@
+/** All nodes of a whole trie, built as the Yellow Paper describes it (appendix D): the slow twin of a partial one. */
+import { encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
+import { hexPrefix, nibblesOf } from '#chain/trie/nibbles.ts'
+import type { TrieEntry } from '#chain/trie/trie-root.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { compareBytes } from '#lib/bytes.ts'
+
+export interface PlacedNode {
+  /** One nibble per byte, from the root. */
+  readonly path: Uint8Array
+  readonly rlp: Uint8Array
+}
+
+interface Leaf {
+  readonly nibbles: Uint8Array
+  readonly value: Uint8Array
+}
+
+/** The nodes that are found by their hashes: those of 32 bytes and more, and the root. */
+export function trieNodes(entries: readonly TrieEntry[]): PlacedNode[] {
+  const nodes: PlacedNode[] = []
+  const placed = (path: Uint8Array, item: RlpItem): RlpItem => {
+    const rlp = encodeRlp(item)
+    if (rlp.length >= 32 || path.length === 0) nodes.push({ path, rlp })
+    return rlp.length < 32 ? item : keccak256(rlp)
+  }
+  const build = ([first, ...others]: readonly Leaf[], depth: number): RlpItem => {
+    if (first === undefined) return new Uint8Array(0)
+    const { nibbles, value } = first
+    const path = nibbles.subarray(0, depth)
+    const last = others.at(-1)
+    if (last === undefined) return placed(path, [hexPrefix(nibbles.subarray(depth), true), value])
+    const leaves = [first, ...others]
+    let shared = depth
+    while (nibbles[shared] === last.nibbles[shared]) shared++
+    if (shared > depth)
+      return placed(path, [hexPrefix(nibbles.subarray(depth, shared), false), build(leaves, shared)])
+    const children = Array.from({ length: 16 }, (_, nibble) =>
+      build(
+        leaves.filter((leaf) => leaf.nibbles[depth] === nibble),
+        depth + 1,
+      ),
+    )
+    return placed(path, [...children, new Uint8Array(0)])
+  }
+  const leaves = entries.map(({ key, value }) => ({ nibbles: nibblesOf(key), value }))
+  build(
+    leaves.toSorted((a, b) => compareBytes(a.nibbles, b.nibbles)),
+    0,
+  )
+  return nodes
+}

@@ -1,0 +1,60 @@
+/** Shared code of the commands that call a control store and then exit. */
+import { type Command, defineCommand } from '#cli/shared/command.ts'
+import { loggerFor } from '#cli/shared/logging.ts'
+import { secretOptions } from '#cli/shared/secret.ts'
+import { tlsOptions } from '#cli/shared/tls.ts'
+import type { ControlClient } from '#control/client/client.ts'
+import type { Control } from '#control/control.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import type { ControlSettings } from './open.ts'
+import { controlOptions, DEFAULT_ADDRESS, wrong } from './options.ts'
+
+export const clientOptions = {
+  ...controlOptions,
+  control: { ...controlOptions.control, default: DEFAULT_ADDRESS },
+  ...secretOptions,
+  ...tlsOptions,
+}
+
+export function clientCommand<const T extends OptionTable>(definition: {
+  readonly name: string
+  readonly summary: string
+  /** The allowed rows of operands. A word in capitals stands for any word. */
+  readonly forms: readonly string[]
+  readonly options?: T
+  run(control: Control | ControlClient, operands: readonly string[], values: OptionValues<T>): Promise<void>
+}): Command {
+  const name = `control ${definition.name}`
+  const usage = definition.forms.map((form) => `drover ${name} ${form}`.trim())
+  return defineCommand({
+    name,
+    summary: definition.summary,
+    text: `\nSee docs/control.md.\n  ${usage.join('\n  ')}`,
+    options: { ...definition.options, ...clientOptions } as OptionTable,
+    async run({ values, operands }) {
+      if (!definition.forms.some((form) => fits(operands, form))) throw wrong(`write ${usage.join(', or ')}`)
+      const { openControl } = await import('./open.ts')
+      const control = openControl(
+        values as unknown as ControlSettings,
+        loggerFor(name, { logLevel: 'warn', logFormat: 'auto' }),
+      )
+      try {
+        await definition.run(control, operands, values as OptionValues<T>)
+      } finally {
+        control.close()
+      }
+    },
+  })
+}
+
+function fits(operands: readonly string[], form: string): boolean {
+  const words = form.split(' ').filter(Boolean)
+  return (
+    words.length === operands.length &&
+    words.every((word, i) => word === operands[i] || word === word.toUpperCase())
+  )
+}
+
+export function say(lines: readonly string[]): void {
+  process.stdout.write(lines.map((line) => `${line}\n`).join(''))
+}

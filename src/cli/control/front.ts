@@ -1,0 +1,40 @@
+/** A gateway with `--control` shares its head with the other gateways of that store. */
+import type { Home } from '#cli/shared/runtime.ts'
+import { checkOverlayAddress } from '#cli/gossip/join.ts'
+import { refuseOpen } from '#net/listen.ts'
+import { isLocal } from '#io/net/transport.ts'
+import type { OptionValues } from '#lib/options.ts'
+import type { frontOptions } from '#gateway/group/options.ts'
+import type { Sharing } from '#gateway/gateway.ts'
+import { hostOf } from '#gossip/membership/services.ts'
+import type { OverlayOptions } from '#gossip/options.ts'
+import type { ControlSettings } from './open.ts'
+import { frontIn, wrong } from './options.ts'
+
+/** Undefined for a gateway that is alone. @throws Fault options/*, door/open */
+export async function sharingFor(
+  values: OptionValues<typeof frontOptions> & OverlayOptions & Partial<ControlSettings>,
+  { log, scope, secret }: Home,
+): Promise<Sharing | undefined> {
+  if (values.control === undefined) {
+    if (values.frontListen !== undefined)
+      throw wrong('--front-listen needs --control: gateways find each other there')
+    return undefined
+  }
+  const frontListen = values.frontListen ?? `${hostOf(values.overlay ?? '127.0.0.1:0')}:0`
+  checkOverlayAddress(frontListen, '--front-listen')
+  const isStoreLocal = values.control
+    .replace(/^etcds?:\/\/([^/]+).*/, '$1')
+    .split(',')
+    .every(isLocal)
+  if (values.frontListen === undefined && isLocal(frontListen) && !isStoreLocal)
+    throw wrong(
+      'gateways on other machines could not reach this one: add --front-listen HOST:PORT with an address of this machine, or 127.0.0.1:0 if all gateways run here',
+    )
+  refuseOpen(frontListen, secret)
+  const settings = { ...values, front: frontIn(values.front), frontListen }
+  const { openControl } = await import('./open.ts')
+  const control = openControl(values as ControlSettings, log)
+  scope.defer(() => control.close())
+  return { settings, control }
+}

@@ -1,0 +1,102 @@
+/** `drover control get | set | delete | watch`. */
+import { parseDuration } from '#cli/shared/options/units.ts'
+import { runTask } from '#cli/shared/task.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Control, Put, Read } from '#control/control.ts'
+import { clientCommand, say } from './client-command.ts'
+import { wrong } from './options.ts'
+
+const READS = ['linearizable', 'lease', 'follower', 'any'] as const
+const ifRevision = {
+  flag: 'if-revision',
+  type: 'integer',
+  value: 'N',
+  help: 'only if the key has this revision; 0: only if it is absent',
+} as const
+
+export const keyCommands = [
+  clientCommand({
+    name: 'get',
+    summary: 'reads a key of the control store',
+    forms: ['KEY'],
+    options: {
+      isPrefix: { flag: 'prefix', type: 'switch', help: 'all keys that begin so, as one line of JSON each' },
+      json: { flag: 'json', type: 'switch', help: 'print key, value and revision as JSON' },
+      read: {
+        flag: 'read',
+        type: 'text',
+        default: 'linearizable',
+        value: 'KIND',
+        help: `${READS.join(', ')}, or the age that the answer may have (500ms)`,
+      },
+    },
+    async run(control, [key = ''], { isPrefix, json, read }) {
+      if (isPrefix) return sayJson((await control.list(key, readIn(read))).items)
+      const item = await control.get(key, readIn(read))
+      if (item === undefined) throw new Fault('control/absent', `there is no key "${key}"`)
+      say([json ? JSON.stringify(item) : item.value])
+    },
+  }),
+  clientCommand({
+    name: 'set',
+    summary: 'writes a key of the control store',
+    forms: ['KEY VALUE'],
+    options: {
+      ifRevision,
+      ttlMs: { flag: 'ttl', type: 'duration', min: 1, help: 'delete the key after this time' },
+    },
+    async run(control, [key = '', value = ''], values) {
+      const lease = values.ttlMs === undefined ? undefined : await control.grant(values.ttlMs)
+      await write(control, { key, value, lease: lease?.id }, values.ifRevision)
+    },
+  }),
+  clientCommand({
+    name: 'delete',
+    summary: 'deletes a key of the control store',
+    forms: ['KEY'],
+    options: { ifRevision },
+    run: (control, [key = ''], values) => write(control, { key, value: null }, values.ifRevision),
+  }),
+  clientCommand({
+    name: 'watch',
+    summary: 'prints the keys with a prefix, and then each change',
+    forms: ['', 'PREFIX'],
+    options: {
+      after: {
+        flag: 'after',
+        type: 'integer',
+        value: 'REVISION',
+        help: 'print only the changes after this revision',
+      },
+    },
+    async run(control, [prefix = ''], { after }) {
+      const { items, revision } =
+        after === undefined ? await control.list(prefix) : { items: [], revision: after }
+      sayJson(items)
+      await runTask('watch', async (_scope, stop) => {
+        for await (const changes of control.watch(prefix, revision, stop)) sayJson(changes)
+      })
+    },
+  }),
+]
+
+async function write(control: Control, put: Put, revision: number | undefined): Promise<void> {
+  const written = await control.write([put], revision === undefined ? [] : [{ key: put.key, revision }])
+  if (written.kind === 'done') return say([`revision ${written.revision}`])
+  const why =
+    written.kind === 'conflict'
+      ? `"${put.key}" ${revision === 0 ? 'exists already' : `does not have the revision ${revision}`}`
+      : '--ttl was over before the write'
+  throw new Fault('control/conflict', `nothing was written: ${why}`)
+}
+
+function readIn(word: string): Read {
+  const staleMs = parseDuration(word)
+  const read = staleMs === undefined ? READS.find((kind) => kind === word) : { staleMs }
+  if (read === undefined) throw wrong(`--read is one of ${READS.join(', ')}, or a time such as 500ms`)
+  return read
+}
+
+function sayJson(rows: readonly object[]): void {
+  say(rows.map((row) => JSON.stringify(row)))
+}

@@ -1,0 +1,106 @@
+/** Opens the control store that `--control` names. Nothing else in the product knows its engine. */
+import { createHash, createPrivateKey, X509Certificate } from 'node:crypto'
+import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { homedir, hostname } from 'node:os'
+import { join } from 'node:path'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { secretIn, type SecretSettings } from '#cli/shared/secret.ts'
+import { readPem, type TlsSettings, transportFor } from '#cli/shared/tls.ts'
+import { type ControlClient, openControlClient } from '#control/client/client.ts'
+import { openEtcdControl } from '#control/etcd/client.ts'
+import type { KnownMembers } from '#control/client/finder.ts'
+import { messageOf } from '#lib/fault.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createEtcdGateway } from '#control/etcd/node/gateway.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import type { Control } from '#control/control.ts'
+import type { Logger } from '#io/logger.ts'
+import type { OptionValues } from '#lib/options.ts'
+import { addressShape } from '#control/codec/raft-messages.ts'
+import { list, record, type Shape, text } from '#control/codec/shape.ts'
+import { addressIn, type controlOptions, wrong } from './options.ts'
+
+const ATTEMPT_MS = 500
+
+export type ControlSettings = Partial<OptionValues<typeof controlOptions>> &
+  SecretSettings &
+  TlsSettings & { readonly control: string; readonly controlTimeoutMs: number }
+
+/** @throws Fault options/control, options/secret, options/tls */
+export function openControl(settings: ControlSettings, log: Logger): Control | ControlClient {
+  const [, scheme, hosts = settings.control, namespace = 'drover'] =
+    /^(etcds?):\/\/([^/]+)(?:\/([\w.-]+))?$/.exec(settings.control) ?? []
+  const options = {
+    addresses: hosts.split(',').map(addressIn),
+    timeoutMs: settings.controlTimeoutMs,
+    attemptMs: ATTEMPT_MS,
+  }
+  const parts = { clock: createClock(), random: createRandom() }
+  const tls = etcdTlsIn(settings, scheme)
+  if (scheme !== undefined)
+    return openEtcdControl({ ...options, namespace }, { ...parts, gateway: createEtcdGateway(tls) })
+  installCommittedCore() // hashes of the handshake
+  const call = { role: 'operator', name: `${hostname()}/${process.pid}`, secret: secretIn(settings) } as const
+  const kept = cacheOf<KnownMembers>(
+    { name: 'members', shape: record({ store: text(1, 255), addresses: list(addressShape) }) },
+    settings,
+    log,
+  )
+  return openControlClient({ ...options, call }, { ...parts, transport: transportFor(settings), kept })
+}
+
+function etcdTlsIn({ etcdCaPath, etcdCertPath, etcdKeyPath }: ControlSettings, scheme: string | undefined) {
+  const identity = etcdCertPath ?? etcdKeyPath
+  if (scheme !== 'etcds') {
+    if ((identity ?? etcdCaPath) !== undefined)
+      throw wrong('--etcd-ca, --etcd-cert and --etcd-key need --control etcds://…')
+    return undefined
+  }
+  const how = {
+    parse: (pem: string) => new X509Certificate(pem),
+    together: '--etcd-cert and --etcd-key belong together',
+  }
+  return {
+    ca: etcdCaPath && readPem('etcd-ca', etcdCaPath, how).pem,
+    cert: identity && readPem('etcd-cert', etcdCertPath, how).pem,
+    key: identity && readPem('etcd-key', etcdKeyPath, { ...how, parse: createPrivateKey }).pem,
+  }
+}
+
+/** A file that the processes of a machine share. A missing or damaged one counts as empty. */
+export function cacheOf<T>(
+  { name, shape }: { name: string; shape: Shape },
+  settings: ControlSettings,
+  log: Logger,
+) {
+  const folder =
+    settings.controlCachePath ??
+    process.env['STATE_DIRECTORY']?.split(':')[0] ??
+    join(homedir(), '.local', 'state', 'drover')
+  const path = join(
+    folder,
+    `control-${createHash('sha256').update(settings.control).digest('hex').slice(0, 16)}-${name}.json`,
+  )
+  return {
+    read(): T | undefined {
+      try {
+        const content: unknown = JSON.parse(readFileSync(path, 'utf8'))
+        return shape(content) === undefined ? (content as T) : undefined
+      } catch (thrown) {
+        log.debug('nothing of the control store is cached', { path, error: messageOf(thrown) })
+        return undefined
+      }
+    },
+    write(content: T): void {
+      try {
+        mkdirSync(folder, { recursive: true })
+        writeFileSync(`${path}.${process.pid}`, JSON.stringify(content), { flush: true })
+        renameSync(`${path}.${process.pid}`, path)
+      } catch (thrown) {
+        log.warn('the cache of the control store cannot be written: set --control-cache', {
+          error: messageOf(thrown),
+        })
+      }
+    },
+  }
+}

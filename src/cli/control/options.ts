@@ -1,0 +1,72 @@
+/** Options of every command that uses a control store, and the addresses in them. */
+import { Fault } from '#lib/fault.ts'
+import type { OptionTable } from '#lib/options.ts'
+import { addressShape, type MemberAddress } from '#control/codec/raft-messages.ts'
+
+export const DEFAULT_ADDRESS = '127.0.0.1:8670'
+
+export const controlOptions = {
+  control: {
+    flag: 'control',
+    type: 'text',
+    value: 'ADDRESSES',
+    help: 'the control store: HOST:PORT,… of some members, or etcd://HOST:PORT,…[/NAME] (etcds:// for TLS)',
+  },
+  controlTimeoutMs: {
+    flag: 'control-timeout',
+    type: 'duration',
+    default: '5s',
+    min: 1,
+    help: 'time for which a call to it is retried',
+  },
+  controlCachePath: {
+    flag: 'control-cache',
+    type: 'text',
+    value: 'DIR',
+    help: 'keeps its last known members and settings (default: $STATE_DIRECTORY, or ~/.local/state/drover)',
+  },
+  etcdCaPath: {
+    flag: 'etcd-ca',
+    type: 'text',
+    value: 'FILE',
+    help: "PEM authorities for etcds:// (default: the system's)",
+  },
+  etcdCertPath: {
+    flag: 'etcd-cert',
+    type: 'text',
+    value: 'FILE',
+    help: 'PEM certificate of this client of etcd',
+  },
+  etcdKeyPath: { flag: 'etcd-key', type: 'text', value: 'FILE', help: 'PEM private key of --etcd-cert' },
+} as const satisfies OptionTable
+
+export function wrong(message: string): Fault {
+  return new Fault('options/control', message)
+}
+
+/** @throws Fault options/control */
+export function numberIn(word: string | undefined): number {
+  if (!/^[1-9]\d{0,14}$/.test(word ?? '')) throw wrong(`"${word}" is not a whole number from 1 on`)
+  return Number(word)
+}
+
+/** @throws Fault options/control */
+export function addressIn(word: string): string {
+  if (addressShape(word) !== undefined || Number(/:(\d+)$/.exec(word)?.[1]) > 65_535)
+    throw wrong(`"${word}" is not HOST:PORT or unix:PATH`)
+  return word
+}
+
+/** @throws Fault options/control */
+export function memberIn(word: string): MemberAddress {
+  const [, id, address] = /^([^=]*)=(.*)$/.exec(word) ?? []
+  if (address === undefined) throw wrong(`"${word}" is not ID=HOST:PORT`)
+  return { id: numberIn(id), address: addressIn(address) }
+}
+
+/** @throws Fault options/control */
+export function frontIn(word: string): string {
+  if (!/^[\w.-]{1,64}$/.test(word))
+    throw wrong('--front is 1 to 64 letters, digits, dots, dashes or underscores')
+  return word
+}

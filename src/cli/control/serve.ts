@@ -1,0 +1,52 @@
+/** `drover control serve`: a process that is only a member of the control store. */
+import { defineCommand } from '#cli/shared/command.ts'
+import { httpOptions } from '#cli/shared/http.ts'
+import { runService } from '#cli/shared/service.ts'
+import { logOptions } from '#cli/shared/logging.ts'
+import { joinerFor } from '#cli/gossip/join.ts'
+import { secretOptions } from '#cli/shared/secret.ts'
+import { tlsOptions } from '#cli/shared/tls.ts'
+import { controlLimits } from '#control/client/limits.ts'
+import { doorLimits } from '#net/limits.ts'
+import { httpLimits } from '#io/node/http/limits.ts'
+import { createProcessMemory, isAmple, keepHeapSmall } from '#io/node/memory/memory.ts'
+import { netLimits } from '#io/node/net/limits.ts'
+import { memoryLimits, memoryOptions } from '#io/memory-guard.ts'
+import { memberLimits } from '#control/server/limits.ts'
+import { memberOptions } from '#control/server/options.ts'
+import { overlayLimits } from '#gossip/limits.ts'
+import { overlayOptions } from '#gossip/options.ts'
+
+export const homeOptions = { ...secretOptions, ...tlsOptions, ...httpOptions, ...logOptions }
+
+export const controlServeCommand = defineCommand({
+  name: 'control serve',
+  summary: 'runs a member of the control store',
+  text: `
+Three members agree on settings, generations and API keys while one of them is down (docs/control.md).
+  drover control serve --control-id 1 --control-data ./c1 --control-founders 1=a:8670,2=b:8670,3=c:8670`,
+  options: { ...memberOptions, ...overlayOptions, ...memoryOptions, ...homeOptions },
+  limits: {
+    ...controlLimits,
+    ...memberLimits,
+    ...overlayLimits,
+    ...memoryLimits,
+    ...httpLimits,
+    connectionsMax: { ...httpLimits.connectionsMax, value: memberLimits.controlCallersMax.value },
+    ...doorLimits,
+    ...netLimits,
+  },
+  async run({ values }) {
+    // A small heap costs a sixth of the CPU time under load.
+    if (!isAmple(createProcessMemory({ maxBytes: values.memoryMaxBytes }))) keepHeapSmall()
+    // Processes without a control store do not load its code.
+    const { prepareMember } = await import('./member.ts')
+    const { home, start } = prepareMember(values)
+    const join = joinerFor(values, home)
+    await runService(home, async () => {
+      const started = await start()
+      await join?.({ name: `control-${values.controlId}`, role: 'control', link: started.address })
+      return started
+    })
+  },
+})

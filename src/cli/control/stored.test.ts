@@ -1,0 +1,38 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { masterOptions } from '#master/options.ts'
+import { storedOptions } from './stored.ts'
+
+function optionsOf(rows: Record<string, string>, own = {}): Record<string, string> {
+  const config = Object.entries(rows).map(([key, value]) => ({ key: `config/${key}`, value, revision: 1 }))
+  return storedOptions({ name: 'master', options: masterOptions }, config, own)
+}
+
+test('a role takes its own numbers and times from the store, but no path and no rule of judging', () => {
+  const keys = [
+    'master/beat-interval',
+    'master/data',
+    'master/agree',
+    'master/of-a-later-release',
+    'replica/port',
+  ]
+  assert.deepEqual(optionsOf(Object.fromEntries(keys.map((key) => [`settings/${key}`, '2']))), {
+    'beat-interval': '2',
+  })
+})
+
+test('a process joins the current generation, unless it names another one or a feed', () => {
+  const rows = {
+    generation: '2',
+    'generations/1': '{"feed":"a:1"}',
+    'generations/2': '{"feed":"b:1","agree":2}',
+  }
+  assert.deepEqual(optionsOf(rows), { feed: 'b:1', agree: '2', generation: '2' })
+  for (const own of [{ generation: 1 }, { feed: 'a:1' }])
+    assert.deepEqual(optionsOf(rows, own), { feed: 'a:1', generation: '1' })
+  assert.deepEqual(optionsOf(rows, { feed: 'c:1' }), {})
+  for (const own of [{ generation: 3 }, { generation: 2, feed: 'a:1' }])
+    assert.throws(() => optionsOf(rows, own), { code: 'options/control' })
+  const odd = { generation: '1', 'generations/1': '{"feed":"a:1","data":"/"}', 'generations/x': 'y' }
+  assert.deepEqual(optionsOf(odd), { feed: 'a:1', generation: '1' })
+})

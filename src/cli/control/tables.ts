@@ -1,0 +1,83 @@
+/** `drover control setting | generation`: the tables of a cluster, with their checks. */
+import type { Command } from '#cli/shared/command.ts'
+import { nearest } from '#cli/shared/options/nearest.ts'
+import { resolveOptions } from '#cli/shared/options/parse.ts'
+import { columns } from '#cli/shared/options/shown.ts'
+import {
+  addGeneration,
+  below,
+  CONFIG,
+  generationsIn,
+  SETTINGS,
+  useGeneration,
+} from '#control/client/tables.ts'
+import { isKafkaAddress, parseKafkaAddress } from '#feed/kafka/address.ts'
+import { masterOptions } from '#master/options.ts'
+import { clientCommand, say } from './client-command.ts'
+import { addressIn, numberIn, wrong } from './options.ts'
+import { type Role, roleName, sharedOptions } from './stored.ts'
+
+export function settingCommand(roles: readonly Role[]): Command {
+  return clientCommand({
+    name: 'setting',
+    summary: 'options that all processes of a role take at their next start',
+    forms: ['', 'set ROLE FLAG VALUE', 'delete ROLE FLAG'],
+    async run(control, [verb, name = '', flag = '', value]) {
+      if (value !== undefined) checkSetting(roles, { name, flag, value })
+      if (verb !== undefined)
+        await control.write([{ key: `${SETTINGS}${name}/${flag}`, value: value ?? null }])
+      say(
+        columns(
+          below(SETTINGS, (await control.list(SETTINGS)).items).map(([key, text]) => [
+            ...key.split('/'),
+            text,
+          ]),
+        ),
+      )
+    },
+  })
+}
+
+function checkSetting(
+  roles: readonly Role[],
+  { name, flag, value }: Record<'name' | 'flag' | 'value', string>,
+): void {
+  const role = roles.find((each) => roleName(each) === name)
+  if (role === undefined) throw wrong(`the role is one of ${roles.map(roleName).join(', ')}, not "${name}"`)
+  if (flag === 'agree')
+    throw wrong('a feed keeps the --agree that it began with: give it to `drover control generation add`')
+  const flags = sharedOptions(role).map((spec) => spec.flag)
+  if (!flags.includes(flag)) {
+    const close = nearest(flag, flags)
+    throw wrong(
+      `"${flag}" is no number, size, time or choice of drover ${role.name}${close === undefined ? '' : `; did you mean ${close}?`}`,
+    )
+  }
+  resolveOptions(role.options, { args: [`--${flag}=${value}`], environment: {} }, [])
+}
+
+export const generationCommand = clientCommand({
+  name: 'generation',
+  summary: 'the feeds of the cluster, and the one that starting processes join',
+  forms: ['', 'add FEED', 'use N'],
+  options: { agree: masterOptions.agree },
+  async run(control, [verb, word = ''], { agree }) {
+    if (verb === 'add') {
+      if (isKafkaAddress(word)) parseKafkaAddress(word)
+      else addressIn(word)
+      await addGeneration(control, { feed: word, agree })
+    }
+    if (verb === 'use') await useGeneration(control, numberIn(word))
+    const { current, plans } = generationsIn((await control.list(CONFIG)).items)
+    say(
+      columns(
+        [...plans].map(([number, plan]) => [
+          String(number),
+          plan.feed,
+          plan.agree === undefined ? '' : `agree ${plan.agree}`,
+          number === current ? 'current' : '',
+        ]),
+      ),
+    )
+  },
+})

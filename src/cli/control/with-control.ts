@@ -1,0 +1,97 @@
+/** Lets the command of a role take options from the control store, and carry a member of that store. */
+import { type Command, type DefinedCommand, writtenIn } from '#cli/shared/command.ts'
+import { parseOptions, resolveOptions, type Written } from '#cli/shared/options/parse.ts'
+import { loggerFor } from '#cli/shared/logging.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
+import type { Item } from '#control/control.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { memberOptions } from '#control/server/options.ts'
+import { controlOptions, wrong } from './options.ts'
+import type { homeOptions } from './serve.ts'
+import { readConfig, storedOptions } from './stored.ts'
+
+const added = {
+  ...controlOptions,
+  controlGeneration: {
+    flag: 'generation',
+    type: 'integer',
+    min: 1,
+    value: 'N',
+    help: 'the generation in the control store whose feed this process uses (default: the current one)',
+  },
+  ...memberOptions,
+} as const satisfies OptionTable
+
+type Values = OptionValues<typeof added & typeof homeOptions> & { readonly feed?: string }
+
+export function withControl(role: DefinedCommand): Command {
+  const options: OptionTable = { ...role.options, ...added }
+  const valuesIn = (written: Written, everyFlag: readonly string[]) =>
+    resolveOptions(options, written, everyFlag).values as unknown as Values
+  const storedFor = async (
+    written: Written,
+    everyFlag: readonly string[],
+    withoutCopy: 'wait' | 'fail',
+  ): Promise<Record<string, string>> => {
+    const values = valuesIn(written, everyFlag)
+    const { control, feed, controlGeneration: generation } = values
+    if (control === undefined && generation !== undefined) throw wrong('--generation needs --control')
+    if (control === undefined) return {}
+    const check = (config: readonly Item[]): Record<string, string> => {
+      const stored = storedOptions(role, config, { feed, generation })
+      valuesIn({ ...written, stored }, everyFlag)
+      return stored
+    }
+    return check(
+      await readConfig({ ...values, control }, { withoutCopy, check }, loggerFor(role.name, values)),
+    )
+  }
+  return {
+    ...role,
+    options,
+    stored: (written, everyFlag) => storedFor(written, everyFlag, 'fail'),
+    async run(args, everyFlag) {
+      const written = writtenIn(args)
+      const values = valuesIn(written, everyFlag)
+      // First, because the store may need this member for its quorum.
+      const stopMember =
+        (values.controlId ?? values.controlDataPath) === undefined ? undefined : await carryMember(values)
+      try {
+        await role.start(
+          parseOptions(
+            options,
+            { ...written, stored: await storedFor(written, everyFlag, 'wait') },
+            everyFlag,
+          ),
+        )
+      } finally {
+        await stopMember?.()
+      }
+    },
+  }
+}
+
+/** The member has a home of its own, so that its failure does not stop the role: the feed flows without it. */
+async function carryMember(values: Values): Promise<() => Promise<void>> {
+  const { prepareMember } = await import('./member.ts')
+  const { home, start } = prepareMember(values)
+  const tell = (thrown: unknown): void =>
+    home.log.error('the member of the control store has ended', {
+      code: faultCode(thrown),
+      error: messageOf(thrown),
+    })
+  const stop = (): Promise<void> => home.scope.close().catch(() => {}) // `failed` tells it
+  // Told first, because closing waits for a disk that may hang.
+  void home.scope.failed.catch((thrown: unknown) => {
+    tell(thrown)
+    return stop()
+  })
+  try {
+    await start()
+  } catch (thrown) {
+    await stop()
+    if (!['control/damaged', 'disk/failed', 'disk/full'].includes(faultCode(thrown) ?? '')) throw thrown
+    tell(thrown)
+  }
+  return stop
+}

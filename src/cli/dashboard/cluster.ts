@@ -1,0 +1,87 @@
+/** What `drover dashboard` and `drover top` follow, from their options. */
+import { feedChainId } from '#cli/feed/address.ts'
+import { socketsByAddress } from '#cli/shared/client-address.ts'
+import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
+import { httpOptions } from '#cli/shared/http.ts'
+import type { Home } from '#cli/shared/runtime.ts'
+import { logOptions } from '#cli/shared/logging.ts'
+import { Fault } from '#lib/fault.ts'
+import { createHttpClient } from '#io/node/http/client.ts'
+import { listenerAt } from '#io/node/process/listener.ts'
+import { useOf } from '#io/node/process/use.ts'
+import type { HttpClient } from '#io/net/http.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import type { ClusterParts, ClusterSettings } from '#dashboard/follow.ts'
+import type { ClusterOptions } from '#dashboard/options.ts'
+import { createExecutionClient } from '#master/client/client.ts'
+
+const CLIENT_TIMEOUT_MS = 2_000
+
+/** How its processes are reached. */
+export const clusterAccess = {
+  chainId: feedChainId,
+  ...feedOptions,
+  ...httpOptions,
+  ...logOptions,
+} as const satisfies OptionTable
+
+/** `parts` opens what closes with the home's scope. @throws Fault options/* */
+export function clusterIn(
+  values: ClusterOptions & OptionValues<typeof clusterAccess>,
+  home: Home,
+): { readonly settings: ClusterSettings; readonly parts: () => ClusterParts } {
+  const { feed, chainId, clientUrl } = values
+  const openLog =
+    feed === undefined
+      ? undefined
+      : feedOpener(feed, values, { chainId: chainIn({ feed, chainId }), mayCreate: false })
+  return {
+    settings: {
+      gatewayUrl: values.gatewayUrl.replace(/\/$/, ''),
+      secret: home.secret,
+      metrics: addressesIn(values.metrics),
+    },
+    parts() {
+      const http = createHttpClient()
+      home.scope.defer(() => http.close())
+      return {
+        ...{ ...home, http, openLog, webSocket: socketsByAddress() },
+        client: clientUrl === undefined ? undefined : connectTo(clientUrl, http, home),
+        readClient: clientUrl === undefined ? () => undefined : readerOf(clientUrl),
+      }
+    },
+  }
+}
+
+/** @throws Fault options/invalid */
+function addressesIn(pairs: readonly string[]): ReadonlyMap<string, string> {
+  return new Map(
+    pairs.map((pair) => {
+      const [, name, url] = /^([^=]+)=(https?:\/\/[^/]+)\/?$/.exec(pair) ?? []
+      if (name !== undefined && url !== undefined) return [name, url]
+      throw new Fault('options/invalid', `--metrics takes NAME=URL, as r1=http://127.0.0.1:8555; not ${pair}`)
+    }),
+  )
+}
+
+function connectTo(url: string, http: HttpClient, { clock, random, log }: Home) {
+  const parts = { clock, random, http, webSocket: socketsByAddress(), log }
+  return createExecutionClient({ url, timeoutMs: CLIENT_TIMEOUT_MS }, parts)
+}
+
+/** A client on this machine is measured from outside. The figures use the names of our own metrics. */
+function readerOf(url: string): () => ReadonlyMap<string, number> | undefined {
+  let pid: number | undefined
+  return () => {
+    pid ??= listenerAt(url)
+    const use = pid === undefined ? undefined : useOf(pid)
+    if (use === undefined) {
+      pid = undefined
+      return undefined
+    }
+    return new Map([
+      ['drover_process_cpu_seconds_total', use.cpuSeconds],
+      ['drover_process_memory_bytes', use.memoryBytes],
+    ])
+  }
+}

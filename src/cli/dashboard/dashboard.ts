@@ -1,0 +1,58 @@
+/** `drover dashboard`: the page of a cluster. */
+import { defineCommand } from '#cli/shared/command.ts'
+import { takeOffers } from '#cli/dev/orders.ts'
+import { createHome } from '#cli/shared/runtime.ts'
+import { runService } from '#cli/shared/service.ts'
+import { joinerFor } from '#cli/gossip/join.ts'
+import { urlOf } from '#lib/shown-url.ts'
+import { httpLimits } from '#io/node/http/limits.ts'
+import { startDashboard } from '#dashboard/dashboard.ts'
+import { dashboardLimits } from '#dashboard/limits.ts'
+import { dashboardOptions } from '#dashboard/options.ts'
+import { overlayLimits } from '#gossip/limits.ts'
+import { overlayOptions } from '#gossip/options.ts'
+import { accessIn, accessOptions } from './access.ts'
+import { clusterAccess, clusterIn } from './cluster.ts'
+import { readWebFiles } from './web-files.ts'
+
+export const dashboardCommand = defineCommand({
+  name: 'dashboard',
+  summary: 'a page that shows the cluster in a browser',
+  text: `
+Shows whether the cluster is healthy, the way of each block to users, load and cost.
+  drover dashboard --gateway http://127.0.0.1:8545 --feed 127.0.0.1:8650 --client ws://127.0.0.1:8546
+Other machines can open it only with TLS and a token:
+  drover dashboard --host 0.0.0.0 --page-cert page.pem --page-key page.key --page-token-file token`,
+  options: { ...dashboardOptions, ...accessOptions, ...overlayOptions, ...clusterAccess },
+  limits: { ...httpLimits, ...dashboardLimits, ...overlayLimits },
+  async run({ values }) {
+    const { token, certificate } = accessIn(values)
+    const home = createHome('dashboard', values)
+    const cluster = clusterIn(values, home)
+    const join = joinerFor(values, home)
+    const dev =
+      process.send === undefined ? () => undefined : takeOffers(ofSupervisor(process.send.bind(process)))
+    await runService(home, async () => {
+      await join?.({ name: 'dashboard', role: 'dashboard' })
+      const parts = { ...cluster.parts(), files: readWebFiles(), dev, token }
+      const handler = startDashboard(cluster.settings, parts, home.scope)
+      const { host, port } = await home.listen(
+        {
+          ...{ host: values.host, port: values.port, certificate },
+          bodyBytesMax: dashboardLimits.orderBytesMax.value,
+        },
+        handler,
+      )
+      const url = urlOf({ host, port }, certificate === undefined ? 'http' : 'https')
+      home.log.info('the page is served', { url })
+      return { url }
+    })
+  },
+})
+
+function ofSupervisor(send: (message: object) => boolean) {
+  return {
+    send: (message: object) => void send(message),
+    onMessage: (handler: (message: object) => void) => void process.on('message', handler),
+  }
+}

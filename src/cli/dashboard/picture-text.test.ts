@@ -1,0 +1,59 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import type { ClusterStatus, Member } from '#dashboard/contract.ts'
+import { pictureText } from './picture-text.ts'
+
+const member = (id: string, role: Member['role'], more: Partial<Member> = {}): Member => ({
+  ...{ id, role, state: 'at head', since: 0, behind: 0, levelInMs: null, active: true, head: 5_166 },
+  ...{ address: null, version: null, away: [], cost: null, conditions: [], ...more },
+})
+
+const STATUS: ClusterStatus = {
+  at: 150_000,
+  chain: { id: 1, blockTimeMs: 1_000, hasHoles: false },
+  verdict: {
+    level: 'watch',
+    title: 'r2 is gone',
+    effect: '1 of 2 answers.',
+    since: 146_500,
+    advice: 'Wait.',
+  },
+  served: { number: 5_166, safe: null, finalized: 5_150, stepsDown: 0 },
+  members: [
+    member('client', 'client', { cost: { cores: 0.05, memoryBytes: 120_000_000, diskBytes: null } }),
+    member('m1', 'master'),
+    member('m2', 'master', { active: false }),
+    member('r1', 'replica', { active: false }),
+    member('r2', 'replica', { state: 'gone', since: 146_500, head: null }),
+    member('r3', 'replica', { state: 'catching up', behind: 1_200 }),
+  ],
+  ...{ blocks: [], events: [], independence: null, dev: null },
+  traffic: { perSecond: [3, 20], methods: [], p50Ms: 0.84, p99Ms: 12.4, failed: 0 },
+}
+
+test('a picture has the verdict, four figures and a line for each member', () => {
+  assert.deepEqual(pictureText(STATUS), [
+    '▲ r2 is gone, for 3 s',
+    '  1 of 2 answers.',
+    '  Wait.',
+    '',
+    '  block that users see  5,166   5,150 is final',
+    '  from client to users  –',
+    '  requests a second     20      0 failed in the last minute',
+    '  time to answer        0.8 ms  99 of 100 within 12 ms',
+    '',
+    '   member  state         for    block  of a core  memory  disk',
+    '●  client  at head       2 min  5,166  5 %        120 MB  –',
+    '●  m1      publishes     2 min  5,166  –          –       –',
+    '●  m2      stands by     2 min  5,166  –          –       –',
+    '●  r1      not asked     2 min  5,166  –          –       –',
+    '▲  r2      gone          3 s    –      –          –       –',
+    '▲  r3      1,200 behind  2 min  5,166  –          –       –',
+  ])
+})
+
+test('where nobody knows which master publishes, none is said to stand by', () => {
+  const members = ['m1', 'm2'].map((id) => member(id, 'master', { active: false }))
+  const lines = pictureText({ ...STATUS, members }).slice(-2)
+  for (const line of lines) assert.match(line, /^● {2}m\d +at head /)
+})

@@ -1,0 +1,121 @@
+/** The document of the dashboard as lines of text: the verdict, the page's four figures, and a line for each member. */
+import { columns } from '#cli/shared/options/shown.ts'
+import { bar } from '#cli/shared/progress.ts'
+import type { ClusterStatus, Cost, Independence, Level, Member } from '#dashboard/contract.ts'
+
+/** The shape shows the level as well as the colour does, as on the page. */
+export const MARKS = { good: '●', watch: '▲', bad: '■' } as const satisfies Record<Level, string>
+const UNKNOWN = '–'
+
+export function pictureText(status: ClusterStatus): readonly string[] {
+  const { verdict, members, at } = status
+  const { title, effect, advice, since } = verdict
+  // Which master publishes is known from the feed or from the masters' metrics.
+  const isLeaderKnown = members.some(({ role, active }) => role === 'master' && active)
+  const rows = members.map((member) => rowOf(member, { at, isLeaderKnown }))
+  return [
+    `${MARKS[verdict.level]} ${title}${since === null ? '' : `, for ${elapsed(at - since)}`}`,
+    `  ${effect}`,
+    ...(advice === null ? [] : [`  ${advice}`]),
+    '',
+    ...columns(figures(status).map((cells) => ['', ...cells])),
+    '',
+    ...columns([['', 'member', 'state', 'for', 'block', 'of a core', 'memory', 'disk'], ...rows]),
+    ...independenceText(status.independence),
+  ]
+}
+
+/** A paragraph, or nothing for a cluster that began at the genesis. */
+export function independenceText(independence: Independence | null): readonly string[] {
+  if (independence === null) return []
+  const rows = independence.fills.map(({ id, what, share, leftMs }) => [
+    id,
+    what,
+    bar(share, 1),
+    leftMs === null ? '' : `about ${elapsed(leftMs)} left`,
+  ])
+  return [
+    '',
+    ...(rows.length > 0 ? columns(rows) : []),
+    `Still needs the client: ${independence.needsClient.join('; ')}.`,
+  ]
+}
+
+function figures({ served, blocks, traffic }: ClusterStatus): readonly (readonly string[])[] {
+  const ways = blocks
+    .flatMap(({ servedAt, bornAt, replaced }) => (servedAt === null || replaced ? [] : servedAt - bornAt))
+    .sort((a, b) => a - b)
+  const { perSecond, failed, p50Ms, p99Ms } = traffic
+  return [
+    ['block that users see', count(served?.number), note(count(served?.finalized), 'is final')],
+    ['from client to users', duration(ways[ways.length >> 1]), note('slowest', duration(ways.at(-1)))],
+    ['requests a second', count(perSecond.at(-1)), note(count(failed), 'failed in the last minute')],
+    ['time to answer', duration(p50Ms), note('99 of 100 within', duration(p99Ms))],
+  ]
+}
+
+/** Empty if any part is unknown. */
+function note(...parts: readonly string[]): string {
+  return parts.includes(UNKNOWN) ? '' : parts.join(' ')
+}
+
+interface Seen {
+  readonly at: number
+  readonly isLeaderKnown: boolean
+}
+
+function rowOf(member: Member, { at, isLeaderKnown }: Seen): readonly string[] {
+  const { id, since, head, cost } = member
+  const time = since === null ? UNKNOWN : elapsed(at - since)
+  return [MARKS[levelOf(member)], id, stateText(member, isLeaderKnown), time, count(head), ...costText(cost)]
+}
+
+function levelOf({ state, role }: Member): Level {
+  if (state === 'at head' || state === 'starting') return 'good'
+  return role === 'replica' || role === 'master' ? 'watch' : 'bad'
+}
+
+function stateText({ state, role, behind, active }: Member, isLeaderKnown: boolean): string {
+  if (state === 'catching up') return `${count(behind)} behind`
+  if (state !== 'at head') return state
+  if (role === 'master' && isLeaderKnown) return active ? 'publishes' : 'stands by'
+  return role === 'replica' && !active ? 'not asked' : 'at head'
+}
+
+function costText(cost: Cost | null): readonly string[] {
+  if (cost === null) return [UNKNOWN, UNKNOWN, UNKNOWN]
+  const { cores, memoryBytes, diskBytes } = cost
+  return [
+    cores === null ? UNKNOWN : `${Math.round(cores * 100)} %`,
+    megabytes(memoryBytes),
+    megabytes(diskBytes),
+  ]
+}
+
+function count(value: number | null | undefined): string {
+  return value == null ? UNKNOWN : value.toLocaleString('en')
+}
+
+function megabytes(bytes: number | null): string {
+  return bytes === null ? UNKNOWN : `${count(Math.ceil(bytes / 1_000_000))} MB`
+}
+
+const TIMES = [
+  { name: 'days', ms: 86_400_000 },
+  { name: 'h', ms: 3_600_000 },
+  { name: 'min', ms: 60_000 },
+] as const
+
+/** In whole seconds. */
+function elapsed(ms: number): string {
+  return ms < 1_000 ? '1 s' : duration(Math.floor(ms / 1_000) * 1_000).replace('.0', '')
+}
+
+/** A unit is only used for values of two or more, so that 90 s does not become 2 min. */
+function duration(ms: number | undefined | null): string {
+  if (ms == null) return UNKNOWN
+  const unit = TIMES.find((each) => ms >= 2 * each.ms)
+  if (unit !== undefined) return `${Math.floor(ms / unit.ms)} ${unit.name}`
+  if (ms >= 1_000) return `${(ms / 1_000).toFixed(ms < 10_000 ? 1 : 0)} s`
+  return `${ms < 10 ? Math.max(0, ms).toFixed(1) : Math.round(ms)} ms`
+}

@@ -1,0 +1,78 @@
+/** The document of a running `drover dashboard`: once, or each time that it changes. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { ClusterStatus } from '#dashboard/contract.ts'
+
+const ANSWER_MS = 5_000
+const PAUSE_MS = 1_000
+/** The dashboard sends something each second. */
+const SILENT_MS = 3_000
+const EVENT = /^data: (.*)\n\n/
+
+/** @throws Fault dashboard/away */
+export async function readDocument(url: string, token?: string): Promise<ClusterStatus> {
+  try {
+    const response = await fetch(new URL('/status.json', url), {
+      ...{ headers: headersFor(token), signal: AbortSignal.timeout(ANSWER_MS) },
+    })
+    if (response.status === 401) throw new Error('it wants the token of its page: add --page-token-file')
+    if (!response.ok) throw new Error(`HTTP ${response.status} ${await response.text()}`)
+    return (await response.json()) as ClusterStatus
+  } catch (cause) {
+    throw new Fault(
+      'dashboard/away',
+      `no dashboard answers at ${url}: ${messageOf(cause)}. Without --dashboard the gateway is asked`,
+      {},
+      { cause },
+    )
+  }
+}
+
+/** Reads the stream until the signal is aborted, and opens it again when it ends or falls silent. */
+export async function followDocument(
+  url: string,
+  told: (document: ClusterStatus) => void,
+  { signal, token }: { readonly signal: AbortSignal; readonly token?: string | undefined },
+): Promise<void> {
+  while (!signal.aborted) {
+    const silence = new AbortController()
+    const timer = setTimeout(() => silence.abort(), SILENT_MS)
+    try {
+      const { body } = await fetch(new URL('/stream', url), {
+        ...{ headers: headersFor(token), signal: AbortSignal.any([signal, silence.signal]) },
+      })
+      let text = ''
+      for await (const part of (body ?? new ReadableStream()).pipeThrough(new TextDecoderStream())) {
+        text += part
+        for (let event = EVENT.exec(text); event !== null; event = EVENT.exec(text)) {
+          text = text.slice(event[0].length)
+          timer.refresh()
+          told(JSON.parse(event[1] as string) as ClusterStatus)
+        }
+      }
+    } catch {
+      // Meanwhile the display shows that its data is stale.
+    } finally {
+      clearTimeout(timer)
+    }
+    await sleep(PAUSE_MS, undefined, { signal }).catch(() => {}) // aborted: the loop ends
+  }
+}
+
+function headersFor(token: string | undefined): Record<string, string> {
+  return token === undefined ? {} : { authorization: `Bearer ${token}` }
+}
+
+/** The status to show when the dashboard stops sending. A stale "all is well" is worse than no verdict. */
+export function agedDocument(last: ClusterStatus, silentMs: number): ClusterStatus {
+  if (silentMs < SILENT_MS) return last
+  const seconds = Math.round(silentMs / 1_000)
+  return {
+    ...last,
+    verdict: {
+      ...{ level: 'bad', title: 'The dashboard does not answer', since: null },
+      effect: `What is below was so ${seconds} s ago.`,
+      advice: 'Wait: it is asked again. drover top --gateway URL does without it.',
+    },
+  }
+}

@@ -1,0 +1,122 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer, type Server } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import test from 'node:test'
+import type { GatewayStatus, ReplicaLine } from '#gateway/status/status.ts'
+import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
+import { fetchMasterPlaces, type MasterPlace } from '#cli/feed/master-place.ts'
+import { renderMasters, renderStatus } from './status.ts'
+
+const kept = (id: string, needsFrom: number, conditions: readonly string[] = []): MasterPlace => ({
+  ...{ kind: 'kept', url: `http://${id}:1`, id, needsFrom, conditions, seen: ['m1', 'm2', 'm3'] },
+  source: 'witness',
+  states: { m1: 'serves', m2: 'is silent', m3: 'is 20 blocks behind' },
+})
+
+test('the status says how each master stands and from where on it needs the feed, each in one row', () => {
+  const rows = renderMasters([
+    kept('m1', 42),
+    { kind: 'silent', url: 'http://b:1', why: 'HTTP 401' },
+    kept('m3', 8, ['master/client-behind']),
+  ]).split('\n')
+  assert.match(rows[0] ?? '', /^master +state +source +needs feed from +address$/)
+  assert.match(rows[1] ?? '', /^m1 +serves +witness +42 +http:\/\/m1:1$/)
+  assert.match(rows[2] ?? '', /^m2 +is silent +– +– +http:\/\/b:1 does not answer: HTTP 401$/)
+  assert.match(rows[3] ?? '', /^m3 +is 20 blocks behind +witness +8 +http:\/\/m3:1$/)
+  assert.match(rows[4] ?? '', /^ {2}m3: the execution client is behind .*\(master\/client-behind\)/)
+  assert.deepEqual(rows.slice(5), [''])
+})
+
+test('a master that nobody named is listed as such', () => {
+  const rows = renderMasters([kept('m1', 42), kept('m3', 8)]).split('\n')
+  assert.match(rows[3] ?? '', /^m2 +is silent +– +– +not named: add it to --master$/)
+})
+
+const line = (more: Partial<ReplicaLine>): ReplicaLine => ({
+  ...{ address: '127.0.0.1:24151', id: 'r1', phase: 'ready', position: 9, head: 7, lag: 0, inFlight: 0 },
+  ...{ streams: 1, routable: true, feedFirst: 0, feedCoverSeconds: null, feedSilentSeconds: 0 },
+  ...{ conditions: [], recordVersion: 1, phaseSeconds: 60, hasHoles: false, ...more },
+})
+
+test('the status of replicas tells what is wrong with them in the words of /ready', () => {
+  const status: GatewayStatus = {
+    ...gatewayStatus({ replicas: [], masters: [] }),
+    masters: [
+      {
+        ...{ address: '127.0.0.1:8641', id: 'm1', client: 'there', head: 3, behind: 4, inFlight: 0 },
+        ...{ recordVersion: 1, clientSeconds: 60, conditions: [] },
+      },
+    ],
+    leader: 'm1',
+    head: { number: 7, hash: '0xab', position: 9, ageSeconds: 21 },
+    heads: [{ number: 7, hash: '0xab', ageMs: 21_000 }],
+    replicas: [
+      line({ feedSilentSeconds: 20, conditions: ['feed/away'] }),
+      line({ id: 'r2', conditions: ['store/disk-low'], lag: 17 }),
+      line({ id: '127.0.0.1:24151', phase: 'away', head: null, lag: null, routable: false }),
+      line({ id: 'r4', conditions: ['of/another-release'] }),
+    ],
+  }
+  const text = renderStatus(status)
+  assert.match(
+    text,
+    /^r2: the disk is full\. No block is written until there is room\. No request failed .*\n\ncluster /,
+  )
+  assert.match(text, /^head +7 0xab, for 21 s$/m)
+  assert.match(text, /^r1 +ready +7 +0 +20 s ago /m)
+  assert.match(text, /^r2 +not ready +7 +17 +0 s ago /m)
+  assert.match(text, /^127\.0\.0\.1:24151 +away +– /m)
+  assert.match(text, /^ {2}r1: the feed cannot be reached .*\(feed\/away\): the log has the reason/m)
+  assert.match(text, /^ {2}r2: the disk is full.*\(store\/disk-low\): make room/m)
+  assert.match(text, /^m1 +answers +3 +4 +0 +127\.0\.0\.1:8641$/m)
+  assert.match(text, /^ {2}r4: of\/another-release$/m)
+})
+
+test('what a master needs follows its checkpoint; one that has kept nothing needs all of the feed', async () => {
+  for (const [metric, needsFrom] of [
+    [318, 319],
+    [0, 0],
+  ] as const) {
+    const status = { master: 'm1', ready: true, open: [], masters: [], aids: [] }
+    const server = createServer(({ url }, response) =>
+      response.end(
+        url === '/metrics' ? `drover_master_checkpoint_position ${metric}\n` : JSON.stringify(status),
+      ),
+    ).listen(0, '127.0.0.1')
+    const [place] = await placesAt(server)
+    assert.deepEqual(place?.kind === 'kept' && [place.id, place.needsFrom], ['m1', needsFrom])
+  }
+})
+
+test('a master that has not read the feed to its end says nothing of its checkpoint', async () => {
+  const server = createServer((_, response) =>
+    response.end(JSON.stringify({ master: 'm1', ready: false, open: [], masters: [], aids: [] })),
+  ).listen(0, '127.0.0.1')
+  const [place] = await placesAt(server)
+  assert.equal(place?.kind === 'silent' && place.why, 'it has not read the feed to its end yet')
+})
+
+async function placesAt(server: Server): Promise<readonly MasterPlace[]> {
+  try {
+    await once(server, 'listening')
+    return await fetchMasterPlaces([`http://127.0.0.1:${(server.address() as AddressInfo).port}`], undefined)
+  } finally {
+    server.closeAllConnections()
+    server.close()
+  }
+}
+
+test('beside a running node the status says how far each copy is, and what still needs the client', () => {
+  const copying = (id: string, permille: number, secondsLeft: number): ReplicaLine =>
+    line({ id, hasHoles: true, chainFrom: 7, fills: [{ what: 'state', permille, secondsLeft }] })
+  const shown = (...replicas: ReplicaLine[]): string => renderStatus(gatewayStatus({ replicas, masters: [] }))
+  const text = shown(copying('r1', 1_000, 0), copying('r2', 999, 300))
+  assert.match(text, /^r1 +state .* 100 %\nr2 +state .* 99 % +about 5 min left$/m)
+  assert.match(
+    text,
+    /needs the client: state that is missing at r2; blocks and logs below 7; state and traces/,
+  )
+  assert.match(shown(copying('r1', 1_000, 0)), /needs the client: blocks and logs/)
+  assert.doesNotMatch(shown(line({})), /needs the client/)
+})

@@ -1,0 +1,214 @@
+/** `drover status`: the state of a cluster for people, as a gateway and its masters tell it. The masters know which records of the feed they still need. */
+import { columns } from '#cli/shared/options/shown.ts'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { secretIn } from '#cli/shared/secret.ts'
+import { conditionText, whyAway } from '#telemetry/condition-table.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { OptionTable } from '#lib/options.ts'
+import { documentOf } from '#dashboard/model/picture.ts'
+import { independenceOf } from '#dashboard/model/independence.ts'
+import type { GatewayStatus, MasterLine, ReplicaLine } from '#gateway/status/status.ts'
+import { defineCommand } from '#cli/shared/command.ts'
+import { independenceText } from './picture-text.ts'
+import {
+  fetchMasterPlaces,
+  type MasterPlace,
+  mastersOptions,
+  unheardMasters,
+} from '#cli/feed/master-place.ts'
+import type { ScheduledFork } from '#chain/fork/rules.ts'
+import { feedOptions } from '#cli/shared/feed.ts'
+import { repositoryOptions } from '#snapshot/options.ts'
+import { snapshotLines } from '#cli/snapshot/standing.ts'
+import { someOptions } from '#cli/snapshot/task.ts'
+
+const options = {
+  gatewayUrl: {
+    flag: 'gateway',
+    type: 'text',
+    default: 'http://127.0.0.1:8545',
+    value: 'URL',
+    help: 'address of the gateway',
+  },
+  ...mastersOptions,
+  json: {
+    flag: 'json',
+    type: 'switch',
+    help: 'print the document of the dashboard as JSON, with the answers of masters under `places`',
+  },
+} as const satisfies OptionTable
+
+const TIMEOUT_MS = 5_000
+const FORKS_TIMEOUT_MS = 2_000
+
+export const statusCommand = defineCommand({
+  name: 'status',
+  summary: 'what a gateway knows of its cluster',
+  text: `
+--master asks masters which record of the feed each would need when it is started again: a gateway does not know it. With --snapshots and --feed it says how long new members can still join.
+  drover status --gateway http://127.0.0.1:8545 --master http://127.0.0.1:8640`,
+  options: { ...options, ...repositoryOptions, feed: someOptions.feed, ...feedOptions },
+  async run({ values }) {
+    installCommittedCore() // hashes of the proof
+    const status = await fetchStatus(values.gatewayUrl)
+    const places = values.masters && (await fetchMasterPlaces(values.masters, secretIn(values)))
+    const snapshots = values.snapshots.length > 0 ? await snapshotLines(values) : undefined
+    const nextForks = await fetchNextForks(values.gatewayUrl)
+    process.stdout.write(
+      values.json
+        ? `${JSON.stringify({ ...documentOf(status, Date.now()), ...(places && { places }), ...(nextForks.length > 0 && { nextForks }), snapshots }, null, 2)}\n`
+        : `${renderStatus(status, nextForks)}${places === undefined ? '' : `\n${renderMasters(places)}`}`,
+    )
+    if (snapshots && !values.json) process.stdout.write(`\n${snapshots.join('\n')}\n`)
+  },
+})
+
+/** @throws Fault status/no-gateway */
+export async function fetchStatus(url: string): Promise<GatewayStatus> {
+  try {
+    const response = await fetch(new URL('/status', url), { signal: AbortSignal.timeout(TIMEOUT_MS) })
+    if (!response.ok) throw new Error(`HTTP ${response.status}`)
+    return (await response.json()) as GatewayStatus
+  } catch (cause) {
+    throw new Fault(
+      'status/no-gateway',
+      `no gateway answers at ${url}: ${messageOf(cause)}. Is it running? --gateway URL names another, or its --admin-port`,
+      {},
+      { cause },
+    )
+  }
+}
+
+/** Empty where no replica answers, which the status itself explains. */
+async function fetchNextForks(url: string): Promise<readonly ScheduledFork[]> {
+  const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' })
+  const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body }
+  const answer = await fetch(url, { ...request, signal: AbortSignal.timeout(FORKS_TIMEOUT_MS) })
+    .then((response) => response.json() as Promise<{ result?: { nextForks?: ScheduledFork[] } }>)
+    .catch(() => undefined)
+  return answer?.result?.nextForks ?? []
+}
+
+function forkLine({ key, at }: ScheduledFork): string {
+  const days = Math.floor((at - Date.now() / 1_000) / 86_400)
+  const date = `${new Date(at * 1_000).toUTCString()}${days > 1 ? `, in ${days} days` : ''}`
+  return `next fork  ${key.replace(/(Time|Block)$/, '')}, ${key.endsWith('Time') ? date : `block ${at}`}`
+}
+
+export function renderStatus(status: GatewayStatus, nextForks: readonly ScheduledFork[] = []): string {
+  const first = Math.max(0, ...status.replicas.map(({ feedFirst }) => feedFirst ?? 0))
+  const head =
+    status.head === null
+      ? 'none yet'
+      : `${status.head.number} ${status.head.hash}, for ${status.head.ageSeconds} s`
+  const lines = [
+    verdictOf(status),
+    '',
+    `cluster    ${status.cluster ?? 'not known yet'}`,
+    `head       ${head}`,
+    `safe       ${status.safe ?? '–'}`,
+    `finalized  ${status.finalized ?? '–'}`,
+    `verified   ${status.verified ?? '–'}`,
+    `requests   ${status.requests}`,
+    ...nextForks.map(forkLine),
+    ...conditionLines('gateway', status.conditions),
+    '',
+    ...(first > 0 ? [`feed       begins at position ${first}: a new master needs a snapshot`, ''] : []),
+    ...columns([
+      ['replica', 'state', 'head', 'behind', 'feed heard', 'in flight', 'feed covers', 'address'],
+      ...status.replicas.map((replica) => [
+        replica.id,
+        stateOf(replica),
+        String(replica.head ?? '–'),
+        String(replica.lag ?? '–'),
+        replica.feedSilentSeconds === null ? '–' : `${replica.feedSilentSeconds} s ago`,
+        String(replica.inFlight),
+        coverText(replica),
+        replica.address,
+      ]),
+    ]),
+    ...status.replicas.flatMap(({ id, conditions }) => conditionLines(id, conditions)),
+    ...independenceText(independenceOf(status)),
+    '',
+    ...columns([
+      ['master', 'its client', 'head', 'behind', 'in flight', 'address'],
+      ...status.masters.map(({ id, client, head, behind, inFlight, address }) => [
+        id,
+        CLIENT_TEXTS[client],
+        String(head ?? '–'),
+        String(behind ?? '–'),
+        String(inFlight),
+        address,
+      ]),
+    ]),
+    ...status.masters.flatMap(({ id, conditions }) =>
+      conditionLines(
+        id,
+        conditions.filter((code) => code.startsWith('fork/')),
+      ),
+    ),
+  ]
+  return `${lines.join('\n')}\n`
+}
+
+/** The same verdict as at the top of the page of `drover dashboard`. */
+function verdictOf(status: GatewayStatus): string {
+  const { title, effect } = documentOf(status, Date.now()).verdict
+  return `${title}. ${effect}`
+}
+
+const CLIENT_TEXTS = {
+  there: 'answers',
+  maintained: 'under maintenance',
+  silent: 'does not answer',
+  away: 'is away',
+  unlinked: 'unknown: the master is away',
+} as const satisfies Record<MasterLine['client'], string>
+
+/** The same state as the replica's own `/ready` reports. */
+function stateOf({ phase, conditions }: ReplicaLine): string {
+  const isAway = phase === 'ready' && whyAway(conditions) !== undefined
+  return isAway ? 'not ready' : phase
+}
+
+function conditionLines(id: string, conditions: readonly string[]): string[] {
+  return conditions.map((code) => `  ${id}: ${conditionText(code)}`)
+}
+
+export function renderMasters(masters: readonly MasterPlace[]): string {
+  const answering = masters.filter((master) => master.kind === 'kept')
+  const states: Readonly<Record<string, string>> = answering[0]?.states ?? {}
+  const silent = masters.filter((master) => master.kind === 'silent')
+  const unheard = unheardMasters(masters)
+  // An unreachable master cannot report its name. If exactly one name is missing too, the two are matched.
+  const [only] = silent.length === 1 && unheard.length === 1 ? unheard : []
+  const where =
+    unheard.length <= silent.length ? 'one of those that do not answer' : 'not named: add it to --master'
+  const rows = masters.map((master) =>
+    master.kind === 'kept'
+      ? [master.id, states[master.id] ?? '–', master.source ?? '–', String(master.needsFrom), master.url]
+      : [only ?? '–', states[only ?? ''] ?? '–', '–', '–', `${master.url} does not answer: ${master.why}`],
+  )
+  const others = only === undefined ? unheard.map((id) => [id, states[id] ?? '–', '–', '–', where]) : []
+  return [
+    ...columns([['master', 'state', 'source', 'needs feed from', 'address'], ...rows, ...others]),
+    ...answering.flatMap(({ id, conditions }) => conditionLines(id, conditions)),
+    '',
+  ].join('\n')
+}
+
+/** How long a replica may be stopped before the feed has dropped what it needs. */
+function coverText({ feedFirst, feedCoverSeconds }: ReplicaLine): string {
+  if (feedFirst === 0) return 'all of it'
+  if (feedCoverSeconds === null) return '–'
+  const unit = UNITS.find(({ seconds }) => feedCoverSeconds >= seconds)
+  return unit === undefined
+    ? `${feedCoverSeconds} s`
+    : `${Math.floor(feedCoverSeconds / unit.seconds)} ${unit.name}`
+}
+
+const UNITS = [
+  { name: 'd', seconds: 2 * 86_400 },
+  { name: 'h', seconds: 2 * 3_600 },
+  { name: 'min', seconds: 120 },
+] as const

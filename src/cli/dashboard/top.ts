@@ -1,0 +1,96 @@
+/** `drover top`: the page of a cluster in a terminal. Elsewhere it prints one picture and ends. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { defineCommand } from '#cli/shared/command.ts'
+import { fetchStatus } from './status.ts'
+import { createHome, type Home } from '#cli/shared/runtime.ts'
+import { runService } from '#cli/shared/service.ts'
+import { logOptions } from '#cli/shared/logging.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import type { ClusterStatus } from '#dashboard/contract.ts'
+import { followCluster } from '#dashboard/follow.ts'
+import { clusterOptions } from '#dashboard/options.ts'
+import { tokenIn, tokenOptions } from './access.ts'
+import { clusterAccess, clusterIn } from './cluster.ts'
+import { pictureText } from './picture-text.ts'
+import { agedDocument, followDocument, readDocument } from './remote-document.ts'
+import { openScreen } from './screen.ts'
+
+const DRAW_EVERY_MS = 500
+/** Until rates are known: they need two readings, two seconds apart. */
+const SETTLE_MS = 3_500
+
+const options = {
+  dashboardUrl: {
+    flag: 'dashboard',
+    type: 'text',
+    value: 'URL',
+    help: 'address of a running drover dashboard, which is then shown; the other options are not needed',
+  },
+  ...tokenOptions,
+  ...clusterOptions,
+  ...clusterAccess,
+  // Log lines would garble the display, which shows the same information.
+  logLevel: { ...logOptions.logLevel, default: 'error' },
+} as const satisfies OptionTable
+
+type TopOptions = OptionValues<typeof options>
+
+export const topCommand = defineCommand({
+  name: 'top',
+  summary: 'the page of the cluster in a terminal',
+  text: `
+Shows what drover dashboard shows: how the cluster is, four figures, and a line for each member. ctrl-C ends it.
+  drover top --gateway http://127.0.0.1:8545
+  drover top --dashboard http://127.0.0.1:8700`,
+  options,
+  async run({ values }) {
+    const home = createHome('top', values)
+    if (!process.stdout.isTTY) return printOnce(values, home)
+    await runService(home, async () => {
+      const document = await follow(values, home)
+      const screen = openScreen(process.stdout)
+      home.scope.defer(() => screen.close())
+      home.scope.spawn('draw', async (signal) => {
+        for (;;) {
+          screen.draw(pictureText(document()))
+          await home.clock.sleep(DRAW_EVERY_MS, signal)
+        }
+      })
+      return {}
+    })
+  },
+})
+
+async function printOnce(values: TopOptions, home: Home): Promise<void> {
+  try {
+    const document = await follow(values, home)
+    await sleep(SETTLE_MS)
+    process.stdout.write(`${pictureText(document()).join('\n')}\n`)
+  } finally {
+    await home.scope.close()
+  }
+}
+
+/** Resolves when there is something to show. @throws Fault status/no-gateway, dashboard/away */
+async function follow(values: TopOptions, home: Home): Promise<() => ClusterStatus> {
+  const { clock, scope } = home
+  const { dashboardUrl } = values
+  if (dashboardUrl !== undefined) {
+    const token = tokenIn(values)
+    let last = await readDocument(dashboardUrl, token)
+    let heardMs = clock.nowMs()
+    const told = (document: ClusterStatus): void => {
+      last = document
+      heardMs = clock.nowMs()
+    }
+    scope.spawn('follow the dashboard', (signal) => followDocument(dashboardUrl, told, { signal, token }))
+    return () => agedDocument(last, clock.nowMs() - heardMs)
+  }
+  const cluster = clusterIn(values, home)
+  await fetchStatus(values.gatewayUrl)
+  const heard = Promise.withResolvers<void>()
+  const audience = { changed: heard.resolve, isWatched: () => true, offers: () => null }
+  const document = followCluster(cluster.settings, cluster.parts(), audience, scope)
+  await Promise.race([heard.promise, scope.failed])
+  return document
+}

@@ -1,0 +1,372 @@
+/**
+ * `drover dev`: a real cluster on one machine. Each role is a process of its own; this one starts them in order, supervises them,
+ * sends a little traffic, prints where everything is, and stops all of it in order.
+ */
+import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { type Anvil, startAnvil } from './anvil.ts'
+import { requireClient } from './client.ts'
+import { anyFreePort, freePortFrom } from './free-port.ts'
+import { DEV_ACCOUNTS, devGenesis } from './genesis.ts'
+import { startDevDashboard } from './dashboard.ts'
+import { startLiveLine } from './live-line.ts'
+import { call } from './json-rpc.ts'
+import { type Child, superviseChild } from './supervisor.ts'
+import { startRoles } from './roles.ts'
+import { startTraffic } from './traffic.ts'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { readGenesis } from '#cli/shared/genesis-path.ts'
+import { loggerFor, logOptions } from '#cli/shared/logging.ts'
+import { runService, STOP_ALL_MS } from '#cli/shared/service.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { lockFolder } from '#io/node/disk/folder-lock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { openScope, type Scope } from '#lib/scope.ts'
+import { copyOptions } from '#replica/state-sync/options.ts'
+import { isForDevelopment as isDevClient } from '#master/source/dev-client.ts'
+import { olderBlocksIn, olderOptions } from '#replica/sync/backfill/options.ts'
+import { defineCommand } from '#cli/shared/command.ts'
+import { fetchStatus } from '#cli/dashboard/status.ts'
+
+const options = {
+  port: {
+    flag: 'port',
+    type: 'integer',
+    default: '8545',
+    min: 1,
+    max: 65_535,
+    help: "the gateway's port; if taken, the next free one",
+  },
+  dashboardPort: {
+    flag: 'dashboard-port',
+    type: 'integer',
+    default: '8700',
+    min: 1,
+    max: 65_535,
+    help: 'port of the page that shows the cluster; if taken, the next free one',
+  },
+  masters: {
+    flag: 'masters',
+    type: 'integer',
+    default: '1',
+    min: 1,
+    max: 8,
+    help: 'how many masters; all follow the same client',
+  },
+  replicas: { flag: 'replicas', type: 'integer', default: '2', min: 1, max: 16, help: 'how many replicas' },
+  gateways: {
+    flag: 'gateways',
+    type: 'integer',
+    default: '1',
+    min: 1,
+    max: 8,
+    help: 'how many gateways; they show one head, on the next free ports',
+  },
+  trie: {
+    flag: 'trie',
+    type: 'switch',
+    help: 'masters and replicas keep a state trie: every block is proven by its state root, and replicas answer eth_getProof and eth_simulateV1',
+  },
+  blockTimeMs: {
+    flag: 'block-time',
+    type: 'duration',
+    default: '1s',
+    min: 50,
+    max: 60_000,
+    help: "anvil's time between blocks",
+  },
+  dataPath: {
+    flag: 'data',
+    type: 'text',
+    value: 'DIR',
+    help: 'keep all data here and continue with it next time (default: a temporary folder, removed at the end)',
+  },
+  clientUrl: {
+    flag: 'client',
+    type: 'text',
+    value: 'URL',
+    secret: 'url',
+    help: 'follow this execution client (ipc:PATH, ws://… or http://…) instead of anvil',
+  },
+  genesisPath: {
+    flag: 'genesis',
+    type: 'text',
+    value: 'FILE',
+    help: "genesis of the client's chain, in geth's format: its blocks are executed from the first one on. Without it the cluster begins at a recent block of the client",
+  },
+  state: {
+    flag: 'state',
+    type: 'choice',
+    choices: ['copy', 'ask'],
+    default: 'copy',
+    help: 'beside a running node: each replica gets a copy of its whole state in the background, or replicas only ask it for what users read',
+  },
+  ...olderOptions,
+  copyLoadPercent: copyOptions.copyLoadPercent,
+  copyDiskFreeBytes: copyOptions.copyDiskFreeBytes,
+  ...logOptions,
+  logLevel: { ...logOptions.logLevel, default: 'warn' },
+} as const satisfies OptionTable
+
+/** After this time the cluster is shown to the user, even if it is still catching up. */
+const SERVING_MS_MAX = 8_000
+/** In the data folder of a cluster with its own anvil. */
+const OWN_GENESIS = 'genesis.json'
+const PROBE_EVERY_MS = 25
+const PARENT_EVERY_MS = 500
+
+type DevOptions = OptionValues<typeof options>
+
+export const devCommand = defineCommand({
+  name: 'dev',
+  summary:
+    'a whole cluster on this machine: anvil, feed host, master, replicas, gateway, and a page that shows them',
+  text: `
+Starts each role as a process of its own and keeps them running until ctrl-C, which leaves nothing behind. With anvil it also sends a little traffic: a few transfers in each block, and 20 reads a second.
+  drover dev --masters 2 --replicas 3 --block-time 250ms
+  drover dev --client ipc:/path/to/geth.ipc
+  drover dev --client ws://127.0.0.1:8546 --genesis genesis.json --data ./cluster`,
+  options,
+  async run({ values }) {
+    const log = loggerFor('dev', values)
+    const scope = openScope('dev')
+    endWithNpm(scope)
+    const start = async () => {
+      const cluster = await startCluster(values, log, scope)
+      print(cluster)
+      const line = startLiveLine(`${cluster.gateway}/status`, process.stdout)
+      scope.defer(() => line.stop())
+      return { gateway: cluster.gateway, page: cluster.page }
+    }
+    await runService({ log, scope }, start, { stopMs: STOP_ALL_MS })
+  },
+})
+
+/** npm's shell does not pass a SIGTERM on. Without this check `npm start` would leave its cluster behind. */
+function endWithNpm(scope: Scope): void {
+  if (process.env['npm_lifecycle_event'] === undefined) return
+  const shell = process.ppid
+  const looking = setInterval(() => {
+    if (process.ppid === shell) return
+    clearInterval(looking) // a second signal would end the process before it has cleaned up
+    process.kill(process.pid, 'SIGTERM')
+  }, PARENT_EVERY_MS)
+  scope.defer(() => clearInterval(looking))
+}
+
+interface DevCluster {
+  /** Address of the page. */
+  readonly page: string
+  readonly gateway: string
+  readonly addresses: readonly (readonly [what: string, where: string])[]
+  readonly note: string | undefined
+  readonly example: string
+}
+
+/** The scope owns each part as soon as it starts, so a failed or interrupted start leaves nothing behind. */
+async function startCluster(values: DevOptions, log: Logger, scope: Scope): Promise<DevCluster> {
+  if (values.genesisPath !== undefined && values.clientUrl === undefined)
+    throw new Fault(
+      'options/invalid',
+      '--genesis is that of the chain of a client: add --client, or leave it out',
+    )
+  olderBlocksIn(values) // refuses a wrong value before a role does
+  if (values.genesisPath !== undefined) {
+    // Also checked here, so that an invalid file gives one clear error instead of one from each role.
+    installCommittedCore()
+    readGenesis(values.genesisPath)
+  }
+  if (values.clientUrl !== undefined) await requireClient(values.clientUrl)
+  const dir = dataFolder(values.dataPath, scope)
+  if (values.clientUrl === undefined && existsSync(join(dir, 'feed')) && !existsSync(join(dir, OWN_GENESIS)))
+    throw new Fault(
+      'options/invalid',
+      `${dir} holds the chain of a client: give --client again, or another --data`,
+    )
+  process.stdout.write('starting the cluster …\n')
+  const ports = await gatewayPorts(values)
+  const [port] = ports
+  const isOwn = values.clientUrl === undefined
+  const genesisPath = isOwn ? writeGenesis(dir) : values.genesisPath
+  const anvil = isOwn ? await startOwnAnvil(values, { dir, log }, scope) : undefined
+  const client = values.clientUrl ?? (anvil as Anvil).webSocket
+  const starter = childStarter(values, client, log, scope)
+  const plan = {
+    masters: values.masters,
+    replicas: values.replicas,
+    trie: values.trie,
+    dir,
+    ports,
+    genesisPath,
+    copying: [
+      ...['--history', values.history, '--copy-load', `${values.copyLoadPercent}`],
+      ...['--copy-disk-free', `${values.copyDiskFreeBytes}`],
+    ],
+    copiesState: values.state === 'copy',
+    keepsOlder: genesisPath === undefined && !(await isForDevelopment(client)),
+  }
+  const roles = await startRoles(plan, starter, scope)
+
+  const gateway = `http://127.0.0.1:${port}`
+  const gateways = ports.map((each) => `http://127.0.0.1:${each}`)
+  const holder = DEV_ACCOUNTS[anvil === undefined ? 0 : 1]
+  const example = `curl -s ${gateway} -H 'content-type: application/json' -d '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["${holder}","latest"]}'`
+  const page = await startDevDashboard(
+    { port: values.dashboardPort, gateway, request: example },
+    { start: starter.start, roles, replaceBlocks: anvil?.replaceBlocks },
+  )
+  await Promise.all(gateways.map((url) => untilServing(url, values.replicas)))
+  starter.isUp()
+  if (anvil !== undefined) {
+    const traffic = await startTraffic(anvil.http, gateway, { blockTimeMs: values.blockTimeMs, log })
+    scope.defer(() => traffic.stop())
+  }
+  return {
+    ...{ page, gateway, example },
+    note: port === values.port ? undefined : `port ${values.port} is taken, so the gateway is on ${port}`,
+    addresses: [
+      ...gateways.map((url) => ['gateway', url] as const),
+      ...roles.replicas.map(({ id, url }) => [id, url] as const),
+      ...roles.masters.map(({ id, url }) => [id, `${url} (for operators)`] as const),
+      ['feed', `${roles.feed} (for --feed)`],
+      ['overlay', `${roles.overlay} (for --join)`],
+      ['client', anvil === undefined ? client : `${anvil.http} (anvil, with a little traffic)`],
+      ['data', values.dataPath === undefined ? `${dir} (removed at the end)` : dir],
+    ],
+  }
+}
+
+async function gatewayPorts({ port, gateways }: DevOptions): Promise<number[]> {
+  const ports: number[] = []
+  while (ports.length < gateways) {
+    const free = await freePortFrom((ports.at(-1) ?? port - 1) + 1)
+    if (free === undefined)
+      throw new Fault('net/port-in-use', `no port from ${port} on is free; choose another with --port`)
+    ports.push(free)
+  }
+  return ports
+}
+
+/** Such a client changes its state without a block. A replica that kept older state would not notice. */
+async function isForDevelopment(client: string): Promise<boolean> {
+  if (client.startsWith('ipc:')) return false
+  const version = await call(client.replace(/^ws/, 'http'), 'web3_clientVersion', []).catch(() => '')
+  return isDevClient(String(version))
+}
+
+/**
+ * A role that exits during startup has wrong options, folders or chains. A restart would not help, so the
+ * whole start fails.
+ */
+function childStarter(values: DevOptions, client: string, log: Logger, scope: Scope) {
+  const main = fileURLToPath(new URL('../main.ts', import.meta.url))
+  let isUp = false
+  return {
+    start(name: string, ...args: string[]): Child {
+      scope.signal.throwIfAborted()
+      const started = superviseChild(
+        name,
+        [main, ...args, '--log-level', values.logLevel, '--log-format', values.logFormat],
+        {
+          log,
+          // The address may hold a key, and other users can read command lines.
+          variables: args[0] === 'master' || args[0] === 'dashboard' ? { DROVER_CLIENT: client } : {},
+          restart: () => isUp,
+          onExit: (reason) =>
+            failScope(
+              scope,
+              new Fault(
+                'dev/role-failed',
+                `the cluster did not start: the ${name} ended (${reason}); the lines above say why`,
+              ),
+            ),
+        },
+      )
+      scope.defer(() => started.stop())
+      return started
+    },
+    /** From now on a process that ends is started again. */
+    isUp(): void {
+      isUp = true
+    },
+  }
+}
+
+function failScope(scope: Scope, fault: Fault): Fault {
+  scope.spawn('a child', () => Promise.reject(fault))
+  return fault
+}
+
+async function startOwnAnvil(
+  values: DevOptions,
+  { dir, log }: { readonly dir: string; readonly log: Logger },
+  scope: Scope,
+): Promise<Anvil> {
+  const onExit = (reason: string): Fault =>
+    failScope(scope, new Fault('dev/client-failed', `anvil ended (${reason}); see ${join(dir, 'anvil.log')}`))
+  const port = await anyFreePort()
+  scope.signal.throwIfAborted()
+  const anvil = await startAnvil(
+    { dir, genesisFile: writeGenesis(dir), port, blockTimeMs: values.blockTimeMs, log, onExit },
+    scope,
+  )
+  if (values.dataPath !== undefined) scope.defer(anvil.keep())
+  return anvil
+}
+
+/** A kept folder, held by this process alone, or a temporary one that is removed when everything has stopped. */
+function dataFolder(path: string | undefined, scope: Scope): string {
+  if (path === undefined) {
+    const dir = mkdtempSync(join(tmpdir(), 'drover-dev-'))
+    scope.defer(() => rmSync(dir, { recursive: true, force: true }))
+    return dir
+  }
+  const dir = resolve(path)
+  try {
+    mkdirSync(dir, { recursive: true })
+    scope.defer(lockFolder(dir, { code: 'dev/held', what: 'dev cluster' }))
+  } catch (cause) {
+    if (cause instanceof Fault) throw cause
+    throw new Fault(
+      'dev/data-folder',
+      `the data folder ${dir} cannot be written: ${messageOf(cause)}`,
+      {},
+      { cause },
+    )
+  }
+  return dir
+}
+
+/** The genesis of a new dev chain, or the one that the folder already has. */
+function writeGenesis(dir: string): string {
+  const file = join(dir, OWN_GENESIS)
+  if (!existsSync(file))
+    writeFileSync(file, JSON.stringify(devGenesis(Math.floor(Date.now() / 1_000)), null, 2))
+  return file
+}
+
+function print(cluster: DevCluster): void {
+  const rows = cluster.addresses.map(([what, where]) => `  ${what.padEnd(8)}${where}`)
+  const note = cluster.note === undefined ? '' : `\n  ${cluster.note}\n`
+  process.stdout.write(
+    `\nlook at ${cluster.page}\n\n  drover dev is running; ctrl-C stops it\n\n${rows.join('\n')}\n${note}\n  try       ${cluster.example}\n\n`,
+  )
+}
+
+/** Waits until the cluster is ready for users: the gateway has a head, and every replica holds it. */
+async function untilServing(gateway: string, replicas: number): Promise<void> {
+  for (const end = performance.now() + SERVING_MS_MAX; performance.now() < end; ) {
+    const status = await fetchStatus(gateway).catch(() => undefined)
+    const hasMaster = status?.masters.some(({ client }) => client !== 'unlinked')
+    if (
+      status?.head &&
+      hasMaster &&
+      status.replicas.filter(({ phase }) => phase === 'ready').length === replicas
+    )
+      return
+    await new Promise((resolve) => setTimeout(resolve, PROBE_EVERY_MS))
+  }
+}

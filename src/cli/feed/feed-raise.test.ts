@@ -1,0 +1,32 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { gatewayStatus } from '#gateway/testing/gateway-status.ts'
+import type { GatewayStatus, MasterLine, ReplicaLine } from '#gateway/status/status.ts'
+import { whyNotRaise } from './feed-raise.ts'
+
+const replica = (id: string, recordVersion: number | null): ReplicaLine => ({
+  ...{ address: id, id, phase: 'ready', position: 9, head: 9, lag: 0, inFlight: 0, streams: 1 },
+  ...{ routable: true, feedFirst: 0, feedCoverSeconds: null, feedSilentSeconds: 0, conditions: [] },
+  ...{ recordVersion, phaseSeconds: 60, hasHoles: false },
+})
+const master = (id: string, recordVersion: number | null): MasterLine => ({
+  ...{ address: id, id, client: 'there', head: 9, behind: 0, inFlight: 0, recordVersion },
+  ...{ clientSeconds: 60, conditions: [] },
+})
+const status = (replicas: readonly ReplicaLine[], masters: readonly MasterLine[]): GatewayStatus =>
+  gatewayStatus({ replicas, masters })
+
+test('the schema of a feed is raised when every replica and master of every gateway reads the new one', () => {
+  const upgraded = status([replica('r1', 2), replica('r2', 3)], [master('m1', 2)])
+  assert.equal(whyNotRaise(2, 'c', [upgraded]), undefined)
+  assert.match(whyNotRaise(3, 'c', [upgraded]) ?? '', /^r1 reads schema 2 .* 3: upgrade it first/)
+  const other = status([replica('r3', 2)], [master('m2', 1)])
+  assert.match(whyNotRaise(2, 'c', [upgraded, other]) ?? '', /^m2 reads schema 1 /)
+})
+
+test('the schema is not raised while a member is away, no gateway is named, or one is of another cluster', () => {
+  assert.match(whyNotRaise(2, 'c', [status([replica('r1', null)], [])]) ?? '', /^r1 is away/)
+  assert.match(whyNotRaise(2, 'c', [status([], [master('m1', null)])]) ?? '', /^m1 is away/)
+  assert.match(whyNotRaise(2, 'c', []) ?? '', /--gateway/)
+  assert.match(whyNotRaise(2, 'd', [status([replica('r1', 2)], [])]) ?? '', /serves the cluster c/)
+})

@@ -1,0 +1,161 @@
+/** `drover feed verify` checks a feed from its first record to its last; `drover feed copy` puts one onto another, embedded or Kafka. */
+import { describeBlock } from '#chain/block/block-ref.ts'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
+import { concatBytes, equalBytes } from '#lib/bytes.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import type { OptionTable } from '#lib/options.ts'
+import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
+import { createFeedMachine } from '#feed/fork-choice/machine.ts'
+import type { FeedRecord } from '#feed/records/records.ts'
+import { checkFrame } from '#feed/codec/frame-check.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+import { defineCommand } from '#cli/shared/command.ts'
+import { FEED_FORMS, feedAddress, feedChainId, oneFeedOptions } from './address.ts'
+import { readAll } from './read-all.ts'
+
+const copyOptions = {
+  from: { ...feedAddress, flag: 'from', help: `the source: ${FEED_FORMS}` },
+  to: {
+    ...feedAddress,
+    flag: 'to',
+    help: 'the target, which is empty or has the beginning of the source: the same forms',
+  },
+  chainId: feedChainId,
+  follow: { flag: 'follow', type: 'switch', help: 'continue with new records until stopped' },
+} as const satisfies OptionTable
+
+export const feedVerifyCommand = defineCommand({
+  name: 'feed verify',
+  summary: 'checks every record of a feed, and every frame against its header',
+  text: `
+Computes the digests, roots and state changes of every block again, and stops at the first wrong record.
+  drover feed verify --feed 127.0.0.1:8650`,
+  options: { ...oneFeedOptions, ...feedOptions },
+  async run({ values }) {
+    installCommittedCore()
+    const open = feedOpener(values.feed, values, { chainId: chainIn(values), mayCreate: false })
+    const log = await open()
+    const check = createCheck()
+    const { first: oldest } = await log.bounds()
+    if (oldest > 0)
+      throw new Fault(
+        'feed/too-old',
+        `the feed begins at position ${oldest}: what counts on it follows from its first record, which was dropped. drover feed show tells what is there`,
+        { first: oldest },
+      )
+    const { first, next } = await readAll(log, 'records', check.take)
+    await log.close()
+    process.stdout.write(
+      `records ${first} to ${next - 1} hold: ${check.frames()} frames, head ${check.head()}\n`,
+    )
+  },
+})
+
+export const feedCopyCommand = defineCommand({
+  name: 'feed copy',
+  summary: 'puts one feed onto another, or mirrors it',
+  text: `
+Copies from a feed host to Kafka or back. The copy has the same records at the same positions. A stopped copy continues with the same command. No other process may write to the target.
+  drover feed copy --from 127.0.0.1:8650 --to kafka://127.0.0.1:9092/mainnet --chain-id 1`,
+  options: { ...copyOptions, ...feedOptions },
+  async run({ values }) {
+    installCommittedCore() // hashes of the handshake
+    // One after the other: loading Kafka's client blocks this thread, and a handshake under way would time out.
+    const from = await feedOpener(values.from, values, {
+      chainId: chainIn({ feed: values.from, chainId: values.chainId }),
+      mayCreate: false,
+    })()
+    const to = await feedOpener(values.to, values, {
+      chainId: chainIn({ feed: values.to, chainId: values.chainId }),
+      mayCreate: true,
+    })()
+    const start = await whereToGoOn(from, to)
+    const put = async (records: readonly LogRecord[]): Promise<void> => {
+      const positions = await to.append(records.map(({ bytes }) => bytes))
+      if (positions[0] !== records[0]?.position)
+        throw new Fault(
+          'feed/copy',
+          `another process writes the target: record ${records[0]?.position} is at ${positions[0]}`,
+        )
+    }
+    const { next } = await readAll(from, 'records copied', put, start)
+    process.stdout.write(`${next - start} records are copied, up to position ${next - 1}\n`)
+    if (values.follow)
+      for await (const records of from.tail(next, new AbortController().signal)) await put(records)
+    await Promise.all([from.close(), to.close()])
+  },
+})
+
+/**
+ * The position after the last record that both feeds hold.
+ * @throws Fault feed/copy if the target holds different records
+ */
+async function whereToGoOn(from: RecordLog, to: RecordLog): Promise<number> {
+  const [there, copied] = await Promise.all([from.bounds(), to.bounds()])
+  if (there.first !== 0 || copied.first !== 0)
+    throw new Fault(
+      'feed/copy',
+      'a feed whose beginning was dropped cannot be copied: positions would differ',
+    )
+  const last = copied.next - 1
+  if (last < 0) return 0
+  const [ours] = await to.read(last, { maxBytes: 1 })
+  const [theirs] = await from.read(last, { maxBytes: 1 })
+  if (ours === undefined || theirs === undefined || !equalBytes(ours.bytes, theirs.bytes))
+    throw new Fault(
+      'feed/copy',
+      `the target holds another feed: record ${last} differs. Copy to an empty one`,
+    )
+  return copied.next
+}
+
+function createCheck() {
+  const machine = createFeedMachine()
+  const compress = createZstd()
+  const parts = new Map<string, Uint8Array[]>()
+  let frames = 0
+  const step = (position: number, record: FeedRecord): void => {
+    const { body, producer } = record
+    for (const effect of machine.step(position, record)) {
+      if (effect.kind === 'partsDropped') parts.delete(effect.producer)
+      else if (effect.kind === 'partKept' && body.kind === 'framePart')
+        parts.set(producer, [...(effect.index === 0 ? [] : (parts.get(producer) ?? [])), body.bytes])
+      else if (effect.kind === 'alarm')
+        process.stderr.write(`record ${position}: ${JSON.stringify(effect.alarm)}\n`)
+      else if (effect.kind === 'frameWhole') {
+        const verdict = checkFrame(
+          concatBytes(...(parts.get(producer) ?? [])),
+          effect.frame,
+          'strict',
+          compress,
+        )
+        if (verdict.kind === 'bad')
+          throw new Error(`frame ${describeBlock(effect.frame.block)}: ${verdict.why}`)
+        frames++
+      }
+    }
+  }
+  return {
+    take(records: readonly LogRecord[]): void {
+      for (const { position, bytes } of records) {
+        try {
+          step(position, decodeRecord(bytes))
+        } catch (thrown) {
+          throw new Fault(
+            'feed/damaged',
+            `record ${position} does not hold: ${messageOf(thrown)}`,
+            { position },
+            { cause: thrown },
+          )
+        }
+      }
+    },
+    frames: () => frames,
+    head(): string {
+      const heads = machine.heads()
+      return heads === undefined ? 'none' : describeBlock(heads.head)
+    },
+  }
+}

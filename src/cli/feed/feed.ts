@@ -1,0 +1,171 @@
+/** `drover feed serve` hosts the embedded feed; `drover feed inspect` shows the records of a feed. */
+import { describeBlock } from '#chain/block/block-ref.ts'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
+import { httpOptions } from '#cli/shared/http.ts'
+import { createHome } from '#cli/shared/runtime.ts'
+import { runService } from '#cli/shared/service.ts'
+import { logOptions } from '#cli/shared/logging.ts'
+import { joinerFor } from '#cli/gossip/join.ts'
+import { secretOptions, trimSecretIn, trimSecretOptions } from '#cli/shared/secret.ts'
+import { tlsOptions } from '#cli/shared/tls.ts'
+import { doorLimits } from '#net/limits.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { urlOf } from '#lib/shown-url.ts'
+import { checksum } from '#io/node/checksum/crc32c.ts'
+import { createDisk } from '#io/node/disk/disk.ts'
+import { lockFolder } from '#io/node/disk/folder-lock.ts'
+import { httpLimits } from '#io/node/http/limits.ts'
+import { collectLessOften, createBufferSweeper, createProcessMemory } from '#io/node/memory/memory.ts'
+import { netLimits } from '#io/node/net/limits.ts'
+import type { OptionTable } from '#lib/options.ts'
+import type { LogRecord } from '#io/record-log/record-log.ts'
+import { leaseText, type RecordBody } from '#feed/records/records.ts'
+import { startFeedHost } from '#feed/server/host.ts'
+import { feedHostLimits } from '#feed/server/limits.ts'
+import { feedHostOptions } from '#feed/server/options.ts'
+import { createFeedHostPages } from '#feed/server/pages.ts'
+import { checkRetention, keepRetention } from '#feed/server/retention.ts'
+import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
+import { overlayLimits } from '#gossip/limits.ts'
+import { overlayOptions } from '#gossip/options.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+import { defineCommand } from '#cli/shared/command.ts'
+import { oneFeedOptions } from './address.ts'
+
+export const feedServeCommand = defineCommand({
+  name: 'feed serve',
+  summary: 'hosts the embedded feed',
+  text: `
+Masters append to the feed and replicas read it through this process. To listen for other machines it needs a secret.
+  drover feed serve --data ./feed --listen 0.0.0.0:8650 --secret-file cluster.secret`,
+  options: {
+    ...feedHostOptions,
+    ...overlayOptions,
+    ...secretOptions,
+    ...trimSecretOptions,
+    ...tlsOptions,
+    ...httpOptions,
+    ...logOptions,
+  },
+  limits: { ...httpLimits, ...doorLimits, ...netLimits, ...feedHostLimits, ...overlayLimits },
+  async run({ values }) {
+    checkRetention(values)
+    const home = createHome('feed host', values)
+    const { log, clock, random, transport, meter, secret, scope } = home
+    const join = joinerFor(values, home)
+    const trimSecret = trimSecretIn(values)
+    if (secret !== undefined && secret === trimSecret)
+      throw new Fault(
+        'options/secret',
+        '--secret and --trim-secret are the same: every process of the cluster could trim the feed. Choose another',
+      )
+    await runService(home, async () => {
+      const disk = createDisk(values.dataPath)
+      scope.defer(lockFolder(values.dataPath, { code: 'feed/held', what: 'feed' }))
+      const segments = await openSegmentedLog(values, { disk, random, checksum, clock, log })
+      scope.defer(() => segments.close())
+      scope.spawn('write the log', (signal) => segments.untilBroken(signal))
+      const host = await startFeedHost(
+        { listen: values.listen, secret, trimSecret },
+        { log: segments, transport, clock, random, logger: log, meter },
+      )
+      scope.defer(() => host.close())
+      // A full collection delays an append by 14 ms, one of the young generation by half a millisecond.
+      collectLessOften(createProcessMemory({ maxBytes: undefined }))
+      scope.defer(segments.onAppend(createBufferSweeper()))
+      scope.spawn('retention', (signal) =>
+        keepRetention(values, { log: segments, clock, logger: log, meter }, signal),
+      )
+      await join?.({ name: 'feed', role: 'feed host', link: host.address })
+      const { first, next } = segments.bounds()
+      log.info('hosting the feed', { address: host.address, first, next })
+      if (values.metricsPort === undefined) return { address: host.address }
+      const pages = await home.listen(
+        { host: values.metricsHost, port: values.metricsPort, bodyBytesMax: 0 },
+        createFeedHostPages(segments, meter),
+      )
+      const metrics = urlOf(pages)
+      log.info('metrics are served', { metrics })
+      return { address: host.address, metrics }
+    })
+  },
+})
+
+const inspectOptions = {
+  ...oneFeedOptions,
+  from: {
+    flag: 'from',
+    type: 'integer',
+    value: 'POSITION',
+    help: 'first position to show (default: the last --limit records)',
+  },
+  limit: { flag: 'limit', type: 'integer', default: '50', min: 1, max: 100_000, help: 'how many records' },
+  follow: { flag: 'follow', type: 'switch', help: 'continue with new records' },
+} as const satisfies OptionTable
+
+const READ_BYTES = 1_000_000
+
+export const feedInspectCommand = defineCommand({
+  name: 'feed inspect',
+  summary: 'shows the records of a feed',
+  text: `
+Prints a line for each record: its position, its producer and its content.
+  drover feed inspect --feed 127.0.0.1:8650 --limit 20 --follow`,
+  options: { ...inspectOptions, ...feedOptions },
+  async run({ values }) {
+    installCommittedCore() // hashes of the handshake
+    const log = await feedOpener(values.feed, values, { chainId: chainIn(values), mayCreate: false })()
+    const { first, next } = await log.bounds()
+    let at = Math.max(first, values.from ?? next - values.limit)
+    let left = values.limit
+    process.stdout.write(`feed ${await log.identity()}: positions ${first} to ${next - 1}\n`)
+    while (left > 0 && at < next) {
+      const records = (await log.read(at, { maxBytes: READ_BYTES })).slice(0, left)
+      for (const record of records) process.stdout.write(`${describeRecord(record)}\n`)
+      at += records.length
+      left -= records.length
+    }
+    if (!values.follow) return
+    for await (const records of log.tail(at, new AbortController().signal)) {
+      for (const record of records) process.stdout.write(`${describeRecord(record)}\n`)
+    }
+  },
+})
+
+export function describeRecord({ position, bytes }: LogRecord): string {
+  try {
+    const { producer, epoch, schema, body } = decodeRecord(bytes)
+    return `${String(position).padStart(8)}  ${producer}/${epoch}  ${describeBody(body, schema)}`
+  } catch (thrown) {
+    return `${String(position).padStart(8)}  ${messageOf(thrown)}`
+  }
+}
+
+function describeBody(body: RecordBody, schema: number): string {
+  switch (body.kind) {
+    case 'generation':
+      return `generation ${body.generation} of chain ${body.chainId}, base ${describeBlock(body.base)}, state root ${body.baseStateRoot}`
+    case 'framePart':
+      return `frame ${describeBlock(body.block)} part ${body.index + 1}/${body.count}, ${body.bytes.length} bytes, ${body.level}, delta ${body.deltaHash.slice(0, 10)}…`
+    case 'headEvent': {
+      const marks = [
+        body.safe && `safe ${body.safe.number}`,
+        body.finalized && `finalized ${body.finalized.number}`,
+      ].filter(Boolean)
+      return `head ${describeBlock(body.head)}${marks.length > 0 ? `, ${marks.join(', ')}` : ''}`
+    }
+    case 'beat':
+      return `beat ${body.phase}, client at ${body.head.number} (${body.client.version})`
+    case 'maintenanceLease':
+      return `asks for maintenance ${leaseText(body.lease)} of client ${body.client}: ${body.reason}${body.override ? ' (override)' : ''}`
+    case 'maintenanceRelease':
+      return `ends maintenance ${leaseText(body.lease)}`
+    case 'schemaRaise':
+      return `raises the schema of the feed to ${schema}`
+    case 'fence':
+      return `fences ${body.master} from block ${body.from}`
+    case 'rebase':
+      return `goes on at block ${describeBlock(body.base)} after a gap above ${describeBlock(body.after)}`
+  }
+}

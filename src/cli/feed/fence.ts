@@ -1,0 +1,64 @@
+/** `drover fence`: shuts a master out. Another master checks the fence against the feed and appends it. */
+import { defineCommand } from '#cli/shared/command.ts'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { askMasterPort, secretRefused } from '#cli/shared/master-port.ts'
+import { secretIn, secretOptions } from '#cli/shared/secret.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { OptionTable } from '#lib/options.ts'
+
+const TIMEOUT_MS = 30_000
+
+const options = {
+  from: {
+    flag: 'from',
+    type: 'integer',
+    required: true,
+    min: 1,
+    value: 'N',
+    help: 'number of the first block that may be wrong',
+  },
+  masterUrl: {
+    flag: 'master',
+    type: 'text',
+    default: 'http://127.0.0.1:8640',
+    value: 'URL',
+    help: 'HTTP address of a master that stays',
+  },
+} as const satisfies OptionTable
+
+export const fenceCommand = defineCommand({
+  name: 'fence',
+  summary: 'shuts a wrong master out, and replaces its blocks',
+  text: `
+The named master ends, and its id never counts again. The other masters derive all blocks from --from on again, and replicas replace them in one switch.
+  drover fence m1 --from 5166 --master http://127.0.0.1:8640`,
+  options: { ...options, ...secretOptions },
+  async run({ values, operands }) {
+    const [master, ...more] = operands
+    if (master === undefined || more.length > 0)
+      throw new Fault('options/invalid', 'name one master by its id: drover fence MASTER --from N')
+    installCommittedCore() // hashes of the proof
+    const { from, masterUrl } = values
+    const secret = secretIn(values)
+    const { status, text } = await send({ master, from }, masterUrl, secret)
+    if (status === 401)
+      throw new Fault('fence/refused', `the master at ${masterUrl} ${secretRefused(secret)}`)
+    if (status !== 200) throw new Fault('fence/refused', `${master} is not fenced: ${text}`, { status })
+    process.stdout.write(`${master} is fenced: the other masters derive the blocks from ${from} on\n`)
+  },
+})
+
+/** @throws Fault fence/no-master */
+async function send(
+  body: object,
+  url: string,
+  secret: string | undefined,
+): Promise<{ status: number; text: string }> {
+  try {
+    const response = await askMasterPort(new URL('/fence', url), { body, secret, timeoutMs: TIMEOUT_MS })
+    return { status: response.status, text: await response.text() }
+  } catch (cause) {
+    const message = `no master at ${url} has confirmed the fence: ${messageOf(cause)}. Check --master, and run the command again`
+    throw new Fault('fence/no-master', message, {}, { cause })
+  }
+}

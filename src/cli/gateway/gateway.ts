@@ -1,0 +1,116 @@
+/** `drover gateway`: one endpoint in front of all replicas. */
+import { httpOptions } from '#cli/shared/http.ts'
+import { createHome } from '#cli/shared/runtime.ts'
+import { runService } from '#cli/shared/service.ts'
+import { logOptions } from '#cli/shared/logging.ts'
+import { openDirectory } from '#cli/shared/members.ts'
+import { followDirectory, tellTrends } from '#cli/gossip/gateway.ts'
+import { joinerFor } from '#cli/gossip/join.ts'
+import { secretOptions } from '#cli/shared/secret.ts'
+import { tlsOptions } from '#cli/shared/tls.ts'
+import { traceOptions, tracerFor } from '#cli/shared/traces.ts'
+import { httpLimits } from '#io/node/http/limits.ts'
+import {
+  collectLessOften,
+  createHeapMemory,
+  createProcessMemory,
+  joinMemories,
+} from '#io/node/memory/memory.ts'
+import { lowerPriority, POOL } from '#io/node/thread/priority.ts'
+import { webSocketLimits } from '#io/node/web-socket/limits.ts'
+import { memoryLimits, startMemoryGuard } from '#io/memory-guard.ts'
+import { openScope } from '#lib/scope.ts'
+import { traceLimits } from '#telemetry/tracing/tracer.ts'
+import { type Gateway, startGateway } from '#gateway/gateway.ts'
+import { frontOptions } from '#gateway/group/options.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import { gatewayOptions } from '#gateway/options.ts'
+import { accessLimits } from '#gateway/auth/limits.ts'
+import { routeOptions } from '#gateway/forward/options.ts'
+import { routeLimits } from '#gateway/routing/limits.ts'
+import { unlistedReplicas } from '#gossip/membership/services.ts'
+import { overlayLimits } from '#gossip/limits.ts'
+import { overlayOptions } from '#gossip/options.ts'
+import { rpcLimits } from '#rpc/limits.ts'
+import { edgeOptions } from './options.ts'
+import { outsideFor } from './outside.ts'
+import { openPorts } from './ports.ts'
+import { defineCommand } from '#cli/shared/command.ts'
+import { sharingFor } from '#cli/control/front.ts'
+
+/** Compressing long answers must not take a core from light reads. */
+const COMPRESSION_NICE = 10
+
+export const gatewayCommand = defineCommand({
+  name: 'gateway',
+  summary: 'one endpoint before all replicas, whose head never goes backwards',
+  text: `
+Asks the replicas that hold the served head, and passes to masters the calls that only an execution client can answer.
+  drover gateway --replicas 127.0.0.1:8556,127.0.0.1:8566 --masters 127.0.0.1:8641 --port 8545
+In an overlay it finds them by itself.
+  drover gateway --join 127.0.0.1:8600
+Gateways with one control store show one head (docs/gateways.md).
+  drover gateway --join 127.0.0.1:8600 --control 127.0.0.1:8670`,
+  options: {
+    ...{ ...gatewayOptions, ...routeOptions, ...edgeOptions },
+    ...{ ...traceOptions, ...secretOptions, ...tlsOptions, ...httpOptions, ...logOptions },
+    ...overlayOptions,
+    ...frontOptions,
+  },
+  limits: {
+    ...{ ...httpLimits, ...webSocketLimits, ...rpcLimits, ...gatewayLimits, ...memoryLimits, ...traceLimits },
+    ...{ ...overlayLimits, ...routeLimits, ...accessLimits },
+  },
+  async run({ values }) {
+    const home = createHome(values.id, values)
+    const { log, clock, meter, scope } = home
+    const join = joinerFor(values, home)
+    const outside = outsideFor(values, scope)
+    let started: Gateway | undefined
+    let readAgain: (() => void) | undefined
+    const onHangup = values.membersPath === undefined ? undefined : () => readAgain?.()
+    const start = async (): Promise<Readonly<Record<string, unknown>>> => {
+      const member = await join?.({ name: values.id, role: 'gateway' }, () => {
+        const status = started?.status()
+        return { head: status?.head?.number, load: status?.requestsPerSecond }
+      })
+      const found = member && followDirectory(member, () => started?.status())
+      const opened = openDirectory(values, { clock, log, found }, scope)
+      readAgain = opened.readAgain
+      const memory = joinMemories(
+        createHeapMemory(),
+        createProcessMemory({ maxBytes: values.memoryMaxBytes }),
+      )
+      collectLessOften(memory)
+      await lowerPriority(POOL, COMPRESSION_NICE)
+      const sharing = await sharingFor(values, home)
+      // The gateway closes after the listener, so that it can finish the requests in flight.
+      const own = openScope('gateway')
+      scope.spawn('stand between users and replicas', () => own.failed)
+      scope.defer(() => own.close())
+      const gateway = startGateway(
+        { ...values, secret: home.secret },
+        {
+          sharing,
+          transport: home.transport,
+          directory: opened.directory,
+          unlisted: member && (() => unlistedReplicas(member.knowledge)),
+          clock,
+          outside,
+          random: home.random,
+          log,
+          meter,
+          memory: startMemoryGuard({ memory, clock, log, meter }, scope),
+          tracer: tracerFor(values, 'drover-gateway', home),
+        },
+        own,
+      )
+      started = gateway
+      if (member !== undefined) tellTrends(member, gateway, home)
+      const urls = await openPorts(values, gateway, home)
+      log.info('answering', urls)
+      return urls
+    }
+    await runService(home, start, { onHangup })
+  },
+})

@@ -1,0 +1,94 @@
+/** Where a gateway takes its API keys from: a file, or the control store with a copy on the disk. */
+import { readFileSync } from 'node:fs'
+import type { ControlSettings } from '#cli/control/open.ts'
+import type { Home } from '#cli/shared/runtime.ts'
+import {
+  ANONYMOUS,
+  type ApiKey,
+  type ApiKeys,
+  followApiKeys,
+  KEY_TEXT,
+  whatIsWrong,
+} from '#control/client/api-keys.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { digestOf } from '#gateway/auth/accounts.ts'
+import { methodsLike } from '#gateway/auth/costs.ts'
+import { list, type Shape } from '#control/codec/shape.ts'
+import { followFiles } from './follow-files.ts'
+
+const EXAMPLE = '{"shop": {"key": "…", "rate": 1000}}'
+const entryShape: Shape = (entry) =>
+  Array.isArray(entry) ? whatIsWrong(entry[0], entry[1]) : ' must be a pair'
+
+/** Resolves when `take` has had its first table. @throws Fault options/keys, options/control */
+export async function followKeys(
+  values: { readonly keys: string } & Partial<ControlSettings>,
+  take: (keys: ApiKeys) => void,
+  home: Home,
+): Promise<void> {
+  const { keys: source } = values
+  if (source !== 'control') return followFiles([source], () => take(readKeys(source)), home)
+  if (values.control === undefined) throw wrong('--keys control needs --control')
+  const { cacheOf, openControl } = await import('#cli/control/open.ts')
+  const settings = values as ControlSettings
+  const copy = cacheOf<[string, ApiKey][]>({ name: 'keys', shape: list(entryShape) }, settings, home.log)
+  const control = openControl(settings, home.log)
+  home.scope.defer(() => control.close())
+  const first = Promise.withResolvers<void>()
+  const fresh = (keys: ApiKeys): void => {
+    take(keys)
+    copy.write([...keys])
+    first.resolve()
+  }
+  const kept = copy.read()
+  if (kept !== undefined) take(new Map(kept))
+  // The copy may hold a key that has since been removed, so wait for the store first.
+  const timer = kept && home.clock.after(settings.controlTimeoutMs, first.resolve)
+  home.scope.spawn('follow the API keys', (signal) => followApiKeys(fresh, { ...home, control }, signal))
+  await first.promise
+  timer?.cancel()
+}
+
+function readKeys(path: string): ApiKeys {
+  let rows: unknown
+  try {
+    rows = JSON.parse(readFileSync(path, 'utf8'))
+  } catch (thrown) {
+    // The message of a syntax error quotes the file.
+    throw wrong(
+      `${path} ${thrown instanceof SyntaxError ? 'is not JSON' : `cannot be read: ${messageOf(thrown)}`}`,
+    )
+  }
+  if (!isObject(rows)) throw wrong(`${path} must hold keys by their names: ${EXAMPLE}`)
+  const keys = new Map(Object.entries(rows).map(([name, row]) => [name, keyOf(name, row)]))
+  if (new Set([...keys.values()].map(({ digest }) => digest)).size < keys.size)
+    throw wrong(`${path} has one key under two names`)
+  return keys
+}
+
+function keyOf(name: string, row: unknown): ApiKey {
+  if (!isObject(row)) throw wrong(`each API key must be an object: ${EXAMPLE}`)
+  const { key: text, ...terms } = row
+  const isPlain = name !== ANONYMOUS && terms['digest'] === undefined
+  if (isPlain && !(typeof text === 'string' && KEY_TEXT.test(text)))
+    throw wrong(`the API key ${name} needs a "key" of 16 to 128 letters, digits, dashes or underscores`)
+  const key = isPlain ? { ...terms, digest: digestOf(text as string) } : row
+  const why = whatIsWrong(name, key)
+  if (why !== undefined) throw wrong(why)
+  checkMethods(key)
+  return key
+}
+
+/** A misspelt method in `deny` would be allowed. @throws Fault options/keys */
+export function checkMethods({ allow = [], deny = [] }: ApiKey): void {
+  const unknown = [...allow, ...deny].find((pattern) => methodsLike(pattern).length === 0)
+  if (unknown !== undefined) throw wrong(`"${unknown}" matches no method: see docs/rpc.md`)
+}
+
+function isObject(value: unknown): value is Record<string, unknown> {
+  return typeof value === 'object' && value !== null && !Array.isArray(value)
+}
+
+function wrong(message: string): Fault {
+  return new Fault('options/keys', message)
+}

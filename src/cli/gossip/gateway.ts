@@ -1,0 +1,47 @@
+/** A gateway as a member. It finds replicas and masters, and tells what its users ask for. */
+import type { Home } from '#cli/shared/runtime.ts'
+import { createDirectory, type Directory, type MemberRole, type Members } from '#link/directory.ts'
+import type { Gateway } from '#gateway/gateway.ts'
+import type { GatewayStatus } from '#gateway/status/status.ts'
+import { directoryIn } from '#gossip/membership/services.ts'
+import { trendOf } from '#gossip/membership/trending.ts'
+import type { Member } from '#gossip/member.ts'
+
+const TREND_EVERY_MS = 10_000
+/** A member that the overlay has forgotten stays until its link has been down for so long. */
+const UNLINKED_SECONDS_MAX = 60
+
+/** @param status undefined until the gateway has started */
+export function followDirectory(member: Member, status: () => GatewayStatus | undefined): Directory {
+  const { knowledge } = member
+  let members: Members = { replica: [], master: [] }
+  const directory = createDirectory(members)
+  member.watch(() => {
+    const found = directoryIn(knowledge)
+    const known = new Set(knowledge.members().map(({ card }) => card.link))
+    const remembered = new Set([...knowledge.table.rows.values()].map(({ card }) => card.link))
+    // A member with a successor stays only while its link is up: it may be a twin with the same name.
+    const stays = (link: string): boolean =>
+      !known.has(link) && isLinked(link, status(), remembered.has(link) ? 0 : UNLINKED_SECONDS_MAX)
+    const listed = (role: MemberRole): string[] => [...found[role], ...members[role].filter(stays)]
+    const next = { replica: listed('replica'), master: listed('master') }
+    if (JSON.stringify(next) !== JSON.stringify(members)) directory.set((members = next))
+  })
+  return directory
+}
+
+function isLinked(link: string, status: GatewayStatus | undefined, secondsMax: number): boolean {
+  const isRecent = (seconds: number | null): boolean => seconds !== null && seconds < secondsMax
+  const { replicas = [], masters = [] } = status ?? {}
+  return [
+    ...replicas.filter(({ phase, phaseSeconds }) => phase !== 'away' || isRecent(phaseSeconds)),
+    ...masters.filter(({ client, clientSeconds }) => client !== 'unlinked' || isRecent(clientSeconds)),
+  ].some(({ address }) => address === link)
+}
+
+export function tellTrends(member: Member, gateway: Gateway, { clock, scope }: Home): void {
+  scope.spawn('tell what users ask for', async (signal) => {
+    for (; ; await clock.sleep(TREND_EVERY_MS, signal))
+      member.knowledge.tell('trend', trendOf(gateway.takeTopics()))
+  })
+}

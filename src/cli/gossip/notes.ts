@@ -1,0 +1,73 @@
+/** What a member with a data folder keeps for its next start, when the other members may all be down. */
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Home } from '#cli/shared/runtime.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { messageOf } from '#lib/fault.ts'
+import { createDisk } from '#io/node/disk/disk.ts'
+import { address, MEMBERS_MAX } from '#gossip/codec/facts.ts'
+import { list, optional, record, text, whole } from '#gossip/codec/shape.ts'
+
+const FILE = 'overlay.json'
+const addresses = list(address, MEMBERS_MAX)
+const shape = record({
+  /** Without it, a process that starts again would belong to the first cluster that calls it. */
+  cluster: optional(text(255)),
+  peers: optional(addresses),
+  /** Of a master: link addresses of the replicas with the whole state. */
+  givers: optional(addresses),
+  /** Of a replica: what masters have named. `genesis` is a hash. */
+  chain: optional(
+    record({
+      feed: optional(text(1_024)),
+      chainId: whole(),
+      genesis: optional(text(66)),
+      masters: addresses,
+    }),
+  ),
+})
+
+export type Noted = ReturnType<typeof shape>
+
+export interface Notes {
+  /** From the last life. */
+  readonly before: Noted
+  /** Writes in the background, if anything changes or the last write has failed. */
+  keep(change: Noted): void
+}
+
+export function openNotes(folder: string | undefined, { log, scope }: Home): Notes {
+  if (folder === undefined) return { before: {}, keep() {} }
+  const path = join(folder, FILE)
+  const warn = (thrown: unknown): void =>
+    log.warn('the notes of the overlay cannot be used', { path, error: messageOf(thrown) })
+  let noted: Noted = {}
+  try {
+    if (existsSync(path)) noted = shape(JSON.parse(readFileSync(path, 'utf8')))
+  } catch (thrown) {
+    warn(thrown)
+  }
+  let written = Promise.resolve()
+  let [isQueued, hasFailed] = [false, false]
+  const write = async (): Promise<void> => {
+    isQueued = false
+    try {
+      await createDisk(folder).replace(FILE, utf8(JSON.stringify(noted)))
+      hasFailed = false
+    } catch (thrown) {
+      if (!hasFailed) warn(thrown)
+      hasFailed = true
+    }
+  }
+  scope.defer(() => written)
+  return {
+    before: noted,
+    keep(change) {
+      const next = { ...noted, ...change }
+      if (!hasFailed && JSON.stringify(next) === JSON.stringify(noted)) return
+      noted = next
+      if (!isQueued) written = written.then(write)
+      isQueued = true
+    },
+  }
+}

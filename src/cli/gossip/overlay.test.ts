@@ -1,0 +1,217 @@
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import type { Home } from '#cli/shared/runtime.ts'
+import { openDirectory } from '#cli/shared/members.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { openScope } from '#lib/scope.ts'
+import { createHerd } from '#gossip/testing/herd.ts'
+import { BOARD_BYTES } from '#store/progress/shared-status.ts'
+import { followDirectory } from './gateway.ts'
+import { type Join, joinerFor } from './join.ts'
+import { masterMember } from './master.ts'
+import { joinAsReplica } from './replica.ts'
+
+installCommittedCore()
+
+/** A master beside its feed host on one machine, a replica with the state on a second, and this process on a third. */
+async function cluster(folder: { dataPath?: string } = {}) {
+  const { clock, network, random, start } = createHerd()
+  const at = (listen: string) => ({ listen, contacts: ['a:1'], secret: 'a secret of this test' })
+  const feed = { address: '127.0.0.1:8650', chainId: 7 }
+  const { member: host } = await start(0, {
+    ...at('a:1'),
+    card: { name: 'feed', role: 'feed host', link: 'a:8650' },
+  })
+  const master = await start(1, {
+    ...at('a:2'),
+    card: { name: 'm1', role: 'master', link: 'a:8641', cluster: 'ours', feed },
+  })
+  const { member } = await start(2, {
+    ...at('b:1'),
+    card: { name: 'r1', role: 'replica', link: 'b:8556', state: 'whole' },
+  })
+  await clock.advance(2_000)
+  const scope = openScope('test')
+  const home = {
+    clock,
+    random,
+    scope,
+    transport: network,
+    log: silent,
+    meter: createMeterRegistry(),
+    secret: at('').secret,
+  } as unknown as Home
+  const joiner = joinerFor({ join: ['a:1'], overlay: 'c:1', ...folder }, home) as Join
+  return {
+    clock,
+    network,
+    start,
+    home,
+    joiner,
+    host,
+    master,
+    member,
+    [Symbol.asyncDispose]: () => scope.close(),
+  }
+}
+
+type Stage = Awaited<ReturnType<typeof cluster>>
+
+function cutAll({ network }: Stage): void {
+  for (const address of ['a:1', 'a:2', 'b:1']) network.cut(address)
+}
+
+async function replicaIn(stage: Stage, options: object, withinMs: number) {
+  const given = {
+    id: 'r2',
+    link: '0.0.0.0:8556',
+    masters: [],
+    stateFrom: [],
+    history: '0',
+    serve: 'eager',
+    ...{
+      snapshots: [],
+      join: ['a:1'],
+      horizon: { kind: 'blocks' },
+      dataPath: join(tmpdir(), 'drover-absent'),
+    },
+    ...options,
+  }
+  const shared = { board: new SharedArrayBuffer(BOARD_BYTES), meters: new SharedArrayBuffer(0) }
+  const [joined] = await Promise.all([
+    joinAsReplica(given as never, { join: stage.joiner, shared }, stage.home),
+    stage.clock.advance(withinMs),
+  ])
+  return joined
+}
+
+async function replicaWith(options: object) {
+  await using stage = await cluster()
+  const joined = await replicaIn(stage, options, 1_000)
+  assert.equal(stage.member.knowledge.table.rows.get('c:1')?.card.link, 'c:8556')
+  return [joined.options.feed, joined.found().masters, joined.found().state?.givers]
+}
+
+test('a replica finds a feed that its machine reaches, masters and state, and each of its own options wins', async () => {
+  assert.deepEqual(await replicaWith({}), ['a:8650', ['a:8641'], ['b:8556']])
+  assert.deepEqual(await replicaWith({ feed: 'x:1', stateFrom: ['x:2'] }), ['x:1', ['a:8641'], undefined])
+  assert.deepEqual(await replicaWith({ masters: ['x:3'], skipsState: true }), ['a:8650', ['x:3'], undefined])
+})
+
+test('a replica looks for snapshots in the overlay, unless an option says where its state comes from', async () => {
+  const giversWith = async (options: object, block?: number) => {
+    await using stage = await cluster()
+    if (block !== undefined) stage.member.announce({ snapshots: [{ generation: 1, block }] })
+    return (await replicaIn(stage, options, 1_000)).found().snapshots
+  }
+  const withGenesis = { feed: 'x:1', genesisPath: import.meta.filename }
+  assert.deepEqual([await giversWith({}), await giversWith(withGenesis)], [[], undefined])
+  for (const open of [{}, withGenesis, { snapshots: ['s3://b', 'overlay'], skipsState: true }])
+    assert.deepEqual(await giversWith(open, 9), ['b:8556'])
+  for (const decided of [
+    { snapshots: ['s3://b'] },
+    { stateFrom: ['x:2'] },
+    { horizon: { kind: 'all' } },
+    { serve: 'index' },
+  ])
+    assert.equal(await giversWith(decided, 9), undefined)
+})
+
+test('a replica with --history waits for a master, however long that takes', async () => {
+  await using stage = await cluster()
+  cutAll(stage)
+  stage.clock.after(12_000, () => stage.network.heal('a:1'))
+  const { options } = await replicaIn(stage, { feed: 'x:1', history: 'all' }, 15_000)
+  assert.deepEqual(options.masters, ['a:8641'])
+})
+
+test('a gateway finds the role that its options do not name', async () => {
+  await using stage = await cluster()
+  const parts = { ...stage.home, found: followDirectory(stage.member, () => undefined) }
+  const { directory } = openDirectory(
+    { replicas: ['x:1'], masters: [], membersPath: undefined },
+    parts,
+    parts.scope,
+  )
+  const seen: string[] = []
+  for (const role of ['replica', 'master'] as const) directory.watch(role, (links) => seen.push(...links))
+  assert.deepEqual(seen, ['x:1', 'a:8641'])
+})
+
+test('a gateway keeps a member that the overlay has forgotten, while its own link to it holds', async () => {
+  await using stage = await cluster()
+  let client = 'serving'
+  let listed: readonly string[] = []
+  const status = () => ({ masters: [{ address: 'a:8641', client, clientSeconds: 900 }] }) as never
+  followDirectory(stage.member, status).watch('master', (links) => (listed = links))
+  cutAll(stage)
+  stage.member.knowledge.table.forget('a:2')
+  await stage.clock.advance(2_000)
+  assert.deepEqual(listed, ['a:8641'])
+  client = 'unlinked'
+  await stage.clock.advance(2_000)
+  assert.deepEqual(listed, [])
+})
+
+test('a gateway drops a killed member that is back at another address, once its own link is down', async () => {
+  await using stage = await cluster()
+  let client = 'there'
+  let listed: readonly string[] = []
+  const status = () => ({ masters: [{ address: 'a:8641', client, clientSeconds: 1 }] }) as never
+  followDirectory(stage.member, status).watch('master', (links) => (listed = links))
+  const card = { name: 'm1', role: 'master', link: 'd:8641' }
+  stage.master.member.links.close()
+  const { member } = await stage.start(3, {
+    listen: 'd:1',
+    contacts: ['a:1'],
+    secret: stage.home.secret,
+    card,
+  })
+  await stage.clock.advance(1_000)
+  for (const voter of [member, stage.member, stage.host]) voter.witness.vote('a:2')
+  await stage.clock.advance(1_000)
+  assert.deepEqual(listed, ['d:8641', 'a:8641'])
+  client = 'unlinked'
+  await stage.clock.advance(1_200)
+  assert.deepEqual(listed, ['d:8641'])
+})
+
+test('members that start alone know cluster, peers, feed and givers of state from their last life', async (t) => {
+  const dataPath = mkdtempSync(join(tmpdir(), 'drover-notes-'))
+  t.after(() => rmSync(dataPath, { recursive: true }))
+  const masterIn = ({ joiner, home }: Stage) =>
+    masterMember({ id: 'm2', feed: 'a:8650' } as never, joiner, home)
+  {
+    await using stage = await cluster({ dataPath })
+    const standing = { now: () => ({}), joined: Promise.resolve({ chainId: 7n }) }
+    await masterIn(stage).run(standing as never, stage.home.scope.signal)
+    await stage.clock.advance(2_000)
+  }
+  {
+    await using stage = await cluster({ dataPath })
+    await replicaIn(stage, {}, 2_000)
+  }
+  await using stage = await cluster({ dataPath })
+  cutAll(stage)
+  assert.deepEqual(await masterIn(stage).findGivers(), ['b:8556'])
+  const { feed, masters } = (await replicaIn(stage, {}, 11_000)).options
+  assert.deepEqual([feed, masters, stage.joiner.notes.before.cluster], ['a:8650', ['a:8641'], 'ours'])
+  stage.network.heal('b:1')
+  await stage.clock.advance(30_000)
+  assert.ok(stage.member.knowledge.table.rows.has('c:1'))
+})
+
+test('addresses that other members cannot dial are refused', () => {
+  const wrong = [
+    [{ join: ['10.0.0.1:8600'], overlay: undefined }, /add --overlay/],
+    [{ join: ['http://127.0.0.1:8545'], overlay: undefined }, /--join: members cannot dial/],
+    [{ join: [], overlay: '0.0.0.0:8600' }, /--overlay: members cannot dial/],
+    [{ join: [], overlay: '10.0.0.1:8600' }, /secret/],
+  ] as const
+  for (const [options, message] of wrong) assert.throws(() => joinerFor(options, {} as Home), message)
+})

@@ -1,0 +1,217 @@
+/**
+ * A replica as a member. It takes from the overlay what its options leave open: the feed, the genesis, the masters, and
+ * the members that give the whole state or a snapshot.
+ */
+import { existsSync, readFileSync } from 'node:fs'
+import { join as joinPath } from 'node:path'
+import type { Home } from '#cli/shared/runtime.ts'
+import { openOwnChunks } from '#cli/snapshot/support/places.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { createDisk } from '#io/node/disk/disk.ts'
+import { logTrouble } from '#io/logger.ts'
+import { sumShared } from '#telemetry/metrics/shared-meters.ts'
+import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
+import { olderBlocksIn, type OlderOptions } from '#replica/sync/backfill/options.ts'
+import type { CopyOptions } from '#replica/state-sync/options.ts'
+import type { Found } from '#replica/state-sync/sources.ts'
+import { chainIn, linksOf, snapshotGivers, stateGivers } from '#gossip/membership/services.ts'
+import type { Member } from '#gossip/member.ts'
+import type { OverlayOptions } from '#gossip/options.ts'
+import { fetchGenesis, genesisHashOf } from '#gossip/tasks/genesis.ts'
+import { holdStateSlot } from '#gossip/tasks/state-slot.ts'
+import { type BaseOptions, OVERLAY } from '#snapshot/options.ts'
+import { createBoard } from '#store/progress/shared-status.ts'
+import type { Pulse } from '#gossip/codec/facts.ts'
+import { tellFound } from './found.ts'
+import type { Join } from './join.ts'
+import type { Noted, Notes } from './notes.ts'
+import { offerSnapshots } from './snapshots.ts'
+
+const LOOK_EVERY_MS = 50
+/**
+ * After this time the wait is logged, and a replica with notes or `--feed` starts without hearing from a
+ * master.
+ */
+const PATIENCE_MS = 10_000
+/** The longest wait for the cards of all members. */
+const LEVEL_MS = 3_000
+/** The best of the givers are asked for a join point, one after the other. */
+const JOIN_POINT_GIVERS_MAX = 4
+const GENESIS_FILE = 'fetched-genesis.json'
+
+type Given = ReplicaOptions & CopyOptions & OlderOptions & BaseOptions & OverlayOptions
+type Shared = Readonly<Record<'board' | 'meters', SharedArrayBuffer>>
+type Filled = Pick<Given, 'feed' | 'chainId' | 'genesisPath' | 'masters'>
+
+export interface Joined {
+  readonly overlay: string
+  /** The given options, or else the found ones. */
+  readonly options: Filled
+  readonly found: () => Found
+}
+
+/** @throws Fault door/* if all contacts refuse this replica, and those of Join */
+export async function joinAsReplica(
+  given: Given,
+  { join, shared }: { readonly join: Join; readonly shared: Shared },
+  home: Home,
+): Promise<Joined> {
+  const member = await join(
+    { name: given.id, role: 'replica', link: given.link, isStarting: true },
+    pulseOf(shared, home),
+  )
+  const { knowledge } = member
+  const untilMs = home.clock.nowMs() + (given.join.length > 0 ? LEVEL_MS : 0)
+  const options = await fillOptions(given, { member, notes: join.notes }, home)
+  const findsSnapshots = await takesSnapshots({ ...given, ...options }, { member, untilMs }, home)
+  if (options.genesisPath !== undefined) member.offerGenesis(readFileSync(options.genesisPath, 'utf8'))
+  const findsState =
+    servingOf(given).holds !== 'index' &&
+    given.stateFrom.length === 0 &&
+    !given.skipsState &&
+    options.genesisPath === undefined
+  let slot: readonly string[] = []
+  const found = (): Found => {
+    const masters = given.masters.length > 0 ? [] : mastersOf(member)
+    const state = findsState
+      ? { givers: linksOf(stateGivers(knowledge), knowledge).slice(0, JOIN_POINT_GIVERS_MAX), slot }
+      : undefined
+    return {
+      masters: masters.length > 0 ? masters : options.masters,
+      state,
+      snapshots: findsSnapshots ? snapshotGivers(knowledge) : undefined,
+    }
+  }
+  const tell = tellFound(home.scope)
+  const board = createBoard(shared.board)
+  const copied = (): number => sumShared(shared.meters)('drover_replica_state_copied_ratio') ?? 0
+  const hasCopier = findsState || given.copyState || given.stateFrom.length > 0
+  let share = 0
+  member.watch(() => member.announce({ isStarting: board.isReady() ? undefined : true }))
+  if (hasCopier || findsSnapshots) member.watch(() => tell(found()))
+  if (hasCopier)
+    member.watch(() => {
+      share = copied()
+      member.announce({ state: share === 1 ? 'whole' : given.copyState ? 'copying' : undefined })
+    })
+  const taker = {
+    progress: () => (board.isReady() && share < 1 && !board.base() ? share : undefined),
+    takeFrom: (links: readonly string[]) => (slot = links),
+  }
+  if (findsState && !given.copyState)
+    home.scope.spawn('find a giver of state', (signal) => holdStateSlot(taker, member.work, signal))
+  const isWhole = (): boolean => board.isReady() && board.base()?.permille === 1_000
+  offerSnapshots({ repository: openOwnChunks(given), isWhole }, member, home)
+  return { overlay: knowledge.self, options, found }
+}
+
+/** A replica looks for snapshots unless an option says where its state comes from, or it would not use all of one. */
+async function takesSnapshots(
+  given: Given,
+  { member, untilMs }: { readonly member: Member; readonly untilMs: number },
+  { clock, scope }: Home,
+): Promise<boolean> {
+  const { snapshots, stateFrom, copyState, skipsState, horizon } = given
+  const isAsked = snapshots.includes(OVERLAY)
+  const isOpen = snapshots.length + stateFrom.length === 0 && !copyState && !skipsState
+  if (!isAsked && (!isOpen || horizon.kind === 'all' || servingOf(given).holds === 'index')) return false
+  while (!member.isLevel() && clock.nowMs() < untilMs) await clock.sleep(LOOK_EVERY_MS, scope.signal)
+  // With a genesis, a snapshot is used only at the start, and costs a thread.
+  return isAsked || given.genesisPath === undefined || snapshotGivers(member.knowledge).length > 0
+}
+
+async function fillOptions(
+  given: Given,
+  { member, notes }: { readonly member: Member; readonly notes: Notes },
+  home: Home,
+): Promise<Filled> {
+  const { feed, chainId, genesisPath, masters } = given
+  const isEnough = feed !== undefined && (genesisPath !== undefined || masters.length > 0)
+  const needsMaster = olderBlocksIn(given) > 0 || (given.copyState && given.copyPeer === undefined)
+  const untilMs = home.clock.nowMs() + PATIENCE_MS
+  const look = (): Noted['chain'] | 'unknown' => {
+    const refusal = member.refusal()
+    if (refusal !== undefined) throw refusal
+    const named = chainIn(member.knowledge, notes.before.chain?.feed)
+    if (named !== undefined && (feed ?? named.feed) !== undefined)
+      return { ...named, masters: mastersOf(member) }
+    if (home.clock.nowMs() < untilMs || (feed ?? notes.before.chain?.feed) === undefined) return undefined
+    if (needsMaster && notes.before.chain === undefined) return undefined
+    home.log.warn(
+      'no master is in the overlay: this replica goes by its options and by its last start, until its next',
+    )
+    return notes.before.chain ?? 'unknown'
+  }
+  const chain = isEnough
+    ? 'unknown'
+    : await waitFor(
+        'a master that names a feed which this machine can reach; or give --feed and --masters',
+        home,
+        look,
+      )
+  if (chain === 'unknown') return { feed, chainId, genesisPath, masters }
+  notes.keep({ chain })
+  const filled = {
+    feed: feed ?? chain.feed,
+    chainId: chainId ?? chain.chainId,
+    genesisPath:
+      genesisPath ?? (chain.genesis && (await keepGenesis({ ...given, hash: chain.genesis }, member, home))),
+    masters: masters.length > 0 || chain.genesis !== undefined ? masters : chain.masters,
+  }
+  home.log.info('options are completed from the overlay', filled)
+  return filled
+}
+
+/** Returns the path of the file. */
+async function keepGenesis(
+  { dataPath, hash }: { readonly dataPath: string; readonly hash: string },
+  member: Member,
+  home: Home,
+): Promise<string> {
+  const path = joinPath(dataPath, GENESIS_FILE)
+  if (existsSync(path) && genesisHashOf(readFileSync(path, 'utf8')) === hash) return path
+  const text = await waitFor('a member that gives the genesis; or give --genesis', home, () =>
+    fetchGenesis(chainIn(member.knowledge)?.genesis ?? hash, member.work),
+  )
+  await createDisk(dataPath).replace(GENESIS_FILE, utf8(text))
+  return path
+}
+
+/** A client for development changes its state without a block, so a replica must keep none of it. */
+function mastersOf({ knowledge }: Member): string[] {
+  const masters = knowledge.members().filter(({ card }) => card.role === 'master' && !card.isForDevelopment)
+  const alive = masters.filter(({ health }) => health === 'alive')
+  return linksOf(alive.length > 0 ? alive : masters, knowledge)
+}
+
+async function waitFor<T>(
+  what: string,
+  { clock, log, scope }: Home,
+  look: () => T | undefined | Promise<T | undefined>,
+): Promise<T> {
+  const trouble = logTrouble(log, { says: 'this replica waits for the overlay', over: 'the wait is over' })
+  for (const sinceMs = clock.nowMs(); ; await clock.sleep(LOOK_EVERY_MS, scope.signal)) {
+    const value = await look()
+    if (value !== undefined) {
+      trouble.over()
+      return value
+    }
+    if (clock.nowMs() - sinceMs > PATIENCE_MS) trouble.met({ for: what })
+  }
+}
+
+/** The other threads count in shared meters anyway, so a request costs nothing more. */
+function pulseOf({ meters }: Shared, { clock }: Home): () => Pulse {
+  let last = { atMs: clock.nowMs(), calls: 0, load: 0 }
+  return () => {
+    const sum = sumShared(meters)
+    const [atMs, calls] = [clock.nowMs(), sum('drover_replica_requests_total') ?? 0]
+    const seconds = (atMs - last.atMs) / 1_000
+    if (seconds >= 1) last = { atMs, calls, load: Math.round((calls - last.calls) / seconds) }
+    return {
+      head: sum('drover_replica_head_number'),
+      generation: sum('drover_replica_generation'),
+      load: last.load,
+    }
+  }
+}

@@ -1,0 +1,20 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Report } from '#gossip/visit.ts'
+import { reportText } from './report-text.ts'
+
+test('an avoided name that no replica or master has is pointed out', () => {
+  const common = { health: 'alive', hasAnswered: true, silentSeconds: 0, overlay: 'unix:a' }
+  const textWith = (avoid: string): string =>
+    reportText({
+      members: [
+        { ...common, name: 'r1', role: 'replica', link: 'unix:b' },
+        { ...common, name: 'g1', role: 'gateway' },
+      ],
+      ...{ replicas: {}, holders: [], snapshots: [], settings: { avoid } },
+      trending: { methods: [], contracts: [], distinctContracts: { value: 0, error: 0 } },
+    } as unknown as Report)
+  assert.match(textWith('r1, r11,g1'), /avoided, but no replica or master +r11, g1$/)
+  assert.doesNotMatch(textWith(' r1 '), /avoided/)
+  assert.doesNotMatch(textWith(''), /avoided/)
+})

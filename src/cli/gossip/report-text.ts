@@ -1,0 +1,69 @@
+/** The output of `drover members` for people. */
+import { columns } from '#cli/shared/options/shown.ts'
+import type { Bounded } from '#gossip/membership/answers.ts'
+import { namesIn } from '#gossip/membership/settings.ts'
+import type { Ranked } from '#gossip/membership/trending.ts'
+import type { Report } from '#gossip/visit.ts'
+
+const RANKS_SHOWN = 5
+
+export function reportText({
+  members,
+  replicas: { head, load },
+  holders,
+  snapshots,
+  trending,
+  settings,
+}: Report): string {
+  const rows = members.map((one) => {
+    const health = one.health === 'alive' && !one.hasAnswered ? 'no answer' : one.health
+    return [
+      one.name,
+      one.role,
+      health,
+      `${one.silentSeconds} s ago`,
+      `${one.head ?? '-'}`,
+      `${one.load ?? '-'}`,
+      one.overlay,
+      one.link ?? '-',
+    ]
+  })
+  const strangers = namesIn(settings['avoid'] ?? '').filter(
+    (name) => !members.some((one) => one.name === name && one.link !== undefined),
+  )
+  const summary = [
+    ['replicas', load ? `${bounded(load.count)}, with ${bounded(load.sum)} calls a second` : ''],
+    ['their heads', head ? `${bounded(head.min)} to ${bounded(head.max)}` : ''],
+    ['copies of the state', holders.join(', ') || 'none'],
+    ['snapshots', snapshots.map(offerText).join(', ') || 'none'],
+    ['methods in 10 s', ranked(trending.methods)],
+    ['contracts in 10 s', ranked(trending.contracts)],
+    ['distinct contracts', bounded(trending.distinctContracts)],
+    [
+      'settings',
+      Object.entries(settings)
+        .map((pair) => pair.join('='))
+        .join(' '),
+    ],
+    ['avoided, but no replica or master', strangers.join(', ')],
+  ]
+  const titles = ['name', 'role', 'health', 'heard', 'head', 'load', 'overlay', 'link']
+  return [columns([titles, ...rows]), '', columns(summary.filter(([, text]) => text !== ''))]
+    .flat()
+    .join('\n')
+}
+
+function offerText({ name, block, generation }: Report['snapshots'][number]): string {
+  return `${name} (block ${block}, generation ${generation})`
+}
+
+function bounded({ value, error }: Bounded): string {
+  return error === 0 ? `${value}` : `${value} ± ${error}`
+}
+
+function ranked(all: readonly Ranked[]): string {
+  return all
+    .slice(0, RANKS_SHOWN)
+    .map(({ name, count, error }) => `${name} ${bounded({ value: count, error })}`)
+    .join(', ')
+}

@@ -1,0 +1,30 @@
+/** A member names the snapshots that it can give on its card, and keeps that list true. */
+import type { Home } from '#cli/shared/runtime.ts'
+import type { Member } from '#gossip/member.ts'
+import { noting, type Repository } from '#snapshot/repository/repository.ts'
+import { type Offer, OFFERS_MAX } from '#gossip/codec/facts.ts'
+
+const LOOK_EVERY_MS = 1_000
+
+/** @param isWhole false while chunks of the repository's snapshots are missing */
+export function offerSnapshots(
+  { repository, isWhole }: { readonly repository: Repository; readonly isWhole: () => boolean },
+  member: Pick<Member, 'announce'>,
+  { clock, scope }: Pick<Home, 'clock' | 'scope'>,
+): void {
+  scope.spawn('offer snapshots', async (signal) => {
+    // A manifest has megabytes, so it is read only when the names change.
+    for (let offered: string | undefined = ''; ; await clock.sleep(LOOK_EVERY_MS, signal)) {
+      const listed = isWhole() ? await noting([], repository.first.list('manifests')) : undefined
+      const names = (listed ?? []).map(({ file, writtenAtMs }) => `${file} ${writtenAtMs}`).join()
+      if (names === offered) continue
+      const { found = [], faults = [] } = listed === undefined ? {} : await repository.list('manifests')
+      const newest = new Map<number, Offer>()
+      for (const { generation, block } of found)
+        if (!newest.has(generation)) newest.set(generation, { generation, block: block.number })
+      signal.throwIfAborted()
+      member.announce({ snapshots: newest.size > 0 ? [...newest.values()].slice(0, OFFERS_MAX) : undefined })
+      offered = faults.some(({ code }) => code === 'snapshot/storage') ? undefined : names
+    }
+  })
+}

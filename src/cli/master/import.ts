@@ -1,0 +1,194 @@
+/** `drover import`: imports a chain file into a store, and also into a feed if one is given. */
+import { availableParallelism } from 'node:os'
+import { MessageChannel } from 'node:worker_threads'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { readGenesis } from '#cli/shared/genesis-path.ts'
+import { clusterIn, feedOpener, feedOptions, generationIn } from '#cli/shared/feed.ts'
+import { loggerFor, logOptions } from '#cli/shared/logging.ts'
+import { bar, startProgress, timeLeft } from '#cli/shared/progress.ts'
+import { startSenderPool } from './sender-pool.ts'
+import { runTask } from '#cli/shared/task.ts'
+import { startThread } from '#cli/shared/worker.ts'
+import { Fault } from '#lib/fault.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { openReadable } from '#io/node/disk/readable-file.ts'
+import { kafkaLimits } from '#feed/kafka/limits.ts'
+import { storeLimits } from '#store/lmdb/limits.ts'
+import { waitingLimits } from '#store/diff-layers/limits.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { OptionTable } from '#lib/options.ts'
+import { sharedMetersBytes } from '#telemetry/metrics/shared-meters.ts'
+import { openFeedSink, openNoSink } from '#master/import/feed-sink.ts'
+import { importChain, type ImportProgress } from '#master/import/importer.ts'
+import { masterLimits } from '#master/limits.ts'
+import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#master/execute/messages.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { masterOptions } from '#master/options.ts'
+import { aborted } from '#lib/abort.ts'
+import { defineCommand } from '#cli/shared/command.ts'
+
+const BEAT_MS = 1_000
+
+const importOptions = {
+  id: {
+    ...masterOptions.id,
+    default: 'import',
+    help: 'name under which the file is published, unique in its cluster',
+  },
+  genesisPath: {
+    flag: 'genesis',
+    type: 'text',
+    required: true,
+    value: 'FILE',
+    help: "the chain's genesis.json in geth's format",
+  },
+  dataPath: {
+    flag: 'data',
+    type: 'text',
+    value: 'DIR',
+    help: 'the store for executing the blocks (default: FILE.store); a killed import continues there',
+  },
+  feed: {
+    flag: 'feed',
+    type: 'text',
+    value: 'ADDRESS',
+    help: 'host:port or unix:PATH of a feed host, or kafka://HOST:PORT[,HOST:PORT]/CLUSTER, where the blocks are published (default: they are only executed)',
+  },
+  cluster: masterOptions.cluster,
+  controlGeneration: {
+    flag: 'generation',
+    type: 'integer',
+    min: 1,
+    value: 'N',
+    help: 'the number that a new feed gets (default: that in an address on Kafka, or 1)',
+  },
+  trie: {
+    flag: 'trie',
+    type: 'switch',
+    default: 'true',
+    help: 'prove every state root; --trie=false is faster, and stops before blocks older than Byzantium',
+  },
+  senderThreads: {
+    flag: 'sender-threads',
+    type: 'integer',
+    default: String(Math.min(availableParallelism(), 8)),
+    min: 1,
+    max: 64,
+    help: 'threads that recover the senders of transactions',
+  },
+  stay: {
+    flag: 'stay',
+    type: 'switch',
+    help: 'after publishing, stay as a master of the cluster',
+  },
+} as const satisfies OptionTable
+
+export const importCommand = defineCommand({
+  name: 'import',
+  summary: 'executes and proves a chain file, into a store and onto a feed',
+  text: `
+Reads blocks as RLP, as execution clients export them. Every block is executed and compared with its header, including the state root.
+  drover import chain.rlp --genesis genesis.json --feed 127.0.0.1:8650 --data ./import`,
+  options: { ...importOptions, ...feedOptions, ...logOptions },
+  limits: { ...kafkaLimits, ...masterLimits, ...storeLimits, ...waitingLimits },
+  async run({ values, operands }) {
+    const [path, ...more] = operands
+    if (path === undefined || more.length > 0)
+      throw new Fault(
+        'options/missing',
+        'drover import takes one chain file: drover import chain.rlp --genesis genesis.json',
+      )
+    installCommittedCore()
+    const genesis = readGenesis(values.genesisPath)
+    const log = loggerFor(values.id, values)
+    await runTask('import', async (scope, stop) => {
+      const file = await openReadable(path)
+      scope.defer(() => file.close())
+      const meters = new SharedArrayBuffer(sharedMetersBytes(1))
+      const channel = new MessageChannel()
+      const dataPath = values.dataPath ?? `${path}.store`
+      await startThread(scope, {
+        name: 'executor',
+        entry: new URL('./workers/executor.ts', import.meta.url),
+        data: {
+          options: { ...values, dataPath },
+          follower: channel.port2,
+          meters,
+          region: 0,
+          durable: false,
+        },
+        transfer: [channel.port2],
+      })
+      const executor = openExecutorDoor(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1))
+      scope.defer(() => channel.port1.close())
+      scope.defer(() => executor.close())
+      const pool = await startSenderPool(values.senderThreads, scope)
+      const { feed } = values
+      const { sink, start } =
+        feed === undefined
+          ? await openNoSink(executor, genesis)
+          : await openFeedSink(
+              {
+                id: values.id,
+                cluster: clusterIn({ feed, cluster: values.cluster }),
+                generation: generationIn({ ...values, feed }),
+                beatMs: BEAT_MS,
+              },
+              {
+                openLog: feedOpener(feed, values, { chainId: genesis.config.chainId, mayCreate: true }),
+                executor,
+                genesis,
+                clock: createClock(),
+                random: createRandom(),
+                log,
+                metrics: createMasterMetrics(createMeterRegistry()),
+              },
+              scope,
+            )
+      const progress = startProgress(process.stderr)
+      const startedMs = performance.now()
+      let last: ImportProgress | undefined
+      const parts = {
+        ...{ file, genesis, executor, sink },
+        recoverSenders: pool.recover,
+        onProgress(now: ImportProgress) {
+          last = now
+          progress.show(() => line(now, performance.now() - startedMs))
+        },
+      }
+      process.send?.({ kind: 'ready', from: start.number }, undefined, undefined, () => {})
+      const head = await importChain(parts, start, stop)
+      const elapsedMs = performance.now() - startedMs
+      progress.end(last === undefined ? `nothing is new: head ${head.number}` : line(last, elapsedMs))
+      log.info(stop.aborted ? 'stopped' : 'imported', {
+        head: head.number,
+        hash: head.hash,
+        blocks: last?.blocks ?? 0,
+        ...(last && rates(last, elapsedMs)),
+      })
+      if (values.stay && !stop.aborted) {
+        sink.phase('serving')
+        await aborted(stop)
+      }
+      sink.phase('draining')
+      await sink.flushed()
+    })
+  },
+})
+
+function rates({ blocks, gasUsed }: ImportProgress, elapsedMs: number) {
+  const seconds = elapsedMs / 1_000
+  return {
+    seconds: Number(seconds.toFixed(1)),
+    blocksPerSecond: Math.round(blocks / seconds),
+    mgasPerSecond: Math.round(Number(gasUsed) / 1e6 / seconds),
+  }
+}
+
+function line(progress: ImportProgress, elapsedMs: number): string {
+  const { blocksPerSecond, mgasPerSecond } = rates(progress, elapsedMs)
+  const left = timeLeft(progress.bytes, progress.ofBytes, elapsedMs)
+  return `${bar(progress.bytes, progress.ofBytes)}  block ${progress.block.number}  ${blocksPerSecond} blocks/s  ${mgasPerSecond} Mgas/s  ${left} left`
+}

@@ -1,0 +1,241 @@
+/** `drover maintain`: runs a command that stalls an execution client, while another one serves and no other is stalled. */
+import { columns } from '#cli/shared/options/shown.ts'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { askMasterPort, secretRefused } from '#cli/shared/master-port.ts'
+import { secretIn, secretOptions } from '#cli/shared/secret.ts'
+import { spawn } from 'node:child_process'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import type { OptionTable } from '#lib/options.ts'
+import type { MaintenanceStatus } from '#master/maintenance/maintenance.ts'
+import { defineCommand } from '#cli/shared/command.ts'
+
+const options = {
+  masterUrl: {
+    flag: 'master',
+    type: 'text',
+    default: 'http://127.0.0.1:8640',
+    value: 'URL',
+    help: "HTTP port of the client's master",
+  },
+  reason: {
+    flag: 'reason',
+    type: 'text',
+    value: 'TEXT',
+    help: 'reason for the logs of the others (default: the command)',
+  },
+  others: {
+    flag: 'others',
+    type: 'integer',
+    min: 0,
+    max: 64,
+    help: 'number of other clients that must serve at the head (default: --agree of the feed, usually 1)',
+  },
+  waitMs: {
+    flag: 'wait',
+    type: 'duration',
+    default: '0s',
+    min: 0,
+    max: 86_400_000,
+    help: 'how long to retry after a refusal',
+  },
+  alarmAfterMs: {
+    flag: 'alarm-after',
+    type: 'duration',
+    default: '1h',
+    min: 1_000,
+    max: 604_800_000,
+    help: 'time after which masters raise an alarm; the lease continues',
+  },
+  override: {
+    flag: 'override',
+    type: 'switch',
+    help: 'stall the client even if no other one serves; users may see an old head',
+  },
+  release: {
+    flag: 'release',
+    type: 'text',
+    value: 'LEASE',
+    help: 'end a lease whose command is gone; --status shows the leases',
+  },
+  status: { flag: 'status', type: 'switch', help: 'show the open leases and the state of each client' },
+} as const satisfies OptionTable
+
+const AGAIN_MS = 1_000
+/** Request timeout. It is generous, because beginning a maintenance waits for the feed. */
+const ANSWER_MS = 30_000
+const MASTER_BACK_MS = 120_000
+const SHELL_SIGNAL_CODE = 128
+
+interface Master {
+  /** Returns the master's answer or its refusal. */
+  post(body: object): Promise<{ readonly ok: true; readonly value: Record<string, string> } | Refused>
+  /** @param lease tells the master that the work under this lease is still running */
+  status(lease?: string): Promise<MaintenanceStatus>
+}
+
+interface Refused {
+  readonly ok: false
+  readonly why: string
+}
+
+export const maintainCommand = defineCommand({
+  name: 'maintain',
+  summary: 'runs a command that stalls an execution client, while another one serves',
+  text: `
+Asks for a lease, runs the command, waits until the client serves again, and returns the command's exit code. The lease is granted if no other client is under maintenance and another one serves at the head. Otherwise the reason is printed, and the exit code is 75.
+  drover maintain --master http://127.0.0.1:8640 --wait 10m -- systemctl restart geth`,
+  options: { ...options, ...secretOptions },
+  async run({ values, operands }) {
+    installCommittedCore() // hashes of the proof
+    const master = openMaster(values.masterUrl, secretIn(values))
+    if (values.status) {
+      process.stdout.write(renderStatus(await master.status()))
+      return
+    }
+    if (values.release !== undefined) {
+      const ended = await master.post({ do: 'release', lease: values.release })
+      if (!ended.ok) throw new Fault('maintain/refused', ended.why)
+      return
+    }
+    if (operands.length === 0)
+      throw new Fault('options/missing', 'what shall be done? drover maintain --master URL -- COMMAND')
+    const { others, alarmAfterMs, override } = values
+    const reason = values.reason ?? operands.join(' ').slice(0, 200)
+    const lease = await begin(master, { do: 'begin', reason, others, alarmAfterMs, override }, values.waitMs)
+    process.exitCode = await carryOut(operands, lease, master)
+    await end(lease, master)
+  },
+})
+
+/** The lease. @throws Fault maintain/refused, maintain/no-master */
+async function begin(master: Master, wish: object, waitMs: number): Promise<string> {
+  const untilMs = performance.now() + waitMs
+  for (let told = ''; ; ) {
+    const answer = await master.post(wish).catch((thrown: unknown) => {
+      if (faultCode(thrown) !== 'maintain/no-master') throw thrown
+      return thrown as Fault // it may be restarting; it revokes a lease whose holder never reports
+    })
+    const lease = !(answer instanceof Fault) && answer.ok ? answer.value['lease'] : undefined
+    if (lease !== undefined) return lease
+    const fault = answer instanceof Fault ? answer : new Fault('maintain/refused', whyOf(answer))
+    if (performance.now() >= untilMs) throw fault
+    if (fault.message !== told) process.stderr.write(`waiting: ${fault.message}\n`)
+    told = fault.message
+    await sleep(AGAIN_MS)
+  }
+}
+
+function whyOf(answer: Awaited<ReturnType<Master['post']>>): string {
+  return answer.ok ? `the answer names no lease: ${JSON.stringify(answer.value)}` : answer.why
+}
+
+/** Runs the command and returns its exit code. Meanwhile it reports on the other clients. */
+async function carryOut(
+  [command, ...args]: readonly string[],
+  lease: string,
+  master: Master,
+): Promise<number> {
+  const child = spawn(command as string, args, { stdio: 'inherit' })
+  const { promise, resolve } = Promise.withResolvers<number>()
+  child.once('error', (thrown) => {
+    process.stderr.write(`${command} was not started: ${thrown.message}\n`)
+    resolve(SHELL_SIGNAL_CODE - 1)
+  })
+  child.once('exit', (code, signal) => resolve(code ?? SHELL_SIGNAL_CODE + (signal === null ? 0 : 1)))
+  // A terminal's ctrl-C reaches the command, too; the lease must be given back after it.
+  const ignore = (): void => {}
+  process.on('SIGINT', ignore)
+  let isOver = false
+  let wasAlone = false
+  const watch = (async () => {
+    while (!isOver) {
+      const status = await master.status(lease).catch(() => undefined) // it may be restarted meanwhile
+      const isAlone = status?.open.some((one) => one.alone && one.lease === lease) === true
+      if (isAlone && !wasAlone) process.stderr.write('alarm: no other client serves now\n')
+      wasAlone = isAlone
+      await Promise.race([promise, sleep(AGAIN_MS, undefined, { ref: false })])
+    }
+  })()
+  const code = await promise
+  isOver = true
+  await watch
+  process.off('SIGINT', ignore)
+  return code
+}
+
+async function end(lease: string, master: Master): Promise<void> {
+  await untilThere(() => master.status(lease))
+  const ended = await untilThere(() => master.post({ do: 'end', lease }))
+  if (!ended.ok)
+    process.stderr.write(`${ended.why}: another operator has ended it, or the master was restarted\n`)
+  for (let told = false; ; told = true) {
+    const status = await untilThere(() => master.status())
+    if (!status.open.some((one) => one.lease === lease)) return
+    if (!told) process.stderr.write('waiting for the client to serve again\n')
+    await sleep(AGAIN_MS)
+  }
+}
+
+/** Retries, because the maintenance may have restarted the master too. @throws Fault maintain/no-master */
+async function untilThere<T>(ask: () => Promise<T>): Promise<T> {
+  for (const untilMs = performance.now() + MASTER_BACK_MS; ; ) {
+    try {
+      return await ask()
+    } catch (thrown) {
+      if (performance.now() > untilMs) throw thrown
+      await sleep(AGAIN_MS)
+    }
+  }
+}
+
+function openMaster(url: string, secret: string | undefined): Master {
+  const ask = async (query: string, body?: object): Promise<Response> => {
+    const place = new URL(`/maintenance${query}`, url)
+    let response: Response
+    try {
+      response = await askMasterPort(place, { ...(body && { body }), secret, timeoutMs: ANSWER_MS })
+    } catch (cause) {
+      throw new Fault('maintain/no-master', `no master answers at ${url}: ${messageOf(cause)}`, {}, { cause })
+    }
+    if (response.status === 401)
+      throw new Fault('maintain/no-master', `the master at ${url} ${secretRefused(secret)}`)
+    return response
+  }
+  return {
+    async post(body) {
+      const response = await ask('', body)
+      const text = await response.text()
+      if (response.status !== 200 && response.status !== 409)
+        throw new Fault('maintain/no-master', `${url} answers ${response.status}: ${text.slice(0, 200)}`)
+      const value = JSON.parse(text) as Record<string, string>
+      return response.ok ? { ok: true, value } : { ok: false, why: value['error'] ?? 'refused' }
+    },
+    async status(lease) {
+      const response = await ask(lease === undefined ? '' : `?lease=${lease}`)
+      if (!response.ok) throw new Fault('maintain/no-master', `${url} answers ${response.status}`)
+      const status = (await response.json()) as MaintenanceStatus
+      if (!status.ready)
+        throw new Fault('maintain/no-master', `the master at ${url} has not read the feed to its end yet`)
+      return status
+    },
+  }
+}
+
+function renderStatus({ open, masters, aids }: MaintenanceStatus): string {
+  const leases = open.map(
+    ({ lease, holder, client, reason, alone }) =>
+      `${lease}  ${holder} (client ${client}): ${reason}${alone ? '  ALONE: no other client serves' : ''}`,
+  )
+  return [
+    open.length === 0 ? 'no client is under maintenance' : 'under maintenance',
+    ...leases,
+    '',
+    ...columns([
+      ['master', 'client', 'state'],
+      ...masters.map(({ master, client, why }) => [master, client, why ?? 'serves']),
+    ]),
+    '',
+    ...aids.map(({ what, state }) => `${what} of this master's client: ${state}`),
+  ].join('\n')
+}

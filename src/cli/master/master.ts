@@ -1,0 +1,244 @@
+/** `drover master`: one process with a follower (this thread) and an executor thread. */
+import { readFileSync } from 'node:fs'
+import { MessageChannel } from 'node:worker_threads'
+import { clientIdIn, hostOf, socketsByAddress } from '#cli/shared/client-address.ts'
+import { readGenesis } from '#cli/shared/genesis-path.ts'
+import { clusterIn, type FeedOpener, feedOpener, feedOptions, generationIn } from '#cli/shared/feed.ts'
+import { httpOptions } from '#cli/shared/http.ts'
+import { createHome } from '#cli/shared/runtime.ts'
+import { runService } from '#cli/shared/service.ts'
+import { logOptions } from '#cli/shared/logging.ts'
+import { checkLinkAddress } from '#cli/shared/members.ts'
+import { joinerFor } from '#cli/gossip/join.ts'
+import { masterMember } from '#cli/gossip/master.ts'
+import { startThread } from '#cli/shared/worker.ts'
+import { refuseOpen } from '#net/listen.ts'
+import { tryFromHex } from '#lib/bytes.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { urlOf, withoutSecrets } from '#lib/shown-url.ts'
+import { createDisk } from '#io/node/disk/disk.ts'
+import { createHttpClient } from '#io/node/http/client.ts'
+import { jsonWebToken } from '#io/node/http/json-web-token.ts'
+import { httpLimits } from '#io/node/http/limits.ts'
+import { kafkaLimits } from '#feed/kafka/limits.ts'
+import { storeLimits } from '#store/lmdb/limits.ts'
+import { waitingLimits } from '#store/diff-layers/limits.ts'
+import { netLimits } from '#io/node/net/limits.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { silent } from '#io/logger.ts'
+import { renderSharedMeters, sharedCells, sharedMetersBytes } from '#telemetry/metrics/shared-meters.ts'
+import { createAskApart, createBriefCalls } from '#master/client/brief-calls.ts'
+import { createEngineClient, type EngineClient } from '#master/client/engine-client.ts'
+import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
+import { createFollower, type Follower } from '#master/follower.ts'
+import { startMasterLink } from '#master/forwarding/master-link.ts'
+import { watchClient } from '#master/forwarding/watched-client.ts'
+import { masterLimits } from '#master/limits.ts'
+import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#master/execute/messages.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { createOperatorPort } from '#master/operator-port.ts'
+import { createPendingListener } from '#master/pending/listen.ts'
+import { createPendingSource } from '#master/pending/source.ts'
+import { type MasterOptions, masterOptions } from '#master/options.ts'
+import { executeSource } from '#master/source/execute.ts'
+import { livingSource } from '#master/source/living.ts'
+import { askingReplicas } from '#master/source/proofs/replica-state.ts'
+import { overlayLimits } from '#gossip/limits.ts'
+import { overlayOptions } from '#gossip/options.ts'
+import { defineCommand } from '#cli/shared/command.ts'
+import { masterSnapshotOptions, restoreMaster, restoreMastersClient } from '#cli/snapshot/support/master.ts'
+import { kindOfPlace } from '#cli/snapshot/support/places.ts'
+
+const JWT_SECRET_BYTES = 32
+/** Regions of the meters that the two threads share. */
+const FOLLOWER_REGION = 0
+const EXECUTOR_REGION = 1
+
+export const masterCommand = defineCommand({
+  name: 'master',
+  summary: 'stands beside an execution client and publishes its blocks to the feed',
+  text: `
+Executes the new blocks of the client's chain, publishes what is proven, and passes on what only the client knows.
+  drover master --id m1 --client ipc:/var/lib/geth/geth.ipc --feed 127.0.0.1:8650 --data ./m1
+With --genesis the feed begins at the chain's first block.
+  drover master --id m1 --client ws://127.0.0.1:8546 --genesis genesis.json --feed 127.0.0.1:8650 --data ./m1`,
+  options: {
+    ...masterOptions,
+    ...masterSnapshotOptions,
+    ...overlayOptions,
+    ...feedOptions,
+    ...httpOptions,
+    ...logOptions,
+  },
+  limits: {
+    ...kafkaLimits,
+    ...httpLimits,
+    ...netLimits,
+    ...masterLimits,
+    ...storeLimits,
+    ...waitingLimits,
+    ...overlayLimits,
+  },
+  async run({ values }) {
+    const meters = new SharedArrayBuffer(sharedMetersBytes(2))
+    const home = createHome(values.id, values, sharedCells(meters, FOLLOWER_REGION))
+    const { log, clock, random, transport, secret, scope } = home
+    const genesis = values.genesisPath === undefined ? undefined : readGenesis(values.genesisPath)
+    if (genesis === undefined) refuseTrie(values)
+    let openLog: FeedOpener | undefined
+    const openerFor = (chainId: bigint): FeedOpener =>
+      feedOpener(values.feed, values, {
+        ...{ chainId, mayCreate: true, role: 'master' },
+        warn: (message) => log.warn(message),
+      })
+    for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
+    for (const place of values.snapshots) kindOfPlace(place)
+    openerFor(0n) // refuses wrong options now; the chain's id may come from the client only
+    const join = joinerFor(values, home)
+    const member = join && masterMember(values, join, home)
+    await runService(home, async () => {
+      const metrics = createMasterMetrics(home.meter)
+      const http = createHttpClient()
+      scope.defer(() => http.close())
+      const isHttp = values.clientUrl.startsWith('http')
+      const clientParts = { clock, random, http, webSocket: socketsByAddress(), log }
+      const clientAt = { url: values.clientUrl, headsUrl: values.clientHeadsUrl }
+      const connect = (timeoutMs = values.clientTimeoutMs, to = log): ExecutionClient =>
+        createExecutionClient({ ...clientAt, timeoutMs }, { ...clientParts, log: to })
+      const client = watchClient(connect(), clock)
+      // Over HTTP no call waits for the bytes of another.
+      const heavy = genesis === undefined && !isHttp ? connect() : undefined
+      const connectBriefly = (): ExecutionClient => connect(masterLimits.accessListTimeMaxMs.value, silent)
+      const brief = createBriefCalls(connectBriefly, { isDialled: !isHttp, clock })
+      const askApart = isHttp
+        ? undefined
+        : createAskApart(() => connect(undefined, silent), values.clientTimeoutMs, clock)
+      const engine = engineIn(values, { http, clock })
+      const askReplicas = askingReplicas(
+        { ...values, secret, findGivers: member?.findGivers },
+        home,
+        scope.signal,
+      )
+      let started: Follower | undefined
+      refuseOpen(`${values.host}:${values.port}`, secret)
+      const operators = createOperatorPort(secret, {
+        random,
+        renderMetrics: () => renderSharedMeters(meters),
+        maintenance: () => started?.maintenance,
+        fencing: () => started?.fencing(),
+      })
+      const listener = await home.listen(
+        {
+          host: values.host,
+          port: values.port,
+          bodyBytesMax: masterLimits.operatorBodyBytesMax.value,
+        },
+        operators,
+      )
+
+      const channel = new MessageChannel()
+      const entry = new URL('./workers/executor.ts', import.meta.url)
+      const startExecutor = () =>
+        startThread(scope, {
+          name: 'executor',
+          entry,
+          data: { options: values, follower: channel.port2, meters, region: EXECUTOR_REGION },
+          transfer: [channel.port2],
+        })
+      // With snapshots it waits for the feed, which says whether the store must be restored first.
+      let isRestored = values.snapshots.length === 0
+      if (isRestored) await startExecutor()
+      await restoreMastersClient(values, home)
+      scope.defer(() => channel.port1.close())
+      const follower = createFollower(
+        {
+          id: values.id,
+          cluster: clusterIn(values),
+          generation: generationIn(values),
+          agree: values.agree,
+          beatMs: values.beatMs,
+          clientId: clientIdIn(values),
+          flushEveryMs: values.flushEveryMs,
+          ...(values.peerClients && {
+            peering: { host: values.peerHost, clientHost: hostOf(values.clientUrl) },
+          }),
+        },
+        {
+          client,
+          // Only a master with a store can make all payloads for a client that lags.
+          engine: genesis && engine,
+          executor: openExecutorDoor(createMailbox<ExecutorRequest, ExecutorReply>(channel.port1)),
+          source:
+            genesis === undefined
+              ? livingSource({ heavy: heavy ?? client, brief, engine, askReplicas, clock, log })
+              : executeSource(genesis, { clock, log }),
+          async openLog(chainId) {
+            openLog ??= openerFor(chainId)
+            if (!isRestored) {
+              await restoreMaster(values, openLog, home)
+              await startExecutor()
+              isRestored = true
+            }
+            return openLog()
+          },
+          folder: createDisk(values.dataPath),
+          clock,
+          random,
+          log,
+          metrics,
+        },
+      )
+      started = follower
+      const pending = createPendingSource(
+        createPendingListener({ ...clientAt, timeoutMs: values.clientTimeoutMs }, { ...clientParts, client }),
+        { clock, metrics },
+        (task) => scope.spawn('hear pending transactions', task),
+      )
+      startMasterLink(
+        { id: values.id, link: values.link, secret },
+        { standing: follower.standing, client, askApart, transport, clock, random, log, metrics, pending },
+        scope,
+      )
+      if (member !== undefined) scope.spawn('be a member', (signal) => member.run(follower.standing, signal))
+      if (heavy !== undefined) scope.spawn('take witnesses', (signal) => heavy.run(() => {}, signal))
+      scope.spawn('follow the client', (signal) => follower.run(signal))
+      const url = urlOf(listener)
+      log.info('standing beside its client', { client: withoutSecrets(values.clientUrl), http: url })
+      return { http: url }
+    })
+  },
+})
+
+/** @throws Fault options/invalid */
+function refuseTrie({ trie }: Pick<MasterOptions, 'trie'>): void {
+  if (trie)
+    throw new Fault(
+      'options/invalid',
+      '--trie needs a store that begins at the genesis: add --genesis FILE, or leave --trie out',
+    )
+}
+
+/** @throws Fault master/engine-secret */
+function engineIn(
+  values: Pick<MasterOptions, 'engineUrl' | 'engineJwtPath' | 'clientTimeoutMs'>,
+  parts: Parameters<typeof createEngineClient>[1],
+): EngineClient | undefined {
+  const { engineUrl: url, engineJwtPath: path, clientTimeoutMs: timeoutMs } = values
+  if (url === undefined) return undefined
+  const text = path === undefined ? '' : readSecret(path)
+  const secret = tryFromHex(text.startsWith('0x') ? text : `0x${text}`)
+  if (secret?.length === JWT_SECRET_BYTES) {
+    const token = (issuedAtSeconds: number): string => jsonWebToken(secret, issuedAtSeconds)
+    return createEngineClient({ url, token, timeoutMs }, parts)
+  }
+  const what = path === undefined ? 'give --engine-jwt FILE' : `${path} has ${text.length} characters`
+  throw new Fault('master/engine-secret', `--engine needs the client's JWT secret, 64 hex digits: ${what}`)
+}
+
+function readSecret(path: string): string {
+  try {
+    return readFileSync(path, 'utf8').trim()
+  } catch (cause) {
+    throw new Fault('master/engine-secret', `${path} cannot be read: ${messageOf(cause)}`, {}, { cause })
+  }
+}

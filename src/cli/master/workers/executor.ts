@@ -1,0 +1,58 @@
+/** Entry file of a master's executor thread. It executes and proves blocks on the master's own store, or without one. */
+import { join } from 'node:path'
+import { type MessagePort, workerData } from 'node:worker_threads'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { readGenesis } from '#cli/shared/genesis-path.ts'
+import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { sharedCells } from '#telemetry/metrics/shared-meters.ts'
+import { createExecutor } from '#master/execute/executor.ts'
+import type { ExecutorReply, ExecutorRequest } from '#master/execute/messages.ts'
+import { createStatelessExecutor } from '#master/execute/stateless-executor.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import type { MasterOptions } from '#master/options.ts'
+import { openStore } from '#store/open-store.ts'
+import { runThread } from '#cli/shared/worker-entry.ts'
+
+export interface ExecutorThreadData {
+  readonly options: Pick<MasterOptions, 'id' | 'dataPath' | 'genesisPath' | 'trie'> & LogSettings
+  readonly follower: MessagePort
+  readonly meters: SharedArrayBuffer
+  readonly region: number
+  /** False: a power loss may destroy the store, which is then rebuilt. A kill does no harm. */
+  readonly durable?: boolean
+}
+
+const MAINTAIN_EVERY_MS = 60_000
+
+const { options, follower, meters, region, durable = true } = workerData as ExecutorThreadData
+
+await runThread('executor', async ({ scope }) => {
+  installCommittedCore()
+  // An open message port would keep the thread alive.
+  scope.defer(() => follower.close())
+  const mailbox = createMailbox<ExecutorReply, ExecutorRequest>(follower)
+  const parts = {
+    compress: createZstd(),
+    clock: createClock(),
+    log: loggerFor(options.id, options),
+    metrics: createMasterMetrics(createMeterRegistry(sharedCells(meters, region))),
+  }
+  if (options.genesisPath === undefined) {
+    createStatelessExecutor(mailbox, parts)
+    return
+  }
+  const genesis = readGenesis(options.genesisPath)
+  const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'writer', durable })
+  scope.defer(() => kv.close())
+  const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)
+  scope.defer(() => clearInterval(maintenance))
+  createExecutor(mailbox, {
+    ...{ ...parts, genesis },
+    store: openStore(kv, { compress: parts.compress, trie: options.trie }),
+  })
+})

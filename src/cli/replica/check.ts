@@ -1,0 +1,115 @@
+/** `drover check`: is a store's state what its block's header says? */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Header } from '#chain/header/header.ts'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { bar, startProgress, timeLeft } from '#cli/shared/progress.ts'
+import { openOwnChunks } from '#cli/snapshot/support/places.ts'
+import { createSteps } from '#cli/snapshot/support/steps.ts'
+import { openCopyReads } from './state-copy.ts'
+import { toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openScratch } from '#store/lmdb/scratch.ts'
+import type { OptionTable } from '#lib/options.ts'
+import { openScope } from '#lib/scope.ts'
+import { reading } from '#io/storage/key-value.ts'
+import { stepped } from '#snapshot/repository/verify.ts'
+import { readState, type StateParts } from '#snapshot/create/read-state.ts'
+import { checkCopy } from '#store/base-state/check-copy.ts'
+import { proveRows } from '#store/chunks/state-root.ts'
+import { openStore } from '#store/open-store.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import { type CheckParts, checkState, type Verdict } from '#store/trie/check.ts'
+import { defineCommand } from '#cli/shared/command.ts'
+
+const options = {
+  dataPath: {
+    flag: 'data',
+    type: 'text',
+    required: true,
+    value: 'DIR',
+    help: 'the folder of a master, a replica or an import that does not run',
+  },
+} as const satisfies OptionTable
+
+export const checkCommand = defineCommand({
+  name: 'check',
+  summary: 'recomputes the state root of a store from its flat state',
+  text: `
+Merges the newest blocks into the tables of the state, and reads every account and slot once. If the store has a state trie, both are compared, and the first different key is named. Otherwise a temporary trie is made. Beside a running node the replica needs a whole copy of the state.
+  drover check --data ./r1`,
+  options,
+  async run({ values }) {
+    installCommittedCore()
+    const path = join(values.dataPath, 'store')
+    if (!existsSync(path))
+      throw new Fault(
+        'check/empty',
+        `${values.dataPath} has no store: give the --data of a replica. Those of \`drover dev\` are r1, r2, … in its folder`,
+      )
+    await using scope = openScope('check')
+    const kv = openLmdb({ path, mode: 'writer', durable: true })
+    scope.defer(() => kv.close())
+    const copy = openCopyReads(values, scope)
+    const store = openStore(kv, { compress: createZstd(), copy })
+    if (store.identity() === undefined)
+      throw new Fault('check/empty', `the store in ${values.dataPath} has not been filled yet`)
+    if (store.identity()?.holds === 'index')
+      throw new Fault('store/part', 'a store of --serve index has no state to check')
+    if (!store.hasHoles()) store.settle()
+    const progress = startProgress(process.stderr)
+    const startedMs = performance.now()
+    const parts: CheckParts = {
+      scratch: () => openScratch(join(values.dataPath, 'check-scratch'), scope),
+      onProgress: (done, of) =>
+        progress.show(() => `${bar(done, of)}  ${timeLeft(done, of, performance.now() - startedMs)} left`),
+    }
+    const verdict = inSnapshot(store, (view) => view.baseMark())
+      ? await checkOnChunks(
+          store,
+          { kv, base: openOwnChunks(values), scratch: parts.scratch() },
+          scope.signal,
+        )
+      : store.hasHoles()
+        ? inSnapshot(store, (snapshot) => checkCopy(snapshot, copy, parts))
+        : reading(kv, (tx) => checkState(tx, parts))
+    report(verdict, (performance.now() - startedMs) / 1_000)
+  },
+})
+
+/** For a store that stands on a snapshot. @throws Fault snapshot/* */
+async function checkOnChunks(
+  store: Store,
+  parts: Omit<StateParts, 'copy' | 'step'>,
+  signal: AbortSignal,
+): Promise<Verdict> {
+  const step = createSteps(signal)
+  const { number, stateRoot } = inSnapshot(store, (view) => view.header(view.heads.head.number)) as Header
+  const state = await readState(number, (read) => inSnapshot(store, read), {
+    ...parts,
+    copy: undefined,
+    step,
+  })
+  const counts = await proveRows(stepped('checking', state(), step), {
+    stateRoot: toHex(stateRoot),
+    hasPlainKeys: false,
+  })
+  return { kind: 'equal', block: number, root: stateRoot, ...counts }
+}
+
+function report(verdict: Verdict, seconds: number): void {
+  if (verdict.kind === 'differs') {
+    const { what, expected, computed } = verdict
+    throw new Fault(
+      'check/differs',
+      `the store is not what it says: ${what} is ${expected}, and the flat state gives ${computed}. Remove its folder, it is filled again`,
+      { what, expected, computed },
+    )
+  }
+  const { block, root, accounts, slots } = verdict
+  process.stdout.write(
+    `block ${block}: ${accounts} accounts and ${slots} slots have the state root of the header, ${toHex(root)} (${seconds.toFixed(1)} s)\n`,
+  )
+}

@@ -1,0 +1,78 @@
+/**
+ * State from before the feed, for a replica that attached to a running client. The main thread asks masters
+ * for the keys that other threads missed. It is the only writer of the base (`base` in the data folder).
+ */
+import { join } from 'node:path'
+import { MessageChannel, type MessagePort } from 'node:worker_threads'
+import type { Home } from '#cli/shared/runtime.ts'
+import { createChunks } from '#lib/chunks.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openRefillable } from '#store/lmdb/open-refillable.ts'
+import type { ColdKeys } from '#replica/rpc/state-fetch/cold-keys.ts'
+import { createKeeper } from '#replica/rpc/state-fetch/keeper.ts'
+import { createMasterLine } from '#replica/rpc/state-fetch/master-line.ts'
+import type { Supply } from '#replica/rpc/state-fetch/need.ts'
+import { createSupplier } from '#replica/rpc/trace-state/supplier.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import { openBase, readBase, type BaseReads } from '#store/base-state/base.ts'
+
+/** Answers of masters are collected in these. */
+const CHUNK_BYTES = 65_536
+const CHUNKS_MAX = 64
+
+export interface ColdState {
+  /** A port on which one thread reports missing keys. The thread closes it. */
+  connect(): MessagePort
+  /** For one trace, which waits for what it misses. */
+  readonly supply: () => Supply
+}
+
+/** Undefined without `--masters`: then a gateway asks a master each time. */
+export function startColdState(
+  replica: Pick<ReplicaOptions, 'id' | 'dataPath' | 'masters'>,
+  { clock, log, meter, random, scope, secret, transport }: Home,
+  mastersNow = (): readonly string[] => replica.masters,
+): ColdState | undefined {
+  if (replica.masters.length === 0) return undefined
+  // After a crash of the machine it begins empty: calls fill it again.
+  const kv = openRefillable({ path: basePath(replica), mode: 'writer', durable: false })
+  scope.defer(() => kv.close())
+  const ask = createMasterLine(
+    {
+      name: replica.id,
+      secret,
+      get masters() {
+        return mastersNow()
+      },
+    },
+    { transport, clock, random, log, chunks: createChunks(CHUNK_BYTES, CHUNKS_MAX), signal: scope.signal },
+  )
+  const kept = meter.counter(
+    'drover_replica_cold_keys_total',
+    'accounts and slots from before the feed that were fetched into this replica',
+  )
+  const keeper = createKeeper({ base: openBase(kv), ask, log, kept })
+  return {
+    supply: createSupplier({ ask, keeper, clock }),
+    connect() {
+      const { port1, port2 } = new MessageChannel()
+      port1.on('message', (cold: ColdKeys) => keeper.want(cold))
+      port1.unref()
+      return port2
+    },
+  }
+}
+
+/** For the other threads, once the main thread has opened it. */
+export function openBaseReads(
+  replica: Pick<ReplicaOptions, 'dataPath'>,
+  defer: (close: () => Promise<void>) => void,
+): BaseReads {
+  const kv = openLmdb({ path: basePath(replica), mode: 'reader', durable: false })
+  defer(() => kv.close())
+  return readBase(kv)
+}
+
+function basePath({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): string {
+  return join(dataPath, 'base')
+}

@@ -1,0 +1,32 @@
+/** `drover drain`: a replica ends, or renews its answer threads, and no request fails. */
+import { sendOrder } from './replica-orders.ts'
+import type { OptionTable } from '#lib/options.ts'
+import { defineCommand } from '#cli/shared/command.ts'
+
+const options = {
+  dataPath: {
+    flag: 'data',
+    type: 'text',
+    required: true,
+    value: 'DIR',
+    help: 'the folder that the replica was started with',
+  },
+  onlyThreads: {
+    flag: 'only-threads',
+    type: 'switch',
+    help: 'replace the answer threads one after the other; the replica continues',
+  },
+} as const satisfies OptionTable
+
+export const drainCommand = defineCommand({
+  name: 'drain',
+  summary: 'ends a replica of this machine without a failed request',
+  text: `
+The replica tells gateways and load balancers (/ready is 503), answers its open requests and ends. The command returns after that.
+  drover drain --data ./r1`,
+  options,
+  async run({ values }) {
+    await sendOrder(values.dataPath, values.onlyThreads ? 'renew' : 'drain')
+    process.stdout.write(values.onlyThreads ? 'the answer threads are new\n' : 'the replica has ended\n')
+  },
+})

@@ -1,0 +1,74 @@
+/**
+ * Starts the threads that read the feed ahead of an applier that is far behind. They end when the applier has
+ * caught up.
+ */
+import { MessageChannel } from 'node:worker_threads'
+import type { ReaderThreadData } from '#cli/replica/workers/reader.ts'
+import { messageOf } from '#lib/fault.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { inTurn, type ReaderNews, type ReaderOrder, readerAt } from '#replica/sync/read-ahead/reader.ts'
+import type { Reader, StartReader } from '#replica/sync/read-ahead/ready-frame.ts'
+import { type RestartParts, restarted } from '#replica/sync/read-ahead/restarted.ts'
+import { openThread } from '#cli/shared/worker.ts'
+
+/**
+ * Two are enough: while they work, the applier needs only a quarter of a core. While the applier writes
+ * state, they fill the read-ahead buffer.
+ */
+const READERS_MAX = 2
+/** Read-ahead bytes for each thread, about the size of its heap. With less, one thread is enough. */
+const READER_BYTES_MIN = 24_000_000
+/**
+ * Limits of the young generation. In a small one, a frame's objects live through two collections, and then
+ * need a full one. A large one costs about twice its size, because used arrays wait for its collection.
+ */
+const YOUNG_MB = { least: 8, most: 48 }
+/** Bytes that all readers may read ahead, for each MB of a young generation. */
+const AHEAD_BYTES_A_YOUNG_MB = 5_000_000
+/** Records that one thread reads before it is the next thread's turn: a few MB on a busy chain. */
+const RUN_RECORDS = 128
+
+export function readerStarter(
+  options: ReaderThreadData['options'],
+  chainId: bigint,
+  parts: Omit<RestartParts, 'why'>,
+): StartReader {
+  let reason: string | undefined
+  const ended = (thrown: unknown): void => void (reason = messageOf(thrown))
+  const startAll: StartReader = async (stretch, signal) => {
+    const readers = Math.min(READERS_MAX, Math.max(1, Math.floor(stretch.aheadBytesMax / READER_BYTES_MIN)))
+    const start = (index: number): Reader => {
+      const share = { index, of: readers, runRecords: RUN_RECORDS }
+      return startOne({ options, chainId, stretch: { ...stretch, share } }, ended, signal)
+    }
+    return inTurn(
+      Array.from({ length: readers }, (_, index) => start(index)),
+      RUN_RECORDS,
+    )
+  }
+  return restarted(startAll, { ...parts, why: () => reason })
+}
+
+function startOne(
+  data: Omit<ReaderThreadData, 'box'>,
+  ended: (thrown: unknown) => void,
+  signal: AbortSignal,
+): Reader {
+  const youngMb = Math.floor(data.stretch.aheadBytesMax / AHEAD_BYTES_A_YOUNG_MB)
+  const { port1, port2 } = new MessageChannel()
+  const thread = openThread({
+    name: 'reader',
+    entry: new URL('./workers/reader.ts', import.meta.url),
+    data: { ...data, box: port2 } satisfies ReaderThreadData,
+    transfer: [port2],
+    resourceLimits: { maxYoungGenerationSizeMb: Math.min(YOUNG_MB.most, Math.max(YOUNG_MB.least, youngMb)) },
+  })
+  void thread.ended.catch(ended)
+  const end = async (): Promise<void> => {
+    port1.close()
+    thread.kill()
+    await thread.gone
+  }
+  // News that the thread sent before its end has arrived by then, or the records are read again.
+  return readerAt(createMailbox<ReaderOrder, ReaderNews>(port1), { ended: thread.gone, end }, signal)
+}

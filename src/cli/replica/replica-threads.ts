@@ -1,0 +1,306 @@
+/**
+ * Starts and connects the threads of one replica: the applier, the copier, the compute threads and the answer threads.
+ * Each answer thread has its own link, a mailbox to the applier, one to the queue of heavy calls, and a
+ * region of the meters. When an answer thread is replaced in order, it keeps answering until its successor
+ * listens on the same port, so no request is refused.
+ */
+import { availableParallelism } from 'node:os'
+import { MessageChannel, type MessagePort } from 'node:worker_threads'
+import type { AnswererThreadData } from '#cli/replica/workers/answerer.ts'
+import type { ApplierThreadData } from '#cli/replica/workers/applier.ts'
+import type { ComputerThreadData } from '#cli/replica/workers/computer.ts'
+import { Fault } from '#lib/fault.ts'
+import type { PortClaim } from '#io/node/net/port-claim.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import type { Scope } from '#lib/scope.ts'
+import { leaveRegion, sharedCells, sharedMetersBytes } from '#telemetry/metrics/shared-meters.ts'
+import { BOARD_BYTES } from '#store/progress/shared-status.ts'
+import {
+  CANCELLED_BYTES,
+  type ComputeAsk,
+  type ComputeNews,
+  type ComputeOrder,
+  type ComputeReply,
+  createCancelled,
+} from '#replica/rpc/compute/compute-messages.ts'
+import { type ComputeQueue, createComputeQueue } from '#replica/rpc/compute/compute-queue.ts'
+import { streamAddress } from '#link/codec/link.ts'
+import type { ColdState } from './cold-state.ts'
+import { wantsCopier } from './state-copy.ts'
+import { emptyTraceSpools } from './trace-spools.ts'
+import { countRestarts, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
+import { holdThread, openThread, type Thread, type ThreadPlan } from '#cli/shared/worker.ts'
+import type { TraceSettings } from '#cli/shared/traces.ts'
+import type { HttpSettings } from '#cli/shared/http.ts'
+import type { Home } from '#cli/shared/runtime.ts'
+import { usesSnapshots } from '#cli/snapshot/support/places.ts'
+
+const ANSWER_THREADS_MAX = 8
+const COMPUTER_HEAP_MB = 512
+/** V8 would grow it to 64 MB during long answers, and keep the buffers of dead objects until it is full. */
+const COMPUTER_YOUNG_MB = 3
+/** Room for the leaves of a page. V8 would take four times as much. */
+const COPIER_YOUNG_MB = 48
+
+export interface ReplicaThreadsOptions {
+  readonly replica: ApplierThreadData['options'] & HttpSettings & TraceSettings
+  readonly clientVersion: string
+  readonly port: Pick<PortClaim, 'port' | 'canShare'>
+  readonly memory: SharedArrayBuffer
+  readonly shared: Shared
+  readonly cold: ColdState | undefined
+}
+
+export interface ReplicaThreads {
+  /** Finishes all requests, takes no new ones, and ends all answer threads. */
+  drain(noticeMs: number): Promise<void>
+  /** Replaces the answer threads with new ones, one at a time. @throws Fault replica/port-not-shared */
+  renew(): Promise<void>
+}
+
+/** Resolves when all threads have started. */
+export async function startReplicaThreads(
+  options: ReplicaThreadsOptions,
+  { log, clock, meter, scope }: Pick<Home, 'log' | 'clock' | 'meter' | 'scope'>,
+): Promise<ReplicaThreads> {
+  const parts = { clock, log, restarts: countRestarts(clock) }
+  // Users' heavy calls run there: one that needs too much memory must not end the process, however often it comes.
+  const patiently = { clock, log, restarts: countRestarts(clock, Number.POSITIVE_INFINITY) }
+  const { replica, shared } = options
+  const streams = options.port.canShare ? answerThreads(replica) : 1
+  const queue = createComputeQueue(replica, { clock, log, meter, supply: options.cold?.supply })
+  emptyTraceSpools(replica)
+  const pool = createPool(shared, scope)
+
+  // All threads start in parallel, which takes a third of the time. But the writer must open the store first
+  // (store/lmdb), so the others wait for its message.
+  const { region } = shared.takeRegion()
+  const data = {
+    options: replica,
+    board: shared.board,
+    meters: shared.meters,
+    region,
+    memory: options.memory,
+  } satisfies ApplierThreadData
+  const takesState = wantsCopier(replica) || replica.found?.state !== undefined
+  const copier =
+    takesState || usesSnapshots(replica)
+      ? holdThread(scope, {
+          name: 'copier',
+          entry: threadFile('copier'),
+          resourceLimits: { maxYoungGenerationSizeMb: COPIER_YOUNG_MB },
+          data: { ...data, region: shared.takeRegion().region },
+        })
+      : undefined
+  const transfer = copier && takesState ? [portTo(copier)] : []
+  const applier = holdThread(scope, {
+    name: 'applier',
+    entry: threadFile('applier'),
+    data: { ...data, copier: transfer[0] },
+    transfer,
+  })
+  await copier?.started // the writer of the copy
+
+  const beginComputer = (): Promise<Thread> => pool.begin((at) => computerPlan(options, queue, shared, at))
+  const begin = (slot: number, isFree: boolean): Promise<Thread> =>
+    pool.begin((at) => {
+      const link = { address: streamAddress(replica.link, slot), streams, isFree }
+      return answererPlan({
+        options,
+        queue,
+        shared,
+        region: at,
+        link,
+        applier: portTo(applier),
+        copier: copier && portTo(copier),
+      })
+    })
+  const answering = Array.from({ length: streams }, (_, slot) =>
+    openThreadSlot(`answerer ${slot}`, () => begin(slot, true), parts, scope),
+  )
+  const computing = Array.from({ length: replica.computeThreads }, (_, i) =>
+    openThreadSlot(`computer ${i}`, beginComputer, patiently, scope),
+  )
+  const [slots] = await Promise.all([Promise.all(answering), applier.started, ...computing])
+  return {
+    async drain(noticeMs) {
+      for (const slot of slots) slot.leave()
+      for (const slot of slots) slot.thread().order({ kind: 'drain', noticeMs })
+      await Promise.all(slots.map((slot) => slot.thread().gone))
+    },
+    async renew() {
+      if (!options.port.canShare)
+        throw new Fault(
+          'replica/port-not-shared',
+          'this system cannot share a port between threads: restart the process',
+        )
+      for (const [index, slot] of slots.entries()) {
+        await renewOne(slot, () => begin(index, false))
+        log.info('an answer thread was replaced', { slot: index })
+      }
+    },
+  }
+}
+
+/** For a new thread that asks this one. */
+function portTo(thread: Thread): MessagePort {
+  const { port1, port2 } = new MessageChannel()
+  thread.order({ kind: 'addAnswerer', port: port1 }, [port1])
+  return port2
+}
+
+/** The new thread answers before the old one stops. The old one finishes its requests. */
+async function renewOne(slot: ThreadSlot, begin: () => Promise<Thread>): Promise<void> {
+  const old = slot.thread()
+  const young = await begin()
+  slot.put(young)
+  old.order({ kind: 'drain', noticeMs: 0 })
+  await Promise.race([old.heard('linkLeft'), old.gone])
+  young.order({ kind: 'openLink' })
+  await old.gone
+}
+
+interface Planned extends ThreadPlan {
+  /** Called when the thread has started. */
+  readonly started?: (thread: Thread) => void
+  /** Called when the thread has ended. */
+  readonly gone: () => void
+}
+
+interface Shared {
+  readonly board: SharedArrayBuffer
+  readonly meters: SharedArrayBuffer
+  /** Meters of the calling thread. */
+  cells(): ReturnType<typeof sharedCells>
+  takeRegion(): { readonly region: number; leave(): void }
+}
+
+/** A thread that can be replaced needs two regions, because the old and the new thread overlap. */
+export function shareThings(replica: ThreadCounts): Shared {
+  const regions = 3 + 2 * answerThreads(replica) + 2 * replica.computeThreads
+  const meters = new SharedArrayBuffer(sharedMetersBytes(regions))
+  const free = Array.from({ length: regions }, (_, i) => regions - 1 - i)
+  const takeRegion: Shared['takeRegion'] = () => {
+    const region = free.pop()
+    if (region === undefined) throw new Fault('thread/failed', 'too many threads end at once')
+    const leave = (): void => {
+      leaveRegion(meters, region)
+      free.push(region)
+    }
+    return { region, leave }
+  }
+  return {
+    board: new SharedArrayBuffer(BOARD_BYTES),
+    meters,
+    takeRegion,
+    cells: () => sharedCells(meters, takeRegion().region),
+  }
+}
+
+/** Tracks the running threads and ends them with the scope. */
+function createPool(shared: Shared, scope: Scope) {
+  const alive = new Set<Thread>()
+  scope.defer(async () => {
+    for (const thread of alive) thread.stop()
+    await Promise.all([...alive].map(({ gone }) => gone))
+  })
+  return {
+    async begin(plan: (region: number) => Planned): Promise<Thread> {
+      scope.signal.throwIfAborted() // a closing scope would not end a new thread
+      const { region, leave } = shared.takeRegion()
+      const planned = plan(region)
+      const thread = openThread(planned)
+      alive.add(thread)
+      void thread.gone.then(() => {
+        alive.delete(thread)
+        leave()
+        planned.gone()
+      })
+      await thread.started
+      planned.started?.(thread)
+      return thread
+    },
+  }
+}
+
+function answererPlan({
+  options,
+  queue,
+  shared,
+  region,
+  link,
+  applier,
+  copier,
+}: {
+  readonly options: ReplicaThreadsOptions
+  readonly queue: ComputeQueue
+  readonly shared: Shared
+  readonly region: number
+  readonly link: AnswererThreadData['link']
+  readonly applier: MessagePort
+  readonly copier: MessagePort | undefined
+}): Planned {
+  const { replica, clientVersion, memory, port } = options
+  const heavy = replica.computeThreads > 0 ? new MessageChannel() : undefined
+  const cold = options.cold?.connect()
+  const remove = heavy && queue.addAnswerer(createMailbox<ComputeReply, ComputeAsk>(heavy.port1))
+  const data = {
+    options: { ...replica, port: port.port },
+    ...{ clientVersion, board: shared.board, memory, meters: shared.meters, region, applier, link },
+    compute: heavy?.port2,
+    cold,
+    copier,
+    sharesPort: port.canShare,
+  } satisfies AnswererThreadData
+  return {
+    name: `answerer at ${link.address}`,
+    entry: threadFile('answerer'),
+    data,
+    transfer: [applier, copier, heavy?.port2, cold].filter((one) => one !== undefined),
+    gone() {
+      remove?.()
+      heavy?.port1.close()
+    },
+  }
+}
+
+function computerPlan(
+  { replica, clientVersion, cold: state }: ReplicaThreadsOptions,
+  queue: ComputeQueue,
+  shared: Shared,
+  region: number,
+): Planned {
+  const { port1, port2 } = new MessageChannel()
+  const cancelled = new SharedArrayBuffer(CANCELLED_BYTES)
+  const cold = state?.connect()
+  let remove: (() => void) | undefined
+  return {
+    name: 'computer',
+    entry: threadFile('computer'),
+    data: {
+      options: replica,
+      ...{ clientVersion, board: shared.board, meters: shared.meters, region, cancelled, queue: port2, cold },
+    } satisfies ComputerThreadData,
+    transfer: [port2, ...(cold ? [cold] : [])],
+    resourceLimits: { maxOldGenerationSizeMb: COMPUTER_HEAP_MB, maxYoungGenerationSizeMb: COMPUTER_YOUNG_MB },
+    started(thread) {
+      const box = createMailbox<ComputeOrder, ComputeNews>(port1)
+      remove = queue.addComputer({ box, cancelled: createCancelled(cancelled), kill: () => thread.kill() })
+    },
+    gone() {
+      remove?.()
+      port1.close()
+    },
+  }
+}
+
+type ThreadCounts = Pick<ReplicaThreadsOptions['replica'], 'answerThreads' | 'computeThreads'>
+
+function answerThreads(replica: ThreadCounts): number {
+  if (replica.answerThreads > 0) return replica.answerThreads
+  return Math.max(1, Math.min(ANSWER_THREADS_MAX, Math.floor(availableParallelism() / 2)))
+}
+
+function threadFile(name: string): URL {
+  return new URL(`./workers/${name}.ts`, import.meta.url)
+}

@@ -1,0 +1,181 @@
+/** `drover replica`: one process with an applier thread and answer threads. */
+import { configIn } from '#cli/shared/genesis-path.ts'
+import { chainIn, feedOpener, feedOptions, type FeedSettings } from '#cli/shared/feed.ts'
+import { httpOptions } from '#cli/shared/http.ts'
+import { createHome } from '#cli/shared/runtime.ts'
+import { ownRelease } from '#cli/shared/release.ts'
+import { runService } from '#cli/shared/service.ts'
+import { logOptions } from '#cli/shared/logging.ts'
+import { checkLinkAddress } from '#cli/shared/members.ts'
+import { joinerFor } from '#cli/gossip/join.ts'
+import { joinAsReplica } from '#cli/gossip/replica.ts'
+import { type ReplicaOrder, takeOrders } from './replica-orders.ts'
+import { startColdState } from './cold-state.ts'
+import { shareThings, startReplicaThreads } from './replica-threads.ts'
+import { wantsCopier } from './state-copy.ts'
+import { traceOptions } from '#cli/shared/traces.ts'
+import { refuseOpen } from '#net/listen.ts'
+import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import { Fault } from '#lib/fault.ts'
+import { httpLimits } from '#io/node/http/limits.ts'
+import { kafkaLimits } from '#feed/kafka/limits.ts'
+import { storeLimits } from '#store/lmdb/limits.ts'
+import { waitingLimits } from '#store/diff-layers/limits.ts'
+import { netLimits } from '#io/node/net/limits.ts'
+import { claimPort } from '#io/node/net/port-claim.ts'
+import { collectLessOften, createProcessMemory } from '#io/node/memory/memory.ts'
+import { SHARED_MEMORY_BYTES, shareMemory } from '#io/node/memory/shared.ts'
+import { lowerPriority, V8_HELPERS } from '#io/node/thread/priority.ts'
+import { webSocketLimits } from '#io/node/web-socket/limits.ts'
+import { memoryLimits } from '#io/memory-guard.ts'
+import { traceLimits } from '#telemetry/tracing/tracer.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import { applyingLimits } from '#replica/sync/limits.ts'
+import { olderBlocksIn, type OlderOptions, olderOptions } from '#replica/sync/backfill/options.ts'
+import { type ReplicaOptions, replicaOptions, servingOf } from '#replica/rpc/options.ts'
+import { copyingLimits } from '#replica/state-sync/limits.ts'
+import { type CopyOptions, copyOptions } from '#replica/state-sync/options.ts'
+import { overlayLimits } from '#gossip/limits.ts'
+import { overlayOptions } from '#gossip/options.ts'
+import { rpcLimits } from '#rpc/limits.ts'
+import { defineCommand } from '#cli/shared/command.ts'
+import { claimOwnChunks, kindOfPlace, usesSnapshots } from '#cli/snapshot/support/places.ts'
+import { baseOptions, OVERLAY } from '#snapshot/options.ts'
+import { chunkLimits } from '#store/chunks/limits.ts'
+
+/** Mostly for the sync of the store, without which a reboot loses it. */
+const STOP_MS = storeLimits.closeTimeMaxMs.value + 6_000
+/** Optimising and marking can wait a few milliseconds. A new block and a request cannot. */
+const HELPERS_NICE = 10
+
+export const replicaCommand = defineCommand({
+  name: 'replica',
+  summary: 'applies the feed to a store and answers JSON-RPC',
+  text: `
+Follows a feed from where its store stands and answers at one exact block.
+  drover replica --id r1 --genesis genesis.json --feed 127.0.0.1:8650 --data ./r1 --port 8555 --link 127.0.0.1:8556
+In an overlay it needs one address of any member, and gateways find it.
+  drover replica --id r2 --join 127.0.0.1:8600 --data ./r2 --port 8565 --link 127.0.0.1:8566`,
+  options: {
+    ...replicaOptions,
+    ...overlayOptions,
+    ...copyOptions,
+    ...baseOptions,
+    ...olderOptions,
+    ...traceOptions,
+    ...feedOptions,
+    ...httpOptions,
+    ...logOptions,
+  },
+  limits: {
+    ...kafkaLimits,
+    ...httpLimits,
+    ...webSocketLimits,
+    ...netLimits,
+    ...rpcLimits,
+    ...applyingLimits,
+    ...answeringLimits,
+    ...copyingLimits,
+    ...chunkLimits,
+    ...overlayLimits,
+    ...eventLimits,
+    ...storeLimits,
+    ...waitingLimits,
+    ...memoryLimits,
+    ...traceLimits,
+  },
+  async run({ values }) {
+    checkPart(values)
+    const shared = shareThings(values)
+    const home = createHome(values.id, values, shared.cells())
+    const { log, scope } = home
+    const join = joinerFor(values, home)
+    const whole = join === undefined ? checked(values) : undefined
+    if (whole === undefined) configIn(values)
+    for (const address of values.stateFrom) checkLinkAddress(address, '--state-from')
+    for (const address of values.masters) checkLinkAddress(address, '--masters')
+    for (const place of values.snapshots) if (place !== OVERLAY || join === undefined) kindOfPlace(place)
+    refuseOpen(values.link, home.secret)
+    const start = async () => {
+      const claim = await claimPort(values.host, values.port)
+      scope.defer(() => claim.release())
+      if (!claim.canShare)
+        log.warn('this system does not share a port among threads: one answer thread', { port: claim.port })
+      const joined = join && (await joinAsReplica(values, { join, shared }, home))
+      const replica = { ...(whole ?? checked({ ...values, ...joined?.options })), found: joined?.found() }
+      if (
+        replica.snapshots.length > 0 ||
+        replica.found?.snapshots ||
+        replica.basePath ||
+        usesSnapshots(replica)
+      )
+        claimOwnChunks(replica, scope)
+      const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
+      const processMemory = createProcessMemory({ maxBytes: values.memoryMaxBytes })
+      shareMemory(processMemory, memory)
+      const reading = setInterval(
+        () => shareMemory(processMemory, memory),
+        memoryLimits.memoryReadEveryMs.value,
+      )
+      scope.defer(() => clearInterval(reading))
+      const threads = await startReplicaThreads(
+        {
+          ...{ replica, clientVersion: `drover/v${ownRelease()}`, port: claim },
+          ...{
+            memory,
+            shared,
+            cold: startColdState(replica, home, joined && (() => joined.found().masters)),
+          },
+        },
+        home,
+      )
+      collectLessOften(processMemory) // not before the threads load: a flag invalidates the compile cache
+      void lowerPriority(V8_HELPERS, HELPERS_NICE)
+      const carryOut = async (order: ReplicaOrder): Promise<void> => {
+        if (order === 'renew') return threads.renew()
+        await threads.drain(values.drainNoticeMs)
+        void scope.close().catch(() => {}) // the caller that awaits the service gets the error
+      }
+      takeOrders(values.dataPath, carryOut, log)
+      return { link: values.link, overlay: joined?.overlay }
+    }
+    await runService(home, start, { stopMs: STOP_MS })
+  },
+})
+
+/** @throws Fault options/invalid where an option needs a part that the replica does not hold */
+function checkPart(values: ReplicaOptions & CopyOptions & OlderOptions): void {
+  const { holds } = servingOf(values)
+  const given = {
+    all: {},
+    state: { history: olderBlocksIn(values) > 0 },
+    index: { trie: values.trie, 'copy-state': values.copyState, 'state-from': values.stateFrom.length > 0 },
+  }[holds]
+  const [flag] = Object.entries(given).find(([, isGiven]) => isGiven) ?? []
+  if (flag !== undefined)
+    throw new Fault(
+      'options/invalid',
+      `--${flag} needs more than --serve ${holds} holds: leave one of the two out`,
+    )
+}
+
+/** Checked here too, so that a wrong file or feed is one clear line and not a thread's failure. @throws Fault options/* */
+function checked<V extends ReplicaOptions & CopyOptions & OlderOptions & FeedSettings>(
+  values: V,
+): V & { readonly feed: string } {
+  const { feed } = values
+  if (feed === undefined)
+    throw new Fault(
+      'options/missing',
+      '--feed is required: set it with --feed ADDRESS, DROVER_FEED or the config file, or find it with --join',
+    )
+  const chainId = configIn(values)?.chainId ?? chainIn({ ...values, feed })
+  feedOpener(feed, values, { chainId, mayCreate: false, role: 'replica' })
+  wantsCopier(values)
+  if (olderBlocksIn(values) > 0 && values.masters.length === 0)
+    throw new Fault(
+      'options/invalid',
+      '--history takes its blocks through masters: give their link addresses with --masters',
+    )
+  return { ...values, feed }
+}

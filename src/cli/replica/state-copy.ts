@@ -1,0 +1,52 @@
+/** The folder `copy` of a replica: the whole state from before its feed. */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { Fault } from '#lib/fault.ts'
+import { dataFile } from '#store/lmdb/data-file.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import type { Scope } from '#lib/scope.ts'
+import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import type { CopyOptions } from '#replica/state-sync/options.ts'
+import { parseEnode } from '#replica/state-sync/snap/enode.ts'
+import { readMark } from '#store/base-state/copy-mark.ts'
+
+type Place = Pick<ReplicaOptions, 'dataPath'>
+
+export function copyPath({ dataPath }: Place): string {
+  return join(dataPath, 'copy')
+}
+
+/** Whether the replica needs a copier. @throws Fault options/invalid, peer/address */
+export function wantsCopier({
+  copyState,
+  copyPeer,
+  stateFrom,
+  masters,
+}: CopyOptions & ReplicaOptions): boolean {
+  if (copyPeer !== undefined && !copyState)
+    throw new Fault('options/invalid', '--copy-peer needs --copy-state')
+  if (copyPeer !== undefined) parseEnode(copyPeer)
+  else if (copyState && masters.length === 0)
+    throw new Fault(
+      'options/invalid',
+      '--copy-state needs a way to the execution client: add --masters or --copy-peer',
+    )
+  return copyState || stateFrom.length > 0
+}
+
+/**
+ * A copy takes hours, so it is durable. Its keys are hashes, so the system does not read ahead in it.
+ * @throws Fault copy/format, and those of openLmdb
+ */
+export function openCopy(place: Place, mode: 'writer' | 'reader', scope: Pick<Scope, 'defer'>): KeyValue {
+  const kv = openLmdb({ path: copyPath(place), mode, durable: true, cacheBytes: 0 })
+  scope.defer(() => kv.close())
+  reading(kv, readMark)
+  return kv
+}
+
+/** For the other threads, once the copier has started. A copy is also read where no option asks for one. */
+export function openCopyReads(place: Place, scope: Pick<Scope, 'defer'>): KeyValue | undefined {
+  return existsSync(dataFile(copyPath(place))) ? openCopy(place, 'reader', scope) : undefined
+}

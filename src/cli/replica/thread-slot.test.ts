@@ -1,0 +1,149 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { Fault } from '#lib/fault.ts'
+import { silent } from '#io/logger.ts'
+import { openScope } from '#lib/scope.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import { countRestarts, openThreadSlot } from './thread-slot.ts'
+import type { Thread } from '#cli/shared/worker.ts'
+
+const FIRST_PAUSE_MS = 50
+const MAX = answeringLimits.threadRestartsMax.value
+
+/** A fake thread. The test decides when it ends. */
+function thread() {
+  const ended = Promise.withResolvers<void>()
+  const gone = Promise.withResolvers<void>()
+  ended.promise.catch(() => {})
+  const one: Thread = {
+    started: Promise.resolve(),
+    ended: ended.promise,
+    gone: gone.promise,
+    heard: () => Promise.resolve(),
+    order: () => {},
+    stop: () => {},
+    kill: () => {},
+  }
+  return {
+    one,
+    fail(why: string, code = 'thread/failed') {
+      ended.reject(new Fault(code, why))
+      gone.resolve()
+    },
+    end() {
+      ended.resolve()
+      gone.resolve()
+    },
+  }
+}
+
+async function world() {
+  const clock = createVirtualClock()
+  const scope = openScope('test')
+  const threads: ReturnType<typeof thread>[] = []
+  let beginFails = 0
+  const begin = async (): Promise<Thread> => {
+    if (beginFails-- > 0) throw new Fault('thread/failed', 'it does not start')
+    const next = thread()
+    threads.push(next)
+    return next.one
+  }
+  const restarts = countRestarts(clock)
+  const slot = await openThreadSlot('answerer', begin, { clock, log: silent, restarts }, scope)
+  const last = () => threads.at(-1) as ReturnType<typeof thread>
+  return {
+    ...{ clock, scope, slot, threads, last },
+    /** Closing the scope stops the current thread. */
+    close() {
+      for (const { end } of threads) end()
+      return scope.close()
+    },
+    failBeginnings: (times: number) => void (beginFails = times),
+  }
+}
+
+test('a failed thread is replaced after an increasing delay', async () => {
+  const { clock, close, slot, threads, last } = await world()
+  for (let pauseMs = FIRST_PAUSE_MS, times = 1; times <= MAX; times++, pauseMs *= 2) {
+    last().fail('out of memory')
+    await clock.advance(pauseMs - 1)
+    assert.equal(threads.length, times)
+    await clock.advance(1)
+    assert.equal(threads.length, times + 1)
+    assert.equal(slot.thread(), last().one)
+  }
+  await close()
+})
+
+test('too many failures within a minute end the process with the last reason; old failures do not count', async () => {
+  const { clock, close, scope, last } = await world()
+  for (let times = 0; times < MAX; times++) {
+    last().fail('early')
+    await clock.advance(5_000)
+  }
+  await clock.advance(60_000)
+  for (let times = 0; times < MAX; times++) {
+    last().fail('late')
+    await clock.advance(5_000)
+  }
+  assert.ok(!scope.signal.aborted)
+  last().fail('the last')
+  await clock.advance(0)
+  await assert.rejects(scope.failed, /6 threads failed within a minute\. The last reason: the last/)
+  await assert.rejects(close())
+})
+
+test('a failure that a new thread would repeat ends the process at once', async () => {
+  const { clock, close, scope, threads, last } = await world()
+  last().fail('127.0.0.1:8556 is taken', 'net/port-in-use')
+  await clock.advance(10_000)
+  assert.equal(threads.length, 1)
+  await assert.rejects(scope.failed, /8556 is taken/)
+  await assert.rejects(close())
+})
+
+test('a failed start is retried, and counts as a failure', async () => {
+  const { clock, close, slot, last, threads, failBeginnings } = await world()
+  failBeginnings(2)
+  last().fail('once')
+  await clock.advance(FIRST_PAUSE_MS * (1 + 2 + 4))
+  assert.equal(threads.length, 2)
+  assert.equal(slot.thread(), last().one)
+  await close()
+})
+
+test('a thread is not replaced if it was told to end or already has a successor', async () => {
+  const { clock, close, slot, threads, last } = await world()
+  const young = thread()
+  slot.put(young.one)
+  last().fail('while it drained')
+  await clock.advance(1_000)
+  assert.equal(threads.length, 1)
+  assert.equal(slot.thread(), young.one)
+  slot.leave()
+  young.end()
+  await clock.advance(1_000)
+  assert.equal(threads.length, 1)
+  await close()
+})
+
+test('a replacement thread is replaced in turn when it fails', async () => {
+  const { clock, close, slot, threads, last } = await world()
+  const young = thread()
+  slot.put(young.one)
+  last().end()
+  await clock.advance(0)
+  young.fail('later')
+  await clock.advance(FIRST_PAUSE_MS)
+  assert.equal(threads.length, 2)
+  assert.equal(slot.thread(), last().one)
+  await close()
+})
+
+test('threads for heavy calls are replaced however often they fail, after a bounded delay', () => {
+  const restarts = countRestarts(createVirtualClock(), Number.POSITIVE_INFINITY)
+  const pauses = Array.from({ length: 3 * MAX }, () => restarts.next('out of memory'))
+  assert.equal(pauses[0], FIRST_PAUSE_MS)
+  assert.equal(pauses.at(-1), FIRST_PAUSE_MS * 2 ** MAX)
+})

@@ -1,0 +1,182 @@
+/**
+ * Entry file of a replica's answer thread. It serves HTTP and the gateways' link from snapshots of the store.
+ */
+import { type MessagePort, workerData } from 'node:worker_threads'
+import { installCommittedCore, loadAddon } from '#cli/shared/core.ts'
+import { configIn } from '#cli/shared/genesis-path.ts'
+import { httpServerFor, type HttpSettings } from '#cli/shared/http.ts'
+import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
+import { secretIn, type SecretSettings } from '#cli/shared/secret.ts'
+import { traceSpools } from '#cli/replica/trace-spools.ts'
+import { type TlsSettings, transportFor } from '#cli/shared/tls.ts'
+import { tracerFor, type TraceSettings } from '#cli/shared/traces.ts'
+import { dropInstances } from '#wasm/evm.ts'
+import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
+import { urlOf } from '#lib/shown-url.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createHeapMemory, joinMemories } from '#io/node/memory/memory.ts'
+import { readShared } from '#io/node/memory/shared.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { createWebSocketServer } from '#io/node/web-socket/server.ts'
+import { startMemoryGuard } from '#io/memory-guard.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { Scope } from '#lib/scope.ts'
+import { renderSharedMeters, sharedCells } from '#telemetry/metrics/shared-meters.ts'
+import { type AnswererAsks, type ApplierNews, createBoard } from '#store/progress/shared-status.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import type { ComputeAsk, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
+import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
+import type { HttpListener } from '#io/net/http.ts'
+import { type Serving, startServing } from '#replica/rpc/server/serving.ts'
+import { relayTo } from '#replica/state-sync/serve/relay.ts'
+import { runThread } from '#cli/shared/worker-entry.ts'
+import type { RepositoryOptions } from '#snapshot/options.ts'
+import { storeOpener } from '#cli/replica/reader-store.ts'
+
+export interface AnswererThreadData {
+  readonly options: ReplicaOptions &
+    RepositoryOptions &
+    HttpSettings &
+    LogSettings &
+    SecretSettings &
+    TlsSettings &
+    TraceSettings
+  readonly clientVersion: string
+  readonly board: SharedArrayBuffer
+  readonly memory: SharedArrayBuffer
+  readonly meters: SharedArrayBuffer
+  readonly region: number
+  readonly applier: MessagePort
+  /** For members that ask for state; undefined without a copier. */
+  readonly copier: MessagePort | undefined
+  /** Port to the queue of heavy calls; undefined without compute threads. */
+  readonly compute: MessagePort | undefined
+  /** For state from before the feed that calls miss; undefined without masters. */
+  readonly cold: MessagePort | undefined
+  /**
+   * The link's address, the number of links, and whether the address is free or still used by another thread.
+   */
+  readonly link: { readonly address: string; readonly streams: number; readonly isFree: boolean }
+  /** True if other threads listen on the same port. */
+  readonly sharesPort: boolean
+}
+
+const CLOSE_GRACE_MS = 2_000
+/**
+ * An idle connection may just be sending its next request. That request is still answered, with a notice to
+ * close the connection.
+ */
+const DRAIN_IDLE_MS = 1_000
+const DRAIN_TIME_MAX_MS = answeringLimits.drainTimeMaxMs.value
+
+const data = workerData as AnswererThreadData
+const { options, memory, meters, applier, link } = data
+
+await runThread('answerer', async ({ scope, onOrder, say, end }) => {
+  installCommittedCore()
+  const log = loggerFor(options.id, options)
+  const meter = createMeterRegistry(sharedCells(meters, data.region))
+  // Open message ports would keep the thread alive.
+  scope.defer(() => {
+    applier.close()
+    data.copier?.close()
+    data.compute?.close()
+    data.cold?.close()
+  })
+  const openStore = storeOpener(options, { hasBase: data.cold !== undefined }, scope)
+  const clock = createClock()
+  const guard = startMemoryGuard(
+    {
+      memory: joinMemories(createHeapMemory(), { read: () => readShared(memory) }),
+      clock,
+      log,
+      meter,
+      shrink: dropInstances,
+    },
+    scope,
+  )
+
+  const random = createRandom()
+  const board = createBoard(data.board)
+  const linkFree = Promise.withResolvers<void>()
+  if (link.isFree) linkFree.resolve()
+  scope.defer(() => linkFree.resolve())
+
+  const serving = await startServing(
+    {
+      id: options.id,
+      link: link.address,
+      streams: link.streams,
+      clientVersion: data.clientVersion,
+      ...{ serve: servingOf(options).serve, prove: options.prove, secret: secretIn(options) },
+      callGasMax: options.callGasMax,
+      callTimeMaxMs: options.callTimeMaxMs,
+      cacheBytes: options.cacheBytes,
+      bodyBytesMax: options.bodyBytesMax,
+      clientRequestsMax: options.clientRequestsMax,
+      trustedProxies: options.trustedProxies,
+    },
+    {
+      openStore,
+      spools: traceSpools(options),
+      missed: (cold) => data.cold?.postMessage(cold),
+      giveState: data.copier && relayTo(createMailbox(data.copier)),
+      config: configIn(options),
+      board: board,
+      applier: createMailbox<AnswererAsks, ApplierNews>(applier),
+      transport: transportFor(options),
+      clock,
+      random,
+      log,
+      meter,
+      memory: guard,
+      tracer: tracerFor(options, 'drover-replica', { clock, random, log, meter, scope }),
+      renderMetrics: () => renderSharedMeters(meters),
+      linkFree: linkFree.promise,
+      compute: data.compute && createMailbox<ComputeAsk, ComputeReply>(data.compute),
+    },
+    scope,
+  )
+  // If the replica is already serving, wait for the store: otherwise this thread would refuse requests that
+  // the others answer.
+  if (board.isReady()) await serving.storeOpened
+  const close = await listen(serving, scope)
+
+  const drain = async (noticeMs: number): Promise<void> => {
+    const draining = serving.drain()
+    void draining.closed.then(() => say('linkLeft'))
+    await clock.sleep(noticeMs, scope.signal)
+    const tooLong = clock.sleep(DRAIN_TIME_MAX_MS, scope.signal)
+    await Promise.all([
+      close({ graceMs: DRAIN_TIME_MAX_MS, idleGraceMs: DRAIN_IDLE_MS }),
+      Promise.race([draining.done, tooLong]),
+    ])
+    end()
+  }
+  onOrder((order) => {
+    if (order.kind === 'openLink') linkFree.resolve()
+    if (order.kind === 'drain') scope.spawn('drain', () => drain(order.noticeMs))
+  })
+  log.info('answering', { http: urlOf(options), link: link.address })
+})
+
+type Close = HttpListener['close']
+
+/** Returns a function that closes the server: it takes no new connections and gives open ones time to end. */
+async function listen(serving: Serving, scope: Scope): Promise<Close> {
+  const { host, port, bodyBytesMax } = options
+  const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
+  const listener = await httpServerFor(options).listen(
+    { host, port, bodyBytesMax, gate: serving.gate, onBroken: serving.onBroken, ...shared },
+    withSockets(
+      serving.handle,
+      serving.sockets,
+      createWebSocketServer({ messageBytesMax: bodyBytesMax, sender: loadAddon() }),
+    ),
+  )
+  let closing: Promise<void> | undefined
+  const close: Close = (grace) => (closing ??= listener.close(grace))
+  scope.defer(() => close({ graceMs: CLOSE_GRACE_MS }))
+  return close
+}

@@ -1,0 +1,150 @@
+/** Entry file of a replica's applier thread, the only writer of its store. */
+import { join } from 'node:path'
+import { type MessagePort, workerData } from 'node:worker_threads'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { chainIn, feedOpener, type FeedSettings } from '#cli/shared/feed.ts'
+import { takeAnswerers } from '#cli/replica/answerer-ports.ts'
+import { readerStarter } from '#cli/replica/reader-thread.ts'
+import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
+import { readGenesis } from '#cli/shared/genesis-path.ts'
+import { hearFound } from '#cli/gossip/found.ts'
+import { secretIn } from '#cli/shared/secret.ts'
+import { transportFor } from '#cli/shared/tls.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import type { LmdbKeyValue } from '#store/lmdb/key-value.ts'
+import { openRefillable } from '#store/lmdb/open-refillable.ts'
+import { readShared } from '#io/node/memory/shared.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import type { Level } from '#chain/block/frame.ts'
+import type { Logger } from '#io/logger.ts'
+import { freeBytes } from '#io/memory-guard.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { sharedCells } from '#telemetry/metrics/shared-meters.ts'
+import { joinAnswerers } from '#replica/rpc/server/answerers.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { type AnswererAsks, type ApplierNews, createBoard } from '#store/progress/shared-status.ts'
+import { followFeed } from '#replica/sync/follow/follow-feed.ts'
+import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
+import { relayTo } from '#replica/state-sync/serve/relay.ts'
+import type { CopyOptions } from '#replica/state-sync/options.ts'
+import { type Found, joinPointFetcher } from '#replica/state-sync/sources.ts'
+import type { OlderOptions } from '#replica/sync/backfill/options.ts'
+import { openStore } from '#store/open-store.ts'
+import { storedConfig } from '#store/stored-config.ts'
+import { runThread } from '#cli/shared/worker-entry.ts'
+import { startOlderBlocks } from './older-blocks.ts'
+import { startApplierPart } from '#cli/snapshot/support/replica.ts'
+import type { Applier } from '#replica/sync/follow/applier.ts'
+import type { BaseOptions } from '#snapshot/options.ts'
+
+export interface ApplierThreadData {
+  readonly options: ReplicaOptions &
+    CopyOptions &
+    BaseOptions &
+    OlderOptions &
+    LogSettings &
+    FeedSettings & { readonly feed: string; readonly found: Found | undefined }
+  readonly board: SharedArrayBuffer
+  readonly meters: SharedArrayBuffer
+  readonly region: number
+  readonly memory: SharedArrayBuffer
+  /** Undefined without a copier, and in the copier itself. */
+  readonly copier?: MessagePort | undefined
+}
+
+const MAINTAIN_EVERY_MS = 60_000
+
+const { options, board, meters, region, memory, copier } = workerData as ApplierThreadData
+
+await runThread('applier', async ({ scope, onOrder }) => {
+  installCommittedCore()
+  scope.defer(() => copier?.close())
+  const log = loggerFor(options.id, options)
+  const genesis = options.genesisPath === undefined ? undefined : readGenesis(options.genesisPath)
+  const chainId = genesis?.config.chainId ?? BigInt(chainIn(options))
+  const kv = openTrusted(join(options.dataPath, 'store'), log)
+  scope.defer(() => kv.close())
+  const maintenance = setInterval(() => kv.maintain(), MAINTAIN_EVERY_MS)
+  scope.defer(() => clearInterval(maintenance))
+  const compress = createZstd()
+  const meter = createMeterRegistry(sharedCells(meters, region))
+  const answerers = joinAnswerers()
+  onOrder(
+    takeAnswerers(
+      (port) => port.on('close', answerers.add(createMailbox<ApplierNews, AnswererAsks>(port))),
+      scope,
+    ),
+  )
+
+  const clock = createClock()
+  const store = openStore(kv, { compress, trie: options.trie, holds: servingOf(options).holds })
+  const progress = createBoard(board)
+  const config = storedConfig(genesis?.config, () => store, progress)
+  const found = hearFound(options.found, scope)
+  let applier: Applier | undefined
+  const commit: Applier['commitAside'] = (change) => applier?.commitAside(change) === true
+  const aside = { store, commit, board: progress, clock, log }
+  startOlderBlocks(options, { ...aside, found, config, meter }, scope)
+  const restore = startApplierPart(options, { ...aside, kv, found }, scope)
+  scope.spawn('follow the feed', (signal) =>
+    followFeed(
+      {
+        horizon: options.horizon,
+        staleAfterMs: options.staleAfterMs,
+        feedCoverMinMs: options.feedCoverMinMs,
+        verify: options.verify as 'digest' | 'strict',
+        prove: options.prove as Level,
+      },
+      {
+        store,
+        board: progress,
+        onApplier: (next) => (applier = next),
+        restore,
+        compress,
+        clock,
+        log,
+        metrics: createApplierMetrics(meter),
+        genesis,
+        fetchJoinPoint:
+          copier &&
+          joinPointFetcher(
+            { ...options, secret: secretIn(options) },
+            {
+              clock,
+              random: createRandom(),
+              found,
+              transport: transportFor(options),
+              copier: relayTo(createMailbox(copier)),
+            },
+          ),
+        openLog: feedOpener(options.feed, options, {
+          chainId,
+          mayCreate: false,
+          role: 'replica',
+        }),
+        answerers: answerers.all,
+        startReader: readerStarter(options, chainId, { clock, log }),
+        memory: { read: () => readShared(memory) },
+      },
+      signal,
+    ),
+  )
+})
+
+/** A snapshot or the feed fills a store that was discarded. */
+function openTrusted(path: string, log: Logger): LmdbKeyValue {
+  const cacheBytes = Math.max(0, freeBytes(readShared(memory)))
+  const onUnsynced = (): void =>
+    log.warn(
+      'the store was not synced in time: start and stop the replica again before a reboot, or it is rebuilt',
+      { path },
+    )
+  return openRefillable({ path, mode: 'writer', durable: false, cacheBytes, onUnsynced }, () =>
+    log.warn('the machine crashed while the store was being written: the store is rebuilt from the feed', {
+      code: 'store/unclean',
+      path,
+    }),
+  )
+}

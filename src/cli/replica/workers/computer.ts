@@ -1,0 +1,87 @@
+/**
+ * Entry file of a replica's compute thread. It runs heavy calls, one at a time, with a lower priority than
+ * the answer threads.
+ */
+import { getPriority, setPriority } from 'node:os'
+import { type MessagePort, workerData } from 'node:worker_threads'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { configIn } from '#cli/shared/genesis-path.ts'
+import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
+import { traceSpools } from '#cli/replica/trace-spools.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { dropInstances } from '#wasm/evm.ts'
+import { releaseWhenIdle, threadUse } from '#io/node/memory/idle-release.ts'
+import { collectGarbage } from '#io/node/memory/memory.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { sharedCells } from '#telemetry/metrics/shared-meters.ts'
+import { createBoard } from '#store/progress/shared-status.ts'
+import {
+  type ComputeNews,
+  type ComputeOrder,
+  createCancelled,
+} from '#replica/rpc/compute/compute-messages.ts'
+import { startComputer } from '#replica/rpc/compute/computer.ts'
+import type { ReplicaOptions } from '#replica/rpc/options.ts'
+import { runThread } from '#cli/shared/worker-entry.ts'
+import type { RepositoryOptions } from '#snapshot/options.ts'
+import { storeOpener } from '#cli/replica/reader-store.ts'
+
+export interface ComputerThreadData {
+  readonly options: ReplicaOptions & RepositoryOptions & LogSettings
+  readonly clientVersion: string
+  readonly board: SharedArrayBuffer
+  readonly meters: SharedArrayBuffer
+  readonly region: number
+  readonly cancelled: SharedArrayBuffer
+  readonly queue: MessagePort
+  /** As in AnswererThreadData. */
+  readonly cold: MessagePort | undefined
+}
+
+/** A nice value. It only affects this thread. */
+const PRIORITY = 10
+/** Node has no `sched_yield`. The shortest sleep does the same. */
+const GIVE_WAY_MS = 0.01
+
+const neverSet = new Int32Array(new SharedArrayBuffer(4))
+const data = workerData as ComputerThreadData
+const { options, queue } = data
+
+await runThread('computer', async ({ scope }) => {
+  // After the start, for which the whole replica waits. Only root could raise a priority that is lower already.
+  setImmediate(() => setPriority(Math.max(PRIORITY, getPriority())))
+  installCommittedCore()
+  // Open message ports would keep the thread alive.
+  scope.defer(() => {
+    queue.close()
+    data.cold?.close()
+  })
+  const clock = createClock()
+  const release = (): void => {
+    dropInstances()
+    collectGarbage()
+  }
+  scope.spawn('release memory', (signal) => releaseWhenIdle({ use: threadUse, release, clock }, signal))
+  const openStore = storeOpener(options, { hasBase: data.cold !== undefined }, scope)
+  startComputer(
+    {
+      clientVersion: data.clientVersion,
+      callGasMax: options.callGasMax,
+      callTimeMaxMs: options.callTimeMaxMs,
+    },
+    {
+      giveWay: () => void Atomics.wait(neverSet, 0, 0, GIVE_WAY_MS),
+      missed: (cold) => data.cold?.postMessage(cold),
+      openStore,
+      spools: traceSpools(options),
+      board: createBoard(data.board),
+      config: configIn(options),
+      clock,
+      log: loggerFor(options.id, options),
+      meter: createMeterRegistry(sharedCells(data.meters, data.region)),
+      cancelled: createCancelled(data.cancelled),
+      queue: createMailbox<ComputeNews, ComputeOrder>(queue),
+    },
+  )
+})

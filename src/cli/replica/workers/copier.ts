@@ -1,0 +1,69 @@
+/** Entry file of a replica's copier thread, which writes its copy of the state and the chunks of its snapshot. */
+import { statfsSync } from 'node:fs'
+import { join } from 'node:path'
+import { workerData } from 'node:worker_threads'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { loggerFor } from '#cli/shared/logging.ts'
+import { hearFound } from '#cli/gossip/found.ts'
+import { secretIn } from '#cli/shared/secret.ts'
+import { openChunkReads } from '#cli/snapshot/support/places.ts'
+import { startCopierPart } from '#cli/snapshot/support/replica.ts'
+import { takeAnswerers } from '#cli/replica/answerer-ports.ts'
+import { copyPath, openCopy } from '#cli/replica/state-copy.ts'
+import { transportFor } from '#cli/shared/tls.ts'
+import { KeccakStream } from '#wasm/keccak-stream.ts'
+import { Fault } from '#lib/fault.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { createPeerDialer } from '#replica/state-sync/rlpx/dialer.ts'
+import { nodeKeyIn } from '#replica/state-sync/rlpx/node-key.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { sharedCells } from '#telemetry/metrics/shared-meters.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { type CopyingParts, startCopying } from '#replica/state-sync/copying.ts'
+import { answerRelayed } from '#replica/state-sync/serve/relay.ts'
+import { openStore } from '#store/open-store.ts'
+import { createBoard } from '#store/progress/shared-status.ts'
+import type { Store } from '#store/store.ts'
+import type { ApplierThreadData } from './applier.ts'
+import { runThread } from '#cli/shared/worker-entry.ts'
+
+const { options, board, meters, region } = workerData as ApplierThreadData
+
+await runThread('copier', async ({ scope, onOrder }) => {
+  installCommittedCore()
+  const copy = openCopy(options, 'writer', scope)
+  const meter = createMeterRegistry(sharedCells(meters, region))
+  let store: Store | undefined
+  const parts = {
+    ...{ copy, requireRoom, board: createBoard(board), clock: createClock(), random: createRandom() },
+    openStore() {
+      if (store !== undefined) return store
+      const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'reader', durable: false })
+      scope.defer(() => kv.close())
+      return (store = openStore(kv, { compress: createZstd(), copy, chunks: openChunkReads(options, scope) }))
+    },
+    dialer: createPeerDialer(nodeKeyIn(join(options.dataPath, 'node.key')), () => new KeccakStream()),
+    found: hearFound(options.found, scope),
+    transport: transportFor(options),
+    log: loggerFor(options.id, options),
+    meter,
+    condition: createApplierMetrics(meter).condition,
+  }
+  const keepChunks: CopyingParts['keepChunks'] = (onStalled) =>
+    startCopierPart(options, { ...parts, onStalled }, scope)
+  const give = startCopying({ ...options, secret: secretIn(options) }, { ...parts, keepChunks }, scope)
+  onOrder(takeAnswerers((port) => answerRelayed(createMailbox(port), give), scope))
+})
+
+function requireRoom(): void {
+  const { bavail, bsize } = statfsSync(copyPath(options))
+  if (bavail * bsize >= options.copyDiskFreeBytes) return
+  throw new Fault(
+    'copy/disk-low',
+    `the disk of ${copyPath(options)} has ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free: make room, or lower --copy-disk-free`,
+  )
+}

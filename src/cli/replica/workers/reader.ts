@@ -1,0 +1,32 @@
+/** Entry file of a thread that reads the feed ahead of a replica's applier. */
+import { type MessagePort, workerData } from 'node:worker_threads'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { feedOpener, type FeedSettings } from '#cli/shared/feed.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import { createMailbox } from '#io/node/thread/mailbox.ts'
+import { readAhead, type ReaderNews, type ReaderOrder } from '#replica/sync/read-ahead/reader.ts'
+import type { Stretch } from '#replica/sync/read-ahead/ready-frame.ts'
+import { runThread } from '#cli/shared/worker-entry.ts'
+
+export interface ReaderThreadData {
+  readonly options: FeedSettings & { readonly feed: string }
+  readonly chainId: bigint
+  readonly stretch: Stretch
+  readonly box: MessagePort
+}
+
+const { options, chainId, stretch, box } = workerData as ReaderThreadData
+
+await runThread('reader', async ({ scope }) => {
+  installCommittedCore()
+  scope.defer(() => box.close())
+  scope.spawn('read ahead', async (signal) => {
+    const feed = await feedOpener(options.feed, options, { chainId, mayCreate: false, role: 'replica' })()
+    try {
+      const mailbox = createMailbox<ReaderNews, ReaderOrder>(box)
+      await readAhead(stretch, { feed, compress: createZstd(), box: mailbox }, signal)
+    } finally {
+      await feed.close()
+    }
+  })
+})

@@ -1,0 +1,67 @@
+/** Formats option values for people: hides secrets and writes quantities with units. */
+import type { Horizon, OptionSpec } from '#lib/options.ts'
+import type { LimitUnit } from '#lib/limit.ts'
+import { HIDDEN, withoutSecrets } from '#lib/shown-url.ts'
+
+/** An option's value as text; empty if it has none. */
+export function shownValue(spec: OptionSpec, value: unknown): string {
+  if (value === undefined) return ''
+  if (spec.secret === 'value') return HIDDEN
+  if (Array.isArray(value)) return value.map((one) => shownText(spec, String(one))).join(',')
+  if (spec.type === 'bytes') return quantity(Number(value), 'bytes')
+  if (spec.type === 'duration') return quantity(Number(value), 'ms')
+  if (spec.type === 'horizon') return shownHorizon(value as Horizon)
+  return shownText(spec, String(value))
+}
+
+function shownHorizon(horizon: Horizon): string {
+  switch (horizon.kind) {
+    case 'blocks':
+      return String(horizon.blocks)
+    case 'time':
+      return quantity(1_000 * horizon.seconds, 'ms')
+    case 'bytes':
+      return quantity(horizon.bytes, 'bytes')
+    case 'all':
+      return 'all'
+  }
+}
+
+function shownText(spec: OptionSpec, text: string): string {
+  return spec.secret === 'url' ? withoutSecrets(text) : text
+}
+
+const BYTES = [
+  [1_073_741_824, 'GiB'],
+  [1_048_576, 'MiB'],
+  [1_024, 'KiB'],
+] as const
+const MILLISECONDS = [
+  [3_600_000, 'h'],
+  [60_000, 'm'],
+  [1_000, 's'],
+] as const
+
+/** The exact quantity, in the largest unit that leaves no fraction. */
+export function quantity(value: number, unit: LimitUnit): string {
+  if (unit !== 'bytes' && unit !== 'ms') return `${value.toLocaleString('en')} ${unit}`
+  const found = (unit === 'bytes' ? BYTES : MILLISECONDS).find(
+    ([size]) => value >= size && value % size === 0,
+  )
+  return found === undefined
+    ? `${value.toLocaleString('en').replaceAll(',', unit === 'ms' ? '' : ',')}${unit === 'ms' ? 'ms' : ' B'}`
+    : `${value / found[0]}${unit === 'ms' ? '' : ' '}${found[1]}`
+}
+
+/** Rows as text, each column as wide as its widest cell, with two spaces between: cells never touch. */
+export function columns(rows: readonly (readonly string[])[]): string[] {
+  const widths: number[] = []
+  for (const row of rows)
+    for (const [at, cell] of row.entries()) widths[at] = Math.max(widths[at] ?? 0, cell.length)
+  return rows.map((row) =>
+    row
+      .map((cell, at) => cell.padEnd((widths[at] ?? 0) + 2))
+      .join('')
+      .trimEnd(),
+  )
+}

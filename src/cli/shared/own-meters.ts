@@ -1,0 +1,47 @@
+/** What this process takes of its machine, in its own `/metrics`. */
+import { folderBytes, ownUse } from '#io/node/process/use.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Meter } from '#io/meter.ts'
+import { ownRelease } from './release.ts'
+
+const READ_EVERY_MS = 1_000
+/** A folder may hold thousands of files. */
+const FOLDER_EVERY_MS = 15_000
+
+/** @param dataPath the process's folder, where it has one */
+export async function measureProcess(
+  dataPath: string | undefined,
+  { clock, meter }: { readonly clock: Clock; readonly meter: Meter },
+  signal: AbortSignal,
+): Promise<void> {
+  const cpu = meter.counter('drover_process_cpu_seconds_total', 'Processor time of this process.')
+  const memory = meter.gauge('drover_process_memory_bytes', 'Memory of this process, without pages of files.')
+  const disk = meter.gauge(
+    'drover_process_disk_bytes',
+    'What the data folder of this process takes on its disk.',
+  )
+  const started = meter.gauge(
+    'drover_process_start_time_seconds',
+    'When this process was started, in seconds since 1970.',
+  )
+  started.set(Math.round(clock.wallMs() / 1_000))
+  const release = ownRelease()
+  meter
+    .gauge('drover_process_release', '1, with the release of this process as a label.', {
+      release: [release],
+    })
+    .set(1, { release })
+  let cpuSeconds = 0
+  let folderMs = Number.NEGATIVE_INFINITY
+  while (!signal.aborted) {
+    const use = ownUse()
+    cpu.add(use.cpuSeconds - cpuSeconds)
+    cpuSeconds = use.cpuSeconds
+    memory.set(use.memoryBytes)
+    if (dataPath !== undefined && clock.nowMs() - folderMs >= FOLDER_EVERY_MS) {
+      folderMs = clock.nowMs()
+      disk.set(await folderBytes(dataPath))
+    }
+    await clock.sleep(READ_EVERY_MS, signal)
+  }
+}

@@ -1,0 +1,83 @@
+/**
+ * What every process of a cluster has, whatever its role: a log, a clock, randomness, connections to other
+ * processes, meters, the cluster's secret, an HTTP server, and a scope that ends with the process.
+ *
+ * A command makes its home first and then checks its own options, so that a wrong option is one plain line.
+ * `runService` (service.ts) runs the role in the home's scope. A new role is a folder in `src/roles` and a
+ * command that gives it parts of its home. A service that every process needs has its place here too.
+ */
+import { installCommittedCore, loadAddon } from './core.ts'
+import { httpServerFor, type HttpSettings } from './http.ts'
+import { loggerFor, type LogSettings } from './logging.ts'
+import { secretIn, type SecretSettings } from './secret.ts'
+import { type TlsSettings, transportFor } from './tls.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { returnFreedMemory } from '#io/node/memory/allocator.ts'
+import { reserveDescriptors } from '#io/node/process/descriptors.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import {
+  createMeterRegistry,
+  type MeterCells,
+  type MeterRegistry,
+} from '#telemetry/metrics/meter-registry.ts'
+import type { HttpServer } from '#io/net/http.ts'
+import type { Transport } from '#io/net/transport.ts'
+import type { Random } from '#io/random.ts'
+import { openScope, type Scope } from '#lib/scope.ts'
+import { measureProcess } from './own-meters.ts'
+
+/** For requests under way when the process stops. */
+const CLOSE_GRACE_MS = 2_000
+
+export interface Home {
+  readonly log: Logger
+  readonly clock: Clock
+  readonly random: Random
+  readonly transport: Transport
+  /** Of this process, or of its main thread where the threads share their meters. */
+  readonly meter: MeterRegistry
+  /** The cluster's, where there is one. */
+  readonly secret: string | undefined
+  readonly scope: Scope
+  /** An HTTP server that closes with the scope. @throws Fault net/port-in-use, net/refused */
+  readonly listen: HttpServer['listen']
+}
+
+/**
+ * Also installs the core, which hashes, in this thread.
+ * @param name of the process in its log
+ * @param cells of the main thread, where threads share their meters
+ * @throws Fault options/secret, options/tls
+ */
+export function createHome(
+  name: string,
+  settings: LogSettings & HttpSettings & SecretSettings & TlsSettings & { readonly dataPath?: string },
+  cells?: MeterCells,
+): Home {
+  installCommittedCore()
+  const scope = openScope(name)
+  const server = httpServerFor(settings)
+  const [clock, meter] = [createClock(), createMeterRegistry(cells)]
+  scope.spawn('measure this process', (signal) => measureProcess(settings.dataPath, { clock, meter }, signal))
+  const addon = loadAddon()
+  if (addon !== undefined) {
+    scope.spawn('return freed memory', (signal) => returnFreedMemory({ allocator: addon, clock }, signal))
+    reserveDescriptors(addon)
+  }
+  return {
+    log: loggerFor(name, settings),
+    clock,
+    random: createRandom(),
+    transport: transportFor(settings),
+    meter,
+    secret: secretIn(settings),
+    scope,
+    async listen(options, handler) {
+      const listener = await server.listen(options, handler)
+      scope.defer(() => listener.close({ graceMs: CLOSE_GRACE_MS }))
+      return listener
+    },
+  }
+}

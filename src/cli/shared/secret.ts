@@ -1,0 +1,83 @@
+/** The shared secrets of a cluster's inner doors, from an option, the environment, or a file that the process list does not show. */
+import { readFileSync } from 'node:fs'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { OptionTable } from '#lib/options.ts'
+
+/** An attacker who captures one handshake could guess a shorter secret. */
+const SECRET_CHARACTERS_MIN = 16
+
+/** Of every process that calls another one of the cluster, or is called. */
+export const secretOptions = {
+  secret: {
+    flag: 'secret',
+    type: 'text',
+    value: 'TEXT',
+    secret: 'value',
+    help: 'shared secret of all processes of the cluster, at least 16 characters; better in the environment or a file, because other users can read command lines',
+  },
+  secretPath: { flag: 'secret-file', type: 'text', value: 'FILE', help: 'file that holds the shared secret' },
+} as const satisfies OptionTable
+
+/** Of a feed host, and of an operator that trims. */
+export const trimSecretOptions = {
+  trimSecret: {
+    flag: 'trim-secret',
+    type: 'text',
+    value: 'TEXT',
+    secret: 'value',
+    help: 'secret of operators that may trim an embedded feed, at least 16 characters; without it no process may',
+  },
+  trimSecretPath: {
+    flag: 'trim-secret-file',
+    type: 'text',
+    value: 'FILE',
+    help: 'file that holds the secret to trim',
+  },
+} as const satisfies OptionTable
+
+export interface SecretSettings {
+  readonly secret?: string | undefined
+  readonly secretPath?: string | undefined
+}
+export interface TrimSecretSettings {
+  readonly trimSecret?: string | undefined
+  readonly trimSecretPath?: string | undefined
+}
+
+/** @throws Fault options/secret */
+export function secretIn({ secret, secretPath }: SecretSettings): string | undefined {
+  return secretFrom('secret', secret, secretPath)
+}
+
+/** @throws Fault options/secret */
+export function trimSecretIn({ trimSecret, trimSecretPath }: TrimSecretSettings): string | undefined {
+  return secretFrom('trim-secret', trimSecret, trimSecretPath)
+}
+
+/** @param flag whose value it is, or that of `${flag}-file`. @throws Fault options/secret */
+export function secretFrom(
+  flag: string,
+  given: string | undefined,
+  path: string | undefined,
+): string | undefined {
+  if (given !== undefined && path !== undefined)
+    throw wrong(`--${flag} and --${flag}-file are both given: give one`)
+  const secret = path === undefined ? given : readSecret(flag, path)
+  if (secret !== undefined && secret.length < SECRET_CHARACTERS_MIN)
+    throw wrong(
+      `the secret of --${flag} has ${secret.length} characters: take at least ${SECRET_CHARACTERS_MIN}, for example from openssl rand -hex 32`,
+    )
+  return secret
+}
+
+function readSecret(flag: string, path: string): string {
+  try {
+    return readFileSync(path, 'utf8').trim()
+  } catch (thrown) {
+    throw wrong(`--${flag}-file ${path} cannot be read: ${messageOf(thrown)}`)
+  }
+}
+
+function wrong(message: string): Fault {
+  return new Fault('options/secret', message)
+}

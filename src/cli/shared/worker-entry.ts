@@ -1,0 +1,63 @@
+/** Runs a thread's entry file in a scope. It reports the start to the parent, and stops on request. */
+import { parentPort } from 'node:worker_threads'
+import { assert } from '#lib/assert.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import { collectAfterLoading } from '#io/node/memory/memory.ts'
+import { openScope, type Scope } from '#lib/scope.ts'
+import { ownRelease } from './release.ts'
+import type { ThreadNews, ThreadOrder, ThreadSays } from './worker.ts'
+
+/** The interface between a thread and its entry file. */
+export interface ThreadLife {
+  readonly scope: Scope
+  /** Receives all orders except `stop`, from the first one on. */
+  onOrder(take: (order: ThreadOrder) => void): void
+  say(kind: ThreadSays): void
+  /** Ends the thread in order, like a `stop` from the parent. */
+  end(): void
+}
+
+export async function runThread(name: string, start: (life: ThreadLife) => Promise<void>): Promise<void> {
+  const parent = parentPort
+  assert(parent !== null, 'a thread entry runs in a thread')
+  const scope = openScope(name)
+  const told = Promise.withResolvers<void>()
+  const early: ThreadOrder[] = []
+  let take = (order: ThreadOrder): void => void early.push(order)
+  parent.on('message', (order: ThreadOrder) => (order.kind === 'stop' ? told.resolve() : take(order)))
+  const tell = (news: ThreadNews): void => parent.postMessage(news)
+  try {
+    assertRelease(process.argv[3])
+    await start({
+      scope,
+      say: (kind) => tell({ kind }),
+      end: () => told.resolve(),
+      onOrder(next) {
+        take = next
+        for (const order of early) next(order)
+      },
+    })
+    collectAfterLoading()
+    tell({ kind: 'started' })
+    await Promise.race([told.promise, scope.failed])
+    await scope.close()
+  } catch (thrown) {
+    const code = faultCode(thrown)
+    const why =
+      code === undefined && thrown instanceof Error ? (thrown.stack ?? thrown.message) : messageOf(thrown)
+    const task = scope.failedTask()
+    const message = task === undefined ? why : `${task}: ${why}`
+    tell({ kind: 'failed', message, ...(code === undefined ? {} : { code }) })
+    await scope.close().catch(() => {})
+  } finally {
+    parent.close()
+  }
+}
+
+/** Threads share memory and a store, whose layouts may change with each release. @throws Fault thread/other-release */
+function assertRelease(running: string | undefined): void {
+  const installed = ownRelease()
+  if (installed === running) return
+  const message = `release ${installed} was installed over the files of this process (${running}): start it again`
+  throw new Fault('thread/other-release', message)
+}

@@ -1,0 +1,107 @@
+/** `drover snapshot client`: keeps the folder of an execution client with the snapshots. */
+import { defineCommand } from '#cli/shared/command.ts'
+import { socketsByAddress } from '#cli/shared/client-address.ts'
+import { copyClient, isPrivate, pathsIn, runShell } from '#cli/snapshot/support/client-files.ts'
+import { clientOptions } from '#cli/snapshot/support/master.ts'
+import { say, sizeText, timeText } from '#cli/snapshot/support/steps.ts'
+import { Fault } from '#lib/fault.ts'
+import { createHttpClient } from '#io/node/http/client.ts'
+import { silent } from '#io/logger.ts'
+import { openScope } from '#lib/scope.ts'
+import { createExecutionClient } from '#master/client/client.ts'
+import { lockRepository } from '#snapshot/repository/lock.ts'
+import { blobsOfClient } from '#snapshot/repository/prune.ts'
+import { type ClientCopy, inParallel } from '#snapshot/repository/repository.ts'
+import { bytesOf, chunkName } from '#store/chunks/manifest.ts'
+import { commonOptions, runRounds, shortId, type Task } from './task.ts'
+
+const ANSWER_MS = 10_000
+
+export const clientCommand = defineCommand({
+  name: 'snapshot client',
+  summary: "copies an execution client's folder after a clean stop",
+  text: `
+Stops the client, copies its folder without its keys, starts it again, and verifies the copy. Run it under a lease, so that another client serves meanwhile.
+  drover maintain --master http://127.0.0.1:8640 -- drover snapshot client --snapshots ./snapshots \\
+    --client-data /var/lib/geth --client-stop 'systemctl stop geth' --client-start 'systemctl start geth'`,
+  options: {
+    ...clientOptions,
+    clientPath: { ...clientOptions.clientPath, required: true, help: "the execution client's folder" },
+    clientUrl: {
+      flag: 'client',
+      type: 'text',
+      value: 'URL',
+      secret: 'url',
+      help: 'is asked for its head before the stop, so that the feed is kept from there (default: it counts as up to date)',
+    },
+    clientStop: {
+      flag: 'client-stop',
+      type: 'text',
+      value: 'COMMAND',
+      help: 'shell command that stops the client cleanly, and returns when it has ended',
+    },
+    ...commonOptions,
+  },
+  run: ({ values }) =>
+    runRounds(values, async (task) => {
+      const { clientPath, clientName: name, clientStop, clientStart } = values
+      const { repository } = task
+      await using lock = await lockRepository(repository.first, 'write', task)
+      const head = values.clientUrl === undefined ? undefined : await headOf(values.clientUrl, name, task)
+      const takenAtMs = Date.now()
+      let files: ClientCopy['files']
+      try {
+        if (clientStop !== undefined) await runShell(clientStop)
+        files = await copyClient(clientPath, task)
+      } finally {
+        if (clientStart !== undefined) await runShell(clientStart)
+      }
+      const awayMs = Date.now() - takenAtMs
+      await verifyClient({ files }, task).catch(async (thrown: unknown) => {
+        // Or the next copy would rely on the same chunk.
+        if (thrown instanceof Fault && thrown.detail['hash'])
+          await repository.first.remove(chunkName(String(thrown.detail['hash'])))
+        throw thrown
+      })
+      lock.check()
+      const copy = await repository.publish('clients', { name, takenAtMs, head, files })
+      say(`left out: ${pathsIn(clientPath).filter(isPrivate).join(', ') || 'nothing'}`)
+      say(
+        `copy ${shortId(copy)} of the client is verified: ${files.length} files, ${sizeText(bytesOf(blobsOfClient(copy)))} (copied in ${timeText(awayMs)})`,
+      )
+    }),
+})
+
+/** @throws Fault snapshot/client where the name belongs to another chain, master/client-* */
+async function headOf(url: string, name: string, task: Task): Promise<ClientCopy['head']> {
+  await using scope = openScope('client')
+  const http = createHttpClient()
+  scope.defer(() => http.close())
+  const client = createExecutionClient(
+    { url, timeoutMs: ANSWER_MS },
+    { ...task, http, webSocket: socketsByAddress(), log: silent },
+  )
+  scope.spawn('connect', (signal) => client.run(() => {}, signal))
+  for (const untilMs = task.clock.nowMs() + ANSWER_MS; !client.connected() && task.clock.nowMs() < untilMs; )
+    await task.clock.sleep(20)
+  const chainId = String(BigInt(String(await client.call('eth_chainId', []))))
+  const { number, timestamp } = (await client.call('eth_getBlockByNumber', ['latest', false])) as Record<
+    string,
+    string
+  >
+  const { found } = await task.repository.list('clients')
+  if (found.some((copy) => copy.name === name && (copy.head?.chainId ?? chainId) !== chainId))
+    throw new Fault(
+      'snapshot/client',
+      `the copies "${name}" are of another chain: give each chain its own --snapshots`,
+    )
+  return { chainId, number: Number(number), atMs: 1_000 * Number(timestamp) }
+}
+
+/** @throws Fault snapshot/damaged, snapshot/storage */
+export function verifyClient(copy: Pick<ClientCopy, 'files'>, { repository, step }: Task): Promise<void> {
+  const blobs = blobsOfClient(copy)
+  return inParallel(blobs.entries(), ([i, blob]) =>
+    step("verifying the client's copy", i / blobs.length).then(() => repository.get(blob)),
+  )
+}

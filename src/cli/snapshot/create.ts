@@ -1,0 +1,208 @@
+/** `drover snapshot create`: a process of its own beside a replica, so that the replica's threads and memory stay its own. */
+import { existsSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { getPriority, setPriority } from 'node:os'
+import { join } from 'node:path'
+import { defineCommand } from '#cli/shared/command.ts'
+import { anyFreePort } from '#cli/dev/free-port.ts'
+import { passedOn, startRole, untilWhole } from '#cli/snapshot/support/children.ts'
+import { holdReplica } from '#cli/snapshot/support/hold.ts'
+import { readAsMaster } from '#cli/snapshot/support/master.ts'
+import { openOwnChunks, usesSnapshots } from '#cli/snapshot/support/places.ts'
+import { say, sizeText, timeText } from '#cli/snapshot/support/steps.ts'
+import { openCopyReads } from '#cli/replica/state-copy.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openScratch } from '#store/lmdb/scratch.ts'
+import { objectLimits } from '#snapshot/storage/limits.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { type Checkpoint, decodeCheckpoint } from '#master/publish/checkpoint.ts'
+import { snapshotLimits } from '#snapshot/limits.ts'
+import { lockRepository } from '#snapshot/repository/lock.ts'
+import { noting } from '#snapshot/repository/repository.ts'
+import { notNow } from '#snapshot/create/still.ts'
+import { type TakeParts, takeSnapshot } from '#snapshot/create/take.ts'
+import { blobsOf, bytesOf } from '#store/chunks/manifest.ts'
+import { openStore } from '#store/open-store.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import { keepOption, pruneAndSay } from './repository.ts'
+import { commonOptions, openFeed, runRounds, shortId, someOptions, type Task } from './task.ts'
+
+const LOWEST_PRIORITY = 19
+/** Between two holds, the replica gets this time to take the last snapshot as its base. */
+const FOLD_MS = 1_500
+
+const options = {
+  dataPath: {
+    flag: 'data',
+    type: 'text',
+    required: true,
+    value: 'DIR',
+    help: 'the folder of a replica with the whole state',
+  },
+  ...someOptions,
+  keep: { ...keepOption, help: 'prune afterwards, and keep so many snapshots (default: prune nothing)' },
+  loadPercent: {
+    flag: 'load',
+    type: 'integer',
+    default: '50',
+    min: 1,
+    max: 100,
+    value: 'PERCENT',
+    help: 'share of the time in which it works',
+  },
+  waitMs: {
+    flag: 'wait',
+    type: 'duration',
+    default: '1h',
+    help: "how long to wait until the snapshot's block is final",
+  },
+  checkpointPath: {
+    flag: 'checkpoint',
+    type: 'text',
+    value: 'FILE',
+    help: "a master's file feed-checkpoint, for the first snapshot of a feed that was trimmed before",
+  },
+  dropsBlocks: {
+    flag: 'drop-old-blocks',
+    type: 'switch',
+    help: 'go on although the last snapshot has old blocks that this one cannot have',
+  },
+  sync: {
+    flag: 'sync',
+    type: 'switch',
+    help: 'run a replica on --data for the time of each snapshot; further options for it follow after --',
+  },
+  ...commonOptions,
+} as const satisfies OptionTable
+
+type Values = OptionValues<typeof options>
+
+export const createCommand = defineCommand({
+  name: 'snapshot create',
+  summary: 'takes a verified snapshot of a replica that keeps serving',
+  text: `
+Run it on the replica's machine, as the replica's user. With --feed, new masters can begin at the snapshot too.
+  drover snapshot create --data ./r1 --feed 127.0.0.1:8650 --snapshots s3://backups/mainnet --every 6h --keep 3`,
+  options,
+  limits: { ...snapshotLimits, ...objectLimits },
+  run: ({ values, operands }) =>
+    runRounds(values, async (task) => {
+      if (values.sync) await syncReplica(values, operands, task)
+      else setPriority(Math.max(LOWEST_PRIORITY, getPriority()))
+      const faults: Fault[] = []
+      await noting(faults, create(values, task))
+      // Also after a failure, whose chunks may have filled the disk.
+      if (values.keep !== undefined && !task.scope.signal.aborted)
+        await pruneAndSay({ keep: values.keep }, task).catch((thrown: unknown) => {
+          if (faultCode(thrown) !== 'snapshot/busy' && faults.length === 0) throw thrown
+          say(`nothing is pruned this time: ${messageOf(thrown)}`)
+        })
+      if (faults[0] !== undefined) throw faults[0]
+    }),
+})
+
+async function create(values: Values, task: Task): Promise<void> {
+  const { repository, scope, clock } = task
+  const startedMs = clock.nowMs()
+  const path = join(values.dataPath, 'store')
+  if (!existsSync(path))
+    throw notNow(
+      `${values.dataPath} has no store. Give the --data of a replica; those of drover dev are r1, r2, … in its folder`,
+    )
+  const kv = openLmdb({ path, mode: 'reader', durable: false })
+  scope.defer(() => kv.close())
+  const copy = openCopyReads(values, scope)
+  const store = openStore(kv, { compress: task.compress, copy })
+  if (store.identity() === undefined) throw notNow('the store is still empty')
+  const { feed } = values
+  await using lock = await lockRepository(repository.first, 'write', task)
+  if (usesSnapshots(values)) await clock.sleep(FOLD_MS)
+  const wasThere = await repository.stock()
+  const snapshot = await takeSnapshot(values, {
+    ...{ ...task, lock, kv, copy, store, base: openOwnChunks(values).before(repository) },
+    step: (what, share) => task.step(what, share).then(lock.check),
+    scratch: openScratch(join(values.dataPath, 'snapshot-scratch'), scope),
+    holdHistory: holdReplica(values.dataPath, scope),
+    checkpointAt: feed === undefined ? undefined : await checkpoints({ ...values, feed }, store, task),
+  })
+  const blobs = blobsOf(snapshot)
+  const sizes = `${sizeText(bytesOf(blobs))}, of which ${sizeText(bytesOf(blobs.filter((one) => !wasThere(one))))} are new`
+  say(
+    `snapshot ${shortId(snapshot)} of block ${snapshot.block.number} is verified: ${sizes} (${timeText(clock.nowMs() - startedMs)})`,
+  )
+  if (feed === undefined) say('without --feed it serves new replicas only, and does not count for retention')
+}
+
+/**
+ * Chooses where to begin reading the feed before the state is read. So a missing checkpoint does not cost hours of
+ * work, and the file of a running master does not pass the snapshot meanwhile.
+ * @throws Fault feed/foreign, snapshot/not-now
+ */
+async function checkpoints(
+  values: Values & { readonly feed: string },
+  store: Store,
+  { repository, scope, step }: Task,
+): Promise<TakeParts['checkpointAt']> {
+  const { identity, position } = inSnapshot(store, (view) => ({
+    identity: view.identity(),
+    position: view.position,
+  }))
+  // The state may take hours, so each use has a connection of its own.
+  const connect = async (): Promise<RecordLog> => {
+    const feed = await openFeed(values, identity, scope)
+    if ((await feed.identity()) === identity.feed) return feed
+    throw new Fault('feed/foreign', 'the replica follows another feed than --feed')
+  }
+  const { first } = await (await connect()).bounds()
+  const { checkpointPath: path } = values
+  const { found } = await repository.list('manifests')
+  const sources = [
+    ...found
+      .filter((one) => one.feed === identity.feed && one.position <= position)
+      .map(
+        ({ checkpoint }) =>
+          async () =>
+            checkpoint && noting([], repository.get(checkpoint)),
+      ),
+    async () => (path === undefined ? undefined : readFile(path).catch(() => undefined)),
+  ]
+  const beginAt =
+    (from: Checkpoint | undefined): TakeParts['checkpointAt'] =>
+    async ({ joined }) =>
+      readAsMaster({ from, end: joined.position }, { feed: await connect(), step })
+  for (const read of sources) {
+    const from = await read().then((bytes) => bytes && decodeCheckpoint(bytes))
+    if (from?.identity === identity.feed && from.position + 1 >= first) return beginAt(from)
+  }
+  if (first === 0) return beginAt(undefined)
+  const why = path === undefined ? '' : `, and ${path} cannot be read, is too old or is of another feed`
+  throw notNow(
+    `the feed has dropped its beginning${why}: give --checkpoint with the file feed-checkpoint of a running master`,
+  )
+}
+
+/** The replica stops with the round. No gateway knows it. */
+async function syncReplica(values: Values, more: readonly string[], task: Task): Promise<void> {
+  const [port, link] = [await anyFreePort(), await anyFreePort()]
+  const place = [
+    '--id',
+    'snapshotter',
+    '--data',
+    values.dataPath,
+    '--host',
+    '127.0.0.1',
+    '--port',
+    `${port}`,
+    '--link',
+    `127.0.0.1:${link}`,
+  ]
+  const variables = passedOn({ ...commonOptions, feed: someOptions.feed }, values)
+  const child = startRole('snapshotter', ['replica', ...place, '--answer-threads', '1', ...more], {
+    ...task,
+    variables,
+  })
+  await child.ready
+  await untilWhole(`http://127.0.0.1:${port}`, (what, share) => task.step(what, share).then(child.check))
+}

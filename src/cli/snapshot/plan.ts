@@ -1,0 +1,157 @@
+/** `drover plan`: availability, machines, disk and cost of N independent clusters. */
+import { defineCommand } from '#cli/shared/command.ts'
+import { fetchStatus } from '#cli/dashboard/status.ts'
+import { columns } from '#cli/shared/options/shown.ts'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { openRepository } from '#cli/snapshot/support/places.ts'
+import { say, sizeText, timeText } from '#cli/snapshot/support/steps.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { openScope } from '#lib/scope.ts'
+import { type PlanInputs, planOf } from '#snapshot/plan.ts'
+import { blobsOfClient } from '#snapshot/repository/prune.ts'
+import { blobsOf, bytesOf } from '#store/chunks/manifest.ts'
+import { lastTrial } from './standing.ts'
+import { commonOptions, openFeed, someOptions } from './task.ts'
+
+const inputOptions = {
+  mtbfMs: {
+    flag: 'mtbf',
+    type: 'duration',
+    min: 1,
+    value: 'TIME',
+    help: 'mean time between two failures of one cluster',
+  },
+  mttrMs: { flag: 'mttr', type: 'duration', min: 1, value: 'TIME', help: 'mean time to repair it' },
+  clusters: {
+    flag: 'clusters',
+    type: 'integer',
+    min: 1,
+    max: 16,
+    value: 'N',
+    help: 'execution clients that fail independently, each with a master and replicas',
+  },
+  replicas: { flag: 'replicas-each', type: 'integer', min: 1, value: 'N', help: 'replicas of each cluster' },
+  clientBytes: { flag: 'client-size', type: 'bytes', value: 'SIZE', help: "an execution client's folder" },
+  snapshotBytes: { flag: 'snapshot-size', type: 'bytes', value: 'SIZE', help: 'one snapshot' },
+  feedBytes: { flag: 'feed-size', type: 'bytes', value: 'SIZE', help: 'the feed' },
+  machineCost: {
+    flag: 'machine-cost',
+    type: 'integer',
+    min: 0,
+    value: 'PRICE',
+    help: 'of one machine for a month, in any currency',
+  },
+  terabyteCost: {
+    flag: 'terabyte-cost',
+    type: 'integer',
+    min: 0,
+    value: 'PRICE',
+    help: 'of a terabyte of disk for a month',
+  },
+} as const satisfies OptionTable
+
+const options = {
+  ...inputOptions,
+  gatewayUrl: {
+    flag: 'gateway',
+    type: 'text',
+    value: 'URL',
+    help: 'a gateway, which knows the numbers of masters and replicas',
+  },
+  feed: someOptions.feed,
+  json: { flag: 'json', type: 'switch', help: 'print JSON' },
+  ...commonOptions,
+} as const satisfies OptionTable
+
+/** The times are those of Ether Cattle's example, and the sizes about mainnet's. */
+const ASSUMED: PlanInputs = {
+  ...{ mtbfMs: 14 * 86_400_000, mttrMs: 45 * 60_000, clusters: 2, replicas: 2 },
+  ...{ clientBytes: 1.2e12, snapshotBytes: 120e9, feedBytes: 3e9, machineCost: 100, terabyteCost: 80 },
+}
+
+export const planCommand = defineCommand({
+  name: 'plan',
+  summary: 'computes availability, machines, disk and cost',
+  text: `
+Availability is 1 − (1 − MTBF / (MTTR + MTBF))^N. Values that are not given are measured with --gateway, --snapshots and --feed, or else assumed.
+  drover plan --mtbf 14d --mttr 45m --clusters 2
+  drover plan --gateway http://127.0.0.1:8545 --snapshots ./snapshots --feed 127.0.0.1:8650`,
+  options,
+  async run({ values }) {
+    const measured = await measure(values)
+    const names = Object.keys(inputOptions) as (keyof PlanInputs)[]
+    const inputs = { ...ASSUMED }
+    for (const name of names) inputs[name] = values[name] ?? measured[name] ?? ASSUMED[name]
+    const sources = Object.fromEntries(
+      names.map((name) => [
+        name,
+        values[name] !== undefined ? 'given' : name in measured ? 'measured' : 'assumed',
+      ]),
+    )
+    if (values.json) return say(JSON.stringify({ ...planOf(inputs), inputs, sources }, null, 2))
+    const shown = { duration: timeText, bytes: sizeText, integer: String }
+    const given = names.map((name) => [
+      `--${inputOptions[name].flag}`,
+      shown[inputOptions[name].type](inputs[name]),
+      `${sources[name]}`,
+    ])
+    const plans = Array.from({ length: inputs.clusters + 1 }, (_, i) =>
+      planOf({ ...inputs, clusters: i + 1 }),
+    ).map((plan) => [
+      `${plan.clusters}${plan.clusters === inputs.clusters ? ' *' : ''}`,
+      `${Math.min(100 * plan.availability, 99.9999999).toFixed(7)} %`,
+      ...[timeText(plan.downMsAYear), `${plan.machines}`, sizeText(plan.diskBytes), plan.cost.toFixed(0)],
+    ])
+    const table = columns([
+      ['clusters', 'availability', 'down a year', 'machines', 'disk', 'cost a month'],
+      ...plans,
+    ])
+    say(
+      [
+        ...columns(given),
+        '',
+        ...table,
+        '',
+        'Failures that clusters share (a feed, a region, a release) are not in these figures.',
+      ].join('\n'),
+    )
+  },
+})
+
+async function measure(values: OptionValues<typeof options>): Promise<Partial<PlanInputs>> {
+  installCommittedCore()
+  await using scope = openScope('plan')
+  const { gatewayUrl, feed } = values
+  const status = gatewayUrl === undefined ? undefined : await fetchStatus(gatewayUrl)
+  const clusters = status?.masters.length || undefined
+  const repository = await openRepository(values, scope.signal)
+  const [
+    {
+      found: [snapshot],
+      faults: [fault],
+    },
+    {
+      found: [client],
+    },
+  ] = [await repository.list('manifests'), await repository.list('clients')]
+  if (fault !== undefined) throw fault
+  const [snapshotBytes, clientBytes] = [
+    snapshot && bytesOf(blobsOf(snapshot)),
+    client && bytesOf(blobsOfClient(client)),
+  ]
+  const trial = snapshot && (await lastTrial(repository))
+  const segments =
+    feed === undefined
+      ? undefined
+      : await (await openFeed({ ...values, feed }, snapshot ?? { chainId: '1' }, scope)).segments()
+  return {
+    ...(status &&
+      clusters && { clusters, replicas: Math.max(1, Math.ceil(status.replicas.length / clusters)) }),
+    ...(snapshotBytes && { snapshotBytes }),
+    ...(clientBytes && { clientBytes }),
+    // A client's folder comes at the rate of the last trial. The time to notice a failure is not known.
+    ...(trial &&
+      snapshotBytes && { mttrMs: trial.restoreMs * Math.max(1, (clientBytes ?? 0) / snapshotBytes) }),
+    ...(segments && { feedBytes: segments.reduce((sum, { bytes }) => sum + bytes, 0) }),
+  }
+}

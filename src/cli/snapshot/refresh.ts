@@ -1,0 +1,140 @@
+/**
+ * `drover refresh`: starts the next generation beside the served one, and switches to it. The operator's supervisor owns
+ * the new processes, so a killed refresh takes nothing with it. Each step can be repeated, and the feed names the refresh.
+ */
+import { defineCommand } from '#cli/shared/command.ts'
+import { clientOptions } from '#cli/control/client-command.ts'
+import { frontIn } from '#cli/control/options.ts'
+import { loggerFor } from '#cli/shared/logging.ts'
+import { untilWhole } from '#cli/snapshot/support/children.ts'
+import { runShell } from '#cli/snapshot/support/client-files.ts'
+import { createSteps, say } from '#cli/snapshot/support/steps.ts'
+import { readFront, switchFeed } from '#gateway/group/store.ts'
+import { addGeneration, CONFIG, generationsIn } from '#control/client/tables.ts'
+import { Fault } from '#lib/fault.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import type { Control } from '#control/control.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { frontOptions } from '#gateway/group/options.ts'
+
+const options = {
+  newFeed: {
+    flag: 'new-feed',
+    type: 'text',
+    required: true,
+    value: 'ADDRESS',
+    help: 'the feed of the new generation',
+  },
+  start: {
+    flag: 'start',
+    type: 'text',
+    required: true,
+    value: 'COMMAND',
+    help: 'shell command that starts the processes of $DROVER_GENERATION and returns; it must be safe to repeat',
+  },
+  stop: {
+    flag: 'stop',
+    type: 'text',
+    value: 'COMMAND',
+    help: 'the same to stop the old generation after the switch (default: it keeps running)',
+  },
+  readyUrls: {
+    flag: 'ready',
+    type: 'list',
+    default: '',
+    value: 'URL,…',
+    help: 'HTTP addresses of new replicas that must be ready, with all the state that they copy (default: any one at the head)',
+  },
+  agree: {
+    flag: 'agree',
+    type: 'integer',
+    min: 1,
+    value: 'N',
+    help: 'of the new generation (default: what the control store has for the served one, or else 1)',
+  },
+  front: { ...frontOptions.front, help: 'the --front of the gateways' },
+  timeoutMs: {
+    flag: 'timeout',
+    type: 'duration',
+    default: '1d',
+    min: 1,
+    max: 14 * 86_400_000,
+    help: 'how long to wait for the new replicas, and then for the switch',
+  },
+  ...clientOptions,
+} as const satisfies OptionTable
+
+type Values = OptionValues<typeof options>
+
+export const refreshCommand = defineCommand({
+  name: 'refresh',
+  summary: 'starts a new generation beside the served one, and switches to it',
+  text: `
+The new generation has its own feed and its own stores. After a failure or a kill, run the same command again (docs/recovery.md).
+  drover refresh --control 127.0.0.1:8670 --new-feed 10.0.0.1:8651 \\
+    --start 'systemctl start drover-$DROVER_GENERATION.target' --stop 'systemctl stop drover-$DROVER_GENERATION.target'`,
+  options,
+  async run({ values }) {
+    const wrong = values.readyUrls.find((url) => !/^https?:\/\//.test(url))
+    if (wrong !== undefined)
+      throw new Fault('options/invalid', `--ready: ${wrong} is no URL of a replica's --port`)
+    const front = frontIn(values.front)
+    const { openControl } = await import('#cli/control/open.ts')
+    const control = openControl(values, loggerFor('refresh', { logLevel: 'warn', logFormat: 'auto' }))
+    await refresh({ ...values, front }, control).finally(() => control.close())
+  },
+})
+
+async function refresh(values: Values, control: Control): Promise<void> {
+  const { cluster, old, generation, feeds, agree } = await planned(values, control)
+  const variablesOf = (number: number) => ({
+    ...{ DROVER_CONTROL: values.control, DROVER_CLUSTER: cluster },
+    ...{ DROVER_GENERATION: `${number}`, DROVER_FEED: feeds.get(number)?.feed ?? values.newFeed },
+  })
+  say(`starting generation ${generation} beside ${old}, with --agree ${agree}`)
+  await runShell(values.start, variablesOf(generation))
+  const step = createSteps(AbortSignal.timeout(values.timeoutMs))
+  for (const url of values.readyUrls) await untilWhole(url, step, `${cluster}/${generation}`)
+  const waits = (why: string): void => say(`waiting: ${why}`)
+  const { feed } = await switchFeed(
+    { ...values, cluster, generation },
+    { control, clock: createClock(), waits },
+  )
+  say(`the gateways serve ${feed}`)
+  if (values.stop !== undefined) await runShell(values.stop, variablesOf(old))
+}
+
+/** Adds the generation, unless an earlier run has. @throws Fault switch/no-front, control/* */
+async function planned({ front, newFeed, agree }: Values, control: Control) {
+  const [, cluster, number] =
+    /^(.*)\/(\d+)$/.exec((await readFront(control, front)).record?.floor.feed ?? '') ?? []
+  if (cluster === undefined)
+    throw new Fault(
+      'switch/no-front',
+      `no gateway has served the front "${front}": start the gateways with this --control`,
+    )
+  const [served, { plans: feeds }] = [Number(number), generationsIn((await control.list(CONFIG)).items)]
+  const plan = feeds.get(served)
+  if (plan === undefined)
+    throw new Fault(
+      'control/invalid',
+      `the control store lacks the served generation ${served}: add its feed with drover control generation add`,
+    )
+  const [earlier, next = { feed: newFeed, agree: agree ?? plan.agree }] =
+    [...feeds].find(([, { feed }]) => feed === newFeed) ?? []
+  if (agree !== undefined && agree !== (next.agree ?? 1))
+    throw new Fault(
+      'control/invalid',
+      `generation ${earlier} has this feed with --agree ${next.agree ?? 1}, which cannot be changed: name a new feed`,
+    )
+  const generation = earlier ?? (await addGeneration(control, next))
+  const key = `fronts/${front}/before/${generation}`
+  if (generation > served) await control.write([{ key, value: `${served}` }])
+  const old = generation >= served ? await control.get(key) : undefined
+  if (old === undefined)
+    throw new Fault(
+      'control/invalid',
+      `${newFeed} is the feed of generation ${generation}, and ${served} is served: name a new feed`,
+    )
+  return { cluster, old: Number(old.value), generation, feeds, agree: next.agree ?? 1 }
+}

@@ -1,0 +1,146 @@
+/** `drover snapshot list`, `verify` and `prune`: the commands that need only a repository. */
+import { existsSync } from 'node:fs'
+import { defineCommand } from '#cli/shared/command.ts'
+import { columns } from '#cli/shared/options/shown.ts'
+import { kindOfPlace } from '#cli/snapshot/support/places.ts'
+import { say, sizeText, timeText } from '#cli/snapshot/support/steps.ts'
+import { Fault } from '#lib/fault.ts'
+import { judgeByRecords } from '#snapshot/repository/joining.ts'
+import { lockRepository } from '#snapshot/repository/lock.ts'
+import { blobsOfClient, prune, type PruneOptions } from '#snapshot/repository/prune.ts'
+import { verify } from '#snapshot/repository/verify.ts'
+import { blobsOf, bytesOf, type Manifest } from '#store/chunks/manifest.ts'
+import { verifyClient } from './client.ts'
+import {
+  chooseSnapshot,
+  commonOptions,
+  openFeed,
+  runRounds,
+  shortId,
+  someOptions,
+  type Task,
+} from './task.ts'
+
+export const keepOption = { flag: 'keep', type: 'integer', min: 1, value: 'N' } as const
+
+export const listCommand = defineCommand({
+  name: 'snapshot list',
+  summary: 'shows the snapshots and the copies of clients',
+  text: `
+With --feed it also says which of them that feed can be joined at.
+  drover snapshot list --snapshots ./snapshots --feed 127.0.0.1:8650`,
+  options: {
+    feed: someOptions.feed,
+    json: { flag: 'json', type: 'switch', help: 'print JSON' },
+    ...commonOptions,
+  },
+  run: ({ values }) =>
+    runRounds(values, async ({ repository, scope }) => {
+      const [{ found, faults }, copies] = [
+        await repository.list('manifests'),
+        await repository.list('clients'),
+      ]
+      const { feed } = values
+      const { address } = repository.first
+      if (kindOfPlace(address) === 'folder' && !existsSync(address))
+        throw new Fault(
+          'snapshot/none',
+          `there is no folder ${address}: check --snapshots, or create a first snapshot`,
+        )
+      const whyNot =
+        feed !== undefined && found[0]
+          ? await judgeByRecords(await openFeed({ ...values, feed }, found[0], scope), found)
+          : undefined
+      const snapshots = found.map((one) => ({ ...summaryOf(one), whyNot: whyNot?.(one) }))
+      const clients = copies.found.map(({ files, ...copy }) => ({
+        ...copy,
+        bytes: bytesOf(blobsOfClient({ files })),
+      }))
+      const cells = (one: (typeof clients | typeof snapshots)[number]) => [
+        shortId(one),
+        timeText(Date.now() - one.takenAtMs),
+        sizeText(one.bytes),
+      ]
+      const rows = [
+        ['snapshot', 'age', 'size', 'generation', 'block', 'position', 'layers', 'starts'],
+        ...snapshots.map((one) => [
+          ...cells(one),
+          ...[one.generation, one.block.number, one.position, one.layers].map(String),
+          one.whyNot ? `nothing: ${one.whyNot}` : one.startsMasters ? 'replicas and masters' : 'replicas',
+        ]),
+        ...clients.map((one) => [...cells(one), '', '', '', '', `the execution client "${one.name}"`]),
+      ]
+      say(values.json ? JSON.stringify({ snapshots, clients }, null, 2) : columns(rows).join('\n'))
+      const [fault] = [...faults, ...copies.faults]
+      if (fault !== undefined) throw fault
+    }),
+})
+
+function summaryOf(snapshot: Manifest) {
+  const { layers, checkpoint, blocks: _blocks, hot: _hot, joinPoint: _point, ...facts } = snapshot
+  return {
+    ...facts,
+    layers: layers.length - 1,
+    bytes: bytesOf(blobsOf(snapshot)),
+    startsMasters: checkpoint !== undefined,
+  }
+}
+
+export const verifyCommand = defineCommand({
+  name: 'snapshot verify',
+  summary: 'checks every chunk of a snapshot, and its state root',
+  text: `
+Takes the beginning of the id of a snapshot or of a client's copy. Without one it checks the newest snapshot.
+  drover snapshot verify --snapshots ./snapshots 3fa9c1`,
+  options: commonOptions,
+  run: ({ values, operands: [id] }) =>
+    runRounds(values, async (task) => {
+      const { repository } = task
+      const copy = id && (await repository.list('clients')).found.find((one) => one.id.startsWith(id))
+      if (copy)
+        return verifyClient(copy, task).then(() =>
+          say(`all ${copy.files.length} files of ${shortId(copy)} are whole`),
+        )
+      const snapshot = await chooseSnapshot(repository, id)
+      const { accounts, slots, codes } = await verify(snapshot, task)
+      say(
+        `snapshot ${shortId(snapshot)} is whole: ${accounts} accounts, ${slots} slots and ${codes} codes have the state root of block ${snapshot.block.number}, ${snapshot.stateRoot}`,
+      )
+    }),
+})
+
+export const pruneCommand = defineCommand({
+  name: 'snapshot prune',
+  summary: 'removes old snapshots, and the chunks that no other one needs',
+  text: `
+Of each feed it keeps the newest whole snapshots, and as many that can start masters. So it never removes the last one that a feed can be joined at.
+  drover snapshot prune --snapshots ./snapshots --keep 3`,
+  options: {
+    keep: {
+      ...keepOption,
+      default: '2',
+      help: 'snapshots of each feed, and copies of each client, that stay',
+    },
+    dropClient: {
+      flag: 'drop-client',
+      type: 'text',
+      value: 'NAME',
+      help: 'remove all copies of a client with this name',
+    },
+    dropGeneration: {
+      flag: 'drop-generation',
+      type: 'integer',
+      min: 1,
+      value: 'N',
+      help: 'remove all snapshots of this generation, if a later one of its cluster has a snapshot',
+    },
+    ...commonOptions,
+  },
+  run: ({ values }) => runRounds(values, (task) => pruneAndSay(values, task)),
+})
+
+export async function pruneAndSay(options: PruneOptions, task: Task): Promise<void> {
+  await using lock = await lockRepository(task.repository.first, 'prune', task)
+  const { removed, kept, freedBytes } = await prune(task.repository, options, lock)
+  say(`${removed} removed, ${kept} kept, ${sizeText(freedBytes)} freed`)
+}

@@ -1,0 +1,76 @@
+/** `drover snapshot restore`: fills a replica's folder before its start. `drover replica --snapshots` does the same while it serves. */
+import { join } from 'node:path'
+import { defineCommand } from '#cli/shared/command.ts'
+import { claimOwnChunks, FREE_BYTES_MIN, openOwnChunks } from '#cli/snapshot/support/places.ts'
+import { say } from '#cli/snapshot/support/steps.ts'
+import { Fault } from '#lib/fault.ts'
+import { openRefillable } from '#store/lmdb/open-refillable.ts'
+import type { KeyValue } from '#io/storage/key-value.ts'
+import { baseOptions } from '#snapshot/options.ts'
+import type { Repository } from '#snapshot/repository/repository.ts'
+import { fetchChunks } from '#snapshot/restore/fetch.ts'
+import { storeBlocks } from '#snapshot/restore/fold.ts'
+import { restoreStore } from '#snapshot/restore/restore.ts'
+import type { Manifest } from '#store/chunks/manifest.ts'
+import { openStore } from '#store/open-store.ts'
+import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { chooseSnapshot, commonOptions, runRounds, shortId, type Task } from './task.ts'
+
+export const restoreCommand = defineCommand({
+  name: 'snapshot restore',
+  summary: "fills a replica's folder from a snapshot",
+  text: `
+Takes the beginning of an id, or else the newest snapshot. After a kill, run the same command again. A replica with --snapshots needs no such step.
+  drover snapshot restore --snapshots ./snapshots --data ./r3`,
+  options: {
+    dataPath: {
+      flag: 'data',
+      type: 'text',
+      required: true,
+      value: 'DIR',
+      help: 'the folder of the new replica',
+    },
+    basePath: baseOptions.basePath,
+    trie: { flag: 'trie', type: 'switch', help: 'build a state trie, for a replica with --trie' },
+    ...commonOptions,
+  },
+  run: ({ values, operands: [id] }) =>
+    runRounds(values, async (task) => {
+      const snapshot = await chooseSnapshot(task.repository, id)
+      const kv = openRefillable({ path: join(values.dataPath, 'store'), mode: 'writer', durable: false })
+      task.scope.defer(() => kv.close())
+      if (!snapshot.hasPlainKeys) claimOwnChunks(values, task.scope)
+      await restoreWhole(snapshot, values, { ...task, kv, base: openOwnChunks(values, FREE_BYTES_MIN) })
+      say(
+        `${values.dataPath} has snapshot ${shortId(snapshot)}: a replica goes on there after block ${snapshot.block.number}`,
+      )
+    }),
+})
+
+/** With all chunks and blocks. @throws Fault snapshot/*, store/* */
+export async function restoreWhole(
+  snapshot: Manifest,
+  options: { readonly trie: boolean },
+  task: Task & { readonly kv: KeyValue; readonly base: Repository },
+): Promise<Store> {
+  const store = openStore(task.kv, { compress: task.compress })
+  const feed = store.identity()?.feed
+  if (
+    feed !== undefined &&
+    (feed !== snapshot.feed || inSnapshot(store, ({ position }) => position) !== snapshot.position)
+  )
+    throw new Fault('snapshot/not-empty', 'the folder has another store: remove it, or choose another --data')
+  if (!snapshot.hasPlainKeys) await fetchChunks(snapshot, task)
+  if (feed === undefined) await restoreStore(snapshot, options, task)
+  const commit = (change: (writer: StoreWriter) => void): boolean => store.commit(change) > 0
+  for (const [i, chunk] of snapshot.blocks.toReversed().entries()) {
+    await task.step('restoring blocks', i / snapshot.blocks.length)
+    const missing = await storeBlocks(
+      { blocks: [chunk] },
+      { ...task, store, commit, base: task.base.before(task.repository) },
+      task.scope.signal,
+    )
+    if (missing !== undefined) throw new Fault('snapshot/damaged', `${missing} cannot be read`)
+  }
+  return store
+}

@@ -1,0 +1,194 @@
+/**
+ * `drover snapshot retain`: trims a feed, embedded or on Kafka. Each round restores a snapshot on this machine first, and
+ * drops only records from before it. So there is no state to keep, and any failure leaves the feed as it is.
+ */
+import { join } from 'node:path'
+import { defineCommand } from '#cli/shared/command.ts'
+import { neededTrimSecret } from '#cli/shared/feed.ts'
+import { readAsMaster } from '#cli/snapshot/support/master.ts'
+import { FREE_BYTES_MIN, openOwnChunks } from '#cli/snapshot/support/places.ts'
+import { say, timeText } from '#cli/snapshot/support/steps.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { openScratch } from '#store/lmdb/scratch.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import type { RecordLog, TrimmableLog } from '#io/record-log/record-log.ts'
+import { Applier } from '#replica/sync/follow/applier.ts'
+import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { decodeCheckpoint } from '#master/publish/checkpoint.ts'
+import { judgeByRecords, positionAt, recordsBetween } from '#snapshot/repository/joining.ts'
+import { lockRepository } from '#snapshot/repository/lock.ts'
+import { blobsOfClient } from '#snapshot/repository/prune.ts'
+import type { ClientCopy } from '#snapshot/repository/repository.ts'
+import { verify } from '#snapshot/repository/verify.ts'
+import type { Blob } from '#store/chunks/chunk.ts'
+import type { Manifest } from '#store/chunks/manifest.ts'
+import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import type { Store } from '#store/store.ts'
+import { keepOption } from './repository.ts'
+import { restoreWhole } from './restore.ts'
+import { type Trial, TRIAL } from './standing.ts'
+import {
+  chooseSnapshot,
+  commonOptions,
+  openFeed,
+  runRounds,
+  shortId,
+  someOptions,
+  type Task,
+} from './task.ts'
+
+/** Some hundred blocks, with the beats between them. */
+const TRIAL_RECORDS = 5_000
+/** Clocks differ, and the head of a copied client may be unknown. */
+const CLIENT_MARGIN_MS = 600_000
+
+const options = {
+  ...someOptions,
+  feed: { ...someOptions.feed, required: true },
+  dataPath: {
+    flag: 'data',
+    type: 'text',
+    required: true,
+    value: 'DIR',
+    help: 'a folder with room for one replica, for the trial',
+  },
+  retainAgeMs: {
+    flag: 'retain-age',
+    type: 'duration',
+    default: '1d',
+    value: 'TIME',
+    help: 'younger records always stay, for stopped members and other readers',
+  },
+  keep: {
+    ...keepOption,
+    default: '2',
+    help: 'so many of the newest snapshots can still be joined afterwards',
+  },
+  ...commonOptions,
+} as const satisfies OptionTable
+
+type Values = OptionValues<typeof options>
+
+export const retainCommand = defineCommand({
+  name: 'snapshot retain',
+  summary: 'tries a restore, and then drops the records of the feed before it',
+  text: `
+Restores and verifies the newest snapshot, and joins the feed with it as a replica and a master would. Only then it trims the feed.
+  drover snapshot retain --snapshots ./snapshots --feed 127.0.0.1:8650 --trim-secret-file trim.secret --data ./trial --every 1d`,
+  options,
+  run: ({ values }) => runRounds(values, (task) => retain(values, task)),
+})
+
+async function retain(values: Values, task: Task): Promise<void> {
+  const { repository, scope } = task
+  const trimSecret = neededTrimSecret(values)
+  const { chainId } = await chooseSnapshot(repository)
+  await using lock = await lockRepository(repository.first, 'write', task)
+  // A trial may take hours, so each use has a connection of its own.
+  const connect = (): Promise<TrimmableLog> => openFeed(values, { chainId, trimSecret }, scope)
+  const usable = await usableSnapshots((await repository.list('manifests')).found, await connect())
+  const [newest] = usable
+  const restoreMs = await tryOut(newest, values, { ...task, connect })
+  const trial: Trial = { id: newest.id, atMs: Date.now(), restoreMs }
+  await repository.first.put(TRIAL, utf8(JSON.stringify(trial)))
+  say(
+    `snapshot ${shortId(newest)} of block ${newest.block.number} was restored in ${timeText(restoreMs)}, and is verified`,
+  )
+  const feed = await connect()
+  await usableSnapshots([newest], feed)
+  const [why, before] = (await reasonsToKeep(usable.slice(0, values.keep), values, { ...task, feed })).reduce(
+    (a, b) => (b[1] < a[1] ? b : a),
+  )
+  lock.check()
+  const [was, { first }] = [await feed.bounds(), await feed.trim(before)]
+  say(
+    `${first - was.first} records are dropped; the feed begins at ${first}, and is kept from ${before} on for ${why}`,
+  )
+}
+
+/** @throws Fault snapshot/none */
+async function usableSnapshots(
+  all: readonly Manifest[],
+  feed: RecordLog,
+): Promise<[Manifest, ...Manifest[]]> {
+  const whyNot = await judgeByRecords(feed, all)
+  const [newest, ...older] = all.filter((one) => one.checkpoint !== undefined && whyNot(one) === undefined)
+  if (newest !== undefined) return [newest, ...older]
+  const why = (all[0] && whyNot(all[0])) ?? 'it was created without --feed'
+  throw new Fault(
+    'snapshot/none',
+    `nothing is dropped, because the newest snapshot does not count: ${why}. Create a new one`,
+  )
+}
+
+/** Returns the milliseconds of the restore alone. */
+async function tryOut(
+  snapshot: Manifest,
+  values: Values,
+  task: Task & { readonly connect: () => Promise<RecordLog> },
+): Promise<number> {
+  const { repository, scope, step, clock } = task
+  const dataPath = join(values.dataPath, 'trial-scratch')
+  const [kv, base, startedMs] = [
+    openScratch(dataPath, scope),
+    openOwnChunks({ dataPath }, FREE_BYTES_MIN),
+    clock.nowMs(),
+  ]
+  const store = await restoreWhole(snapshot, { trie: false }, { ...task, kv, base })
+  const restoreMs = Math.ceil(clock.nowMs() - startedMs)
+  await verify(snapshot, { ...task, repository: base.before(repository) }, snapshot.blocks)
+  const feed = await task.connect()
+  await applySome(store, feed, task)
+  const from = decodeCheckpoint(await repository.get(snapshot.checkpoint as Blob))
+  if (from === undefined)
+    throw new Fault(
+      'snapshot/schema',
+      "the master's part of the snapshot is of another release: create a new one",
+    )
+  await readAsMaster({ from, end: (await feed.bounds()).next }, { feed, step })
+  return restoreMs
+}
+
+async function applySome(store: Store, feed: RecordLog, task: Task): Promise<void> {
+  const standing = await startingPointOf(store, undefined, feed, task.scope.signal)
+  const [board, metrics] = [
+    createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+    createApplierMetrics(createMeterRegistry()),
+  ]
+  const applier = new Applier(
+    { horizon: { kind: 'all' }, verify: 'digest', prove: 'none' },
+    { ...task, store, board, metrics, log: silent, moved() {} },
+    standing,
+  )
+  for await (const record of recordsBetween(feed, standing.position, standing.position + TRIAL_RECORDS)) {
+    await task.step('applying the feed', (record.position - standing.position) / TRIAL_RECORDS)
+    applier.take([record])
+  }
+  const why = applier.halted()
+  if (why !== undefined)
+    throw new Fault('snapshot/unproven', `the restored store cannot follow the feed: ${why}`)
+}
+
+/** Each with the first position that it needs. */
+export async function reasonsToKeep(
+  kept: readonly Manifest[],
+  { retainAgeMs }: Pick<Values, 'retainAgeMs'>,
+  { repository, feed }: Pick<Task, 'repository'> & { readonly feed: RecordLog },
+): Promise<[string, number][]> {
+  const { found, faults } = await repository.list('clients')
+  if (faults[0] !== undefined) throw faults[0]
+  const reasons = kept.map((one): [string, number] => [`snapshot ${shortId(one)}`, one.position])
+  reasons.push(['--retain-age', await positionAt(feed, Date.now() - retainAgeMs)])
+  const isThere = await repository.stock()
+  for (const [name, copies] of Map.groupBy(found, (copy) => copy.name)) {
+    // A restore falls back to an older copy too.
+    const copy = copies.find((one) => blobsOfClient(one).every(isThere)) ?? (copies.at(-1) as ClientCopy)
+    const atMs = Math.min(copy.takenAtMs, copy.head?.atMs ?? copy.takenAtMs)
+    reasons.push([`the newest copy "${name}" of a client`, await positionAt(feed, atMs - CLIENT_MARGIN_MS)])
+  }
+  return reasons
+}

@@ -1,0 +1,61 @@
+/** The lines of `drover status` about snapshots: whether new members can join, and for how long. */
+import type { FeedSettings } from '#cli/shared/feed.ts'
+import { openRepository, type PlaceSettings } from '#cli/snapshot/support/places.ts'
+import { timeText } from '#cli/snapshot/support/steps.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { openScope } from '#lib/scope.ts'
+import { judgeByRecords, writtenAtMs } from '#snapshot/repository/joining.ts'
+import { noting, type Repository } from '#snapshot/repository/repository.ts'
+import type { Manifest } from '#store/chunks/manifest.ts'
+import { openFeed, shortId } from './task.ts'
+
+export const TRIAL = 'trials/last'
+
+/** The last restore by `drover snapshot retain`. It only informs people. */
+export interface Trial {
+  readonly id: string
+  readonly atMs: number
+  readonly restoreMs: number
+}
+
+export async function lastTrial({ first }: Repository): Promise<Trial | undefined> {
+  const text = new TextDecoder().decode(await noting([], first.get(TRIAL)))
+  return /^\{"id":"\w+","atMs":[1-9]\d*,"restoreMs":[1-9]\d*\}$/.test(text)
+    ? (JSON.parse(text) as Trial)
+    : undefined
+}
+
+export async function snapshotLines(
+  values: PlaceSettings & FeedSettings & { readonly feed: string | undefined },
+): Promise<string[]> {
+  await using scope = openScope('status')
+  const repository = await openRepository(values, scope.signal)
+  const [{ found, faults }, trial] = [await repository.list('manifests'), await lastTrial(repository)]
+  const [[newest], { feed }] = [found, values]
+  const ago = (atMs: number): string => `${timeText(Date.now() - atMs)} ago`
+  const joining =
+    newest && feed !== undefined
+      ? await noting(
+          faults,
+          openFeed({ ...values, feed }, newest, scope).then((log) => joiningText(found, log)),
+        )
+      : newest && 'add --feed to see whether the feed can be joined there'
+  return [
+    `snapshot   ${newest ? `${shortId(newest)} of block ${newest.block.number}, taken ${ago(newest.takenAtMs)}` : 'none'}`,
+    `restored   ${trial ? `${shortId(trial)} in ${timeText(trial.restoreMs)}, tried ${ago(trial.atMs)}` : 'never tried: see drover snapshot retain'}`,
+    ...(joining ? [`joining    ${joining}`] : []),
+    ...faults.map(({ message }) => `  ${message}`),
+  ]
+}
+
+async function joiningText(all: readonly Manifest[], feed: RecordLog): Promise<string> {
+  const [identity, { first }] = [await feed.identity(), await feed.bounds()]
+  if (first === 0) return 'new replicas and masters can join without a time limit: the feed is whole'
+  const own = all.filter((one) => one.feed === identity && one.position >= first)
+  const best = own.find(({ checkpoint }) => checkpoint) ?? own[0] ?? (all[0] as Manifest)
+  const why = (await judgeByRecords(feed, [best]))(best)
+  if (why !== undefined) return `NO snapshot can be joined: ${why}. Create a new one`
+  const marginMs = best.takenAtMs - ((await writtenAtMs(feed, first)) ?? best.takenAtMs)
+  const who = best.checkpoint ? 'new replicas and masters' : 'new replicas, but NO masters,'
+  return `${who} can join at ${shortId(best)}, until the feed drops ${timeText(marginMs)} more (drover snapshot retain never does)`
+}

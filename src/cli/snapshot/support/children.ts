@@ -1,0 +1,100 @@
+/** Roles that a command starts and waits for. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+import { superviseChild } from '#cli/dev/supervisor.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Logger } from '#io/logger.ts'
+import type { OptionTable } from '#lib/options.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { Step } from '#snapshot/repository/verify.ts'
+
+const [LOOK_EVERY_MS, ANSWER_MS] = [1_000, 5_000]
+const MAIN = fileURLToPath(new URL('../../main.ts', import.meta.url))
+
+/** Texts, lists and switches as environment variables, because other users can read a command line. */
+export function passedOn<T extends OptionTable>(
+  table: T,
+  values: Readonly<Record<keyof T, unknown>>,
+): Record<string, string> {
+  return Object.fromEntries(
+    Object.entries(table)
+      .map(([name, { flag }]) => [
+        `DROVER_${flag.toUpperCase().replaceAll('-', '_')}`,
+        String(values[name] || ''),
+      ])
+      .filter(([, value]) => value !== ''),
+  )
+}
+
+/** It stops with the scope. `check` and `ready` throw Fault dev/role-failed once it has ended. */
+export function startRole(
+  name: string,
+  words: readonly string[],
+  parts: {
+    readonly variables: Readonly<Record<string, string>>
+    readonly log: Logger
+    readonly scope: Scope
+  },
+): { readonly ready: Promise<unknown>; check(): void } {
+  const { variables, log, scope } = parts
+  let failure: Fault | undefined
+  const onExit = (reason: string): Fault =>
+    (failure = new Fault('dev/role-failed', `${name} has ended (${reason}): its own message stands above`))
+  const child = superviseChild(name, [MAIN, ...words], { log, restart: () => false, onExit, variables })
+  scope.defer(() => child.stop())
+  return {
+    ready: child.ready,
+    check() {
+      if (failure !== undefined) throw failure
+    },
+  }
+}
+
+/**
+ * Waits until the replica at an HTTP address is ready, and has all the state that it copies.
+ * @param feed `CLUSTER/GENERATION`, which the replica must follow
+ * @throws Fault options/invalid if it follows another feed
+ */
+export async function untilWhole(url: string, step: Step, feed?: string): Promise<void> {
+  // Twice in a row, because the copier begins a moment after the replica is ready.
+  for (let times = 0; ; await sleep(LOOK_EVERY_MS)) {
+    const isReady = (await textAt(url, '/ready')) !== undefined && (await follows(url, feed))
+    const metrics = isReady ? await textAt(url, '/metrics') : undefined
+    const share =
+      metrics === undefined ? 0 : Number(/^drover_replica_state_copied_ratio (\S+)/m.exec(metrics)?.[1] ?? 1)
+    times = share === 1 ? times + 1 : 0
+    if (times === 2) return
+    await step(`waiting for the replica at ${url}`, share)
+  }
+}
+
+/** False while the replica does not say which feed it follows. */
+async function follows(url: string, feed: string | undefined): Promise<boolean> {
+  if (feed === undefined) return true
+  const status = await textAt(url, '/', {
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+    body: JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' }),
+  })
+  const { cluster, generation } = resultIn(status) ?? {}
+  if (cluster === undefined) return false
+  if (`${cluster}/${generation}` === feed) return true
+  throw new Fault(
+    'options/invalid',
+    `--ready: ${url} follows ${cluster}/${generation}, and the new generation is ${feed}. Name replicas of the new generation, and run the command again`,
+  )
+}
+
+function resultIn(text = ''): { readonly cluster?: string; readonly generation?: number } | undefined {
+  try {
+    return JSON.parse(text).result
+  } catch {
+    return undefined // no replica has answered
+  }
+}
+
+function textAt(url: string, path: string, request: RequestInit = {}): Promise<string | undefined> {
+  return fetch(new URL(path, url), { ...request, signal: AbortSignal.timeout(ANSWER_MS) })
+    .then(async (page) => page.text().then((text) => (page.ok ? text : undefined)))
+    .catch(() => undefined) // it is not there yet
+}

@@ -1,0 +1,135 @@
+/** A master's part of a snapshot: what it knows of the feed, its store where it has one, and its client's folder. */
+import { join } from 'node:path'
+import type { Home } from '#cli/shared/runtime.ts'
+import { Fault } from '#lib/fault.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import { createDisk } from '#io/node/disk/disk.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { openScope } from '#lib/scope.ts'
+import { createReadBack } from '#master/feed/read-back.ts'
+import type { MasterOptions } from '#master/options.ts'
+import {
+  type Checkpoint,
+  CHECKPOINT_FILE,
+  checkpointOf,
+  decodeCheckpoint,
+  encodeCheckpoint,
+} from '#master/publish/checkpoint.ts'
+import { repositoryOptions } from '#snapshot/options.ts'
+import { recordsBetween } from '#snapshot/repository/joining.ts'
+import type { ClientCopy } from '#snapshot/repository/repository.ts'
+import type { Step } from '#snapshot/repository/verify.ts'
+import { restoreIfNeeded, restoreStore } from '#snapshot/restore/restore.ts'
+import type { Blob } from '#store/chunks/chunk.ts'
+import type { Manifest } from '#store/chunks/manifest.ts'
+import { restoreClient, runShell } from './client-files.ts'
+import { openOwnChunks, openRepository, type PlaceSettings } from './places.ts'
+import { createSteps } from './steps.ts'
+
+/** A master reads no older blocks in its store than the feed's machine remembers. */
+const MASTER_BLOCKS = 2_048
+
+export const clientOptions = {
+  clientPath: {
+    flag: 'client-data',
+    type: 'text',
+    value: 'DIR',
+    help: "the execution client's folder; a master fills an empty one with the newest copy in --snapshots",
+  },
+  clientName: {
+    flag: 'client-copy',
+    type: 'text',
+    default: 'client',
+    value: 'NAME',
+    help: 'name of the copy, which tells different kinds of clients apart',
+  },
+  clientStart: {
+    flag: 'client-start',
+    type: 'text',
+    value: 'COMMAND',
+    help: 'shell command that starts the client and returns; it runs after the folder was copied or filled',
+  },
+} as const satisfies OptionTable
+
+export const masterSnapshotOptions = { ...repositoryOptions, ...clientOptions }
+
+type Settings = MasterOptions & PlaceSettings & OptionValues<typeof clientOptions>
+
+/** @throws Fault snapshot/*, options/missing */
+export async function restoreMastersClient(options: Settings, { log, scope }: Home): Promise<void> {
+  const { clientPath, clientName, clientStart, snapshots } = options
+  if (clientPath === undefined) return
+  if (snapshots.length === 0) throw new Fault('options/missing', '--client-data needs --snapshots')
+  const repository = await openRepository(options, scope.signal)
+  const find = async (): Promise<ClientCopy[]> => {
+    const { found, faults } = await repository.list('clients')
+    const copies = found.filter(({ name }) => name === clientName)
+    if (copies.length > 0) return copies
+    throw (
+      faults[0] ??
+      new Fault(
+        'snapshot/none',
+        `there is no copy "${clientName}" of a client: take one with drover snapshot client`,
+      )
+    )
+  }
+  const start = async (): Promise<void> => {
+    log.info("the client's folder is restored", { path: clientPath })
+    if (clientStart !== undefined) await runShell(clientStart)
+  }
+  await restoreClient(clientPath, { find, start }, { repository, step: createSteps(scope.signal, { log }) })
+}
+
+/** Before the executor opens the store. The checkpoint is written last, so a kill repeats everything. @throws Fault snapshot/* */
+export async function restoreMaster(
+  options: Settings,
+  openFeed: () => Promise<RecordLog>,
+  { log, scope }: Home,
+): Promise<void> {
+  await using reading = openScope('feed')
+  const feed = await openFeed()
+  reading.defer(() => feed.close())
+  const [folder, repository] = [createDisk(options.dataPath), await openRepository(options, scope.signal)]
+  const kept = await folder.readAll(CHECKPOINT_FILE).then((bytes) => bytes && decodeCheckpoint(bytes))
+  const restore = async (snapshot: Manifest): Promise<void> => {
+    const checkpoint = await repository.get(snapshot.checkpoint as Blob)
+    if (options.genesisPath !== undefined && snapshot.hasPlainKeys) {
+      const kv = openLmdb({ path: join(options.dataPath, 'store'), mode: 'writer', durable: true })
+      await using closing = openScope('restore')
+      closing.defer(() => kv.close())
+      const blocks = snapshot.blocks.filter(
+        ({ last }) => Number(last) >= snapshot.block.number - MASTER_BLOCKS,
+      )
+      const parts = { kv, repository, base: openOwnChunks(options), compress: createZstd() }
+      const step = createSteps(scope.signal, { log })
+      await restoreStore({ ...snapshot, blocks }, options, { ...parts, step })
+    }
+    await folder.replace(CHECKPOINT_FILE, checkpoint)
+  }
+  const place = kept && { feed: kept.identity, position: kept.position + 1 }
+  await restoreIfNeeded({ place, restore, takes: 'checkpoint' }, { feed, repository, log })
+}
+
+/**
+ * Reads the feed as a master does, from an earlier checkpoint or from the first record, up to but without `end`.
+ * @throws Fault feed/too-old
+ */
+export async function readAsMaster(
+  { from, end }: { readonly from: Checkpoint | undefined; readonly end: number },
+  { feed, step }: { readonly feed: RecordLog; readonly step: Step },
+): Promise<Uint8Array> {
+  const readBack = createReadBack('', createRandom(), { onAlarm() {}, onLease() {} })
+  if (from !== undefined) readBack.restore(from.state)
+  const first = from === undefined ? 0 : from.position + 1
+  for await (const record of recordsBetween(feed, first, end)) {
+    await step('reading the feed', (record.position - first) / (end - first))
+    readBack.take(record)
+  }
+  const checkpoint = checkpointOf(await feed.identity(), readBack) ?? from
+  if (checkpoint === undefined) throw new Fault('feed/foreign', 'the feed is empty: check --feed')
+  // The snapshot has no frame that a fence made void.
+  return encodeCheckpoint({ ...checkpoint, state: { ...checkpoint.state, redo: undefined } })
+}

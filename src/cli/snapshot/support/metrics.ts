@@ -1,0 +1,46 @@
+/** What the commands for snapshots that keep running show at `--metrics-port`. */
+import { httpOptions, httpServerFor } from '#cli/shared/http.ts'
+import { urlOf } from '#lib/shown-url.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Meter } from '#io/meter.ts'
+import type { MeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createMetricsPages } from '#telemetry/metrics/pages.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { MetricsOptions } from '#snapshot/options.ts'
+import type { Repository } from '#snapshot/repository/repository.ts'
+
+/** Does nothing without `--metrics-port`. The port closes with the scope. @throws Fault net/port-in-use, net/refused */
+export async function serveMetrics(
+  { metricsHost: host = '127.0.0.1', metricsPort: port }: Partial<MetricsOptions>,
+  { meter, log, scope }: { readonly meter: MeterRegistry; readonly log: Logger; readonly scope: Scope },
+): Promise<void> {
+  if (port === undefined) return
+  const pages = await httpServerFor({ http: httpOptions.http.default }).listen(
+    { host, port, bodyBytesMax: 0 },
+    createMetricsPages(() => meter.render()),
+  )
+  scope.defer(() => pages.close({ graceMs: 0 }))
+  log.info('metrics are served', { metrics: urlOf(pages) })
+}
+
+export function createRoundMetrics(meter: Meter) {
+  const rounds = meter.counter('drover_snapshots_rounds_total', 'rounds of a schedule, by outcome', {
+    outcome: ['done', 'failed'],
+  })
+  const block = meter.gauge('drover_snapshots_newest_block', 'block of the newest verified snapshot')
+  const time = meter.gauge(
+    'drover_snapshots_newest_timestamp_seconds',
+    'when the newest verified snapshot was taken, in seconds since 1970; 0 without one',
+  )
+  return {
+    rounds,
+    /** Reads the repository, so that a restart does not hide an old snapshot. */
+    async measureNewest(repository: Repository): Promise<void> {
+      const { found, faults } = await repository.list('manifests')
+      const [newest] = found
+      if (newest === undefined && faults.length > 0) return // the round reports them
+      block.set(newest?.block.number ?? 0)
+      time.set(Math.floor((newest?.takenAtMs ?? 0) / 1_000))
+    },
+  }
+}

@@ -1,0 +1,56 @@
+/** Progress, pauses and the end of long work on snapshots. */
+import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
+import { bar, startProgress, timeLeft } from '#cli/shared/progress.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Step } from '#snapshot/repository/verify.ts'
+import { pauseAfter } from '#store/progress/throttle.ts'
+
+const LOG_EVERY_MS = 10_000
+const WORK_MS_MIN = 10
+
+/** Without a log it draws a bar. @param loadPercent share of the time that is work */
+export function createSteps(
+  signal: AbortSignal,
+  { log, loadPercent = 100 }: { readonly log?: Logger | undefined; readonly loadPercent?: number } = {},
+): Step {
+  const progress = startProgress(process.stderr)
+  let phase = { what: '', share: 0, atMs: 0 }
+  let [resumedMs, loggedMs] = [performance.now(), performance.now()]
+  return async (what, share) => {
+    const nowMs = performance.now()
+    if (what !== phase.what) phase = { what, share, atMs: (resumedMs = nowMs) }
+    const left = (): string => timeLeft(share - phase.share, 1 - phase.share, nowMs - phase.atMs)
+    // The cursor goes back, so that the next output replaces the bar.
+    if (log === undefined)
+      progress.show(() => `${bar(share, 1)}  ${what}, ${left()} left${process.stderr.isTTY ? '\r' : ''}`)
+    else if (nowMs - loggedMs >= LOG_EVERY_MS) {
+      loggedMs = nowMs
+      log.info('working on a snapshot', { what, percent: Math.floor(100 * share), left: left() })
+    }
+    if (nowMs - resumedMs >= WORK_MS_MIN) {
+      const pauseMs = pauseAfter(nowMs - resumedMs, loadPercent)
+      await (pauseMs > 0 ? sleep(pauseMs, undefined, { signal }).catch(() => {}) : nextTurn())
+      resumedMs = performance.now()
+    }
+    if (signal.aborted)
+      throw new Fault('snapshot/stopped', `stopped while ${what}: the same command can be run again`)
+  }
+}
+
+/** Prints a result in place of the bar. */
+export function say(line: string): void {
+  if (process.stderr.isTTY) process.stderr.write('\u001b[2K')
+  process.stdout.write(`${line}\n`)
+}
+
+export function sizeText(bytes: number): string {
+  const power = Math.min(4, Math.floor(Math.log10(Math.max(1, bytes)) / 3))
+  return power === 0
+    ? `${Math.round(bytes)} B`
+    : `${(bytes / 1_000 ** power).toFixed(1)} ${'KMGT'[power - 1]}B`
+}
+
+export function timeText(ms: number): string {
+  return ms >= 2 * 86_400_000 ? `${(ms / 86_400_000).toFixed(1)} d` : timeLeft(1, 2, Math.max(0, ms))
+}

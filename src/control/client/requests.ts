@@ -1,0 +1,174 @@
+/** Requests to a member of the control store, their answers, and the check that both ends make. */
+import { Fault } from '#lib/fault.ts'
+import type { Change, Guard, Item, Listing, Put, Read, Written } from '#control/control.ts'
+import {
+  addressShape,
+  type MemberAddress,
+  seatFields,
+  type SnapshotFile,
+} from '#control/codec/raft-messages.ts'
+import { list, matching, optional, record, type Shape, text, variants, whole } from '#control/codec/shape.ts'
+import { controlLimits } from './limits.ts'
+
+export type Command =
+  | { readonly kind: 'write'; readonly puts: readonly Put[]; readonly guards?: readonly Guard[] }
+  | { readonly kind: 'grant'; readonly ttlMs: number }
+  | { readonly kind: 'open' }
+  | { readonly kind: 'renew' | 'revoke'; readonly lease: string }
+
+/** `id` is that of a new lease or session. */
+export type Outcome = (Written & { readonly id?: number }) | { readonly kind: 'full' }
+
+export interface Run {
+  readonly kind: 'run'
+  readonly commands: readonly Command[]
+  /** A number runs once, and never after a higher one. A repetition gets the first outcomes (thesis §6.3). */
+  readonly session?: { readonly id: number; readonly number: number }
+}
+
+export interface Reading {
+  readonly read?: Read
+  /** The answer is at this revision or a later one. */
+  readonly atLeast?: number
+}
+
+export interface SeatWish {
+  readonly id: number
+  readonly as: 'voter' | 'learner' | 'removed'
+  readonly address?: string
+}
+
+export type Request =
+  | ({ readonly kind: 'get'; readonly key: string } & Reading)
+  | ({ readonly kind: 'list'; readonly prefix: string } & Reading)
+  | { readonly kind: 'changes'; readonly prefix: string; readonly after: number }
+  | Run
+  | { readonly kind: 'members' | 'snapshot' }
+  | { readonly kind: 'seat'; readonly seats: readonly SeatWish[] }
+  | { readonly kind: 'transfer'; readonly to: number }
+  | { readonly kind: 'chunk'; readonly name: string; readonly offset: number }
+
+/** As one member sees it. */
+export interface Topology {
+  /** Of the member that answers. */
+  readonly id: number
+  /** Tells this store from others; undefined at a new member that no leader has called yet. */
+  readonly store: string | undefined
+  readonly term: number
+  readonly commit: number
+  /** 0: none is known. */
+  readonly leader: number
+  /** Only a leader knows the last two fields. */
+  readonly members: readonly (MemberAddress &
+    SeatWish & { readonly match?: number; readonly answers?: boolean })[]
+}
+
+export interface Answers {
+  get: { readonly revision: number; readonly item: Item | null }
+  list: Listing
+  /** All up to `revision`. */
+  changes: { readonly revision: number; readonly changes: readonly Change[] }
+  run: readonly Outcome[]
+  members: Topology
+  seat: Topology
+  transfer: Topology
+  snapshot: { readonly index: number; readonly files: readonly SnapshotFile[] }
+  chunk: Uint8Array
+}
+
+export interface Refusal {
+  readonly error: { readonly code: string; readonly message: string; readonly leader?: string | undefined }
+}
+
+export type Reply = Answers[keyof Answers] | Refusal
+
+export function refusal(code: string, message: string, leader?: string): Refusal {
+  return { error: { code, message, leader } }
+}
+
+const KEY_MAX = controlLimits.controlKeyMax.value
+const VALUE_MAX = controlLimits.controlValueMax.value
+const PUTS_MAX = controlLimits.controlPutsMax.value
+const [key, prefix, valueText] = [text(1, KEY_MAX), text(0, KEY_MAX), text(0, VALUE_MAX)]
+const lease = matching('the id of a lease, as a text', /^[1-9]\d{0,14}$/)
+const [stale, named] = [
+  record({ staleMs: whole() }),
+  matching('linearizable, lease, follower, any or {"staleMs":N}', /^(linearizable|lease|follower|any)$/),
+]
+const reading = {
+  read: optional((read) => (typeof read === 'object' ? stale : named)(read)),
+  atLeast: optional(whole()),
+}
+const put = record({
+  key,
+  value: (value) => (value === null ? undefined : valueText(value)),
+  lease: optional(lease),
+})
+const commandFields = variants<Command['kind']>({
+  write: { puts: list(put, PUTS_MAX), guards: optional(list(record({ key, revision: whole() }), PUTS_MAX)) },
+  grant: { ttlMs: whole(1, controlLimits.controlLeaseMaxMs.value) },
+  open: {},
+  renew: { lease },
+  revoke: { lease },
+})
+const commandShape: Shape = (command) => commandFields(command) ?? wrongWrite(command as Command)
+const requestShape = variants<Request['kind']>({
+  get: { key, ...reading },
+  list: { prefix, ...reading },
+  changes: { prefix, after: whole() },
+  run: {
+    commands: list(commandShape, controlLimits.controlBatchMax.value),
+    session: optional(record({ id: whole(1), number: whole(1) })),
+  },
+  members: {},
+  snapshot: {},
+  seat: {
+    seats: list(
+      record({ ...seatFields, address: optional(addressShape) }),
+      controlLimits.controlMembersMax.value,
+    ),
+  },
+  transfer: { to: whole(1) },
+  chunk: { name: key, offset: whole() },
+})
+
+function wrongWrite(command: Command): string | undefined {
+  if (command.kind !== 'write') return undefined
+  const { puts } = command
+  if (puts.length > 1 && new Set(puts.map((each) => each.key)).size < puts.length)
+    return ' puts one key twice'
+  if (puts.some((each) => each.value === null && each.lease !== undefined))
+    return ' deletes a key with a lease'
+  return charactersOf(command) > VALUE_MAX ? ` has more than ${VALUE_MAX} characters` : undefined
+}
+
+/** Of keys and values. */
+export function charactersOf(command: Command): number {
+  if (command.kind !== 'write') return 0
+  const guarded = command.guards?.reduce((sum, each) => sum + each.key.length, 0) ?? 0
+  return command.puts.reduce((sum, each) => sum + each.key.length + (each.value?.length ?? 0), guarded)
+}
+
+/** @throws Fault control/invalid */
+export const checkRequest = (request: unknown): Request => checked(request, requestShape) as Request
+/** @throws Fault control/invalid */
+export const checkCommand = (command: unknown): Command => checked(command, commandShape) as Command
+/** The write of one put. @throws Fault control/invalid */
+export function checkPut(fields: unknown): Command {
+  const command = { kind: 'write', puts: [checked(fields, put) as Put] } as const
+  return checked(command, wrongWrite as Shape) as Command
+}
+
+function checked(value: unknown, shape: Shape): unknown {
+  const wrong = shape(value)
+  if (wrong !== undefined) throw new Fault('control/invalid', `the request${wrong.replace(/^\./, "'s ")}`)
+  return value
+}
+
+/** The refusal of a list that is too long. */
+export function tooMany(items: readonly Item[]): Refusal | undefined {
+  const size = items.reduce((sum, item) => sum + item.key.length + item.value.length, 0)
+  if (items.length <= controlLimits.controlListMax.value && size <= controlLimits.controlListBytesMax.value)
+    return undefined
+  return refusal('control/too-many', 'the list is too long for one answer: ask for a longer prefix')
+}

@@ -1,0 +1,116 @@
+/** Calls of etcd's JSON API. It writes bytes as base64 and 64-bit numbers as texts, and leaves out empty fields. */
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { EtcdGateway } from '#control/etcd-gateway.ts'
+
+export interface EtcdPair {
+  readonly key: string
+  readonly value?: string
+  readonly mod_revision: string
+}
+
+/** The fields that Drover reads, of all kinds of answers. */
+export interface EtcdAnswer {
+  readonly header?: { readonly revision: string }
+  readonly kvs?: readonly EtcdPair[]
+  readonly responses?: readonly { readonly response_range?: EtcdAnswer }[]
+  readonly TTL?: string
+  readonly events?: readonly { readonly type?: 'DELETE'; readonly kv: EtcdPair }[]
+  readonly created?: boolean
+  readonly canceled?: boolean
+  readonly compact_revision?: string
+}
+
+/** Status codes of gRPC. */
+export const [NOT_FOUND, UNAVAILABLE] = [5, 14]
+const EXHAUSTED = 8
+const [CANCELLED, UNKNOWN, DEADLINE, INTERNAL] = [1, 2, 4, 13]
+const PASSING = [CANCELLED, UNKNOWN, DEADLINE, EXHAUSTED, INTERNAL, UNAVAILABLE]
+
+/** Every member of etcd takes every call. So this client stays with one until it fails. */
+export class EtcdApi {
+  readonly #addresses: readonly string[]
+  readonly #parts: { readonly gateway: EtcdGateway; readonly clock: Clock }
+  #turn = 0
+  #isClosed = false
+
+  constructor(addresses: readonly string[], parts: { readonly gateway: EtcdGateway; readonly clock: Clock }) {
+    this.#addresses = addresses
+    this.#parts = parts
+  }
+
+  /** Grows whenever the client moves on to the next member. */
+  get turn(): number {
+    return this.#turn
+  }
+
+  /** One attempt. Undefined if it names a lease that has ended. @throws Fault net/*, control/no-leader, control/full, control/etcd */
+  async call(path: string, body: object, timeoutMs: number): Promise<EtcdAnswer | undefined> {
+    const [stop, turn] = [new AbortController(), this.#turn]
+    const timer = this.#parts.clock.after(timeoutMs, () => stop.abort())
+    try {
+      const answers: (EtcdAnswer | undefined)[] = []
+      for await (const answer of this.stream(path, body, stop.signal)) answers.push(answer)
+      if (answers.length === 0) throw new Fault('net/lost', 'etcd ended a call without an answer')
+      return answers[0]
+    } catch (thrown) {
+      if (turn === this.#turn) this.#turn++
+      if (faultCode(thrown) === 'net/response-too-large')
+        throw new Fault('control/too-many', 'the list is too long: ask for a longer prefix')
+      throw thrown
+    } finally {
+      timer.cancel()
+    }
+  }
+
+  async *stream(path: string, body: object, signal: AbortSignal): AsyncGenerator<EtcdAnswer | undefined> {
+    if (this.#isClosed) throw new Fault('scope/closed', 'the client of the control store is closed')
+    const address = this.#addresses[this.#turn % this.#addresses.length] as string
+    for await (const document of this.#parts.gateway.post(address, { path, body }, signal))
+      yield answerIn(document, address)
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#parts.gateway.close()
+  }
+}
+
+/** A stream wraps its answers in `result`, and its errors in `error`. */
+function answerIn(document: unknown, address: string): EtcdAnswer | undefined {
+  const wrapped = (document ?? {}) as { result?: object; error?: object }
+  const answer: EtcdAnswer & { code?: number; message?: string } = wrapped.result ?? wrapped.error ?? wrapped
+  if (answer.header !== undefined) return answer
+  const { code = 0, message = 'an answer that is not that of etcd 3.6' } = answer
+  if (code === NOT_FOUND && message.includes('lease')) return undefined
+  const said = `${address} says: ${message}`
+  if (message.includes('space exceeded')) throw new Fault('control/full', said)
+  throw PASSING.includes(code) ? new Fault('control/no-leader', said) : new Fault('control/etcd', said)
+}
+
+const latin1 = (text: string): string =>
+  /^[ -~]*$/.test(text) ? text : Array.from(utf8(text), (byte) => String.fromCharCode(byte)).join('')
+
+export function toEtcd(text: string): string {
+  return btoa(latin1(text))
+}
+
+/** @throws Fault control/etcd */
+export function fromEtcd(base64 = ''): string {
+  try {
+    return fromUtf8(Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0)))
+  } catch (cause) {
+    throw new Fault(
+      'control/etcd',
+      "another program has written bytes that are no UTF-8 among Drover's keys",
+      {},
+      { cause },
+    )
+  }
+}
+
+/** All keys with a prefix. UTF-8 never has the byte 255. */
+export function rangeOf(prefix: string): { key: string; range_end: string } {
+  return { key: toEtcd(prefix), range_end: btoa(`${latin1(prefix)}\xff`) }
+}

@@ -1,0 +1,52 @@
+/** The EtcdGateway port over HTTP or HTTPS. An answer is JSON, one document a line. */
+import { Agent as PlainAgent, type IncomingMessage, request as plainRequest } from 'node:http'
+import { Agent as SecureAgent, request as secureRequest } from 'node:https'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { EtcdGateway } from '#control/etcd-gateway.ts'
+
+const SOCKETS_MAX = 256
+const DOCUMENT_BYTES_MAX = 16 * 1024 * 1024
+
+/** @param tls each as PEM. Without `ca` the system's authorities count. Undefined: plain HTTP */
+export function createEtcdGateway(tls?: Record<'ca' | 'cert' | 'key', string | undefined>): EtcdGateway {
+  const pool = { keepAlive: true, maxSockets: SOCKETS_MAX }
+  const agent = tls === undefined ? new PlainAgent(pool) : new SecureAgent({ ...pool, ...tls })
+  const [open, scheme] = tls === undefined ? [plainRequest, 'http'] : [secureRequest, 'https']
+  return {
+    async *post(address, { path, body }, signal) {
+      try {
+        const response = await new Promise<IncomingMessage>((resolve, reject) => {
+          open(`${scheme}://${address}/v3/${path}`, { method: 'POST', agent, signal }, resolve)
+            .on('error', reject)
+            .end(JSON.stringify(body))
+        })
+        yield* documentsOf(response.setEncoding('utf8'))
+      } catch (cause) {
+        if (cause instanceof Fault) throw cause
+        const why = signal.aborted ? 'no answer in time' : messageOf(cause)
+        throw new Fault(
+          'net/unreachable',
+          `etcd at ${address} cannot be reached: ${why}`,
+          { address },
+          { cause },
+        )
+      }
+    },
+    close: () => agent.destroy(),
+  }
+}
+
+async function* documentsOf(pieces: AsyncIterable<string>): AsyncGenerator<unknown> {
+  let begun = ''
+  for await (const piece of pieces) {
+    const [first, ...others] = piece.split('\n')
+    begun += first
+    if (begun.length > DOCUMENT_BYTES_MAX)
+      throw new Fault('net/response-too-large', `etcd answered with more than ${DOCUMENT_BYTES_MAX} bytes`)
+    for (const next of others) {
+      yield JSON.parse(begun)
+      begun = next
+    }
+  }
+  if (begun !== '') yield JSON.parse(begun)
+}

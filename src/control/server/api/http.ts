@@ -1,0 +1,177 @@
+/**
+ * The control store for people: `POST /NAME` with a JSON object (docs/control.md). Any member answers. A follower
+ * passes a write on to the leader, once: without a session a repeated write could take effect twice.
+ */
+import { keccak256 } from '#wasm/keccak.ts'
+import { controlLimits } from '#control/client/limits.ts'
+import {
+  checkCommand,
+  checkPut,
+  checkRequest,
+  type Outcome,
+  type Refusal,
+  refusal,
+  type Reply,
+  type Request,
+} from '#control/client/requests.ts'
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { HttpGate, HttpHandler, HttpHead, HttpRequest, HttpResponse } from '#io/net/http.ts'
+import { NO_MEMBER } from '#control/raft/membership.ts'
+import { memberLimits } from '#control/server/limits.ts'
+import type { Driver } from '#control/server/member/driver.ts'
+import { allowed, type Answer, BUSY } from '#control/server/member/member.ts'
+import { isSameProof } from '#net/handshake-codec.ts'
+import { answerRequest } from './answer.ts'
+
+const REQUESTS = ['get', 'list', 'changes', 'run', 'members']
+const COMMANDS = ['set', 'delete', 'write', 'grant', 'renew', 'revoke', 'open']
+const REQUEST_BYTES = 2 * 1024
+const HELD_BYTES_MAX = memberLimits.controlHttpBytesMax.value
+const FORWARD_ELECTIONS_MAX = 20
+const JSON_TYPE = { 'content-type': 'application/json' }
+const OUTCOME_STATUS = { done: 200, conflict: 409, noLease: 409, full: 507 } satisfies Record<
+  Outcome['kind'],
+  number
+>
+const REFUSAL_STATUS: Record<string, number> = {
+  'control/invalid': 400,
+  'control/too-many': 400,
+  'control/token': 401,
+  'control/session': 409,
+  'control/too-old': 410,
+  'control/other-store': 409,
+}
+
+export interface HttpParts {
+  /** Each POST must carry it as a bearer token. */
+  readonly token: string | undefined
+  /** Called with the size of each request that has the token: its buffers will be garbage. */
+  readonly arrived: (bytes: number) => void
+  readonly metrics: () => string
+}
+
+export function createControlHttp(driver: Driver, parts: HttpParts): { gate: HttpGate; handle: HttpHandler } {
+  const expected = parts.token === undefined ? undefined : keccak256(utf8(`Bearer ${parts.token}`))
+  const busy = refused(BUSY)
+  let heldBytes = 0
+  const enter = (head: HttpHead): HttpResponse<string> | undefined => {
+    const { authorization = '', origin } = head.headers
+    const bytes = bytesOf(head)
+    if (head.method !== 'GET' || bytes > REQUEST_BYTES) {
+      // A browser names the origin of each POST. No page that an operator visits may write here.
+      if (origin !== undefined)
+        return refused(refusal('control/token', 'a web page may not ask: send no Origin'))
+      if (expected && !isSameProof(expected, keccak256(utf8(authorization))))
+        return refused(
+          refusal('control/token', 'send "Authorization: Bearer TOKEN" with the --control-token'),
+        )
+      parts.arrived(bytes - REQUEST_BYTES)
+      if (heldBytes > allowed(driver.member, 'controlHttpBytesMax')) return busy
+    }
+    heldBytes += bytes
+    return undefined
+  }
+  /** A long answer counts until its client has taken it. An answer to writes is never so long. */
+  const held = (response: HttpResponse<string>): HttpResponse => {
+    const { length } = response.body
+    if (length <= 4 * REQUEST_BYTES) return response
+    if (heldBytes > 2 * HELD_BYTES_MAX) return busy
+    heldBytes += length
+    return { ...response, taken: () => (heldBytes -= length) }
+  }
+  return {
+    gate: { enter, left: (head) => (heldBytes -= bytesOf(head)) },
+    handle(request) {
+      if (request.method !== 'POST') return page(request.target, driver, parts)
+      let response: HttpResponse | undefined
+      let respond = (made: HttpResponse): unknown => (response = made)
+      post(driver, request, (made) => respond(held(made)))
+      return response ?? new Promise((resolve) => (respond = resolve))
+    },
+  }
+}
+
+function bytesOf({ headers }: HttpHead): number {
+  const bodyMax = controlLimits.controlRequestBytesMax.value
+  return (
+    REQUEST_BYTES +
+    (headers['transfer-encoding'] === undefined
+      ? Math.min(Number(headers['content-length'] ?? 0), bodyMax)
+      : bodyMax)
+  )
+}
+
+function page(target: string, { member }: Driver, { metrics }: HttpParts): HttpResponse {
+  if (target === '/metrics')
+    return { status: 200, headers: { 'content-type': 'text/plain; version=0.0.4' }, body: metrics() }
+  if (target === '/live') return json(200, {})
+  const { leader } = member.raft
+  if (target === '/ready') return json(leader === NO_MEMBER ? 503 : 200, { leader })
+  return json(404, refusal('control/invalid', usage()))
+}
+
+function post(
+  driver: Driver,
+  { target, body }: HttpRequest,
+  respond: (response: HttpResponse<string>) => void,
+): void {
+  const name = target.slice(1)
+  let request: Request
+  try {
+    request = requestOf(name, fieldsOf(body))
+  } catch (thrown) {
+    if (!(thrown instanceof Fault)) throw thrown
+    return respond(refused(refusal(thrown.code, thrown.message)))
+  }
+  const answer: Answer = (reply) => respond(responseOf(name, reply))
+  const { raft, settings } = driver.member
+  const leader = raft.role.kind === 'leader' ? undefined : driver.peers.addressOf(raft.leader)
+  if (request.kind !== 'run' || leader === undefined) return answerRequest(driver, request, answer)
+  driver.peers.lines
+    .ask(leader, request, FORWARD_ELECTIONS_MAX * settings.electionMs)
+    .then(answer, ({ code, message }: Fault) => answer(refusal(code, message)))
+}
+
+function fieldsOf(body: Uint8Array): Record<string, unknown> {
+  try {
+    return body.length === 0 ? {} : (JSON.parse(fromUtf8(body)) ?? {})
+  } catch (cause) {
+    throw new Fault('control/invalid', 'the body is not JSON', {}, { cause })
+  }
+}
+
+function requestOf(kind: string, fields: Record<string, unknown>): Request {
+  if (typeof fields !== 'object' || Array.isArray(fields)) throw new Fault('control/invalid', usage())
+  if (REQUESTS.includes(kind)) return checkRequest(Object.assign(fields, { kind }))
+  if (!COMMANDS.includes(kind)) throw new Fault('control/invalid', usage())
+  if (kind === 'delete') fields['value'] = null
+  const command = kind === 'set' || kind === 'delete' ? checkPut(fields) : checkCommand({ ...fields, kind })
+  return { kind: 'run', commands: [command] }
+}
+
+function responseOf(name: string, reply: Reply): HttpResponse<string> {
+  if ('error' in reply) return refused(reply)
+  if (!COMMANDS.includes(name)) return json(200, reply)
+  const [outcome] = reply as readonly [Outcome]
+  if (name === 'grant' && outcome.kind === 'done') return json(200, { ...outcome, lease: String(outcome.id) })
+  // The answer to each write. `JSON.stringify` would take a microsecond.
+  if (outcome.kind === 'done' && outcome.id === undefined)
+    return { status: 200, headers: JSON_TYPE, body: `{"kind":"done","revision":${outcome.revision}}\n` }
+  return json(OUTCOME_STATUS[outcome.kind], outcome)
+}
+
+function refused(reply: Refusal): HttpResponse<string> {
+  const status = REFUSAL_STATUS[reply.error.code]
+  return status === undefined
+    ? { ...json(503, reply), headers: { ...JSON_TYPE, 'retry-after': '1' } }
+    : json(status, reply)
+}
+
+function json(status: number, content: object): HttpResponse<string> {
+  return { status, headers: JSON_TYPE, body: `${JSON.stringify(content)}\n` }
+}
+
+function usage(): string {
+  return `POST a JSON object to one of /${[...COMMANDS, ...REQUESTS].join(', /')}`
+}

@@ -1,0 +1,94 @@
+/** The door `control`: requests of clients, and messages from other members. */
+import { controlLimits } from '#control/client/limits.ts'
+import { checkRequest, refusal, type Reply } from '#control/client/requests.ts'
+import type { Caller, House } from '#net/handshake-machine.ts'
+import { listenAtDoor } from '#net/listen.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Connection, Listener, Transport } from '#io/net/transport.ts'
+import { memberLimits } from '#control/server/limits.ts'
+import { type Driver, forgotten } from '#control/server/member/driver.ts'
+import type { Member } from '#control/server/member/member.ts'
+import { decodeControlFrame, encodeControlFrame, TOLD } from '#control/codec/frame.ts'
+import { readLetter } from '#control/codec/raft-messages.ts'
+import { CONTROL_VERSIONS } from '#net/versions.ts'
+import { answerRequest } from './answer.ts'
+
+const QUEUED_BYTES_MAX = controlLimits.controlQueuedBytesMax.value
+/** Clients cannot keep members out. */
+const PEER_PLACES = 4 * controlLimits.controlMembersMax.value
+const SHORT_BYTES_MAX = 8 * 1024
+
+/** @throws Fault door/open, net/port-in-use, net/refused */
+export function openDoor(driver: Driver, transport: Transport): Promise<Listener> {
+  const { settings, folder, clock, random, log } = driver.member
+  const house: House = {
+    name: `control ${settings.id}`,
+    get cluster() {
+      return folder.identity.store
+    },
+    doors: { control: { versions: CONTROL_VERSIONS, secret: settings.secret } },
+    about: () => utf8(folder.journal.log.identity()),
+  }
+  const callers = new Set<Connection>()
+  const take = (connection: Connection, caller: Caller): void => {
+    const peer = caller.role === 'control' ? recognise(driver.member, caller, connection) : undefined
+    if (callers.size >= memberLimits.controlCallersMax.value + (peer === undefined ? 0 : PEER_PLACES))
+      throw new Fault('control/busy', 'too many clients are connected')
+    callers.add(connection)
+    connection.onLost(() => callers.delete(connection))
+    const bytesMax = peer === undefined ? controlLimits.controlRequestBytesMax.value : QUEUED_BYTES_MAX
+    connection.onMessage((bytes) => hear(bytes, connection, peer), 'lent', bytesMax)
+  }
+  const hear = (bytes: Uint8Array, connection: Connection, peer: number | undefined): void => {
+    const frame = decodeControlFrame(bytes)
+    const { id, content } = frame
+    if (id === TOLD) return driver.receive(readLetter(frame, peer))
+    const answer = (reply: Reply): void => {
+      if (!callers.has(connection)) return
+      connection.send(encodeControlFrame({ id, content: reply }))
+      if (connection.queuedBytes() > SHORT_BYTES_MAX) dropSlowest(callers)
+    }
+    const request = checkRequest(content)
+    if (request.kind === 'chunk' && peer === undefined)
+      throw new Fault('door/protocol', 'only members fetch snapshots')
+    answerRequest(driver, request, answer)
+  }
+  return listenAtDoor(settings.listen, house, {
+    transport,
+    clock,
+    random,
+    logger: log,
+    take,
+  })
+}
+
+function dropSlowest(callers: Set<Connection>): void {
+  const all = [...callers]
+  if (all.reduce((sum, each) => sum + each.queuedBytes(), 0) <= memberLimits.controlUnreadBytesMax.value)
+    return
+  const slowest = all.reduce((a, b) => (a.queuedBytes() < b.queuedBytes() ? b : a))
+  callers.delete(slowest)
+  slowest.close('dropQueued')
+}
+
+/**
+ * The id of a member that calls. Its name is its id and the identity of its journal. A call proves no right to that
+ * id, so the journal is remembered only when this member dials (peers.ts).
+ * @throws Fault control/forgotten, door/protocol
+ */
+function recognise({ folder, scope }: Member, { name, cluster }: Caller, connection: Connection): number {
+  const { identity } = folder
+  const [, digits, journal] = /^(\d{1,15}) ([0-9a-f]{32})$/.exec(name) ?? []
+  if (journal === undefined || cluster === undefined)
+    throw new Fault('door/protocol', `"${name}" is no member of a control store`)
+  const id = Number(digits)
+  if (identity.store === undefined) {
+    identity.store = cluster
+    scope.spawn('remember the store', () => folder.saveIdentity())
+  }
+  if ((identity.journals[id] ?? journal) === journal) return id
+  const fault = forgotten(id)
+  connection.send(encodeControlFrame({ id: TOLD, content: refusal(fault.code, fault.message) }))
+  throw fault
+}

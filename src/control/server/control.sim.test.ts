@@ -1,0 +1,263 @@
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import type { SeatWish } from '#control/client/requests.ts'
+import { ControlCluster } from '#sim/control/cluster.ts'
+import { stage } from '#sim/control/testing/stage.ts'
+import { createTransport } from '#sim/net/transport.ts'
+import { createSimDisk } from '#sim/storage/disk.ts'
+import { startControlMember } from './control.ts'
+import { createControlHttp } from './api/http.ts'
+import { type MemberSettings, usualSizes } from './settings.ts'
+
+async function running(t: TestContext, settings: Partial<MemberSettings> = {}) {
+  const parts = stage(t)
+  const cluster = new ControlCluster(parts.world, 3, { ...usualSizes, snapshotAfterBytes: 1e6, ...settings })
+  const client = cluster.client(parts.life, { timeoutMs: 3_000 })
+  await client.steer({ kind: 'transfer', to: 1 })
+  const set = (key: string, value: string | null = '') => client.write([{ key, value }])
+  const seat = (...seats: SeatWish[]) => client.steer({ kind: 'seat', seats })
+  const process = (id: number) => cluster.machines[id - 1]?.process
+  return { ...parts, cluster, client, set, seat, process, clock: parts.life.clock }
+}
+
+test('a new client does not wait for a member that is stopped', async (t) => {
+  const { cluster, life, process, clock } = await running(t)
+  process(2)?.pause()
+  const begunMs = clock.nowMs()
+  await cluster.client(life).get('k')
+  assert.ok(clock.nowMs() - begunMs < 30)
+})
+
+test('writes that wait in a client leave together', async (t) => {
+  const { client, set } = await running(t)
+  await Promise.all(Array.from({ length: 200 }, (_, i) => set(`${i}`)))
+  assert.ok((await client.steer({ kind: 'members' })).commit < 12)
+})
+
+test('a leader that is asked to stop hands over without an election timeout', async (t) => {
+  const { set, process, clock } = await running(t)
+  await set('k')
+  const begunMs = clock.nowMs()
+  process(1)?.stop()
+  await set('k')
+  assert.ok(clock.nowMs() - begunMs < 75)
+})
+
+test('a client outlives all members that it was started with, and no id is used twice', async (t) => {
+  const { cluster, client, set, seat, process } = await running(t)
+  await set('k', 'kept')
+  for (const id of [1, 2, 3]) {
+    await seat(cluster.addMachine(), { id, as: 'removed' })
+    process(id)?.kill('is retired')
+  }
+  assert.equal((await client.get('k'))?.value, 'kept')
+  await assert.rejects(seat({ id: 1, as: 'voter', address: 'new:1' }), /used before/)
+})
+
+test('no change of members costs the quorum', async (t) => {
+  const { client, set, seat, process } = await running(t)
+  process(3)?.kill('is down')
+  await assert.rejects(seat({ id: 9, as: 'voter', address: 'typo:1' }), /stays a learner/)
+  await assert.rejects(seat({ id: 2, as: 'removed' }), /remove dead members first/)
+  await assert.rejects(client.steer({ kind: 'transfer', to: 9 }), { code: 'control/members' })
+  assert.equal((await set('k')).kind, 'done')
+})
+
+test('without a quorum only reads of an old state are answered', async (t) => {
+  const { client, set, process, clock } = await running(t)
+  await set('k')
+  await client.get('k')
+  for (const id of [2, 3]) process(id)?.kill('is down')
+  await clock.sleep(150)
+  for (const read of ['lease', 'linearizable', 'follower', { staleMs: 100 }] as const)
+    await assert.rejects(client.get('k', read), { code: 'control/unavailable' })
+  for (const read of ['any', { staleMs: 60_000 }] as const) assert.ok(await client.get('k', read))
+})
+
+test('a full store refuses to grow, and takes writes that do not', async (t) => {
+  const { set } = await running(t, { sizeBytesMax: 200 })
+  await set('a', 'x'.repeat(100))
+  await assert.rejects(set('b'), { code: 'control/full' })
+  await set('a', 'y'.repeat(100))
+  await set('a', null)
+  await set('b')
+})
+
+test('a list that is too long and a watch that is too far behind are refused', async (t) => {
+  const { client, set } = await running(t, { sizeBytesMax: 1e7 })
+  for (let i = 0; i < 36; i++) await set(`${i}`, 'x'.repeat(60_000))
+  await assert.rejects(client.list('', 'follower'), { code: 'control/too-many' })
+  await assert.rejects(client.watch('', 0, t.signal)[Symbol.asyncIterator]().next(), {
+    code: 'control/too-old',
+  })
+})
+
+test('HTTP refuses a wrong token, a web page and too many bytes, and a folder refuses another id', async (t) => {
+  const { cluster, life, newDisk } = await running(t)
+  const parts = {
+    ...newDisk(),
+    transport: createTransport(life, cluster.network),
+    isShortOfMemory: () => false,
+    afterTurn: setImmediate,
+  }
+  const settings = { ...(cluster.leader()?.member?.settings as MemberSettings), id: 8, listen: '127.0.0.1:8' }
+  const { driver, close } = await startControlMember(settings, parts)
+  const { gate } = createControlHttp(driver, { arrived() {}, token: 'word', metrics: () => '' })
+  const head = (headers = {}) => ({
+    method: 'POST',
+    target: '/set',
+    remote: '',
+    headers: { authorization: 'Bearer word', 'content-length': '1000000', ...headers },
+  })
+  for (const headers of [{ authorization: 'Bearer ward' }, { authorization: undefined }, { origin: 'null' }])
+    assert.equal(gate.enter(head(headers))?.status, 401)
+  assert.equal(Array.from({ length: 20 }, () => gate.enter(head())).at(-1)?.status, 503)
+  gate.left(head())
+  assert.equal(gate.enter(head()), undefined)
+  await close()
+  await assert.rejects(startControlMember({ ...settings, id: 9 }, parts), /belongs to the member 8/)
+})
+
+test('a client of an earlier store holds no session, lease or revision of a new one', async (t) => {
+  const { cluster, client, set, life } = await running(t)
+  const lease = await client.grant(60_000)
+  await Promise.all(Array.from({ length: 30 }, () => set('old')))
+  for (const { process } of cluster.machines) process.kill('is wiped')
+  for (const machine of cluster.machines)
+    Object.assign(machine, { disk: createSimDisk(life.random) }).process.start()
+  const newer = cluster.client(life, { timeoutMs: 3_000 })
+  await newer.grant(60_000)
+  await assert.rejects(client.get('old'), { code: 'control/other-store' })
+  await assert.rejects(newer.watch('', 99, t.signal)[Symbol.asyncIterator]().next(), {
+    code: 'control/other-store',
+  })
+  await client.steer({ kind: 'transfer', to: 1 }) // after a redirect the outcome would be unknown
+  assert.equal(await client.renew(lease.id), false)
+})
+
+test('a removed member that answers first does not hide the quorum', async (t) => {
+  const { cluster, seat, process, life, clock } = await running(t)
+  await seat(cluster.addMachine())
+  await seat({ id: 4, as: 'removed' })
+  process(1)?.kill('is down')
+  await clock.sleep(1_000)
+  assert.equal(cluster.machines[3]?.member?.raft.leader, 0)
+  for (const id of [2, 3]) process(id)?.pause()
+  life.after(40, () => [2, 3].forEach((id) => process(id)?.resume()))
+  assert.ok([2, 3].includes((await cluster.client(life).steer({ kind: 'members' })).leader))
+})
+
+test('a leader whose disk hangs hands over', async (t) => {
+  const { cluster, set } = await running(t)
+  Object.assign(cluster.leader()?.disk.faults ?? {}, { opMs: { min: 20_000, max: 20_000 } })
+  assert.equal((await set('k')).kind, 'done')
+})
+
+test('deletions shrink the snapshot without further writes', async (t) => {
+  const { cluster, client, set, clock } = await running(t)
+  for (const key of 'ab') await set(key, 'x'.repeat(60_000))
+  await client.steer({ kind: 'snapshot' })
+  for (const key of 'ab') await set(key, null)
+  await clock.sleep(100)
+  assert.ok(cluster.leader()?.member?.folder.snapshots.manifest.files.every(({ bytes }) => bytes < 1_000))
+})
+
+test('a second process with the id of a member cannot lock that member out, even if it calls first', async (t) => {
+  const { world, life, newDisk } = stage(t)
+  const cluster = new ControlCluster(world, 3)
+  const real = cluster.machines[0]?.process
+  real?.kill('starts late')
+  await life.clock.sleep(100)
+  const settings = {
+    ...(cluster.machines[1]?.member?.settings as MemberSettings),
+    id: 1,
+    listen: '127.0.0.1:9',
+  }
+  const transport = createTransport(life, cluster.network)
+  const parts = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
+  const double = await startControlMember(settings, parts)
+  await life.clock.sleep(1_000)
+  real?.start()
+  await cluster.client(life, { timeoutMs: 3_000 }).steer({ kind: 'transfer', to: 1 })
+  assert.equal(real?.lives(), 2)
+  assert.equal(double.driver.member.raft.log.lastIndex, 1)
+})
+
+test('a member that comes back with an empty folder is refused before it votes', async (t) => {
+  const { cluster, set, life, newDisk, process } = await running(t)
+  await set('k')
+  const settings = cluster.machines[2]?.member?.settings as MemberSettings
+  for (const id of [1, 3]) process(id)?.kill('is down')
+  const transport = createTransport(life, cluster.network)
+  const parts = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
+  const wiped = await startControlMember(settings, parts)
+  await assert.rejects(wiped.failed, { code: 'control/forgotten' })
+  assert.notEqual(cluster.machines[1]?.member?.raft.role.kind, 'leader')
+})
+
+test('the journal of a member that takes the address of a dead one is remembered', async (t) => {
+  const { cluster, seat, life, newDisk, process, clock } = await running(t)
+  const settings = { ...(cluster.machines[2]?.member?.settings as MemberSettings), id: 4 }
+  process(3)?.kill('is lost')
+  const transport = createTransport(life, cluster.network)
+  const parts = { ...newDisk(), transport, isShortOfMemory: () => false, afterTurn: queueMicrotask }
+  const { driver } = await startControlMember(settings, parts)
+  await clock.sleep(2_000)
+  await seat({ id: 3, as: 'removed' })
+  await seat({ id: 4, as: 'voter', address: settings.listen })
+  await clock.sleep(2_000)
+  for (const { member } of cluster.machines.slice(0, 2))
+    assert.equal(member?.folder.identity.journals[4], driver.member.folder.journal.log.identity())
+})
+
+for (const slow of [[2], [2, 3]])
+  test(`a leader is elected although a sync takes a second at ${slow.length} of the two survivors`, async (t) => {
+    const { cluster, life, set, process } = await running(t)
+    await set('k')
+    for (const id of slow)
+      Object.assign(cluster.machines[id - 1]?.disk.faults ?? {}, { opMs: { min: 500, max: 500 } })
+    process(1)?.kill('is down')
+    const patient = cluster.client(life, { timeoutMs: 30_000 })
+    assert.ok(await patient.get('k'))
+  })
+
+test('a survivor that restarts without a quorum shows the last write', async (t) => {
+  const { cluster, life, set, process, clock } = await running(t)
+  await set('k', 'last')
+  await clock.sleep(300)
+  const journal = cluster.leader()?.member?.folder.journal.log
+  const idle = journal?.bounds()
+  await clock.sleep(1_000)
+  assert.deepEqual(journal?.bounds(), idle)
+  for (const id of [1, 2, 3]) process(id)?.kill('is down')
+  for (const id of [1, 2, 3]) {
+    process(id)?.start()
+    await clock.sleep(100)
+    assert.equal((await cluster.client(life).get('k', 'any'))?.value, 'last')
+    process(id)?.kill('is down')
+  }
+})
+
+test('a renewal does not wait behind the writes of its client', async (t) => {
+  const { client, set } = await running(t)
+  const lease = await client.grant(60_000)
+  let written = 0
+  const writes = Array.from({ length: 640 }, () => set('k').then(() => written++))
+  assert.equal(await client.renew(lease.id), true)
+  assert.ok(written < 320)
+  await Promise.all(writes)
+})
+
+test('a watch goes on at the leader if the followers have lost its changes', async (t) => {
+  const { cluster, life, set, process, clock } = await running(t, { snapshotAfterBytes: 1 })
+  await set('k', 'first')
+  await set('k', 'second')
+  for (const id of [2, 3]) {
+    await clock.sleep(500)
+    process(id)?.kill('restarts')
+    process(id)?.start()
+  }
+  await clock.sleep(500)
+  const { value } = await cluster.client(life).watch('k', 0, t.signal)[Symbol.asyncIterator]().next()
+  assert.equal(value?.length, 2)
+})

@@ -1,0 +1,81 @@
+/**
+ * A member of the control store. It stands between the machine of `protocol/raft`, a folder and the network.
+ * A write is answered after a majority of the voters has synced it and this member has applied it.
+ *
+ *   serve/   requests of clients and operators      member/  the driver of the machine
+ *   store/   keys, leases and sessions              disk/    journal and snapshots
+ */
+import type { Transport } from '#io/net/transport.ts'
+import { openScope } from '#lib/scope.ts'
+import { createRaft } from '#control/raft/state.ts'
+import { openFolder } from './disk/folder.ts'
+import type { DiskParts } from './disk/small-file.ts'
+import { Driver } from './member/driver.ts'
+import type { Member } from './member/member.ts'
+import { openDoor } from './api/listener.ts'
+import { handOver, successorOf } from './api/membership.ts'
+import { type MemberSettings, raftOptionsOf } from './settings.ts'
+import { Store } from './store/store.ts'
+
+export interface RunningMember {
+  readonly address: string
+  readonly driver: Driver
+  /** Rejects with the Fault that has ended the member: disk/*, control/damaged, control/forgotten. */
+  readonly failed: Promise<void>
+  /** A leader hands over first. @throws the same as `failed` */
+  close(): Promise<void>
+}
+
+/** @throws Fault options/control, control/damaged, disk/*, door/open, net/port-in-use */
+export async function startControlMember(
+  settings: MemberSettings,
+  parts: DiskParts & Pick<Member, 'afterTurn' | 'isShortOfMemory'> & { readonly transport: Transport },
+): Promise<RunningMember> {
+  const { clock, random, log, transport, afterTurn, isShortOfMemory } = parts
+  const { folder, stored } = await openFolder(settings, parts)
+  const scope = openScope('control')
+  const raft = createRaft(raftOptionsOf(settings), stored)
+  const driver = new Driver(
+    {
+      settings,
+      raft,
+      store: new Store(folder.snapshots.manifest),
+      folder,
+      clock,
+      random,
+      log,
+      scope,
+      isShortOfMemory,
+      afterTurn,
+    },
+    transport,
+  )
+  const close = async (): Promise<void> => {
+    await resign(driver.member)
+    try {
+      await scope.close()
+    } finally {
+      await folder.journal.log.close()
+    }
+  }
+  try {
+    await folder.snapshots.restore(driver.member.store)
+    const door = await openDoor(driver, transport)
+    scope.defer(() => door.close())
+    scope.defer(() => driver.stop())
+    driver.start()
+    return { address: door.address, driver, failed: scope.failed, close }
+  } catch (thrown) {
+    await close()
+    throw thrown
+  }
+}
+
+async function resign(member: Member): Promise<void> {
+  const { raft, clock, settings, scope } = member
+  const successor = successorOf(member)
+  if (successor === undefined || scope.signal.aborted) return
+  handOver(member, successor)
+  for (let tick = 0; tick < settings.electionTicks && raft.leader !== successor; tick++)
+    await clock.sleep(settings.electionMs / settings.electionTicks)
+}

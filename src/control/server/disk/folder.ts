@@ -1,0 +1,90 @@
+/**
+ * Opens the folder of a member, or creates it. The file `member` says whose folder it is, and with which
+ * journal each member was first seen. A member that returns with another journal has forgotten its votes and
+ * entries.
+ */
+import { utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { NO_MEMBERS } from '#control/raft/membership.ts'
+import type { Stored } from '#control/raft/state.ts'
+import type { MemberSettings } from '#control/server/settings.ts'
+import type { Manifest, MemberAddress } from '#control/codec/raft-messages.ts'
+import { type Journal, openJournal } from './journal.ts'
+import { damaged, type DiskParts, readSmallFile, writeSmallFile } from './small-file.ts'
+import { MANIFEST, Snapshots } from './snapshots.ts'
+
+const MEMBER = 'member'
+
+export interface Identity {
+  readonly id: number
+  /** Made from the list of founders. A member that joins takes it from the first member that calls. */
+  store: string | undefined
+  readonly journals: Record<number, string>
+}
+
+export interface Folder {
+  readonly identity: Identity
+  readonly journal: Journal
+  readonly snapshots: Snapshots
+  saveIdentity(): Promise<void>
+}
+
+/** @throws Fault options/control, control/damaged, disk/* */
+export async function openFolder(
+  settings: MemberSettings,
+  parts: DiskParts,
+): Promise<{ folder: Folder; stored: Stored }> {
+  const { id } = settings
+  const identity =
+    ((await readSmallFile(MEMBER, parts)) as Identity | undefined) ?? (await found(settings, parts))
+  if (identity.id !== id)
+    throw new Fault(
+      'options/control',
+      `this folder belongs to the member ${identity.id}, not ${id}: check --control-id and --control-data`,
+    )
+  const manifest = (await readSmallFile(MANIFEST, parts)) as Manifest | undefined
+  if (manifest === undefined) throw damaged('the manifest is missing')
+  const { journal, hardState, entries } = await openJournal({ ...settings, snapshot: manifest.mark }, parts)
+  let saving = Promise.resolve()
+  const saveIdentity = (): Promise<void> =>
+    (saving = saving.then(() => writeSmallFile(MEMBER, identity, parts)))
+  try {
+    if ((identity.journals[id] ??= journal.log.identity()) !== journal.log.identity())
+      throw damaged('the journal is missing')
+    await saveIdentity()
+  } catch (thrown) {
+    await journal.log.close()
+    throw thrown
+  }
+  const snapshots = new Snapshots(manifest, settings.chunkBytes, parts)
+  return {
+    folder: { identity, journal, snapshots, saveIdentity },
+    stored: { hardState, entries, snapshot: manifest.mark },
+  }
+}
+
+async function found({ id, founders }: MemberSettings, parts: DiskParts): Promise<Identity> {
+  if ((await parts.disk.list()).some((name) => name.endsWith('.log')))
+    throw new Fault(
+      'options/control',
+      'this folder holds a log, but no file "member": give --control-data an empty folder',
+    )
+  const addresses = founders.some((founder) => founder.id === id)
+    ? founders.toSorted((a, b) => a.id - b.id)
+    : []
+  const store =
+    addresses.length === 0
+      ? undefined
+      : `control-${parts.checksum(utf8(JSON.stringify(addresses))).toString(16)}`
+  const identity = { id, store, journals: {} }
+  await writeSmallFile(MANIFEST, firstManifest(addresses), parts)
+  await writeSmallFile(MEMBER, identity, parts)
+  return identity
+}
+
+/** Founders begin above index 0. So each member that joins needs a snapshot, which tells it the membership. */
+export function firstManifest(founders: readonly MemberAddress[]): Manifest {
+  const index = Math.min(founders.length, 1)
+  const membership = { ...NO_MEMBERS, voters: founders.map(({ id }) => id) }
+  return { mark: { index, term: index, membership }, revision: 0, addresses: founders, files: [] }
+}

@@ -1,0 +1,107 @@
+/**
+ * Raft's log as a journal on the log in segments. Nothing is overwritten: a later entry of an index replaces that
+ * entry and all after it. Each record begins with the hard state, so each segment does, and old segments can go.
+ */
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import {
+  openSegmentedLog,
+  type SegmentedLog,
+  type SegmentedLogOptions,
+} from '#io/record-log/segmented-log.ts'
+import { NO_MEMBER } from '#control/raft/membership.ts'
+import type { Entry, EntryId, HardState } from '#control/raft/messages.ts'
+import { withData, withoutData } from '#control/codec/entries.ts'
+import { damaged, type DiskParts } from './small-file.ts'
+
+const READ_BYTES = 1024 * 1024
+
+export interface JournalRecord {
+  readonly hardState: HardState
+  /** A leader's snapshot has replaced all earlier entries. */
+  readonly isRestart?: boolean
+  readonly entries: readonly Entry[]
+}
+
+/** Also gives the hard state and the entries after the snapshot. @throws Fault control/damaged, disk/* */
+export async function openJournal(
+  options: SegmentedLogOptions & { readonly snapshot: EntryId },
+  parts: DiskParts,
+): Promise<{ journal: Journal } & JournalRecord> {
+  let log: SegmentedLog | undefined
+  try {
+    log = await openSegmentedLog(options, parts)
+    const journal = new Journal(log)
+    return { journal, ...(await journal.replay(options.snapshot)) }
+  } catch (thrown) {
+    await log?.close()
+    if (!(thrown instanceof Fault) || thrown.code !== 'feed/damaged') throw thrown
+    throw damaged(`the journal is damaged in ${thrown.detail['name']}`, thrown)
+  }
+}
+
+export class Journal {
+  readonly log: SegmentedLog
+  /** The highest index of each record that has entries after the snapshot. */
+  #records: { readonly position: number; readonly highest: number }[] = []
+  #lastPosition = 0
+
+  constructor(log: SegmentedLog) {
+    this.log = log
+  }
+
+  /** Resolves when the record is durable. @throws Fault disk/* */
+  async write(record: JournalRecord): Promise<void> {
+    const { entries, lines } = withoutData(record.entries)
+    const text = [JSON.stringify({ ...record, entries }), ...lines].join('\n')
+    const [position = 0] = await this.log.append([utf8(text)])
+    this.#note(position, record)
+  }
+
+  /** Drops segments whose entries a durable snapshot covers. The last record stays, for its hard state. */
+  async trim(index: number): Promise<void> {
+    this.#records = this.#records.filter(({ highest }) => highest > index)
+    await this.log.trim(this.#records[0]?.position ?? this.#lastPosition)
+  }
+
+  async replay(snapshot: EntryId): Promise<JournalRecord> {
+    let hardState: HardState = { term: 0, vote: NO_MEMBER, commit: 0 }
+    const entries: Entry[] = []
+    let isOtherBranch = false
+    for await (const record of this.#read()) {
+      hardState = record.hardState
+      if (record.isRestart) [entries.length, isOtherBranch] = [0, false]
+      for (const entry of record.entries) {
+        const place = entry.index - snapshot.index - 1
+        if (place > entries.length) throw damaged(`the journal lacks the entry ${entry.index - 1}`)
+        entries.length = Math.max(place, 0)
+        if (place >= 0) entries.push(entry)
+        else isOtherBranch = entry.index === snapshot.index && entry.term !== snapshot.term
+      }
+    }
+    if (hardState.commit > snapshot.index + entries.length)
+      throw damaged('the journal lacks committed entries')
+    // Both happen after a crash between the manifest of a leader's snapshot and the record that follows it.
+    if (hardState.term < snapshot.term) hardState = { ...hardState, term: snapshot.term, vote: NO_MEMBER }
+    if (!isOtherBranch) return { hardState, entries }
+    await this.write({ hardState, isRestart: true, entries: [] })
+    return { hardState, entries: [] }
+  }
+
+  async *#read(): AsyncGenerator<JournalRecord> {
+    for (let { first: at, next } = this.log.bounds(); at < next; ) {
+      for (const { bytes } of await this.log.read(at, { maxBytes: READ_BYTES })) {
+        const [head = '', ...lines] = fromUtf8(bytes).split('\n')
+        const record = JSON.parse(head) as JournalRecord
+        this.#note(at++, record)
+        yield { ...record, entries: withData(record.entries, lines) }
+      }
+    }
+  }
+
+  #note(position: number, { entries }: JournalRecord): void {
+    this.#lastPosition = position
+    if (entries.length > 0)
+      this.#records.push({ position, highest: entries.reduce((most, { index }) => Math.max(most, index), 0) })
+  }
+}

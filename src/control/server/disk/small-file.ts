@@ -1,0 +1,44 @@
+/** A small JSON file that is replaced atomically. Its first line holds the version of the folder's format and a CRC-32C. */
+import { concatBytes, equalBytes, fromUtf8, utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Random } from '#io/random.ts'
+import type { Checksum } from '#io/record-log/segment.ts'
+import type { Disk } from '#io/storage/disk.ts'
+
+const FORMAT = 1
+const LINE_FEED = 10
+
+export interface DiskParts {
+  readonly disk: Disk
+  readonly checksum: Checksum
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+}
+
+export function writeSmallFile(name: string, content: object, { disk, checksum }: DiskParts): Promise<void> {
+  return disk.replace(name, sealed(utf8(JSON.stringify(content)), checksum))
+}
+
+/** @throws Fault control/damaged */
+export async function readSmallFile(name: string, { disk, checksum }: DiskParts): Promise<unknown> {
+  const bytes = await disk.readAll(name)
+  if (bytes === undefined) return undefined
+  const body = bytes.subarray(bytes.indexOf(LINE_FEED) + 1)
+  if (!equalBytes(bytes, sealed(body, checksum)))
+    throw damaged(`the file "${name}" is damaged, or is not in format ${FORMAT}`)
+  return JSON.parse(fromUtf8(body))
+}
+
+function sealed(body: Uint8Array, checksum: Checksum): Uint8Array {
+  return concatBytes(utf8(`drover control ${FORMAT} ${checksum(body)}\n`), body)
+}
+
+export const REPLACE_MEMBER =
+  'Start a member with a new id on an empty folder, and run `drover control add ID=ADDRESS --replace OLD`'
+
+export function damaged(what: string, cause?: unknown): Fault {
+  return new Fault('control/damaged', `${what}. ${REPLACE_MEMBER}`, {}, { cause })
+}

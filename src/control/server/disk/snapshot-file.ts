@@ -1,0 +1,77 @@
+/**
+ * A file of a snapshot is a row of chunks. A chunk is written, read and sent as a whole, and nothing holds more
+ * than one in memory. All numbers are little-endian.
+ *   chunk: u32 length | u32 CRC-32C of the rows, seeded with the chunk's offset | rows
+ *   row:   u8 table | u32 length, key | u32 length, value | u64 revision (0: deleted) | u64 lease
+ */
+import type { Checksum } from '#io/record-log/segment.ts'
+import type { DiskFile } from '#io/storage/disk.ts'
+import { type Row, rowBytes } from '#control/server/store/table.ts'
+import { LinkReader, LinkWriter } from '#link/codec/bytes.ts'
+
+export const CHUNK_HEAD_BYTES = 8
+/** More than a full chunk and the longest row. */
+const CHUNK_BYTES_MAX = 1024 * 1024
+
+/** @param tables the rows of each table @param chunkBytes a chunk ends with the row that reaches this size */
+export function* encodeChunks(
+  tables: readonly (readonly Row[])[],
+  chunkBytes: number,
+  checksum: Checksum,
+): Generator<Uint8Array> {
+  let taken: [number, Row][] = []
+  let [offset, bytes] = [0, 0]
+  const finish = (): Uint8Array => {
+    const writer = new LinkWriter(CHUNK_HEAD_BYTES + bytes).u32(bytes).u32(0)
+    for (const [table, row] of taken)
+      writer.u8(table).text(row.key).text(row.value).u64(row.revision).u64(row.lease)
+    const chunk = writer.done()
+    new DataView(chunk.buffer, chunk.byteOffset).setUint32(4, sumOf(chunk, offset, checksum), true)
+    offset += chunk.length
+    taken = []
+    bytes = 0
+    return chunk
+  }
+  for (const [table, rows] of tables.entries()) {
+    for (const row of rows) {
+      taken.push([table, row])
+      bytes += rowBytes(row)
+      if (bytes >= chunkBytes) yield finish()
+    }
+  }
+  if (bytes > 0) yield finish()
+}
+
+export function* rowsOf(chunk: Uint8Array): Generator<[table: number, Row]> {
+  const reader = new LinkReader(chunk.subarray(CHUNK_HEAD_BYTES))
+  while (reader.remaining() > 0)
+    yield [
+      reader.u8(),
+      { key: reader.text(), value: reader.text(), revision: reader.u64(), lease: reader.u64() },
+    ]
+}
+
+/** Undefined if no whole, undamaged chunk begins. */
+export async function readChunk(
+  file: DiskFile,
+  offset: number,
+  checksum: Checksum,
+): Promise<Uint8Array | undefined> {
+  const head = await file.read(offset, CHUNK_HEAD_BYTES)
+  if (head.length < CHUNK_HEAD_BYTES) return undefined
+  const chunk = await file.read(
+    offset,
+    Math.min(CHUNK_HEAD_BYTES + new LinkReader(head).u32(), CHUNK_BYTES_MAX),
+  )
+  return isChunk(chunk, offset, checksum) ? chunk : undefined
+}
+
+export function isChunk(chunk: Uint8Array, offset: number, checksum: Checksum): boolean {
+  if (chunk.length <= CHUNK_HEAD_BYTES) return false
+  const head = new LinkReader(chunk)
+  return head.u32() === chunk.length - CHUNK_HEAD_BYTES && head.u32() === sumOf(chunk, offset, checksum)
+}
+
+function sumOf(chunk: Uint8Array, offset: number, checksum: Checksum): number {
+  return checksum(chunk.subarray(CHUNK_HEAD_BYTES), offset >>> 0)
+}

@@ -1,0 +1,172 @@
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import { entryData, Store } from '#control/server/store/store.ts'
+import { stage } from '#sim/control/testing/stage.ts'
+import { type Manifest, readLetter, type SnapshotFile } from '#control/codec/raft-messages.ts'
+import { firstManifest } from './folder.ts'
+import { readSmallFile } from './small-file.ts'
+import { encodeChunks, readChunk } from './snapshot-file.ts'
+import { MANIFEST, nextKind, Snapshots } from './snapshots.ts'
+
+const FIRST = firstManifest([{ id: 1, address: 'a:1' }])
+
+/** A member's store and folder, with a full snapshot of 20 keys. */
+async function memberIn(t: TestContext, value = 'ü') {
+  const parts = stage(t, value.length).newDisk()
+  const [store, snapshots] = [new Store(FIRST), new Snapshots(FIRST, 200, parts)]
+  const put = (key: number, value: string | null): void => {
+    const order = { kind: 'run', commands: [{ kind: 'write', puts: [{ key: `k${key}`, value }] }] }
+    store.apply(
+      entryData({ bytesMax: 1e9, leasesMax: 1, sessionsMax: 1, firstId: 0 }, [JSON.stringify(order)]),
+    )
+  }
+  const take = () => snapshots.take(store, { ...FIRST.mark, index: store.revision, term: 7 })
+  const rows = (of = store) => of.list('', 1_000)
+  const restored = async () => {
+    const manifest = (await readSmallFile(MANIFEST, parts)) as Manifest
+    const fresh = new Store(manifest)
+    await new Snapshots(manifest, 200, parts).restore(fresh)
+    return rows(fresh)
+  }
+  const give = async (name: string, offset: number) => (await snapshots.chunk(name, offset)) as Uint8Array
+  for (let key = 0; key < 20; key++) put(key, value)
+  await take()
+  return {
+    ...parts,
+    store,
+    snapshots,
+    put,
+    take,
+    rows,
+    restored,
+    give,
+    full: snapshots.manifest.files[0] as SnapshotFile,
+  }
+}
+
+test('increments end at half of the full file, not at twice its size', () => {
+  const files = [1_000, 300].map((bytes) => ({ name: '', bytes }))
+  assert.deepEqual(
+    [200, 201].map((changed) => nextKind(files, { changed, live: 5_000 })),
+    ['increment', 'full'],
+  )
+})
+
+test('a restore gives the state and reads at most 1.5 times the live data, and no other file stays', async (t) => {
+  const { put, take, snapshots, store, disk, random, rows, restored } = await memberIn(t)
+  const lengths = new Set<number>()
+  for (let round = 0; round < 150; round++) {
+    for (let i = 0; i < 3; i++)
+      put(random.between(0, 19), round % 50 > 30 ? null : '€'.repeat(random.between(0, 200)))
+    await take()
+    const { files } = snapshots.manifest
+    lengths.add(files.length)
+    assert.ok(files.reduce((sum, { bytes }) => sum + bytes, 0) <= 1.5 * store.keys.bytes)
+    assert.deepEqual(await disk.list(), [MANIFEST, ...files.map(({ name }) => name)].sort())
+    assert.deepEqual(await restored(), rows())
+  }
+  assert.ok(lengths.has(1) && lengths.has(3))
+})
+
+test('a snapshot holds the state, index and term of its beginning, while writes go on', async (t) => {
+  const member = await memberIn(t)
+  member.put(1, 'before')
+  const [before, taking] = [member.rows(), member.take()]
+  member.put(1, 'meanwhile')
+  await taking
+  assert.deepEqual(await member.restored(), before)
+  assert.deepEqual(((await readSmallFile(MANIFEST, member)) as Manifest).mark, {
+    ...FIRST.mark,
+    index: 21,
+    term: 7,
+  })
+  await member.take()
+  assert.deepEqual(await member.restored(), member.rows())
+})
+
+test('an old increment that could not be removed is never restored over a newer full file', async (t) => {
+  const { put, take, disk, rows, restored } = await memberIn(t)
+  disk.remove = () => Promise.reject(new Error('in use'))
+  put(1, 'old')
+  await take()
+  put(1, 'new'.repeat(500))
+  await take()
+  assert.equal((await disk.list()).length, 4)
+  assert.deepEqual(await restored(), rows())
+})
+
+test('a lent snapshot outlives a newer one, for a while', async (t) => {
+  const { put, take, snapshots, full, clock, disk } = await memberIn(t)
+  snapshots.lend()
+  for (const isKept of [true, false]) {
+    put(1, 'long'.repeat(500))
+    await take()
+    assert.equal((await disk.list()).includes(full.name), isKept)
+    await clock.sleep(11_000)
+  }
+})
+
+test('a transfer resumes after a cut at any byte, and the old snapshot stands until its end', async (t) => {
+  const [leader, follower] = [await memberIn(t), await memberIn(t, 'old')]
+  const manifest = leader.snapshots.lend()
+  await follower.snapshots.fetch(manifest, leader.give)
+  for (let cut = 0; cut < leader.full.bytes; cut++) {
+    await (await follower.disk.open(leader.full.name)).truncate(cut)
+    await follower.snapshots.fetch(manifest, (name, offset) => {
+      assert.ok(offset > cut - 240, 'at most one chunk is fetched again')
+      return leader.give(name, offset)
+    })
+  }
+  assert.deepEqual(await follower.restored(), follower.rows())
+  await follower.snapshots.adopt(manifest)
+  follower.hardware.crash()
+  assert.deepEqual(await follower.restored(), leader.rows())
+})
+
+test('a chunk from another place, a changed byte and a short file are refused', async (t) => {
+  const [leader, follower] = [await memberIn(t), await memberIn(t, 'old')]
+  await assert.rejects(
+    follower.snapshots.fetch(leader.snapshots.lend(), (name) => leader.give(name, 0)),
+    { code: 'door/protocol' },
+  )
+  for (const name of [leader.full.name, MANIFEST]) {
+    const whole = (await leader.disk.readAll(name)) as Uint8Array
+    for (const [at, byte] of whole.entries()) {
+      for (const spoilt of [whole.with(at, byte ^ 1), whole.slice(0, at)]) {
+        await leader.disk.replace(name, spoilt)
+        await assert.rejects(leader.restored(), { code: 'control/damaged' })
+      }
+    }
+    await leader.disk.replace(name, whole)
+  }
+})
+
+test('a chunk is read beyond 4 GiB', async (t) => {
+  const { disk, checksum } = stage(t).newDisk()
+  const [chunk = new Uint8Array()] = encodeChunks(
+    [[{ key: 'k', value: '', revision: 1, lease: 0 }]],
+    1,
+    checksum,
+  )
+  const read = async (offset: number, length: number) => chunk.subarray(0, offset === 2 ** 32 ? length : 0)
+  assert.deepEqual(await readChunk({ ...(await disk.open('far')), read }, 2 ** 32, checksum), chunk)
+})
+
+test("a leader's manifest cannot name a file outside the folder", () => {
+  const message = { from: 1, to: 2, term: 1, body: { kind: 'snapshot', mark: FIRST.mark } }
+  const read = (name: string) =>
+    readLetter({ id: 0, content: { message, manifest: { ...FIRST, files: [{ name, bytes: 1 }] } } }, 1)
+  const good = 'snapshot-1-0123456789abcdef.full'
+  read(good)
+  for (const name of [`../${good}`, `/${good}`, MANIFEST])
+    assert.throws(() => read(name), { code: 'door/protocol' })
+})
+
+test('a snapshot that finds the disk full leaves no file behind', async (t) => {
+  const { put, take, disk, hardware } = await memberIn(t)
+  const before = await disk.list()
+  for (let key = 0; key < 20; key++) put(key, 'changed')
+  hardware.onceWriting(() => (hardware.faults.full = true))
+  await assert.rejects(take(), { code: 'disk/full' })
+  assert.deepEqual(await disk.list(), before)
+})

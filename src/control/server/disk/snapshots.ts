@@ -1,0 +1,200 @@
+/**
+ * The snapshot of a member: a full file, increments, and a manifest that lists them. New files are synced, then
+ * the manifest is replaced, then old files go. So a crash at any point leaves the old snapshot or the new one.
+ * The caller runs one of `take`, `fetch` and `adopt` at a time.
+ */
+import { toHex } from '#lib/bytes.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { DiskFile } from '#io/storage/disk.ts'
+import type { SnapshotMark } from '#control/raft/messages.ts'
+import { memberLimits } from '#control/server/limits.ts'
+import type { Store } from '#control/server/store/store.ts'
+import { rowBytes, type Table } from '#control/server/store/table.ts'
+import { type Manifest, SNAPSHOT_NAME, type SnapshotFile } from '#control/codec/raft-messages.ts'
+import { damaged, type DiskParts, writeSmallFile } from './small-file.ts'
+import { CHUNK_HEAD_BYTES, encodeChunks, isChunk, readChunk, rowsOf } from './snapshot-file.ts'
+
+export const MANIFEST = 'manifest'
+/** One sync of a whole large file would hold up the journal's syncs on the same disk. */
+const SYNC_EVERY_CHUNKS = 64
+const RESTORE_SHARE_MAX = 1.5
+
+/**
+ * Increments may reach half of the full file. That alone does not bound a restore after many deletions,
+ * so all files together also stay within 1.5 times the live data.
+ */
+export function nextKind(
+  files: readonly SnapshotFile[],
+  bytes: { readonly changed: number; readonly live: number },
+): 'full' | 'increment' {
+  const [full, ...increments] = files
+  if (full === undefined || files.length >= memberLimits.controlSnapshotFilesMax.value) return 'full'
+  const added = increments.reduce((sum, file) => sum + file.bytes, bytes.changed)
+  return added > full.bytes / 2 || full.bytes + added > RESTORE_SHARE_MAX * bytes.live ? 'full' : 'increment'
+}
+
+export class Snapshots {
+  manifest: Manifest
+  readonly #chunkBytes: number
+  readonly #parts: DiskParts
+  /** Snapshots that other members are fetching, and until when they are kept. */
+  readonly #lent = new Map<Manifest, number>()
+
+  constructor(manifest: Manifest, chunkBytes: number, parts: DiskParts) {
+    this.manifest = manifest
+    this.#chunkBytes = chunkBytes
+    this.#parts = parts
+  }
+
+  /** Fills an empty store. @throws Fault control/damaged, disk/* */
+  async restore(store: Store): Promise<void> {
+    for (const { name, bytes } of this.manifest.files) {
+      const end = await this.#scan(name, (chunk) => {
+        for (const [table, row] of rowsOf(chunk)) store.restore(store.tables[table] as Table, row)
+      })
+      if (end !== bytes) throw damaged(`${name} is damaged at byte ${end}`)
+    }
+  }
+
+  /** Writes the store as it is at the call. The store may change at once. @throws Fault disk/* */
+  async take(store: Store, mark: SnapshotMark): Promise<void> {
+    const { revision, tables } = store
+    const addresses = [...store.addresses].map(([id, address]) => ({ id, address }))
+    const kind = nextKind(this.manifest.files, this.#sizesOf(tables))
+    const rows = tables.map((table) => [...(kind === 'full' ? table.rows : table.changed).values()])
+    for (const table of tables) table.changed.clear()
+    // Random, because a member holds files of other members too.
+    const name = `snapshot-${mark.index}-${toHex(this.#parts.random.bytes(8)).slice(2)}.${kind}`
+    // The file of a killed or failed run would keep a full disk full.
+    await this.#sweep([])
+    const chunks = encodeChunks(rows, this.#chunkBytes, this.#parts.checksum)
+    const bytes = await this.#write(name, 0, chunks).catch(async (thrown: unknown) => {
+      await this.#sweep([])
+      throw thrown
+    })
+    const files = [...(kind === 'full' ? [] : this.manifest.files), { name, bytes }]
+    await this.adopt({ mark, revision, addresses, files })
+  }
+
+  /**
+   * Copies another member's files. Whole chunks that are here already, also from an earlier run, are not
+   * asked for.
+   */
+  async fetch(
+    { files }: Manifest,
+    ask: (name: string, offset: number) => Promise<Uint8Array>,
+  ): Promise<void> {
+    const { checksum } = this.#parts
+    async function* rest({ name, bytes }: SnapshotFile, from: number): AsyncGenerator<Uint8Array> {
+      for (let offset = from; offset < bytes; ) {
+        const chunk = await ask(name, offset)
+        if (!isChunk(chunk, offset, checksum) || offset + chunk.length > bytes)
+          throw new Fault('door/protocol', `a chunk of ${name} arrived damaged`)
+        offset += chunk.length
+        yield chunk
+      }
+    }
+    await this.#sweep(files)
+    for (const file of files) {
+      const from = await this.#scan(file.name, () => {})
+      await this.#write(file.name, from, rest(file, from))
+    }
+  }
+
+  /** Makes written files the snapshot. @throws Fault disk/* */
+  async adopt(manifest: Manifest): Promise<void> {
+    await this.#parts.disk.syncNames()
+    await writeSmallFile(MANIFEST, manifest, this.#parts)
+    this.manifest = manifest
+    await this.#sweep([])
+  }
+
+  /** True after deletions, which free much and write little log. One chunk more is not worth a snapshot. */
+  isBloated({ tables }: Store): boolean {
+    return totalBytes(this.manifest.files) > RESTORE_SHARE_MAX * totalBytes(tables) + this.#chunkBytes
+  }
+
+  lend(manifest = this.manifest): Manifest {
+    this.#lent.set(manifest, this.#parts.clock.nowMs() + memberLimits.controlLentMs.value)
+    return manifest
+  }
+
+  /** Undefined if the file is not lent, or the offset is wrong. @throws Fault control/damaged, so that a member with a sound disk leads */
+  async chunk(name: string, offset: number): Promise<Uint8Array | undefined> {
+    const lent = [...this.#lent.keys()].filter(({ files }) => files.some((file) => file.name === name))
+    for (const manifest of lent) this.lend(manifest)
+    if (lent.length === 0) return undefined
+    const chunk = await this.#using(name, (file) => readChunk(file, offset, this.#parts.checksum))
+    if (chunk !== undefined) return chunk
+    const end = await this.#scan(name, () => {})
+    if (lent[0]?.files.some((file) => file.name === name && file.bytes === end)) return undefined
+    throw damaged(`${name} is damaged at byte ${end}`)
+  }
+
+  #sizesOf(tables: readonly Table[]): { changed: number; live: number } {
+    let changed = 0
+    for (const table of tables) for (const row of table.changed.values()) changed += rowBytes(row)
+    changed += CHUNK_HEAD_BYTES * Math.ceil(changed / this.#chunkBytes)
+    return { changed, live: totalBytes(tables) }
+  }
+
+  /** Gives the end of the last good chunk. */
+  #scan(name: string, take: (chunk: Uint8Array) => void): Promise<number> {
+    return this.#using(name, async (file) => {
+      for (let offset = 0; ; ) {
+        const chunk = await readChunk(file, offset, this.#parts.checksum)
+        if (chunk === undefined) return offset
+        take(chunk)
+        offset += chunk.length
+      }
+    })
+  }
+
+  #write(
+    name: string,
+    from: number,
+    chunks: Iterable<Uint8Array> | AsyncIterable<Uint8Array>,
+  ): Promise<number> {
+    return this.#using(name, async (file) => {
+      if ((await file.size()) > from) await file.truncate(from)
+      let [end, count] = [from, 0]
+      // The next run must not resume on pages that a failed sync has left in the cache.
+      const sync = (): Promise<void> =>
+        file.sync().catch((thrown: unknown) => file.truncate(from).then(() => Promise.reject(thrown)))
+      for await (const chunk of chunks) {
+        await file.write(end, [chunk])
+        end += chunk.length
+        if (++count % SYNC_EVERY_CHUNKS === 0) await sync()
+      }
+      await sync()
+      return end
+    })
+  }
+
+  async #sweep(wanted: readonly SnapshotFile[]): Promise<void> {
+    const { disk, clock, log } = this.#parts
+    for (const [manifest, untilMs] of this.#lent) if (untilMs < clock.nowMs()) this.#lent.delete(manifest)
+    const kept = [...wanted, ...[this.manifest, ...this.#lent.keys()].flatMap(({ files }) => files)]
+    for (const name of await disk.list()) {
+      if (!SNAPSHOT_NAME.test(name) || kept.some((file) => file.name === name)) continue
+      await disk
+        .remove(name)
+        .catch((thrown: unknown) =>
+          log.warn('an old snapshot stays for now', { name, error: messageOf(thrown) }),
+        )
+    }
+  }
+
+  async #using<T>(name: string, use: (file: DiskFile) => Promise<T>): Promise<T> {
+    const file = await this.#parts.disk.open(name)
+    try {
+      return await use(file)
+    } finally {
+      await file.close()
+    }
+  }
+}
+
+export function totalBytes(parts: readonly { readonly bytes: number }[]): number {
+  return parts.reduce((sum, { bytes }) => sum + bytes, 0)
+}

@@ -1,0 +1,212 @@
+/**
+ * Drives the machine: ticks and messages go in, and each record of effects is carried out in the order of its
+ * fields.
+ */
+import { Fault } from '#lib/fault.ts'
+import type { Timer } from '#io/clock.ts'
+import type { Transport } from '#io/net/transport.ts'
+import { takeEffects } from '#control/raft/effects.ts'
+import { NO_MEMBER, seatOf } from '#control/raft/membership.ts'
+import { step } from '#control/raft/raft.ts'
+import { REPLACE_MEMBER } from '#control/server/disk/small-file.ts'
+import { memberLimits } from '#control/server/limits.ts'
+import type { Letter } from '#control/codec/raft-messages.ts'
+import { Keeper } from './persistence.ts'
+import type { Member } from './member.ts'
+import { Peers } from './peers.ts'
+import { Reads } from './reads.ts'
+import { Watches } from './watches.ts'
+import { Writes } from './writes.ts'
+
+const PROBE_ELECTIONS = 10
+const OFFER_ELECTIONS = 2
+const STUCK_ELECTIONS_MAX = 4
+/** Votes split on fast disks too, so the first elections keep the usual timeout. */
+const PROMPT_TERMS = 2
+
+export const forgotten = (id: number): Fault =>
+  new Fault(
+    'control/forgotten',
+    `the member ${id} has lost data that it had stored, and must not vote again. ${REPLACE_MEMBER}`,
+  )
+
+export class Driver {
+  readonly member: Member
+  readonly peers: Peers
+  readonly keeper: Keeper
+  readonly writes: Writes
+  readonly reads: Reads
+  readonly watches: Watches
+  #isAwake = false
+  #ticks = 0
+  /** Since this leader last applied an entry, while it waits for its own disk. */
+  #stuckTicks = 0
+  /** Terms that this member has entered since it last knew a leader. */
+  #leaderlessTerms = 0
+  #timer: Timer | undefined
+  #seen = { term: 0, leader: NO_MEMBER }
+
+  constructor(parts: Omit<Member, 'step' | 'wake'>, transport: Transport) {
+    const { raft, clock } = parts
+    this.member = {
+      ...parts,
+      step: (event) => {
+        step(raft, event, clock.nowMs())
+        this.#wake()
+      },
+      wake: () => this.#wake(),
+    }
+    this.peers = new Peers(this.member, transport)
+    this.keeper = new Keeper(this.member, this.peers)
+    this.writes = new Writes(this.member)
+    this.reads = new Reads(this.member)
+    this.watches = new Watches(this.member)
+  }
+
+  start(): void {
+    this.#tickAt(this.member.clock.nowMs())
+  }
+
+  stop(): void {
+    this.#timer?.cancel()
+    this.peers.lines.close()
+    this.#abandon()
+  }
+
+  receive({ message, address, manifest }: Letter): void {
+    const { raft, settings } = this.member
+    const { from, to, term, body } = message
+    // A new member may stand at the address of an old one.
+    if (to !== settings.id) return
+    if (address !== undefined) this.peers.introduced.set(from, address)
+    this.#guarded(() => {
+      if (body.kind === 'heartbeat' && term >= raft.term && body.commit > raft.log.lastIndex)
+        throw forgotten(to)
+      if (manifest !== undefined) this.keeper.offered(message, manifest)
+      else if (body.kind !== 'append' || !this.keeper.isBehind())
+        this.member.step({ kind: 'received', message })
+    })
+  }
+
+  #wake(): void {
+    if (this.#isAwake) return
+    this.#isAwake = true
+    this.member.afterTurn(() => this.#guarded(() => this.#pump()))
+  }
+
+  #pump(): void {
+    const { raft, clock } = this.member
+    for (;;) {
+      this.#noticeLeader()
+      this.reads.advance()
+      if (!this.keeper.isBehind()) this.writes.proposeWaiting()
+      const effects = takeEffects(raft)
+      if (effects === undefined) break
+      this.peers.send(effects.send)
+      this.keeper.store(effects)
+      for (const entry of effects.apply) {
+        this.#stuckTicks = 0
+        this.writes.apply(entry)
+        this.member.step({ kind: 'applied', index: entry.index })
+        if (entry.change !== undefined) this.#tellSeat()
+      }
+      if (effects.apply.length > 0) this.watches.advance(clock.nowMs())
+      for (const point of effects.reads) this.reads.confirmed(point)
+    }
+    this.#isAwake = false
+    this.peers.flush()
+  }
+
+  #noticeLeader(): void {
+    const { term, leader } = this.member.raft
+    if (term === this.#seen.term && leader === this.#seen.leader) return
+    if (leader !== NO_MEMBER) this.#leaderlessTerms = 0
+    else if (term !== this.#seen.term) this.#leaderlessTerms++
+    this.#seen = { term, leader }
+    if (leader !== NO_MEMBER) this.member.log.info('the control store has a leader', { leader, term })
+    this.#abandon()
+  }
+
+  #tellSeat(): void {
+    const { raft, log, settings } = this.member
+    log.info('the members of the control store have changed', {
+      thisMember: seatOf(raft.membership, settings.id),
+    })
+  }
+
+  #abandon(): void {
+    this.writes.abandon()
+    this.reads.abandon()
+    this.watches.advance(Number.POSITIVE_INFINITY)
+  }
+
+  /**
+   * Leases rely on a minimum time between ticks. So missed ticks are skipped, and an early timer is set
+   * again.
+   */
+  #tickAt(dueMs: number): void {
+    const { clock, settings } = this.member
+    const tickMs = settings.electionMs / settings.electionTicks
+    this.#timer = clock.after(Math.ceil(dueMs - clock.nowMs()), () =>
+      this.#guarded(() => {
+        if (clock.nowMs() < dueMs) return this.#tickAt(dueMs)
+        this.#tick(tickMs)
+        this.#tickAt(clock.nowMs() + tickMs)
+      }),
+    )
+  }
+
+  #tick(tickMs: number): void {
+    const { raft, clock, random, settings, step } = this.member
+    const nowMs = clock.nowMs()
+    const elections = ++this.#ticks / settings.electionTicks
+    if (this.#ticks % this.#backOff() === 0) step({ kind: 'tick', chance: random.unit() })
+    this.keeper.tick(tickMs)
+    this.#handOverIfStuck()
+    this.writes.expireLeases(nowMs)
+    this.reads.expire(nowMs)
+    this.watches.advance(nowMs)
+    if (elections % PROBE_ELECTIONS === 1) this.peers.probe(PROBE_ELECTIONS * settings.electionMs)
+    // A leader does not learn that a transfer broke off. It offers again, and a member that still fetches ignores that.
+    if (elections % OFFER_ELECTIONS === 0 && raft.role.kind === 'leader')
+      for (const member of raft.role.progress.keys()) step({ kind: 'snapshotFailed', member })
+  }
+
+  /**
+   * A vote needs a sync, which may take longer than the election timeout. So the machine gets fewer ticks after
+   * each failed election. Voters back off too, or they would depose the candidate that they are voting for.
+   */
+  #backOff(): number {
+    const doublings = Math.max(0, this.#leaderlessTerms - PROMPT_TERMS)
+    return Math.min(2 ** doublings, memberLimits.controlElectionMaxPercent.value / 100)
+  }
+
+  /** A leader with a hung disk still sends heartbeats, so no follower would replace it. */
+  #handOverIfStuck(): void {
+    const {
+      raft: { role, log, membership },
+      settings,
+      clock,
+      step,
+    } = this.member
+    const isStuck = role.kind === 'leader' && (log.stored < log.commit || this.keeper.isBehind())
+    this.#stuckTicks = isStuck ? this.#stuckTicks + 1 : 0
+    if (!isStuck || this.#stuckTicks < STUCK_ELECTIONS_MAX * settings.electionTicks) return
+    const [member] =
+      [...role.progress].find(
+        ([id, { match, loyalUntilMs }]) =>
+          membership.voters.includes(id) && match === log.lastIndex && loyalUntilMs > clock.nowMs(),
+      ) ?? []
+    if (member !== undefined) step({ kind: 'transfer', member })
+  }
+
+  /** A failure ends the scope, and nothing runs after that. */
+  #guarded(work: () => void): void {
+    const { scope } = this.member
+    try {
+      if (!scope.signal.aborted) work()
+    } catch (thrown) {
+      scope.spawn('run Raft', () => Promise.reject(thrown))
+    }
+  }
+}

@@ -1,0 +1,131 @@
+/**
+ * A member's connections to the others. Each member dials each other one, and sends only on the connection
+ * that it has dialled.
+ */
+import { Lines } from '#control/client/connections.ts'
+import type { Host } from '#net/handshake-machine.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Transport } from '#io/net/transport.ts'
+import { membersOf } from '#control/raft/membership.ts'
+import type { Message } from '#control/raft/messages.ts'
+import { memberLimits } from '#control/server/limits.ts'
+import { frameOf, type Letter } from '#control/codec/raft-messages.ts'
+import type { Member } from './member.ts'
+import { withoutSuperseded } from './superseded.ts'
+
+export class Peers {
+  readonly lines: Lines
+  /**
+   * The addresses that callers gave for themselves. A member that is behind does not know the address of a
+   * new leader from its store.
+   */
+  readonly introduced = new Map<number, string>()
+  readonly #member: Member
+  readonly #outbox: Message[] = []
+  readonly #down = new Set<string>()
+  /** By the address of each open line. A line may be older than the member: it can take another one's address. */
+  readonly #hosts = new Map<string, Host>()
+
+  constructor(member: Member, transport: Transport) {
+    const {
+      settings: { id, secret },
+      folder: { identity },
+      clock,
+      random,
+    } = member
+    this.#member = member
+    this.lines = new Lines(
+      () => ({ role: 'control', name: `${id} ${identity.journals[id]}`, cluster: identity.store, secret }),
+      {
+        ...{ transport, clock, random },
+        greeted: (address, host) => {
+          this.#hosts.set(address, host)
+          this.#remember(Number(/^control (\d+)$/.exec(host.name)?.[1]))
+        },
+        lost: (address, fault) => this.#lost(address, fault),
+      },
+    )
+  }
+
+  addressOf(id: number): string | undefined {
+    return this.#member.store.addresses.get(id) ?? this.introduced.get(id)
+  }
+
+  /** Messages to other members wait for `flush`. */
+  send(messages: readonly Message[]): void {
+    const { settings, step } = this.#member
+    for (const message of messages)
+      if (message.to === settings.id) step({ kind: 'received', message })
+      else this.#outbox.push(message)
+  }
+
+  /** Followers then work while a leader answers its clients, which takes milliseconds. */
+  flush(): void {
+    if (this.#outbox.length === 0) return
+    for (const message of withoutSuperseded(this.#outbox.splice(0))) {
+      const address = this.addressOf(message.to)
+      if (address !== undefined && this.#remember(message.to))
+        this.lines.tell(address, frameOf(this.#letterOf(message)))
+    }
+    this.lines.flush()
+  }
+
+  /** Closes connections that are silently dead, and keeps those between followers ready for an election. */
+  probe(timeoutMs: number): void {
+    const { log, scope } = this.#member
+    for (const [id, address] of this.#others()) {
+      this.#remember(id)
+      scope.spawn('probe a member', async () => {
+        try {
+          await this.lines.ask(address, { kind: 'members' }, timeoutMs)
+          if (this.#down.delete(address))
+            log.info('a member of the control store answers again', { id, address })
+        } catch (thrown) {
+          if (!(thrown instanceof Fault) || scope.signal.aborted) throw thrown
+          if (!this.#down.has(address))
+            log.warn('a member of the control store does not answer', { id, error: thrown.message })
+          this.#down.add(address)
+        }
+      })
+    }
+  }
+
+  #letterOf(message: Message): Letter {
+    const { store, folder } = this.#member
+    const address = store.addresses.get(message.from)
+    if (message.body.kind !== 'snapshot') return { message, address }
+    const manifest = folder.snapshots.lend()
+    return { message: { ...message, body: { kind: 'snapshot', mark: manifest.mark } }, address, manifest }
+  }
+
+  #others(): [id: number, address: string][] {
+    const { raft, store, settings } = this.#member
+    const members = membersOf(raft.membership)
+    return [...store.addresses].filter(([id]) => id !== settings.id && members.includes(id))
+  }
+
+  /**
+   * Notes the journal of the process at a member's address, before it gets a vote or an entry. A second process with
+   * that id listens elsewhere, so it gets neither, and cannot take the first one's place.
+   * @returns false if there is no room for another member, which then gets no messages
+   */
+  #remember(id: number): boolean {
+    const { folder, scope } = this.#member
+    const { journals } = folder.identity
+    if (journals[id] !== undefined) return true
+    if (Object.keys(journals).length >= memberLimits.controlKnownMembersMax.value) return false
+    const host = this.#hosts.get(this.addressOf(id) ?? '')
+    if (host?.name !== `control ${id}` || host.about.length === 0) return true
+    journals[id] = fromUtf8(host.about)
+    scope.spawn('remember a member', () => folder.saveIdentity())
+    return true
+  }
+
+  #lost(address: string, fault: Fault): void {
+    const { scope, step } = this.#member
+    this.#hosts.delete(address)
+    if (fault.code === 'control/forgotten') scope.spawn('call a member', () => Promise.reject(fault))
+    for (const [member, its] of this.#others()) if (its === address) step({ kind: 'unreachable', member })
+  }
+}

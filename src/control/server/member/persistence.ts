@@ -1,0 +1,178 @@
+/**
+ * Keeps a member's disk in step with its machine. Effects that come during a sync form the next record of the
+ * journal. Beside that, one job on snapshots runs at a time. Any failure of the disk ends the member.
+ */
+import { assert } from '#lib/assert.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Effects } from '#control/raft/effects.ts'
+import { bytesOf } from '#control/raft/log.ts'
+import type { HardState, Message } from '#control/raft/messages.ts'
+import { memberLimits } from '#control/server/limits.ts'
+import { Store } from '#control/server/store/store.ts'
+import type { Manifest } from '#control/codec/raft-messages.ts'
+import type { Member } from './member.ts'
+import type { Peers } from './peers.ts'
+
+const CHUNK_ELECTIONS_MAX = 10
+/** Less than one, so that the votes after a leader's death do not wait for the sync of the commit index. */
+const QUIET_ELECTIONS = 0.5
+
+const HARD_STATE_ALONE: Effects = {
+  ...{ send: [], entries: [], afterSync: [], apply: [], reads: [] },
+  ...{ install: undefined, hardState: undefined, receipt: undefined, mustSync: true },
+}
+
+export class Keeper {
+  readonly #member: Member
+  readonly #peers: Peers
+  readonly #queue: Effects[] = []
+  #hardState: HardState
+  #writtenCommit: number
+  /** The journal must be idle for this long before the commit index gets a record of its own. */
+  #commitWaitMs = 0
+  #isWriting = false
+  /** Duration of the current write or installation. It is counted in ticks, so a process pause is no stall. */
+  #stalledMs: number | undefined
+  #job: 'take' | 'fetch' | undefined
+  #fetched: Manifest | undefined
+  /** Size of the applied entries that no durable snapshot covers. */
+  #backlogBytes = 0
+
+  constructor(member: Member, peers: Peers) {
+    this.#member = member
+    this.#peers = peers
+    this.#hardState = member.raft.hardState
+    this.#writtenCommit = this.#hardState.commit
+  }
+
+  store(effects: Effects): void {
+    this.#backlogBytes += bytesOf(effects.apply)
+    if (effects.hardState === undefined && effects.afterSync.length === 0 && !needsRecord(effects)) return
+    this.#queue.push(effects)
+    if (this.#isWriting) return
+    this.#isWriting = true
+    this.#member.scope.spawn('write the journal', (signal) => this.#writeAll(signal))
+  }
+
+  /** True while the log grows faster than the journal or snapshots are written. */
+  isBehind(): boolean {
+    if (this.#queue.length >= memberLimits.controlWaitingEffectsMax.value) return true
+    return (
+      this.#backlogBytes >
+      (this.#member.settings.snapshotAfterBytes * memberLimits.controlBacklogPercent.value) / 100
+    )
+  }
+
+  /** @throws Fault disk/failed */
+  tick(tickMs: number): void {
+    const { settings, folder, store } = this.#member
+    if (this.#backlogBytes >= settings.snapshotAfterBytes || folder.snapshots.isBloated(store))
+      void this.snapshot()
+    if (!this.#isWriting) this.#writeCommitIfDue(tickMs)
+    if (this.#stalledMs === undefined) return
+    this.#stalledMs += tickMs
+    if (this.#stalledMs > memberLimits.controlStallMaxMs.value)
+      throw new Fault('disk/failed', 'the disk of the control store does not finish a write')
+  }
+
+  /** Begins a snapshot and returns a promise of its end; undefined while another job runs. */
+  snapshot(): Promise<void> | undefined {
+    const { raft, store, folder, scope, step } = this.#member
+    if (this.#job !== undefined || raft.isInstalling) return undefined
+    const mark = { ...raft.log.idAt(raft.log.applied), membership: raft.membership }
+    // The entries since the snapshot before stay in memory, for followers that are a little behind.
+    const [dropUpTo, covered] = [raft.snapshot.index, this.#backlogBytes]
+    if (mark.index === dropUpTo) return Promise.resolve()
+    this.#job = 'take'
+    const taking = folder.snapshots.take(store, mark).then(async () => {
+      this.#backlogBytes -= covered
+      step({ kind: 'snapshotted', mark, dropUpTo })
+      await folder.journal.trim(mark.index)
+      this.#job = undefined
+    })
+    scope.spawn('write a snapshot', () => taking)
+    return taking
+  }
+
+  /** The machine hears of a leader's snapshot when all its files are here. The leader repeats its offer. */
+  offered(message: Message, manifest: Manifest): void {
+    const { raft, folder, scope, settings, log, step } = this.#member
+    const { mark } = manifest
+    const deliver = (): void =>
+      step({ kind: 'received', message: { ...message, body: { kind: 'snapshot', mark } } })
+    if (message.term < raft.term || mark.index <= raft.log.commit || raft.log.has(mark)) return deliver()
+    const address = this.#peers.addressOf(message.from)
+    if (this.#job !== undefined || raft.isInstalling || address === undefined) return
+    this.#job = 'fetch'
+    scope.spawn('fetch a snapshot', async () => {
+      try {
+        await folder.snapshots.fetch(manifest, (name, offset) => {
+          if (message.term < raft.term) throw new Fault('control/no-leader', 'the leader has changed')
+          return this.#peers.lines.ask(
+            address,
+            { kind: 'chunk', name, offset },
+            CHUNK_ELECTIONS_MAX * settings.electionMs,
+          )
+        })
+        this.#fetched = manifest
+        deliver()
+      } catch (thrown) {
+        if (!(thrown instanceof Fault) || thrown.code.startsWith('disk/')) throw thrown
+        log.warn('the transfer of a snapshot was interrupted', { error: thrown.message })
+      }
+      this.#job = undefined
+    })
+  }
+
+  /** A member that restarts without a quorum applies only what its journal calls committed. */
+  #writeCommitIfDue(tickMs: number): void {
+    this.#commitWaitMs -= tickMs
+    if (this.#commitWaitMs > 0 || this.#hardState.commit === this.#writtenCommit) return
+    this.#commitWaitMs = this.#member.settings.electionMs
+    this.store(HARD_STATE_ALONE)
+  }
+
+  async #writeAll(signal: AbortSignal): Promise<void> {
+    const { folder, settings, step } = this.#member
+    while (this.#queue.length > 0 && !signal.aborted) {
+      const nextInstall = this.#queue.findIndex(({ install }, i) => i > 0 && install !== undefined)
+      const group = this.#queue.splice(0, nextInstall < 0 ? this.#queue.length : nextInstall)
+      const isRestart = group[0]?.install !== undefined
+      this.#stalledMs = 0
+      if (isRestart) await this.#install()
+      for (const { hardState } of group) this.#hardState = hardState ?? this.#hardState
+      if (group.some(needsRecord)) {
+        const entries = group.flatMap((effects) => effects.entries)
+        await folder.journal.write({ hardState: this.#hardState, isRestart, entries })
+        this.#writtenCommit = this.#hardState.commit
+        this.#commitWaitMs = Math.max(this.#commitWaitMs, QUIET_ELECTIONS * settings.electionMs)
+      }
+      this.#stalledMs = undefined
+      for (const { afterSync, receipt } of group) {
+        this.#peers.send(afterSync)
+        if (receipt !== undefined) step(receipt)
+      }
+      this.#peers.flush()
+    }
+    this.#isWriting = false
+  }
+
+  async #install(): Promise<void> {
+    const [member, manifest] = [this.#member, this.#fetched]
+    assert(manifest?.mark === member.raft.snapshot, 'the machine installs the snapshot that was fetched')
+    await member.folder.snapshots.adopt(manifest)
+    // The old store goes first, so that memory never holds both.
+    member.store = new Store(manifest)
+    await member.folder.snapshots.restore(member.store)
+    this.#backlogBytes = 0
+    member.log.info("installed the leader's snapshot", { index: manifest.mark.index })
+  }
+}
+
+/**
+ * The commit of a change of membership is written too. Otherwise a restart would wait for members that have
+ * left.
+ */
+function needsRecord({ mustSync, install, apply }: Effects): boolean {
+  return mustSync || install !== undefined || apply.some(({ change }) => change !== undefined)
+}

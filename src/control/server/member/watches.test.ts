@@ -1,0 +1,28 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { controlLimits } from '#control/client/limits.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { memberLimits } from '#control/server/limits.ts'
+import { Store } from '#control/server/store/store.ts'
+import { BUSY, type Member } from './member.ts'
+import { Watches } from './watches.ts'
+
+test('a watch over the limit is refused, and the others wait on', () => {
+  const store = new Store({ revision: 1, addresses: [] })
+  const member: Pick<Member, 'clock' | 'store'> = { clock: createVirtualClock(), store }
+  const watches = new Watches(member as Member)
+  const replies: unknown[] = []
+  for (let i = 0; i <= memberLimits.controlWaitingReadsMax.value; i++)
+    watches.add({ prefix: '', after: 1 }, (reply) => void replies.push(reply))
+  assert.deepEqual(replies, [BUSY])
+})
+
+test('a member that lags behind a watcher does not send it back to an earlier revision', () => {
+  const store = new Store({ revision: 1, addresses: [] })
+  const member: Pick<Member, 'clock' | 'store'> = { clock: createVirtualClock(), store }
+  const watches = new Watches(member as Member)
+  const replies: unknown[] = []
+  watches.add({ prefix: '', after: 5 }, (reply) => void replies.push(reply))
+  watches.advance(controlLimits.controlPollMaxMs.value)
+  assert.deepEqual(replies, [{ revision: 5, changes: [] }])
+})

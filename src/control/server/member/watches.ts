@@ -1,0 +1,54 @@
+/**
+ * A watch is a series of requests. Each waits here until a key with its prefix changes, so a slow watcher
+ * holds nothing.
+ */
+import { controlLimits } from '#control/client/limits.ts'
+import { refusal } from '#control/client/requests.ts'
+import { memberLimits } from '#control/server/limits.ts'
+import { type Answer, BUSY, type Member } from './member.ts'
+
+interface Poll {
+  readonly prefix: string
+  after: number
+  readonly untilMs: number
+  readonly answer: Answer
+}
+
+export class Watches {
+  readonly #member: Member
+  #polls: Poll[] = []
+
+  constructor(member: Member) {
+    this.#member = member
+  }
+
+  add({ prefix, after }: Pick<Poll, 'prefix' | 'after'>, answer: Answer): void {
+    if (this.#polls.length >= memberLimits.controlWaitingReadsMax.value) return answer(BUSY)
+    const nowMs = this.#member.clock.nowMs()
+    const poll = { prefix, after, answer, untilMs: nowMs + controlLimits.controlPollMaxMs.value }
+    if (this.#waitsOn(poll, nowMs)) this.#polls.push(poll)
+  }
+
+  /** Answers the requests that have changes, and those whose time is over. */
+  advance(nowMs: number): void {
+    this.#polls = this.#polls.filter((poll) => this.#waitsOn(poll, nowMs))
+  }
+
+  #waitsOn(poll: Poll, nowMs: number): boolean {
+    const { history, revision } = this.#member.store
+    const changes = revision <= poll.after ? [] : history.since(poll.after, poll.prefix)
+    if (changes === undefined) {
+      poll.answer(
+        refusal(
+          'control/too-old',
+          `the changes after revision ${poll.after} are not kept: list the keys, and watch from there`,
+        ),
+      )
+      return false
+    }
+    poll.after = Math.max(poll.after, revision)
+    if (changes.length === 0 && nowMs < poll.untilMs) return true
+    poll.answer({ revision: poll.after, changes })
+    return false
+  }
+}

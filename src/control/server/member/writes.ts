@@ -1,0 +1,124 @@
+/**
+ * A leader's writes. Requests that come while entries are under way wait, and form one entry. So the cost of
+ * messages and syncs is shared, and a lone write does not wait.
+ */
+import type { Entry } from '#control/raft/messages.ts'
+import { propose } from '#control/raft/proposals.ts'
+import { memberLimits } from '#control/server/limits.ts'
+import { DRIFT } from '#control/server/settings.ts'
+import { entryData, type Order, type Quota } from '#control/server/store/store.ts'
+import type { Row } from '#control/server/store/table.ts'
+import { allowed, type Answer, BUSY, type Member, redirect } from './member.ts'
+
+/** One is synced while the next one travels. */
+const ENTRIES_UNDER_WAY_MAX = 2
+/** An id has at most 15 digits. */
+const ID_RANGE = 2 ** 48
+
+export function quotaOf({ settings, random }: Member): Quota {
+  return {
+    firstId: Math.floor(random.unit() * ID_RANGE),
+    bytesMax: settings.sizeBytesMax,
+    sessionsMax: settings.sessionsMax,
+    leasesMax: memberLimits.controlLeasesMax.value,
+  }
+}
+
+interface Write {
+  readonly order: Order
+  readonly answer: Answer
+}
+
+export class Writes {
+  readonly #member: Member
+  readonly #waiting: (Write & { readonly text: string })[] = []
+  #waitingBytes = 0
+  /** Oldest first, all of the current leadership. */
+  readonly #proposed: { readonly index: number; readonly quota: Quota; readonly writes: readonly Write[] }[] =
+    []
+  /** A renewal makes a new row, and so a new deadline. */
+  readonly #leaseEndsMs = new WeakMap<Row, number>()
+
+  constructor(member: Member) {
+    this.#member = member
+  }
+
+  submit(order: Order, answer: Answer): void {
+    if (this.#member.raft.role.kind !== 'leader') return answer(redirect(this.#member))
+    const room = roomFor(order)
+    const isFull =
+      this.#waiting.length >= room * memberLimits.controlWaitingWritesMax.value ||
+      this.#waitingBytes >= room * allowed(this.#member, 'controlUncommittedBytesMax')
+    if (isFull) return answer(BUSY)
+    const text = JSON.stringify(order)
+    this.#waiting.push({ order, text, answer })
+    this.#waitingBytes += text.length
+    if (this.#mayPropose()) this.#member.wake()
+  }
+
+  proposeWaiting(): void {
+    const { raft, settings } = this.#member
+    while (this.#mayPropose()) {
+      const texts: string[] = []
+      let bytes = 0
+      for (const { text } of this.#waiting) {
+        if (bytes >= settings.entryBytesMax) break
+        texts.push(text)
+        bytes += text.length
+      }
+      const quota = quotaOf(this.#member)
+      const index = propose(raft, { data: entryData(quota, texts) })
+      if (typeof index !== 'number') return
+      this.#waitingBytes -= bytes
+      this.#proposed.push({ index, quota, writes: this.#waiting.splice(0, texts.length) })
+    }
+  }
+
+  /** A second entry is worth its messages and syncs only if it is full, or as large as the first. */
+  #mayPropose(): boolean {
+    if (this.#proposed.length >= ENTRIES_UNDER_WAY_MAX) return false
+    const isFull = this.#waitingBytes >= this.#member.settings.entryBytesMax
+    return isFull || this.#waiting.length >= (this.#proposed[0]?.writes.length ?? 1)
+  }
+
+  /** Applies a committed entry, and answers its writes if this member has proposed it. */
+  apply({ index, data }: Entry): void {
+    const { store } = this.#member
+    const [own] = this.#proposed
+    if (own?.index !== index) return void store.apply(data)
+    this.#proposed.shift()
+    const orders = own.writes.map(({ order }) => order)
+    store.carryOut(orders, own.quota).forEach((result, i) => own.writes[i]?.answer(result))
+  }
+
+  /** Another leader may commit these entries, or put others at their indexes. */
+  abandon(): void {
+    const all = [...this.#proposed.splice(0).flatMap(({ writes }) => writes), ...this.#waiting.splice(0)]
+    this.#waitingBytes = 0
+    for (const { answer } of all) answer(redirect(this.#member))
+  }
+
+  /** Each member counts from the time at which it first sees a renewal, which is after the holder's call. */
+  expireLeases(nowMs: number): void {
+    const { raft, store } = this.#member
+    for (const row of store.leases.rows.values()) {
+      const endsMs = this.#leaseEndsMs.get(row)
+      if (endsMs === undefined) this.#leaseEndsMs.set(row, nowMs + Number(row.value) * DRIFT)
+      else if (nowMs >= endsMs && raft.role.kind === 'leader') {
+        this.#leaseEndsMs.set(row, Number.POSITIVE_INFINITY)
+        this.submit({ kind: 'expire', lease: row.key, revision: row.revision }, () =>
+          this.#leaseEndsMs.set(row, endsMs),
+        )
+      }
+    }
+  }
+}
+
+/**
+ * Overload must neither keep a dead holder's lock nor take a live holder's. At most one expiry waits for each
+ * lease.
+ */
+function roomFor(order: Order): number {
+  if (order.kind !== 'run') return Number.POSITIVE_INFINITY
+  return order.commands.every(({ kind }) => kind === 'renew') ? 2 : 1
+}

@@ -1,0 +1,185 @@
+/**
+ * The state machine of the control store: keys, leases and sessions. Its state is a function of the log alone.
+ * No clock and no local option enters: the leader writes the end of a lease, and its limits, into the log.
+ */
+import { type Command, type Outcome, type Refusal, refusal, type Run } from '#control/client/requests.ts'
+import { byKey, type Item } from '#control/control.ts'
+import type { MemberAddress } from '#control/codec/raft-messages.ts'
+import { History } from './history.ts'
+import { deletion, type Row, rowBytes, Table } from './table.ts'
+
+export type Order =
+  | Run
+  /** Ends the lease unless it was renewed after `revision`. */
+  | { readonly kind: 'expire'; readonly lease: string; readonly revision: number }
+  | ({ readonly kind: 'address' } & MemberAddress)
+
+export interface Quota {
+  readonly bytesMax: number
+  readonly leasesMax: number
+  readonly sessionsMax: number
+  /** Random. New ids begin here, so that a client of an earlier store holds no session or lease of this one. */
+  readonly firstId: number
+}
+
+export type Result = readonly Outcome[] | Refusal
+
+/** The memory of a key beyond its bytes in a snapshot. */
+const KEY_MEMORY_BYTES = 100
+
+/** The data of an entry. @param orders each as JSON */
+export function entryData(quota: Quota, orders: readonly string[]): string {
+  return `[${[JSON.stringify(quota), ...orders].join()}]`
+}
+
+export class Store {
+  readonly keys = new Table()
+  /** The value is the time to live, the revision that of the last renewal. */
+  readonly leases = new Table()
+  /** The value holds the last number and its outcomes. */
+  readonly #sessions = new Table()
+  /** Snapshots name a table by its place here. */
+  readonly tables = [this.keys, this.leases, this.#sessions]
+  readonly addresses: Map<number, string>
+  readonly history: History
+  readonly #leased = new Map<number, Set<string>>()
+  revision: number
+
+  constructor({
+    revision,
+    addresses,
+  }: { readonly revision: number; readonly addresses: readonly MemberAddress[] }) {
+    this.revision = revision
+    this.history = new History(revision)
+    this.addresses = new Map(addresses.map(({ id, address }) => [id, address]))
+  }
+
+  /** The size that counts against the quota. */
+  get bytes(): number {
+    return this.keys.bytes + KEY_MEMORY_BYTES * this.keys.rows.size
+  }
+
+  get(key: string): Item | null {
+    const row = this.keys.rows.get(key)
+    return row === undefined ? null : { key, value: row.value, revision: row.revision }
+  }
+
+  /** Stops at one more than `max`. */
+  list(prefix: string, max: number): Item[] {
+    const items: Item[] = []
+    for (const { key, value, revision } of this.keys.rows.values())
+      if (key.startsWith(prefix) && items.push({ key, value, revision }) > max) break
+    return items.sort(byKey)
+  }
+
+  /** Takes a row of a snapshot. */
+  restore(table: Table, row: Row): void {
+    if (table === this.keys) this.#putKey(row)
+    else table.put(row)
+    table.changed.delete(row.key)
+  }
+
+  /** Gives the result of each order of an entry. */
+  apply(data: string): Result[] {
+    if (data === '') return []
+    const [quota, ...orders] = JSON.parse(data) as [Quota, ...Order[]]
+    return this.carryOut(orders, quota)
+  }
+
+  /** As `apply`, for the leader that still has what it made the entry from. */
+  carryOut(orders: readonly Order[], quota: Quota): Result[] {
+    return orders.map((order) => {
+      if (order.kind === 'run') return this.#runOnce(order, quota)
+      if (order.kind === 'address') this.addresses.set(order.id, order.address)
+      else if (this.leases.rows.get(order.lease)?.revision === order.revision)
+        this.#run({ kind: 'revoke', lease: order.lease }, quota)
+      return []
+    })
+  }
+
+  #runOnce({ session, commands }: Run, quota: Quota): Result {
+    if (session === undefined) return commands.map((command) => this.#run(command, quota))
+    const row = this.#sessions.rows.get(String(session.id))
+    if (row === undefined) return refusal('control/session', 'the session has ended: open another one')
+    const [last, remembered] = JSON.parse(row.value) as [number, Outcome[]]
+    if (session.number === last) return remembered
+    if (session.number < last)
+      return refusal('control/session', `the session is at the number ${last} already`)
+    const outcomes = commands.map((command) => this.#run(command, quota))
+    // Its own `open` may have evicted the session.
+    if (this.#sessions.rows.has(row.key))
+      this.#sessions.put({
+        ...row,
+        value: JSON.stringify([session.number, outcomes]),
+        revision: ++this.revision,
+      })
+    return outcomes
+  }
+
+  #run(command: Command, quota: Quota): Outcome {
+    const revision = ++this.revision
+    if (command.kind === 'write') return this.#write(command, quota)
+    if (command.kind === 'open') {
+      // By revision: the order of a map differs between members that have restored different snapshots.
+      if (this.#sessions.rows.size >= quota.sessionsMax)
+        this.#sessions.put(
+          deletion([...this.#sessions.rows.values()].reduce((a, b) => (a.revision < b.revision ? a : b)).key),
+        )
+      return this.#create(this.#sessions, '[0,[]]', quota)
+    }
+    if (command.kind === 'grant') {
+      if (this.leases.rows.size >= quota.leasesMax) return { kind: 'full' }
+      return this.#create(this.leases, String(command.ttlMs), quota)
+    }
+    const lease = this.leases.rows.get(command.lease)
+    if (lease === undefined) return { kind: 'noLease' }
+    if (command.kind === 'renew') this.leases.put({ ...lease, revision })
+    else this.#endLease(lease.key)
+    return { kind: 'done', revision }
+  }
+
+  #create(table: Table, value: string, { firstId }: Quota): Outcome {
+    const { revision } = this
+    let id = firstId + revision
+    while (table.rows.has(String(id))) id++
+    table.put({ key: String(id), value, revision, lease: 0 })
+    return { kind: 'done', revision, id }
+  }
+
+  #write({ puts, guards = [] }: Command & { kind: 'write' }, quota: Quota): Outcome {
+    const { rows } = this.keys
+    if (guards.some(({ key, revision }) => (rows.get(key)?.revision ?? 0) !== revision))
+      return { kind: 'conflict' }
+    if (puts.some(({ lease }) => lease !== undefined && !this.leases.rows.has(lease)))
+      return { kind: 'noLease' }
+    const isFull = this.bytes >= quota.bytesMax
+    if (
+      isFull &&
+      puts.some(({ key, value }) => value !== null && rowBytes({ key, value }) > rowBytes(rows.get(key)))
+    )
+      return { kind: 'full' }
+    for (const { key, value, lease = 0 } of puts.length > 1 ? puts.toSorted(byKey) : puts)
+      this.#change(key, value, Number(lease))
+    return { kind: 'done', revision: this.revision }
+  }
+
+  #endLease(id: string): void {
+    for (const key of [...(this.#leased.get(Number(id)) ?? [])].sort()) this.#change(key, null, 0)
+    this.leases.put(deletion(id))
+  }
+
+  #change(key: string, value: string | null, lease: number): void {
+    if (value === null && !this.keys.rows.has(key)) return
+    const { revision } = this
+    this.#putKey(value === null ? deletion(key) : { key, value, revision, lease })
+    this.history.add({ key, value, revision })
+  }
+
+  #putKey(row: Row): void {
+    const before = this.keys.put(row)?.lease ?? 0
+    const siblings = this.#leased.get(before)
+    if (siblings?.delete(row.key) && siblings.size === 0) this.#leased.delete(before)
+    if (row.lease !== 0)
+      this.#leased.set(row.lease, (this.#leased.get(row.lease) ?? new Set<string>()).add(row.key))
+  }
+}

@@ -1,0 +1,27 @@
+/** The page of a cluster: every open page gets the whole document at each change. */
+import type { HttpHandler } from '#io/net/http.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { ClusterStatus } from './contract.ts'
+import { type ClusterParts, type ClusterSettings, followCluster } from './follow.ts'
+import { createPageHandler, type PageFile } from './page/handler.ts'
+import { createLogin } from './page/login.ts'
+import type { DevControl } from './page/orders.ts'
+import { createDocumentStream } from './page/stream.ts'
+
+export interface DashboardParts extends ClusterParts {
+  readonly files: ReadonlyMap<string, PageFile>
+  readonly dev: () => DevControl | undefined
+  /** The access token; undefined if the page needs no login. */
+  readonly token: string | undefined
+}
+
+/** Follows the cluster in `scope`. @returns the handler of its pages */
+export function startDashboard(settings: ClusterSettings, parts: DashboardParts, scope: Scope): HttpHandler {
+  const { files, dev, token } = parts
+  const stream = createDocumentStream((): ClusterStatus => document(), parts.clock)
+  const offers = () => dev()?.offers ?? null
+  const document = followCluster(settings, parts, { ...stream, offers }, scope)
+  scope.signal.addEventListener('abort', () => stream.close())
+  const login = token === undefined ? undefined : createLogin(token)
+  return createPageHandler({ files, document, stream, dev, login })
+}

@@ -1,0 +1,79 @@
+import assert from 'node:assert/strict'
+import test, { type TestContext } from 'node:test'
+import { utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { openScope } from '#lib/scope.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { type ClusterParts, followCluster } from './follow.ts'
+import type { GatewayPage } from './gateway-page.ts'
+
+/** A dashboard beside a gateway without members, whose head moves twice a second. */
+function follow(t: TestContext, way: 'pushes' | 'has no WebSockets') {
+  const clock = createVirtualClock()
+  const world = { isWatched: false, number: 0, asked: [] as string[], changed() {} }
+  let push = (_text: string): void => {}
+  const status = (): string =>
+    JSON.stringify({
+      ...{ upSeconds: 9, chainId: 1, head: { number: world.number }, safe: null, finalized: null },
+      ...{ heads: [], replicas: [], masters: [], conditions: [], requestsPerSecond: 0 },
+    } satisfies GatewayPage)
+  const parts: Partial<ClusterParts> = {
+    ...{ clock, readClient: () => undefined },
+    http: {
+      async request(url) {
+        world.asked.push(url)
+        return { status: 200, headers: {}, body: utf8(url.endsWith('/status') ? status() : '') }
+      },
+    },
+    webSocket: {
+      async connect() {
+        if (way !== 'pushes') throw new Fault('net/unreachable', 'it answers with HTTP 200')
+        return { onMessage: (handler) => void (push = handler), send() {}, onLost() {}, close() {} }
+      },
+    },
+  }
+  const scope = openScope('dashboard')
+  t.after(() => scope.close())
+  const document = followCluster(
+    { gatewayUrl: 'http://g', secret: undefined, metrics: new Map([['r1', 'http://r1']]) },
+    parts as ClusterParts,
+    { changed: () => world.changed(), isWatched: () => world.isWatched, offers: () => null },
+    scope,
+  )
+  const grow = async (blocks: number): Promise<void> => {
+    for (let i = 0; i < blocks; i++) {
+      world.number++
+      await clock.advance(500)
+      push(status())
+    }
+  }
+  return { world, clock, document, grow }
+}
+
+test('with no page open, the head is pushed and no member is asked', async (t) => {
+  const { world, document, grow } = follow(t, 'pushes')
+  await grow(120)
+  assert.equal(document().served?.number, 120)
+  assert.deepEqual(world.asked.splice(0), ['http://g/status'])
+  world.isWatched = true
+  await grow(1)
+  world.isWatched = false
+  await grow(120)
+  assert.deepEqual(world.asked, ['http://r1/metrics', 'http://g/metrics'])
+})
+
+test('a gateway that cannot push is polled', async (t) => {
+  const { document, grow } = follow(t, 'has no WebSockets')
+  await grow(20)
+  assert.equal(document().served?.number, 20)
+})
+
+test('an open page hears of a silent gateway without waiting for the next second', async (t) => {
+  const { world, clock, document, grow } = follow(t, 'pushes')
+  world.isWatched = true
+  await grow(4)
+  let shown = ''
+  world.changed = () => void (shown = document().verdict.title)
+  await clock.advance(1_500)
+  assert.equal(shown, 'The gateway is gone')
+})

@@ -1,0 +1,27 @@
+/** How far a cluster beside a running node is from needing that node for reads. */
+import type { Independence } from '#dashboard/contract.ts'
+import { type GatewayPage, lacksState } from '#dashboard/gateway-page.ts'
+
+/** Null for a cluster that began at the genesis. */
+export function independenceOf({ replicas }: Pick<GatewayPage, 'replicas'>): Independence | null {
+  const attached = replicas.filter(({ hasHoles }) => hasHoles)
+  if (attached.length === 0) return null
+  const fills = attached.flatMap(({ id, fills: own = [] }) =>
+    own.map(({ what, permille, secondsLeft }) => ({
+      ...{ id, what, share: permille / 1_000 },
+      leftMs: secondsLeft === 0 ? null : 1_000 * secondsLeft,
+    })),
+  )
+  const lacking = attached.filter(lacksState).map(({ id }) => id)
+  const chainFrom = Math.max(...attached.map((replica) => replica.chainFrom ?? 0))
+  return {
+    fills,
+    needsClient: [
+      ...(lacking.length > 0 ? [`state that is missing at ${lacking.join(', ')}`] : []),
+      ...(chainFrom > 0 ? [`blocks and logs below ${chainFrom}`] : []),
+      'state and traces from before the feed',
+      'eth_getProof and eth_simulateV1',
+      'transactions and pending',
+    ],
+  }
+}

@@ -1,0 +1,292 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { Hex } from '#lib/bytes.ts'
+import type { FeedRecord, RecordBody } from '#feed/records/records.ts'
+import type { GatewayPage } from '#dashboard/gateway-page.ts'
+import type { ReplicaStatus } from '#link/codec/link.ts'
+import type { ClientStanding, MasterStatus } from '#link/codec/master-status.ts'
+import { createPicture, type Picture } from './picture.ts'
+
+const REPLICAS = ['r1', 'r2'] as const
+
+const refOf = (hash: string) => ({ number: Number(hash.slice(1)), hash: hash as BlockHash })
+const headOf = (hash: string) => ({
+  ...{ position: 1, head: refOf(hash), safe: refOf('a0'), finalized: refOf('a0') },
+})
+
+/** A cluster of one master and two replicas, which tells the picture what happens to it. */
+class Cluster {
+  readonly picture: Picture = createPicture(() => null, 0)
+  at = 0
+  listed: readonly string[] = REPLICAS
+  #served: { readonly hash: string; readonly at: number }[] = []
+
+  /** The client makes a block each second. It reaches all members that are there within 40 ms. */
+  block(hash: string, parent: string, replicas: readonly string[] = REPLICAS): void {
+    this.at += 1_000
+    this.picture.clientIs(true)
+    this.picture.clientHad([{ ...refOf(hash), parent, transactions: 3, stampedAt: null }], this.at)
+    this.feed('m1', {
+      ...{ kind: 'framePart', block: refOf(hash), parent: parent as BlockHash, level: 'receipts' },
+      ...{ frameDigest: hash as Hex, deltaHash: '0x' as Hex, index: 0, count: 1, bytes: new Uint8Array(900) },
+    })
+    this.serve(hash, replicas)
+  }
+  serve(hash: string, replicas: readonly string[] = REPLICAS): void {
+    for (const id of replicas) this.picture.memberTold(id, this.replica(hash), this.at + 30)
+    this.#served.unshift({ hash, at: this.at + 40 })
+    this.master({ state: 'there', number: refOf(hash).number, behind: 0 })
+    this.gateway(replicas)
+  }
+  feed(producer: string, body: RecordBody): void {
+    const envelope = { schema: 1, cluster: 'c', epoch: 1, incarnation: 1n, sequence: 1 }
+    this.picture.feedTold({ ...envelope, producer, body } satisfies FeedRecord, this.at + 20)
+  }
+  master(client: ClientStanding): void {
+    const status: MasterStatus = {
+      ...{
+        kind: 'masterStatus',
+        phase: 'ready',
+        applied: 1,
+        head: undefined,
+        passed: [],
+        inFlight: 0,
+        client,
+      },
+    }
+    this.picture.memberTold('m1', status, this.at)
+  }
+  replica(hash: string): ReplicaStatus {
+    return {
+      ...{ kind: 'status', phase: 'ready', applied: 1, head: headOf(hash), passed: [], inFlight: 0 },
+      ...{ announcedNumber: refOf(hash).number, verifiedNumber: undefined, historyFrom: 0, chainFrom: 0 },
+    }
+  }
+  gateway(replicas: readonly string[], client: 'there' | 'unlinked' = 'there'): void {
+    const now = this.at + 50
+    const heads = this.#served.map(({ hash, at }) => ({ ...refOf(hash), ageMs: now - at }))
+    const page: GatewayPage = {
+      upSeconds: 90,
+      ...{
+        chainId: 1,
+        head: heads[0] ?? null,
+        heads,
+        safe: null,
+        finalized: null,
+        failedInLastMinute: 0,
+        requestsPerSecond: 20,
+      },
+      conditions: [],
+      masters: [{ address: 'm1', id: 'm1', client, clientSeconds: 9, behind: 0 }],
+      replicas: this.listed.map((id) => {
+        const isThere = replicas.includes(id)
+        return {
+          ...{ address: id, id, phase: isThere ? 'ready' : 'away', phaseSeconds: 9, lag: 0 },
+          ...{ routable: isThere, conditions: [] },
+        } as const
+      }),
+    }
+    this.picture.gatewayTold(page, now)
+    this.document()
+  }
+  document() {
+    return this.picture.document(this.at + 50)
+  }
+}
+
+/** Five blocks, a1 to a5. */
+function running(): Cluster {
+  const cluster = new Cluster()
+  for (let n = 1; n <= 5; n++) cluster.block(`a${n}`, `a${n - 1}`)
+  return cluster
+}
+
+test('a block is followed from the client over feed and replicas to the users', () => {
+  const cluster = running()
+  const { blocks, verdict, members, chain, served } = cluster.document()
+  const last = blocks.at(-1)
+  assert.equal(last?.bornAt, 5_000)
+  assert.deepEqual(last?.published, { at: 5_020, by: 'm1', bytes: 900 })
+  assert.deepEqual(last?.applied, { r1: 5_030, r2: 5_030 })
+  assert.equal(last?.servedAt, 5_040)
+  assert.deepEqual([verdict.title, chain.blockTimeMs, served?.number], ['All is well', 1_000, 5])
+  assert.deepEqual(
+    members.map(({ id, state, active }) => `${id} ${state} ${active}`),
+    ['client at head true', 'm1 at head true', 'r1 at head true', 'r2 at head true', 'gateway at head true'],
+  )
+})
+
+test('a replica that is lost is gone since its last word, and the page says so until it is back', () => {
+  const cluster = running()
+  cluster.picture.memberLost('r2')
+  for (let n = 6; n <= 9; n++) cluster.block(`a${n}`, `a${n - 1}`, ['r1'])
+  const { verdict } = cluster.document()
+  assert.deepEqual([verdict.title, verdict.since], ['r2 is gone', 5_030])
+  cluster.block('a10', 'a9')
+  const { verdict: after, events, members } = cluster.document()
+  assert.equal(after.title, 'All is well')
+  assert.deepEqual(
+    events.map(({ text }) => text),
+    ['r2 is back after 5.0 s.', 'r2 is gone.'],
+  )
+  assert.equal(members.find(({ id }) => id === 'r2')?.away.length, 1)
+})
+
+test('a trouble that no state shows lasts since it was first told', () => {
+  const cluster = running()
+  const since: (number | null)[] = []
+  for (let i = 0; i < 3; i++) {
+    cluster.at += 500
+    for (const id of REPLICAS) {
+      const conditions = id === 'r2' ? ['store/disk-low'] : []
+      cluster.picture.memberTold(id, { ...cluster.replica('a5'), conditions }, cluster.at)
+    }
+    cluster.gateway(REPLICAS)
+    const { verdict } = cluster.document()
+    assert.equal(verdict.title, 'r2: the disk is full')
+    since.push(verdict.since)
+  }
+  assert.deepEqual(since, [5_550, 5_550, 5_550])
+})
+
+test('a reorganisation is told when users have reached the new branch', () => {
+  const cluster = running()
+  cluster.block('b4', 'a3')
+  const { events, blocks } = cluster.document()
+  assert.deepEqual(
+    events.map(({ text }) => text),
+    ['The chain replaced 2 blocks. Users went back from block 5 to 4.'],
+  )
+  assert.deepEqual(
+    blocks.flatMap(({ hash, replaced }) => (replaced ? hash : [])),
+    ['a4', 'a5'],
+  )
+})
+
+test('of a gateway that is gone nothing is claimed: no requests, no failures', () => {
+  const cluster = running()
+  const load = { methods: [], p50Ms: 1, p99Ms: 2 }
+  cluster.picture.measured({ load, costs: new Map(), stepsDown: 0 })
+  assert.equal(cluster.document().traffic.failed, 0)
+  cluster.picture.gatewayLost()
+  const { verdict, traffic } = cluster.document()
+  assert.deepEqual([verdict.title, traffic.failed, traffic.p50Ms], ['The gateway is gone', null, null])
+})
+
+test('a client without new blocks is told from a client that is gone', () => {
+  const cluster = running()
+  cluster.at += 11_000
+  cluster.master({ state: 'there', number: 5, behind: 0 })
+  cluster.gateway(REPLICAS)
+  const { verdict } = cluster.document()
+  assert.deepEqual([verdict.title, verdict.since], ['The chain stands still', 5_000])
+  cluster.picture.clientIs(false)
+  cluster.master({ state: 'away', number: 5, behind: 0 })
+  assert.equal(cluster.document().verdict.title, 'The execution client is gone')
+})
+
+test('a slow chain does not stand still after its client has caught up with many blocks at once', () => {
+  const cluster = running()
+  for (let n = 6; n <= 40; n++) {
+    cluster.block(`a${n}`, `a${n - 1}`)
+    cluster.at -= 990
+  }
+  const late = { ...refOf('a41'), parent: 'a40', transactions: 3 }
+  cluster.picture.clientHad([{ ...late, stampedAt: 41 * 12_000 }], cluster.at)
+  cluster.picture.clientHad(
+    [{ ...refOf('a42'), parent: 'a41', transactions: 3, stampedAt: 42 * 12_000 }],
+    cluster.at,
+  )
+  cluster.at += 20_000
+  const { members, chain } = cluster.document()
+  assert.deepEqual([members[0]?.state, chain.blockTimeMs], ['at head', 12_000])
+})
+
+test('a slow chain does not stand still because the page has seen only one block of it', () => {
+  const cluster = new Cluster()
+  cluster.block('a1', 'a0')
+  cluster.at += 11_000
+  for (const id of REPLICAS) cluster.picture.memberTold(id, cluster.replica('a1'), cluster.at)
+  cluster.master({ state: 'there', number: 1, behind: 0 })
+  cluster.gateway(REPLICAS)
+  assert.equal(cluster.document().verdict.title, 'All is well')
+})
+
+test('a block that the client has and no master publishes is the masters’ trouble', () => {
+  const cluster = running()
+  cluster.at += 1_000
+  cluster.picture.clientHad([{ ...refOf('a6'), parent: 'a5', transactions: 1, stampedAt: null }], cluster.at)
+  for (let i = 0; i < 8; i++) {
+    cluster.at += 500
+    cluster.master({ state: 'there', number: 6, behind: 0 })
+  }
+  cluster.gateway(REPLICAS)
+  assert.equal(cluster.document().verdict.title, 'The master takes no new block')
+})
+
+test('a master is there as long as the dashboard or the gateway hears it', () => {
+  const cluster = running()
+  cluster.picture.memberLost('m1')
+  cluster.gateway(REPLICAS)
+  const state = () => cluster.document().members.find(({ id }) => id === 'm1')?.state
+  assert.equal(state(), 'at head')
+  cluster.picture.gatewayLost()
+  assert.equal(state(), 'gone')
+  cluster.gateway(REPLICAS, 'unlinked')
+  assert.equal(cluster.document().verdict.title, 'The master is gone')
+})
+
+test('where neither client nor feed is followed, the masters tell the head of the client', () => {
+  const cluster = new Cluster()
+  cluster.master({ state: 'there', number: 7, behind: 0 })
+  cluster.gateway([])
+  const heads = cluster.document().members.map(({ id, head }) => [id, head])
+  assert.deepEqual(heads.slice(0, 2), [
+    ['client', 7],
+    ['m1', 7],
+  ])
+})
+
+test('while users get new blocks, the dashboard’s own client or feed is no trouble of the cluster', () => {
+  for (const trouble of ['client gone', 'client stuck', 'feed stuck']) {
+    const cluster = running()
+    cluster.picture.clientIs(trouble !== 'client gone')
+    for (let n = 6; n <= 15; n++) {
+      cluster.at += 1_000
+      const block = { ...refOf(`a${n}`), parent: `a${n - 1}`, transactions: 0, stampedAt: null }
+      if (trouble === 'feed stuck') cluster.picture.clientHad([block], cluster.at)
+      cluster.serve(block.hash)
+    }
+    const { verdict, members } = cluster.document()
+    assert.deepEqual([trouble, verdict.title, members[0]?.head], [trouble, 'All is well', 15])
+  }
+})
+
+test('a master that lags behind another replaces no block', () => {
+  const cluster = running()
+  cluster.picture.clientIs(false)
+  cluster.feed('m2', {
+    kind: 'headEvent',
+    head: refOf('a4'),
+    checked: [],
+  })
+  cluster.gateway(REPLICAS)
+  const { blocks, events } = cluster.document()
+  assert.deepEqual([blocks.filter(({ replaced }) => replaced), events], [[], []])
+})
+
+test('a member that the gateway names no more is forgotten after a quarter of an hour', () => {
+  const absencesAfter = (ms: number) => {
+    const cluster = running()
+    cluster.picture.memberLost('r2')
+    cluster.block('a6', 'a5', ['r1'])
+    cluster.listed = ['r1']
+    cluster.at += ms
+    cluster.gateway(['r1'])
+    cluster.listed = REPLICAS
+    cluster.block('a7', 'a6')
+    return cluster.document().members.find(({ id }) => id === 'r2')?.away.length
+  }
+  assert.deepEqual([absencesAfter(899_000), absencesAfter(901_000)], [1, 0])
+})

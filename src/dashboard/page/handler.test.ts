@@ -1,0 +1,140 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
+import type { HttpRequest } from '#io/net/http.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { ClusterStatus } from '#dashboard/contract.ts'
+import { dashboardLimits } from '#dashboard/limits.ts'
+import { createPageHandler } from './handler.ts'
+import { createLogin, type Login } from './login.ts'
+import type { DevControl, Order } from './orders.ts'
+import { createDocumentStream } from './stream.ts'
+
+const HOST = '127.0.0.1:8700'
+
+function pageOf(dev?: DevControl, login?: Login) {
+  const clock = createVirtualClock()
+  let version = 0
+  const document = () => ({ version }) as unknown as ClusterStatus
+  const stream = createDocumentStream(document, clock)
+  const files = new Map([['/', { type: 'text/html', body: utf8('<html>') }]])
+  const handle = createPageHandler({ files, document, stream, dev: () => dev, login })
+  return {
+    ...{ clock, stream },
+    change(): void {
+      version++
+      stream.changed()
+    },
+    ask: (request: Partial<HttpRequest>) =>
+      handle({
+        ...{ method: 'GET', target: '/', headers: { host: HOST }, body: utf8(''), remote: '127.0.0.1' },
+        ...{ signal: new AbortController().signal, ...request },
+      }),
+  }
+}
+
+const next = async (stream: ByteStream): Promise<string | undefined> => {
+  const parts = await stream.next()
+  return parts === undefined ? undefined : fromUtf8(joinParts(parts))
+}
+
+test('a page gets the document at once, and changes that come together as one', async () => {
+  const page = pageOf()
+  const body = (await page.ask({ target: '/stream' })).body as ByteStream
+  const first = next(body)
+  await page.clock.advance(0)
+  assert.equal(await first, 'data: {"version":0}\n\n')
+  for (let i = 0; i < 5; i++) page.change()
+  const second = next(body)
+  await page.clock.advance(dashboardLimits.updateEveryMs.value - 1)
+  page.change()
+  await page.clock.advance(1)
+  assert.equal(await second, 'data: {"version":6}\n\n')
+})
+
+test('the stream ends with the dashboard, and a page that leaves counts no more', async () => {
+  const page = pageOf()
+  const [one, two] = [page.stream.open() as ByteStream, page.stream.open() as ByteStream]
+  await page.clock.advance(0)
+  await Promise.all([next(one), next(two)])
+  one.cancel()
+  assert.equal(page.stream.isWatched(), true)
+  const last = next(two)
+  page.stream.close()
+  assert.equal(await last, undefined)
+  two.cancel()
+  assert.equal(page.stream.isWatched(), false)
+})
+
+test('more pages than the limit are refused', async () => {
+  const page = pageOf()
+  for (let i = 0; i < dashboardLimits.browsersMax.value; i++) assert.ok(page.stream.open())
+  assert.equal((await page.ask({ target: '/stream' })).status, 503)
+})
+
+test('a name that another site points to this machine reads nothing', async () => {
+  const page = pageOf()
+  const statuses = await Promise.all(
+    [HOST, 'localhost:8700', '[::1]:8700', 'evil.example', '127.0.0.1.evil.example', undefined].map(
+      async (host) => (await page.ask({ headers: { host } })).status,
+    ),
+  )
+  assert.deepEqual(statuses, [200, 200, 200, 403, 403, 403])
+})
+
+const KILL = '{"kind":"kill","id":"r2"}'
+const OWN = { host: HOST, origin: `http://${HOST}`, 'content-type': 'application/json' }
+
+test('outside of a dev cluster there are no orders', async () => {
+  const order = { method: 'POST', target: '/orders', headers: OWN, body: utf8(KILL) }
+  assert.equal((await pageOf().ask(order)).status, 405)
+  assert.equal((await pageOf().ask({ ...order, method: 'GET' })).status, 404)
+})
+
+test('a dev cluster carries out what it has offered to its own page, and nothing else', async () => {
+  const orders: Order[] = []
+  const page = pageOf({
+    offers: { kill: ['r1', 'r2'], replaceBlocks: 0, request: 'curl' },
+    carryOut: async (order) => void orders.push(order),
+  })
+  const send = async (headers: HttpRequest['headers'], body: string): Promise<number> =>
+    (await page.ask({ method: 'POST', target: '/orders', headers, body: utf8(body) })).status
+  assert.equal(await send({ ...OWN, origin: 'http://evil.example' }, KILL), 403)
+  assert.equal(await send({ ...OWN, 'content-type': 'text/plain' }, KILL), 403)
+  assert.equal(await send({ host: HOST, 'content-type': 'application/json' }, KILL), 403)
+  assert.equal(await send(OWN, '{"kind":"kill","id":"gateway"}'), 400)
+  assert.equal(await send(OWN, '{"kind":"replaceBlocks"}'), 400)
+  assert.equal(await send(OWN, 'null'), 400)
+  assert.deepEqual(orders, [])
+  assert.equal(await send(OWN, KILL), 204)
+  assert.deepEqual(orders, [{ kind: 'kill', id: 'r2' }])
+})
+
+const TOKEN = 'a token of 20 letters'
+
+test('with a token, a program sends it and a browser keeps a cookie; all others read nothing', async () => {
+  const page = pageOf(undefined, createLogin(TOKEN))
+  const host = 'drover.example:8700'
+  const read = async (headers: HttpRequest['headers'], target = '/status.json'): Promise<number> =>
+    (await page.ask({ target, headers: { host, ...headers } })).status
+  const type = (token: string, body = utf8(`token=${encodeURIComponent(token)}`)) =>
+    page.ask({
+      ...{ method: 'POST', target: '/login', headers: { host } },
+      body,
+    })
+  assert.deepEqual([await read({}), await read({}, '/'), await read({}, '/stream')], [401, 401, 401])
+  assert.equal(await read({ authorization: `Bearer ${TOKEN}` }), 200)
+  assert.equal(await read({ authorization: 'Bearer wrong' }), 401)
+  assert.equal((await type('wrong')).status, 401)
+  assert.equal((await type('%')).status, 401)
+  assert.equal((await type('', Uint8Array.of(0xff))).status, 401)
+  const { status, headers } = await type(TOKEN)
+  assert.deepEqual([status, headers['location']], [303, '/'])
+  assert.match(headers['set-cookie'] ?? '', /; HttpOnly; Secure; SameSite=Strict$/)
+  const [cookie = ''] = (headers['set-cookie'] ?? '').split(';')
+  assert.ok(!cookie.includes(TOKEN))
+  assert.equal(await read({ cookie: `other=1; ${cookie}` }), 200)
+  assert.equal(await read({ cookie: `${cookie}0` }), 401)
+})

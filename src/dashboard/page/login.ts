@@ -1,0 +1,63 @@
+/**
+ * Admits callers that know the token. Programs send it with each request (`Authorization: Bearer`), and a
+ * browser types it once and keeps a cookie. The cookie is made from the token, so the dashboard stores no
+ * logins, and a new token ends all visits.
+ */
+import { keccak256 } from '#wasm/keccak.ts'
+import { toHex, utf8 } from '#lib/bytes.ts'
+import { goText } from '#lib/go-text.ts'
+import type { HttpRequest, HttpResponse } from '#io/net/http.ts'
+import { isSameProof } from '#net/handshake-codec.ts'
+
+const COOKIE = 'drover-page'
+const DAY_SECONDS = 86_400
+
+/** @returns undefined for a request that may continue, else the answer to it */
+export type Login = (request: HttpRequest) => HttpResponse | undefined
+
+export function createLogin(token: string): Login {
+  const wanted = digestOf(token)
+  const pass = toHex(digestOf(`${COOKIE} ${token}`))
+  const isToken = (given: string | undefined): boolean =>
+    given !== undefined && isSameProof(digestOf(given), wanted)
+  return (request) => {
+    const { headers, method, target } = request
+    if (method === 'POST' && target === '/login')
+      return isToken(typedIn(request.body))
+        ? redirect(
+            `${COOKIE}=${pass}; Max-Age=${30 * DAY_SECONDS}; Path=/; HttpOnly; Secure; SameSite=Strict`,
+          )
+        : form('This is not the token.')
+    const cookies = (headers['cookie'] ?? '').split(';').map((each) => each.trim())
+    const given = cookies.find((each) => each.startsWith(`${COOKIE}=`))?.slice(COOKIE.length + 1)
+    if (given !== undefined && isSameProof(digestOf(given), digestOf(pass))) return undefined
+    if (isToken(/^Bearer (.+)$/i.exec(headers['authorization'] ?? '')?.[1])) return undefined
+    return form('')
+  }
+}
+
+function digestOf(text: string): Uint8Array {
+  return keccak256(utf8(text))
+}
+
+/** The one field of the form. */
+function typedIn(body: Uint8Array): string | undefined {
+  const value = /^token=([^&]*)$/.exec(goText(body))?.[1]
+  try {
+    return value && decodeURIComponent(value.replaceAll('+', ' ')).trim()
+  } catch {
+    return undefined // no percent-encoding
+  }
+}
+
+function redirect(cookie: string): HttpResponse {
+  return { status: 303, headers: { location: '/', 'set-cookie': cookie }, body: '' }
+}
+
+function form(wrong: string): HttpResponse {
+  const body = `<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
+<meta name="color-scheme" content="light dark"><title>Drover</title><h1>Drover</h1>
+<form method="post" action="/login"><label>Token <input name="token" type="password" autofocus required></label>
+<button>Open</button></form><p role="alert">${wrong}</p></html>`
+  return { status: 401, headers: { 'content-type': 'text/html; charset=utf-8' }, body }
+}

@@ -1,0 +1,71 @@
+/**
+ * Sends the document to every open page, whole each time, as server-sent events (HTML standard, 9.2). Changes that come quickly are sent
+ * together. A browser that does not read as fast skips documents, because the next one is whole anyway.
+ */
+import type { ByteStream } from '#lib/byte-stream.ts'
+import { utf8 } from '#lib/bytes.ts'
+import type { Clock, Timer } from '#io/clock.ts'
+import { dashboardLimits } from '#dashboard/limits.ts'
+
+const BROWSERS_MAX = dashboardLimits.browsersMax.value
+const UPDATE_EVERY_MS = dashboardLimits.updateEveryMs.value
+
+export interface DocumentStream {
+  /** Something in the document is new. */
+  changed(): void
+  /** For one more page; undefined if there are too many. */
+  open(): ByteStream | undefined
+  isWatched(): boolean
+  close(): void
+}
+
+export function createDocumentStream(document: () => unknown, clock: Clock): DocumentStream {
+  /** The wake-up function of each open page. */
+  const pages = new Set<() => void>()
+  let newest: { readonly text: Uint8Array; readonly version: number } = { text: new Uint8Array(), version: 0 }
+  let sentMs = Number.NEGATIVE_INFINITY
+  let timer: Timer | undefined
+  let isClosed = false
+
+  const send = (): void => {
+    timer = undefined
+    sentMs = clock.nowMs()
+    newest = { text: utf8(`data: ${JSON.stringify(document())}\n\n`), version: newest.version + 1 }
+    for (const wake of pages) wake()
+  }
+  return {
+    changed() {
+      if (pages.size === 0) return
+      timer ??= clock.after(Math.max(0, sentMs + UPDATE_EVERY_MS - clock.nowMs()), send)
+    },
+    open() {
+      if (pages.size >= BROWSERS_MAX) return undefined
+      let woken = Promise.withResolvers<void>()
+      let seen = newest.version
+      const wake = (): void => woken.resolve()
+      pages.add(wake)
+      this.changed()
+      return {
+        async next() {
+          while (newest.version === seen && pages.has(wake) && !isClosed) {
+            await woken.promise
+            woken = Promise.withResolvers()
+          }
+          if (isClosed || !pages.has(wake)) return undefined
+          seen = newest.version
+          return [newest.text]
+        },
+        cancel() {
+          pages.delete(wake)
+          wake()
+        },
+      }
+    },
+    isWatched: () => pages.size > 0,
+    close() {
+      isClosed = true
+      timer?.cancel()
+      for (const wake of pages) wake()
+    },
+  }
+}

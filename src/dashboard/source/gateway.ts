@@ -1,0 +1,115 @@
+/**
+ * Follows a gateway's `/status`: reads it once, then listens to the WebSocket on which the gateway pushes it. When
+ * the socket ends, this begins again. So a gateway behind a proxy without WebSockets is polled.
+ */
+import { goText } from '#lib/go-text.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { HttpClient } from '#io/net/http.ts'
+import type { WebSocketClient } from '#io/net/web-socket.ts'
+import type { GatewayPage } from '#dashboard/gateway-page.ts'
+import { dashboardLimits } from '#dashboard/limits.ts'
+
+const PAUSE_MS = 500
+const ANSWER_MS_MAX = dashboardLimits.answerTimeMaxMs.value
+const ANSWER_BYTES_MAX = dashboardLimits.answerBytesMax.value
+
+export interface GatewaySource {
+  readonly http: HttpClient
+  readonly log: Logger
+  readonly webSocket: WebSocketClient
+  readonly clock: Clock
+  readonly told: (page: GatewayPage) => void
+  readonly lost: () => void
+}
+
+export async function followGateway(url: string, source: GatewaySource, signal: AbortSignal): Promise<void> {
+  let told = ''
+  while (!signal.aborted) {
+    try {
+      source.told(pageIn(await getText(`${url}/status`, source.http, signal), url))
+      told = ''
+      if (await listen(url, source, signal)) continue
+    } catch (thrown) {
+      if (!(thrown instanceof Fault) || signal.aborted) throw thrown
+      source.lost()
+      if (told === '') source.log.warn('the gateway does not tell its status', { error: thrown.message })
+      told = thrown.message
+    }
+    await source.clock.sleep(PAUSE_MS, signal)
+  }
+}
+
+/**
+ * Resolves when the socket is refused, lost or silent.
+ * @returns true if it lasted for longer than a pause
+ * @throws Fault dashboard/no-page
+ */
+async function listen(url: string, source: GatewaySource, signal: AbortSignal): Promise<boolean> {
+  const { clock } = source
+  const socket = await source.webSocket
+    .connect(`${url.replace(/^http/, 'ws')}/status`, {
+      timeoutMs: PAUSE_MS,
+      messageBytesMax: ANSWER_BYTES_MAX,
+    })
+    .catch((thrown: unknown) => {
+      if (!(thrown instanceof Fault)) throw thrown
+    })
+  if (socket === undefined) return false
+  const openedMs = clock.nowMs()
+  const ended = Promise.withResolvers<void>()
+  const end = (): void => ended.resolve()
+  let silence = clock.after(ANSWER_MS_MAX, end)
+  signal.addEventListener('abort', end)
+  socket.onLost(end)
+  socket.onMessage((text) => {
+    silence.cancel()
+    silence = clock.after(ANSWER_MS_MAX, end)
+    try {
+      source.told(pageIn(text, url))
+    } catch (thrown) {
+      ended.reject(thrown)
+    }
+  })
+  try {
+    if (!signal.aborted) await ended.promise
+    return clock.nowMs() - openedMs > PAUSE_MS
+  } finally {
+    signal.removeEventListener('abort', end)
+    silence.cancel()
+    socket.close()
+  }
+}
+
+/** @throws Fault net/*, dashboard/other-release */
+export async function getText(url: string, http: HttpClient, signal: AbortSignal): Promise<string> {
+  const { status, body } = await http.request(url, {
+    ...{ method: 'GET', signal, timeoutMs: ANSWER_MS_MAX },
+    responseBytesMax: ANSWER_BYTES_MAX,
+  })
+  if (status !== 200)
+    throw new Fault(
+      'dashboard/no-page',
+      `${url} answers with HTTP ${status}: check the address, which is the --admin-port if the gateway has one`,
+    )
+  return goText(body)
+}
+
+function pageIn(text: string, url: string): GatewayPage {
+  let page: Partial<GatewayPage> | null = null
+  try {
+    page = JSON.parse(text) as Partial<GatewayPage> | null
+  } catch (thrown) {
+    throw new Fault(
+      'dashboard/no-page',
+      `${url}/status is not JSON: ${messageOf(thrown)}. Is a gateway there?`,
+    )
+  }
+  const lists = [page?.heads, page?.replicas, page?.masters]
+  if (lists.every((list) => Array.isArray(list))) return page as GatewayPage
+  throw new Fault(
+    'dashboard/no-page',
+    `${url}/status is not that of a gateway of this release: check the address, or upgrade the gateway`,
+  )
+}

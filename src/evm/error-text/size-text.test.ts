@@ -1,0 +1,18 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { createCallRunner } from '#evm/call/call.ts'
+import { code } from '#evm/testing/bytecode.ts'
+import { readSizeTable } from '#evm/testing/size-table.ts'
+import { address, createWorld } from '#evm/testing/world.ts'
+import { unpaced } from '#lib/pace.ts'
+
+test('an operand that is too large is told in geth’s words', () => {
+  const caller = createCallRunner()
+  const said = readSizeTable().map(({ program }) => {
+    const world = createWorld({ 2: { code: code(program) } })
+    const outcome = caller.call({ to: address(2) }, { ...world, gasMax: 50_000_000n, pace: unpaced })
+    return { program, words: outcome.kind === 'halted' ? outcome.reason : outcome.kind }
+  })
+  assert.deepEqual(said, readSizeTable())
+})

@@ -1,0 +1,78 @@
+/**
+ * geth's words for an instruction with an operand that is too large (core/vm/interpreter.go, memory_table.go,
+ * gas_table.go). It computes the end of the memory that the instruction needs, then the gas for it. An error
+ * of the first is told as it is, an error of the second as a reason of `out of gas`.
+ */
+import { type Halted, SPEC } from '#wasm/evm-values.ts'
+import { codeBytesMax, initCodeBytesMax } from '#evm/code-size.ts'
+
+const WORD_BYTES = 32n
+const UINT64_END = 1n << 64n
+/** geth cannot compute the gas for more memory than this. */
+const PRICED_MEMORY_BYTES_MAX = 0x1f_ffff_ffe0n
+
+const CREATE = 0xf0
+const CREATE2 = 0xf5
+const CREATIONS: ReadonlySet<number> = new Set([CREATE, CREATE2])
+
+/** @returns undefined unless an operand that is too large caused the failure */
+export function sizeText(
+  halted: Pick<Halted, 'reason' | 'opcode' | 'operands' | 'gasUsed'>,
+  spec: number,
+): string | undefined {
+  const { reason, opcode, operands, gasUsed } = halted
+  // If CREATE2 runs out of gas after reading its salt, the salt is not among the operands.
+  if (operands.length === 0 || (opcode === CREATE2 && reason === 'OutOfGas(Basic)')) return undefined
+  const end = memoryEnd(opcode, operands)
+  if (end >= UINT64_END) return 'gas uint64 overflow'
+  if (end > PRICED_MEMORY_BYTES_MAX) return 'out of gas: gas uint64 overflow'
+  const initCodeBytes = CREATIONS.has(opcode) && spec >= SPEC.shanghai ? (operands[2] as bigint) : 0n
+  if (initCodeBytes > initCodeBytesMax(spec))
+    return `out of gas: max initcode size exceeded: code size ${initCodeBytes} limit ${initCodeBytesMax(spec)}`
+  if (reason === 'CreateContractSizeLimit')
+    return `max code size exceeded: code size ${operands[1]} limit ${codeBytesMax(spec)}`
+  // revm looks at the data first, geth at the price of the memory.
+  return reason === 'OutOfOffset' && memoryGas(end) > gasUsed ? 'out of gas' : undefined
+}
+
+function memoryGas(bytes: bigint): bigint {
+  const words = bytes / WORD_BYTES
+  return 3n * words + (words * words) / 512n
+}
+
+/** In whole words, as memory grows. */
+function memoryEnd(opcode: number, operands: readonly bigint[]): bigint {
+  const at = (index: number): bigint => operands[index] ?? 0n
+  const end = (offset: bigint, length: bigint): bigint =>
+    length === 0n ? 0n : ((offset + length + WORD_BYTES - 1n) / WORD_BYTES) * WORD_BYTES
+  switch (opcode) {
+    case 0x51: // MLOAD
+    case 0x52: // MSTORE
+      return end(at(0), WORD_BYTES)
+    case 0x53: // MSTORE8
+      return end(at(0), 1n)
+    case 0x37: // CALLDATACOPY
+    case 0x39: // CODECOPY
+    case 0x3e: // RETURNDATACOPY
+      return end(at(0), at(2))
+    case 0x3c: // EXTCODECOPY
+      return end(at(1), at(3))
+    case 0x5e: // MCOPY
+      return larger(end(at(0), at(2)), end(at(1), at(2)))
+    case 0xf0: // CREATE
+    case 0xf5: // CREATE2
+      return end(at(1), at(2))
+    case 0xf1: // CALL
+    case 0xf2: // CALLCODE
+      return larger(end(at(3), at(4)), end(at(5), at(6)))
+    case 0xf4: // DELEGATECALL
+    case 0xfa: // STATICCALL
+      return larger(end(at(2), at(3)), end(at(4), at(5)))
+    default: // KECCAK256, LOG, RETURN, REVERT
+      return end(at(0), at(1))
+  }
+}
+
+function larger(a: bigint, b: bigint): bigint {
+  return a > b ? a : b
+}

@@ -1,0 +1,58 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { ACCOUNT_BYTES } from '#chain/state-view.ts'
+import { dropInstances } from '#wasm/evm.ts'
+import { executeBlock } from '#evm/block/execute-block.ts'
+import { code } from '#evm/testing/bytecode.ts'
+import { sealBlock } from '#evm/testing/witness.ts'
+import { address, createWorld, nextBlock } from '#evm/testing/world.ts'
+import { fromHex, type Hex } from '#lib/bytes.ts'
+import { deriveByWord, type Told } from './derive-by-word.ts'
+
+/** Adds the value of each call to slot 1, and remembers a block's hash. */
+const COUNT = code('1 SLOAD CALLVALUE ADD 1 SSTORE 2 NUMBER SUB BLOCKHASH 2 SSTORE STOP')
+
+test('a block is executed on values that a client says, which are asked for until all are there', () => {
+  dropInstances() // the EVM keeps codes that it has run
+  const world = createWorld({ 1: { balance: 10n ** 18n }, 2: { code: COUNT, storage: { 1: 7n } } })
+  const first = sealBlock(nextBlock(world, []), world)
+  const unsealed = nextBlock({ ...world, header: first.header }, [
+    { from: address(1), nonce: 0, to: address(2), value: 5n },
+  ])
+  const whole = executeBlock(unsealed, world.rules, world.view)
+  assert.ok(whole.kind === 'executed')
+  const before = createWorld({ 1: { balance: 10n ** 18n }, 2: { code: COUNT, storage: { 1: 7n } } }).view
+  const block = sealBlock(unsealed, world)
+
+  let told: Told = { accounts: new Map(), slots: new Map(), codes: [], blockHashes: new Map() }
+  for (let round = 1; ; round++) {
+    assert.ok(round < 9)
+    const outcome = deriveByWord(block, world.rules, structuredClone(told))
+    if ('difference' in outcome) assert.fail(JSON.stringify(outcome.difference))
+    if ('frame' in outcome) {
+      const { frame } = outcome
+      assert.deepEqual(frame.deltaHash, whole.deltaHash)
+      assert.deepEqual([frame.level, frame.source], ['receipts', 'trace'])
+      return
+    }
+    const accounts = new Map(told.accounts)
+    const slots = new Map<Hex, Map<Hex, Uint8Array>>()
+    for (const [who, wanted] of outcome.missing.keys) {
+      const account = new Uint8Array(ACCOUNT_BYTES)
+      accounts.set(who, before.account(fromHex(who), account) > 0 ? account : undefined)
+      const words = new Map(told.slots.get(who))
+      for (const slot of wanted) {
+        const word = new Uint8Array(32)
+        before.slot(fromHex(who), fromHex(slot), word)
+        words.set(slot, word)
+      }
+      slots.set(who, words)
+    }
+    const { blockHash } = outcome.missing
+    told = {
+      ...{ accounts, slots: new Map([...told.slots, ...slots]), codes: [...before.codes.values()] },
+      blockHashes: new Map(blockHash === undefined ? told.blockHashes : [[blockHash, world.header.hash]]),
+    }
+  }
+})

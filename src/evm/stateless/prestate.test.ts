@@ -1,0 +1,25 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { dropInstances } from '#wasm/evm.ts'
+import { code } from '#evm/testing/bytecode.ts'
+import { sealBlock } from '#evm/testing/witness.ts'
+import { address, createWorld, nextBlock } from '#evm/testing/world.ts'
+import { deriveByWord } from './derive-by-word.ts'
+import { recordPrestate, toldOf } from './prestate.ts'
+
+const COUNT = code('1 SLOAD CALLVALUE ADD 1 SSTORE 1 NUMBER SUB BLOCKHASH 2 SSTORE STOP')
+const worldWith = (count: bigint) =>
+  createWorld({ 1: { balance: 10n ** 18n }, 2: { code: COUNT, storage: { 1: count } } })
+const world = worldWith(7n)
+const block = sealBlock(nextBlock(world, [{ from: address(1), nonce: 0, to: address(2), value: 5n }]), world)
+
+test('another process executes a block on its prestate in one run, although the recording core knew the code', () => {
+  const { rows, delta } = recordPrestate(block, world.rules, worldWith(7n).view)
+  dropInstances()
+  assert.partialDeepStrictEqual(deriveByWord(block, world.rules, toldOf(rows)), { frame: { delta } })
+})
+
+test('a state on which the block has other receipts gives no prestate', () => {
+  assert.throws(() => recordPrestate(block, world.rules, worldWith(0n).view), { code: 'copy/block-differs' })
+})

@@ -1,0 +1,87 @@
+/** All that a block reads of the state before it, as rows that can leave a process. */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { Block } from '#chain/block/frame.ts'
+import { hashText, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
+import type { Delta } from '#chain/delta/delta.ts'
+import { valuesBefore } from '#chain/delta/values-before.ts'
+import type { Rules } from '#chain/fork/rules.ts'
+import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
+import { checkBlock } from '#evm/block/check-block.ts'
+import { concatBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Told } from './derive-by-word.ts'
+
+/**
+ * The length of a key says what it names: an address (20 bytes), an address and a slot (52), a code's hash (32), or
+ * a block's number (fewer). The value of an absent account is empty.
+ */
+export type Prestate = readonly { readonly key: Uint8Array; readonly value: Uint8Array }[]
+
+const [ADDRESS_BYTES, WORD_BYTES, CODE_HASH_AT] = [20, 32, 40]
+
+/** Executes a block, and notes what it reads. @throws Fault copy/block-differs, core/trap */
+export function recordPrestate(
+  block: Block,
+  rules: Rules,
+  state: StateView,
+): { readonly rows: Prestate; readonly delta: Delta } {
+  const noted = new Map<Hex, Uint8Array>()
+  const view = noting(state, (key, value) => noted.set(toHex(key), value))
+  const { number, parentHash } = block.header
+  const checked = checkBlock(block, rules, { parent: { number: number - 1, hash: parentHash }, view })
+  if (checked.kind === 'different') {
+    const { field, expected, computed } = checked.difference
+    throw new Fault(
+      'copy/block-differs',
+      `block ${number} has ${field} ${expected}, and this state gives ${computed}`,
+    )
+  }
+  valuesBefore(checked.delta, view) // a frame needs them too
+  return { delta: checked.delta, rows: [...noted].map(([key, value]) => ({ key: fromHex(key), value })) }
+}
+
+function noting(state: StateView, note: (key: Uint8Array, value: Uint8Array) => void): StateView {
+  return {
+    account(address, out) {
+      const found = state.account(address, out)
+      note(address, out.slice(0, found === Lookup.found ? ACCOUNT_BYTES : 0))
+      // The core does not ask for a code that it has run before.
+      const codeHash = out.slice(CODE_HASH_AT, ACCOUNT_BYTES)
+      const code = found === Lookup.found ? state.code(codeHash) : undefined
+      if (code !== undefined) note(codeHash, code)
+      return found
+    },
+    slot(address, slot, out) {
+      const key = concatBytes(address, slot)
+      const found = state.slot(address, slot, out)
+      note(key, out.slice(0, WORD_BYTES))
+      return found
+    },
+    code: (codeHash) => state.code(codeHash),
+    blockHash(number, out) {
+      const found = state.blockHash(number, out)
+      if (found === Lookup.found) note(rlpOf(number), out.slice(0, WORD_BYTES))
+      return found
+    },
+  }
+}
+
+/** @throws Fault chain/malformed */
+export function toldOf(rows: Prestate): Told {
+  const accounts = new Map<Hex, Uint8Array | undefined>()
+  const slots = new Map<Hex, Map<Hex, Uint8Array>>()
+  const blockHashes = new Map<number, BlockHash>()
+  const codes: Uint8Array[] = []
+  for (const { key, value } of rows) {
+    if (key.length === WORD_BYTES) codes.push(value)
+    else if (key.length === ADDRESS_BYTES && [0, ACCOUNT_BYTES].includes(value.length))
+      accounts.set(toHex(key), value.length === 0 ? undefined : value)
+    else if (value.length !== WORD_BYTES)
+      throw new Fault('chain/malformed', 'a value of a prestate has a wrong length')
+    else if (key.length === ADDRESS_BYTES + WORD_BYTES) {
+      const address = toHex(key, 0, ADDRESS_BYTES)
+      slots.set(address, (slots.get(address) ?? new Map()).set(toHex(key, ADDRESS_BYTES), value))
+    } else blockHashes.set(rlpNumber(key, "a block's number"), hashText(value))
+  }
+  return { accounts, slots, codes, blockHashes }
+}

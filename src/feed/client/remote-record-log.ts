@@ -1,0 +1,212 @@
+/**
+ * The embedded log as other processes use it: a RecordLog over a connection to its host. A lost connection ends it, and its user opens
+ * another. An append whose answer was lost may have been written: `feed/append-unknown` says so, and the user reads back to know.
+ * A host that stays silent counts as lost. TCP's keep-alive rests while a request is unacknowledged, and Linux retransmits for 15 minutes.
+ */
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import { decodeFromHost, encodeToHost, type FromHost, type ToHost } from './feed-host-protocol.ts'
+import type { LogBounds, LogRecord, LogSegment, TrimmableLog } from '#io/record-log/record-log.ts'
+import type { Clock, Timer } from '#io/clock.ts'
+import type { Connection, Transport } from '#io/net/transport.ts'
+import { textFrom } from '#net/handshake-codec.ts'
+import { FEED_HOST_VERSIONS } from '#net/versions.ts'
+import { greetHost, type GreetParts } from '#net/handshake.ts'
+import type { Call } from '#net/handshake-machine.ts'
+import { doorLimits } from '#net/limits.ts'
+
+const CONNECT_TIMEOUT_MS = 5_000
+const SILENT_MS_MAX = doorLimits.feedHostSilentTimeMaxMs.value
+/** Silence is counted in checks, so that a pause of this process is not taken for one of the host. */
+const SILENT_CHECKS_MAX = 6
+
+/** A caller at a feed host; the door `trim` allows `trim` in addition to all other calls. */
+export type FeedCall = Omit<Call, 'versions'>
+
+/**
+ * Callers retry after each of these faults, because a mismatched secret or release can be fixed at either
+ * end.
+ * @throws Fault net/unreachable, feed/refused, feed/lost
+ */
+export async function openRemoteRecordLog(
+  address: string,
+  call: FeedCall,
+  parts: GreetParts & { readonly transport: Transport },
+): Promise<TrimmableLog> {
+  try {
+    const connection = await parts.transport.connect(address, { timeoutMs: CONNECT_TIMEOUT_MS })
+    return await greetHost(
+      connection,
+      { ...call, versions: FEED_HOST_VERSIONS },
+      { ...parts, take: ({ about }) => new Remote(address, textFrom(about), { ...parts, connection }) },
+    )
+  } catch (cause) {
+    const code = faultCode(cause)
+    if (code === undefined || code === 'net/unreachable') throw cause
+    const isRefused = code.startsWith('door/')
+    throw new Fault(
+      isRefused ? 'feed/refused' : 'feed/lost',
+      `no feed is opened at ${address}: ${messageOf(cause)}`,
+      { code },
+      { cause },
+    )
+  }
+}
+
+interface Pending {
+  readonly kind: ToHost['kind']
+  settle(answer: FromHost): void
+  fail(thrown: unknown): void
+}
+
+interface Tail {
+  readonly queue: (readonly LogRecord[])[]
+  wake: () => void
+  failure: unknown
+}
+
+class Remote implements TrimmableLog {
+  readonly #address: string
+  readonly #connection: Connection
+  readonly #pending = new Map<number, Pending>()
+  readonly #tails = new Map<number, Tail>()
+  readonly #identity: string
+  readonly #clock: Clock
+  #nextCheck: Timer | undefined
+  #silentChecks = 0
+  #lastId = 0
+  #lost: Fault | undefined
+
+  constructor(
+    address: string,
+    identity: string,
+    { connection, clock }: { readonly connection: Connection; readonly clock: Clock },
+  ) {
+    this.#clock = clock
+    this.#address = address
+    this.#identity = identity
+    this.#connection = connection
+    connection.onLost((cause) => this.#onLost(cause))
+    connection.onMessage((bytes) => this.#onMessage(decodeFromHost(bytes)))
+  }
+
+  async append(records: readonly Uint8Array[]): Promise<readonly number[]> {
+    return ((await this.#ask({ kind: 'append', records })) as FromHost & { kind: 'appended' }).positions
+  }
+  async read(from: number, { maxBytes }: { readonly maxBytes: number }): Promise<readonly LogRecord[]> {
+    return ((await this.#ask({ kind: 'read', from, maxBytes })) as FromHost & { kind: 'records' }).records
+  }
+  async bounds(): Promise<LogBounds> {
+    const { first, next } = (await this.#ask({ kind: 'bounds' })) as FromHost & { kind: 'bounds' }
+    return { first, next }
+  }
+  async trim(before: number): Promise<LogBounds> {
+    const { first, next } = (await this.#ask({ kind: 'trim', before })) as FromHost & { kind: 'bounds' }
+    return { first, next }
+  }
+  async segments(): Promise<readonly LogSegment[]> {
+    return ((await this.#ask({ kind: 'segments' })) as FromHost & { kind: 'segments' }).segments
+  }
+  async identity(): Promise<string> {
+    return this.#identity
+  }
+  async close(): Promise<void> {
+    this.#connection.close()
+    this.#onLost('closed')
+  }
+
+  async *tail(from: number, signal: AbortSignal): AsyncGenerator<readonly LogRecord[]> {
+    const id = ++this.#lastId
+    const tail: Tail = { queue: [], wake: () => {}, failure: this.#lost }
+    this.#tails.set(id, tail)
+    this.#send({ kind: 'tail', id, from })
+    const onAbort = (): void => tail.wake()
+    signal.addEventListener('abort', onAbort)
+    try {
+      while (!signal.aborted) {
+        const batch = tail.queue.shift()
+        if (batch !== undefined) {
+          yield batch
+          this.#send({ kind: 'acknowledge', id, bytes: bytesOf(batch) })
+        } else if (tail.failure !== undefined) throw tail.failure
+        else await new Promise<void>((resolve) => (tail.wake = resolve))
+      }
+    } finally {
+      signal.removeEventListener('abort', onAbort)
+      this.#tails.delete(id)
+      if (this.#lost === undefined) this.#send({ kind: 'stopTail', id })
+    }
+  }
+
+  #ask(message: Request): Promise<FromHost> {
+    if (this.#lost !== undefined) return Promise.reject(this.#lost)
+    const { promise, resolve, reject } = Promise.withResolvers<FromHost>()
+    const id = ++this.#lastId
+    this.#pending.set(id, { kind: message.kind, settle: resolve, fail: reject })
+    this.#send({ ...message, id } as ToHost)
+    this.#checkLater()
+    return promise
+  }
+  #checkLater(): void {
+    this.#nextCheck ??= this.#clock.after(SILENT_MS_MAX / SILENT_CHECKS_MAX, () => {
+      this.#nextCheck = undefined
+      // A trim of thousands of segments takes minutes.
+      if ([...this.#pending.values()].every(({ kind }) => kind === 'trim')) return
+      if (++this.#silentChecks < SILENT_CHECKS_MAX) return this.#checkLater()
+      this.#onLost(`no answer within ${SILENT_MS_MAX} ms`)
+      this.#connection.close('dropQueued')
+    })
+  }
+  #send(message: ToHost): void {
+    this.#connection.send(encodeToHost(message))
+  }
+
+  #onMessage(message: FromHost): void {
+    this.#silentChecks = 0
+    const tail = this.#tails.get(message.id)
+    if (tail !== undefined) {
+      if (message.kind === 'records') tail.queue.push(message.records)
+      if (message.kind === 'failed') tail.failure = new Fault(message.code, message.message)
+      tail.wake()
+      return
+    }
+    const asked = this.#pending.get(message.id)
+    this.#pending.delete(message.id)
+    if (message.kind === 'failed') asked?.fail(new Fault(message.code, message.message))
+    else asked?.settle(message)
+  }
+
+  #onLost(cause: unknown): void {
+    if (this.#lost !== undefined) return
+    this.#nextCheck?.cancel()
+    const why = cause === undefined ? 'the host closed it' : messageOf(cause)
+    this.#lost = new Fault(
+      'feed/lost',
+      `the connection to the feed host at ${this.#address} is lost: ${why}`,
+      {},
+      { cause },
+    )
+    for (const { kind, fail } of this.#pending.values()) {
+      if (kind !== 'append') fail(this.#lost)
+      else
+        fail(
+          new Fault(
+            'feed/append-unknown',
+            'the connection was lost during an append: read back to know whether it was written',
+            {},
+            { cause },
+          ),
+        )
+    }
+    this.#pending.clear()
+    for (const tail of this.#tails.values()) {
+      tail.failure = this.#lost
+      tail.wake()
+    }
+  }
+}
+
+type Request = ToHost extends infer M ? (M extends ToHost ? Omit<M, 'id'> : never) : never
+
+export function bytesOf(records: readonly LogRecord[]): number {
+  return records.reduce((sum, { bytes }) => sum + bytes.length, 0)
+}

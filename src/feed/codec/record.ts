@@ -1,0 +1,343 @@
+/**
+ * Encodes and decodes records of the feed (proto/drover/feed/v1). Readers accept every schema up to their
+ * newest, and refuse a newer schema or an unknown kind. A reader that skipped such a record would make other
+ * decisions than the rest of its cluster.
+ */
+import { LEVELS } from '#chain/block/frame.ts'
+import { bigintFrom, bigintTo, fromHex, trimZeros } from '#lib/bytes.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import {
+  type Beat,
+  type FeedRecord,
+  type FramePart,
+  type Generation,
+  type HeadEvent,
+  type LivingBase,
+  PHASES,
+  type Rebase,
+  type RecordBody,
+} from '#feed/records/records.ts'
+import { digest, fixed, hash, level, malformed, name, number, place, ref, refFields } from './convert.ts'
+import {
+  type HeadEvent as HeadEventMessage,
+  type LivingBase as LivingBaseMessage,
+  type ScheduledFork as ForkMessage,
+  type Rebase as RebaseMessage,
+  type Record as RecordMessage,
+  RecordSchema,
+} from './gen/drover/feed/v1/feed_pb.js'
+import { create, fromBinary, toBinary } from './protobuf.ts'
+import { isWithin, rangeText, RECORD_VERSIONS_READ } from '#net/versions.ts'
+import { FORK_KEY, type ToldFork } from '#chain/fork/rules.ts'
+
+const KINDS: readonly string[] = [
+  'generation',
+  'framePart',
+  'headEvent',
+  'beat',
+  'maintenanceLease',
+  'maintenanceRelease',
+  'schemaRaise',
+  'rebase',
+  'fence',
+] satisfies RecordBody['kind'][]
+
+/** Limit of the parts of one frame. The largest legal block has a few MB, and a part has up to 900 KB. */
+const PARTS_MAX = 256
+/** BLOCKHASH reads this far back. */
+const HASHES_BELOW_MAX = 256
+
+type BodyMessage = RecordMessage['body']
+
+export function encodeRecord(record: FeedRecord): Uint8Array {
+  const { body, epoch, sequence, writtenAtMs = 0, ...envelope } = record
+  return toBinary(
+    RecordSchema,
+    create(RecordSchema, {
+      kind: body.kind,
+      ...envelope,
+      epoch: BigInt(epoch),
+      sequence: BigInt(sequence),
+      writtenAtMs: BigInt(writtenAtMs),
+      body: encodeBody(body) as never,
+    }),
+  )
+}
+
+/** @throws Fault wire/newer-schema, wire/unknown-kind, wire/malformed */
+export function decodeRecord(bytes: Uint8Array): FeedRecord {
+  const message = parse(bytes)
+  const { schema } = message
+  if (!isWithin(schema, RECORD_VERSIONS_READ)) {
+    throw new Fault(
+      'wire/newer-schema',
+      `a record has schema ${schema}, but this release reads ${rangeText(RECORD_VERSIONS_READ)}: upgrade this process`,
+      { schema },
+    )
+  }
+  return {
+    schema,
+    cluster: message.cluster,
+    producer: message.producer,
+    epoch: number(message.epoch, 'epoch'),
+    incarnation: message.incarnation,
+    sequence: number(message.sequence, 'sequence'),
+    ...(message.writtenAtMs > 0n && { writtenAtMs: Number(message.writtenAtMs) }),
+    body: decodeBody(message),
+  }
+}
+
+function parse(bytes: Uint8Array): RecordMessage {
+  try {
+    return fromBinary(RecordSchema, bytes)
+  } catch (cause) {
+    throw new Fault('wire/malformed', `a record of the feed is malformed: ${messageOf(cause)}`, {}, { cause })
+  }
+}
+
+function encodeBody(body: RecordBody): object {
+  switch (body.kind) {
+    case 'generation':
+      return { case: 'generation', value: encodeGeneration(body) }
+    case 'framePart':
+      return { case: 'framePart', value: encodePart(body) }
+    case 'headEvent':
+      return { case: 'headEvent', value: encodeHeadEvent(body) }
+    case 'beat':
+      return { case: 'beat', value: encodeBeat(body) }
+    case 'maintenanceLease': {
+      const { lease, client, reason, others, alarmAfterMs, override } = body
+      const value = { lease, clientId: client, reason, others, alarmAfterMs: BigInt(alarmAfterMs), override }
+      return { case: 'maintenanceLease', value }
+    }
+    case 'maintenanceRelease':
+      return { case: 'maintenanceRelease', value: { lease: body.lease } }
+    case 'schemaRaise':
+      return { case: 'schemaRaise', value: {} }
+    case 'rebase':
+      return { case: 'rebase', value: encodeRebase(body) }
+    case 'fence':
+      return { case: 'fence', value: { master: body.master, fromNumber: BigInt(body.from) } }
+  }
+}
+
+function decodeBody({ kind, body }: RecordMessage): RecordBody {
+  if (!KINDS.includes(kind)) {
+    throw new Fault(
+      'wire/unknown-kind',
+      `a record has the kind "${kind}", which this release does not know: upgrade this process`,
+      { kind },
+    )
+  }
+  if (body.case !== kind) throw malformed(`its kind is ${kind}, but its body is ${body.case ?? 'missing'}`)
+  return decodeKnown(body)
+}
+
+function decodeKnown(body: BodyMessage): RecordBody {
+  switch (body.case) {
+    case 'generation': {
+      const { value } = body
+      return {
+        kind: 'generation',
+        chainId: bigintFrom(value.chainId),
+        genesisHash: hash(value.genesisHash, 'genesis hash'),
+        generation: value.generation,
+        ...(value.networkId !== 0n && { networkId: value.networkId }),
+        base: ref(value.base, 'base'),
+        baseHeader: value.baseHeader,
+        baseStateRoot: digest(value.baseStateRoot, 'base state root'),
+        settings: {
+          agree: value.settings?.agree ?? 1,
+          ...(value.settings?.goesBack && { goesBack: true }),
+        },
+        ...(value.living && { living: decodeLiving(value.living) }),
+      }
+    }
+    case 'framePart':
+      return decodePart(body.value)
+    case 'headEvent': {
+      const { value } = body
+      return {
+        kind: 'headEvent',
+        head: ref(value.head, 'head'),
+        ...marksOf(value),
+        checked: value.checked.map((entry) => ({
+          block: ref(entry.block, 'a checked block'),
+          deltaHash: digest(entry.deltaHash, 'delta hash'),
+          level: level(entry.level),
+        })),
+        ...(value.clientId !== '' && { client: value.clientId }),
+        ...(value.heardAtMs > 0n && { heardAtMs: Number(value.heardAtMs) }),
+      }
+    }
+    case 'beat': {
+      const { value } = body
+      return {
+        kind: 'beat',
+        phase: name(PHASES, value.phase, 'phase'),
+        head: ref(value.head, 'head'),
+        client: {
+          ...{ id: value.clientId, version: value.clientVersion },
+          ...(value.clientEnode !== '' && { enode: value.clientEnode }),
+        },
+        ...(value.forks.length > 0 && { forks: value.forks.slice(-BEAT_FORKS_MAX).map(decodeFork) }),
+        ...(value.livingFrom !== undefined && { livingFrom: number(value.livingFrom, 'living base') }),
+        ...(value.readTo !== undefined && { readTo: number(value.readTo, 'read position') }),
+      }
+    }
+    case 'maintenanceLease': {
+      const { lease, clientId, reason, others, alarmAfterMs, override } = body.value
+      return {
+        kind: 'maintenanceLease',
+        ...{ lease, client: clientId, reason, others, override },
+        alarmAfterMs: number(alarmAfterMs, 'time of the alarm'),
+      }
+    }
+    case 'maintenanceRelease':
+      return { kind: 'maintenanceRelease', lease: body.value.lease }
+    case 'schemaRaise':
+      return { kind: 'schemaRaise' }
+    case 'rebase':
+      return decodeRebase(body.value)
+    case 'fence':
+      return {
+        kind: 'fence',
+        master: body.value.master,
+        from: number(body.value.fromNumber, 'first fenced block'),
+      }
+    default:
+      throw malformed('it has no body')
+  }
+}
+
+function encodeGeneration(body: Generation): object {
+  return {
+    chainId: trimZeros(bigintTo(body.chainId, 32)),
+    genesisHash: fromHex(body.genesisHash),
+    generation: body.generation,
+    networkId: body.networkId ?? 0n,
+    base: refFields(body.base),
+    baseHeader: body.baseHeader,
+    baseStateRoot: fromHex(body.baseStateRoot),
+    settings: { agree: body.settings.agree, goesBack: body.settings.goesBack === true },
+    ...(body.living && { living: encodeLiving(body.living) }),
+  }
+}
+
+function encodeLiving(living: LivingBase): object {
+  return { chainConfig: living.chainConfig, hashesBelow: living.hashesBelow, ...marksFields(living) }
+}
+
+function decodeLiving({ chainConfig, hashesBelow, ...marks }: LivingBaseMessage): LivingBase {
+  if (hashesBelow.length % 32 !== 0 || hashesBelow.length > 32 * HASHES_BELOW_MAX)
+    throw malformed(`the hashes below the base are ${hashesBelow.length} bytes`)
+  return { chainConfig, hashesBelow, ...marksOf(marks) }
+}
+
+function encodeRebase({ after, base, baseHeader, living, client = '' }: Rebase): object {
+  return {
+    after: refFields(after),
+    base: refFields(base),
+    baseHeader,
+    living: encodeLiving(living),
+    clientId: client,
+  }
+}
+
+function decodeRebase({ after, base, baseHeader, living, clientId }: RebaseMessage): Rebase {
+  if (living === undefined) throw malformed('a rebase does not say what a reader needs to know of its base')
+  return {
+    ...{ kind: 'rebase', after: ref(after, 'head before the gap'), base: ref(base, 'base') },
+    ...{ baseHeader, living: decodeLiving(living) },
+    ...(clientId !== '' && { client: clientId }),
+  }
+}
+
+function encodePart(body: FramePart): object {
+  return {
+    block: refFields(body.block),
+    parent: fromHex(body.parent),
+    frameDigest: fromHex(body.frameDigest),
+    deltaHash: fromHex(body.deltaHash),
+    level: place(LEVELS, body.level),
+    index: body.index,
+    count: body.count,
+    data: body.bytes,
+  }
+}
+
+function decodePart(value: Extract<BodyMessage, { case: 'framePart' }>['value']): FramePart {
+  const { index, count } = value
+  if (count < 1 || count > PARTS_MAX || index >= count) throw malformed(`part ${index} of ${count}`)
+  return {
+    kind: 'framePart',
+    block: ref(value.block, 'block'),
+    parent: hash(value.parent, 'parent'),
+    frameDigest: digest(fixed(value.frameDigest, 32, 'frame digest'), 'frame digest'),
+    deltaHash: digest(value.deltaHash, 'delta hash'),
+    level: level(value.level),
+    index,
+    count,
+    bytes: value.data,
+  }
+}
+
+function encodeHeadEvent(body: HeadEvent): object {
+  return {
+    head: refFields(body.head),
+    ...marksFields(body),
+    checked: body.checked.map((entry) => ({
+      block: refFields(entry.block),
+      deltaHash: fromHex(entry.deltaHash),
+      level: place(LEVELS, entry.level),
+    })),
+    clientId: body.client ?? '',
+    heardAtMs: BigInt(body.heardAtMs ?? 0),
+  }
+}
+
+/** A client without finality names neither block. */
+function marksFields({ safe, finalized }: Pick<HeadEvent, 'safe' | 'finalized'>): object {
+  return { ...(safe && { safe: refFields(safe) }), ...(finalized && { finalized: refFields(finalized) }) }
+}
+
+function marksOf({ safe, finalized }: Pick<HeadEventMessage, 'safe' | 'finalized'>) {
+  return {
+    ...(safe && { safe: ref(safe, 'safe') }),
+    ...(finalized && { finalized: ref(finalized, 'finalized') }),
+  }
+}
+
+function encodeBeat(body: Beat): object {
+  return {
+    phase: place(PHASES, body.phase),
+    head: refFields(body.head),
+    clientId: body.client.id,
+    clientVersion: body.client.version,
+    clientEnode: body.client.enode ?? '',
+    ...(body.livingFrom !== undefined && { livingFrom: BigInt(body.livingFrom) }),
+    ...(body.readTo !== undefined && { readTo: BigInt(body.readTo) }),
+    forks: (body.forks ?? []).map(({ key, at, blob, value = '', isRefused = false }) => ({
+      ...{ key, at: BigInt(at), value, refused: isRefused },
+      ...(blob && {
+        blobTarget: blob.target,
+        blobMax: blob.max,
+        blobBaseFeeUpdateFraction: blob.baseFeeUpdateFraction,
+      }),
+    })),
+  }
+}
+
+const BEAT_FORKS_MAX = 64
+
+function decodeFork({ key, at, value, refused, ...blob }: ForkMessage): ToldFork {
+  if (!FORK_KEY.test(key) || at === 0n) throw malformed('a beat names a fork that is none')
+  const { blobTarget: target, blobMax: max, blobBaseFeeUpdateFraction: baseFeeUpdateFraction } = blob
+  return {
+    key,
+    at: Number(at),
+    ...(max > 0 && { blob: { target, max, baseFeeUpdateFraction } }),
+    ...(value !== '' && { value }),
+    ...(refused && { isRefused: true }),
+  }
+}

@@ -1,0 +1,55 @@
+/**
+ * A section of a frame. Each section is compressed and hashed separately, so a reader expands only the
+ * sections that it needs.
+ */
+import { keccak256 } from '#wasm/keccak.ts'
+import { equalBytes } from '#lib/bytes.ts'
+import { malformed } from './convert.ts'
+import type { Section } from './gen/drover/feed/v1/feed_pb.js'
+
+/** The part of the Compress port that this layer needs. It must not import the port itself. */
+export interface Compressor {
+  readonly codec: 'zstd' | 'stored'
+  compress(raw: Uint8Array): Uint8Array
+  /** @throws where the bytes do not expand to exactly `rawLength` */
+  expand(codec: 'zstd' | 'stored', bytes: Uint8Array, rawLength: number): Uint8Array
+}
+
+/**
+ * Limit of an expanded section. It is far above the largest legal block, and small enough for any process.
+ */
+export const SECTION_BYTES_MAX = 64 * 1024 * 1024
+
+export function packSection(raw: Uint8Array, compressor: Compressor): Omit<Section, '$typeName'> {
+  return {
+    codec: compressor.codec,
+    rawLength: raw.length,
+    digest: keccak256(raw),
+    data: compressor.compress(raw),
+  }
+}
+
+/**
+ * `check`: compare the section's own digest. `covered`: skip it, because the digest of the whole frame was
+ * already checked.
+ */
+export type Digests = 'check' | 'covered'
+
+/** @throws Fault wire/malformed, and exceptions of the compressor */
+export function openSection(
+  section: Section | undefined,
+  what: string,
+  compressor: Compressor,
+  digests: Digests,
+): Uint8Array {
+  if (section === undefined) throw malformed(`the frame has no section for ${what}`)
+  const { codec, rawLength } = section
+  if (codec !== 'zstd' && codec !== 'stored')
+    throw malformed(`the ${what} are compressed with "${codec}", an unknown codec`)
+  if (rawLength > SECTION_BYTES_MAX)
+    throw malformed(`the ${what} have ${rawLength} bytes, more than the limit of ${SECTION_BYTES_MAX}`)
+  const raw = compressor.expand(codec, section.data, rawLength)
+  if (digests === 'check' && !equalBytes(keccak256(raw), section.digest))
+    throw malformed(`the ${what} do not have the digest in the frame`)
+  return raw
+}

@@ -1,0 +1,50 @@
+/**
+ * `--agree N`: a block joins the chain only after N masters on N different clients have derived the delta of its
+ * frame. The blocks that a head event lists as checked are its master's votes.
+ */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { HeadEvent, Rebase } from '#feed/records/records.ts'
+import type { FeedState } from '#feed/fork-choice/machine-state.ts'
+
+/** Counts the votes of an event. True where a block has got its last missing vote. */
+export function countVotes(state: FeedState, producer: string, { client, checked }: HeadEvent): boolean {
+  if (client === undefined) return false
+  let isAnyAgreed = false
+  for (const { block, deltaHash } of checked) {
+    const word = state.firstWords.find(({ hash }) => hash === block.hash)
+    if (word?.votes === undefined || word.deltaHash !== deltaHash) continue
+    if (word.votes.some((vote) => vote.client === client || vote.producer === producer)) continue
+    word.votes.push({ producer, client })
+    if (word.votes.length < state.agree) continue
+    delete word.votes
+    isAnyAgreed = true
+  }
+  return isAnyAgreed
+}
+
+/** The blocks with a whole frame that lack votes. */
+export function unagreed({ firstWords }: FeedState): ReadonlySet<BlockHash> {
+  return new Set(firstWords.flatMap(({ hash, votes }) => (votes === undefined ? [] : hash)))
+}
+
+/** Counts a rebase as a vote, so that one client cannot move the head by claiming a gap. True where its base has enough. */
+export function voteForBase(state: FeedState, id: string, { after, base, client }: Rebase): boolean {
+  const producer = state.producers.get(id)
+  if (producer === undefined || client === undefined) return false
+  producer.proposal = { after: after.hash, base: base.hash, client }
+  const same = proposals(state).filter((each) => each.base === base.hash)
+  return new Set(same.map((each) => each.client)).size >= state.agree
+}
+
+/** The new bases that masters have named for a gap above the head. */
+export function proposals({ producers, head }: FeedState): readonly Proposal[] {
+  return [...producers].flatMap(([producer, { proposal }]) =>
+    proposal?.after === head.hash ? { ...proposal, producer } : [],
+  )
+}
+
+export interface Proposal {
+  readonly producer: string
+  readonly client: string
+  readonly base: BlockHash
+}

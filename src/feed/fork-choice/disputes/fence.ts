@@ -1,0 +1,60 @@
+/**
+ * A fence shuts a master out and makes the frames from a block on void. The frames of all masters are void, because
+ * an honest master may have built on a wrong frame. The other masters derive these blocks again. The head stays on
+ * the void blocks until the new frames have reached its number, and then one move replaces them (judging.ts).
+ */
+import type { Born } from '#feed/fork-choice/base.ts'
+import type { FeedEffect } from '#feed/fork-choice/effects.ts'
+import { type Fence, SCHEMA_OF_FENCES } from '#feed/records/records.ts'
+import type { FeedState } from '#feed/fork-choice/machine-state.ts'
+import { keptAbove } from '#feed/fork-choice/tree.ts'
+import { forgetWords } from './disputes.ts'
+
+/** Above this limit the oldest fence is forgotten. */
+const FENCED_MAX = 64
+
+/** The caller drops unfinished frames. Undefined where the fence does not count, as when it was appended twice. */
+export function takeFence({ state, tree }: Born, fence: Fence): FeedEffect | undefined {
+  const { master } = fence
+  const isKnown = state.fenced.some((known) => known.master === master && known.from <= fence.from)
+  if (isKnown || state.schema < SCHEMA_OF_FENCES) return undefined
+  const from = Math.min(Math.max(fence.from, lowestToUndo(state)), state.voidFrom ?? state.head.number + 1)
+  const blocks = [...tree.dropSide(), ...tree.canonical().filter(({ number }) => number >= from)]
+  if (!leavesDispute({ state, tree }, master, from)) state.dispute = undefined
+  state.fenced = [...state.fenced.slice(1 - FENCED_MAX), { master, from: fence.from }]
+  state.voidFrom = from <= state.head.number ? from : undefined
+  forgetWords(state, blocks)
+  state.revision++
+  if (state.leader === master) state.leader = undefined
+  for (const producer of state.producers.values()) producer.event = undefined
+  return { kind: 'fenced', master, from, blocks }
+}
+
+export function isFenced({ fenced }: FeedState, id: string): boolean {
+  return fenced.some(({ master }) => master === id)
+}
+
+/** Why a fence would not do what its operator expects; undefined where it would. */
+export function whyNotFence({ state, tree }: Born, { master, from }: Fence): string | undefined {
+  if (state.schema < SCHEMA_OF_FENCES)
+    return `a fence needs schema ${SCHEMA_OF_FENCES}, and the feed has ${state.schema}: run "drover feed raise" first`
+  if (!state.producers.has(master) && !isFenced(state, master))
+    return `the feed has no master ${master}, only ${[...state.producers.keys()].join(', ')}`
+  const lowest = lowestToUndo(state)
+  if (from < lowest)
+    return `blocks below ${lowest} cannot be undone any more: give --from ${lowest} if their frames are right, or else begin a new feed`
+  if (leavesDispute({ state, tree }, master, from))
+    return `the disputed frame of block ${state.dispute?.block.number} would stay on the chain: give a lower --from`
+  return undefined
+}
+
+function lowestToUndo({ floor, highest }: FeedState): number {
+  return keptAbove(floor.number, highest) + 1
+}
+
+/** A dispute lasts while its frame is on the chain and the master that contradicts it is trusted. */
+function leavesDispute({ state, tree }: Born, master: string, from: number): boolean {
+  const { dispute } = state
+  if (dispute === undefined || dispute.producer === master) return false
+  return dispute.block.number < from && tree.isCanonical(dispute.block)
+}

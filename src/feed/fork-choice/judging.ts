@@ -1,0 +1,161 @@
+/**
+ * Decides whether a producer's newest head event moves the cluster's head (architecture §4). The result
+ * depends only on the records and their order, so every reader decides the same. Numbers in comments refer to
+ * the rules there.
+ */
+import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
+import type { Alarm, FeedEffect } from './effects.ts'
+import type { FeedState, KeptEvent, ProducerState } from './machine-state.ts'
+import { type BlockTree, keptAbove, KEPT_BLOCKS, type Joined } from './tree.ts'
+import { unagreed } from './disputes/agreement.ts'
+
+/**
+ * The leader is gone when another master has sent this many beats since the leader's last record. Counting
+ * beats makes the decision independent of clocks.
+ */
+export const GONE_AFTER_BEATS = 3
+/** Rule 4d: a branch this far above the highest head so far wins, from any producer. */
+const CLEARLY_AHEAD = 2
+
+/**
+ * Judges an event. Returns undefined while frames between the event's head and the canonical chain are
+ * missing or lack votes, and during a dispute; the event then stays parked.
+ */
+export function judge(
+  state: FeedState,
+  tree: BlockTree,
+  id: string,
+  event: KeptEvent,
+): FeedEffect[] | undefined {
+  if (state.dispute !== undefined) return undefined
+  // Below a living base there are no frames to tell an ancestor of H from another branch. It counts as an ancestor.
+  if (event.head.number < (state.livingFrom ?? 0)) return [] // 2
+  const path = tree.pathDown(event.head, state.voidFrom)
+  if (path.kind === 'broken') {
+    if (path.missing.number > keptAbove(state.floor.number, state.highest)) return undefined
+    return alarm(
+      isBelowFinal(state, path.missing)
+        ? conflict(state, id, event)
+        : { code: 'ancestorNotKept', producer: id, head: event.head },
+    )
+  }
+  if (path.at.number < state.floor.number && path.blocks.length > 0) return alarm(conflict(state, id, event)) // 1
+  const lackingVotes = unagreed(state)
+  if (path.blocks.some(({ hash }) => lackingVotes.has(hash))) return undefined
+  // The head does not step back after a fence, and no void block becomes final.
+  if (state.voidFrom !== undefined && event.head.number < state.head.number) return []
+  const effects: FeedEffect[] = []
+  if (path.blocks.length > 0 ? wins(state, tree, id, event, path) : isSetBack(state, id, event))
+    effects.push(move(state, tree, id, event, path))
+  effects.push(...marks(state, tree, event)) // without a move, too
+  return effects
+}
+
+/**
+ * True where there is no leader, the leader's phase is not `serving`, or another master sent three beats
+ * since the leader's last record.
+ */
+export function isGone({ leader: id, producers }: FeedState): boolean {
+  const leader = id === undefined ? undefined : producers.get(id)
+  if (leader?.phase !== 'serving') return true
+  return [...producers.values()].some(
+    ({ lastBeats: [thirdLast], lastBeats }) =>
+      lastBeats.length === GONE_AFTER_BEATS && (thirdLast as number) > leader.lastPosition,
+  )
+}
+
+function isBelowFinal(state: FeedState, missing: BlockRef): boolean {
+  return missing.number <= state.floor.number && missing.number > state.highest - KEPT_BLOCKS
+}
+
+function conflict({ floor }: FeedState, producer: string, { head }: KeptEvent): Alarm {
+  return { code: 'conflictsWithFinalized', producer, head, finalized: floor }
+}
+
+function alarm(what: Alarm): FeedEffect[] {
+  return [{ kind: 'alarm', alarm: what }]
+}
+
+/**
+ * 2: a user has set the leader's client back to an ancestor of H, as only clients for development allow it. The
+ * children of that block must still be kept, or the head could never leave it.
+ */
+function isSetBack(state: FeedState, id: string, { head }: KeptEvent): boolean {
+  if (!state.goesBack || id !== state.leader) return false
+  return head.number >= keptAbove(state.floor.number, state.highest) && head.number < state.head.number
+}
+
+function wins(state: FeedState, tree: BlockTree, id: string, event: KeptEvent, path: Joined): boolean {
+  const { head } = event
+  if (state.voidFrom !== undefined) return true
+  if (sameBlock(path.at, state.head)) return true // 3
+  return (
+    finalizesAnother(state, tree, event, path) || // 4a
+    id === state.leader || // 4b
+    (head.number > state.head.number && isGone(state)) || // 4c
+    head.number >= state.highest + CLEARLY_AHEAD // 4d
+  )
+}
+
+/** 4a: the event's finalized block is above F and not on H's chain, and X descends from it. */
+function finalizesAnother(
+  state: FeedState,
+  tree: BlockTree,
+  { finalized }: KeptEvent,
+  path: Joined,
+): boolean {
+  if (finalized === undefined || finalized.number <= state.floor.number || tree.isCanonical(finalized))
+    return false
+  return path.blocks.some((block) => sameBlock(block, finalized))
+}
+
+function move(state: FeedState, tree: BlockTree, id: string, event: KeptEvent, path: Joined): FeedEffect {
+  const { head: from, voidFrom } = state
+  const undo = tree.switchTo(path, from, voidFrom)
+  if (voidFrom !== undefined) state.revision++
+  state.voidFrom = undefined
+  state.head = event.head
+  state.highest = Math.max(state.highest, event.head.number)
+  state.leader = id
+  return {
+    kind: 'headMoved',
+    from,
+    to: event.head,
+    by: id,
+    join: path.at,
+    undo,
+    apply: path.blocks.toReversed(),
+    ...(voidFrom !== undefined && { voidFrom }),
+  }
+}
+
+function marks(state: FeedState, tree: BlockTree, event: KeptEvent): FeedEffect[] {
+  const { safe, finalized } = state
+  // A client is trusted with blocks below the base, of which the feed has no frames. Marks are below the floor
+  // only while it is the base.
+  const onChain = (ref: BlockRef | undefined): ref is BlockRef =>
+    ref !== undefined &&
+    (ref.number < state.floor.number || (tree.isCanonical(ref) && ref.number <= state.head.number))
+  if (onChain(event.finalized) && event.finalized.number > state.finalized.number) {
+    state.finalized = event.finalized
+    if (state.finalized.number > state.floor.number) state.floor = state.finalized
+  }
+  // The safe block was on the chain when the tree forgot it, and no move reaches that deep.
+  const isSafeTooDeep = safe.number <= state.head.number && tree.hasForgotten(safe.number)
+  if (!isSafeTooDeep && !onChain(safe)) state.safe = onChain(event.safe) ? event.safe : state.finalized
+  // The safe block only moves up. A restarted client may report a lower one, but readers have already seen
+  // the higher one (P3).
+  else if (onChain(event.safe) && event.safe.number > state.safe.number) state.safe = event.safe
+  if (state.safe.number < state.finalized.number) state.safe = state.finalized
+  if (sameBlock(safe, state.safe) && sameBlock(finalized, state.finalized)) return []
+  return [{ kind: 'marksMoved', safe: state.safe, finalized: state.finalized }]
+}
+
+/** Producers whose newest event has not been judged yet, in the order of the events. */
+export function parked(state: FeedState): [string, NonNullable<ProducerState['event']>][] {
+  return [...state.producers]
+    .flatMap(([id, { event }]): [string, NonNullable<ProducerState['event']>][] =>
+      event && !event.judged ? [[id, event]] : [],
+    )
+    .toSorted(([, a], [, b]) => a.position - b.position)
+}

@@ -1,0 +1,225 @@
+/**
+ * Maintenance leases (architecture P6, §4) decide which execution client may stall. A master requests a lease
+ * with a record. Every reader of the feed derives the same decision at that record, without clocks or
+ * messages between masters. Leases count clients, not masters: all masters of one client stall together. A
+ * lease is granted if no other lease is open and enough other clients serve at the head. It ends by its
+ * release, by the holder's next `serving` beat (also after a restart), or by an operator's command. It never
+ * ends because time passes.
+ */
+import type { FeedRecord, MaintenanceLease, Phase } from '#feed/records/records.ts'
+import { GONE_AFTER_BEATS } from './judging.ts'
+
+/**
+ * A client more than this many blocks behind the highest head does not count as serving. At short block
+ * times, a beat may be this old.
+ */
+const BEHIND_MAX = 3
+/** Limit of remembered masters, and of remembered decisions on leases. The oldest are forgotten first. */
+const KEPT_MAX = 64
+
+export interface OpenLease {
+  readonly id: bigint
+  readonly holder: string
+  readonly client: string
+  readonly reason: string
+  /** Position of its record. */
+  readonly position: number
+  /** Number of other clients that must serve during the lease. */
+  readonly others: number
+  /** After this time an alarm is raised. The lease stays open. */
+  readonly alarmAfterMs: number
+}
+
+export type LeaseEffect =
+  | { readonly kind: 'granted'; readonly lease: OpenLease }
+  | { readonly kind: 'refused'; readonly id: bigint; readonly holder: string; readonly why: string }
+  | { readonly kind: 'ended'; readonly lease: OpenLease; readonly by: 'release' | 'serving' | 'operator' }
+  /** Fewer other clients serve than the open lease requires. */
+  | { readonly kind: 'alone'; readonly lease: OpenLease; readonly serving: number }
+
+interface Master {
+  client: string
+  phase: Phase | undefined
+  head: number
+  lastPosition: number
+  lastBeats: number[]
+}
+
+/** The whole state, as plain data. */
+export interface LeasesState {
+  readonly masters: readonly (readonly [string, Readonly<Master>])[]
+  readonly open: readonly OpenLease[]
+  readonly alone: readonly bigint[]
+  readonly judged: readonly bigint[]
+}
+
+export class Leases {
+  readonly #masters = new Map<string, Master>()
+  readonly #open = new Map<bigint, OpenLease>()
+  /** Open leases for which an alarm was raised because too few clients serve. */
+  readonly #alone = new Set<bigint>()
+  readonly #judged: bigint[] = []
+
+  /** @param state the state of an earlier instance; undefined at the beginning of a feed */
+  constructor(state?: LeasesState) {
+    for (const [id, master] of state?.masters ?? []) this.#masters.set(id, { ...master })
+    for (const lease of state?.open ?? []) this.#open.set(lease.id, lease)
+    for (const id of state?.alone ?? []) this.#alone.add(id)
+    this.#judged.push(...(state?.judged ?? []))
+  }
+
+  state(): LeasesState {
+    return {
+      masters: [...this.#masters].map(([id, master]) => [id, { ...master }]),
+      open: this.open(),
+      alone: [...this.#alone],
+      judged: [...this.#judged],
+    }
+  }
+
+  /**
+   * Processes a record of a master's newest life.
+   * @param highest number of the cluster's head
+   */
+  take(position: number, record: FeedRecord, highest: number): LeaseEffect[] {
+    const { producer: id, body } = record
+    const master = this.#master(id)
+    master.lastPosition = position
+    switch (body.kind) {
+      case 'beat':
+        master.phase = body.phase
+        master.client = body.client.id
+        master.head = body.head.number
+        master.lastBeats = [...master.lastBeats.slice(1 - GONE_AFTER_BEATS), position]
+        break
+      case 'headEvent':
+        master.head = body.head.number
+        break
+      case 'maintenanceLease':
+        master.client = body.client
+        break
+    }
+    return [...this.#effectsOf(position, record, highest), ...this.#lonely(highest)]
+  }
+
+  open(): readonly OpenLease[] {
+    return [...this.#open.values()]
+  }
+
+  /** For each master, the reason why its client does not serve at the head; undefined where it does. */
+  standing(
+    highest: number,
+  ): { readonly master: string; readonly client: string; readonly why: string | undefined }[] {
+    return [...this.#masters].map(([id, master]) => ({
+      master: id,
+      client: master.client,
+      why: this.#whyNotServing(id, master, highest),
+    }))
+  }
+
+  /** The reason why the client of `holder` may not stall now; undefined where it may. */
+  whyNot(holder: string, client: string, others: number, highest: number): string | undefined {
+    const [open] = this.open()
+    if (open !== undefined)
+      return `${open.holder} is under maintenance since position ${open.position} (${open.reason}): try again when it serves`
+    if (this.#servingBeside(client, highest).size >= others) return undefined
+    const absent = this.standing(highest)
+      .filter((one) => one.master !== holder && one.client !== client && one.why !== undefined)
+      .map(({ master, why }) => `${master} ${why}`)
+    return absent.length === 0
+      ? `no other client is there: ${others} must serve during the maintenance`
+      : `${absent.join('; ')}: try after that`
+  }
+
+  #effectsOf(position: number, { producer, body }: FeedRecord, highest: number): LeaseEffect[] {
+    switch (body.kind) {
+      case 'maintenanceLease':
+        return this.#judge(position, producer, body, highest)
+      case 'maintenanceRelease': {
+        const lease = this.#open.get(body.lease)
+        return lease === undefined
+          ? []
+          : [this.#end(lease, lease.holder === producer ? 'release' : 'operator')]
+      }
+      case 'beat':
+        return body.phase !== 'serving'
+          ? []
+          : this.open()
+              .filter(({ holder }) => holder === producer)
+              .map((lease) => this.#end(lease, 'serving'))
+      default:
+        return []
+    }
+  }
+
+  #judge(position: number, holder: string, asked: MaintenanceLease, highest: number): LeaseEffect[] {
+    const { lease: id, client, reason, others, alarmAfterMs, override } = asked
+    // A master repeats an append of unknown outcome. The first record counts.
+    if (this.#judged.includes(id)) return []
+    this.#judged.push(id)
+    if (this.#judged.length > KEPT_MAX) this.#judged.shift()
+    const why = override ? undefined : this.whyNot(holder, client, others, highest)
+    if (why !== undefined) return [{ kind: 'refused', id, holder, why }]
+    const lease = { id, holder, client, reason, position, others, alarmAfterMs }
+    this.#open.set(id, lease)
+    return [{ kind: 'granted', lease }]
+  }
+
+  /** Clients that serve at the head and are not under maintenance. */
+  #servingBeside(client: string, highest: number): Set<string> {
+    const stalled = new Set([client, ...this.open().map((lease) => lease.client)])
+    const serving = [...this.#masters].filter(
+      ([id, master]) => this.#whyNotServing(id, master, highest) === undefined && !stalled.has(master.client),
+    )
+    return new Set(serving.map(([, master]) => master.client))
+  }
+
+  #whyNotServing(id: string, master: Master, highest: number): string | undefined {
+    if (this.#isSilent(id, master)) return 'is silent'
+    if (master.phase !== 'serving')
+      return master.phase === undefined ? 'has sent no beat yet' : `is ${master.phase}`
+    const behind = highest - master.head
+    return behind > BEHIND_MAX ? `is ${behind} blocks behind` : undefined
+  }
+
+  /** True where another master has sent three beats since this master's newest record. */
+  #isSilent(id: string, { lastPosition }: Master): boolean {
+    return [...this.#masters].some(
+      ([other, { lastBeats }]) =>
+        other !== id && lastBeats.length === GONE_AFTER_BEATS && (lastBeats[0] as number) > lastPosition,
+    )
+  }
+
+  #lonely(highest: number): LeaseEffect[] {
+    const effects: LeaseEffect[] = []
+    for (const lease of this.#open.values()) {
+      const serving = this.#servingBeside(lease.client, highest).size
+      if (serving >= lease.others) this.#alone.delete(lease.id)
+      else if (!this.#alone.has(lease.id)) {
+        this.#alone.add(lease.id)
+        effects.push({ kind: 'alone', lease, serving })
+      }
+    }
+    return effects
+  }
+
+  #end(lease: OpenLease, by: 'release' | 'serving' | 'operator'): LeaseEffect {
+    this.#open.delete(lease.id)
+    this.#alone.delete(lease.id)
+    return { kind: 'ended', lease, by }
+  }
+
+  #master(id: string): Master {
+    const known = this.#masters.get(id)
+    if (known !== undefined) return known
+    if (this.#masters.size >= KEPT_MAX) {
+      const [[oldest]] = [...this.#masters].toSorted(([, a], [, b]) => a.lastPosition - b.lastPosition) as [
+        [string, Master],
+      ]
+      this.#masters.delete(oldest)
+    }
+    const master: Master = { client: id, phase: undefined, head: 0, lastPosition: 0, lastBeats: [] }
+    this.#masters.set(id, master)
+    return master
+  }
+}

@@ -1,0 +1,153 @@
+/**
+ * Encodes the state of the feed machine, which is stored with every block and contained in snapshots. The
+ * bytes are versioned and deterministic. They are small, because they contain no frames, and the canonical
+ * chain comes from the store.
+ */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { Level } from '#chain/block/frame.ts'
+import { fromUtf8, type Hex, utf8 } from '#lib/bytes.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { Dispute } from './effects.ts'
+import type { Fence, FramePart, HeadEvent, Phase } from '#feed/records/records.ts'
+import type { SideBlock } from './tree.ts'
+
+const VERSION = 2
+
+/** The fields of a head event that judging needs. */
+export type KeptEvent = Omit<HeadEvent, 'kind' | 'checked' | 'client'>
+
+export interface ProducerState {
+  epoch: number
+  incarnation: bigint
+  /** True after a record of another incarnation of this epoch was reported. */
+  twinReported: boolean
+  /** Position of its newest record. */
+  lastPosition: number
+  /** Positions of its newest three beats, ascending. They decide whether other masters are gone. */
+  lastBeats: number[]
+  /** The phase in its newest beat. */
+  phase: Phase | undefined
+  /** Its newest head event, with the position of its record. */
+  event: { readonly position: number; readonly event: KeptEvent; judged: boolean } | undefined
+  unfinished: (Omit<FramePart, 'kind' | 'index' | 'bytes'> & { received: number }) | undefined
+  /** Its newest rebase, where masters must agree. It is a vote while `after` is the head. */
+  proposal?: { readonly after: BlockHash; readonly base: BlockHash; readonly client: string }
+}
+
+/** The delta hash in the first whole frame of a block, with its producer and level. */
+export interface FirstWord {
+  readonly hash: BlockHash
+  readonly producer: string
+  readonly deltaHash: Hex
+  readonly level: Level
+  /** Present while too few masters have derived this delta. */
+  votes?: { readonly producer: string; readonly client: string }[]
+}
+
+export interface FeedState {
+  readonly cluster: string
+  /** Number of the living base. Null where the feed began at a genesis. */
+  livingFrom: number | null
+  /** As in the settings of the feed. */
+  goesBack: boolean
+  readonly agree: number
+  /** The highest schema of all records. Masters write it. */
+  schema: number
+  head: BlockRef
+  /** The marks of the clients. They may be below the base of the feed. */
+  safe: BlockRef
+  finalized: BlockRef
+  /** No block up to this one is ever undone: the base, then finalized blocks. */
+  floor: BlockRef
+  leader: string | undefined
+  /** The highest number that the head ever had. */
+  highest: number
+  readonly producers: Map<string, ProducerState>
+  /**
+   * The delta hashes of the newest whole frames, oldest first, for comparison with the reports of other
+   * masters.
+   */
+  firstWords: FirstWord[]
+  /** While it is set, no frame is taken and no head event is judged. */
+  dispute: Dispute | undefined
+  /** Oldest first. */
+  fenced: readonly Omit<Fence, 'kind'>[]
+  /** The chain's frames from this number on are void, and wait for new ones. */
+  voidFrom: number | undefined
+  /** Rises whenever a block may get another frame than it had. */
+  revision: number
+}
+
+/** Of a new feed, and of the states of earlier releases. */
+export const UNDISPUTED = { dispute: undefined, fenced: [], voidFrom: undefined, revision: 0 } as const
+
+export interface StoredState {
+  readonly state: FeedState
+  readonly side: readonly SideBlock[]
+}
+
+export function encodeState({ state, side }: StoredState): Uint8Array {
+  // Written field by field, because the order of an object's keys must not depend on its history.
+  const producers = [...state.producers].map(([id, producer]) => {
+    const { epoch, incarnation, twinReported, lastPosition, lastBeats, phase, event, unfinished } = producer
+    const written = { epoch, incarnation: String(incarnation), twinReported, lastPosition, lastBeats }
+    return [id, { ...written, phase, event, unfinished, proposal: producer.proposal }]
+  })
+  const { cluster, livingFrom, goesBack, schema, head, safe, finalized, floor, leader, highest, firstWords } =
+    state
+  const marks = {
+    version: VERSION,
+    cluster,
+    livingFrom,
+    goesBack,
+    schema,
+    head,
+    safe,
+    finalized,
+    floor,
+    leader,
+    highest,
+  }
+  const { agree, dispute, fenced, voidFrom, revision } = state
+  const trust = { agree, dispute, fenced, voidFrom, revision }
+  return utf8(JSON.stringify({ ...marks, ...trust, producers, firstWords, side }))
+}
+
+/** @throws Fault feed/machine-state */
+export function decodeState(bytes: Uint8Array): StoredState {
+  try {
+    const { version, producers, side, ...rest } = JSON.parse(fromUtf8(bytes))
+    if (version !== VERSION)
+      throw new Error(`it has version ${version}, but this release reads version ${VERSION}`)
+    const state: FeedState = {
+      ...UNDISPUTED,
+      agree: 1,
+      leader: undefined,
+      goesBack: false, // states of earlier releases do not have the field
+      schema: 1, // states from the time when there was no other schema do not have the field
+      floor: rest.finalized, // the same block on every feed that began at a genesis
+      livingFrom: rest.floor === undefined ? null : 0, // earlier states do not have the field, but those of living feeds have a floor
+      ...rest,
+      producers: new Map(
+        producers.map(([id, producer]: [string, { incarnation: string }]) => [
+          id,
+          {
+            phase: undefined,
+            event: undefined,
+            unfinished: undefined,
+            ...producer,
+            incarnation: BigInt(producer.incarnation),
+          },
+        ]),
+      ),
+    }
+    return { state, side }
+  } catch (cause) {
+    throw new Fault(
+      'feed/machine-state',
+      `the stored state of the feed machine cannot be read: ${messageOf(cause)}. Remove the store and start again`,
+      {},
+      { cause },
+    )
+  }
+}

@@ -1,0 +1,311 @@
+import assert from 'node:assert/strict'
+import { globSync, readFileSync, writeFileSync } from 'node:fs'
+import { basename } from 'node:path'
+import test from 'node:test'
+import fc from 'fast-check'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import type { FeedEffect } from './effects.ts'
+import { createFeedMachine, restoreFeedMachine } from './machine.ts'
+import { converse, History, refNamed } from './testing/history.ts'
+import { decideSlowly } from './testing/judging-twin.ts'
+
+/**
+ * Histories are written in testdata/*.txt: a title, commands (testing/history.ts), `----`, and the effects of
+ * the machine. UPDATE=1 records them.
+ */
+for (const file of globSync(`${import.meta.dirname}/testdata/*.txt`).toSorted()) {
+  const [title = '', ...rest] = readFileSync(file, 'utf8').split('\n')
+  test(`${basename(file, '.txt')}: ${title.replace(/^# /, '')}`, () => {
+    const [input = '', expected = ''] = rest.join('\n').split('\n----\n')
+    const commands = input.split('\n').filter((line) => line !== '' && !line.startsWith('#'))
+    const output = converse(commands)
+    if (process.env['UPDATE'] === '1') writeFileSync(file, `${title}\n${input}\n----\n${output}\n`)
+    else assert.equal(output, expected.trimEnd())
+    if (!output.includes('REFUSED')) sameFromEverywhere(commands)
+  })
+}
+
+/**
+ * A machine that is restored at any position handles the other records like a machine that has read all
+ * records.
+ */
+function sameFromEverywhere(commands: readonly string[]): void {
+  const { records, states } = run(commands)
+  const stride = states.length > 100 ? Math.ceil(states.length / 10) : 1
+  for (let at = 0; at < states.length; at += stride) {
+    const { bytes, canonical } = states[at] as (typeof states)[number]
+    const restored = restoreFeedMachine(bytes, canonical)
+    assert.deepEqual(restored.encode(), bytes, 'restoring changes nothing')
+    for (let position = at + 1; position < records.length; position++) {
+      const record = records[position] as (typeof records)[number]
+      assert.deepEqual(
+        restored.step(position, record),
+        states[position]?.effects,
+        `restored at ${at}, record ${position}`,
+      )
+    }
+    assert.deepEqual(restored.encode(), states.at(-1)?.bytes)
+  }
+}
+
+/**
+ * Runs a history through one machine. Returns, after each record, the effects, the state, and the canonical
+ * chain as a store would pass it.
+ */
+function run(commands: readonly string[]) {
+  const history = new History()
+  for (const command of commands) history.command(command)
+  const machine = createFeedMachine()
+  let canonical = baseOf(history)
+  const states = history.records.map((record, position) => {
+    const effects = machine.step(position, record)
+    canonical = follow(canonical, effects)
+    return { effects, bytes: machine.encode(), canonical, heads: machine.heads(), leader: machine.leader() }
+  })
+  return { records: history.records, states }
+}
+
+/** The canonical chain when a feed begins. */
+function baseOf({ records: [first] }: History): readonly BlockRef[] {
+  assert.ok(first?.body.kind === 'generation')
+  return [first.body.base]
+}
+
+function follow(canonical: readonly BlockRef[], effects: readonly FeedEffect[]): readonly BlockRef[] {
+  let chain = canonical
+  for (const effect of effects) {
+    if (effect.kind === 'rebased') chain = [effect.rebase.base]
+    if (effect.kind !== 'headMoved') continue
+    const { undo, apply, to } = effect
+    assert.deepEqual(
+      chain.slice(chain.length - undo.length).toReversed(),
+      undo,
+      'undone blocks are at the head',
+    )
+    chain = [...chain.slice(0, chain.length - undo.length), ...apply]
+    assert.deepEqual(chain.at(-1), to)
+  }
+  return chain
+}
+
+/**
+ * A tree of blocks on which producers race, report wrong heads and parents, restart, and die in the middle of
+ * a frame.
+ */
+const TREE =
+  '1<0 2<1 3<2 4<3 5<4 2b<1 3b<2b 4b<3b 3c<2 4c<3c 5c<4c 1d<0 2d<1d 3d<2d 3c<2b 8<7 9<8 9b<8'.split(' ')
+const producer = fc.constantFrom('m1', 'm2', 'm3')
+const block = fc.constantFrom(...TREE.map((edge) => edge.split('<')[0] as string))
+const edge = fc.constantFrom(...TREE).map((text) => text.replace('<', ' '))
+const frame = fc.tuple(producer, edge).map(([p, blocks]) => `frame ${p} ${blocks}`)
+const part = fc
+  .tuple(producer, edge, fc.integer({ min: 1, max: 2 }))
+  .map(([p, blocks, index]) => `frame ${p} ${blocks} ${index}/2`)
+const head = fc
+  .tuple(producer, block, fc.option(block, { freq: 2 }), fc.option(block, { freq: 1 }))
+  .map(
+    ([p, name, safe, final]) =>
+      `head ${p} ${name}${safe ? ` safe=${safe}` : ''}${final ? ` final=${final}` : ''}`,
+  )
+const beat = fc
+  .tuple(producer, fc.constantFrom('serving', 'serving', 'serving', 'syncing'))
+  .map(([p, phase]) => `beat ${p} ${phase}`)
+const life = fc
+  .tuple(producer, fc.integer({ min: 1, max: 3 }), fc.integer({ min: 1, max: 2 }))
+  .map(([p, epoch, incarnation]) => `life ${p} ${epoch} ${incarnation}`)
+/** Rarely of the head that it names, and mostly beside a serving master: then it must not count. */
+const rebase = fc
+  .tuple(producer, block, fc.constantFrom('7', '7 final=6', '8 safe=8 final=3'))
+  .map(([p, after, base]) => `rebase ${p} after=${after} base=${base}`)
+const anything = fc.oneof(
+  { weight: 6, arbitrary: rebase },
+  { weight: 12, arbitrary: head },
+  { weight: 12, arbitrary: beat },
+  { weight: 4, arbitrary: frame },
+  { weight: 2, arbitrary: part },
+  { weight: 1, arbitrary: life },
+  { weight: 1, arbitrary: fc.constantFrom('raise operator 1', 'raise operator 2', 'raise operator 3') },
+)
+/** From a genesis, or from a block of a living client, which may have named its marks. */
+const generation = fc.constantFrom(
+  'generation m1',
+  'generation m1 back',
+  'generation m1 back base=2',
+  'generation m1 base=2',
+  'generation m1 base=2 safe=1',
+  'generation m1 base=2 safe=2 final=1',
+  'generation m1 base=2 final=2',
+)
+/** Random records, mixed with most of the tree's frames, so that most heads are whole. */
+const plainHistories = fc
+  .tuple(
+    fc.array(fc.tuple(fc.nat(100), anything), { minLength: 10, maxLength: 40 }),
+    fc.array(fc.tuple(fc.nat(60), frame), { minLength: 15, maxLength: 25 }),
+  )
+  .map(([all, frames]) => [...all, ...frames].toSorted(([a], [b]) => a - b).map(([, command]) => command))
+  .chain((commands) => generation.map((first) => [first, ...commands]))
+
+const client = fc.constantFrom('a', 'b', 'c')
+/** A master derives a branch, as real ones do. Now and then one of its deltas is wrong. */
+const derived = fc
+  .tuple(
+    producer,
+    client,
+    fc.constantFrom('1 2 3 4 5', '1 2 3c 4c 5c', '1 2b 3b 4b'),
+    fc.integer({ min: 1, max: 5 }),
+    fc.nat(30),
+    fc.nat(12),
+  )
+  .map(([p, c, branch, length, wrong, final]) => {
+    const blocks = branch.split(' ').slice(0, length)
+    const delta = (i: number): string => (i === wrong ? 'x' : 'd')
+    const checked = blocks.map((name, i) => `${name}:${delta(i)}`).join()
+    return [
+      ...blocks.map((name, i) => `frame ${p} ${name} ${blocks[i - 1] ?? 0} delta=${delta(i)}`),
+      `head ${p} ${blocks.at(-1)} checked=${checked} client=${c} final=${blocks[final] ?? 0}`,
+    ]
+  })
+const fence = fc
+  .tuple(producer, fc.constantFrom('m1', 'm2', 'm4'), fc.integer({ min: 1, max: 5 }))
+  .map((words) => [`fence ${words.join(' ')}`])
+const vote = fc
+  .tuple(producer, fc.constantFrom('2', '3'), client)
+  .map(([p, after, c]) => [`rebase ${p} after=${after} base=7 client=${c}`])
+const distrustful = fc
+  .tuple(
+    generation,
+    fc.constantFrom(1, 2),
+    fc.array(fc.oneof({ weight: 4, arbitrary: derived }, fence, vote, fc.tuple(anything)), {
+      minLength: 3,
+      maxLength: 14,
+    }),
+  )
+  .map(([first, agree, steps]) => [`${first} agree=${agree}`, 'raise operator 2', ...steps.flat()])
+const histories = fc.oneof(plainHistories, distrustful)
+
+test('a restored machine judges any history the same from every position', () => {
+  fc.assert(fc.property(histories, sameFromEverywhere), { numRuns: 150 })
+})
+
+test('only whole frames are applied, finality never steps back, and the marks stay on the head’s chain', () => {
+  fc.assert(
+    fc.property(histories, (commands) => {
+      const whole = new Set<string>()
+      let finalized = 0
+      for (const { effects, canonical, heads } of run(commands).states) {
+        for (const effect of effects) {
+          if (effect.kind === 'frameWhole') whole.add(effect.frame.block.hash)
+          if (effect.kind === 'headMoved') for (const { hash } of effect.apply) assert.ok(whole.has(hash))
+        }
+        assert.ok(heads !== undefined && heads.finalized.number >= finalized)
+        finalized = heads.finalized.number
+        const [base] = canonical as [BlockRef]
+        for (const mark of [heads.finalized, heads.safe, heads.floor])
+          if (mark.number >= base.number) assert.deepEqual(canonical[mark.number - base.number], mark)
+        assert.ok(heads.safe.number >= finalized)
+        assert.deepEqual(heads.floor, finalized > base.number ? heads.finalized : base)
+      }
+    }),
+    { numRuns: 200 },
+  )
+})
+
+test('the machine decides like its slow twin, which goes through the whole history at each record', () => {
+  fc.assert(
+    fc.property(histories, (commands) => {
+      const { records, states } = run(commands)
+      const last = states.at(-1)
+      assert.deepEqual({ ...last?.heads, leader: last?.leader }, withoutTop(decideSlowly(records)))
+    }),
+    { numRuns: 250 },
+  )
+})
+function withoutTop({ head: decided, safe, finalized, floor, leader }: ReturnType<typeof decideSlowly>) {
+  return { head: decided, safe, finalized, floor, leader }
+}
+
+test('a feed has the highest schema of its records, and the operator who raises it is no master', () => {
+  const history = new History()
+  const machine = createFeedMachine()
+  const schemas = ['generation m1', 'raise operator 3', 'beat m1', 'raise operator 2'].map((command) => {
+    for (const record of history.command(command)) machine.step(history.records.length - 1, record)
+    return machine.schema()
+  })
+  assert.deepEqual(schemas, [1, 3, 3, 3])
+  assert.equal(restoreFeedMachine(machine.encode(), [refNamed('0')]).schema(), 3)
+  assert.equal(machine.rank('operator'), undefined)
+})
+
+test('a state that an earlier release stored, without a floor, goes on from its finalized block', () => {
+  const commands = ['generation m1', 'chain m1 1 3', 'head m1 3 final=2', 'frame m2 2b 1', 'frame m2 3b 2b']
+  const { bytes, canonical } = run(commands).states.at(-1) as ReturnType<typeof run>['states'][number]
+  const { floor, livingFrom, ...earlier } = JSON.parse(fromUtf8(bytes))
+  assert.deepEqual([floor, livingFrom], [refNamed('2'), null])
+  assert.deepEqual(restoreFeedMachine(utf8(JSON.stringify(earlier)), canonical).encode(), bytes)
+})
+
+test('a state of the release before, which knew no fences, is read', () => {
+  const { bytes, canonical } =
+    run(['generation m1', 'chain m1 1 3', 'head m1 3']).states.at(-1) ?? assert.fail()
+  const { agree: _agree, fenced: _fenced, revision: _revision, ...earlier } = JSON.parse(fromUtf8(bytes))
+  assert.deepEqual(restoreFeedMachine(utf8(JSON.stringify(earlier)), canonical).encode(), bytes)
+})
+
+test('an operator is told why a fence would not help', () => {
+  const why = (schema: number, master: string, from: number): string => {
+    const machine = createFeedMachine()
+    converse(
+      [
+        'generation m1',
+        `raise operator ${schema}`,
+        'chain m1 1 4',
+        'head m1 4 final=1',
+        'frame m2 3 2 delta=x',
+      ],
+      machine,
+    )
+    return machine.whyNotFence({ kind: 'fence', master, from }) ?? 'it helps'
+  }
+  assert.match(why(1, 'm1', 3), /drover feed raise/)
+  assert.match(why(2, 'm9', 3), /no master m9, only m1, m2/)
+  assert.match(why(2, 'm1', 1), /below 2 cannot be undone/)
+  assert.match(why(2, 'm1', 4), /block 3 would stay/)
+  assert.deepEqual([why(2, 'm1', 3), why(2, 'm2', 4)], ['it helps', 'it helps'])
+})
+
+test('the state that is stored with every block stays small', () => {
+  const { states } = run([
+    'generation m1',
+    'chain m1 1 40',
+    'head m1 40',
+    'beat m1',
+    'frame m2 40b 39',
+    'beat m2',
+  ])
+  assert.ok((states.at(-1)?.bytes.length ?? 0) < 12_000)
+})
+
+test('the safe block stays when finality stalls for longer than the machine remembers', () => {
+  const [history, machine] = [new History(), createFeedMachine()]
+  const commands = ['generation', 'chain m1 1 5', 'head m1 5 safe=4 final=2']
+  for (let to = 55; to < 65_700; to += 50) commands.push(`chain m1 ${to - 49} ${to}`, `head m1 ${to}`)
+  for (const command of commands) history.command(command)
+  history.records.forEach((record, position) => machine.step(position, record))
+  const { head, safe, finalized } = machine.heads() ?? assert.fail()
+  assert.deepEqual([head.number, safe.number, finalized.number], [65_655, 4, 2])
+})
+
+test('a client for development takes the head back only as far as the feed can go on from', () => {
+  const headsAfter = (...commands: readonly string[]): number | undefined => {
+    const [history, machine] = [new History(), createFeedMachine()]
+    for (const command of ['generation m1 back', 'chain m1 1 1030', 'head m1 1030', ...commands])
+      history.command(command)
+    history.records.forEach((record, position) => machine.step(position, record))
+    return machine.heads()?.head.number
+  }
+  assert.equal(headsAfter('head m1 6', 'frame m1 7b 6', 'head m1 7b'), 7)
+  assert.equal(headsAfter('head m1 5'), 1_030)
+  // anvil starts empty, and then loads its chain again.
+  assert.equal(headsAfter('head m1 0', 'chain m1 1031 1031', 'head m1 1031'), 1_031)
+})

@@ -1,0 +1,215 @@
+/**
+ * Publishing once (architecture §4): the queue of one master's frames and head events, and the rules for when
+ * to publish them. Every master proves every block. Rank 0 publishes at once, rank r after r graces. A master
+ * skips a frame only after it has read back a whole frame of the same block with the same delta. So a master
+ * that dies in the middle of a frame loses no block. Parents come before children and a head comes after its
+ * frame, so the order of the queue is the order on the feed. Time, rank and the whole frames are arguments.
+ * README.md has the rules on one page.
+ */
+import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
+import type { Level } from '#chain/block/frame.ts'
+import { assert } from '#lib/assert.ts'
+import type { Hex } from '#lib/bytes.ts'
+import type { Checked, HeadEvent } from '#feed/records/records.ts'
+
+/** Limit of proven frames that are not on the feed yet. At the limit the master stops proving. */
+export const FRAMES_MAX = 64
+/** Limit of frames and head events together. */
+const ITEMS_MAX = 2 * FRAMES_MAX
+/** Limit of the frames' bytes in one append. An append has at least one frame. */
+export const APPEND_BYTES_MAX = 8 * 1024 * 1024
+/**
+ * Limit of appended frames that are remembered until they are read back. A forgotten frame may be published
+ * twice.
+ */
+const ANSWERED_MAX = 1_024
+/**
+ * A master sends beats more often than this. After a longer pause between two decisions the process was
+ * suspended, and its view of the feed is out of date.
+ */
+export const ASLEEP_MS = 1_500
+/** After this many reads in a row that each took so long, the feed is slow, and another read would be no newer. */
+const SLOW_LOOKS_MAX = 2
+
+type Named = Pick<Proven, 'block' | 'deltaHash'>
+
+/** A proven frame, ready for the feed. */
+export interface Proven {
+  readonly block: BlockRef
+  readonly deltaHash: Hex
+  readonly level: Level
+  readonly bytes: Uint8Array
+}
+
+export type Item<F extends Proven> =
+  | { readonly kind: 'frame'; readonly frame: F; readonly provenMs: number }
+  | { readonly kind: 'head'; readonly event: HeadEvent }
+
+/** The master's situation at the moment of a decision. */
+export interface Situation {
+  readonly nowMs: number
+  /**
+   * The master's rank for publishing. Undefined while the feed has no record of this master, because the
+   * others do not know it yet.
+   */
+  readonly rank: number | undefined
+  readonly graceMs: number
+  /**
+   * When the current connection to the feed was opened. Time before this does not count as grace: no master
+   * could publish.
+   */
+  readonly openSinceMs: number
+  /** See {@link WholeFrames.needs}. */
+  readonly needs: (block: BlockRef, deltaHash: Hex) => boolean
+}
+
+export type Next<F extends Proven> =
+  | { readonly kind: 'nothing' }
+  /** Wait until this time. Infinity: wait until a record is read back. */
+  | { readonly kind: 'wait'; readonly untilMs: number }
+  /**
+   * The grace is over. Read the feed to its end, call `looked`, and call `next` again: this master must
+   * publish every frame that is still missing.
+   */
+  | { readonly kind: 'look' }
+  /** Append these items together and in this order, then call `appended` or `lost`. */
+  | { readonly kind: 'append'; readonly items: readonly Item<F>[] }
+
+export class Publishing<F extends Proven> {
+  #items: Item<F>[] = []
+  /** The number of items, from the first on, that are being appended. */
+  #appending = 0
+  /** Frames that were appended but not read back yet. */
+  #answered: Named[] = []
+  #checked: Checked[] = []
+  #named: BlockRef | undefined
+  #safe: BlockRef | undefined
+  #finalized: BlockRef | undefined
+  #lookedMs = Number.NEGATIVE_INFINITY
+  /** Time of the last call to `next`, and time of the last call that came after a long pause. */
+  #askedMs: number | undefined
+  #wokeMs = Number.NEGATIVE_INFINITY
+  #slowLooks = 0
+
+  /** Adds a proven block. Parents must come before children. */
+  proven(frame: F, nowMs: number): void {
+    const { block, deltaHash, level } = frame
+    this.#checked.push({ block, deltaHash, level })
+    const known = this.#items.some((item) => item.kind === 'frame' && sameFrame(item.frame, frame))
+    if (!known && !this.#answered.some((answered) => sameFrame(answered, frame)))
+      this.#items.push({ kind: 'frame', frame, provenMs: nowMs })
+  }
+
+  /**
+   * Reports a new head of the client. Its block must already be proven, by this process or an earlier one.
+   */
+  named(head: BlockRef): void {
+    this.#named = head
+    const marks = {
+      ...(this.#safe && { safe: this.#safe }),
+      ...(this.#finalized && { finalized: this.#finalized }),
+    }
+    const last = this.#items.at(-1)
+    const replaced = last?.kind === 'head' && this.#isFree(last) && sameBlock(last.event.head, head)
+    const checked = replaced ? [...last.event.checked, ...this.#checked] : this.#checked
+    if (replaced) this.#items.pop()
+    this.#items.push({ kind: 'head', event: { kind: 'headEvent', head, ...marks, checked } })
+    this.#checked = []
+  }
+
+  /** Updates the client's safe and finalized blocks. A change is published with the last head. */
+  marks(safe: BlockRef | undefined, finalized: BlockRef | undefined): void {
+    const [newSafe, newFinalized] = [safe ?? this.#safe, finalized ?? this.#finalized]
+    if (newSafe?.hash === this.#safe?.hash && newFinalized?.hash === this.#finalized?.hash) return
+    this.#safe = newSafe
+    this.#finalized = newFinalized
+    if (this.#named !== undefined) this.named(this.#named)
+  }
+
+  /**
+   * Drops frames that were read back. Returns the number of queued frames that were dropped because the feed
+   * already has them.
+   */
+  settle({ needs }: Situation): number {
+    assert(this.#appending === 0, 'nothing is settled during an append')
+    const before = this.#items.length
+    this.#items = this.#items.filter(
+      (item) => item.kind === 'head' || needs(item.frame.block, item.frame.deltaHash),
+    )
+    this.#answered = this.#answered.filter(({ block, deltaHash }) => needs(block, deltaHash))
+    return before - this.#items.length
+  }
+
+  /** Decides the next step. Call `settle` first. */
+  next(standing: Situation): Next<F> {
+    assert(this.#appending === 0, 'one append at a time')
+    const { nowMs, openSinceMs } = standing
+    const isLate = nowMs - (this.#askedMs ?? openSinceMs) > ASLEEP_MS
+    this.#slowLooks = isLate && this.#lookedMs === this.#askedMs ? this.#slowLooks + 1 : 0
+    if (isLate && this.#slowLooks < SLOW_LOOKS_MAX) this.#wokeMs = nowMs
+    this.#askedMs = nowMs
+    const items: Item<F>[] = []
+    let bytes = 0
+    for (const item of this.#items) {
+      if (item.kind === 'frame') {
+        const hold = this.#hold(item.provenMs, standing)
+        if (hold !== undefined && items.length === 0) return hold
+        bytes += item.frame.bytes.length
+        if (hold !== undefined || (bytes > APPEND_BYTES_MAX && items.length > 0)) break
+      }
+      items.push(item)
+    }
+    this.#appending = items.length
+    return items.length === 0 ? { kind: 'nothing' } : { kind: 'append', items }
+  }
+
+  appended(): void {
+    const said = this.#items.splice(0, this.#appending)
+    this.#appending = 0
+    for (const item of said) {
+      if (item.kind !== 'frame') continue
+      const { block, deltaHash } = item.frame
+      this.#answered = [...this.#answered.slice(1 - ANSWERED_MAX), { block, deltaHash }]
+    }
+  }
+  /**
+   * Call this after an append of unknown outcome, or after reconnecting to the feed. From then on only
+   * records that are read back count.
+   */
+  lost(): void {
+    this.#appending = 0
+    this.#answered = []
+  }
+  /** Reports that the feed was read to its end, in a read that began at `startedMs`. */
+  looked(startedMs: number): void {
+    this.#lookedMs = startedMs
+  }
+
+  isEmpty(): boolean {
+    return this.#items.length === 0
+  }
+  /** True while the queue is full. The master then proves no more blocks. */
+  isFull(): boolean {
+    const frames = this.#items.filter(({ kind }) => kind === 'frame').length
+    return frames >= FRAMES_MAX || this.#items.length >= ITEMS_MAX
+  }
+
+  /** The step that must come before a frame may be published; undefined where the frame may go now. */
+  #hold(provenMs: number, { nowMs, rank, graceMs, openSinceMs }: Situation): Next<F> | undefined {
+    if (rank === undefined) return { kind: 'wait', untilMs: Number.POSITIVE_INFINITY }
+    const graceOverMs =
+      rank === 0 ? Number.NEGATIVE_INFINITY : Math.max(provenMs, openSinceMs) + rank * graceMs
+    // A process that was suspended still believes its old rank, but other masters may have published the
+    // blocks since.
+    const dueMs = Math.max(graceOverMs, this.#wokeMs)
+    if (nowMs < dueMs) return { kind: 'wait', untilMs: dueMs }
+    return this.#lookedMs < dueMs ? { kind: 'look' } : undefined
+  }
+  #isFree(item: Item<F>): boolean {
+    return this.#items.indexOf(item) >= this.#appending
+  }
+}
+
+function sameFrame(a: Named, b: Named): boolean {
+  return sameBlock(a.block, b.block) && a.deltaHash === b.deltaHash
+}

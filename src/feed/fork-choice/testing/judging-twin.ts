@@ -1,0 +1,311 @@
+/**
+ * The slow twin of the feed machine. At each record it goes through the whole history again and keeps only
+ * its decisions. It implements the rules of architecture §4, but no limits (1,024 blocks, 64 producers) and
+ * no effects.
+ */
+import { type BlockRef, sameBlock } from '#chain/block/block-ref.ts'
+import type { Checked, FeedRecord, Fence, FramePart, HeadEvent, Rebase } from '#feed/records/records.ts'
+
+export interface Decided {
+  head: BlockRef
+  safe: BlockRef
+  finalized: BlockRef
+  floor: BlockRef
+  leader: string | undefined
+}
+
+interface Deciding extends Decided {
+  /** The highest number that the head has had. */
+  top: number
+  readonly goesBack: boolean
+  readonly agree: number
+  /** From the base up to the head. */
+  chain: readonly BlockRef[]
+  /** The frames that the last fence has left. */
+  kept: readonly FramePart[]
+  /** The head has a void frame. */
+  isVoid: boolean
+  dispute: { readonly block: BlockRef; readonly by: string } | undefined
+}
+
+type Placed<Body> = FeedRecord & { readonly position: number; readonly body: Body }
+
+/** The decisions after the last record. The first record must be a generation record. */
+export function decideSlowly(records: readonly FeedRecord[]): Decided {
+  const [first] = records
+  if (first?.body.kind !== 'generation') throw new Error('a history begins with a generation record')
+  const { genesisHash, living, settings } = first.body
+  let { base } = first.body
+  /** Frames and head events up to this position are void. */
+  let voidTo = 0
+  const finalized = living?.finalized ?? { number: 0, hash: genesisHash }
+  const now: Deciding = {
+    head: base,
+    safe: living?.safe ?? finalized,
+    finalized,
+    floor: base,
+    leader: undefined,
+    top: base.number,
+    goesBack: settings.goesBack === true,
+    ...{ agree: settings.agree, chain: [base], kept: [], isVoid: false, dispute: undefined },
+  }
+  const proposed = new Map<string, Rebase>()
+  const fences: Fence[] = []
+  for (let end = 2; end <= records.length; end++) {
+    const all = aliveOf(records.slice(0, end)).filter(
+      ({ producer }) => !fences.some(({ master }) => master === producer),
+    )
+    const knowsFences = records.slice(0, end).some(({ schema }) => schema >= 2)
+    const record = all.find(({ position }) => position === end - 1)
+    if (
+      record?.body.kind === 'rebase' &&
+      living !== undefined &&
+      isToCount(now, record.producer, record.body, all) &&
+      hasVotes(now, record as Placed<Rebase>, proposed)
+    ) {
+      ;({ base } = record.body)
+      voidTo = record.position
+      rebase(now, record.body)
+    }
+    const alive = all.filter(({ body, position }) => position > voidTo || body.kind === 'beat')
+    const before = alive.filter(({ position }) => position < end - 1)
+    if (record?.body.kind === 'fence') {
+      const { master, from } = record.body
+      if (!knowsFences || fences.some((each) => each.master === master && each.from <= from)) continue
+      fence(now, record.body, alive)
+      fences.push(record.body)
+      proposed.delete(master)
+      voidTo = record.position
+    } else if (record !== undefined) {
+      if (knowsFences && (!now.goesBack || now.agree > 1)) compare(now, record, alive)
+      if (now.dispute === undefined) decide(now, base, alive, before, record)
+    }
+  }
+  return now
+}
+
+/**
+ * Records that count: those of the producer's newest epoch at that time, from the first incarnation of the
+ * epoch.
+ */
+function aliveOf(records: readonly FeedRecord[]): Placed<FeedRecord['body']>[] {
+  return records
+    .map((record, position) => ({ ...record, position }))
+    .filter(({ producer, epoch, incarnation, position }) => {
+      const own = records.slice(0, position + 1).filter((each) => each.producer === producer)
+      const newest = Math.max(...own.map((each) => each.epoch))
+      const first = own.find((each) => each.epoch === newest)
+      return epoch === newest && first?.incarnation === incarnation
+    })
+}
+
+/** The head is still the one before the gap, and no other master serves that is not silent. */
+function isToCount(
+  { head, top, agree, dispute }: Deciding,
+  own: string,
+  { after, base }: Rebase,
+  alive: Alive,
+): boolean {
+  const servesBeside = (id: string): boolean => {
+    const records = alive.filter(({ producer }) => producer === id)
+    const beats = records.flatMap(({ body }) => (body.kind === 'beat' ? [body] : []))
+    return beats.at(-1)?.phase === 'serving' && !isSilent(id, alive)
+  }
+  const others = new Set(alive.map(({ producer }) => producer).filter((id) => id !== own))
+  return (
+    sameBlock(after, head) &&
+    base.number > top &&
+    [...others].filter(servesBeside).length < agree &&
+    dispute === undefined
+  )
+}
+
+function hasVotes(
+  { agree }: Deciding,
+  { producer, body }: Placed<Rebase>,
+  proposed: Map<string, Rebase>,
+): boolean {
+  if (body.client === undefined) return agree === 1
+  proposed.set(producer, body)
+  const same = [...proposed.values()].filter(
+    ({ after, base }) => sameBlock(after, body.after) && sameBlock(base, body.base),
+  )
+  return new Set(same.map(({ client }) => client)).size >= agree
+}
+
+function fence(now: Deciding, { master, from }: Fence, alive: Alive): void {
+  const frames = now.isVoid ? now.kept : [...now.kept, ...wholeFrames(alive)]
+  const sound = now.chain.slice(1).filter(({ number }) => number < from || number <= now.floor.number)
+  now.kept = sound.flatMap((block) => frames.find((frame) => sameBlock(frame.block, block)) ?? [])
+  now.isVoid = now.kept.length < now.chain.length - 1
+  if (now.leader === master) now.leader = undefined
+  if (now.dispute?.by === master || !now.kept.some(({ block }) => block.hash === now.dispute?.block.hash))
+    now.dispute = undefined
+}
+
+/** A dispute is about a block that is on the chain, or can still join it. */
+function compare(now: Deciding, { producer, body }: Alive[number], alive: Alive): void {
+  const frames = [...now.kept, ...wholeFrames(alive)]
+  const completes = wholeFrames(alive).length > wholeFrames(alive.slice(0, -1)).length
+  const isNamed = body.kind === 'framePart' && (body.index === 0 || completes)
+  const said: readonly Checked[] = body.kind === 'headEvent' ? body.checked : isNamed ? [body] : []
+  for (const { block, deltaHash } of said) {
+    const matters =
+      block.number > now.floor.number || now.chain.slice(1).some((each) => sameBlock(each, block))
+    const first = frames.find((frame) => sameBlock(frame.block, block))
+    if (matters && first !== undefined && first.deltaHash !== deltaHash)
+      now.dispute ??= { block, by: producer }
+  }
+}
+
+/** The first frame of each block, if enough masters and clients have confirmed it since it was whole. */
+function agreedFrames({ agree, kept }: Deciding, alive: Alive): FramePart[] {
+  const frames = wholeFrames(alive)
+  const isAgreed = (frame: (typeof frames)[number]): boolean => {
+    const [masters, clients] = [new Set<string>(), new Set<string>()]
+    for (const { body, producer, position } of alive) {
+      if (body.kind !== 'headEvent' || body.client === undefined || position < frame.position) continue
+      const confirms = body.checked.some(
+        ({ block, deltaHash }) => sameBlock(block, frame.block) && deltaHash === frame.deltaHash,
+      )
+      if (!confirms || masters.has(producer) || clients.has(body.client)) continue
+      masters.add(producer)
+      clients.add(body.client)
+    }
+    return masters.size >= agree
+  }
+  const firsts = frames.filter((frame) => frames.find(({ block }) => sameBlock(block, frame.block)) === frame)
+  return [...kept, ...(agree === 1 ? firsts : firsts.filter(isAgreed))]
+}
+
+function rebase(now: Deciding, { base, living }: Rebase): void {
+  const marks = [now.finalized, living.finalized, now.safe, living.safe].map((mark) =>
+    mark && mark.number >= base.number ? base : mark,
+  )
+  const highest = (of: typeof marks): BlockRef =>
+    of.reduce((a, b) => (b && b.number > (a as BlockRef).number ? b : a)) as BlockRef
+  now.finalized = highest(marks.slice(0, 2))
+  now.safe = highest([now.finalized, ...marks.slice(2)])
+  Object.assign(now, { head: base, floor: base, top: base.number, leader: undefined })
+  Object.assign(now, { chain: [base], kept: [], isVoid: false })
+}
+
+type Alive = readonly Placed<FeedRecord['body']>[]
+
+function decide(now: Deciding, base: BlockRef, alive: Alive, before: Alive, record: Alive[number]): void {
+  const frames = agreedFrames(now, alive)
+  const framesBefore = agreedFrames(now, before)
+  const isReady = (event: Placed<HeadEvent>): boolean => {
+    if (event === record) return true
+    if (record.body.kind === 'beat') return event.producer === record.producer
+    return chainOf(event.body.head, base, framesBefore) === undefined // completed by this record, if at all
+  }
+  for (const event of newestEvents(alive).filter(isReady)) {
+    const path = chainOf(event.body.head, base, frames)
+    if (path !== undefined) judgeSlowly(now, event, path, now.chain, alive)
+  }
+}
+
+function newestEvents(alive: Alive): Placed<HeadEvent>[] {
+  const events = alive.filter((each): each is Placed<HeadEvent> => each.body.kind === 'headEvent')
+  return events.filter(
+    ({ producer, position }) =>
+      !events.some((other) => other.producer === producer && other.position > position),
+  )
+}
+
+/** The blocks from the base up to `block`, or undefined where a frame is missing. */
+function chainOf(block: BlockRef, base: BlockRef, frames: readonly FramePart[]): BlockRef[] | undefined {
+  const path: BlockRef[] = []
+  let at = block
+  while (!sameBlock(at, base)) {
+    const frame = frames.find((each) => sameBlock(each.block, at)) // the first frame of a block counts
+    if (frame === undefined) return undefined
+    path.unshift(at)
+    at = { number: at.number - 1, hash: frame.parent }
+  }
+  return [base, ...path]
+}
+
+/**
+ * Whole frames, in the order of their last parts. All parts must follow each other in the same epoch of one
+ * producer.
+ */
+function wholeFrames(alive: Alive): (FramePart & { readonly position: number })[] {
+  return alive.flatMap(({ body, producer, epoch, position }) => {
+    if (body.kind !== 'framePart' || body.index !== body.count - 1) return []
+    const parts = alive.filter(
+      (each): each is Placed<FramePart> =>
+        each.body.kind === 'framePart' &&
+        each.producer === producer &&
+        each.epoch === epoch &&
+        each.position <= position,
+    )
+    const own = parts.slice(-body.count).map((each) => each.body)
+    const follow = own.every((each, index) => each.index === index && each.frameDigest === body.frameDigest)
+    return follow && own.length === body.count ? [{ ...(own[0] as FramePart), position }] : []
+  })
+}
+
+function judgeSlowly(
+  now: Deciding,
+  { producer, body: event }: Placed<HeadEvent>,
+  path: readonly BlockRef[],
+  old: readonly BlockRef[],
+  alive: Alive,
+): void {
+  const [base] = path
+  // The blocks below the base are as a client says.
+  const on = (chain: readonly BlockRef[], block: BlockRef): boolean =>
+    block.number < (base as BlockRef).number || chain.some((each) => sameBlock(each, block))
+  const isKnown = on(old, event.head)
+  if (!isKnown && !on(path, now.floor)) return // 1
+  if (now.isVoid && event.head.number < now.head.number) return
+  if (now.isVoid || (isKnown ? isSetBack() : moves())) {
+    now.isVoid = false
+    now.head = event.head
+    now.leader = producer
+    now.top = Math.max(now.top, event.head.number)
+    now.chain = path
+  }
+  const { chain } = now
+  const { safe, finalized } = event
+  if (finalized && on(chain, finalized) && finalized.number > now.finalized.number) now.finalized = finalized
+  if (!on(chain, now.safe)) now.safe = safe && on(chain, safe) ? safe : now.finalized
+  else if (safe && on(chain, safe) && safe.number > now.safe.number) now.safe = safe
+  if (now.safe.number < now.finalized.number) now.safe = now.finalized
+  if (now.finalized.number > now.floor.number) now.floor = now.finalized
+
+  function isSetBack(): boolean {
+    const { number } = event.head
+    return (
+      now.goesBack && producer === now.leader && number >= now.floor.number && number < now.head.number // 2
+    )
+  }
+
+  function moves(): boolean {
+    if (on(path, now.head)) return true // 3
+    const settles =
+      event.finalized !== undefined &&
+      event.finalized.number > now.floor.number &&
+      !on(old, event.finalized) &&
+      on(path, event.finalized)
+    if (settles || producer === now.leader) return true // 4a, 4b
+    return (event.head.number > now.head.number && isGone(now, alive)) || event.head.number >= now.top + 2 // 4c, 4d
+  }
+}
+
+function isGone({ leader }: Decided, alive: Alive): boolean {
+  if (leader === undefined) return true
+  const beats = alive.filter(({ body }) => body.kind === 'beat')
+  const own = beats.filter(({ producer }) => producer === leader).at(-1)?.body
+  if (own?.kind !== 'beat' || own.phase !== 'serving') return true
+  return isSilent(leader, alive)
+}
+
+/** True where another master has sent three beats since this one's last record. */
+function isSilent(id: string, alive: Alive): boolean {
+  const last = Math.max(...alive.filter(({ producer }) => producer === id).map(({ position }) => position))
+  const since = alive.filter(({ body, position }) => body.kind === 'beat' && position > last)
+  return since.some((beat) => since.filter(({ producer }) => producer === beat.producer).length >= 3)
+}

@@ -1,0 +1,139 @@
+/**
+ * All blocks with a whole frame: the remembered part of the canonical chain, and the side blocks above the
+ * floor. The tree finds paths between blocks. It contains no rules of fork choice.
+ */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { assert } from '#lib/assert.ts'
+
+/**
+ * Side frames are kept up to this far below the highest head. A deeper reorganisation needs a new generation.
+ */
+export const KEPT_BLOCKS = 1_024
+/**
+ * Limit of remembered canonical blocks while no block becomes final. A new safe or finalized block further
+ * below the head is ignored.
+ */
+const REMEMBERED_BLOCKS_MAX = 65_536
+
+/** Side frames are above this number. */
+export function keptAbove(floorNumber: number, highest: number): number {
+  return Math.max(floorNumber, highest - KEPT_BLOCKS)
+}
+
+/** The lowest canonical block that is remembered. */
+export function rememberedFrom(floorNumber: number, highest: number): number {
+  return Math.min(highest - KEPT_BLOCKS, Math.max(floorNumber, highest - REMEMBERED_BLOCKS_MAX))
+}
+
+/** A whole frame beside the chain. */
+export interface SideBlock {
+  readonly block: BlockRef
+  readonly parent: BlockHash
+}
+
+export type Path =
+  /** `blocks` are beside the chain, newest first; `at` is on the chain. */
+  | { readonly kind: 'joined'; readonly at: BlockRef; readonly blocks: readonly BlockRef[] }
+  /** A block on the path has no whole frame, or is no longer remembered. */
+  | { readonly kind: 'broken'; readonly missing: BlockRef }
+
+export type Joined = Extract<Path, { kind: 'joined' }>
+
+export class BlockTree {
+  /** Number → hash of the canonical chain, ascending, without gaps up to the head. */
+  readonly #canonical = new Map<number, BlockHash>()
+  readonly #side = new Map<BlockHash, SideBlock>()
+
+  /**
+   * @param canonical ascending, without gaps, the head last; the first prune drops blocks that are too old
+   */
+  constructor(canonical: readonly BlockRef[], side: readonly SideBlock[]) {
+    for (const { number, hash } of canonical) this.#canonical.set(number, hash)
+    for (const block of side) this.#side.set(block.block.hash, block)
+  }
+
+  /** @param voidFrom here and below: blocks of the chain from this number on count as missing */
+  isCanonical({ number, hash }: BlockRef, voidFrom = Number.POSITIVE_INFINITY): boolean {
+    return number < voidFrom && this.#canonical.get(number) === hash
+  }
+  /** For a number at or below the head. */
+  hasForgotten(number: number): boolean {
+    return !this.#canonical.has(number)
+  }
+  isWhole(block: BlockRef, voidFrom?: number): boolean {
+    return this.#side.has(block.hash) || this.isCanonical(block, voidFrom)
+  }
+  /** The remembered part of the chain, ascending, the head last. */
+  canonical(): BlockRef[] {
+    return [...this.#canonical].map(([number, hash]) => ({ number, hash }))
+  }
+  side(): readonly SideBlock[] {
+    return [...this.#side.values()]
+  }
+  add(block: SideBlock): void {
+    this.#side.set(block.block.hash, block)
+  }
+
+  /** The path from a block down to the canonical chain. */
+  pathDown(block: BlockRef, voidFrom?: number): Path {
+    const blocks: BlockRef[] = []
+    let at = block
+    while (!this.isCanonical(at, voidFrom)) {
+      const side = this.#side.get(at.hash)
+      if (side === undefined || side.block.number !== at.number) return { kind: 'broken', missing: at }
+      blocks.push(at)
+      at = { number: at.number - 1, hash: side.parent }
+    }
+    return { kind: 'joined', at, blocks }
+  }
+
+  /**
+   * Makes `blocks` (newest first) canonical above `join`; returns the undone blocks, newest first. They are
+   * side blocks now, unless they are void.
+   */
+  switchTo({ at: join, blocks }: Joined, head: BlockRef, voidFrom = Number.POSITIVE_INFINITY): BlockRef[] {
+    const undone: BlockRef[] = []
+    for (let number = head.number; number > join.number; number--) {
+      const hash = this.#canonical.get(number)
+      const parent = this.#canonical.get(number - 1)
+      assert(hash !== undefined && parent !== undefined, 'an undone block and its parent are remembered')
+      undone.push({ number, hash })
+      if (number < voidFrom) this.#side.set(hash, { block: { number, hash }, parent })
+      this.#canonical.delete(number)
+    }
+    for (const { number, hash } of blocks.toReversed()) {
+      this.#side.delete(hash)
+      this.#canonical.set(number, hash)
+    }
+    return undone
+  }
+
+  /** Forgets all side blocks, and returns them. */
+  dropSide(): BlockRef[] {
+    const dropped = this.side().map(({ block }) => block)
+    this.#side.clear()
+    return dropped
+  }
+
+  /** Forgets all blocks. The chain begins at `base` now. */
+  restart(base: BlockRef): void {
+    this.#canonical.clear()
+    this.#side.clear()
+    this.#canonical.set(base.number, base.hash)
+  }
+
+  /** Drops blocks that can no longer matter, and returns the dropped side blocks. */
+  prune(floorNumber: number, highest: number): BlockRef[] {
+    const above = keptAbove(floorNumber, highest)
+    const dropped = [...this.#side.values()]
+      .filter(({ block }) => block.number <= above)
+      .map(({ block }) => block)
+    for (const { hash } of dropped) this.#side.delete(hash)
+    const from = rememberedFrom(floorNumber, highest)
+    for (const number of this.#canonical.keys()) {
+      if (number >= from) break
+      this.#canonical.delete(number)
+    }
+    return dropped
+  }
+}

@@ -1,0 +1,227 @@
+/**
+ * A feed on Kafka: one topic with one partition. Feed positions are Kafka offsets. Readers use no consumer
+ * group and start at any position. The topic's UUID distinguishes it from a later topic of the same name.
+ * Each record carries a checksum in its headers, because Kafka's clients do not verify one when they read.
+ * Any failure ends this log. The caller then opens a new one, and reads back an append whose outcome is
+ * unknown.
+ */
+import { Fault } from '#lib/fault.ts'
+import { orAborted } from '#lib/abort.ts'
+import { checksum } from '#io/node/checksum/crc32c.ts'
+import type { LogBounds, LogRecord, LogSegment, TrimmableLog } from '#io/record-log/record-log.ts'
+import type { KafkaSecurity } from './address.ts'
+import {
+  type KafkaClient,
+  type KafkaReader,
+  type KafkaRecord,
+  type KafkaTopic,
+  openKafkaClient,
+} from './client.ts'
+import { kafkaLimits } from './limits.ts'
+import { openTopic } from './topic.ts'
+
+const BATCH_BYTES_MAX = kafkaLimits.kafkaBatchBytesMax.value
+const FETCH_BYTES_MAX = kafkaLimits.kafkaFetchBytesMax.value
+const WAIT_MS = kafkaLimits.kafkaWaitTimeMaxMs.value
+const CHECKSUM_BYTES = 4
+const CHECKSUM = Buffer.from('crc32c')
+/** For reads of existing records: the broker answers immediately. */
+const NO_WAIT_MS = 0
+
+export interface KafkaLogOptions extends KafkaSecurity {
+  readonly brokers: readonly string[]
+  /** Index of the broker to contact first. Default 0. */
+  readonly firstAsked?: number
+  readonly topic: string
+  /** Create the topic if it does not exist. */
+  readonly mayCreate: boolean
+  /** Accept a topic whose retention deletes old records. */
+  readonly mayForget?: boolean
+  /** Receives findings that are not errors but that an operator should look at. */
+  readonly warn?: ((message: string) => void) | undefined
+}
+
+/** @throws Fault feed/lost, feed/refused, feed/topic-missing, feed/topic-settings */
+export async function openKafkaRecordLog(options: KafkaLogOptions): Promise<TrimmableLog> {
+  const client = openKafkaClient(options.brokers, options, options.firstAsked)
+  try {
+    const where = options.brokers.join(',')
+    const topic = await openTopic(client, {
+      ...{ topic: options.topic, where, brokersNamed: options.brokers.length },
+      ...{ mayCreate: options.mayCreate, mayForget: options.mayForget ?? false },
+      warn: options.warn,
+    })
+    return new KafkaLog(options.topic, topic, client)
+  } catch (thrown) {
+    await client.close()
+    throw thrown
+  }
+}
+
+class KafkaLog implements TrimmableLog {
+  readonly #name: string
+  readonly #topic: KafkaTopic
+  readonly #client: KafkaClient
+  #reader: KafkaReader | undefined
+
+  constructor(name: string, topic: KafkaTopic, client: KafkaClient) {
+    this.#name = name
+    this.#topic = topic
+    this.#client = client
+  }
+
+  async append(records: readonly Uint8Array[]): Promise<readonly number[]> {
+    const positions: number[] = []
+    for (const batch of batchesOf(records)) {
+      const first = await this.#client.append(
+        this.#name,
+        batch.map((value) => ({ value, headers: new Map([[CHECKSUM, sum(value)]]) })),
+      )
+      for (let i = 0; i < batch.length; i++) positions.push(first + i)
+    }
+    return positions
+  }
+
+  async read(from: number, { maxBytes }: { readonly maxBytes: number }): Promise<readonly LogRecord[]> {
+    this.#reader ??= this.#client.reader(this.#name, this.#topic)
+    const reader = this.#reader
+    const fetched = await this.#orNothingYet(from, true, () =>
+      reader.fetch(from, { maxBytes: Math.min(maxBytes, FETCH_BYTES_MAX), waitMs: NO_WAIT_MS }),
+    )
+    const out: LogRecord[] = []
+    let bytes = 0
+    // Kafka returns whole batches, which may exceed `maxBytes`.
+    for (const record of fetched) {
+      bytes += record.value.length
+      if (bytes > maxBytes && out.length > 0) break
+      out.push(checked(record))
+    }
+    return out
+  }
+
+  async *tail(from: number, signal: AbortSignal): AsyncGenerator<readonly LogRecord[]> {
+    const reader = this.#client.reader(this.#name, this.#topic)
+    let next = from
+    try {
+      while (!signal.aborted) {
+        const fetching = this.#orNothingYet(next, false, () =>
+          reader.fetch(next, { maxBytes: FETCH_BYTES_MAX, waitMs: WAIT_MS }),
+        )
+        const fetched = (await orAborted(fetching, signal)) ?? []
+        if (fetched.length === 0) continue
+        next = (fetched.at(-1) as KafkaRecord).position + 1
+        yield fetched.map(checked)
+      }
+    } finally {
+      await reader.close().catch(() => {}) // it may be broken already
+    }
+  }
+
+  bounds(): Promise<LogBounds> {
+    return this.#client.offsets(this.#name)
+  }
+
+  async identity(): Promise<string> {
+    return this.#topic.id
+  }
+
+  async trim(before: number): Promise<LogBounds> {
+    const { first, next } = await this.bounds()
+    if (before > next)
+      throw new Fault('feed/trim', `position ${before} is not on the feed yet: it ends at ${next}`)
+    if (before > first) await this.#client.trim(this.#name, before)
+    return this.bounds()
+  }
+
+  /** One segment for the whole partition: Kafka trims at any position and hides its own segment files. */
+  async segments(): Promise<readonly LogSegment[]> {
+    const [bounds, bytes] = await Promise.all([
+      this.bounds(),
+      this.#client.bytes(this.#name, this.#topic.leader),
+    ])
+    return [{ ...bounds, bytes, begunMs: undefined }]
+  }
+
+  close(): Promise<void> {
+    return this.#client.close()
+  }
+
+  /**
+   * Kafka reports "out of range" both past the end and before the first kept record. This tells the two
+   * apart.
+   */
+  async #orNothingYet(
+    from: number,
+    mayBeBeyond: boolean,
+    fetch: () => Promise<KafkaRecord[]>,
+  ): Promise<KafkaRecord[]> {
+    try {
+      return await fetch()
+    } catch (thrown) {
+      if (!(thrown instanceof Fault) || thrown.code !== 'feed/too-old') throw thrown
+      const bounds = await this.bounds()
+      if (from > bounds.next && mayBeBeyond) return []
+      throw whyOutOfRange(from, bounds)
+    }
+  }
+}
+
+/** The fault for a position that a broker has refused, by the bounds that the leader has reported since. */
+export function whyOutOfRange(from: number, { first, next }: LogBounds): Fault {
+  const detail = { from, first, next }
+  if (from > next)
+    return new Fault(
+      'feed/damaged',
+      `the feed ends at position ${next - 1}, but ${from - 1} was read before: the brokers have lost records`,
+      detail,
+    )
+  if (from < first)
+    return new Fault(
+      'feed/too-old',
+      `the feed no longer has position ${from}: it starts at ${first}, and older records were deleted`,
+      detail,
+    )
+  // A fetch goes to the leader of some seconds ago, which may be a follower now.
+  return new Fault(
+    'feed/lost',
+    `a broker that is behind the leader does not have position ${from} yet`,
+    detail,
+  )
+}
+
+/** Groups records, in order, so that each group fits into one Kafka batch. */
+function batchesOf(records: readonly Uint8Array[]): Uint8Array[][] {
+  const out: Uint8Array[][] = []
+  let bytes = 0
+  for (const record of records) {
+    const last = out.at(-1)
+    if (last === undefined || bytes + record.length > BATCH_BYTES_MAX) {
+      out.push([record])
+      bytes = record.length
+    } else {
+      last.push(record)
+      bytes += record.length
+    }
+  }
+  return out
+}
+
+function sum(value: Uint8Array): Buffer {
+  const out = Buffer.alloc(CHECKSUM_BYTES)
+  out.writeUInt32BE(checksum(value))
+  return out
+}
+
+/** @throws Fault feed/damaged */
+function checked({ position, value, headers }: KafkaRecord): LogRecord {
+  const found = headers.find(([name]) => name?.equals(CHECKSUM))?.[1]
+  if (found === undefined || found === null || found.length !== CHECKSUM_BYTES)
+    throw new Fault('feed/damaged', `the record at position ${position} was not written by a master`, {
+      position,
+    })
+  if (found.readUInt32BE() !== checksum(value))
+    throw new Fault('feed/damaged', `the record at position ${position} does not match its checksum`, {
+      position,
+    })
+  return { position, bytes: value }
+}

@@ -1,0 +1,159 @@
+/**
+ * Creates a feed's topic with the settings that it needs. Checks an existing topic, and reports the command
+ * that corrects its settings.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Fault, faultCode } from '#lib/fault.ts'
+import type { KafkaClient, KafkaTopic } from './client.ts'
+import { kafkaLimits } from './limits.ts'
+
+/** One batch holds a part of a frame or several small records. */
+const MESSAGE_BYTES = 8 << 20
+const REPLICAS_WANTED = 3
+/** Looks for a topic that was just created. */
+const LOOKS_MAX = 50
+const LOOK_EVERY_MS = 100
+
+interface Rule {
+  readonly setting: string
+  readonly wanted: string
+  readonly holds: (value: string) => boolean
+  /** Ignored for a topic that may delete old records. */
+  readonly forgets?: true
+}
+
+/**
+ * Settings that every feed needs. Kafka must not delete records by itself, unless the operator allows it: a
+ * new replica may need them.
+ */
+const ALWAYS: readonly Rule[] = [
+  { setting: 'cleanup.policy', wanted: 'delete', holds: (value) => value === 'delete' },
+  { setting: 'retention.ms', wanted: '-1', holds: (value) => value === '-1', forgets: true },
+  { setting: 'retention.bytes', wanted: '-1', holds: (value) => value === '-1', forgets: true },
+  // Brokers reject records whose timestamp is an hour ahead. With LogAppendTime a master's wrong clock does
+  // no harm.
+  {
+    setting: 'message.timestamp.type',
+    wanted: 'LogAppendTime',
+    holds: (value) => value === 'LogAppendTime',
+  },
+  {
+    setting: 'max.message.bytes',
+    wanted: String(MESSAGE_BYTES),
+    holds: (value) => Number(value) > kafkaLimits.kafkaBatchBytesMax.value,
+  },
+]
+/** A broker that missed an acknowledged record never becomes the leader. */
+const COPIED: readonly Rule[] = [
+  { setting: 'unclean.leader.election.enable', wanted: 'false', holds: (value) => value === 'false' },
+]
+/**
+ * With three copies an acknowledged record also survives the loss of one broker. With two copies this setting
+ * would need both brokers up at all times.
+ */
+const REPLICATED: readonly Rule[] = [
+  { setting: 'min.insync.replicas', wanted: '2', holds: (value) => Number(value) >= 2 },
+  ...COPIED,
+]
+
+/**
+ * @param brokersNamed number of brokers in the feed's address, so that a topic is not created with fewer
+ * copies while one of them is down
+ * @param mayCreate true for a master; a reader waits for a master to create the topic. A new topic keeps all
+ * records
+ * @param mayForget accept a topic whose retention deletes old records
+ * @param warn receives a message if the topic has fewer copies than the brokers could hold, for example
+ * because some brokers were added later
+ * @throws Fault feed/topic-missing, feed/topic-settings, feed/lost
+ */
+export async function openTopic(
+  client: KafkaClient,
+  {
+    topic,
+    where,
+    brokersNamed,
+    mayCreate,
+    mayForget,
+    warn,
+  }: {
+    readonly topic: string
+    readonly where: string
+    readonly brokersNamed: number
+    readonly mayCreate: boolean
+    readonly mayForget: boolean
+    readonly warn?: ((message: string) => void) | undefined
+  },
+): Promise<KafkaTopic> {
+  let found = await client.topic(topic)
+  const isNew = found === undefined
+  if (isNew && mayCreate) {
+    const brokers = Math.max(await client.brokers(), brokersNamed)
+    const replicas = brokers >= REPLICAS_WANTED ? REPLICAS_WANTED : 1
+    await client.create(topic, replicas, wantedOf(rulesFor(replicas, false)))
+    // The brokers learn of a new topic one after another.
+    for (let looks = 0; found === undefined && looks < LOOKS_MAX; looks++) {
+      await sleep(LOOK_EVERY_MS)
+      found = await client.topic(topic)
+    }
+  }
+  if (found === undefined || found.leader < 0)
+    throw new Fault(
+      'feed/topic-missing',
+      found === undefined
+        ? `there is no topic ${topic} at ${where}: start a master, which creates it`
+        : `the topic ${topic} at ${where} has no leader: its brokers are down`,
+      { topic },
+    )
+  const wrong = await whatIsWrong(client, topic, found)
+  if (wrong !== undefined) throw new Fault('feed/topic-settings', wrong, { topic })
+  if (isNew) await untilReadable(client, topic)
+  if (warn !== undefined && found.replicas < REPLICAS_WANTED) {
+    const brokers = await client.brokers()
+    if (brokers >= REPLICAS_WANTED) warn(fewCopies(topic, found.replicas, brokers))
+  }
+  return found
+
+  async function whatIsWrong(
+    from: KafkaClient,
+    name: string,
+    facts: KafkaTopic,
+  ): Promise<string | undefined> {
+    if (facts.partitions !== 1)
+      return `the topic ${name} has ${facts.partitions} partitions, but a feed needs exactly one: delete the topic, and a master creates it again`
+    const settings = await from.settings(name)
+    const broken = rulesFor(facts.replicas, mayForget).filter(
+      ({ setting, holds }) => !holds(settings.get(setting) ?? ''),
+    )
+    if (broken.length === 0) return undefined
+    const said = broken.map(({ setting, wanted }) => `${setting} is ${settings.get(setting)}, not ${wanted}`)
+    const mended = broken.map(({ setting, wanted }) => `${setting}=${wanted}`).join(',')
+    const hint = broken.some(({ forgets }) => forgets)
+      ? ' (or accept the loss of old records with --kafka-may-forget)'
+      : ''
+    return `the topic ${name} cannot hold a feed (${said.join('; ')}); correct it with: kafka-configs.sh --bootstrap-server ${where} --alter --entity-type topics --entity-name ${name} --add-config ${mended}${hint}`
+  }
+}
+
+/** A broker names a new topic before it has made the partition's files. Until then it refuses to read. */
+async function untilReadable(client: KafkaClient, topic: string): Promise<void> {
+  for (const endMs = performance.now() + LOOKS_MAX * LOOK_EVERY_MS; ; await sleep(LOOK_EVERY_MS))
+    try {
+      return void (await client.offsets(topic))
+    } catch (thrown) {
+      if (faultCode(thrown) !== 'feed/lost' || performance.now() > endMs) throw thrown
+    }
+}
+
+function rulesFor(replicas: number, mayForget: boolean): readonly Rule[] {
+  const more = replicas >= REPLICAS_WANTED ? REPLICATED : replicas > 1 ? COPIED : []
+  return [...ALWAYS, ...more].filter(({ forgets }) => !(mayForget && forgets))
+}
+
+function wantedOf(rules: readonly Rule[]): Record<string, string> {
+  return Object.fromEntries(rules.map(({ setting, wanted }) => [setting, wanted]))
+}
+
+function fewCopies(topic: string, replicas: number, brokers: number): string {
+  const copies = replicas === 1 ? '1 copy' : `${replicas} copies`
+  return `the topic ${topic} has ${copies} on ${brokers} brokers, so one failed disk can lose acknowledged records; give it ${REPLICAS_WANTED} copies with kafka-reassign-partitions.sh, then set min.insync.replicas=2`
+}

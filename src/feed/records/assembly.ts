@@ -1,0 +1,74 @@
+/**
+ * Assembles frames from parts. Each producer has at most one unfinished frame, and the first whole frame of a
+ * block counts.
+ */
+import { sameBlock } from '#chain/block/block-ref.ts'
+import { disputed, firstWord } from '#feed/fork-choice/disputes/disputes.ts'
+import type { FeedEffect, WholeFrame } from '#feed/fork-choice/effects.ts'
+import type { FeedState, ProducerState } from '#feed/fork-choice/machine-state.ts'
+import type { FramePart } from './records.ts'
+import { type BlockTree, keptAbove } from '#feed/fork-choice/tree.ts'
+
+/** Processes one part. If the effects contain `frameWhole`, the frame is already in the tree. */
+export function takePart(
+  state: FeedState,
+  tree: BlockTree,
+  id: string,
+  producer: ProducerState,
+  part: FramePart,
+): FeedEffect[] {
+  const effects: FeedEffect[] = []
+  if (!continues(producer, part)) {
+    effects.push(...dropUnfinished(id, producer))
+    // The frame's first part is missing, or the block does not need a frame. All parts of this frame are
+    // ignored.
+    if (part.index !== 0) return effects
+    effects.push(...disputed(state, id, part))
+    if (!isWanted(state, tree, part)) return effects
+    const { kind: _kind, index: _index, bytes: _bytes, ...frame } = part
+    producer.unfinished = { ...frame, received: 0 }
+  }
+  const frame = producer.unfinished as NonNullable<ProducerState['unfinished']>
+  frame.received++
+  effects.push({ kind: 'partKept', producer: id, index: part.index })
+  if (frame.received === frame.count) effects.push(...complete(state, tree, id, producer, frame))
+  return effects
+}
+
+export function dropUnfinished(id: string, producer: ProducerState): FeedEffect[] {
+  if (producer.unfinished === undefined) return []
+  producer.unfinished = undefined
+  return [{ kind: 'partsDropped', producer: id }]
+}
+
+function continues({ unfinished }: ProducerState, part: FramePart): boolean {
+  return (
+    unfinished !== undefined &&
+    unfinished.frameDigest === part.frameDigest &&
+    unfinished.count === part.count &&
+    unfinished.received === part.index &&
+    sameBlock(unfinished.block, part.block)
+  )
+}
+
+function isWanted(state: FeedState, tree: BlockTree, { block }: { block: WholeFrame['block'] }): boolean {
+  if (state.dispute !== undefined) return false // the fence that ends it would make the frame void
+  return block.number > keptAbove(state.floor.number, state.highest) && !tree.isWhole(block, state.voidFrom)
+}
+
+function complete(
+  state: FeedState,
+  tree: BlockTree,
+  id: string,
+  producer: ProducerState,
+  named: NonNullable<ProducerState['unfinished']>,
+): FeedEffect[] {
+  // Since the first part, another producer's frame may have become whole, or the block may have become final.
+  if (!isWanted(state, tree, named)) return [...disputed(state, id, named), ...dropUnfinished(id, producer)]
+  producer.unfinished = undefined
+  const { received: _received, count: _count, ...rest } = named
+  const frame: WholeFrame = { ...rest, producer: id }
+  tree.add({ block: frame.block, parent: frame.parent })
+  firstWord(state, frame)
+  return [{ kind: 'frameWhole', frame }]
+}

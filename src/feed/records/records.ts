@@ -1,0 +1,203 @@
+/**
+ * The records of the feed (architecture §4) as values. `feed/codec/record.ts` and `proto/drover/feed/v1/` define
+ * their bytes.
+ */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { Level } from '#chain/block/frame.ts'
+import type { Hex } from '#lib/bytes.ts'
+import type { ToldFork } from '#chain/fork/rules.ts'
+
+export type FeedRecord = Envelope & { readonly body: RecordBody }
+
+/**
+ * The origin of a record. A producer is identified by its id, and each of its restarts begins a new epoch.
+ * The incarnation distinguishes two processes with the same id.
+ */
+export interface Envelope {
+  /** Version of the record's bytes. Masters write the highest one that is on their feed. */
+  readonly schema: number
+  /** Chosen when the cluster is created. */
+  readonly cluster: string
+  readonly producer: string
+  readonly epoch: number
+  /** 64 random bits, chosen at the start of the process. */
+  readonly incarnation: bigint
+  /** Increases by one with each record of an epoch. */
+  readonly sequence: number
+  /** When the producer appended it, by its own clock. No decision depends on it. */
+  readonly writtenAtMs?: number
+}
+
+export type RecordBody =
+  | Generation
+  | FramePart
+  | HeadEvent
+  | Beat
+  | MaintenanceLease
+  | MaintenanceRelease
+  | SchemaRaise
+  | Rebase
+  | Fence
+
+/** From this schema on a feed may have fences, and a dispute stops its head. */
+export const SCHEMA_OF_FENCES = 2
+
+/** Always the first record of a feed. Later generation records are ignored. */
+export interface Generation {
+  readonly kind: 'generation'
+  readonly chainId: bigint
+  readonly genesisHash: BlockHash
+  /** Of the first master's client, which may differ from the chain id; for `net_version`. Undefined where it did not say. */
+  readonly networkId?: bigint
+  readonly generation: number
+  /** The parent of the first frame: the genesis, or the block of a snapshot. */
+  readonly base: BlockRef
+  /**
+   * RLP of the base's header. It may differ from the header of the genesis file: anvil's block 0 has the
+   * empty state root and its own gas limit.
+   */
+  readonly baseHeader: Uint8Array
+  /**
+   * The true state root of the base, computed from the genesis file. A replica with another genesis file is
+   * refused by this root.
+   */
+  readonly baseStateRoot: Hex
+  readonly settings: ClusterSettings
+  /** Present where the feed begins at a block of a living client. Then replicas do not get the state of the base. */
+  readonly living?: LivingBase
+}
+
+/** The extra data that a replica needs if the base does not come from a genesis file. */
+export interface LivingBase {
+  /** `config` of the chain's genesis in geth's format, as JSON text. */
+  readonly chainConfig: string
+  /** Hashes of the blocks below the base in ascending order, n × 32, for BLOCKHASH; at most 256. */
+  readonly hashesBelow: Uint8Array
+  /** The client's own marks when the feed began. They may be below the base. Undefined without finality. */
+  readonly safe?: BlockRef
+  readonly finalized?: BlockRef
+}
+
+/**
+ * The feed goes on at a newer block of a living client. It follows a gap that no master can fill, because clients keep
+ * only the states of their newest blocks. All frames before it are void.
+ */
+export interface Rebase {
+  readonly kind: 'rebase'
+  /** The cluster's head before the gap. The record counts only while this is the head. */
+  readonly after: BlockRef
+  /** As in {@link Generation}. */
+  readonly base: BlockRef
+  readonly baseHeader: Uint8Array
+  readonly living: LivingBase
+  /** As in {@link HeadEvent}. */
+  readonly client?: string
+}
+
+/** Settings that all replicas must share. Fork choice never depends on a local option. */
+export interface ClusterSettings {
+  /** `--agree N`: masters on N different clients must have derived the same deltaHash. */
+  readonly agree: number
+  /** The client is for development. Its user may set it back to an older block (`evm_revert`), and the head follows. */
+  readonly goesBack?: true
+}
+
+/** Part `index` of `count` of a frame's bytes. Parts of one producer with one digest make a frame. */
+export interface FramePart {
+  readonly kind: 'framePart'
+  readonly block: BlockRef
+  readonly parent: BlockHash
+  /** keccak-256 of the whole encoded frame. */
+  readonly frameDigest: Hex
+  readonly deltaHash: Hex
+  readonly level: Level
+  readonly index: number
+  readonly count: number
+  readonly bytes: Uint8Array
+}
+
+/** A producer reports its client's head. */
+export interface HeadEvent {
+  readonly kind: 'headEvent'
+  readonly head: BlockRef
+  readonly safe?: BlockRef
+  readonly finalized?: BlockRef
+  /** Blocks whose deltas this producer derived since its last event. */
+  readonly checked: readonly Checked[]
+  /** The client that these blocks came from, as in beats. Only on feeds whose masters must agree. */
+  readonly client?: string
+  /** When the producer heard of the head, by its own clock. No decision depends on it. */
+  readonly heardAtMs?: number
+}
+
+export interface Checked {
+  readonly block: BlockRef
+  readonly deltaHash: Hex
+  readonly level: Level
+}
+
+export const PHASES = ['syncing', 'serving', 'maintaining', 'draining'] as const
+export type Phase = (typeof PHASES)[number]
+
+export interface Beat {
+  readonly kind: 'beat'
+  readonly phase: Phase
+  /** The client's head as this master last saw it. */
+  readonly head: BlockRef
+  /** The client's id. All masters of one client use the same id, and no other client has it. */
+  readonly client: {
+    readonly id: string
+    readonly version: string
+    /** The address for other clients (enode://…), as configured at its master. */
+    readonly enode?: string
+  }
+  /** The forks that the client has scheduled after the feed's first block. Never empty. */
+  readonly forks?: readonly ToldFork[]
+  /** The number of the feed's living base, as far as this master has read. Earlier releases leave it out. */
+  readonly livingFrom?: number
+  /** Comes with `livingFrom`, which is the result of all records below this position. */
+  readonly readTo?: number
+}
+
+/** A master requests a maintenance lease, during which its client may stall. `leases.ts` decides. */
+export interface MaintenanceLease {
+  readonly kind: 'maintenanceLease'
+  /** 64 random bits. A record that was appended twice is therefore one lease. */
+  readonly lease: bigint
+  /** As in the producer's beats. */
+  readonly client: string
+  readonly reason: string
+  /** The number of other clients that must serve at the head during the lease. */
+  readonly others: number
+  /** After this time an alarm is raised. A lease never ends because time passes. */
+  readonly alarmAfterMs: number
+  /** Set by an operator: the lease is always granted. */
+  readonly override: boolean
+}
+
+/** The id of a lease as text, for commands and logs. */
+export function leaseText(lease: bigint): string {
+  return lease.toString(16).padStart(16, '0')
+}
+
+/** Ends a lease. Sent by the holder, or by an operator through any master. */
+export interface MaintenanceRelease {
+  readonly kind: 'maintenanceRelease'
+  readonly lease: bigint
+}
+
+/**
+ * Appended by an operator's command to raise the schema of a feed to the schema of this record. Its producer
+ * is no master.
+ */
+export interface SchemaRaise {
+  readonly kind: 'schemaRaise'
+}
+
+/** An operator shuts a master out, through another master. `feed/fork-choice/disputes/fence.ts` has the rules. */
+export interface Fence {
+  readonly kind: 'fence'
+  readonly master: string
+  /** Number of the first block whose frame is void. */
+  readonly from: number
+}

@@ -1,0 +1,172 @@
+import assert from 'node:assert/strict'
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import { openRemoteRecordLog } from '#feed/client/remote-record-log.ts'
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { checksum } from '#io/node/checksum/crc32c.ts'
+import { createDisk } from '#io/node/disk/disk.ts'
+import { createTransport } from '#io/node/net/transport.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { recordLogContract } from '#io/record-log/record-log.contract.ts'
+import '#test/support/core.ts'
+import { startFeedHost } from './host.ts'
+import { openSegmentedLog, type SegmentedLog } from '#io/record-log/segmented-log.ts'
+
+const open = (dir: string, segmentBytesMax = 1_000_000): Promise<SegmentedLog> =>
+  openSegmentedLog(
+    { segmentBytesMax },
+    { disk: createDisk(dir), random: createRandom(), checksum, clock: createClock(), log: silent },
+  )
+const parts = { transport: createTransport(), clock: createClock(), random: createRandom() }
+const host = (listen: string, log: SegmentedLog) =>
+  startFeedHost(
+    { listen, secret: undefined, trimSecret: 'secret to trim' },
+    { ...parts, log, logger: silent, meter: createMeterRegistry() },
+  )
+const operator = { role: 'operator', name: 'test', door: 'trim', secret: 'secret to trim' } as const
+const folder = (): string => mkdtempSync(join(tmpdir(), 'drover-log-'))
+
+for (const kind of ['tcp', 'unix'] as const) {
+  recordLogContract(`segmented log and host over ${kind}`, async () => {
+    const dir = folder()
+    const log = await open(dir, 100_000)
+    const hosting = await host(kind === 'tcp' ? '127.0.0.1:0' : `unix:${join(dir, 'sock')}`, log)
+    const again = () => openRemoteRecordLog(hosting.address, operator, parts)
+    const first = await again()
+    return {
+      log: first,
+      again,
+      async end() {
+        await first.close()
+        await hosting.close()
+        await log.close()
+        rmSync(dir, { recursive: true })
+      },
+    }
+  })
+}
+
+const texts = async (log: SegmentedLog): Promise<string[]> => {
+  const { first, next } = log.bounds()
+  const out: string[] = []
+  for (let at = first; at < next; ) {
+    const records = await log.read(at, { maxBytes: 1_000 })
+    out.push(...records.map(({ bytes }) => fromUtf8(bytes)))
+    at += records.length
+  }
+  return out
+}
+
+test('a log is what it was after it is opened again, over many segments, and keeps its identity', async () => {
+  const dir = folder()
+  const log = await open(dir, 300)
+  for (let i = 0; i < 50; i++) await log.append([utf8(`record ${i}`), utf8(`and ${i}`)])
+  const before = await texts(log)
+  const identity = log.identity()
+  await log.close()
+  const again = await open(dir, 300)
+  assert.ok(readdirSync(dir).length > 5)
+  assert.deepEqual(await texts(again), before)
+  assert.equal(again.identity(), identity)
+  await again.append([utf8('more')])
+  await again.trim(40)
+  assert.ok(again.bounds().first > 0 && again.bounds().first <= 40)
+  await assert.rejects(again.read(0, { maxBytes: 10 }), { code: 'feed/too-old' })
+  await again.close()
+  rmSync(dir, { recursive: true })
+})
+
+test('cut at any byte, a log opens with a prefix of whole appends and goes on', async () => {
+  const dir = folder()
+  const log = await open(dir)
+  const appends = [['a'], ['b', 'c'], ['d', 'e', 'f'], ['g']]
+  for (const texts_ of appends) await log.append(texts_.map((text) => utf8(text.repeat(20))))
+  await log.close()
+  const file = join(dir, readdirSync(dir)[0] as string)
+  const bytes = readFileSync(file)
+  const prefixes = appends.map((_, i) =>
+    appends
+      .slice(0, i + 1)
+      .flat()
+      .map((text) => text.repeat(20))
+      .join(),
+  )
+  for (let length = 64; length <= bytes.length; length++) {
+    writeFileSync(file, bytes.subarray(0, length))
+    const cut = await open(dir)
+    const found = (await texts(cut)).join()
+    assert.ok(found === '' || prefixes.includes(found), `cut at ${length}: ${found}`)
+    await cut.append([utf8('goes on')])
+    assert.equal((await texts(cut)).at(-1), 'goes on')
+    await cut.close()
+  }
+  rmSync(dir, { recursive: true })
+})
+
+test('a flipped bit is damage that is named, or was never synced; a wrong record is never given', async () => {
+  const dir = folder()
+  const log = await open(dir)
+  const all: string[] = []
+  for (let i = 0; i < 6; i++) {
+    all.push(`record number ${i}`)
+    await log.append([utf8(`record number ${i}`)])
+  }
+  await log.close()
+  const file = join(dir, readdirSync(dir)[0] as string)
+  const bytes = readFileSync(file)
+  let named = 0
+  for (let at = 64; at < bytes.length; at++) {
+    const flipped = Buffer.from(bytes)
+    flipped[at] = (flipped[at] as number) ^ (1 << (at % 8))
+    writeFileSync(file, flipped)
+    try {
+      const read = await open(dir)
+      const found = await texts(read)
+      assert.deepEqual(found, all.slice(0, found.length), `byte ${at}`)
+      // Only the last append could still have been on its way: nothing after it says that it was synced.
+      assert.ok(found.length >= all.length - 1, `byte ${at} lost ${all.length - found.length}`)
+      await read.close()
+    } catch (thrown) {
+      named++
+      assert.equal((thrown as { code?: string }).code, 'feed/damaged', `byte ${at}: ${String(thrown)}`)
+    }
+  }
+  assert.ok(named > 100)
+  rmSync(dir, { recursive: true })
+})
+
+test('a connection that is lost in an append says that nobody knows, in a read that the feed is lost', async () => {
+  const dir = folder()
+  const log = await open(dir)
+  const never = new Promise<readonly number[]>(() => {})
+  const slow = { ...bind(log), append: () => never }
+  const hosting = await host('127.0.0.1:0', slow)
+  const remote = await openRemoteRecordLog(hosting.address, operator, parts)
+  const append = remote.append([utf8('x')])
+  await remote.bounds()
+  await hosting.close()
+  await assert.rejects(append, { code: 'feed/append-unknown' })
+  await assert.rejects(remote.bounds(), { code: 'feed/lost' })
+  await log.close()
+  rmSync(dir, { recursive: true })
+})
+
+function bind(log: SegmentedLog): SegmentedLog {
+  return {
+    append: (records) => log.append(records),
+    read: (from, options) => log.read(from, options),
+    bounds: () => log.bounds(),
+    identity: () => log.identity(),
+    onAppend: (grown) => log.onAppend(grown),
+    trim: (position) => log.trim(position),
+    segments: () => log.segments(),
+    nowMs: () => log.nowMs(),
+    untilBroken: (signal) => log.untilBroken(signal),
+    close: () => log.close(),
+  }
+}

@@ -1,0 +1,191 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { encodeToHost, type ToHost } from '#feed/client/feed-host-protocol.ts'
+import { type FeedCall, openRemoteRecordLog } from '#feed/client/remote-record-log.ts'
+import { doorLimits } from '#net/limits.ts'
+import { faultCode } from '#lib/fault.ts'
+import { createPrng } from '#lib/prng.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { Connection, Transport } from '#io/net/transport.ts'
+import type { LogRecord } from '#io/record-log/record-log.ts'
+import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import '#test/support/core.ts'
+import { startFeedHost } from './host.ts'
+import { feedHostLimits } from './limits.ts'
+import type { SegmentedLog } from '#io/record-log/segmented-log.ts'
+
+const SECRETS = { secret: 'of all processes', trimSecret: 'of operators alone' }
+const REPLICA: FeedCall = { role: 'replica', name: 'r1', door: 'feed', secret: SECRETS.secret }
+const OPERATOR: FeedCall = { role: 'operator', name: 'ops', door: 'trim', secret: SECRETS.trimSecret }
+const MIB = 1024 * 1024
+
+/** A log that implements only the given members. */
+const logWith = (members: Partial<SegmentedLog>): SegmentedLog =>
+  ({ identity: () => 'a log', onAppend: () => () => {}, ...members }) as SegmentedLog
+
+async function rig(log: SegmentedLog, { trimSecret }: { trimSecret: string | undefined } = SECRETS) {
+  const clock = createVirtualClock()
+  const transport = createMemoryTransport(clock)
+  const parts = { clock, random: createPrng(1), transport }
+  const start = (over: Transport = transport) =>
+    startFeedHost(
+      { listen: 'feed:1', secret: SECRETS.secret, trimSecret },
+      { ...parts, transport: over, log, logger: silent, meter: createMeterRegistry() },
+    )
+  const open = async (call: FeedCall) => {
+    const opening = openRemoteRecordLog('feed:1', call, parts)
+    opening.catch(() => {})
+    await clock.advance(10)
+    return opening
+  }
+  /** The answer, after time has passed. */
+  const settled = async <T>(asked: Promise<T>): Promise<T> => {
+    asked.catch(() => {})
+    await clock.advance(10)
+    return asked
+  }
+  return { clock, transport, start, open, settled }
+}
+
+test('a process that may append and read may not trim; an operator may', async () => {
+  const trimmed: number[] = []
+  const log = logWith({
+    trim: async (before) => {
+      trimmed.push(before)
+      return { first: before, next: 9 }
+    },
+  })
+  const { start, open, settled } = await rig(log)
+  await start()
+  const replica = await open(REPLICA)
+  await assert.rejects(settled(replica.trim(5)), {
+    code: 'feed/trim',
+    message: /may append and read, not trim/,
+  })
+  await assert.rejects(open({ ...OPERATOR, secret: SECRETS.secret }), {
+    code: 'feed/refused',
+    message: /wrong secret/,
+  })
+  assert.deepEqual(trimmed, [])
+  const operator = await open(OPERATOR)
+  assert.deepEqual(await settled(operator.trim(5)), { first: 5, next: 9 })
+  assert.deepEqual(trimmed, [5])
+})
+
+test('a feed host without a secret for it lets no process trim', async () => {
+  const { start, open } = await rig(logWith({}), { trimSecret: undefined })
+  await start()
+  await assert.rejects(open(OPERATOR), {
+    code: 'feed/refused',
+    message: /start the feed host with --trim-secret/,
+  })
+})
+
+test('a feed host that goes away during the greeting is a lost feed, which its readers open again', async () => {
+  const { transport, open } = await rig(logWith({}))
+  await transport.listen('feed:1', (connection) => connection.close())
+  await assert.rejects(open(REPLICA), { code: 'feed/lost' })
+})
+
+test('nothing is done for a caller that has not greeted', async () => {
+  const touched = (): never => assert.fail('the log is touched')
+  const { start, transport, clock } = await rig(
+    logWith({ append: touched, read: touched, trim: touched, bounds: touched, segments: touched }),
+  )
+  await start()
+  const requests: readonly ToHost[] = [
+    { kind: 'trim', id: 1, before: 100 },
+    { kind: 'append', id: 1, records: [new Uint8Array(3)] },
+    { kind: 'read', id: 1, from: 0, maxBytes: 1 },
+    { kind: 'bounds', id: 1 },
+    { kind: 'tail', id: 1, from: 0 },
+  ]
+  for (const request of requests) {
+    const connection = await transport.connect('feed:1', { timeoutMs: 1 })
+    let lost = false
+    connection.onLost(() => (lost = true))
+    connection.send(encodeToHost(request))
+    await clock.advance(10)
+    assert.ok(lost, request.kind)
+  }
+})
+
+test('a reader that takes nothing makes the host hold one window and one answer, whatever it asks for', async () => {
+  const record = { position: 0, bytes: new Uint8Array(8 * MIB) }
+  const { start, open, transport, clock } = await rig(logWith({ read: async () => [record] }))
+  let held = 0
+  let isStuck = false
+  /** As if the system took nothing from the host any more. */
+  const stuck = (connection: Connection): Connection => ({
+    ...connection,
+    send: (...parts) => {
+      if (isStuck) held += parts.reduce((sum, { length }) => sum + length, 0)
+      else connection.send(...parts)
+    },
+    queuedBytes: () => held,
+    drained: () => new Promise(() => {}),
+  })
+  await start({
+    ...transport,
+    listen: (address, accept) => transport.listen(address, (connection) => accept(stuck(connection))),
+  })
+  const reader = await open(REPLICA)
+  isStuck = true
+  for (let i = 0; i < 30; i++) reader.read(0, { maxBytes: 8 * MIB }).catch(() => {})
+  await clock.advance(10)
+  const max = feedHostLimits.queuedBytesMax.value + feedHostLimits.readBytesMax.value + 1_000
+  assert.ok(held > 0 && held <= max, `${held / MIB} MiB are held`)
+})
+
+test('a record that is appended while a tail finds the end of the log is pushed', async () => {
+  const records: LogRecord[] = []
+  let grown = (_bytes: number): void => {}
+  let reads = 0
+  const log = logWith({
+    onAppend: (listener) => {
+      grown = listener
+      return () => {}
+    },
+    read: async (from) => {
+      const found = records.slice(from)
+      // The disk answers in the turn in which the next record is synced.
+      if (reads++ === 0) {
+        records.push({ position: 0, bytes: new Uint8Array(1) })
+        grown(0)
+      }
+      return found
+    },
+  })
+  const { start, open, settled } = await rig(log)
+  await start()
+  const reader = await open(REPLICA)
+  const controller = new AbortController()
+  const tail = reader.tail(0, controller.signal)[Symbol.asyncIterator]()
+  const first = tail.next()
+  const got = await settled(
+    Promise.race([first, new Promise((resolve) => setTimeout(resolve, 200, 'nothing'))]),
+  )
+  assert.deepEqual(got, { done: false, value: records })
+  controller.abort()
+})
+
+test('a host that stays silent while a request waits is lost; an idle or trimming one is not', async () => {
+  const never = new Promise<never>(() => {})
+  const { clock, start, open, settled } = await rig(
+    logWith({ append: () => never, trim: () => never, bounds: () => ({ first: 0, next: 0 }) }),
+  )
+  await start()
+  const [writer, idle, trimmer] = [await open(REPLICA), await open(REPLICA), await open(OPERATOR)]
+  const silentMs = doorLimits.feedHostSilentTimeMaxMs.value
+  const ended: unknown[] = []
+  for (const asked of [writer.append([new Uint8Array(1)]), trimmer.trim(0), idle.bounds()])
+    asked.catch((thrown: unknown) => ended.push(faultCode(thrown)))
+  await clock.advance(silentMs - 1)
+  assert.deepEqual(ended, [])
+  await clock.advance(2 * silentMs)
+  assert.deepEqual(ended, ['feed/append-unknown'])
+  await assert.rejects(writer.bounds(), { code: 'feed/lost', message: /no answer within/ })
+  assert.deepEqual(await settled(idle.bounds()), { first: 0, next: 0 })
+})

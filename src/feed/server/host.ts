@@ -1,0 +1,269 @@
+/**
+ * The feed host: the only process that writes the embedded log. Other processes append and read through it, over connections that have
+ * greeted at its door. Records leave in turns: a connection gets the next ones when its reader has taken most of the last, so a slow
+ * reader costs no memory.
+ */
+import { assert } from '#lib/assert.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import {
+  decodeToHost,
+  encodeFromHost,
+  type FromHost,
+  TAIL_WINDOW_BYTES,
+  type ToHost,
+} from '#feed/client/feed-host-protocol.ts'
+import type { GreetParts } from '#net/handshake.ts'
+import type { Caller, House } from '#net/handshake-machine.ts'
+import { listenAtDoor } from '#net/listen.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Meter } from '#io/meter.ts'
+import type { Connection, Listener, Transport } from '#io/net/transport.ts'
+import { FEED_HOST_VERSIONS } from '#net/versions.ts'
+import type { SegmentedLog } from '#io/record-log/segmented-log.ts'
+import { feedHostLimits } from './limits.ts'
+
+const READ_BYTES_MAX = feedHostLimits.readBytesMax.value
+const PUSH_BYTES_MAX = feedHostLimits.pushBytesMax.value
+const QUEUED_BYTES_MAX = feedHostLimits.queuedBytesMax.value
+const REQUESTS_MAX = feedHostLimits.connectionRequestsMax.value
+const CLIENTS_MAX = feedHostLimits.clientsMax.value
+const TAILS_PER_CONNECTION_MAX = feedHostLimits.connectionTailsMax.value
+
+export interface FeedHostOptions {
+  readonly listen: string
+  /** The secret of callers that append and read; undefined if all are on this machine. */
+  readonly secret: string | undefined
+  /** The secret of callers that may also trim. Without it no caller may trim. */
+  readonly trimSecret: string | undefined
+}
+
+export interface FeedHostParts extends GreetParts {
+  readonly log: SegmentedLog
+  readonly transport: Transport
+  readonly logger: Logger
+  readonly meter: Meter
+}
+
+/** @throws Fault door/open, net/port-in-use, net/refused */
+export async function startFeedHost(
+  options: FeedHostOptions,
+  parts: FeedHostParts,
+): Promise<Omit<Listener, 'stopListening'>> {
+  const metrics = {
+    appended: parts.meter.counter('drover_feedhost_records_appended_total', 'records appended to the log'),
+    bytes: parts.meter.counter('drover_feedhost_appended_bytes_total', 'bytes of records appended'),
+    connections: parts.meter.gauge('drover_feedhost_connections', 'clients connected now'),
+  }
+  const clients = new Set<Client>()
+  const take = (connection: Connection, caller: Caller): void => {
+    if (clients.size >= CLIENTS_MAX) {
+      parts.logger.warn('a client was refused: there are too many', {
+        peer: connection.peer,
+        max: CLIENTS_MAX,
+      })
+      connection.close()
+      return
+    }
+    const client = new Client(connection, caller, parts, (records, bytes) => {
+      metrics.appended.add(records)
+      metrics.bytes.add(bytes)
+    })
+    clients.add(client)
+    metrics.connections.set(clients.size)
+    connection.onLost((cause) => {
+      client.end(cause)
+      clients.delete(client)
+      metrics.connections.set(clients.size)
+    })
+    connection.onMessage((bytes) => client.take(bytes))
+  }
+  const listener = await listenAtDoor(options.listen, houseOf(options, parts.log), { ...parts, take })
+  const stopPushing = parts.log.onAppend(() => {
+    for (const client of clients) client.push()
+  })
+  return {
+    address: listener.address,
+    async close() {
+      stopPushing()
+      await listener.close()
+    },
+  }
+}
+
+function houseOf({ secret, trimSecret }: FeedHostOptions, log: SegmentedLog): House {
+  const trim = trimSecret === undefined ? undefined : { versions: FEED_HOST_VERSIONS, secret: trimSecret }
+  return {
+    name: 'the feed host',
+    doors: { feed: { versions: FEED_HOST_VERSIONS, secret }, ...(trim && { trim }) },
+    about: () => utf8(log.identity()),
+  }
+}
+
+interface Tail {
+  next: number
+  /** Bytes sent and not acknowledged. */
+  onTheWay: number
+  feeding: boolean
+  /** Since the last read: the log may have grown, or the window has room again. */
+  mayGoOn: boolean
+}
+
+class Client {
+  readonly #connection: Connection
+  readonly #caller: Caller
+  readonly #parts: FeedHostParts
+  readonly #tails = new Map<number, Tail>()
+  readonly #appended: (records: number, bytes: number) => void
+  #requests = 0
+  #turns: Promise<void> = Promise.resolve()
+  #ended = false
+
+  constructor(
+    connection: Connection,
+    caller: Caller,
+    parts: FeedHostParts,
+    appended: (records: number, bytes: number) => void,
+  ) {
+    this.#connection = connection
+    this.#caller = caller
+    this.#parts = parts
+    this.#appended = appended
+  }
+
+  /** @throws Fault feed/protocol, feed/overloaded: the connection ends */
+  take(bytes: Uint8Array): void {
+    const message = decodeToHost(bytes)
+    if (message.kind === 'stopTail') this.#tails.delete(message.id)
+    else if (message.kind === 'acknowledge') this.#acknowledge(message.id, message.bytes)
+    else if (this.#requests < REQUESTS_MAX) void this.#answer(message)
+    else throw new Fault('feed/overloaded', `a connection has at most ${REQUESTS_MAX} requests at once`)
+  }
+
+  end(cause: unknown): void {
+    this.#ended = true
+    this.#tails.clear()
+    const { role, name } = this.#caller
+    if (faultCode(cause)?.startsWith('feed/') === true)
+      this.#parts.logger.warn('a client was cut off', { role, name, error: messageOf(cause) })
+  }
+
+  /** Feeds every tail that has room. */
+  push(): void {
+    for (const [id, tail] of this.#tails) void this.#feed(id, tail)
+  }
+
+  async #answer(message: Request): Promise<void> {
+    const { id } = message
+    this.#requests++
+    try {
+      if (message.kind === 'tail') await this.#startTail(id, message.from)
+      else if (message.kind === 'read')
+        await this.#inTurn(async () => {
+          const maxBytes = Math.min(message.maxBytes, READ_BYTES_MAX)
+          this.#send({ kind: 'records', id, records: await this.#parts.log.read(message.from, { maxBytes }) })
+        })
+      else {
+        const answer = await this.#answerTo(message)
+        await this.#inTurn(async () => this.#send(answer))
+      }
+    } catch (thrown) {
+      await this.#fail(id, thrown)
+    } finally {
+      this.#requests--
+    }
+  }
+
+  async #answerTo(message: Exclude<Request, { kind: 'tail' | 'read' }>): Promise<FromHost> {
+    const { id } = message
+    const { log, logger } = this.#parts
+    switch (message.kind) {
+      case 'append': {
+        const positions = await log.append(message.records)
+        this.#appended(
+          positions.length,
+          message.records.reduce((sum, { length }) => sum + length, 0),
+        )
+        return { kind: 'appended', id, positions }
+      }
+      case 'bounds':
+        return { kind: 'bounds', id, ...log.bounds() }
+      case 'trim': {
+        const { door, role, name } = this.#caller
+        if (door !== 'trim')
+          throw new Fault(
+            'feed/trim',
+            'this connection may append and read, not trim: greet at the door "trim"',
+          )
+        const bounds = await log.trim(message.before)
+        logger.info('the feed was trimmed', { peer: this.#connection.peer, role, name, ...bounds })
+        return { kind: 'bounds', id, ...bounds }
+      }
+      case 'segments':
+        return { kind: 'segments', id, segments: log.segments() }
+    }
+  }
+
+  async #startTail(id: number, from: number): Promise<void> {
+    if (this.#tails.size >= TAILS_PER_CONNECTION_MAX)
+      throw new Fault('feed/overloaded', `a connection has at most ${TAILS_PER_CONNECTION_MAX} tails`)
+    const tail = { next: from, onTheWay: 0, feeding: false, mayGoOn: true }
+    this.#tails.set(id, tail)
+    await this.#feed(id, tail)
+  }
+
+  #acknowledge(id: number, bytes: number): void {
+    const tail = this.#tails.get(id)
+    if (tail === undefined) return
+    tail.onTheWay = Math.max(0, tail.onTheWay - bytes)
+    void this.#feed(id, tail)
+  }
+
+  /** Only one feeder runs per tail. It reads until the log ends or the window is full. */
+  async #feed(id: number, tail: Tail): Promise<void> {
+    tail.mayGoOn = true
+    if (tail.feeding) return
+    tail.feeding = true
+    const isOpen = (): boolean => this.#tails.get(id) === tail
+    try {
+      // A push that comes during a read that finds nothing sets the flag again, so it is never lost.
+      while (tail.mayGoOn && isOpen() && tail.onTheWay < TAIL_WINDOW_BYTES)
+        await this.#inTurn(async () => {
+          tail.mayGoOn = false
+          const records = await this.#parts.log.read(tail.next, { maxBytes: PUSH_BYTES_MAX })
+          if (records.length === 0 || !isOpen()) return
+          assert(records[0]?.position === tail.next, 'a tail has no gaps')
+          tail.next += records.length
+          tail.onTheWay += records.reduce((sum, { bytes }) => sum + bytes.length, 0)
+          tail.mayGoOn = true
+          this.#send({ kind: 'records', id, records })
+        })
+    } catch (thrown) {
+      this.#tails.delete(id)
+      await this.#fail(id, thrown)
+    } finally {
+      tail.feeding = false
+    }
+  }
+
+  /** One answer after another, each when the system has taken most of the earlier ones. At most a window and one answer wait here. */
+  #inTurn(send: () => Promise<void>): Promise<void> {
+    const turn = this.#turns.then(async () => {
+      if (this.#connection.queuedBytes() > QUEUED_BYTES_MAX) await this.#connection.drained()
+      if (!this.#ended) await send()
+    })
+    this.#turns = turn.catch(() => {}) // the failed request reports the error
+    return turn
+  }
+
+  #fail(id: number, thrown: unknown): Promise<void> {
+    const code = faultCode(thrown) ?? 'feed/failed'
+    return this.#inTurn(async () => this.#send({ kind: 'failed', id, code, message: messageOf(thrown) }))
+  }
+
+  #send(message: FromHost): void {
+    if (!this.#ended) this.#connection.send(encodeFromHost(message))
+  }
+}
+
+type Request = Exclude<ToHost, { kind: 'acknowledge' | 'stopTail' }>

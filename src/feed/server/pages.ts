@@ -1,0 +1,21 @@
+/** GET pages of the feed host for operators: /live, and /metrics with the state of the log at that moment. */
+import type { HttpHandler } from '#io/net/http.ts'
+import type { MeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createMetricsPages } from '#telemetry/metrics/pages.ts'
+import type { SegmentedLog } from '#io/record-log/segmented-log.ts'
+
+export function createFeedHostPages(log: SegmentedLog, meter: MeterRegistry): HttpHandler {
+  const first = meter.gauge('drover_feedhost_first_position', 'first position that the log still holds')
+  const next = meter.gauge('drover_feedhost_next_position', 'position of the next record to be appended')
+  const bytes = meter.gauge('drover_feedhost_log_bytes', 'bytes of all segments of the log')
+  const segments = meter.gauge('drover_feedhost_segments', 'segments of the log')
+  const metrics = (): string => {
+    const all = log.segments()
+    first.set(log.bounds().first)
+    next.set(log.bounds().next)
+    bytes.set(all.reduce((sum, segment) => sum + segment.bytes, 0))
+    segments.set(all.length)
+    return meter.render()
+  }
+  return createMetricsPages(metrics)
+}

@@ -1,0 +1,82 @@
+/** Finds the account of a request by its API key. The table of keys may change at any time. */
+import { keccak256 } from '#wasm/keccak.ts'
+import { ANONYMOUS, type ApiKey, type ApiKeys, KEY_TEXT } from '#control/client/api-keys.ts'
+import { toHex, utf8 } from '#lib/bytes.ts'
+import { Account, type Usage } from './account.ts'
+import { accessLimits } from './limits.ts'
+
+const ADDRESSES_MAX = accessLimits.addressesMax.value
+
+export interface KeyChange {
+  readonly event: 'key added' | 'key changed' | 'key removed'
+  readonly key: string
+}
+
+export function digestOf(key: string): string {
+  return toHex(keccak256(utf8(key)))
+}
+
+export class Accounts {
+  #keys: ApiKeys = new Map()
+  readonly #byName = new Map<string, Account>()
+  #byDigest = new Map<string | undefined, Account | undefined>()
+  /** Valid keys that were presented, so that each is hashed once. */
+  readonly #byKey = new Map<string, Account>()
+  readonly #byAddress = new Map<string, Account>()
+
+  /** A key that is removed, replaced, or given other methods loses its WebSockets. */
+  set(keys: ApiKeys): readonly KeyChange[] {
+    const changes = [...new Set([...this.#keys.keys(), ...keys.keys()])].flatMap(
+      (name) => this.#update(name, this.#keys.get(name), keys.get(name)) ?? [],
+    )
+    this.#keys = keys
+    this.#byDigest = new Map([...keys].map(([name, { digest }]) => [digest, this.#byName.get(name)]))
+    this.#byKey.clear()
+    return changes
+  }
+
+  /** The lookup is by digest, so its time tells nothing of how near a guess was. */
+  ofKey(key: string): Account | undefined {
+    const known = this.#byKey.get(key)
+    if (known !== undefined || !KEY_TEXT.test(key)) return known
+    const account = this.#byDigest.get(digestOf(key))
+    if (account !== undefined) this.#byKey.set(key, account)
+    return account
+  }
+
+  /** The account of a client without a key. Undefined if the table has no terms for such clients. */
+  ofAddress(address: string): Account | undefined {
+    const all = this.#byName.get(ANONYMOUS)
+    const known = this.#byAddress.get(address)
+    if (all === undefined || known !== undefined) return known
+    if (this.#byAddress.size >= ADDRESSES_MAX)
+      for (const [other, { sockets }] of this.#byAddress)
+        if (sockets.size === 0) this.#byAddress.delete(other)
+    const account = new Account(ANONYMOUS, all.terms, all.usage)
+    this.#byAddress.set(address, account)
+    return account
+  }
+
+  usage(): Record<string, Usage> {
+    return Object.fromEntries([...this.#byName].map(([name, { usage }]) => [name, usage]))
+  }
+
+  #update(name: string, before: ApiKey | undefined, after: ApiKey | undefined): KeyChange | undefined {
+    if (JSON.stringify(before) === JSON.stringify(after)) return undefined
+    const accounts = [
+      this.#byName.get(name) ?? [],
+      name === ANONYMOUS ? [...this.#byAddress.values()] : [],
+    ].flat()
+    const rights = (key?: ApiKey) => JSON.stringify(key && [key.digest, key.allow, key.deny])
+    if (rights(before) !== rights(after))
+      for (const { sockets } of accounts) for (const close of sockets) close()
+    if (before !== undefined && after !== undefined && before.digest === after.digest) {
+      for (const account of accounts) account.terms = after
+      return { event: 'key changed', key: name }
+    }
+    if (name === ANONYMOUS) this.#byAddress.clear()
+    if (after === undefined) this.#byName.delete(name)
+    else this.#byName.set(name, new Account(name, after))
+    return { event: after === undefined ? 'key removed' : 'key added', key: name }
+  }
+}

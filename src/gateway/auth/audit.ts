@@ -1,0 +1,57 @@
+/**
+ * The audit log: one line of JSON for each change of a key, each refusal, each sent transaction, and if
+ * wanted each request. A line has no key, path, header or parameter. The request id is its only user-supplied
+ * text.
+ */
+import type { Clock } from '#io/clock.ts'
+import { transactionHash } from '#gateway/transactions/signed.ts'
+import { methodOf } from '#rpc/method-table.ts'
+import type { KeyChange } from './accounts.ts'
+import type { Costs } from './costs.ts'
+import type { Bill } from './toll.ts'
+
+export interface Visit {
+  readonly id: string | undefined
+  readonly address: string
+  /** The name of the key. */
+  readonly key: string | undefined
+  readonly over: 'http' | 'websocket'
+  readonly status?: number | undefined
+  readonly ms?: number
+}
+
+export interface Audit {
+  request(visit: Visit, bill: Bill): void
+  keyChanged(change: KeyChange): void
+}
+
+export function createAudit(
+  { level, costs }: { readonly level: string; readonly costs: Costs },
+  { clock, append }: { readonly clock: Clock; readonly append: (line: string) => void },
+): Audit {
+  const write = (fields: object): void => append(`${JSON.stringify({ timeMs: clock.wallMs(), ...fields })}\n`)
+  return {
+    keyChanged: write,
+    request(visit, { calls, units, refusal }) {
+      const sent = refusal === undefined ? calls.filter(({ method }) => isSubmission(method)) : []
+      if (level !== 'all' && refusal === undefined && sent.length === 0) return
+      const methods = [...new Set(calls.map(({ method }) => (costs.has(method) ? method : 'other')))]
+      const transactions =
+        sent.length === 0 ? undefined : sent.flatMap(({ params }) => transactionHash(params) ?? [])
+      write({
+        event: 'request',
+        ...visit,
+        methods,
+        calls: calls.length,
+        units,
+        refused: refusal?.reason,
+        transactions,
+      })
+    },
+  }
+}
+
+function isSubmission(name: string): boolean {
+  const method = methodOf(name)
+  return method?.where === 'master' && !method.repeatable
+}

@@ -1,0 +1,201 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/core.ts'
+import type { KeyTerms } from '#control/client/api-keys.ts'
+import { withSockets } from '#rpc/subscriptions/socket/sockets.ts'
+import { createTestSocket } from '#rpc/subscriptions/testing/test-socket.ts'
+import { createPrng } from '#lib/prng.ts'
+import type { HttpRequest, HttpResponse } from '#io/net/http.ts'
+import type { WebSocketServer } from '#io/net/web-socket.ts'
+import { openStage, requestOf, rpc } from '#gateway/testing/stage.ts'
+import { Accounts, digestOf } from './accounts.ts'
+import { createAudit } from './audit.ts'
+import { costsIn } from './costs.ts'
+import { Guard } from './guard.ts'
+
+const KEY = 'a-key-of-some-length'
+const OTHER_KEY = 'another-key-of-some-length'
+const BALANCE = rpc('eth_getBalance')
+const KEYLESS = { target: '/' }
+const UPGRADE = { method: 'GET', headers: { connection: 'upgrade', upgrade: 'websocket' } }
+
+async function rig(terms: KeyTerms) {
+  const stage = await openStage({
+    replicas: [{ says: () => ({ result: 1 }) }],
+    masters: [() => ({ result: '0x1' })],
+  })
+  const { gateway, clock } = stage
+  const accounts = new Accounts()
+  accounts.set(new Map([['shop', { ...terms, digest: digestOf(KEY) }]]))
+  const lines: string[] = []
+  const costs = costsIn(['eth_call=7'])
+  const audit = createAudit({ level: 'notable', costs }, { clock, append: (line) => lines.push(line) })
+  const guard = new Guard(
+    { costs, trustedProxies: ['10.0.0.1'], pages: 'public' },
+    { accounts, audit, clock, random: createPrng(1), metrics: gateway.metrics },
+  )
+  const socket = createTestSocket()
+  const server: WebSocketServer = {
+    together: (run) => run(),
+    accept(_, opened) {
+      opened(socket)
+      return { status: 101, headers: {}, body: '' }
+    },
+  }
+  const gate = guard.gate(gateway.gate)
+  const handle = guard.handler(
+    withSockets(gateway.handle, gateway.sockets, server, (...opened) => guard.socket(...opened)),
+  )
+  const begin = async (body: unknown, more: Partial<HttpRequest> = {}) => {
+    const request = requestOf(body, { target: `/${KEY}`, ...more })
+    const response = gate.enter(request) ?? (await handle(request))
+    gate.left(request)
+    return response as HttpResponse<string>
+  }
+  const send: typeof begin = async (...given) => (await Promise.all([begin(...given), clock.advance(1)]))[0]
+  const status = async (...given: Parameters<typeof send>) => (await send(...given)).status
+  return { ...stage, accounts, lines, socket, gate, handle, begin, send, status }
+}
+
+test('a key counts in the path and in two headers; without it only the pages for load balancers answer', async () => {
+  await using edge = await rig({})
+  for (const place of [
+    { target: `/${KEY}/?a` },
+    { headers: { 'x-api-key': KEY } },
+    { headers: { authorization: `Bearer ${KEY}` } },
+  ])
+    assert.equal(await edge.status(BALANCE, { ...KEYLESS, ...place }), 200)
+  for (const place of [
+    {},
+    { target: `/${KEY}x` },
+    { target: '/?a' },
+    { headers: { 'x-api-key': digestOf(KEY) } },
+    UPGRADE,
+  ])
+    assert.equal(await edge.status(BALANCE, { ...KEYLESS, ...place }), 401)
+  for (const [target, status] of Object.entries({ '/ready': 200, '/metrics': 404, '/status?a': 404 }))
+    assert.equal(await edge.status('', { method: 'GET', target }), status)
+  assert.equal(edge.gate.enter(requestOf('', { headers: { 'content-length': '5000' } }))?.status, 401)
+})
+
+test('a forbidden method reaches no replica, however it is written', async () => {
+  await using edge = await rig({ allow: ['eth_*'], deny: ['eth_getLogs'] })
+  const logs = JSON.stringify(rpc('eth_getLogs'))
+  for (const body of [
+    rpc('trace_block'),
+    [BALANCE, rpc('eth_getLogs')],
+    logs.replace('L', '\\u004c'),
+    logs.replace('{', '{"method":"eth_getBalance",'),
+  ])
+    assert.equal(await edge.status(body), 403)
+  assert.deepEqual(edge.replicas[0]?.asked, [])
+})
+
+test('each call costs its units, and a batch above the burst leaves a debt', async () => {
+  await using edge = await rig({ rate: 5 })
+  assert.equal(await edge.status([rpc('eth_call'), BALANCE]), 200)
+  const { status, headers, body } = await edge.send(rpc('eth_call', [], 'mine'))
+  assert.deepEqual([status, headers['retry-after'], JSON.parse(body).id], [429, '01', 'mine'])
+  await edge.clock.advance(2_000)
+  assert.equal(await edge.status(Array(30).fill(BALANCE)), 200)
+  assert.equal((await edge.send(BALANCE)).headers['retry-after'], '05')
+  assert.deepEqual(edge.accounts.usage(), { shop: { calls: 32, units: 38, refusals: 2 } })
+})
+
+test('clients without a key have a rate for each address, which only a trusted proxy can name', async () => {
+  await using edge = await rig({})
+  edge.accounts.set(new Map([['anonymous', { rate: 1, burst: 1 }]]))
+  const from = (remote: string, named: string) =>
+    edge.status(BALANCE, { ...KEYLESS, remote, headers: { 'x-forwarded-for': named } })
+  assert.deepEqual([await from('10.0.0.1', '1.1.1.1'), await from('10.0.0.1', '1.1.1.2')], [200, 200])
+  assert.deepEqual([await from('10.0.0.2', '1.1.1.3'), await from('10.0.0.2', '1.1.1.4')], [200, 429])
+  assert.equal(await edge.status(BALANCE), 401, 'a removed key')
+})
+
+test('guesses are slowed down, and a valid key from the same address is not', async () => {
+  await using edge = await rig({})
+  let answered = 0
+  for (let i = 0; i < 600; i++) void edge.begin(BALANCE, { target: `/${KEY}${i}` }).then(() => answered++)
+  assert.equal(await edge.status(BALANCE), 200)
+  assert.equal(answered, 16)
+  await edge.clock.advance(2_000)
+  assert.equal(answered, 600)
+})
+
+test('a WebSocket has the methods, the rate and the lane of its key, and ends with it', async () => {
+  await using edge = await rig({ rate: 1, burst: 21, sockets: 1, deny: ['eth_subscribe'], lane: 'private' })
+  assert.deepEqual([await edge.status('', UPGRADE), await edge.status('', UPGRADE)], [101, 429])
+  for (const call of [rpc('eth_x_subscribe'), rpc('eth_sendRawTransaction', ['0x01']), BALANCE, BALANCE]) {
+    edge.socket.say(call)
+    await edge.clock.advance(1)
+  }
+  assert.match(JSON.stringify(edge.socket.got), /not allowed.*no private relay.*"result":1.*rate limit/)
+  edge.accounts.set(new Map())
+  assert.equal(edge.socket.closed[0]?.[0], 1008)
+})
+
+test('the audit log has transactions and refusals under their request ids, and no key', async () => {
+  await using edge = await rig({})
+  await edge.send(BALANCE)
+  const sent = await edge.send(rpc('eth_sendRawTransaction', ['0x01']))
+  await edge.send(BALANCE, { target: `/${KEY}x`, headers: { 'x-request-id': 'mine' } })
+  const lines = edge.lines.map((line) => JSON.parse(line))
+  assert.deepEqual(
+    lines.map(({ id, key, status, transactions }) => [id, key, status, transactions?.length]),
+    [
+      [sent.headers['x-request-id'], 'shop', 200, 1],
+      ['mine', undefined, 401, undefined],
+    ],
+  )
+  assert.ok(!edge.lines.join().includes(KEY))
+})
+
+test('a health check is answered at once, although its address floods', async () => {
+  const { begin, clock } = await rig({})
+  const answered: string[] = []
+  for (const target of [...Array(20).fill('/metrics'), '/ready', '/live'])
+    void begin('', { method: 'GET', target }).then(() => answered.push(target))
+  await clock.advance(1)
+  assert.deepEqual(answered.slice(16), ['/ready', '/live'])
+})
+
+test('a request whose key could not pay at its head is refused, although its body comes after the refill', async () => {
+  await using edge = await rig({ rate: 1, burst: 1 })
+  assert.equal(await edge.status(BALANCE), 200)
+  const request = requestOf(rpc('eth_getBalance', [], 'late'), { target: `/${KEY}` })
+  assert.equal(edge.gate.enter(request), undefined)
+  await edge.clock.advance(2_000)
+  const [answer] = await Promise.all([edge.handle(request), edge.clock.advance(1)])
+  edge.gate.left(request)
+  const { status, body } = answer as HttpResponse<string>
+  assert.equal(status, 429)
+  assert.equal(JSON.parse(body).id, 'late')
+  assert.equal(await edge.status(BALANCE), 200)
+})
+
+test('a key that is replaced under the same name loses its WebSockets', async () => {
+  await using edge = await rig({})
+  assert.equal(await edge.status('', UPGRADE), 101)
+  edge.accounts.set(new Map([['shop', { digest: digestOf(OTHER_KEY) }]]))
+  assert.equal(edge.socket.closed[0]?.[0], 1008)
+  assert.equal(await edge.status(BALANCE), 401)
+})
+
+test('one key is one client from any address, and two keys at one address are two clients', async () => {
+  await using edge = await rig({})
+  edge.accounts.set(
+    new Map(Object.entries({ shop: { digest: digestOf(KEY) }, bank: { digest: digestOf(OTHER_KEY) } })),
+  )
+  const call = rpc('eth_sendRawTransaction', ['0x01'])
+  for (const remote of ['192.0.2.1', '192.0.2.2']) await edge.send(call, { remote })
+  assert.equal(edge.masters[0]?.users.size, 1)
+  await edge.send(call, { remote: '192.0.2.1', target: `/${OTHER_KEY}` })
+  assert.equal(edge.masters[0]?.users.size, 2)
+})
+
+test('a refused body costs the units of its bytes', async () => {
+  await using edge = await rig({ rate: 5, deny: ['eth_getLogs'] })
+  assert.equal(await edge.status(rpc('eth_getLogs', ['x'.repeat(20 * 4_096)])), 403)
+  assert.deepEqual(edge.accounts.usage(), { shop: { calls: 0, units: 20, refusals: 1 } })
+  assert.equal(await edge.status(BALANCE), 429)
+})

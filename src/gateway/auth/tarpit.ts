@@ -1,0 +1,57 @@
+/**
+ * Delays the answers to an address that sends many requests which no key pays for. A connection carries one request
+ * at a time, so a flood slows to less than one request a second on each. Requests with a valid key are never delayed, also from
+ * the same address.
+ */
+import type { Clock } from '#io/clock.ts'
+import { accessLimits } from './limits.ts'
+
+const REQUESTS_MAX = accessLimits.unpaidRequestsMax.value
+const DELAYED_MAX = accessLimits.delayedRequestsMax.value
+const DELAY_MS = 1_000
+/** Longer than a delay. Otherwise a flood would get a new burst of prompt answers after each one. */
+const REMEMBERED_MS = 10_000
+
+export class Tarpit {
+  readonly #clock: Clock
+  /** Since `#sinceMs`. */
+  readonly #counts = new Map<string, number>()
+  readonly #floodingUntilMs = new Map<string, number>()
+  #sinceMs = 0
+  #delayed = 0
+  #turn = 0
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Counts one request. True if its address has sent too many. */
+  isFlooding(address: string): boolean {
+    const nowMs = this.#clock.nowMs()
+    if (nowMs - this.#sinceMs >= DELAY_MS) {
+      this.#counts.clear()
+      for (const [known, untilMs] of this.#floodingUntilMs)
+        if (untilMs <= nowMs) this.#floodingUntilMs.delete(known)
+      this.#sinceMs = nowMs
+    }
+    const count = (this.#counts.get(address) ?? 0) + 1
+    this.#counts.set(address, count)
+    if (count > REQUESTS_MAX) this.#floodingUntilMs.set(address, nowMs + REMEMBERED_MS)
+    return this.#floodingUntilMs.has(address)
+  }
+
+  /** From one to two seconds, so that connections which came together do not come back together. */
+  delayMs(): number {
+    this.#turn = (this.#turn + 617) % DELAY_MS
+    return DELAY_MS + this.#turn
+  }
+
+  pass<T>(address: string, answer: T | Promise<T>): T | Promise<T> {
+    if (!this.isFlooding(address) || this.#delayed >= DELAYED_MAX) return answer
+    this.#delayed++
+    return this.#clock.sleep(this.delayMs()).then(() => {
+      this.#delayed--
+      return answer
+    })
+  }
+}

@@ -1,0 +1,92 @@
+/**
+ * Decides whether an account may send a body, and charges it. A body passes or is refused as a whole. It is parsed as
+ * a replica parses it, because a glance at its bytes can be misled about the method.
+ */
+import { asMessage, callsIn, refusalTexts } from '#rpc/subscriptions/answer-texts.ts'
+import { type Body, type Call, readBody } from '#rpc/envelope.ts'
+import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
+import type { Account } from './account.ts'
+import type { Costs } from './costs.ts'
+
+/** This many bytes of a body cost one unit more. */
+const UNIT_BYTES = 4_096
+
+export interface Refusal {
+  readonly reason: 'key' | 'method' | 'rate' | 'sockets'
+  readonly status: number
+  readonly error: RpcError
+  readonly waitMs?: number
+}
+
+export interface Bill {
+  /** Undefined if it was not read. */
+  readonly body?: Body | undefined
+  readonly calls: readonly Call[]
+  readonly units: number
+  readonly refusal?: Refusal | undefined
+}
+
+export const NO_KEY: Refusal = {
+  ...{ reason: 'key', status: 401 },
+  error: {
+    code: CODE.invalidRequest,
+    message: 'a valid API key is needed: send it as the path, in X-Api-Key, or as a bearer token',
+  },
+}
+export const NO_SOCKET: Refusal = {
+  ...{ reason: 'sockets', status: 429, waitMs: 1_000 },
+  error: { code: CODE.limit, message: 'this API key may not open another WebSocket' },
+}
+
+interface Charging {
+  readonly costs: Costs
+  readonly nowMs: number
+  /** The refusal of the request before its body came. */
+  readonly refused?: Refusal | undefined
+}
+
+/** @param account undefined if the gateway has no keys */
+export function charge(
+  bytes: Uint8Array,
+  account: Account | undefined,
+  { costs, nowMs, refused }: Charging,
+): Bill {
+  const body = readBody(bytes)
+  const items = body.kind === 'calls' ? body.items : []
+  const calls = callsIn(items).map(withUsualName)
+  const ofBytes = Math.floor(bytes.length / UNIT_BYTES)
+  let units = ofBytes + Math.max(1, items.length)
+  for (const { method } of calls) units += (costs.get(method) ?? 1) - 1
+  const refusal = account && (forbidden(calls, account) ?? overRate(units, account, nowMs) ?? refused)
+  // Parsing is always charged. Otherwise large refused bodies would cost nothing.
+  if (refusal !== undefined) units = ofBytes
+  account?.pay(units, refusal === undefined ? calls.length : 0)
+  return { body, calls, units, refusal }
+}
+
+/** As in geth, only the first and the last word of a subscribing method count. */
+function withUsualName(call: Call): Call {
+  if (!call.method.endsWith('subscribe')) return call
+  const words = call.method.split('_')
+  return { ...call, method: `${words[0]}_${words.at(-1)}` }
+}
+
+function forbidden(calls: readonly Call[], account: Account): Refusal | undefined {
+  const method = calls.find((call) => !account.allows(call.method))?.method.slice(0, 64)
+  if (method === undefined) return undefined
+  const message = `the method ${method} is not allowed for this API key`
+  return { reason: 'method', status: 403, error: { code: CODE.methodNotFound, message } }
+}
+
+export function overRate(units: number, account: Account, nowMs: number): Refusal | undefined {
+  const waitMs = account.waitMs(units, nowMs)
+  if (waitMs === 0) return undefined
+  const message = `rate limit exceeded: this API key has ${account.terms.rate} units a second, try again`
+  return { reason: 'rate', status: 429, waitMs, error: { code: CODE.limit, message } }
+}
+
+/** The error for each call, with its id. Empty for notifications. */
+export function refusalText({ error }: Refusal, body: Body | undefined): string {
+  if (body?.kind !== 'calls') return errorText('null', error)
+  return (asMessage(refusalTexts(body.items, error), body.batch) as readonly string[]).join('')
+}

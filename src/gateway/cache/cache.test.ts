@@ -1,0 +1,169 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/core.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createGatewayMetrics } from '#gateway/metrics.ts'
+import { openStage, requestOf, rpc, type Server } from '#gateway/testing/stage.ts'
+import { block, echoHead } from '#gateway/testing/stub-replica.ts'
+import { joinForwards } from './forwards.ts'
+
+async function rig(says: Server, cacheBytes = 1_000_000) {
+  const stage = await openStage({ replicas: [{ says }], cacheBytes })
+  const [replica] = stage.replicas
+  assert.ok(replica)
+  /** Sends the body several times, and counts the requests that reach the replica. */
+  const askedOf = async (body: unknown, times = 5): Promise<number> => {
+    replica.asked.length = 0
+    for (let i = 0; i < times; i++) await stage.post(body)
+    return replica.asked.length
+  }
+  return { ...stage, replica, askedOf }
+}
+
+for (const result of ['short', 'long'.repeat(20_000)])
+  test(`identical calls with an answer of ${result.length} characters are asked once, and each gets its own id`, async () => {
+    await using stage = await rig(() => ({ result }))
+    const ids = ['é', 1, 22, 'a', null]
+    for (let round = 0; round < 2; round++) {
+      const answers = Promise.all(ids.map((id) => stage.begin(rpc('eth_call', ['x'], id))))
+      await stage.clock.advance(5)
+      assert.deepEqual(
+        (await answers).map(({ json }) => json),
+        ids.map((id) => ({ jsonrpc: '2.0', id, result })),
+      )
+    }
+    assert.equal(stage.replica.asked.length, 1)
+  })
+
+test('a kept answer is given at no other head, below no X-Min-Block, and not after the loss of its replica', async () => {
+  await using stage = await rig(() => undefined)
+  stage.replica.answer = (body, { head }) => echoHead(body, head)
+  const call = rpc('eth_getBalance')
+  assert.equal(await stage.askedOf(call), 2)
+  assert.equal((await stage.post(call, { headers: { 'x-min-block': '106' } })).status, 503)
+  await stage.grow()
+  for (let i = 0; i < 3; i++) assert.equal((await stage.post(call)).json.result, 106)
+  await stage.replica.port.close()
+  await stage.clock.advance(5)
+  assert.equal((await stage.post(call)).status, 503)
+})
+
+test('a caller that leaves takes only itself away, and the last one cancels the call', async () => {
+  await using stage = await rig(() => undefined)
+  const cancelled: boolean[] = []
+  stage.replica.answer = async (body, { head, signal }) => {
+    await stage.clock.sleep(100)
+    cancelled.push(signal.aborted)
+    return echoHead(body, head)
+  }
+  for (const leaving of [2, 3]) {
+    const callers = [0, 1, 2].map(() => new AbortController())
+    const answers = callers.map(({ signal }) => stage.begin(rpc('eth_call', [leaving]), { signal }))
+    await stage.clock.advance(50)
+    for (const caller of callers.slice(0, leaving)) caller.abort()
+    await stage.clock.advance(100)
+    assert.equal((await answers[1])?.ms, 50)
+    assert.equal((await answers[2])?.json.result, leaving === 2 ? 105 : undefined)
+  }
+  assert.deepEqual(cancelled, [false, true])
+})
+
+test('calls with one fingerprint and another meaning share nothing', async () => {
+  await using stage = await rig((method) => ({ result: method }))
+  const honest = '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":["0x1"]}'
+  const twice = honest.replace(/\}$/, ',"method":"eth_getCode"}')
+  for (let round = 0; round < 3; round++) {
+    const answers = Promise.all([twice, honest].map((body) => stage.begin(body)))
+    await stage.clock.advance(5)
+    assert.deepEqual(
+      (await answers).map(({ json }) => json.result),
+      ['eth_getCode', 'eth_getBalance'],
+    )
+  }
+})
+
+test('only answers that the head decides are kept', async () => {
+  await using stage = await rig((_, [said]) => said as ReturnType<Server>)
+  assert.equal(await stage.askedOf(rpc('eth_call', [{ error: { code: 3, message: 'reverted' } }])), 2)
+  assert.equal(await stage.askedOf(rpc('eth_getTransactionReceipt', [{ result: null }])), 2)
+  assert.equal(await stage.askedOf(rpc('eth_call', [{ error: { code: -32002, message: 'timed out' } }])), 5)
+  assert.equal(await stage.askedOf(rpc('eth_getBlockByNumber', [{ result: null }])), 5)
+  assert.equal(await stage.askedOf(rpc('drover_status', [{ result: 1 }])), 5)
+  assert.equal(await stage.askedOf(rpc('eth_getBalance')), 5)
+})
+
+test('over its bytes the cache drops the answers that are not asked for', async () => {
+  await using stage = await rig(() => ({ result: 'x'.repeat(10_000) }), 70_000)
+  await stage.askedOf(rpc('eth_call', ['hot']))
+  for (let i = 0; i < 7; i++) {
+    await stage.askedOf(rpc('eth_call', [i]))
+    assert.equal(await stage.askedOf(rpc('eth_call', ['hot'])), 0)
+  }
+  assert.equal(await stage.askedOf(rpc('eth_call', [0])), 1)
+})
+
+test('identical calls that only a client can answer reach it once, unless they read its pool', async () => {
+  const client: Server = () => stage.clock.sleep(50).then(() => ({ result: [] }))
+  await using stage = await openStage({
+    replicas: [{ says: () => undefined }],
+    masters: [client],
+    cacheBytes: 1,
+  })
+  const answers = Promise.all(
+    ['eth_getLogs', 'txpool_status'].flatMap((method) => [1, 2].map(() => stage.begin(rpc(method)))),
+  )
+  await stage.clock.advance(100)
+  for (const { json } of await answers) assert.deepEqual(json.result, [])
+  assert.deepEqual(stage.masters[0]?.asked.toSorted(), ['eth_getLogs', 'txpool_status', 'txpool_status'])
+})
+
+test('an answer that arrives after the head has moved is not kept for the new head', async () => {
+  await using stage = await rig(() => undefined)
+  stage.replica.answer = (body, { head }) => stage.clock.sleep(200).then(() => echoHead(body, head))
+  const call = rpc('eth_getBalance')
+  await stage.post(call)
+  const slow = stage.begin(call)
+  await stage.grow()
+  // The cache learns of the new head from the next call.
+  await stage.post(rpc('eth_getCode'))
+  assert.equal((await slow).json.result, 105)
+  for (let i = 0; i < 3; i++) assert.equal((await stage.post(call)).json.result, 106)
+})
+
+test('identical forwarded calls share an answer only if they are pinned to the same block', async () => {
+  let asks = 0
+  const forward = joinForwards(
+    { ask: async () => ({ kind: 'result', json: String(++asks) }), askAll: async () => [] },
+    createGatewayMetrics(createMeterRegistry()),
+  )
+  const limits = { untilMs: 1_000, asker: new AbortController() }
+  const answers = await Promise.all(
+    [block(105), block(105), block(105, 1), block(106)].map(({ number, hash }) =>
+      forward.ask(
+        { method: 'eth_getLogs', params: [{}], at: { number: `0x${number.toString(16)}`, hash } },
+        limits,
+      ),
+    ),
+  )
+  assert.deepEqual(
+    answers.map((answer) => answer?.json),
+    ['1', '1', '2', '3'],
+  )
+})
+
+test('the cache is emptied while memory is short', async () => {
+  let isShort = false
+  await using stage = await openStage({
+    replicas: [{ says: () => ({ result: 'some' }) }],
+    cacheBytes: 100_000,
+    isShort: () => isShort,
+  })
+  const call = rpc('eth_getBalance')
+  for (let i = 0; i < 3; i++) await stage.post(call)
+  assert.equal(stage.replicas[0]?.asked.length, 2)
+  isShort = true
+  assert.equal(stage.gateway.gate.enter(requestOf(call))?.status, 503)
+  isShort = false
+  await stage.post(call)
+  assert.equal(stage.replicas[0]?.asked.length, 3)
+})

@@ -1,0 +1,101 @@
+/** Which calls are identical, and the part of an answer that they share: all of it but the id. */
+import type { HeadContext } from '#chain/block/head-context.ts'
+import { joinParts, utf8 } from '#lib/bytes.ts'
+import type { Link } from '#link/client.ts'
+import type { Routed } from '#gateway/routing/router.ts'
+import type { AnswerItem } from '#rpc/answer.ts'
+import { readBody } from '#rpc/envelope.ts'
+import { CODE } from '#rpc/errors.ts'
+import { methodOf } from '#rpc/method-table.ts'
+
+export interface KeyedCall {
+  readonly method: string
+  /** Method and parameters. */
+  readonly key: string
+  /** The response object up to the end of its id. */
+  readonly start: string
+}
+
+export interface SharedAnswer {
+  /** The response object after its id. */
+  readonly rest: string | Uint8Array
+  /** The head alone decides this answer, so later callers may get it too. */
+  readonly isLasting: boolean
+  readonly head: HeadContext
+  readonly verifiedNumber: number | undefined
+  readonly from: Link
+  /** The verified block in the replica's status at that time. */
+  readonly verifiedThen: number | undefined
+}
+
+const TELLING_CHARACTERS = 32
+
+/** Undefined for a body that is not one read of the chain. Methods that are never forwarded describe the replica. */
+export function keyedCall(body: Uint8Array): KeyedCall | undefined {
+  const read = readBody(body)
+  const item = read.kind === 'calls' && !read.batch ? read.items[0] : undefined
+  if (item?.kind !== 'call' || item.call.notification) return undefined
+  const { method, params, idText } = item.call
+  const known = methodOf(method)
+  if (known?.where !== 'replica' || !known.forwarded || !isExact(params)) return undefined
+  return { method, key: `${method} ${JSON.stringify(params)}`, start: `{"jsonrpc":"2.0","id":${idText}` }
+}
+
+/** JSON.stringify writes 1e400 as null and -0 as 0, so different calls would get one key. */
+function isExact(value: unknown): boolean {
+  if (typeof value === 'number') return Number.isFinite(value) && !Object.is(value, -0)
+  return typeof value !== 'object' || value === null || Object.values(value).every(isExact)
+}
+
+/**
+ * A copy, because the answer's memory is lent. Undefined for a stream, and if another attempt may do better.
+ */
+export function share({ method, start }: KeyedCall, routed: Routed): SharedAnswer | undefined {
+  if (routed.kind !== 'answer' || routed.answer.block === undefined) return undefined
+  const { answer, head, from } = routed
+  const rest = restOf(answer.items[0], start)
+  if (rest === undefined) return undefined
+  const told = typeof rest === 'string' ? rest : String.fromCharCode(...rest.subarray(0, TELLING_CHARACTERS))
+  const failsWith = (code: number): boolean => told.startsWith(`,"error":{"code":${code},`)
+  if ([CODE.limit, CODE.timeout, CODE.internal].some(failsWith)) return undefined
+  // A block that is absent now is waited for as soon as a master announces it.
+  const mayCome = told === ',"result":null}' && method !== 'eth_getTransactionReceipt'
+  const isLasting = told.startsWith(',"result":') ? !mayCome : failsWith(CODE.reverted)
+  return {
+    rest,
+    isLasting,
+    head,
+    from,
+    verifiedNumber: answer.verifiedNumber,
+    verifiedThen: verifiedAt(from),
+  }
+}
+
+function restOf(item: AnswerItem | undefined, start: string): string | Uint8Array | undefined {
+  if (item?.kind === 'answered') return item.json.slice(start.length)
+  // Not a view, which would keep a long id in memory.
+  return item?.kind === 'encoded' ? joinParts(item.parts).slice(utf8(start).length) : undefined
+}
+
+export function answerFor(
+  { start }: KeyedCall,
+  { rest, from, verifiedNumber }: SharedAnswer,
+  head: HeadContext,
+): Routed {
+  const items: AnswerItem[] = [
+    typeof rest === 'string'
+      ? { kind: 'answered', json: start + rest }
+      : { kind: 'encoded', parts: [start, rest] },
+  ]
+  const block = head.head
+  const answer =
+    verifiedNumber === undefined
+      ? { batch: false, items, block }
+      : { batch: false, items, block, verifiedNumber }
+  return { kind: 'answer', answer, head, from }
+}
+
+export function verifiedAt(link: Link): number | undefined {
+  const status = link.heard()?.status
+  return status?.kind === 'status' ? status.verifiedNumber : undefined
+}

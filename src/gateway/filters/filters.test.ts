@@ -1,0 +1,390 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/core.ts'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { HeadChange } from '#chain/block/head-move.ts'
+import { fromUtf8, type Hex, utf8 } from '#lib/bytes.ts'
+import { createDirectory } from '#link/directory.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { wholeBody } from '#io/net/http.ts'
+import { openScope, type Scope } from '#lib/scope.ts'
+import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { createVirtualClock, type VirtualClock } from '#io/testing/virtual-clock.ts'
+import type { AnswerItem } from '#rpc/answer.ts'
+import { createFilterKeeper } from '#replica/rpc/server/filter-keeper.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { createPendingSource } from '#master/pending/source.ts'
+import { startStubMaster } from '#gateway/testing/stub-master.ts'
+import { type Gateway, startGateway } from '#gateway/gateway.ts'
+import { block, headAt, SECRET, type StubReplica, startStubReplica } from '#gateway/testing/stub-replica.ts'
+
+type Call = {
+  readonly id: number
+  readonly method: string
+  readonly params: readonly [{ blockHash: string }]
+}
+type Response = {
+  readonly result?: unknown
+  readonly error?: { readonly code: number; readonly message: string }
+}
+
+/**
+ * Gateways in front of three replicas, whose blocks have one log each, and a master whose client announces
+ * transactions.
+ */
+async function rig() {
+  const clock = createVirtualClock()
+  const transport = createMemoryTransport(clock)
+  const addresses = ['replica-0:1', 'replica-1:1', 'replica-2:1']
+  let head: BlockRef = block(105)
+  let position = 5
+  let announced = (_hash: Hex): void => {}
+  const pending = createPendingSource(
+    async (events) => {
+      announced = events.announced
+      events.begun()
+    },
+    { clock, metrics: createMasterMetrics(createMeterRegistry()) },
+    (task) => void task(new AbortController().signal),
+  )
+  const master = await startStubMaster('master:1', { transport, clock, pending })
+  master.answer = (_, [hash]) => ({ result: { hash, blockHash: null, maxFeePerGas: '0x9' } })
+  const announce = async (n: number): Promise<void> => {
+    announced(`0x${(n * 16).toString(16).padStart(64, '0')}`)
+    await clock.advance(1_500)
+  }
+  const replicas: StubReplica[] = []
+  for (const address of addresses) replicas.push(await startReplica(address))
+  /** The served head moves to `next`. */
+  const move = async (
+    next: BlockRef,
+    change: Omit<HeadChange, 'added'> & { added?: BlockRef[] },
+  ): Promise<void> => {
+    position++
+    for (const replica of replicas) {
+      replica.moves.push({ position, change: { added: [next], ...change } })
+      replica.apply(headAt(position, next))
+    }
+    head = next
+    await clock.advance(150)
+  }
+  const grow = (): Promise<void> => move(block(head.number + 1), { join: head, removed: [] })
+  return { addresses, replicas, startReplica, open, move, grow, announce, master, clock, head: () => head }
+
+  async function startReplica(address: string): Promise<StubReplica> {
+    const at = headAt(position, head)
+    const replica = await startStubReplica(
+      { address, at, forward: createFilterKeeper(clock) },
+      { transport, clock },
+    )
+    replica.answer = async (body, { head: bound }) => {
+      const calls = JSON.parse(fromUtf8(body)) as readonly Call[]
+      const log = ({ params: [{ blockHash }] }: Call): string => `[{"block":"${blockHash}","removed":false}]`
+      return {
+        batch: true,
+        block: bound.head,
+        items: calls.map((call) => ({
+          kind: 'answered',
+          json: `{"jsonrpc":"2.0","id":1,"result":${log(call)}}`,
+        })),
+      }
+    }
+    return replica
+  }
+  async function open(): Promise<User> {
+    const scope = openScope('gateway')
+    const gateway = startGateway(
+      {
+        ...{ id: 'test', secret: SECRET, bodyBytesMax: 10_000, requestTimeMaxMs: 5_000 },
+        ...{ clientRequestsMax: 512, requestsInFlightMax: 100, requestsQueuedMax: 100 },
+      },
+      {
+        ...{ transport, clock, log: silent, meter: createMeterRegistry() },
+        directory: createDirectory({ replica: addresses, master: ['master:1'] }),
+        random: { bytes: (n) => crypto.getRandomValues(new Uint8Array(n)), unit: () => 0.5 },
+      },
+      scope,
+    )
+    await clock.advance(150)
+    return new User(gateway, scope, clock)
+  }
+}
+
+class User {
+  readonly #gateway: Gateway
+  readonly #scope: Scope
+  readonly #clock: VirtualClock
+
+  constructor(gateway: Gateway, scope: Scope, clock: VirtualClock) {
+    this.#gateway = gateway
+    this.#scope = scope
+    this.#clock = clock
+  }
+  /** @param isSent false if the user goes away before the answer */
+  call(method: string, params: readonly unknown[] = [], isSent = true): Promise<Response> {
+    return this.post({ jsonrpc: '2.0', id: 7, method, params }, isSent)
+  }
+  async post<R>(body: object, isSent = true): Promise<R> {
+    const answer = Promise.resolve(
+      this.#gateway.handle({
+        ...{ method: 'POST', target: '/', headers: { 'content-type': 'application/json' }, remote: '' },
+        body: utf8(JSON.stringify(body)),
+        signal: new AbortController().signal,
+      }),
+    )
+    await this.#clock.advance(20)
+    const response = await answer
+    if (isSent) response.sent?.()
+    await this.#clock.advance(5)
+    return JSON.parse(fromUtf8(wholeBody(response))) as R
+  }
+  /** Numbers of the blocks whose hashes or logs came, removed ones negative. */
+  async poll(id: unknown, isSent = true): Promise<number[]> {
+    const { result, error } = await this.call('eth_getFilterChanges', [id], isSent)
+    if (error !== undefined) throw new Error(error.message)
+    return (result as (string | { block: string; removed: boolean })[]).map((one) => {
+      if (typeof one === 'string') return Math.floor(Number(one) / 16)
+      return (one.removed ? -1 : 1) * Math.floor(Number(one.block) / 16)
+    })
+  }
+  close(): Promise<void> {
+    return this.#scope.close()
+  }
+}
+
+test('a filter tells each change once, also one that came and went between two polls', async () => {
+  const { open, grow, move, head } = await rig()
+  const user = await open()
+  const blocks = (await user.call('eth_newBlockFilter')).result
+  const logs = (await user.call('eth_newFilter', [{}])).result
+  assert.match(String(logs), /^0x[1-9a-f][0-9a-f]{0,31}$/)
+  assert.deepEqual(await user.poll(logs), [])
+  await grow()
+  await grow()
+  assert.deepEqual(
+    [await user.poll(blocks), await user.poll(logs)],
+    [
+      [106, 107],
+      [106, 107],
+    ],
+  )
+  assert.deepEqual([await user.poll(blocks), await user.poll(logs)], [[], []])
+  await grow()
+  await move(block(108, 1), { join: block(107), removed: [head()] })
+  assert.deepEqual(
+    [await user.poll(blocks), await user.poll(logs)],
+    [
+      [108, 108],
+      [108, -108, 108],
+    ],
+  )
+  await user.close()
+})
+
+test('a batch that polls one filter twice gets each change once', async () => {
+  const { open, grow } = await rig()
+  const user = await open()
+  const id = (await user.call('eth_newFilter', [{}])).result
+  await grow()
+  const answers = await user.post<Response[]>(
+    [id, '0x1', id, '0x1'].map((one, i) => ({
+      jsonrpc: '2.0',
+      id: i,
+      method: 'eth_getFilterChanges',
+      params: [one],
+    })),
+  )
+  assert.deepEqual(
+    answers.map(({ result, error }) => error?.message ?? (result as []).length),
+    [1, 'filter not found', 0, 'filter not found'],
+  )
+  assert.deepEqual(await user.poll(id), [])
+  await user.close()
+})
+
+test('an answer that never left comes again, and one that did does not', async () => {
+  const { open, grow } = await rig()
+  const user = await open()
+  const id = (await user.call('eth_newFilter', [{}])).result
+  await grow()
+  assert.deepEqual(await user.poll(id, false), [106])
+  await grow()
+  assert.deepEqual(await user.poll(id), [106, 107])
+  assert.deepEqual(await user.poll(id), [])
+  await user.close()
+})
+
+test('a filter outlives its gateway and a replica, and two gateways know where its reader is', async () => {
+  const { open, grow, replicas, startReplica, addresses } = await rig()
+  const first = await open()
+  const id = (await first.call('eth_newFilter', [{}])).result
+  await grow()
+  assert.deepEqual(await first.poll(id), [106])
+  await grow()
+  await first.close()
+  await replicas[0]?.port.close()
+  replicas[0] = await startReplica(addresses[0] as string)
+  await grow()
+  const [second, third] = [await open(), await open()]
+  assert.deepEqual(await second.poll(id), [107, 108])
+  await grow()
+  assert.deepEqual(await third.poll(id), [109])
+  await grow()
+  assert.deepEqual(await second.poll(id), [110])
+  assert.equal((await third.call('eth_uninstallFilter', [id])).result, true)
+  assert.equal((await second.call('eth_uninstallFilter', [id])).result, false)
+  assert.deepEqual((await second.call('eth_getFilterChanges', [id])).error, {
+    code: -32000,
+    message: 'filter not found',
+  })
+  await second.close()
+  await third.close()
+})
+
+test('a filter of pending transactions misses none while its gateway is replaced', async () => {
+  const { open, announce } = await rig()
+  const first = await open()
+  const id = (await first.call('eth_newPendingTransactionFilter')).result
+  await announce(1)
+  await announce(2)
+  assert.deepEqual([await first.poll(id), await first.poll(id)], [[1, 2], []])
+  await announce(3)
+  await first.close()
+  await announce(4)
+  const second = await open()
+  assert.deepEqual([await second.poll(id), await second.poll(id)], [[3, 4], []])
+  const whole = (await second.call('eth_newPendingTransactionFilter', [true])).result
+  await announce(5)
+  const { result } = await second.call('eth_getFilterChanges', [whole])
+  assert.deepEqual(
+    (result as { gasPrice: string }[]).map(({ gasPrice }) => gasPrice),
+    ['0x9'],
+  )
+  await second.close()
+})
+
+test('a filter of whole pending transactions loses none while no master answers', async () => {
+  const { open, announce, master } = await rig()
+  const user = await open()
+  const id = (await user.call('eth_newPendingTransactionFilter', [true])).result
+  await announce(1)
+  const { answer } = master
+  master.answer = () => undefined
+  assert.equal((await user.call('eth_getFilterChanges', [id])).error?.code, -32005)
+  master.answer = answer
+  assert.equal(((await user.call('eth_getFilterChanges', [id])).result as []).length, 1)
+  await user.close()
+})
+
+test('a long list of whole pending transactions comes in parts', async () => {
+  const { open, announce, master } = await rig()
+  master.answer = (_, [hash]) => ({ result: { hash, input: 'f'.repeat(300_000) } })
+  const user = await open()
+  const id = (await user.call('eth_newPendingTransactionFilter', [true])).result
+  const numbers = Array.from({ length: 20 }, (_, i) => i + 1)
+  for (const number of numbers) await announce(number)
+  const poll = async (at = user) =>
+    ((await at.call('eth_getFilterChanges', [id])).result as { hash: string }[]).map(
+      ({ hash }) => Number(hash) / 16,
+    )
+  assert.deepEqual([await poll(), await poll(), await poll()], [numbers.slice(0, 16), numbers.slice(16), []])
+  const other = await open()
+  await poll(other)
+  for (const number of numbers) await announce(20 + number)
+  assert.equal((await poll()).length, 16)
+  assert.deepEqual((await poll(other)).slice(-4), [37, 38, 39, 40], 'another gateway has the rest')
+  await other.close()
+  await user.close()
+})
+
+test('changes end at the head of their request, though the head moves while they are read', async () => {
+  const { open, grow } = await rig()
+  const user = await open()
+  const { result: id } = await user.call('eth_newBlockFilter')
+  const [during] = await Promise.all([user.poll(id), grow()])
+  assert.deepEqual([during, await user.poll(id)], [[], [106]])
+})
+
+const LACKING: Readonly<Record<string, AnswerItem>> = {
+  'do not know a block': {
+    kind: 'answered',
+    json: '{"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"unknown block"}}',
+  },
+  'leave a block to a client': { kind: 'forward', request: '{}', otherwise: '{}' },
+}
+
+/** Replicas answer each body with this one item, until the returned function is called. */
+function answerAll(replicas: readonly StubReplica[], item: AnswerItem): () => void {
+  const answers = replicas.map(({ answer }) => answer)
+  for (const replica of replicas)
+    replica.answer = (_, { head }) => ({ batch: true, block: head.head, items: [item] })
+  return () => replicas.forEach((replica, i) => Object.assign(replica, { answer: answers[i] }))
+}
+
+for (const [lack, item] of Object.entries(LACKING)) {
+  test(`a filter keeps its place while replicas ${lack}`, async () => {
+    const { open, grow, replicas } = await rig()
+    const user = await open()
+    const { result: id } = await user.call('eth_newFilter', [{}])
+    await grow()
+    const heal = answerAll(replicas, item)
+    assert.equal((await user.call('eth_getFilterChanges', [id])).error?.code, -32005)
+    heal()
+    assert.deepEqual(await user.poll(id), [106])
+    await user.close()
+  })
+
+  test(`a filter ends if replicas ${lack} for a minute after its first failed poll`, async () => {
+    const { open, grow, replicas, clock } = await rig()
+    const user = await open()
+    const { result: id } = await user.call('eth_newFilter', [{}])
+    await grow()
+    const heal = answerAll(replicas, item)
+    for (const pauseMs of [120_000, 50_000]) {
+      await clock.advance(pauseMs)
+      await assert.rejects(user.poll(id), /try again/)
+    }
+    await clock.advance(10_000)
+    await assert.rejects(user.poll(id), /filter not found/)
+    heal()
+    await assert.rejects(user.poll(id), /filter not found/)
+    await user.close()
+  })
+}
+
+test('a filter keeps its place while a header cannot be read', async () => {
+  const { open, replicas, clock } = await rig()
+  const user = await open()
+  const { result: id } = await user.call('eth_newBlockFilter')
+  answerAll(replicas, { kind: 'retry', json: '{}' })
+  // No move tells the way to this head, so the gateway needs its header.
+  for (const replica of replicas) replica.apply(headAt(6, block(106)))
+  await clock.advance(150)
+  const [failed] = await Promise.all([user.call('eth_getFilterChanges', [id]), clock.advance(35_000)])
+  assert.equal(failed.error?.code, -32005)
+  const header = { number: '0x6a', parentHash: block(105).hash }
+  answerAll(replicas, { kind: 'answered', json: JSON.stringify({ jsonrpc: '2.0', id: 1, result: header }) })
+  assert.deepEqual(await user.poll(id), [106])
+  await user.close()
+})
+
+test('a filter of logs tells only of the blocks from its fromBlock to its toBlock', async () => {
+  const { open, grow } = await rig()
+  const user = await open()
+  const { result: id } = await user.call('eth_newFilter', [{ fromBlock: '0x6b', toBlock: '0x6c' }])
+  for (let i = 0; i < 4; i++) await grow()
+  assert.deepEqual(await user.poll(id), [107, 108])
+  await user.close()
+})
+
+test('a gateway that cannot ask the holders of a filter does not say that the filter is gone', async () => {
+  const { open, replicas, clock } = await rig()
+  const [first, second] = [await open(), await open()]
+  const { result: id } = await first.call('eth_newBlockFilter')
+  for (const { port } of replicas) await port.close()
+  const [{ error }] = await Promise.all([second.call('eth_getFilterChanges', [id]), clock.advance(2_000)])
+  assert.equal(error?.code, -32005)
+  await first.close()
+  await second.close()
+})

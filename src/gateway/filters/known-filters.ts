@@ -1,0 +1,84 @@
+/** What this gateway knows of filters: above all where the next answer of each begins. Replicas know it too. */
+import type { FilterRecord } from '#link/filter-records.ts'
+import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
+import type { Clock } from '#io/clock.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import type { Pending } from '#gateway/pending/pending.ts'
+
+const KNOWN_MAX = gatewayLimits.knownFiltersMax.value
+const CHARACTERS_MAX = gatewayLimits.knownFiltersCharactersMax.value
+const UNREAD_MS_MAX = gatewayLimits.filterUnreadTimeMaxMs.value
+export interface Place {
+  readonly from: ServedPlace
+  /** When the answer that ended here was made. */
+  readonly atMs: number
+  /** The first kept transaction after this place. */
+  readonly transaction: number
+  /** Transactions that were announced before are not for this reader. */
+  readonly sinceMs: number
+  /** When this gateway first failed to read a block after this place. */
+  stuckAtMs?: number
+}
+
+export interface KnownFilter extends Pick<FilterRecord, 'kind' | 'param'> {
+  reads: number
+  place: Place
+}
+
+interface Kept {
+  readonly filter: KnownFilter
+  readonly readMs: number
+  /** Length of the filter's parameter. */
+  readonly characters: number
+  /** Unsubscribes from pending transactions. */
+  readonly leave: () => void
+}
+
+export class KnownFilters {
+  readonly #pending: Pick<Pending, 'want'>
+  readonly #clock: Clock
+  /** Least recently read first. */
+  readonly #filters = new Map<string, Kept>()
+  #characters = 0
+
+  constructor(parts: { readonly pending: Pick<Pending, 'want'>; readonly clock: Clock }) {
+    this.#pending = parts.pending
+    this.#clock = parts.clock
+  }
+
+  /** Undefined also for a filter that was not read for too long. */
+  get(id: string): KnownFilter | undefined {
+    this.sweep()
+    const kept = this.#filters.get(id)
+    if (kept === undefined) return undefined
+    this.#filters.delete(id)
+    this.#filters.set(id, { ...kept, readMs: this.#clock.nowMs() })
+    return kept.filter
+  }
+
+  put(id: string, filter: KnownFilter): void {
+    const leave = filter.kind === 'transactions' ? this.#pending.want() : () => {}
+    this.drop(id)
+    const characters = JSON.stringify(filter.param).length
+    this.#characters += characters
+    this.#filters.set(id, { filter, readMs: this.#clock.nowMs(), characters, leave })
+    this.sweep()
+  }
+
+  drop(id: string): void {
+    const kept = this.#filters.get(id)
+    if (kept === undefined) return
+    this.#filters.delete(id)
+    this.#characters -= kept.characters
+    kept.leave()
+  }
+
+  /** Drops filters that were not read for too long. */
+  sweep(): void {
+    for (const [id, { readMs }] of this.#filters) {
+      const isFull = this.#filters.size > KNOWN_MAX || this.#characters > CHARACTERS_MAX
+      if (!isFull && this.#clock.nowMs() - readMs < UNREAD_MS_MAX) return
+      this.drop(id)
+    }
+  }
+}

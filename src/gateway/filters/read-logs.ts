@@ -1,0 +1,88 @@
+/** Reads the logs of blocks that were added or removed. Replicas match them, so only wanted logs travel. */
+import type { AskBody } from '#rpc/subscriptions/read-block.ts'
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { collectBody } from '#io/net/http.ts'
+import type { BlockChange } from '#rpc/subscriptions/machine/served-move.ts'
+import type { Answer, AnswerItem } from '#rpc/answer.ts'
+import { writtenFilter } from '#rpc/decode/filter.ts'
+import { CODE, failed, type RpcError, RpcFailure } from '#rpc/errors.ts'
+
+/** A replica that came after a reorganisation has no removed blocks, but another one may. */
+const ATTEMPTS_MAX = 4
+const UNKNOWN_BLOCK = 'unknown block'
+
+/** Addresses and topics as the user gave them. */
+export type LogWishes = Readonly<Record<string, unknown>>
+
+/**
+ * The JSON text of each block's logs, without its brackets. Undefined if the replicas that were asked lack a block.
+ * @throws RpcFailure -32005 if no replica can answer now, and the replica's own
+ */
+export async function readLogs(
+  blocks: readonly BlockChange[],
+  wishes: LogWishes,
+  { ask, signal }: { readonly ask: AskBody; readonly signal: AbortSignal },
+): Promise<readonly string[] | undefined> {
+  const { address, topics } = writtenFilter(wishes)
+  const calls = blocks.map(({ block }) => ({
+    ...{ jsonrpc: '2.0', id: 1, method: 'eth_getLogs' },
+    params: [{ blockHash: block.hash, address, topics }],
+  }))
+  const body = utf8(JSON.stringify(calls))
+  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++)
+    try {
+      return await listsIn(await ask(body, signal), blocks)
+    } catch (thrown) {
+      if (!(thrown instanceof RpcFailure)) throw thrown
+      const { code, message } = thrown.error
+      if (code === CODE.tooLarge && blocks.length > 1) return readHalves(blocks, wishes, { ask, signal })
+      if (message !== UNKNOWN_BLOCK) throw thrown
+    }
+  return undefined
+}
+
+async function readHalves(
+  blocks: readonly BlockChange[],
+  ...rest: [LogWishes, Parameters<typeof readLogs>[2]]
+): Promise<readonly string[] | undefined> {
+  const half = Math.ceil(blocks.length / 2)
+  const first = await readLogs(blocks.slice(0, half), ...rest)
+  const second = first && (await readLogs(blocks.slice(half), ...rest))
+  return second && [...(first ?? []), ...second]
+}
+
+async function listsIn(
+  answer: Answer | undefined,
+  blocks: readonly BlockChange[],
+): Promise<readonly string[]> {
+  if (answer === undefined) throw tryAgain()
+  try {
+    // One error for all: with criteria of thousands of values, the body is over a limit.
+    if (answer.items.length !== blocks.length) throw failed('tooLarge', 'too many blocks at once')
+    const lists = []
+    for (const [i, item] of answer.items.entries()) {
+      const text = (await listIn(item)).slice(1, -1)
+      // All text in a log is hex, so this is the field.
+      lists.push(blocks[i]?.isRemoved ? text.replaceAll('"removed":false', '"removed":true') : text)
+    }
+    return lists
+  } finally {
+    answer.free?.()
+  }
+}
+
+/** @throws RpcFailure */
+async function listIn(item: AnswerItem): Promise<string> {
+  // A replica without the oldest blocks leaves a hash that it does not know to a client.
+  if (item.kind === 'forward') throw failed('server', UNKNOWN_BLOCK)
+  if (item.kind === 'retry' || item.kind === 'silent') throw tryAgain()
+  const body = item.kind === 'answered' ? item.json : item.kind === 'encoded' ? item.parts : item.stream
+  const text = fromUtf8(await collectBody({ body }))
+  if (text.startsWith(BEFORE)) return text.slice(BEFORE.length, -1)
+  throw new RpcFailure((JSON.parse(text) as { readonly error: RpcError }).error)
+}
+const BEFORE = '{"jsonrpc":"2.0","id":1,"result":'
+
+function tryAgain(): RpcFailure {
+  return failed('limit', 'no replica can answer at the current head now, try again')
+}

@@ -1,0 +1,62 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import { createTimes } from '#gateway/status/times.ts'
+import { createFilterRecords } from './records.ts'
+
+test('replicas that have been away for longer than a filter lasts leave no doubt that it is gone', async () => {
+  const clock = createVirtualClock()
+  const times = createTimes(clock)
+  const ask = async () => ({
+    kind: 'answer',
+    answer: { items: [{ kind: 'answered', json: '{"result":null}' }] },
+  })
+  const link = { group: 'r3', member: { streams: 1 }, heard: () => undefined, ask } as never
+  const records = createFilterRecords({
+    clock,
+    times,
+    links: { all: () => [link], members: () => ['r1', 'r2', 'r3'] },
+  })
+  const find = () => records.find('0x1', { signal: AbortSignal.abort() })
+  assert.equal(await find(), 'unknown')
+  await clock.advance(gatewayLimits.filterUnreadTimeMaxMs.value + 1_000)
+  times.memberIs('r3', 'ready')
+  assert.equal(await find(), null)
+})
+
+test('a replica whose answer was late is asked again', async () => {
+  const clock = createVirtualClock()
+  const ask = async () => {
+    if (clock.nowMs() > 0)
+      return { kind: 'answer', answer: { items: [{ kind: 'answered', json: '{"result":"ended"}' }] } }
+    await clock.sleep(2_000)
+    return { kind: 'late' }
+  }
+  const link = { group: 'r1', member: { streams: 1 }, heard: () => undefined, ask } as never
+  const records = createFilterRecords({
+    clock,
+    times: createTimes(clock),
+    links: { all: () => [link], members: () => ['r1'] },
+  })
+  const finding = records.find('0x1', new AbortController())
+  await clock.advance(3_000)
+  assert.equal(await finding, 'ended')
+})
+
+test('each of two generations holds a copy of every record', async () => {
+  const clock = createVirtualClock()
+  const record = { reads: 0 } as never
+  const items = [{ kind: 'answered', json: JSON.stringify({ result: record }) }]
+  const asked: number[] = []
+  const replicas = [1, 1, 1, 2, 2].map((generation, i) => ({
+    ...{ address: `r${i}`, group: `r${i}`, member: { cluster: 'c', generation }, heard: () => undefined },
+    ask: async () => (asked.push(generation), { kind: 'answer', answer: { items } }),
+  }))
+  const links = { all: () => replicas as never, members: () => [] }
+  const records = createFilterRecords({ clock, times: createTimes(clock), links })
+  for (let id = 0; id < 50; id++) {
+    await records.keep(`0x${id}`, record, new AbortController())
+    assert.deepEqual(new Set(asked.splice(0)), new Set([1, 2]))
+  }
+})

@@ -1,0 +1,88 @@
+/** Calls about polled filters, from the method's name to the response object. */
+import { gatewayLimits } from '#gateway/limits.ts'
+import { CODE, resultText, RpcFailure } from '#rpc/errors.ts'
+import { type Call, failure, isSettled, type Settled } from '#gateway/forward/calls.ts'
+import type { FilterLimits, Filters } from './filters.ts'
+
+const CRITERIA_CHARACTERS_MAX = gatewayLimits.bodyCriteriaCharactersMax.value
+const TOO_LARGE = {
+  code: CODE.tooLarge,
+  message: 'the filters of this batch have too many criteria: split it',
+}
+
+type Parts = FilterLimits & { readonly filters: Filters }
+
+export function readsFilterLogs(item: Call | Settled): item is Call {
+  return !isSettled(item) && item.method === 'eth_getFilterLogs'
+}
+
+/** Turns each eth_getFilterLogs of one body into the eth_getLogs of its criteria. So they share its head and its limits. */
+export function createLogCallMaker({
+  filters,
+  ...limits
+}: Omit<Parts, 'bound'>): (call: Call) => Promise<Call | Settled> {
+  let characters = 0
+  return async (call) => {
+    if (call.notification) return {}
+    try {
+      const params = [await filters.criteria(call.params, limits)]
+      if (characters > CRITERIA_CHARACTERS_MAX) return failure(call, TOO_LARGE)
+      const requestText = `{"jsonrpc":"2.0","id":${call.idText},"method":"eth_getLogs","params":${JSON.stringify(params)}}`
+      characters += requestText.length
+      return { ...call, method: 'eth_getLogs', params, requestText, where: 'replica', repeatable: true }
+    } catch (thrown) {
+      if (thrown instanceof RpcFailure) return failure(call, thrown.error)
+      throw thrown
+    }
+  }
+}
+
+/**
+ * Returns the function for the other calls of one body about filters. Their answers stay in memory until the last
+ * one has come, and a filter's place moves only when they are sent.
+ */
+export function settleFilterCalls(parts: Parts): (call: Call) => Promise<Settled> {
+  const asked = new Map<string, Promise<Settled>>()
+  let bytes = 0
+  const changes = async (call: Call): Promise<Settled> => {
+    const settled = bytes > BODY_BYTES_MAX ? undefined : await settleOne(call, parts)
+    if (settled === undefined || bytes > BODY_BYTES_MAX) return failure(call, TOO_MANY_CHANGES)
+    bytes += typeof settled.json === 'string' ? settled.json.length : 0
+    return settled
+  }
+  return (call) => {
+    if (call.method !== 'eth_getFilterChanges') return settleOne(call, parts)
+    const id = JSON.stringify(call.params ?? null)
+    const settled =
+      asked.get(id)?.then((first) => (first.sent ? { ...success(call, '[]'), sent() {} } : changes(call))) ??
+      changes(call)
+    asked.set(id, settled)
+    return settled
+  }
+}
+
+const BODY_BYTES_MAX = gatewayLimits.forwardedBytesMax.value
+const TOO_MANY_CHANGES = { code: CODE.tooLarge, message: 'response too large' }
+
+function success({ notification, idText }: Call, result: string): Settled {
+  return notification ? {} : { json: resultText(idText, result) }
+}
+
+async function settleOne(call: Call, { filters, ...limits }: Parts): Promise<Settled> {
+  const { method, params } = call
+  try {
+    switch (method) {
+      case 'eth_getFilterChanges': {
+        const { json, sent } = await filters.changes(params, limits)
+        return { ...success(call, json), sent }
+      }
+      case 'eth_uninstallFilter':
+        return success(call, String(await filters.end(params, limits)))
+      default:
+        return success(call, JSON.stringify(await filters.make(method, params, limits)))
+    }
+  } catch (thrown) {
+    if (thrown instanceof RpcFailure) return failure(call, thrown.error)
+    throw thrown
+  }
+}

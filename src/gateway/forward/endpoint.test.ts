@@ -1,0 +1,36 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { utf8 } from '#lib/bytes.ts'
+import { HIDDEN } from '#lib/shown-url.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createGatewayMetrics } from '#gateway/metrics.ts'
+import { Endpoint } from './endpoint.ts'
+
+const KEY = 'n0t-a-real-key'
+
+function answerTo(body: string) {
+  const endpoint = new Endpoint(
+    `https://relay.example/${KEY}`,
+    { kind: 'relay', index: 0 },
+    {
+      http: { request: async () => ({ status: 200, headers: {}, body: utf8(body) }) },
+      ...{ clock: createVirtualClock(), log: silent, metrics: createGatewayMetrics(createMeterRegistry()) },
+    },
+  )
+  return endpoint.ask('eth_chainId', [], { untilMs: 1_000, asker: new AbortController() })
+}
+
+test('an error shows no key of the URL, in a text or as a name, and stays valid JSON', async () => {
+  const errorWith = (key: string) => ({
+    ...{ code: 1, message: `no "${key}"` },
+    data: { [key]: `\n${KEY.slice(1)}` }, // as JSON, the escape and the rest spell the key
+  })
+  const answer = await answerTo(JSON.stringify({ error: errorWith(KEY) }))
+  assert.deepEqual(JSON.parse(answer?.json ?? ''), errorWith(HIDDEN))
+})
+
+test('a result that is nested too deeply counts as no answer', async () => {
+  assert.equal(await answerTo(`{"result":${'['.repeat(100_000)}${']'.repeat(100_000)}}`), undefined)
+})

@@ -1,0 +1,155 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Link, Status } from '#link/client.ts'
+import { createConditions } from '#telemetry/conditions.ts'
+import { silent } from '#io/logger.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { type Method, methodOf } from '#rpc/method-table.ts'
+import { createWaits } from '#gateway/head/waits.ts'
+import { headAt } from '#gateway/testing/stub-replica.ts'
+import type { Forwarded, ToForward } from './ask-master.ts'
+import { GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
+import type { Call } from './calls.ts'
+import { createLastWord } from './last-word.ts'
+
+const HEAD = headAt(5)
+const AT_HEAD = { blockHash: HEAD.head.hash }
+const NOT_THERE: Forwarded = { kind: 'error', json: '{"code":-32000}', isElsewhere: true }
+
+function beside(
+  client: (asked: ToForward) => Forwarded | undefined,
+  headOptions = { client: 'development' },
+) {
+  const conditions = createConditions(GATEWAY_CONDITIONS, { log: silent, gauge: { set() {} } })
+  const forward = { ask: async (asked: ToForward) => client(asked) }
+  const clock = createVirtualClock()
+  const waits = createWaits(clock)
+  let served = HEAD
+  const head = { wait: waits.wait, served: () => served as never }
+  const lastWord = createLastWord({ forward, head, conditions, clock })
+  /** The time that a read waits, if this block is served 100 ms after it came. */
+  const waitedMs = async (
+    number = served.head.number,
+    { tag = 'latest', leftMs = 30_000 } = {},
+  ): Promise<number> => {
+    const startMs = clock.nowMs()
+    const limits = { untilMs: startMs + leftMs, asker: new AbortController() }
+    const calls = [{ method: 'eth_getBalance', params: ['0xaa', tag] } as Call]
+    const waited = lastWord.caughtUp(calls, limits).then(() => clock.nowMs() - startMs)
+    await clock.advance(100)
+    served = headAt(number - 100)
+    waits.wake()
+    await clock.advance(5_000)
+    return waited
+  }
+  const link = { address: 'm1:1', member: { headOptions } } as unknown as Link
+  const hear = (state: string): void =>
+    lastWord.heard(link, { kind: 'masterStatus', phase: 'ready', client: { state } } as Status)
+  hear('there')
+  const read = async (own: string, method: string, ...params: unknown[]): Promise<string | undefined> => {
+    const { where, repeatable } = methodOf(method) as Method
+    const call = { idText: '7', method, params, requestText: '', notification: false, where, repeatable }
+    const at = { head: HEAD, untilMs: 1_000, asker: new AbortController() }
+    return (await lastWord.against(`{"jsonrpc":"2.0","id":7,${own}}`, call, at))?.json
+  }
+  return { lastWord, link, hear, read, waitedMs, conditions }
+}
+
+test('the answer of a client for development counts where it differs, and a condition says so until they agree', async () => {
+  let balance = '"0x5"'
+  const { read, conditions } = beside(() => ({ kind: 'result', json: balance }))
+  assert.equal(await read('"result":"0x5"', 'eth_getBalance', '0xaa'), undefined)
+  assert.deepEqual(conditions.all(), [])
+  balance = '"0x6"'
+  assert.equal(await read('"result":"0x5"', 'eth_getBalance', '0xaa'), '"0x6"')
+  assert.deepEqual(conditions.all(), ['client/state-changed'])
+  assert.equal(await read('"result":"0x6"', 'eth_getBalance', '0xaa'), undefined)
+  assert.deepEqual(conditions.all(), [])
+})
+
+test('the client is asked at the block of the replica, and at its own head where it has left that block', async () => {
+  const asked: unknown[] = []
+  const { read } = beside(({ params }) => {
+    asked.push(params)
+    return JSON.stringify(params).includes('blockHash') ? NOT_THERE : { kind: 'result', json: '"0x1"' }
+  })
+  assert.equal(await read('"result":"0x2"', 'eth_getBalance', '0xaa', 'latest'), '"0x1"')
+  assert.equal(await read('"result":"0x2"', 'eth_getStorageAt', '0xaa', '0x0'), '"0x1"')
+  assert.equal(await read('"result":"0x2"', 'eth_getBalance', '0xaa', '0x9'), '"0x1"')
+  assert.deepEqual(asked, [
+    ...[
+      ['0xaa', AT_HEAD],
+      ['0xaa', 'latest'],
+    ],
+    ...[
+      ['0xaa', '0x0', AT_HEAD],
+      ['0xaa', '0x0'],
+    ],
+    ['0xaa', '0x9'],
+    ['0xaa', '0x9'],
+  ])
+})
+
+test('a difference that the client does not repeat does not count', async () => {
+  const balances = ['"0x6"', '"0x5"']
+  const { read } = beside(() => ({ kind: 'result', json: balances.shift() as string }))
+  assert.equal(await read('"result":"0x5"', 'eth_getBalance', '0xaa'), undefined)
+})
+
+test('a revert of the client counts, its other errors do not, nor does its silence', async () => {
+  const error = (code: number) => beside(() => ({ kind: 'error', json: `{"code":${code}}` }))
+  const own = '"result":"0x5"'
+  assert.equal(await error(3).read(own, 'eth_call', {}), '{"code":3}')
+  assert.equal(
+    await error(3).read('"error":{"code":3,"message":"as geth says it"}', 'eth_call', {}),
+    undefined,
+  )
+  assert.equal(await error(-32601).read(own, 'eth_getStorageValues', {}), undefined)
+  assert.equal(await beside(() => undefined).read(own, 'eth_call', {}), undefined)
+})
+
+test("a read waits for the client's newest block, but only once for a cluster that stays below it", async () => {
+  let newest: number | undefined = 105
+  const { waitedMs } = beside(() => ({
+    kind: 'result',
+    json: newest === undefined ? 'null' : `{"number":"0x${newest.toString(16)}"}`,
+  }))
+  assert.equal(await waitedMs(), 0)
+  newest = 107
+  assert.equal(await waitedMs(107), 100)
+  newest = 120
+  assert.equal(await waitedMs(108), 3_000)
+  newest = 121
+  assert.equal(await waitedMs(109), 0)
+  newest = 110 // after evm_revert
+  assert.equal(await waitedMs(110), 100)
+  newest = 111
+  assert.equal(await waitedMs(110, { tag: 'finalized' }), 0)
+  assert.equal(await waitedMs(110, { leftMs: 2_000 }), 1_000)
+  newest = undefined
+  assert.equal(await waitedMs(), 0)
+})
+
+test("a read is bound to the client's newest block only if that block is served", async () => {
+  const boundTo = (newest: number): Promise<number> => {
+    const { lastWord } = beside(() => ({ kind: 'result', json: `{"number":"0x${newest.toString(16)}"}` }))
+    const calls = [{ method: 'eth_getBalance', params: ['0xaa'] } as Call]
+    return lastWord.caughtUp(calls, { untilMs: Number.MIN_SAFE_INTEGER, asker: new AbortController() })
+  }
+  assert.deepEqual(
+    [await boundTo(HEAD.head.number), await boundTo(HEAD.head.number + 1)],
+    [HEAD.head.number, 0],
+  )
+})
+
+test('only reads of state are confirmed, and only while a client for development is there', () => {
+  const { lastWord, link, hear } = beside(() => undefined)
+  const isWanted = (method: string): boolean => lastWord.isWanted({ method })
+  assert.deepEqual(['eth_call', 'eth_getLogs', 'eth_getProof'].map(isWanted), [true, false, false])
+  hear('away')
+  assert.equal(lastWord.isWanted(), false)
+  hear('there')
+  lastWord.lost(link)
+  assert.equal(lastWord.isWanted(), false)
+  assert.equal(beside(() => undefined, {} as never).lastWord.isWanted(), false)
+})

@@ -1,0 +1,23 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { headAt } from '#gateway/testing/stub-replica.ts'
+import { atServedHead } from './not-in-a-block.ts'
+
+const at = (method: string, blockNumber: number, chainFrom: number) => {
+  const json = JSON.stringify({ blockNumber: `0x${blockNumber.toString(16)}`, blockHash: '0x1' })
+  return atServedHead(method, { kind: 'result', json }, { head: headAt(5), chainFrom })
+}
+
+test('a receipt is believed below the blocks that the replica knows, and there is none anywhere else', () => {
+  const isNone = (number: number, chainFrom: number): boolean =>
+    at('eth_getTransactionReceipt', number, chainFrom).json === 'null'
+  const believed = [49, 50, 105, 106].map((number) => !isNone(number, 50))
+  assert.deepEqual(believed, [true, false, false, false], 'the replica has blocks 50 to 105')
+  assert.ok(isNone(1, 0), 'a replica that has every block')
+})
+
+test('the place of a transaction is shown below the blocks that the replica knows, and nowhere else', () => {
+  const place = (number: number): unknown =>
+    (JSON.parse(at('eth_getTransactionByHash', number, 50).json) as { blockHash: unknown }).blockHash
+  assert.deepEqual([49, 50, 106].map(place), ['0x1', null, null])
+})

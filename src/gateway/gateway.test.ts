@@ -1,0 +1,684 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/core.ts'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { fromHex, fromUtf8, joinParts, toHex, utf8 } from '#lib/bytes.ts'
+import { type HttpRequest, type HttpResponse, isStream, wholeBody } from '#io/net/http.ts'
+import { createDirectory } from '#link/directory.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { openScope } from '#lib/scope.ts'
+import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { startGateway } from './gateway.ts'
+import { type StubMaster, startStubMaster } from './testing/stub-master.ts'
+import { resultText } from '#rpc/errors.ts'
+import { sessionParts, SocketSession } from '#rpc/subscriptions/socket/socket-session.ts'
+import { createTestSocket, UPGRADE } from '#rpc/subscriptions/testing/test-socket.ts'
+import { block, echoHead, headAt, SECRET, startStubReplica } from './testing/stub-replica.ts'
+
+type Master = StubMaster['answer']
+
+/**
+ * A whole gateway in front of stub replicas and masters, on virtual time. A master that gives undefined is
+ * away.
+ */
+async function rig(
+  options: {
+    masters?: Record<string, Master>
+    replicas?: number
+    headOptions?: Readonly<Record<string, string>>
+    inFlightMax?: number
+    queuedMax?: number
+  } = {},
+) {
+  const clock = createVirtualClock()
+  const transport = createMemoryTransport(clock)
+  const scope = openScope('test')
+  const masters = options.masters ?? {}
+  const asked: string[] = []
+  const stubs: Record<string, StubMaster> = {}
+  for (const [address, answer] of Object.entries(masters)) {
+    const stub = await startStubMaster(address, { transport, clock })
+    stub.answer = (method, params) => {
+      asked.push(`${address} ${method}`)
+      return answer(method, params)
+    }
+    stubs[address] = stub
+  }
+  const addresses = Array.from({ length: options.replicas ?? 2 }, (_, i) => `replica-${i}:1`)
+  const replicas = await Promise.all(
+    addresses.map((address) =>
+      startStubReplica(
+        { address, at: headAt(5), ...(options.headOptions && { headOptions: options.headOptions }) },
+        { transport, clock },
+      ),
+    ),
+  )
+  const directory = createDirectory({ replica: addresses, master: Object.keys(masters) })
+  const meter = createMeterRegistry()
+  const gateway = startGateway(
+    {
+      id: 'test',
+      secret: SECRET,
+      bodyBytesMax: 10_000,
+      requestTimeMaxMs: 5_000,
+      clientRequestsMax: 512,
+      trustedProxies: ['192.0.2.1'],
+      requestsInFlightMax: options.inFlightMax ?? 100,
+      requestsQueuedMax: options.queuedMax ?? 100,
+    },
+    {
+      transport,
+      directory,
+      clock,
+      random: { bytes: (n) => new Uint8Array(n), unit: () => 0.5 },
+      log: silent,
+      meter,
+    },
+    scope,
+  )
+  await clock.advance(50)
+  const post = async (body: string, headers: Record<string, string> = {}, ms = 1): Promise<HttpResponse> => {
+    const request: HttpRequest = {
+      method: 'POST',
+      target: '/',
+      headers: { 'content-type': 'application/json', ...headers },
+      body: utf8(body),
+      remote: '192.0.2.1',
+      signal: new AbortController().signal,
+    }
+    const response = Promise.resolve(gateway.handle(request))
+    await clock.advance(ms)
+    return response
+  }
+  const call = async (method: string, params: unknown[] = [], ms = 1) =>
+    JSON.parse(textOf(await post(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }), {}, ms)))
+  return {
+    clock,
+    transport,
+    scope,
+    addresses,
+    directory,
+    replicas,
+    masters: stubs,
+    gateway,
+    meter,
+    post,
+    call,
+    asked,
+  }
+}
+
+function textOf(response: HttpResponse): string {
+  return fromUtf8(wholeBody(response))
+}
+
+const RAW = `0x02${'11'.repeat(40)}`
+const HASH = toHex(keccak256(fromHex(RAW)))
+
+test('a batch is answered in order: what replicas know at one head, what masters know, what is no method, exact ids', async () => {
+  const { post, replicas, scope } = await rig({
+    masters: { 'm1:1': () => ({ result: { pending: '0x1' } }) },
+  })
+  const batch = [
+    '{"jsonrpc":"2.0","id":9007199254740993,"method":"eth_getBalance","params":[]}',
+    '{"jsonrpc":"2.0","id":"t","method":"txpool_status","params":[]}',
+    '{"jsonrpc":"2.0","method":"eth_getBalance","params":[]}',
+    '{"jsonrpc":"2.0","id":3,"method":"eth_nope"}',
+    '5',
+    '{"jsonrpc":"2.0","id":4,"method":"eth_blockNumber"}',
+  ]
+  for (const replica of replicas) {
+    replica.answer = async (body, { head }) => ({
+      ...echoHead(body, head),
+      items: (JSON.parse(fromUtf8(body)) as { id?: unknown }[]).map(({ id }) =>
+        id === undefined
+          ? { kind: 'silent' as const }
+          : {
+              kind: 'answered' as const,
+              json: `{"jsonrpc":"2.0","id":9007199254740993,"result":"${head.head.number}"}`,
+            },
+      ),
+    })
+  }
+  const response = await post(`[${batch.join(',')}]`)
+  assert.equal(response.status, 200)
+  assert.equal(
+    textOf(response),
+    '[{"jsonrpc":"2.0","id":9007199254740993,"result":"105"},' +
+      '{"jsonrpc":"2.0","id":"t","result":{"pending":"0x1"}},' +
+      '{"jsonrpc":"2.0","id":3,"error":{"code":-32601,"message":"the method eth_nope does not exist/is not available"}},' +
+      '{"jsonrpc":"2.0","id":null,"error":{"code":-32600,"message":"invalid request"}},' +
+      '{"jsonrpc":"2.0","id":4,"result":"0x69"}]',
+  )
+  assert.equal(response.headers['x-block-number'], '105')
+  assert.equal(response.headers['x-drover-forwarded'], '1')
+  assert.equal(
+    replicas.reduce((sum, { asked }) => sum + asked.length, 0),
+    1,
+    'one sub-batch, at one head',
+  )
+  await scope.close()
+})
+
+test('a body that a glance takes for a replica is read where the answer says otherwise', async () => {
+  const { post, asked, scope, replicas } = await rig({
+    masters: { 'm1:1': () => ({ result: HASH }) },
+  })
+  for (const replica of replicas)
+    replica.answer = (body, { head }) => {
+      const text = fromUtf8(body)
+      if (!text.endsWith('}')) return { batch: false, items: [{ kind: 'answered', json: 'no calls' }] }
+      if (!text.includes('Raw')) return echoHead(body, head)
+      const item = { kind: 'forward', request: text, otherwise: 'no client' } as const
+      return { batch: false, items: [item], block: head.head }
+    }
+  const hidden = `{"jsonrpc":"2.0","id":7,"method":"eth_call","meth\\u006fd":"eth_sendRawTransaction","params":["${RAW}"]}`
+  assert.equal(textOf(await post(hidden)), `{"jsonrpc":"2.0","id":7,"result":"${HASH}"}`)
+  assert.deepEqual(asked, ['m1:1 eth_sendRawTransaction'])
+  const cut = await post('{"jsonrpc":"2.0","id":7,"method":"eth_call"')
+  assert.match(textOf(cut), /"code":-32700/)
+  assert.equal(cut.headers['x-block-number'], undefined)
+  const plain = await post('{"jsonrpc":"2.0","id":7,"method":"eth_call"}')
+  assert.equal(plain.headers['x-block-number'], '105')
+  await scope.close()
+})
+
+test('a transaction goes to every master; one that is away, or knew it before, costs nothing; a refusal is the real one', async () => {
+  const known: Master = () => ({ error: { code: -32000, message: 'already known' } })
+  const low: Master = () => ({ error: { code: -32000, message: 'nonce too low: next nonce 5, tx nonce 4' } })
+  const takes: Master = () => ({ result: HASH })
+  const send = async (masters: Record<string, Master>) => {
+    const { call, asked, scope } = await rig({ masters })
+    const answer = await call('eth_sendRawTransaction', [RAW])
+    await scope.close()
+    return { answer, asked: asked.length }
+  }
+  assert.deepEqual(await send({ 'a:1': takes, 'b:1': () => undefined }), {
+    answer: { jsonrpc: '2.0', id: 1, result: HASH },
+    asked: 2,
+  })
+  assert.equal((await send({ 'a:1': known, 'b:1': () => undefined })).answer.result, HASH, 'idempotent')
+  assert.match((await send({ 'a:1': low, 'b:1': low })).answer.error.message, /nonce too low/)
+  assert.equal((await send({ 'a:1': () => undefined })).answer.error.code, -32005)
+})
+
+test('a transaction can be sent with the wish to wait until a served block has it', async () => {
+  const { call, clock, replicas, asked, scope } = await rig({ masters: { 'a:1': () => ({ result: HASH }) } })
+  const receipt = { transactionHash: HASH, blockNumber: '0x6a' }
+  for (const replica of replicas)
+    replica.answer = (_, { head }) => {
+      const result = (head?.head.number ?? 0) > 105 ? receipt : null
+      const json = JSON.stringify({ jsonrpc: '2.0', id: 1, result })
+      return { batch: false, items: [{ kind: 'answered', json }], block: head?.head as BlockRef }
+    }
+  const waits = call('eth_sendRawTransactionSync', [RAW])
+  await clock.advance(700)
+  for (const replica of replicas) replica.apply(headAt(6))
+  await clock.advance(100)
+  assert.deepEqual((await waits).result, receipt)
+  assert.deepEqual(asked, ['a:1 eth_sendRawTransaction'])
+
+  for (const replica of replicas)
+    replica.answer = () => ({ batch: false, items: [{ kind: 'answered', json: '{"result":null}' }] })
+  assert.deepEqual((await call('eth_sendRawTransactionSync', [RAW, 1_500], 3_000)).error, {
+    ...{ code: 4, data: HASH },
+    message: "The transaction was added to the transaction pool but wasn't processed in 1.5s",
+  })
+  assert.match((await call('eth_sendRawTransactionSync', [RAW, '1'])).error.message, /invalid argument 1/)
+  await scope.close()
+})
+
+test('one client cannot take all waits for receipts, and replicas can tell the clients apart', async () => {
+  const masters = { 'a:1': () => ({ result: HASH }) }
+  const { post, replicas, scope } = await rig({ masters, inFlightMax: 1_000 })
+  const clients = new Set<unknown>()
+  for (const replica of replicas)
+    replica.answer = (_, { client }) => {
+      clients.add(client)
+      return { batch: false, items: [{ kind: 'answered', json: '{"result":null}' }] }
+    }
+  const body = `{"jsonrpc":"2.0","id":1,"method":"eth_sendRawTransactionSync","params":["${RAW}",100]}`
+  const codeOf = async (client: string, ms: number): Promise<number> =>
+    JSON.parse(textOf(await post(body, { 'x-forwarded-for': client }, ms))).error.code
+  const flood = Array.from({ length: 400 }, () => codeOf('198.51.100.1', 0))
+  await flood.at(-1)
+  assert.equal(await codeOf('198.51.100.2', 2_000), 4, 'it waited until its timeout')
+  assert.equal((await Promise.all(flood)).filter((code) => code === 4).length, 256)
+  assert.equal(clients.size, 2)
+  await scope.close()
+})
+
+test('a transaction that no block has is asked of a master; where none can be asked nobody says that it does not exist', async () => {
+  const forward = (body: Uint8Array) => ({
+    batch: false,
+    items: [
+      {
+        kind: 'forward' as const,
+        request: fromUtf8(body),
+        otherwise: '{"jsonrpc":"2.0","id":1,"result":null}',
+      },
+    ],
+  })
+  const ask = async (masters: Record<string, Master>) => {
+    const { call, replicas, scope } = await rig({ masters })
+    for (const replica of replicas) replica.answer = async (body) => forward(body)
+    const answer = await call('eth_getTransactionByHash', [HASH])
+    await scope.close()
+    return answer
+  }
+  assert.equal((await ask({})).error.code, -32005)
+  assert.equal((await ask({ 'a:1': () => ({ result: null }) })).result, null)
+  const ahead = { hash: HASH, blockNumber: '0x70', blockHash: `0x${'1'.repeat(64)}`, transactionIndex: '0x0' }
+  assert.equal(
+    (await ask({ 'a:1': () => ({ result: ahead }) })).result.blockNumber,
+    null,
+    'a block above the served head is not shown',
+  )
+  const elsewhere = { ...ahead, blockNumber: '0x1' }
+  assert.equal(
+    (await ask({ 'a:1': () => ({ result: elsewhere }) })).result.blockHash,
+    null,
+    'nor is one of a branch that is not served, which replicas would have found',
+  )
+})
+
+test('X-Min-Block waits for the head that it names, and is refused with a code that clients retry when it does not come', async () => {
+  const { post, replicas, clock, scope } = await rig()
+  clock.after(20, () => {
+    for (const replica of replicas) replica.apply(headAt(6))
+  })
+  const body = '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":[]}'
+  assert.equal(JSON.parse(textOf(await post(body, { 'x-min-block': '106' }, 100))).result, 106)
+  const late = await post(body, { 'x-min-block': '107' }, 1_000)
+  assert.equal(late.status, 503)
+  assert.equal(late.headers['retry-after'], '1')
+  assert.equal(JSON.parse(textOf(late)).error.code, -32005)
+  assert.equal((await post(body, { 'x-min-block': 'soon' })).status, 400)
+  await scope.close()
+})
+
+test('over its limits the gateway refuses and lives: bodies, requests under way, nobody to ask', async () => {
+  const { post, replicas, transport, addresses, clock, gateway, scope } = await rig({
+    inFlightMax: 1,
+    queuedMax: 1,
+  })
+  const body = '{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":[]}'
+  assert.equal((await post('x'.repeat(10_001))).status, 413)
+  for (const replica of replicas)
+    replica.answer = (text, { head }) => clock.sleep(100).then(() => echoHead(text, head))
+  const all = await Promise.all([post(body, {}, 0), post(body, {}, 0), post(body, {}, 300)])
+  assert.deepEqual(
+    all.map(({ status }) => status),
+    [200, 200, 503],
+  )
+  for (const address of addresses) transport.cut(address)
+  await clock.advance(100)
+  assert.equal(gateway.isReady(), false)
+  const refused = await post(body, {}, 1_000)
+  assert.equal(refused.status, 503)
+  assert.equal(gateway.status().head?.number, 105, 'the head stays while nobody can answer at it')
+  await scope.close()
+})
+
+test('a request that stops the replicas that take it reaches two of them, and light reads go on', async () => {
+  const { clock, transport, replicas, addresses, post, scope } = await rig({ replicas: 4 })
+  const taken = new Set<number>()
+  for (const [i, replica] of replicas.entries())
+    replica.answer = (body, { head }) => {
+      if (!fromUtf8(body).includes('eth_feeHistory')) return echoHead(body, head)
+      taken.add(i)
+      const address = addresses[i] as string
+      transport.stall(address)
+      return clock.sleep(4_000).then(() => {
+        transport.heal(address)
+        return echoHead(body, head)
+      })
+    }
+  const heavy = post('{"jsonrpc":"2.0","id":1,"method":"eth_feeHistory","params":[]}', {}, 0)
+  const light: Promise<HttpResponse>[] = []
+  for (let i = 0; i < 300; i++) {
+    light.push(post('{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":[]}', {}, 0))
+    await clock.advance(10)
+  }
+  await clock.advance(5_000)
+  assert.equal(taken.size, 2)
+  assert.equal((await heavy).status, 503)
+  const refused = (await Promise.all(light)).filter(({ status }) => status !== 200)
+  assert(refused.length < 30, `${refused.length} of 300 light reads were refused`)
+  await scope.close()
+})
+
+for (const masters of [1, 2])
+  for (const count of [1, 2])
+    test(`a proven head is served though masters name later ones (replicas: ${count}, masters: ${masters})`, async () => {
+      const names = ['a:1', 'b:1'].slice(0, masters)
+      const cluster = await rig({
+        masters: Object.fromEntries(names.map((name) => [name, () => ({ result: '0x1' })])),
+        replicas: count,
+        headOptions: { serve: 'verified', prove: 'root' },
+      })
+      const { replicas, clock, gateway, call, meter, scope } = cluster
+      for (let position = 6; position < 20; position++) {
+        for (const master of Object.values(cluster.masters)) {
+          master.head = headAt(position)
+          master.changed()
+        }
+        await clock.advance(5)
+        for (const replica of replicas) replica.apply(headAt(position, block(99 + position)))
+        await clock.advance(495)
+        assert.equal(gateway.status().head?.number, 99 + position)
+        assert.equal((await call('eth_getBalance')).result, 99 + position)
+      }
+      const metrics = meter.render()
+      assert.match(metrics, /^drover_gateway_distrusts_total 0$/m)
+      assert.doesNotMatch(metrics, /^drover_gateway_head_held \d/m, 'the head was never held')
+      await scope.close()
+    })
+
+test('once a master has answered, those that were not asked yet are not', async () => {
+  const { call, asked, clock, scope } = await rig({
+    masters: {
+      'm1:1': () => new Promise(() => {}),
+      'm2:1': () => ({ result: '0x2' }),
+      'm3:1': () => ({ result: '0x3' }),
+    },
+  })
+  assert.equal((await call('txpool_status', [], 300)).result, '0x2')
+  await clock.advance(1_000)
+  assert.deepEqual(asked, ['m1:1 txpool_status', 'm2:1 txpool_status'])
+  await scope.close()
+})
+
+test('a forwarded read does not wait for a master that hangs', async () => {
+  const hangs: Master = () => new Promise(() => {})
+  const { call, scope, clock } = await rig({ masters: { 'a:1': hangs, 'b:1': () => ({ result: '0x1' }) } })
+  for (let i = 0; i < 3; i++) {
+    assert.equal((await call('txpool_status', [], 299)).result, '0x1')
+    await clock.advance(3_000)
+  }
+  await scope.close()
+})
+
+test('a client that does not have the block is no answer while another one has it', async () => {
+  const without: Master = () => ({ error: { code: -32000, message: 'header for hash not found' } })
+  const state = new Map<string, Master>([['b:1', () => ({ result: '0x5' })]])
+  const { call, replicas, scope } = await rig({
+    masters: { 'a:1': without, 'b:1': (...asked) => (state.get('b:1') as Master)(...asked) },
+  })
+  const otherwise = '{"jsonrpc":"2.0","id":1,"error":{"code":-32005,"message":"try again"}}'
+  const forwards = (rest: string): void => {
+    const request = `{"jsonrpc":"2.0","id":1,"method":"eth_getBalance",${rest}}`
+    for (const replica of replicas)
+      replica.answer = (_, { head }) => ({
+        batch: false,
+        items: [{ kind: 'forward', request, otherwise }],
+        block: head.head,
+      })
+  }
+  const params = '"params":["0xaa",{"blockHash":"0x01"}]'
+  forwards(`${params},"held":true`)
+  assert.equal((await call('eth_getBalance', ['0xaa', 'latest'])).result, '0x5')
+  state.set('b:1', without)
+  const held = await call('eth_getBalance', ['0xaa', { blockHash: '0x01' }])
+  assert.equal(held.error.code, -32005, 'the replica has the block, so it comes')
+  forwards(params)
+  const unknown = await call('eth_getBalance', ['0xaa', { blockHash: '0x01' }])
+  assert.equal(unknown.error.message, 'header for hash not found', 'nobody has it')
+  await scope.close()
+})
+
+test('a client that does not know the method is no answer in place of a replica', async () => {
+  const unknown = 'the method trace_transaction does not exist/is not available'
+  const geth: Master = () => ({ error: { code: -32601, message: unknown } })
+  let other = geth
+  const { call, replicas, scope } = await rig({
+    masters: { 'a:1': geth, 'b:1': (...asked) => other(...asked) },
+  })
+  const request = '{"jsonrpc":"2.0","id":1,"method":"trace_transaction","params":["0xaa"]}'
+  const otherwise = '{"jsonrpc":"2.0","id":1,"error":{"code":-32005,"message":"try again"}}'
+  for (const replica of replicas)
+    replica.answer = (_, { head }) => ({
+      batch: false,
+      items: [{ kind: 'forward', request, otherwise }],
+      block: head.head,
+    })
+  assert.equal((await call('trace_transaction', ['0xaa'])).error.code, -32005)
+  assert.equal((await call('txpool_status')).error.code, -32601, 'only a client answers this')
+  other = () => ({ result: [] })
+  assert.deepEqual((await call('trace_transaction', ['0xaa'])).result, [])
+  await scope.close()
+})
+
+test('masters whose client lags, is maintained, silent or away are not asked for pending; none is asked first because it is named first', async () => {
+  const { call, masters, asked, clock, scope } = await rig({
+    masters: { 'a:1': () => ({ result: 'a' }), 'b:1': () => ({ result: 'b' }) },
+  })
+  const [a, b] = [masters['a:1'], masters['b:1']] as [StubMaster, StubMaster]
+  for (const client of [
+    { state: 'there', number: 104, behind: 1 },
+    { state: 'maintained', number: 105, behind: 0 },
+    { state: 'silent', number: 105, behind: 0 },
+    { state: 'away', number: 105, behind: 0 },
+  ] as const) {
+    a.client = client
+    a.changed()
+    await clock.advance(1)
+    assert.equal((await call('txpool_status', [], 600)).result, 'b', client.state)
+  }
+  assert(!asked.includes('a:1 txpool_status'))
+  b.client = { state: 'there', number: 104, behind: 1 }
+  b.changed()
+  await clock.advance(1)
+  assert.equal((await call('txpool_status', [], 1_000)).error.code, -32005, 'pending is never below latest')
+  await scope.close()
+})
+
+test('the refusal of a transaction by a client at the head outweighs the acceptance of one that lags', async () => {
+  const low: Master = () => ({ error: { code: -32000, message: 'nonce too low' } })
+  const { call, masters, clock, scope } = await rig({
+    masters: { 'a:1': () => ({ result: HASH }), 'b:1': low },
+  })
+  const a = masters['a:1'] as StubMaster
+  a.client = { state: 'there', number: 85, behind: 20 }
+  a.changed()
+  await clock.advance(1)
+  const { error } = await call('eth_sendRawTransaction', [RAW], 1_000)
+  assert.equal(error?.message, 'nonce too low')
+  assert.deepEqual(a.asked, ['eth_sendRawTransaction'], 'it is given to every client')
+  await scope.close()
+})
+
+test('a transaction is sent again after a full pool, and no more once its nonce is used', async () => {
+  const answers = [HASH, 'txpool is full', 'txpool is full', 'nonce too low']
+  let sent = 0
+  const { call, replicas, gateway, clock, scope } = await rig({
+    masters: {
+      'a:1'() {
+        const answer = answers[sent++] ?? 'asked too often'
+        return answer === HASH ? { result: HASH } : { error: { code: -32000, message: answer } }
+      },
+    },
+  })
+  for (const replica of replicas)
+    replica.answer = (body) => ({
+      batch: true,
+      items: (JSON.parse(fromUtf8(body)) as unknown[]).map(() => ({
+        kind: 'answered',
+        json: '{"result":null}',
+      })),
+    })
+  assert.equal((await call('eth_sendRawTransaction', [RAW])).result, HASH)
+  const kept: number[] = []
+  for (let position = 6; position < 12; position++) {
+    for (const replica of replicas) replica.apply(headAt(position))
+    await clock.advance(1_100)
+    kept.push(gateway.status().pendingTransactions)
+  }
+  assert.equal(sent, 4)
+  assert.deepEqual([kept[1], kept.at(-1)], [1, 0])
+  await scope.close()
+})
+
+test('a request whose user leaves, or whose time ends, in the queue reaches no replica', async () => {
+  const { gateway, replicas, clock, scope } = await rig({ replicas: 1, inFlightMax: 1 })
+  for (const replica of replicas)
+    replica.answer = (body, { head }) => clock.sleep(8_000).then(() => echoHead(body, head))
+  const users = Array.from({ length: 20 }, () => new AbortController())
+  let answered = 0
+  for (const { signal } of users)
+    void Promise.resolve(
+      gateway.handle({
+        ...{ method: 'POST', target: '/', headers: { 'content-type': 'application/json' } },
+        body: utf8('{"jsonrpc":"2.0","id":1,"method":"eth_getBalance","params":[]}'),
+        ...{ remote: '192.0.2.1', signal },
+      }),
+    ).then(() => answered++)
+  await clock.advance(10)
+  for (const user of users.slice(1, 11)) user.abort()
+  await clock.advance(1)
+  assert.equal(answered, 10, 'those that left wait no more')
+  await clock.advance(6_000)
+  assert.equal(answered, 20)
+  assert.equal(
+    replicas.reduce((sum, { asked }) => sum + asked.length, 0),
+    1,
+  )
+  await scope.close()
+})
+
+test('members come and go while the gateway runs, and the status lists those of the directory', async () => {
+  const { directory, transport, clock, gateway, replicas, call, scope } = await rig({ replicas: 1 })
+  const [old] = replicas
+  const young = await startStubReplica({ address: 'young:1', at: headAt(5) }, { transport, clock })
+  const master = await startStubMaster('m:1', { transport, clock })
+  master.answer = () => ({ result: 'm' })
+  directory.set({ replica: ['replica-0:1', 'young:1'], master: ['m:1'] })
+  await clock.advance(50)
+  assert.equal((await call('txpool_status')).result, 'm')
+  if (old) old.answer = (body, { head }) => clock.sleep(400).then(() => echoHead(body, head))
+  const underWay = Promise.all([call('eth_getBalance', [], 0), call('eth_getBalance', [], 0)])
+  await clock.advance(10)
+  directory.set({ replica: ['young:1'], master: [] })
+  await clock.advance(500)
+  assert.deepEqual(
+    (await underWay).map(({ result }) => result),
+    [105, 105],
+    'requests under way end first',
+  )
+  const before = old?.asked.length
+  for (let i = 0; i < 4; i++) assert.equal((await call('eth_getBalance')).result, 105)
+  assert.equal(old?.asked.length, before)
+  assert(young.asked.length >= 4)
+  const { replicas: lines, masters } = gateway.status()
+  assert.deepEqual([lines.map(({ address }) => address), masters], [['young:1'], []])
+  assert.equal(old?.port.inFlight(), 0)
+  await scope.close()
+})
+
+test('the status keeps the name of a member that is away', async () => {
+  const { addresses, transport, clock, gateway, scope } = await rig({ replicas: 1 })
+  const lines = () => gateway.status().replicas.map(({ id, phase }) => [id, phase])
+  const [[name] = []] = lines()
+  assert.notEqual(name, addresses[0])
+  for (const address of addresses) transport.cut(address)
+  await clock.advance(100)
+  assert.deepEqual(lines(), [[name, 'away']])
+  await scope.close()
+})
+
+test('subscribers hear of each head that the cluster had, and never before it is served', async () => {
+  const { clock, gateway, replicas, scope } = await rig({ replicas: 2 })
+  const [base, b106, b107, other107] = [block(105), block(106), block(107), block(107, 1)]
+  const socket = createTestSocket()
+  new SocketSession(socket, gateway.sockets.gate.messagesOf(UPGRADE), sessionParts(gateway.sockets), () => {})
+  const subscribe = { jsonrpc: '2.0', id: 1, method: 'eth_subscribe', params: ['newHeads'] }
+  socket.say([subscribe, { jsonrpc: '2.0', id: 2, method: 'eth_blockNumber' }])
+  await clock.advance(10)
+  const [[granted, number]] = socket.got as [[{ result: string }, { result: string }]]
+  assert.equal(number.result, '0x69')
+  const served: (number | undefined)[] = []
+  for (const replica of replicas) {
+    replica.moves.push(
+      { position: 6, change: { join: base, removed: [], added: [b106] } },
+      { position: 7, change: { join: b106, removed: [], added: [b107] } },
+      { position: 8, change: { join: b106, removed: [b107], added: [other107] } },
+    )
+    replica.answer = async (body) => {
+      served.push(gateway.status().head?.number)
+      const [hash] = (JSON.parse(fromUtf8(body)) as { params: string[] }).params
+      return { batch: false, items: [{ kind: 'answered', json: resultText('1', JSON.stringify({ hash })) }] }
+    }
+    replica.apply(headAt(8, other107))
+  }
+  await clock.advance(50)
+  const heads = socket.got.slice(1) as { params: { subscription: string; result: { hash: string } } }[]
+  assert.deepEqual(
+    heads.map(({ params }) => [params.subscription, params.result.hash]),
+    [b106, other107].map(({ hash }) => [granted.result, hash]),
+  )
+  assert.deepEqual(served, [107, 107])
+  await scope.close()
+})
+
+test('a long answer is whole until its client has taken it, and its bytes are overwritten then', async () => {
+  const { post, replicas, scope } = await rig()
+  const text = JSON.stringify({ jsonrpc: '2.0', id: 1, result: 'ab'.repeat(100_000) })
+  for (const replica of replicas)
+    replica.answer = async (body, { head }) => {
+      const bytes = utf8(text)
+      const item = { kind: 'encoded', parts: [bytes] } as const
+      return { ...echoHead(body, head), items: [item], free: () => void bytes.fill(0) }
+    }
+  const response = await post('{"jsonrpc":"2.0","id":1,"method":"eth_getLogs","params":[{}]}', {}, 100)
+  assert.equal(textOf(response), text)
+  assert.ok(response.taken !== undefined, 'the answer lies in chunks')
+  response.taken()
+  assert.notEqual(textOf(response), text)
+  await scope.close()
+})
+
+test('a long answer of a master arrives, alone and in a batch', async () => {
+  const pool = { pending: 'ab'.repeat(1_500_000) }
+  const { post, scope } = await rig({ masters: { 'm1:1': () => ({ result: pool }) } })
+  const call = '{"jsonrpc":"2.0","id":7,"method":"txpool_content","params":[]}'
+  const answer = JSON.stringify({ jsonrpc: '2.0', id: 7, result: pool })
+  assert.equal(textOf(await post(call, {}, 100)), answer)
+  assert.equal(textOf(await post(`[${call}]`, {}, 100)), `[${answer}]`)
+  await scope.close()
+})
+
+test('a long answer of a replica passes in a batch, between the answers of masters', async () => {
+  const { post, replicas, scope, clock } = await rig({ masters: { 'm1:1': () => ({ result: '0x1' }) } })
+  const long = JSON.stringify({ jsonrpc: '2.0', id: 1, result: 'ab'.repeat(1_500_000) })
+  for (const replica of replicas)
+    replica.answer = (body, { head }) => ({
+      ...echoHead(body, head),
+      items: [{ kind: 'encoded', parts: [utf8(long)] }],
+    })
+  const logs = '{"jsonrpc":"2.0","id":1,"method":"eth_getLogs","params":[{}]}'
+  const pool = '{"jsonrpc":"2.0","id":2,"method":"txpool_status","params":[]}'
+  const status = '{"jsonrpc":"2.0","id":2,"result":"0x1"}'
+  for (const [batch, expected] of [
+    [[logs], [long]],
+    [
+      [pool, logs, pool],
+      [status, long, status],
+    ],
+  ] as const) {
+    const { body } = await post(`[${batch.join()}]`, {}, 100)
+    assert.ok(isStream(body), 'it is not held until it is whole')
+    let text = ''
+    for (;;) {
+      const reading = Promise.resolve(body.next())
+      await clock.advance(10)
+      const parts = await reading
+      if (parts === undefined) break
+      text += fromUtf8(joinParts(parts))
+    }
+    assert.equal(text, `[${expected.join()}]`)
+  }
+  await scope.close()
+})

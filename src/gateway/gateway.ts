@@ -1,0 +1,333 @@
+/**
+ * A gateway stands between users and replicas. It decides one served head (`head.ts` drives the machine) and
+ * keeps a link to each member (`links.ts`). It asks a holder of that head (`router.ts`), and passes on to
+ * masters the calls that replicas cannot answer (`forward.ts`, `transactions.ts`). It answers users over HTTP
+ * and WebSockets (`edge.ts`). It owns no state of the chain.
+ */
+import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
+import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
+import type { SocketParts } from '#rpc/subscriptions/socket/socket-session.ts'
+import { createChunks } from '#lib/chunks.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import { createConditions } from '#telemetry/conditions.ts'
+import type { FrontStore } from '#gateway/group/store.ts'
+import type { Directory } from '#link/directory.ts'
+import type { HttpClient, HttpGate, HttpHandler } from '#io/net/http.ts'
+import type { Logger } from '#io/logger.ts'
+import type { MemoryGuard } from '#io/memory-guard.ts'
+import type { MeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { Random } from '#io/random.ts'
+import type { FrontHead } from '#gateway/head/leases/messages.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { Tracer } from '#telemetry/tracing/tracer.ts'
+import type { Transport } from '#io/net/transport.ts'
+import { createGate } from '#rpc/gate.ts'
+import { CHUNK_BYTES } from '#link/codec/response.ts'
+import { createAdmission } from './routing/admission.ts'
+import { createForward } from './forward/forward.ts'
+import { createLastWord } from './forward/last-word.ts'
+import { createMasters } from './forward/masters.ts'
+import { AnswerCache } from './cache/cache.ts'
+import { joinForwards } from './cache/forwards.ts'
+import { Endpoint } from './forward/endpoint.ts'
+import { createUpstreams } from './forward/upstreams.ts'
+import { Filters } from './filters/filters.ts'
+import { KnownFilters } from './filters/known-filters.ts'
+import { createFilterRecords } from './filters/records.ts'
+import { createServedHeads } from './filters/served-heads.ts'
+import { Front } from './group/front.ts'
+import type { FrontSettings } from './group/options.ts'
+import { Pins } from './group/pins.ts'
+import { readHash } from './group/read-hash.ts'
+import { createHead, type HeadParts } from '#gateway/head/head.ts'
+import { createEdge } from './edge.ts'
+import { gatewayLimits } from './limits.ts'
+import { feedOf, type Identity, type Links, openLinks } from './routing/links.ts'
+import { createGatewayMetrics, GATEWAY_CONDITIONS, type GatewayMetrics } from './metrics.ts'
+import type { GatewayOptions } from './options.ts'
+import { createRate } from '#gateway/status/rate.ts'
+import { startTransactions } from './transactions/transactions.ts'
+import { createPendingEvents } from './pending/pending-events.ts'
+import { createPendingObjects } from './pending/objects.ts'
+import { createPending } from './pending/pending.ts'
+import { ownReads } from './routing/own-reads.ts'
+import { createRouter } from './routing/router.ts'
+import { type Counts, Topics } from './routing/topics.ts'
+import { createSolver } from './solver.ts'
+import { describeGateway, type GatewayStatus } from '#gateway/status/status.ts'
+import { createStatusPush, type StatusPush } from '#gateway/status/status-push.ts'
+import { createTimes } from '#gateway/status/times.ts'
+import { createShownCondition } from '#telemetry/condition-table.ts'
+
+const NONCE_BYTES = 4
+
+export interface Sharing {
+  readonly settings: Omit<FrontSettings, 'id' | 'secret'>
+  readonly control: FrontStore
+}
+
+export interface GatewayParts {
+  /** Undefined for a gateway that is alone. */
+  readonly sharing?: Sharing | undefined
+  readonly transport: Transport
+  readonly directory: Directory
+  /** See GatewayStatus. */
+  readonly unlisted?: (() => readonly string[]) | undefined
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly meter: MeterRegistry
+  /** URLs of servers outside the cluster, and the way to them. */
+  readonly outside?:
+    | Readonly<Record<'upstream' | 'relay', readonly string[]> & { http: HttpClient }>
+    | undefined
+  /** Without a guard, memory never counts as short. */
+  readonly memory?: MemoryGuard
+  /** Undefined if nothing is traced. */
+  readonly tracer?: Tracer | undefined
+}
+
+export interface Gateway {
+  /** For the HttpServer that the composition root listens with. */
+  readonly handle: HttpHandler
+  /** For WebSockets on the same port. */
+  readonly sockets: SocketParts
+  /** Runs before the HTTP handler. */
+  readonly gate: HttpGate
+  /** Called when an answer breaks off after the handler has returned. */
+  readonly onBroken: (cause: unknown) => void
+  readonly metrics: GatewayMetrics
+  status(): GatewayStatus
+  /** What users have asked for since the last call, estimated. */
+  takeTopics(): Counts
+  /** For WebSockets at `/status`. */
+  readonly pushStatus: StatusPush['add']
+  /** True while a replica holds the served head. */
+  isReady(): boolean
+}
+
+export interface GatewaySettings
+  extends Omit<
+    GatewayOptions,
+    'host' | 'port' | 'memoryMaxBytes' | 'replicas' | 'masters' | 'membersPath' | 'trustedProxies'
+  > {
+  /** If undefined, there is no cache. */
+  readonly cacheBytes?: number
+  readonly trustedProxies?: readonly string[]
+  /** The cluster's secret; undefined if all members are on this machine. */
+  readonly secret: string | undefined
+}
+
+/** Links to the members of the directory in `scope`, and answers until it is closed. */
+export function startGateway(options: GatewaySettings, parts: GatewayParts, scope: Scope): Gateway {
+  const { clock, log } = parts
+  const metrics = createGatewayMetrics(parts.meter)
+  const times = createTimes(clock)
+  const push = createStatusPush(() => gateway.status(), clock)
+  const conditions = createConditions(GATEWAY_CONDITIONS, {
+    log,
+    gauge: metrics.condition,
+    changed: push.changed,
+  })
+  const shown = createShownCondition()
+  const isShort = (wantedBytes?: number): boolean => parts.memory?.isShort(wantedBytes) === true
+
+  const nonce = parts.random.bytes(NONCE_BYTES).reduce((sum, byte) => sum * 256 + byte, 0)
+  const headParts: HeadParts = {
+    clock,
+    log,
+    metrics,
+    conditions,
+    askFeedEnd: (address, asked) => links.get(address)?.askFeedEnd(asked),
+    giveUp: (address) => links.get(address)?.giveUp(),
+    learn: (move) => events.learn(move),
+    moved(decided) {
+      times.headMoved(decided.head)
+      push.changed()
+      events.served(decided)
+      heads.served(decided)
+      known.sweep()
+      transactions.headMoved()
+    },
+  }
+  const front =
+    parts.sharing &&
+    new Front(
+      { ...parts.sharing.settings, id: options.id, secret: options.secret },
+      {
+        ...parts,
+        ...headParts,
+        control: parts.sharing.control,
+        hashAt: (address, at, number) => readHash(links.get(address), at, number),
+      },
+      scope,
+    )
+  const head = front ?? createHead(nonce, headParts)
+  const links: Links = openLinks(
+    { gateway: options.id, secret: options.secret, feeds: front ? 'several' : 'one' },
+    {
+      ...parts,
+      chunks: createChunks(CHUNK_BYTES, gatewayLimits.keptChunksMax.value),
+      onStatus(link, status) {
+        times.memberIs(link.group, status.kind === 'status' ? status.phase : status.client.state)
+        lastWord.heard(link, status)
+        if (status.kind === 'status') shown.heard(link.address, status.conditions)
+        if (status.kind === 'masterStatus') pending.linked(link)
+        // A master that was started a moment ago has judged no head yet.
+        if (status.head === undefined) return
+        head.take(
+          {
+            kind: 'status',
+            id: link.address,
+            group: link.group,
+            role: link.member.role,
+            servesProven: link.member.headOptions['serve'] === 'verified',
+            holds: link.member.holds,
+            applied: status.applied,
+            passed: status.passed,
+            head: status.head,
+            routable: status.phase === 'ready',
+          },
+          feedOf(link.member),
+        )
+      },
+      onMove: (move, { member }) => head.takeMove(move, feedOf(member)),
+      onPending: (link, transactions) => pending.heard(link, transactions),
+      onFeedEnd: (asked, next, { member }) =>
+        head.take({ kind: 'feedEnd', nonce: asked, next }, feedOf(member)),
+      onLost(link) {
+        const { address, group, member } = link
+        lastWord.lost(link)
+        shown.heard(address, [])
+        pending.lost(link)
+        head.take({ kind: 'lost', id: address }, feedOf(member))
+        if (!links.all(member.role).some((link) => link.group === group)) times.memberLeft(group)
+      },
+    },
+    scope,
+  )
+  const pending = createPending({ clock, metrics })
+  const known = new KnownFilters({ pending, clock })
+  const heads = createServedHeads()
+  const router = createRouter({ head, links, clock, metrics, log })
+  const asking = (isShared: boolean) =>
+    ownReads(router, { clock, isShared, timeMaxMs: options.requestTimeMaxMs })
+  const ask = asking(false)
+  const eventMetrics = createEventMetrics(parts.meter)
+  const events = createChainEvents({ ask: asking(true), clock, log, metrics: eventMetrics }, scope)
+  const masters = createMasters({ links, clock, served: () => head.served()?.head.number ?? 0 })
+  const { outside } = parts
+  const endpoints = (kind: 'upstream' | 'relay'): Endpoint[] =>
+    outside?.[kind].map(
+      (url, index) => new Endpoint(url, { kind, index }, { http: outside.http, clock, log, metrics }),
+    ) ?? []
+  const upstreams = createUpstreams(endpoints('upstream'), { links, clock, log, metrics })
+  const direct = createForward({ masters, upstreams, clock, metrics, isShort })
+  const forward = options.cacheBytes ? joinForwards(direct, metrics) : direct
+  const lastWord = createLastWord({ forward, head, clock, conditions })
+  const admission = createAdmission(
+    { inFlightMax: options.requestsInFlightMax, queuedMax: options.requestsQueuedMax },
+    clock,
+  )
+  const rate = createRate(clock)
+  const topics = new Topics(parts.random)
+  const failures = createRate(clock)
+  const transactions = startTransactions(
+    { masters, relays: endpoints('relay'), forward, router, clock, metrics },
+    scope,
+  )
+  const pendingObjects = createPendingObjects({ masters, clock })
+  const filters = new Filters({
+    ...{ known, heads, events, ask, pending, pendingObjects, clock, random: parts.random },
+    records: createFilterRecords({ links, clock, times }),
+  })
+  const cache = new AnswerCache(options.cacheBytes ?? 0, { router, head, metrics })
+  const solver = createSolver({
+    ...{ filters, router, forward, lastWord, transactions, links, clock, metrics, isShort, cache },
+  })
+
+  const servedLinks = () => {
+    const feed = front?.served()?.feed
+    return feed === undefined ? links : links.within(feed)
+  }
+  const pins = new Pins({
+    ...{ head, ask, clock },
+    members: () => [...links.all('replica'), ...links.all('master')],
+    feedOf: (at) => (front ? (at as FrontHead).feed : feedOf(links.identity() as Identity)),
+  })
+
+  scope.defer(() => head.close())
+  const gate = createGate(options, {
+    isShort,
+    refused(reason) {
+      metrics.refused.add(1, { reason })
+      if (isShort()) cache.clear()
+      failures.count()
+    },
+  })
+  /** The server answers with 500, and knows no log. */
+  const logBug = (thrown: unknown, { signal }: Parameters<HttpHandler>[0]): never => {
+    if (!signal.aborted) log.error('a request failed', { error: messageOf(thrown), code: faultCode(thrown) })
+    throw thrown
+  }
+  const gateway: Gateway = {
+    isReady: () => head.isReady(),
+    status: () =>
+      describeGateway({
+        links: servedLinks(),
+        front: front?.status(),
+        served: head.served(),
+        times,
+        holders: head.holders(),
+        unlisted: parts.unlisted?.(),
+        conditions: [...(isShort() ? ['memory/short'] : []), ...conditions.all()],
+        traffic: {
+          requests: rate.total(),
+          inFlight: admission.inFlight(),
+          requestsPerSecond: rate.perSecond(),
+          failedInLastMinute: failures.inLastMinute(),
+          pendingTransactions: transactions.waitingCount(),
+        },
+      }),
+    metrics,
+    takeTopics: () => topics.take(),
+    pushStatus: push.add,
+    handle(request) {
+      try {
+        const response = edge.http(request)
+        return response instanceof Promise ? response.catch((thrown) => logBug(thrown, request)) : response
+      } catch (thrown) {
+        return logBug(thrown, request)
+      }
+    },
+    sockets: {
+      isCurrent: front && (async (signal) => (await router.head(0, { signal })) !== undefined),
+      answer: (body, asker) => edge.socket(body, asker),
+      pending: createPendingEvents({ pending, objects: pendingObjects, clock, metrics }),
+      ...{ events, gate, clock, random: parts.random, log, metrics: eventMetrics },
+    },
+    gate,
+    onBroken(cause) {
+      metrics.answersBroken.add(1)
+      log.warn('an answer broke off', { error: messageOf(cause), code: faultCode(cause) })
+    },
+  }
+  const edge = createEdge(options, {
+    pins,
+    condition: shown.now,
+    solver,
+    admission,
+    clock,
+    metrics,
+    meter: parts.meter,
+    rate,
+    failures,
+    topics,
+    clientOf: gate.clientOf,
+    isReady: gateway.isReady,
+    status: gateway.status,
+    tracer: parts.tracer,
+  })
+  return gateway
+}

@@ -1,0 +1,165 @@
+/**
+ * Chooses the coordinator through the head record, without a lease of the control store
+ * (docs/decisions/0024).
+ *
+ * The coordinator reads the record at each tick. A record with its term and no doubt gives it authority for a
+ * short time, counted from the sending of the read. A gateway that misses the coordinator marks the record as
+ * doubted. A live coordinator removes the mark. If the marked record stays unchanged for longer than
+ * authority lasts, any gateway may take the next term. Each write is a compare-and-set, so two terms never
+ * have authority at once.
+ */
+import { type FrontStore, readFront, type StoredFront } from './store.ts'
+import type { Clock } from '#io/clock.ts'
+import { outlast } from '#gateway/head/leases/coordinator.ts'
+import { type FrontHead, latest } from '#gateway/head/leases/messages.ts'
+import type { HeadRecord } from './codec.ts'
+import type { Lead } from './lead.ts'
+import { type FrontSettings, timesOf } from './options.ts'
+
+/** Stands for the members of a record that was deleted. It never reports, so their grants are waited out. */
+const UNKNOWN_MEMBER = '?'
+
+export interface ElectionParts {
+  readonly control: FrontStore
+  readonly clock: Clock
+  /** Since when this gateway has waited for a message from the coordinator; Infinity if it is not waiting. */
+  readonly silentSinceMs: () => number
+  /** The floor of this gateway's term; undefined while it is not fit to lead. */
+  readonly floorAfter: (floor: FrontHead | undefined) => FrontHead | undefined
+  readonly follow: (holder: HeadRecord['holder']) => void
+  readonly begin: (record: HeadRecord) => Lead
+}
+
+export class Election {
+  /** The newest that was read or written. */
+  record: HeadRecord | undefined
+  lead: Lead | undefined
+  readonly #settings: FrontSettings
+  readonly #parts: ElectionParts
+  #seen = { revision: -1, sinceMs: 0 }
+  #termMax = 0
+  #doubtFromMs = -Infinity
+  #standFromMs = -Infinity
+  #hasLeft = false
+
+  constructor(settings: FrontSettings, parts: ElectionParts) {
+    this.#settings = settings
+    this.#parts = parts
+  }
+
+  /** Once a tick, one at a time. @param address where this gateway listens. @throws Fault control/* */
+  async turn(address: string): Promise<void> {
+    const { control, clock, follow } = this.#parts
+    const { id, front, grantMs } = this.#settings
+    if (this.lead === undefined && !this.#missesCoordinator()) {
+      this.#doubtFromMs = -Infinity
+      return
+    }
+    const sentMs = clock.nowMs()
+    const stored = await readFront(control, front)
+    if (this.#hasLeft) return
+    const { record } = stored
+    this.#see(stored)
+    if (record?.holder?.id === id && this.lead?.state.round.term === record.term) {
+      if (this.lead.isFit()) return this.#keep(this.lead, { ...stored, record }, sentMs)
+      this.#standFromMs = clock.nowMs() + grantMs
+    }
+    this.#endTerm()
+    // This gateway has resigned, or never learned that it had won.
+    if (record?.holder?.id === id) return void (await stored.writeRecord({ ...record, holder: undefined }))
+    follow(record?.holder)
+    await this.#stand(stored, address)
+  }
+
+  /**
+   * Lets a successor begin at once. Call it when this gateway binds no more.
+   * @param high the latest head that it was granted. @throws Fault control/*
+   */
+  async leave(high: FrontHead | undefined): Promise<void> {
+    const { id, front } = this.#settings
+    this.#hasLeft = true
+    if (this.lead === undefined) return
+    this.lead = undefined
+    const { record, writeRecord } = await readFront(this.#parts.control, front)
+    if (record?.holder?.id !== id) return
+    const members = record.members.filter((member) => member !== id)
+    await writeRecord({ ...record, holder: undefined, members, floor: latest(record.floor, high) })
+  }
+
+  #missesCoordinator(): boolean {
+    return (
+      this.#parts.clock.nowMs() >= this.#parts.silentSinceMs() + timesOf(this.#settings.grantMs).silenceMs
+    )
+  }
+
+  #see({ record, revision }: StoredFront): void {
+    const nowMs = this.#parts.clock.nowMs()
+    if (revision !== this.#seen.revision) this.#seen = { revision, sinceMs: nowMs }
+    if (record === undefined) return
+    if (record.term !== this.record?.term)
+      this.#doubtFromMs = nowMs + timesOf(this.#settings.grantMs).silenceMs
+    this.record = record
+    this.#termMax = Math.max(this.#termMax, record.term)
+  }
+
+  #endTerm(): void {
+    this.lead?.end()
+    this.lead = undefined
+  }
+
+  async #keep(lead: Lead, stored: StoredFront & { record: HeadRecord }, sentMs: number): Promise<void> {
+    const { record, order } = stored
+    const { grantMs } = this.#settings
+    const { writing, inheritedUntilMs } = lead.state
+    const grantMsMax = sentMs < inheritedUntilMs ? record.grantMsMax : grantMs
+    const authority = { kind: 'authority', untilMs: sentMs + timesOf(grantMs).authorityMs } as const
+    // Before the write, so that grants continue while the store is full.
+    if (!record.isDoubted) lead.take(authority)
+    if (record.isDoubted || writing !== undefined || grantMsMax !== record.grantMsMax) {
+      if (!(await stored.writeRecord({ ...record, ...writing, grantMsMax, isDoubted: false }))) return
+      if (this.#hasLeft) return
+      if (writing !== undefined) lead.take({ kind: 'recorded' })
+      lead.take(authority)
+    }
+    const answer = lead.steer(order)
+    if (order !== undefined && answer !== undefined && answer !== order.answer)
+      await stored.writeOrder({ ...order, answer })
+  }
+
+  async #stand(stored: StoredFront, address: string): Promise<void> {
+    const { clock, floorAfter, begin, follow } = this.#parts
+    const { id, grantMs } = this.#settings
+    const nowMs = clock.nowMs()
+    const old =
+      stored.record ?? (this.record && { ...this.record, isDoubted: true, members: [UNKNOWN_MEMBER] })
+    if (old?.holder !== undefined) {
+      if (!old.isDoubted) return this.#doubt(stored, old)
+      if (nowMs < this.#seen.sinceMs + outlast(timesOf(old.grantMsMax).authorityMs)) return
+    }
+    const floor = floorAfter(old?.floor)
+    if (floor === undefined || nowMs < this.#standFromMs) return
+    const record: HeadRecord = {
+      term: this.#termMax + 1,
+      holder: { id, address },
+      isDoubted: false,
+      grantMsMax: Math.max(old?.grantMsMax ?? 0, grantMs),
+      members: old?.members ?? [id],
+      floor,
+    }
+    if (!(await stored.writeRecord(record)) || this.#hasLeft) return
+    this.record = record
+    this.#termMax = record.term
+    this.lead = begin(record)
+    this.lead.take({ kind: 'authority', untilMs: nowMs + timesOf(grantMs).authorityMs })
+    follow(record.holder)
+  }
+
+  /** A gateway that cannot reach a live coordinator doubts it once in each grant time. */
+  async #doubt({ writeRecord }: StoredFront, record: HeadRecord): Promise<void> {
+    const { clock, control } = this.#parts
+    if (clock.nowMs() < this.#doubtFromMs || !this.#missesCoordinator()) return
+    if (!(await writeRecord({ ...record, isDoubted: true }))) return
+    this.#doubtFromMs = clock.nowMs() + this.#settings.grantMs
+    this.#see(await readFront(control, this.#settings.front)) // the wait begins with this read
+  }
+}

@@ -1,0 +1,135 @@
+/** The feeds behind a front: one view for each cluster and generation of which a member is linked. */
+import type { HeadMove } from '#chain/block/head-move.ts'
+import { covers, type NeededPart, unionOf } from '#chain/part.ts'
+import type { Random } from '#io/random.ts'
+import type { DecidedHead } from '#chain/block/decided-head.ts'
+import { feedPositionOf, type FrontHead, indexOf } from '#gateway/head/leases/messages.ts'
+import { countHoldingReplicas, hasReachedEnd, servedHead } from '#gateway/head/machine/served-head.ts'
+import { type Entry, holdersOf, partOf } from '#gateway/head/machine/streams.ts'
+import {
+  createFeedView,
+  type FeedInput,
+  type FeedView,
+  type FeedViewParts,
+  showHeld,
+} from '#gateway/head/feed-view.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import type { WholeFeed } from './codec.ts'
+
+export interface FeedLine {
+  readonly feed: string
+  /** The number of the block that it could serve. */
+  readonly head: number | null
+  /** Those that hold that block. */
+  readonly replicas: number
+}
+
+export function partsOfFeed(feed: string): { readonly cluster: string; readonly generation: number } {
+  const slash = feed.lastIndexOf('/')
+  return { cluster: feed.slice(0, slash), generation: Number(feed.slice(slash + 1)) }
+}
+
+type Parts = FeedViewParts & { readonly random: Random }
+
+export class Feeds {
+  readonly #feeds = new Map<string, { readonly view: FeedView; readonly moves: HeadMove[] }>()
+  readonly #parts: Parts
+  readonly #changed: () => void
+  #servedPart: NeededPart = 'headers'
+
+  constructor(parts: Parts, changed: () => void) {
+    this.#parts = parts
+    this.#changed = changed
+  }
+
+  take(input: FeedInput, feed: string): void {
+    const { view } = this.#open(feed)
+    view.take(input)
+    if (view.state.streams.size > 0) return
+    view.close()
+    this.#feeds.delete(feed)
+  }
+
+  /** After a switch, subscribers hear of the heads that the new feed had meanwhile. */
+  keepMove(move: HeadMove, feed: string): void {
+    const { moves } = this.#open(feed)
+    if (move.position > (moves.at(-1)?.position ?? -1)) moves.push(move)
+    if (moves.length > gatewayLimits.standbyMovesMax.value) moves.shift()
+  }
+
+  moves(feed: string): readonly HeadMove[] {
+    return this.#feeds.get(feed)?.moves ?? []
+  }
+
+  /** The head that enough replicas of the feed hold, with its index after so many switches. */
+  ready(feed: string, switches: number): FrontHead | undefined {
+    const state = this.#feeds.get(feed)?.view.state
+    const head = state && servedHead(state)
+    return head && { ...head, feed, position: indexOf(switches, head.position) }
+  }
+
+  holders(head: FrontHead): readonly Entry[] {
+    const state = this.#feeds.get(head.feed)?.view.state
+    const decided: DecidedHead = { ...head, position: feedPositionOf(head) }
+    return state === undefined ? [] : holdersOf(state, decided)
+  }
+
+  /** From now on `hasReachedEnd` refers to feed ends that are read after this call. */
+  readEndsAgain(): void {
+    for (const { view } of this.#feeds.values()) view.take({ kind: 'readEnd', nonce: this.#nonce() })
+  }
+
+  /** @param served undefined before the first head: then any feed counts */
+  showHeld(served: string | undefined): void {
+    const feeds = served === undefined ? [...this.#feeds.keys()] : [served]
+    const [held] = feeds.flatMap((feed) => this.#feeds.get(feed)?.view.held() ?? [])
+    showHeld(this.#parts, held)
+  }
+
+  hasReachedEnd(feed: string): boolean {
+    const state = this.#feeds.get(feed)?.view.state
+    return state !== undefined && hasReachedEnd(state)
+  }
+
+  /** The oldest generation first. */
+  lines(): FeedLine[] {
+    return Array.from(this.#feeds, ([feed, { view }]) => ({
+      feed,
+      head: servedHead(view.state)?.head.number ?? null,
+      replicas: countHoldingReplicas(view.state),
+    })).sort((a, b) => partsOfFeed(a.feed).generation - partsOfFeed(b.feed).generation)
+  }
+
+  /** From now on a feed is whole only with the parts of the chain that these replicas hold. */
+  noteServed(holders: readonly Entry[]): void {
+    this.#servedPart = unionOf(this.#servedPart, partOf(holders))
+  }
+
+  /** The feeds whose heads have replicas for every part of the chain that this gateway has served. */
+  whole(): WholeFeed[] {
+    return [...this.#feeds].flatMap(([feed, { view }]) => {
+      const head = servedHead(view.state)
+      const holders = head === undefined ? [] : holdersOf(view.state, head)
+      return head && holders.length > 0 && covers(partOf(holders), this.#servedPart)
+        ? { feed, head: head.head.number }
+        : []
+    })
+  }
+
+  close(): void {
+    for (const { view } of this.#feeds.values()) view.close()
+  }
+
+  #open(feed: string) {
+    const known = this.#feeds.get(feed) ?? {
+      view: createFeedView(this.#nonce(), this.#parts, this.#changed),
+      moves: [],
+    }
+    this.#feeds.set(feed, known)
+    return known
+  }
+
+  #nonce(): number {
+    return Math.floor(this.#parts.random.unit() * 2 ** 32)
+  }
+}

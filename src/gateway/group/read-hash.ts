@@ -1,0 +1,21 @@
+/** Asks one replica of a feed that is not served about its chain. */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import { resultOf } from '#rpc/subscriptions/read-block.ts'
+import { utf8 } from '#lib/bytes.ts'
+import type { Link } from '#link/client.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+
+/** The hash of a block on the chain of `head`; undefined if the replica does not tell it in time. */
+export async function readHash(
+  link: Link | undefined,
+  head: HeadContext,
+  number: number,
+): Promise<BlockHash | undefined> {
+  const call = { jsonrpc: '2.0', id: 1, method: 'eth_getHeaderByNumber', params: [quantityText(number)] }
+  const request = { head, body: utf8(JSON.stringify(call)), deadlineMs: gatewayLimits.waitTimeMaxMs.value }
+  const outcome = await link?.ask(request, new AbortController())
+  const json = outcome?.kind === 'answer' ? await resultOf(outcome.answer) : undefined
+  return (JSON.parse(json ?? 'null') as { readonly hash?: BlockHash } | null)?.hash
+}

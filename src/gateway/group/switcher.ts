@@ -1,0 +1,205 @@
+/**
+ * The coordinator's choice of a feed: on an operator's order, or when the served feed has fallen behind. The
+ * served head stands still while a replica of the other feed is asked whether its chain has the served blocks.
+ */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { SWITCHED, type SwitchOrder } from './store.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Random } from '#io/random.ts'
+import type { Scope } from '#lib/scope.ts'
+import { type Coordinator, type CoordinatorInput, lastKnown } from '#gateway/head/leases/coordinator.ts'
+import { type FrontHead, switchesOf } from '#gateway/head/leases/messages.ts'
+import { type Objection, objectionByNumbers, objectionTo } from '#gateway/head/leases/succession.ts'
+import type { GatewayMetrics } from '#gateway/metrics.ts'
+import type { WholeFeed } from './codec.ts'
+import { type Feeds, partsOfFeed } from './feeds.ts'
+import type { FrontSettings } from './options.ts'
+
+/** A feed that is always a moment late never reaches a moving head. So the head waits for a feed that is this near. */
+const NEAR_BLOCKS = 4
+/** The head waits for one grant time, once in this many grant times. */
+const WAIT_EVERY_GRANTS = 10
+
+const WHY = {
+  behind: 'has not reached the served block',
+  lessFinal: 'has not reached the served safe and finalized blocks',
+  unknown: 'cannot tell whether its chain has the served blocks',
+  beside: 'has another block at the served height',
+  conflict: 'does not have the served finalized block: it follows another chain',
+} satisfies Record<Objection, string>
+
+export interface SwitcherParts {
+  readonly feeds: Feeds
+  /** The hash of a block on the chain of `at`, by the replica at `address`; undefined if that does not tell in time. */
+  readonly hashAt: (address: string, at: FrontHead, number: number) => Promise<BlockHash | undefined>
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly metrics: GatewayMetrics
+  readonly scope: Scope
+}
+
+type Switch = CoordinatorInput & { kind: 'switch' }
+
+export class Switcher {
+  /** The feed that should be served is one that only other gateways reach. */
+  lacksFeed = false
+  readonly #state: Coordinator
+  readonly #settings: FrontSettings
+  readonly #parts: SwitcherParts
+  /** A comparison under way, or its good result. */
+  #attempt: 'comparing' | Switch | undefined
+  #refused: { readonly why: string; readonly untilMs: number } | undefined
+  readonly #linked = new Map<string, readonly WholeFeed[]>()
+  /** The lease of the last forced order. Force also works on the served feed, which may have been begun again. */
+  #forced: string | undefined
+  #waitsSinceMs = -Infinity
+  /** The served feed has not reached this block number, which another feed had at that time. */
+  #behind: { readonly number: number; readonly sinceMs: number } | undefined
+
+  constructor(state: Coordinator, settings: FrontSettings, parts: SwitcherParts) {
+    this.#state = state
+    this.#settings = settings
+    this.#parts = parts
+  }
+
+  holdsHead(): boolean {
+    return (
+      this.#attempt !== undefined || this.#parts.clock.nowMs() < this.#waitsSinceMs + this.#settings.grantMs
+    )
+  }
+
+  /** Once a tick. @returns the answer to the order, if there is a new one */
+  steer(order: SwitchOrder | undefined, take: (input: Switch) => void): string | undefined {
+    const { phase, ledger, writing } = this.#state
+    if (typeof this.#attempt === 'object' && writing === undefined) this.#finish(this.#attempt, take)
+    if (this.#attempt !== undefined || this.#state.writing !== undefined) return undefined
+    const mayGuess =
+      this.#settings.switchFrom === 'known' && this.#parts.clock.nowMs() >= this.#state.inheritedUntilMs
+    const served = phase.kind !== 'taking' || mayGuess ? lastKnown(this.#state) : undefined
+    if (served !== undefined && switchesOf(served) < switchesOf(ledger.floor)) return undefined
+    const answer = order === undefined || order.answer === SWITCHED ? undefined : this.#obey(order, served)
+    if (served !== undefined && this.#attempt === undefined) this.#failOver(served)
+    return answer
+  }
+
+  /** Notes the feeds of which a gateway has ready replicas. */
+  hear(gateway: string, feeds: readonly WholeFeed[]): void {
+    this.#linked.set(gateway, feeds)
+    for (const id of this.#linked.keys()) if (!this.#state.seats.has(id)) this.#linked.delete(id)
+  }
+
+  #obey(order: SwitchOrder, served: FrontHead | undefined): string | undefined {
+    const { clock } = this.#parts
+    const isWanted = ({ feed }: FrontHead): boolean => {
+      const { cluster, generation } = partsOfFeed(feed)
+      return cluster === (order.cluster ?? cluster) && generation === (order.generation ?? generation)
+    }
+    const isForced = order.isForced === true && order.lease !== this.#forced
+    if (!isForced && isWanted(this.#state.ledger.floor)) return served && SWITCHED
+    const [to, second] = this.#candidates().filter(isWanted)
+    if (to === undefined) return 'the coordinator has no link to a ready replica of that feed'
+    if (second !== undefined) return `${to.feed} and ${second.feed} both fit: give --cluster and --generation`
+    if (isForced) {
+      this.#forced = order.lease
+      this.#attempt = { kind: 'switch', from: 'any', to }
+      return undefined
+    }
+    const [unlinked] =
+      [...this.#linked].find(([, feeds]) => feeds.every(({ feed }) => feed !== to.feed)) ?? []
+    if (unlinked !== undefined)
+      return `${unlinked} has no link to ready replicas of ${to.feed} for all that it serves`
+    if (served === undefined)
+      return 'the served head is unknown while the old feed cannot be read: see --switch-from'
+    const early = objectionByNumbers(served, to)
+    if (early === undefined) return this.#compare(served, to)
+    const isDue = clock.nowMs() >= this.#waitsSinceMs + WAIT_EVERY_GRANTS * this.#settings.grantMs
+    if (isDue && served.head.number - to.head.number <= NEAR_BLOCKS) this.#waitsSinceMs = clock.nowMs()
+    return `${to.feed} ${WHY[early]}`
+  }
+
+  #failOver(served: FrontHead): void {
+    const { feeds, clock, random } = this.#parts
+    const { failoverMs } = this.#settings
+    // Judge by the feed's own head, because a dead gateway also stalls the served head.
+    const own = feeds.ready(served.feed, switchesOf(served)) ?? served
+    const mine = new Set(feeds.whole().map(({ feed }) => feed))
+    const isBetter = (number: number): boolean => number > own.head.number || !mine.has(served.feed)
+    const better = this.#candidates().filter(
+      (to) => mine.has(to.feed) && isBetter(to.head.number) && objectionByNumbers(served, to) === undefined,
+    )
+    const elsewhere = [...this.#linked.values()].flat().filter(({ feed, head }) => {
+      const beatsOwn = better.every((to) => feed === served.feed && head >= to.head.number)
+      return !mine.has(feed) && head >= served.head.number && isBetter(head) && beatsOwn
+    })
+    // A feed that has lost a part of the chain may still move, and be ahead of the others for moments.
+    const ahead = [...better.map((to) => to.head.number), ...elsewhere.map(({ head }) => head)]
+    const isWhole = mine.has(served.feed)
+    if (failoverMs === 0 || (isWhole && ahead.length === 0)) this.#behind = undefined
+    else if (this.#behind === undefined || (isWhole && own.head.number >= this.#behind.number))
+      this.#behind = { number: Math.max(0, ...ahead), sinceMs: clock.nowMs() }
+    if (this.#behind === undefined || clock.nowMs() < this.#behind.sinceMs + failoverMs) return
+    if (elsewhere.length > 0) this.lacksFeed = true
+    else if (better.length > 0) this.#compare(served, anyOf(better, random))
+  }
+
+  /** The heads of the feeds that have a replica, with the index that a switch would give them. */
+  #candidates(): FrontHead[] {
+    const { feeds } = this.#parts
+    const { floor } = this.#state.ledger
+    return feeds
+      .lines()
+      .filter(({ replicas }) => replicas > 0)
+      .flatMap(({ feed }) => feeds.ready(feed, switchesOf(floor) + 1) ?? [])
+  }
+
+  /** @returns why the last comparison failed, if that was a moment ago */
+  #compare(from: FrontHead, to: FrontHead): string | undefined {
+    const { feeds, hashAt, clock, random, log, scope } = this.#parts
+    if (this.#refused !== undefined && clock.nowMs() < this.#refused.untilMs) return this.#refused.why
+    const [address] = anyOf(feeds.holders(to), random)
+    const known = [to.head, to.safe, to.finalized]
+    const hashOf = async ({ number }: BlockRef) =>
+      [
+        number,
+        known.find((block) => block.number === number)?.hash ?? (await hashAt(address, to, number)),
+      ] as const
+    this.#attempt = 'comparing'
+    scope.spawn('compare two feeds', async () => {
+      const hashes = new Map(await Promise.all([from.head, from.safe, from.finalized].map(hashOf)))
+      const objection = objectionTo(
+        from,
+        to,
+        ({ number, hash }) => hashes.get(number) && hashes.get(number) === hash,
+      )
+      this.#attempt = objection === undefined ? { kind: 'switch', from, to } : undefined
+      if (objection === undefined) return
+      const why = `${to.feed} ${WHY[objection]}`
+      if (why !== this.#refused?.why) log.warn('another feed cannot be served yet', { why })
+      this.#refused = { why, untilMs: clock.nowMs() + this.#settings.grantMs }
+    })
+    return undefined
+  }
+
+  #finish(attempt: Switch, take: (input: Switch) => void): void {
+    const { log, metrics } = this.#parts
+    const { to } = attempt
+    this.#attempt = undefined
+    take(attempt)
+    if (this.#state.writing?.floor !== to) return // the served head has moved meanwhile
+    log.warn('the gateways switch to another feed', {
+      from: this.#state.ledger.floor.feed,
+      to: to.feed,
+      block: to.head.number,
+    })
+    metrics.switches.add(1)
+    this.#waitsSinceMs = -Infinity
+    this.#behind = undefined
+  }
+}
+
+/** A random choice, so that a candidate that always fails does not hide the others. */
+function anyOf<T>(some: readonly T[], random: Random): T {
+  return some[Math.floor(random.unit() * some.length)] as T
+}

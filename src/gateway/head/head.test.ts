@@ -1,0 +1,151 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Clock } from '#io/clock.ts'
+import { createConditions } from '#telemetry/conditions.ts'
+import { type Logger, silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createHead, type Head } from './head.ts'
+import { createGatewayMetrics, GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
+import { block, headAt } from '#gateway/testing/stub-replica.ts'
+
+function rig(clock: Clock, log: Logger = silent) {
+  const givenUp: string[] = []
+  const meter = createMeterRegistry()
+  const metrics = createGatewayMetrics(meter)
+  const head: Head = createHead(1, {
+    ...{ clock, log, metrics },
+    conditions: createConditions(GATEWAY_CONDITIONS, { log, gauge: metrics.condition }),
+    askFeedEnd: () => {},
+    giveUp: (address) => givenUp.push(address),
+    moved: () => {},
+  })
+  /** Says that this replica stands at a position, on a branch of its own if one is given. */
+  const say = (id: string, position: number, branch = 0, group = id): void =>
+    head.take({
+      ...{ kind: 'status', id, group, role: 'replica', applied: position + 1, routable: true },
+      head: headAt(position, block(100 + position, branch)),
+    })
+  return { head, say, givenUp, meter }
+}
+
+/** A clock of a process that can stand still: timers fire late, and only when told to. */
+function createHandClock() {
+  let nowMs = 0
+  let timers: { readonly atMs: number; readonly fire: () => void }[] = []
+  const clock: Clock = {
+    wallMs: () => nowMs,
+    nowMs: () => nowMs,
+    after(delayMs, fire) {
+      const timer = { atMs: nowMs + delayMs, fire }
+      timers.push(timer)
+      return { cancel: () => (timers = timers.filter((other) => other !== timer)) }
+    },
+    sleep: () => Promise.reject(new Error('no test sleeps')),
+  }
+  return {
+    clock,
+    /** Time that passes without a turn of the process. */
+    standStill: (untilMs: number) => (nowMs = untilMs),
+    fireDue() {
+      const due = timers.filter(({ atMs }) => atMs <= nowMs)
+      timers = timers.filter(({ atMs }) => atMs > nowMs)
+      for (const { fire } of due) fire()
+    },
+  }
+}
+
+test('a gateway that stood still gives up no replica whose status waits in its socket', () => {
+  for (const first of ['a timer', 'a status'] as const) {
+    const { clock, standStill, fireDue } = createHandClock()
+    const { head, say, givenUp } = rig(clock)
+    const replicas = ['r1', 'r2', 'r3']
+    for (const replica of replicas) say(replica, 5)
+    head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
+    standStill(90)
+    for (const replica of replicas) say(replica, 5)
+    standStill(500)
+    if (first === 'a timer') fireDue()
+    for (const replica of replicas) for (let i = 0; i < 4; i++) say(replica, 5)
+    fireDue()
+    standStill(502)
+    fireDue()
+    assert.deepEqual(givenUp, [], `${first} first`)
+    assert.deepEqual(head.holders(), replicas)
+  }
+})
+
+test('a waiting request is asked again when the served head or its holders change, and not at each status', async () => {
+  const clock = createVirtualClock()
+  const { head, say } = rig(clock)
+  for (const replica of ['r1', 'r2']) say(replica, 5)
+  head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
+  let asked = 0
+  const waits = head.wait(
+    () => {
+      asked++
+      return head.served()?.position === 6 ? 'served' : undefined
+    },
+    clock.nowMs() + 10_000,
+    new AbortController().signal,
+  )
+  for (let i = 0; i < 20; i++) for (const replica of ['r1', 'r2']) say(replica, 5)
+  assert.equal(asked, 1, 'nothing has changed')
+  head.take({ kind: 'lost', id: 'r2' })
+  assert.equal(asked, 2, 'a holder less')
+  say('r1', 6)
+  assert.equal(await waits, 'served')
+})
+
+test('replicas that differ hold the head, which an operator is told once', async () => {
+  const clock = createVirtualClock()
+  const errors: string[] = []
+  const { head, say } = rig(clock, { ...silent, error: (message) => errors.push(message) })
+  for (const replica of ['r1', 'r2']) say(replica, 5)
+  head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
+  for (let i = 0; i < 30; i++) {
+    say('r1', 6)
+    say('r2', 6, 1)
+    await clock.advance(100)
+  }
+  assert.equal(head.served()?.position, 5)
+  assert.deepEqual(errors, ['the served head stands still though a later one is there'])
+})
+
+test('a replica with many answer threads counts once among those that can be asked', () => {
+  const { head, say, meter } = rig(createVirtualClock())
+  for (const thread of ['r1/1', 'r1/2', 'r1/3']) say(thread, 5, 0, 'r1')
+  say('r2/1', 5, 0, 'r2')
+  head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
+  assert.match(meter.render(), /^drover_gateway_routable_replicas 2$/m)
+  head.take({ kind: 'lost', id: 'r2/1' })
+  assert.match(meter.render(), /^drover_gateway_routable_replicas 1$/m)
+})
+
+test('the head waits a second for the only replica with the index', async () => {
+  const clock = createVirtualClock()
+  const { head } = rig(clock)
+  const run = async (ms: number, position: number): Promise<number | undefined> => {
+    for (let passedMs = 0; passedMs < ms; passedMs += 100) {
+      for (const [id, holds, at] of [
+        ['a', 'state', position],
+        ['b', 'state', position],
+        ['c', 'index', 5],
+      ] as const)
+        head.take({
+          kind: 'status',
+          id,
+          group: id,
+          role: 'replica',
+          holds,
+          applied: at + 1,
+          head: headAt(at),
+          routable: true,
+        })
+      await clock.advance(100)
+    }
+    return head.served()?.position
+  }
+  head.take({ kind: 'feedEnd', nonce: 1, next: 6 })
+  assert.deepEqual([await run(100, 5), await run(900, 6), await run(200, 6), await run(100, 7)], [5, 5, 6, 7])
+})

@@ -1,0 +1,280 @@
+/**
+ * Finds out which head belongs to a feed position. All replicas and masters judge one feed, so all name one head for each position; a
+ * group that names another one reads another feed, has other options, or is broken. A group is one process: its threads read one store.
+ *
+ * More than half of the voting groups decide a position, or fewer whose claim a master confirms. Every voter counts, also one that has
+ * not spoken of the position yet, so the first to speak decides nothing. One replica alone does not overrule a master. A group in the
+ * minority is distrusted until it has agreed with several decisions. Its vote still counts: after a wrong start the right groups could
+ * not become the majority otherwise.
+ *
+ * Replicas that serve proven blocks only name an older head than the feed decided, while masters name the decided one. A master neither
+ * confirms nor contradicts an older head.
+ */
+import { countVotes } from '#lib/quorum.ts'
+import { type DecidedHead, sameHead } from '#chain/block/decided-head.ts'
+
+/**
+ * After one group reports a position, the others have this long to report it. A slower group has fallen
+ * behind.
+ */
+export const WORD_WITHIN_MS = 1_000
+/** Decisions with which a distrusted group must agree, one after the other, before it is asked again. */
+export const AGREEMENTS_TO_RETURN = 8
+/** Claims kept of each group, the newest. A slower group is compared with them when it comes to the same positions. */
+export const CLAIMS_KEPT_MAX = 64
+
+export type Role = 'replica' | 'master'
+
+interface Claim {
+  readonly head: DecidedHead
+  /** The head may be older than the one that the feed decided. */
+  readonly mayBeOlder: boolean
+  /** Equal for equal heads. */
+  readonly key: string
+  readonly saidMs: number
+  /** The decision that this claim was compared with last. */
+  judgedBy: string | undefined
+}
+
+interface Group {
+  readonly role: Role
+  readonly claims: Map<number, Claim>
+  newest: number
+  /** Its claim has been a decision at least once. */
+  hasAgreed: boolean
+  /** Decisions to agree with before it is trusted; 0 for a trusted group. */
+  owes: number
+}
+
+export interface Claims {
+  readonly groups: Map<string, Group>
+  /** Positions that a group has named since the last count. */
+  readonly named: Set<number>
+}
+
+export type ClaimsInput =
+  | {
+      readonly kind: 'said'
+      readonly group: string
+      readonly role: Role
+      /** Of a replica: it names no head above its newest proven block. */
+      readonly servesProven?: boolean
+      readonly head: DecidedHead
+      readonly nowMs: number
+    }
+  | { readonly kind: 'left'; readonly group: string }
+  /** Counts what is said of the positions from `from` on. */
+  | {
+      readonly kind: 'count'
+      readonly voters: ReadonlySet<string>
+      readonly from: number
+      readonly nowMs: number
+    }
+
+/** Decided and undecided positions come in ascending order, at every count. */
+export type ClaimsEffect =
+  /** `sinceMs`: when the first trusted voter named the position; Infinity where none has. */
+  | {
+      readonly kind: 'decided'
+      readonly position: number
+      readonly sinceMs: number
+      readonly head: DecidedHead
+    }
+  | {
+      readonly kind: 'undecided'
+      readonly position: number
+      readonly sinceMs: number
+      readonly disputed: boolean
+    }
+  | { readonly kind: 'distrust'; readonly group: string; readonly position: number }
+  | { readonly kind: 'trust'; readonly group: string }
+
+export function createClaims(): Claims {
+  return { groups: new Map(), named: new Set() }
+}
+
+export function isTrusted(view: Claims, group: string): boolean {
+  return (view.groups.get(group)?.owes ?? 0) === 0
+}
+
+/** The group is trusted, and it names this head or has passed it without naming another one. A new group is first compared with a decision. */
+export function vouchesFor(view: Claims, name: string, head: DecidedHead): boolean {
+  const group = view.groups.get(name)
+  if (group === undefined || group.owes > 0) return false
+  const claim = group.claims.get(head.position)
+  return claim === undefined ? group.hasAgreed : sameHead(claim.head, head)
+}
+
+export function stepClaims(view: Claims, input: ClaimsInput): readonly ClaimsEffect[] {
+  switch (input.kind) {
+    case 'said':
+      take(view, input)
+      return []
+    case 'left':
+      view.groups.delete(input.group)
+      return []
+    case 'count':
+      return count(view, input)
+  }
+}
+
+function take(
+  view: Claims,
+  { group: name, role, servesProven = false, head, nowMs }: ClaimsInput & { kind: 'said' },
+): void {
+  const group = view.groups.get(name) ?? {
+    role,
+    claims: new Map<number, Claim>(),
+    newest: -1,
+    hasAgreed: false,
+    owes: 0,
+  }
+  view.groups.set(name, group)
+  const { claims } = group
+  const { position } = head
+  const key = [head.head.hash, head.safe.hash, head.finalized.hash].join()
+  if (claims.get(position)?.key === key) return
+  claims.set(position, { head, mayBeOlder: servesProven, key, saidMs: nowMs, judgedBy: undefined })
+  group.newest = Math.max(group.newest, position)
+  if (claims.size > CLAIMS_KEPT_MAX) claims.delete(Math.min(...claims.keys()))
+  view.named.add(position)
+}
+
+function count(
+  view: Claims,
+  { voters, from, nowMs }: ClaimsInput & { kind: 'count' },
+): readonly ClaimsEffect[] {
+  const positions = new Set(view.named)
+  view.named.clear()
+  for (const { claims, newest } of view.groups.values()) {
+    if (claims.has(from)) positions.add(from)
+    // Most statuses name the served head, and nothing later.
+    if (newest > from) for (const position of claims.keys()) if (position > from) positions.add(position)
+  }
+  const effects: ClaimsEffect[] = []
+  for (const position of [...positions].toSorted((a, b) => a - b)) {
+    const said = saidOf(view, position, voters)
+    const key = decide(view, said, { position, voters, nowMs })
+    const decision = key === undefined ? undefined : said.heads.get(key)
+    if (decision !== undefined) judge(view, position, decision, effects)
+    if (position < from || said.byVoter.size === 0) continue
+    const { sinceMs } = said
+    if (decision !== undefined) effects.push({ kind: 'decided', position, sinceMs, head: decision.head })
+    else effects.push({ kind: 'undecided', position, sinceMs, disputed: said.heads.size > 1 })
+  }
+  return effects
+}
+
+/** All that is said of one position. */
+interface Said {
+  readonly byVoter: Map<string, string>
+  /** Claims of trusted masters that speak of a head that a voter names. */
+  readonly byMaster: Set<string>
+  /** One claim for each head. */
+  readonly heads: Map<string, Claim>
+  sinceMs: number
+}
+
+function saidOf({ groups }: Claims, position: number, voters: ReadonlySet<string>): Said {
+  const said: Said = {
+    byVoter: new Map(),
+    byMaster: new Set(),
+    heads: new Map(),
+    sinceMs: Number.POSITIVE_INFINITY,
+  }
+  for (const [name, { role, claims, owes }] of groups) {
+    const claim = claims.get(position)
+    if (claim === undefined || role === 'master' || !voters.has(name)) continue
+    said.byVoter.set(name, claim.key)
+    if (owes === 0) said.sinceMs = Math.min(said.sinceMs, claim.saidMs)
+    said.heads.set(claim.key, claim)
+  }
+  const named = [...said.heads.values()]
+  for (const { role, claims, owes } of groups.values()) {
+    const claim = claims.get(position)
+    if (claim === undefined || role !== 'master' || !named.some((one) => speaksOf(claim, one))) continue
+    if (owes === 0) said.byMaster.add(claim.key)
+    if (!said.heads.has(claim.key)) said.heads.set(claim.key, claim)
+  }
+  return said
+}
+
+/** Whether a master's claim can confirm or contradict what a replica names. */
+function speaksOf(master: Claim, { head, mayBeOlder }: Claim): boolean {
+  return !mayBeOlder || head.head.number >= master.head.head.number
+}
+
+/** The key of the head that belongs to the position, once that is known. */
+function decide(
+  view: Claims,
+  { byVoter, byMaster }: Said,
+  at: { readonly position: number; readonly voters: ReadonlySet<string>; readonly nowMs: number },
+): string | undefined {
+  const { position, voters, nowMs } = at
+  const vote = countVotes(voters, byVoter)
+  const [first, ...more] = byVoter.keys()
+  const isAlone = first !== undefined && more.length === 0
+  const isOpposed = byMaster.size > 0 || (isAlone && isContradicted(view, first))
+  if (vote.kind === 'decided' && !(isAlone && isOpposed)) return vote.claim
+  const named = new Set(byVoter.values())
+  const confirmed = [...named].filter((key) => byMaster.has(key))
+  if (confirmed.length > 0) return confirmed.length === 1 ? confirmed[0] : undefined
+  // Without a master, one stuck replica of two would stop the head. So half suffice when the other half is not merely a moment late.
+  const isHalf =
+    named.size === 1 && !isOpposed && 2 * byVoter.size === voters.size && isReached(view, position)
+  const others = [...voters].filter((name) => !byVoter.has(name))
+  return isHalf && others.every((name) => isBehind(view, name, nowMs)) ? [...named][0] : undefined
+}
+
+/** True if the position is plausible: a master has reached it, or no master is linked. */
+function isReached({ groups }: Claims, position: number): boolean {
+  const masters = [...groups.values()].filter(({ role }) => role === 'master')
+  return masters.length === 0 || masters.some(({ newest }) => newest >= position)
+}
+
+/**
+ * True if, at the newest position that both have reported, a trusted master contradicts this group and none
+ * confirms it. Reporting the next position first does not clear the contradiction.
+ */
+function isContradicted({ groups }: Claims, name: string): boolean {
+  const own = groups.get(name)?.claims ?? []
+  const masters = [...groups.values()].filter(({ role, owes }) => role === 'master' && owes === 0)
+  let newest = -1
+  let isConfirmed = true
+  for (const [position, claim] of own) {
+    const words = masters.flatMap(({ claims }) => claims.get(position) ?? [])
+    const about = words.filter((word) => speaksOf(word, claim))
+    if (position < newest || about.length === 0) continue
+    newest = position
+    isConfirmed = about.some(({ key }) => key === claim.key)
+  }
+  return !isConfirmed
+}
+
+/** Another group has named a later position than this one, and this one has had the time to follow. */
+function isBehind({ groups }: Claims, name: string, nowMs: number): boolean {
+  const newest = groups.get(name)?.newest ?? -1
+  for (const other of groups.values()) {
+    if (other.newest <= newest) continue
+    for (const [position, { saidMs }] of other.claims)
+      if (position > newest && nowMs >= saidMs + WORD_WITHIN_MS) return true
+  }
+  return false
+}
+
+/** Compares every claim of the position with the decision, once. */
+function judge({ groups }: Claims, position: number, decision: Claim, effects: ClaimsEffect[]): void {
+  const { key } = decision
+  for (const [name, group] of groups) {
+    const claim = group.claims.get(position)
+    if (claim === undefined || claim.judgedBy === key) continue
+    if (group.role === 'master' && !speaksOf(claim, decision)) continue
+    claim.judgedBy = key
+    const wasTrusted = group.owes === 0
+    group.hasAgreed ||= claim.key === key
+    if (claim.key !== key) {
+      group.owes = AGREEMENTS_TO_RETURN
+      if (wasTrusted) effects.push({ kind: 'distrust', group: name, position })
+    } else if (!wasTrusted && --group.owes === 0) effects.push({ kind: 'trust', group: name })
+  }
+}

@@ -1,0 +1,265 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import type { DecidedHead } from '#chain/block/decided-head.ts'
+import { SILENT_MS } from './liveness.ts'
+import { PATIENCE_MS_MAX, PATIENCE_MS_MIN } from './patience.ts'
+import {
+  createServedHead,
+  type HeadEffect,
+  type HeadInput,
+  holders,
+  type ServedHead,
+  servedHead,
+  step,
+} from './served-head.ts'
+import { block, headIn, numberIn, printHead, replay, type Talk } from './testing/conversation.ts'
+
+const NONCE = 7
+
+test('conversations about the served head', () => replay('served-head', start))
+
+function start(): Talk {
+  const view = createServedHead(NONCE)
+  return (line) =>
+    line === 'holders' ? [holders(view).join(' ') || 'none'] : step(view, parse(line)).map(print)
+}
+
+function parse(line: string): HeadInput {
+  const [kind = '', id = ''] = line.split(' ')
+  const nowMs = numberIn(line, 'at')
+  if (kind === 'lost') return { kind, id, nowMs }
+  if (kind === 'end') return { kind: 'feedEnd', nonce: Number(id), next: numberIn(line, 'next'), nowMs }
+  if (kind === 'tick') return { kind, nowMs }
+  return {
+    ...status(id, headIn(/head=(\S+)/.exec(line)?.[1] ?? ''), nowMs),
+    applied: numberIn(line, 'applied'),
+    passed: [.../passed=(\S+)/g[Symbol.matchAll](line)].map(([, text = '']) => headIn(text)),
+    routable: !line.includes('catching-up'),
+  }
+}
+
+/** `r1/2` is the second stream of r1. Names that begin with m are masters, with v replicas that serve proven blocks only. */
+function status(id: string, head: DecidedHead, nowMs: number): HeadInput & { kind: 'status' } {
+  const group = id.split('/')[0] as string
+  const role = id.startsWith('m') ? 'master' : 'replica'
+  const servesProven = id.startsWith('v')
+  const applied = head.position + 1
+  return { kind: 'status', id, group, role, servesProven, applied, head, routable: true, nowMs }
+}
+
+function print(effect: HeadEffect): string {
+  switch (effect.kind) {
+    case 'serve':
+      return `serve ${printHead(effect.head)}`
+    case 'askFeedEnd':
+      return `ask ${effect.id} for the feed's end, nonce ${effect.nonce}`
+    case 'evict':
+      return `evict ${effect.id}`
+    case 'distrust':
+      return `distrust ${effect.group} for position ${effect.position}: ${effect.streams.join(' ')}`
+    case 'trust':
+      return `trust ${effect.group}`
+    case 'held':
+      return `held at position ${effect.position}: ${effect.why}`
+    case 'released':
+      return 'released'
+    case 'arm':
+      return `arm ${effect.atMs}`
+  }
+}
+
+/** A feed in which each position decides a head: growth, reorgs to lower numbers, finality that only rises. */
+const feedArbitrary = fc
+  .array(fc.record({ growth: fc.integer({ min: -2, max: 3 }), finalize: fc.boolean() }), {
+    minLength: 5,
+    maxLength: 25,
+  })
+  .map((moves) => {
+    const heads: DecidedHead[] = []
+    let number = 10
+    let finalized = 5
+    moves.forEach(({ growth, finalize }, position) => {
+      number = Math.max(finalized, number + growth)
+      if (finalize) finalized = Math.min(number, finalized + 1)
+      const final = block(finalized)
+      heads.push({ position, head: block(number, position % 8), safe: final, finalized: final })
+    })
+    return heads
+  })
+
+const WHATS = [
+  'advance',
+  'advance',
+  'advance',
+  'repeat',
+  'lose',
+  'catchUp',
+  'end',
+  'restart',
+  'wait',
+] as const
+const actionArbitrary = fc.record({
+  replica: fc.integer({ min: 0, max: 3 }),
+  what: fc.constantFrom(...WHATS),
+  by: fc.integer({ min: 1, max: 4 }),
+  waitMs: fc.integer({ min: 0, max: 160 }),
+})
+type Action = { replica: number; what: (typeof WHATS)[number]; by: number; waitMs: number }
+
+test('whatever replicas report, lose and delay, the served head steps forward only and only holders are asked', () => {
+  let served = 0
+  fc.assert(
+    fc.property(
+      feedArbitrary,
+      fc.array(actionArbitrary, { minLength: 20, maxLength: 120 }),
+      (feed, actions) => {
+        served += new Play(feed, 'all honest').run(actions)
+      },
+    ),
+    { numRuns: 150 },
+  )
+  assert(served > 100, `the property exercises moves of the head: ${served}`)
+})
+
+test('where a master speaks, no head that one wrong replica of three names is ever served', () => {
+  let served = 0
+  fc.assert(
+    fc.property(
+      feedArbitrary,
+      fc.array(actionArbitrary, { minLength: 20, maxLength: 120 }),
+      (feed, actions) => {
+        served += new Play(feed, 'replica 0 is wrong').run(actions)
+      },
+    ),
+    { numRuns: 150 },
+  )
+  assert(served > 100, `the property exercises moves of the head: ${served}`)
+})
+
+/** Four streams of three replicas, whose timers fire in time. Checks the promises after each input. */
+class Play {
+  readonly #feed: readonly DecidedHead[]
+  readonly #isOneWrong: boolean
+  readonly #applied = [0, 0, 0, 0]
+  readonly #heardMs = this.#applied.map(() => Number.NEGATIVE_INFINITY)
+  #view: ServedHead = createServedHead(NONCE)
+  #life = 0
+  #nowMs = 0
+  #armedMs = Number.POSITIVE_INFINITY
+  #feedEnd = 1
+  #moves = 0
+  #highest: DecidedHead | undefined
+
+  constructor(feed: readonly DecidedHead[], who: 'all honest' | 'replica 0 is wrong') {
+    this.#feed = feed
+    this.#isOneWrong = who === 'replica 0 is wrong'
+  }
+
+  /** How often the head moved. */
+  run(actions: readonly Action[]): number {
+    for (const action of actions) {
+      this.#wait(action.waitMs)
+      this.#act(action)
+    }
+    return this.#moves
+  }
+
+  #wait(ms: number): void {
+    const untilMs = this.#nowMs + ms
+    while (this.#armedMs <= untilMs) {
+      this.#nowMs = this.#armedMs
+      this.#armedMs = Number.POSITIVE_INFINITY
+      this.#input({ kind: 'tick', nowMs: this.#nowMs })
+    }
+    this.#nowMs = untilMs
+  }
+
+  #act({ replica, what, by }: Action): void {
+    const nowMs = this.#nowMs
+    const applied = this.#applied
+    const at = applied[replica] ?? 0
+    if (what === 'advance') applied[replica] = Math.min(this.#feed.length, at + by)
+    this.#feedEnd = Math.max(this.#feedEnd, ...applied)
+    if (what === 'wait') return
+    if (what === 'end')
+      return this.#input({ kind: 'feedEnd', nonce: NONCE + this.#life, next: this.#feedEnd, nowMs })
+    if (what === 'restart') {
+      this.#view = createServedHead(NONCE + ++this.#life)
+      this.#armedMs = Number.POSITIVE_INFINITY
+      return
+    }
+    if (what === 'lose') {
+      this.#heardMs[replica] = Number.NEGATIVE_INFINITY
+      applied[replica] = Math.max(0, at - by) // it comes back from an older store
+      return this.#input({ kind: 'lost', id: `${replica}`, nowMs })
+    }
+    const head = this.#feed[(applied[replica] ?? 0) - 1]
+    if (head === undefined) return
+    if (this.#isOneWrong) this.#input(status('m', head, nowMs))
+    const isWrong = this.#isOneWrong && replica === 0
+    const said = isWrong ? { ...head, head: block(head.head.number, 15) } : head
+    this.#heardMs[replica] = nowMs
+    // Streams 0 and 3 are threads of one replica, unless it is the wrong one.
+    const group = `${this.#isOneWrong ? Math.min(replica, 2) : replica % 3}`
+    this.#input({ ...status(`${replica}`, said, nowMs), group, routable: what !== 'catchUp' })
+  }
+
+  #input(input: HeadInput): void {
+    for (const effect of step(this.#view, input)) {
+      if (effect.kind === 'arm') {
+        assert(effect.atMs > this.#nowMs, 'a deadline lies ahead')
+        this.#armedMs = effect.atMs
+      } else if (effect.kind === 'distrust') {
+        assert(this.#isOneWrong && effect.group === '0', 'replicas of one feed never contradict each other')
+      } else if (effect.kind === 'serve') this.#served(effect.head)
+    }
+    const served = servedHead(this.#view)
+    for (const id of holders(this.#view)) {
+      assert(this.#nowMs <= (this.#heardMs[Number(id)] ?? 0) + SILENT_MS + 1, 'no silent replica is asked')
+      assert(
+        (this.#applied[Number(id)] ?? 0) > (served?.position ?? 0),
+        'a replica that is asked holds the head',
+      )
+    }
+  }
+
+  #served(head: DecidedHead): void {
+    this.#moves++
+    assert.equal(head, this.#feed[head.position], 'the served head is the one that the feed decided')
+    assert(
+      head.position >= (this.#highest?.position ?? -1),
+      'the served position never decreases, not over a restart either',
+    )
+    assert(head.finalized.number >= (this.#highest?.finalized.number ?? 0), 'finalized never decreases')
+    this.#highest = head
+  }
+}
+
+test('how long one replica waits for the others follows the block time, within its bounds', () => {
+  for (const [blockMs, patienceMs] of [
+    [50, PATIENCE_MS_MIN],
+    [250, 62.5],
+    [2_000, PATIENCE_MS_MAX],
+    [12_000, PATIENCE_MS_MAX],
+  ] as const) {
+    const view = createServedHead(NONCE)
+    let nowMs = 0
+    const hear = (id: string, number: number): HeadEffect[] =>
+      step(view, status(id, headIn(`${number}:${number}:0`), nowMs))
+    const isServed = (effects: readonly HeadEffect[]): boolean => effects.some(({ kind }) => kind === 'serve')
+    for (const id of ['a', 'b', 'c', 'm']) hear(id, 1)
+    step(view, { kind: 'feedEnd', nonce: NONCE, next: 1, nowMs })
+    for (let number = 2; number < 8; number++) {
+      nowMs += blockMs
+      for (const id of ['a', 'b', 'c']) hear(id, number)
+    }
+    nowMs += blockMs
+    for (const id of ['b', 'c']) hear(id, 7) // alive, and not further
+    hear('m', 8)
+    assert.ok(!isServed(hear('a', 8)), 'one of three')
+    const tick = (atMs: number): HeadEffect[] => step(view, { kind: 'tick', nowMs: atMs })
+    assert.ok(!isServed(tick(nowMs + patienceMs - 1)), `${blockMs} ms: too early`)
+    assert.ok(isServed(tick(nowMs + patienceMs)), `${blockMs} ms: too late`)
+  }
+})

@@ -1,0 +1,56 @@
+/**
+ * Conversations with a machine, in testdata/*.txt: a title after `==` starts a new machine, each input is a line, and its effects follow
+ * `----`, indented. UPDATE=1 records what the machine does now.
+ */
+import assert from 'node:assert/strict'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { DecidedHead } from '#chain/block/decided-head.ts'
+
+/** What a machine says to one line. */
+export type Talk = (line: string) => readonly string[]
+
+export function replay(name: string, start: () => Talk): void {
+  const file = join(import.meta.dirname, '..', 'testdata', `${name}.txt`)
+  const before = readFileSync(file, 'utf8')
+  let talk = start()
+  let input = ''
+  const out: string[] = []
+  for (const line of before.split('\n')) {
+    if (line.startsWith('  ')) continue // recorded before
+    if (line.startsWith('==')) talk = start()
+    out.push(line)
+    if (line === '----') {
+      const said = talk(input)
+      out.push(...(said.length > 0 ? said : ['nothing']).map((effect) => `  ${effect}`))
+    }
+    input = line
+  }
+  const after = out.join('\n')
+  if (process.env['UPDATE'] === '1') writeFileSync(file, after)
+  else assert.equal(after, before)
+}
+
+/** The number after `name=` in a line. */
+export function numberIn(line: string, name: string): number {
+  return Number(new RegExp(`\\b${name}=([\\d.]+)`).exec(line)?.[1])
+}
+
+/** Heads of other branches at one number have other hashes. */
+export function block(number: number, branch = 0): BlockRef {
+  return { number, hash: `0x${(number * 16 + branch).toString(16).padStart(64, '0')}` as BlockHash }
+}
+
+/** `POSITION:NUMBER:FINALIZED`, and a letter for another branch: `9:5:1b`. */
+export function headIn(text: string): DecidedHead {
+  const [position = 0, number = 0, finalized = 0] = text.split(':').map((part) => Number.parseInt(part, 10))
+  const branch = /[a-f]$/.exec(text)
+  const head = block(number, branch === null ? 0 : Number.parseInt(branch[0], 16))
+  return { position, head, safe: block(finalized), finalized: block(finalized) }
+}
+
+export function printHead({ position, head, finalized }: DecidedHead): string {
+  const branch = Number(BigInt(head.hash) % 16n)
+  return `${position}:${head.number}:${finalized.number}${branch === 0 ? '' : branch.toString(16)}`
+}

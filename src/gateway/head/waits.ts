@@ -1,0 +1,47 @@
+/** Requests that wait for a head or a holder. */
+import type { Clock } from '#io/clock.ts'
+
+export interface Waits {
+  /** The first value that `ready` gives, at once or at a `wake`. Undefined after `untilMs`, or when the signal is aborted. */
+  wait<T>(ready: () => T | undefined, untilMs: number, signal: AbortSignal): Promise<T | undefined>
+  wake(): void
+}
+
+/** @param graceMs the extra time for a wait that has expired; it is called again after that time */
+export function createWaits(clock: Clock, graceMs: (untilMs: number) => number = () => 0): Waits {
+  const waiting = new Set<() => void>()
+  return {
+    wake() {
+      for (const look of [...waiting]) look()
+    },
+    async wait(ready, untilMs, signal) {
+      const now = ready()
+      if (now !== undefined || signal.aborted) return now
+      const leftMs = Math.max(0, untilMs - clock.nowMs()) || graceMs(untilMs)
+      if (leftMs === 0) return undefined
+      const found = Promise.withResolvers<ReturnType<typeof ready>>()
+      const look = (): void => {
+        const value = ready()
+        if (value === undefined) return
+        waiting.delete(look) // `ready` may have effects
+        found.resolve(value)
+      }
+      const stop = (): void => found.resolve(undefined)
+      const expire = (): void => {
+        const moreMs = graceMs(untilMs)
+        if (moreMs === 0) stop()
+        else deadline = clock.after(moreMs, expire)
+      }
+      let deadline = clock.after(leftMs, expire)
+      waiting.add(look)
+      signal.addEventListener('abort', stop)
+      try {
+        return await found.promise
+      } finally {
+        deadline.cancel()
+        waiting.delete(look)
+        signal.removeEventListener('abort', stop)
+      }
+    },
+  }
+}

@@ -1,0 +1,51 @@
+/** Looks up pending transactions for users who want objects: at the client that announced a transaction, then at the others. */
+import type { Link } from '#link/client.ts'
+import type { Asker } from '#link/requests.ts'
+import type { Clock } from '#io/clock.ts'
+import { askMaster, bodyOf } from '#gateway/forward/ask-master.ts'
+import type { Masters } from '#gateway/forward/masters.ts'
+import { pendingObject } from '#gateway/forward/not-in-a-block.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import type { Announced } from './pending.ts'
+
+const AT_ONCE_MAX = gatewayLimits.forwardsMax.value
+
+/**
+ * The JSON text of each transaction as it was before a block had it; undefined if no client has it any more,
+ * because another one took its nonce. It is null if no master has answered.
+ * @param charactersMax the list ends soon after this length, and after a null
+ */
+export type PendingObjects = (
+  announced: readonly Announced[],
+  limits: { readonly untilMs: number; readonly asker: Asker },
+  charactersMax?: number,
+) => Promise<readonly (string | null | undefined)[]>
+
+export function createPendingObjects(parts: {
+  readonly masters: Pick<Masters, 'ordered'>
+  readonly clock: Clock
+}): PendingObjects {
+  const { masters, clock } = parts
+  return async (announced, limits, charactersMax) => {
+    const lookUp = async ({ hash, by }: Announced): Promise<string | null | undefined> => {
+      let isAnswered = false
+      const body = bodyOf('eth_getTransactionByHash', [hash])
+      for (const link of new Set<Link>([by, ...masters.ordered()])) {
+        const answer = await askMaster(link, body, { ...limits, clock })
+        isAnswered ||= answer !== undefined
+        if (answer?.kind !== 'result' || answer.json === 'null') continue
+        return JSON.stringify(pendingObject(JSON.parse(answer.json) as Record<string, unknown>))
+      }
+      return isAnswered ? undefined : null
+    }
+    const found: (string | null | undefined)[] = []
+    let length = 0
+    for (let at = 0; at < announced.length; at += AT_ONCE_MAX) {
+      const texts = await Promise.all(announced.slice(at, at + AT_ONCE_MAX).map(lookUp))
+      found.push(...texts)
+      for (const text of texts) length += text?.length ?? 0
+      if (charactersMax !== undefined && (length > charactersMax || texts.includes(null))) break
+    }
+    return found
+  }
+}

@@ -1,0 +1,79 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { fromUtf8, type Hex } from '#lib/bytes.ts'
+import type { Link } from '#link/client.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import { createGatewayMetrics } from '#gateway/metrics.ts'
+import type { Announced } from './pending.ts'
+import { createPendingEvents } from './pending-events.ts'
+
+const by = {} as Link
+
+/** Subscriptions over news that the test announces. Transaction 9 is found at no client. */
+async function rig() {
+  const clock = createVirtualClock()
+  await clock.advance(100)
+  const meter = createMeterRegistry()
+  const wishes = new Set<(news: readonly Announced[]) => void>()
+  const events = createPendingEvents({
+    pending: {
+      want(onNews = () => {}) {
+        wishes.add(onNews)
+        return () => wishes.delete(onNews)
+      },
+      begun: () => undefined,
+    },
+    async objects(some) {
+      await clock.sleep(1)
+      return some.map(({ hash }) => (hash === '0x9' ? undefined : `{"hash":"${hash}"}`))
+    },
+    ...{ clock, metrics: createGatewayMetrics(meter) },
+  })
+  const open = (form: 'hash' | 'whole', owner = {}) => {
+    const told: string[] = []
+    const tell = (result: Uint8Array): void => void told.push(fromUtf8(result))
+    return { told, close: events.open(form, { tell, lost: assert.fail, owner }) }
+  }
+  const announce = async (hashes: readonly Hex[], atMs = clock.nowMs()): Promise<void> => {
+    for (const onNews of wishes) onNews(hashes.map((hash) => ({ hash, atMs, by })))
+    await clock.advance(5_000)
+  }
+  return { open, announce, wishes, meter }
+}
+
+test('subscriptions hear hashes or whole transactions, in order, from their opening to their end', async () => {
+  const { open, announce, wishes } = await rig()
+  const [hashes, whole] = [open('hash'), open('whole')]
+  await announce(['0x1'], 50)
+  await announce(['0x2', '0x9', '0x3'])
+  assert.deepEqual(hashes.told, ['"0x2"', '"0x9"', '"0x3"'])
+  assert.deepEqual(whole.told, ['{"hash":"0x2"}', '{"hash":"0x3"}'])
+  hashes.close()
+  await announce(['0x4'])
+  whole.close()
+  assert.deepEqual([hashes.told.length, whole.told.length, wishes.size], [3, 3, 0])
+})
+
+test('a flood of whole transactions is cut and counted', async () => {
+  const { open, announce, meter } = await rig()
+  const { told } = open('whole')
+  const most = gatewayLimits.pendingLookupsMax.value
+  await announce(Array.from({ length: most + 7 }, (_, n): Hex => `0x1${n.toString(16)}`))
+  assert.equal(told.length, most)
+  assert.match(meter.render(), /^drover_gateway_pending_transactions_cut_total 7$/m)
+})
+
+test('thousands of subscriptions to pending transactions hear of them in several turns', async () => {
+  const { open, announce } = await rig()
+  const owner = {}
+  const many = Array.from({ length: 4_000 }, () => open('hash', owner))
+  const other = open('hash')
+  const heard = (): number => many.filter(({ told }) => told.length > 0).length
+  const announced = announce(['0x1'])
+  assert.ok(heard() > 0 && heard() <= 250)
+  assert.deepEqual(other.told, ['"0x1"'])
+  await announced
+  assert.equal(heard(), 4_000)
+})

@@ -1,0 +1,83 @@
+/**
+ * Pending transactions for subscriptions. Hashes are sent as they come. Whole transactions are looked up
+ * first, some at a time and in their order; a flood of them is cut and counted.
+ */
+import { createBroadcast, type Line } from '#rpc/subscriptions/broadcast.ts'
+import type { PendingEvents, PendingReader } from '#rpc/subscriptions/pending-events.ts'
+import { utf8 } from '#lib/bytes.ts'
+import type { Clock } from '#io/clock.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import type { GatewayMetrics } from '#gateway/metrics.ts'
+import type { PendingObjects } from './objects.ts'
+import type { Announced, Pending } from './pending.ts'
+
+const AT_ONCE_MAX = gatewayLimits.forwardsMax.value
+const WAITING_MAX = gatewayLimits.pendingLookupsMax.value
+const LOOK_UP_MS_MAX = gatewayLimits.waitTimeMaxMs.value
+
+interface Reader extends PendingReader {
+  readonly sinceMs: number
+  /** Undefined once the reader is closed. */
+  line: Line<Reader, undefined> | undefined
+}
+
+export function createPendingEvents(parts: {
+  readonly pending: Pick<Pending, 'want' | 'begun'>
+  readonly objects: PendingObjects
+  readonly clock: Clock
+  readonly metrics: GatewayMetrics
+}): PendingEvents {
+  const { pending, objects, clock, metrics } = parts
+  const readers = { hash: new Set<Reader>(), whole: new Set<Reader>() }
+  let waiting: Announced[] = []
+  let isLookingUp = false
+  let leave = (): void => {}
+
+  const broadcast = createBroadcast<Reader, undefined>(clock, {
+    lineOf: ({ line }) => line,
+    tell: ({ tell }, result) => tell(result),
+    behind: ({ lost }) => lost('behind'),
+  })
+  /** A master starts by sending older transactions, which new readers must not get. */
+  const tellAll = (form: keyof typeof readers, { atMs }: Announced, json: string): void => {
+    const due = [...readers[form]].filter(({ sinceMs }) => atMs >= sinceMs)
+    broadcast.tell(due, utf8(json), undefined)
+  }
+  const lookUp = async (): Promise<void> => {
+    if (isLookingUp) return
+    isLookingUp = true
+    while (waiting.length > 0) {
+      const some = waiting.splice(0, AT_ONCE_MAX)
+      const limits = {
+        untilMs: clock.nowMs() + LOOK_UP_MS_MAX,
+        asker: { signal: new AbortController().signal, isShared: true },
+      }
+      const found = readers.whole.size === 0 ? [] : await objects(some, limits)
+      for (const [i, json] of found.entries())
+        if (json === null) metrics.pendingCut.add(1)
+        else if (json !== undefined) tellAll('whole', some[i] as Announced, json)
+    }
+    isLookingUp = false
+  }
+  const onNews = (news: readonly Announced[]): void => {
+    if (readers.hash.size > 0) for (const one of news) tellAll('hash', one, JSON.stringify(one.hash))
+    if (readers.whole.size === 0) return
+    waiting.push(...news)
+    metrics.pendingCut.add(waiting.splice(WAITING_MAX).length)
+    void lookUp()
+  }
+  return {
+    begun: pending.begun,
+    open(form, consumer) {
+      const line = broadcast.lineOf(consumer.owner ?? consumer)
+      const reader: Reader = { ...consumer, sinceMs: clock.nowMs(), line }
+      if (readers.hash.size + readers.whole.size === 0) leave = pending.want(onNews)
+      readers[form].add(reader)
+      return () => {
+        reader.line = undefined
+        readers[form].delete(reader)
+        if (readers.hash.size + readers.whole.size === 0) leave()
+      }
+    },
+  }
+}

@@ -1,0 +1,150 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/core.ts'
+import type { Hex } from '#lib/bytes.ts'
+import { createChunks } from '#lib/chunks.ts'
+import { createPrng } from '#lib/prng.ts'
+import { createDirectory } from '#link/directory.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { openScope } from '#lib/scope.ts'
+import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { startMasterLink } from '#master/forwarding/master-link.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { createPendingSource } from '#master/pending/source.ts'
+import { PENDING_TOLD_MAX } from '#link/codec/master-status.ts'
+import { createGatewayMetrics } from '#gateway/metrics.ts'
+import { openLinks } from '#gateway/routing/links.ts'
+import { block, SECRET } from '#gateway/testing/stub-replica.ts'
+import { createPending } from './pending.ts'
+
+const hashOf = (n: number): Hex => `0x${n.toString(16).padStart(64, '0')}`
+
+/** Production links between gateways and two masters, whose clients announce what the test says. */
+async function rig() {
+  const clock = createVirtualClock()
+  const transport = createMemoryTransport(clock)
+  const scope = openScope('test')
+  const masters = ['master-0:1', 'master-1:1'].map((address) => startMaster(address))
+  await clock.advance(10)
+  return { clock, transport, scope, masters, startGateway }
+
+  function startMaster(address: string) {
+    const meter = createMeterRegistry()
+    const metrics = createMasterMetrics(meter)
+    let onHash: ((hash: Hex) => void) | undefined
+    const pending = createPendingSource(
+      async ({ begun, announced }, signal) => {
+        onHash = announced
+        begun()
+        signal.addEventListener('abort', () => (onHash = undefined))
+      },
+      { clock, metrics },
+      (task) => scope.spawn('listen', task),
+    )
+    const identity = { cluster: 'test', chainId: 1337n, genesisHash: block(0).hash, generation: 1, feed: '' }
+    const facts = {
+      ...{ isDraining: false, applied: 0, decided: [], isMaintained: false, isForDevelopment: false },
+      ...{ clientNumber: 100, behind: 0, leader: undefined, conditions: [] },
+    }
+    startMasterLink(
+      { id: address, link: address, secret: SECRET },
+      {
+        standing: { joined: Promise.resolve(identity), now: () => facts, onChange: () => () => {} },
+        client: {
+          ask: () => assert.fail('only announcements are tested'),
+          call: () => assert.fail('only announcements are tested'),
+          connected: () => true,
+          run: async () => {},
+          isSilent: () => false,
+        },
+        ...{ transport, clock, random: createPrng(address), log: silent, metrics, pending },
+      },
+      scope,
+    )
+    return {
+      address,
+      meter,
+      isListening: () => onHash !== undefined,
+      announce(...numbers: readonly number[]) {
+        for (const n of numbers) onHash?.(hashOf(n))
+      },
+    }
+  }
+  async function startGateway() {
+    const life = openScope('gateway')
+    const pending = createPending({ clock, metrics: createGatewayMetrics(createMeterRegistry()) })
+    openLinks(
+      { gateway: 'g1', secret: SECRET },
+      {
+        ...{ transport, clock, random: createPrng('g1'), log: silent, chunks: createChunks(1_024, 1) },
+        directory: createDirectory({ replica: [], master: masters.map(({ address }) => address) }),
+        onStatus: pending.linked,
+        onPending: pending.heard,
+        onFeedEnd: () => {},
+        onLost: pending.lost,
+      },
+      life,
+    )
+    await clock.advance(150)
+    const news: number[] = []
+    const want = (): (() => void) =>
+      pending.want((some) => news.push(...some.map(({ hash }) => Number(hash))))
+    return { life, pending, news, want }
+  }
+}
+
+test('users hear once of a transaction that two clients announce, and again after a reorganisation, while they want it', async () => {
+  const { clock, scope, masters, startGateway } = await rig()
+  const [one, other] = masters as [(typeof masters)[0], (typeof masters)[0]]
+  const { want, news } = await startGateway()
+  assert.ok(!one.isListening())
+  const leave = want()
+  await clock.advance(20)
+  one.announce(1, 2)
+  await clock.advance(20)
+  other.announce(2, 3, 1)
+  await clock.advance(20)
+  assert.deepEqual(news, [1, 2, 3])
+  // A reorganisation took 2 out of the chain.
+  other.announce(2)
+  one.announce(2)
+  await clock.advance(20)
+  assert.deepEqual(news, [1, 2, 3, 2])
+  leave()
+  await clock.advance(20)
+  one.announce(4)
+  await clock.advance(20)
+  assert.deepEqual(news, [1, 2, 3, 2])
+  await scope.close()
+})
+
+test('a gateway that was started anew hears of the transactions in between, with their age', async () => {
+  const { clock, scope, masters, startGateway } = await rig()
+  const killed = await startGateway()
+  killed.want()
+  await clock.advance(20)
+  await killed.life.close()
+  masters[1]?.announce(7)
+  await clock.advance(5_000)
+  const { want, news, pending } = await startGateway()
+  want()
+  await clock.advance(20)
+  assert.deepEqual(news, [7])
+  const ageMs = clock.nowMs() - (pending.from(0)[0]?.atMs ?? 0)
+  assert.ok(ageMs > 5_000 && ageMs < 5_500, `${ageMs}`)
+  await scope.close()
+})
+
+test('a flood is cut and counted, never queued', async () => {
+  const { clock, scope, masters, startGateway } = await rig()
+  const { want, news } = await startGateway()
+  want()
+  await clock.advance(20)
+  masters[0]?.announce(...Array.from({ length: PENDING_TOLD_MAX + 500 }, (_, n) => n))
+  await clock.advance(20)
+  assert.equal(news.length, PENDING_TOLD_MAX)
+  assert.match(masters[0]?.meter.render() ?? '', /^drover_master_pending_transactions_cut_total 500$/m)
+  await scope.close()
+})

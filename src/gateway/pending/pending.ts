@@ -1,0 +1,105 @@
+/**
+ * The pending transactions of the cluster: what the clients of all masters announce, each transaction once.
+ * Masters are asked for them while a subscription or a filter wants them. Only hashes travel on the links.
+ * `objects.ts` looks up the rest if a user wants it.
+ */
+import type { Hex } from '#lib/bytes.ts'
+import type { Link } from '#link/client.ts'
+import type { Clock } from '#io/clock.ts'
+import type { PendingTransaction } from '#link/codec/master-status.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import type { GatewayMetrics } from '#gateway/metrics.ts'
+import { createAnnouncements } from './announcements.ts'
+
+const KEPT_MAX = gatewayLimits.keptPendingMax.value
+const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
+/** Pause between two checks for the masters that are not heard yet. */
+const LOOK_MS = 5
+
+export interface Announced {
+  readonly hash: Hex
+  /** When the first client announced it, by this gateway's clock. */
+  readonly atMs: number
+  /** The master whose client did. */
+  readonly by: Link
+}
+
+export interface Pending {
+  /** Masters report pending transactions from now on, until the returned function is called. */
+  want(onNews?: (news: readonly Announced[]) => void): () => void
+  /**
+   * Resolves when every master's client is heard, or after half a second. Undefined if all are heard already,
+   * or no user wants pending transactions.
+   */
+  begun(): Promise<void> | undefined
+  /** The count of transactions announced since the first `want`, which is the place after the newest one. */
+  end(): number
+  /** The newest ones from this place on. */
+  from(place: number): readonly Announced[]
+  /** A master is there; called at least once for each link. */
+  linked(link: Link): void
+  heard(link: Link, transactions: readonly PendingTransaction[]): void
+  lost(link: Link): void
+}
+
+export function createPending(parts: { readonly clock: Clock; readonly metrics: GatewayMetrics }): Pending {
+  const { clock, metrics } = parts
+  /** Whether the client of each is heard. */
+  const masters = new Map<Link, boolean>()
+  const wanting = new Set<(news: readonly Announced[]) => void>()
+  let announcements = createAnnouncements<Link>(KEPT_MAX)
+  let kept: Announced[] = []
+  let end = 0
+
+  const tellMasters = (isWanted: boolean): void => {
+    for (const link of masters.keys()) {
+      masters.set(link, false)
+      link.wantPending(isWanted)
+    }
+  }
+  const isBeginning = (): boolean => wanting.size > 0 && [...masters.values()].includes(false)
+  const begin = async (): Promise<void> => {
+    const untilMs = clock.nowMs() + WAIT_MS
+    while (isBeginning() && clock.nowMs() < untilMs) await clock.sleep(LOOK_MS)
+  }
+  return {
+    want(onNews = () => {}) {
+      const one = (news: readonly Announced[]): void => onNews(news)
+      wanting.add(one)
+      if (wanting.size === 1) tellMasters(true)
+      return () => {
+        if (!wanting.delete(one) || wanting.size > 0) return
+        tellMasters(false)
+        // Masters repeat the newest ones once they are asked again.
+        announcements = createAnnouncements(KEPT_MAX)
+        kept = []
+      }
+    },
+    begun: () => (isBeginning() ? begin() : undefined),
+    end: () => end,
+    from: (place) => kept.slice(Math.max(0, kept.length - (end - place))),
+    heard(by, transactions) {
+      if (wanting.size === 0) return // sent before the master heard that no user wants them
+      masters.set(by, true)
+      const nowMs = clock.nowMs()
+      const news = transactions
+        .filter(({ hash, ageMs }) => announcements.isNews(by, hash, { nowMs, ageMs }))
+        .map(({ hash, ageMs }) => ({ hash, atMs: nowMs - ageMs, by }))
+      if (news.length === 0) return
+      metrics.pending.add(news.length)
+      kept.push(...news)
+      end += news.length
+      if (kept.length > 2 * KEPT_MAX) kept = kept.slice(-KEPT_MAX) // seldom, because it copies them all
+      for (const onNews of wanting) onNews(news)
+    },
+    linked(link) {
+      if (masters.has(link)) return
+      masters.set(link, false)
+      if (wanting.size > 0) link.wantPending(true)
+    },
+    lost(link) {
+      masters.delete(link)
+      announcements.lost(link)
+    },
+  }
+}

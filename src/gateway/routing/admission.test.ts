@@ -1,0 +1,69 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import { type Admitted, createAdmission } from './admission.ts'
+
+function rig(inFlightMax: number, queuedMax: number) {
+  const clock = createVirtualClock()
+  const admission = createAdmission({ inFlightMax, queuedMax }, clock)
+  const running: Admitted[] = []
+  const enter = (client: number, bodyBytes = 100) => {
+    const request = {
+      bodyBytes,
+      untilMs: clock.nowMs() + 1_000,
+      asker: { client, signal: new AbortController().signal },
+    }
+    const entered = admission.enter(request)
+    if (entered === true) running.push(request)
+    if (typeof entered === 'boolean') return entered ? 'runs' : 'refused'
+    void entered.then((hasEntered) => hasEntered && running.push(request))
+    return 'waits'
+  }
+  const flood = (client: number, count: number) => Array.from({ length: count }, () => enter(client))
+  return { clock, admission, running, enter, flood }
+}
+
+test('large bodies that hold all bytes keep out no small one', () => {
+  const { enter } = rig(1_024, 0)
+  for (let i = 0; i < 16; i++) assert.equal(enter(i % 4, 4 * 1024 * 1024), 'runs')
+  assert.deepEqual([enter(9, 100_000), enter(9)], ['refused', 'runs'])
+})
+
+test('two clients that flood leave a place for a third', () => {
+  const { enter, flood } = rig(1_024, 4_096)
+  for (const client of [1, 2]) flood(client, 512)
+  assert.equal(enter(3), 'runs')
+})
+
+test('a client that floods leaves room in the queue, and its line does not delay the next client', async () => {
+  const { admission, clock, running, enter, flood } = rig(1, 10)
+  assert.equal(flood(1, 20).at(-1), 'refused')
+  assert.equal(enter(2), 'waits')
+  for (const turn of [0, 1]) {
+    admission.leave(running[turn] as Admitted)
+    await clock.advance(1)
+  }
+  assert.deepEqual(
+    running.map(({ asker }) => asker.client),
+    [1, 1, 2],
+  )
+})
+
+test('requests that have ended or given up leave all room behind', async () => {
+  const { admission, clock, running, flood } = rig(20, 20)
+  const first = flood(1, 50)
+  for (const request of running.splice(5)) admission.leave(request)
+  await clock.advance(2_000)
+  for (const request of running.splice(0)) admission.leave(request)
+  assert.deepEqual([admission.inFlight(), admission.queued()], [0, 0])
+  assert.deepEqual(flood(1, 50), first)
+})
+
+test('a large body that gives up in the queue gives its bytes back', async () => {
+  const { clock, enter } = rig(1, 10)
+  const allBytes = gatewayLimits.bodiesBytesMax.value
+  assert.deepEqual([enter(1), enter(2, allBytes), enter(3, allBytes)], ['runs', 'waits', 'refused'])
+  await clock.advance(1_000)
+  assert.equal(enter(3, allBytes), 'waits')
+})

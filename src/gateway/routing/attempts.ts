@@ -1,0 +1,139 @@
+/**
+ * Sends a body to a holder, and tracks loads and circuit breakers. A light read that takes too long goes to a
+ * second replica at the same head, and the first answer counts (Dean and Barroso, "The Tail at Scale", 2013).
+ * Such hedges have a budget, so that they do not double the load of a cluster that is slow everywhere.
+ */
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { Asker, Outcome } from '#link/requests.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { GatewayMetrics } from '#gateway/metrics.ts'
+import { type Balancer, type Holder, loadOf } from './balancer.ts'
+import { routeLimits } from './limits.ts'
+import type { Needs } from './needs.ts'
+
+const HEDGED_PERCENT_MAX = routeLimits.hedgedPercentMax.value
+const HEDGED_BYTES_MAX = routeLimits.hedgedBodyBytesMax.value
+const HEDGE_PRICE = 100
+const CREDIT_MAX = 100 * HEDGE_PRICE
+
+export interface Errand {
+  readonly body: Uint8Array
+  readonly needs: Needs
+  readonly asker: Asker
+  readonly untilMs: number
+}
+
+export interface Attempt {
+  readonly head: HeadContext
+  readonly errand: Errand
+  /** The holder that `outcome` comes from. It changes when a hedge wins. */
+  holder: Holder
+  readonly outcome: Promise<Outcome>
+  /** A hedge that is under way. If this attempt fails, it is the next one. */
+  hedge: Hedge | undefined
+}
+
+interface Hedge {
+  readonly attempt: Attempt
+  /** @param taken the outcome that the user gets */
+  readonly cancel: (taken: Outcome) => void
+}
+
+export interface AttemptParts {
+  readonly clock: Clock
+  readonly metrics: GatewayMetrics
+  readonly log?: Logger
+}
+
+export class Attempts {
+  readonly #balancer: Balancer
+  readonly #parts: AttemptParts
+  #credit = CREDIT_MAX
+
+  constructor(balancer: Balancer, parts: AttemptParts) {
+    this.#balancer = balancer
+    this.#parts = parts
+  }
+
+  /** The caller must give the outcome to `end`. */
+  begin(
+    errand: Errand,
+    { holder, head }: Pick<Attempt, 'holder' | 'head'>,
+    how: 'hedged' | 'alone',
+  ): Attempt {
+    const { body, needs, asker, untilMs } = errand
+    asker.explain?.(this.#describe(holder, needs))
+    const deadlineMs = untilMs - this.#parts.clock.nowMs()
+    const isHedged = how === 'hedged' && needs.lane === 'light' && body.length <= HEDGED_BYTES_MAX
+    if (isHedged && this.#credit < CREDIT_MAX) this.#credit += HEDGED_PERCENT_MAX
+    if (needs.lane === 'heavy') holder.heavy++
+    const onSlow = isHedged ? (end: (outcome: Outcome) => void) => this.#hedge(attempt, end) : undefined
+    // After a pause of the process, the time of a request may be long over.
+    const outcome = deadlineMs > 0 ? holder.link.ask({ head, body, deadlineMs, onSlow }, asker) : LATE
+    const attempt: Attempt = { head, errand, holder, outcome, hedge: undefined }
+    return attempt
+  }
+
+  end({ holder, errand, hedge }: Attempt, outcome: Outcome): void {
+    if (errand.needs.lane === 'heavy') holder.heavy--
+    if (outcome.kind === 'answer') {
+      hedge?.cancel(outcome)
+      return holder.breaker.succeeded()
+    }
+    const why = outcome.kind === 'refused' ? outcome.why : outcome.kind
+    errand.asker.explain?.(`${holder.link.member.name}: ${why}`)
+    if (why === 'failed' || why === 'silent') this.#blame(holder)
+  }
+
+  #hedge(first: Attempt, end: (outcome: Outcome) => void): void {
+    const { errand, head, holder: slow } = first
+    if (this.#credit < HEDGE_PRICE) return
+    const holder = this.#balancer.pick(errand.needs, ({ group }) => group !== slow.link.group)
+    if (holder === undefined) return
+    this.#credit -= HEDGE_PRICE
+    this.#parts.metrics.hedges.add(1)
+    const { client, traceparent, explain, isShared } = errand.asker
+    explain?.(`${slow.link.member.name}: slow`)
+    const over = new AbortController()
+    const asker = { signal: over.signal, client, traceparent, explain, isShared }
+    const attempt = this.begin({ ...errand, asker }, { holder, head }, 'alone')
+    const cancel = (taken: Outcome): void => {
+      over.abort()
+      void attempt.outcome.then((outcome) => outcome === taken || discard(outcome))
+    }
+    first.hedge = { attempt, cancel }
+    void Promise.race([first.outcome.then(() => undefined), attempt.outcome]).then((won) => {
+      if (
+        won?.kind !== 'answer' ||
+        won.answer.items.some(({ kind }) => kind === 'forward' || kind === 'retry')
+      )
+        return
+      this.#blame(slow)
+      first.holder = holder
+      end(won)
+    })
+  }
+
+  #blame({ breaker, link }: Holder): void {
+    const { clock, metrics, log } = this.#parts
+    if (!breaker.failed(clock.nowMs())) return
+    metrics.breakersOpened.add(1, { of: 'replica' })
+    log?.warn('a replica fails or is slow, and gets only probes', { address: link.address })
+  }
+
+  #describe(holder: Holder, { part, lane }: Needs): string {
+    const able = this.#balancer.holding(part)
+    const open = able.filter(({ breaker }) => breaker.isOpen).length
+    const choice = `holders ${able.length}, open breakers ${open}, its load ${loadOf(holder, lane)}`
+    return `asked ${holder.link.member.name} (needs ${part}, ${lane}, ${choice})`
+  }
+}
+
+/** An unread stream would keep its place on the link. */
+function discard(outcome: Outcome): void {
+  const item = outcome.kind === 'answer' ? outcome.answer.items[0] : undefined
+  if (item?.kind === 'streamed') item.stream.cancel()
+}
+
+const LATE: Promise<Outcome> = Promise.resolve({ kind: 'late' })

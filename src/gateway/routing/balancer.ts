@@ -1,0 +1,91 @@
+/**
+ * Chooses among the holders of the served head: the less loaded of two (Mitzenmacher, "The Power of Two Choices in
+ * Randomized Load Balancing", 2001). The least loaded of all would get the requests of all gateways at once.
+ * A holder with an open circuit breaker gets probes, and the requests that no other holder can take.
+ */
+import { covers, type NeededPart } from '#chain/part.ts'
+import type { Link } from '#link/client.ts'
+import type { Clock } from '#io/clock.ts'
+import { Breaker } from './breaker.ts'
+import type { Links } from './links.ts'
+import type { Needs } from './needs.ts'
+
+/** One stream to a replica, with what this gateway knows of it. */
+export interface Holder {
+  readonly link: Link
+  readonly breaker: Breaker
+  /** Heavy bodies of this gateway that are under way. */
+  heavy: number
+}
+
+export interface BalancerParts {
+  readonly head: { holders(): readonly string[] }
+  readonly links: Pick<Links, 'get'>
+  readonly clock: Clock
+}
+
+export class Balancer {
+  readonly #parts: BalancerParts
+  readonly #known = new WeakMap<Link, Holder>()
+  /** Made from `#addresses`. */
+  readonly #byPart = new Map<NeededPart, readonly Holder[]>()
+  #addresses: readonly string[] = []
+  #turn = 0
+
+  constructor(parts: BalancerParts) {
+    this.#parts = parts
+  }
+
+  /** @param fits leaves out further holders */
+  pick({ part, lane }: Needs, fits?: (link: Link) => boolean): Holder | undefined {
+    const all = this.holding(part)
+    const able = fits === undefined ? all : all.filter(({ link }) => fits(link))
+    // Replicas with one part each share such a body (referral.ts). The index is first: it can check the hash of a transaction.
+    if (able.length === 0 && part === 'all')
+      return this.pick({ part: 'index', lane }, fits) ?? this.pick({ part: 'state', lane }, fits)
+    if (able.length === 0) return undefined
+    const chosen = this.#ofTwo(able, lane)
+    if (!chosen.breaker.isOpen || chosen.breaker.admits(this.#parts.clock.nowMs())) return chosen
+    const closed = able.filter(({ breaker }) => !breaker.isOpen)
+    return closed.length === 0 ? chosen : this.#ofTwo(closed, lane)
+  }
+
+  holding(part: NeededPart): readonly Holder[] {
+    const addresses = this.#parts.head.holders()
+    if (addresses !== this.#addresses) this.#byPart.clear()
+    this.#addresses = addresses
+    return this.#byPart.get(part) ?? this.#list(part)
+  }
+
+  #list(part: NeededPart): readonly Holder[] {
+    const holders = this.#addresses.flatMap((address) => {
+      const link = this.#parts.links.get(address)
+      if (link === undefined || !covers(link.member.holds ?? 'all', part)) return []
+      const holder = this.#known.get(link) ?? { link, breaker: new Breaker(), heavy: 0 }
+      this.#known.set(link, holder)
+      return holder
+    })
+    this.#byPart.set(part, holders)
+    return holders
+  }
+
+  /** The first candidate goes round, so that idle holders take turns. The second is scattered by Fibonacci hashing. */
+  #ofTwo(holders: readonly Holder[], lane: Needs['lane']): Holder {
+    const { length } = holders
+    if (length === 1) return holders[0] as Holder
+    const turn = (this.#turn = (this.#turn + 1) & 0xfffffff)
+    const distance = 1 + ((Math.imul(turn, 0x9e3779b1) >>> 16) % (length - 1))
+    const first = holders[turn % length] as Holder
+    const second = holders[(turn + distance) % length] as Holder
+    return loadOf(second, lane) < loadOf(first, lane) ? second : first
+  }
+}
+
+/**
+ * Long work runs in compute threads and delays no light read. A replica reports its load from all gateways.
+ */
+export function loadOf({ link, heavy }: Holder, lane: Needs['lane']): number {
+  if (lane === 'light') return link.inFlight() - heavy
+  const status = link.heard()?.status
+  return link.inFlight() + (status?.kind === 'status' ? status.inFlight : 0)
+}

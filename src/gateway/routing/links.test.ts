@@ -1,0 +1,145 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/core.ts'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import { createChunks } from '#lib/chunks.ts'
+import { createDirectory } from '#link/directory.ts'
+import { silent } from '#io/logger.ts'
+import { collectBody } from '#io/net/http.ts'
+import type { Connection } from '#io/net/transport.ts'
+import { openScope } from '#lib/scope.ts'
+import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { CHUNK_BYTES } from '#link/codec/response.ts'
+import { startStubMaster } from '#gateway/testing/stub-master.ts'
+import { block, headAt, SECRET, startStubReplica } from '#gateway/testing/stub-replica.ts'
+import { openLinks } from './links.ts'
+
+function rig(replica: readonly string[]) {
+  const clock = createVirtualClock()
+  const transport = createMemoryTransport(clock)
+  const scope = openScope('test')
+  const open = (parts: Partial<Parameters<typeof openLinks>[1]> = {}) =>
+    openLinks(
+      { gateway: 'test', secret: SECRET },
+      {
+        ...{ transport, clock, log: silent, directory: createDirectory({ replica, master: [] }) },
+        random: { bytes: (n) => new Uint8Array(n), unit: () => 0.5 },
+        chunks: createChunks(CHUNK_BYTES, 1),
+        ...{ onStatus() {}, onFeedEnd() {}, onLost() {} },
+        ...parts,
+      },
+      scope,
+    )
+  return { clock, transport, scope, open }
+}
+
+test('a link that connects while the gateway is told to stop is closed', async () => {
+  const { clock, transport, scope, open } = rig(['r:1'])
+  let closed = false
+  const connection: Connection = {
+    ...{ peer: 'r:1', send() {}, queuedBytes: () => 0, drained: async () => {}, onMessage() {}, onLost() {} },
+    close: () => (closed = true),
+  }
+  open({ transport: { ...transport, connect: () => clock.sleep(100).then(() => connection) } })
+  await clock.advance(50)
+  const stopped = scope.close()
+  await clock.advance(100)
+  assert.equal(closed, true)
+  await stopped
+})
+
+test('a master that is named as a replica is refused by name', async () => {
+  const errors: unknown[] = []
+  const { clock, transport, scope, open } = rig(['m:1'])
+  await startStubMaster('m:1', { transport, clock })
+  const links = open({ log: { ...silent, error: (_, facts) => errors.push(facts?.['error']) } })
+  await clock.advance(50)
+  assert.equal(links.get('m:1'), undefined)
+  assert.match(String(errors[0]), /m:1 is a master: name it among the masters/)
+  await scope.close()
+})
+
+test('a replica with another option that decides its head is refused by the name of the option, until the others have left', async () => {
+  const errors: unknown[] = []
+  const { clock, transport, scope, open } = rig(['r1:1', 'r2:1'])
+  const at = { position: 1, head: block(1), safe: block(1), finalized: block(1) }
+  const first = await startStubReplica({ address: 'r1:1', at }, { transport, clock })
+  const links = open({ log: { ...silent, error: (_, facts) => errors.push(facts?.['error']) } })
+  await clock.advance(50)
+  const headOptions = { serve: 'verified', prove: 'root' }
+  await startStubReplica({ address: 'r2:1', at, headOptions }, { transport, clock })
+  await clock.advance(2_000)
+  assert.equal(links.get('r2:1'), undefined)
+  assert.match(String(errors[0]), /r2:1 runs with --serve verified, replica at r1:1 with --serve eager/)
+  await first.port.close()
+  await clock.advance(2_000)
+  assert.equal(links.get('r2:1')?.member.name, 'replica at r2:1')
+  await scope.close()
+})
+
+test('a replica that drains finishes a long answer', async () => {
+  const { clock, transport, scope, open } = rig(['r:1'])
+  const replica = await startStubReplica({ address: 'r:1', at: headAt(1) }, { transport, clock })
+  let left = 50
+  const stream: ByteStream = {
+    next: async () => (left-- > 0 ? [new Uint8Array(100_000)] : undefined),
+    cancel() {},
+  }
+  replica.answer = () => ({ batch: false, items: [{ kind: 'streamed', stream }] })
+  const links = open()
+  await clock.advance(50)
+  const request = { head: headAt(1), body: new Uint8Array(2), deadlineMs: 100 }
+  const asked = links.get('r:1')?.ask(request, new AbortController())
+  await clock.advance(10)
+  const outcome = await asked
+  const item = outcome?.kind === 'answer' ? outcome.answer.items[0] : undefined
+  assert.ok(item?.kind === 'streamed')
+  replica.port.drain()
+  await clock.advance(2_000)
+  const body = collectBody({ body: item.stream })
+  body.catch(() => {}) // looked at below
+  await clock.advance(1_000)
+  assert.equal((await body).length, 5_000_000)
+  await scope.close()
+})
+
+test('a member that is refused does not decide the identity of the cluster', async () => {
+  const { clock, transport, scope, open } = rig(['m:1'])
+  await startStubMaster('m:1', { transport, clock })
+  const links = open()
+  await clock.advance(50)
+  assert.equal(links.identity(), undefined)
+  await scope.close()
+})
+
+test('a replica that was named as a master is linked once it is named as a replica', async () => {
+  const { clock, transport, scope, open } = rig([])
+  const directory = createDirectory({ replica: [], master: ['r:1'] })
+  await startStubReplica({ address: 'r:1', at: headAt(1) }, { transport, clock })
+  const links = open({ directory })
+  await clock.advance(50)
+  directory.set({ replica: ['r:1'], master: [] })
+  await clock.advance(2_000)
+  assert.equal(links.all('replica').length, 1)
+  await scope.close()
+})
+
+test('a member that is lost right after each handshake is tried again with growing pauses', async () => {
+  const { clock, transport, scope, open } = rig(['r:1'])
+  await startStubReplica({ address: 'r:1', at: headAt(1) }, { transport, clock })
+  let opened = 0
+  const lose = (): void => {
+    transport.cut('r:1')
+    transport.heal('r:1')
+  }
+  open({
+    onStatus() {
+      opened++
+      clock.after(1, lose)
+    },
+  })
+  await clock.advance(10_000)
+  assert.ok(opened > 5 && opened < 20, `${opened} times in ten seconds`)
+  await scope.close()
+})

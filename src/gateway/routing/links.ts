@@ -1,0 +1,296 @@
+/**
+ * Keeps a link to each member of the directory, replicas and masters alike: connects, checks the greeting, and connects again with growing
+ * pauses. A member's first stream is at its address in the directory; its greeting says how many more there are. A draining stream is
+ * given up at once, because its replacement listens at the same address; requests under way may still finish on it. The first member
+ * decides cluster, chain, genesis and generation. Feed positions of another cluster mean nothing here, so its members are refused by name.
+ * Only the gateways of a front take several feeds of one chain. A replica with another option that decides its head is refused, too.
+ */
+import type { Chunks } from '#lib/chunks.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { type Link, type LinkEvents, openLink } from '#link/client.ts'
+import { firstOf } from '#lib/abort.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Directory, MemberRole } from '#link/directory.ts'
+import type { MemoryGuard } from '#io/memory-guard.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Random } from '#io/random.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { Transport } from '#io/net/transport.ts'
+import type { Member } from '#link/codec/hello.ts'
+import { streamAddress } from '#link/codec/link.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+
+const CONNECT_TIMEOUT_MS = gatewayLimits.linkConnectTimeMaxMs.value
+const DRAIN_TIME_MAX_MS = gatewayLimits.linkDrainTimeMaxMs.value
+const PAUSE_MS_FIRST = 25
+const PAUSE_MS_MAX = 1_000
+/** With doubling pauses: about ten seconds of failures. A member's first start on a busy machine takes up to eight. */
+const TOLD_AFTER_FAILURES = 15
+
+export interface Links {
+  /** The stream to this address, while there is one. */
+  get(address: string): Link | undefined
+  /** In the order of the directory. */
+  all(role: MemberRole): Link[]
+  /** Addresses that the directory holds now. */
+  members(role: MemberRole): readonly string[]
+  /** The name that the member at this address had when it was linked last; its address before that. */
+  nameOf(address: string): string
+  /** Cluster, chain, genesis and generation of the first member that was linked. */
+  identity(): Identity | undefined
+  /** Without the members that belonged to another feed when they were linked last. */
+  within(feed: string): Omit<Links, 'within'>
+}
+
+/** The name of a member's feed. */
+export function feedOf({ cluster, generation }: Identity): string {
+  return `${cluster}/${generation}`
+}
+
+export type Identity = Pick<Member, 'cluster' | 'chainId' | 'genesisHash' | 'generation'>
+
+export interface LinksParts extends Omit<LinkEvents, 'onOpen'> {
+  readonly directory: Directory
+  readonly transport: Transport
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  /** For the answers that are collected. */
+  readonly chunks: Chunks
+  readonly memory?: MemoryGuard
+  readonly onLost: (link: Link) => void
+}
+
+/** One stream that is kept. */
+interface Stream {
+  readonly role: MemberRole
+  readonly address: string
+  /** The member's address in the directory. */
+  readonly group: string
+  /** Aborted when the member leaves the directory, or has fewer streams than before. */
+  readonly left: AbortSignal
+}
+
+export function openLinks(
+  options: {
+    readonly gateway: string
+    readonly secret: string | undefined
+    readonly feeds?: 'one' | 'several'
+  },
+  parts: LinksParts,
+  scope: Scope,
+): Links {
+  const links = new Map<string, Link>()
+  /**
+   * By member address: the abort controller of each stream, in stream order. An address may change its role.
+   */
+  const streams: Record<MemberRole, Map<string, AbortController[]>> = {
+    replica: new Map(),
+    master: new Map(),
+  }
+  const members: Record<MemberRole, readonly string[]> = { replica: [], master: [] }
+  /** By the address of the member. */
+  const greeted = new Map<string, Member>()
+  const isOneFeed = options.feeds !== 'several'
+  let identity: Identity | undefined
+
+  /** A restarted member may have more streams than before, or fewer. */
+  const keepStreams = (role: MemberRole, group: string, count: number): void => {
+    const kept = streams[role].get(group) ?? []
+    streams[role].set(group, kept)
+    while (kept.length > count) kept.pop()?.abort()
+    if (count === 0) streams[role].delete(group)
+    while (kept.length < count) {
+      const address = streamAddress(group, kept.length)
+      const leave = new AbortController()
+      kept.push(leave)
+      const stream = { role, group, address, left: leave.signal }
+      scope.spawn(`link to ${address}`, (signal) => keep(stream, signal))
+    }
+  }
+  const follow = (role: MemberRole, next: readonly string[]): void => {
+    const before = members[role]
+    members[role] = next
+    for (const address of before) {
+      if (next.includes(address)) continue
+      keepStreams(role, address, 0)
+      greeted.delete(address)
+    }
+    for (const address of next) if (!before.includes(address)) keepStreams(role, address, 1)
+  }
+
+  const accept = (link: Link, { role, left }: Stream): void => {
+    const ours = identity ?? link.member
+    const why =
+      foreign(link.member, ours, role) ??
+      (isOneFeed ? otherFeed(link.member, ours) : undefined) ??
+      otherOption(link, links.values())
+    if (why !== undefined)
+      throw new Fault('gateway/foreign-member', `${link.member.name} at ${link.address} ${why}`)
+    if (left.aborted) return // the address may have another stream already
+    identity = ours
+    links.set(link.address, link)
+    greeted.set(link.group, link.member)
+    parts.log.info(`a ${role} is linked`, { address: link.address, name: link.member.name })
+    if (link.address === link.group) keepStreams(role, link.group, link.member.streams)
+  }
+
+  /** From connecting to the loss of the stream. @throws Fault if it was never opened */
+  const live = async (stream: Stream, signal: AbortSignal): Promise<void> => {
+    const { role, address, group, left } = stream
+    const connection = await parts.transport.connect(address, { timeoutMs: CONNECT_TIMEOUT_MS })
+    // An abort during connecting had no listener.
+    if (signal.aborted || left.aborted) return connection.close()
+    const close = (): void => connection.close()
+    const over = Promise.withResolvers<'over'>()
+    const leave = (): void => over.resolve('over')
+    signal.addEventListener('abort', close)
+    left.addEventListener('abort', leave)
+    let link: Link | undefined
+    let retired = false
+    try {
+      link = await openLink(
+        connection,
+        {
+          address,
+          group,
+          name: options.gateway,
+          cluster: isOneFeed ? identity?.cluster : undefined,
+          secret: options.secret,
+        },
+        {
+          ...parts,
+          onOpen: (opened) => accept(opened, stream),
+          onStatus(from, status) {
+            if (links.get(address) !== from) return // it is retired
+            parts.onStatus(from, status)
+            if (status.phase === 'draining') leave()
+          },
+        },
+      )
+      const cause = await Promise.race([link.ended, over.promise])
+      retired = cause === 'over'
+      if (retired) void retire(link, close, signal)
+      else if (!signal.aborted)
+        parts.log.warn(`the link to a ${role} is lost`, {
+          address,
+          name: link.member.name,
+          cause: cause === undefined ? 'it was closed' : messageOf(cause),
+        })
+    } finally {
+      left.removeEventListener('abort', leave)
+      if (!retired) {
+        signal.removeEventListener('abort', close)
+        connection.close()
+      }
+      if (link !== undefined && links.get(address) === link) {
+        links.delete(address)
+        parts.onLost(link)
+      }
+    }
+  }
+
+  /** Requests under way may end within a limit; then they are asked elsewhere. */
+  const retire = async (link: Link, close: () => void, signal: AbortSignal): Promise<void> => {
+    parts.log.info('a member drains or has left, and is not asked any more', { address: link.address })
+    const untilMs = parts.clock.nowMs() + DRAIN_TIME_MAX_MS
+    while (link.inFlight() > 0 && parts.clock.nowMs() < untilMs && !signal.aborted)
+      await Promise.race([link.ended, parts.clock.sleep(PAUSE_MS_MAX, signal).catch(() => {})])
+    signal.removeEventListener('abort', close)
+    close()
+  }
+
+  const keep = async (stream: Stream, signal: AbortSignal): Promise<void> => {
+    const { role, address } = stream
+    const over = firstOf(signal, stream.left)
+    let pauseMs = PAUSE_MS_FIRST
+    let told = ''
+    let failures = 0
+    while (!over.aborted) {
+      const sinceMs = parts.clock.nowMs()
+      try {
+        await live(stream, signal)
+        const hasHeld = parts.clock.nowMs() - sinceMs > PAUSE_MS_MAX
+        pauseMs = hasHeld ? PAUSE_MS_FIRST : Math.min(PAUSE_MS_MAX, 2 * pauseMs)
+        told = ''
+        failures = 0
+      } catch (thrown) {
+        if (!(thrown instanceof Fault)) throw thrown
+        failures++
+        const isWrong = /^(gateway|door)\//.test(thrown.code)
+        if (isWrong && thrown.message !== told)
+          parts.log.error(`a ${role} is refused`, { address, error: thrown.message })
+        // The processes of a cluster start in some order: only a lasting failure is worth a line, and one line is enough.
+        if (!isWrong && failures === TOLD_AFTER_FAILURES)
+          parts.log.warn(`a ${role} cannot be linked`, { address, error: thrown.message })
+        told = thrown.message
+        pauseMs = Math.min(PAUSE_MS_MAX, 2 * pauseMs)
+      }
+      // Jitter, so that gateways do not come back to a restarted member all at once.
+      await parts.clock.sleep(pauseMs * (0.5 + parts.random.unit()), over).catch(() => {}) // aborted: the loop ends
+    }
+  }
+
+  for (const role of ['replica', 'master'] as const)
+    scope.defer(parts.directory.watch(role, (addresses) => follow(role, addresses)))
+  const whole: Omit<Links, 'within'> = {
+    get: (address) => links.get(address),
+    all: (role) =>
+      members[role]
+        .flatMap((group) =>
+          (streams[role].get(group) ?? []).flatMap((_, n) => links.get(streamAddress(group, n)) ?? []),
+        )
+        .filter(({ member }) => member.role === role),
+    members: (role) => members[role],
+    nameOf: (address) => greeted.get(address)?.name ?? address,
+    identity: () => identity,
+  }
+  return { ...whole, within: (feed) => within(whole, greeted, feed) }
+}
+
+function within(
+  whole: Omit<Links, 'within'>,
+  greeted: ReadonlyMap<string, Member>,
+  feed: string,
+): typeof whole {
+  const fits = (member: Member | undefined): boolean => member === undefined || feedOf(member) === feed
+  return {
+    ...whole,
+    all: (role) => whole.all(role).filter(({ member }) => fits(member)),
+    members: (role) => whole.members(role).filter((address) => fits(greeted.get(address))),
+    identity: () => [...greeted.values()].find(fits),
+  }
+}
+
+function foreign(member: Member, ours: Identity, role: MemberRole): string | undefined {
+  if (member.role !== role) return `is a ${member.role}: name it among the ${member.role}s`
+  if (member.chainId !== ours.chainId)
+    return `is of chain ${member.chainId}, the others of chain ${ours.chainId}`
+  if (member.genesisHash !== ours.genesisHash) return 'stands on another genesis than the others'
+  return undefined
+}
+
+function otherFeed(member: Member, ours: Identity): string | undefined {
+  if (member.cluster !== ours.cluster) return `is of cluster ${member.cluster}, the others of ${ours.cluster}`
+  if (member.generation !== ours.generation)
+    return `is of generation ${member.generation}, the others of ${ours.generation}: a gateway needs --control for two`
+  return undefined
+}
+
+/**
+ * Replicas with different options name different heads for one feed position. A new one is compared with
+ * those that are linked now, so an operator can change the option of one replica after the other. The changed
+ * ones are accepted when the last unchanged one has left. An option that one of two releases does not know is
+ * not compared.
+ */
+function otherOption({ group, member }: Link, linked: Iterable<Link>): string | undefined {
+  for (const other of linked) {
+    if (member.role !== 'replica' || other.member.role !== 'replica' || other.group === group) continue
+    if (feedOf(other.member) !== feedOf(member)) continue
+    const theirs = other.member.headOptions
+    for (const [flag, value] of Object.entries(member.headOptions))
+      if (theirs[flag] !== undefined && theirs[flag] !== value)
+        return `runs with --${flag} ${value}, ${other.member.name} with --${flag} ${theirs[flag]}: give all replicas the same`
+  }
+  return undefined
+}

@@ -1,0 +1,134 @@
+/**
+ * Replicas differ in their parts, horizons and tries. A replica marks each call that it cannot answer. These calls go
+ * to a holder that has more, at the same head, and the answers are put in their places. So the gateway reads no
+ * parameters of the many calls that any replica can answer.
+ */
+import { covers, type NeededPart } from '#chain/part.ts'
+import { utf8 } from '#lib/bytes.ts'
+import type { Link } from '#link/client.ts'
+import type { Answer, AnswerItem } from '#rpc/answer.ts'
+import { type Call, readBody } from '#rpc/envelope.ts'
+import { CODE, errorText } from '#rpc/errors.ts'
+import { partReadBy } from '#rpc/method-parts.ts'
+import { methodOf } from '#rpc/method-table.ts'
+import { routeLimits } from './limits.ts'
+
+const REFERRALS_MAX = routeLimits.referralsMax.value
+/** Replicas with one horizon prune at slightly different times. */
+const PRUNING_SKEW_BLOCKS = 8
+const WITH_TRIE: ReadonlySet<string> = new Set(['eth_getProof', 'eth_simulateV1'])
+
+export interface Answered {
+  readonly answer: Answer
+  /** The replica that answered. Of several, the one that has searched the most blocks. */
+  readonly from: Link
+}
+
+/** Asks a holder that fits. `none`: there is no such replica. `away`: there is one, and it has not answered. */
+export type AskFitting = (
+  body: Uint8Array,
+  fits: (link: Link) => boolean,
+) => Promise<Answered | 'none' | 'away'>
+
+/** A call without an answer. */
+interface Open {
+  readonly index: number
+  readonly call: Call
+  readonly part: NeededPart
+  /** The last replica that could not answer it. */
+  by: Link
+}
+
+export async function refer(body: Uint8Array, first: Answered, ask: AskFitting): Promise<Answered> {
+  const { batch } = first.answer
+  const items = [...first.answer.items]
+  let open = openCalls(body, first)
+  let { from } = first
+  for (let round = 0; round < REFERRALS_MAX && open.length > 0; round++) {
+    const texts = open.map(({ call }) => call.requestText).join()
+    const next = await ask(utf8(batch ? `[${texts}]` : texts), (link) =>
+      open.some((one) => mayKnowMore(link, one)),
+    )
+    if (next === 'away')
+      for (const { index, call } of open) items[index] = toRetry(items[index] as Referred, call)
+    if (typeof next === 'string' || next.answer.items.length !== open.length) break
+    for (const [i, one] of open.entries()) {
+      if (!covers(reachOf(next.from).holds, one.part)) continue
+      items[one.index] = next.answer.items[i] as AnswerItem
+      one.by = next.from
+    }
+    if (reachOf(next.from).chainFrom < reachOf(from).chainFrom) from = next.from
+    open = open.filter(({ index }) => items[index]?.kind === 'forward')
+  }
+  // Do not forward these calls to a master. No replica has checked them against the served chain, and the
+  // client would get all reads.
+  for (const { index } of open.filter(lacksItsPart))
+    items[index] = { kind: 'retry', json: (items[index] as Referred).otherwise }
+  return { answer: { ...first.answer, items }, from }
+}
+
+type Referred = AnswerItem & { kind: 'forward' }
+
+/** A client may still answer. If it lacks the block, the user must retry, and must not hear that the block is gone. */
+function toRetry({ request }: Referred, { idText }: Call): Referred {
+  const error = { code: CODE.limit, message: 'the replica that holds this cannot be asked now, try again' }
+  return {
+    kind: 'forward',
+    request: JSON.stringify({ ...JSON.parse(request), isAtReplica: true }),
+    otherwise: errorText(idText, error),
+  }
+}
+
+function openCalls(body: Uint8Array, { answer, from }: Answered): Open[] {
+  const read = readBody(body)
+  return (read.kind === 'calls' ? read.items : []).flatMap((item, index) =>
+    item.kind === 'call' && answer.items[index]?.kind === 'forward'
+      ? { index, call: item.call, part: partReadBy(item.call.method), by: from }
+      : [],
+  )
+}
+
+function lacksItsPart({ by, part }: Open): boolean {
+  return part !== 'all' && !covers(reachOf(by).holds, part)
+}
+
+function mayKnowMore(link: Link, { call, part, by }: Open): boolean {
+  const [other, own] = [reachOf(link), reachOf(by)]
+  if (link.group === by.group || !covers(other.holds, part)) return false
+  if (!covers(own.holds, part)) return true
+  const block = oldestBlockOf(call)
+  if (block === 'pending') return false
+  if (WITH_TRIE.has(call.method) && other.keepsTrie !== own.keepsTrie) return other.keepsTrie
+  const reaches = (from: 'chainFrom' | 'historyFrom', skew: number): boolean =>
+    block === undefined
+      ? other[from] + skew < own[from]
+      : other[from] < own[from] && other[from] <= block && block <= own[from]
+  if (part !== 'state' && reaches('chainFrom', 0)) return true
+  return (
+    covers(part, 'state') && (reaches('historyFrom', PRUNING_SKEW_BLOCKS) || (other.isWhole && !own.isWhole))
+  )
+}
+
+function reachOf({ member: { holds = 'all', keepsTrie = false }, heard }: Link) {
+  const said = heard()?.status
+  const status = said?.kind === 'status' ? said : undefined
+  const isCopied = status?.fills?.some(({ what, permille }) => what === 'state' && permille === 1_000)
+  return {
+    holds,
+    keepsTrie,
+    isWhole: status?.hasHoles !== true || isCopied === true,
+    historyFrom: status?.historyFrom ?? Infinity,
+    chainFrom: holds === 'state' ? Infinity : (status?.olderFrom ?? status?.chainFrom ?? Infinity),
+  }
+}
+
+/** Undefined if the call names no number: it has a hash of a block or of a transaction. */
+function oldestBlockOf({ method, params }: Call): number | 'pending' | undefined {
+  const place = methodOf(method)?.block
+  if (place === undefined || !Array.isArray(params) || method === 'eth_feeHistory') return undefined
+  const given = params[place.index] ?? 'latest'
+  const word: unknown = given.fromBlock ?? given.blockNumber ?? given
+  if (word === 'pending') return word
+  if (word === 'latest') return Infinity
+  return typeof word === 'string' && /^0x[\da-f]{1,13}$/i.test(word) ? Number(word) : undefined
+}

@@ -1,0 +1,303 @@
+import assert from 'node:assert/strict'
+import { mock, test } from 'node:test'
+import '#test/support/core.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import { openStage, PROVIDER_KEY, rpc, type Server } from '#gateway/testing/stage.ts'
+import { headAt } from '#gateway/testing/stub-replica.ts'
+import { partReadBy } from '#rpc/method-parts.ts'
+
+const BALANCE = rpc('eth_getBalance', ['0x1', 'latest'])
+const OLD_BALANCE = rpc('eth_getBalance', ['0x1', '0x7'])
+const EXPLAIN = { headers: { 'x-drover-explain': '1' } }
+const saying = (result: unknown) => ({ says: () => ({ result }) })
+const cannot = { says: () => undefined }
+const ofChain =
+  (chainId: string, says: Server): Server =>
+  (method, params) =>
+    method === 'eth_chainId' ? { result: chainId } : says(method, params)
+
+test('a slow replica delays five light reads by the hedge, then gets only probes, and is used again when it is well', async () => {
+  let delayMs = 250
+  const slow: Server = () => stage.clock.sleep(delayMs).then(() => ({ result: 'slow' }))
+  await using stage = await openStage({ replicas: [{ says: slow }, saying('fast')] })
+  const answers = []
+  for (let i = 0; i < 40; i++) answers.push(await stage.post(BALANCE))
+  assert.ok(answers.every(({ json, ms }) => json.result === 'fast' && ms < 25))
+  assert.equal(stage.replicas[0]?.asked.length, 5)
+  delayMs = 0
+  await stage.clock.advance(1_000)
+  for (let i = 0; i < 20; i++) await stage.post(BALANCE)
+  assert.equal(stage.replicas[0]?.asked.length, 15)
+})
+
+test('where all replicas are slow, hedges stay within their budget, and heavy calls get none', async () => {
+  const says: Server = () => stage.clock.sleep(100).then(() => ({ result: 1 }))
+  await using stage = await openStage({ replicas: [{ says }, { says }] })
+  const askedFor = async (body: unknown): Promise<number> => {
+    const answers = Promise.all(Array.from({ length: 200 }, () => stage.begin(body)))
+    await stage.clock.advance(200)
+    assert.ok((await answers).every(({ json }) => json.result === 1))
+    return stage.replicas.flatMap(({ asked }) => asked.splice(0)).length
+  }
+  assert.equal(await askedFor(rpc('eth_call')), 200)
+  assert.equal(await askedFor(BALANCE), 300)
+  assert.equal(await askedFor(BALANCE), 210)
+})
+
+test('the only replica is asked although its breaker is open', async () => {
+  let isBroken = true
+  await using stage = await openStage({
+    replicas: [{ says: () => (isBroken ? assert.fail() : { result: 1 }) }],
+  })
+  for (let i = 0; i < 5; i++) assert.equal((await stage.post(BALANCE)).status, 503)
+  isBroken = false
+  assert.equal((await stage.post(BALANCE)).json.result, 1)
+})
+
+test('old state is read at the archive and a proof at the replica with a trie, and neither at a master', async () => {
+  const prover: Server = (method) => (method === 'eth_getProof' ? { result: 'proof' } : undefined)
+  const archive: Server = (method) => (method === 'eth_getProof' ? undefined : { result: 'old' })
+  await using stage = await openStage({
+    replicas: [
+      { ...cannot, historyFrom: 90 },
+      { says: prover, historyFrom: 90, keepsTrie: true },
+      { says: archive },
+    ],
+    masters: [() => ({ result: 'master' })],
+  })
+  const byHash = rpc('eth_getBalance', ['0x1', { blockHash: headAt(0).head.hash }])
+  for (let i = 0; i < 6; i++) {
+    const { json } = await stage.post([OLD_BALANCE, rpc('eth_getProof', ['0x1', [], 'latest'])])
+    assert.deepEqual([json[0].result, json[1].result], ['old', 'proof'])
+    assert.equal((await stage.post(byHash)).json.result, 'old')
+  }
+})
+
+test('replicas with one part each share a batch at one head, and a missing part is an error to retry', async () => {
+  const holding = (holds: 'state' | 'index') => ({
+    holds,
+    says: (method: string) =>
+      stage.clock.sleep(10).then(() => (partReadBy(method) === holds ? { result: holds } : undefined)),
+  })
+  await using stage: Awaited<ReturnType<typeof openStage>> = await openStage({
+    replicas: [holding('state'), holding('index')],
+    masters: [() => ({ result: 'master' })],
+  })
+  const batch = [BALANCE, rpc('eth_getLogs'), rpc('debug_traceTransaction')]
+  const asked = stage.begin(batch)
+  await stage.grow(5)
+  assert.deepEqual(
+    (await asked).json.map(({ result }: { result: unknown }) => result),
+    ['state', 'index', 'master'],
+  )
+  assert.deepEqual(
+    stage.replicas.flatMap((replica) => replica.asked.map(({ head }) => head.position)),
+    [5, 5],
+  )
+  const { headers } = await stage.post(BALANCE, EXPLAIN)
+  assert.equal(
+    headers['x-drover-explain'],
+    'asked replica at r0:1 (needs state, light, holders 1, open breakers 0, its load 0)',
+  )
+  await stage.replicas[1]?.port.close()
+  assert.equal((await stage.post(rpc('eth_getLogs'))).status, 503)
+  const { json } = await stage.post(batch)
+  assert.deepEqual([json[0].result, json[1].error.message], ['state', 'not here'])
+})
+
+test('a call that no client can answer goes to the first capable upstream, and is marked', async () => {
+  const pruned = { error: { code: -32000, message: 'missing trie node' } }
+  await using stage = await openStage({
+    replicas: [cannot],
+    masters: [() => pruned],
+    upstream: [
+      ofChain('0x1', () => ({ result: 'foreign' })),
+      () => undefined,
+      ofChain('0x539', () => ({ result: null })),
+      ofChain('0x539', () => ({ result: 'old' })),
+    ],
+  })
+  const { json, headers } = await stage.post(OLD_BALANCE, EXPLAIN)
+  assert.deepEqual([json.result, headers['x-drover-forwarded']], ['old', 'upstream'])
+  assert.match(
+    String(headers['x-drover-explain']),
+    /asked master .*; upstream 1: of another chain; upstream 2: no answer; upstream 3: lacks the data; upstream 4: answered$/,
+  )
+  assert.deepEqual((await stage.post(rpc('eth_getBalance', ['0x1', 'pending']))).json.error, pruned.error)
+})
+
+test('a forwarded answer that is dropped for memory is a reason to retry, and no upstream is asked', async () => {
+  let isShort = false
+  const says = mock.fn(() => ({ result: 'old' }))
+  await using stage = await openStage({
+    replicas: [cannot],
+    masters: [() => ((isShort = true), { result: 'x'.repeat(200_000) })],
+    upstream: [ofChain('0x539', says)],
+    isShort: () => isShort,
+  })
+  const { status, json } = await stage.post(OLD_BALANCE)
+  assert.deepEqual([status, json.error.code, says.mock.callCount()], [503, -32005, 0])
+})
+
+test('an upstream that leaves the served chain during a call by numbers gives no answer, and its errors show no key', async () => {
+  const hashes = [5, 5, 5, 6].map((position) => headAt(position).head.hash)
+  const says: Server = (method) =>
+    method === 'eth_getBalance'
+      ? { error: { code: -32000, message: `no plan for ${PROVIDER_KEY}` } }
+      : { result: method === 'eth_getLogs' ? [] : { hash: hashes.shift() } }
+  await using stage = await openStage({ replicas: [cannot], upstream: [ofChain('0x539', says)] })
+  assert.deepEqual((await stage.post(rpc('eth_getLogs'))).json.result, [])
+  assert.equal((await stage.post(rpc('eth_getLogs'))).json.error.message, 'not here')
+  assert.equal((await stage.post(OLD_BALANCE)).json.error.message, 'no plan for ••••')
+})
+
+test('an archive that is slow, or late with the head, is waited for; one that lags far is a reason to retry', async () => {
+  const archive: Server = () => stage.clock.sleep(30).then(() => ({ result: 'old' }))
+  const small = { ...cannot, historyFrom: 90 }
+  await using stage = await openStage({
+    replicas: [{ says: archive }, small, small],
+    masters: [() => ({ error: { code: -32000, message: 'missing trie node' } })],
+  })
+  for (let i = 0; i < 6; i++) assert.equal((await stage.post(OLD_BALANCE)).json.result, 'old')
+  assert.equal(stage.replicas[0]?.asked.length, 6, 'a replica that cannot answer wins no hedge')
+  const others = async (position: number): Promise<void> => {
+    for (const replica of stage.replicas.slice(1)) replica.apply(headAt(position))
+    await stage.clock.advance(150)
+  }
+  await others(6)
+  stage.clock.after(100, () => stage.replicas[0]?.apply(headAt(6)))
+  assert.equal((await stage.post(OLD_BALANCE)).json.result, 'old')
+  await others(20)
+  assert.equal((await stage.post(OLD_BALANCE)).status, 503)
+})
+
+test("while the masters give no answer, a replica's error is a reason to retry", async () => {
+  await using stage = await openStage({ replicas: [cannot], masters: [() => undefined] })
+  const { status, json } = await stage.post(OLD_BALANCE)
+  assert.deepEqual([status, json.error.code], [503, -32005])
+})
+
+test('a client that has not reached the old blocks cannot say that they lack a receipt', async () => {
+  const replicas = [{ ...cannot, chainFrom: 50 }]
+  await using stage = await openStage({ replicas, masters: [() => ({ result: null })] })
+  const [master = assert.fail()] = stage.masters
+  for (const [number, status] of [
+    [48, 503],
+    [49, 200],
+  ] as const) {
+    master.client = { state: 'there', number, behind: 105 - number }
+    master.changed()
+    await stage.clock.advance(10)
+    assert.equal((await stage.post(rpc('eth_getTransactionReceipt', ['0x1']))).status, status)
+  }
+})
+
+test('a transaction is not called unknown while an archive that may have it lags', async () => {
+  const small = { ...cannot, historyFrom: 90, chainFrom: 90 }
+  await using stage = await openStage({
+    replicas: [cannot, small, small],
+    masters: [() => ({ result: null })],
+  })
+  for (const replica of stage.replicas.slice(1)) replica.apply(headAt(20))
+  for (const master of stage.masters) master.client = { state: 'there', number: 120, behind: 0 }
+  await stage.clock.advance(1_500)
+  assert.equal((await stage.post(rpc('drover_transactionStatus', [`0x${'11'.repeat(32)}`]))).status, 503)
+})
+
+test('the breaker of an upstream opens when it is down, and not over the calls of one user', async () => {
+  let [isDown, asked] = [false, 0]
+  const says: Server = (method) => (
+    asked++, isDown || method === 'eth_call' ? undefined : { result: '0x539' }
+  )
+  await using stage = await openStage({ replicas: [cannot], upstream: [says] })
+  for (let i = 0; i < 10; i++) await stage.post(rpc('eth_call'))
+  assert.equal((await stage.post(OLD_BALANCE)).json.result, '0x539')
+  ;[isDown, asked] = [true, 0]
+  for (let i = 0; i < 20; i++) await stage.post(OLD_BALANCE)
+  assert.equal(asked, 6)
+})
+
+test('a new head waits for a replica of each part, but only for a second', async () => {
+  const state = { ...saying('state'), holds: 'state' } as const
+  await using stage = await openStage({ replicas: [state, state, { ...saying('index'), holds: 'index' }] })
+  for (const replica of stage.replicas.slice(0, 2)) replica.apply(headAt(6))
+  await stage.clock.advance(900)
+  assert.equal((await stage.post(rpc('eth_getLogs'))).headers['x-block-number'], '105')
+  await stage.clock.advance(200)
+  assert.equal((await stage.post(BALANCE)).headers['x-block-number'], '106')
+})
+
+test("a client's null is not passed on while the replica with older blocks cannot be asked", async () => {
+  await using stage = await openStage({
+    replicas: [saying('old'), { ...cannot, chainFrom: 90 }, { ...cannot, chainFrom: 90 }],
+    masters: [() => ({ result: null })],
+  })
+  const receipt = rpc('eth_getTransactionReceipt', [headAt(0).head.hash])
+  assert.equal((await stage.post(receipt)).json.result, 'old')
+  for (const replica of stage.replicas.slice(1)) replica.apply(headAt(20))
+  await stage.clock.advance(150)
+  assert.equal((await stage.post(receipt)).status, 503)
+})
+
+test('the forwarded answers of one batch have a limit together, and no master is asked beyond it', async () => {
+  const result = 'x'.repeat(gatewayLimits.forwardedBytesMax.value / 32)
+  await using stage = await openStage({ replicas: [cannot], masters: [() => ({ result })] })
+  const { json } = await stage.post(Array.from({ length: 100 }, () => rpc('txpool_content')))
+  const codes = json.map(({ error }: { error?: { code: number } }) => error?.code)
+  assert.deepEqual(codes, [...Array(31).fill(undefined), ...Array(69).fill(-32003)])
+  assert.equal(stage.masters[0]?.asked.length, 32)
+})
+
+test('one replica far ahead of all clients does not fail X-Max-Lag', async () => {
+  await using stage = await openStage({
+    replicas: [saying(1), saying(1), saying(1)],
+    masters: [() => undefined],
+  })
+  Object.assign(stage.masters[0] ?? {}, { client: { state: 'there', number: 106, behind: 0 } })
+  stage.replicas[0]?.apply(headAt(1_000))
+  await stage.clock.advance(150)
+  const status = async (lag: string) => (await stage.post(BALANCE, { headers: { 'x-max-lag': lag } })).status
+  assert.deepEqual([await status('1'), await status('0')], [200, 503])
+})
+
+test('a batch below its X-Min-Block waits once, and each call names the cause', async () => {
+  await using stage = await openStage({ replicas: [saying(1)] })
+  const { json, ms } = await stage.post([BALANCE, rpc('eth_blockNumber')], {
+    headers: { 'x-min-block': '999' },
+  })
+  assert.equal(ms, gatewayLimits.waitTimeMaxMs.value)
+  for (const { error } of json) assert.match(error.message, /below X-Min-Block/)
+})
+
+test('an old read goes to a client at the head before one that lags, and to none that cannot answer', async () => {
+  const clients = [
+    { state: 'maintained', number: 105, behind: 0 },
+    { state: 'there', number: 85, behind: 20 },
+    { state: 'there', number: 105, behind: 0 },
+  ] as const
+  await using stage = await openStage({
+    replicas: [cannot],
+    masters: clients.map((_, i) => () => ({ result: i })),
+  })
+  for (const [i, master] of stage.masters.entries()) Object.assign(master, { client: clients[i] })
+  await stage.clock.advance(150)
+  assert.equal((await stage.post(OLD_BALANCE)).json.result, 2)
+  Object.assign(stage.masters[2] ?? {}, { answer: () => undefined })
+  assert.equal((await stage.post(OLD_BALANCE)).json.result, 1)
+})
+
+test('history is not called pruned while a server that may have it cannot be asked', async () => {
+  const pruned = { error: { code: 4444, message: 'pruned history unavailable' } }
+  const silent: Server = () => new Promise(() => {})
+  const codeWith = async (others: { master?: Server; upstream?: Server }): Promise<unknown> => {
+    await using stage = await openStage({
+      replicas: [cannot],
+      masters: [() => pruned, ...(others.master ? [others.master] : [])],
+      upstream: others.upstream ? [ofChain('0x539', others.upstream)] : [],
+    })
+    return (await stage.post(OLD_BALANCE)).json.error.code
+  }
+  assert.equal(await codeWith({ master: silent }), -32005)
+  assert.equal(await codeWith({ upstream: () => undefined }), -32005)
+  assert.equal(await codeWith({ master: () => pruned, upstream: () => pruned }), 4444)
+})

@@ -1,0 +1,44 @@
+/** Events in the last whole second and in the last minute, for people; metrics have the counters. */
+import type { Clock } from '#io/clock.ts'
+
+const SECONDS = 60
+
+export interface Rate {
+  count(): void
+  total(): number
+  perSecond(): number
+  /** Includes the current second. */
+  inLastMinute(): number
+}
+
+export function createRate(clock: Clock): Rate {
+  let total = 0
+  let second = 0
+  let inSecond = 0
+  /** Whole seconds, the newest last. */
+  let before: readonly number[] = []
+  const turn = (): void => {
+    const now = Math.floor(clock.nowMs() / 1_000)
+    if (now === second) return
+    const quiet = Array.from({ length: Math.min(SECONDS, now - second - 1) }, () => 0)
+    before = [...before, inSecond, ...quiet].slice(-SECONDS)
+    second = now
+    inSecond = 0
+  }
+  return {
+    count() {
+      turn()
+      total++
+      inSecond++
+    },
+    total: () => total,
+    perSecond() {
+      turn()
+      return before.at(-1) ?? 0
+    },
+    inLastMinute() {
+      turn()
+      return before.reduce((sum, count) => sum + count, inSecond)
+    },
+  }
+}

@@ -1,0 +1,48 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import { createStatusPush, type StatusPush } from './status-push.ts'
+
+function readerOf(push: StatusPush, unreadBytes = 0) {
+  const reader = { messages: 0, closeCode: 0, leave() {} }
+  push.add({
+    ...{
+      send: () => void reader.messages++,
+      unreadBytes: () => unreadBytes,
+      onMessage() {},
+      onDraining() {},
+    },
+    onLost: (handler) => void (reader.leave = handler),
+    close: (code) => void (reader.closeCode = code),
+  })
+  return reader
+}
+
+test('a status leaves at a change, at most ten times and at least twice a second, and only for readers', async () => {
+  const clock = createVirtualClock()
+  const startMs = clock.nowMs()
+  const madeMs: number[] = []
+  const push = createStatusPush(() => madeMs.push(clock.nowMs() - startMs), clock)
+  const reader = readerOf(push)
+  for (const waitMs of [700, 10, 10]) {
+    await clock.advance(waitMs)
+    push.changed()
+  }
+  await clock.advance(600)
+  reader.leave()
+  push.changed()
+  await clock.advance(5_000)
+  assert.deepEqual(madeMs, [0, 500, 700, 800, 1_300])
+  assert.equal(reader.messages, 5)
+})
+
+test('a reader that does not read is skipped, and one reader too many is closed', async () => {
+  const clock = createVirtualClock()
+  const push = createStatusPush(() => 1, clock)
+  const slow = Array.from({ length: gatewayLimits.statusReadersMax.value }, () => readerOf(push, 1))
+  const late = readerOf(push)
+  await clock.advance(1_000)
+  assert.ok(slow.every(({ messages, closeCode }) => messages === 0 && closeCode === 0))
+  assert.deepEqual([late.messages, late.closeCode], [0, 1013])
+})

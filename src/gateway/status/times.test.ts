@@ -1,0 +1,48 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createTimes } from './times.ts'
+
+test('a reader that comes late still learns when each of the newest heads was served', async () => {
+  const clock = createVirtualClock()
+  const times = createTimes(clock)
+  for (let number = 1; number <= 20; number++) {
+    times.headMoved({ number, hash: `0x${number}` as BlockHash })
+    await clock.advance(1_000)
+  }
+  const heads = times.heads()
+  assert.equal(heads.length, 16)
+  assert.deepEqual(heads.slice(0, 2), [
+    { number: 20, hash: '0x20', ageMs: 1_000 },
+    { number: 19, hash: '0x19', ageMs: 2_000 },
+  ])
+})
+
+test('a member is in its state since the state changed, however often it is told', async () => {
+  const clock = createVirtualClock()
+  const times = createTimes(clock)
+  assert.equal(times.stateSeconds('r1'), null)
+  times.memberIs('r1', 'ready')
+  for (let i = 0; i < 5; i++) {
+    await clock.advance(500)
+    times.memberIs('r1', 'ready')
+  }
+  assert.equal(times.stateSeconds('r1'), 2)
+  times.memberLeft('r1')
+  await clock.advance(1_200)
+  assert.deepEqual([times.isHeard('r1'), times.stateSeconds('r1'), times.upSeconds()], [false, 1, 3])
+})
+
+test('a member that is linked and silent is away since its last word, and begins anew when it speaks', async () => {
+  const clock = createVirtualClock()
+  const times = createTimes(clock)
+  times.memberIs('r1', 'ready')
+  await clock.advance(900)
+  times.memberIs('r1', 'ready')
+  assert.equal(times.isHeard('r1'), true)
+  await clock.advance(3_000)
+  assert.deepEqual([times.isHeard('r1'), times.stateSeconds('r1')], [false, 3])
+  times.memberIs('r1', 'ready')
+  assert.deepEqual([times.isHeard('r1'), times.stateSeconds('r1')], [true, 0])
+})

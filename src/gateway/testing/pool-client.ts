@@ -1,0 +1,115 @@
+/**
+ * Execution clients with one chain and a pool each, for one account. They answer as geth does: `nonce too low`, `already known`, and the nonce
+ * of `pending` counts the pool. They tell each other nothing, so a transaction is in a block only if a client that builds it was given it.
+ */
+import { keccak256 } from '#wasm/keccak.ts'
+import { Fault } from '#lib/fault.ts'
+import { fromHex, toHex } from '#lib/bytes.ts'
+import type { Clock } from '#io/clock.ts'
+import type { RpcOutcome } from '#master/client/calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+
+const TIMEOUT_MS = 10_000
+const BLOCK_TRANSACTIONS_MAX = 200
+
+/** Hashes of the account's transactions, in the order of their nonces, and how many each block ends with. */
+export class PoolChain {
+  readonly hashes: string[] = []
+  /** Number of the block without any transaction. */
+  readonly first: number
+  readonly #counts: number[] = [0]
+
+  constructor(first: number) {
+    this.first = first
+  }
+
+  get number(): number {
+    return this.first + this.#counts.length - 1
+  }
+
+  nonceAt(number: number): number {
+    return this.#counts[Math.min(number, this.number) - this.first] ?? 0
+  }
+
+  /** The block with this transaction, up to `number`. */
+  placeOf(hash: string, number: number): number | undefined {
+    const nonce = this.hashes.indexOf(hash)
+    if (nonce < 0 || nonce >= this.nonceAt(number)) return undefined
+    return this.first + this.#counts.findIndex((count) => count > nonce)
+  }
+
+  build(pool: ReadonlyMap<number, string>): void {
+    for (let i = 0; i < BLOCK_TRANSACTIONS_MAX; i++) {
+      const next = pool.get(this.hashes.length)
+      if (next === undefined) break
+      this.hashes.push(next)
+    }
+    this.#counts.push(this.hashes.length)
+  }
+}
+
+export function rawTransaction(nonce: number): string {
+  return `0x02${nonce.toString(16).padStart(8, '0')}${'11'.repeat(40)}`
+}
+
+export interface PoolClient extends ExecutionClient {
+  readonly pool: ReadonlyMap<number, string>
+  /** Reads of `pending` that it was asked. */
+  pendingReads: number
+  /** Blocks that it has not heard of. */
+  behind: number
+  head(): number
+  hangs(): boolean
+  hang(): void
+  heal(): void
+}
+
+export function createPoolClient(chain: PoolChain, clock: Clock): PoolClient {
+  const pool = new Map<number, string>()
+  let healed: PromiseWithResolvers<void> | undefined
+  const send = (raw: string): RpcOutcome => {
+    const nonce = Number.parseInt(raw.slice(4, 12), 16)
+    const hash = toHex(keccak256(fromHex(raw)))
+    if (nonce < chain.nonceAt(client.head())) return refusal('nonce too low')
+    if (pool.has(nonce)) return refusal('already known')
+    pool.set(nonce, hash)
+    return { result: hash }
+  }
+  const answer = (method: string, [param]: readonly unknown[]): RpcOutcome => {
+    if (method === 'eth_sendRawTransaction') return send(String(param))
+    let nonce = chain.nonceAt(client.head())
+    while (pool.has(nonce)) nonce++
+    return { result: `0x${nonce.toString(16)}` }
+  }
+  const client: PoolClient = {
+    pool,
+    pendingReads: 0,
+    behind: 0,
+    head: () => chain.number - client.behind,
+    hangs: () => healed !== undefined,
+    hang() {
+      healed = Promise.withResolvers()
+    },
+    heal() {
+      healed?.resolve()
+      healed = undefined
+    },
+    async ask(method, params) {
+      if (params.includes('pending')) client.pendingReads++
+      await clock.sleep(2)
+      if (healed === undefined) return answer(method, params)
+      const late = clock.sleep(TIMEOUT_MS).then(() => 'late' as const)
+      if ((await Promise.race([healed.promise, late])) === 'late')
+        throw new Fault('master/client-timeout', 'the client does not answer')
+      return answer(method, params)
+    },
+    call: () => Promise.reject(new Error('a forwarded call is an ask')),
+    connected: () => true,
+    run: async () => {},
+  }
+  return client
+}
+
+function refusal(message: string): RpcOutcome {
+  return { error: { code: -32000, message } }
+}

@@ -1,0 +1,139 @@
+/**
+ * A whole gateway in front of stubs of replicas, masters and servers outside the cluster, on virtual time.
+ */
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { createPrng } from '#lib/prng.ts'
+import { createDirectory } from '#link/directory.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { type HttpClient, type HttpRequest, wholeBody } from '#io/net/http.ts'
+import { openScope } from '#lib/scope.ts'
+import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { startGateway } from '#gateway/gateway.ts'
+import type { AnswerItem } from '#rpc/answer.ts'
+import { type ClientAnswer, type StubMaster, startStubMaster } from './stub-master.ts'
+import { headAt, SECRET, type StubReplica, startStubReplica } from './stub-replica.ts'
+
+/** Undefined: a replica leaves the call to others, and any other server fails. */
+export type Server = StubMaster['answer']
+
+interface Cast {
+  readonly replicas: readonly (Partial<Parameters<typeof startStubReplica>[0]> & { readonly says: Server })[]
+  readonly masters?: readonly Server[]
+  readonly upstream?: readonly Server[]
+  readonly relay?: readonly Server[]
+  readonly cacheBytes?: number
+  readonly isShort?: () => boolean
+}
+
+export const PROVIDER_KEY = 'the-key-of-the-provider'
+const LIMITS = {
+  ...{ bodyBytesMax: 100_000, requestTimeMaxMs: 5_000 },
+  ...{ clientRequestsMax: 512, requestsInFlightMax: 512, requestsQueuedMax: 0 },
+}
+
+export function rpc(method: string, params: readonly unknown[] = [], id: unknown = 1) {
+  return { jsonrpc: '2.0', id, method, params }
+}
+
+export function requestOf(body: unknown, more: Partial<HttpRequest> = {}): HttpRequest {
+  return {
+    ...{ method: 'POST', target: '/', remote: '192.0.2.1', signal: new AbortController().signal },
+    ...{ body: utf8(typeof body === 'string' ? body : JSON.stringify(body)), ...more },
+    headers: { 'content-type': 'application/json', ...more.headers },
+  }
+}
+
+export async function openStage(cast: Cast) {
+  const clock = createVirtualClock()
+  const parts = { clock, transport: createMemoryTransport(clock) }
+  const scope = openScope('stage')
+  const replicas: StubReplica[] = []
+  for (const [i, { says, ...options }] of cast.replicas.entries()) {
+    const replica = await startStubReplica({ address: `r${i}:1`, at: headAt(5), ...options }, parts)
+    replicas.push(Object.assign(replica, { answer: asReplica(says) }))
+  }
+  const masters: StubMaster[] = []
+  for (const [i, answer] of (cast.masters ?? []).entries())
+    masters.push(Object.assign(await startStubMaster(`m${i}:1`, parts), { answer }))
+  const directory = createDirectory({
+    replica: replicas.map((_, i) => `r${i}:1`),
+    master: masters.map((_, i) => `m${i}:1`),
+  })
+  const own = {
+    directory,
+    random: createPrng(1),
+    log: silent,
+    meter: createMeterRegistry(),
+    outside: outsideOf(cast),
+    memory: { isShort: cast.isShort ?? (() => false) },
+  }
+  const gateway = startGateway(
+    { id: 'test', secret: SECRET, ...LIMITS, cacheBytes: cast.cacheBytes ?? 0 },
+    { ...parts, ...own },
+    scope,
+  )
+  await clock.advance(50)
+  /** Lets no time pass. */
+  const begin = async (body: unknown, more?: Partial<HttpRequest>) => {
+    const startMs = clock.nowMs()
+    const response = await gateway.handle(requestOf(body, more))
+    const json = JSON.parse(fromUtf8(wholeBody(response)))
+    response.taken?.()
+    return { ...response, json, ms: clock.nowMs() - startMs }
+  }
+  const post: typeof begin = async (body, more) => {
+    let isOver = false
+    const response = begin(body, more).finally(() => (isOver = true))
+    while (!isOver) await clock.advance(5)
+    return response
+  }
+  let position = 5
+  const grow = async (afterMs = 0): Promise<void> => {
+    await clock.advance(afterMs)
+    position++
+    for (const replica of replicas) replica.apply(headAt(position))
+    await clock.advance(50)
+  }
+  return { clock, gateway, replicas, masters, begin, post, grow, [Symbol.asyncDispose]: () => scope.close() }
+}
+
+function asReplica(says: Server): StubReplica['answer'] {
+  const itemOf = async (call: ReturnType<typeof rpc>): Promise<AnswerItem> => {
+    const text = (said: ClientAnswer): string => JSON.stringify({ jsonrpc: '2.0', id: call.id, ...said })
+    const said = await says(call.method, call.params)
+    if (said !== undefined) return { kind: 'answered', json: text(said) }
+    const at = call.method === 'eth_getLogs' ? { number: '0x69', hash: headAt(5).head.hash } : undefined
+    return {
+      kind: 'forward',
+      request: JSON.stringify({ ...call, at }),
+      otherwise: text({ error: { code: -32000, message: 'not here' } }),
+    }
+  }
+  return async (body, { head }) => {
+    const calls = JSON.parse(fromUtf8(body))
+    return {
+      batch: Array.isArray(calls),
+      items: await Promise.all([calls].flat().map(itemOf)),
+      block: head.head,
+    }
+  }
+}
+
+function outsideOf({ upstream = [], relay = [] }: Cast) {
+  const servers = [...upstream, ...relay]
+  const urls = servers.map((_, i) => `https://host-${i}/${PROVIDER_KEY}`)
+  const http: HttpClient = {
+    async request(url, { body }) {
+      const { method, params } = JSON.parse(fromUtf8(body as Uint8Array))
+      const said = await servers[urls.indexOf(url)]?.(method, params)
+      return {
+        status: said === undefined ? 502 : 200,
+        headers: {},
+        body: utf8(JSON.stringify({ id: 1, ...said })),
+      }
+    },
+  }
+  return { http, upstream: urls.slice(0, upstream.length), relay: urls.slice(upstream.length) }
+}

@@ -1,0 +1,128 @@
+/** A replica as a gateway sees it: the real link port, over a feed position that the test sets and an answering function of its own. */
+import type { HeadMove } from '#chain/block/head-move.ts'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { createPrng } from '#lib/prng.ts'
+import type { Clock } from '#io/clock.ts'
+import { silent } from '#io/logger.ts'
+import type { Transport } from '#io/net/transport.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { Answer } from '#rpc/answer.ts'
+import { type LinkPort, openLinkPort } from '#link/server.ts'
+import type { LinkPortParts } from '#link/server-deps.ts'
+
+/** The secret of all stubs, because their addresses are not on this machine. */
+export const SECRET = 'sesame'
+
+export function block(number: number, branch = 0): BlockRef {
+  return { number, hash: `0x${(number * 16 + branch).toString(16).padStart(64, '0')}` as BlockHash }
+}
+
+/** A head without reorganisations: number 100 + position. */
+export function headAt(position: number, head = block(100 + position)): HeadContext {
+  return { position, head, safe: block(90), finalized: block(80) }
+}
+
+export interface StubReplica {
+  readonly port: LinkPort
+  /** Calls that it was asked, in order, with the head of each. */
+  readonly asked: { readonly body: string; readonly head: HeadContext }[]
+  /** Applies the feed up to and including this head. */
+  apply(head: HeadContext): void
+  /** Told before the next status. */
+  readonly moves: HeadMove[]
+  phase: 'ready' | 'catchingUp'
+  answer: NonNullable<LinkPortParts['answer']>
+}
+
+/** Answers each call with the number of the head that it was bound to, as its result. */
+export function echoHead(body: Uint8Array, head: HeadContext): Answer {
+  const parsed = JSON.parse(fromUtf8(body)) as { id: unknown } | { id: unknown }[]
+  const calls = Array.isArray(parsed) ? parsed : [parsed]
+  return {
+    batch: Array.isArray(parsed),
+    items: calls.map(({ id }) => ({
+      kind: 'answered',
+      json: JSON.stringify({ jsonrpc: '2.0', id, result: head.head.number }),
+    })),
+    block: head.head,
+    verifiedNumber: head.head.number - 1,
+  }
+}
+
+export async function startStubReplica(
+  options: {
+    readonly address: string
+    readonly at: HeadContext
+    readonly feedEnd?: number
+    readonly chainId?: number
+    readonly generation?: number
+    readonly holds?: 'state' | 'index'
+    readonly keepsTrie?: boolean
+    readonly historyFrom?: number
+    readonly chainFrom?: number
+    readonly streams?: number
+    readonly headOptions?: Readonly<Record<string, string>>
+    readonly forward?: LinkPortParts['forward']
+  },
+  parts: { readonly transport: Transport; readonly clock: Clock },
+): Promise<StubReplica> {
+  let now = options.at
+  const listeners = new Set<() => void>()
+  const replica: Omit<StubReplica, 'port'> = {
+    asked: [],
+    moves: [],
+    phase: 'ready',
+    answer: async (body, { head }) => echoHead(body, head),
+    apply(head) {
+      now = head
+      for (const changed of listeners) changed()
+    },
+  }
+  const port = await openLinkPort(
+    {
+      address: options.address,
+      secret: SECRET,
+      member: {
+        cluster: 'test',
+        chainId: options.chainId ?? 1337,
+        genesisHash: block(0).hash,
+        generation: options.generation ?? 1,
+        role: 'replica',
+        name: `replica at ${options.address}`,
+        ...{ holds: options.holds, keepsTrie: options.keepsTrie },
+        streams: options.streams ?? 1,
+        headOptions: options.headOptions ?? { serve: 'eager' },
+      },
+    },
+    {
+      ...parts,
+      random: createPrng(options.address),
+      log: silent,
+      answer(lent, context) {
+        const body = lent.slice() // a test may answer later
+        replica.asked.push({ body: fromUtf8(body), head: context.head })
+        return replica.answer(body, context)
+      },
+      status: () => ({
+        kind: 'status',
+        phase: replica.phase,
+        applied: now.position + 1,
+        head: now,
+        announcedNumber: now.head.number,
+        verifiedNumber: now.head.number,
+        historyFrom: options.historyFrom ?? 0,
+        chainFrom: options.chainFrom ?? 0,
+        passed: [],
+      }),
+      onChange(changed) {
+        listeners.add(changed)
+        return () => listeners.delete(changed)
+      },
+      moves: () => replica.moves,
+      ...(options.forward && { forward: options.forward }),
+      feedEnd: async () => options.feedEnd ?? now.position + 1,
+    },
+  )
+  return Object.assign(replica, { port })
+}

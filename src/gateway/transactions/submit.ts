@@ -1,0 +1,148 @@
+/**
+ * Gives a raw transaction to the client of every master that is alive, because any of them may build the next
+ * block. The answer is that of the clients at the head. A client that lags accepts nonces that are used
+ * already, so its acceptance counts only if no client at the head answers.
+ */
+import type { Clock } from '#io/clock.ts'
+import type { Asker } from '#link/requests.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import { askMaster, bodyOf, type Forwarded, ownRefusal } from '#gateway/forward/ask-master.ts'
+import type { Masters } from '#gateway/forward/masters.ts'
+import type { Endpoint } from '#gateway/forward/endpoint.ts'
+import { CODE } from '#rpc/errors.ts'
+import { placeOf, transactionHash } from './signed.ts'
+
+const HEDGE_MS = gatewayLimits.forwardHedgeMs.value
+const ALREADY_KNOWN = /^already known|already imported|AlreadyKnown/i
+/** The only final refusal: a block has this transaction, or another one with its nonce. */
+export const NONCE_USED = /nonce too low/i
+/** Refusals that describe one client's pool or settings, and say little about the transaction. */
+const OF_ONE_POOL =
+  /txpool is full|^transaction underpriced|below minimum|limit (exceeded|reached)|configured cap|not supported/i
+export const RELAYS_AWAY = ownRefusal({
+  code: CODE.limit,
+  message: 'no private relay has answered, try again',
+})
+const UNSIGNED = ownRefusal({ code: CODE.invalidParams, message: 'not a signed transaction' })
+const NO_RELAY = ownRefusal({
+  code: CODE.server,
+  message: 'this gateway has no private relay: the transaction was not sent',
+})
+
+/** Undefined if no master can be asked, or if its fate is unknown. A transaction that was known before is a success. */
+export type Submit = (
+  params: unknown,
+  untilMs: number,
+  user?: Pick<Asker, 'client' | 'explain'>,
+) => Promise<Forwarded | undefined>
+
+export function createSubmit({
+  masters,
+  clock,
+}: {
+  readonly masters: Masters
+  readonly clock: Clock
+}): Submit {
+  return async (params, untilMs, { client, explain } = {}) => {
+    const leading = await masters.wait(masters.atHead, untilMs)
+    const [first] = leading
+    const links = [...leading, ...masters.alive().filter((link) => !leading.includes(link))]
+    const body = bodyOf('eth_sendRawTransaction', params)
+    for (const { member } of links) explain?.(`sent to the client of ${member.name}`)
+    const answers = links.map((): Forwarded | undefined => undefined)
+    const changed = new Set<() => void>()
+    let open = links.length
+    let leadingOpen = leading.length
+    // Not the user's signal: every master gets the transaction even if the user goes away.
+    const asker: Asker = { signal: new AbortController().signal, client }
+    for (const [i, link] of links.entries())
+      void askMaster(link, body, { untilMs, asker, clock }).then((answer) => {
+        answers[i] = answer && knownIsAccepted(answer, params)
+        open--
+        if (i < leading.length) leadingOpen--
+        for (const look of changed) look()
+      })
+
+    /** The answer of the clients at the head: an acceptance if there is one. */
+    const ofLeading = (): Forwarded | undefined => best(answers.slice(0, leading.length))
+    // Reads of `pending` go to the first master: a user who has the hash finds the transaction counted there.
+    await until(() => open === 0 || (first !== undefined && answers[0]?.kind === 'result'), {
+      changed,
+      clock,
+      timeMs: HEDGE_MS,
+    })
+    // A refusal waits for the other clients at the head: a user who hears it must not find the transaction in a block.
+    const isDecided = (): boolean => {
+      const said = ofLeading()
+      if (said === undefined) return open === 0 || best(answers)?.kind === 'result'
+      return said.kind === 'result' || leadingOpen === 0 || NONCE_USED.test(said.json)
+    }
+    await until(isDecided, { changed, clock, timeMs: Math.max(0, untilMs - clock.nowMs()) })
+    const said = ofLeading() ?? best(answers)
+    // A client at the head whose answer is lost may have taken it. Who hears a refusal may sign another one.
+    const isOpen = answers.slice(0, leading.length).includes(undefined)
+    return isOpen && said?.kind === 'error' && !NONCE_USED.test(said.json) ? undefined : said
+  }
+}
+
+/** Gives a raw transaction to all relays, and never to a master's client. The first acceptance is the answer. */
+export function createPrivateSubmit(relays: readonly Endpoint[]): Submit {
+  return async (params, untilMs, { client, explain } = {}) => {
+    if (relays.length === 0) return NO_RELAY
+    if (placeOf(params) === undefined) return UNSIGNED
+    explain?.(`sent to ${relays.length} private relays`)
+    const accepted = Promise.withResolvers<Forwarded>()
+    const hash = JSON.stringify(transactionHash(params))
+    const answers = relays.map(async (relay) => {
+      const said = await relay.ask('eth_sendRawTransaction', params, {
+        untilMs,
+        asker: { signal: new AbortController().signal, client },
+      })
+      const answer = said && knownIsAccepted(said, params)
+      if (answer?.kind !== 'result') return answer
+      if (answer.json.toLowerCase() !== hash) return undefined
+      accepted.resolve(answer)
+      return answer
+    })
+    return Promise.race([accepted.promise, Promise.all(answers).then((all) => best(all) ?? RELAYS_AWAY)])
+  }
+}
+
+/** An acceptance, or else the refusal that tells the user most. */
+function best(answers: readonly (Forwarded | undefined)[]): Forwarded | undefined {
+  const rank = (answer: Forwarded): number => {
+    const message = messageIn(answer)
+    if (message === undefined) return 0
+    return NONCE_USED.test(message) ? 1 : OF_ONE_POOL.test(message) ? 3 : 2
+  }
+  return answers.filter((answer) => answer !== undefined).sort((a, b) => rank(a) - rank(b))[0]
+}
+
+/** Undefined for an acceptance. */
+export function messageIn({ kind, json }: Forwarded): string | undefined {
+  return kind === 'error' ? String(JSON.parse(json).message) : undefined
+}
+
+/** Resolves when `isSo` is true or the time is over. It checks `isSo` at each change. */
+async function until(
+  isSo: () => boolean,
+  parts: { readonly changed: Set<() => void>; readonly clock: Clock; readonly timeMs: number },
+): Promise<void> {
+  if (isSo()) return
+  const { promise, resolve } = Promise.withResolvers<void>()
+  const look = (): void => {
+    if (isSo()) resolve()
+  }
+  const timer = parts.clock.after(parts.timeMs, resolve)
+  parts.changed.add(look)
+  await promise
+  timer.cancel()
+  parts.changed.delete(look)
+}
+
+function knownIsAccepted(answer: Forwarded, params: unknown): Forwarded {
+  const message = messageIn(answer)
+  const isKnown = typeof message === 'string' && ALREADY_KNOWN.test(message)
+  const hash = isKnown ? transactionHash(params) : undefined
+  return hash === undefined ? answer : { kind: 'result', json: JSON.stringify(hash) }
+}

@@ -1,0 +1,378 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/core.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
+import { fromHex, toHex } from '#lib/bytes.ts'
+import { clientKey } from '#lib/fairness/room.ts'
+import { openStage, rpc, type Server } from '#gateway/testing/stage.ts'
+import { Wallet } from '#test/e2e/geth/wallet.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { WHOLE_BYTES_MAX } from '#link/codec/response.ts'
+import { gatewayLimits } from '#gateway/limits.ts'
+import { Ledger } from './ledger.ts'
+import { transactionHash } from './signed.ts'
+
+const wallet = new Wallet('sender')
+const hashOf = (raw: unknown) => toHex(keccak256(fromHex(String(raw))))
+const refusing = (message: string) => () => ({ error: { code: -32000, message } })
+
+function signed(nonce: number, value = 1n): Promise<string> {
+  wallet.nonce = nonce
+  return wallet.sign({ to: wallet.address, value })
+}
+
+/** A client that accepts each transaction and loses it at once. */
+function forgetful(got: unknown[], pendingNonce = '0x0'): Server {
+  return (method, [raw]) => {
+    if (method === 'eth_sendRawTransaction') return got.push(raw) ? { result: hashOf(raw) } : undefined
+    return { result: method === 'eth_getTransactionCount' ? pendingNonce : null }
+  }
+}
+
+async function rig(masters: Server[], relay: Server[] = []) {
+  const chain = { nonce: '0x0' }
+  const says: Server = (method, [, tag]) =>
+    method === 'eth_getTransactionReceipt'
+      ? { result: null }
+      : tag === 'latest'
+        ? { result: chain.nonce }
+        : undefined
+  const stage = await openStage({ replicas: [{ says }], masters, relay })
+  const call = async (method: string, params: unknown[], remote = '192.0.2.1') => {
+    const { json } = await stage.post(rpc(method, params), { remote })
+    return json.result ?? json.error.message
+  }
+  return {
+    ...stage,
+    chain,
+    call,
+    nonce: (remote?: string) => call('eth_getTransactionCount', [wallet.address, 'pending'], remote),
+    status: (raw: string, remote?: string) => call('drover_transactionStatus', [hashOf(raw)], remote),
+  }
+}
+
+test('the pending nonce is the highest of all pools, and counts waiting transactions up to the first gap', async () => {
+  await using stage = await rig([forgetful([], '0x1'), forgetful([], '0x3')])
+  assert.equal(await stage.nonce(), '0x3')
+  for (const nonce of [3, 4, 6]) await stage.call('eth_sendRawTransaction', [await signed(nonce)])
+  assert.equal(await stage.nonce(), '0x5')
+  for (const master of stage.masters)
+    master.answer = (method) =>
+      method === 'eth_getTransactionCount' ? { result: '0x3' } : refusing('insufficient funds')()
+  await stage.grow(1_000)
+  assert.equal(await stage.nonce(), '0x3', 'a transaction that all clients refuse leaves its nonce free')
+})
+
+test('a refusal is not final while another client at the head may have taken the transaction', async () => {
+  for (const [refusal, heard] of [
+    ['txpool is full', /try again/],
+    ['nonce too low', /nonce too low/],
+  ] as const) {
+    await using stage = await rig([refusing(refusal), () => undefined])
+    assert.match(await stage.call('eth_sendRawTransaction', [await signed(0)]), heard)
+  }
+})
+
+test('a transaction is sent again until it is replaced, by its sender or by a block', async () => {
+  const got: unknown[] = []
+  await using stage = await rig([forgetful(got)])
+  const [first, second] = [await signed(0), await signed(0, 2n)]
+  assert.deepEqual(await stage.status(first), { status: 'unknown' })
+  for (const raw of [first, second]) await stage.call('eth_sendRawTransaction', [raw])
+  await stage.grow(1_000)
+  assert.deepEqual(await stage.status(first), {
+    status: 'replaced',
+    lane: 'public',
+    replacedBy: hashOf(second),
+  })
+  assert.deepEqual(await stage.status(second), { status: 'pending', lane: 'public' })
+  stage.chain.nonce = '0x1'
+  await stage.grow(1_000)
+  assert.equal((await stage.status(second)).status, 'replaced')
+  assert.deepEqual(got, [first, second, second])
+})
+
+test('of several refusals the user gets the one about the transaction, and without a client no status is made up', async () => {
+  await using stage = await rig([refusing('txpool is full'), refusing('insufficient funds')])
+  const raw = await signed(0)
+  assert.equal(await stage.call('eth_sendRawTransaction', [raw]), 'insufficient funds')
+  for (const master of stage.masters) master.answer = () => undefined
+  assert.match(await stage.status(raw), /try again/)
+})
+
+/** A client whose pool takes all transactions, or none. */
+function pool(takes: 'all' | 'none'): Server {
+  const raws = new Map<unknown, unknown>()
+  return (method, [param]) => {
+    if (method === 'eth_getTransactionByHash')
+      return { result: raws.has(String(param).toLowerCase()) ? { blockNumber: null } : null }
+    if (method !== 'eth_sendRawTransaction') return { result: raws.get(param) ?? '0x' }
+    if (takes === 'none') return refusing('txpool is full')()
+    raws.set(hashOf(param), param)
+    return { result: hashOf(param) }
+  }
+}
+
+test("a transaction that only one master's client has accepted is found, also if it came through another gateway", async () => {
+  for (const masters of [
+    [pool('none'), pool('all')],
+    [pool('all'), pool('none')],
+  ]) {
+    await using stage = await rig(masters)
+    const [own, other] = [await signed(0), await signed(1)]
+    await stage.call('eth_sendRawTransaction', [own])
+    for (const master of masters) await master('eth_sendRawTransaction', [other])
+    for (const raw of [own, other]) {
+      assert.deepEqual(await stage.call('eth_getTransactionByHash', [hashOf(raw)]), { blockNumber: null })
+      for (const method of ['eth_getRawTransactionByHash', 'debug_getRawTransaction'])
+        assert.equal(await stage.call(method, [hashOf(raw)]), raw)
+    }
+  }
+})
+
+test('a flood of unknown hashes goes to one master, and hides no transaction that this gateway has accepted', async () => {
+  await using stage = await rig([pool('none'), pool('all')])
+  const searchesMax = gatewayLimits.poolSearchesMax.value
+  const raw = await signed(0)
+  await stage.call('eth_sendRawTransaction', [raw])
+  const lookUp = (hash: string) => rpc('eth_getTransactionByHash', [hash])
+  const flood = Array.from({ length: searchesMax + 50 }, () => lookUp(hashOf('0x')))
+  const askedCount = () => stage.masters.flatMap(({ asked }) => asked).length
+  const before = askedCount()
+  await stage.post(flood)
+  assert.equal(askedCount() - before, flood.length + searchesMax)
+  const { json } = await stage.post(lookUp(`0x${hashOf(raw).slice(2).toUpperCase()}`))
+  assert.deepEqual(json.result, { blockNumber: null })
+  await stage.clock.advance(1_000)
+  const later = askedCount()
+  await stage.post(lookUp(hashOf('0x')))
+  assert.equal(askedCount() - later, 2, 'the next second has a new budget')
+})
+
+test('a client that hangs delays a lookup only if no other client has the transaction, and only briefly', async () => {
+  const working = pool('all')
+  await using stage = await rig([() => new Promise(() => {}), working])
+  const raw = await signed(0)
+  await working('eth_sendRawTransaction', [raw])
+  const found = await stage.post(rpc('eth_getRawTransactionByHash', [hashOf(raw)]))
+  const unknown = await stage.post(rpc('eth_getTransactionByHash', [hashOf('0x')]))
+  assert.deepEqual([found.json.result, unknown.json.result], [raw, null])
+  assert(found.ms < 50, `${found.ms} ms`)
+  assert(unknown.ms < 300, `${unknown.ms} ms`)
+})
+
+const lacking: Server = () => ({ error: { code: -32601, message: 'the method does not exist' } })
+
+test('a client that lacks the method does not cut short the search in a slower pool', async () => {
+  const working = pool('all')
+  const slow: Server = (...call) => stage.clock.sleep(600).then(() => working(...call))
+  await using stage: Awaited<ReturnType<typeof rig>> = await rig([lacking, slow])
+  const raw = await signed(0)
+  await working('eth_sendRawTransaction', [raw])
+  assert.equal(await stage.call('eth_getRawTransactionByHash', [hashOf(raw)]), raw)
+})
+
+test('a transaction is not absent if one client lacks the method and the other is away', async () => {
+  await using stage = await rig([lacking, () => undefined])
+  const lookUp = rpc('eth_getRawTransactionByHash', [hashOf('0x')])
+  const { json } = await stage.post(Array(gatewayLimits.poolSearchesMax.value + 1).fill(lookUp))
+  for (const { error } of json) assert.match(error.message, /try again/, 'within the budget and over it')
+  Object.assign(stage.masters[1] ?? {}, { client: { state: 'away', number: 0, behind: 0 } })
+  await stage.clock.advance(1_000)
+  assert.match(await stage.call(lookUp.method, [hashOf('0x')]), /try again/, 'also if it is not asked')
+})
+
+test('without a client no lookup says that a transaction does not exist', async () => {
+  await using stage = await rig([() => undefined, () => undefined])
+  for (const method of ['eth_getTransactionByHash', 'eth_getRawTransactionByHash', 'debug_getRawTransaction'])
+    assert.match(await stage.call(method, [hashOf('0x')]), /try again/)
+})
+
+test('a private transaction reaches relays only, also later, and only its sender learns of it', async () => {
+  const [atMaster, atRelay]: [unknown[], unknown[]] = [[], []]
+  await using stage = await rig([forgetful(atMaster)], [() => undefined, forgetful(atRelay)])
+  const raw = await signed(0)
+  assert.equal(await stage.call('drover_sendPrivateRawTransaction', [raw]), hashOf(raw))
+  await stage.grow(12_000)
+  assert.deepEqual([atMaster, atRelay], [[], [raw, raw]])
+  assert.deepEqual(
+    [await stage.nonce(), await stage.status(raw)],
+    ['0x1', { status: 'pending', lane: 'private' }],
+  )
+  assert.deepEqual(
+    [await stage.nonce('192.0.2.2'), await stage.status(raw, '192.0.2.2')],
+    ['0x0', { status: 'unknown' }],
+  )
+})
+
+test('without a working relay a private transaction is refused, and not sent in public', async () => {
+  for (const relays of [[], [() => undefined]]) {
+    await using stage = await rig([forgetful([])], relays)
+    assert.match(await stage.call('drover_sendPrivateRawTransaction', [await signed(0)]), /no private relay/)
+    assert.deepEqual(stage.masters[0]?.asked, [])
+  }
+})
+
+test('the headers name the masters that got a transaction, and none for one that was not sent', async () => {
+  await using stage = await rig([forgetful([])])
+  const headersOf = async (method: string) => {
+    const { headers } = await stage.post(rpc(method, [await signed(0)]), {
+      headers: { 'x-drover-explain': '1' },
+    })
+    return [headers['x-drover-forwarded'], headers['x-drover-explain']]
+  }
+  assert.deepEqual(await headersOf('eth_sendRawTransaction'), ['1', 'sent to the client of master at m0:1'])
+  assert.deepEqual(await headersOf('drover_sendPrivateRawTransaction'), [
+    undefined,
+    'answered by the gateway',
+  ])
+})
+
+test('the hash of a transaction with blobs leaves out its sidecar', () => {
+  const sidecar = encodeRlp([decodeRlp(fromHex('0xc20102')), [new Uint8Array(64)], [], []])
+  assert.equal(transactionHash([`0x03${toHex(sidecar).slice(2)}`]), hashOf('0x03c20102'))
+})
+
+test('a quick refusal does not hide a slow acceptance', async () => {
+  const slow: Server = (_, [raw]) => stage.clock.sleep(400).then(() => ({ result: hashOf(raw) }))
+  await using stage = await rig([slow, refusing('txpool is full')])
+  const raw = await signed(0)
+  assert.equal(await stage.call('eth_sendRawTransaction', [raw]), hashOf(raw))
+})
+
+test('a public transaction replaces a private one, and a stranger can neither take it over nor push it out', () => {
+  const ledger = new Ledger(createVirtualClock())
+  const place = { from: wallet.address, nonce: 0 }
+  ledger.accept({ hash: 'swap', place, lane: 'private', client: 1 }, '0x')
+  ledger.accept({ hash: 'cancel', place, lane: 'public', client: 1 }, '0x')
+  assert.equal(ledger.find('swap', 1)?.status, 'replaced')
+  ledger.accept({ hash: 'cancel', place, lane: 'private', client: 2 }, '0x')
+  for (let i = 0; i < 1_100; i++)
+    ledger.accept({ hash: `${i}`, place: undefined, lane: 'public', client: 2 }, '0x')
+  assert.deepEqual([ledger.find('cancel', 1)?.status, ledger.count], ['pending', 1_024])
+})
+
+test('a public transaction does not name the private one that replaced it', () => {
+  const ledger = new Ledger(createVirtualClock())
+  const place = { from: wallet.address, nonce: 0 }
+  ledger.accept({ hash: 'open', place, lane: 'public', client: 1 }, '0x')
+  ledger.accept({ hash: 'secret', place, lane: 'private', client: 1 }, '0x')
+  const shown = ledger.find('open', 2)
+  assert(shown?.status === 'replaced')
+  assert.equal(shown.replacedBy, undefined)
+})
+
+test('a receipt that is long enough to come as a stream ends the wait for it', async () => {
+  const receipt = { logs: 'x'.repeat(2 * WHOLE_BYTES_MAX) }
+  await using stage = await openStage({
+    replicas: [{ says: () => ({ result: receipt }) }],
+    masters: [forgetful([])],
+  })
+  const { json } = await stage.post(rpc('eth_sendRawTransactionSync', [await signed(0)]))
+  assert.equal(json.result?.logs.length, receipt.logs.length)
+})
+
+test('a master learns which user a read, a search or a transaction comes from', async () => {
+  await using stage = await rig([forgetful([])])
+  await stage.post(rpc('txpool_status'))
+  await stage.nonce()
+  await stage.call('eth_sendRawTransaction', [await signed(0)])
+  assert.deepEqual(stage.masters[0]?.users, new Set([clientKey('192.0.2.1')]))
+})
+
+test('one move of the head ends all mined transactions, also while a client is slow to take the others again', async () => {
+  const raws = Array.from({ length: 200 }, (_, i) => toHex(Uint8Array.of(1, i)))
+  const mined = new Set<unknown>(raws.slice(100).map(hashOf))
+  await using stage = await openStage({
+    replicas: [{ says: (_, [hash]) => ({ result: mined.has(hash) ? {} : null }) }],
+    masters: [forgetful([])],
+  })
+  const waiting = () => stage.gateway.status().pendingTransactions
+  await stage.post(raws.map((raw) => rpc('eth_sendRawTransaction', [raw])))
+  for (const master of stage.masters)
+    master.answer = (_, [raw]) => stage.clock.sleep(100).then(() => ({ result: hashOf(raw) }))
+  await stage.grow(1_000)
+  assert.equal(waiting(), 100)
+  for (const raw of raws) mined.add(hashOf(raw))
+  await stage.grow(1_000)
+  assert.equal(waiting(), 0)
+  await stage.clock.advance(100)
+})
+
+test('a transaction that its sender replaces during a round is not sent again in that round', async () => {
+  const got: unknown[] = []
+  const client = forgetful(got)
+  await using stage = await rig([client])
+  const [first, second, replacement] = [await signed(0), await signed(1), await signed(1, 2n)]
+  for (const raw of [first, second]) await stage.call('eth_sendRawTransaction', [raw])
+  for (const master of stage.masters)
+    master.answer = (method, params) => {
+      const answer = client(method, params)
+      return params[0] === first ? stage.clock.sleep(200).then(() => answer) : answer
+    }
+  await stage.grow(1_000)
+  await stage.call('eth_sendRawTransaction', [replacement])
+  await stage.clock.advance(1_000)
+  assert.deepEqual(got, [first, second, first, replacement])
+})
+
+test('over the limit of ended transactions the oldest is forgotten', () => {
+  const ledger = new Ledger(createVirtualClock())
+  const place = { from: wallet.address, nonce: 0 }
+  for (let i = 0; i < gatewayLimits.endedTransactionsMax.value + 2; i++)
+    ledger.accept({ hash: `${i}`, place, lane: 'public', client: 1 }, '0x')
+  assert.deepEqual([ledger.find('0', 1)?.status, ledger.find('1', 1)?.status], [undefined, 'replaced'])
+})
+
+test('a transaction that has waited too long is dropped and leaves its nonce free', async () => {
+  const clock = createVirtualClock()
+  const ledger = new Ledger(clock)
+  const place = { from: wallet.address, nonce: 0 }
+  ledger.accept({ hash: 'old', place, lane: 'public', client: 1 }, '0x')
+  await clock.advance(gatewayLimits.keptTransactionTimeMaxMs.value)
+  assert.equal(ledger.waiting().length, 1)
+  await clock.advance(1)
+  assert.deepEqual(ledger.waiting(), [])
+  assert.deepEqual([ledger.find('old', 1)?.status, ledger.nextNonce(place, 1)], ['dropped', 0])
+})
+
+test('each way to learn the next nonce counts a private transaction', async () => {
+  const client: Server = (method, params) =>
+    method === 'eth_fillTransaction' ? { result: params[0] } : forgetful([])(method, params)
+  await using stage = await rig([client], [forgetful([])])
+  await stage.call('drover_sendPrivateRawTransaction', [await signed(0)])
+  const from = wallet.address
+  assert.equal(await stage.call('eth_getTransactionCount', [from, { blockNumber: 'pending' }]), '0x1')
+  const filled = (fields: object) => stage.call('eth_fillTransaction', [fields])
+  assert.deepEqual(await filled({ from }), { from, nonce: '0x1' })
+  assert.equal(
+    JSON.stringify(await filled({ nonce: null, From: from, Nonce: null })).slice(-14),
+    '"nonce":"0x1"}',
+  )
+  for (const unchanged of [{ from, nonce: '0x7' }, {}, { from: 'nobody' }])
+    assert.deepEqual(await filled(unchanged), unchanged)
+})
+
+test('without a client or a relay, the user is told to try again', async () => {
+  await using stage = await rig([() => undefined], [() => undefined])
+  for (const call of [
+    rpc('eth_getTransactionCount', [wallet.address, 'pending']),
+    rpc('eth_fillTransaction', [{ from: wallet.address }]),
+    rpc('drover_sendPrivateRawTransaction', [await signed(0)]),
+  ]) {
+    const { status, json } = await stage.post(call)
+    assert.deepEqual([status, json.error.code], [503, -32005], call.method)
+  }
+})
+
+test('a client that still indexes its transactions leaves a lookup to the others', async () => {
+  const indexing = refusing('transaction indexing is in progress')
+  const lookUp = async (masters: Server[]) => {
+    await using stage = await rig(masters)
+    return (await stage.post(rpc('eth_getTransactionByHash', [hashOf(await signed(0))]))).json
+  }
+  assert.equal((await lookUp([indexing, forgetful([])])).result, null)
+  assert.equal((await lookUp([forgetful([]), indexing])).result, null)
+  assert.match((await lookUp([indexing])).error.message, /indexing/)
+})

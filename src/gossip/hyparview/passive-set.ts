@@ -1,0 +1,73 @@
+/** The spare peers of one node. Entries age, because in a small overlay no newcomer ever pushes a dead one out. */
+import type { Prng } from '#lib/prng.ts'
+import type { PeerOptions } from './messages.ts'
+
+export class PassiveSet<P> {
+  readonly peers: P[] = []
+  /** For each peer, the cycle of this node in which it was seen alive. */
+  readonly #seen: number[] = []
+  readonly #options: PeerOptions
+  readonly #random: Pick<Prng, 'unit'>
+  #cycle = 0
+  /** This many entries at the front went out in the last sample. They make room first. */
+  #sent = 0
+
+  constructor(options: PeerOptions, random: Pick<Prng, 'unit'>) {
+    this.#options = options
+    this.#random = random
+  }
+
+  age(): void {
+    this.#cycle++
+  }
+
+  add(peer: P, age: number): void {
+    const { peers } = this
+    const seen = this.#cycle - age
+    let at = peers.indexOf(peer)
+    if (at >= 0 && (this.#seen[at] as number) >= seen) return
+    if (at < 0) at = this.#freePlace()
+    peers[at] = peer
+    this.#seen[at] = seen
+  }
+
+  remove(peer: P): void {
+    const at = this.peers.indexOf(peer)
+    if (at < 0) return
+    this.#swap(at, this.peers.length - 1)
+    this.peers.pop()
+    this.#seen.pop()
+  }
+
+  /** Appends up to `count` random entries to both lists. Drops the entries that it finds too old. */
+  sample(count: number, peers: P[], ages: number[]): void {
+    let taken = 0
+    while (taken < count && taken < this.peers.length) {
+      this.#swap(taken, taken + ((this.#random.unit() * (this.peers.length - taken)) | 0))
+      const peer = this.peers[taken] as P
+      const age = this.#cycle - (this.#seen[taken] as number)
+      if (age > this.#options.ageCyclesMax) this.remove(peer)
+      else {
+        peers.push(peer)
+        ages.push(age)
+        taken++
+      }
+    }
+    this.#sent = taken
+  }
+
+  #freePlace(): number {
+    const { length } = this.peers
+    if (length < this.#options.passiveMax) return length
+    return this.#sent > 0 ? --this.#sent : (this.#random.unit() * length) | 0
+  }
+
+  #swap(a: number, b: number): void {
+    const peer = this.peers[a] as P
+    const seen = this.#seen[a] as number
+    this.peers[a] = this.peers[b] as P
+    this.#seen[a] = this.#seen[b] as number
+    this.peers[b] = peer
+    this.#seen[b] = seen
+  }
+}

@@ -1,0 +1,393 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import type { Frame } from '#gossip/codec/frames.ts'
+import { aggregate, holders, snapshotHolders } from './membership/answers.ts'
+import { directoryIn, snapshotGivers, stateGivers } from './membership/services.ts'
+import { trending, trendOf } from './membership/trending.ts'
+import { Links } from './net/links.ts'
+import { createHerd, type Started } from './testing/herd.ts'
+import { attack } from './testing/hostile.ts'
+import { visit } from './visit.ts'
+import { fetchGenesis, genesisHashOf } from '#gossip/tasks/genesis.ts'
+import { holdStateSlot } from '#gossip/tasks/state-slot.ts'
+
+installCommittedCore()
+
+/** All verdicts of the judges about the targets, each once. */
+function verdicts(judges: readonly Started[], targets: readonly Started[]): string {
+  const all = judges.flatMap(({ member }) =>
+    targets.map(
+      ({ address }) => member.knowledge.members().find(({ owner }) => owner === address)?.health ?? 'unknown',
+    ),
+  )
+  return [...new Set(all)].join()
+}
+
+const neighboursOf = ({ member }: Started): readonly string[] => member.work.overlay.node.peers.active
+
+/** A peer with the secret that does only what the test says. */
+function puppetIn({ clock, network, random }: ReturnType<typeof createHerd>) {
+  const lost: string[] = []
+  const parts = {
+    transport: network,
+    clock,
+    random,
+    onFrame: () => {},
+    onLost: (peer: string) => lost.push(peer),
+  }
+  return { lost, links: new Links({ name: 'unix:puppet', secret: undefined }, parts) }
+}
+
+test('two members that dial each other at once keep one connection', async () => {
+  const { clock, start } = createHerd()
+  const both = [await start(0, { contacts: ['unix:m1'] }), await start(1)]
+  const counts = () => both.map(({ member }) => member.links.count)
+  await clock.advance(500)
+  assert.deepEqual(counts(), [2, 2])
+  await clock.advance(4_000)
+  assert.deepEqual(counts(), [1, 1])
+  assert.deepEqual(both.map(neighboursOf), [['unix:m1'], ['unix:m0']])
+})
+
+test('a silent neighbour is dropped within a second, and a malformed frame ends a connection', async () => {
+  const herd = createHerd()
+  const host = await herd.start(0)
+  const { links, lost } = puppetIn(herd)
+  for (const kind of ['join', 'keepAlive'] as const) links.send(host.address, { kind })
+  await herd.clock.advance(500)
+  assert.deepEqual(neighboursOf(host), ['unix:puppet'])
+  await herd.clock.advance(400)
+  assert.deepEqual(neighboursOf(host), [])
+  links.send(host.address, { kind: 'shuffle' } as Frame)
+  await herd.clock.advance(100)
+  assert.equal(lost.length, 2)
+})
+
+test('a peer that does not read gets no more frames, and loses its connection', () => {
+  const { links, lost } = puppetIn(createHerd())
+  let queued = 0
+  const clogged = {
+    send: () => (queued += 1 << 20),
+    queuedBytes: () => queued,
+    onLost() {},
+    onMessage() {},
+    close() {},
+  }
+  links.take({ ...clogged, peer: '', drained: async () => {} }, 'unix:slow', 'accepted')
+  for (let i = 0; i < 100; i++) links.send('unix:slow', { kind: 'keepAlive' })
+  links.tick()
+  assert.deepEqual([queued, lost, links.count], [9 << 20, ['unix:slow'], 0])
+})
+
+test('members behind a partition fail within three seconds, and both sides become one overlay after it', async () => {
+  const { clock, gather, split } = createHerd()
+  const all = await gather(18)
+  assert.equal(verdicts(all, all), 'alive')
+  const [few, many] = [all.slice(0, 6), all.slice(6)]
+  split(few)
+  await clock.advance(3_000)
+  assert.deepEqual([verdicts(many, few), verdicts(many, many)], ['failing', 'alive'])
+  split([])
+  await clock.advance(20_000)
+  assert.equal(verdicts(all, all), 'alive')
+})
+
+test('one liar evicts no member; three reporters do, until the member is heard again; gateways keep it all the time', async () => {
+  const { clock, gather } = createHerd()
+  const [target, ...others] = await gather(4)
+  for (let i = 0; i < 5; i++) {
+    others[0].member.witness.vote(target.address)
+    await clock.advance(400)
+  }
+  assert.equal(verdicts(others, [target]), 'alive')
+  for (const { member } of others.slice(0, 3)) member.witness.vote(target.address)
+  await clock.advance(1_000)
+  assert.equal(verdicts(others, [target]), 'failing')
+  assert.ok(directoryIn(others[0].member.knowledge).replica.includes('unix:link0'))
+  await clock.advance(12_000)
+  assert.equal(verdicts(others, [target]), 'alive')
+})
+
+test('void votes stay void when later news of the voters arrives late', async () => {
+  const { clock, gather } = createHerd()
+  const [target, judge, ...voters] = await gather(5)
+  await clock.advance(3_000)
+  for (const { member } of voters) member.witness.vote(target.address)
+  await clock.advance(1_000)
+  assert.equal(verdicts([judge], [target]), 'failing')
+  await clock.advance(6_000)
+  assert.equal(verdicts([judge], [target]), 'alive')
+  // A broadcast keeps the uptime with which it left, however long it takes.
+  const news = voters.map(({ member: { knowledge } }) =>
+    knowledge.tell('votes', knowledge.own.facts.votes?.value ?? []),
+  )
+  judge.jump(4_000)
+  judge.member.knowledge.learn({ entries: news })
+  assert.equal(verdicts([judge], [target]), 'alive')
+})
+
+test('a member that leaves is out of the directory at once, and is back with a clock that is an hour behind', async () => {
+  const { clock, gather, start } = createHerd()
+  const [first, leaver, third] = await gather(3)
+  leaver.member.leave()
+  await clock.advance(100)
+  await leaver.stop()
+  assert.deepEqual(directoryIn(first.member.knowledge).replica, ['unix:link0', 'unix:link2'])
+  const again = await start(1, {}, -3_600_000)
+  await clock.advance(2_000)
+  assert.equal(verdicts([first, third], [again]), 'alive')
+})
+
+test('a member that was away for an hour is forgotten, forgets no other, and is level after one copy', async () => {
+  const { clock, gather, split, start } = createHerd()
+  const [first, away, third] = await gather(3)
+  first.member.set('forget-seconds', '60')
+  await clock.advance(1_000)
+  split([away])
+  const late = await start(3)
+  await clock.advance(70_000)
+  assert.equal(verdicts([first, third, late], [away]), 'unknown')
+  away.jump(3_600_000)
+  await clock.advance(2_000)
+  assert.equal(directoryIn(away.member.knowledge).replica.length, 3)
+  const copies = away.count('copies_total')
+  split([])
+  await clock.advance(3_000)
+  assert.equal(verdicts([first, away], [first, away, third, late]), 'alive')
+  assert.equal(away.count('copies_total'), copies + 1)
+})
+
+test('a partition heals that lasted until both sides forgot each other, although the contact is gone', async () => {
+  const { clock, gather, split } = createHerd()
+  const [contact, ...all] = await gather(5)
+  contact.member.set('forget-seconds', '60')
+  await clock.advance(500)
+  await contact.stop()
+  split(all.slice(2))
+  await clock.advance(65_000)
+  assert.equal(verdicts(all.slice(2), [all[0]]), 'unknown')
+  split([])
+  await clock.advance(10_000)
+  assert.equal(verdicts(all, all), 'alive')
+})
+
+test('a member refutes a leave that it never told, and a setting from the far future is not taken', async () => {
+  const { clock, gather } = createHerd()
+  const [judge, victim] = await gather(3)
+  const { own } = victim.member.knowledge
+  judge.member.knowledge.learn({
+    entries: [
+      { ...own, upMs: 1e12, facts: { card: { version: 1e12, value: { ...own.card, hasLeft: true } } } },
+    ],
+    settings: [{ name: 'avoid', value: 'r1', stamp: Number.MAX_SAFE_INTEGER }],
+  })
+  assert.equal(verdicts([judge], [victim]), 'left')
+  await clock.advance(3_000)
+  assert.ok(directoryIn(judge.member.knowledge).replica.includes('unix:link1'))
+})
+
+test('a replica that only starts takes no other from the directory: neither an avoided one, nor its double', async () => {
+  const { clock, gather, start } = createHerd()
+  const [judge, real, third] = await gather(3)
+  const listed = () => directoryIn(judge.member.knowledge).replica.length
+  const double = await start(3, { card: { ...real.member.knowledge.own.card, isStarting: true } })
+  await clock.advance(500)
+  double.member.leave()
+  for (const { member } of [judge, third]) member.witness.vote(real.address)
+  await clock.advance(500)
+  assert.deepEqual([verdicts([judge], [real]), listed()], ['failing', 3])
+  judge.member.announce({ isStarting: true })
+  judge.member.set('avoid', 'r1,r2')
+  assert.equal(listed(), 3)
+})
+
+test('a member of another cluster is refused by name, also by one that only heard of its own', async () => {
+  const { clock, start } = createHerd()
+  const host = await start(0)
+  await start(1, { card: { name: 'm1', role: 'master', cluster: 'ours' } })
+  await clock.advance(1_000)
+  const foreign = await start(2, { card: { name: 'm1', role: 'master', cluster: 'theirs' } })
+  await clock.advance(2_000)
+  assert.match(foreign.member.refusal()?.message ?? '', /unix:m2 belongs to theirs, unix:m0 to ours/)
+  assert.equal(foreign.errors.length, 1)
+  assert.equal(verdicts([host], [foreign]), 'unknown')
+})
+
+test("an operator's setting reaches all, also a later member, and a wrong one is refused", async () => {
+  const { clock, gather, start, network: transport, random } = createHerd()
+  await gather(3)
+  const set = async (name: string, value: string) => {
+    const wish = { join: ['unix:none', 'unix:m1'], secret: undefined, timeoutMs: 500, set: { name, value } }
+    return (await Promise.all([visit(wish, { transport, clock, random }), clock.advance(1_000)]))[0]
+  }
+  assert.deepEqual((await set('avoid', 'r0, r2')).replicas.load?.sum, { value: 30, error: 0 })
+  const { knowledge } = (await start(3)).member
+  await clock.advance(1_000)
+  assert.deepEqual(directoryIn(knowledge).replica, ['unix:link1', 'unix:link3'])
+  await set('avoid', 'r0,r1,r2,r3')
+  assert.equal(directoryIn(knowledge).replica.length, 4)
+  await assert.rejects(set('votes', '1'), /votes is a whole number from 2 to 16/)
+})
+
+test('many givers of one snapshot hide neither another generation nor the replica with a copy', async () => {
+  const { clock, gather } = createHerd()
+  const all = await gather(12)
+  for (const [n, { member }] of all.entries()) {
+    const snapshots =
+      n === 11 ? undefined : [n === 10 ? { generation: 2, block: 5 } : { generation: 1, block: 9 }]
+    member.announce({ link: `unix:l${n}`, state: 'whole', snapshots })
+  }
+  await clock.advance(1_000)
+  const { knowledge } = (all[3] as Started).member
+  assert.deepEqual(
+    snapshotGivers(knowledge),
+    [4, 10, 5, 6, 7, 8, 9, 0].map((n) => `unix:l${n}`),
+  )
+  assert.equal(stateGivers(knowledge)[0]?.card.name, 'r11')
+})
+
+test('a query whose broadcast is lost misses no living holder, and its sum states what the silent may add', async () => {
+  const { clock, gather, split } = createHerd()
+  const all = await gather(9)
+  const { member } = all[0]
+  for (const n of [2, 4, 5, 8])
+    all[n]?.member.announce({ state: 'whole', snapshots: [{ generation: 3, block: n }] })
+  await clock.advance(1_000)
+  split(all.slice(6))
+  member.work.overlay.broadcast = () => {}
+  const [answers] = await Promise.all([member.query(500), clock.advance(500)])
+  const known = member.knowledge.members()
+  assert.deepEqual(
+    holders(known, answers, { above: 2 }).map(({ card }) => card.name),
+    ['r4', 'r5'],
+  )
+  assert.deepEqual(holders(known, answers, { above: 2, generation: 3 }), [])
+  assert.deepEqual(snapshotHolders(known, answers, { above: 4, generation: 3 }), [
+    { name: 'r5', generation: 3, block: 5 },
+  ])
+  assert.deepEqual(snapshotHolders(known, answers, { above: 0, generation: 2 }), [])
+  assert.deepEqual(aggregate(known, answers, 'load')?.sum, { value: 60, error: 30 })
+  assert.deepEqual(aggregate(known, answers, 'head')?.max, { value: 5, error: 3 })
+})
+
+test('trends of all members add up everywhere, within their errors', async () => {
+  const { clock, gather } = createHerd()
+  const all = await gather(8)
+  for (const [n, { member }] of all.entries()) {
+    const contracts = new Map(Array.from({ length: 500 }, (_, i) => [`c${250 * n + i}`, 2])).set(
+      'hot',
+      n === 0 ? 1 : 50,
+    )
+    member.knowledge.tell('trend', trendOf({ methods: new Map(), contracts }))
+  }
+  await clock.advance(6_000)
+  for (const { member } of all) {
+    const { contracts, distinctContracts } = trending(member.knowledge.members())
+    assert.deepEqual(contracts[0], { name: 'hot', count: 350, error: 2 })
+    assert.ok(Math.abs(distinctContracts.value - 2_251) <= distinctContracts.error)
+  }
+})
+
+test('a genesis with another hash is not taken', async () => {
+  const { clock, gather } = createHerd()
+  const [taker, liar, honest] = await gather(3)
+  const text = '{"é😀"}\n'.repeat(20_000)
+  const fetched = async () => {
+    await clock.advance(1_000)
+    return (await Promise.all([fetchGenesis(genesisHashOf(text), taker.member.work), clock.advance(500)]))[0]
+  }
+  liar.member.offerGenesis(`${text} `)
+  liar.member.announce({ genesis: genesisHashOf(text) })
+  assert.equal(await fetched(), undefined)
+  honest.member.offerGenesis(text)
+  assert.equal(await fetched(), text)
+})
+
+test('of six replicas four take state from one giver at once, and the others when those are done', async () => {
+  const { clock, gather } = createHerd()
+  const [giver, ...takers] = await gather(7)
+  const [taking, done] = [new Set<string>(), new Set<string>()]
+  giver.member.announce({ state: 'whole' })
+  for (const { member, address, signal } of takers) {
+    const takeFrom = ([link]: readonly string[]) =>
+      link === 'unix:link0' ? taking.add(address) : taking.delete(address)
+    void holdStateSlot({ progress: () => (done.has(address) ? undefined : 0), takeFrom }, member.work, signal)
+  }
+  await clock.advance(3_000)
+  assert.equal(taking.size, 4)
+  for (const address of taking) done.add(address)
+  await clock.advance(8_000)
+  assert.deepEqual(
+    [...taking].map((address) => done.has(address)),
+    [false, false],
+  )
+})
+
+test('facts beyond the limit of bytes are refused with one line in the log', async () => {
+  const { member, errors } = await createHerd().start(0)
+  const card = {
+    version: 1,
+    value: { name: 'm', role: 'master', feed: { address: '€'.repeat(1_024), chainId: 1 } },
+  }
+  member.knowledge.learn({
+    entries: Array.from({ length: 2_000 }, (_, n) => ({
+      owner: `a:${n}`,
+      incarnation: 1,
+      upMs: 1,
+      facts: { card },
+    })),
+  })
+  assert.ok(member.knowledge.table.bytes <= 4 << 20)
+  assert.match(errors.join('\n'), /^.*member\/full.*$/)
+})
+
+test('in a full table a new member takes the place of one that has left, and of no other', async () => {
+  const { knowledge } = (await createHerd().start(0)).member
+  const entries = Array.from({ length: 2_049 }, (_, n) => {
+    const value = { name: `r${n}`, role: 'replica', hasLeft: n === 7 || undefined }
+    return { owner: `a:${n}`, incarnation: 1, upMs: 5_000 - n, facts: { card: { version: 1, value } } }
+  })
+  knowledge.learn({ entries })
+  assert.equal(knowledge.others('left').length, 1)
+  knowledge.learn({ entries })
+  assert.deepEqual(
+    [7, 2_047, 2_048].map((n) => knowledge.table.rows.has(`a:${n}`)),
+    [false, true, false],
+  )
+})
+
+test('in a full table a new member takes the place of an earlier life of another', async () => {
+  const { knowledge } = (await createHerd().start(0)).member
+  const entries = Array.from({ length: 2_048 }, (_, n) => {
+    const value = { name: n < 2 ? 'restarted' : `r${n}`, role: 'replica', hasLeft: n === 0 || undefined }
+    return { owner: `a:${n}`, incarnation: 1, upMs: 5_000 - 2 * n, facts: { card: { version: 1, value } } }
+  })
+  knowledge.learn({ entries })
+  assert.equal(knowledge.others('left').length, 0)
+  knowledge.learn({ entries })
+  assert.deepEqual(
+    [0, 2_047].map((n) => knowledge.table.rows.has(`a:${n}`)),
+    [false, true],
+  )
+})
+
+test('hostile frames throw nothing outside the decoder, and fill tables no further than their limits', async () => {
+  assert.equal((await attack(40_000, 1))['payloads'], 1_024)
+})
+
+test('two living replicas with one id both warn, and the successor of a killed one does not', async () => {
+  const herd = createHerd()
+  const [, living, killed] = await herd.gather(4)
+  herd.split([killed])
+  const twins = await Promise.all(
+    [1, 2].map((n) =>
+      herd.start(10 + n, { card: { name: `r${n}`, role: 'replica', link: `unix:other${n}` } }),
+    ),
+  )
+  await herd.clock.advance(10_000)
+  assert.deepEqual(
+    [living, ...twins].map(({ warnings }) => warnings.filter((text) => text.includes('same --id')).length),
+    [1, 1, 0],
+  )
+})

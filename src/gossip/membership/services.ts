@@ -1,0 +1,132 @@
+/** Where this member finds what it needs, read from the cards of the others. */
+import type { Members } from '#link/directory.ts'
+import { isLocal } from '#io/net/transport.ts'
+import { overlayLimits } from '#gossip/limits.ts'
+import type { Known } from './health.ts'
+import type { Knowledge } from './knowledge.ts'
+import { namesIn } from './settings.ts'
+
+/**
+ * Failing members stay listed until they are forgotten. A gateway's own link knows better and sooner whether a member
+ * answers, and a wrong vote must not take a working replica from users (docs/decisions/0021).
+ */
+export function directoryIn(knowledge: Knowledge): Members {
+  const withRole = (role: string): Known[] => knowledge.members().filter(({ card }) => card.role === role)
+  const present = (role: string): string[] =>
+    linksOf(
+      withRole(role).filter(({ health }) => health !== 'left'),
+      knowledge,
+    )
+  const master = present('master')
+  // Calls wait for a master that restarts only while one is listed.
+  return {
+    replica: present('replica'),
+    master: master.length > 0 ? master : linksOf(withRole('master'), knowledge),
+  }
+}
+
+/** Names of the known replicas that the directory leaves out. They may still need the feed. */
+export function unlistedReplicas(knowledge: Knowledge): string[] {
+  const listed = new Set<string | undefined>(directoryIn(knowledge).replica)
+  return knowledge
+    .members()
+    .flatMap(({ card }) => (card.role === 'replica' && !listed.has(card.link) ? card.name : []))
+}
+
+/**
+ * The replicas that give state: live ones first, then those with a copy, the whole ones, and those with less load. One
+ * that has left may come back.
+ */
+export function stateGivers(knowledge: Knowledge): Known[] {
+  const load = ({ facts }: Known): number => facts.pulse?.value.load ?? 0
+  const rank = ({ health, card }: Known): number =>
+    (health === 'alive' ? 0 : 4) + (card.snapshots ? 2 : 0) + (card.state === 'whole' ? 0 : 1)
+  const { link } = knowledge.own.card
+  return knowledge
+    .members()
+    .filter(({ card }) => card.state !== undefined && card.link !== link)
+    .sort((a, b) => rank(a) - rank(b) || load(a) - load(b))
+}
+
+/**
+ * The links of the live members that give a snapshot: those that serve no users first, then those with the newer one.
+ * Each member begins among equals at another place, so that new replicas spread. No generation is left out.
+ */
+export function snapshotGivers(knowledge: Knowledge): string[] {
+  const { self, own } = knowledge
+  const blockOf = ({ card }: Known): number => card.snapshots?.[0]?.block ?? 0
+  const givers = knowledge
+    .others('alive')
+    .filter(({ card }) => card.snapshots !== undefined && card.link !== own.card.link)
+    .sort(
+      (a, b) =>
+        Number(a.card.role === 'replica') - Number(b.card.role === 'replica') ||
+        blockOf(b) - blockOf(a) ||
+        Number(a.owner < self) - Number(b.owner < self) ||
+        (a.owner < b.owner ? -1 : 1),
+    )
+  const generations = new Set(
+    givers.flatMap(({ card }) => card.snapshots?.map((one) => one.generation) ?? []),
+  )
+  const bestOfEach = [...generations].flatMap(
+    (wanted) =>
+      givers.find(({ card }) => card.snapshots?.some(({ generation }) => generation === wanted)) ?? [],
+  )
+  return linksOf([...bestOfEach, ...givers], knowledge).slice(0, overlayLimits.snapshotGiversMax.value)
+}
+
+/**
+ * The feed and the genesis that masters name. A live master's word comes first.
+ * @param own the feed that the store has read. It stays while a master names it, also beside a new
+ * generation.
+ */
+export function chainIn(
+  knowledge: Knowledge,
+  own?: string,
+):
+  | { readonly feed: string | undefined; readonly chainId: number; readonly genesis: string | undefined }
+  | undefined {
+  const all = (['alive', 'failing', 'left'] as const).flatMap((health) => knowledge.others(health))
+  const masters = all.flatMap(({ owner, card }) =>
+    card.feed === undefined ? [] : { owner, ...card.feed, genesis: card.genesis },
+  )
+  if (masters[0] === undefined) return undefined
+  const reached = masters.filter(({ address, owner }) => reaches(knowledge.self, owner, address))
+  const isOwn = knowledge.others('alive').some(({ card }) => own !== undefined && card.feed?.address === own)
+  const named = isOwn ? own : reached[0]?.address
+  const [hosted] = linksOf(
+    all.filter(({ card }) => card.role === 'feed host'),
+    knowledge,
+  )
+  return {
+    feed: named ?? hosted,
+    chainId: masters[0].chainId,
+    genesis: masters.find(({ genesis }) => genesis)?.genesis,
+  }
+}
+
+/** Without those that the setting `avoid` names, unless no member that serves would be left. */
+export function linksOf(members: readonly Known[], { self, settings }: Knowledge): string[] {
+  const avoided = namesIn(settings.get('avoid'))
+  const reached = members.filter(
+    ({ owner, card }) => card.link !== undefined && reaches(self, owner, card.link),
+  )
+  const wanted = reached.filter(({ card }) => !avoided.includes(card.name))
+  return [
+    ...new Set(
+      (wanted.some(({ health, card }) => health === 'alive' && !card.isStarting) ? wanted : reached).flatMap(
+        ({ card }) => card.link ?? [],
+      ),
+    ),
+  ]
+}
+
+export function hostOf(address: string): string {
+  return address.startsWith('unix:') ? '127.0.0.1' : address.slice(0, address.lastIndexOf(':'))
+}
+
+/** A local address means something on its owner's machine only. */
+function reaches(self: string, owner: string, address: string): boolean {
+  const firstBroker = /^kafka:\/\/([^,/]+)/.exec(address)?.[1]
+  return !isLocal(firstBroker ?? address) || isLocal(owner) || hostOf(owner) === hostOf(self)
+}

@@ -1,0 +1,45 @@
+/** The methods and contracts that users ask for most. Each gateway counts its own, and every member adds up all counts. */
+import { type Ranking, TOP_MAX, type Trend } from '#gossip/codec/facts.ts'
+import { distinctIn, sketchOf } from './distinct.ts'
+import type { Known } from './health.ts'
+
+/** The true count is from `count` to `count + error`: a member reports only its highest counts. */
+export interface Ranked {
+  readonly name: string
+  readonly count: number
+  readonly error: number
+}
+
+export function trendOf({
+  methods,
+  contracts,
+}: Record<'methods' | 'contracts', ReadonlyMap<string, number>>): Trend {
+  return { methods: rankingOf(methods), contracts: rankingOf(contracts), sketch: sketchOf(contracts.keys()) }
+}
+
+/** Sums the counts of the members that are alive. */
+export function trending(members: readonly Known[]) {
+  const trends = members.flatMap(({ health, facts }) => (health === 'alive' && facts.trend?.value) || [])
+  return {
+    methods: joined(trends.map(({ methods }) => methods)),
+    contracts: joined(trends.map(({ contracts }) => contracts)),
+    distinctContracts: distinctIn(trends.map(({ sketch }) => sketch)),
+  }
+}
+
+function rankingOf(counts: ReadonlyMap<string, number>): Ranking {
+  const all = [...counts]
+    .map(([name, count]) => [name, Math.round(count)] as const)
+    .sort(([a, m], [b, n]) => n - m || (a < b ? -1 : 1))
+  return { top: all.slice(0, TOP_MAX), rest: all[TOP_MAX]?.[1] ?? 0 }
+}
+
+function joined(rankings: readonly Ranking[]): Ranked[] {
+  const counts = new Map<string, number>()
+  for (const [name, count] of rankings.flatMap(({ top }) => top))
+    counts.set(name, (counts.get(name) ?? 0) + count)
+  return rankingOf(counts).top.map(([name, count]) => {
+    const silent = rankings.filter(({ top }) => !top.some(([told]) => told === name))
+    return { name, count, error: silent.reduce((sum, { rest }) => sum + rest, 0) }
+  })
+}

@@ -1,0 +1,62 @@
+/** Requests to one peer each, which wait for a result, a refusal, the loss of the peer or a timeout. */
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import { overlayLimits } from '#gossip/limits.ts'
+import { type Frame, type FrameOf, type Request, type Result, RESULTS } from '#gossip/codec/frames.ts'
+
+const TIME_MAX_MS = overlayLimits.overlayAskTimeMaxMs.value
+
+export type Send = (peer: string, frame: Frame) => void
+/** @throws Fault member/refused, member/malformed, net/lost, net/timeout */
+export type Ask = <R extends Request>(peer: string, request: R) => Promise<Result<R['kind']>>
+
+export function createAsks(send: Send, clock: Clock) {
+  const waiting = new Map<number, PromiseWithResolvers<unknown> & { readonly peer: string }>()
+  let lastId = 0
+  let closed: Fault | undefined
+  const ask: Ask = async (peer, request) => {
+    if (closed !== undefined) throw closed
+    const id = ++lastId
+    const asked = { peer, ...Promise.withResolvers<unknown>() }
+    const timer = clock.after(timeFor(request), () =>
+      asked.reject(new Fault('net/timeout', `${peer} did not answer in time`)),
+    )
+    waiting.set(id, asked)
+    send(peer, { kind: 'ask', id, request })
+    try {
+      return RESULTS[request.kind](await asked.promise) as Result<(typeof request)['kind']>
+    } finally {
+      timer.cancel()
+      waiting.delete(id)
+    }
+  }
+  return {
+    ask,
+    isAwaited: (peer: string): boolean => [...waiting.values()].some((asked) => asked.peer === peer),
+    take(peer: string, frame: FrameOf<'result' | 'refusal'>): void {
+      const asked = waiting.get(frame.id)
+      if (asked?.peer !== peer) return
+      if (frame.kind === 'result') asked.resolve(frame.result)
+      else asked.reject(new Fault('member/refused', `${peer} says: ${frame.why}`))
+    },
+    lost(peer: string, cause: unknown): void {
+      for (const asked of waiting.values())
+        if (asked.peer === peer)
+          asked.reject(new Fault('net/lost', `${peer} is not connected: ${messageOf(cause)}`))
+    },
+    close(): void {
+      closed = new Fault('net/lost', 'this member has left')
+      for (const asked of waiting.values()) asked.reject(closed)
+    },
+  }
+}
+
+/** For `catch`: a peer that fails is an outcome, and anything else is a bug. */
+export function noAnswer(thrown: unknown): undefined {
+  if (!(thrown instanceof Fault)) throw thrown
+}
+
+function timeFor(request: Request): number {
+  if (request.kind === 'query') return request.timeoutMs + TIME_MAX_MS
+  return request.kind === 'scan' || request.kind === 'pulse' ? TIME_MAX_MS : 5 * TIME_MAX_MS
+}

@@ -1,0 +1,174 @@
+/**
+ * The connections of a member, by the address of the peer. A frame for a peer without a connection dials one. The end
+ * that dialled closes a connection that is idle, so only those to neighbours stay. If two peers dial each other at once,
+ * both send on the same connection, and the other one falls idle.
+ */
+import { greetHost, type GreetParts } from '#net/handshake.ts'
+import type { Own } from '#net/handshake-machine.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Connection, Transport } from '#io/net/transport.ts'
+import { overlayLimits, TICK_MS } from '#gossip/limits.ts'
+import { address as checkAddress } from '#gossip/codec/facts.ts'
+import { decodeFrame, encodeFrame, type Frame } from '#gossip/codec/frames.ts'
+import { OVERLAY_VERSIONS } from '#net/versions.ts'
+
+const CONNECTIONS_MAX = overlayLimits.overlayConnectionsMax.value
+const QUEUED_BYTES_MAX = overlayLimits.overlayQueuedBytesMax.value
+/** Frames that wait for a dial. Further ones are lost, which the protocols tolerate. */
+const WAITING_BYTES_MAX = 64 << 10
+const IDLE_TICKS = { dialled: 3_000 / TICK_MS, accepted: 30_000 / TICK_MS }
+
+export interface LinksParts extends GreetParts {
+  readonly transport: Transport
+  /** A Fault that it throws ends the connection. */
+  readonly onFrame: (peer: string, frame: Frame) => void
+  /** A dial failed, or the last connection ended while it was in use. Never called from within `send`. */
+  readonly onLost: (peer: string, cause: unknown) => void
+  readonly onSent?: (bytes: number) => void
+  /** True keeps an idle connection open. */
+  readonly isAwaited?: (peer: string) => boolean
+}
+
+interface Line {
+  readonly peer: string
+  readonly connection: Connection
+  readonly side: keyof typeof IDLE_TICKS
+  idleTicks: number
+}
+
+export class Links {
+  readonly #own: Own & { readonly secret: string | undefined }
+  readonly #parts: LinksParts
+  /** Frames are sent on a peer's first connection. */
+  readonly #lines = new Map<string, readonly Line[]>()
+  readonly #waiting = new Map<string, { readonly frames: Uint8Array[]; bytes: number }>()
+  /** Includes connections that are still in their handshake. */
+  readonly #connections = new Set<Connection>()
+  #isClosed = false
+
+  /** @param own its `name` is the address of this member; it is read again for each dial */
+  constructor(own: Own & { readonly secret: string | undefined }, parts: LinksParts) {
+    this.#own = own
+    this.#parts = parts
+  }
+
+  /** Connections, and dials under way. */
+  get count(): number {
+    return this.#connections.size + this.#waiting.size
+  }
+
+  send(peer: string, frame: Frame): void {
+    const bytes = encodeFrame(frame)
+    this.#parts.onSent?.(bytes.length)
+    const line = this.#lines.get(peer)?.[0]
+    if (line === undefined) return this.#sendAfterDial(peer, bytes)
+    line.idleTicks = 0
+    if (line.connection.queuedBytes() <= QUEUED_BYTES_MAX / 4) line.connection.send(bytes)
+  }
+
+  /**
+   * Connects, and returns the address by which the peer names itself. A DNS name may lead to it, for example.
+   * @throws Fault door/*, net/*, member/malformed
+   */
+  async call(address: string): Promise<string> {
+    if (this.#lines.has(address)) return address
+    const connection = await this.#parts.transport.connect(address, {
+      timeoutMs: overlayLimits.overlayAskTimeMaxMs.value,
+    })
+    if (this.#isClosed) connection.close()
+    this.#connections.add(connection)
+    try {
+      const call = { ...this.#own, role: 'member', door: 'overlay', versions: OVERLAY_VERSIONS } as const
+      return await greetHost(connection, call, {
+        ...this.#parts,
+        take: ({ name }) => this.take(connection, name, 'dialled'),
+      })
+    } catch (thrown) {
+      this.#connections.delete(connection)
+      throw thrown
+    }
+  }
+
+  /** Takes a connection whose greeting is done, and returns its peer. @throws Fault member/malformed */
+  take(connection: Connection, name: string, side: Line['side']): string {
+    const peer = checkAddress(name)
+    const line = { peer, connection, side, idleTicks: 0 }
+    if (this.#isClosed || peer === this.#own.name || this.#connections.size >= CONNECTIONS_MAX) {
+      this.#end(line)
+      return peer
+    }
+    const others = this.#lines.get(peer) ?? []
+    const isDialledByLower = this.#own.name < peer === (side === 'dialled')
+    this.#lines.set(peer, isDialledByLower ? [line, ...others] : [...others, line])
+    this.#connections.add(connection)
+    for (const bytes of this.#waiting.get(peer)?.frames.splice(0) ?? []) connection.send(bytes)
+    connection.onLost((cause) => this.#lose(line, cause))
+    const onMessage = (bytes: Uint8Array): void => {
+      line.idleTicks = 0
+      if (this.#connections.has(connection)) this.#parts.onFrame(peer, decodeFrame(bytes))
+    }
+    connection.onMessage(onMessage, 'lent', overlayLimits.overlayFrameBytesMax.value)
+    return peer
+  }
+
+  tick(): void {
+    const queued = (line: Line): number => line.connection.queuedBytes()
+    let allBytes = 0
+    for (const line of [...this.#lines.values()].flat().sort((a, b) => queued(a) - queued(b))) {
+      allBytes += queued(line)
+      if (allBytes > QUEUED_BYTES_MAX || queued(line) > QUEUED_BYTES_MAX / 4)
+        this.#lose(line, 'it reads too slowly')
+      else if (++line.idleTicks > IDLE_TICKS[line.side] && !this.#parts.isAwaited?.(line.peer))
+        this.#end(line)
+    }
+  }
+
+  /** Ends the peer's connections, without `onLost`. */
+  drop(peer: string): void {
+    for (const line of this.#lines.get(peer) ?? []) this.#end(line)
+  }
+
+  close(): void {
+    this.#isClosed = true
+    for (const peer of this.#lines.keys()) this.drop(peer)
+    for (const connection of this.#connections) connection.close()
+  }
+
+  #sendAfterDial(peer: string, bytes: Uint8Array): void {
+    const known = this.#waiting.get(peer)
+    if (known === undefined && (this.#isClosed || this.count >= CONNECTIONS_MAX)) return
+    const waiting = known ?? { frames: [], bytes: 0 }
+    if (waiting.bytes + bytes.length > WAITING_BYTES_MAX) return
+    waiting.bytes += bytes.length
+    waiting.frames.push(bytes)
+    this.#waiting.set(peer, waiting)
+    if (known === undefined) void this.#dial(peer)
+  }
+
+  async #dial(peer: string): Promise<void> {
+    let cause: unknown = 'the member there has another address'
+    try {
+      await this.call(peer)
+    } catch (thrown) {
+      if (!(thrown instanceof Fault)) throw thrown
+      cause = thrown
+    }
+    this.#waiting.delete(peer)
+    if (!this.#lines.has(peer) && !this.#isClosed) this.#parts.onLost(peer, cause)
+  }
+
+  #lose(line: Line, cause: unknown): void {
+    if (!this.#connections.has(line.connection)) return
+    this.#end(line)
+    const wasInUse = line.idleTicks < IDLE_TICKS.dialled / 2
+    if (wasInUse && !this.#lines.has(line.peer)) this.#parts.onLost(line.peer, cause ?? 'it was closed')
+  }
+
+  #end(line: Line): void {
+    const others = this.#lines.get(line.peer)?.filter((other) => other !== line) ?? []
+    if (others.length === 0) this.#lines.delete(line.peer)
+    else this.#lines.set(line.peer, others)
+    this.#connections.delete(line.connection)
+    line.connection.close()
+  }
+}

@@ -1,0 +1,38 @@
+/** One node of the overlay as one machine: HyParView chooses the links, and Plumtree broadcasts over them. */
+import type { PeerEffect, PeerEvent, PeerMessage } from '#gossip/hyparview/messages.ts'
+import type { PeerSets } from '#gossip/hyparview/peer-sets.ts'
+import type { TreeEffect, TreeEvent, TreeMessage } from '#gossip/plumtree/messages.ts'
+import type { Trees } from '#gossip/plumtree/trees.ts'
+
+export interface OverlayNode<P, T> {
+  readonly peers: PeerSets<P>
+  readonly trees: Trees<P, T>
+}
+
+export type NodeMessage<P, T> = PeerMessage<P> | TreeMessage<P, T>
+export type NodeEvent<P, T> = PeerEvent<P> | Exclude<TreeEvent<P, T>, { readonly peer: P }>
+export type NodeEffect<P, T> = PeerEffect<P> | TreeEffect<P, T>
+
+export function stepNode<P, T>(
+  { peers, trees }: OverlayNode<P, T>,
+  event: NodeEvent<P, T>,
+  nowMs: number,
+): NodeEffect<P, T>[] {
+  const effects: NodeEffect<P, T>[] = []
+  switch (event.kind) {
+    case 'broadcast':
+    case 'gossip':
+    case 'ihave':
+    case 'graft':
+    case 'prune':
+    case 'woken':
+      trees.step(event, nowMs, effects)
+      return effects
+    default:
+      peers.step(event, effects)
+      for (const effect of effects)
+        if (effect.kind === 'neighbourUp' || effect.kind === 'neighbourDown')
+          trees.step(effect, nowMs, effects)
+      return effects
+  }
+}

@@ -1,0 +1,168 @@
+/** Drives the machine of one node (node.ts) over real links: keep-alives, cycles, timers, and the search for a contact. */
+import { toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Clock, Timer } from '#io/clock.ts'
+import { type Logger, logTrouble, type Trouble } from '#io/logger.ts'
+import type { Random } from '#io/random.ts'
+import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'
+import { PeerSets } from '#gossip/hyparview/peer-sets.ts'
+import { TREE_OPTIONS } from '#gossip/plumtree/messages.ts'
+import { Trees } from '#gossip/plumtree/trees.ts'
+import { overlayLimits, TICK_MS } from '#gossip/limits.ts'
+import type { News } from '#gossip/codec/frames.ts'
+import type { Links } from './links.ts'
+import { type NodeEffect, type NodeEvent, type OverlayNode, stepNode } from './node.ts'
+
+const SILENT_TICKS_MAX = overlayLimits.overlaySilenceMaxMs.value / TICK_MS
+/** A new neighbour may have to be dialled first. */
+const GRACE_TICKS = overlayLimits.overlayAskTimeMaxMs.value / TICK_MS
+const CYCLE_TICKS = 10_000 / TICK_MS
+/** A node with fewer than three neighbours runs a cycle this soon after it has lost one. */
+const EARLY_CYCLE_TICKS = 2
+/**
+ * Processes start in any order, so a missing contact is not reported for some time. Then it is called less
+ * often.
+ */
+const QUIET_TICKS = 10_000 / TICK_MS
+const SLOW_CALL_TICKS = 1_000 / TICK_MS
+const CALLS_MAX = 4
+const LIFE_BYTES = 8
+
+export interface OverlayParts {
+  readonly links: Links
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  /** Addresses through which the node may join. */
+  readonly contacts: () => readonly string[]
+  readonly onNews: (news: News) => void
+  readonly onNeighbour: (peer: string) => void
+  /** Its link broke or fell silent. */
+  readonly onNeighbourLost: (peer: string) => void
+  readonly onMissed: () => void
+  /** A contact belongs to another cluster, has another secret, or is no member. */
+  readonly onRefused: (fault: Fault) => void
+}
+
+export class Overlay {
+  readonly node: OverlayNode<string, News>
+  readonly #parts: OverlayParts
+  readonly #silentTicks = new Map<string, number>()
+  readonly #calling = new Set<string>()
+  readonly #alone: Trouble
+  readonly #life: string
+  #ids = 0
+  #ticksAlone = 0
+  #ticksToCycle: number
+  #timer: Timer | undefined
+  #isClosed = false
+
+  constructor(self: string, parts: OverlayParts) {
+    const { random, log } = parts
+    this.node = {
+      peers: new PeerSets(self, PEER_OPTIONS, random),
+      trees: new Trees(self, TREE_OPTIONS, random),
+    }
+    this.#parts = parts
+    this.#life = toHex(random.bytes(LIFE_BYTES))
+    this.#ticksToCycle = EARLY_CYCLE_TICKS + random.unit() * CYCLE_TICKS
+    this.#alone = logTrouble(log, {
+      says: 'no member of the overlay answers: check --join',
+      over: 'the overlay is reached',
+    })
+  }
+
+  /** An id that is unique across processes and restarts. */
+  newId(): string {
+    return `${this.#life}/${this.#ids++}`
+  }
+
+  broadcast(payload: News): void {
+    this.step({ kind: 'broadcast', id: this.newId(), payload })
+  }
+
+  step(event: NodeEvent<string, News>): void {
+    if (this.#isClosed) return
+    for (const effect of stepNode(this.node, event, this.#parts.clock.nowMs())) this.#act(effect)
+  }
+
+  heard(peer: string): void {
+    if (this.#silentTicks.has(peer)) this.#silentTicks.set(peer, 0)
+  }
+
+  lost(peer: string): void {
+    const wasNeighbour = this.#silentTicks.has(peer)
+    this.step({ kind: 'peerLost', peer })
+    if (wasNeighbour) this.#parts.onNeighbourLost(peer)
+  }
+
+  tick(): void {
+    for (const [peer, ticks] of this.#silentTicks) {
+      this.#silentTicks.set(peer, ticks + 1)
+      if (ticks + 1 < SILENT_TICKS_MAX) continue
+      this.#parts.links.drop(peer)
+      this.lost(peer)
+    }
+    this.step({ kind: 'probe' })
+    if (this.#silentTicks.size > 0) this.#ticksAlone = 0
+    else if (++this.#ticksAlone < QUIET_TICKS || this.#ticksAlone % SLOW_CALL_TICKS === 0) this.#findContact()
+    if (--this.#ticksToCycle > 0) return
+    this.#ticksToCycle = CYCLE_TICKS
+    this.step({ kind: 'cycle' })
+  }
+
+  /** Joins through the member at this address, if it answers and `isWanted`. */
+  async join(address: string, isWanted: (peer: string) => boolean = () => true): Promise<void> {
+    if (this.#calling.has(address) || this.#calling.size >= CALLS_MAX) return
+    this.#calling.add(address)
+    try {
+      const peer = await this.#parts.links.call(address)
+      if (isWanted(peer)) this.step({ kind: 'contactFound', peer })
+    } catch (thrown) {
+      if (!(thrown instanceof Fault)) throw thrown
+      const message = thrown.message.includes(address) ? thrown.message : `${address}: ${thrown.message}`
+      if (thrown.code.startsWith('door/')) this.#parts.onRefused(new Fault(thrown.code, message, { address }))
+      if (this.#ticksAlone >= QUIET_TICKS) this.#alone.met({ error: thrown.message })
+    } finally {
+      this.#calling.delete(address)
+    }
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#timer?.cancel()
+  }
+
+  #findContact(): void {
+    const contacts = this.#parts.contacts()
+    const contact = contacts[Math.floor(this.#parts.random.unit() * contacts.length)]
+    if (contact !== undefined) void this.join(contact)
+  }
+
+  #act(effect: NodeEffect<string, News>): void {
+    const { links, clock } = this.#parts
+    switch (effect.kind) {
+      case 'neighbourUp':
+        this.#silentTicks.set(effect.peer, -GRACE_TICKS)
+        this.#alone.over()
+        return this.#parts.onNeighbour(effect.peer)
+      case 'neighbourDown':
+        this.#silentTicks.delete(effect.peer)
+        if (2 * this.#silentTicks.size < PEER_OPTIONS.activeMax)
+          this.#ticksToCycle = Math.min(this.#ticksToCycle, EARLY_CYCLE_TICKS)
+        return
+      case 'findContact':
+        return this.#findContact()
+      case 'deliver':
+        return this.#parts.onNews(effect.payload)
+      case 'repair':
+        return this.#parts.onMissed()
+      case 'wake':
+        this.#timer?.cancel()
+        this.#timer = clock.after(effect.atMs - clock.nowMs(), () => this.step({ kind: 'woken' }))
+        return
+      default:
+        return links.send(effect.to, effect)
+    }
+  }
+}

@@ -1,0 +1,74 @@
+/** Drives the admission machines: each kind of work in which one member may ask many has its own slots and scans. */
+import { Fault } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Random } from '#io/random.ts'
+import { Admission, type AdmissionOptions } from '#gossip/admission/admission.ts'
+import { overlayLimits } from '#gossip/limits.ts'
+import { type Ask, noAnswer } from '#gossip/net/asks.ts'
+import type { Work } from '#gossip/codec/frames.ts'
+
+const BRIEF: AdmissionOptions = {
+  syncs: { count: 8, holdMs: 1_000 },
+  scans: { count: 80, holdMs: 1_000 },
+  scanEveryMs: 300,
+  scanPeersMax: 4,
+  cooldownMs: 1_000,
+}
+const STATE: AdmissionOptions = {
+  ...BRIEF,
+  syncs: { count: overlayLimits.stateTakersMax.value, holdMs: 15_000 },
+  scanEveryMs: 5_000,
+  scanPeersMax: 8,
+  cooldownMs: 5_000,
+}
+
+export type Admitted = ReturnType<typeof createAdmitted>
+
+export function createAdmitted({
+  ask,
+  clock,
+  random,
+}: {
+  readonly ask: Ask
+  readonly clock: Clock
+  readonly random: Random
+}) {
+  const machines: Record<Work, Admission<string>> = {
+    probe: new Admission({ ...BRIEF, scanEveryMs: 2_000, scanPeersMax: 2 }, random),
+    copy: new Admission(BRIEF, random),
+    genesis: new Admission(BRIEF, random),
+    state: new Admission(STATE, random),
+  }
+  const toScan = (work: Work, known: readonly string[]): string[] => machines[work].scan(known, clock.nowMs())
+  return {
+    toScan,
+    release: (work: Work, peer: string): void => machines[work].release(peer),
+    /** @throws Fault member/busy */
+    admit(work: Work, kind: 'scan' | 'sync', peer: string): void {
+      if (!machines[work].admit(kind, peer, clock.nowMs()))
+        throw new Fault(
+          'member/busy',
+          `all slots for a ${kind} (${work}) are taken: try again, or ask another member`,
+        )
+    },
+    /** Scans if that is due. Then tries one found peer after the other, until a sync ends without a Fault. */
+    async seek<T>(
+      work: Work,
+      known: readonly string[],
+      sync: (peer: string) => Promise<T>,
+    ): Promise<T | undefined> {
+      const machine = machines[work]
+      await Promise.all(
+        toScan(work, known).map((peer) =>
+          ask(peer, { kind: 'scan', work }).then(() => machine.found(peer), noAnswer),
+        ),
+      )
+      const startMs = clock.nowMs() // no cooldown ends within the loop
+      for (let peer = machine.next(startMs); peer !== undefined; peer = machine.next(startMs)) {
+        const result = known.includes(peer) ? await sync(peer).catch(noAnswer) : undefined
+        if (result !== undefined) return result
+      }
+      return undefined
+    },
+  }
+}

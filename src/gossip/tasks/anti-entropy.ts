@@ -1,0 +1,105 @@
+/**
+ * Keeps a member in sync with the others, whatever broadcasts it missed. Each second it sends its version
+ * vector to one neighbour, and two more frames bring each side what it lacks. Pulses and trends travel only
+ * this way.
+ *
+ * A member that is new, was away or lacks much takes one full copy from one peer. Until then it asks for no
+ * delta, because each neighbour would send the same.
+ */
+import { overlayLimits, TICK_MS } from '#gossip/limits.ts'
+import type { Entry, Vector } from '#gossip/codec/facts.ts'
+import type { FrameOf, Result } from '#gossip/codec/frames.ts'
+import type { WorkParts } from './parts.ts'
+
+const EXCHANGE_TICKS = 1_000 / TICK_MS
+const AWAY_MS = overlayLimits.memberSilenceMaxMs.value
+
+export class AntiEntropy {
+  readonly #parts: WorkParts
+  #exchangedMs = Number.NEGATIVE_INFINITY
+  #copiedMs = 0
+  #isCopying = false
+  #ticks = 0
+  #turn = 0
+  /** The number of coming ticks that each run an exchange. */
+  #hurried = 0
+
+  constructor(parts: WorkParts) {
+    this.#parts = parts
+  }
+
+  isLevel(): boolean {
+    return this.#parts.clock.nowMs() - this.#exchangedMs < AWAY_MS
+  }
+
+  /** Exchanges with all neighbours soon. */
+  hurry(): void {
+    this.#hurried = this.#parts.overlay.node.peers.active.length
+  }
+
+  tick(): void {
+    const { knowledge, overlay, send, clock } = this.#parts
+    const { active } = overlay.node.peers
+    if (active.length === 0) return
+    if (!this.isLevel()) return void this.#copy()
+    if (++this.#ticks % EXCHANGE_TICKS !== 0 && this.#hurried === 0) return
+    this.#hurried = Math.max(0, this.#hurried - 1)
+    // The peer that gave the copy may have been away too.
+    if (clock.nowMs() - this.#copiedMs > AWAY_MS) knowledge.forgetSilent()
+    send(active[this.#turn++ % active.length] as string, { kind: 'vector', vector: knowledge.table.vector() })
+  }
+
+  take(peer: string, frame: FrameOf<'vector' | 'delta' | 'behind'>): void {
+    const { knowledge, clock } = this.#parts
+    const { table } = knowledge
+    if (frame.kind === 'behind') this.#exchangedMs = Number.NEGATIVE_INFINITY
+    else if (frame.kind === 'vector')
+      this.#sendDelta(
+        peer,
+        table.lackedBy(frame.vector, 'all', clock.nowMs()),
+        this.isLevel() ? table.wantedFrom(frame.vector) : [],
+      )
+    else {
+      if (knowledge.learn(frame)) this.hurry()
+      if (this.isLevel()) this.#exchangedMs = clock.nowMs()
+      if (frame.wanted.length > 0)
+        this.#sendDelta(peer, table.lackedBy(frame.wanted, 'named', clock.nowMs()), [])
+    }
+  }
+
+  /** @throws Fault member/busy */
+  giveCopy(peer: string): Result<'copy'> {
+    const { knowledge, admitted, clock } = this.#parts
+    admitted.admit('copy', 'sync', peer)
+    return {
+      entries: knowledge.table.lackedBy([], 'all', clock.nowMs()),
+      settings: knowledge.settings.changes(),
+    }
+  }
+
+  #sendDelta(peer: string, entries: readonly Entry[], wanted: Vector): void {
+    const { knowledge, send } = this.#parts
+    const isMuch = JSON.stringify(entries).length > overlayLimits.overlayDeltaBytesMax.value
+    send(
+      peer,
+      isMuch
+        ? { kind: 'behind' }
+        : { kind: 'delta', entries, settings: knowledge.settings.changes(), wanted },
+    )
+  }
+
+  async #copy(): Promise<void> {
+    const { knowledge, overlay, admitted, ask, clock, metrics } = this.#parts
+    if (this.#isCopying) return
+    this.#isCopying = true
+    const copy = await admitted.seek('copy', [...overlay.node.peers.active], (peer) =>
+      ask(peer, { kind: 'copy' }),
+    )
+    this.#isCopying = false
+    if (copy === undefined) return
+    knowledge.learn(copy)
+    this.#exchangedMs = this.#copiedMs = clock.nowMs()
+    metrics.copies.add(1)
+    this.hurry()
+  }
+}

@@ -1,0 +1,107 @@
+/** Members on a virtual clock, over a network in memory that a test can split. Member n listens at `unix:mn`. */
+import { Fault } from '#lib/fault.ts'
+import { createPrng } from '#lib/prng.ts'
+import type { Clock } from '#io/clock.ts'
+import { type Fields, silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { Connection, Transport } from '#io/net/transport.ts'
+import { openScope } from '#lib/scope.ts'
+import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { createVirtualClock, type VirtualClock } from '#io/testing/virtual-clock.ts'
+import { type Member, type MemberSettings, startMember } from '#gossip/member.ts'
+
+export interface Started {
+  readonly member: Member
+  readonly address: string
+  readonly errors: readonly string[]
+  readonly warnings: readonly string[]
+  readonly signal: AbortSignal
+  count(metric: string): number
+  /** Its clocks jump, as after a long pause. */
+  jump(ms: number): void
+  stop(): Promise<void>
+}
+
+export function createHerd(seed: number | string = 1) {
+  const clock = inBatches(createVirtualClock())
+  const network = createMemoryTransport(clock)
+  const random = createPrng(seed)
+  let apart: readonly string[] = []
+  const lines: { readonly from: string; readonly to: string; readonly connection: Connection }[] = []
+  const isCut = (from: string, to: string): boolean => apart.includes(from) !== apart.includes(to)
+  const transportOf = (from: string): Transport => ({
+    listen: network.listen,
+    async connect(to, options) {
+      if (isCut(from, to)) throw new Fault('net/unreachable', `no member answers at ${to}`)
+      const connection = await network.connect(to, options)
+      lines.push({ from, to, connection })
+      return connection
+    },
+  })
+  const start = async (n: number, settings: Partial<MemberSettings> = {}, aheadMs = 0): Promise<Started> => {
+    const [address, scope, meter, errors] = [
+      `unix:m${n}`,
+      openScope('member'),
+      createMeterRegistry(),
+      [] as string[],
+    ]
+    const own: Clock = {
+      ...clock,
+      nowMs: () => clock.nowMs() + aheadMs,
+      wallMs: () => clock.wallMs() + aheadMs,
+    }
+    const warnings: string[] = []
+    const log = {
+      ...silent,
+      error: (_: string, fields?: Fields) => void errors.push(JSON.stringify(fields)),
+      warn: (message: string) => void warnings.push(message),
+    }
+    const card = { name: `r${n}`, role: 'replica', link: `unix:link${n}` }
+    network.delay(address, 1)
+    const member = await startMember(
+      {
+        listen: address,
+        contacts: ['unix:m0'],
+        secret: undefined,
+        card,
+        pulse: () => ({ head: n, load: 10 }),
+        ...settings,
+      },
+      { transport: transportOf(address), clock: own, random, log, meter },
+      scope,
+    )
+    return {
+      ...{ member, address, errors, warnings, signal: scope.signal, stop: () => scope.close() },
+      count: (metric) => Number(new RegExp(`^drover_member_${metric} (.*)`, 'm').exec(meter.render())?.[1]),
+      jump: (ms) => void (aheadMs += ms),
+    }
+  }
+  return {
+    ...{ clock, network, random, start },
+    /** Starts members 0 to `count` − 1 at once, and gives them two seconds. */
+    async gather(count: number): Promise<[Started, Started, Started, ...Started[]]> {
+      const all = await Promise.all(Array.from({ length: count }, (_, n) => start(n)))
+      await clock.advance(2_000)
+      return all as never
+    },
+    /** These members reach only each other from now on. An empty list ends the split. */
+    split(members: readonly Started[]): void {
+      apart = members.map(({ address }) => address)
+      for (const { from, to, connection } of lines) if (isCut(from, to)) connection.close()
+    },
+  }
+}
+
+/** Timers of the same millisecond fire together. The virtual clock lets promises settle after each, which is slow. */
+function inBatches(clock: VirtualClock): VirtualClock {
+  const batches = new Map<number, Set<() => void>>()
+  const after: Clock['after'] = (delayMs, fire) => {
+    const atMs = Math.ceil(clock.nowMs() + delayMs)
+    const batch = batches.get(atMs) ?? new Set()
+    if (!batches.has(atMs))
+      clock.after(atMs - clock.nowMs(), () => batches.delete(atMs) && batch.forEach((one) => one()))
+    batches.set(atMs, batch.add(fire))
+    return { cancel: () => batch.delete(fire) }
+  }
+  return { ...clock, after }
+}

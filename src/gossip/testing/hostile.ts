@@ -1,0 +1,173 @@
+/** Gives one member frames from peers that know the secret: well-formed nonsense, the same with changed bytes, and noise. */
+import assert from 'node:assert/strict'
+import { faultCode } from '#lib/fault.ts'
+import type { Prng } from '#lib/prng.ts'
+import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'
+import { ROUND_MAX, TREE_OPTIONS } from '#gossip/plumtree/messages.ts'
+import { chainIn, directoryIn } from '#gossip/membership/services.ts'
+import { trending } from '#gossip/membership/trending.ts'
+import { overlayLimits } from '#gossip/limits.ts'
+import type { Member } from '#gossip/member.ts'
+import type { Entry } from '#gossip/codec/facts.ts'
+import {
+  decodeFrame,
+  encodeFrame,
+  type Frame,
+  type News,
+  type Request,
+  RESULTS,
+} from '#gossip/codec/frames.ts'
+import { createHerd } from './herd.ts'
+
+const FRAMES_PER_TICK = 20_000
+const CAPS = {
+  ...{ active: PEER_OPTIONS.activeMax, passive: PEER_OPTIONS.passiveMax, trees: TREE_OPTIONS.treesMax },
+  ...{ ids: TREE_OPTIONS.idsMax, payloads: TREE_OPTIONS.payloadsMax, missing: TREE_OPTIONS.missingMax },
+  members: overlayLimits.membersMax.value,
+  // The member's own facts are never refused.
+  factBytes: overlayLimits.memberFactsBytesMax.value + 8_192,
+  connections: overlayLimits.overlayConnectionsMax.value,
+}
+
+/** Returns the frames that the decoder passed, and the largest size of each table. Throws what the member throws. */
+export async function attack(
+  frames: number,
+  seed: number,
+  eachTick = async (_sent: number): Promise<void> => {},
+): Promise<Record<string, number>> {
+  const { clock, random, start } = createHerd(seed)
+  const { member, stop } = await start(0)
+  // Its peers would end their links to a member that passed on something malformed.
+  const send = member.links.send.bind(member.links)
+  member.links.send = (peer, frame) =>
+    send(peer, random.chance(0.1) ? decodeFrame(encodeFrame(frame)) : frame)
+  const draw = drawing(random)
+  const most: Record<string, number> = {}
+  let decoded = 0
+  for (let sent = 1; sent <= frames; sent++) {
+    const frame = decodedOrNot(draw.bytes())
+    if (frame !== undefined) {
+      const { active } = member.work.overlay.node.peers
+      member.take(active.length > 0 && random.chance(0.7) ? random.pick(active) : draw.peer(), frame)
+      decoded++
+    }
+    if (sent % FRAMES_PER_TICK !== 0 && sent < frames) continue
+    for (const [name, size] of Object.entries(sizesOf(member))) {
+      assert.ok(size <= CAPS[name as keyof typeof CAPS], `${name} has grown to ${size}`)
+      most[name] = Math.max(most[name] ?? 0, size)
+    }
+    await clock.advance(200)
+    await eachTick(sent)
+  }
+  const { knowledge } = member
+  for (const read of [directoryIn, chainIn]) read(knowledge)
+  trending(knowledge.members())
+  RESULTS.copy({
+    entries: knowledge.table.lackedBy([], 'all', clock.nowMs()),
+    settings: knowledge.settings.changes(),
+  })
+  await stop()
+  return { decoded, ...most }
+}
+
+function decodedOrNot(bytes: Uint8Array): Frame | undefined {
+  try {
+    return decodeFrame(bytes)
+  } catch (thrown) {
+    if (faultCode(thrown) !== 'member/malformed') throw thrown
+    return undefined
+  }
+}
+
+function sizesOf({ work, knowledge: { table }, links }: Member): Record<keyof typeof CAPS, number> {
+  const { peers, trees } = work.overlay.node
+  return {
+    ...{ active: peers.active.length, passive: peers.passive.length, ...trees.sizes() },
+    ...{ members: table.rows.size, factBytes: table.bytes, connections: links.count },
+  }
+}
+
+function drawing({ pick, between, chance, bytes }: Prng) {
+  const number = (): number =>
+    chance(0.03) ? pick([-1, 0.5, 2 ** 31, Number.MAX_SAFE_INTEGER, 1e300]) : between(0, pick([6, 6, 1e6]))
+  const peer = (): string =>
+    chance(0.02) ? pick(['', '__proto__', 'x'.repeat(128), '\ud800']) : `unix:m${between(0, pick([8, 1e4]))}`
+  const some = <T>(make: () => T): T[] => Array.from({ length: between(0, 3) }, make)
+  const id = (): string => `${between(0, pick([50, 1e9]))}`
+  const fact = <T>(value: T) => ({ version: number(), value })
+  const ranking = () => ({ top: some(() => [id(), number()] as const), rest: number() })
+  const entry = (): Entry => ({
+    ...{ owner: peer(), incarnation: number(), upMs: number() },
+    facts: {
+      card: fact({
+        name: id(),
+        role: pick(['replica', 'master']),
+        link: peer(),
+        cluster: pick([undefined, undefined, 'a', 'b']),
+      }),
+      ...(chance(0.3) && {
+        votes: fact(some(() => ({ against: peer(), incarnation: number(), atMs: number() }))),
+      }),
+      ...(chance(0.1) && {
+        trend: fact({ methods: ranking(), contracts: ranking(), sketch: 'zz0' }),
+        pulse: fact({ load: number() }),
+      }),
+    },
+  })
+  const setting = () => ({
+    name: pick(['votes', 'avoid', 'forget-seconds', 'constructor']),
+    value: `${number()}`,
+    stamp: number(),
+  })
+  const notice = () => ({ id: id(), tree: peer(), round: pick([1, 9, ROUND_MAX, number()]) })
+  const sample = () => ({ peers: some(peer), ages: some(number) })
+  const vector = () => some(() => [peer(), some(number)] as const)
+  const news: (() => News)[] = [
+    () => ({ kind: 'entry', entry: entry() }),
+    () => ({ kind: 'setting', setting: setting() }),
+    () => ({ kind: 'query', asker: peer(), id: id(), timeoutMs: number() }),
+  ]
+  const requests: (() => Request)[] = [
+    () => ({ kind: 'scan', work: pick(['probe', 'copy', 'genesis', 'state']) }),
+    () => ({ kind: 'genesis', hash: `0x${'0'.repeat(64)}`, from: number() }),
+    () => ({ kind: 'stateSlot', wish: pick(['hold', 'release']) }),
+    () => ({ kind: 'set', ...setting() }),
+    () => ({ kind: 'pulse' }),
+  ]
+  const usual: (() => Frame)[] = [
+    () => ({ kind: pick(['reject', 'keepAlive', 'behind'] as const) }),
+    () => ({ kind: 'shuffle', origin: peer(), ttl: number(), sample: sample() }),
+    () => ({ kind: 'shuffleReply', sample: sample() }),
+    () => ({ kind: 'gossip', notice: notice(), payload: pick(news)() }),
+    () => ({ kind: 'ihave', notices: some(notice) }),
+    () => ({ kind: 'graft', trees: some(peer), ids: some(id) }),
+    () => ({ kind: 'prune', tree: peer() }),
+    () => ({ kind: 'delta', entries: some(entry), settings: some(setting), wanted: vector() }),
+    () => ({ kind: 'ask', id: number(), request: pick(requests)() }),
+    () =>
+      chance(0.5)
+        ? { kind: 'result', id: number(), result: null }
+        : { kind: 'refusal', id: number(), why: '' },
+    () => ({ kind: 'answer', id: id(), pulse: { head: number() } }),
+  ]
+  /** Each of these walks a full table. */
+  const dear: (() => Frame)[] = [
+    () => ({ kind: pick(['join', 'accept', 'disconnect'] as const) }),
+    () => ({ kind: 'forwardJoin', joiner: peer(), ttl: number() }),
+    () => ({ kind: 'neighbour', priority: pick(['high', 'low']) }),
+    () =>
+      pick<Frame>([
+        { kind: 'vector', vector: vector() },
+        { kind: 'ask', id: 1, request: { kind: pick(['copy', 'query']), timeoutMs: number() } },
+      ]),
+  ]
+  return {
+    peer,
+    bytes(): Uint8Array {
+      if (chance(0.1)) return bytes(between(0, 16))
+      const whole = encodeFrame(pick(chance(0.001) ? dear : usual)())
+      if (chance(0.3)) whole[between(0, whole.length - 1)] = between(0, 140)
+      return whole
+    },
+  }
+}

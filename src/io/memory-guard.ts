@@ -1,0 +1,167 @@
+/**
+ * Sheds load before the kernel or V8 kills the process. Memory is short when the free space under any limit
+ * falls below the reserve. Then new requests are refused, caches are dropped and garbage is collected. To
+ * avoid flapping, the shortage lasts until 1.5 times the reserve is free.
+ */
+import type { Clock } from './clock.ts'
+import type { LimitTable } from '#lib/limit.ts'
+import type { Logger } from './logger.ts'
+import { type Memory, MEMORY_SOURCES, type MemoryUse } from './memory.ts'
+import type { Meter } from './meter.ts'
+import type { OptionTable } from '#lib/options.ts'
+import type { Scope } from '#lib/scope.ts'
+
+/** Of every role that has a guard. */
+export const memoryOptions = {
+  memoryMaxBytes: {
+    flag: 'memory-max',
+    type: 'bytes',
+    min: 134_217_728,
+    help: 'memory that this process may use, beside what its control group or the system allows; near it new requests are refused',
+  },
+} as const satisfies OptionTable
+
+export const memoryLimits = {
+  memoryReservePercent: {
+    value: 15,
+    unit: 'percent',
+    what: 'share of every limit of memory (--memory-max, cgroup, system, V8 heap) that is kept free',
+    over: 'new requests are refused with -32005 and 503, caches are dropped, until there is half as much again',
+  },
+  memoryReserveBytesMax: {
+    value: 512 * 1024 * 1024,
+    unit: 'bytes',
+    what: 'the same, where the share would be more',
+    over: 'as above',
+  },
+  memoryReadEveryMs: {
+    value: 100,
+    unit: 'ms',
+    what: 'time between two looks at the memory',
+    over: 'what is taken in between is seen late',
+  },
+} as const satisfies LimitTable
+
+const RESERVE_SHARE = memoryLimits.memoryReservePercent.value / 100
+const RESERVE_BYTES_MAX = memoryLimits.memoryReserveBytesMax.value
+const READ_EVERY_MS = memoryLimits.memoryReadEveryMs.value
+const READ_EVERY_BYTES = 4 * 1024 * 1024
+/** A shortage ends when this multiple of the reserve is free. */
+const ENOUGH_RESERVES = 1.5
+/** Garbage collection delays requests, so it is rate-limited. */
+const RECLAIM_EVERY_MS = 1_000
+/** Under heavy load shortages come and go, so their log lines are rate-limited. */
+const LOG_EVERY_MS = 10_000
+
+export interface MemoryGuard {
+  /**
+   * New work is refused while this is so.
+   * @param wantedBytes what the caller is about to take: a fast link fills the reserve between two timed looks
+   */
+  isShort(wantedBytes?: number): boolean
+}
+
+export function startMemoryGuard(
+  parts: {
+    readonly memory: Memory
+    readonly clock: Clock
+    readonly log: Logger
+    readonly meter: Meter
+    /** Drops data that can be recomputed. */
+    readonly shrink?: () => void
+    readonly changed?: (short: boolean) => void
+  },
+  scope: Scope,
+): MemoryGuard {
+  const { memory, clock, log } = parts
+  const metrics = declareMetrics(parts.meter)
+  let short = false
+  let lookedMs = 0
+  let unseenBytes = 0
+  let reclaimedMs = Number.NEGATIVE_INFINITY
+  let loggedMs = Number.NEGATIVE_INFINITY
+  /** True if a shortage has been logged but its end has not. */
+  let told = false
+  const look = (): void => {
+    lookedMs = clock.nowMs()
+    unseenBytes = 0
+    const uses = memory.read()
+    for (const { source, usedBytes, limitBytes } of uses) {
+      metrics.used.set(usedBytes, { source })
+      metrics.limit.set(limitBytes, { source })
+    }
+    const tight = tightest(uses)
+    const wasShort = short
+    short = tight !== undefined && isShort(tight, wasShort)
+    const nowMs = clock.nowMs()
+    if (short && tight !== undefined && nowMs - reclaimedMs >= RECLAIM_EVERY_MS) {
+      parts.shrink?.()
+      memory.reclaim()
+      reclaimedMs = clock.nowMs()
+    }
+    if (short === wasShort) return
+    metrics.short.set(short ? 1 : 0)
+    if (short) metrics.times.add(1)
+    parts.changed?.(short)
+    if (tight === undefined || (short ? nowMs - loggedMs < LOG_EVERY_MS : !told)) return
+    told = short
+    loggedMs = nowMs
+    const facts = { source: tight.source, usedBytes: tight.usedBytes, limitBytes: tight.limitBytes }
+    if (short) log.warn('memory is short: new requests are refused until there is more', facts)
+    else log.info('memory is enough again', facts)
+  }
+  metrics.short.set(0)
+  look()
+  scope.spawn('watch the memory', async (signal) => {
+    for (;;) {
+      await clock.sleep(READ_EVERY_MS, signal)
+      look()
+    }
+  })
+  return {
+    isShort(wantedBytes = 0) {
+      unseenBytes += wantedBytes
+      // A busy thread runs its timers late, and keeps allocating meanwhile.
+      if (clock.nowMs() - lookedMs > READ_EVERY_MS || unseenBytes > READ_EVERY_BYTES) look()
+      return short
+    },
+  }
+}
+
+function reserveOf({ limitBytes }: MemoryUse): number {
+  return Math.min(limitBytes * RESERVE_SHARE, RESERVE_BYTES_MAX)
+}
+
+/**
+ * Bytes left until the first limit reaches its reserve and a guard refuses work. Negative if a limit already
+ * has.
+ */
+export function freeBytes(uses: readonly MemoryUse[]): number {
+  return Math.min(...uses.map((use) => use.limitBytes - use.usedBytes - reserveOf(use)))
+}
+
+function isShort(use: MemoryUse, wasShort: boolean): boolean {
+  return use.limitBytes - use.usedBytes < reserveOf(use) * (wasShort ? ENOUGH_RESERVES : 1)
+}
+
+/** The limit with the least free memory relative to its reserve. */
+function tightest(uses: readonly MemoryUse[]): MemoryUse | undefined {
+  const reserves = (use: MemoryUse): number => (use.limitBytes - use.usedBytes) / reserveOf(use)
+  return uses.reduce<MemoryUse | undefined>(
+    (found, use) => (found === undefined || reserves(use) < reserves(found) ? use : found),
+    undefined,
+  )
+}
+
+function declareMetrics(meter: Meter) {
+  return {
+    used: meter.gauge('drover_memory_used_bytes', 'memory used, by the source of the limit', {
+      source: MEMORY_SOURCES,
+    }),
+    limit: meter.gauge('drover_memory_limit_bytes', 'memory limit, by its source', {
+      source: MEMORY_SOURCES,
+    }),
+    short: meter.gauge('drover_memory_short', '1 while new requests are refused because memory is short'),
+    times: meter.counter('drover_memory_shortages_total', 'times that memory became short'),
+  }
+}

@@ -1,0 +1,19 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { collectBody, offersUpgrade, wholeBody } from './http.ts'
+
+test('a body is the same bytes, whole or as a stream', async () => {
+  const parts = [['é', new Uint8Array([98])], [], ['c']]
+  const left = parts.values()
+  const stream = { next: async () => left.next().value, cancel() {} }
+  assert.equal(fromUtf8(await collectBody({ body: stream })), 'ébc')
+  assert.equal(fromUtf8(wholeBody({ body: parts.flat() })), 'ébc')
+})
+
+test('an upgrade is offered by two headers together, in any case and among others', () => {
+  const offers = (headers: Record<string, string>): boolean => offersUpgrade({ headers }, 'websocket')
+  assert.equal(offers({ connection: 'keep-alive, Upgrade', upgrade: 'h2c, WebSocket' }), true)
+  assert.equal(offers({ upgrade: 'websocket' }), false)
+  assert.equal(offers({ connection: 'upgrade', upgrade: 'h2c' }), false)
+})

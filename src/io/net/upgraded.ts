@@ -1,0 +1,58 @@
+/** A connection after its upgrade, between the server's socket and the new owner: the same for real and simulated servers. */
+import type { Parts } from '#lib/bytes.ts'
+import type { SocketOwner, UpgradedSocket } from './upgraded-socket.ts'
+
+export class Upgraded {
+  readonly #socket: UpgradedSocket
+  readonly #onBroken: (cause: unknown) => void
+  #owner: SocketOwner | undefined
+  #waits = false
+
+  constructor(socket: UpgradedSocket, onBroken: (cause: unknown) => void) {
+    this.#socket = socket
+    this.#onBroken = onBroken
+  }
+
+  start(upgrade: (socket: UpgradedSocket) => SocketOwner): void {
+    const { write: send } = this.#socket
+    const write = (parts: Parts): boolean => {
+      const hasRoom = send(parts)
+      if (!hasRoom) this.#waits = true
+      return hasRoom
+    }
+    this.#guard(() => {
+      this.#owner = upgrade({ ...this.#socket, write })
+    })
+  }
+
+  heard(bytes: Uint8Array): void {
+    this.#guard(() => this.#owner?.onBytes(bytes))
+  }
+
+  /** The client has taken all. */
+  drained(): void {
+    if (!this.#waits) return
+    this.#waits = false
+    this.#guard(() => this.#owner?.onRoom())
+  }
+
+  draining(): void {
+    this.#guard(() => this.#owner?.onDraining())
+  }
+
+  closed(): void {
+    const owner = this.#owner
+    this.#owner = undefined
+    this.#guard(() => owner?.onClosed())
+  }
+
+  /** Untrusted input may make the owner throw. That ends this connection, not the process. */
+  #guard(act: () => void): void {
+    try {
+      act()
+    } catch (thrown) {
+      this.#onBroken(thrown)
+      this.#socket.cut()
+    }
+  }
+}

@@ -1,0 +1,184 @@
+import assert from 'node:assert/strict'
+import { after, before, test } from 'node:test'
+import { gunzipSync, zstdDecompressSync } from 'node:zlib'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import type { Parts } from '#lib/bytes.ts'
+import { createOwnHttpServer } from '#io/node/http/own-server.ts'
+import { compressAnswers } from '#io/net/content-coding.ts'
+import type { HttpListener, HttpResponse } from '#io/net/http.ts'
+import { converse } from '#io/testing/raw-http.ts'
+import { createContentCoder } from './content-coder.ts'
+
+const BYTES_MIN = 1_000
+const WHOLE_MAX = 2
+const LONG = JSON.stringify(Array.from({ length: 30_000 }, (_, i) => ({ number: i, name: 'é' })))
+const JSON_TYPE = { 'content-type': 'application/json' }
+
+/** By the target of the request. */
+let answers: Record<string, () => HttpResponse | Promise<HttpResponse>> = {}
+let listener: HttpListener
+const broken: unknown[] = []
+
+before(async () => {
+  const compressing = { coder: createContentCoder(), bytesMin: BYTES_MIN, wholeMax: WHOLE_MAX }
+  listener = await createOwnHttpServer().listen(
+    { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000, onBroken: (cause) => broken.push(cause) },
+    compressAnswers(({ target }) => answers[target.slice(1)]?.() ?? assert.fail(target), compressing),
+  )
+})
+after(() => listener.close({ graceMs: 0 }))
+
+async function get(target: string, accepts = 'gzip', method = 'GET') {
+  const client = converse(listener.port, { bodiless: method === 'HEAD' })
+  client.send(
+    `${method} /${target} HTTP/1.1\r\nHost: x\r\nAccept-Encoding: ${accepts}\r\nConnection: close\r\n\r\n`,
+  )
+  const [response] = await client.ended()
+  assert.ok(response, 'an answer')
+  return { ...response, bytes: Buffer.from(response.body, 'latin1') }
+}
+
+function streamOf(pieces: readonly (Parts | Error)[], more: Partial<ByteStream> = {}): ByteStream {
+  const left = [...pieces]
+  return {
+    async next() {
+      const next = left.shift()
+      if (next instanceof Error) throw next
+      return next
+    },
+    cancel: () => {},
+    ...more,
+  }
+}
+
+test('a long answer is compressed as its client accepts it, and its length is known', async () => {
+  let taken = 0
+  answers = {
+    text: () => ({ status: 200, headers: JSON_TYPE, body: LONG }),
+    parts: () => ({
+      ...{ status: 200, headers: JSON_TYPE, taken: () => taken++ },
+      body: [LONG.slice(0, 5), Buffer.from(LONG.slice(5))],
+    }),
+  }
+  for (const target of ['text', 'parts'])
+    for (const [accepts, coding, expand] of [
+      ['gzip, deflate', 'gzip', gunzipSync],
+      ['gzip;q=1.0, zstd;q=0.5', 'zstd', zstdDecompressSync],
+      ['zstd;q=0, GZIP', 'gzip', gunzipSync],
+    ] as const) {
+      const { headers, bytes } = await get(target, accepts)
+      assert.deepEqual([headers['content-encoding'], headers['vary']], [coding, 'Accept-Encoding'], accepts)
+      assert.equal(headers['content-length'], String(bytes.length))
+      assert.equal(expand(bytes).toString(), LONG)
+    }
+  assert.equal(taken, 3)
+  for (const accepts of ['identity', 'gzip;q=0', 'br']) {
+    const { headers, bytes } = await get('text', accepts)
+    assert.deepEqual([headers['content-encoding'], headers['vary']], [undefined, 'Accept-Encoding'])
+    assert.equal(bytes.toString(), LONG)
+  }
+})
+
+test('a handler hears that its compressed answer was sent', async () => {
+  const sent = Promise.withResolvers<void>()
+  answers = { text: () => ({ status: 200, headers: JSON_TYPE, body: LONG, sent: sent.resolve }) }
+  assert.equal((await get('text')).headers['content-encoding'], 'gzip')
+  await sent.promise
+})
+
+test('while many answers are compressed, further ones are sent as they are', async () => {
+  const CLIENTS = 8
+  const together = Promise.withResolvers<void>()
+  let asked = 0
+  answers = {
+    async text() {
+      if (++asked === CLIENTS) together.resolve()
+      await together.promise
+      return { status: 200, headers: JSON_TYPE, body: LONG }
+    },
+  }
+  const got = await Promise.all(Array.from({ length: CLIENTS }, () => get('text')))
+  assert.equal(got.filter(({ headers }) => headers['content-encoding'] === 'gzip').length, WHOLE_MAX)
+  assert.equal((await get('text')).headers['content-encoding'], 'gzip')
+})
+
+test('what is short, an image, an event or the answer to HEAD is sent as it is', async () => {
+  answers = {
+    short: () => ({ status: 503, headers: JSON_TYPE, body: 'x'.repeat(BYTES_MIN - 1) }),
+    image: () => ({ status: 200, headers: { 'content-type': 'image/png' }, body: 'x'.repeat(5_000) }),
+    events: () => ({
+      ...{ status: 200, headers: { 'content-type': 'text/event-stream' } },
+      body: streamOf([['data: x\n\n']]),
+    }),
+    long: () => ({ status: 200, headers: JSON_TYPE, body: LONG }),
+  }
+  for (const target of ['short', 'image', 'events'])
+    assert.equal((await get(target)).headers['content-encoding'], undefined, target)
+  const { headers, body } = await get('long', 'gzip', 'HEAD')
+  assert.deepEqual([headers['content-encoding'], body], [undefined, ''])
+})
+
+test('of a stream, its client has all that was made before it pauses', async () => {
+  const paused = Promise.withResolvers<Parts>()
+  let asked = 0
+  answers = {
+    stream: () => ({
+      ...{ status: 200, headers: JSON_TYPE },
+      body: streamOf([], {
+        next: async () => [['first'], paused.promise, ['third'], undefined][asked++],
+      }),
+    }),
+  }
+  const response = await fetch(`http://127.0.0.1:${listener.port}/stream`)
+  assert.equal(response.headers.get('content-encoding'), 'gzip')
+  const reader = (response.body as ReadableStream<Uint8Array>).getReader()
+  const read = async (): Promise<string> => Buffer.from((await reader.read()).value ?? []).toString()
+  assert.equal(await read(), 'first')
+  paused.resolve(['second'])
+  let rest = ''
+  for (let text = await read(); text !== ''; text = await read()) rest += text
+  assert.equal(rest, 'secondthird')
+})
+
+test('a stream that breaks is a 500 before its first bytes, and later a connection without the last chunk', async () => {
+  answers = {
+    early: () => ({ status: 200, headers: JSON_TYPE, body: streamOf([new Error('early')]) }),
+    late: () => ({ status: 200, headers: JSON_TYPE, body: streamOf([[LONG], new Error('late')]) }),
+  }
+  assert.equal((await get('early')).status, 500)
+  const client = converse(listener.port)
+  client.send('GET /late HTTP/1.1\r\nHost: x\r\nAccept-Encoding: gzip\r\n\r\n')
+  const text = await client.text()
+  assert.match(text, /content-encoding: gzip/)
+  assert.doesNotMatch(text, /\r\n0\r\n\r\n$/)
+  assert.deepEqual(broken.map(String), ['Error: early', 'Error: late'])
+})
+
+test('a stream is made no faster than its client reads, and cancelled when the client goes', async () => {
+  const cancelled = Promise.withResolvers<void>()
+  let made = 0
+  const piece = new Uint8Array(256 * 1024)
+  answers = {
+    endless: () => ({
+      ...{ status: 200, headers: JSON_TYPE },
+      body: {
+        next() {
+          made++
+          return Promise.resolve([crypto.getRandomValues(piece.subarray(0, 65_536))])
+        },
+        cancel: cancelled.resolve,
+      },
+    }),
+  }
+  const client = converse(listener.port)
+  client.socket.pause()
+  client.send('GET /endless HTTP/1.1\r\nHost: x\r\nAccept-Encoding: gzip\r\n\r\n')
+  let seen = -1
+  while (seen !== made || made === 0) {
+    seen = made
+    await new Promise((resolve) => setTimeout(resolve, 300))
+  }
+  assert.ok(made < 400, `${made} pieces of 64 KiB for a client that takes none`)
+  client.close()
+  await cancelled.promise
+})

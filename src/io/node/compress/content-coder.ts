@@ -1,0 +1,83 @@
+/**
+ * Node's zstd and gzip for answers over HTTP, both at level 1: JSON-RPC shrinks 5 to 7 times, at 100 MB/s (gzip) or 400 MB/s
+ * (zstd) of CPU. The work is done in Node's thread pool, so an event loop only sees the pieces.
+ */
+import { constants, createGzip, createZstdCompress } from 'node:zlib'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import type { Parts } from '#lib/bytes.ts'
+import { piecesOf } from '#io/node/net/direct/pieces.ts'
+import type { ContentCoder } from '#io/net/content-coding.ts'
+
+/** Output bytes per chunk. Each chunk takes one turn of the event loop. */
+const CHUNK_BYTES = 64 * 1024
+const CODERS = {
+  zstd: () =>
+    createZstdCompress({ chunkSize: CHUNK_BYTES, params: { [constants.ZSTD_c_compressionLevel]: 1 } }),
+  gzip: () => createGzip({ chunkSize: CHUNK_BYTES, level: 1 }),
+}
+type Coding = keyof typeof CODERS
+type Coder = ReturnType<(typeof CODERS)[Coding]>
+
+export function createContentCoder(): ContentCoder {
+  return {
+    codings: Object.keys(CODERS),
+    encode: (coding, source) => new CodedStream(CODERS[coding as Coding](), source),
+  }
+}
+
+class CodedStream implements ByteStream {
+  readonly #coder: Coder
+  readonly #source: ByteStream
+  readonly #output: AsyncIterator<Buffer>
+  #isSourceOver = false
+
+  constructor(coder: Coder, source: ByteStream) {
+    this.#coder = coder
+    this.#source = source
+    coder.on('error', () => {}) // its reader hears of it
+    this.#output = coder[Symbol.asyncIterator]()
+    void this.#feed()
+  }
+
+  async next(): Promise<Parts | undefined> {
+    const { done, value } = await this.#output.next()
+    return done === true ? undefined : [new Uint8Array(value.buffer, value.byteOffset, value.length)]
+  }
+
+  cancel(): void {
+    if (!this.#isSourceOver) this.#source.cancel()
+    this.#isSourceOver = true
+    this.#coder.destroy()
+  }
+
+  async #feed(): Promise<void> {
+    try {
+      let isWaiting = false // with bytes that its reader could have
+      while (!this.#isSourceOver) {
+        const next = this.#source.next()
+        const [parts] =
+          next instanceof Promise && isWaiting ? await Promise.all([next, this.#flushed()]) : [await next]
+        if (parts === undefined) break
+        for (const piece of piecesOf(parts)) await this.#written(piece)
+        isWaiting = true
+      }
+      this.#isSourceOver = true
+      this.#coder.end()
+    } catch (thrown) {
+      this.#isSourceOver = true
+      this.#coder.destroy(thrown as Error)
+    }
+  }
+
+  #written(piece: Buffer): Promise<void> {
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    this.#coder.write(piece, (error) => (error ? reject(error) : resolve()))
+    return promise
+  }
+
+  #flushed(): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    this.#coder.flush(resolve)
+    return promise
+  }
+}

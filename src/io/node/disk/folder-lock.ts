@@ -1,0 +1,197 @@
+/**
+ * Gives one process exclusive use of a folder, or of a port that the system would let several share. The lock
+ * file names its holder. A dead holder's lock is taken over: its pid is gone, or belongs to a process that
+ * started later. A pid from another container means nothing here. So each holder also listens on a socket
+ * beside the lock, and the kernel answers for it.
+ */
+import { linkSync, readFileSync, readlinkSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { basename, dirname, join } from 'node:path'
+import { Fault } from '#lib/fault.ts'
+import { isSocketAlive, openLifeSocket } from './life-socket.ts'
+
+const ATTEMPTS_MAX = 5
+const ownPids = findOwnPids()
+
+interface Holder {
+  readonly pid: number
+  /** When the process started, in the kernel's ticks; empty where the system does not tell. */
+  readonly started: string
+  /** The kernel's name for the container's pids. Undefined on other systems than Linux, and in locks of older releases. */
+  readonly pids?: string | undefined
+  /** Name of its socket beside the lock. Undefined where the volume takes no sockets. */
+  readonly socket?: string | undefined
+}
+
+export interface Held {
+  readonly code: 'store/held' | 'control/held' | 'feed/held' | 'dev/held'
+  /** What the folder is: a store, a feed, a dev cluster. */
+  readonly what: string
+}
+
+/** The lock is held by a live process, or by a process in another container that cannot be probed. */
+export class LockTaken extends Error {
+  readonly pid: number | undefined
+  readonly where: 'here' | 'another container' | 'another container, without a socket'
+
+  constructor(path: string, holder: Holder | undefined) {
+    super(`${path} is held by process ${holder?.pid ?? 'unknown'}`)
+    this.pid = holder?.pid
+    this.where =
+      holder === undefined || isOfThesePids(holder)
+        ? 'here'
+        : holder.socket === undefined
+          ? 'another container, without a socket'
+          : 'another container'
+  }
+}
+
+/** Returns the release. @throws Fault store/held, feed/held, dev/held */
+export function lockFolder(directory: string, { code, what }: Held): () => void {
+  const path = join(directory, 'writer.lock')
+  try {
+    return lockFile(path)
+  } catch (cause) {
+    if (!(cause instanceof LockTaken)) throw cause
+    const { pid = 'unknown', where } = cause
+    const todo = {
+      here: 'stop it, or give this one another directory',
+      'another container': 'stop that container first, or give this one another directory',
+      'another container, without a socket': `this volume takes no sockets, so it cannot be asked whether it lives. Make sure that its container is gone, then remove ${path}`,
+    }[where]
+    const process_ = where === 'here' ? `pid ${pid}` : `pid ${pid} of another container`
+    const message = `another process (${process_}) writes the ${what} in ${directory}: ${todo}`
+    throw new Fault(code, message, { directory, pid: cause.pid })
+  }
+}
+
+/** The process that holds the lock, where it is alive and a signal from here reaches it. */
+export function holderOf(path: string): number | undefined {
+  const holder = readHolder(path)
+  return holder !== undefined && isOfThesePids(holder) && isRunning(holder) ? holder.pid : undefined
+}
+
+/** Returns the release. @throws LockTaken */
+export function lockFile(path: string): () => void {
+  const own = `${path}.${process.pid}.${process.hrtime.bigint()}`
+  const folder = dirname(path)
+  // Listen before the lock becomes visible, so that a live holder's lock never lacks its socket.
+  const socket = `${basename(own)}.socket`
+  const closeSocket = ownPids === undefined ? undefined : openLifeSocket(folder, socket)
+  const holder: Holder = {
+    ...{ pid: process.pid, started: startOf('self') ?? '', pids: ownPids },
+    socket: closeSocket && socket,
+  }
+  try {
+    writeFileSync(own, JSON.stringify(holder))
+    takeLock(path, own)
+  } catch (cause) {
+    closeSocket?.()
+    throw cause
+  } finally {
+    rmSync(own, { force: true })
+  }
+  return () => {
+    // Remove the lock first. A lock without its socket could be taken over, and this call would then remove
+    // the new holder's lock.
+    rmSync(path, { force: true })
+    closeSocket?.()
+  }
+}
+
+/**
+ * Only one process may take over from a dead holder, or two that start together would remove each other's
+ * lock. So a process first takes a lock named after the dead holder, and renames it over the old one. If it
+ * dies in between, that lock is taken over in the same way.
+ */
+function takeLock(path: string, own: string): void {
+  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
+    if (tryLink(own, path)) return
+    const text = readLock(path)
+    if (text === undefined) continue // released meanwhile
+    const holder = holderIn(text)
+    if (holder !== undefined && isAlive(holder, path)) throw new LockTaken(path, holder)
+    const next = `${path}.after-${holder?.pid ?? 0}-${holder?.started ?? ''}`
+    takeLock(next, own)
+    if (readLock(path) !== text) {
+      rmSync(next) // another process took over first
+      continue
+    }
+    renameSync(next, path)
+    if (holder?.socket !== undefined) rmSync(join(dirname(path), basename(holder.socket)), { force: true })
+    return
+  }
+  throw new LockTaken(path, readHolder(path))
+}
+
+/** Creating a hard link is atomic, unlike creating a file and then writing it. */
+function tryLink(own: string, path: string): boolean {
+  try {
+    linkSync(own, path)
+    return true
+  } catch (cause) {
+    if ((cause as NodeJS.ErrnoException).code === 'EEXIST') return false
+    throw cause
+  }
+}
+
+function readHolder(path: string): Holder | undefined {
+  return holderIn(readLock(path) ?? '')
+}
+
+/** Undefined where there is no lock. */
+function readLock(path: string): string | undefined {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch (cause) {
+    if ((cause as NodeJS.ErrnoException).code === 'ENOENT') return undefined
+    throw cause
+  }
+}
+
+/** Undefined where the text is damaged: a machine that lost its power may leave an empty lock. */
+function holderIn(text: string): Holder | undefined {
+  try {
+    const { pid, started, pids, socket } = (JSON.parse(text) ?? {}) as Partial<Holder>
+    return typeof pid === 'number' && typeof started === 'string' ? { pid, started, pids, socket } : undefined
+  } catch (cause) {
+    if (cause instanceof SyntaxError) return undefined
+    throw cause
+  }
+}
+
+/** @param path of the lock, whose folder has the socket */
+function isAlive(holder: Holder, path: string): boolean {
+  if (isOfThesePids(holder)) return isRunning(holder)
+  return holder.socket === undefined || isSocketAlive(dirname(path), basename(holder.socket))
+}
+
+function isOfThesePids({ pids }: Holder): boolean {
+  return pids === undefined || ownPids === undefined || pids === ownPids
+}
+
+function isRunning(holder: Holder): boolean {
+  try {
+    process.kill(holder.pid, 0)
+  } catch (cause) {
+    return (cause as NodeJS.ErrnoException).code === 'EPERM'
+  }
+  return holder.started === '' || holder.started === (startOf(holder.pid) ?? holder.started)
+}
+
+function findOwnPids(): string | undefined {
+  try {
+    return readlinkSync('/proc/self/ns/pid')
+  } catch {
+    return undefined // no Linux
+  }
+}
+
+/** Field 22 of /proc/pid/stat, counted after the name, which may hold spaces. */
+function startOf(process_: number | 'self'): string | undefined {
+  try {
+    const stat = readFileSync(`/proc/${process_}/stat`, 'utf8')
+    return stat.slice(stat.lastIndexOf(')') + 2).split(' ')[19]
+  } catch {
+    return undefined
+  }
+}

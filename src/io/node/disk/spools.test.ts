@@ -1,0 +1,54 @@
+import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { mkdtempSync, readdirSync, rmSync, utimesSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type TestContext } from 'node:test'
+import { collectBody } from '#io/net/http.ts'
+import { createSpools, type SpoolLimits } from './spools.ts'
+
+function rig(t: TestContext, limits: Partial<SpoolLimits> = {}) {
+  const folder = mkdtempSync(join(tmpdir(), 'drover-spools-'))
+  t.after(() => rmSync(folder, { recursive: true }))
+  return {
+    folder,
+    spools: createSpools(folder, {
+      bytesMax: 1e7,
+      clientBytesMax: 1e7,
+      freeBytesMin: 0,
+      ageMaxMs: 1e7,
+      ...limits,
+    }),
+  }
+}
+
+test('a spool gives what was written, and is gone after its reader', async (t) => {
+  const { folder, spools } = rig(t)
+  const [read, cancelled] = [spools.create(), spools.create()]
+  const bytes = randomBytes(1_500_000)
+  for (const name of [read, read, cancelled]) assert.ok(spools.append(name, bytes))
+  assert.ok(Buffer.concat([bytes, bytes]).equals(await collectBody({ body: spools.read(read) })))
+  spools.read(cancelled).cancel()
+  assert.deepEqual(readdirSync(folder), [])
+})
+
+test('spools share their room; an old one makes room, and its reader hears of it', async (t) => {
+  const { folder, spools } = rig(t, { bytesMax: 10 })
+  const [old, young] = [spools.create(), spools.create()]
+  assert.ok(spools.append(old, new Uint8Array(6)))
+  assert.ok(!spools.append(young, new Uint8Array(5)))
+  utimesSync(join(folder, old), 0, 0)
+  assert.ok(spools.append(young, new Uint8Array(5)))
+  await assert.rejects(collectBody({ body: spools.read(old) }), /cannot be read/)
+})
+
+test('a spool leaves the end of the disk to others', (t) => {
+  const { spools } = rig(t, { freeBytesMin: Number.POSITIVE_INFINITY })
+  assert.ok(!spools.append(spools.create(), new Uint8Array(1)))
+})
+
+test('a client that does not read its spools leaves room for others', (t) => {
+  const { spools } = rig(t, { clientBytesMax: 10 })
+  const fits = [1, 1, 2].map((client) => spools.append(spools.create(client), new Uint8Array(6)))
+  assert.deepEqual(fits, [true, false, true])
+})

@@ -1,0 +1,88 @@
+/**
+ * Spools as files in one folder, which all threads of a process share. The folder itself says how much room is taken.
+ * No file stays open between two calls, so a thread that is ended leaves only a file, which goes when it is old.
+ */
+import { randomUUID } from 'node:crypto'
+import { appendFileSync, mkdirSync, readdirSync, rmSync, statfsSync, statSync } from 'node:fs'
+import { extname, join } from 'node:path'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import { release } from '#lib/bytes.ts'
+import type { Spools } from '#io/storage/spools.ts'
+import { openReadable } from './readable-file.ts'
+
+const PIECE_BYTES = 1024 * 1024
+
+export interface SpoolLimits {
+  /** Of all spools together. */
+  readonly bytesMax: number
+  /** Of the spools of one client. */
+  readonly clientBytesMax: number
+  /** The store needs the same disk. */
+  readonly freeBytesMin: number
+  readonly ageMaxMs: number
+}
+
+export function createSpools(
+  folder: string,
+  { bytesMax, clientBytesMax, freeBytesMin, ageMaxMs }: SpoolLimits,
+): Spools {
+  const drop = (name: string): void => rmSync(join(folder, name), { force: true })
+  /** Drops old files. @returns the bytes that a spool may still take */
+  const sweep = (own: string): number => {
+    let [all, ofClient] = [bytesMax, clientBytesMax]
+    for (const name of readdirSync(folder)) {
+      const stat = statSync(join(folder, name), { throwIfNoEntry: false })
+      if (stat === undefined || Date.now() - stat.mtimeMs > ageMaxMs) {
+        drop(name)
+        continue
+      }
+      all -= stat.size
+      if (extname(name) === extname(own)) ofClient -= stat.size
+    }
+    return Math.min(all, ofClient)
+  }
+  return {
+    drop,
+    create(client) {
+      mkdirSync(folder, { recursive: true })
+      return `${randomUUID()}.${client ?? 'own'}`
+    },
+    append(name, bytes) {
+      if (bytes.length > sweep(name)) return false
+      const { bavail, bsize } = statfsSync(folder)
+      if (bavail * bsize - bytes.length < freeBytesMin) return false
+      appendFileSync(join(folder, name), bytes)
+      return true
+    },
+    read: (name) => streamOf(join(folder, name), () => drop(name)),
+  }
+}
+
+function streamOf(path: string, drop: () => void): ByteStream {
+  let offset = 0
+  let piece: Uint8Array | undefined
+  return {
+    cancel: drop,
+    async next() {
+      if (piece !== undefined) release(new Uint8Array(piece.buffer))
+      piece = undefined
+      try {
+        const read = await pieceAt(path, offset)
+        offset += read.length
+        if (read.length > 0) piece = read
+        return piece && [piece]
+      } finally {
+        if (piece === undefined) drop()
+      }
+    },
+  }
+}
+
+async function pieceAt(path: string, offset: number): Promise<Uint8Array> {
+  const file = await openReadable(path)
+  try {
+    return await file.read(offset, PIECE_BYTES)
+  } finally {
+    await file.close()
+  }
+}

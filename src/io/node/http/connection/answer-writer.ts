@@ -1,0 +1,90 @@
+/** Answers on their way to one client: their heads, and how it learns where a body ends. */
+import type { ByteStream } from '#lib/byte-stream.ts'
+import type { Parts } from '#lib/bytes.ts'
+import type { HttpResponse, WholeBody } from '#io/net/http.ts'
+import { StreamPump, type StreamSink } from '#io/net/stream-pump.ts'
+import type { RequestHead } from '#io/node/http/message/request-head.ts'
+import type { Refusal } from '#io/node/http/message/request-reader.ts'
+import type { ResponseFacts, ResponseHeadWriter } from '#io/node/http/message/response-head.ts'
+import { lengthOf, type ResponseSender } from './response-sender.ts'
+
+const PLAIN = { 'content-type': 'text/plain' }
+export const FAILED: HttpResponse<WholeBody> = { status: 500, headers: PLAIN, body: 'internal error' }
+const LAST_CHUNK = '0\r\n\r\n'
+
+interface StreamedAnswer extends Pick<StreamSink, 'over' | 'end' | 'broke'> {
+  readonly head: string
+  readonly isChunked: boolean
+  sent(): void
+}
+
+export class AnswerWriter {
+  readonly #outbox: ResponseSender
+  readonly #host: { readonly writeHead: ResponseHeadWriter; readonly dateSeconds: number }
+
+  constructor(
+    outbox: ResponseSender,
+    host: { readonly writeHead: ResponseHeadWriter; readonly dateSeconds: number },
+  ) {
+    this.#outbox = outbox
+    this.#host = host
+  }
+
+  /** A header that cannot be sent makes it a 500. */
+  put(response: HttpResponse<WholeBody>, head: RequestHead, stays: boolean): void {
+    const bodyBytes = lengthOf(response.body)
+    const connection = stays ? (head.minorVersion === 0 ? 'keep-alive' : undefined) : 'close'
+    const text = this.headOf(response, bodyBytes, connection)
+    if (text === undefined) this.put(FAILED, head, stays)
+    else if (bodyBytes === 0 || isBodiless(response.status, head)) {
+      this.#outbox.putText(text)
+      response.taken?.()
+    } else this.#outbox.put(text, response, bodyBytes)
+  }
+
+  /** Sends a stream while it is made, once the pump is asked. */
+  stream(stream: ByteStream, { head, isChunked, sent, over, end, broke }: StreamedAnswer): StreamPump {
+    return new StreamPump(stream, {
+      begin: () => this.#outbox.putText(head),
+      send: (parts, taken) => {
+        // In a turn of its own: a stream that is always ready leaves other connections their time.
+        this.#outbox.send(isChunked ? chunkOf(parts) : parts, () => void setImmediate(taken))
+        sent()
+      },
+      end: () => {
+        if (isChunked) this.#outbox.putText(LAST_CHUNK)
+        end()
+      },
+      over,
+      broke,
+    })
+  }
+
+  refuse({ status, text }: Refusal): void {
+    this.#outbox.putText(`${this.headOf({ status, headers: PLAIN }, text.length, 'close')}${text}`)
+  }
+
+  /** Undefined where a header cannot be sent. */
+  headOf(
+    { status, headers }: Pick<HttpResponse, 'status' | 'headers'>,
+    bodyBytes: ResponseFacts['bodyBytes'],
+    connection: ResponseFacts['connection'],
+  ): string | undefined {
+    const { dateSeconds, writeHead } = this.#host
+    try {
+      return writeHead({ status, headers, bodyBytes, connection, dateSeconds })
+    } catch {
+      return undefined
+    }
+  }
+}
+
+export function isBodiless(status: number, { method }: RequestHead): boolean {
+  return method === 'HEAD' || status === 204 || status === 304
+}
+
+/** Nothing where the parts are empty: an empty chunk would be the last. */
+function chunkOf(parts: Parts): Parts {
+  const bytes = lengthOf(parts)
+  return bytes === 0 ? [] : [`${bytes.toString(16)}\r\n`, ...parts, '\r\n']
+}

@@ -1,0 +1,368 @@
+/**
+ * One client's connection: bytes in, one request at a time to the handler, answers out in the order of the requests. The socket of a
+ * pipelining client is paused while its requests wait, so the client cannot queue work. Answers that are ready together leave in one write.
+ * After a refusal, the connection reads and drops what follows for a while: a reset would take the refusal away from its client.
+ *
+ *   head ──▶ body ──▶ answering ──▶ head …          ended ──▶ gone
+ *     │        │          ├───────▶ upgraded ─────────▶│
+ *     └────────┴──────────┴── refused, or the last answer
+ */
+import type { Socket } from 'node:net'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import type { Parts } from '#lib/bytes.ts'
+import { alone, copied, viewOf } from '#io/node/http/message/kept-bytes.ts'
+import type { Request } from '#io/node/http/message/request.ts'
+import type { RequestHead } from '#io/node/http/message/request-head.ts'
+import { Refusal, RequestReader } from '#io/node/http/message/request-reader.ts'
+import type { TurnTaker } from '#io/node/http/message/turns.ts'
+import { readDirectly } from '#io/node/net/direct/direct-read.ts'
+import { type HttpResponse, type HttpUpgrade, isStream, type WholeBody } from '#io/net/http.ts'
+import type { StreamPump } from '#io/net/stream-pump.ts'
+import { Upgraded } from '#io/net/upgraded.ts'
+import { AnswerWriter, FAILED } from './answer-writer.ts'
+import { Deadline } from './deadline.ts'
+import type { ConnectionHost, HttpAnswer } from './host.ts'
+import { ReadAhead } from './read-ahead.ts'
+import { RequestIntake } from './request-intake.ts'
+import { ResponseSender } from './response-sender.ts'
+import { giveUp, sendStreamed } from './streamed-answer.ts'
+import { upgradedSocket, upgradeHead } from './upgrade.ts'
+
+type Phase = 'head' | 'body' | 'answering' | 'upgraded' | 'ended' | 'gone'
+
+/** Larger reads are processed immediately, because bytes that wait for a turn are not counted as held. */
+const TURN_BYTES_MAX = 4_096
+const LATE = new Refusal(408, 'the request took too long')
+const TOO_MUCH = new Refusal(503, 'too much arrives at once, try again')
+
+export class HttpConnection implements TurnTaker {
+  readonly openedMs: number
+  readonly #socket: Socket
+  readonly #host: ConnectionHost
+  #phase: Phase = 'head'
+  readonly #reader: RequestReader
+  readonly #ahead: ReadAhead
+  readonly #intake: RequestIntake
+  readonly #outbox: ResponseSender
+  readonly #writer: AnswerWriter
+  #streamed: StreamPump | undefined
+  #upgraded: Upgraded | undefined
+  #remote: string | undefined
+  #pumping = false
+  /** The client has said that it sends no more. */
+  #sentAll = false
+  readonly #deadline: Deadline
+  #endedMs = 0
+  #heardMs: number
+  /** The current answer is the last, because the bytes after its request were dropped. */
+  #droppedRest = false
+
+  constructor(socket: Socket, host: ConnectionHost, onFirstRequest: () => void) {
+    this.#socket = socket
+    this.#host = host
+    this.#reader = new RequestReader(host.limits, host.readHead)
+    this.#ahead = new ReadAhead(socket, this.#reader, host)
+    this.#outbox = new ResponseSender(socket, (changeBytes) => {
+      host.onUnread(changeBytes)
+      if (this.#outbox.unreadBytes === 0) this.#onTaken()
+      else if (changeBytes > 0 && this.#phase === 'upgraded') this.#limitTaking()
+    })
+    this.#writer = new AnswerWriter(this.#outbox, host)
+    this.#deadline = new Deadline(host)
+    this.#intake = new RequestIntake(this, onFirstRequest, {
+      host,
+      reader: this.#reader,
+      writer: this.#writer,
+      outbox: this.#outbox,
+      deadline: this.#deadline,
+    })
+    this.openedMs = this.#heardMs = host.nowMs
+    readDirectly(socket, (length, lent) => this.#onData(this.#taken(lent, length)))
+    socket.on('data', (bytes: Buffer) => this.#onData(bytes))
+    socket.on('drain', () => this.#onDrain())
+    socket.on('end', () => this.#onEnd())
+    socket.on('close', () => this.#onClose())
+    socket.on('error', () => {}) // a reset; `close` follows
+  }
+
+  get remote(): string {
+    this.#remote ??= withoutMapping(this.#socket.remoteAddress ?? '')
+    return this.#remote
+  }
+  get heldBytes(): number {
+    return this.#ahead.heldBytes
+  }
+  /** Bytes of answers that the client has not taken. */
+  get unreadBytes(): number {
+    return this.#outbox.unreadBytes
+  }
+  /** When its client last sent something. Infinity while a request of it is being answered. */
+  get quietSinceMs(): number {
+    return this.#phase === 'answering' ? Number.POSITIVE_INFINITY : this.#heardMs
+  }
+  /** No request has begun, and the client has taken its answers. */
+  get idle(): boolean {
+    return this.#phase === 'head' && this.#reader.waitingBytes === 0 && !this.#outbox.blocked
+  }
+
+  /** Refuses a request that takes too long to arrive, and cuts a connection that is silent for too long. */
+  sweep(): void {
+    if (this.#socket.isPaused()) this.#ahead.count() // the socket itself may have read on
+    if (!this.#deadline.isOver) return
+    const asking = this.#phase === 'body' || (this.#phase === 'head' && this.#reader.waitingBytes > 0)
+    if (asking && !this.#outbox.blocked) this.#refuse(LATE)
+    else this.cut()
+  }
+
+  /** Frees this connection's buffers, because all connections together use too much memory. */
+  drop(): void {
+    if (this.#phase === 'upgraded') return this.cut()
+    if (this.#phase !== 'answering') return void this.#refuse(TOO_MUCH)
+    // The client learns that this answer is the last, and may send the rest again elsewhere (RFC 9112 §9.6).
+    this.#droppedRest = true
+    this.#ahead.drop()
+  }
+
+  /**
+   * The listener is closing. HTTP answers announce that themselves, but an upgraded connection must be
+   * notified.
+   */
+  drain(): void {
+    if (this.#phase === 'upgraded') this.#upgraded?.draining()
+  }
+
+  /** Answers no more requests. Answers that were written are still sent. */
+  end(): void {
+    this.#flush()
+    if (this.#phase === 'gone' || this.#phase === 'ended') return
+    this.#phase = 'ended'
+    this.#intake.head = undefined
+    this.#ahead.close()
+    this.#endedMs = this.#host.nowMs
+    if (!this.#outbox.blocked) this.#deadline.forClose()
+    if (this.#outbox.written) this.#socket.end()
+  }
+
+  cut(): void {
+    this.#socket.destroy()
+  }
+
+  /** The owner of an upgraded connection may keep many reads, so each gets a buffer of its own. */
+  #taken(lent: Buffer, length: number): Buffer {
+    if (this.#phase === 'ended') return lent.subarray(0, length)
+    return this.#phase === 'upgraded' ? alone(lent.subarray(0, length)) : copied(lent, length)
+  }
+
+  #onData(bytes: Buffer): void {
+    if (this.#phase === 'gone') return
+    this.#heardMs = this.#host.nowMs
+    if (this.#phase === 'ended') {
+      // Bytes after the end are dropped for a while, because a reset would take the refusal away from the client.
+      if (!this.#outbox.blocked) this.#deadline.forClose(this.#endedMs)
+      if ((this.#host.droppableBytes -= bytes.length) < 0) this.#socket.pause()
+      return
+    }
+    if (this.#phase === 'upgraded') return this.#upgraded?.heard(viewOf(bytes))
+    if (this.#droppedRest) return this.#ahead.count()
+    this.#reader.add(bytes)
+    if (this.#phase === 'answering' || this.#outbox.blocked) this.#ahead.keep('answer')
+    else if (this.#reader.waitingBytes > TURN_BYTES_MAX) this.#pump()
+    else this.#host.turns.add(this)
+  }
+
+  #pump(): void {
+    if (this.#pumping) return
+    this.take()
+    this.send()
+  }
+
+  /** Takes requests until one has to wait for its answer or for more bytes. */
+  take(): void {
+    this.#pumping = true
+    while (!this.#outbox.blocked && this.#step());
+    this.#pumping = false
+  }
+
+  send(): void {
+    this.#ahead.keep(this.#phase === 'answering' || this.#outbox.blocked ? 'answer' : 'moreBytes')
+    if (this.#phase === 'gone' || this.#phase === 'ended') return
+    if (this.#phase === 'answering') this.#outbox.flushSoon()
+    else this.#settle()
+  }
+
+  /** @returns false where more bytes are needed, or no request can be taken */
+  #step(): boolean {
+    if (this.#phase !== 'head' && this.#phase !== 'body') return false
+    const taken = this.#phase === 'head' ? this.#intake.takeHead() : this.#intake.takeBody()
+    if (taken === 'refused') return this.#endUnread()
+    if (taken === 'head') this.#phase = 'body'
+    if (taken === 'body') this.#ask(this.#intake.request as Request)
+    return taken !== 'nothing'
+  }
+
+  #ask(request: Request): void {
+    this.#phase = 'answering'
+    this.#deadline.clear()
+    try {
+      const answer = this.#host.handler(request)
+      if (answer instanceof Promise) answer.then(this.#answer, this.#fail)
+      else this.#answer(answer)
+    } catch {
+      this.#fail() // a bug that the handler has logged: this request ends
+    }
+  }
+
+  readonly #fail = (): void => this.#answer(FAILED)
+
+  readonly #answer = (answer: HttpAnswer): void => {
+    if (this.#phase !== 'answering') return giveUp(answer) // the client has gone meanwhile
+    const head = this.#intake.head as RequestHead
+    if ('upgrade' in answer) return this.#upgrade(answer, head)
+    if (isStream(answer.body)) return this.#stream(answer as HttpResponse<ByteStream>, head)
+    const stays = this.#staysAfter(head)
+    this.#finish()
+    this.#writer.put(answer as HttpResponse<WholeBody>, head, stays)
+    this.#goOn(stays)
+  }
+
+  /** The request in hand has its answer. */
+  #finish(): void {
+    this.#intake.request = undefined
+    this.#streamed = undefined
+    this.#intake.head = undefined
+    this.#phase = 'head'
+    this.#deadline.forClient()
+  }
+
+  #staysAfter({ keepAlive }: RequestHead): boolean {
+    return keepAlive && !this.#host.draining && !this.#droppedRest
+  }
+
+  #goOn(stays: boolean): void {
+    if (!stays) this.end()
+    else if (this.#reader.waitingBytes > 0) this.#pump()
+    else if (!this.#pumping) this.#settle()
+  }
+
+  /** The request stays in hand until the stream has ended. */
+  #stream(response: HttpResponse<ByteStream>, head: RequestHead): void {
+    sendStreamed(response, head, {
+      ...{ socket: this.#socket, host: this.#host, writer: this.#writer, outbox: this.#outbox },
+      ...{ stays: () => this.#staysAfter(head), sent: () => this.#limitTaking(), failed: this.#fail },
+      begun: (pump) => (this.#streamed = pump),
+      ended: (stays) => {
+        this.#finish()
+        this.#goOn(stays)
+      },
+    })
+  }
+
+  /** Sets a deadline for the client to make progress while it has unread bytes. */
+  #limitTaking(): void {
+    if (this.#outbox.unreadBytes > 0) this.#deadline.forClient()
+  }
+
+  #upgrade(answer: HttpUpgrade, head: RequestHead): void {
+    const text = upgradeHead(answer, head, this.#writer)
+    if (text === undefined) return this.#answer(FAILED)
+    this.#outbox.putText(text)
+    this.#finish()
+    this.#phase = 'upgraded'
+    this.#deadline.clear()
+    const early = this.#reader.clear()
+    this.#socket.resume()
+    const socket = upgradedSocket(this.#socket, this, this.#sendUpgraded.bind(this))
+    this.#upgraded = new Upgraded(socket, (cause) => this.#host.onBroken(cause))
+    this.#upgraded.start(answer.upgrade)
+    this.#flush()
+    if (early.length > 0) this.#socket.unshift(early)
+    if (this.#host.draining) this.drain()
+  }
+
+  #sendUpgraded(parts: Parts): boolean {
+    if (this.#phase !== 'upgraded') return true
+    this.#outbox.send(parts)
+    return !this.#outbox.blocked
+  }
+
+  #settle(): void {
+    this.#flush()
+    if (this.#sentAll && !this.#outbox.blocked) this.end()
+    else if (!this.#outbox.blocked) this.#ahead.readOn()
+  }
+
+  #flush(): void {
+    this.#outbox.flush()
+    // The client's time to take its answer begins anew each time that it takes some.
+    if (this.#outbox.blocked) this.#deadline.forClient()
+    else this.#leave()
+  }
+
+  #leave(): void {
+    if (this.#outbox.unreadBytes === 0) this.#intake.leave()
+  }
+
+  /** The client has all that was written. A handler or an owner may take its time for more. */
+  #onTaken(): void {
+    if (this.#phase === 'answering' || this.#phase === 'upgraded') this.#deadline.clear()
+    this.#leave()
+  }
+
+  #onDrain(): void {
+    if (this.#phase === 'upgraded') {
+      if (!this.#outbox.drained()) this.#limitTaking()
+      else if (this.#sentAll) this.end()
+      else this.#upgraded?.drained()
+      return
+    }
+    if (!this.#outbox.blocked) {
+      this.#outbox.drained()
+      return this.#leave()
+    }
+    this.#deadline.forClient()
+    if (!this.#outbox.drained()) return
+    this.#leave()
+    if (this.#phase === 'ended') {
+      this.#deadline.forClose()
+      this.#socket.end()
+    } else if (this.#phase === 'answering') this.#deadline.clear()
+    else this.#pump()
+  }
+
+  #onEnd(): void {
+    this.#host.turns.run() // its last request may wait there
+    this.#sentAll = true
+    // A half-closed connection looks like a closed one. As with node:http, a client that waits for an answer keeps its side open.
+    if (this.#phase === 'answering') this.cut()
+    else if (!this.#outbox.blocked) this.end()
+  }
+
+  #onClose(): void {
+    this.#phase = 'gone'
+    this.#streamed?.cancel()
+    this.#outbox.close()
+    this.#ahead.close()
+    this.#intake.request?.abort()
+    this.#intake.request = undefined
+    this.#leave()
+    this.#upgraded?.closed()
+  }
+
+  /** Nothing that follows on this connection can be trusted to be a request. */
+  #refuse(refusal: Refusal): false {
+    this.#writer.refuse(refusal)
+    return this.#endUnread()
+  }
+
+  /** The request in hand reaches no handler. */
+  #endUnread(): false {
+    this.#intake.request = undefined
+    this.end()
+    return false
+  }
+}
+
+/** An IPv4 client of an IPv6 listener has a mapped address (RFC 4291 §2.5.5.2). */
+export function withoutMapping(address: string): string {
+  return address.replace(/^::ffff:(?=\d+\.)/i, '')
+}

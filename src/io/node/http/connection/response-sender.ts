@@ -1,0 +1,207 @@
+/**
+ * The way of answers to one socket. Small answers are collected as text of one byte a character, because Node writes such a text in one
+ * call from the stack. Large answers go as bytes in pieces, so that a slow client's progress is seen. Bytes that the system has not taken
+ * are counted; while they are many, the connection answers nothing further.
+ */
+import type { Socket } from 'node:net'
+import type { Parts } from '#lib/bytes.ts'
+import { DirectWriter } from '#io/node/net/direct/direct-write.ts'
+import { bufferOf, piecesOf } from '#io/node/net/direct/pieces.ts'
+import { flushShortWrites, type ShortWriter, writeShort } from '#io/node/net/direct/short-writes.ts'
+import type { HttpResponse, WholeBody } from '#io/net/http.ts'
+
+/** Up to this size Node sends a text from the stack; a longer one is copied on the heap first. */
+const TEXT_BYTES_MAX = 16_384
+const PIECE_BYTES = 256 * 1024
+const EMPTY = Buffer.alloc(0)
+
+export class ResponseSender implements ShortWriter {
+  readonly #socket: Socket
+  /** For `writeShort` only, as are `isWaiting`, `queue` and `onQueued`. */
+  readonly direct: DirectWriter
+  /** Called with each change of `unreadBytes`. */
+  readonly #onUnread: (changeBytes: number) => void
+  #text = ''
+  /** What is left of a large answer. */
+  #rest: Buffer[] = []
+  /** Called once when the bytes of large answers are no longer read. */
+  #lent: (() => void)[] = []
+  /** Called once when the system has taken these answers whole. */
+  #sent: (() => void)[] = []
+  #flushPlanned = false
+  isWaiting = false
+  #closed = false
+  /** The system takes no more for now: wait for `drained`. */
+  blocked = false
+  /** Written and not taken by the system. */
+  unreadBytes = 0
+
+  constructor(socket: Socket, onUnread: (changeBytes: number) => void) {
+    this.#socket = socket
+    this.direct = new DirectWriter(socket)
+    this.#onUnread = onUnread
+  }
+
+  /** The whole answer has been handed to the socket. */
+  get written(): boolean {
+    return this.#rest.length === 0
+  }
+
+  put(
+    head: string,
+    { body, taken, sent }: Pick<HttpResponse<WholeBody>, 'body' | 'taken' | 'sent'>,
+    bodyBytes: number,
+  ): void {
+    const parts = typeof body === 'string' || body instanceof Uint8Array ? [body] : body
+    if (bodyBytes <= TEXT_BYTES_MAX / 2) {
+      this.putText(
+        head +
+          (typeof body === 'string' && body.length === bodyBytes ? body : parts.map(oneByteText).join('')),
+      )
+      if (sent !== undefined) this.#sent.push(sent)
+      return taken?.()
+    }
+    this.flush()
+    // Only now: the flush would call them together with those of earlier answers.
+    if (taken !== undefined) this.#lent.push(taken)
+    if (sent !== undefined) this.#sent.push(sent)
+    this.#rest = this.direct.writeAll(piecesOf([Buffer.from(head, 'latin1'), ...parts]))
+    this.#socket.cork()
+    this.#writeRest()
+    this.#socket.uncork()
+    this.#countUnread()
+  }
+
+  /** Sends parts of a longer whole. @param taken called when the system has them: until then they must not change */
+  send(parts: Parts, taken?: () => void): void {
+    if (this.isWaiting) flushShortWrites()
+    const isClear =
+      this.unreadBytes === 0 && !this.blocked && this.#text === '' && this.#socket.writableLength === 0
+    if (isClear && writeShort(parts, this)) {
+      if (taken === undefined) return
+      this.#lent.push(taken)
+      return this.#countUnread()
+    }
+    if (taken !== undefined) this.#lent.push(taken)
+    this.#socket.cork()
+    this.#writeText()
+    for (const piece of piecesOf(parts)) this.#keep(piece)
+    this.#writeRest()
+    this.#socket.uncork()
+    this.#countUnread()
+  }
+
+  putText(text: string): void {
+    if (this.#text.length + text.length > TEXT_BYTES_MAX) this.flush()
+    this.#text += text
+  }
+
+  flush(): void {
+    if (this.#text === '') return
+    this.#writeText()
+    this.#countUnread()
+  }
+
+  /** Answers that are ready in this turn leave together: the write waits for the microtasks of this turn, and no longer. */
+  flushSoon(): void {
+    if (this.#text === '' || this.#flushPlanned) return
+    this.#flushPlanned = true
+    process.nextTick(() => {
+      this.#flushPlanned = false
+      this.flush()
+    })
+  }
+
+  /** The system has taken all that was written. @returns whether there is room now */
+  drained(): boolean {
+    this.blocked = false
+    this.#writeRest()
+    this.#countUnread()
+    return !this.blocked
+  }
+
+  close(): void {
+    this.#closed = true
+    this.#text = ''
+    this.#rest = []
+    this.#sent = []
+    this.#changeUnread(0)
+    this.#giveBack()
+  }
+
+  queue(rest: Buffer): void {
+    if (!this.#closed) this.blocked = !this.#socket.write(rest, this.#written)
+  }
+
+  onQueued(): void {
+    this.#written()
+  }
+
+  #writeText(): void {
+    const text = this.#text
+    this.#text = ''
+    if (this.#closed || text === '') return
+    const rest = text.slice(this.direct.write(text))
+    if (rest !== '' && !this.#socket.write(rest, 'latin1', this.#written)) this.blocked = true
+  }
+
+  /** Messages that wait are joined while they are small: a client that reads nothing can cause any number of them. */
+  #keep(piece: Buffer): void {
+    const last = this.#rest.at(-1)
+    if (this.blocked && last !== undefined && last.length + piece.length <= TEXT_BYTES_MAX)
+      this.#rest[this.#rest.length - 1] = Buffer.concat([last, piece])
+    else this.#rest.push(piece)
+  }
+
+  #writeRest(): void {
+    while (this.#rest.length > 0 && !this.blocked) {
+      const [next = EMPTY, ...others] = this.#rest
+      const piece = next.length <= PIECE_BYTES ? next : next.subarray(0, PIECE_BYTES)
+      this.#rest = piece === next ? others : [next.subarray(PIECE_BYTES), ...others]
+      if (!this.#socket.write(piece, this.#written)) this.blocked = true
+    }
+  }
+
+  /** Socket `drain` is silent about a few waiting bytes, so each write reports its own end. */
+  readonly #written = (): void => {
+    if (!this.#closed) this.#countUnread()
+  }
+
+  #countUnread(): void {
+    const waitingBytes = this.#socket.writableLength
+    // The system took all bytes at once and sends them by itself.
+    if (waitingBytes === 0 && this.written) this.blocked = false
+    this.#changeUnread(this.#rest.reduce((sum, { length }) => sum + length, waitingBytes))
+    if (this.unreadBytes > 0) return
+    this.#giveBack()
+    if (this.#sent.length > 0 && this.#text === '') for (const sent of this.#sent.splice(0)) sent()
+  }
+
+  #giveBack(): void {
+    if (this.#lent.length === 0) return
+    const lent = this.#lent
+    this.#lent = []
+    for (const taken of lent) taken()
+  }
+
+  #changeUnread(bytes: number): void {
+    const change = bytes - this.unreadBytes
+    if (change === 0) return
+    this.unreadBytes = bytes
+    this.#onUnread(change)
+  }
+}
+
+/** UTF-8 as text of one byte a character, which ASCII is already. */
+function oneByteText(part: Uint8Array | string): string {
+  if (typeof part !== 'string') return bufferOf(part).toString('latin1')
+  return Buffer.byteLength(part) === part.length ? part : Buffer.from(part).toString('latin1')
+}
+
+export function lengthOf(body: WholeBody): number {
+  if (typeof body === 'string') return Buffer.byteLength(body)
+  if (body instanceof Uint8Array) return body.length
+  let bytes = 0
+  for (const part of body) bytes += typeof part === 'string' ? Buffer.byteLength(part) : part.length
+  return bytes
+}

@@ -1,0 +1,32 @@
+/** A connection that leaves HTTP: the head of its last answer, and the socket that its new owner gets. */
+import type { Socket } from 'node:net'
+import type { RequestHead } from '#io/node/http/message/request-head.ts'
+import { type HttpUpgrade, offersUpgrade } from '#io/net/http.ts'
+import type { UpgradedSocket } from '#io/net/upgraded-socket.ts'
+import type { AnswerWriter } from './answer-writer.ts'
+
+/** Undefined where the request does not offer the protocol, or a header cannot be sent. */
+export function upgradeHead(
+  { headers, protocol }: HttpUpgrade,
+  head: RequestHead,
+  writer: AnswerWriter,
+): string | undefined {
+  if (!offersUpgrade(head, protocol)) return undefined
+  return writer.headOf({ status: 101, headers: { ...headers, upgrade: protocol } }, undefined, 'upgrade')
+}
+
+export function upgradedSocket(
+  socket: Socket,
+  connection: Pick<UpgradedSocket, 'remote' | 'end' | 'cut'> & { readonly unreadBytes: number },
+  write: UpgradedSocket['write'],
+): UpgradedSocket {
+  return {
+    remote: connection.remote,
+    write,
+    unreadBytes: () => connection.unreadBytes,
+    pause: () => void socket.pause(),
+    resume: () => void socket.resume(),
+    end: () => connection.end(),
+    cut: () => connection.cut(),
+  }
+}

@@ -1,0 +1,151 @@
+/**
+ * Parses one client's bytes into request heads and bodies. Unparsed bytes are kept in buffers of about their
+ * own size, so that `heldBytes` reflects the client's real memory use.
+ */
+import type { HttpLimits } from '#io/node/http/limits.ts'
+import type { HeadReader } from './head-reader.ts'
+import { joined, kept, viewOf } from './kept-bytes.ts'
+import { type BodyReader, createChunkedBody, createSizedBody } from './request-body.ts'
+import type { RequestHead } from './request-head.ts'
+import { phraseOf } from './response-head.ts'
+
+/** Nothing that follows on the connection can be trusted to be a request. */
+export class Refusal {
+  readonly status: number
+  readonly text: string
+
+  constructor(status: number, text: string) {
+    this.status = status
+    this.text = text
+  }
+}
+
+export type ReaderLimits = HttpLimits & { readonly bodyBytesMax: number }
+
+const EMPTY = Buffer.alloc(0)
+const HEAD_END = Buffer.from('\r\n\r\n')
+const CR = 13
+const LF = 10
+
+export class RequestReader {
+  readonly #limits: ReaderLimits
+  readonly #readHead: HeadReader
+  #unparsed: Buffer = EMPTY
+  /** How much of it has been searched for the end of a head. */
+  #searchedBytes = 0
+  /** Of a body that did not come together with its head. */
+  #body: BodyReader | undefined
+
+  constructor(limits: ReaderLimits, readHead: HeadReader) {
+    this.#limits = limits
+    this.#readHead = readHead
+  }
+
+  /** Bytes received but not yet parsed. */
+  get waitingBytes(): number {
+    return this.#unparsed.length
+  }
+  /** A part of a head is there. */
+  get isInHead(): boolean {
+    return this.#searchedBytes > 0
+  }
+  /** What has arrived of the body in hand. */
+  get bodyBytes(): number {
+    return this.#body?.length ?? 0
+  }
+  get heldBytes(): number {
+    const unparsedBytes = this.#unparsed.length === 0 ? 0 : this.#unparsed.buffer.byteLength
+    return unparsedBytes + (this.#body?.heldBytes ?? 0)
+  }
+
+  add(bytes: Buffer): void {
+    this.#unparsed = this.#unparsed.length === 0 ? bytes : joined(this.#unparsed, bytes)
+  }
+
+  /** Call this before leaving unparsed bytes for a later turn. */
+  keep(): void {
+    if (this.#unparsed.length > 0) this.#unparsed = kept(this.#unparsed)
+  }
+
+  /** Removes and returns the buffered bytes. */
+  clear(): Buffer {
+    const left = this.#unparsed
+    this.#unparsed = EMPTY
+    this.#body = undefined
+    return left
+  }
+
+  /** @returns undefined where more bytes are needed */
+  takeHead(): RequestHead | Refusal | undefined {
+    const bytes = this.#unparsed
+    const { headBytesMax, bodyBytesMax } = this.#limits
+    const from = leadingEmptyLine(bytes)
+    if (from === undefined) return new Refusal(400, 'this is not an HTTP request')
+    if (bytes.length === from) return undefined
+    const end = bytes.indexOf(HEAD_END, Math.max(from, this.#searchedBytes - HEAD_END.length + 1))
+    if (end < 0 || end - from > headBytesMax) {
+      if (bytes.length - from > headBytesMax)
+        return new Refusal(431, `the head is over ${headBytesMax} bytes`)
+      this.#searchedBytes = bytes.length
+      return undefined
+    }
+    const head = this.#readHead(bytes, from, end)
+    if (typeof head === 'number') return new Refusal(head, phraseOf(head))
+    this.#advance(end + HEAD_END.length)
+    this.#searchedBytes = 0
+    return head.length > bodyBytesMax ? tooLarge(head, bodyBytesMax) : head
+  }
+
+  hasBody({ chunked, length }: RequestHead): boolean {
+    return !chunked && this.#unparsed.length >= length
+  }
+
+  /** For a body that is there. */
+  skipBody({ length }: RequestHead): void {
+    this.#advance(length)
+  }
+
+  /** @returns undefined where more bytes are needed */
+  takeBody(head: RequestHead): Uint8Array | Refusal | undefined {
+    if (this.#body === undefined) {
+      if (this.hasBody(head)) {
+        const all = this.#unparsed
+        const body = viewOf(kept(all.length === head.length ? all : all.subarray(0, head.length)))
+        this.#advance(head.length)
+        return body
+      }
+      this.#body = head.chunked ? createChunkedBody(this.#limits) : createSizedBody(head.length)
+    }
+    const reader = this.#body
+    this.#advance(reader.take(this.#unparsed, 0))
+    if (reader.state === 'more') return undefined
+    if (reader.state === 413) return tooLarge(head, this.#limits.bodyBytesMax)
+    if (reader.state !== 'whole') return new Refusal(reader.state, 'the chunks of the body cannot be read')
+    this.#body = undefined
+    return reader.body
+  }
+
+  #advance(by: number): void {
+    this.#unparsed = this.#unparsed.length === by ? EMPTY : this.#unparsed.subarray(by)
+  }
+}
+
+/**
+ * RFC 9112 §2.2 allows one empty line before a request. Undefined if the bytes cannot begin a request, for
+ * example a TLS hello.
+ */
+function leadingEmptyLine(bytes: Buffer): number | undefined {
+  let from = 0
+  if (bytes[0] === CR) {
+    if (bytes.length === 1) return 1 // its LF is to come
+    if (bytes[1] !== LF) return undefined
+    from = 2
+  }
+  const first = bytes[from]
+  return first === undefined || (first >= 65 && first <= 90) ? from : undefined
+}
+
+/** As geth says it. */
+function tooLarge({ chunked, length }: RequestHead, bytesMax: number): Refusal {
+  return new Refusal(413, `content length too large (${chunked ? 'chunked' : length}>${bytesMax})`)
+}

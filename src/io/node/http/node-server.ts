@@ -1,0 +1,234 @@
+/**
+ * The HttpServer port over plain node:http: our own server is tested against it, and an operator may choose it. It does not count
+ * connections by client, and it upgrades none: the answer to such a request is 501.
+ */
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { createServer as createTlsServer } from 'node:https'
+import { Server as NetServer } from 'node:net'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import { joinParts } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import {
+  type HttpGate,
+  type HttpHandler,
+  type HttpHead,
+  type HttpResponse,
+  type HttpServer,
+  type HttpUpgrade,
+  isStream,
+  type WholeBody,
+  wholeBody,
+  plain,
+} from '#io/net/http.ts'
+import { type HttpLimits, limitValues } from './limits.ts'
+import { listenAt } from './listening.ts'
+import { originForm } from './message/request-head.ts'
+
+/** How often Node checks for request timeouts. Its default of 30 s would stretch a 10 s timeout to 40 s. */
+const CHECK_MS = 500
+
+/** @param limits overrides of the default limits, for tests */
+export function createNodeHttpServer(limits: Partial<HttpLimits> = {}): HttpServer {
+  const all = { ...limitValues(), ...limits }
+  return {
+    async listen({ host, port, bodyBytesMax, shared, gate, certificate, onBroken = () => {} }, handler) {
+      let draining = false
+      const settings = {
+        maxHeaderSize: all.headBytesMax,
+        headersTimeout: all.headTimeMaxMs,
+        requestTimeout: Math.max(all.headTimeMaxMs, all.requestTimeMaxMs),
+        keepAliveTimeout: all.idleTimeMaxMs,
+        connectionsCheckingInterval: CHECK_MS,
+        noDelay: true,
+      }
+      const onRequest = (request: IncomingMessage, response: ServerResponse): void => {
+        if (draining) response.setHeader('connection', 'close')
+        enter(request, response, gate, { handler, bodyBytesMax, onBroken })
+      }
+      const server =
+        certificate === undefined
+          ? createServer(settings, onRequest)
+          : createTlsServer({ ...settings, ...certificate }, onRequest)
+      server.maxHeadersCount = all.headersMax
+      server.maxConnections = all.connectionsMax
+      // A client that neither sends nor takes for this long is cut, so unread answers are not held for ever.
+      server.timeout = all.idleTimeMaxMs
+      const place = { host, port, ...(shared !== undefined && { shared }) }
+      const bound = await listenAt(server, place)
+      return {
+        host,
+        port: bound,
+        renew: (renewed) => 'setSecureContext' in server && server.setSecureContext(renewed),
+        async close({ graceMs, idleGraceMs = 0 }) {
+          const closed = Promise.withResolvers<void>()
+          draining = true
+          // Node's own close ends idle connections at once.
+          NetServer.prototype.close.call(server, () => closed.resolve())
+          const idle = setTimeout(() => server.closeIdleConnections(), Math.min(idleGraceMs, graceMs))
+          const cut = setTimeout(() => server.closeAllConnections(), graceMs)
+          await closed.promise
+          clearTimeout(idle)
+          clearTimeout(cut)
+          server.close(() => {}) // also stops Node's check for request timeouts
+        },
+      }
+    },
+  }
+}
+
+interface Inside {
+  readonly gate?: HttpGate | undefined
+  readonly handler: HttpHandler<HttpResponse | HttpUpgrade>
+  readonly bodyBytesMax: number
+  readonly onBroken: (cause: unknown) => void
+}
+
+function enter(
+  request: IncomingMessage,
+  response: ServerResponse,
+  gate: HttpGate | undefined,
+  inside: Inside,
+): void {
+  const head = headOf(request)
+  if (head === undefined) return send(response, plain(400, 'Bad Request'))
+  const refused = gate?.enter(head)
+  if (refused !== undefined) {
+    request.resume()
+    return send(response, refused)
+  }
+  if (gate !== undefined) response.once('close', () => gate.left(head))
+  void answer(request, response, head, { ...inside, gate })
+}
+
+/** Undefined where the target has no path. */
+function headOf(request: IncomingMessage): HttpHead | undefined {
+  const method = request.method ?? 'GET'
+  const target = originForm(request.url ?? '/', method)
+  const headers = request.headers as Record<string, string | undefined>
+  return target === undefined ? undefined : { method, target, headers, remote: addressOf(request) }
+}
+
+async function answer(
+  request: IncomingMessage,
+  response: ServerResponse,
+  head: HttpHead,
+  { handler, gate, bodyBytesMax, onBroken }: Inside,
+): Promise<void> {
+  const controller = new AbortController()
+  response.on('close', () => {
+    if (!response.writableFinished) controller.abort(new Fault('net/client-gone', 'the client went away'))
+  })
+  try {
+    const hasLength = request.headers['content-length'] !== undefined
+    const body = await readBody(request, (bodyBytes) =>
+      bodyBytes > bodyBytesMax
+        ? tooLarge(request, bodyBytesMax)
+        : hasLength
+          ? undefined
+          : gate?.grown?.(head, bodyBytes),
+    )
+    if (!(body instanceof Uint8Array)) return send(response, body)
+    const answer = await handler(Object.assign(head, { body, signal: controller.signal }))
+    if ('upgrade' in answer) send(response, plain(501, 'no upgrades here: start the process with --http own'))
+    else if (isStream(answer.body))
+      await sendStream(response, answer, answer.body).catch((cause: unknown) => {
+        onBroken(cause)
+        throw cause
+      })
+    else send(response, answer as HttpResponse<WholeBody>)
+  } catch {
+    // The body or the answer broke off, or the handler has a bug that it has logged. Only this request ends.
+    if (!response.headersSent) send(response, plain(500, 'internal error'))
+    else response.destroy()
+  }
+}
+
+/**
+ * The body, or a refusal. After a refusal the rest is read and dropped, so that the client receives the
+ * response.
+ */
+function readBody(
+  request: IncomingMessage,
+  refusalOf: (bodyBytes: number) => HttpResponse<WholeBody> | undefined,
+): Promise<Uint8Array | HttpResponse<WholeBody>> {
+  const { promise, resolve, reject } = Promise.withResolvers<Uint8Array | HttpResponse<WholeBody>>()
+  const parts: Uint8Array[] = []
+  let refused = refusalOf(Number(request.headers['content-length'] ?? 0))
+  let length = 0
+  request.on('data', (part: Buffer) => {
+    length += part.length
+    refused ??= refusalOf(length)
+    if (refused !== undefined) return resolve(refused)
+    parts.push(part)
+  })
+  request.on('end', () =>
+    resolve(parts.length === 1 ? view(parts[0] as Uint8Array) : view(Buffer.concat(parts))),
+  )
+  request.on('error', reject)
+  request.on('close', () => reject(new Fault('net/client-gone', 'the client went away')))
+  return promise
+}
+
+function addressOf({ socket }: IncomingMessage): string {
+  return (socket.remoteAddress ?? '').replace(/^::ffff:(?=\d+\.)/i, '')
+}
+
+/** A plain view: the pure layers know no Buffer. */
+function view(bytes: Uint8Array): Uint8Array {
+  return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
+}
+
+/** As geth says it. */
+function tooLarge(request: IncomingMessage, bytesMax: number): HttpResponse<WholeBody> {
+  const length = request.headers['content-length'] ?? 'chunked'
+  return plain(413, `content length too large (${length}>${bytesMax})`)
+}
+
+function send(response: ServerResponse, answer: HttpResponse<WholeBody>): void {
+  const { status, headers, taken, sent } = answer
+  if (taken !== undefined) response.once('close', taken)
+  if (sent !== undefined) response.once('finish', sent)
+  const bytes = wholeBody(answer)
+  const length = status === 204 || status === 304 ? {} : { 'content-length': bytes.length }
+  response.writeHead(status, { ...headers, ...length })
+  response.end(bytes)
+}
+
+/** @throws where the stream breaks off. Its client gets a 500 if nothing has been sent, or else a connection that is reset */
+async function sendStream(
+  response: ServerResponse,
+  { status, headers, taken }: HttpResponse,
+  stream: ByteStream,
+): Promise<void> {
+  let isOver = false
+  const cancel = (): void => {
+    if (!isOver) stream.cancel()
+    isOver = true
+  }
+  response.once('close', cancel)
+  if (taken !== undefined) response.once('close', taken)
+  if (response.destroyed || response.req.method === 'HEAD' || status === 204 || status === 304) cancel()
+  try {
+    while (!isOver) {
+      const parts = await stream.next()
+      if (isOver) return
+      if (!response.headersSent) response.writeHead(status, headers)
+      if (parts === undefined) isOver = true
+      else await written(response, joinParts(parts))
+    }
+  } catch (thrown) {
+    isOver = true
+    if (response.headersSent) response.socket?.resetAndDestroy()
+    throw thrown
+  }
+  if (!response.headersSent) response.writeHead(status, headers)
+  response.end()
+}
+
+/** Resolves when the system has the bytes, or the client is gone. */
+function written(response: ServerResponse, bytes: Uint8Array): Promise<void> {
+  const { promise, resolve } = Promise.withResolvers<void>()
+  if (bytes.length === 0) resolve()
+  else response.write(bytes, () => resolve())
+  return promise
+}

@@ -1,0 +1,416 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { test } from 'node:test'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import { fromUtf8, type Parts } from '#lib/bytes.ts'
+import type { HttpGate, HttpHandler, HttpListener, HttpResponse, HttpUpgrade } from '#io/net/http.ts'
+import type { SocketOwner } from '#io/net/upgraded-socket.ts'
+import { converse, type RawConversation } from '#io/testing/raw-http.ts'
+import { runFor } from '#io/testing/running-time.ts'
+import type { HttpLimits } from './limits.ts'
+import { createOwnHttpServer } from './own-server.ts'
+
+const POST = 'POST / HTTP/1.1\r\nHost: x\r\n'
+
+async function using(
+  limits: Partial<HttpLimits>,
+  handler: HttpHandler<HttpResponse | HttpUpgrade>,
+  run: (listener: HttpListener) => Promise<void>,
+  gate?: HttpGate,
+): Promise<void> {
+  const place = { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000_000, ...(gate && { gate }) }
+  const listener = await createOwnHttpServer(limits).listen(place, handler)
+  try {
+    await run(listener)
+  } finally {
+    await listener.close({ graceMs: 0 })
+  }
+}
+
+/** Long enough for the listener to look at its clock. */
+const sweep = (): Promise<void> => runFor(600)
+
+const small: HttpHandler = () => ({ status: 200, headers: {}, body: 'x' })
+
+test('a client that takes nothing of a large answer is cut when all unread answers are over their limit', () => {
+  const left = Promise.withResolvers<void>()
+  const gate: HttpGate = { enter: () => undefined, left: () => left.resolve() }
+  const body = new Uint8Array(64 * 1024 * 1024)
+  return using(
+    { unreadBytesMax: 1_000_000 },
+    () => ({ status: 200, headers: {}, body }),
+    async ({ port }) => {
+      const client = converse(port)
+      client.socket.pause()
+      client.send(`${POST}\r\n`)
+      await left.promise
+      client.close()
+    },
+    gate,
+  )
+})
+
+for (const [kind, head, bytes] of [
+  ['bodies that are arriving', `${POST}Content-Length: 300000\r\n\r\n`, 150_000],
+  ['heads that do not end', `${POST}X: `, 15_000],
+] as const)
+  test(`${kind} have one limit for all connections: over it the one that holds most is told to try again`, () =>
+    using({ heldBytesMax: 1.4 * bytes }, small, async ({ port }) => {
+      const clients = [converse(port), converse(port)]
+      for (const client of clients) client.send(head + 'x'.repeat(bytes))
+      const [refused] = await Promise.race(clients.map((client) => client.ended()))
+      assert.equal(refused?.status, 503)
+      for (const client of clients) client.close()
+      // What the refused one held is free again.
+      const next = converse(port)
+      next.send(`${POST}Content-Length: 10\r\n\r\n0123456789`)
+      assert.equal((await next.responses(1))[0]?.status, 200)
+      next.close()
+    }))
+
+test('where all connections hold too much, one that waits for its answer gets it, and hears that it is the last', async () => {
+  const release = Promise.withResolvers<void>()
+  const reached = Promise.withResolvers<void>()
+  const handler: HttpHandler = async () => {
+    reached.resolve()
+    await release.promise
+    return { status: 200, headers: {}, body: 'x' }
+  }
+  await using({ heldBytesMax: 10_000 }, handler, async ({ port }) => {
+    const client = converse(port)
+    client.send(`${POST}\r\n`)
+    await reached.promise
+    client.send(`${POST}\r\n`.repeat(1_000))
+    await sweep()
+    release.resolve()
+    const answers = await client.ended()
+    assert.deepEqual(
+      answers.map(({ status, headers }) => [status, headers['connection']]),
+      [[200, 'close']],
+    )
+  })
+})
+
+test('a body in more chunks than allowed is refused, however small they are', () =>
+  using({ chunksMax: 100 }, small, async ({ port }) => {
+    const client = converse(port)
+    client.send(`${POST}Transfer-Encoding: chunked\r\n\r\n${'1\r\nx\r\n'.repeat(200)}`)
+    assert.equal((await client.ended())[0]?.status, 413)
+  }))
+
+test('a connection that asks nothing is ended without a word', () =>
+  using({ idleTimeMaxMs: 200 }, small, async ({ port }) => {
+    const client = converse(port)
+    client.send(`${POST}\r\n`)
+    assert.equal((await client.ended()).length, 1)
+  }))
+
+test('a client that holds all connections loses its longest quiet one to the next client', () =>
+  using({ connectionsMax: 4 }, small, async ({ port }) => {
+    const greedy: RawConversation[] = []
+    for (let i = 0; i < 4; i++) {
+      const client = converse(port)
+      client.send(`${POST}\r\n`)
+      await client.responses(1)
+      greedy.push(client)
+      await sweep()
+    }
+    greedy[0]?.send(`${POST}\r\n`)
+    await greedy[0]?.responses(2)
+    const other = converse(port, { from: '127.0.0.2' })
+    other.send(`${POST}\r\n`)
+    assert.equal((await other.responses(1))[0]?.status, 200)
+    await greedy[1]?.ended()
+    // The newcomer of the greedy client takes the place of another of its own, never of the other client.
+    const next = converse(port)
+    next.send(`${POST}\r\n`)
+    await next.responses(1)
+    await greedy[2]?.ended()
+    for (const client of [greedy[0], greedy[3], other]) {
+      client?.send(`${POST}Connection: close\r\n\r\n`)
+      assert.equal((await client?.ended())?.at(-1)?.status, 200)
+    }
+    next.close()
+  }))
+
+test('connections that never ask push out each other, and none that has asked', () =>
+  using({ newConnectionsMax: 2, headTimeMaxMs: 600_000 }, small, async ({ port }) => {
+    const user = converse(port)
+    user.send(`${POST}\r\n`)
+    await user.responses(1)
+    const silent = Array.from({ length: 3 }, () => converse(port))
+    await Promise.race(silent.map((one) => one.ended()))
+    user.send(`${POST}\r\n`)
+    assert.equal((await user.responses(2)).length, 2)
+    for (const one of [user, ...silent]) one.close()
+  }))
+
+test('a silent client is slowed, but a user at its address gets in and ends that, also with short connections', () =>
+  using(
+    { silentConnectionsMax: 2, silentOpeningsMax: 1, headTimeMaxMs: 600_000 },
+    small,
+    async ({ port }) => {
+      const opened = (length: number) => Array.from({ length }, () => converse(port))
+      const clients = opened(2)
+      for (let i = 0; i < 3; i++) await sweep()
+      clients.push(...opened(8))
+      await Promise.race(clients.map((one) => one.ended()))
+      for (let i = 0; i < 2; i++) await sweep()
+      for (let i = 0; i < 8; i++) {
+        const user = converse(port)
+        user.send(`${POST}Connection: close\r\n\r\n`)
+        assert.equal((await user.responses(1))[0]?.status, 200)
+        await user.ended()
+        user.close()
+        await new Promise((resolve) => setTimeout(resolve, 10))
+      }
+      for (const one of clients) one.close()
+    },
+  ))
+
+test('a client that sends single bytes of its heads is slowed like a silent one', () =>
+  using({ silentConnectionsMax: 1, silentOpeningsMax: 0 }, small, async ({ port }) => {
+    const loris = converse(port)
+    loris.send('POST / HTTP/1.1\r\nX-Slow: ')
+    const drip = setInterval(() => loris.send('x'), 20)
+    for (let i = 0; i < 3; i++) await sweep()
+    const next = converse(port)
+    next.send(`${POST}Connection: close\r\n\r\n`)
+    const answers = await next.ended()
+    clearInterval(drip)
+    for (const one of [loris, next]) one.close()
+    assert.deepEqual(answers, [])
+  }))
+
+test('each read of an upgraded connection keeps no other bytes alive', async () => {
+  const heard = Promise.withResolvers<Uint8Array>()
+  const owner: SocketOwner = { onBytes: heard.resolve, onRoom() {}, onDraining() {}, onClosed() {} }
+  const upgrade = () => ({ status: 101, headers: {}, protocol: 'x', upgrade: () => owner }) as const
+  await using({}, upgrade, async ({ port }) => {
+    const client = converse(port)
+    client.send('GET / HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n')
+    await once(client.socket, 'data')
+    client.send('abc')
+    assert.equal((await heard.promise).buffer.byteLength, 3)
+    client.close()
+  })
+})
+
+test('a client that opens connections without pause keeps no other client out', () =>
+  using({ connectionsMax: 50 }, small, async ({ port }) => {
+    const flood = Array.from({ length: 400 }, () => converse(port))
+    for (let i = 0; i < 20; i++) {
+      const other = converse(port, { from: '127.0.0.2' })
+      other.send(`${POST}Connection: close\r\n\r\n`)
+      assert.equal((await other.ended())[0]?.status, 200)
+      flood.push(...Array.from({ length: 20 }, () => converse(port)))
+    }
+    for (const client of flood) client.close()
+  }))
+
+test('a connection whose request is being answered is not cut for a newcomer', async () => {
+  const reached = Promise.withResolvers<void>()
+  const release = Promise.withResolvers<void>()
+  const handler: HttpHandler = async () => {
+    reached.resolve()
+    await release.promise
+    return { status: 200, headers: {}, body: 'x' }
+  }
+  await using({ connectionsMax: 1 }, handler, async ({ port }) => {
+    const first = converse(port)
+    first.send(`${POST}\r\n`)
+    await reached.promise
+    assert.deepEqual(await converse(port).ended(), [])
+    release.resolve()
+    assert.equal((await first.responses(1))[0]?.status, 200)
+    first.close()
+  })
+})
+
+test('a client that pipelines without waiting is read ahead by no more than the limit', async () => {
+  const reached = Promise.withResolvers<void>()
+  const release = Promise.withResolvers<void>()
+  const handler: HttpHandler = async ({ target }) => {
+    reached.resolve()
+    if (target === '/') await release.promise
+    return { status: 200, headers: {}, body: 'x' }
+  }
+  await using({ pipelinedBytesMax: 1_000 }, handler, async ({ port }) => {
+    const client = converse(port)
+    // 20 MB: more than the buffers of two sockets hold.
+    client.send(`${POST}X-Padding: ${'x'.repeat(10_000)}\r\n\r\n`.repeat(2_000))
+    await reached.promise
+    // Answer another client a hundred times. A server that kept reading would have read everything by then.
+    const other = converse(port)
+    for (let i = 1; i <= 100; i++) {
+      other.send(`GET /other HTTP/1.1\r\nHost: x\r\n\r\n`)
+      await other.responses(i)
+    }
+    other.close()
+    assert.ok(client.socket.writableLength > 0, 'the client is held back')
+    release.resolve()
+    assert.equal((await client.responses(2_000)).length, 2_000)
+    client.close()
+  })
+})
+
+test('a connection that waits for its answer holds no more than two reads, however much its client sends', async () => {
+  const reached = Promise.withResolvers<void>()
+  const release = Promise.withResolvers<void>()
+  const CONNECTIONS = 40
+  let inside = 0
+  const handler: HttpHandler = async () => {
+    if (++inside === CONNECTIONS) reached.resolve()
+    await release.promise
+    return { status: 200, headers: {}, body: 'x' }
+  }
+  await using({}, handler, async ({ port }) => {
+    const request = `${POST}Content-Length: 100\r\n\r\n${'x'.repeat(100)}`
+    const flood = Buffer.from(request.repeat(10_000))
+    const before = buffersBytes()
+    const clients = Array.from({ length: CONNECTIONS }, () => converse(port))
+    for (const client of clients) client.send(flood)
+    await reached.promise
+    await sweep()
+    const held = (buffersBytes() - before) / CONNECTIONS
+    assert.ok(held <= 2 * 65_536 + 4_096, `${held} bytes a connection`)
+    for (const client of clients) client.close()
+    release.resolve()
+  })
+})
+
+test('requests behind a streamed answer wait their turn', () =>
+  using({}, streaming, async ({ port }) => {
+    const client = converse(port)
+    client.send(
+      'GET /stream HTTP/1.1\r\nHost: x\r\n\r\nGET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n',
+    )
+    const text = await client.text()
+    assert.match(
+      text,
+      /transfer-encoding: chunked\r\n\r\n3\r\none\r\n3\r\ntwo\r\n0\r\n\r\nHTTP.1.1 200 OK\r\n[^]*\r\n\r\nx$/,
+    )
+  }))
+
+test('for HTTP/1.0, a streamed answer ends with its connection, and one that breaks off with a reset', () =>
+  using({}, streaming, async ({ port }) => {
+    const whole = converse(port)
+    whole.send('GET /stream HTTP/1.0\r\nConnection: keep-alive\r\n\r\n')
+    const text = await whole.text()
+    assert.match(text, /\r\n\r\nonetwo$/)
+    assert.doesNotMatch(text, /transfer-encoding|keep-alive/)
+    const broken = converse(port)
+    const reset = Promise.withResolvers<Error>()
+    broken.socket.on('error', reset.resolve)
+    broken.send('GET /broken HTTP/1.0\r\n\r\n')
+    assert.match(String(await reset.promise), /ECONNRESET/)
+  }))
+
+test('a client that takes nothing of a stream is cut after the idle time', async () => {
+  const cancelled = Promise.withResolvers<void>()
+  const body: ByteStream = { next: () => [new Uint8Array(1_000_000)], cancel: cancelled.resolve }
+  await using(
+    { idleTimeMaxMs: 200 },
+    () => ({ status: 200, headers: {}, body }),
+    async ({ port }) => {
+      const client = converse(port)
+      client.socket.pause()
+      client.send(`${POST}\r\n`)
+      await cancelled.promise
+      client.close()
+    },
+  )
+})
+
+test('a stream and the owner of an upgraded connection may be silent for longer than a client', () => {
+  const parts = [new Uint8Array(100_000), new Uint8Array(1)].values()
+  const next = async (): Promise<Parts | undefined> => {
+    const { value } = parts.next()
+    if (value?.length === 1) await sweep().then(sweep)
+    return value && [value]
+  }
+  const owner: SocketOwner = { onBytes() {}, onRoom() {}, onDraining() {}, onClosed() {} }
+  const handler: HttpHandler<HttpResponse | HttpUpgrade> = ({ target }) =>
+    target === '/stream'
+      ? { status: 200, headers: {}, body: { next, cancel() {} } }
+      : {
+          ...{ status: 101, headers: {}, protocol: 'late' },
+          upgrade(socket) {
+            void sweep()
+              .then(sweep)
+              .then(() => socket.write(['late']))
+              .then(socket.end)
+            return owner
+          },
+        }
+  return using({ idleTimeMaxMs: 100 }, handler, async ({ port }) => {
+    const clients = [converse(port), converse(port)]
+    clients[0]?.send('GET /stream HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n')
+    clients[1]?.send('GET / HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: late\r\n\r\n')
+    const [streamed, upgraded] = await Promise.all(clients.map((client) => client.text()))
+    assert.match(String(streamed), /\r\n0\r\n\r\n$/)
+    assert.match(String(upgraded), /late$/)
+  })
+})
+
+test('an upgraded connection has what was sent behind its request, counts for its client, and has left the gate', async () => {
+  const heard: string[] = []
+  const left = Promise.withResolvers<void>()
+  const gate: HttpGate = { enter: () => undefined, left: () => left.resolve() }
+  const closed = Promise.withResolvers<void>()
+  const handler: HttpHandler<HttpUpgrade> = () => ({
+    ...{ status: 101, headers: {}, protocol: 'echo' },
+    upgrade: (socket) => ({
+      onBytes(bytes) {
+        heard.push(fromUtf8(bytes))
+        socket.write([bytes])
+      },
+      onRoom() {},
+      onDraining() {},
+      onClosed: closed.resolve,
+    }),
+  })
+  await using(
+    { connectionsMax: 1 },
+    handler,
+    async ({ port }) => {
+      const client = converse(port)
+      client.send(`${POST}Connection: upgrade\r\nUpgrade: echo\r\n\r\nearly`)
+      await left.promise
+      while (heard.length === 0) await sweep()
+      assert.deepEqual(heard, ['early'])
+      const other = converse(port, { from: '127.0.0.2' })
+      await closed.promise
+      assert.match(
+        await client.text(),
+        /^HTTP.1.1 101 Switching Protocols\r\nupgrade: echo\r\n[^]*\r\n\r\nearly$/,
+      )
+      other.close()
+    },
+    gate,
+  )
+})
+
+/** Two parts, or one and a fault. */
+const streaming: HttpHandler = ({ target }) => {
+  if (target === '/') return { status: 200, headers: {}, body: 'x' }
+  const parts = ['one', 'two'].values()
+  const next = async (): Promise<Parts | undefined> => {
+    const { value } = parts.next()
+    if (value === 'two' && target === '/broken') throw new Error('the disk is gone')
+    return value === undefined ? undefined : [value]
+  }
+  return { status: 200, headers: {}, body: { next, cancel() {} } }
+}
+
+/** Memory of all buffers that something still holds. */
+function buffersBytes(): number {
+  setFlagsFromString('--expose-gc')
+  const collect = runInNewContext('gc') as () => void
+  // V8 frees the bytes in another thread, and waits for that at its next collection.
+  collect()
+  collect()
+  return process.memoryUsage().arrayBuffers
+}

@@ -1,0 +1,133 @@
+/**
+ * The HttpServer port on node:net with a parser of our own: stricter than node:http and cheaper (test/bench/http.bench.ts). One sweep
+ * looks after the deadlines of all connections, so that none needs a timer.
+ */
+import { constants } from 'node:crypto'
+import { createServer, type Socket } from 'node:net'
+import { createSecureContext, type SecureContext, TLSSocket } from 'node:tls'
+import { Turns } from './message/turns.ts'
+import type { HttpListener, HttpServer, ServerCertificate } from '#io/net/http.ts'
+import type { ConnectionHost } from './connection/host.ts'
+import { HttpConnection } from './connection/connection.ts'
+import { Connections } from './connection/connections.ts'
+import { createHeadReader } from './message/head-reader.ts'
+import { type HttpLimits, limitValues } from './limits.ts'
+import { SilentClients } from './silent-clients.ts'
+import { createSweeper } from '#io/node/clock/sweeper.ts'
+import { listenAt } from './listening.ts'
+import { createResponseHeadWriter } from './message/response-head.ts'
+
+const SWEEP_MS = 500
+const REFILL_SWEEPS = 60
+/** A socket that holds more unsent bytes gets no further answer. */
+const UNSENT_BYTES_MAX = 16_384
+
+/** @param limits overrides of the default limits, for tests */
+export function createOwnHttpServer(limits: Partial<HttpLimits> = {}): HttpServer {
+  const all = { ...limitValues(), ...limits }
+  return {
+    async listen({ host, port, bodyBytesMax, shared, gate, certificate, onBroken }, handler) {
+      const connections = new Connections(all.connectionsMax)
+      const newcomers = new Connections(all.newConnectionsMax)
+      let unreadBytes = 0
+      let heldBytes = 0
+      const shares: ConnectionHost = {
+        handler,
+        gate,
+        turns: new Turns(all),
+        limits: { ...all, bodyBytesMax },
+        readHead: createHeadReader(all),
+        writeHead: createResponseHeadWriter(),
+        nowMs: performance.now(),
+        dateSeconds: Math.floor(Date.now() / 1_000),
+        draining: false,
+        droppableBytes: all.droppedBytesMax,
+        onBroken: onBroken ?? (() => {}),
+        onHeld(changeBytes) {
+          heldBytes += changeBytes
+          if (changeBytes > 0 && heldBytes > all.heldBytesMax) greediest(connections, 'heldBytes')?.drop()
+        },
+        onUnread(changeBytes) {
+          unreadBytes += changeBytes
+          if (changeBytes > 0 && unreadBytes > all.unreadBytesMax)
+            greediest(connections, 'unreadBytes')?.cut()
+        },
+      }
+      const blockList = new SilentClients(connections, newcomers, all)
+      const options = { noDelay: true, allowHalfOpen: true, highWaterMark: UNSENT_BYTES_MAX, blockList }
+      let context = certificate && contextOf(certificate)
+      const server = createServer(options, (plain) => {
+        const socket = context ? secured(plain, context) : plain
+        const connection: HttpConnection = new HttpConnection(socket, shares, () => {
+          blockList.asked(connection.remote)
+          newcomers.delete(connection)
+        })
+        socket.on('close', () => [newcomers, connections].forEach((each) => each.delete(connection)))
+        newcomers.add(connection)
+        connections.add(connection)
+      })
+      // One more than the limit: the listener accepts a newcomer and then chooses the connection that goes.
+      server.maxConnections = all.connectionsMax + 1
+      const place = { host, port, ...(shared !== undefined && { shared }) }
+      const bound = await listenAt(server, place)
+      const sweepAll = createSweeper(connections, (connection) => connection.sweep())
+      const sweep = setInterval(() => {
+        shares.nowMs = performance.now()
+        shares.dateSeconds = Math.floor(Date.now() / 1_000)
+        shares.droppableBytes = Math.min(
+          all.droppedBytesMax,
+          Math.max(0, shares.droppableBytes) + all.droppedBytesMax / REFILL_SWEEPS,
+        )
+        blockList.sweep(shares.nowMs)
+        sweepAll()
+      }, SWEEP_MS).unref()
+
+      const listener: HttpListener = {
+        host,
+        port: bound,
+        renew: (renewed) => void (context &&= contextOf(renewed)),
+        async close({ graceMs, idleGraceMs = 0 }) {
+          const closed = Promise.withResolvers<void>()
+          server.close(() => closed.resolve())
+          shares.draining = true
+          for (const connection of connections) connection.drain()
+          const endIdle = (): void => {
+            for (const connection of connections) if (connection.idle) connection.end()
+          }
+          const idle = setTimeout(endIdle, Math.min(idleGraceMs, graceMs))
+          if (idleGraceMs === 0) endIdle()
+          const cut = setTimeout(() => {
+            for (const connection of connections) connection.cut()
+          }, graceMs)
+          await closed.promise
+          clearTimeout(idle)
+          clearTimeout(cut)
+          clearInterval(sweep)
+        },
+      }
+      return listener
+    },
+  }
+}
+
+/**
+ * Not `tls.createServer`: here a handshake counts as a connection of its client, and has the same timeout as
+ * a request head.
+ */
+function secured(socket: Socket, secureContext: SecureContext): TLSSocket {
+  const options = { isServer: true, secureContext, highWaterMark: UNSENT_BYTES_MAX }
+  return new TLSSocket(socket, options)
+}
+
+function contextOf(certificate: ServerCertificate): SecureContext {
+  return createSecureContext({ ...certificate, secureOptions: constants.SSL_OP_NO_RENEGOTIATION })
+}
+
+function greediest(
+  connections: Iterable<HttpConnection>,
+  of: 'heldBytes' | 'unreadBytes',
+): HttpConnection | undefined {
+  let found: HttpConnection | undefined
+  for (const connection of connections) if (connection[of] > (found?.[of] ?? 0)) found = connection
+  return found
+}

@@ -1,0 +1,142 @@
+/**
+ * The Memory port, for the whole process (limits of cgroups or the system) and for one thread's heap (V8's
+ * limit).
+ */
+import { join } from 'node:path'
+import { totalmem } from 'node:os'
+import { getHeapStatistics, setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
+import type { Memory, MemoryUse } from '#io/memory.ts'
+import { freeBytes } from '#io/memory-guard.ts'
+import { fields, findGroups, text } from './cgroup.ts'
+
+/** Without `reclaim`, because garbage belongs to a thread. */
+export type ProcessMemory = Pick<Memory, 'read'>
+
+/**
+ * Memory that the kernel counts: of the process's control groups if one has a limit, otherwise of the whole
+ * system.
+ * @param options.maxBytes an additional limit set by the operator
+ * @param root `/` except in tests
+ */
+export function createProcessMemory(
+  options: { readonly maxBytes: number | undefined },
+  root = '/',
+): ProcessMemory {
+  const groups = findGroups(root)
+  return {
+    read() {
+      const own: MemoryUse[] =
+        options.maxBytes === undefined
+          ? []
+          : [{ source: 'option', usedBytes: processBytes(root), limitBytes: options.maxBytes }]
+      const grouped = groups.map((group) => group()).filter((use) => use !== undefined)
+      // Only the group with the least free memory matters.
+      const tight = grouped.toSorted((a, b) => a.limitBytes - a.usedBytes - (b.limitBytes - b.usedBytes))
+      return [...own, ...(tight[0] === undefined ? [systemUse(root)] : [tight[0]])]
+    },
+  }
+}
+
+/** The heap of this thread. V8 ends the whole process when one thread's heap reaches its limit. */
+export function createHeapMemory(): Memory {
+  return {
+    read() {
+      const { used_heap_size, heap_size_limit } = getHeapStatistics()
+      return [{ source: 'heap', usedBytes: used_heap_size, limitBytes: heap_size_limit }]
+    },
+    reclaim: collectGarbage,
+  }
+}
+
+/** Combines the memory of this thread and of its process. */
+export function joinMemories(heap: Memory, process: ProcessMemory): Memory {
+  return { read: () => [...process.read(), ...heap.read()], reclaim: () => heap.reclaim() }
+}
+
+function systemUse(root: string): MemoryUse {
+  const kilobytes = fields(text(join(root, 'proc/meminfo')))
+  const limitBytes = kilobytes('MemTotal') * 1_024
+  return limitBytes === 0
+    ? { source: 'process', usedBytes: process.memoryUsage.rss(), limitBytes: totalmem() }
+    : { source: 'system', usedBytes: limitBytes - kilobytes('MemAvailable') * 1_024, limitBytes }
+}
+
+/** Excludes file pages if the system reports them separately. */
+function processBytes(root: string): number {
+  const kilobytes = fields(text(join(root, 'proc/self/status')))
+  const bytes = (kilobytes('RssAnon') + kilobytes('RssShmem')) * 1_024
+  return bytes === 0 ? process.memoryUsage.rss() : bytes
+}
+
+/** With less free memory, V8's thrift is worth its pauses. */
+const AMPLE_BYTES = 1024 * 1024 * 1024
+
+export function isAmple(memory: ProcessMemory): boolean {
+  return freeBytes(memory.read()) >= AMPLE_BYTES
+}
+
+/**
+ * Lets each heap of this process grow to three times its live objects before a full collection, if memory is ample.
+ * V8 itself chooses up to four times, but gives a heap of 20 MB only about 8 MB more. Long answers fill these every
+ * second or two, and each collection occupies four helper threads of normal priority.
+ */
+export function collectLessOften(memory: ProcessMemory): void {
+  // V8 reads this number after each collection, so it may change while V8 runs. Most flags may not.
+  if (isAmple(memory)) setFlagsFromString('--heap-growing-percent=200')
+}
+
+/**
+ * The opposite, for a process with many connections. Their objects live long, so V8 would grow its young
+ * generation to 128 MB, and let a large old one triple before it collects. V8 reads both numbers at each use.
+ */
+export function keepHeapSmall(): void {
+  setFlagsFromString('--semi-space-growth-factor=1')
+  setFlagsFromString('--heap-growing-percent=50')
+}
+
+const SWEPT_BYTES = 2 * 1024 * 1024
+
+/**
+ * Gives a function that counts bytes of short-lived buffers, and collects the young generation after every 2 MiB.
+ * V8 itself lets tens of megabytes pile up, which the allocator then never returns.
+ */
+export function createBufferSweeper(): (bytes: number) => void {
+  let unswept = 0
+  return (bytes) => {
+    unswept += bytes
+    if (unswept < SWEPT_BYTES) return
+    unswept = 0
+    collector()({ type: 'minor' })
+  }
+}
+
+type Collector = (options?: { readonly type: 'minor' }) => void
+let collect: Collector | undefined
+
+/**
+ * Collects this thread's garbage. Bodies and answers are outside V8's heap, so V8 would not collect them
+ * before memory runs out.
+ */
+export function collectGarbage(): void {
+  collector()()
+}
+
+/**
+ * Collects the garbage from loading the program, about 10 MB in each thread, which an idle thread would keep for
+ * hours. Not if the machine or the control group has ample memory: this and the collections that V8 then adds
+ * take a third of the CPU of a start. Near `--memory-max` the memory guard collects.
+ */
+export function collectAfterLoading(): void {
+  if (!isAmple(createProcessMemory({ maxBytes: undefined }))) collectGarbage()
+}
+
+function collector(): Collector {
+  if (collect === undefined) {
+    // The flag applies to all threads and is never reset: another thread may be between this line and the
+    // next.
+    setFlagsFromString('--expose-gc')
+    collect = runInNewContext('gc') as Collector
+  }
+  return collect
+}

@@ -1,0 +1,93 @@
+/** Messages over one socket, each with its length before it: the same for TCP, Unix sockets and TLS. */
+import type { Socket } from 'node:net'
+import { Fault } from '#lib/fault.ts'
+import { type Connection, losing, MESSAGE_BYTES_MAX, tooLong } from '#io/net/transport.ts'
+import { readDirectly } from '#io/node/net/direct/direct-read.ts'
+import { netLimits } from './limits.ts'
+import { MessageOutbox } from './message-outbox.ts'
+import { MessageStream } from './message-stream.ts'
+
+const NOTHING = new Uint8Array()
+const CLOSE_MS = netLimits.connectionCloseTimeMaxMs.value
+/** First bytes of a TLS record: an alert or a handshake, and the version. */
+const TLS_RECORDS: readonly number[] = [0x0315, 0x0316]
+
+export function accepted(socket: Socket): Connection {
+  const peer = peerOf(socket)
+  const stream = new MessageStream()
+  const take = (bytes: Buffer): void => void refuse(stream.take(bytes), { stream, socket, peer })
+  if (!readDirectly(socket, (length, lent) => take(lent.subarray(0, length)))) socket.on('data', take)
+  return createConnection(socket, peer, stream)
+}
+
+export function peerOf(socket: Socket): string {
+  return `${socket.remoteAddress ?? 'local'}:${socket.remotePort ?? ''}`
+}
+
+/** @param length of a message over the limit @returns whether to read on */
+export function refuse(
+  length: number | undefined,
+  from: { readonly stream: MessageStream; readonly socket: Socket; readonly peer: string },
+): boolean {
+  if (length !== undefined) from.socket.destroy(explainLength(length, from.peer, from.stream.bytesMax))
+  return length === undefined
+}
+
+function explainLength(length: number, peer: string, bytesMax: number): Fault {
+  if (!TLS_RECORDS.includes(length & 0xffff)) return tooLong(peer, length, bytesMax)
+  const message = `${peer} speaks TLS, and this process does not: give all processes of the cluster --tls-cert, --tls-key and --tls-ca, or none`
+  return new Fault('door/tls', message, { peer })
+}
+
+export function createConnection(socket: Socket, peer: string, stream: MessageStream): Connection {
+  let lost: ((cause: unknown) => void) | undefined
+  let cause: unknown
+  let isLost = false
+  const outbox = new MessageOutbox(socket)
+
+  const flush = (): void => {
+    if (!isLost) outbox.flush()
+  }
+  // Replies to the messages of one read leave together, and need no further turn of the event loop.
+  stream.onDelivered = flush
+  socket.on('error', (error) => (cause = error))
+  socket.on('close', () => {
+    isLost = true
+    lost?.(cause)
+  })
+  // Nothing is read before the handlers are set, so no message is lost between accept and onMessage.
+  socket.pause()
+  return {
+    peer,
+    send(...parts) {
+      if (isLost) return
+      if (outbox.isEmpty && !stream.isDelivering) setImmediate(flush)
+      outbox.put(parts)
+    },
+    flush,
+    queuedBytes: () => outbox.bytes + socket.writableLength,
+    drained() {
+      flush()
+      // The socket calls back in the order of writes, and also when it is destroyed.
+      return new Promise((resolve) => (isLost ? resolve() : socket.write(NOTHING, () => resolve())))
+    },
+    onMessage(handler, bytes, bytesMax = MESSAGE_BYTES_MAX) {
+      const guarded = losing(handler, (fault) => socket.destroy(fault))
+      stream.deliverTo(guarded, bytes, bytesMax)
+      socket.resume()
+    },
+    onLost(next) {
+      lost = next
+      if (isLost) queueMicrotask(() => next(cause))
+    },
+    close(how) {
+      if (isLost) return
+      if (how === 'dropQueued') return void socket.destroy()
+      flush()
+      socket.end()
+      socket.destroySoon() // waits for all writes, which never finish if the peer has stalled
+      const timer = setTimeout(() => socket.destroy(), CLOSE_MS)
+      socket.once('close', () => clearTimeout(timer))
+    },
+  }
+}

@@ -1,0 +1,88 @@
+/**
+ * Short writes, for notifications to thousands of sockets. Their parts are joined in one array that all sockets of the
+ * thread share. Half of a notification's cost is in the kernel, so `writeTogether` collects the writes, and the native
+ * addon spreads them over several cores.
+ */
+import { availableParallelism } from 'node:os'
+import type { Parts } from '#lib/bytes.ts'
+import type { DirectWriter } from './direct-write.ts'
+
+const WRITE_BYTES_MAX = 16_384
+const JOINED_BYTES_MAX = 1024 * 1024
+const THREADS_MAX = Math.min(4, availableParallelism())
+/** The caller waits for each thread, and a busy machine may take milliseconds to start one. */
+const WRITES_PER_THREAD_MIN = 100
+
+/** Part of the native addon (`crates/native/src/sockets.rs`). */
+export interface ManySender {
+  sendAll(bytes: Uint8Array, writes: Int32Array, threads: number): void
+}
+
+export interface ShortWriter {
+  readonly direct: DirectWriter
+  /** True from `writeShort` until its write is made. The writer must flush before it writes again. */
+  isWaiting: boolean
+  /** Gets the bytes that the system did not take. Must not cause another write. */
+  queue(rest: Buffer): void
+  /** Follows `queue`. */
+  onQueued(): void
+}
+
+const joined = Buffer.allocUnsafeSlow(JOINED_BYTES_MAX)
+let waiting: { readonly writer: ShortWriter; readonly from: number; readonly to: number }[] = []
+let usedBytes = 0
+/** Defined while writes are collected. */
+let sender: ManySender | undefined
+
+/** Short writes that `run` causes leave when it returns, at the latest. It must not end a socket. */
+export function writeTogether(through: ManySender, run: () => void): void {
+  sender = through
+  try {
+    run()
+  } finally {
+    while (waiting.length > 0) flushShortWrites()
+    sender = undefined
+  }
+}
+
+/** @returns false if the parts are too long. Nothing is written then. */
+export function writeShort(parts: Parts, writer: ShortWriter): boolean {
+  const from = usedBytes
+  let to = from
+  for (const part of parts) {
+    const isText = typeof part === 'string'
+    if (to + part.length * (isText ? 3 : 1) > from + WRITE_BYTES_MAX) return false
+    if (!isText) joined.set(part, to)
+    to += isText ? joined.write(part, to) : part.length
+  }
+  if (sender === undefined || !writer.direct.hasDescriptor) {
+    if (queueRest(writer, from + writer.direct.write(joined, from, to), to)) writer.onQueued()
+    return true
+  }
+  writer.isWaiting = true
+  waiting.push({ writer, from, to })
+  usedBytes = to
+  if (usedBytes + WRITE_BYTES_MAX > JOINED_BYTES_MAX) flushShortWrites()
+  return true
+}
+
+export function flushShortWrites(): void {
+  const all = waiting
+  waiting = []
+  usedBytes = 0
+  const writes = new Int32Array(3 * all.length)
+  all.forEach(({ writer, from, to }, i) => {
+    writer.isWaiting = false
+    writes[3 * i] = writer.direct.freeDescriptor()
+    writes[3 * i + 1] = from
+    writes[3 * i + 2] = to
+  })
+  sender?.sendAll(joined, writes, Math.min(THREADS_MAX, Math.floor(all.length / WRITES_PER_THREAD_MIN)))
+  const queued = all.filter(({ writer, to }, i) => queueRest(writer, writes[3 * i + 1] as number, to))
+  for (const { writer } of queued) writer.onQueued()
+}
+
+function queueRest(writer: ShortWriter, from: number, to: number): boolean {
+  if (from < to) writer.queue(Buffer.from(joined.subarray(from, to)))
+  return from < to
+}

@@ -1,0 +1,99 @@
+/**
+ * Messages on their way to a socket, each with its length before it. Short messages of one loop turn leave as one copy, in an array that
+ * is used again once the system has taken it. Large parts are written without a copy.
+ */
+import type { Socket } from 'node:net'
+import { Fault } from '#lib/fault.ts'
+import { MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
+import { DirectWriter } from '#io/node/net/direct/direct-write.ts'
+import { LENGTH_BYTES } from './message-stream.ts'
+
+/** Up to this size one copy of all messages costs less than a write of each. A piece of a long answer is longer. */
+const JOINED_BYTES_MAX = 32 * 1024
+/** Up to this size a part is copied together with its neighbours. */
+const COPIED_BYTES_MAX = 4 * 1024
+
+export class MessageOutbox {
+  readonly #socket: Socket
+  readonly #direct: DirectWriter
+  /** A number is the length of the message whose parts follow. */
+  #queued: (Uint8Array | number)[] = []
+  readonly #scratch = Buffer.allocUnsafeSlow(JOINED_BYTES_MAX)
+  bytes = 0
+
+  constructor(socket: Socket) {
+    this.#socket = socket
+    this.#direct = new DirectWriter(socket)
+  }
+
+  get isEmpty(): boolean {
+    return this.#queued.length === 0
+  }
+
+  /** @throws Fault net/message-too-large */
+  put(parts: readonly Uint8Array[]): void {
+    let length = 0
+    for (const part of parts) length += part.length
+    if (length > MESSAGE_BYTES_MAX)
+      throw new Fault('net/message-too-large', `a message of ${length} bytes is over ${MESSAGE_BYTES_MAX}`)
+    this.#queued.push(length, ...parts)
+    this.bytes += LENGTH_BYTES + length
+  }
+
+  /** Passes all queued messages to the socket. */
+  flush(): void {
+    const queued = this.#queued
+    const bytes = this.bytes
+    if (queued.length === 0) return
+    this.#queued = []
+    this.bytes = 0
+    if (bytes <= JOINED_BYTES_MAX) this.#writeJoined(queued, bytes)
+    else this.#writeEach(queued)
+  }
+
+  #writeJoined(queued: readonly (Uint8Array | number)[], bytes: number): void {
+    // Until the system has taken what was written, it may still read from the scratch array.
+    const out = this.#socket.writableLength > 0 ? Buffer.allocUnsafe(bytes) : this.#scratch
+    let at = 0
+    for (const part of queued) at = copy(part, out, at)
+    const taken = this.#direct.write(out, 0, bytes)
+    if (taken < bytes) this.#socket.write(out.subarray(taken, bytes))
+  }
+
+  #writeEach(queued: readonly (Uint8Array | number)[]): void {
+    const socket = this.#socket
+    const pieces: Uint8Array[] = []
+    let small: (Uint8Array | number)[] = []
+    let smallBytes = 0
+    const join = (): void => {
+      if (smallBytes === 0) return
+      const out = Buffer.allocUnsafe(smallBytes)
+      let at = 0
+      for (const part of small) at = copy(part, out, at)
+      pieces.push(out)
+      small = []
+      smallBytes = 0
+    }
+    for (const part of queued) {
+      if (typeof part === 'number' || part.length <= COPIED_BYTES_MAX) {
+        small.push(part)
+        smallBytes += typeof part === 'number' ? LENGTH_BYTES : part.length
+        continue
+      }
+      join()
+      pieces.push(part)
+    }
+    join()
+    const rest = this.#direct.writeAll(pieces)
+    socket.cork()
+    for (const piece of rest) socket.write(piece)
+    socket.uncork()
+  }
+}
+
+/** A part's bytes, or a length as bytes; where the next ones go. */
+function copy(part: Uint8Array | number, out: Buffer, at: number): number {
+  if (typeof part === 'number') return out.writeUInt32LE(part, at)
+  out.set(part, at)
+  return at + part.length
+}

@@ -1,0 +1,116 @@
+/**
+ * A stream of bytes as messages, each with its length before it. The socket reads into one array again and again. A message that fits is
+ * delivered as a view of that array; a longer one gets an array of its own, and the socket reads into it directly.
+ */
+import { MESSAGE_BYTES_MAX } from '#io/net/transport.ts'
+
+export const LENGTH_BYTES = 4
+/** With room for several of the pieces in which long answers travel. Pages that nothing is read into cost nothing. */
+const READ_BYTES = 256 * 1024
+/** Less room than this is not worth a read. */
+const ROOM_BYTES_MIN = 64 * 1024
+
+export class MessageStream {
+  #deliver: (message: Uint8Array) => void = () => {}
+  #lends = false
+  #bytesMax = MESSAGE_BYTES_MAX
+  readonly #buffer = new Uint8Array(READ_BYTES)
+  /** Read and not yet delivered. */
+  #start = 0
+  #end = 0
+  /** A message that is longer than the array. */
+  #long: Uint8Array | undefined
+  #longFilled = 0
+  /** True while the messages of one read are delivered. `onDelivered` follows. */
+  isDelivering = false
+  onDelivered = (): void => {}
+
+  /** @param bytes `lent`: each message is overwritten after the handler has returned @param bytesMax of one message */
+  deliverTo(handler: (message: Uint8Array) => void, bytes: 'lent' | undefined, bytesMax: number): void {
+    this.#deliver = handler
+    this.#lends = bytes === 'lent'
+    this.#bytesMax = bytesMax
+  }
+
+  /** Where the next bytes go; never empty. */
+  room(): Uint8Array {
+    if (this.#long !== undefined) return this.#long.subarray(this.#longFilled)
+    return this.#end === 0 ? this.#buffer : this.#buffer.subarray(this.#end)
+  }
+
+  /** So many bytes have been put into `room`. Returns the length of a message that is over the limit. */
+  took(count: number): number | undefined {
+    this.isDelivering = true
+    const tooLong = this.#deliverWhole(count)
+    this.isDelivering = false
+    this.onDelivered()
+    return tooLong
+  }
+
+  #deliverWhole(count: number): number | undefined {
+    if (this.#long !== undefined) return this.#tookLong(this.#long, count)
+    this.#end += count
+    while (this.#end - this.#start >= LENGTH_BYTES) {
+      const length = lengthAt(this.#buffer, this.#start)
+      if (length > this.#bytesMax) return length
+      const from = this.#start + LENGTH_BYTES
+      const to = from + length
+      if (to > this.#end) {
+        if (LENGTH_BYTES + length > READ_BYTES) this.#begin(length, from)
+        break
+      }
+      this.#start = to
+      this.#deliver(this.#lends ? this.#buffer.subarray(from, to) : this.#buffer.slice(from, to))
+    }
+    this.#makeRoom()
+    return undefined
+  }
+
+  /** As `took`, for bytes that the socket has read into an array of its own. */
+  take(bytes: Uint8Array): number | undefined {
+    for (let at = 0; at < bytes.length; ) {
+      const room = this.room()
+      const count = Math.min(room.length, bytes.length - at)
+      room.set(count === bytes.length ? bytes : bytes.subarray(at, at + count))
+      const tooLong = this.took(count)
+      if (tooLong !== undefined) return tooLong
+      at += count
+    }
+    return undefined
+  }
+
+  #begin(length: number, from: number): void {
+    this.#long = new Uint8Array(length)
+    this.#long.set(this.#buffer.subarray(from, this.#end))
+    this.#longFilled = this.#end - from
+    this.#start = this.#end
+  }
+
+  #tookLong(message: Uint8Array, count: number): undefined {
+    this.#longFilled += count
+    if (this.#longFilled < message.length) return
+    this.#long = undefined
+    this.#deliver(message)
+  }
+
+  get bytesMax(): number {
+    return this.#bytesMax
+  }
+
+  /** Moves the rest to the front where little room follows it. */
+  #makeRoom(): void {
+    if (this.#start === this.#end) {
+      this.#start = 0
+      this.#end = 0
+    } else if (READ_BYTES - this.#end < ROOM_BYTES_MIN) {
+      this.#buffer.copyWithin(0, this.#start, this.#end)
+      this.#end -= this.#start
+      this.#start = 0
+    }
+  }
+}
+
+function lengthAt(bytes: Uint8Array, at: number): number {
+  const low = (bytes[at] as number) | ((bytes[at + 1] as number) << 8) | ((bytes[at + 2] as number) << 16)
+  return (low | ((bytes[at + 3] as number) << 24)) >>> 0
+}

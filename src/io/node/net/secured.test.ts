@@ -1,0 +1,231 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import net from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import tls from 'node:tls'
+import test, { after, type TestContext } from 'node:test'
+import { greetHost } from '#net/handshake.ts'
+import { listenAtDoor } from '#net/listen.ts'
+import { messageOf } from '#lib/fault.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { silent } from '#io/logger.ts'
+import type { Connection } from '#io/net/transport.ts'
+import { transportContract } from '#io/net/transport.contract.ts'
+import { identityOf, makeAuthority } from '#test/support/certificates.ts'
+import '#test/support/core.ts'
+import { needs } from '#test/support/needs.ts'
+import { netLimits } from './limits.ts'
+import type { TlsIdentity } from './secured.ts'
+import { createTransport } from './transport.ts'
+
+const missing = needs('openssl')
+if (missing.skip === undefined) testAll()
+else test('TLS between processes', missing, () => {})
+
+function testAll(): void {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-tls-'))
+  after(() => rmSync(dir, { recursive: true }))
+  const authority = makeAuthority(dir, 'cluster')
+  const host = identityOf(authority.issue('host'))
+  const caller = identityOf(authority.issue('caller'))
+  const expired = identityOf(authority.issue('expired', -1))
+  const foreign = identityOf(makeAuthority(dir, 'elsewhere').issue('stranger'))
+
+  transportContract('TLS', () => ({
+    listening: createTransport(host),
+    calling: createTransport(caller),
+    address: '127.0.0.1:0',
+    end: () => {},
+  }))
+
+  /** Until the test ends. Gives the port. */
+  const listen = async (t: TestContext, onConnection: (connection: Connection) => void): Promise<number> => {
+    const listener = await createTransport(host).listen('127.0.0.1:0', onConnection)
+    t.after(() => listener.close())
+    return Number(listener.address.split(':')[1])
+  }
+
+  test('a host that speaks first is heard, also when its message is long', async (t) => {
+    const message = new Uint8Array(1_000_000).fill(7)
+    const port = await listen(t, (connection) => {
+      connection.send(message)
+      assert(connection.queuedBytes() >= message.length)
+      connection.send(Uint8Array.of(1))
+    })
+    const connection = await createTransport(caller).connect(`127.0.0.1:${port}`, { timeoutMs: 5_000 })
+    const got: Uint8Array[] = []
+    const done = Promise.withResolvers<void>()
+    connection.onMessage((bytes) => {
+      got.push(bytes)
+      if (got.length === 2) done.resolve()
+    })
+    await done.promise
+    assert.deepEqual(got, [message, Uint8Array.of(1)])
+  })
+
+  test('Unix sockets stay plain', async () => {
+    const address = `unix:${join(dir, 'door')}`
+    const listener = await createTransport(host).listen(address, () => {})
+    const connection = await createTransport().connect(address, { timeoutMs: 5_000 })
+    connection.close()
+    await listener.close()
+  })
+
+  const cases: readonly {
+    readonly name: string
+    readonly ends: readonly [host: TlsIdentity | undefined, caller: TlsIdentity | undefined]
+    /** What each end logs. */
+    readonly says: readonly [host: RegExp, caller: RegExp]
+    readonly code?: string
+  }[] = [
+    {
+      name: 'an expired certificate of a caller',
+      ends: [host, expired],
+      says: [
+        /the certificate of \S+ is refused: it has expired\. Replace --tls-cert there/,
+        /refuses the certificate of this process: it has expired\. Replace --tls-cert here/,
+      ],
+    },
+    {
+      name: 'an expired certificate of a host',
+      ends: [expired, caller],
+      says: [
+        /refuses the certificate of this process: it has expired\. Replace --tls-cert here/,
+        /the certificate of \S+ is refused: it has expired\. Replace --tls-cert there/,
+      ],
+    },
+    {
+      name: 'a certificate of another CA',
+      ends: [host, { ...foreign, ca: caller.ca }],
+      says: [
+        /the certificate of \S+ is refused: the CA of the cluster \(--tls-ca\) has not signed it/,
+        /refuses the certificate of this process: the CA of the cluster \(--tls-ca\) has not signed it/,
+      ],
+    },
+    {
+      name: 'two clusters with a CA each',
+      ends: [host, foreign],
+      says: [/the CA of the cluster .* has not signed it/, /the CA of the cluster .* has not signed it/],
+    },
+    {
+      name: 'a caller without TLS',
+      ends: [host, undefined],
+      says: [
+        /calls without TLS: give that process --tls-cert, --tls-key and --tls-ca/,
+        /speaks TLS, and this process does not: give all processes of the cluster --tls-cert/,
+      ],
+    },
+    {
+      name: 'a host without TLS',
+      ends: [undefined, caller],
+      code: 'net/unreachable',
+      says: [
+        /speaks TLS, and this process does not: give all processes of the cluster --tls-cert/,
+        /no TLS with \S+: .*Do both ends have --tls-cert, --tls-key and --tls-ca\?/,
+      ],
+    },
+  ]
+  for (const { name, ends, says, code = 'door/tls' } of cases)
+    test(`${name} is one clear fault at each end`, async (t) => {
+      const logged: string[] = []
+      const refused = Promise.withResolvers<void>()
+      const parts = { clock: createClock(), random: createRandom() }
+      const versions = { from: 1, to: 1 }
+      const listener = await listenAtDoor(
+        '127.0.0.1:0',
+        { name: 'h', doors: { feed: { versions, secret: undefined } }, about: () => new Uint8Array() },
+        {
+          ...parts,
+          transport: createTransport(ends[0]),
+          logger: {
+            ...silent,
+            warn(_, fields) {
+              logged.push(String(fields?.['error']))
+              refused.resolve()
+            },
+          },
+          take: () => assert.fail('nobody is let in'),
+        },
+      )
+      t.after(() => listener.close())
+      const call = { role: 'replica', name: 'c', door: 'feed', versions, secret: undefined } as const
+      const greet = async (): Promise<void> => {
+        const connection = await createTransport(ends[1]).connect(listener.address, { timeoutMs: 5_000 })
+        await greetHost(connection, call, { ...parts, take: () => assert.fail('nobody gets in') })
+      }
+      await assert.rejects(greet, (thrown) => {
+        assert.match(messageOf(thrown), says[1])
+        assert.equal((thrown as { code?: string }).code, code)
+        return true
+      })
+      await refused.promise
+      assert.equal(logged.length, 1)
+      assert.match(logged[0] as string, says[0])
+    })
+
+  const mishaps: Record<string, (socket: net.Socket) => void> = {
+    'is frozen': () => {},
+    'resets the connection': (socket) => socket.once('data', () => socket.resetAndDestroy()),
+    'closes the connection': (socket) => socket.once('data', () => socket.end()),
+    'ends before its word': (socket) =>
+      tls.createServer(host, (secured) => secured.end()).emit('connection', socket),
+    'freezes before its word': (socket) => tls.createServer(host).emit('connection', socket),
+  }
+  for (const [name, mishap] of Object.entries(mishaps))
+    test(`a host that ${name} in the handshake may be called again`, async (t) => {
+      const server = net.createServer((socket) => {
+        t.after(() => socket.destroy())
+        mishap(socket.on('error', () => {}))
+      })
+      t.after(() => server.close())
+      await once(server.listen(0, '127.0.0.1'), 'listening')
+      const address = `127.0.0.1:${(server.address() as net.AddressInfo).port}`
+      await assert.rejects(createTransport(caller).connect(address, { timeoutMs: 100 }), {
+        code: 'net/unreachable',
+      })
+    })
+
+  test('a caller is at the door before its handshake, and is cut off where that does not end', async (t) => {
+    t.mock.timers.enable({ apis: ['setTimeout'] })
+    const came = Promise.withResolvers<Connection>()
+    const socket = net.connect(await listen(t, came.resolve), '127.0.0.1')
+    const lost = Promise.withResolvers<unknown>()
+    const closed = once(socket, 'close')
+    socket.resume()
+    ;(await came.promise).onLost(lost.resolve)
+    t.mock.timers.tick(netLimits.tlsHandshakeTimeMaxMs.value)
+    assert.match(messageOf(await lost.promise), /no handshake within 4000 ms/)
+    await closed
+  })
+
+  test('callers that reset their connection at any moment are lost at once, and cost the host nothing else', async (t) => {
+    const losses: Promise<unknown>[] = []
+    const port = await listen(t, (connection) => {
+      losses.push(new Promise((resolve) => connection.onLost(resolve)))
+      connection.onMessage(() => {})
+    })
+    for (let i = 0; i < 40; i++) {
+      const socket = net.connect(port, '127.0.0.1')
+      socket.on('error', () => {})
+      await once(socket, 'connect')
+      if (i % 4 === 0) socket.write('GET / HTTP/1.1\r\n\r\n')
+      else tls.connect({ socket, ...caller, checkServerIdentity: () => undefined }).on('error', () => {})
+      await sleep(i % 7)
+      socket.resetAndDestroy()
+    }
+    const last = await createTransport(caller).connect(`127.0.0.1:${port}`, { timeoutMs: 5_000 })
+    last.close()
+    for (const cause of await Promise.all(losses)) assert.doesNotMatch(String(cause), /no handshake within/)
+  })
+
+  test('a door that closes a caller in its handshake ends the connection', async (t) => {
+    const port = await listen(t, (connection) => connection.close())
+    const socket = net.connect(port, '127.0.0.1')
+    socket.resume()
+    await once(socket, 'close')
+  })
+}

@@ -1,0 +1,135 @@
+/** Connections over TCP and Unix sockets. With a TLS identity those over TCP speak TLS (`secured.ts`). */
+import { lstatSync, unlinkSync } from 'node:fs'
+import net from 'node:net'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { Listener, Transport } from '#io/net/transport.ts'
+import { accepted, createConnection, refuse } from './connection.ts'
+import { MessageStream } from './message-stream.ts'
+import { acceptSecured, callSecured, failedCall, takeHost, type TlsIdentity } from './secured.ts'
+
+/** A Unix socket that has not answered after this time counts as alive. */
+const STALE_PROBE_MS = 500
+/** A machine that is reset sends nothing. Without TCP's keep-alive, a process that waits for it would wait for ever. */
+const KEEP_ALIVE_MS = 5_000
+
+/** @param identity without it nothing is encrypted */
+export function createTransport(identity?: TlsIdentity): Transport {
+  const identityAt = (address: string): TlsIdentity | undefined =>
+    address.startsWith('unix:') ? undefined : identity
+  return {
+    async listen(address, onConnection) {
+      const own = identityAt(address)
+      await removeStaleSocket(address)
+      const sockets = new Set<net.Socket>()
+      const server = net.createServer({ noDelay: true }, (socket) => {
+        socket.setKeepAlive(true, KEEP_ALIVE_MS)
+        sockets.add(socket)
+        socket.on('close', () => sockets.delete(socket))
+        onConnection(own === undefined ? accepted(socket) : acceptSecured(socket, own))
+      })
+      const { promise, resolve, reject } = Promise.withResolvers<void>()
+      server.once('error', (error: NodeJS.ErrnoException) => reject(explainListen(error, address)))
+      server.listen(endpoint(address), resolve)
+      await promise
+      return {
+        address: listeningAt(server, address),
+        async stopListening() {
+          server.close() // leaves the address at once, and removes the name of a Unix socket
+        },
+        async close() {
+          const closed = Promise.withResolvers<void>()
+          server.close(() => closed.resolve())
+          for (const socket of sockets) socket.destroy()
+          await closed.promise
+        },
+      } satisfies Listener
+    },
+    async connect(address, { timeoutMs }) {
+      const own = identityAt(address)
+      const { promise, resolve, reject } = Promise.withResolvers<void>()
+      const stream = new MessageStream()
+      const place = {
+        ...endpoint(address),
+        // Node would make an array of 64 KB for each read.
+        onread: {
+          buffer: () => stream.room(),
+          callback: (count: number) => refuse(stream.took(count), { stream, socket, peer: address }),
+        },
+      }
+      const secured = own === undefined ? undefined : callSecured(place, own)
+      const socket: net.Socket = secured ?? net.connect(place)
+      socket.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS)
+      const timer = setTimeout(() => socket.destroy(new Error(`no answer within ${timeoutMs} ms`)), timeoutMs)
+      let isReached = false
+      socket.once('connect', () => (isReached = true))
+      socket.once(secured === undefined ? 'connect' : 'secureConnect', () => resolve())
+      socket.once('error', (cause) => reject((isReached ? failedCall : unreachable)(address, cause)))
+      try {
+        await promise
+        const connection = createConnection(socket, address, stream)
+        if (secured !== undefined) await takeHost(connection, secured)
+        return connection
+      } finally {
+        clearTimeout(timer)
+      }
+    },
+  }
+}
+
+function unreachable(address: string, cause: unknown): Fault {
+  const message = `no process answers at ${address}: ${messageOf(cause)}`
+  return new Fault('net/unreachable', message, { address }, { cause })
+}
+
+const PLACE = /^(?:\[([\da-f:.]+)\]|([^\s\p{Cc}[\]]+)):(\d{1,5})$/iu
+
+/** `[::1]:80` is an IPv6 address with its port, as in a URL. @throws Fault net/bad-address */
+export function endpoint(address: string): net.ListenOptions & net.NetConnectOpts {
+  const path = /^unix:([^\p{Cc}]+)$/u.exec(address)?.[1]
+  if (path !== undefined) return { path }
+  const [, ipv6, name, port] = PLACE.exec(address) ?? []
+  const host = ipv6 ?? name
+  if (host !== undefined && Number(port) <= 65_535) return { host, port: Number(port) }
+  throw new Fault('net/bad-address', `"${address}" is no address: write HOST:PORT or unix:PATH`, { address })
+}
+
+function listeningAt(server: net.Server, address: string): string {
+  const at = server.address()
+  return typeof at === 'object' && at !== null
+    ? `${address.slice(0, address.lastIndexOf(':'))}:${at.port}`
+    : address
+}
+
+/** Removes the socket file of a dead process: a file at which no process answers. */
+async function removeStaleSocket(address: string): Promise<void> {
+  if (!address.startsWith('unix:')) return
+  const path = address.slice(5)
+  const { promise, resolve } = Promise.withResolvers<'alive' | 'stale' | 'absent'>()
+  const probe = net.connect({ path })
+  probe.once('connect', () => resolve('alive'))
+  probe.once('error', (error: NodeJS.ErrnoException) =>
+    resolve(error.code === 'ECONNREFUSED' ? 'stale' : 'absent'),
+  )
+  const timer = setTimeout(() => resolve('alive'), STALE_PROBE_MS)
+  const found = await promise
+  clearTimeout(timer)
+  probe.destroy()
+  // Only a socket is ever removed. Any other file stays, and listening reports that it is in the way.
+  if (found === 'stale' && lstatSync(path).isSocket()) unlinkSync(path)
+}
+
+function explainListen(error: NodeJS.ErrnoException, address: string): Fault {
+  if (error.code === 'EADDRINUSE')
+    return new Fault(
+      'net/port-in-use',
+      `${address} is taken: stop the process there or choose another address`,
+      { address },
+      { cause: error },
+    )
+  return new Fault(
+    'net/refused',
+    `cannot listen at ${address}: ${error.message}`,
+    { address },
+    { cause: error },
+  )
+}

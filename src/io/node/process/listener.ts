@@ -1,0 +1,61 @@
+/** Finds the process of this machine that listens at an address. Linux tells it to the same user and to root. */
+import { readdirSync, readlinkSync } from 'node:fs'
+import { resolve } from 'node:path'
+import { text } from '#io/node/memory/cgroup.ts'
+
+/** State of a listening socket in /proc/net/tcp. */
+const TCP_LISTEN = '0A'
+const LOCAL = /^(localhost|127(\.\d{1,3}){3}|\[::1\])$/
+
+/** @param url ipc:PATH, or a ws or http URL; undefined where no process of this machine is found */
+export function listenerAt(url: string): number | undefined {
+  const inodes = url.startsWith('ipc:') ? socketsAt(resolve(url.slice('ipc:'.length))) : portsAt(url)
+  return inodes.size === 0 ? undefined : holderOf(inodes)
+}
+
+function socketsAt(path: string): ReadonlySet<string> {
+  const rows = rowsOf('/proc/net/unix').filter((row) => row[7] === path)
+  return new Set(rows.flatMap((row) => row[6] ?? []))
+}
+
+function portsAt(url: string): ReadonlySet<string> {
+  const { hostname, port, protocol } = new URL(url)
+  if (!LOCAL.test(hostname)) return new Set()
+  const number = Number(port) || (/^(https|wss):/.test(protocol) ? 443 : 80)
+  const end = `:${number.toString(16).toUpperCase().padStart(4, '0')}`
+  const rows = [...rowsOf('/proc/net/tcp'), ...rowsOf('/proc/net/tcp6')]
+  return new Set(
+    rows
+      .filter((row) => row[1]?.endsWith(end) === true && row[3] === TCP_LISTEN)
+      .flatMap((row) => row[9] ?? []),
+  )
+}
+
+function rowsOf(file: string): readonly (readonly string[])[] {
+  return (text(file) ?? '').split('\n').map((line) => line.trim().split(/\s+/))
+}
+
+function holderOf(inodes: ReadonlySet<string>): number | undefined {
+  const names = [...inodes].map((inode) => `socket:[${inode}]`)
+  return listed('/proc')
+    .filter((name) => /^\d+$/.test(name))
+    .map(Number)
+    .find((pid) => listed(`/proc/${pid}/fd`).some((fd) => names.includes(linkOf(`/proc/${pid}/fd/${fd}`))))
+}
+
+/** Empty where the process has ended, or is another user's. */
+function listed(folder: string): readonly string[] {
+  try {
+    return readdirSync(folder)
+  } catch {
+    return []
+  }
+}
+
+function linkOf(path: string): string {
+  try {
+    return readlinkSync(path)
+  } catch {
+    return ''
+  }
+}

@@ -1,0 +1,68 @@
+/**
+ * Gives the bytes of a client to the framing in slices. One read may hold thousands of small frames, so a client that
+ * floods must be stopped within a read. It then rests: nothing of it is read, and TCP makes it wait. After a rest its
+ * backlog comes one short slice at a time. Otherwise it would spend all the units that it has saved up in one turn.
+ */
+import type { UpgradedSocket } from '#io/net/upgraded-socket.ts'
+import { webSocketLimits } from './limits.ts'
+
+const CONTROL_FRAMES_MAX = webSocketLimits.controlFramesMax.value
+const SECOND_MS = 1_000
+/** The slices double, so that a long message comes in few pieces. */
+const SLICE_BYTES_FIRST = 256
+const BACKLOG_PAUSE_MS = 1
+
+export class Intake {
+  readonly #socket: Pick<UpgradedSocket, 'pause' | 'resume'>
+  readonly #give: (bytes: Uint8Array) => boolean
+  readonly #waiting: Uint8Array[] = []
+  #resting: NodeJS.Timeout | undefined
+  #controlFrames = 0
+  #countedSinceMs = 0
+
+  /** @param give false where the framing has enough; it then calls `wanted` */
+  constructor(socket: Pick<UpgradedSocket, 'pause' | 'resume'>, give: (bytes: Uint8Array) => boolean) {
+    this.#socket = socket
+    this.#give = give
+  }
+
+  take(bytes: Uint8Array): void {
+    let at = 0
+    for (let length = SLICE_BYTES_FIRST; at < bytes.length && this.#resting === undefined; length *= 2)
+      if (!this.#give(bytes.subarray(at, (at += length)))) this.#socket.pause()
+    if (at < bytes.length) this.#waiting.push(bytes.subarray(at))
+  }
+
+  wanted(): void {
+    if (this.#resting === undefined) this.#socket.resume()
+  }
+
+  /** Counts a ping or a pong, which no limit of messages sees. */
+  controlFrame(nowMs: number): void {
+    if (nowMs - this.#countedSinceMs > SECOND_MS) [this.#controlFrames, this.#countedSinceMs] = [0, nowMs]
+    if (++this.#controlFrames > CONTROL_FRAMES_MAX) this.rest(SECOND_MS * (1 + Math.random()))
+  }
+
+  rest(delayMs: number): void {
+    this.#socket.pause()
+    clearTimeout(this.#resting)
+    this.#resting = setTimeout(() => this.#giveBacklog(), delayMs).unref()
+  }
+
+  close(): void {
+    clearTimeout(this.#resting)
+    this.#waiting.length = 0
+  }
+
+  #giveBacklog(): void {
+    const bytes = this.#waiting.shift()
+    if (bytes === undefined) {
+      this.#resting = undefined
+      return this.wanted()
+    }
+    if (bytes.length > SLICE_BYTES_FIRST) this.#waiting.unshift(bytes.subarray(SLICE_BYTES_FIRST))
+    // First, because the slice may cause a longer rest.
+    this.rest(BACKLOG_PAUSE_MS)
+    this.#give(bytes.subarray(0, SLICE_BYTES_FIRST))
+  }
+}

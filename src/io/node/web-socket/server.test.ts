@@ -1,0 +1,222 @@
+import assert from 'node:assert/strict'
+import { after, before, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { createHttpServer } from '#io/node/http/server.ts'
+import type { HttpListener } from '#io/net/http.ts'
+import type { UpgradedSocket } from '#io/net/upgraded-socket.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { openExchange } from '#io/testing/http-exchange.ts'
+import { createWebSocketClient } from './client.ts'
+import { webSocketLimits } from './limits.ts'
+import { createWebSocketServer } from './server.ts'
+
+const UPGRADE = {
+  ...{ connection: 'upgrade', upgrade: 'websocket' },
+  ...{ 'sec-websocket-version': '13', 'sec-websocket-key': 'dGhlIHNhbXBsZSBub25jZQ==' },
+}
+const limits = { timeoutMs: 5_000, messageBytesMax: 1_000_000 }
+const server = createWebSocketServer({ messageBytesMax: 200_000 })
+const client = createWebSocketClient()
+let listener: HttpListener
+
+before(async () => {
+  listener = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1_000 }, (request) =>
+    server.accept(request, (connection) => {
+      connection.onMessage((message) => {
+        if (fromUtf8(message) === 'leave') connection.close(1013, 'come back later')
+        else connection.send(['echo ', message])
+      })
+    }),
+  )
+})
+after(() => listener.close({ graceMs: 0 }))
+
+test('a WebSocket client talks to a handler of our HTTP server', async () => {
+  const connection = await client.connect(`ws://127.0.0.1:${listener.port}`, limits)
+  const lost = Promise.withResolvers<unknown>()
+  connection.onLost(lost.resolve)
+  const asked = ['one', 'é🐑', 'x'.repeat(100_000)]
+  const answers: string[] = []
+  const all = Promise.withResolvers<void>()
+  connection.onMessage((text) => {
+    answers.push(text)
+    if (answers.length === asked.length) all.resolve()
+  })
+  for (const text of asked) connection.send(text)
+  await all.promise
+  assert.deepEqual(
+    answers,
+    asked.map((text) => `echo ${text}`),
+  )
+  connection.send('leave')
+  assert.match(String(await lost.promise), /1013/)
+})
+
+test('a message over the limit costs its connection and no other', async () => {
+  const url = `ws://127.0.0.1:${listener.port}`
+  const [greedy, other] = [await client.connect(url, limits), await client.connect(url, limits)]
+  const lost = Promise.withResolvers<unknown>()
+  greedy.onLost(lost.resolve)
+  greedy.onMessage(() => {})
+  greedy.send('x'.repeat(300_000))
+  assert.match(String(await lost.promise), /1009/)
+  const answer = Promise.withResolvers<string>()
+  other.onMessage(answer.resolve)
+  other.send('still here')
+  assert.equal(await answer.promise, 'echo still here')
+  other.close()
+})
+
+test('of the connections whose messages never end, the one that holds most is cut', async () => {
+  const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 150_000 })
+  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+    small.accept(request, (connection) => connection.onMessage(() => connection.send(['whole']))),
+  )
+  const [greedy, other] = [
+    await openExchange(own.port, { headers: UPGRADE }),
+    await openExchange(own.port, { headers: UPGRADE }),
+  ]
+  const begin = Uint8Array.of(0x82, 0xff, 0, 0, 0, 0, 0, 1, 0x86, 0xa0, 0, 0, 0, 0) // binary, 100,000 bytes
+  const part = (bytes: number): Uint8Array => new Uint8Array(bytes)
+  // Whole messages and pings do not count.
+  for (let i = 0; i < 3; i++) {
+    for (const bytes of [begin, part(100_000), Uint8Array.of(0x89, 0x80, 0, 0, 0, 0)]) other.send(bytes)
+    assert.equal(Buffer.from((await other.read()) ?? []).toString('latin1', 2, 7), 'whole')
+  }
+  for (const bytes of [begin, part(90_000)]) greedy.send(bytes)
+  for (const bytes of [begin, part(80_000)]) other.send(bytes)
+  assert.equal(await greedy.read().catch(() => undefined), undefined)
+  other.send(part(20_000))
+  assert.match(Buffer.from((await other.read()) ?? []).toString('latin1'), /whole/)
+  other.leave()
+  await own.close({ graceMs: 0 })
+})
+
+test('a message that comes in many small pieces counts with the memory of each piece', async (t) => {
+  const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 2_000 })
+  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+    small.accept(request, () => {}),
+  )
+  t.after(() => own.close({ graceMs: 0 }))
+  const slow = await openExchange(own.port, { headers: UPGRADE })
+  let isCut = false
+  void slow
+    .read()
+    .catch(() => {})
+    .then(() => (isCut = true))
+  slow.send(Uint8Array.of(0x82, 0xfe, 4, 0, 0, 0, 0, 0)) // binary, 1,024 bytes
+  for (let sent = 0; sent < 1_000 && !isCut; sent++, await sleep(2)) slow.send(Uint8Array.of(0))
+  assert.ok(isCut)
+})
+
+test('pings between the parts of a message do not lower its count', async (t) => {
+  const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 4_000 })
+  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+    small.accept(request, (connection) => connection.onMessage(() => connection.send(['whole']))),
+  )
+  t.after(() => own.close({ graceMs: 0 }))
+  const client = await openExchange(own.port, { headers: UPGRADE })
+  const part = (first: number) => [first, 0xfe, 8, 0, 0, 0, 0, 0, ...new Uint8Array(2_048)]
+  client.send(Uint8Array.from([...part(0x02), ...Array(12).fill([0x89, 0x80, 0, 0, 0, 0]).flat()]))
+  assert.equal((await client.read())?.[0], 0x8a)
+  client.send(Uint8Array.from(part(0x80)))
+  assert.equal(await client.read().catch(() => undefined), undefined)
+})
+
+test('among several protocols that a client offers, a WebSocket is chosen', async () => {
+  const headers = {
+    ...{ connection: 'keep-alive, Upgrade', upgrade: 'h2c, WebSocket', 'sec-websocket-protocol': 'a, b' },
+    ...{ 'sec-websocket-version': '13', 'sec-websocket-key': 'dGhlIHNhbXBsZSBub25jZQ==' },
+  }
+  const exchange = await openExchange(listener.port, { headers })
+  assert.equal(exchange.headers['sec-websocket-accept'], 's3pPLMBiTxaQ9kYGzzhZRbK+xOo=') // RFC 6455 §1.3
+  exchange.send(Uint8Array.of(0x81, 0x82, 0, 0, 0, 0, 104, 105)) // a masked text: "hi"
+  assert.deepEqual(Buffer.from((await exchange.read()) ?? []).toString('latin1'), '\x81\x07echo hi')
+  exchange.leave()
+})
+
+test('of pings that arrive together, the last one is answered', async () => {
+  const exchange = await openExchange(listener.port, { headers: UPGRADE })
+  for (const payloads of [[1, 2, 3], [4]]) {
+    exchange.send(Uint8Array.from(payloads.flatMap((payload) => [0x89, 0x81, 0, 0, 0, 0, payload])))
+    assert.deepEqual([...((await exchange.read()) ?? [])], [0x8a, 1, payloads.at(-1)])
+  }
+  exchange.leave()
+})
+
+test('a request that is none for a WebSocket hears what is spoken', async () => {
+  const statuses = await Promise.all(
+    [{}, { connection: 'upgrade', upgrade: 'websocket', 'sec-websocket-version': '13' }].map(
+      async (headers) => (await openExchange(listener.port, { headers })).status,
+    ),
+  )
+  assert.deepEqual(statuses, [426, 400])
+})
+
+test('when the listener drains, a client is told that the server goes away', async () => {
+  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+    server.accept(request, (connection) => connection.onMessage(() => {})),
+  )
+  const connection = await client.connect(`ws://127.0.0.1:${own.port}`, limits)
+  connection.onMessage(() => {})
+  const lost = Promise.withResolvers<unknown>()
+  connection.onLost(lost.resolve)
+  await own.close({ graceMs: 10_000 })
+  assert.match(String(await lost.promise), /1001/)
+})
+
+test('an owner that is told of the drain closes the connection when it is ready', async () => {
+  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+    server.accept(request, (connection) => {
+      connection.onMessage(() => {})
+      connection.onDraining(() => {
+        connection.send(['the last word'])
+        connection.close(1001, 'this server stops')
+      })
+    }),
+  )
+  const connection = await client.connect(`ws://127.0.0.1:${own.port}`, limits)
+  const texts: string[] = []
+  connection.onMessage((text) => texts.push(text))
+  const lost = Promise.withResolvers<unknown>()
+  connection.onLost(lost.resolve)
+  await own.close({ graceMs: 10_000 })
+  assert.match(String(await lost.promise), /1001/)
+  assert.deepEqual(texts, ['the last word'])
+})
+
+test('clients that fall quiet together are pinged one at a time, and are cut if they stay quiet', (t) => {
+  t.mock.timers.enable({ apis: ['setInterval', 'setTimeout'] })
+  let nowMs = 0
+  t.mock.method(performance, 'now', () => nowMs)
+  const own = createWebSocketServer({ messageBytesMax: 1 })
+  const seen: string[] = []
+  /** Each takes longer than a slice of the sweep. */
+  const see = (event: string): boolean => {
+    seen.push(event)
+    nowMs++
+    return true
+  }
+  const socket: UpgradedSocket = {
+    ...{ remote: '192.0.2.1', unreadBytes: () => 0, pause() {}, resume() {}, end() {} },
+    write: ([head]) => see(head?.[0] === 0x89 ? 'ping' : 'another frame'),
+    cut: () => see('cut'),
+  }
+  for (let i = 0; i < 3; i++) {
+    const accepted = own.accept(
+      { method: 'GET', target: '/', remote: socket.remote, headers: UPGRADE },
+      () => {},
+    )
+    assert.ok('upgrade' in accepted)
+    accepted.upgrade(socket)
+  }
+  const seenIn = (ms: number): string[] => {
+    t.mock.timers.tick(ms)
+    return seen.splice(0)
+  }
+  t.mock.timers.tick(6) // a sweep begins each second
+  for (const event of ['ping', 'cut']) {
+    nowMs += webSocketLimits.quietTimeMaxMs.value
+    assert.deepEqual([994, 2, 2, 2].map(seenIn), [[event], [event], [event], []])
+  }
+})

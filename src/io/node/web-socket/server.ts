@@ -1,0 +1,246 @@
+/**
+ * The server side of WebSockets (RFC 6455): an HTTP server of ours hands over the connection, and `ws` does the framing. Whole messages up
+ * to a limit, no compression. Messages to clients are framed here, so that many clients can share their bytes.
+ */
+import { createHash } from 'node:crypto'
+import type { IncomingMessage } from 'node:http'
+import { Duplex } from 'node:stream'
+import { WebSocket, WebSocketServer as Framing } from 'ws'
+import type { Parts } from '#lib/bytes.ts'
+import { createSweeper } from '#io/node/clock/sweeper.ts'
+import { keepHeapSmall } from '#io/node/memory/memory.ts'
+import { type ManySender, writeTogether } from '#io/node/net/direct/short-writes.ts'
+import { type HttpResponse, offersUpgrade, type WholeBody } from '#io/net/http.ts'
+import type { SocketOwner, UpgradedSocket } from '#io/net/upgraded-socket.ts'
+import type { ServedWebSocket, WebSocketServer } from '#io/net/web-socket.ts'
+import { Intake } from './intake.ts'
+import { webSocketLimits } from './limits.ts'
+import { checkQuiet, hear, type QuietClient } from './quiet-clients.ts'
+
+/** RFC 6455 §1.3. */
+const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
+const GOING_AWAY = 1001
+const SWEEP_MS = 1_000
+/** With this many WebSockets or more, they take up most of the heap. */
+const CROWD = 2_000
+/** Of an empty frame that a client sends. */
+const FRAME_BYTES = 6
+/** The objects around a piece that `ws` keeps. They outweigh a message that comes byte by byte. */
+const PIECE_BYTES = 256
+
+export function createWebSocketServer(options: {
+  readonly messageBytesMax: number
+  /** Without it, messages to many clients leave one by one. */
+  readonly sender?: ManySender | undefined
+  /** Another limit than the named one, for tests. */
+  readonly unfinishedBytesMax?: number
+}): WebSocketServer {
+  const { sender, unfinishedBytesMax = webSocketLimits.unfinishedBytesMax.value } = options
+  const framing = new Framing({
+    noServer: true,
+    clientTracking: false,
+    maxPayload: options.messageBytesMax,
+    perMessageDeflate: false,
+    autoPong: false,
+  })
+  const open = new Set<Watched>()
+  const sweep = createSweeper(open, (one) => checkQuiet(one, performance.now()))
+  setInterval(sweep, SWEEP_MS).unref()
+  let unfinishedBytes = 0
+  const hold = (one: Watched, changeBytes: number): void => {
+    one.unfinishedBytes += changeBytes
+    unfinishedBytes += changeBytes
+    if (changeBytes > 0 && unfinishedBytes > unfinishedBytesMax) greediest(open)?.framed.terminate()
+  }
+  return {
+    together: (run) => (sender === undefined ? run() : writeTogether(sender, run)),
+    accept(head, onConnection) {
+      const key = head.headers['sec-websocket-key']
+      if (!offersUpgrade(head, 'websocket') || head.headers['sec-websocket-version'] !== '13')
+        return refusal(426, 'a WebSocket of version 13 is spoken here', {
+          upgrade: 'websocket',
+          'sec-websocket-version': '13',
+        })
+      if (head.method !== 'GET' || key === undefined || !/^[+/0-9A-Za-z]{22}==$/.test(key))
+        return refusal(400, 'a WebSocket begins with GET and a key of 16 bytes')
+      const accepted = createHash('sha1')
+        .update(key + ACCEPT_SUFFIX)
+        .digest('base64')
+      return {
+        status: 101,
+        headers: { 'sec-websocket-accept': accepted },
+        protocol: 'websocket',
+        upgrade: (socket) => frame(socket, key, onConnection),
+      }
+    },
+  }
+
+  function frame(
+    socket: UpgradedSocket,
+    key: string,
+    onConnection: (connection: ServedWebSocket) => void,
+  ): SocketOwner {
+    /** Received, and part of no whole message or control frame. */
+    let unframedBytes = 0
+    const intake = new Intake(socket, (bytes) => {
+      if (watched !== undefined) {
+        hear(watched, performance.now())
+        unframedBytes += bytes.length
+        hold(watched, PIECE_BYTES + bytes.length)
+      }
+      return stream.push(bytes)
+    })
+    const stream: Duplex = streamOver(socket, intake)
+    // All that `ws` reads of a request. It would refuse a list of protocols, or choose a subprotocol that the client does not hear of.
+    const headers = { upgrade: 'websocket', 'sec-websocket-key': key, 'sec-websocket-version': '13' }
+    const request = { method: 'GET', headers } as unknown as IncomingMessage
+    let leave = (): void => framed?.close(GOING_AWAY)
+    let framed: WebSocket | undefined
+    let watched: Watched | undefined
+    framing.handleUpgrade(request, stream, Buffer.alloc(0), (made) => {
+      framed = made
+      const one: Watched = {
+        framed: made,
+        ping: () => made.readyState === WebSocket.OPEN && made.ping(),
+        cut: () => made.terminate(),
+        unreadBytes: socket.unreadBytes,
+        ...{ heardMs: performance.now(), isAsked: false, unreadBefore: 0, unfinishedBytes: 0 },
+      }
+      watched = one
+      open.add(one)
+      if (open.size === CROWD) keepHeapSmall()
+      const release = (): void => {
+        unframedBytes = 0
+        hold(one, -one.unfinishedBytes)
+      }
+      made.on('message', release)
+      // These may come in the middle of a message.
+      const onControl = ({ length }: Buffer): void => {
+        unframedBytes -= FRAME_BYTES + length
+        if (unframedBytes > 0) hold(one, -FRAME_BYTES - length)
+        else release()
+        intake.controlFrame(one.heardMs)
+      }
+      made.on('ping', onControl).on('pong', onControl)
+      answerPings(made)
+      const served = servedSocket(made, socket, (handler) => (leave = handler))
+      onConnection({ ...served, rest: (delayMs) => intake.rest(delayMs) })
+    })
+    return {
+      onBytes: (bytes) => intake.take(bytes),
+      onRoom() {},
+      onDraining: () => leave(),
+      onClosed() {
+        intake.close()
+        if (watched !== undefined) {
+          hold(watched, -watched.unfinishedBytes)
+          open.delete(watched)
+        }
+        stream.push(null)
+        stream.destroy()
+      },
+    }
+  }
+}
+
+/** Of the pings that arrive together, only the last one gets a pong (RFC 6455 §5.5.3). */
+function answerPings(framed: WebSocket): void {
+  let last: Buffer | undefined
+  framed.on('ping', (data) => {
+    if (last === undefined)
+      queueMicrotask(() => {
+        framed.pong(last)
+        last = undefined
+      })
+    last = data
+  })
+}
+
+interface Watched extends QuietClient {
+  readonly framed: WebSocket
+  /** The memory of what was received since the last whole message. */
+  unfinishedBytes: number
+}
+
+function greediest(open: Iterable<Watched>): Watched | undefined {
+  let found: Watched | undefined
+  for (const one of open) if (one.unfinishedBytes > (found?.unfinishedBytes ?? 0)) found = one
+  return found
+}
+
+function servedSocket(
+  framed: WebSocket,
+  { write, unreadBytes }: UpgradedSocket,
+  onDraining: ServedWebSocket['onDraining'],
+): ServedWebSocket {
+  framed.on('error', () => {}) // `close` follows
+  return {
+    send(...messages) {
+      if (framed.readyState !== WebSocket.OPEN) return
+      // In one write, so that no control frame of `ws` comes between the parts of a message.
+      const frames: Parts[number][] = []
+      for (const message of messages) {
+        frames.push(frameHead(message))
+        for (const part of message) frames.push(part)
+      }
+      write(frames)
+    },
+    unreadBytes,
+    onMessage(handler) {
+      framed.on('message', (data) => handler(data as Buffer)) // `nodebuffer` is how `ws` gives them
+    },
+    onLost: (handler) => void framed.once('close', handler),
+    onDraining,
+    close: (code, reason) => framed.close(code, reason),
+  }
+}
+
+/** Of one unmasked frame of text (RFC 6455 §5.2). */
+function frameHead(message: Parts): Uint8Array {
+  const length = message.reduce(
+    (sum, part) => sum + (typeof part === 'string' ? Buffer.byteLength(part) : part.length),
+    0,
+  )
+  const head = new Uint8Array(length < 126 ? 2 : length < 65_536 ? 4 : 10)
+  head[0] = 0x81
+  head[1] = length < 126 ? length : length < 65_536 ? 126 : 127
+  for (let at = head.length - 1, left = length; at > 1; at--, left >>>= 8) head[at] = left
+  return head
+}
+
+/**
+ * Writes complete immediately. The HTTP server counts unread bytes, and closes a connection that has too
+ * many.
+ */
+function streamOver(socket: UpgradedSocket, intake: Intake): Duplex {
+  let begun = false
+  return new Duplex({
+    read: () => intake.wanted(),
+    write(bytes: Uint8Array, _encoding, done) {
+      // First, `ws` writes the head of the answer. The client has it already.
+      if (begun) socket.write([bytes])
+      begun = true
+      done()
+    },
+    writev(chunks, done) {
+      socket.write(chunks.map(({ chunk }) => chunk as Uint8Array))
+      done()
+    },
+    final(done) {
+      socket.end()
+      done()
+    },
+    destroy(error, done) {
+      socket.cut()
+      done(error)
+    },
+  })
+}
+
+function refusal(
+  status: number,
+  body: string,
+  headers: Readonly<Record<string, string>> = {},
+): HttpResponse<WholeBody> {
+  return { status, headers: { 'content-type': 'text/plain', ...headers }, body }
+}

@@ -1,0 +1,375 @@
+/**
+ * The append-only, segmented log behind the embedded feed and the control store's journal. Each record has a
+ * checksum, and appends share one sync (group commit). An append is atomic, and its records are readable only
+ * after the sync. Retention drops whole segments.
+ *
+ * Opening reads the last segment. A torn tail is truncated and reported. Damage to synced data is an error
+ * that names the place, and nothing is truncated. For other segments only the headers are read; each records
+ * the end of the previous segment. Damage in them is found when they are read.
+ */
+import { toHex } from '#lib/bytes.ts'
+import { assert } from '#lib/assert.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Disk } from '#io/storage/disk.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Random } from '#io/random.ts'
+import type { LogBounds, LogRecord, LogSegment } from './record-log.ts'
+import { segmentLimits } from './limits.ts'
+import { type Checksum, decodeRecordAt, encodeAppend, isSegmentName, RECORD_BYTES_MAX } from './segment.ts'
+import { damaged, walkSegment } from './recover.ts'
+import { makeSegment, next, openSegments, type Segment } from './segment-file.ts'
+
+export interface SegmentedLogOptions {
+  readonly segmentBytesMax: number
+}
+
+/** Appends waiting for their sync: over it further ones are refused. */
+const WAITING_BYTES_MAX = segmentLimits.waitingBytesMax.value
+/** Of one group: all appends between two syncs. */
+const GROUP_BYTES_MAX = segmentLimits.groupBytesMax.value
+
+interface Waiting {
+  readonly records: readonly Uint8Array[]
+  readonly bytes: number
+  settle(positions: readonly number[]): void
+  fail(thrown: unknown): void
+}
+
+export interface SegmentedLog {
+  append(records: readonly Uint8Array[]): Promise<readonly number[]>
+  /** @throws Fault feed/too-old, feed/damaged */
+  read(from: number, options: { readonly maxBytes: number }): Promise<readonly LogRecord[]>
+  bounds(): LogBounds
+  identity(): string
+  /** Calls back with the bytes of records that have become readable, until the returned function is called. */
+  onAppend(grown: (bytes: number) => void): () => void
+  /** Drops whole segments that lie below `position`, the oldest first, never the one that is written. A crash in between leaves a log that
+   *  begins earlier. @throws Fault feed/trim, disk/* */
+  trim(position: number): Promise<LogBounds>
+  segments(): readonly LogSegment[]
+  /** Milliseconds since 1970 as the log's segments have them: a clock that jumps while the log is open does not move it. */
+  nowMs(): number
+  /** Resolves when the signal is aborted. @throws Fault disk/* as soon as a failed sync has closed the log */
+  untilBroken(signal: AbortSignal): Promise<void>
+  close(): Promise<void>
+}
+
+interface LogParts {
+  readonly disk: Disk
+  readonly checksum: Checksum
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+/** @throws Fault feed/damaged, feed/version, disk/* */
+export async function openSegmentedLog(
+  options: SegmentedLogOptions,
+  parts: LogParts & { readonly random: Random },
+): Promise<SegmentedLog> {
+  const names = (await parts.disk.list()).filter(isSegmentName)
+  const { segments, identity: found } = await openSegments(names, parts)
+  // The last segment's file name may not be durable yet either.
+  if (names.length > 0) await parts.disk.syncNames()
+  const identity = found ?? parts.random.bytes(16)
+  if (segments.length === 0) {
+    const begunMs = Math.round(parts.clock.wallMs())
+    segments.push(await makeSegment({ first: 0, identity, begunMs, previous: undefined }, parts))
+  }
+  return new Log(options, parts, identity, segments)
+}
+
+class Log implements SegmentedLog {
+  readonly #options: SegmentedLogOptions
+  readonly #parts: LogParts
+  readonly #identity: Uint8Array
+  readonly #segments: Segment[]
+  readonly #listeners = new Set<(bytes: number) => void>()
+  #waiting: Waiting[] = []
+  #waitingBytes = 0
+  #writing: Promise<void> | undefined
+  /** A failed write may have left bytes behind the end. */
+  #dirty = false
+  #closed = false
+  readonly #broken = Promise.withResolvers<unknown>()
+  #trimming: Promise<unknown> = Promise.resolve()
+  readonly #walking = new Map<Segment, Promise<number[]>>()
+  readonly #withOffsets = new Set<Segment>()
+  /** Names were removed, and that may not be on the disk yet. */
+  #namesUnsynced = false
+  /** Offset between the wall clock and the monotonic clock when the log was opened. */
+  readonly #epochMs: number
+
+  constructor(options: SegmentedLogOptions, parts: LogParts, identity: Uint8Array, segments: Segment[]) {
+    this.#options = options
+    this.#parts = parts
+    this.#identity = identity
+    this.#segments = segments
+    this.#epochMs = parts.clock.wallMs() - parts.clock.nowMs()
+  }
+
+  append(records: readonly Uint8Array[]): Promise<readonly number[]> {
+    const { promise, resolve, reject } = Promise.withResolvers<readonly number[]>()
+    const bytes = records.reduce((sum, { length }) => sum + length, 0)
+    const problem = this.#refusal(records, bytes)
+    if (problem !== undefined) return Promise.reject(problem)
+    this.#waiting.push({ records, bytes, settle: resolve, fail: reject })
+    this.#waitingBytes += bytes
+    this.#writing ??= this.#writeAll()
+    return promise
+  }
+
+  async read(from: number, { maxBytes }: { readonly maxBytes: number }): Promise<readonly LogRecord[]> {
+    const { first, next: end } = this.bounds()
+    if (from < first) throw tooOld(from, first)
+    const segment = this.#segments.findLast((each) => each.first <= from)
+    if (from >= end || segment === undefined) return []
+    const offsets = await this.#offsetsOf(segment, from)
+    const begin = offsets[from - segment.first] as number
+    const last = lastWithin(segment, offsets, from, maxBytes)
+    const bytes = await this.#reading(segment, from, () => segment.file.read(begin, last - begin))
+    const out: LogRecord[] = []
+    for (let at = 0; at < bytes.length; ) {
+      const record = decodeRecordAt(bytes, at, this.#parts.checksum)
+      if (record === undefined || record.position !== from + out.length)
+        throw this.#told(damaged(segment.name, begin + at))
+      out.push({ position: record.position, bytes: record.body })
+      at = record.end
+    }
+    return out
+  }
+
+  bounds(): LogBounds {
+    return { first: this.#segments[0]?.first ?? 0, next: next(this.#segments) }
+  }
+  identity(): string {
+    return toHex(this.#identity).slice(2)
+  }
+  onAppend(grown: (bytes: number) => void): () => void {
+    this.#listeners.add(grown)
+    return () => this.#listeners.delete(grown)
+  }
+
+  trim(position: number): Promise<LogBounds> {
+    const trimmed = this.#trimming.then(() => this.#trim(position))
+    this.#trimming = trimmed.catch(() => {}) // the caller of this trim gets the fault
+    return trimmed
+  }
+
+  segments(): readonly LogSegment[] {
+    return this.#segments.map(({ first, begunMs, next: after, end }) => ({
+      ...{ first, next: after, bytes: end },
+      begunMs: begunMs === 0 ? undefined : begunMs,
+    }))
+  }
+
+  nowMs(): number {
+    return Math.round(this.#epochMs + this.#parts.clock.nowMs())
+  }
+
+  untilBroken(signal: AbortSignal): Promise<void> {
+    return new Promise((resolve, reject) => {
+      if (signal.aborted) resolve()
+      signal.addEventListener('abort', () => resolve(), { once: true })
+      void this.#broken.promise.then(reject)
+    })
+  }
+
+  async close(): Promise<void> {
+    this.#closed = true
+    await Promise.all([this.#writing, this.#trimming])
+    for (const { file } of this.#segments) await file.close()
+  }
+
+  /** Syncs each removal before the next, so that a power loss cannot leave a gap between segments. */
+  async #trim(position: number): Promise<LogBounds> {
+    if (position > this.bounds().next)
+      throw new Fault(
+        'feed/trim',
+        `position ${position} is not on the feed yet: it ends at ${this.bounds().next}`,
+      )
+    const { disk } = this.#parts
+    for (;;) {
+      if (this.#namesUnsynced) await disk.syncNames()
+      this.#namesUnsynced = false
+      const [oldest, second] = this.#segments
+      if (this.#closed || oldest === undefined || second === undefined || second.first > position)
+        return this.bounds()
+      // Open until it is off the list, so a reader of it is not interrupted.
+      await disk.remove(oldest.name)
+      this.#segments.shift()
+      this.#namesUnsynced = true
+      await oldest.file.close()
+    }
+  }
+
+  /** Concurrent readers of a segment with unknown offsets share one scan. */
+  async #offsetsOf(segment: Segment, from: number): Promise<readonly number[]> {
+    if (segment.offsets !== undefined) return segment.offsets
+    let walking = this.#walking.get(segment)
+    if (walking === undefined) {
+      walking = walkSegment(segment).finally(() => this.#walking.delete(segment))
+      this.#walking.set(segment, walking)
+    }
+    const offsets = await this.#reading(segment, from, () => walking)
+    segment.offsets = offsets
+    this.#keepOffsets(segment)
+    return offsets
+  }
+
+  #keepOffsets(finished: Segment): void {
+    const [oldest] = this.#withOffsets.add(finished)
+    if (oldest === undefined || this.#withOffsets.size <= segmentLimits.indexedSegmentsMax.value) return
+    this.#withOffsets.delete(oldest)
+    oldest.offsets = undefined
+  }
+
+  async #reading<T>(segment: Segment, from: number, read: () => Promise<T>): Promise<T> {
+    try {
+      return await read()
+    } catch (thrown) {
+      if (this.#segments.includes(segment)) throw this.#told(thrown)
+      throw tooOld(from, this.bounds().first)
+    }
+  }
+
+  /** Damage of finished segments is found when they are read. */
+  #told<T>(thrown: T): T {
+    if (faultCode(thrown) === 'feed/damaged')
+      this.#parts.log.error('the log is damaged', { error: messageOf(thrown) })
+    return thrown
+  }
+
+  #refusal(records: readonly Uint8Array[], bytes: number): Fault | undefined {
+    if (this.#closed) return new Fault('feed/closed', 'the log is closed')
+    const long = records.find(({ length }) => length > RECORD_BYTES_MAX)
+    if (long !== undefined)
+      return new Fault(
+        'feed/record-too-large',
+        `a record of ${long.length} bytes is over ${RECORD_BYTES_MAX}`,
+      )
+    if (records.length === 0) return new Fault('feed/empty-append', 'an append has records')
+    if (this.#waitingBytes + bytes > WAITING_BYTES_MAX)
+      return new Fault(
+        'feed/overloaded',
+        'too many bytes wait to be written: the disk is slower than what comes',
+      )
+    return undefined
+  }
+
+  async #writeAll(): Promise<void> {
+    while (this.#waiting.length > 0) {
+      const group = this.#takeGroup()
+      try {
+        await this.#writeGroup(group)
+      } catch (thrown) {
+        this.#dirty = true
+        this.#parts.log.error('an append failed', { error: messageOf(thrown) })
+        for (const each of group) each.fail(thrown)
+      }
+    }
+    // Not in a later microtask: an append in between would wait for ever.
+    this.#writing = undefined
+  }
+
+  /**
+   * After a failed sync Linux counts the pages as written, and the next sync succeeds without them (Rebello et al.,
+   * "Can Applications Recover from fsync Failures?"). So the log takes nothing more. It cuts the doubtful bytes off,
+   * because the next process would otherwise find them in the page cache.
+   */
+  async #break(segment: Segment, cause: unknown): Promise<never> {
+    this.#closed = true
+    for (const each of this.#waiting.splice(0)) each.fail(cause)
+    try {
+      await segment.file.truncate(segment.end)
+    } finally {
+      this.#broken.resolve(cause)
+    }
+    throw cause
+  }
+
+  #takeGroup(): Waiting[] {
+    const group: Waiting[] = []
+    let bytes = 0
+    while (
+      this.#waiting.length > 0 &&
+      (group.length === 0 || bytes + (this.#waiting[0] as Waiting).bytes <= GROUP_BYTES_MAX)
+    ) {
+      const one = this.#waiting.shift() as Waiting
+      bytes += one.bytes
+      group.push(one)
+    }
+    this.#waitingBytes -= bytes
+    return group
+  }
+
+  async #writeGroup(group: readonly Waiting[]): Promise<void> {
+    const segment = await this.#roomySegment()
+    assert(segment.offsets !== undefined, 'the segment that is written is known')
+    if (this.#dirty) {
+      await segment.file.truncate(segment.end)
+      this.#dirty = false
+    }
+    const durable = next(this.#segments)
+    const offsets: number[] = []
+    const parts: Uint8Array[] = []
+    const positions: number[][] = []
+    let at = segment.end
+    for (const { records } of group) {
+      const first = durable + offsets.length
+      const encoded = encodeAppend(records, first, durable, this.#parts.checksum)
+      for (let i = 0; i < encoded.length; i += 2) {
+        offsets.push(at)
+        at += (encoded[i] as Uint8Array).length + (encoded[i + 1] as Uint8Array).length
+      }
+      parts.push(...encoded)
+      positions.push(records.map((_, i) => first + i))
+    }
+    await segment.file.write(segment.end, parts)
+    await segment.file.sync().catch((thrown: unknown) => this.#break(segment, thrown))
+    // Only now: no record is read before it is synced.
+    for (const offset of offsets) segment.offsets.push(offset)
+    segment.next += offsets.length
+    const bytes = at - segment.end
+    segment.end = at
+    for (const [i, each] of group.entries()) each.settle(positions[i] as number[])
+    for (const grown of this.#listeners) grown(bytes)
+  }
+
+  async #roomySegment(): Promise<Segment> {
+    const last = this.#segments.at(-1)
+    assert(last !== undefined, 'a log has a segment')
+    if (last.end < this.#options.segmentBytesMax || last.next === last.first) return last
+    const head = {
+      first: next(this.#segments),
+      identity: this.#identity,
+      begunMs: Math.max(last.begunMs, this.nowMs()),
+      previous: { first: last.first, end: last.end },
+    }
+    const fresh = await makeSegment(head, this.#parts).catch((thrown: unknown) =>
+      faultCode(thrown) === 'disk/full' ? Promise.reject(thrown) : this.#break(last, thrown),
+    )
+    this.#segments.push(fresh)
+    this.#keepOffsets(last)
+    return fresh
+  }
+}
+
+/** Offset after the last record of this segment that still fits, at least one. */
+function lastWithin(segment: Segment, offsets: readonly number[], from: number, maxBytes: number): number {
+  const begin = offsets[from - segment.first] as number
+  let index = from - segment.first + 1
+  while (index < offsets.length && (offsets[index] as number) - begin < maxBytes) index++
+  return offsets[index] ?? segment.end
+}
+
+function tooOld(from: number, first: number): Fault {
+  return new Fault(
+    'feed/too-old',
+    `position ${from} was asked for, and the feed begins at ${first}: it has dropped what was before`,
+    {
+      from,
+      first,
+    },
+  )
+}

@@ -1,0 +1,38 @@
+/** The exchange of a real client, which tests hold against a real server. */
+import { request } from 'node:http'
+import type { Readable } from 'node:stream'
+import type { ExchangeRequest, HttpExchange } from '#io/net/http-exchange.ts'
+
+export function openExchange(port: number, asked: ExchangeRequest): Promise<HttpExchange> {
+  const { method = 'GET', target = '/', headers = {} } = asked
+  const { promise, resolve, reject } = Promise.withResolvers<HttpExchange>()
+  const sent = request({ host: '127.0.0.1', port, method, path: target, headers, agent: false })
+  sent.on('error', reject)
+  sent.on('response', (response) => {
+    const facts = { status: response.statusCode ?? 0, headers: response.headers as HttpExchange['headers'] }
+    resolve({
+      ...facts,
+      read: readerOf(response),
+      send: () => {},
+      leave: () => void response.socket.destroy(),
+    })
+  })
+  sent.on('upgrade', (response, socket, early) => {
+    socket.on('error', () => {}) // a reset is an end too
+    if (early.length > 0) socket.unshift(early)
+    resolve({
+      status: response.statusCode ?? 0,
+      headers: response.headers as HttpExchange['headers'],
+      read: readerOf(socket),
+      send: (bytes) => void socket.write(bytes),
+      leave: () => void socket.destroy(),
+    })
+  })
+  sent.end()
+  return promise
+}
+
+function readerOf(stream: Readable): HttpExchange['read'] {
+  const pieces = stream[Symbol.asyncIterator]() as AsyncIterator<Uint8Array, undefined>
+  return async () => (await pieces.next()).value
+}

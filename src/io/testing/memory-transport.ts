@@ -1,0 +1,181 @@
+/**
+ * A transport without a network, within one process. Messages arrive in order, after a delay that the test
+ * sets. A test can also cut or stall an address. All time comes from the given clock, so runs on a virtual
+ * clock are deterministic.
+ */
+import { concatBytes } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import {
+  type Connection,
+  lending,
+  losing,
+  MESSAGE_BYTES_MAX,
+  tooLong,
+  type Transport,
+} from '#io/net/transport.ts'
+
+export interface MemoryTransport extends Transport {
+  /** Breaks all connections to this address at both ends, and refuses new ones until `heal`. */
+  cut(address: string): void
+  /**
+   * Keeps the connections to this address open, but delivers nothing until `heal`, like a stopped process or
+   * a partition.
+   */
+  stall(address: string): void
+  heal(address: string): void
+  /** Sets the delay of later messages to and from this address. */
+  delay(address: string, ms: number): void
+}
+
+interface End extends Connection {
+  lose(cause: unknown): void
+  deliver(): void
+}
+
+interface Place {
+  accept: ((connection: Connection) => void) | undefined
+  state: 'open' | 'cut' | 'stalled'
+  delayMs: number
+  readonly ends: Set<End>
+}
+
+export function createMemoryTransport(clock: Clock): MemoryTransport {
+  const places = new Map<string, Place>()
+  let anyPort = 40_000
+  const at = (address: string): Place => {
+    const known = places.get(address)
+    if (known !== undefined) return known
+    const place: Place = { accept: undefined, state: 'open', delayMs: 0, ends: new Set() }
+    places.set(address, place)
+    return place
+  }
+  const loseAll = (place: Place): void => {
+    for (const end of [...place.ends]) end.lose(new Fault('net/lost', 'the connection was cut'))
+  }
+  return {
+    async listen(asked, onConnection) {
+      const address = asked.endsWith(':0') ? `${asked.slice(0, -1)}${anyPort++}` : asked
+      const place = at(address)
+      if (place.accept !== undefined) throw new Fault('net/port-in-use', `${address} is taken`, { address })
+      // Connections of this listener only: another listener may use the address later.
+      const accepted = new Set<Connection>()
+      const accept = (connection: Connection): void => {
+        accepted.add(connection)
+        onConnection(connection)
+      }
+      place.accept = accept
+      const leave = (): void => {
+        if (place.accept === accept) place.accept = undefined
+      }
+      return {
+        address,
+        stopListening: async () => leave(),
+        async close() {
+          leave()
+          for (const connection of accepted) connection.close()
+        },
+      }
+    },
+    async connect(address, { timeoutMs }) {
+      const place = at(address)
+      if (place.state === 'stalled') await clock.sleep(timeoutMs)
+      if (place.state !== 'open' || place.accept === undefined)
+        throw new Fault('net/unreachable', `nothing listens at ${address}`, { address })
+      const [near, far] = createPair(clock, place, address)
+      place.accept(far)
+      return near
+    },
+    cut(address) {
+      at(address).state = 'cut'
+      loseAll(at(address))
+    },
+    stall(address) {
+      at(address).state = 'stalled'
+    },
+    heal(address) {
+      at(address).state = 'open'
+      for (const end of at(address).ends) end.deliver()
+    },
+    delay(address, ms) {
+      at(address).delayMs = ms
+    },
+  }
+}
+
+function createPair(clock: Clock, place: Place, address: string): [End, End] {
+  const near = createEnd(clock, place, address)
+  const far = createEnd(clock, place, 'memory')
+  near.join(far)
+  far.join(near)
+  return [near, far]
+}
+
+function createEnd(
+  clock: Clock,
+  place: Place,
+  peer: string,
+): End & { join(other: Incoming): void } & Incoming {
+  const inbox: Uint8Array[] = []
+  let other: Incoming | undefined
+  let onMessage: ((message: Uint8Array) => void) | undefined
+  let onLost: ((cause: unknown) => void) | undefined
+  let lost: { cause: unknown } | undefined
+  let bytesMax = MESSAGE_BYTES_MAX
+  const closeWith = (cause: Fault): void => {
+    end.lose(cause)
+    clock.after(place.delayMs, () => other?.lose(CLOSED))
+  }
+  const end = {
+    peer,
+    join(far: Incoming) {
+      other = far
+    },
+    send(...parts: readonly Uint8Array[]) {
+      if (lost !== undefined) return
+      const copy = concatBytes(...parts)
+      clock.after(place.delayMs, () => other?.arrive(copy))
+    },
+    queuedBytes: () => 0,
+    drained: async () => {},
+    onMessage(handler: (message: Uint8Array) => void, bytes?: 'lent', max = MESSAGE_BYTES_MAX) {
+      bytesMax = max
+      onMessage = losing(bytes === 'lent' ? lending(handler) : handler, closeWith)
+      end.deliver()
+    },
+    onLost(handler: (cause: unknown) => void) {
+      onLost = handler
+      if (lost === undefined) return
+      const { cause } = lost
+      void Promise.resolve().then(() => handler(cause))
+    },
+    close: () => closeWith(CLOSED),
+    arrive(message: Uint8Array) {
+      inbox.push(message)
+      end.deliver()
+    },
+    deliver() {
+      while (place.state !== 'stalled' && lost === undefined && onMessage !== undefined) {
+        const message = inbox.shift()
+        if (message === undefined) return
+        if (message.length > bytesMax) closeWith(tooLong(peer, message.length, bytesMax))
+        else onMessage(message)
+      }
+    },
+    lose(cause: unknown) {
+      if (lost !== undefined) return
+      lost = { cause }
+      place.ends.delete(end)
+      onLost?.(cause)
+    },
+  }
+  place.ends.add(end)
+  return end
+}
+
+const CLOSED = new Fault('net/lost', 'the other side closed the connection')
+
+interface Incoming {
+  arrive(message: Uint8Array): void
+  lose(cause: unknown): void
+}

@@ -1,0 +1,44 @@
+/**
+ * A limit as data. The code that enforces it reads `value`; `drover config show` and docs/limits.md show the
+ * same object, so the docs cannot drift from the behaviour. A limit that an operator should choose is an
+ * option instead (lib/options.ts, `over`).
+ */
+export interface Limit {
+  readonly value: number
+  readonly unit: LimitUnit
+  /** A short description of the limited quantity. */
+  readonly what: string
+  /** What happens above the limit. */
+  readonly over: string
+}
+
+/** Bytes and milliseconds are printed with readable units (8 MiB, 65s); the other units are counts. */
+export type LimitUnit =
+  | 'bytes'
+  | 'ms'
+  | 'percent'
+  | 'requests'
+  | 'calls'
+  | 'accounts'
+  | 'gas'
+  | 'connections'
+  | 'blocks'
+  | 'logs'
+  | 'rows'
+  | 'entries'
+  | 'changes'
+  | 'records'
+  | 'spans'
+  | 'values'
+  | 'levels'
+  | 'characters'
+  | 'headers'
+  | 'chunks'
+  | 'transactions'
+  | 'attempts'
+  | 'readers'
+  | 'subscriptions'
+  | 'moves'
+
+/** Name (camelCase, units last) → limit. Each role has one table. */
+export type LimitTable = Readonly<Record<string, Limit>>

@@ -1,0 +1,50 @@
+import type { LimitUnit } from './limit.ts'
+
+/** Options as data. One table per role defines the command line, environment, config file, help and docs. */
+export interface OptionSpec {
+  /** Without dashes, kebab-case: `block-time`. The environment name is DROVER_ and the flag in upper snake case. */
+  readonly flag: string
+  readonly type: 'text' | 'integer' | 'duration' | 'bytes' | 'choice' | 'list' | 'switch' | 'horizon'
+  /** Written as a user would write it. Without a default the option is either `required` or may be absent. */
+  readonly default?: string
+  readonly required?: true
+  readonly choices?: readonly string[]
+  readonly min?: number
+  readonly max?: number
+  /** One line, for a person. */
+  readonly help: string
+  /** Name of the value in the help: `DIR` in `--data DIR`. */
+  readonly value?: string
+  /** Present if the option is a limit. It says what happens beyond the limit. */
+  readonly over?: string
+  /** Of a limit that is neither a size nor a time, where it does not count requests. */
+  readonly unit?: LimitUnit
+  /** Hidden in all output: the whole value, or all parts of a URL except scheme, host and port. */
+  readonly secret?: 'value' | 'url'
+}
+
+/** How much history is kept: a number of blocks, a time by the chain's own clock, a size, or everything. */
+export type Horizon =
+  | { readonly kind: 'blocks'; readonly blocks: number }
+  | { readonly kind: 'time'; readonly seconds: number }
+  | { readonly kind: 'bytes'; readonly bytes: number }
+  | { readonly kind: 'all' }
+
+/** Property name (camelCase, units last) → its option. */
+export type OptionTable = Readonly<Record<string, OptionSpec>>
+
+/** The parsed values of a table: durations in milliseconds, sizes in bytes. */
+export type OptionValues<T extends OptionTable> = {
+  readonly [K in keyof T]:
+    | Value<T[K]>
+    | (T[K] extends { default: string } | { required: true } | { type: 'switch' } ? never : undefined)
+}
+type Value<S extends OptionSpec> = S['type'] extends 'integer' | 'duration' | 'bytes'
+  ? number
+  : S['type'] extends 'list'
+    ? readonly string[]
+    : S['type'] extends 'switch'
+      ? boolean
+      : S['type'] extends 'horizon'
+        ? Horizon
+        : string

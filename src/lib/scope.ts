@@ -1,0 +1,78 @@
+/**
+ * Structured lifetimes: every task belongs to a scope. Closing a scope aborts its signal, runs its cleanups in reverse order and
+ * waits for every task. The first task that fails aborts the rest; the failure comes out of `failed` and of `close`.
+ */
+import { Fault } from './fault.ts'
+
+export interface Scope extends AsyncDisposable {
+  readonly signal: AbortSignal
+  /** Starts a task that ends when the signal is aborted. Its failure is the scope's. */
+  spawn(name: string, task: (signal: AbortSignal) => Promise<void>): void
+  /** Runs at close, the last one first. In a scope that is closing or closed it runs at once, for a start that was interrupted. */
+  defer(cleanup: () => void | Promise<void>): void
+  /** Rejects with the first failure; resolves when the scope is closed without one. */
+  readonly failed: Promise<void>
+  /**
+   * Name of the first task that failed. Undefined if nothing failed, or if the failure came from a cleanup.
+   */
+  failedTask(): string | undefined
+  /** @throws the first failure of a task or cleanup */
+  close(): Promise<void>
+}
+
+export function openScope(name: string): Scope {
+  const controller = new AbortController()
+  const tasks = new Set<Promise<void>>()
+  const cleanups: (() => void | Promise<void>)[] = []
+  let failure: { readonly thrown: unknown; readonly task: string | undefined } | undefined
+  let closing: Promise<void> | undefined
+  const outcome = Promise.withResolvers<void>()
+  outcome.promise.catch(() => {}) // close reports it too; a `failed` without a listener is no unhandled rejection
+
+  const fail = (thrown: unknown, task?: string): void => {
+    if (failure !== undefined) return
+    failure = { thrown, task }
+    controller.abort(thrown)
+    outcome.reject(thrown)
+  }
+
+  const closeOnce = async (): Promise<void> => {
+    controller.abort(new Fault('scope/closed', `${name} is closed`))
+    for (const cleanup of cleanups.reverse()) {
+      try {
+        await cleanup()
+      } catch (thrown) {
+        fail(thrown)
+      }
+    }
+    while (tasks.size > 0) await Promise.all(tasks)
+    if (failure !== undefined) throw failure.thrown
+    outcome.resolve()
+  }
+
+  return {
+    signal: controller.signal,
+    failed: outcome.promise,
+    failedTask: () => failure?.task,
+    spawn(taskName, run) {
+      const task = Promise.resolve()
+        .then(() => run(controller.signal))
+        .catch((thrown: unknown) => {
+          if (!controller.signal.aborted) fail(thrown, taskName)
+        })
+        .finally(() => tasks.delete(task))
+      tasks.add(task)
+    },
+    defer(cleanup) {
+      if (closing === undefined) cleanups.push(cleanup)
+      else this.spawn('late cleanup', async () => cleanup())
+    },
+    close() {
+      closing ??= closeOnce()
+      return closing
+    },
+    async [Symbol.asyncDispose]() {
+      await this.close()
+    },
+  }
+}

@@ -1,0 +1,106 @@
+/** A decided head on the link: in statuses, and in each request that is to be answered at one. */
+import { type HeadMove, MOVE_BLOCKS_MAX } from '#chain/block/head-move.ts'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { type LinkReader, LinkWriter, malformed } from './bytes.ts'
+
+/** One decided state of the feed: the three tags, and the feed position that decided them. Heads are ordered by it alone. */
+export interface LinkHead {
+  readonly position: number
+  readonly head: BlockRef
+  readonly safe: BlockRef
+  readonly finalized: BlockRef
+}
+
+/**
+ * Caches the head of a stream's last request and its encoding. Most requests name the same head as the
+ * previous one.
+ */
+export interface HeadMemo {
+  head?: LinkHead
+  bytes: Uint8Array
+}
+
+export function createHeadMemo(): HeadMemo {
+  return { bytes: new Uint8Array() }
+}
+
+export function writeHead(out: LinkWriter, head: LinkHead): void {
+  out.u64(head.position).block(head.head).block(head.safe).block(head.finalized)
+}
+
+export function writeKnownHead(out: LinkWriter, head: LinkHead, memo: HeadMemo | undefined): void {
+  if (memo === undefined) return writeHead(out, head)
+  if (memo.head !== head) {
+    const fresh = new LinkWriter()
+    writeHead(fresh, head)
+    memo.head = head
+    memo.bytes = fresh.done()
+  }
+  out.raw(memo.bytes)
+}
+
+export function readKnownHead(reader: LinkReader, memo: HeadMemo | undefined): LinkHead {
+  if (memo?.head !== undefined && reader.skip(memo.bytes)) return memo.head
+  const from = reader.at()
+  const head = readHead(reader)
+  if (memo !== undefined) {
+    memo.head = head
+    memo.bytes = reader.since(from)
+  }
+  return head
+}
+
+export function readHead(reader: LinkReader): LinkHead {
+  const position = reader.u64()
+  const head = reader.block()
+  const safe = reader.block()
+  const finalized = reader.block()
+  if (finalized.number > safe.number || safe.number > head.number)
+    throw malformed('a head below its safe or finalized block')
+  return { position, head, safe, finalized }
+}
+
+/** Heads that one status names beside the newest one. */
+export const PASSED_HEADS_MAX = 8
+
+export function writePassed(out: LinkWriter, heads: readonly LinkHead[]): void {
+  out.u8(heads.length)
+  for (const head of heads) writeHead(out, head)
+}
+
+export function readPassed(reader: LinkReader): readonly LinkHead[] {
+  const count = reader.u8()
+  if (count > PASSED_HEADS_MAX) throw malformed(`a status that names ${count} heads`)
+  return Array.from({ length: count }, () => readHead(reader))
+}
+
+/** Numbers follow from the block below, so only hashes are written. */
+export function writeMove(out: LinkWriter, { position, change }: HeadMove): void {
+  out.u64(position).u8(change === 'cut' ? 1 : 0)
+  if (change === 'cut') return
+  out.block(change.join)
+  for (const blocks of [change.removed, change.added]) {
+    out.u32(blocks.length)
+    for (const { hash } of blocks) out.hash(hash)
+  }
+}
+
+export function readMove(reader: LinkReader): HeadMove {
+  const position = reader.u64()
+  if (reader.flag()) return { position, change: 'cut' }
+  const join = reader.block()
+  const removed = readHashes(reader)
+  const added = readHashes(reader)
+  if (removed.length + added.length > MOVE_BLOCKS_MAX) throw malformed('a move of too many blocks')
+  const above = (hash: BlockHash, i: number): BlockRef => ({ number: join.number + 1 + i, hash })
+  return {
+    position,
+    change: { join, removed: removed.toReversed().map(above).toReversed(), added: added.map(above) },
+  }
+}
+
+function readHashes(reader: LinkReader): BlockHash[] {
+  const count = reader.u32()
+  if (count > MOVE_BLOCKS_MAX) throw malformed(`a move of ${count} blocks`)
+  return Array.from({ length: count }, () => reader.hash())
+}

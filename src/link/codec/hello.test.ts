@@ -1,0 +1,38 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { Fault } from '#lib/fault.ts'
+import { STREAMS_MAX } from './link.ts'
+import { decodeMember, encodeMember, MEMBER_ROLES } from './hello.ts'
+
+const u32 = fc.integer({ min: 0, max: 0xffff_ffff })
+const text = fc.string({ unit: 'grapheme', minLength: 1, maxLength: 20 })
+const member = fc.record(
+  {
+    role: fc.constantFrom(...MEMBER_ROLES),
+    chainId: fc.maxSafeNat(),
+    genesisHash: fc.constant(`0x${'ab'.repeat(32)}` as BlockHash),
+    generation: u32,
+    streams: fc.integer({ min: 1, max: STREAMS_MAX }),
+    recordVersion: u32,
+    headOptions: fc.dictionary(text, text, { maxKeys: 16, noNullPrototype: true }),
+  },
+  { noNullPrototype: true },
+)
+
+test('the words of a member read back as they were written', () => {
+  fc.assert(fc.property(member, (words) => assert.deepEqual(decodeMember(encodeMember(words)), words)))
+})
+
+test('arbitrary bytes are words of a member or wire/link, never another failure', () => {
+  fc.assert(
+    fc.property(fc.uint8Array({ maxLength: 200 }), (wild) => {
+      try {
+        decodeMember(wild)
+      } catch (thrown) {
+        assert(thrown instanceof Fault && thrown.code === 'wire/link', String(thrown))
+      }
+    }),
+  )
+})

@@ -1,0 +1,353 @@
+import { type HeadChange, MOVE_BLOCKS_MAX } from '#chain/block/head-move.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { toHex } from '#lib/bytes.ts'
+import { concatBytes, joinParts, utf8 } from '#lib/bytes.ts'
+import { type Chunks, createChunks } from '#lib/chunks.ts'
+import { Fault } from '#lib/fault.ts'
+import {
+  type AnswerCollector,
+  CHUNK_BYTES,
+  COLLECTED_BYTES_MAX,
+  createAnswerCollector,
+  encodeAnswer as answerParts,
+  type LinkAnswer,
+  type LinkItem,
+  PIECE_BYTES_MAX,
+  type Piece,
+  piecesOf as pieceParts,
+} from './response.ts'
+import {
+  decodeToCaller,
+  decodeToPort,
+  encodePiece,
+  encodeToCaller as encodeShort,
+  encodeToPort,
+  LINK_PHASES,
+  REFUSALS,
+  streamAddress,
+  type ToCaller,
+  type ToPort,
+} from './link.ts'
+import { createHeadMemo, type LinkHead, PASSED_HEADS_MAX } from './head.ts'
+import { CLIENT_STATES } from './master-status.ts'
+
+/** As one array, as a transport puts them together. */
+const encodeAnswer = (answer: LinkAnswer): Uint8Array => concatBytes(...answerParts(answer))
+const encodeToCaller = (message: ToCaller): Uint8Array =>
+  message.kind === 'piece'
+    ? concatBytes(...encodePiece(message.id, { last: message.last, parts: [message.bytes] }))
+    : encodeShort(message)
+
+/** What a receiver reads of an answer that a sender cuts. */
+function piecesOf(id: number, answer: LinkAnswer): Piece[] {
+  return [...pieceParts(answerParts(answer))].map((piece) => {
+    const message = decodeToCaller(concatBytes(...encodePiece(id, piece)))
+    assert(message.kind === 'piece')
+    const { kind: _, ...rest } = message
+    return rest
+  })
+}
+
+const chunks = createChunks(CHUNK_BYTES, 16)
+
+/** As a transport lends a message: its bytes are others afterwards. */
+function addLent(collector: AnswerCollector, piece: Piece): LinkAnswer | undefined {
+  const bytes = piece.bytes.slice()
+  const answer = collector.add({ ...piece, bytes })
+  bytes.fill(1)
+  return answer
+}
+
+const record = ((model: never, constraints?: object) =>
+  fc.record(model, { noNullPrototype: true, ...constraints } as never)) as typeof fc.record
+
+const u32 = fc.integer({ min: 0, max: 0xffff_ffff })
+const u64 = fc.maxSafeNat()
+const bytes = fc.uint8Array({ maxLength: 200 })
+const hash = fc.uint8Array({ minLength: 32, maxLength: 32 }).map((b) => toHex(b) as BlockHash)
+const head: fc.Arbitrary<LinkHead> = fc
+  .tuple(u64, fc.array(record({ number: u64, hash }), { minLength: 3, maxLength: 3 }))
+  .map(([position, blocks]) => {
+    const [finalized, safe, top] = blocks.toSorted((a, b) => a.number - b.number)
+    assert(finalized !== undefined && safe !== undefined && top !== undefined)
+    return { position, head: top, safe, finalized }
+  })
+const change: fc.Arbitrary<HeadChange> = fc
+  .tuple(fc.nat(), hash, fc.array(hash, { maxLength: 5 }), fc.array(hash, { maxLength: 5 }))
+  .map(([number, below, removed, added]) => {
+    const above = (blocks: BlockHash[]): BlockRef[] =>
+      blocks.map((one, i) => ({ number: number + 1 + i, hash: one }))
+    return { join: { number, hash: below }, removed: above(removed).toReversed(), added: above(added) }
+  })
+const maybe = fc.option(u64, { nil: undefined })
+
+const codes = fc.option(fc.array(fc.constantFrom('store/disk-low', 'feed/away'), { minLength: 1 }), {
+  nil: undefined,
+})
+
+const toPort: fc.Arbitrary<ToPort> = fc.oneof(
+  record({
+    kind: fc.constant('request'),
+    id: u32,
+    head: fc.option(head, { nil: undefined }),
+    deadlineMs: u32,
+    client: fc.option(u32, { nil: undefined }),
+    body: bytes,
+  }),
+  record({
+    ...{ kind: fc.constant('request'), id: u32, head: fc.constant(undefined), deadlineMs: u32, body: bytes },
+    client: u32,
+    traceparent: fc.string({ minLength: 1 }),
+  }),
+  record({ kind: fc.constant('cancel'), id: u32 }),
+  record({ kind: fc.constant('askFeedEnd'), nonce: u32 }),
+  record({ kind: fc.constant('taken'), id: u32, bytes: u32 }),
+  record({ kind: fc.constant('wantMoves') }),
+  record({ kind: fc.constant('wantPending'), isWanted: fc.boolean() }),
+)
+const toCaller: fc.Arbitrary<ToCaller> = fc.oneof(
+  record({
+    kind: fc.constant('status'),
+    phase: fc.constantFrom(...LINK_PHASES),
+    applied: u64,
+    head,
+    announcedNumber: maybe,
+    verifiedNumber: maybe,
+    inFlight: u32,
+    historyFrom: u64,
+    chainFrom: u64,
+    feedFirst: maybe,
+    feedCoverSeconds: maybe,
+    feedSilentSeconds: maybe,
+    conditions: codes,
+    passed: fc.array(head, { maxLength: PASSED_HEADS_MAX }),
+    headAgeMs: maybe,
+    hasHoles: fc.boolean(),
+    joinFrom: maybe,
+    olderFrom: maybe,
+    fills: fc.array(record({ what: fc.constantFrom('state', 'history'), permille: u32, secondsLeft: u32 })),
+  }),
+  record({
+    kind: fc.constant('masterStatus'),
+    phase: fc.constantFrom('ready', 'draining'),
+    applied: u64,
+    head: fc.option(head, { nil: undefined }),
+    passed: fc.array(head, { maxLength: PASSED_HEADS_MAX }),
+    inFlight: u32,
+    client: record({ state: fc.constantFrom(...CLIENT_STATES), number: u64, behind: u64 }),
+    leader: fc.constantFrom('m1', undefined),
+    conditions: codes,
+  }),
+  record({ kind: fc.constant('piece'), id: u32, last: fc.boolean(), bytes }),
+  record({ kind: fc.constant('notHeld'), id: u32 }),
+  record({ kind: fc.constant('refused'), id: u32, why: fc.constantFrom(...REFUSALS) }),
+  record({ kind: fc.constant('feedEnd'), nonce: u32, next: u64 }),
+  record({
+    kind: fc.constant('headMoved'),
+    position: u64,
+    change: fc.oneof(fc.constant('cut' as const), change),
+  }),
+  record({ kind: fc.constant('pending'), transactions: fc.array(record({ hash, ageMs: u32 })) }),
+)
+
+test('every message to a replica reads back as it was written', () => {
+  fc.assert(fc.property(toPort, (m) => assert.deepEqual(decodeToPort(encodeToPort(m)), m)))
+})
+
+test('a gateway of the release before reads a status without the fields that it does not know', () => {
+  fc.assert(
+    fc.property(toCaller, (message) => {
+      if (message.kind === 'piece') return
+      const read = decodeToCaller(encodeShort(message, 6), 6) as unknown
+      const { joinFrom: _, fills: __, olderFrom: ___, ...known } = message as Record<string, unknown>
+      assert.deepEqual(read, known)
+    }),
+  )
+})
+
+test('requests of one stream read back as they were written, whatever heads were named before', () => {
+  const request = record({
+    kind: fc.constant('request'),
+    id: u32,
+    head: fc.nat(2),
+    deadlineMs: u32,
+    client: u32,
+    body: bytes,
+  })
+  fc.assert(
+    fc.property(fc.array(head, { minLength: 3, maxLength: 3 }), fc.array(request), (heads, requests) => {
+      const [written, read] = [createHeadMemo(), createHeadMemo()]
+      for (const one of requests) {
+        const message: ToPort = { ...one, head: heads[one.head] as LinkHead }
+        const sent = encodeToPort(message, written)
+        assert.deepEqual(sent, encodeToPort(message))
+        assert.deepEqual(decodeToPort(sent, read), message)
+      }
+    }),
+  )
+})
+
+test('every message to a gateway reads back as it was written', () => {
+  fc.assert(fc.property(toCaller, (m) => assert.deepEqual(decodeToCaller(encodeToCaller(m)), m)))
+})
+
+test('a message that is cut short or has a byte too many is refused as a whole', () => {
+  fc.assert(
+    fc.property(toCaller, fc.nat(), (message, at) => {
+      const whole = encodeToCaller(message)
+      const cut = whole.slice(0, at % whole.length)
+      const longer = new Uint8Array([...whole, 0])
+      for (const wrong of [cut, longer]) assert.throws(() => decodeToCaller(wrong), isLinkFault)
+    }),
+  )
+})
+
+test('arbitrary bytes are a message or wire/link, never another failure', () => {
+  fc.assert(
+    fc.property(fc.uint8Array({ maxLength: 300 }), (wild) => {
+      for (const decode of [decodeToCaller, decodeToPort])
+        try {
+          decode(wild)
+        } catch (thrown) {
+          assert(isLinkFault(thrown), String(thrown))
+        }
+    }),
+  )
+})
+
+test('a move of more blocks than its limit is refused', () => {
+  const blocks = Array.from({ length: MOVE_BLOCKS_MAX + 1 }, (_, i) => ({
+    number: i + 1,
+    hash: toHex(new Uint8Array(32).fill(i)) as BlockHash,
+  }))
+  const [join, ...most] = blocks as [BlockRef, ...BlockRef[]]
+  const moved = (removed: BlockRef[], added: BlockRef[]): Uint8Array =>
+    encodeToCaller({ kind: 'headMoved', position: 1, change: { join, removed, added } })
+  decodeToCaller(moved([], most))
+  for (const wrong of [moved([], blocks), moved([join], most)])
+    assert.throws(() => decodeToCaller(wrong), isLinkFault)
+})
+
+const json = fc.string({ unit: 'grapheme', maxLength: 300 })
+const item: fc.Arbitrary<LinkItem> = fc.oneof(
+  record({ kind: fc.constant('answered'), json }),
+  record({ kind: fc.constant('silent') }),
+  record({ kind: fc.constant('forward'), request: json, otherwise: json }),
+  record({ kind: fc.constant('retry'), json }),
+)
+const answer = record(
+  {
+    batch: fc.boolean(),
+    items: fc.array(item),
+    block: record({ number: u64, hash }),
+    verifiedNumber: u64,
+  },
+  { requiredKeys: ['batch', 'items'] },
+)
+
+test('answers come together from pieces that are interleaved on the stream', () => {
+  fc.assert(
+    fc.property(fc.array(answer, { minLength: 1, maxLength: 5 }), (answers) => {
+      const collector = createAnswerCollector(chunks)
+      const queues = answers.map((a, id) => piecesOf(id, a))
+      const got = new Map<number, unknown>()
+      while (queues.some((queue) => queue.length > 0))
+        for (const queue of queues) {
+          const piece = queue.shift()
+          const whole = piece && addLent(collector, piece)
+          if (piece !== undefined && whole !== undefined) got.set(piece.id, whole)
+        }
+      assert.deepEqual(
+        [...got].toSorted(([a], [b]) => a - b).map(([, a]) => a),
+        answers,
+      )
+    }),
+  )
+})
+
+test('a big answer travels in pieces of at most 64 KiB and comes together', () => {
+  const big = { batch: false, items: [{ kind: 'answered', json: 'é'.repeat(200_000) }] } as const
+  const pieces = piecesOf(7, big)
+  assert(pieces.length > 6)
+  for (const piece of pieces) assert(encodeToCaller({ kind: 'piece', ...piece }).length <= 64 * 1024)
+  const collector = createAnswerCollector(chunks)
+  const answer = pieces.map((piece) => addLent(collector, piece)).at(-1)
+  const [item] = answer?.items ?? []
+  assert(answer?.batch === false && item?.kind === 'encoded', 'what is long stays bytes')
+  assert.deepEqual(joinParts(item.parts), utf8(big.items[0].json))
+})
+
+test('long answers lie in chunks, which are taken again once they are given back or nobody waits for them', () => {
+  const made: Uint8Array[] = []
+  const free = new Set<Uint8Array>()
+  const counted: Chunks = {
+    bytesEach: CHUNK_BYTES,
+    take() {
+      const [chunk = new Uint8Array(CHUNK_BYTES)] = free
+      if (!free.delete(chunk)) made.push(chunk)
+      return chunk
+    },
+    give: (chunk) => void free.add(chunk),
+  }
+  const collector = createAnswerCollector(counted)
+  for (const length of [2_000, 20_000, 60_000, 160_000, 300_000])
+    for (const batch of [false, true]) {
+      const parts = [utf8('x'.repeat(length))]
+      const items = batch
+        ? [{ kind: 'encoded', parts }, { kind: 'silent' }, { kind: 'encoded', parts }]
+        : [{ kind: 'encoded', parts }]
+      const sent = { batch, items: items as LinkItem[] }
+      const cut = piecesOf(1, sent).slice(0, -1)
+      for (const piece of cut) addLent(collector, piece)
+      collector.drop(1)
+      assert.equal(free.size, made.length, 'what was dropped')
+      const got = piecesOf(1, sent)
+        .map((piece) => addLent(collector, piece))
+        .at(-1)
+      const texts = got?.items.map((item) => (item.kind === 'encoded' ? joinParts(item.parts) : undefined))
+      assert.deepEqual(texts, batch ? [parts[0], undefined, parts[0]] : parts)
+      got?.free?.()
+      assert.equal(free.size, made.length, 'what was read')
+    }
+  assert(made.length > 8 && made.length < 20)
+})
+
+test('an answer that is bytes is on the wire what its text would be', () => {
+  fc.assert(
+    fc.property(fc.string(), (json) => {
+      const parts = [json.slice(0, 3), utf8(json.slice(3, 5)), json.slice(5)]
+      const encoded = encodeAnswer({ batch: false, items: [{ kind: 'encoded', parts }] })
+      assert.deepEqual(encoded, encodeAnswer({ batch: false, items: [{ kind: 'answered', json }] }))
+    }),
+  )
+})
+
+test('a batch has no limit of its own below what is held for all answers of a link', () => {
+  const item: LinkItem = { kind: 'encoded', parts: [new Uint8Array(COLLECTED_BYTES_MAX / 2 - 100).fill(7)] }
+  const collector = createAnswerCollector(chunks)
+  let answer: LinkAnswer | undefined
+  for (const piece of piecesOf(1, { batch: true, items: [item, item] })) answer = collector.add(piece)
+  assert.deepEqual(answer?.items, [item, item])
+})
+
+test('an endless answer is refused at its limit', () => {
+  const collector = createAnswerCollector(chunks)
+  const piece = { id: 1, last: false, bytes: new Uint8Array(PIECE_BYTES_MAX) }
+  assert.throws(() => {
+    for (let i = 0; i <= COLLECTED_BYTES_MAX / PIECE_BYTES_MAX; i++) collector.add(piece)
+  }, isLinkFault)
+})
+
+function isLinkFault(thrown: unknown): boolean {
+  return thrown instanceof Fault && thrown.code === 'wire/link'
+}
+
+test("a replica's streams listen at the next ports, or at the next names of its socket", () => {
+  const three = (first: string): string[] => [0, 1, 2].map((n) => streamAddress(first, n))
+  assert.deepEqual(three('127.0.0.1:8556'), ['127.0.0.1:8556', '127.0.0.1:8557', '127.0.0.1:8558'])
+  assert.deepEqual(three('[::1]:8556'), ['[::1]:8556', '[::1]:8557', '[::1]:8558'])
+  assert.deepEqual(three('unix:/run/r1'), ['unix:/run/r1', 'unix:/run/r1.1', 'unix:/run/r1.2'])
+})

@@ -1,0 +1,350 @@
+/**
+ * The messages between a gateway (the caller) and a replica or a master (the port), over one stream of whole messages. The handshake at the
+ * door `link` comes first (`net/`). Then requests go to the port, and answers in pieces and statuses come back. A message is one byte
+ * of kind and a flat little-endian body. Every decoder refuses a message that its encoder would not write. A message whose bytes differ
+ * between two versions takes the one that the handshake has chosen (`net/versions.ts`).
+ */
+import type { HeadMove } from '#chain/block/head-move.ts'
+import type { Piece, PieceParts } from './response.ts'
+import { LinkReader, LinkWriter, malformed } from './bytes.ts'
+import {
+  type HeadMemo,
+  type LinkHead,
+  readHead,
+  readKnownHead,
+  readMove,
+  readPassed,
+  writeHead,
+  writeKnownHead,
+  writeMove,
+  writePassed,
+} from './head.ts'
+import { LINK_VERSIONS } from '#net/versions.ts'
+import {
+  type MasterStatus,
+  type PendingTransaction,
+  readMasterStatus,
+  readPending,
+  writeMasterStatus,
+  writePending,
+} from './master-status.ts'
+
+/** Longest time between two statuses of one port. */
+export const STATUS_EVERY_MS = 100
+/** A caller in the role `operator` only watches. It gets each new head at once, but only one in so many heartbeats. */
+export const HEARTBEATS_FOR_OPERATORS = 3
+
+export type ToPort =
+  | LinkRequest
+  | { readonly kind: 'cancel'; readonly id: number }
+  /** The reader of a long answer has consumed `bytes` more bytes, so the port may send that many more. */
+  | { readonly kind: 'taken'; readonly id: number; readonly bytes: number }
+  | { readonly kind: 'askFeedEnd'; readonly nonce: number }
+  /** Subscribes to the moves of the cluster's head. The recent moves are sent first. */
+  | { readonly kind: 'wantMoves' }
+  /**
+   * While `isWanted` is true, a master sends its client's pending transactions, starting with the recent
+   * ones.
+   */
+  | { readonly kind: 'wantPending'; readonly isWanted: boolean }
+
+export interface LinkRequest {
+  readonly kind: 'request'
+  readonly id: number
+  /** A replica answers in the view of exactly this head. Undefined: a master passes the call to its execution client. */
+  readonly head: LinkHead | undefined
+  /** What is left of the request's time when it is sent. */
+  readonly deadlineMs: number
+  /** JSON text of one call or of a batch. */
+  readonly body: Uint8Array
+  /** Of the caller's span (W3C Trace Context), where the request is traced. */
+  readonly traceparent?: string | undefined
+  /** The key of the user's client (lib/fairness/room.ts). Members before version 7 refuse it. */
+  readonly client?: number | undefined
+}
+
+export type ToCaller =
+  | ReplicaStatus
+  | MasterStatus
+  | ({ readonly kind: 'piece' } & Piece)
+  /** The asked head is not readable here: not applied yet, reorganised away, or below the horizon. */
+  | { readonly kind: 'notHeld'; readonly id: number }
+  | { readonly kind: 'refused'; readonly id: number; readonly why: Refusal }
+  /** One past the feed's last position, read after the ask came. */
+  | { readonly kind: 'feedEnd'; readonly nonce: number; readonly next: number }
+  /** Comes before the first status that names its head or a later one. */
+  | ({ readonly kind: 'headMoved' } & HeadMove)
+  /** The first message may be empty; it confirms that the master is listening to its client. */
+  | { readonly kind: 'pending'; readonly transactions: readonly PendingTransaction[] }
+
+/** Streams of one member at most. */
+export const STREAMS_MAX = 64
+
+/** Address of the nth stream, where the first is at `first`: the next ports, or the next names of the socket. */
+export function streamAddress(first: string, n: number): string {
+  if (n === 0) return first
+  if (first.startsWith('unix:')) return `${first}.${n}`
+  const colon = first.lastIndexOf(':')
+  return `${first.slice(0, colon)}:${Number(first.slice(colon + 1)) + n}`
+}
+
+export interface ReplicaStatus {
+  readonly kind: 'status'
+  readonly phase: LinkPhase
+  /** Every head decided before this feed position is applied: one past the last applied position, and not past a head that is held back. */
+  readonly applied: number
+  readonly head: LinkHead
+  /** Highest block number that any master announced. */
+  readonly announcedNumber: number | undefined
+  readonly verifiedNumber: number | undefined
+  /** Requests running now. */
+  readonly inFlight: number
+  /** Oldest block whose state can be read; oldest whose header, body and receipts can. */
+  readonly historyFrom: number
+  readonly chainFrom: number
+  /**
+   * The feed's first position, and for how many seconds the feed would keep the needed records if the replica
+   * stopped now. Each is undefined if unknown. `feedCoverSeconds` is also undefined if `feedFirst` is 0.
+   */
+  readonly feedFirst?: number | undefined
+  readonly feedCoverSeconds?: number | undefined
+  /** Whole seconds since the replica heard a record of the feed. */
+  readonly feedSilentSeconds?: number | undefined
+  /** Codes of the conditions that it is in (telemetry/condition-table.ts), as texts: another release may know others. Undefined for none. */
+  readonly conditions?: readonly string[] | undefined
+  /** Heads that were decided since the last status and are passed already, the newest ones. Gateways compare what replicas say of each position. */
+  readonly passed: readonly LinkHead[]
+  /** Since its store had this head. An age and not a time: no clock of another machine is needed. Undefined where that is not known. */
+  readonly headAgeMs?: number | undefined
+  /** The store began without a state, beside a running node. */
+  readonly hasHoles?: boolean | undefined
+  /**
+   * The oldest copied block, below `chainFrom`. `chainFrom` does not decrease as blocks are copied. A gateway
+   * assumes that an answer has searched all blocks from `chainFrom` on, even if the answer is older than this
+   * status.
+   */
+  readonly olderFrom?: number | undefined
+  readonly fills?: readonly Fill[] | undefined
+  /** Feed position of the join point that it offers to new replicas. */
+  readonly joinFrom?: number | undefined
+}
+
+/** How far a replica is with a copy of something from before its feed. */
+export interface Fill {
+  /** `state`, `history` or `index`. Another release may know others. */
+  readonly what: string
+  /** 1,000 only when it is whole. */
+  readonly permille: number
+  /** 0 without an estimate. */
+  readonly secondsLeft: number
+}
+
+export const LINK_PHASES = ['ready', 'catchingUp', 'draining'] as const
+export type LinkPhase = (typeof LINK_PHASES)[number]
+export const REFUSALS = ['overloaded', 'draining', 'failed'] as const
+/** `failed`: a bug or a broken disk at the replica; another one may answer. */
+export type Refusal = (typeof REFUSALS)[number]
+
+/** What a request has beside its body. */
+const HAS_HEAD = 1
+const IS_TRACED = 2
+const HAS_CLIENT = 4
+
+/** Room for all fields except the body; a request names three blocks. */
+const ENVELOPE_BYTES = 160
+
+const TO_PORT = ['request', 'cancel', 'askFeedEnd', 'taken', 'wantMoves', 'wantPending'] as const
+const TO_CALLER = [
+  'status',
+  'piece',
+  'notHeld',
+  'refused',
+  'feedEnd',
+  'masterStatus',
+  'headMoved',
+  'pending',
+] as const
+
+export function encodeToPort(message: ToPort, memo?: HeadMemo): Uint8Array {
+  const bodyBytes = message.kind === 'request' ? message.body.length : 0
+  const out = new LinkWriter(bodyBytes + ENVELOPE_BYTES).u8(TO_PORT.indexOf(message.kind))
+  switch (message.kind) {
+    case 'request':
+      out
+        .u32(message.id)
+        .u32(message.deadlineMs)
+        .u8(
+          (message.head === undefined ? 0 : HAS_HEAD) +
+            (message.traceparent === undefined ? 0 : IS_TRACED) +
+            (message.client === undefined ? 0 : HAS_CLIENT),
+        )
+      if (message.head !== undefined) writeKnownHead(out, message.head, memo)
+      if (message.traceparent !== undefined) out.text(message.traceparent)
+      if (message.client !== undefined) out.u32(message.client)
+      return out.sized(message.body).done()
+    case 'cancel':
+      return out.u32(message.id).done()
+    case 'taken':
+      return out.u32(message.id).u32(message.bytes).done()
+    case 'askFeedEnd':
+      return out.u32(message.nonce).done()
+    case 'wantMoves':
+      return out.done()
+    case 'wantPending':
+      return out.u8(message.isWanted ? 1 : 0).done()
+  }
+}
+
+/** A request's body is a view of `bytes`. @throws Fault wire/link */
+export function decodeToPort(bytes: Uint8Array, memo?: HeadMemo): ToPort {
+  const reader = new LinkReader(bytes)
+  const message = readToPort(reader, memo)
+  reader.end()
+  return message
+}
+
+function readToPort(reader: LinkReader, memo: HeadMemo | undefined): ToPort {
+  const kind = reader.oneOf(TO_PORT)
+  switch (kind) {
+    case 'request': {
+      const id = reader.u32()
+      const deadlineMs = reader.u32()
+      const flags = reader.u8()
+      if (flags > HAS_HEAD + IS_TRACED + HAS_CLIENT) throw malformed(`a request with the flags ${flags}`)
+      const head = (flags & HAS_HEAD) === 0 ? undefined : readKnownHead(reader, memo)
+      const traced = (flags & IS_TRACED) === 0 ? undefined : { traceparent: reader.text() }
+      const client = (flags & HAS_CLIENT) === 0 ? undefined : reader.u32()
+      return { kind, id, deadlineMs, head, client, body: reader.sized(), ...traced }
+    }
+    case 'cancel':
+      return { kind, id: reader.u32() }
+    case 'taken':
+      return { kind, id: reader.u32(), bytes: reader.u32() }
+    case 'askFeedEnd':
+      return { kind, nonce: reader.u32() }
+    case 'wantMoves':
+      return { kind }
+    case 'wantPending':
+      return { kind, isWanted: reader.flag() }
+  }
+}
+
+/** @param version of the link, which statuses depend on */
+export function encodeToCaller(
+  message: Exclude<ToCaller, { kind: 'piece' }>,
+  version = LINK_VERSIONS.to,
+): Uint8Array {
+  const out = new LinkWriter(ENVELOPE_BYTES).u8(TO_CALLER.indexOf(message.kind))
+  switch (message.kind) {
+    case 'status':
+      return writeStatus(out, message, version)
+    case 'masterStatus':
+      return writeMasterStatus(out, message, version)
+    case 'notHeld':
+      return out.u32(message.id).done()
+    case 'refused':
+      return out.u32(message.id).u8(REFUSALS.indexOf(message.why)).done()
+    case 'feedEnd':
+      return out.u32(message.nonce).u64(message.next).done()
+    case 'headMoved':
+      writeMove(out, message)
+      return out.done()
+    case 'pending':
+      return writePending(out, message.transactions)
+  }
+}
+
+/** Encodes a piece of an answer: an envelope, then the given parts without copying. */
+export function encodePiece(id: number, { last, parts }: PieceParts): Uint8Array[] {
+  const length = parts.reduce((sum, part) => sum + part.length, 0)
+  const out = new LinkWriter(PIECE_ENVELOPE_BYTES).u8(TO_CALLER.indexOf('piece'))
+  return [
+    out
+      .u32(id)
+      .u8(last ? 1 : 0)
+      .u32(length)
+      .done(),
+    ...parts,
+  ]
+}
+const PIECE_ENVELOPE_BYTES = 10
+
+/** A piece's bytes are a view of `bytes`. @throws Fault wire/link */
+export function decodeToCaller(bytes: Uint8Array, version = LINK_VERSIONS.to): ToCaller {
+  const reader = new LinkReader(bytes)
+  const message = readToCaller(reader, version)
+  reader.end()
+  return message
+}
+
+function readToCaller(reader: LinkReader, version: number): ToCaller {
+  const kind = reader.oneOf(TO_CALLER)
+  switch (kind) {
+    case 'status':
+      return readStatus(reader, version)
+    case 'masterStatus':
+      return readMasterStatus(reader, version)
+    case 'piece':
+      return { kind, id: reader.u32(), last: reader.flag(), bytes: reader.sized() }
+    case 'notHeld':
+      return { kind, id: reader.u32() }
+    case 'refused':
+      return { kind, id: reader.u32(), why: reader.oneOf(REFUSALS) }
+    case 'feedEnd':
+      return { kind, nonce: reader.u32(), next: reader.u64() }
+    case 'headMoved':
+      return { kind, ...readMove(reader) }
+    case 'pending':
+      return { kind, transactions: readPending(reader) }
+  }
+}
+
+function writeStatus(out: LinkWriter, status: ReplicaStatus, version: number): Uint8Array {
+  out.u8(LINK_PHASES.indexOf(status.phase)).u64(status.applied)
+  writeHead(out, status.head)
+  out.optionalU64(status.announcedNumber).optionalU64(status.verifiedNumber)
+  out.u32(status.inFlight).u64(status.historyFrom).u64(status.chainFrom)
+  out.optionalU64(status.feedFirst).optionalU64(status.feedCoverSeconds)
+  out.optionalU64(status.feedSilentSeconds).codes(status.conditions)
+  writePassed(out, status.passed)
+  out.optionalU64(status.headAgeMs).u8(status.hasHoles === true ? 1 : 0)
+  if (version >= VERSION_OF_FILLS) {
+    const { fills = [], joinFrom } = status
+    out.optionalU64(joinFrom).optionalU64(status.olderFrom).u8(fills.length)
+    for (const { what, permille, secondsLeft } of fills) out.text(what).u32(permille).u32(secondsLeft)
+  }
+  return out.done()
+}
+
+function readStatus(reader: LinkReader, version: number): ReplicaStatus {
+  return {
+    kind: 'status',
+    phase: reader.oneOf(LINK_PHASES),
+    applied: reader.u64(),
+    head: readHead(reader),
+    announcedNumber: reader.optionalU64(),
+    verifiedNumber: reader.optionalU64(),
+    inFlight: reader.u32(),
+    historyFrom: reader.u64(),
+    chainFrom: reader.u64(),
+    feedFirst: reader.optionalU64(),
+    feedCoverSeconds: reader.optionalU64(),
+    feedSilentSeconds: reader.optionalU64(),
+    conditions: reader.codes(),
+    passed: readPassed(reader),
+    headAgeMs: reader.optionalU64(),
+    hasHoles: reader.flag(),
+    ...(version >= VERSION_OF_FILLS && {
+      joinFrom: reader.optionalU64(),
+      olderFrom: reader.optionalU64(),
+      fills: Array.from({ length: reader.u8() }, () => ({
+        what: reader.text(),
+        permille: reader.u32(),
+        secondsLeft: reader.u32(),
+      })),
+    }),
+  }
+}
+
+/** Earlier versions of the link end a status before these fields. */
+const VERSION_OF_FILLS = 7

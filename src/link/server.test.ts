@@ -1,0 +1,99 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/core.ts'
+import { createChunks } from '#lib/chunks.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { createPrng } from '#lib/prng.ts'
+import { silent } from '#io/logger.ts'
+import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { CHUNK_BYTES } from '#link/codec/response.ts'
+import { type LinkOptions, openLink, type Status } from './client.ts'
+import { openLinkPort } from './server.ts'
+
+const STATUS: Status = {
+  kind: 'masterStatus',
+  phase: 'ready',
+  applied: 0,
+  head: undefined,
+  passed: [],
+  inFlight: 0,
+  client: { state: 'there', number: 0, behind: 0 },
+}
+
+async function rig(secret = 'sesame') {
+  const clock = createVirtualClock()
+  const transport = createMemoryTransport(clock)
+  const member = { role: 'master', cluster: 'c', chainId: 1, generation: 1, name: 'm', streams: 1 } as const
+  const headOptions = {}
+  let changed = (): void => {}
+  const statuses = { gateway: 0, operator: 0 }
+  const genesisHash = `0x${'0'.repeat(64)}` as BlockHash
+  await openLinkPort(
+    { address: 'm:1', secret, member: { ...member, genesisHash, headOptions } },
+    {
+      ...{
+        transport,
+        clock,
+        random: createPrng(1),
+        log: silent,
+        status: () => STATUS,
+        onChange(take) {
+          changed = take
+          return () => {}
+        },
+      },
+      forward: () => ({ batch: false, items: [{ kind: 'answered', json: '1' }] }),
+    },
+  )
+  const link = async (given: string | undefined = secret, role: LinkOptions['role'] = 'gateway') => {
+    const connection = await transport.connect('m:1', { timeoutMs: 1_000 })
+    const opened = openLink(
+      connection,
+      { address: 'm:1', group: 'm:1', name: 'test', role, secret: given },
+      {
+        ...{ clock, random: createPrng(2), chunks: createChunks(CHUNK_BYTES, 1) },
+        ...{ onOpen() {}, onStatus: () => void statuses[role]++, onFeedEnd() {} },
+      },
+    )
+    opened.catch(() => {})
+    await clock.advance(10)
+    return opened
+  }
+  return { clock, link, statuses, change: () => changed() }
+}
+
+test('a port with a secret greets only callers that know it', async () => {
+  const { link } = await rig()
+  for (const wrong of ['', 'sesam', 'sesame ']) await assert.rejects(link(wrong), { code: 'door/secret' })
+  assert.equal((await link()).member.name, 'm')
+})
+
+test('an operator gets a third of the heartbeats, and each change at once', async () => {
+  const { clock, link, statuses, change } = await rig()
+  await link(undefined, 'gateway')
+  await link(undefined, 'operator')
+  Object.assign(statuses, { gateway: 0, operator: 0 })
+  await clock.advance(3_000)
+  assert.deepEqual(statuses, { gateway: 30, operator: 10 })
+  change()
+  await clock.advance(10)
+  assert.deepEqual(statuses, { gateway: 31, operator: 11 })
+})
+
+test('a master answers requests without a head, and refuses those that name one', async () => {
+  const { link, clock } = await rig()
+  const opened = await link()
+  const asker = new AbortController()
+  const block = { number: 1, hash: `0x${'1'.repeat(64)}` as BlockHash }
+  const head = { position: 1, head: block, safe: block, finalized: block }
+  const asked = [{}, { head }].map((more) =>
+    opened.ask({ ...more, body: utf8('{}'), deadlineMs: 100 }, asker),
+  )
+  await clock.advance(10)
+  assert.deepEqual(
+    (await Promise.all(asked)).map(({ kind }) => kind),
+    ['answer', 'refused'],
+  )
+})

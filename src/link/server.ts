@@ -1,0 +1,134 @@
+/**
+ * The end of the link that answers, at a replica or a master. It tells each connected caller this member's status on change and at
+ * heartbeats, and passes requests on to the role. `caller.ts` has the stream to one caller.
+ */
+import { serveExchange } from '#net/exchange.ts'
+import { doorLimits } from '#net/limits.ts'
+import type { Caller, House } from '#net/handshake-machine.ts'
+import { listenAtDoor } from '#net/listen.ts'
+import type { Timer } from '#io/clock.ts'
+import type { Connection } from '#io/net/transport.ts'
+import { encodeMember } from '#link/codec/hello.ts'
+import { encodeToCaller, HEARTBEATS_FOR_OPERATORS, STATUS_EVERY_MS } from '#link/codec/link.ts'
+import { LINK_VERSIONS, RECORD_VERSIONS_READ, STATE_VERSIONS } from '#net/versions.ts'
+import { type LinkCaller, createLinkCaller } from './caller.ts'
+import { portLimits } from './limits.ts'
+import type { LinkPortOptions, LinkPortParts } from './server-deps.ts'
+
+const LINKS_MAX = portLimits.linksMax.value
+
+export interface LinkPort {
+  /** As callers connect to it. */
+  readonly address: string
+  /** Takes no new caller and no new request, and says so; running requests go on. */
+  drain(): Draining
+  /** Requests of all callers that run now. */
+  inFlight(): number
+  close(): Promise<void>
+}
+
+export interface Draining {
+  /** No caller can connect any more: another thread may take the address. */
+  readonly closed: Promise<void>
+  /** Every request has been answered, or its caller is gone. */
+  readonly done: Promise<void>
+}
+
+/** @throws Fault door/open, net/port-in-use, net/refused */
+export async function openLinkPort(options: LinkPortOptions, parts: LinkPortParts): Promise<LinkPort> {
+  const callers = new Set<LinkCaller>()
+  const operators = new WeakSet<LinkCaller>()
+  let heartbeats = 0
+  let draining: Draining | undefined
+  const done = Promise.withResolvers<void>()
+  let timer: Timer | undefined
+
+  const inFlight = (): number => [...callers].reduce((sum, caller) => sum + caller.inFlight(), 0)
+  const pushStatus = (toOperators = true): void => {
+    if (callers.size === 0) return
+    const facts = parts.status()
+    if (facts === undefined) return
+    const phase = draining === undefined ? {} : { phase: 'draining' as const }
+    const status = { ...facts, ...phase, inFlight: inFlight() }
+    const messages = new Map<number, Uint8Array>()
+    for (const caller of callers) {
+      if (!toOperators && operators.has(caller)) continue
+      const message = messages.get(caller.version) ?? encodeToCaller(status, caller.version)
+      messages.set(caller.version, message)
+      caller.status(message)
+    }
+  }
+  const heartbeat = (): void => {
+    pushStatus(++heartbeats % HEARTBEATS_FOR_OPERATORS === 0)
+    if (draining !== undefined && [...callers].every((caller) => caller.isIdle())) done.resolve()
+    timer = parts.clock.after(STATUS_EVERY_MS, heartbeat)
+  }
+
+  const exchanges = new Set<Connection>()
+  const giveState = (connection: Connection): void => {
+    if (parts.state === undefined || exchanges.size >= doorLimits.exchangesMax.value)
+      return connection.close()
+    exchanges.add(connection)
+    connection.onLost(() => exchanges.delete(connection))
+    serveExchange(connection, parts.state)
+  }
+  const take = (connection: Connection, { name, role, version, door }: Caller): void => {
+    if (door === 'state') return giveState(connection)
+    if (callers.size >= LINKS_MAX) {
+      parts.log.warn('a link was refused: there are too many', { caller: name, max: LINKS_MAX })
+      connection.close()
+      return
+    }
+    const caller = createLinkCaller(
+      connection,
+      { name, version },
+      {
+        ...parts,
+        isDraining: () => draining !== undefined,
+        ended: () => callers.delete(caller),
+      },
+    )
+    callers.add(caller)
+    if (role === 'operator') operators.add(caller)
+    pushStatus()
+  }
+  const listener = await listenAtDoor(options.address, houseOf(options, parts), {
+    ...parts,
+    logger: parts.log,
+    take,
+  })
+  const stopWatching = parts.onChange(() => pushStatus())
+  heartbeat()
+
+  return {
+    address: listener.address,
+    inFlight,
+    drain() {
+      if (draining === undefined) {
+        draining = { closed: listener.stopListening(), done: done.promise }
+        pushStatus()
+      }
+      return draining
+    },
+    async close() {
+      timer?.cancel()
+      done.resolve()
+      stopWatching()
+      for (const caller of [...callers, ...exchanges]) caller.close()
+      await listener.close()
+    },
+  }
+}
+
+function houseOf({ member, secret }: LinkPortOptions, { state }: LinkPortParts): House {
+  const words = encodeMember({ ...member, recordVersion: RECORD_VERSIONS_READ.to })
+  return {
+    name: member.name,
+    cluster: member.cluster,
+    doors: {
+      link: { versions: LINK_VERSIONS, secret },
+      ...(state && { state: { versions: STATE_VERSIONS, secret } }),
+    },
+    about: () => words,
+  }
+}

@@ -1,0 +1,208 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/core.ts'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import { concatBytes, type Parts, utf8 } from '#lib/bytes.ts'
+import { createChunks } from '#lib/chunks.ts'
+import { createPrng } from '#lib/prng.ts'
+import { silent } from '#io/logger.ts'
+import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { AnswerItem } from '#rpc/answer.ts'
+import { CHUNK_BYTES } from '#link/codec/response.ts'
+import { callerLimits, portLimits } from '#link/limits.ts'
+import { type Link, openLink } from '#link/client.ts'
+import { openLinkPort } from '#link/server.ts'
+
+const WINDOW = portLimits.linkWindowBytesMax.value
+const PART = 100_000
+const block = { number: 5, hash: `0x${'0'.repeat(64)}` as BlockHash }
+const head = { position: 1, head: block, safe: block, finalized: block }
+
+/** A link over memory whose port answers each request with this one item, as a replica and as a master. */
+async function rig(answer: () => AnswerItem) {
+  const clock = createVirtualClock()
+  const transport = createMemoryTransport(clock)
+  const member = { cluster: 'c', chainId: 1, genesisHash: block.hash, generation: 1, streams: 1 }
+  const port = await openLinkPort(
+    { address: 'r:1', secret: 'sesame', member: { ...member, role: 'replica', name: 'r', headOptions: {} } },
+    {
+      ...{
+        transport,
+        clock,
+        random: createPrng(1),
+        log: silent,
+        status: () => undefined,
+        feedEnd: async () => 0,
+      },
+      ...{ onChange: () => () => {}, answer: () => ({ batch: false, items: [answer()], block }) },
+      forward: () => ({ batch: false, items: [answer()] }),
+    },
+  )
+  const connection = await transport.connect('r:1', { timeoutMs: 100 })
+  const opening = openLink(
+    connection,
+    { address: 'r:1', group: 'r:1', name: 'g', secret: 'sesame' },
+    {
+      ...{ clock, random: createPrng(2), chunks: createChunks(CHUNK_BYTES, 100) },
+      ...{ onOpen: () => {}, onStatus: () => {}, onFeedEnd: () => {} },
+    },
+  )
+  await clock.advance(10)
+  return { clock, port, connection, link: await opening }
+}
+
+/** Counts what it has made; each part holds its own number. */
+function counting(parts: number, breaksAt = Number.POSITIVE_INFINITY) {
+  const made = { parts: 0, cancelled: false }
+  const stream: ByteStream = {
+    async next() {
+      if (made.parts === breaksAt) throw new Error('the head is gone')
+      return made.parts === parts ? undefined : [new Uint8Array(PART).fill(made.parts++)]
+    },
+    cancel: () => void (made.cancelled = true),
+  }
+  return { made, item: (): AnswerItem => ({ kind: 'streamed', stream }) }
+}
+
+async function ask(link: Link, advance: () => Promise<void>): Promise<ByteStream> {
+  const signal = new AbortController().signal
+  const asked = link.ask({ head, body: utf8('{}'), deadlineMs: 1_000 }, { signal })
+  await advance()
+  const outcome = await asked
+  const [item] = outcome.kind === 'answer' ? outcome.answer.items : []
+  assert.equal(item?.kind, 'streamed')
+  return (item as Extract<AnswerItem, { kind: 'streamed' }>).stream
+}
+
+async function readAll(stream: ByteStream, advance: () => Promise<void>): Promise<Uint8Array> {
+  const all: Uint8Array[] = []
+  for (;;) {
+    const reading = Promise.resolve(stream.next())
+    reading.catch(() => {}) // looked at below
+    await advance()
+    const parts: Parts | undefined = await reading
+    if (parts === undefined) return concatBytes(...all)
+    for (const part of parts) all.push((part as Uint8Array).slice())
+  }
+}
+
+test('a long answer is made no faster than it is read', async () => {
+  const { made, item } = counting(50)
+  const { clock, link } = await rig(item)
+  const advance = () => clock.advance(20)
+  const stream = await ask(link, advance)
+  assert.ok(made.parts * PART <= WINDOW + 2 * PART, `${made.parts} parts were made before a byte was read`)
+  const bytes = await readAll(stream, advance)
+  assert.equal(bytes.length, 50 * PART)
+  for (let i = 0; i < 50; i++) assert.equal(bytes[i * PART], i)
+  assert.equal(made.cancelled, false)
+})
+
+test('a long answer that breaks off is never ended as if it were whole', async () => {
+  const { clock, link } = await rig(counting(50, 20).item)
+  const advance = () => clock.advance(20)
+  const stream = await ask(link, advance)
+  await assert.rejects(readAll(stream, advance), /could not finish/)
+})
+
+test('a reader that leaves ends the making of its answer, and of no other', async () => {
+  const { made, item } = counting(50)
+  const { clock, link } = await rig(item)
+  const stream = await ask(link, () => clock.advance(20))
+  stream.cancel()
+  await clock.advance(20)
+  assert.equal(made.cancelled, true)
+  assert.equal(link.inFlight(), 0)
+})
+
+test('a long answer ends with its link', async () => {
+  const { clock, link, connection } = await rig(counting(50).item)
+  const stream = await ask(link, () => clock.advance(20))
+  connection.close()
+  await assert.rejects(
+    readAll(stream, () => clock.advance(20)),
+    /the link was lost/,
+  )
+})
+
+test('an encoded answer above a megabyte passes in the same way, and a shorter one whole', async () => {
+  for (const [length, kind] of [
+    [3 * WINDOW, 'streamed'],
+    [WINDOW / 2, 'encoded'],
+  ] as const) {
+    const bytes = new Uint8Array(length).map((_, i) => i % 251)
+    const { clock, link } = await rig(() => ({ kind: 'encoded', parts: [bytes] }))
+    const advance = () => clock.advance(20)
+    const signal = new AbortController().signal
+    const asked = link.ask({ head, body: utf8('{}'), deadlineMs: 1_000 }, { signal })
+    await advance()
+    const outcome = await asked
+    const [item] = outcome.kind === 'answer' ? outcome.answer.items : []
+    assert.equal(item?.kind, kind)
+    const got =
+      item?.kind === 'streamed'
+        ? await readAll(item.stream, advance)
+        : concatBytes(...((item as { parts: Parts }).parts as Uint8Array[]))
+    assert.deepEqual(got, bytes)
+  }
+})
+
+test('a long answer of a master comes whole, because the gateway reads it', async () => {
+  const bytes = new Uint8Array(3 * WINDOW).map((_, i) => i % 251)
+  const { clock, link } = await rig(() => ({ kind: 'encoded', parts: [bytes] }))
+  const signal = new AbortController().signal
+  const asked = link.ask({ body: utf8('{}'), deadlineMs: 1_000 }, { signal })
+  await clock.advance(20)
+  const outcome = await asked
+  const [item] = outcome.kind === 'answer' ? outcome.answer.items : []
+  assert.ok(item?.kind === 'encoded', item?.kind)
+  assert.deepEqual(concatBytes(...(item.parts as Uint8Array[])), bytes)
+})
+
+test('a replica that does not go on with an answer ends it', async () => {
+  const parts = [new Uint8Array(PART * 2)]
+  const stuck: ByteStream = {
+    next: () => (parts.length > 0 ? [parts.pop()!] : new Promise(() => {})),
+    cancel() {},
+  }
+  const { clock, link } = await rig(() => ({ kind: 'streamed', stream: stuck }))
+  const stream = await ask(link, () => clock.advance(20))
+  await assert.rejects(
+    readAll(stream, () => clock.advance(callerLimits.linkPauseTimeMaxMs.value + 1)),
+    /does not go on/,
+  )
+})
+
+test('short answers pass while an answer that fills the outbox is not read', async () => {
+  const items: AnswerItem[] = [
+    { kind: 'encoded', parts: [new Uint8Array(portLimits.linkOutboxBytesMax.value)] },
+    { kind: 'answered', json: '1' },
+  ]
+  const { clock, link } = await rig(() => items.shift() as AnswerItem)
+  await ask(link, () => clock.advance(20))
+  const short = link.ask({ head, body: utf8('{}'), deadlineMs: 1_000 }, new AbortController())
+  await clock.advance(20)
+  assert.equal((await short).kind, 'answer')
+})
+
+test('a long answer is refused while an answer that fills the outbox is not read', async () => {
+  const items: AnswerItem[] = [
+    { kind: 'encoded', parts: [new Uint8Array(portLimits.linkOutboxBytesMax.value)] },
+    { kind: 'encoded', parts: [new Uint8Array(3 * WINDOW)] },
+  ]
+  const { clock, link } = await rig(() => items.shift() as AnswerItem)
+  await ask(link, () => clock.advance(20))
+  const long = link.ask({ head, body: utf8('{}'), deadlineMs: 1_000 }, new AbortController())
+  await clock.advance(20)
+  assert.deepEqual(await long, { kind: 'refused', why: 'overloaded' })
+})
+
+test('a long answer that gets no reader is cancelled', async () => {
+  const { made, item } = counting(50)
+  const { clock, link } = await rig(item)
+  await ask(link, () => clock.advance(20))
+  await clock.advance(callerLimits.linkPauseTimeMaxMs.value)
+  assert.equal(made.cancelled, true)
+})

@@ -1,0 +1,158 @@
+/**
+ * Brings a client that lags to the feed's head through the Engine API, if its operator allows it (`--engine`). The master gives the client
+ * proven blocks of the feed (`engine_newPayload`), and the client executes them. After some blocks the master moves the client's head
+ * (`engine_forkchoiceUpdated`) and reads it back, because the client's answer alone is not enough. All blocks are on top of the client's own
+ * head. If a consensus client moves the head meanwhile, the help stops and starts again later. The Engine API has no conditional move, so a
+ * move between the master's check and its own move is undone until the next one. After each attempt without progress the master waits longer.
+ */
+import { type BlockRef, describeBlock, sameBlock } from '#chain/block/block-ref.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
+import type { BlockTime } from '#master/block-time.ts'
+import { BEHIND_BLOCKS_MAX } from '#master/session/watch-standing.ts'
+import type { EngineClient } from '#master/client/engine-client.ts'
+import type { FeedFrame } from '#master/execute/messages.ts'
+import type { FeedFrames } from '#master/feed/feed-frames.ts'
+import { isTransient } from '#master/feed/feed-link.ts'
+import { fetchRef } from '#master/client/fetch.ts'
+import { moveHead, refusalOf, WHAT } from './move-head.ts'
+import { masterLimits } from '#master/limits.ts'
+import type { ReadBack } from '#master/feed/read-back.ts'
+import { isClientTrouble, type Session } from '#master/session/session.ts'
+
+const AGAIN_MS_MAX = masterLimits.engineAgainMaxMs.value
+const BEHIND_MS_MIN = masterLimits.clientBehindTimeMaxMs.value
+/** The client's head is moved after this many blocks, and after the last. */
+const MOVED_EVERY_BLOCKS = 64
+/** Pause between two checks whether the master's store has reached a block. */
+const OWN_LOOK_MS = 50
+
+export interface EngineHelpParts {
+  readonly readBack: ReadBack
+  readonly frames: FeedFrames
+  readonly blockTime: BlockTime
+}
+
+/** Runs until the signal is aborted. Returns at once without an engine. */
+export async function helpClient(
+  session: Session,
+  feed: EngineHelpParts,
+  signal: AbortSignal,
+): Promise<void> {
+  const { engine, clock, log } = session.parts
+  if (engine === undefined) return
+  const { beatMs } = session.options
+  let pauseMs = beatMs
+  let levelMs = clock.nowMs()
+  while (!signal.aborted) {
+    try {
+      const behind = session.maintaining ? undefined : await lagOf(session, feed)
+      if (behind === undefined) {
+        levelMs = clock.nowMs()
+        pauseMs = beatMs
+      } else if (clock.nowMs() - levelMs >= BEHIND_MS_MIN) {
+        const isFurther = await feed.blockTime.without(() => helpOnce(session, engine, feed, behind, signal))
+        pauseMs = isFurther ? beatMs : Math.min(2 * pauseMs, AGAIN_MS_MAX)
+      }
+    } catch (thrown) {
+      const isPassing = isClientTrouble(thrown) || isTransient(thrown) || faultCode(thrown) === 'feed/too-old'
+      if (signal.aborted || !isPassing) throw thrown
+      log.debug('the client could not be helped', { reason: messageOf(thrown) })
+    }
+    await clock.sleep(pauseMs, signal)
+  }
+}
+
+/** The client's head if it lags; undefined if it does not. */
+async function lagOf({ parts, aids }: Session, feed: EngineHelpParts): Promise<BlockRef | undefined> {
+  const start = await fetchRef(parts.client, 'latest')
+  const head = feed.readBack.heads()?.head
+  if (start === undefined || head === undefined) return undefined
+  if (head.number - start.number > BEHIND_BLOCKS_MAX) return start
+  aids.tell(WHAT, 'on: the client is at the head', 'info')
+  return undefined
+}
+
+/** True if the client has made progress. */
+async function helpOnce(
+  session: Session,
+  engine: EngineClient,
+  feed: EngineHelpParts,
+  start: BlockRef,
+  signal: AbortSignal,
+): Promise<boolean> {
+  const { log, clock, metrics } = session.parts
+  const startedMs = clock.nowMs()
+  const given = await giveAll(session, engine, feed, start, signal)
+  if (given.blocks === 0) return false
+  metrics.engineBlocks.add(given.blocks)
+  log.info('the client was given blocks of the feed', {
+    ...{ from: describeBlock(start), to: describeBlock(given.to), blocks: given.blocks },
+    ms: Math.round(clock.nowMs() - startedMs),
+  })
+  return true
+}
+
+async function giveAll(
+  session: Session,
+  engine: EngineClient,
+  feed: EngineHelpParts,
+  start: BlockRef,
+  signal: AbortSignal,
+): Promise<{ readonly to: BlockRef; readonly blocks: number }> {
+  const { aids } = session
+  let moved = start
+  let at = start
+  let blocks = 0
+  const done = (): { to: BlockRef; blocks: number } => ({ to: moved, blocks: moved.number - start.number })
+  const move = async (): Promise<boolean> => {
+    if (sameBlock(at, moved)) return true
+    if (!(await moveHead(session, engine, feed.readBack, moved, at))) return false
+    moved = at
+    return true
+  }
+  for (;;) {
+    signal.throwIfAborted()
+    const positions = feed.readBack.index.above(at, MOVED_EVERY_BLOCKS)
+    if (positions.length === 0 && sameBlock(at, start))
+      aids.tell(WHAT, 'waits: the client is on a branch that is not on the feed, or older than it', 'warn')
+    for (const position of positions) {
+      signal.throwIfAborted()
+      const frame = await feed.frames.at(position)
+      if (frame === undefined || frame.parent !== at.hash) break
+      const call = await payloadOf(session, frame, move, signal)
+      if ('why' in call) {
+        if (await move()) aids.tell(WHAT, `stopped below block ${frame.block.number}: ${call.why}`, 'warn')
+        return done()
+      }
+      const why = refusalOf(await engine.ask(call.method, call.params), (result) => result)
+      if (why !== undefined) {
+        if (await move())
+          aids.tell(WHAT, `the client does not take block ${frame.block.number}: ${why}`, 'warn')
+        return done()
+      }
+      at = frame.block
+      blocks++
+    }
+    if (blocks === 0 || !(await move())) return done()
+    blocks = 0
+  }
+}
+
+/** The call, or the reason why there is none. Some fields need an execution, so they wait until the master's store has the parent. */
+async function payloadOf(
+  session: Session,
+  frame: FeedFrame,
+  move: () => Promise<boolean>,
+  signal: AbortSignal,
+): Promise<{ method: string; params: readonly unknown[] } | { why: string }> {
+  const { executor, clock } = session.parts
+  const endMs = clock.nowMs() + masterLimits.engineOwnStoreTimeMaxMs.value
+  for (let isMoved = false; ; ) {
+    const answer = await executor.ask('payload', frame)
+    if (answer.kind === 'payload') return answer
+    if (answer.kind === 'never' || clock.nowMs() > endMs) return { why: answer.why }
+    if (!isMoved && !(await move())) return { why: 'another program moves its head' }
+    isMoved = true
+    await clock.sleep(OWN_LOOK_MS, signal)
+  }
+}

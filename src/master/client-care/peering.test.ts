@@ -1,0 +1,77 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { silent } from '#io/logger.ts'
+import { openScope, type Scope } from '#lib/scope.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { Beat } from '#feed/records/records.ts'
+import { masterLimits } from '#master/limits.ts'
+import type { Session } from '#master/session/session.ts'
+import { peerClients, reachedAt } from './peering.ts'
+
+const KEY = 'ab'.repeat(64)
+const options = { host: undefined, clientHost: '10.0.0.7' }
+
+test('a client that only knows its loopback address is reached where its master reaches it', () => {
+  for (const nowhere of ['127.0.0.1', '0.0.0.0', '[::]', '[::1]', 'localhost'])
+    assert.equal(reachedAt(`enode://${KEY}@${nowhere}:30303`, options), `enode://${KEY}@10.0.0.7:30303`)
+  assert.equal(
+    reachedAt(`enode://${KEY}@127.0.0.1:30303?discport=0`, { ...options, clientHost: '[2001:db8::1]' }),
+    `enode://${KEY}@[2001:db8::1]:30303?discport=0`,
+  )
+})
+
+test('one that knows better is believed, unless its operator does', () => {
+  const enode = `enode://${KEY}@192.0.2.1:30303`
+  assert.equal(reachedAt(enode, options), enode)
+  assert.equal(reachedAt(enode, { ...options, host: 'geth.example' }), `enode://${KEY}@geth.example:30303`)
+})
+
+/** A master whose client has been given the peer `enodeAt(1)`. */
+async function peered(scope: Scope) {
+  const clock = createVirtualClock()
+  const other = { enode: enodeAt(1), isConnected: false }
+  const orders: string[] = []
+  const ask = async (method: string, [enode]: readonly string[]) => {
+    if (method === 'admin_nodeInfo') return { result: { enode: `enode://${KEY}@192.0.2.9:30303` } }
+    if (method === 'admin_peers') return { result: other.isConnected ? [{ enode: other.enode }] : [] }
+    orders.push(`${method} ${enode}`)
+    return { result: true }
+  }
+  const session = {
+    options: { clientId: 'own', peering: options },
+    parts: { clock, log: silent, client: { ask } },
+    ...{ aids: { tell() {} }, beatNow() {} },
+  } as unknown as Session
+  const clients = () => new Map([['other', { id: 'other', enode: other.enode } as Beat['client']]])
+  scope.spawn('peer the clients', (signal) => peerClients(session, clients, signal))
+  await clock.advance(0)
+  assert.deepEqual(orders.splice(0), [`admin_addPeer ${enodeAt(1)}`])
+  /** Returns the orders that the client gets at the next check. */
+  return async (now: typeof other): Promise<string[]> => {
+    Object.assign(other, now)
+    await clock.advance(masterLimits.peerLookEveryMs.value)
+    return orders.splice(0)
+  }
+}
+
+function enodeAt(host: number, key = 'cd'): string {
+  return `enode://${key.repeat(64)}@192.0.2.${host}:30303`
+}
+
+test('a peer that has reconnected from a new address is replaced only when that connection ends', async () => {
+  await using scope = openScope('test')
+  const ordersAfter = await peered(scope)
+  assert.deepEqual(await ordersAfter({ enode: enodeAt(2), isConnected: true }), [])
+  assert.deepEqual(await ordersAfter({ enode: enodeAt(2), isConnected: false }), [
+    `admin_removePeer ${enodeAt(1)}`,
+    `admin_addPeer ${enodeAt(2)}`,
+  ])
+})
+
+test('the old key of a peer is removed at once', async () => {
+  await using scope = openScope('test')
+  const ordersAfter = await peered(scope)
+  assert.deepEqual(await ordersAfter({ enode: enodeAt(1, 'ef'), isConnected: true }), [
+    `admin_removePeer ${enodeAt(1)}`,
+  ])
+})

@@ -1,0 +1,48 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Fault } from '#lib/fault.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createBriefCalls } from './brief-calls.ts'
+import type { ExecutionClient } from './client.ts'
+
+const TIME_MAX_MS = 1_000
+
+/** Answers `fast` at once, refuses `wrong`, loses `lost`, and never answers `slow`. */
+function client(onEnd: () => void): ExecutionClient {
+  return {
+    ask: async (_, [how]) => {
+      if (how === 'slow') return new Promise(() => {})
+      if (how === 'lost') throw new Fault('master/client-timeout', 'no answer')
+      return how === 'fast' ? { result: 7 } : { error: { code: -32000, message: 'reverted' } }
+    },
+    call: () => assert.fail('a refusal is no fault here'),
+    connected: () => true,
+    async run(onNews, signal) {
+      onNews()
+      await new Promise<void>((end) => signal.addEventListener('abort', () => end()))
+      onEnd()
+    },
+  }
+}
+
+test('calls that are not answered in time end with their connection, and the others keep their answers', async () => {
+  for (const isDialled of [true, false]) {
+    const clock = createVirtualClock()
+    let ended = 0
+    const brief = createBriefCalls(() => client(() => ended++), { isDialled, clock })
+    const asked = brief.ask(
+      'eth_createAccessList',
+      [['fast'], ['slow'], ['wrong'], ['lost'], ['fast']],
+      TIME_MAX_MS,
+    )
+    await clock.advance(TIME_MAX_MS - 1)
+    assert.equal(ended, 0)
+    await clock.advance(1)
+    assert.deepEqual(await asked, [7, undefined, undefined, undefined, 7])
+    assert.equal(ended, isDialled ? 1 : 0)
+    assert.deepEqual(await brief.ask('eth_createAccessList', [['fast'], ['wrong']], TIME_MAX_MS), [
+      7,
+      undefined,
+    ])
+  }
+})

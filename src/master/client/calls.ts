@@ -1,0 +1,117 @@
+/**
+ * JSON-RPC calls in flight to one execution client. They are numbered and limited, and each has a deadline. Answers may come in any order. An
+ * answer after the deadline is ignored.
+ */
+import { Fault, faultCode } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import { CALLS_IN_FLIGHT_MAX, CALLS_WAITING_MAX } from '#master/client-limits.ts'
+import { Places } from '#lib/semaphore.ts'
+
+export interface RpcError {
+  readonly code: number
+  readonly message: string
+  readonly data?: unknown
+}
+export type RpcOutcome = { readonly result: unknown } | { readonly error: RpcError }
+
+export interface Calls {
+  /** @throws Fault master/client-timeout, master/client-busy, or what `send` or `loseAll` gave */
+  ask(method: string, params: readonly unknown[]): Promise<RpcOutcome>
+  /** One response as it came; `id` if the transport knows which call it answers. */
+  receive(text: string, id?: number): void
+  /** Fails every call in flight. */
+  loseAll(fault: Fault): void
+}
+
+interface Pending {
+  settle(outcome: RpcOutcome): void
+  fail(fault: unknown): void
+}
+
+export function createCalls(
+  timeoutMs: number,
+  clock: Clock,
+  send: (text: string, id: number) => Promise<void>,
+): Calls {
+  const pending = new Map<number, Pending>()
+  const places = new Places(CALLS_IN_FLIGHT_MAX)
+  let lastId = 0
+
+  return {
+    async ask(method, params) {
+      if (places.waiting >= CALLS_WAITING_MAX)
+        throw new Fault(
+          'master/client-busy',
+          `${CALLS_WAITING_MAX} calls already wait for the execution client`,
+        )
+      await places.enter()
+      const id = ++lastId
+      const { promise, resolve, reject } = Promise.withResolvers<RpcOutcome>()
+      pending.set(id, { settle: resolve, fail: reject })
+      const late = (): void =>
+        reject(
+          new Fault(
+            'master/client-timeout',
+            `the execution client did not answer ${method} within ${timeoutMs} ms`,
+            {
+              method,
+            },
+          ),
+        )
+      const timer = clock.after(timeoutMs, late)
+      send(JSON.stringify({ jsonrpc: '2.0', id, method, params }), id).catch(reject)
+      try {
+        return await promise
+      } finally {
+        timer.cancel()
+        pending.delete(id)
+        places.leave()
+      }
+    },
+    receive(text, id) {
+      const response = parse(text)
+      const asked = pending.get(id ?? response?.id ?? 0)
+      if (asked === undefined) return
+      if (response === undefined)
+        asked.fail(
+          new Fault('master/client-garbled', `the execution client sent no JSON-RPC: ${text.slice(0, 200)}`),
+        )
+      // Some proxies send `"error":null` beside a result.
+      else asked.settle(response.error ? { error: response.error } : { result: response.result })
+    },
+    loseAll(fault) {
+      for (const call of pending.values()) call.fail(fault)
+    },
+  }
+}
+
+export function isTimeout(thrown: unknown): boolean {
+  return faultCode(thrown) === 'master/client-timeout' || faultCode(thrown) === 'net/timeout'
+}
+
+/** Undefined for the answer to a call. Such an answer may quote any text of a user, so a search does not decide. */
+export function notificationIn(text: string): { readonly result: unknown } | undefined {
+  if (text.length > NOTIFICATION_CHARACTERS_MAX || !text.includes('"eth_subscription"')) return undefined
+  const { method, params } = parse(text) ?? {}
+  return method === 'eth_subscription' ? { result: params?.result } : undefined
+}
+
+/** Of a header or a hash. */
+const NOTIFICATION_CHARACTERS_MAX = 16_384
+
+interface Message {
+  readonly id?: number
+  readonly result?: unknown
+  readonly error?: RpcError | null
+  readonly method?: unknown
+  readonly params?: { readonly result?: unknown } | null
+}
+
+function parse(text: string): Message | undefined {
+  try {
+    const value: unknown = JSON.parse(text)
+    return typeof value === 'object' && value !== null ? value : undefined
+  } catch {
+    return undefined // not JSON: the caller reports it if it belongs to a call
+  }
+}

@@ -1,0 +1,226 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import '#test/support/core.ts'
+import { refOf } from '#chain/block/frame.ts'
+import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { AnnouncedHeads } from '#master/announced-heads.ts'
+import type { Executed, ExecutorDoor, ToExecute } from '#master/execute/messages.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { headerJson } from '#rpc/encode/encode.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import type { ExecutionClient } from './client.ts'
+import { createWalk } from './walk.ts'
+
+const refAt = (number: number): BlockRef => ({
+  number,
+  hash: `0x${number.toString(16).padStart(64, '0')}` as BlockHash,
+})
+
+test('a killed client that goes back below the remembered chain is waited for', async () => {
+  const named: BlockRef[] = []
+  const executor = {
+    ask: async (_: 'hashAt', { number }: { number: number }) =>
+      number < 500 ? undefined : refAt(number).hash,
+  } as unknown as ExecutorDoor
+  const walk = createWalk(refAt(790), {
+    clock: createVirtualClock(),
+    client: { call: () => assert.fail('no branch is followed') } as unknown as ExecutionClient,
+    executor,
+    fetch: () => assert.fail('no block is fetched'),
+    execute: () => assert.fail('no block is executed'),
+    log: silent,
+    metrics: createMasterMetrics(createMeterRegistry()),
+    onFrame: () => assert.fail('no block is executed'),
+    onHead: async (head) => void named.push(head),
+  })
+  const { signal } = new AbortController()
+  assert.equal(await walk.advance(refAt(0), signal), 'left')
+  assert.equal(await walk.advance(refAt(700), signal), 'reached')
+  assert.deepEqual([named, walk.head()], [[refAt(700)], refAt(790)])
+})
+
+test('a walk that finds no parent says once which block is missing', async () => {
+  const missing: unknown[] = []
+  const nothing = () => assert.fail('nothing is executed or named')
+  const walk = createWalk(refAt(7), {
+    clock: createVirtualClock(),
+    client: { call: async () => null } as unknown as ExecutionClient,
+    executor: { ask: nothing, close: nothing },
+    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing },
+    log: { ...silent, warn: (_, facts) => void missing.push(facts?.['missing']) },
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  const { signal } = new AbortController()
+  assert.deepEqual(
+    [await walk.advance(refAt(9), signal), await walk.advance(refAt(9), signal)],
+    ['left', 'left'],
+  )
+  assert.deepEqual(missing, [describeBlock(refAt(9))])
+})
+
+test('a branch from below the remembered chain is a foreign chain when it has grown far ahead', async () => {
+  const nothing = () => assert.fail('nothing is executed or named')
+  const other = (number: unknown) => ({ number, hash: refAt(1e6 + Number(number)).hash })
+  const hashAt = async (_: 'hashAt', { number }: BlockRef) => (number < 500 ? undefined : refAt(number).hash)
+  const walk = createWalk(refAt(502), {
+    clock: createVirtualClock(),
+    client: {
+      ask: async (_: string, [number]: unknown[]) => ({ result: other(number) }),
+    } as unknown as ExecutionClient,
+    executor: { ask: hashAt } as unknown as ExecutorDoor,
+    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  await assert.rejects(walk.advance(refAt(2_000), new AbortController().signal), {
+    code: 'master/foreign-chain',
+  })
+})
+
+test('a near head on a branch from below the remembered chain is refused, and the master goes on', async () => {
+  const nothing = () => assert.fail('nothing is executed or named')
+  const chain = createChainBuilder()
+  const headers = Array.from({ length: 5 }, () => chain.next().block.header)
+  const call = async (_: string, [hash]: unknown[]) =>
+    headers.map(headerJson).find((one) => one['hash'] === hash)
+  const hashAt = async (_: 'hashAt', { number }: BlockRef) => (number < 4 ? undefined : refAt(number).hash)
+  const walk = createWalk(refAt(4), {
+    clock: createVirtualClock(),
+    client: { call } as unknown as ExecutionClient,
+    executor: { ask: hashAt } as unknown as ExecutorDoor,
+    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  assert.equal(
+    await walk.advance(refOf(headers[4] ?? assert.fail()), new AbortController().signal),
+    'refused',
+  )
+})
+
+test('a client far ahead that refuses calls for a while is not taken for a foreign chain', async () => {
+  const nothing = () => assert.fail('nothing is executed or named')
+  const hashAt = async (_: 'hashAt', { number }: BlockRef) => refAt(number).hash
+  const walk = createWalk(refAt(502), {
+    clock: createVirtualClock(),
+    client: {
+      ask: async () => ({ error: { code: -32005, message: 'rate limit' } }),
+    } as unknown as ExecutionClient,
+    executor: { ask: hashAt } as unknown as ExecutorDoor,
+    ...{ fetch: nothing, execute: nothing, onFrame: nothing, onHead: nothing, log: silent },
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  assert.equal(await walk.advance(refAt(2_000), new AbortController().signal), 'left')
+})
+
+test('heads that the client has announced are named on the way, but none below the old head', async () => {
+  const chain = createChainBuilder()
+  const headers = Array.from({ length: 6 }, () => chain.next().block.header)
+  const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
+  const first = refOf(headers[0] ?? assert.fail())
+  const own = new Map([first, refAt(2), refAt(3)].map(({ number, hash }) => [number, hash]))
+  const ask = async (what: string, { number }: BlockRef) => (what === 'undoTo' ? first : own.get(number))
+  const announced = new AnnouncedHeads()
+  for (const { number, hash } of headers) if (number !== 5) announced.add(hash)
+  const named: number[] = []
+  const walk = createWalk(refAt(3), {
+    clock: createVirtualClock(),
+    client: {
+      call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
+    } as unknown as ExecutionClient,
+    executor: { ask } as unknown as ExecutorDoor,
+    fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ToExecute,
+    execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as Executed,
+    async onFrame({ block }, role) {
+      own.set(block.number, block.hash)
+      if (role === 'head') named.push(block.number)
+    },
+    onHead: () => assert.fail('every head has a new frame'),
+    ...{ announced, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+  })
+  assert.equal(
+    await walk.advance(refOf(headers[5] ?? assert.fail()), new AbortController().signal),
+    'reached',
+  )
+  assert.deepEqual(named, [3, 4, 6])
+})
+
+test('a refused block is not executed for each head above it, but again after a pause', async () => {
+  const clock = createVirtualClock()
+  const chain = createChainBuilder()
+  const headers = Array.from({ length: 3 }, () => chain.next().block.header)
+  const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
+  const [first, second, third] = headers.map(refOf) as [BlockRef, BlockRef, BlockRef]
+  const own = new Map([[first.number, first.hash]])
+  const outcomes: unknown[] = [{ refusal: {} }, 'gap']
+  let executions = 0
+  const walk = createWalk(first, {
+    client: {
+      call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
+    } as unknown as ExecutionClient,
+    executor: { ask: async (_: string, { number }: BlockRef) => own.get(number) } as unknown as ExecutorDoor,
+    fetch: async (hash) => ({ block: { header: headerOf(hash) } }) as ToExecute,
+    execute: async ({ block }) =>
+      (outcomes[executions++] ?? { frame: { block: refOf(block.header) } }) as Executed,
+    onFrame: async ({ block }) => void own.set(block.number, block.hash),
+    onHead: () => assert.fail('every head has a new frame'),
+    ...{ clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+  })
+  const { signal } = new AbortController()
+  assert.equal(await walk.advance(second, signal), 'refused')
+  await clock.advance(29_000)
+  assert.deepEqual([await walk.advance(third, signal), executions], ['refused', 1])
+  await clock.advance(1_000)
+  assert.deepEqual([await walk.advance(third, signal), executions], ['refused', 2], 'it is no gap')
+  assert.deepEqual([await walk.advance(third, signal), executions], ['refused', 2])
+  await clock.advance(30_000)
+  assert.deepEqual([await walk.advance(third, signal), walk.head()], ['reached', third])
+})
+
+test('at a gap near the head, the blocks come from the feed, but only once for a head', async () => {
+  const chain = createChainBuilder()
+  const headers = Array.from({ length: 4 }, () => chain.next().block.header)
+  const headerOf = (hash: unknown) => headers.find((one) => one.hash === hash) ?? assert.fail()
+  const [first, second, , fourth] = headers.map(refOf) as [BlockRef, BlockRef, BlockRef, BlockRef]
+  /** The client lacks the state for the second block. */
+  const outcomeWith = async (onFeed: BlockRef, failingMs?: number) => {
+    const clock = createVirtualClock()
+    const lacking = () =>
+      failingMs === undefined ? 'gap' : Promise.reject(new Fault('master/client-error', 'no node'))
+    const own = new Map([[first.number, first.hash]])
+    const ask = async (what: string, { number }: BlockRef) => {
+      if (what === 'hashAt') return own.get(number)
+      own.delete(number + 1)
+      return first
+    }
+    let takings = 0
+    const walk = createWalk(first, {
+      client: {
+        call: async (_: string, [hash]: unknown[]) => headerJson(headerOf(hash)),
+      } as unknown as ExecutionClient,
+      executor: { ask } as unknown as ExecutorDoor,
+      fetch: async (hash) =>
+        hash === second.hash ? lacking() : ({ block: { header: headerOf(hash) } } as ToExecute),
+      execute: async ({ block }) => ({ frame: { block: refOf(block.header) } }) as Executed,
+      async fromFeed(_, upTo) {
+        assert.equal(upTo, fourth.number - 1, 'the head must be executed here')
+        assert.equal(++takings, 1)
+        own.set(onFeed.number, onFeed.hash)
+        return onFeed
+      },
+      onFrame: async ({ block }) => void own.set(block.number, block.hash),
+      onHead: () => assert.fail('every head has a new frame'),
+      ...{ clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+    })
+    const advance = () => walk.advance(fourth, new AbortController().signal).catch(faultCode)
+    if (failingMs !== undefined) await advance().then(() => clock.advance(failingMs))
+    return [await advance(), walk.head()]
+  }
+  assert.deepEqual(await outcomeWith(second), ['reached', fourth])
+  assert.deepEqual(await outcomeWith(first), ['gap', first], 'the feed has nothing new')
+  assert.deepEqual(await outcomeWith(refAt(second.number)), ['gap', first], 'it is on another branch')
+  assert.deepEqual(await outcomeWith(second, 14_000), ['master/client-error', first])
+  assert.deepEqual(await outcomeWith(second, 15_000), ['reached', fourth], 'geth does not admit the gap')
+})

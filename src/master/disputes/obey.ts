@@ -1,0 +1,63 @@
+/**
+ * What disputes, agreement and fences mean for a master's walk. It rests during a dispute, stays near the cluster's
+ * head while blocks wait for votes, and derives its blocks again after a fence.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { KEPT_BLOCKS } from '#feed/fork-choice/tree.ts'
+import type { Walk } from '#master/client/walk.ts'
+import { backToCanonical, type FromFeedParts } from '#master/feed/from-feed.ts'
+import type { ReadBack } from '#master/feed/read-back.ts'
+import { masterLimits } from '#master/limits.ts'
+import type { Publisher } from '#master/publish/publisher.ts'
+
+type Parts = Pick<FromFeedParts, 'index' | 'executor' | 'log'> & { readonly readBack: ReadBack }
+
+/** The highest block that a master may execute now. */
+export function ceilingOf(readBack: ReadBack): number {
+  const trust = readBack.trust()
+  if (trust.dispute() !== undefined) return 0
+  if (trust.agree() === 1) return Number.POSITIVE_INFINITY
+  return (readBack.heads()?.head.number ?? 0) + masterLimits.unagreedBlocksMax.value
+}
+
+/** Wraps a walk, so that it first rewinds if a fence requires that. */
+export function obeyFences(walk: Walk, publisher: Pick<Publisher, 'restart'>, parts: Parts): Walk {
+  const { readBack } = parts
+  return {
+    ...walk,
+    async advance(target, signal) {
+      if (readBack.trust().dispute() !== undefined) return 'held'
+      if (readBack.redo() !== undefined) {
+        publisher.restart()
+        walk.restart(await backToTrusted(walk.head(), parts))
+      }
+      return walk.advance(target, signal)
+    },
+  }
+}
+
+/**
+ * Undoes the local blocks that are void or not on the cluster's chain, and gives the new local head. A
+ * starting master calls it too: its earlier run may have ended before it obeyed a fence, or before it voted
+ * for its newest blocks.
+ */
+export async function backToTrusted(own: BlockRef, parts: Parts): Promise<BlockRef> {
+  const { readBack, executor, log } = parts
+  const redo = readBack.redo()
+  let number = own.number
+  if (readBack.trust().agree() > 1) number = Math.min(number, readBack.heads()?.head.number ?? 0)
+  // A master without its checkpoint reads old fences again, and cannot undo that far.
+  if (
+    redo !== undefined &&
+    (readBack.trust().voidFrom() === redo.from || own.number - redo.from < KEPT_BLOCKS)
+  ) {
+    log.warn('a master is fenced: blocks are derived again', { from: redo.from })
+    number = Math.min(number, redo.from - 1)
+  }
+  const head = await backToCanonical(
+    number < own.number ? await executor.ask('undoTo', { number }) : own,
+    parts,
+  )
+  if (redo !== undefined) readBack.redone(redo)
+  return head
+}

@@ -1,0 +1,43 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { createPrng } from '#lib/prng.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { History } from '#feed/fork-choice/testing/history.ts'
+import { createReadBack } from '#master/feed/read-back.ts'
+import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
+import type { Session } from '#master/session/session.ts'
+import { encodeRecord } from '#feed/codec/record.ts'
+import { ceilingOf } from './obey.ts'
+import { watchTrust } from './watch.ts'
+
+test('a master says when the head waits for votes, and names a dispute even without its frames', async () => {
+  const [clock, history, abort] = [createVirtualClock(), new History(), new AbortController()]
+  const readBack = createReadBack('m1', createPrng(1), { onAlarm() {}, onLease() {} })
+  const conditions = createMasterConditions({
+    log: silent,
+    metrics: createMasterMetrics(createMeterRegistry()),
+  })
+  const session = { conditions, options: { beatMs: 1_000 }, parts: { clock } } as unknown as Session
+  const after = async (ms: number, ...commands: readonly string[]) => {
+    for (const record of commands.flatMap((command) => history.command(command)))
+      readBack.take({ position: history.records.indexOf(record), bytes: encodeRecord(record) })
+    await clock.advance(ms)
+    return [ceilingOf(readBack), ...conditions.all()]
+  }
+  const watching = watchTrust(
+    session,
+    { readBack, frames: { at: async () => undefined }, ownNumber: () => 1 },
+    abort.signal,
+  )
+  await after(0, 'generation m1 agree=2', 'raise operator 2', 'frame m1 1 0')
+  assert.deepEqual(await after(4_000, 'head m1 1 checked=1 client=a'), [128])
+  assert.deepEqual(await after(2_000), [128, 'feed/unagreed'])
+  assert.deepEqual(await after(9_000, 'head m2 1 checked=1 client=b'), [129])
+  assert.deepEqual(await after(6_000, 'head m3 1 checked=1:x client=c'), [0, 'feed/disputed'])
+  assert.match(session.dispute?.text ?? '', /^m1 .* m3 .* block 1; the feed does not give both frames$/)
+  abort.abort()
+  await assert.rejects(watching)
+})

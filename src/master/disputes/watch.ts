@@ -1,0 +1,89 @@
+/**
+ * Tells operators why the head stands still: a dispute, or too few votes. The feed's machine knows only the hashes of
+ * two disputed deltas, so the master reads both frames from the feed to name a key.
+ */
+import { faultCode } from '#lib/fault.ts'
+import type { Dispute } from '#feed/fork-choice/effects.ts'
+import { describeDispute } from '#feed/fork-choice/disputes/disputes.ts'
+import type { FeedFrames } from '#master/feed/feed-frames.ts'
+import { isTransient } from '#master/feed/feed-link.ts'
+import type { ReadBack } from '#master/feed/read-back.ts'
+import { masterLimits } from '#master/limits.ts'
+import type { Session } from '#master/session/session.ts'
+
+/**
+ * Attempts to find the key of one dispute. The feed may be away, or the second frame may not be whole yet.
+ */
+const LOOKS_MAX = 5
+
+interface Parts {
+  readonly readBack: ReadBack
+  readonly frames: FeedFrames
+  /** Number of the last block that this master has executed. */
+  readonly ownNumber: () => number
+}
+
+/** Checks once per beat interval, until the signal is aborted. */
+export async function watchTrust(session: Session, parts: Parts, signal: AbortSignal): Promise<void> {
+  const lookAtDispute = disputeWatch(session, parts)
+  const lookAtVotes = votesWatch(session, parts)
+  while (!signal.aborted) {
+    await lookAtDispute()
+    lookAtVotes()
+    if (parts.readBack.redo() !== undefined || parts.readBack.isBaseWanted()) {
+      session.settledHead = undefined // the walk has work, also if the client has no new block
+      session.news.ring()
+    }
+    await session.parts.clock.sleep(session.options.beatMs, signal)
+  }
+}
+
+function disputeWatch(session: Session, parts: Parts): () => Promise<void> {
+  let known: Dispute | undefined
+  let looks = 0
+  return async () => {
+    const dispute = parts.readBack.trust().dispute()
+    if (dispute !== known) {
+      known = dispute
+      looks = 0
+      session.dispute = undefined
+      session.conditions.set('feed/disputed', false)
+    }
+    if (dispute === undefined || session.dispute !== undefined) return
+    const key = await describeKey(dispute, session, parts)
+    if (key === undefined && ++looks < LOOKS_MAX) return
+    const text = `${describeDispute(dispute)}${key ?? '; the feed does not give both frames'}`
+    session.dispute = { block: dispute.block.number, text }
+    session.conditions.set('feed/disputed', true, { dispute: text })
+  }
+}
+
+async function describeKey(
+  dispute: Dispute,
+  session: Session,
+  { readBack, frames }: Parts,
+): Promise<string | undefined> {
+  try {
+    const [first, second] = readBack.index.disputed()
+    if (first === undefined || second === undefined) return undefined
+    const [one, other] = [await frames.at(first), await frames.at(second)]
+    const found = one && other && (await session.parts.executor.ask('compare', [one, other]))
+    if (found === undefined) return undefined
+    return `, first in ${found.key}: ${dispute.against} has ${found.values[0]}; ${dispute.producer} has ${found.values[1]}`
+  } catch (thrown) {
+    if (isTransient(thrown) || faultCode(thrown) === 'feed/too-old') return undefined
+    throw thrown
+  }
+}
+
+function votesWatch({ conditions, parts: { clock } }: Session, { readBack, ownNumber }: Parts): () => void {
+  let since = { head: 0, ms: clock.nowMs() }
+  return () => {
+    const trust = readBack.trust()
+    const head = readBack.heads()?.head.number ?? 0
+    const isWaiting = trust.agree() > 1 && trust.dispute() === undefined && ownNumber() > head
+    if (!isWaiting || head !== since.head) since = { head, ms: clock.nowMs() }
+    const isLong = clock.nowMs() - since.ms > masterLimits.unagreedTimeMaxMs.value
+    conditions.set('feed/unagreed', isLong, { head, agree: trust.agree() })
+  }
+}

@@ -1,0 +1,115 @@
+/** Answers shared by the executors with and without a store. */
+import { describeBlock } from '#chain/block/block-ref.ts'
+import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
+import { requestsHash } from '#chain/block/roots.ts'
+import { type ChainConfig, hasReached } from '#chain/fork/rules.ts'
+import type { Receipt } from '#chain/transaction/receipt.ts'
+import { depositsIn } from '#evm/block/requests.ts'
+import { concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
+import type { Compress } from '#io/compress.ts'
+import type { Logger } from '#io/logger.ts'
+import type { MasterMetrics } from '#master/metrics.ts'
+import { encodeFrame } from '#feed/codec/frame.ts'
+import { checkFrame } from '#feed/codec/frame-check.ts'
+import { newPayload, type OutsideFrame, whyNoPayload } from './engine-payload.ts'
+import type { EncodedFrame, FeedFrame, PayloadAnswer, Refusal } from './messages.ts'
+import { type DeltaDifference, firstDifference } from '#chain/delta/delta-difference.ts'
+import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
+
+export function encodedFrame(frame: Frame, compress: Compress): EncodedFrame {
+  const { header } = frame.block
+  return {
+    block: refOf(header),
+    parent: header.parentHash,
+    bytes: encodeFrame(frame, compress),
+    deltaHash: toHex(frame.deltaHash),
+    level: frame.level,
+  }
+}
+
+const WRONG_BLOCK =
+  "a block is not what its header says: it is not published, and this master stays at the block's parent"
+const WRONG_WITNESS =
+  "the client's witness of a block lacks state that the block needs: this master stays at the block's parent"
+
+export function refuse(
+  refusal: Refusal,
+  { log, metrics }: { readonly log: Logger; readonly metrics: MasterMetrics },
+): { refusal: Refusal } {
+  metrics.refused.add(1)
+  const { block, field, expected, computed } = refusal
+  const facts = { block: describeBlock(block), field, expected, computed }
+  log.error(field === 'witness' ? WRONG_WITNESS : WRONG_BLOCK, facts)
+  return { refusal }
+}
+
+/** The frame of another master, or why it is not taken. */
+export function provenFrame(
+  named: FeedFrame,
+  compress: Compress,
+): { readonly frame: Frame } | { readonly why: string } {
+  const verdict = checkFrame(named.bytes, named, 'strict', compress)
+  if (verdict.kind === 'bad') return { why: verdict.why }
+  return named.level === 'none' ? { why: 'no master has proven it' } : { frame: verdict.frame }
+}
+
+export function compareFrames(frames: readonly FeedFrame[], compress: Compress): DeltaDifference | undefined {
+  const [one, other] = frames.map((named) => checkFrame(named.bytes, named, 'digest', compress))
+  if (one?.kind !== 'good' || other?.kind !== 'good') return undefined
+  return firstDifference(one.frame.delta, other.frame.delta)
+}
+
+/**
+ * The Engine API's call for a frame of the feed.
+ * @param parts.execute gives the fields that only the block's execution tells
+ * @param parts.unknown the answer if it cannot
+ */
+export function payloadOf(
+  named: FeedFrame,
+  parts: {
+    readonly config: ChainConfig
+    readonly compress: Compress
+    readonly execute: (block: Block) => OutsideFrame | undefined
+    readonly unknown: PayloadAnswer
+  },
+): PayloadAnswer {
+  const verdict = checkFrame(named.bytes, named, 'strict', parts.compress)
+  if (verdict.kind === 'bad') return { kind: 'never', why: verdict.why }
+  const { block, receipts } = verdict.frame
+  const isUnknown = parts.config.unknownForks.some((fork) => hasReached(block.header, fork))
+  const why = isUnknown ? 'this release does not know its fork' : whyNoPayload(block)
+  if (why !== undefined) return { kind: 'never', why }
+  const outside = withoutExecution(block, receipts, parts.config) ?? parts.execute(block)
+  if (outside === undefined) return parts.unknown
+  const { number, timestamp, withdrawalsRoot } = block.header
+  const isOwnRoot = parts.config.rulesAt(number, timestamp).set.withdrawalsAccount !== undefined
+  return { kind: 'payload', ...newPayload(block, { ...outside, ...(isOwnRoot && { withdrawalsRoot }) }) }
+}
+
+/**
+ * Requests (EIP-7685) are usually absent, or are deposits, which follow from the logs. The header's hash
+ * shows if these are all.
+ */
+function withoutExecution(
+  { header }: Block,
+  receipts: readonly Receipt[],
+  config: ChainConfig,
+): OutsideFrame | undefined {
+  if (header.requestsHash === undefined) return {}
+  if (header.blockAccessListHash !== undefined) return undefined
+  const deposits = depositsIn(
+    receipts.flatMap(({ logs }) => logs),
+    config.rulesAt(header.number, header.timestamp),
+  )
+  const requests = deposits instanceof Uint8Array ? [concatBytes(Uint8Array.of(0), deposits)] : []
+  return equalBytes(requestsHash(requests), header.requestsHash) ? { requests } : undefined
+}
+
+/** Each block comes with its client's rules, which are nearly always those of the previous block. */
+export function rememberConfig(): (text: string) => ChainConfig {
+  let last: { readonly text: string; readonly config: ChainConfig } | undefined
+  return (text) => {
+    if (last?.text !== text) last = { text, config: parseChainConfig(JSON.parse(text)) }
+    return last.config
+  }
+}

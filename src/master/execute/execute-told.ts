@@ -1,0 +1,45 @@
+/**
+ * Executes a block on the state that a development client reports, for a store that does not have that state.
+ */
+import { type Block, type Frame, refOf } from '#chain/block/frame.ts'
+import { deltaHash } from '#chain/delta/delta-hash.ts'
+import type { Rules } from '#chain/fork/rules.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { deriveByWord, type Told } from '#evm/stateless/derive-by-word.ts'
+import type { MissingState } from '#evm/stateless/guessed-state.ts'
+import { compareBytes, toHex } from '#lib/bytes.ts'
+import type { Refusal } from './messages.ts'
+
+/** @param hasCode whether the local store has the code with this hash */
+export function executeTold(
+  block: Block,
+  { rules, told, hasCode }: { rules: Rules; told: Told; hasCode: (hash: Uint8Array) => boolean },
+): { readonly frame: Frame } | { readonly refusal: Refusal } | { readonly missing: MissingState } {
+  const outcome = deriveByWord(block, rules, told)
+  if ('difference' in outcome) return { refusal: { block: refOf(block.header), ...outcome.difference } }
+  return 'frame' in outcome ? { frame: withNewCodes(outcome.frame, told, hasCode) } : outcome
+}
+
+/** Code that an account was given without a block comes with the first block that changes the account. */
+function withNewCodes(frame: Frame, { codes }: Told, hasCode: (hash: Uint8Array) => boolean): Frame {
+  const { accounts, codes: own } = frame.delta
+  const named = new Set(
+    Array.from({ length: accounts.count }, (_, i) =>
+      toHex(accounts.codeHashes.subarray(32 * i, 32 * i + 32)),
+    ),
+  )
+  const listed = new Set(own.map(({ hash }) => toHex(hash)))
+  const further = codes.flatMap((code) => {
+    const hash = keccak256(code)
+    const text = toHex(hash)
+    if (code.length === 0 || !named.has(text) || listed.has(text) || hasCode(hash)) return []
+    listed.add(text)
+    return [{ hash, code }]
+  })
+  if (further.length === 0) return frame
+  const delta = {
+    ...frame.delta,
+    codes: [...own, ...further].toSorted((a, b) => compareBytes(a.hash, b.hash)),
+  }
+  return { ...frame, delta, deltaHash: deltaHash(delta) }
+}

@@ -1,0 +1,53 @@
+/** The newest blocks of the local chain, by number. It replaces the store if a master has none. */
+import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { assert } from '#lib/assert.ts'
+import { Fault } from '#lib/fault.ts'
+import { masterLimits } from '#master/limits.ts'
+
+/** As deep as a walk to the client's head goes back. A client may lose blocks that were final. */
+const BLOCKS_MAX = masterLimits.walkBlocksMax.value
+
+export class RecentChain {
+  /** In ascending order, at least one. */
+  readonly #blocks: BlockRef[]
+
+  /** @param blocks in ascending order, without gaps. The last is the head. */
+  constructor(blocks: readonly BlockRef[]) {
+    assert(blocks.length > 0, 'a chain begins at a block')
+    assert(
+      blocks.every(({ number }, i) => number === (blocks[0] as BlockRef).number + i),
+      'the blocks of a chain have no gaps',
+    )
+    this.#blocks = blocks.slice(-BLOCKS_MAX)
+  }
+
+  get head(): BlockRef {
+    return this.#blocks.at(-1) as BlockRef
+  }
+
+  hashAt(number: number): BlockHash | undefined {
+    return this.#blocks[this.#placeOf(number)]?.hash
+  }
+
+  add(block: BlockRef): void {
+    assert(block.number === this.head.number + 1, 'a block is added on its parent')
+    this.#blocks.push(block)
+    if (this.#blocks.length > BLOCKS_MAX) this.#blocks.shift()
+  }
+
+  /** @throws Fault replica/too-deep if the block is not kept any more */
+  undoTo(number: number): void {
+    const place = this.#placeOf(number)
+    if (place < 0)
+      throw new Fault(
+        'replica/too-deep',
+        `block ${number} is below the ${BLOCKS_MAX} newest blocks of the own chain, which ends at ${describeBlock(this.head)}`,
+        { number, head: this.head.number },
+      )
+    this.#blocks.length = Math.min(this.#blocks.length, place + 1)
+  }
+
+  #placeOf(number: number): number {
+    return number - (this.#blocks[0] as BlockRef).number
+  }
+}

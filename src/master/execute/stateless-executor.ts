@@ -1,0 +1,109 @@
+/**
+ * Turns blocks into proven frames without a store. The state that a block reads comes with it, as its
+ * client's witness. Between blocks only the hashes of the newest ones are kept, so a restart or a long
+ * absence costs nothing: the follower names the chain on which it continues.
+ */
+import { refOf } from '#chain/block/frame.ts'
+import type { ChainConfig, Rules } from '#chain/fork/rules.ts'
+import { deriveBlock } from '#evm/block/derive-block.ts'
+import { deriveByProofs } from '#evm/stateless/derive-by-proofs.ts'
+import { deriveByWord } from '#evm/stateless/derive-by-word.ts'
+import { assert } from '#lib/assert.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Compress } from '#io/compress.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Mailbox } from '#io/mailbox.ts'
+import type { MasterMetrics } from '#master/metrics.ts'
+import { compareFrames, encodedFrame, payloadOf, provenFrame, refuse, rememberConfig } from './answers.ts'
+import { type ExecutorReply, type ExecutorRequest, serveExecutor, type ToExecute } from './messages.ts'
+import { RecentChain } from './recent-chain.ts'
+
+export interface StatelessExecutorCollaborators {
+  readonly compress: Compress
+  readonly clock: Clock
+  readonly log: Logger
+  readonly metrics: MasterMetrics
+}
+
+const NEEDS_STORE = {
+  kind: 'never',
+  why: 'part of its payload comes from its execution, and this master has no store to execute it on',
+} as const
+
+/** Answers the follower's requests until the thread ends. */
+export function createStatelessExecutor(
+  mailbox: Mailbox<ExecutorReply, ExecutorRequest>,
+  parts: StatelessExecutorCollaborators,
+): void {
+  const { clock, compress, metrics } = parts
+  let opened: { readonly config: ChainConfig; readonly chain: RecentChain } | undefined
+  const configOf = rememberConfig()
+  const own = (): { readonly config: ChainConfig; readonly chain: RecentChain } => {
+    assert(opened !== undefined, 'an executor is opened before it is asked')
+    return opened
+  }
+  serveExecutor(mailbox, {
+    open({ living }) {
+      assert(living !== undefined, 'a master without a store is told where to begin')
+      const chain = new RecentChain(living.chain)
+      opened = { config: configOf(living.chainConfig), chain }
+      metrics.ownHead.set(chain.head.number)
+      return chain.head
+    },
+    execute({ chainConfig, ...asked }) {
+      const { chain } = own()
+      if (chainConfig !== undefined) opened = { config: configOf(chainConfig), chain }
+      const { config } = own()
+      const { header } = asked.block
+      assert(header.parentHash === chain.head.hash, 'a block is executed on its parent')
+      const startedMs = clock.nowMs()
+      const outcome = derive(asked, config.rulesAt(header.number, header.timestamp))
+      if ('missing' in outcome) return outcome
+      if ('difference' in outcome) {
+        const refusal = { block: refOf(header), ...outcome.difference }
+        return asked.mayBeTold && refusal.field === 'witness' ? { refusal } : refuse(refusal, parts)
+      }
+      const frame = encodedFrame(outcome.frame, compress)
+      chain.add(frame.block)
+      metrics.executed.add(1)
+      metrics.ownHead.set(header.number)
+      metrics.executeSeconds.observe((clock.nowMs() - startedMs) / 1_000)
+      return { frame }
+    },
+    apply(named) {
+      const { chain } = own()
+      const taken = provenFrame(named, compress)
+      if ('why' in taken) return taken
+      assert(named.parent === chain.head.hash, 'a frame is applied on its parent')
+      chain.add(named.block)
+      metrics.taken.add(1)
+      metrics.ownHead.set(named.block.number)
+      return {}
+    },
+    payload: (named) =>
+      payloadOf(named, { config: own().config, compress, execute: () => undefined, unknown: NEEDS_STORE }),
+    compare: (frames) => compareFrames(frames, parts.compress),
+    undoTo({ number }) {
+      const { chain } = own()
+      const from = chain.head.number
+      chain.undoTo(number)
+      metrics.undone.add(from - chain.head.number)
+      metrics.ownHead.set(chain.head.number)
+      return chain.head
+    },
+    hashAt: ({ number }) => own().chain.hashAt(number),
+    finalize: () => undefined, // the chain has a fixed length, final or not
+  })
+}
+
+/** Executes on the state that came with the block. */
+function derive({ block, witness, told, source }: ToExecute, rules: Rules) {
+  if (told !== undefined) {
+    const outcome = deriveByWord(block, rules, told)
+    return 'frame' in outcome && source === 'execute' ? { frame: { ...outcome.frame, source } } : outcome
+  }
+  assert(witness !== undefined, 'a block comes with the state that it reads where there is no store')
+  return source === 'bal' || source === 'proofs'
+    ? deriveByProofs(block, rules, { ...witness, source })
+    : deriveBlock(block, rules, witness)
+}

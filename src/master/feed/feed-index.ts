@@ -1,0 +1,165 @@
+/**
+ * Knows the feed position of each canonical block's frame. So a master can read any block from the feed without reading all of it again.
+ * Blocks that can still be reorganised are kept by hash. For settled blocks only the position is kept, in eight bytes each.
+ */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { assert } from '#lib/assert.ts'
+import type { FeedEffect } from '#feed/fork-choice/effects.ts'
+import type { FeedRecord } from '#feed/records/records.ts'
+import { masterLimits } from '#master/limits.ts'
+
+/** Settled blocks are moved in batches, because each move walks all unsettled blocks. */
+const SETTLED_TOGETHER = 512
+const SETTLED_MAX = masterLimits.indexedBlocksMax.value
+
+interface Near {
+  readonly block: BlockRef
+  readonly parent: BlockHash
+  readonly position: number
+}
+
+export interface Heads {
+  readonly head: BlockRef
+  readonly safe: BlockRef
+  readonly finalized: BlockRef
+}
+
+/** The index as plain data, with only the newest of the settled blocks. */
+export interface FeedIndexState {
+  readonly begins: readonly (readonly [string, number])[]
+  readonly near: readonly Near[]
+  readonly base: BlockRef | undefined
+  readonly head: BlockRef | undefined
+  readonly settled: readonly number[]
+  readonly settledTo: number
+  readonly disputed?: readonly number[]
+}
+
+export class FeedIndex {
+  readonly #begins = new Map<string, number>()
+  readonly #near = new Map<BlockHash, Near>()
+  #base: BlockRef | undefined
+  #head: BlockRef | undefined
+  /** Entry `i` is the position of block `base + 1 + i`. Only the newest `SETTLED_MAX` are kept. */
+  #settled: number[] = []
+  #settledTo = 0
+  #disputed: readonly number[] = []
+
+  /** @param state that of an earlier index; undefined at the beginning of a feed */
+  constructor(state?: FeedIndexState) {
+    if (state === undefined) return
+    for (const [producer, position] of state.begins) this.#begins.set(producer, position)
+    for (const near of state.near) this.#near.set(near.block.hash, near)
+    this.#base = state.base
+    this.#head = state.head
+    this.#settled = [...state.settled]
+    this.#settledTo = state.settledTo
+    this.#disputed = state.disputed ?? []
+  }
+
+  /** @param settledMax settled blocks whose places are given */
+  state(settledMax: number): FeedIndexState {
+    return {
+      begins: [...this.#begins],
+      near: [...this.#near.values()],
+      ...{ base: this.#base, head: this.#head },
+      settled: this.#settled.slice(-settledMax),
+      settledTo: this.#settledTo,
+      disputed: this.#disputed,
+    }
+  }
+
+  /** @param settledNumber up to here nothing is reorganised any more */
+  take(
+    position: number,
+    record: FeedRecord,
+    effects: readonly FeedEffect[],
+    heads: Heads,
+    settledNumber: number,
+  ): void {
+    const { body, producer } = record
+    if (body.kind === 'framePart' && body.index === 0) this.#begins.set(producer, position)
+    for (const effect of effects) {
+      if (effect.kind === 'adopted') {
+        this.#base = effect.generation.base
+        this.#settledTo = this.#base.number
+      }
+      if (effect.kind === 'rebased') this.#restart(effect.rebase.base)
+      if (effect.kind === 'alarm' && effect.alarm.code === 'dispute') {
+        const both = [this.#near.get(effect.alarm.block.hash)?.position, this.#begins.get(producer)]
+        this.#disputed = body.kind === 'framePart' ? both.flatMap((begins) => begins ?? []) : []
+      }
+      if (effect.kind !== 'frameWhole') continue
+      const { block, parent } = effect.frame
+      const begins = this.#begins.get(effect.frame.producer)
+      assert(begins !== undefined, 'a whole frame began before')
+      this.#near.set(block.hash, { block, parent, position: begins })
+    }
+    this.#head = heads.head
+    if (settledNumber - this.#settledTo >= SETTLED_TOGETHER) this.#settle(settledNumber)
+  }
+
+  /**
+   * The canonical block at this number, if it can still be reorganised; undefined below that and above the
+   * head.
+   */
+  hashAt(number: number): BlockHash | undefined {
+    if (this.#base !== undefined && number === this.#base.number) return this.#base.hash
+    return number <= this.#settledTo ? undefined : this.#walk(number).at(-1)?.block.hash
+  }
+
+  /** Where the two frames of the newest dispute begin, as far as they are on the feed. The one that counts is first. */
+  disputed(): readonly number[] {
+    return this.#disputed
+  }
+
+  /** Up to here only positions are known. */
+  settledTo(): number {
+    return this.#settledTo
+  }
+
+  /**
+   * The positions of up to `count` canonical frames above `from`, oldest first. Empty unless `from` is known
+   * to be below the head on that chain. The caller must check that the first frame's parent is `from`.
+   */
+  above(from: BlockRef, count: number): readonly number[] {
+    if (this.#base === undefined || from.number >= (this.#head?.number ?? 0)) return []
+    const near = this.#walk(Math.max(from.number, this.#settledTo) + 1).reverse()
+    if (from.number > this.#settledTo && near[0]?.parent !== from.hash) return []
+    const first = this.#settledTo - this.#settled.length + 1
+    if (from.number + 1 < first) return []
+    const skipped = from.number + 1 - first
+    const far = this.#settled.slice(skipped, skipped + count)
+    return [...far, ...near.map(({ position }) => position)].slice(0, count)
+  }
+
+  /** From the head down to block `number`, newest first; nothing if the chain is not whole down to there. */
+  #walk(number: number): Near[] {
+    const blocks: Near[] = []
+    for (let hash = this.#head?.hash; hash !== undefined; ) {
+      const near = this.#near.get(hash)
+      if (near === undefined) return []
+      blocks.push(near)
+      if (near.block.number <= number) return blocks
+      hash = near.parent
+    }
+    return []
+  }
+
+  #restart(base: BlockRef): void {
+    this.#near.clear()
+    this.#settled = []
+    this.#base = base
+    this.#settledTo = base.number
+  }
+
+  #settle(to: number): void {
+    const blocks = this.#walk(this.#settledTo + 1)
+      .reverse()
+      .filter(({ block }) => block.number <= to)
+    // No `push(...blocks)`: an imported chain settles more blocks in one step than a call can have arguments.
+    this.#settled = [...this.#settled, ...blocks.map(({ position }) => position)].slice(-SETTLED_MAX)
+    this.#settledTo = blocks.at(-1)?.block.number ?? this.#settledTo
+    for (const [hash, { block }] of this.#near) if (block.number <= this.#settledTo) this.#near.delete(hash)
+  }
+}

@@ -1,0 +1,46 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { setImmediate as settle } from 'node:timers/promises'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { type FeedLinkCollaborators, openFeedLink } from './feed-link.ts'
+
+for (const step of ['openFeedLink', 'recover'])
+  test(`${step} ends on abort while the feed is unreachable, and closes a log that opens later`, async () => {
+    const clock = createVirtualClock()
+    const stop = new AbortController()
+    const late = Promise.withResolvers<RecordLog>()
+    const closed: string[] = []
+    const logNamed = (name: string) =>
+      ({
+        identity: async () => 'feed',
+        bounds: async () => ({ first: 0, next: 0 }),
+        close: async () => void closed.push(name),
+      }) as unknown as RecordLog
+    const reachable = step === 'recover' ? [logNamed('first')] : []
+    const parts = {
+      openLog: async () => reachable.pop() ?? late.promise,
+      clock,
+      log: silent,
+      metrics: createMasterMetrics(createMeterRegistry()),
+      conditions: new Map(),
+    } as unknown as FeedLinkCollaborators
+    const opening = openFeedLink(() => {}, parts, stop.signal)
+    const waiting = step === 'recover' ? (await opening).recover(stop.signal) : opening
+    let outcome: unknown = 'pending'
+    waiting.catch((thrown: unknown) => {
+      outcome = thrown
+    })
+    await clock.advance(1_000)
+
+    stop.abort('stopped')
+    await settle()
+    assert.equal(outcome, 'stopped')
+
+    late.resolve(logNamed('late'))
+    await settle()
+    assert.equal(closed.at(-1), 'late')
+  })

@@ -1,0 +1,184 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { aborted } from '#lib/abort.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { ClientState } from '#link/codec/master-status.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { type AskApart, createAskApart } from '#master/client/brief-calls.ts'
+import { createCalls, type RpcOutcome } from '#master/client/calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { masterLimits } from '#master/limits.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { createForwarder } from './forwarder.ts'
+
+interface Said {
+  readonly kind: string
+  readonly result?: unknown
+  readonly error?: { readonly code: number; readonly message: string }
+}
+type Ask = (method: string, params: readonly unknown[]) => Promise<RpcOutcome>
+
+function forwarderTo(ask: Ask, state: ClientState = 'there', askApart?: AskApart) {
+  const metrics = createMasterMetrics(createMeterRegistry())
+  const forwarder = createForwarder({ client: { ask }, askApart, clientState: () => state, metrics })
+  return async (body: unknown, signal = new AbortController().signal, client?: number): Promise<Said> => {
+    const text = utf8(typeof body === 'string' ? body : JSON.stringify(body))
+    const answer = await forwarder(text, { head: undefined, client, signal, keepPlace() {} })
+    if ('kind' in answer) return { kind: answer.kind }
+    const [item] = answer.items
+    assert(item?.kind === 'answered' || item?.kind === 'retry')
+    return { kind: item.kind, ...(JSON.parse(item.json) as object) }
+  }
+}
+
+const echo: Ask = async (method, params) => ({ result: [method, ...params] })
+const call = (method: string, params: unknown = []) => ({ jsonrpc: '2.0', id: 1, method, params })
+
+test('a method that the table lets through reaches the client, and no other does', async () => {
+  const { result } = await forwarderTo(echo)(call('eth_getBalance', ['0x1', 'pending']))
+  assert.deepEqual(result, ['eth_getBalance', '0x1', 'pending'])
+  const nothing = forwarderTo(() => assert.fail('it was passed on'))
+  for (const method of ['admin_peers', 'debug_setHead', 'engine_newPayloadV4', 'evm_mine', 'eth_sign'])
+    assert.equal((await nothing(call(method))).error?.code, -32601)
+  for (const text of ['{', '7', '[]', '{"method":5}', 'x'.repeat(masterLimits.forwardBodyBytesMax.value + 1)])
+    assert.equal((await nothing(text)).error?.code, -32600)
+})
+
+test('a client that is away gives an answer that is worth a retry; its own errors come in geth words', async () => {
+  const away = forwarderTo(async () => {
+    throw new Fault('master/client-lost', 'away')
+  })
+  const { kind, error } = await away(call('eth_call'))
+  assert.deepEqual([kind, error?.code], ['retry', -32005])
+  const anvil = forwarderTo(async () => ({
+    error: { code: -32003, message: 'transaction already imported' },
+  }))
+  assert.deepEqual((await anvil(call('eth_sendRawTransaction', ['0x']))).error, {
+    code: -32000,
+    message: 'already known',
+  })
+})
+
+test('while its client is maintained, silent or away, a call is refused at once and reaches no client', async () => {
+  for (const state of ['maintained', 'silent', 'away'] as const) {
+    const { kind, error } = await forwarderTo(() => assert.fail('it was passed on'), state)(call('eth_call'))
+    assert.deepEqual([kind, error?.code], ['retry', -32005])
+  }
+})
+
+test('parameters that are null are none, and those that are no list are refused as geth does it', async () => {
+  assert.deepEqual((await forwarderTo(echo)(call('txpool_content', null))).result, ['txpool_content'])
+  for (const params of [5, {}, 'a'])
+    assert.deepEqual((await forwarderTo(echo)(call('txpool_content', params))).error, {
+      code: -32602,
+      message: 'non-array args',
+    })
+})
+
+test('calls over the limit are refused, and taken again when others have ended', async () => {
+  const gate = Promise.withResolvers<void>()
+  const ask = forwarderTo(() => gate.promise.then(() => ({ result: 1 })))
+  const running = Array.from({ length: masterLimits.forwardRequestsMax.value }, (_, user) =>
+    ask(call('eth_call'), undefined, user),
+  )
+  assert.equal((await ask(call('eth_call'))).kind, 'overloaded')
+  gate.resolve()
+  await Promise.all(running)
+  assert.equal((await ask(call('eth_call'))).result, 1)
+})
+
+test('a call that names blocks by number is answered only while the client has the served head', async () => {
+  const at = { number: '0x5', hash: '0xaa' }
+  const asked = { ...call('eth_getLogs', [{ fromBlock: '0x1' }]), at }
+  /** Has these hashes at block 5, one after the other. */
+  const clientWith = (...hashes: (string | null)[]) =>
+    forwarderTo(async (method) => {
+      if (method === 'eth_getLogs') return { result: [] }
+      const hash = hashes.shift() ?? null
+      return { result: hash && { hash } }
+    })
+  assert.deepEqual((await clientWith('0xaa', '0xaa')(asked)).result, [])
+  assert.equal((await clientWith(null)(asked)).kind, 'retry')
+  assert.equal((await clientWith('0xbb')(asked)).kind, 'retry')
+  assert.equal((await clientWith('0xaa', '0xbb')(asked)).kind, 'retry')
+})
+
+test("a replica without the state gets it from the client, at a block's hash", async () => {
+  const forward = forwarderTo(echo)
+  const block = { blockHash: `0x${'ab'.repeat(32)}`, requireCanonical: true }
+  const methods =
+    'call estimateGas getBalance getCode getProof getStorageAt getStorageValues getTransactionCount'.split(
+      ' ',
+    )
+  for (const method of methods)
+    assert.deepEqual((await forward(call(`eth_${method}`, [block]))).result, [`eth_${method}`, block])
+})
+
+test("slow calls of users leave places for the master's own", async () => {
+  const clock = createVirtualClock()
+  const sent: string[] = []
+  const calls = createCalls(10_000, clock, async (text) => void sent.push(text))
+  const ask = forwarderTo((method, params) => calls.ask(method, params))
+  for (let i = 0; i < 200; i++) void ask(call('eth_call'))
+  await clock.advance(1)
+  void calls.ask('eth_getBlockByHash', [])
+  await clock.advance(1)
+  assert.match(sent.at(-1) ?? '', /eth_getBlockByHash/)
+})
+
+test('a cancelled transaction still reaches the client, and a cancelled read does not', async () => {
+  const forward = forwarderTo(echo)
+  const sent = await forward(call('eth_sendRawTransaction', ['0x']), AbortSignal.abort())
+  assert.deepEqual(sent.result, ['eth_sendRawTransaction', '0x'])
+  assert.equal((await forward(call('eth_call'), AbortSignal.abort())).kind, 'retry')
+})
+
+test("one user's slow reads keep out no other user, and those of many users no transaction", async () => {
+  const reached: string[] = []
+  const clock = createVirtualClock()
+  const forward = forwarderTo((method) => {
+    reached.push(method)
+    return method === 'eth_call' ? new Promise(() => {}) : echo(method, [])
+  })
+  const reaches = async (method: string): Promise<boolean> => {
+    void forward(call(method), undefined, 0)
+    await clock.advance(1)
+    return reached.includes(method)
+  }
+  for (let i = 0; i < 256; i++) void forward(call('eth_call'), undefined, 1)
+  assert(await reaches('eth_getTransactionCount'))
+  for (let user = 2; user < 256; user++) void forward(call('eth_call'), undefined, user)
+  assert(await reaches('eth_sendRawTransaction'))
+})
+
+test('a search of logs has its own connection, which closes when it is answered, cancelled or too slow', async () => {
+  const clock = createVirtualClock()
+  let open = 0
+  const connect = () => {
+    const lost = Promise.withResolvers<never>()
+    lost.promise.catch(() => {}) // a call that was answered does not wait for it
+    const run: ExecutionClient['run'] = async (onNews, signal) => {
+      open++
+      onNews()
+      await aborted(signal)
+      open--
+      lost.reject(new Fault('master/client-lost', 'closed'))
+    }
+    const ask: Ask = (_, [how]) => (how === 'fast' ? Promise.resolve({ result: [] }) : lost.promise)
+    return { run, ask } as ExecutionClient
+  }
+  const onChain: Ask = async () => ({ result: { hash: '0xaa' } })
+  const forward = forwarderTo(onChain, 'there', createAskApart(connect, 1_000, clock))
+  const search = (how: string, signal?: AbortSignal) =>
+    forward({ ...call('eth_getLogs', [how]), at: { number: '0x1', hash: '0xaa' } }, signal)
+  assert.deepEqual([(await search('fast')).result, open], [[], 0])
+  const user = new AbortController()
+  const [cancelled, slow] = [search('slow', user.signal), search('slow')]
+  await clock.advance(999)
+  user.abort()
+  assert.deepEqual([(await cancelled).kind, open], ['retry', 1])
+  await clock.advance(1)
+  assert.deepEqual([(await slow).kind, open], ['retry', 0])
+})

@@ -1,0 +1,115 @@
+/**
+ * Passes a gateway's call to the execution client. The client itself is unprotected, so the forwarder accepts only the methods that the table of
+ * methods allows, and limits the number of calls. It translates the errors of every client into geth's. A call that names blocks by number
+ * alone comes with the served head (`at`). The client must have that block on its chain before and after the call, or another one is asked.
+ */
+import { fromUtf8 } from '#lib/bytes.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
+import type { Answering } from '#link/server-deps.ts'
+import type { Answer } from '#rpc/answer.ts'
+import { CODE } from '#rpc/errors.ts'
+import { methodOf } from '#rpc/method-table.ts'
+import { BEFORE_RESULT, type ClientState } from '#link/codec/master-status.ts'
+import type { AskApart } from '#master/client/brief-calls.ts'
+import type { RpcError } from '#master/client/calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { methodNotFound, toGethDialect } from '#master/client/dialect.ts'
+import { Places } from '#lib/semaphore.ts'
+import { USERS_IN_FLIGHT_MAX } from '#master/client-limits.ts'
+import { masterLimits } from '#master/limits.ts'
+import type { MasterMetrics } from '#master/metrics.ts'
+import { Lane } from './lane.ts'
+
+const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
+/** Replicas need these to trace blocks. Gateways do not pass them on for users. */
+const FOR_REPLICAS = ['debug_executionWitness', 'eth_capabilities']
+
+interface Call {
+  readonly method?: unknown
+  readonly params?: unknown
+  readonly at?: { readonly number?: unknown; readonly hash?: unknown }
+}
+
+export function createForwarder(parts: {
+  readonly client: Pick<ExecutionClient, 'ask'>
+  /** For a search of logs in a range. geth never gives one up while its connection is open. */
+  readonly askApart?: AskApart | undefined
+  readonly clientState: () => ClientState
+  readonly metrics: MasterMetrics
+}): Answering<undefined> {
+  const { client, askApart, clientState, metrics } = parts
+  const places = new Places(USERS_IN_FLIGHT_MAX)
+  const lanes = { reads: new Lane(), transactions: new Lane() }
+  return async (body, work) => {
+    const call = body.length > BODY_BYTES_MAX ? undefined : parse(body)
+    if (call === undefined) return failure({ code: -32600, message: 'invalid request' })
+    const { method, params, at } = call
+    if (typeof method !== 'string') return failure({ code: -32600, message: 'invalid request' })
+    if (methodOf(method)?.forwarded !== true && !FOR_REPLICAS.includes(method))
+      return failure(methodNotFound(method))
+    const list = params ?? []
+    // In geth's words: other clients refuse it in words of their own.
+    if (!Array.isArray(list)) return failure({ code: -32602, message: 'non-array args' })
+    const state = clientState()
+    if (state !== 'there') return retryLater(`the execution client is ${state}`)
+    const isTransaction = method.startsWith('eth_send')
+    const lane = isTransaction ? lanes.transactions : lanes.reads
+    if (!lane.admits(work.client)) return { kind: 'overloaded' }
+    metrics.forwarded.add(1)
+    await lane.enter(work.client)
+    await places.enter()
+    try {
+      // A transaction still goes to this client when another master has answered first.
+      if (work.signal.aborted && !isTransaction) return retryLater('the call was cancelled')
+      if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
+      const isSearch = method === 'eth_getLogs' && at !== undefined && askApart !== undefined
+      const outcome = await (isSearch ? askApart(method, list, work.signal) : client.ask(method, list))
+      if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
+      return 'error' in outcome
+        ? failure(toGethDialect(method, outcome.error))
+        : answer('answered', `${BEFORE_RESULT}${JSON.stringify(outcome.result ?? null)}}`)
+    } catch (thrown) {
+      if (faultCode(thrown) === undefined) throw thrown
+      if (faultCode(thrown) === 'net/response-too-large') return failure(TOO_LARGE)
+      return retryLater(messageOf(thrown)) // the client is away or slow
+    } finally {
+      places.leave()
+      lane.leave(work.client)
+    }
+  }
+}
+
+const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
+const OTHER_CHAIN = 'the execution client does not have the served head on its chain'
+
+async function isOnChain(client: Pick<ExecutionClient, 'ask'>, at: Call['at']): Promise<boolean> {
+  if (at === undefined) return true
+  const outcome = await client.ask('eth_getBlockByNumber', [at.number, false])
+  return 'result' in outcome && (outcome.result as { readonly hash?: unknown } | null)?.hash === at.hash
+}
+
+function parse(body: Uint8Array): Call | undefined {
+  try {
+    const value: unknown = JSON.parse(fromUtf8(body))
+    return typeof value === 'object' && value !== null ? value : undefined
+  } catch {
+    return undefined // answered as an invalid request
+  }
+}
+
+function answer(kind: 'answered' | 'retry', json: string): Answer {
+  return { batch: false, items: [{ kind, json }] }
+}
+
+function failure(error: RpcError): Answer {
+  return answer('answered', errorResponse(error))
+}
+
+/** The gateway asks another master. */
+function retryLater(message: string): Answer {
+  return answer('retry', errorResponse({ code: -32005, message }))
+}
+
+function errorResponse(error: RpcError): string {
+  return JSON.stringify({ jsonrpc: '2.0', id: 1, error })
+}

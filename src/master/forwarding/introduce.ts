@@ -1,0 +1,30 @@
+/** Gives the peer address of this master's client to a replica that copies the state. */
+import { jsonObject } from '#chain/codec/json-fields.ts'
+import type { Exchange } from '#net/exchange.ts'
+import { toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Logger } from '#io/logger.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { answeringState } from '#link/codec/state-sync.ts'
+
+export function introduceClient(client: Pick<ExecutionClient, 'ask'>, log: Logger): Exchange {
+  const call = async (method: string, ...params: string[]): Promise<unknown> => {
+    const outcome = await client.ask(method, params)
+    if ('result' in outcome) return outcome.result
+    throw new Fault(
+      'master/client-error',
+      `the execution client refuses ${method} (${outcome.error.message}): give the master the client's socket, or give the replica --copy-peer enode://…`,
+    )
+  }
+  return answeringState({
+    enode: async () => ({ enode: String(jsonObject(await call('admin_nodeInfo'), 'node info')['enode']) }),
+    async admit({ id }) {
+      const enode = `enode://${toHex(id).slice(2)}`
+      await call('admin_addTrustedPeer', enode)
+      log.info('the client has no room for a peer: it trusts the copying replica until its next start', {
+        enode,
+      })
+      return {}
+    },
+  })
+}

@@ -1,0 +1,91 @@
+/**
+ * The master's end of the link to gateways. It opens when the master has joined its feed, because the greeting names the cluster. It tells
+ * the state of the master and its client, and passes forwarded calls to the client.
+ */
+import { refuseOpen } from '#net/listen.ts'
+import { openLinkPort } from '#link/server.ts'
+import type { PendingSource } from '#link/server-deps.ts'
+import { orAborted } from '#lib/abort.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Random } from '#io/random.ts'
+import type { Transport } from '#io/net/transport.ts'
+import type { Scope } from '#lib/scope.ts'
+import { FOR_DEVELOPMENT } from '#link/codec/hello.ts'
+import type { ClientState, MasterStatus } from '#link/codec/master-status.ts'
+import type { AskApart } from '#master/client/brief-calls.ts'
+import type { MasterMetrics } from '#master/metrics.ts'
+import { createForwarder } from './forwarder.ts'
+import { introduceClient } from './introduce.ts'
+import type { OwnFacts } from './standing.ts'
+import type { WatchedClient } from './watched-client.ts'
+
+export interface MasterLinkOptions {
+  readonly id: string
+  /** `host:port` or `unix:PATH`. */
+  readonly link: string
+  readonly secret: string | undefined
+}
+
+export interface MasterLinkParts {
+  readonly standing: OwnFacts
+  readonly client: WatchedClient
+  readonly askApart?: AskApart | undefined
+  readonly transport: Transport
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly metrics: MasterMetrics
+  /** Undefined if the client reports no pending transactions. */
+  readonly pending?: PendingSource | undefined
+}
+
+/** @throws Fault door/open if it would listen beyond this machine without a secret */
+export function startMasterLink(options: MasterLinkOptions, parts: MasterLinkParts, scope: Scope): void {
+  refuseOpen(options.link, options.secret)
+  const { standing, client } = parts
+  const clientState = (): ClientState => {
+    if (standing.now()?.isMaintained === true) return 'maintained'
+    if (!client.connected()) return 'away'
+    return client.isSilent() ? 'silent' : 'there'
+  }
+  const status = (): Omit<MasterStatus, 'inFlight'> | undefined => {
+    const now = standing.now()
+    return (
+      now && {
+        kind: 'masterStatus',
+        phase: now.isDraining ? 'draining' : 'ready',
+        applied: now.applied,
+        head: now.decided.at(-1),
+        passed: now.decided.slice(0, -1),
+        client: { state: clientState(), number: now.clientNumber, behind: now.behind },
+        ...{ leader: now.leader, conditions: now.conditions, dispute: now.dispute },
+      }
+    )
+  }
+  scope.spawn('open the link', async (signal) => {
+    const identity = await orAborted(standing.joined, signal)
+    if (identity === undefined) return
+    const { cluster, chainId, genesisHash, generation } = identity
+    const port = await openLinkPort(
+      {
+        address: options.link,
+        secret: options.secret,
+        member: {
+          ...{ role: 'master', name: options.id, streams: 1 },
+          headOptions: standing.now()?.isForDevelopment ? FOR_DEVELOPMENT : {},
+          ...{ cluster, chainId: Number(chainId), genesisHash, generation },
+        },
+      },
+      {
+        ...parts,
+        forward: createForwarder({ ...parts, clientState }),
+        state: introduceClient(client, parts.log),
+        status,
+        onChange: standing.onChange,
+      },
+    )
+    scope.defer(() => port.close())
+    parts.log.info('gateways can link', { link: port.address })
+  })
+}

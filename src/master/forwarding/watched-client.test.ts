@@ -1,0 +1,39 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { watchClient } from './watched-client.ts'
+
+test('a client is silent when a call has waited a second without any answer, until it answers again', async () => {
+  const clock = createVirtualClock()
+  const waiting: PromiseWithResolvers<{ result: unknown }>[] = []
+  const execution: ExecutionClient = {
+    ask() {
+      const call = Promise.withResolvers<{ result: unknown }>()
+      waiting.push(call)
+      return call.promise
+    },
+    ...{ call: async () => 1, connected: () => true, run: async () => {} },
+  }
+  const client = watchClient(execution, clock)
+  const first = client.ask('eth_call', [])
+  await clock.advance(900)
+  await client.call('eth_chainId', [])
+  await clock.advance(900)
+  assert.equal(client.isSilent(), false, 'a slow call among others that are answered')
+  await clock.advance(200)
+  assert.equal(client.isSilent(), true)
+  waiting[0]?.reject(new Error('too late'))
+  await assert.rejects(first)
+  assert.equal(client.isSilent(), true, 'the end of a call is no answer')
+  await client.call('eth_chainId', [])
+  assert.equal(client.isSilent(), false)
+  await clock.advance(5_000)
+  assert.equal(client.isSilent(), false, 'nothing waits')
+})
+
+test('a watched client says why its connection was lost', () => {
+  const nothing = { ask: async () => ({ result: 1 }), call: async () => 1, run: async () => {} }
+  const execution: ExecutionClient = { ...nothing, connected: () => false, whyLost: () => 'no such file' }
+  assert.equal(watchClient(execution, createVirtualClock()).whyLost?.(), 'no such file')
+})

@@ -1,0 +1,139 @@
+/** The target of an import's frames: a feed, where the importer is a master like any other, or nothing. */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { Genesis } from '#chain/fork/genesis.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Random } from '#io/random.ts'
+import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { Phase } from '#feed/records/records.ts'
+import type { StoreIdentity } from '#store/identity.ts'
+import { createBell } from '#master/bell.ts'
+import { openFeedLink } from '#master/feed/feed-link.ts'
+import { joinFeed } from '#master/publish/join.ts'
+import type { EncodedFrame, ExecutorDoor } from '#master/execute/messages.ts'
+import { createMasterConditions, type MasterMetrics } from '#master/metrics.ts'
+import { createPublisher } from '#master/publish/publisher.ts'
+import { createReadBack } from '#master/feed/read-back.ts'
+import { feedFromGenesis } from '#master/source/execute.ts'
+import { lineUp } from '#master/source/line-up.ts'
+
+export interface FeedSink {
+  /** Resolves when there is room for the next. */
+  frame(frame: EncodedFrame, role: 'head' | 'passed'): Promise<void>
+  /** This block is safe and finalized. */
+  final(block: BlockRef): void
+  /** The same for the last block of an earlier import, which may have been killed before it said so. */
+  finish(block: BlockRef): Promise<void>
+  /** Resolves when all is on the feed. */
+  flushed(): Promise<void>
+  /** Publishes the importer's phase on the feed. */
+  phase(phase: Phase): void
+}
+
+export interface SinkOptions {
+  readonly id: string
+  readonly cluster: string | undefined
+  /** Of a new feed. */
+  readonly generation: number
+  readonly beatMs: number
+}
+
+export interface SinkParts {
+  readonly openLog: () => Promise<RecordLog>
+  readonly executor: ExecutorDoor
+  readonly genesis: Genesis
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly metrics: MasterMetrics
+}
+
+const VERSION = 'file/1'
+
+/**
+ * Joins the feed, brings the local store to where the feed stands, and beats until the scope ends.
+ * @throws Fault import/needs-agreement, and those of joinFeed
+ */
+export async function openFeedSink(
+  options: SinkOptions,
+  parts: SinkParts,
+  scope: Scope,
+): Promise<{ sink: FeedSink; start: BlockRef }> {
+  const { executor, genesis, clock } = parts
+  const readBack = createReadBack(options.id, parts.random, {
+    onAlarm: ({ code, ...facts }) =>
+      parts.log.error('the feed disagrees with itself', { alarm: code, facts: JSON.stringify(facts) }),
+    onLease() {}, // a file does not stall
+  })
+  const work = createBell()
+  const take = (record: LogRecord): void => {
+    readBack.take(record)
+    work.ring()
+  }
+  const link = await openFeedLink(take, { ...parts, conditions: createMasterConditions(parts) }, scope.signal)
+  scope.defer(() => link.close())
+  readBack.begin()
+  const chain = feedFromGenesis(genesis, genesis.header)
+  const identity = await joinFeed(options, { link, readBack, chain, random: parts.random })
+  const agree = readBack.trust().agree()
+  if (agree > 1)
+    throw new Fault(
+      'import/needs-agreement',
+      `the feed began with --agree ${agree}, so the blocks of a file alone never become its head: import onto a new feed`,
+      { agree },
+    )
+  const publisher = createPublisher({ ...parts, link, readBack, work })
+  const start = await lineUp(
+    await executor.ask('open', { identity, baseHeader: genesis.header.rlp }),
+    executor,
+    readBack,
+  )
+  let head = start
+  let phase: Phase = 'syncing'
+  const beat = (): void =>
+    publisher.beat({ kind: 'beat', phase, head, client: { id: 'file', version: VERSION } })
+  scope.spawn('follow feed', (until) => link.follow(until))
+  scope.spawn('publish', (until) => publisher.run(until))
+  scope.spawn('beat', async (until) => {
+    for (; !until.aborted; await clock.sleep(options.beatMs, until)) beat()
+  })
+  const sink: FeedSink = {
+    frame(frame, role) {
+      head = frame.block
+      return publisher.frame(frame, role)
+    },
+    final: (block) => publisher.marks(block, block),
+    async finish(block) {
+      const heads = readBack.heads()
+      if (heads === undefined || heads.head.number > block.number || heads.finalized.number >= block.number)
+        return
+      publisher.marks(block, block)
+      await publisher.head(block)
+    },
+    flushed: () => publisher.flushed(),
+    phase(next) {
+      phase = next
+      beat()
+    },
+  }
+  return { sink, start }
+}
+
+/** For an import into a store alone. */
+export async function openNoSink(
+  executor: ExecutorDoor,
+  genesis: Genesis,
+): Promise<{ sink: FeedSink; start: BlockRef }> {
+  const identity: StoreIdentity = {
+    cluster: 'file',
+    chainId: genesis.config.chainId,
+    genesisHash: genesis.header.hash,
+    generation: 1,
+    feed: 'none',
+  }
+  const start = await executor.ask('open', { identity, baseHeader: genesis.header.rlp })
+  const done = async (): Promise<void> => {}
+  return { sink: { frame: done, final() {}, finish: done, flushed: done, phase() {} }, start }
+}

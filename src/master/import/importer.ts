@@ -1,0 +1,178 @@
+/**
+ * Imports a chain file into a store, and publishes it to a feed if there is one. Every block is checked against its parent and the rules. Then
+ * its senders are recovered, and it is executed, proven and published as by any master. The chain of a file does not change, so each head is
+ * also safe and finalized. A killed import continues where store and feed ended.
+ */
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import type { SenderlessBlock } from '#chain/block/block-rlp.ts'
+import type { Block } from '#chain/block/frame.ts'
+import type { Genesis } from '#chain/fork/genesis.ts'
+import type { Header } from '#chain/header/header.ts'
+import { headerDifference } from '#chain/header/header-rules.ts'
+import type { Fork } from '#chain/fork/rules.ts'
+import type { Difference } from '#chain/block/verify-block.ts'
+import { Fault } from '#lib/fault.ts'
+import { blockIn, blocksIn, type FileBlock, headerIn, type ReadableFile } from './chain-file.ts'
+import type { FeedSink } from './feed-sink.ts'
+import { masterLimits } from '#master/limits.ts'
+import { type ExecutorDoor, executeWhole } from '#master/execute/messages.ts'
+
+/** A head is named at least this often. */
+const NAMED_EVERY_BLOCKS = 32
+const AHEAD_BLOCKS_MAX = masterLimits.importAheadBlocksMax.value
+const AHEAD_BYTES_MAX = masterLimits.importAheadBytesMax.value
+
+/** How far an import is, after each block. */
+export interface ImportProgress {
+  readonly block: BlockRef
+  readonly blocks: number
+  readonly gasUsed: bigint
+  /** The bytes read so far, and the size of the file. */
+  readonly bytes: number
+  readonly ofBytes: number
+}
+
+export interface ImportParts {
+  readonly file: ReadableFile
+  readonly genesis: Genesis
+  readonly executor: ExecutorDoor
+  readonly sink: FeedSink
+  /** The sender of each transaction, n × 20 bytes; undefined if any signature is invalid. */
+  readonly recoverSenders: (
+    transactions: SenderlessBlock['transactions'],
+    fork: Fork,
+  ) => Promise<Uint8Array | undefined>
+  readonly onProgress: (progress: ImportProgress) => void
+}
+
+/** Resolves when the whole file is in the store, and on the feed.
+ *  @throws Fault import/malformed, import/refused, import/other-chain, import/gap; what the executor and the feed throw */
+export async function importChain(
+  parts: ImportParts,
+  start: BlockRef,
+  signal: AbortSignal,
+): Promise<BlockRef> {
+  const { executor, sink, genesis } = parts
+  const ofBytes = await parts.file.size()
+  let hasStart = false
+  const reading = readFrom(parts, start, () => (hasStart = true))
+  const ahead: Prepared[] = []
+  let aheadBytes = 0
+  let ended = false
+  const fill = async (): Promise<void> => {
+    while (!ended && ahead.length < AHEAD_BLOCKS_MAX && aheadBytes < AHEAD_BYTES_MAX) {
+      const next = await reading.next()
+      if (next.done === true) ended = true
+      else {
+        ahead.push(next.value)
+        aheadBytes += next.value.bytes
+      }
+    }
+  }
+  let head = start
+  let blocks = 0
+  let gasUsed = 0n
+  for (await fill(); ahead.length > 0 && !signal.aborted; ) {
+    const { read, senders, bytes, end } = ahead.shift() as Prepared
+    aheadBytes -= bytes
+    const block = withSenders(read, await senders)
+    const executing = executeWhole({ block, senders: 'recovered', source: 'file' }, executor)
+    // Meanwhile the next blocks are read and their senders recovered. A failure of either is seen below.
+    const [outcome] = await Promise.all([executing, fill()])
+    if ('refusal' in outcome) throw refused(outcome.refusal.block, outcome.refusal)
+    head = outcome.frame.block
+    const isNamed = ++blocks % NAMED_EVERY_BLOCKS === 0 || ahead.length === 0
+    await sink.frame(outcome.frame, isNamed ? 'head' : 'passed')
+    if (isNamed) {
+      sink.final(head)
+      await executor.ask('finalize', { number: head.number })
+    }
+    gasUsed += block.header.gasUsed
+    parts.onProgress({ block: head, blocks, gasUsed, bytes: end, ofBytes })
+  }
+  // A master may have gone on from the file's end, and its blocks are not final.
+  if (blocks === 0 && hasStart && start.number > genesis.header.number) await sink.finish(start)
+  await sink.flushed()
+  return head
+}
+
+interface Prepared {
+  readonly read: SenderlessBlock
+  readonly senders: Promise<Uint8Array | undefined>
+  readonly bytes: number
+  readonly end: number
+}
+
+/**
+ * The file's blocks above `start`. Each has passed the checks that need no execution, and the recovery of its
+ * senders has started.
+ */
+async function* readFrom(
+  { file, genesis, recoverSenders }: ImportParts,
+  start: BlockRef,
+  metStart: () => void,
+): AsyncGenerator<Prepared, void, undefined> {
+  let parent: Header | undefined = start.number === genesis.header.number ? genesis.header : undefined
+  for await (const found of blocksIn(file)) {
+    const said = headerIn(found, parent && parent.number + 1)
+    if (passesOver(said, start, genesis)) {
+      if (said.number !== start.number) continue
+      parent = said
+      metStart()
+      continue
+    }
+    if (parent === undefined) throw gap(found, start)
+    const read = blockIn(found, parent.number + 1)
+    const { header } = read
+    const rules = genesis.config.rulesAt(header.number, header.timestamp)
+    const difference = headerDifference(header, parent, rules)
+    if (difference !== undefined) throw refused(header, difference)
+    const senders = recoverSenders(read.transactions, rules.fork)
+    senders.catch(() => {}) // seen when its turn comes
+    parent = header
+    yield { read, senders, bytes: found.rlp.length, end: found.end }
+  }
+}
+
+/** A block that the store has already, or the genesis. */
+function passesOver(header: Header, start: BlockRef, genesis: Genesis): boolean {
+  if (header.number > start.number) return false
+  const own = header.number === genesis.header.number ? genesis.header.hash : undefined
+  const hash = header.number === start.number ? start.hash : own
+  if (hash !== undefined && hash !== header.hash)
+    throw new Fault(
+      'import/other-chain',
+      `the file's block ${describeBlock(header)} is not the one that is known: ${hash}`,
+      { number: header.number, file: header.hash, known: hash },
+    )
+  return true
+}
+
+function withSenders(read: SenderlessBlock, senders: Uint8Array | undefined): Block {
+  if (senders === undefined)
+    throw refused(read.header, {
+      field: 'transactions',
+      expected: 'signed',
+      computed: 'one with an invalid signature',
+    })
+  return {
+    ...read,
+    senders: read.transactions.map((_, i) => senders.subarray(20 * i, 20 * i + 20)),
+  }
+}
+
+function refused(block: BlockRef, { field, expected, computed }: Difference): Fault {
+  return new Fault(
+    'import/refused',
+    `block ${describeBlock(block)} is not valid: ${field}: the file says ${expected}, computed is ${computed}`,
+    { number: block.number, hash: block.hash, field, expected, computed },
+  )
+}
+
+function gap({ at }: FileBlock, start: BlockRef): Fault {
+  return new Fault(
+    'import/gap',
+    `the file does not hold block ${describeBlock(start)}, on which its block at byte ${at} would have to follow`,
+    { at, number: start.number },
+  )
+}

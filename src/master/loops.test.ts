@@ -1,0 +1,55 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { Fault } from '#lib/fault.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createBell } from './bell.ts'
+import { followHeads, poll } from './loops.ts'
+import { createMasterMetrics } from './metrics.ts'
+import type { Session } from './session/session.ts'
+
+const HASH = `0x${'11'.repeat(32)}`
+const GENESIS = `0x${'22'.repeat(32)}`
+
+for (const trouble of ['hangs', 'refuses every call', 'syncs anew'])
+  test(`a master whose client ${trouble} stops saying that it serves, until the client is well again`, async () => {
+    const clock = createVirtualClock()
+    let now = 'is well'
+    const call = async (): Promise<unknown> => {
+      if (now !== 'hangs')
+        return {
+          number: now === 'syncs anew' ? '0x0' : '0x1',
+          timestamp: '0x1',
+          hash: now === 'syncs anew' ? GENESIS : HASH,
+        }
+      await clock.sleep(10_000)
+      throw new Fault('master/client-timeout', 'no answer')
+    }
+    const error = { code: -32005, message: 'rate limit' }
+    const client = {
+      call,
+      ask: async () => (now === 'refuses every call' ? { error } : { result: await call() }),
+    }
+    const session = {
+      options: { beatMs: 1_000 },
+      parts: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
+      ...{ news: createBell(), conditions: new Map(), isForDevelopment: true, phase: 'syncing' },
+      ...{ beatNow() {}, standingChanged() {} },
+    } as unknown as Session
+    const blockTime = { headArrived() {}, ms: () => undefined } as never
+    const { signal } = new AbortController()
+    void followHeads(
+      session,
+      { advance: async ({ number }) => (number === 0 ? 'left' : 'reached') },
+      blockTime,
+      signal,
+    )
+    void poll(session, { marks() {} } as never, blockTime, signal)
+    const phases = []
+    for (now of ['is well', trouble, 'is well']) {
+      await clock.advance(45_000)
+      phases.push(session.phase)
+    }
+    assert.deepEqual(phases, ['serving', 'syncing', 'serving'])
+  })

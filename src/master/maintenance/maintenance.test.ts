@@ -1,0 +1,72 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { utf8 } from '#lib/bytes.ts'
+import { createPrng } from '#lib/prng.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { OpenLease } from '#feed/fork-choice/leases.ts'
+import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
+import type { Session } from '#master/session/session.ts'
+import { createMaintenance, type MaintenanceLines } from './maintenance.ts'
+import { maintenancePage } from './maintenance-page.ts'
+
+/** A master whose feed grants every lease. */
+function master() {
+  const parts = { log: silent, metrics: createMasterMetrics(createMeterRegistry()) }
+  const session = {
+    options: { id: 'm1', clientId: 'c1' },
+    parts: { ...parts, clock: createVirtualClock(), random: createPrng(1) },
+    conditions: createMasterConditions(parts),
+    ...{ phase: 'syncing', maintaining: false, beatNow() {}, standingChanged() {}, news: { ring() {} } },
+  } as unknown as Session
+  const open: OpenLease[] = []
+  const lines: MaintenanceLines = {
+    book: { open: () => open, whyNot: () => undefined, standing: () => [], needed: () => 2 },
+    async say(body) {
+      assert.ok(body.kind === 'maintenanceLease')
+      open[0] = { ...body, id: body.lease, holder: 'm1', position: 1 }
+      maintenance.take({ kind: 'granted', lease: open[0] })
+      return true
+    },
+  }
+  const maintenance = createMaintenance(session, () => lines)
+  const post = async (wish: object) => {
+    const { signal } = new AbortController()
+    const request = { method: 'POST', target: '/maintenance', remote: '192.0.2.1', signal }
+    const headers = { 'content-type': 'application/json' }
+    const answer = await maintenancePage(
+      { ...request, headers, body: utf8(JSON.stringify(wish)) },
+      maintenance,
+    )
+    return { status: answer?.status, ...(JSON.parse(String(answer?.body)) as { lease?: string }) }
+  }
+  const release = () => maintenance.take({ kind: 'ended', lease: open.pop() as OpenLease, by: 'operator' })
+  return { session, post, release, open }
+}
+
+test('a lease asks for as many other clients as the head needs, unless the operator names a number', async () => {
+  for (const [others, asked] of [
+    [undefined, 2],
+    [1, 1],
+  ]) {
+    const { post, open } = master()
+    await post({ do: 'begin', reason: 'a test', alarmAfterMs: 1_000, others })
+    assert.equal(open[0]?.others, asked)
+  }
+})
+
+test('the end of work whose lease was released does not end the next lease', async () => {
+  const { session, post, release } = master()
+  const begin = { do: 'begin', reason: 'a test', alarmAfterMs: 1_000 }
+  const first = await post(begin)
+  release()
+  const second = await post(begin)
+  assert.deepEqual([(await post({ do: 'end', lease: first.lease })).status, session.maintaining], [409, true])
+  assert.deepEqual(
+    [(await post({ do: 'end', lease: second.lease })).status, session.maintaining],
+    [200, false],
+  )
+  await post(begin)
+  assert.equal((await post({ do: 'end' })).status, 200, 'a tool of an earlier release names none')
+})

@@ -1,0 +1,41 @@
+/**
+ * The master's HTTP port. Every process may read /live, /ready and /metrics. /maintenance and /fence are for
+ * operators, who prove the secret of the cluster if there is one.
+ */
+import { createRequestGuard } from '#net/admin-auth.ts'
+import { type HttpHandler, type HttpRequest, type HttpResponse, plain } from '#io/net/http.ts'
+import type { Random } from '#io/random.ts'
+import type { Maintenance } from './maintenance/maintenance.ts'
+import { maintenancePage, readyPage } from './maintenance/maintenance-page.ts'
+import { fencePage, type Fencing } from './disputes/fence-page.ts'
+
+export interface OperatorPortParts {
+  readonly random: Random
+  /** Prometheus text. */
+  readonly renderMetrics: () => string
+  readonly maintenance: () => Maintenance | undefined
+  readonly fencing: () => Fencing | undefined
+}
+
+/** @param secret undefined on this machine alone */
+export function createOperatorPort(secret: string | undefined, parts: OperatorPortParts): HttpHandler {
+  const guard = createRequestGuard(secret, parts.random)
+  return async (request) => {
+    if (request.method !== 'POST' && request.method !== 'GET') return plain(405, 'use GET')
+    const answer = page(request, parts) ?? guard(request)
+    if (answer !== undefined) return answer
+    if (request.target === '/fence') return fencePage(request, parts.fencing())
+    return maintenancePage(request, parts.maintenance()) ?? NO_PAGE
+  }
+}
+
+function page({ method, target }: HttpRequest, parts: OperatorPortParts): HttpResponse | undefined {
+  const path = method === 'GET' ? target.split('?')[0] : undefined
+  if (path === '/live') return plain(200, 'live')
+  if (path === '/ready') return readyPage(parts.maintenance())
+  if (path !== '/metrics') return undefined
+  const headers = { 'content-type': 'text/plain; version=0.0.4' }
+  return { status: 200, headers, body: parts.renderMetrics() }
+}
+
+const NO_PAGE = plain(404, 'here are GET /live, /ready, /metrics and /maintenance. JSON-RPC is at a gateway')

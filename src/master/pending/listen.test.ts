@@ -1,0 +1,37 @@
+import assert from 'node:assert/strict'
+import { getEventListeners } from 'node:events'
+import { test } from 'node:test'
+import { createPrng } from '#lib/prng.ts'
+import { silent } from '#io/logger.ts'
+import type { WebSocketClient } from '#io/net/web-socket.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createExecutionClient } from '#master/client/client.ts'
+import { createPendingListener } from './listen.ts'
+
+test('a client that refuses subscriptions is dialled again and again, and no connection stays in memory', async () => {
+  let dialled = 0
+  const webSocket: WebSocketClient = {
+    async connect() {
+      dialled++
+      let hear = (_text: string): void => {}
+      return {
+        send: (text) =>
+          hear(JSON.stringify({ id: JSON.parse(text).id, error: { code: -32601, message: 'no' } })),
+        onMessage: (handler) => void (hear = handler),
+        onLost() {},
+        close() {},
+      }
+    },
+  }
+  const virtual = createVirtualClock()
+  const clock = { ...virtual, sleep: (ms: number) => virtual.sleep(ms) } // its pauses would add listeners
+  const options = { url: 'ws://client', timeoutMs: 1_000 }
+  const parts = { clock, random: createPrng(1), webSocket, log: silent }
+  const client = createExecutionClient(options, { ...parts, http: { request: () => assert.fail('no HTTP') } })
+  const { signal } = new AbortController()
+  void client.run(() => {}, signal)
+  void createPendingListener(options, { ...parts, client })({ begun() {}, announced() {} }, signal)
+  await clock.advance(60_000)
+  assert(dialled > 20)
+  assert.equal(getEventListeners(signal, 'abort').length, 0)
+})

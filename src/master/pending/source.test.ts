@@ -1,0 +1,46 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Hex } from '#lib/bytes.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { masterLimits } from '#master/limits.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { createPendingSource } from './source.ts'
+
+const KEPT_MS = masterLimits.pendingKeptTimeMaxMs.value
+
+test('a master listens to its client from the first gateway that wants it until some minutes after the last', async () => {
+  const clock = createVirtualClock()
+  const life = new AbortController()
+  let listening = 0
+  let announce = (_hash: Hex): void => {}
+  const source = createPendingSource(
+    async ({ begun, announced }, signal) => {
+      listening++
+      announce = announced
+      begun()
+      signal.addEventListener('abort', () => listening--)
+    },
+    { clock, metrics: createMasterMetrics(createMeterRegistry()) },
+    (task) => void task(life.signal),
+  )
+  const heard: number[] = []
+  const follow = (): (() => void) =>
+    source.follow({ take: (some) => heard.push(...some.map(({ hash }) => Number(hash))) > 0 })
+  const [leave, leaveToo] = [follow(), follow()]
+  assert.equal(listening, 1)
+  leave()
+  leaveToo()
+  announce('0x1')
+  await clock.advance(KEPT_MS / 2)
+  assert.deepEqual(heard, [])
+  const leaveAgain = follow()
+  assert.deepEqual(heard, [1], 'it was announced while no gateway was there')
+  await clock.advance(2 * KEPT_MS)
+  assert.equal(listening, 1)
+  leaveAgain()
+  await clock.advance(KEPT_MS)
+  assert.equal(listening, 0)
+  follow()()
+  assert.deepEqual([listening, heard], [1, [1]], 'too old')
+})

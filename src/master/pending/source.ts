@@ -1,0 +1,88 @@
+/**
+ * The pending transactions of a master's client, for the gateways that want them. The master listens to its
+ * client while a gateway wants them, and for some minutes longer. It keeps the newest ones of that time, so a
+ * gateway that was restarted misses none. A flood is cut and counted: at most PENDING_TOLD_MAX transactions
+ * leave in one turn.
+ */
+import type { Hex } from '#lib/bytes.ts'
+import type { PendingReader, PendingSource } from '#link/server-deps.ts'
+import { firstOf } from '#lib/abort.ts'
+import type { Clock, Timer } from '#io/clock.ts'
+import { PENDING_TOLD_MAX } from '#link/codec/master-status.ts'
+import { masterLimits } from '#master/limits.ts'
+import type { MasterMetrics } from '#master/metrics.ts'
+import type { ListenPending } from './listen.ts'
+
+const TURN_MS = masterLimits.pendingTurnMs.value
+const KEPT_MAX = masterLimits.pendingKeptMax.value
+const KEPT_MS = masterLimits.pendingKeptTimeMaxMs.value
+
+interface Announced {
+  readonly hash: Hex
+  readonly atMs: number
+}
+
+/** @param spawn runs a task until its signal is aborted */
+export function createPendingSource(
+  listen: ListenPending,
+  { clock, metrics }: { readonly clock: Clock; readonly metrics: MasterMetrics },
+  spawn: (task: (signal: AbortSignal) => Promise<void>) => void,
+): PendingSource {
+  const readers = new Set<PendingReader>()
+  let kept: Announced[] = []
+  /** Of this turn, not told yet. */
+  let fresh: Announced[] = []
+  let turn: Timer | undefined
+  let listening: AbortController | undefined
+  let hasBegun = false
+  let leave: Timer | undefined
+
+  const tell = (reader: PendingReader, announced: readonly Announced[]): void => {
+    const nowMs = clock.nowMs()
+    const isTold = reader.take(announced.map(({ hash, atMs }) => ({ hash, ageMs: Math.floor(nowMs - atMs) })))
+    if (!isTold) metrics.pendingCut.add(announced.length)
+  }
+  const endTurn = (): void => {
+    turn = undefined
+    for (const reader of readers) tell(reader, fresh)
+    kept.push(...fresh)
+    fresh = []
+    if (kept.length > 2 * KEPT_MAX) kept = kept.slice(-KEPT_MAX) // seldom, because it copies them all
+  }
+  const begun = (): void => {
+    hasBegun = true
+    for (const reader of readers) tell(reader, [])
+  }
+  const announced = (hash: Hex): void => {
+    if (fresh.length >= PENDING_TOLD_MAX) return metrics.pendingCut.add(1)
+    metrics.pending.add(1)
+    fresh.push({ hash, atMs: clock.nowMs() })
+    turn ??= clock.after(TURN_MS, endTurn)
+  }
+  const begin = (): void => {
+    leave?.cancel()
+    if (listening !== undefined) return
+    const over = new AbortController()
+    listening = over
+    spawn((signal) => listen({ begun, announced }, firstOf(signal, over.signal)))
+  }
+  const end = (): void => {
+    listening?.abort()
+    listening = undefined
+    hasBegun = false
+    kept = []
+  }
+  return {
+    follow(reader) {
+      begin()
+      const sinceMs = clock.nowMs() - KEPT_MS
+      const still = kept.slice(-KEPT_MAX).filter(({ atMs }) => atMs >= sinceMs)
+      for (let at = 0; at < still.length || (at === 0 && hasBegun); at += PENDING_TOLD_MAX)
+        tell(reader, still.slice(at, at + PENDING_TOLD_MAX))
+      readers.add(reader)
+      return () => {
+        if (readers.delete(reader) && readers.size === 0) leave = clock.after(KEPT_MS, end)
+      }
+    },
+  }
+}

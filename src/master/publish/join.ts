@@ -1,0 +1,85 @@
+/**
+ * Joins a starting master to the feed. The master reads the feed to its end and takes the next epoch of its
+ * id. It adopts the feed's generation, or writes one if the feed is empty. If two masters write one at once,
+ * the first counts for both. Nothing else is published before that.
+ */
+import { toHex } from '#lib/bytes.ts'
+import { assert } from '#lib/assert.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Random } from '#io/random.ts'
+import { encodeRecord } from '#feed/codec/record.ts'
+import { isWithin, rangeText, RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
+import type { FeedLink } from '#master/feed/feed-link.ts'
+import type { ReadBack } from '#master/feed/read-back.ts'
+import type { KnownChain } from '#master/source/source.ts'
+import type { StoreIdentity } from '#store/identity.ts'
+
+const CLUSTER_ID_BYTES = 8
+
+/** @throws Fault master/foreign-generation, master/foreign-cluster, master/old-schema, master/other-agreement, and those of the chain and the log */
+export async function joinFeed(
+  options: {
+    readonly cluster: string | undefined
+    readonly generation?: number
+    readonly agree?: number | undefined
+  },
+  {
+    link,
+    readBack,
+    chain,
+    random,
+  }: {
+    readonly link: FeedLink
+    readonly readBack: ReadBack
+    readonly chain: Pick<KnownChain, 'newFeed' | 'accept'>
+    readonly random: Random
+  },
+): Promise<StoreIdentity> {
+  if (readBack.generation() === undefined) {
+    const cluster = options.cluster ?? toHex(random.bytes(CLUSTER_ID_BYTES)).slice(2)
+    const feed = { ...(await chain.newFeed()), generation: options.generation ?? 1 }
+    const settings = { ...feed.settings, agree: options.agree ?? 1 }
+    await link.append([encodeRecord(readBack.envelope({ ...feed, settings }, cluster))])
+    await link.readToEnd()
+  }
+  const found = readBack.generation()
+  assert(found !== undefined, 'an appended generation is read back')
+  await chain.accept(found.body)
+  refuseOldSchema(readBack.schema())
+  refuseOtherAgreement(found.body.settings.agree, options.agree)
+  if (options.cluster !== undefined && options.cluster !== found.cluster)
+    throw new Fault(
+      'master/foreign-cluster',
+      `the feed belongs to cluster ${found.cluster}, not to ${options.cluster}`,
+      {
+        feed: found.cluster,
+        wanted: options.cluster,
+      },
+    )
+  return {
+    cluster: found.cluster,
+    chainId: found.body.chainId,
+    genesisHash: found.body.genesisHash,
+    generation: found.body.generation,
+    feed: link.identity,
+  }
+}
+
+/** A newer schema than this release writes is refused when its first record is read. */
+function refuseOldSchema(schema = RECORD_VERSIONS_WRITTEN.to): void {
+  if (isWithin(schema, RECORD_VERSIONS_WRITTEN)) return
+  throw new Fault(
+    'master/old-schema',
+    `the feed has schema ${schema}, but a master of this release writes ${rangeText(RECORD_VERSIONS_WRITTEN)}: run "drover feed raise" of the release before this one, then start this master again`,
+    { schema },
+  )
+}
+
+function refuseOtherAgreement(feed: number, wanted = feed): void {
+  if (wanted === feed) return
+  throw new Fault(
+    'master/other-agreement',
+    `the feed began with --agree ${feed}, and this master has --agree ${wanted}: leave the option out, or begin a new feed`,
+    { feed, wanted },
+  )
+}

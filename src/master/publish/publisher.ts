@@ -1,0 +1,249 @@
+/**
+ * Puts frames, head events and beats on the feed, as `feed/fork-choice/publishing.ts` decides. Frames and the head that they lead to go in one
+ * append. Only the newest beat is kept: it replaces one that could not be appended. No beat waits for the grace of a frame.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { messageOf } from '#lib/fault.ts'
+import type { Clock, Timer } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import { ReadBackTimes } from '#feed/fork-choice/grace.ts'
+import { type Item, Publishing, type Situation } from '#feed/fork-choice/publishing.ts'
+import type { Beat, FeedRecord, RecordBody } from '#feed/records/records.ts'
+import { splitFrame } from '#feed/codec/frame.ts'
+import { encodeRecord } from '#feed/codec/record.ts'
+import { orAborted } from '#lib/abort.ts'
+import type { Bell } from '#master/bell.ts'
+import { type FeedLink, isTransient } from '#master/feed/feed-link.ts'
+import { masterLimits } from '#master/limits.ts'
+import type { EncodedFrame } from '#master/execute/messages.ts'
+import type { MasterMetrics } from '#master/metrics.ts'
+import type { ReadBack } from '#master/feed/read-back.ts'
+
+/** Limit of appends whose read-back is measured. Above it the oldest is not measured. */
+const AWAITED_MAX = 64
+const WORDS_MAX = masterLimits.maintenanceWordsMax.value
+
+export interface Publisher {
+  /** Takes an executed block, to be named as head in the same append or not; resolves when there is room for the next. */
+  frame(frame: EncodedFrame, role: 'head' | 'passed'): Promise<void>
+  /** Names a head whose frame was given before; resolves when there is room for the next. */
+  head(head: BlockRef): Promise<void>
+  /** Safe and finalized of the client; a change is named with the last head. */
+  marks(safe: BlockRef | undefined, finalized: BlockRef | undefined): void
+  beat(beat: Beat): void
+  /** Puts an operator's request on the feed. Resolves when it is there, or with false at once if too many wait. */
+  say(body: RecordBody): Promise<boolean>
+  /**
+   * After a rebase or a fence, what waits to be published is dropped. Its blocks are proven again if they
+   * count.
+   */
+  restart(): void
+  /** Publishes until the signal is aborted. */
+  run(signal: AbortSignal): Promise<void>
+  /** Resolves when nothing is left to publish. */
+  flushed(): Promise<void>
+}
+
+export interface PublisherCollaborators {
+  readonly link: FeedLink
+  readonly readBack: ReadBack
+  /** Rings at each record that was read back. */
+  readonly work: Bell
+  readonly clock: Clock
+  readonly log: Logger
+  readonly metrics: MasterMetrics
+  /** The learned block time; undefined if there is none. */
+  readonly blockTimeMs?: () => number | undefined
+  /** Votes name it if masters must agree. */
+  readonly clientId?: string
+  readonly partBytesMax?: number | undefined
+  /** When the client's head was heard, in milliseconds since 1970; undefined for a head that it has left. */
+  readonly heardAtMs?: (head: BlockRef) => number | undefined
+}
+
+export function createPublisher(parts: PublisherCollaborators): Publisher {
+  const { link, readBack, work, clock, metrics } = parts
+  let publishing = new Publishing<EncodedFrame>()
+  const room = createWaiters()
+  const readBacks = createReadBackWatch(parts)
+  let waitingBeat: Beat | undefined
+  /** Appended again if the outcome is unknown. Readers count only the first. */
+  let words: readonly { readonly body: RecordBody; readonly said: () => void }[] = []
+  let timer: Timer | undefined
+
+  const standing = (): Situation => {
+    const rank = readBack.rank()
+    metrics.rank.set(rank ?? -1)
+    return {
+      nowMs: clock.nowMs(),
+      ...{ rank, graceMs: readBacks.graceMs(parts.blockTimeMs?.()), openSinceMs: link.openSinceMs() },
+      needs: readBack.needs,
+    }
+  }
+  const timed = (body: RecordBody): FeedRecord => {
+    const heardAtMs = body.kind === 'headEvent' ? parts.heardAtMs?.(body.head) : undefined
+    const isVote = (body.kind === 'headEvent' || body.kind === 'rebase') && readBack.trust().agree() > 1
+    const said = {
+      ...body,
+      ...(heardAtMs !== undefined && { heardAtMs }),
+      ...(isVote && { client: parts.clientId }),
+    } as RecordBody
+    return { ...readBack.envelope(said), writtenAtMs: Math.floor(clock.wallMs()) }
+  }
+  /** Appends everything that may be published now, with the newest beat. False if there is nothing to append. */
+  const publishSome = async (): Promise<boolean> => {
+    readBacks.look()
+    timer?.cancel()
+    const at = standing()
+    metrics.suppressed.add(publishing.settle(at))
+    room.wake()
+    const next = publishing.next(at)
+    if (next.kind === 'look') {
+      await link.readToEnd()
+      publishing.looked(at.nowMs)
+      return true
+    }
+    const beat = waitingBeat
+    const bodies: RecordBody[] =
+      next.kind === 'append' ? next.items.flatMap((item) => bodiesOf(item, parts.partBytesMax)) : []
+    const saying = words
+    bodies.push(...saying.map(({ body }) => body))
+    if (beat !== undefined) bodies.push(beat)
+    if (bodies.length === 0) {
+      if (next.kind === 'wait' && next.untilMs < Number.POSITIVE_INFINITY)
+        timer = clock.after(next.untilMs - at.nowMs, work.ring)
+      return false
+    }
+    const last = await link.append(bodies.map((body) => encodeRecord(timed(body))))
+    readBacks.appended(last, at.nowMs)
+    publishing.appended()
+    if (waitingBeat === beat) waitingBeat = undefined
+    words = words.slice(saying.length)
+    for (const { said } of saying) said()
+    count(bodies, metrics)
+    room.wake()
+    return true
+  }
+  const publishAll = async (signal: AbortSignal): Promise<void> => {
+    for (let more = true; more && !signal.aborted; ) {
+      try {
+        more = (await orAborted(publishSome(), signal)) === true
+      } catch (thrown) {
+        if (signal.aborted) return
+        if (!isTransient(thrown)) throw thrown
+        parts.log.debug('the feed was lost while publishing; what is missing there follows', {
+          reason: messageOf(thrown),
+        })
+        await link.recover(signal)
+        readBack.resumeSequence()
+        publishing.lost()
+        readBacks.lost()
+      }
+    }
+  }
+
+  return {
+    async frame(frame, role) {
+      publishing.proven(frame, clock.nowMs())
+      if (readBack.needs(frame.block, frame.deltaHash) && readBack.rank() !== 0) metrics.graceWaits.add(1)
+      if (role === 'head') publishing.named(frame.block)
+      work.ring()
+      await room.until(() => !publishing.isFull())
+    },
+    async head(head) {
+      publishing.named(head)
+      work.ring()
+      await room.until(() => !publishing.isFull())
+    },
+    marks(safe, finalized) {
+      publishing.marks(safe, finalized)
+      work.ring()
+    },
+    beat(beat) {
+      const livingFrom = readBack.livingFrom()
+      waitingBeat = livingFrom === undefined ? beat : { ...beat, livingFrom, readTo: link.position() }
+      work.ring()
+    },
+    say(body) {
+      const { promise, resolve } = Promise.withResolvers<boolean>()
+      if (words.length >= WORDS_MAX) return Promise.resolve(false)
+      words = [...words, { body, said: () => resolve(true) }]
+      work.ring()
+      return promise
+    },
+    restart() {
+      publishing = new Publishing()
+      room.wake()
+    },
+    flushed: () => room.until(() => publishing.isEmpty() && waitingBeat === undefined),
+    async run(signal) {
+      try {
+        while (!signal.aborted) {
+          await work.hear(signal)
+          await publishAll(signal)
+        }
+      } finally {
+        timer?.cancel()
+        room.close()
+      }
+    },
+  }
+}
+
+/** Callers that wait for room. All continue when publishing ends. */
+function createWaiters() {
+  let waiting: (() => void)[] = []
+  let closed = false
+  const wake = (): void => {
+    const woken = waiting
+    waiting = []
+    for (const resolve of woken) resolve()
+  }
+  return {
+    wake,
+    async until(condition: () => boolean): Promise<void> {
+      while (!closed && !condition()) await new Promise<void>((resolve) => waiting.push(resolve))
+    },
+    close() {
+      closed = true
+      wake()
+    },
+  }
+}
+
+/** Measures how long appends take to be read back. */
+function createReadBackWatch({ link, clock, metrics }: PublisherCollaborators) {
+  const times = new ReadBackTimes()
+  let awaited: { readonly position: number; readonly startedMs: number }[] = []
+  const look = (): void => {
+    if (awaited.every(({ position }) => position >= link.position())) return
+    for (const { position, startedMs } of awaited)
+      if (position < link.position()) times.add(clock.nowMs() - startedMs)
+    awaited = awaited.filter(({ position }) => position >= link.position())
+    metrics.readBackP99.set(times.p99Ms() / 1_000)
+  }
+  return {
+    look,
+    appended(position: number, startedMs: number): void {
+      awaited = [...awaited.slice(1 - AWAITED_MAX), { position, startedMs }]
+    },
+    /** Drops pending measurements: they would show the length of the outage, not the feed's speed. */
+    lost(): void {
+      awaited = []
+    },
+    graceMs: (blockTimeMs: number | undefined) => times.graceMs(blockTimeMs),
+  }
+}
+
+function bodiesOf(item: Item<EncodedFrame>, partBytesMax: number | undefined): readonly RecordBody[] {
+  return item.kind === 'head' ? [item.event] : splitFrame(item.frame, partBytesMax)
+}
+
+function count(bodies: readonly RecordBody[], metrics: MasterMetrics): void {
+  for (const body of bodies) {
+    if (body.kind === 'beat') metrics.beats.add(1)
+    if (body.kind !== 'framePart') continue
+    metrics.publishedBytes.add(body.bytes.length)
+    if (body.index === body.count - 1) metrics.published.add(1)
+  }
+}

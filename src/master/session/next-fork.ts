@@ -1,0 +1,70 @@
+/**
+ * A fork that the client has scheduled and this release does not know. The master warns from the day on which it learns
+ * of the fork, and follows the chain to the last block before it.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { describeFork } from '#chain/fork/later-forks.ts'
+import { hasReached, type ScheduledFork } from '#chain/fork/rules.ts'
+import { Fault } from '#lib/fault.ts'
+import { fetchHead } from '#master/client/fetch.ts'
+import { isClientTrouble, type Session } from './session.ts'
+
+const LOOK_EVERY_MS = 5_000
+
+/** Until the signal is aborted. */
+export async function watchForks(session: Session, signal: AbortSignal): Promise<void> {
+  while (!signal.aborted) {
+    tell(session)
+    await session.parts.clock.sleep(LOOK_EVERY_MS, signal)
+    await session.rules?.refresh().catch((thrown: unknown) => {
+      if (!isClientTrouble(thrown)) throw thrown // the poll reports a client that is away
+    })
+  }
+}
+
+/**
+ * The client's head, or the last block before an unknown fork. Later blocks are not decoded, because they may have a new form.
+ * @throws Fault master/client-error, and those of ExecutionClient.ask
+ */
+export async function lastKnownBlock(
+  session: Session,
+  head: BlockRef & { readonly timestamp: number },
+): Promise<BlockRef> {
+  const fork = session.rules?.now().config.unknownForks.find((one) => hasReached(head, one))
+  const last = fork === undefined ? head : await lastBefore(session, fork, head.number)
+  session.refusedFork = fork
+  tell(session)
+  return last
+}
+
+/** Steps back by doubling distances and then bisects, because a client may have dropped old blocks. */
+async function lastBefore({ parts }: Session, fork: ScheduledFork, reached: number): Promise<BlockRef> {
+  let [before, after]: [BlockRef | undefined, number] = [undefined, reached]
+  while (before?.number !== after - 1) {
+    const number: number =
+      before === undefined ? Math.max(0, 2 * after - reached - 1) : Math.floor((before.number + after) / 2)
+    const block = after === 0 ? undefined : await fetchHead(parts.client, number)
+    if (block?.number !== number)
+      throw new Fault('master/client-error', `the execution client has no block before ${describeFork(fork)}`)
+    if (hasReached(block, fork)) after = number
+    else before = block
+  }
+  return before
+}
+
+function tell({ rules, refusedFork, conditions, parts }: Session): void {
+  const unknown = rules?.now().config.unknownForks ?? []
+  const [next] = unknown
+  conditions.set(
+    'fork/ahead',
+    next !== undefined && refusedFork === undefined,
+    next && { fork: describeFork(next) },
+  )
+  conditions.set(
+    'fork/stopped',
+    refusedFork !== undefined,
+    refusedFork && { fork: describeFork(refusedFork) },
+  )
+  parts.metrics.unknownForkSeconds.set(unknown.find(({ key }) => key.endsWith('Time'))?.at ?? 0)
+  parts.metrics.unknownForkBlock.set(unknown.find(({ key }) => key.endsWith('Block'))?.at ?? 0)
+}

@@ -1,0 +1,14 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { silent } from '#io/logger.ts'
+import { PHASES } from '#feed/records/records.ts'
+import { type Session, setPhase } from './session.ts'
+
+test('setPhase never leaves draining', () => {
+  const announced: string[] = []
+  const beatNow = () => announced.push(session.phase)
+  const session: Session = { phase: 'syncing', parts: { log: silent }, beatNow } as unknown as Session
+  for (const phase of ['serving', 'draining', ...PHASES] as const) setPhase(session, phase)
+  assert.equal(session.phase, 'draining')
+  assert.deepEqual(announced, ['serving', 'draining'])
+})

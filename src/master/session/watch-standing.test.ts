@@ -1,0 +1,90 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { Session } from './session.ts'
+import { createMaintenance } from '#master/maintenance/maintenance.ts'
+import { readyPage } from '#master/maintenance/maintenance-page.ts'
+import { createMasterConditions, createMasterMetrics } from '#master/metrics.ts'
+import { watchStanding } from './watch-standing.ts'
+
+/** A master that serves, whose client and feed are what the test says. */
+function master() {
+  const clock = createVirtualClock()
+  const stop = new AbortController()
+  const lines: string[] = []
+  const write = (message: string): void => void lines.push(message)
+  const metrics = createMasterMetrics(createMeterRegistry())
+  const log = { ...silent, warn: write, info: write }
+  const seen = { client: 100, cluster: 100, connected: true, heard: true }
+  const session = {
+    options: { beatMs: 500 },
+    parts: { clock, log, metrics, client: { connected: () => seen.connected, whyLost: () => 'refused' } },
+    conditions: createMasterConditions({ log, metrics }),
+    phase: 'serving',
+    maintaining: false,
+    heardMs: 0,
+    clusterHead: () => seen.cluster,
+    get clientHead() {
+      return { number: seen.client, hash: '0x' as BlockHash }
+    },
+  } as unknown as Session
+  void watchStanding(session, stop.signal)
+  const maintenance = createMaintenance(session, () => undefined)
+  const ready = (): string => {
+    const response = readyPage(maintenance)
+    return `${response.status} ${response.body as string}`
+  }
+  const pass = async (ms: number): Promise<void> => {
+    for (let at = 0; at < ms; at += 500) {
+      if (seen.heard) session.heardMs = clock.nowMs()
+      await clock.advance(500)
+    }
+  }
+  return { clock, seen, lines, ready, pass, end: () => stop.abort() }
+}
+
+test('a master whose client lags or is away is not ready, and says each once', async () => {
+  const { seen, lines, ready, pass, end } = master()
+  await pass(2_000)
+  assert.equal(ready(), '200 ready')
+  seen.cluster = 120
+  await pass(1_000)
+  assert.equal(ready(), '200 ready', 'for a moment any client is behind')
+  await pass(20_000)
+  assert.match(ready(), /^503 the execution client is behind .*\(master\/client-behind\)/)
+  seen.client = 118
+  await pass(1_000)
+  assert.equal(ready(), '200 ready')
+  seen.connected = false
+  await pass(20_000)
+  assert.match(ready(), /^503 the execution client does not answer/)
+  seen.connected = true
+  await pass(1_000)
+  assert.equal(lines.length, 4)
+  end()
+})
+
+test('a master that does not read back its own beats says that the feed is silent, and its client can be asked', async () => {
+  const { seen, lines, ready, pass, end } = master()
+  await pass(2_000)
+  seen.heard = false
+  await pass(20_000)
+  assert.deepEqual(lines, ['the feed is silent: no record of any master comes'])
+  assert.equal(ready(), '200 ready')
+  end()
+})
+
+test('a master that stood still blames neither the feed nor its client for that time', async () => {
+  const { clock, seen, lines, pass, end } = master()
+  await pass(2_000)
+  Object.assign(seen, { heard: false, cluster: 120 })
+  clock.pause(60_000)
+  await pass(1_000)
+  assert.deepEqual(lines, [])
+  await pass(20_000)
+  assert.equal(lines.length, 2)
+  end()
+})

@@ -1,0 +1,50 @@
+/**
+ * Watches a master's client and its feed: does the client answer, is it at the cluster's head, and does the master read back its own beats? A
+ * client that is behind for a moment is not reported.
+ */
+import { whyAway } from '#telemetry/condition-table.ts'
+import type { Session } from './session.ts'
+import { masterLimits } from '#master/limits.ts'
+
+/**
+ * A client counts as behind if it lags the cluster's head by more. On a fast chain a reading can be that old.
+ */
+export const BEHIND_BLOCKS_MAX = 3
+const SILENT_MS_MAX = masterLimits.feedSilentTimeMaxMs.value
+const BEHIND_MS_MAX = masterLimits.clientBehindTimeMaxMs.value
+
+/** Keeps checking until the signal is aborted. */
+export async function watchStanding(session: Session, signal: AbortSignal): Promise<void> {
+  const { conditions, options, parts } = session
+  const { client, clock } = parts
+  let levelMs = clock.nowMs()
+  while (!signal.aborted) {
+    const dueMs = clock.nowMs() + options.beatMs
+    await clock.sleep(options.beatMs, signal).catch(() => {})
+    if (signal.aborted) return
+    // A late check means that this process stood still, which is no fault of the feed or the client.
+    const lateMs = Math.max(0, clock.nowMs() - dueMs - options.beatMs)
+    session.heardMs = Math.min(clock.nowMs(), session.heardMs + lateMs)
+    levelMs += lateMs
+    const reason = client.whyLost?.()
+    conditions.set('master/client-away', !client.connected(), reason === undefined ? {} : { reason })
+    const behind = session.phase === 'serving' ? (session.clusterHead() ?? 0) - clientNumber(session) : 0
+    if (behind <= BEHIND_BLOCKS_MAX) levelMs = clock.nowMs()
+    const isBehind = clock.nowMs() - levelMs > BEHIND_MS_MAX
+    conditions.set('master/client-behind', isBehind, { blocks: behind })
+    // Nothing is heard before the feed is connected, or while it is unreachable. Do not report silence as
+    // well.
+    if (session.clusterHead() === undefined || conditions.has('feed/away')) session.heardMs = clock.nowMs()
+    conditions.set('feed/silent', clock.nowMs() - session.heardMs > SILENT_MS_MAX)
+  }
+}
+
+function clientNumber({ clientHead }: Session): number {
+  return clientHead?.number ?? 0
+}
+
+/** The text of `/ready` if it is 503; undefined if the client of this master can be asked. */
+export function whyNotReady({ phase, maintaining, conditions }: Session): string | undefined {
+  if (maintaining) return 'the execution client of this master is under maintenance'
+  return whyAway(conditions.all()) ?? (phase === 'serving' ? undefined : `this master is ${phase}`)
+}

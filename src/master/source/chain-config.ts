@@ -1,0 +1,142 @@
+/**
+ * The rules of a client's chain, kept up to date, because an upgraded client may schedule a further fork. The best source
+ * is the client's own config. Without it, `eth_config` adds forks to the config of the feed, the genesis file or a public chain.
+ */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { jsonObject, type JsonObject } from '#chain/codec/json-fields.ts'
+import { checkEip170 } from '#chain/ethereum/schedule.ts'
+import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
+import { configText, forksAfter, withForks } from '#chain/fork/later-forks.ts'
+import { presetOf } from '#chain/fork/presets.ts'
+import { reportedConfig, reportedForks } from '#chain/fork/reported-rules.ts'
+import type { ChainConfig, ScheduledFork } from '#chain/fork/rules.ts'
+import type { Header } from '#chain/header/header.ts'
+import { systemTypeOf } from '#chain/transaction/system-types.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import { type Logger, logTrouble } from '#io/logger.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { shownConfig } from './dev-client.ts'
+
+export interface ClientRules {
+  readonly config: ChainConfig
+  /** The same as JSON, for an executor. */
+  readonly text: string
+  /** False while it is the config of the start. */
+  readonly isChanged: boolean
+  /** The forks after the feed's first block, for beats. */
+  readonly forks: readonly ScheduledFork[]
+}
+
+export interface FollowedRules {
+  now(): ClientRules
+  /** Asks the client. @throws those of ExecutionClient.ask */
+  refresh(): Promise<ClientRules>
+}
+
+interface Start {
+  /** Valid at `base`, the feed's first block. */
+  readonly config: ChainConfig
+  readonly base: Header
+  /**
+   * What is taken from a client's own config. A genesis file stays as it is, and a development client has no
+   * forks.
+   */
+  readonly takes: 'config' | 'forks' | 'nothing'
+}
+
+export function followRules(client: Pick<ExecutionClient, 'ask'>, start: Start, log: Logger): FollowedRules {
+  const { config, base, takes } = start
+  const trouble = logTrouble(log, {
+    says: 'the forks of the execution client cannot be read: a new one would come without a warning',
+    over: 'the forks of the execution client are read again',
+  })
+  const isReported = !config.rulesAt(base.number, base.timestamp).set.forwarded.includes('eth_config')
+  // Other chains schedule more than forks, such as the contracts that bor replaces.
+  const read = createReader(isReported ? start : { ...start, takes: 'config' })
+  let rules = read(undefined, undefined)
+  let heard = ''
+  return {
+    now: () => rules,
+    async refresh() {
+      if (takes === 'nothing') return rules
+      try {
+        const own = await ownConfig(client)
+        const report = own === undefined && isReported ? await objectFrom(client, 'eth_config') : undefined
+        const text = JSON.stringify(own ?? report) ?? heard
+        if (text !== heard) rules = read(own, report)
+        heard = text
+        if (own ?? report) trouble.over()
+        else trouble.met({ reason: 'it does not tell them: give its socket (--client ipc:PATH)' })
+      } catch (thrown) {
+        if (!faultCode(thrown)?.startsWith('chain/')) throw thrown
+        trouble.met({ reason: messageOf(thrown) })
+      }
+      return rules
+    },
+  }
+}
+
+function createReader({ config, base, takes }: Start) {
+  /** A report forgets a fork when the next one has come. */
+  const settled = forksAfter(config.json, base)
+  const reported = (...entries: unknown[]) =>
+    reportedForks(entries, withForks(config, settled), base.timestamp)
+  return (own: JsonObject | undefined, report: JsonObject | undefined): ClientRules => {
+    if (own) checkEip170(own) // beside a genesis file, nothing else would look at these keys
+    settled.push(...reported(report?.['current']))
+    const forks = own ? forksAfter(own, base) : [...settled, ...reported(report?.['next'], report?.['last'])]
+    const whole = own && takes === 'config' ? parseChainConfig(own) : withForks(config, forks)
+    return { config: whole, text: configText(whole.json), isChanged: whole !== config, forks }
+  }
+}
+
+/**
+ * The rules of a chain without its genesis file.
+ * @param chain.isDev the client is for development (dev-client.ts)
+ * @throws Fault master/no-chain-config, chain/unsupported-rules, chain/malformed, and those of ExecutionClient.ask
+ */
+export async function fetchChainConfig(
+  client: ExecutionClient,
+  chain: { readonly chainId: bigint; readonly genesisHash: BlockHash; readonly isDev: boolean },
+): Promise<ChainConfig> {
+  const { chainId, genesisHash, isDev } = chain
+  const said = (await ownConfig(client)) ?? presetOf(genesisHash) ?? (await currentConfig(client))
+  const json = said ?? (isDev ? await shownConfig(client, chainId) : undefined)
+  const config = json && parseChainConfig(json)
+  if (config?.chainId === chainId) return config
+  throw new Fault(
+    'master/no-chain-config',
+    `the execution client does not say the rules of chain ${chainId} with genesis ${genesisHash}: give its socket (--client ipc:PATH), or the chain's genesis file (--genesis FILE)`,
+    { chainId: String(chainId), genesis: genesisHash },
+  )
+}
+
+/** geth and bor have it if `admin` is open, op-geth also if `debug` is. */
+async function ownConfig(client: Pick<ExecutionClient, 'ask'>): Promise<JsonObject | undefined> {
+  const info = (await objectFrom(client, 'admin_nodeInfo')) as
+    | { protocols?: { eth?: { config?: unknown } } }
+    | undefined
+  const config = info?.protocols?.eth?.config
+  return config === undefined ? objectFrom(client, 'debug_chainConfig') : jsonObject(config, 'config')
+}
+
+/** By a standard method, which clients offer on default flags. It can describe Ethereum's rules only. */
+async function currentConfig(client: ExecutionClient): Promise<JsonObject | undefined> {
+  const head = await objectFrom(client, 'eth_getBlockByNumber', ['latest', true])
+  const [first] = Array.isArray(head?.['transactions']) ? (head['transactions'] as JsonObject[]) : []
+  const isSealed = String(head?.['extraData']).length > EXTRA_DIGITS_MAX && Number(head?.['difficulty']) > 0
+  if (isSealed || systemTypeOf(Number(first?.['type']))) return undefined
+  const report = await objectFrom(client, 'eth_config')
+  return report && reportedConfig(report)
+}
+/** 0x and Ethereum's 32 bytes. */
+const EXTRA_DIGITS_MAX = 66
+
+async function objectFrom(
+  client: Pick<ExecutionClient, 'ask'>,
+  method: string,
+  params: readonly unknown[] = [],
+): Promise<JsonObject | undefined> {
+  const outcome = await client.ask(method, params)
+  return 'error' in outcome || outcome.result === null ? undefined : jsonObject(outcome.result, method)
+}

@@ -1,0 +1,17 @@
+/**
+ * Undoes blocks of the store that are not whole on the feed. A master commits a block before it publishes it, so after a crash the store may
+ * be ahead of the feed. The undone blocks are executed and published again. Parents are published before children, so the search ends at the
+ * first block that the feed has.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { ExecutorDoor } from '#master/execute/messages.ts'
+import type { ReadBack } from '#master/feed/read-back.ts'
+
+export async function lineUp(head: BlockRef, executor: ExecutorDoor, readBack: ReadBack): Promise<BlockRef> {
+  let { number } = head
+  for (; number > readBack.settledNumber(); number--) {
+    const hash = await executor.ask('hashAt', { number })
+    if (hash === undefined || readBack.hasWhole(hash)) break
+  }
+  return number === head.number ? head : executor.ask('undoTo', { number })
+}

@@ -1,0 +1,314 @@
+import '#test/support/core.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { refOf } from '#chain/block/frame.ts'
+import type { Header } from '#chain/header/header.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { fromHex, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { silent } from '#io/logger.ts'
+import type { Generation } from '#feed/records/records.ts'
+import { blockJson } from '#rpc/encode/encode.ts'
+import type { RpcOutcome } from '#master/client/calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import type { ExecutorDoor, LivingStart } from '#master/execute/messages.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { ReadBack } from '#master/feed/read-back.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { orGap } from './kept-states.ts'
+import type { OpenFeed } from './source.ts'
+import { livingSource } from './living.ts'
+
+const KEPT_STATES = 128
+const CONFIG = { chainId: 31_337, homesteadBlock: 0, terminalTotalDifficulty: 0, shanghaiTime: 0 }
+/** Each block's trie begins with it. */
+const ROOT_NODE = '0xc20102'
+const WITNESS = { state: ['0x80'], codes: ['0x00'], headers: [], keys: null }
+
+type Answers = Record<string, (params: readonly unknown[]) => RpcOutcome>
+
+function emptyBlock(header: Header | undefined): unknown {
+  return header === undefined
+    ? null
+    : blockJson({ header, size: 0, transactions: [], senders: [], ommers: [] }, 'full')
+}
+
+/** A geth whose chain ends at `head`. `other` replaces answers. */
+function living({ head, finalized }: { head: number; finalized?: number }, other: Answers = {}) {
+  const chain = createChainBuilder()
+  const headers: Header[] = [chain.genesis.header]
+  for (let number = 1; number <= head; number++)
+    headers.push(chain.next({ stateRoot: keccak256(fromHex(ROOT_NODE)) }).block.header)
+  const tags: Record<string, number | undefined> = { latest: head, safe: finalized, finalized }
+  const numberOf = (place: unknown): number =>
+    tags[String(place)] ??
+    headers.findIndex(({ hash, number }) => hash === place || `0x${number.toString(16)}` === place)
+  const block = ([place]: readonly unknown[]): RpcOutcome => ({
+    result: emptyBlock(headers[numberOf(place)]),
+  })
+  const answers: Answers = {
+    eth_chainId: () => ({ result: '0x7a69' }),
+    net_version: () => ({ result: '7331' }),
+    web3_clientVersion: () => ({ result: 'Geth/v1.17.8' }),
+    eth_getBlockByNumber: block,
+    eth_getBlockByHash: block,
+    eth_capabilities: () => ({
+      result: { state: { oldestBlock: `0x${Math.max(0, head + 1 - KEPT_STATES).toString(16)}` } },
+    }),
+    admin_nodeInfo: () => ({ result: { protocols: { eth: { config: CONFIG } } } }),
+    eth_config: () => noMethod(),
+    debug_chainConfig: () => noMethod(),
+    debug_executionWitness: ([hash]) =>
+      numberOf(hash) > Math.max(0, head + 1 - KEPT_STATES)
+        ? { result: WITNESS }
+        : { error: { code: -32000, message: 'state is not available' } },
+    ...other,
+  }
+  const ask: ExecutionClient['ask'] = async (method, params) => {
+    const answer = answers[method]
+    assert(answer, method)
+    return answer(params)
+  }
+  const client: ExecutionClient = {
+    ask,
+    async call(method, params) {
+      const outcome = await ask(method, params)
+      assert('result' in outcome, method)
+      return outcome.result
+    },
+    connected: () => true,
+    run: () => assert.fail('it is connected'),
+  }
+  const brief = { ask: async () => [] }
+  const clock = createVirtualClock()
+  const source = livingSource({ heavy: client, brief, clock, log: silent })
+  return { client, headers, clock, identify: () => source.identify(client) }
+}
+
+test('after a gap a master takes the highest base that was proposed, if it is settled and its state is kept', async () => {
+  const { identify, headers } = living({ head: 300 })
+  const chain = await identify()
+  const chosen = async (...numbers: number[]) =>
+    (await chain.newFeed(numbers.map((number) => (headers[number] as Header).hash))).base.number
+  assert.deepEqual([await chosen(), await chosen(230, 240), await chosen(100, 230, 290)], [236, 240, 230])
+  assert.equal((await chain.newFeed([`0x${'ab'.repeat(32)}` as never])).base.number, 236, 'of another chain')
+})
+
+async function newFeed(client: ReturnType<typeof living>): Promise<Generation> {
+  return (await client.identify()).newFeed()
+}
+
+/** The chain after its master has begun a feed. */
+async function opened(client: ReturnType<typeof living>) {
+  const [chain, body] = [await client.identify(), await newFeed(client)]
+  const readBack = { canonical: () => [body.base], base: () => body, generation: () => ({ body }) }
+  await chain.open(
+    { readBack } as unknown as OpenFeed,
+    { ask: async () => body.base } as unknown as ExecutorDoor,
+  )
+  return chain
+}
+
+const noMethod = (): RpcOutcome => ({ error: { code: -32601, message: 'the method does not exist' } })
+
+test("a new feed begins at the client's finalized block, and has the hashes below it", async () => {
+  const client = living({ head: 400, finalized: 310 })
+  const { base, baseStateRoot, living: said, networkId } = await newFeed(client)
+  const header = client.headers[310]
+  assert(header && said)
+  assert.deepEqual(base, refOf(header))
+  assert.equal(networkId, 7_331n)
+  assert.equal(baseStateRoot, toHex(header.stateRoot))
+  assert.deepEqual(said.finalized, base)
+  assert.deepEqual(JSON.parse(said.chainConfig), CONFIG)
+  const below = client.headers.slice(310 - 256, 310).map(({ hash }) => hash.slice(2))
+  assert.equal(toHex(said.hashesBelow), `0x${below.join('')}`)
+})
+
+test('a new feed begins 64 blocks below the head where nothing is finalized, or its state is gone', async () => {
+  assert.equal((await newFeed(living({ head: 200 }))).base.number, 136)
+  assert.equal((await newFeed(living({ head: 300, finalized: 180 }))).base.number, 236)
+  const young = await newFeed(living({ head: 20 }))
+  assert.equal(young.base.number, 0)
+  assert.equal(young.living?.hashesBelow.length, 0)
+})
+
+test('a client that keeps few states gets a base whose state stays for a while', async () => {
+  const eth_capabilities = () => ({ result: { state: { oldestBlock: '0x12c' } } }) // 300
+  assert.equal((await newFeed(living({ head: 330, finalized: 290 }, { eth_capabilities }))).base.number, 304)
+})
+
+test('a chain that changes while its hashes are read is read again', async () => {
+  const client = living({ head: 100 })
+  const { newFeed: begin } = await client.identify()
+  client.headers[20] = createChainBuilder({ number: 20 }).genesis.header
+  await assert.rejects(begin(), { code: 'master/client-garbled', message: /block 20 is not the parent/ })
+})
+
+test('a client without state or without the rules of its chain is refused with what to do', async () => {
+  const nothing = { debug_executionWitness: noMethod, eth_getProof: noMethod }
+  await assert.rejects(living({ head: 5 }, nothing).identify(), {
+    code: 'master/no-state',
+    message: /--client ipc:PATH.*--http\.api eth,net,web3,debug/,
+  })
+  await assert.rejects(living({ head: 5 }, { admin_nodeInfo: noMethod }).identify(), {
+    code: 'master/no-chain-config',
+    message: /--genesis FILE/,
+  })
+  const arbitrum = () => ({ result: { protocols: { eth: { config: { ...CONFIG, arbitrum: {} } } } } })
+  await assert.rejects(living({ head: 5 }, { admin_nodeInfo: arbitrum }).identify(), {
+    code: 'chain/unsupported-rules',
+  })
+})
+
+test('a client without witnesses gives proofs, if they lead to the state root of its newest block', async () => {
+  const proof = (node: string) => () => ({ result: { accountProof: [node] } })
+  const byNode = (node: string): Answers => ({ debug_executionWitness: noMethod, eth_getProof: proof(node) })
+  assert.equal((await living({ head: 5 }).identify()).source, 'witness')
+  assert.equal((await living({ head: 5 }, byNode(ROOT_NODE)).identify()).source, 'proofs')
+  await assert.rejects(living({ head: 5 }, byNode('0x81ff')).identify(), {
+    code: 'master/no-state',
+    message: /do not lead to the state root/,
+  })
+})
+
+for (const trouble of ['too large', 'too slow', 'refused'])
+  test(`a block whose witness is ${trouble} comes with proofs`, async () => {
+    let now = 'too large'
+    const proof = { accountProof: [ROOT_NODE], storageProof: [], codeHash: `0x${'00'.repeat(32)}` }
+    const noWitness = (): RpcOutcome => {
+      if (now === 'too slow') throw new Fault('master/client-timeout', 'no answer')
+      return now === 'refused' ? noMethod() : { error: { code: -32003, message: 'response too large' } }
+    }
+    const client = living(
+      { head: 5 },
+      { debug_executionWitness: noWitness, eth_getProof: () => ({ result: proof }) },
+    )
+    const chain = await opened(client)
+    assert.equal(chain.source, 'witness')
+    now = trouble
+    const fetched = await chain.fetch(client.headers[5]?.hash ?? assert.fail())
+    assert(typeof fetched === 'object')
+    assert.equal(fetched.source, 'proofs')
+    assert.deepEqual(fetched.witness?.state, [fromHex(ROOT_NODE)])
+  })
+
+test('beside a client for development a feed begins deeper, in the blocks of its own, and nothing is final', async () => {
+  const others: Answers = {
+    web3_clientVersion: () => ({ result: 'HardhatNetwork/3.18.0' }),
+    admin_nodeInfo: noMethod,
+    eth_config: noMethod,
+    anvil_nodeInfo: noMethod,
+    eth_call: () => ({ result: '0xff' }),
+  }
+  const forkedAt = (forkBlockNumber: number) => () => ({ result: { forkedNetwork: { forkBlockNumber } } })
+  const begin = async (forkBlockNumber: number): Promise<Generation> => {
+    const hardhat_metadata = forkedAt(forkBlockNumber)
+    const chain = await living({ head: 400, finalized: 400 }, { ...others, hardhat_metadata }).identify()
+    assert.equal(chain.source, 'trace')
+    return chain.newFeed()
+  }
+  const { base, living: said } = await begin(0)
+  assert.deepEqual([base.number, said?.finalized, said?.hashesBelow.length], [144, undefined, 32])
+  assert.equal(JSON.parse(said?.chainConfig ?? '').osakaTime, 0)
+  assert.equal((await begin(380)).base.number, 380)
+})
+
+test('a feed of another chain, of another branch or from the genesis is refused', async () => {
+  const client = living({ head: 200 })
+  const [chain, feed] = [await client.identify(), await newFeed(client)]
+  await chain.accept(feed)
+  await chain.accept({ ...feed, base: { ...feed.base, number: 1_000 } }) // the client is not there yet
+  const foreign: Partial<Generation>[] = [
+    { chainId: 1n },
+    { genesisHash: feed.base.hash },
+    { base: { ...feed.base, hash: feed.genesisHash } },
+  ]
+  for (const other of foreign)
+    await assert.rejects(chain.accept({ ...feed, ...other }), { code: 'master/foreign-generation' })
+  const { living: _, ...fromGenesis } = feed
+  await assert.rejects(chain.accept(fromGenesis), { message: /--genesis FILE/ })
+})
+
+test('a block comes with its witness, and one whose state is gone is a gap', async () => {
+  const client = living({ head: 300 })
+  const chain = await opened(client)
+  const hash = (number: number) => client.headers[number]?.hash ?? assert.fail()
+  const fetched = await chain.fetch(hash(174))
+  assert(typeof fetched === 'object')
+  assert.equal(fetched.block.header.number, 174)
+  assert.deepEqual(fetched.witness, { state: [Uint8Array.of(0x80)], codes: [Uint8Array.of(0)], headers: [] })
+  assert.equal(await chain.fetch(hash(173)), 'gap')
+  assert.equal(await chain.fetch(`0x${'ab'.repeat(32)}` as BlockHash), undefined)
+})
+
+test('an error of the client is a gap only if the client no longer keeps the state', async () => {
+  const { client } = living({ head: 300 })
+  const read = () => Promise.reject(new Fault('master/client-error', 'eth_getProof failed'))
+  await assert.rejects(orGap(174, client, read), { code: 'master/client-error' })
+  assert.equal(await orGap(173, client, read), 'gap')
+})
+
+test('an archive that has old values without their tries has a gap, once it keeps refusing a witness', async () => {
+  const eth_capabilities = () => ({
+    result: { state: { oldestBlock: '0x0' }, stateproofs: { oldestBlock: '0xad' } }, // 173
+  })
+  const client = living({ head: 300, finalized: 100 }, { eth_capabilities })
+  const [chain, hash] = [await opened(client), client.headers[173]?.hash ?? assert.fail()]
+  await assert.rejects(chain.fetch(hash), { code: 'master/client-error' })
+  await client.clock.advance(15_000)
+  assert.equal(await chain.fetch(hash), 'gap')
+  assert.equal((await newFeed(client)).base.number, 236)
+})
+
+test('a client that was upgraded tells a new fork with the next block, also one that is too new for this release', async () => {
+  let config: object = CONFIG
+  const client = living(
+    { head: 10 },
+    { admin_nodeInfo: () => ({ result: { protocols: { eth: { config } } } }) },
+  )
+  const chain = await opened(client)
+  const said = async (): Promise<unknown> => {
+    const fetched = await chain.fetch(client.headers[10]?.hash ?? assert.fail())
+    assert(typeof fetched === 'object')
+    return JSON.parse(fetched.chainConfig ?? '')
+  }
+  assert.deepEqual(await said(), CONFIG)
+  const upgraded = { ...CONFIG, cancunTime: 1_900_000_000 }
+  config = upgraded
+  assert.deepEqual(await said(), upgraded)
+  config = { ...upgraded, unheardOfTime: 2_000_000_000 }
+  assert.deepEqual(await said(), config)
+  assert.deepEqual(chain.rules().now().config.unknownForks, [{ key: 'unheardOfTime', at: 2_000_000_000 }])
+  assert.deepEqual(JSON.parse((await chain.newFeed()).living?.chainConfig ?? ''), CONFIG)
+  config = { ...upgraded, unheardOfBlock: 9 }
+  await assert.rejects(chain.newFeed(), { code: 'chain/unsupported-rules', message: /unheardOfBlock 9/ })
+})
+
+test("the executor begins at the end of the cluster's chain, and again where others have gone further", async () => {
+  const client = living({ head: 200 })
+  const [chain, generation] = [await client.identify(), await newFeed(client)]
+  const starts: LivingStart[] = []
+  const executor = {
+    async ask(_kind: string, { living: start }: { living: LivingStart }) {
+      starts.push(start)
+      return start.chain.at(-1)
+    },
+  } as unknown as ExecutorDoor
+  const canonical: BlockRef[] = [generation.base]
+  const feed = {
+    readBack: {
+      canonical: () => canonical,
+      base: () => generation,
+      generation: () => ({ body: generation }),
+    } as unknown as ReadBack,
+  } as OpenFeed
+  assert.deepEqual(await chain.open(feed, executor), generation.base)
+  assert.deepEqual(starts[0]?.chain, [generation.base])
+  const parts = { ...feed, executor } as Parameters<typeof chain.takeFromFeed>[2]
+  const { signal } = new AbortController()
+  assert.deepEqual(await chain.takeFromFeed(generation.base, 200, parts, signal), generation.base)
+  canonical.push(...client.headers.slice(137, 190).map(refOf))
+  assert.equal((await chain.takeFromFeed(generation.base, 180, parts, signal)).number, 180)
+})

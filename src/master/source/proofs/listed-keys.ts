@@ -1,0 +1,87 @@
+/**
+ * Keys that a block reads, from its access list (EIP-7928). From Amsterdam on a client gives the list by
+ * `eth_getBlockAccessList`. geth 1.17.8 has it on its authenticated port alone. Nothing is proven here: the executor
+ * makes the list anew, and compares its hash with the header.
+ */
+import { jsonBigint, jsonBytes, jsonFixed, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
+import { decodeRlp } from '#chain/codec/rlp.ts'
+import { rlpBigint, rlpFixed, rlpList } from '#chain/codec/rlp-fields.ts'
+import type { Header } from '#chain/header/header.ts'
+import { KeySet } from '#chain/proof/state-keys.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { bigintTo, equalBytes, type Hex, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import type { EngineClient } from '#master/client/engine-client.ts'
+
+export interface ListingClient {
+  readonly client: ExecutionClient
+  /** Its authenticated port, if the master may use it. */
+  readonly engine?: EngineClient | undefined
+}
+
+/**
+ * Undefined for a block before Amsterdam, and if the client does not give its list.
+ * @throws those of ExecutionClient.ask and EngineClient.ask
+ */
+export async function fetchListedKeys(
+  { client, engine }: ListingClient,
+  { hash, blockAccessListHash }: Header,
+): Promise<KeySet | undefined> {
+  if (blockAccessListHash === undefined) return undefined
+  const outcome = await client.ask('eth_getBlockAccessList', [hash])
+  if ('result' in outcome) return decoded(() => keysInJson(outcome.result))
+  const bodies = await engine?.ask('engine_getPayloadBodiesByHashV2', [[hash]])
+  if (bodies === undefined || 'error' in bodies) return undefined
+  return decoded(() => {
+    const [body] = jsonList(bodies.result, 'payload bodies')
+    const list = jsonBytes(jsonObject(body, 'a payload body')['blockAccessList'], 'blockAccessList')
+    return equalBytes(keccak256(list), blockAccessListHash) ? keysInRlp(list) : undefined
+  })
+}
+
+/** An unreadable list is ignored, because a list only saves time. */
+function decoded(decode: () => KeySet | undefined): KeySet | undefined {
+  try {
+    return decode()
+  } catch (thrown) {
+    if (!(thrown instanceof Fault)) throw thrown
+    return undefined
+  }
+}
+
+function keysInJson(list: unknown): KeySet {
+  const keys = new KeySet()
+  for (const entry of jsonList(list, 'an access list')) {
+    const { address, storageChanges, storageReads } = jsonObject(entry, 'an entry')
+    const changed = jsonList(storageChanges ?? [], 'storageChanges')
+    const read = jsonList(storageReads ?? [], 'storageReads')
+    const slots = [...changed.map((change) => jsonObject(change, 'a change')['key']), ...read]
+    keys.want(
+      toHex(jsonFixed(address, 20, 'an address')),
+      slots.map((slot) => slotOf(jsonBigint(slot, 'a slot'))),
+    )
+  }
+  return keys
+}
+
+/** Each entry is address, storage changes, storage reads, and what else has changed. */
+function keysInRlp(list: Uint8Array): KeySet {
+  const keys = new KeySet()
+  for (const entry of rlpList(decodeRlp(list), 'an access list')) {
+    const [address, changed, read] = rlpList(entry, 'an entry')
+    const slots = [
+      ...rlpList(changed, 'storage changes').map((change) => rlpList(change, 'a change')[0]),
+      ...rlpList(read, 'storage reads'),
+    ]
+    keys.want(
+      toHex(rlpFixed(address, 20, 'an address')),
+      slots.map((slot) => slotOf(rlpBigint(slot, 'a slot'))),
+    )
+  }
+  return keys
+}
+
+function slotOf(slot: bigint): Hex {
+  return toHex(bigintTo(slot, 32))
+}

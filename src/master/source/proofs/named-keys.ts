@@ -1,0 +1,72 @@
+/** Keys that a block is sure to read: those that it names, and those of the protocol's system calls. */
+import type { Block } from '#chain/block/frame.ts'
+import { jsonFixed, jsonHash, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
+import { KeySet } from '#chain/proof/state-keys.ts'
+import { type Hex, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+
+/** EIP-4788 and EIP-2935: each block writes into the next place of a ring. */
+export const BEACON_ROOTS = '0x000f3df6d732807ef1319fb7b8bb8522d0beac02'
+const BLOCK_HASHES = '0x0000f90827f1c53a10cb7a02335b175320002935'
+const RING_SLOTS = 8_191
+/** EIP-7002, EIP-7251 and EIP-8282: queues of requests, which begin with four counters. */
+const QUEUES = [
+  '0x00000961ef480eb55e80d19ad83579a64c007002',
+  '0x0000bbddc7ce488642fb579f8b00f3a590007251',
+  '0x0000bff46984e3725691fa540a8c7589300d8282',
+  '0x000064d678505ad48f8ccb093bc65613800e8282',
+] as const
+const COUNTERS = [0, 1, 2, 3]
+
+export function namedKeys({ header, transactions, senders, withdrawals = [] }: Block): KeySet {
+  const keys = new KeySet()
+  keys.want(toHex(header.beneficiary))
+  const second = header.timestamp % RING_SLOTS
+  keys.want(BEACON_ROOTS, [second, second + RING_SLOTS].map(slotAt))
+  keys.want(BLOCK_HASHES, [slotAt((header.number - 1) % RING_SLOTS)])
+  for (const queue of QUEUES) keys.want(queue, COUNTERS.map(slotAt))
+  for (const sender of senders) keys.want(toHex(sender))
+  for (const { address } of withdrawals) keys.want(toHex(address))
+  for (const transaction of transactions) {
+    if (transaction.to !== undefined) keys.want(toHex(transaction.to))
+    for (const { address, storageKeys } of 'accessList' in transaction ? transaction.accessList : [])
+      keys.want(
+        toHex(address),
+        storageKeys.map((key) => toHex(key)),
+      )
+  }
+  return keys
+}
+
+/** Parameters of eth_createAccessList for each transaction that may run code, on the state before the block. */
+export function accessListCalls({ header, transactions, senders }: Block): (readonly unknown[])[] {
+  return transactions.flatMap(({ to, data, value, gasLimit }, i) => {
+    if (to !== undefined && data.length === 0) return []
+    const call = {
+      from: toHex(senders[i] as Uint8Array),
+      ...(to && { to: toHex(to) }),
+      ...{ data: toHex(data), value: `0x${value.toString(16)}`, gas: `0x${gasLimit.toString(16)}` },
+    }
+    return [[call, { blockHash: header.parentHash }]]
+  })
+}
+
+/** Adds the keys of an answer to such a call. Invalid entries are skipped, because a list only saves time. */
+export function addListed(keys: KeySet, answer: unknown): void {
+  if (answer === undefined) return
+  try {
+    for (const entry of jsonList(jsonObject(answer, 'an access list')['accessList'] ?? [], 'accessList')) {
+      const { address, storageKeys } = jsonObject(entry, 'an entry')
+      keys.want(
+        toHex(jsonFixed(address, 20, 'an address')),
+        jsonList(storageKeys ?? [], 'storageKeys').map((key) => jsonHash(key, 'a storage key')),
+      )
+    }
+  } catch (thrown) {
+    if (!(thrown instanceof Fault)) throw thrown
+  }
+}
+
+function slotAt(place: number): Hex {
+  return `0x${place.toString(16).padStart(64, '0')}`
+}

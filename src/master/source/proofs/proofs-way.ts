@@ -1,0 +1,119 @@
+/**
+ * Fetches the state that blocks read as proofs of single keys. It uses only standard methods, so a client on
+ * default flags is enough. The first proofs cover the block's access list. Without one, they cover the keys
+ * that the block names and that each transaction reads when run alone. The executor then reports any other
+ * keys that it needs, usually none. A client can only fail here, not lie: a wrong node has another hash and
+ * is never found.
+ */
+import type { Block } from '#chain/block/frame.ts'
+import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { KeySet } from '#chain/proof/state-keys.ts'
+import type { Proofs } from '#evm/stateless/derive-by-proofs.ts'
+import type { MissingState } from '#evm/stateless/guessed-state.ts'
+import { assert } from '#lib/assert.ts'
+import type { BriefCalls } from '#master/client/brief-calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import type { EngineClient } from '#master/client/engine-client.ts'
+import { fetchBlock, fetchHeader, fetchHeaderAt } from '#master/client/fetch.ts'
+import { fetchCodes, fetchProofs, inTurns } from '#master/client/fetch-proofs.ts'
+import { proofLimits } from '#master/proof-limits.ts'
+import { orGap } from '#master/source/kept-states.ts'
+import type { Way } from '#master/source/source.ts'
+import { createKeptCodes, type KeptCodes } from './kept-codes.ts'
+import { fetchListedKeys } from './listed-keys.ts'
+import { inRounds, type RoundParts } from './rounds.ts'
+import { accessListCalls, addListed, namedKeys } from './named-keys.ts'
+
+const LISTS_TIME_MAX_MS = proofLimits.accessListsTimeMaxMs.value
+const ZERO_HASH = `0x${'00'.repeat(32)}`
+
+export interface ProofParts extends Omit<RoundParts, 'executor'> {
+  /** For access lists, which some transactions never get. */
+  readonly brief: BriefCalls
+  /** The client's authenticated port, for access lists of blocks. */
+  readonly engine?: EngineClient | undefined
+}
+
+/** @param source `bal` if the client gives access lists of its newest blocks */
+export function proofsWay(
+  client: ExecutionClient,
+  source: 'bal' | 'proofs',
+  { brief, engine, ...parts }: ProofParts,
+): Way {
+  const codes = createKeptCodes()
+  return {
+    source,
+    async fetch(hash) {
+      const block = await fetchBlock(client, hash)
+      const parent = block && (await fetchHeader(client, block.header.parentHash))
+      if (block === undefined || parent === undefined) return undefined
+      const listed = await fetchListedKeys({ client, engine }, block.header)
+      const first = { keys: listed ?? (await keysOf(block, brief)), codes: [], removed: new KeySet() }
+      const nothing = { state: [], codes: [], headers: [parent.rlp] }
+      return orGap(block.header.number, client, async () => ({
+        block,
+        witness: await more(nothing, first, { client, block, codes }),
+        source: listed === undefined ? 'proofs' : 'bal',
+      }))
+    },
+    execute: (fetched, executor) =>
+      orGap(fetched.block.header.number, client, () =>
+        inRounds(fetched, { ...parts, executor }, async ({ block, witness, ...asked }, missing) => {
+          assert(witness !== undefined, 'a block comes with its first proofs')
+          return { ...asked, block, witness: await more(witness, missing, { client, block, codes }) }
+        }),
+      ),
+  }
+}
+
+/** What a block without an access list seems to read. */
+async function keysOf(block: Block, brief: BriefCalls): Promise<KeySet> {
+  const keys = namedKeys(block)
+  for (const list of await brief.ask('eth_createAccessList', accessListCalls(block), LISTS_TIME_MAX_MS))
+    addListed(keys, list)
+  return keys
+}
+
+/** Adds what is missing. @throws those of ExecutionClient.call */
+async function more(
+  known: Proofs,
+  missing: MissingState,
+  {
+    client,
+    block,
+    codes,
+  }: { readonly client: ExecutionClient; readonly block: Block; readonly codes: KeptCodes },
+): Promise<Proofs> {
+  const { number, parentHash, hash } = block.header
+  const [before, after, headers] = await Promise.all([
+    fetchProofs(client, missing.keys, parentHash),
+    missing.removed.size === 0 ? undefined : fetchProofs(client, missing.removed, hash),
+    fetchHeaders(client, missing.blockHash, number),
+  ])
+  const owners = [...before.codeHashes].filter(([, code]) => code !== EMPTY_CODE_HASH && code !== ZERO_HASH)
+  const kept = codes.of(owners.map(([, code]) => code))
+  const unknown = owners.filter(([, code]) => !codes.has(code)).map(([owner]) => owner)
+  const fetched = await fetchCodes(client, [...unknown, ...missing.codes], parentHash)
+  codes.keep(fetched)
+  return {
+    state: [...known.state, ...before.nodes],
+    codes: [...known.codes, ...kept, ...fetched],
+    headers: [...known.headers, ...headers],
+    ...(after && { after: after.nodes }),
+  }
+}
+
+/**
+ * The headers that link the hash of block `oldest` to the parent of block `number`, whose own header is
+ * known.
+ */
+async function fetchHeaders(
+  client: ExecutionClient,
+  oldest: number | undefined,
+  number: number,
+): Promise<readonly Uint8Array[]> {
+  if (oldest === undefined) return []
+  const numbers = Array.from({ length: Math.max(0, number - 2 - oldest) }, (_, i) => oldest + 1 + i)
+  const headers = await inTurns(numbers, (one) => fetchHeaderAt(client, one))
+  return headers.flatMap((header) => header?.rlp ?? [])
+}

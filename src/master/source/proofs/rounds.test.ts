@@ -1,0 +1,29 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { KeySet } from '#chain/proof/state-keys.ts'
+import { silent } from '#io/logger.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { inRounds } from './rounds.ts'
+
+const PROVEN = { frame: 'proven' }
+
+/** A block that lacks one of these slots in each round. */
+function lacking(slots: number[]) {
+  const ask = async () => {
+    const slot = slots.shift()
+    if (slot === undefined) return PROVEN
+    const keys = new KeySet()
+    keys.want('0x01', [`0x${slot}`])
+    return { missing: { keys, codes: [], removed: new KeySet() } }
+  }
+  const parts = { executor: { ask } as never, clock: createVirtualClock(), log: silent }
+  return inRounds({ block: { header: { number: 1 } } } as never, parts, async (asked) => asked)
+}
+
+test('a block that walks a linked list of a hundred slots is proven', async () => {
+  assert.equal(await lacking(Array.from({ length: 100 }, (_, slot) => slot)), PROVEN)
+})
+
+test('a client that never gives a slot is not asked for ever', async () => {
+  await assert.rejects(lacking(Array(100).fill(7)), { code: 'master/client-timeout' })
+})

@@ -1,0 +1,75 @@
+/**
+ * Fetches the state that blocks read as witnesses: the client gives the part of the state before a block in
+ * one answer (`debug_executionWitness`). A block that reads many large contracts has a witness over the limit
+ * of an answer. It is proven by many small answers instead. Such answers also complete a witness: op-geth's
+ * do not prove that an account is absent.
+ */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import { type Logger, logTrouble } from '#io/logger.ts'
+import { CODE } from '#rpc/errors.ts'
+import { isTimeout } from '#master/client/calls.ts'
+import type { ExecutionClient } from '#master/client/client.ts'
+import { fetchBlock } from '#master/client/fetch.ts'
+import { fetchWitness } from '#master/client/fetch-witness.ts'
+import { executeWhole } from '#master/execute/messages.ts'
+import { lacksFor } from './kept-states.ts'
+import type { Way } from './source.ts'
+
+/** A gap skips blocks for good. So a client that has a block's old values must refuse its witness for this long. */
+const GAP_AFTER_MS = 15_000
+const REFUSED_BLOCKS_MAX = 1_024
+
+export interface WitnessParts {
+  /** A connection of its own for witnesses, so that no light call waits behind megabytes. */
+  readonly heavy: ExecutionClient
+  /** For blocks whose witness is refused, too large, too slow or incomplete. */
+  readonly proofs: Way
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+export function witnessWay(client: ExecutionClient, { heavy, proofs, clock, log }: WitnessParts): Way {
+  const firstRefusedMs = new Map<BlockHash, number>()
+  const gapIfLasting = (hash: BlockHash, reason: string): 'gap' => {
+    if (firstRefusedMs.size >= REFUSED_BLOCKS_MAX) firstRefusedMs.clear()
+    const sinceMs = firstRefusedMs.get(hash) ?? clock.nowMs()
+    firstRefusedMs.set(hash, sinceMs)
+    if (clock.nowMs() - sinceMs >= GAP_AFTER_MS) return 'gap'
+    throw new Fault('master/client-error', `the execution client gave no witness: ${reason}`)
+  }
+  const noWitness = logTrouble(log, {
+    says: 'the client gives no witness of a block: the block is proven by eth_getProof',
+    over: 'the client gives witnesses again',
+  })
+  return {
+    source: 'witness',
+    async fetch(hash: BlockHash) {
+      const witnessing = fetchWitness(heavy, hash).catch((thrown: unknown) => {
+        if (!isTimeout(thrown)) throw thrown
+        return undefined
+      })
+      const [block, outcome] = await Promise.all([fetchBlock(client, hash), witnessing])
+      if (block === undefined) return undefined
+      if (outcome !== undefined && 'witness' in outcome) {
+        noWitness.over()
+        return { block, witness: outcome.witness }
+      }
+      if (outcome !== undefined && outcome.error.code !== CODE.tooLarge) {
+        const lacks = await lacksFor(block.header.number, client)
+        if (lacks !== 'nothing') return lacks === 'all' ? 'gap' : gapIfLasting(hash, outcome.error.message)
+      }
+      noWitness.met({ block: block.header.number, reason: outcome?.error.message ?? 'it is too slow' })
+      return proofs.fetch(hash)
+    },
+    async execute(fetched, executor) {
+      if (fetched.source !== undefined) return proofs.execute(fetched, executor)
+      const outcome = await executeWhole({ ...fetched, mayBeTold: true }, executor)
+      if (!('refusal' in outcome) || outcome.refusal.field !== 'witness') return outcome
+      const { block, expected } = outcome.refusal
+      log.debug('a witness is completed by eth_getProof', { block: block.number, lacks: expected })
+      return proofs.execute({ ...fetched, source: 'proofs' }, executor)
+    },
+  }
+}

@@ -1,0 +1,68 @@
+import '#test/support/core.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Fault } from '#lib/fault.ts'
+import { createPrng } from '#lib/prng.ts'
+import { silent } from '#io/logger.ts'
+import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { STATE_VERSIONS } from './versions.ts'
+import { type Exchange, openExchange, serveExchange } from './exchange.ts'
+import { doorLimits } from './limits.ts'
+import { listenAtDoor } from './listen.ts'
+
+const address = '127.0.0.1:1'
+const never: Exchange = () => new Promise(() => {})
+/** Messages travel by themselves, whatever the time of the members is. */
+const NETWORK = {
+  ...createVirtualClock(),
+  after: (_: number, fire: () => void) => (setImmediate(fire), { cancel() {} }),
+}
+
+async function connected(answer: Exchange, secret = 'right') {
+  const parts = {
+    clock: createVirtualClock(),
+    random: createPrng(1),
+    transport: createMemoryTransport(NETWORK),
+  }
+  const doors = { state: { versions: STATE_VERSIONS, secret: 'right' } }
+  await listenAtDoor(
+    address,
+    { name: 'r1', doors, about: () => new Uint8Array(0) },
+    { ...parts, logger: silent, take: (connection) => serveExchange(connection, answer) },
+  )
+  const closing = new AbortController()
+  const ask = await openExchange({ address, role: 'replica', name: 'r2', secret }, parts, closing.signal)
+  return { ask, closing, ...parts }
+}
+
+test("a host's fault refuses one request, and the next one is answered", async () => {
+  const { ask } = await connected(async (request) => {
+    if (request[0] === 0) throw new Fault('copy/not-now', 'later')
+    return request.toReversed()
+  })
+  await assert.rejects(ask(Uint8Array.of(0)), {
+    code: 'door/refused-request',
+    message: `${address} says: later`,
+  })
+  assert.deepEqual(await ask(Uint8Array.of(1, 2)), Uint8Array.of(2, 1))
+})
+
+test('after a timeout no request is sent, so a late response is never taken for another', async () => {
+  const { ask, clock } = await connected(never)
+  const late = assert.rejects(ask(Uint8Array.of(1)), { code: 'net/timeout' })
+  await Promise.all([late, clock.advance(doorLimits.exchangeTimeMaxMs.value)])
+  await assert.rejects(ask(Uint8Array.of(2)), { code: 'net/timeout' })
+})
+
+test('a request ends with its signal, and a caller that does not wait is cut off', async () => {
+  const [first, second] = [await connected(never), await connected(never)]
+  const asked = first.ask(Uint8Array.of(1))
+  first.closing.abort()
+  await assert.rejects(asked, { code: 'net/lost' })
+  void second.ask(Uint8Array.of(1))
+  await assert.rejects(second.ask(Uint8Array.of(2)), { code: 'net/lost' })
+})
+
+test("state is given only with the cluster's secret", () =>
+  assert.rejects(connected(never, 'wrong'), { code: 'door/secret' }))

@@ -1,0 +1,77 @@
+/**
+ * The door `state`: one request of bytes, then its response, then the next. It is for bulk work in the background,
+ * and shares the address of a member's link. A response is a zero byte and the result, or a one and the reason of a refusal.
+ */
+import { releaseIfLong, utf8 } from '#lib/bytes.ts'
+import { goText } from '#lib/go-text.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Connection, Transport } from '#io/net/transport.ts'
+import { STATE_VERSIONS } from './versions.ts'
+import { greetHost, type GreetParts } from './handshake.ts'
+import type { Call } from './handshake-machine.ts'
+import { doorLimits } from './limits.ts'
+
+const [RESULT, REFUSAL] = [0, 1]
+const TIME_MAX_MS = doorLimits.exchangeTimeMaxMs.value
+const REQUEST_BYTES_MAX = doorLimits.exchangeRequestBytesMax.value
+
+/** One call at a time. The caller owns the result. A Fault of the host reaches the caller as door/refused-request. */
+export type Exchange = (request: Uint8Array) => Promise<Uint8Array>
+
+/**
+ * The connection lasts until the signal is aborted, or until a request times out.
+ * @throws Fault door/*, net/unreachable, net/timeout, net/lost; so does the exchange
+ */
+export async function openExchange(
+  {
+    address,
+    ...call
+  }: Omit<Call, 'door' | 'versions'> & { readonly address: string; readonly door?: 'trim' },
+  parts: GreetParts & { readonly transport: Transport },
+  signal: AbortSignal,
+): Promise<Exchange> {
+  const connection = await parts.transport.connect(address, { timeoutMs: TIME_MAX_MS })
+  let waiting: PromiseWithResolvers<Uint8Array> | undefined
+  let ended: Fault | undefined
+  const end = (code: string, why: string): void => {
+    ended ??= new Fault(code, `${address} ${why}`, { address })
+    waiting?.reject(ended)
+    connection.close()
+  }
+  const lose = (): void => end('net/lost', 'is not connected any more')
+  if (signal.aborted) lose()
+  else signal.addEventListener('abort', lose, { once: true })
+  const take = (): void => {
+    connection.onMessage((response) => waiting?.resolve(response))
+    connection.onLost(lose)
+  }
+  await greetHost(connection, { door: 'state', ...call, versions: STATE_VERSIONS }, { ...parts, take })
+  return async (request) => {
+    if (ended !== undefined) throw ended
+    waiting = Promise.withResolvers()
+    const timer = parts.clock.after(TIME_MAX_MS, () => end('net/timeout', 'did not answer in time'))
+    connection.send(request)
+    const response = await waiting.promise.finally(() => timer.cancel())
+    if (response[0] === RESULT) return response.subarray(1)
+    throw new Fault('door/refused-request', `${address} says: ${goText(response.subarray(1))}`, { address })
+  }
+}
+
+/** Answers a caller that has greeted. A caller that asks again before it has read its response is cut off. */
+export function serveExchange(connection: Connection, answer: Exchange): void {
+  let isBusy = false
+  const respond = async (request: Uint8Array): Promise<void> => {
+    if (isBusy || connection.queuedBytes() > REQUEST_BYTES_MAX) return connection.close()
+    isBusy = true
+    try {
+      const result = await answer(request)
+      connection.send(Uint8Array.of(RESULT), result)
+      void connection.drained().then(() => releaseIfLong(result))
+    } catch (thrown) {
+      if (!(thrown instanceof Fault)) throw thrown
+      connection.send(Uint8Array.of(REFUSAL), utf8(thrown.message))
+    }
+    isBusy = false
+  }
+  connection.onMessage((request) => void respond(request), undefined, REQUEST_BYTES_MAX)
+}

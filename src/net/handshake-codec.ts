@@ -1,0 +1,197 @@
+/**
+ * Bytes of the handshake at every door between processes of a cluster (docs/handshake.md). Four messages go to and fro: hello, challenge,
+ * proof, welcome; either end refuses instead of answering. Each message is one byte of kind and fields with their lengths before them, so
+ * that a transcript has one reading. Both ends prove that they know the cluster's secret, and neither sends it.
+ */
+import { concatBytes, fromUtf8, utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { GREETING_VERSION, HANDSHAKE_VERSIONS, isWithin, rangeText, type Versions } from './versions.ts'
+
+export const NONCE_BYTES = 32
+const MAC_BYTES = 32
+const NAME_BYTES_MAX = 255
+
+export interface Hello {
+  readonly kind: 'hello'
+  /** `master`, `replica`, `gateway`, `operator` … */
+  readonly role: string
+  /** For logs. */
+  readonly name: string
+  /** Empty where the caller does not know its cluster yet. */
+  readonly cluster: string
+  readonly door: string
+  readonly versions: Versions
+  readonly nonce: Uint8Array
+}
+
+export interface Welcome {
+  readonly kind: 'welcome'
+  readonly mac: Uint8Array
+  readonly name: string
+  /** Empty where the host does not know its cluster yet. */
+  readonly cluster: string
+  /** The first words of the door's own protocol. */
+  readonly about: Uint8Array
+}
+
+export type HandshakeMessage =
+  | Hello
+  /** `version`: the newest one that both ends speak. */
+  | { readonly kind: 'challenge'; readonly version: number; readonly nonce: Uint8Array }
+  | { readonly kind: 'proof'; readonly mac: Uint8Array }
+  | Welcome
+  | { readonly kind: 'refused'; readonly code: string; readonly message: string }
+
+const KINDS = ['hello', 'challenge', 'proof', 'welcome', 'refused'] as const
+const MAGIC = 'drover'
+
+export function encodeHandshake(message: HandshakeMessage): Uint8Array {
+  const kind = Uint8Array.of(KINDS.indexOf(message.kind))
+  return concatBytes(kind, ...fieldsOf(message).flatMap((field) => [u16(field.length), field]))
+}
+
+function fieldsOf(message: HandshakeMessage): readonly Uint8Array[] {
+  switch (message.kind) {
+    case 'hello': {
+      const { role, name, cluster, door, versions, nonce } = message
+      const texts = [role, name, cluster, door].map(utf8)
+      return [utf8(MAGIC), u16(GREETING_VERSION), ...texts, u16(versions.from), u16(versions.to), nonce]
+    }
+    case 'challenge':
+      return [u16(message.version), message.nonce]
+    case 'proof':
+      return [message.mac]
+    case 'welcome':
+      return [message.mac, utf8(message.name), utf8(message.cluster), message.about]
+    case 'refused':
+      return [utf8(message.code), utf8(message.message)]
+  }
+}
+
+/** @throws Fault door/protocol, door/version */
+export function decodeHandshake(bytes: Uint8Array): HandshakeMessage {
+  const fields = new Fields(bytes)
+  const message = messageFrom(fields, KINDS[bytes[0] ?? KINDS.length])
+  fields.end()
+  return message
+}
+
+function messageFrom(fields: Fields, kind: HandshakeMessage['kind'] | undefined): HandshakeMessage {
+  switch (kind) {
+    case 'hello':
+      return helloFrom(fields)
+    case 'challenge':
+      return { kind, version: fields.number(), nonce: fields.exactly(NONCE_BYTES) }
+    case 'proof':
+      return { kind, mac: fields.exactly(MAC_BYTES) }
+    case 'welcome': {
+      const mac = fields.exactly(MAC_BYTES)
+      return { kind, mac, name: fields.name(), cluster: fields.name(), about: fields.next() }
+    }
+    case 'refused':
+      return { kind, code: fields.name(), message: textFrom(fields.next()) }
+    default:
+      throw malformed()
+  }
+}
+
+function helloFrom(fields: Fields): Hello {
+  if (fields.name() !== MAGIC) throw malformed()
+  const theirs = fields.number()
+  if (!isWithin(theirs, HANDSHAKE_VERSIONS))
+    throw new Fault(
+      'door/version',
+      `the caller's handshake has version ${theirs}, the host speaks ${rangeText(HANDSHAKE_VERSIONS)}: upgrade the older one`,
+      { theirs, ours: HANDSHAKE_VERSIONS },
+    )
+  return {
+    kind: 'hello',
+    role: fields.name(),
+    name: fields.name(),
+    cluster: fields.name(),
+    door: fields.name(),
+    versions: { from: fields.number(), to: fields.number() },
+    nonce: fields.exactly(NONCE_BYTES),
+  }
+}
+
+/**
+ * Proves that one end knows the secret, in this conversation alone. The key has a fixed length and stands first, which makes a sound MAC of
+ * a sponge hash. The name of the side keeps a proof from passing as the other side's. The transcript holds both nonces, so a recorded proof
+ * fits no other conversation.
+ * @param transcript all messages before this proof, then the fields that it vouches for
+ */
+export function proofOf(
+  side: 'caller' | 'host' | 'operator',
+  secret: string | undefined,
+  transcript: readonly Uint8Array[],
+): Uint8Array {
+  const key = keccak256(utf8(`drover handshake\n${secret ?? ''}`))
+  return keccak256(concatBytes(key, utf8(side), ...transcript))
+}
+
+/** Takes the same time for every pair of proofs. */
+export function isSameProof(a: Uint8Array, b: Uint8Array): boolean {
+  let difference = a.length ^ b.length
+  for (let i = 0; i < MAC_BYTES; i++) difference |= (a[i] ?? 0) ^ (b[i] ?? 0)
+  return difference === 0
+}
+
+function u16(value: number): Uint8Array {
+  return Uint8Array.of(value >>> 8, value & 0xff)
+}
+
+export function malformed(): Fault<'door/protocol'> {
+  return new Fault(
+    'door/protocol',
+    'the other end does not greet as a process of this release of Drover does: check the address and both releases',
+  )
+}
+
+/** @throws Fault door/protocol where the bytes are no UTF-8, or would steer the terminal that shows them in a log */
+export function textFrom(bytes: Uint8Array): string {
+  let text: string
+  try {
+    text = fromUtf8(bytes)
+  } catch {
+    throw malformed()
+  }
+  if (/\p{Cc}/u.test(text)) throw malformed()
+  return text
+}
+
+/** Reads the fields of one message in order. */
+class Fields {
+  readonly #bytes: Uint8Array
+  #at = 1
+
+  constructor(bytes: Uint8Array) {
+    this.#bytes = bytes
+  }
+  next(): Uint8Array {
+    const [high, low] = [this.#bytes[this.#at], this.#bytes[this.#at + 1]]
+    if (high === undefined || low === undefined) throw malformed()
+    const from = this.#at + 2
+    this.#at = from + ((high << 8) | low)
+    if (this.#at > this.#bytes.length) throw malformed()
+    return this.#bytes.slice(from, this.#at)
+  }
+  exactly(length: number): Uint8Array {
+    const field = this.next()
+    if (field.length !== length) throw malformed()
+    return field
+  }
+  number(): number {
+    const [high = 0, low = 0] = this.exactly(2)
+    return (high << 8) | low
+  }
+  name(): string {
+    const field = this.next()
+    if (field.length > NAME_BYTES_MAX) throw malformed()
+    return textFrom(field)
+  }
+  end(): void {
+    if (this.#at !== this.#bytes.length) throw malformed()
+  }
+}

@@ -1,0 +1,95 @@
+/**
+ * The handshake over a fresh connection. A caller or a host that does not greet in time, says too much, or fails the handshake is cut off.
+ * After the handshake the connection belongs to `take`, which sets its own handlers before it returns, so no message is missed.
+ */
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Connection } from '#io/net/transport.ts'
+import type { Random } from '#io/random.ts'
+import { encodeHandshake, NONCE_BYTES } from './handshake-codec.ts'
+import {
+  type Call,
+  type Caller,
+  callerGreeting,
+  type Greeting,
+  type Host,
+  hostGreeting,
+  type House,
+} from './handshake-machine.ts'
+import { doorLimits } from './limits.ts'
+
+export interface GreetParts {
+  readonly clock: Clock
+  readonly random: Random
+}
+
+/** The caller's side. @throws Fault door/*, net/timeout, net/lost */
+export function greetHost<T>(
+  connection: Connection,
+  call: Call,
+  parts: GreetParts & { readonly take: (host: Host) => T },
+): Promise<T> {
+  return greet(connection, callerGreeting(call, parts.random.bytes(NONCE_BYTES)), parts)
+}
+
+/** The host's side. @throws Fault door/*, net/timeout, net/lost */
+export function greetCaller<T>(
+  connection: Connection,
+  house: House,
+  parts: GreetParts & { readonly take: (caller: Caller) => T },
+): Promise<T> {
+  return greet(connection, hostGreeting(house, parts.random.bytes(NONCE_BYTES)), parts)
+}
+
+function greet<Other, T>(
+  connection: Connection,
+  greeting: Greeting<Other>,
+  { clock, take }: { readonly clock: Clock; readonly take: (other: Other) => T },
+): Promise<T> {
+  const { promise, resolve, reject } = Promise.withResolvers<T>()
+  let isOver = false
+  const end = (): void => {
+    isOver = true
+    timer.cancel()
+  }
+  const refuse = (fault: Fault): void => {
+    end()
+    reject(fault)
+    connection.send(encodeHandshake({ kind: 'refused', code: fault.code, message: fault.message }))
+    connection.close()
+  }
+  const timeMaxMs = doorLimits.greetingTimeMaxMs.value
+  const timer = clock.after(timeMaxMs, () =>
+    refuse(new Fault('net/timeout', `the greeting with ${connection.peer} took over ${timeMaxMs} ms`)),
+  )
+  connection.onLost((cause) => {
+    end()
+    reject(lostWhileGreeting(connection.peer, cause))
+  })
+  const onMessage = (bytes: Uint8Array): void => {
+    if (isOver) return
+    try {
+      const { reply, other } = greeting.take(bytes)
+      if (reply !== undefined) connection.send(reply)
+      if (other === undefined) return
+      end()
+      resolve(take(other))
+    } catch (thrown) {
+      if (!(thrown instanceof Fault)) throw thrown
+      if (!isOver) return refuse(thrown)
+      // The role behind the greeting refuses the other end. That end has finished its greeting and reads no refusal.
+      reject(thrown)
+      connection.close()
+    }
+  }
+  connection.onMessage(onMessage, undefined, doorLimits.greetingBytesMax.value)
+  if (greeting.first !== undefined) connection.send(greeting.first)
+  return promise
+}
+
+function lostWhileGreeting(peer: string, cause: unknown): Fault {
+  if (cause instanceof Fault && cause.code === 'door/tls') return cause
+  const why = cause === undefined ? 'it was closed' : messageOf(cause)
+  const message = `the connection to ${peer} was lost during the greeting: ${why}. If that happens again, check the address and both releases`
+  return new Fault('net/lost', message, { peer }, { cause })
+}

@@ -1,0 +1,114 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { createPrng } from '#lib/prng.ts'
+import { type Logger, silent } from '#io/logger.ts'
+import type { Connection } from '#io/net/transport.ts'
+import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import '#test/support/core.ts'
+import { greetHost } from './handshake.ts'
+import type { House } from './handshake-machine.ts'
+import { doorLimits } from './limits.ts'
+import { listenAtDoor } from './listen.ts'
+
+const versions = { from: 1, to: 1 }
+const SECRET = 'what only the cluster knows'
+const houseWith = (secret: string | undefined): House => ({
+  name: 'a host',
+  doors: { feed: { versions, secret } },
+  about: () => new Uint8Array(),
+})
+const call = { role: 'master', name: 'm1', door: 'feed', versions, secret: SECRET } as const
+
+async function rig(logger: Logger = silent) {
+  const clock = createVirtualClock()
+  const transport = createMemoryTransport(clock)
+  const parts = { clock, random: createPrng(1), transport, logger }
+  const greeted: string[] = []
+  const take = (connection: Connection, { name }: { readonly name: string }): void => {
+    greeted.push(name)
+    connection.onMessage(() => {})
+    connection.send(utf8('first word'))
+  }
+  const { address } = await listenAtDoor('10.0.0.1:1', houseWith(SECRET), { ...parts, take })
+  const connect = () => transport.connect(address, { timeoutMs: 1 })
+  return { clock, parts, greeted, connect }
+}
+
+test('beyond this machine no door listens without a secret', async () => {
+  const { parts } = await rig()
+  const listen = (address: string) =>
+    listenAtDoor(address, houseWith(undefined), { ...parts, take: () => {} })
+  await assert.rejects(listen('0.0.0.0:8650'), { code: 'door/open', message: /--secret-file/ })
+  await listen('127.0.0.1:8650')
+  await listen('unix:/run/feed')
+})
+
+test('the first word of the host, sent with its welcome, reaches the new handler of the caller', async () => {
+  const { clock, parts, greeted, connect } = await rig()
+  const connection = await connect()
+  const heard: string[] = []
+  const take = (): void => connection.onMessage((message) => void heard.push(fromUtf8(message)))
+  const done = greetHost(connection, call, { ...parts, take })
+  await clock.advance(10)
+  await done
+  assert.deepEqual([greeted, heard], [['m1'], ['first word']])
+})
+
+test('callers that do not greet are cut off: after a time, and earlier where many come', async () => {
+  const { clock, greeted, connect } = await rig()
+  let lost = 0
+  const come = async (): Promise<void> => (await connect()).onLost(() => void lost++)
+  const max = doorLimits.strangersMax.value
+  for (let i = 0; i < max + 3; i++) await come()
+  await clock.advance(10)
+  assert.equal(lost, 3)
+  await clock.advance(doorLimits.greetingTimeMaxMs.value)
+  assert.equal(lost, max + 3)
+  assert.deepEqual(greeted, [])
+})
+
+test('many callers that are refused do not fill the log, and are counted there', async () => {
+  const logged: unknown[] = []
+  const { clock, connect } = await rig({ ...silent, warn: (_, facts) => logged.push(facts?.['unlogged']) })
+  const max = doorLimits.refusalsLoggedMax.value
+  const come = async (): Promise<void> => {
+    const connection = await connect()
+    connection.send(utf8('GET / HTTP/1.1'))
+    await clock.advance(1)
+  }
+  for (let i = 0; i < max + 7; i++) await come()
+  assert.deepEqual(logged, Array(max).fill(undefined))
+  await clock.advance(60_000)
+  await come()
+  assert.deepEqual(logged.slice(max), [7])
+})
+
+test('a flood of strangers does not cut off a caller that has greeted', async () => {
+  const { clock, parts, connect } = await rig()
+  const connection = await connect()
+  const take = (): void => connection.onMessage(() => {})
+  await Promise.all([greetHost(connection, call, { ...parts, take }), clock.advance(10)])
+  let lost = 0
+  connection.onLost(() => void lost++)
+  for (let i = 0; i <= doorLimits.strangersMax.value; i++) await connect()
+  await clock.advance(10)
+  assert.equal(lost, 0)
+})
+
+test('a greeting above the size limit ends the connection unread, so it gets no refusal', async () => {
+  const { clock, connect } = await rig()
+  const eventsAfter = async (length: number): Promise<string[]> => {
+    const events: string[] = []
+    const connection = await connect()
+    connection.onMessage(() => void events.push('refusal'))
+    connection.onLost(() => void events.push('lost'))
+    connection.send(new Uint8Array(length))
+    await clock.advance(10)
+    return events
+  }
+  const max = doorLimits.greetingBytesMax.value
+  assert.deepEqual(await eventsAfter(max), ['refusal', 'lost'])
+  assert.deepEqual(await eventsAfter(max + 1), ['lost'])
+})

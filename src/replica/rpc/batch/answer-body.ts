@@ -1,0 +1,394 @@
+/**
+ * Answers one body in one view: a snapshot is bound at a head, and every call reads from it (P8). A long body
+ * yields between its calls, and rebinds at the same head before its snapshot gets too old. If the store has
+ * left that head by then, the run reports it.
+ */
+import { assert } from '#lib/assert.ts'
+import type { ChainConfig } from '#chain/fork/rules.ts'
+import type { ClientKey } from '#lib/fairness/room.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Meter } from '#io/meter.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { Answer, AnswerItem } from '#rpc/answer.ts'
+import type { Body, BodyItem, Call } from '#rpc/envelope.ts'
+import { CODE, type RpcError } from '#rpc/errors.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import type { Store } from '#store/store.ts'
+import {
+  type Answered,
+  failure,
+  type Outcome,
+  retryLater,
+  runCall,
+  TIMED_OUT,
+} from '#replica/rpc/call/answer-call.ts'
+import {
+  type AnswerContext,
+  holds,
+  NotHereYet,
+  TimeOver,
+  TooHeavy,
+} from '#replica/rpc/view/answer-context.ts'
+import type { Aside } from '#replica/rpc/compute/aside.ts'
+import type { AsideOutcome } from '#replica/rpc/compute/compute-messages.ts'
+import type { AnswerMetrics } from '#replica/rpc/call/answer-metrics.ts'
+import type { Board } from '#store/progress/shared-status.ts'
+import type { Methods } from '#replica/rpc/call/handler.ts'
+import type { Lane } from './lane.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import type { Cursor } from '#replica/rpc/view/result-page.ts'
+import { streamPages } from '#replica/rpc/compute/streamed-pages.ts'
+import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
+import type { SharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
+
+/** A body yields to other work after this time. */
+const SLICE_MS_MAX = answeringLimits.turnTimeMaxMs.value
+const CROWDED_CALLS_MAX = answeringLimits.crowdedBatchCallsMax.value
+const FIRST_TURN_LENGTH_MAX = answeringLimits.firstTurnCharactersMax.value
+const SNAPSHOT_MS_MAX = answeringLimits.snapshotTimeMaxMs.value
+/** Time limit of a whole body, as a multiple of one call's limit. Remaining calls are refused. */
+const BODY_TIME_FACTOR = answeringLimits.bodyTimeFactorMax.value
+/** Total length of a batch's answers, as in geth. Remaining calls are refused. */
+const RESPONSE_LENGTH_MAX = answeringLimits.responseCharactersMax.value
+
+const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
+const HEAVY_WAIT_MS_MAX = answeringLimits.heavyWaitMaxMs.value
+const OWN_MS_MAX = answeringLimits.answerTimeMaxMs.value
+const PAUSE_MS_MAX = answeringLimits.pauseTimeMaxMs.value
+const TOO_MANY = 'too many heavy calls wait, try again'
+const FAILED: RpcError = { code: CODE.internal, message: 'internal error' }
+
+export interface BodyParts {
+  readonly store: Store
+  readonly board: Board
+  readonly config: ChainConfig
+  /** See AnswerContext. */
+  readonly missed?: AnswerContext['missed']
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+  readonly served: (snapshot: Snapshot) => HeadContext
+  /** Takes calls that exceed their time in this thread. Without it they run to completion here. */
+  readonly aside?: Aside | undefined
+  /** Overrides the handlers of the method table. */
+  readonly methods?: Methods
+  /** True while memory is short. Bodies that need more than one turn do not continue then. */
+  readonly isShort?: () => boolean
+}
+
+/**
+ * The request of a body. The signal is costly to create, so it is read only if the body outlasts one turn.
+ */
+export interface RequestContext {
+  /** From a gateway: answer in the view of exactly this head. */
+  readonly head?: HeadContext
+  /** X-Min-Block: at this number or above. */
+  readonly minBlock?: number
+  readonly client?: ClientKey
+  readonly signal: AbortSignal
+  /**
+   * Takes over the lane slot of an answered long body, and frees it once the answer is sent. Otherwise
+   * answers that are produced faster than they are read would pile up. By default the slot is freed when the
+   * answer is ready.
+   */
+  readonly keepPlace?: (leave: () => void) => void
+}
+
+export type InView =
+  | { readonly kind: 'answered'; readonly answer: Answer }
+  /** This block is announced, or requested as the minimum, but is not served yet. */
+  | { readonly kind: 'tooLow'; readonly number: number }
+  /** The head is not on this store's chain, or not any more. */
+  | { readonly kind: 'notHeld' }
+  /** The store is in the middle of a switch that is larger than one transaction. */
+  | { readonly kind: 'switching' }
+  /** The body needs more than one turn, and either the lane is full or memory is short. */
+  | { readonly kind: 'busy' }
+
+export type Calls = Extract<Body, { kind: 'calls' }>
+
+export interface RunParts extends BodyParts {
+  readonly snapshots: SharedSnapshots
+  readonly methods: Methods
+  readonly metrics: AnswerMetrics
+  readonly cacheAt: (snapshot: Snapshot) => ResultCache
+  readonly gasMax: bigint
+  readonly timeMaxMs: number
+  readonly lane: Lane
+}
+
+/** The run of one body, and what its calls see of it. */
+export class Run implements AnswerContext {
+  snapshot: Snapshot
+  readonly head: HeadContext
+  readonly config: ChainConfig
+  readonly gasMax: bigint
+  readonly timeMaxMs: number
+  readonly leave: AnswerContext['leave']
+  readonly missed: AnswerContext['missed']
+  readonly #parts: RunParts
+  readonly #request: RequestContext
+  readonly #mayWait: boolean
+  readonly #items: AnswerItem[] = []
+  /** Functions that release the bytes borrowed for the items. */
+  #lent: (() => void)[] = []
+  /** Calls that are to run aside, and the places of their answers. */
+  readonly #heavy: { readonly at: number; readonly call: Call }[] = []
+  #length = 0
+  #turnEndsLength = FIRST_TURN_LENGTH_MAX
+  #isBound = true
+  #isInLane = false
+  #uncountLong: (() => void) | undefined
+  #nowMs: number
+  #callEndsMs = 0
+  #callLeavesMs = 0
+  #pacedMs = 0
+  /** The longest time between two calls of `pace` in the running call. */
+  #longestStepMs = 0
+  #sliceEndsMs: number
+  #snapshotEndsMs: number
+  readonly #endsMs: number
+
+  constructor(
+    snapshot: Snapshot,
+    head: HeadContext,
+    parts: RunParts,
+    request: RequestContext,
+    mayWait: boolean,
+  ) {
+    this.snapshot = snapshot
+    this.head = head
+    this.config = parts.config
+    this.gasMax = parts.gasMax
+    this.timeMaxMs = parts.timeMaxMs
+    this.leave = parts.aside && leave
+    this.missed = parts.missed
+    this.#parts = parts
+    this.#request = request
+    this.#mayWait = mayWait
+    this.#nowMs = parts.clock.nowMs()
+    this.#sliceEndsMs = this.#nowMs + SLICE_MS_MAX
+    this.#snapshotEndsMs = this.#nowMs + SNAPSHOT_MS_MAX
+    this.#endsMs = this.#nowMs + BODY_TIME_FACTOR * parts.timeMaxMs
+  }
+
+  get cache(): ResultCache {
+    return this.#parts.cacheAt(this.snapshot)
+  }
+
+  get announcedNumber(): number {
+    return this.#parts.board.announcedNumber()
+  }
+
+  readonly nowMs = (): number => this.#parts.clock.nowMs()
+
+  readonly pace = (): void => {
+    const nowMs = this.#parts.clock.nowMs()
+    if (nowMs > this.#callEndsMs) throw new TimeOver()
+    // The longest step does not count: the thread may have been preempted. Otherwise light calls would run twice,
+    // just when the processors are busy.
+    this.#longestStepMs = Math.max(this.#longestStepMs, Math.min(nowMs - this.#pacedMs, PAUSE_MS_MAX))
+    this.#pacedMs = nowMs
+    if (nowMs - this.#longestStepMs > this.#callLeavesMs) throw new TooHeavy()
+  }
+
+  begin(body: Calls): InView | Promise<InView> {
+    const { head, minBlock = 0 } = this.#request
+    if (head !== undefined && !holds(this.snapshot, head.head)) return NOT_HELD
+    if (this.snapshot.catchingUpTo !== undefined) return SWITCHING
+    if (this.head.head.number < minBlock) return { kind: 'tooLow', number: minBlock }
+    // If each batch of a burst got a first turn, this thread would miss its heartbeats.
+    const waits = body.items.length > CROWDED_CALLS_MAX && this.#parts.lane.isBusy()
+    return waits ? this.#afterTurn(0, body) : this.#from(0, body)
+  }
+
+  release(): void {
+    if (this.#isBound) this.snapshot.release()
+    if (this.#isInLane) this.#parts.lane.leave()
+    this.#uncountLong?.()
+    this.#isBound = false
+    this.#isInLane = false
+    this.#uncountLong = undefined
+  }
+
+  handOver(): void {
+    const { keepPlace } = this.#request
+    if (!this.#isInLane || keepPlace === undefined) return
+    this.#isInLane = false
+    keepPlace.call(this.#request, () => this.#parts.lane.leave())
+  }
+
+  #from(first: number, body: Calls): InView | Promise<InView> {
+    const { items } = body
+    for (let i = first; i < items.length; i++) {
+      if (this.#nowMs >= this.#sliceEndsMs || this.#length >= this.#turnEndsLength) {
+        this.#uncountLong ??= this.#parts.lane.countLong()
+        return this.#afterTurn(i, body)
+      }
+      const item = items[i] as BodyItem
+      if (item.kind === 'refused') {
+        this.#add({ kind: 'answered', json: item.json })
+        continue
+      }
+      const outcome = this.#timed(item.call)
+      if (outcome instanceof TooHeavy) this.#setAside(item.call)
+      else if (!(outcome instanceof NotHereYet)) {
+        this.#add(outcome.item)
+        if (outcome.free !== undefined) this.#lent.push(outcome.free)
+      } else if (this.#mayWait) return { kind: 'tooLow', number: outcome.number }
+      else this.#add(retryLater(item.call, notServedYet(outcome.number)).item)
+    }
+    const block = this.head.head
+    const verifiedNumber = Math.min(this.snapshot.heads.verified.number, block.number)
+    const answer = { batch: body.batch, items: this.#items, block, verifiedNumber }
+    if (this.#lent.length > 0) Object.assign(answer, this.#freeing())
+    return this.#heavy.length === 0 ? { kind: 'answered', answer } : this.#runAside(answer)
+  }
+
+  #freeing(): Pick<Answer, 'free'> {
+    const lent = this.#lent
+    this.#lent = []
+    return { free: lent.length === 1 ? (lent[0] as () => void) : () => lent.forEach((free) => free()) }
+  }
+
+  #setAside(call: Call): void {
+    this.#heavy.push({ at: this.#items.length, call })
+    this.#items.push(failure(call, TIMED_OUT).item)
+  }
+
+  /** Runs the heavy calls in sequence, so that a batch takes at most one slot in the queue. */
+  async #runAside(answer: Answer): Promise<InView> {
+    const { aside, clock, metrics, isShort } = this.#parts
+    assert(aside !== undefined, 'a call is set aside where a compute thread runs it')
+    this.release() // nothing more is read here
+    const endsMs = this.#endsMs + HEAVY_WAIT_MS_MAX
+    for (const { at, call } of this.#heavy) {
+      if (clock.nowMs() > endsMs) break // those that are left have timed out
+      if (this.#length > RESPONSE_LENGTH_MAX) {
+        this.#items[at] = failure(call, TOO_LARGE).item
+        continue
+      }
+      // Batches take turns at the compute threads, so their results grow side by side.
+      if (this.#length > FIRST_TURN_LENGTH_MAX && isShort?.() === true) return BUSY
+      // A batch is sent whole, so its long results are not paged.
+      const asked = answer.batch ? call : { ...call, paging: {} }
+      const outcome = await aside(asked, this.head, this.#request)
+      this.#request.signal.throwIfAborted()
+      if (outcome.kind === 'notHeld') return NOT_HELD
+      if (outcome.kind === 'tooLow' && this.#mayWait) return outcome
+      // A gateway has other replicas to ask.
+      if (outcome.kind === 'full' && this.#request.head !== undefined) return BUSY
+      if (outcome.kind === 'answered') {
+        this.#count(outcome.item)
+        this.#items[at] =
+          outcome.next === undefined ? outcome.item : this.#paged(call, outcome.item, outcome.next)
+        continue
+      }
+      const refused = refusal(call, outcome)
+      metrics.count(call.method, 0, refused.errorCode)
+      this.#items[at] = refused.item
+    }
+    return { kind: 'answered', answer }
+  }
+
+  /** The pages that follow do not need this run: only its head. */
+  #paged(call: Call, item: AnswerItem, next: Cursor): AnswerItem {
+    const { aside } = this.#parts
+    assert(aside !== undefined && item.kind === 'encoded', 'a compute thread makes pages, as bytes')
+    const { head } = this
+    const { client } = this.#request
+    const more = (from: Cursor, signal: AbortSignal) =>
+      aside({ ...call, paging: { from } }, head, { signal, client })
+    return { kind: 'streamed', stream: streamPages({ parts: item.parts, next }, more) }
+  }
+
+  #timed(call: Call): Outcome {
+    const { aside, clock, metrics, methods, log } = this.#parts
+    if (aside !== undefined && methods.get(call.method)?.lane === 'compute') return new TooHeavy()
+    const startMs = this.#nowMs
+    this.#callEndsMs = startMs + this.timeMaxMs
+    this.#callLeavesMs = aside === undefined ? Number.POSITIVE_INFINITY : startMs + OWN_MS_MAX
+    this.#pacedMs = startMs
+    this.#longestStepMs = 0
+    const refusal =
+      this.#length > RESPONSE_LENGTH_MAX ? TOO_LARGE : startMs > this.#endsMs ? TIMED_OUT : undefined
+    const outcome = refusal === undefined ? runCall(call, this, methods, log) : failure(call, refusal)
+    this.#nowMs = clock.nowMs()
+    if (!(outcome instanceof NotHereYet || outcome instanceof TooHeavy))
+      metrics.count(call.method, (this.#nowMs - startMs) / 1_000, outcome.errorCode)
+    return outcome
+  }
+
+  #add(item: AnswerItem): void {
+    this.#count(item)
+    this.#items.push(item)
+  }
+
+  #count(item: AnswerItem): void {
+    if ('json' in item) this.#length += item.json.length
+    else if (item.kind === 'encoded') for (const { length } of item.parts) this.#length += length
+  }
+
+  /** Yields to other work, then continues if the store still holds the head. */
+  async #afterTurn(next: number, body: Calls): Promise<InView> {
+    const { clock } = this.#parts
+    if (!(await this.#mayGoOn())) return BUSY
+    await clock.sleep(0)
+    this.#request.signal.throwIfAborted()
+    this.#nowMs = clock.nowMs()
+    this.#sliceEndsMs = this.#nowMs + SLICE_MS_MAX
+    this.#turnEndsLength = Number.POSITIVE_INFINITY // few hold more than a first turn's
+    if (!this.#isBound || this.#nowMs >= this.#snapshotEndsMs) {
+      this.#rebind()
+      if (!holds(this.snapshot, this.head.head)) return NOT_HELD
+    }
+    return this.#from(next, body)
+  }
+
+  /** After its first turn a body waits for a place in the lane, without a snapshot. */
+  async #mayGoOn(): Promise<boolean> {
+    const { lane, isShort } = this.#parts
+    if (isShort?.() === true) return false
+    if (this.#isInLane) return true
+    this.#isBound = false
+    this.snapshot.release()
+    this.#isInLane = await lane.enter(this.#request.signal, this.#request.client)
+    this.#request.signal.throwIfAborted()
+    return this.#isInLane
+  }
+
+  #rebind(): void {
+    const old = this.#isBound ? this.snapshot : undefined
+    this.snapshot = this.#parts.snapshots.bind()
+    old?.release()
+    this.#isBound = true
+    this.#snapshotEndsMs = this.#nowMs + SNAPSHOT_MS_MAX
+  }
+}
+
+function leave(): never {
+  throw new TooHeavy()
+}
+
+const NOT_HELD: InView = { kind: 'notHeld' }
+const BUSY: InView = { kind: 'busy' }
+const SWITCHING: InView = { kind: 'switching' }
+
+function refusal(
+  call: Call,
+  outcome: Extract<AsideOutcome, { kind: 'tooLow' | 'full' | 'failed' }>,
+): Answered {
+  switch (outcome.kind) {
+    case 'tooLow':
+      return retryLater(call, notServedYet(outcome.number))
+    case 'full':
+      return retryLater(call, TOO_MANY)
+    case 'failed':
+      return failure(call, FAILED)
+  }
+}
+
+export function notServedYet(number: number): string {
+  return `block ${number} is not served here yet, try again`
+}

@@ -1,0 +1,80 @@
+/** Starts the run of each body (`answer-body.ts`), and owns the parts that all runs of a thread share. */
+import type { CallOptions } from '#replica/rpc/call/answer-call.ts'
+import { declareAnswerMetrics } from '#replica/rpc/call/answer-metrics.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import { createMethods } from '#replica/rpc/methods/methods.ts'
+import { emptiedWhenStale } from '#replica/rpc/view/frame-trust.ts'
+import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { createSharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
+import {
+  type BodyParts,
+  type Calls,
+  type InView,
+  type RequestContext,
+  Run,
+  type RunParts,
+} from './answer-body.ts'
+import { createLane } from './lane.ts'
+
+const CROWDED_CALLS_MAX = answeringLimits.crowdedBatchCallsMax.value
+
+export interface BodyOptions extends CallOptions {
+  /** Size of the cache of encoded blocks and receipts. */
+  readonly cacheBytes: number
+}
+
+export interface BodyRunner {
+  /**
+   * Synchronous if the whole body fits in one turn.
+   * @param mayWait stop at the first call whose block is not served yet
+   */
+  run(body: Calls, request: RequestContext, mayWait: boolean): InView | Promise<InView>
+  /** Lets go of the store while nothing runs. */
+  rest(): void
+}
+
+export function createBodyRunner(options: BodyOptions, parts: BodyParts): BodyRunner {
+  const snapshots = createSharedSnapshots(parts.store, parts)
+  const shared: RunParts = {
+    ...parts,
+    snapshots,
+    methods: parts.methods ?? createMethods(options.clientVersion),
+    metrics: declareAnswerMetrics(parts.meter),
+    cacheAt: emptiedWhenStale(createResultCache(options.cacheBytes, parts.meter), parts.board),
+    gasMax: BigInt(options.callGasMax),
+    timeMaxMs: options.callTimeMaxMs,
+    lane: createLane({
+      runningMax: answeringLimits.longBodiesMax.value,
+      waitingMax: answeringLimits.longBodiesWaitingMax.value,
+    }),
+  }
+  return {
+    rest: snapshots.rest,
+    run(body, request, mayWait) {
+      const { lane } = shared
+      if (body.items.length > CROWDED_CALLS_MAX && lane.isBusy() && lane.isFull(request.client))
+        return { kind: 'busy' }
+      const snapshot = snapshots.bind()
+      let ran: InView | Promise<InView> | undefined
+      let run: Run | undefined
+      try {
+        const head = request.head ?? parts.served(snapshot)
+        run = new Run(snapshot, head, shared, request, mayWait)
+        ran = run.begin(body)
+      } finally {
+        if (!(ran instanceof Promise)) (run ?? snapshot).release()
+      }
+      return ran instanceof Promise ? releasing(ran, run as Run) : ran
+    },
+  }
+}
+
+async function releasing(ran: Promise<InView>, run: Run): Promise<InView> {
+  try {
+    const view = await ran
+    if (view.kind === 'answered') run.handOver()
+    return view
+  } finally {
+    run.release()
+  }
+}

@@ -1,0 +1,77 @@
+/**
+ * The text of a call that a master's client is to answer in this replica's place. The client has a head of
+ * its own, so each tag becomes the block that it names here, by its hash if the method takes one. A method
+ * that takes only numbers gets `at`, the served head: the master compares it with the client's chain before
+ * and after the call. Then the answer is true at the served head, from any client. `held` says that the block
+ * is here: a client without it is behind, and cannot say that there is no such block.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { Call } from '#rpc/envelope.ts'
+import { writtenFilter } from '#rpc/decode/filter.ts'
+import { blockPlace, LATEST, type Tag } from '#rpc/decode/params.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+import { type Method, methodOf } from '#rpc/method-table.ts'
+import type { AnswerContext } from '#replica/rpc/view/answer-context.ts'
+
+type View = Pick<AnswerContext, 'head' | 'snapshot'>
+
+/** Not the user's own text, which could have the fields `at` and `held`. */
+export function plainRequest({ idText, method, params }: Call): string {
+  return JSON.stringify({ jsonrpc: '2.0', id: JSON.parse(idText) as unknown, method, params })
+}
+
+export function forwardedRequest(call: Call, view: View): string {
+  const { idText, method, params } = call
+  const block = methodOf(method)?.block
+  if (block === undefined || (params !== undefined && !Array.isArray(params))) return plainRequest(call)
+  const given = (params ?? []) as unknown[]
+  const place = pinned(given[block.index], block, view)
+  const called = { jsonrpc: '2.0', id: JSON.parse(idText) as unknown, method }
+  if (place === undefined)
+    return isHeld(given[block.index], block, view)
+      ? JSON.stringify({ ...called, params: given, held: true })
+      : plainRequest(call)
+  const withPlace = Array.from({ length: Math.max(given.length, block.index + 1) }, (_, i) =>
+    i === block.index ? place : given[i],
+  )
+  const { head } = view.head
+  const isByHash = block.by === 'hash' && typeof place === 'object'
+  const pin = isByHash ? { held: true } : { at: { number: quantityText(head.number), hash: head.hash } }
+  return JSON.stringify({ ...called, params: withPlace, ...pin })
+}
+
+/** The user has named a block of this chain by its hash. */
+function isHeld(value: unknown, { index, by }: NonNullable<Method['block']>, { snapshot }: View): boolean {
+  if (by !== 'hash' || value === undefined || value === null) return false
+  const place = blockPlace(value, index)
+  return place.kind === 'hash' && snapshot.numberOf(place.hash) !== undefined
+}
+
+/** Undefined if the user's parameter is forwarded unchanged. */
+function pinned(value: unknown, { index, by }: NonNullable<Method['block']>, view: View): unknown {
+  if (by === 'range') return pinnedRange(value, view.head)
+  const place = value === undefined || value === null ? LATEST : blockPlace(value, index)
+  if (place.kind === 'hash') return undefined
+  const number = place.kind === 'number' ? place.number : marked(view.head, place.tag)?.number
+  if (number === undefined) return undefined
+  const hash = by === 'hash' ? view.snapshot.hashAt(number) : undefined
+  return hash === undefined ? quantityText(number) : { blockHash: hash }
+}
+
+/** The filter's ends without the tags that move. */
+function pinnedRange(filter: unknown, head: HeadContext): unknown {
+  if (typeof filter !== 'object' || filter === null) return undefined
+  const { blockHash, fromBlock, toBlock, ...criteria } = writtenFilter(filter)
+  if (blockHash !== undefined && blockHash !== null) return undefined
+  const end = (value: unknown): unknown => {
+    const block = marked(head, (value ?? 'latest') as Tag)
+    return block === undefined ? value : quantityText(block.number)
+  }
+  return { ...criteria, fromBlock: end(fromBlock), toBlock: end(toBlock) }
+}
+
+/** Undefined for `earliest` and `pending`, which the client resolves itself. */
+function marked({ head, safe, finalized }: HeadContext, tag: Tag): BlockRef | undefined {
+  return { latest: head, safe, finalized, earliest: undefined, pending: undefined }[tag]
+}

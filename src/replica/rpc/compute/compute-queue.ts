@@ -1,0 +1,210 @@
+/**
+ * Stands between answer threads, which set heavy calls aside, and compute threads, which run one at a time each. Clients take turns, and so
+ * do the methods of one client, so that a crowd of calls does not keep others waiting. Within a method the first call is served first.
+ * The number of waiting calls and
+ * their time are limited. A call whose thread ends under it is run once more. A cancelled call leaves the queue, or is told to stop. A thread
+ * that does not come back in time is ended from outside. A trace that misses state keeps its place while that is fetched, and runs again.
+ */
+import { type ClientKey, Room } from '#lib/fairness/room.ts'
+import type { Clock, Timer } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Mailbox } from '#io/mailbox.ts'
+import type { Meter } from '#io/meter.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import {
+  type AsideOutcome,
+  buffersOf,
+  type Cancelled,
+  type ComputeAsk,
+  type ComputeNews,
+  type ComputeOrder,
+  type ComputeReply,
+  type HeavyCall,
+} from './compute-messages.ts'
+import type { Need, Supplied, Supply } from '#replica/rpc/state-fetch/need.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+
+const WAITING_MAX = answeringLimits.heavyCallsMax.value
+const WAIT_MS_MAX = answeringLimits.heavyWaitMaxMs.value
+const RUNS_MAX = answeringLimits.heavyRunsMax.value
+const OVERRUN_MAX_MS = answeringLimits.heavyOverrunMaxMs.value
+const JOBS = 2 ** 31
+
+export interface ComputeQueue {
+  /** Returns a function that removes the answer thread and all its pending calls. */
+  addAnswerer(answerer: Mailbox<ComputeReply, ComputeAsk>): () => void
+  /** Returns a function that removes the compute thread after it has ended. */
+  addComputer(computer: Computing): () => void
+}
+
+export interface Computing {
+  readonly box: Mailbox<ComputeOrder, ComputeNews>
+  readonly cancelled: Cancelled
+  /** Ends it from outside. */
+  kill(): void
+}
+
+interface Job {
+  readonly number: number
+  readonly call: HeavyCall
+  readonly head: HeadContext
+  readonly client: ClientKey
+  readonly settle: (outcome: AsideOutcome) => void
+  readonly isOf: (answerer: object, id?: number) => boolean
+  runs: number
+  supply?: Supply | undefined
+  supplied?: Supplied
+  timer: Timer | undefined
+}
+
+export interface ComputeQueueParts {
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+  /** Makes the supply of one call; undefined if no state can be fetched. */
+  readonly supply?: (() => Supply) | undefined
+}
+
+export function createComputeQueue(
+  options: { readonly callTimeMaxMs: number },
+  { clock, log, meter, supply }: ComputeQueueParts,
+): ComputeQueue {
+  const metrics = declareMetrics(meter)
+  /** The client of the first job has the next turn. */
+  let waiting: Job[] = []
+  const room = new Room(WAITING_MAX)
+  const running = new Map<Computing, Job>()
+  const fetching = new Map<Job, AbortController>()
+  const idle = new Set<Computing>()
+  /** When each method had its last turn. */
+  const turns = new Map<string, number>()
+  let lastTurn = 0
+  let lastJob = 0
+
+  const end = (job: Job, outcome: AsideOutcome): void => {
+    job.timer?.cancel()
+    metrics.calls.add(1, { outcome: outcome.kind })
+    job.settle(outcome)
+  }
+  const dequeue = (job: Job): void => {
+    waiting.splice(waiting.indexOf(job), 1)
+    room.leave(job.client)
+  }
+  const enqueue = (job: Job): void => {
+    room.enter(job.client)
+    waiting.push(job)
+    job.timer = clock.after(WAIT_MS_MAX, () => {
+      dequeue(job)
+      end(job, { kind: 'full' })
+    })
+    dispatch()
+  }
+  const takeNext = (): Job | undefined => {
+    const turnOf = ({ call }: Job): number => turns.get(call.method) ?? 0
+    const [first] = waiting
+    if (first === undefined) return undefined
+    const own = waiting.filter(({ client }) => client === first.client)
+    const next = own.reduce((best, job) => (turnOf(job) < turnOf(best) ? job : best))
+    waiting = [...waiting.filter(({ client }) => client !== first.client), ...own]
+    dequeue(next)
+    turns.set(next.call.method, ++lastTurn)
+    return next
+  }
+  const dispatch = (): void => {
+    for (const computer of idle) {
+      const job = takeNext()
+      if (job === undefined) break
+      idle.delete(computer)
+      running.set(computer, job)
+      job.runs++
+      job.timer?.cancel()
+      job.timer = clock.after(options.callTimeMaxMs + OVERRUN_MAX_MS, () => {
+        log.warn('a heavy call does not end: its thread is ended', { method: job.call.method })
+        computer.kill()
+      })
+      const supplied = supply && (job.supplied ?? ({ kind: 'nothing' } as const))
+      computer.box.post({ job: job.number, call: job.call, head: job.head, client: job.client, supplied })
+    }
+    metrics.waiting.set(waiting.length)
+  }
+  const runSupplied = async (job: Job, need: Need, otherwise: AsideOutcome): Promise<void> => {
+    const user = new AbortController()
+    job.timer?.cancel()
+    job.supply ??= supply?.()
+    fetching.set(job, user)
+    room.enter(job.client)
+    const supplied = await job.supply?.(need, user.signal)
+    room.leave(job.client)
+    fetching.delete(job)
+    if (supplied === undefined || user.signal.aborted) return end(job, otherwise)
+    job.supplied = supplied
+    job.runs--
+    enqueue(job)
+  }
+  const cancel = (which: (job: Job) => boolean): void => {
+    for (const [job, user] of fetching) if (which(job)) user.abort()
+    for (const job of waiting.filter(which)) {
+      dequeue(job)
+      job.timer?.cancel()
+      metrics.calls.add(1, { outcome: 'cancelled' })
+    }
+    // A running job returns by itself once it sees this number.
+    for (const [computer, job] of running) if (which(job)) computer.cancelled.set(job.number)
+    metrics.waiting.set(waiting.length)
+  }
+
+  return {
+    addAnswerer(answerer) {
+      answerer.onMessage((ask) => {
+        const { id } = ask
+        if (ask.kind === 'cancel') return cancel((job) => job.isOf(answerer, id))
+        const settle = (outcome: AsideOutcome): void => answerer.post({ id, outcome }, buffersOf(outcome))
+        // Refusing a later page would cut an answer that has begun.
+        if (ask.call.paging?.from === undefined && !room.admits(ask.client)) {
+          metrics.calls.add(1, { outcome: 'full' })
+          return settle({ kind: 'full' })
+        }
+        lastJob = (lastJob + 1) % JOBS
+        enqueue({
+          ...{ number: lastJob, call: ask.call, head: ask.head, settle, runs: 0, timer: undefined },
+          client: ask.client,
+          isOf: (whom, which = id) => whom === answerer && which === id,
+        })
+      })
+      return () => cancel((job) => job.isOf(answerer))
+    },
+    addComputer(computer) {
+      computer.box.onMessage(({ job: number, outcome, need }) => {
+        const job = running.get(computer)
+        if (job?.number !== number) return
+        running.delete(computer)
+        idle.add(computer)
+        if (need === undefined || computer.cancelled.is(number)) end(job, outcome)
+        else void runSupplied(job, need, outcome)
+        dispatch()
+      })
+      idle.add(computer)
+      dispatch()
+      return () => {
+        const job = running.get(computer)
+        running.delete(computer)
+        idle.delete(computer)
+        if (job === undefined) return
+        job.timer?.cancel()
+        if (job.runs < RUNS_MAX && !computer.cancelled.is(job.number)) enqueue(job)
+        else end(job, { kind: 'failed' })
+      }
+    },
+  }
+}
+
+function declareMetrics(meter: Meter) {
+  return {
+    calls: meter.counter(
+      'drover_replica_heavy_calls_total',
+      'calls set aside for compute threads, by outcome',
+      { outcome: ['answered', 'notHeld', 'tooLow', 'full', 'failed', 'cancelled'] },
+    ),
+    waiting: meter.gauge('drover_replica_heavy_calls_waiting', 'calls that wait for a compute thread'),
+  }
+}

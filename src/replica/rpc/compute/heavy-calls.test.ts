@@ -1,0 +1,318 @@
+/** Calls that need more than their time in an answer thread, from the answerer through the queue to a computer, all in one thread. */
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
+import type { Clock } from '#io/clock.ts'
+import { silent } from '#io/logger.ts'
+import type { Mailbox } from '#io/mailbox.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { openStore } from '#store/open-store.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import type { StoreWriter } from '#store/store.ts'
+import { stored } from '#store/testing/stored.ts'
+import { type Aside, createAside } from './aside.ts'
+import { createAnswerer } from '#replica/rpc/batch/answerer.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import { BelowHorizon, findNumber, NO_CLIENT, onlyClient } from '#replica/rpc/view/answer-context.ts'
+import type { Handler, Methods } from '#replica/rpc/call/handler.ts'
+import { ResultPage } from '#replica/rpc/view/result-page.ts'
+import { createMethods } from '#replica/rpc/methods/methods.ts'
+import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import {
+  type AsideOutcome,
+  CANCELLED_BYTES,
+  type ComputeAsk,
+  type ComputeNews,
+  type ComputeOrder,
+  type ComputeReply,
+  createCancelled,
+} from './compute-messages.ts'
+import { createComputeQueue } from './compute-queue.ts'
+import { startComputer } from './computer.ts'
+
+const OPTIONS = {
+  clientVersion: 'test',
+  serve: 'eager',
+  callGasMax: 50_000_000,
+  callTimeMaxMs: 5_000,
+  cacheBytes: 0,
+} as const
+/** Counts down from 200,000, then returns the number of the block that it runs in. */
+const HEAVY = { data: '0x6300030d405b6001900380600557435f5260205ff3' }
+const LIGHT = { data: '0x435f5260205ff3' }
+
+/** Each reading advances the clock by a quarter of a millisecond, so only long code hits its deadline. */
+function ticking(): Clock {
+  const clock = createVirtualClock()
+  let nowMs = 0
+  return { ...clock, nowMs: () => (nowMs += 0.25) }
+}
+
+/** Two ends of a mailbox; each message is a turn of its own. */
+function pair<A, B>(): [Mailbox<A, B>, Mailbox<B, A>] {
+  let left: (message: B) => void = () => {}
+  let right: (message: A) => void = () => {}
+  return [
+    { post: (message) => queueMicrotask(() => right(message)), onMessage: (take) => void (left = take) },
+    { post: (message) => queueMicrotask(() => left(message)), onMessage: (take) => void (right = take) },
+  ]
+}
+
+/** A replica whose answerer sets aside what a computer then runs, or what the test answers. `traces` is of lane `compute`. */
+function replica(answerAside?: (real: Aside) => Aside, traces: Handler = () => null, isShort = () => false) {
+  const methods: Methods = new Map([
+    ...createMethods('test'),
+    ['test_trace', { handler: traces, lane: 'compute' }],
+    [
+      'test_leaves',
+      { handler: (params, context) => (context.leave?.(), traces(params, context)), lane: 'light' },
+    ],
+  ])
+  const chain = createChainBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  board.setReady()
+  board.setSequence(1)
+  const parts = { board, config: chain.genesis.config, clock: ticking(), log: silent, methods }
+  const meter = createMeterRegistry()
+  const queue = createComputeQueue(OPTIONS, { clock: createVirtualClock(), log: silent, meter })
+  const [queueEnd, computerEnd] = pair<ComputeOrder, ComputeNews>()
+  const cancelled = createCancelled(new SharedArrayBuffer(CANCELLED_BYTES))
+  queue.addComputer({ box: queueEnd, cancelled, kill: () => assert.fail('a computer is not ended') })
+  const gaveWay = { times: 0 }
+  const giveWay = (): void => void gaveWay.times++
+  startComputer(OPTIONS, { ...parts, giveWay, meter, openStore: () => store, cancelled, queue: computerEnd })
+  const [ours, theirs] = pair<ComputeReply, ComputeAsk>()
+  queue.addAnswerer(ours)
+  const real = createAside(theirs)
+  const aside = answerAside?.(real) ?? real
+  const wakes = new Set<() => void>()
+  const onceMoved = (wake: () => void) => {
+    wakes.add(wake)
+    return () => wakes.delete(wake)
+  }
+  const answerer = createAnswerer(OPTIONS, { ...parts, store, meter, onceMoved, aside, isShort })
+  const write = (change: (writer: StoreWriter) => void): void => {
+    board.setSequence(board.sequence() + 1)
+    store.commit(change)
+    for (const wake of wakes) wake()
+  }
+  const add = (): void => {
+    const frame = chain.next()
+    write((writer) => writer.apply(frame))
+  }
+  const ask = async (...calls: readonly object[]) => {
+    const body = calls.map((call, id) => ({
+      jsonrpc: '2.0',
+      id,
+      ...('method' in call ? call : { method: 'eth_call', params: [call, 'latest'] }),
+    }))
+    const answer = await answerer.answer(utf8(JSON.stringify(body)), { signal: new AbortController().signal })
+    assert.ok('items' in answer)
+    const texts = answer.items.map((item) =>
+      'json' in item ? item.json : 'parts' in item ? fromUtf8(joinParts(item.parts)) : '{}',
+    )
+    const answers = texts.map((text) => JSON.parse(text) as { result?: string; error?: { code: number } })
+    return { ...answer, answers, numbers: answers.map(({ result }) => Number(result)) }
+  }
+  /** One call by itself: its result may be long. */
+  const askOne = async (method: string) => {
+    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [] }))
+    const answer = await answerer.answer(body, { signal: new AbortController().signal })
+    assert.ok('items' in answer)
+    return answer.items[0]
+  }
+  return { add, ask, askOne, answerer, board, meter, chain, write, gaveWay }
+}
+
+test('a batch gathers no more long results while memory is short', async () => {
+  let traced = 0
+  const { answerer } = replica(
+    undefined,
+    () => 'f'.repeat(++traced * 300_000),
+    () => traced > 0,
+  )
+  const calls = [1, 2, 3].map((id) => ({ jsonrpc: '2.0', id, method: 'test_trace' }))
+  const answer = await answerer.answer(utf8(JSON.stringify(calls)), new AbortController())
+  assert.ok('items' in answer)
+  assert.deepEqual([answer.items.map(({ kind }) => kind), traced], [['retry', 'retry', 'retry'], 1])
+})
+
+test('a heavy call offers its core to other threads again and again', async () => {
+  const { add, ask, gaveWay } = replica()
+  add()
+  assert.deepEqual((await ask(HEAVY)).numbers, [1])
+  assert.ok(gaveWay.times > 1)
+})
+
+test('a batch of light and heavy calls is answered in its order, at one block, whatever comes meanwhile', async () => {
+  const { add, ask, meter } = replica((real) => async (call, head, signal) => {
+    add() // while the call is on its way
+    return real(call, head, signal)
+  })
+  add()
+  const { numbers, block } = await ask(LIGHT, HEAVY, LIGHT, HEAVY)
+  assert.equal(block?.number, 1)
+  assert.deepEqual(numbers, [1, 1, 1, 1])
+  assert.match(meter.render(), /drover_replica_heavy_calls_total\{outcome="answered"\} 2/)
+  assert.match(meter.render(), /drover_replica_requests_total\{method="eth_call"\} 4/)
+})
+
+test('a compute thread hands a long text over as bytes, and a short one as it is', async () => {
+  const text = 'é'.repeat(20_000)
+  for (const [result, kind] of [
+    [text, 'encoded'],
+    ['short', 'answered'],
+  ] as const) {
+    const { add, askOne } = replica(undefined, () => result)
+    add()
+    const item = await askOne('test_trace')
+    assert.equal(item?.kind, kind)
+    const json = 'parts' in item ? fromUtf8(joinParts(item.parts)) : 'json' in item ? item.json : ''
+    assert.equal((JSON.parse(json) as { result: string }).result, result)
+  }
+})
+
+test('a light call is not set aside', async () => {
+  const { add, ask } = replica(() => () => assert.fail('it had time enough'))
+  add()
+  assert.deepEqual((await ask(LIGHT)).numbers, [1])
+})
+
+test('a body whose head was reorganised away while a call was aside begins anew, at the new head', async () => {
+  let reorgs = 0
+  const { add, ask, chain, write } = replica((real) => async (call, head, signal) => {
+    if (reorgs++ === 0) {
+      const other = chain.next({ parent: chain.genesis, extra: 'other' })
+      const next = chain.next({ parent: other })
+      write((writer) => {
+        writer.undo()
+        writer.apply(other)
+        writer.apply(next)
+      })
+    }
+    return real(call, head, signal)
+  })
+  add()
+  assert.deepEqual((await ask(LIGHT, HEAVY)).numbers, [2, 2])
+  assert.equal(reorgs, 2)
+})
+
+test('what was refused aside is refused in its place: try again where too many wait, an error where it failed twice', async () => {
+  const outcomes: AsideOutcome[] = [{ kind: 'full' }, { kind: 'failed' }]
+  const { add, ask } = replica(() => async () => outcomes.shift() as AsideOutcome)
+  add()
+  const { items, answers } = await ask(LIGHT, HEAVY, HEAVY)
+  assert.deepEqual(
+    items.map(({ kind }) => kind),
+    ['answered', 'retry', 'answered'],
+  )
+  assert.deepEqual(
+    answers.map(({ error }) => error?.code),
+    [undefined, -32005, -32603],
+  )
+})
+
+test('a method of lane `compute` starts aside: its answer thread runs nothing of it', async () => {
+  let runs = 0
+  let asides = 0
+  const count = (real: Aside): Aside => {
+    return (call, head, signal) => {
+      asides++
+      assert.equal(runs, 0)
+      return real(call, head, signal)
+    }
+  }
+  const { add, ask } = replica(count, (params, context) => {
+    runs++
+    context.pace()
+    return [params as string[], context.head.head.number]
+  })
+  add()
+  const { answers } = await ask(LIGHT, { method: 'test_trace', params: ['0x1'] })
+  assert.deepEqual(answers[1]?.result, [['0x1'], 1])
+  assert.deepEqual([runs, asides], [1, 1])
+})
+
+test('the answers of heavy calls count towards the length of their batch', async () => {
+  const half = 'x'.repeat(answeringLimits.responseCharactersMax.value / 2)
+  const { add, ask } = replica(undefined, () => half)
+  add()
+  const trace = { method: 'test_trace', params: [] }
+  const { answers } = await ask(trace, trace, trace, trace)
+  assert.deepEqual(
+    answers.map(({ error }) => error?.code),
+    [undefined, undefined, -32003, -32003],
+  )
+})
+
+test('a method of lane `compute` waits for an announced block, and is forwarded where a client alone knows', async () => {
+  const { add, ask, board } = replica(undefined, (params, context) => {
+    const place = params === 'pending' ? ({ kind: 'tag', tag: params } as const) : TWO
+    return findNumber(context, place) ?? null
+  })
+  add()
+  board.announce(2)
+  const waiting = ask({ method: 'test_trace', params: 2 })
+  await new Promise(setImmediate)
+  add()
+  assert.equal((await waiting).answers[0]?.result, 2)
+  const { items } = await ask({ method: 'test_trace', params: 'pending' })
+  assert.equal(items[0]?.kind, 'forward')
+})
+
+test('a call that has left its answer thread may be forwarded, unless its state was pruned meanwhile', async () => {
+  const outcomeOf = async (wanted: Error) => {
+    const { items, answers } = await replica(undefined, () => {
+      throw wanted
+    }).ask({ method: 'test_leaves', params: [] })
+    return answers[0]?.error?.code ?? items[0]?.kind
+  }
+  assert.equal(await outcomeOf(onlyClient('the next base fee')), 'forward')
+  assert.equal(await outcomeOf(new BelowHorizon({ error: NO_CLIENT })), -32005)
+})
+
+const TWO = { kind: 'number', number: 2 } as const
+
+/** Counts to four, a page each. */
+const inPages: Handler = (_, { paging }) => {
+  const n = paging?.from?.['n'] ?? 1
+  return new ResultPage(utf8(String(n)), n === 4 ? undefined : { n: n + 1 })
+}
+
+test('a long result leaves in pages, each of which is made when the one before has been taken', async () => {
+  let made = 0
+  const { add, askOne } = replica(undefined, (...call) => {
+    made++
+    return inPages(...call)
+  })
+  add()
+  const item = await askOne('test_trace')
+  assert.equal(item?.kind, 'streamed')
+  let text = ''
+  for (let taken = 1; ; taken++) {
+    const parts = await item.stream.next()
+    if (parts === undefined) break
+    assert.equal(made, taken)
+    text += fromUtf8(joinParts(parts))
+  }
+  assert.equal(text, '{"jsonrpc":"2.0","id":1,"result":1234}')
+})
+
+test('a long result whose block is reorganised away breaks off: no page is of another block', async () => {
+  const { add, askOne, chain, write } = replica(undefined, inPages)
+  add()
+  const item = await askOne('test_trace')
+  assert.equal(item?.kind, 'streamed')
+  await item.stream.next()
+  const other = chain.next({ parent: chain.genesis, extra: 'other' })
+  write((writer) => {
+    writer.undo()
+    writer.apply(other)
+  })
+  await assert.rejects(async () => item.stream.next(), /reorganised away/)
+})

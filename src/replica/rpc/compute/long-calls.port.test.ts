@@ -1,0 +1,148 @@
+/** Calls that run in a compute thread for longer than a snapshot may live, over a real store with a trie that moves on meanwhile. */
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { refOf } from '#chain/block/frame.ts'
+import { bigintTo, fromUtf8, joinParts, toHex } from '#lib/bytes.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import type { Clock } from '#io/clock.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { AnswerItem } from '#rpc/answer.ts'
+import { readBody } from '#rpc/envelope.ts'
+import { openStore } from '#store/open-store.ts'
+import { stored } from '#store/testing/stored.ts'
+import {
+  ADDRESSES,
+  after,
+  difference,
+  FIRST,
+  genesisWorld,
+  rootOf,
+  SLOTS,
+  type World,
+  worldBuilder,
+} from '#store/testing/trie-world.ts'
+import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { CANCELLED_BYTES, type ComputeNews, type ComputeOrder, createCancelled } from './compute-messages.ts'
+import { startComputer } from './computer.ts'
+
+const BLOCKS = 30
+const WHO = 8
+/** Clock readings between two renewals of the snapshot. */
+const LOOKS_PER_SNAPSHOT = 7
+const SNAPSHOT_MS = 500
+
+/** A store on disk with some blocks, and a computer over it, whose clock a test moves. */
+function compute() {
+  const folder = mkdtempSync(join(tmpdir(), 'drover-long-calls-'))
+  const kv = openLmdb({ path: join(folder, 'store'), mode: 'writer', durable: false })
+  const store = openStore(kv, { compress: stored, trie: true })
+  const builder = worldBuilder()
+  store.initialise(builder.identity, builder.genesis)
+  let world: World = genesisWorld
+  let number = FIRST
+  const add = () => {
+    number++
+    const next = after(world, [
+      { who: WHO, balance: number, slots: SLOTS.map((_, slot) => [slot, 1 + ((number + slot) % 3)]) },
+    ])
+    const log = {
+      address: ADDRESSES[WHO] as Uint8Array,
+      topics: [bigintTo(BigInt(number), 32)],
+      data: new Uint8Array(3),
+    }
+    const frame = builder.next({
+      ...difference(world, next),
+      stateRoot: rootOf(next),
+      logs: [[log, log], [log]],
+    })
+    world = next
+    store.commit((writer) => writer.apply(frame))
+    return refOf(frame.block.header)
+  }
+  const head = Array.from({ length: BLOCKS }, add).at(-1) as ReturnType<typeof add>
+
+  let bound = 0
+  let looks = 0
+  let stepMs = 0
+  const clock: Clock = { ...createVirtualClock(), nowMs: () => ++looks * stepMs }
+  const orders: ((order: ComputeOrder) => void)[] = []
+  const said: ComputeNews[] = []
+  startComputer(
+    { clientVersion: 'test', callGasMax: 50_000_000, callTimeMaxMs: 300_000 },
+    {
+      openStore: () => ({
+        ...store,
+        snapshot() {
+          bound++
+          return store.snapshot()
+        },
+      }),
+      board: createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+      config: builder.genesis.config,
+      ...{ clock, log: silent, meter: createMeterRegistry() },
+      cancelled: createCancelled(new SharedArrayBuffer(CANCELLED_BYTES)),
+      queue: { post: (news) => void said.push(news), onMessage: (take) => void orders.push(take) },
+    },
+  )
+  /** @param steps by which the clock moves at each look */
+  const run = (method: string, params: readonly unknown[], steps: number) => {
+    stepMs = steps
+    bound = 0
+    const body = readBody(utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params })))
+    assert.ok(body.kind === 'calls' && body.items[0]?.kind === 'call')
+    const order = {
+      job: said.length + 1,
+      call: body.items[0].call,
+      head: { position: 1, head, safe: head, finalized: head },
+    }
+    orders[0]?.(order)
+    const outcome = said.at(-1)?.outcome
+    assert.ok(outcome?.kind === 'answered', outcome?.kind)
+    return { text: textOf(outcome.item), bound }
+  }
+  const close = async () => {
+    await kv.close()
+    rmSync(folder, { recursive: true })
+  }
+  return { add, run, close }
+}
+
+function textOf(item: AnswerItem): string {
+  if (item.kind === 'encoded') return fromUtf8(joinParts(item.parts))
+  return 'json' in item ? item.json : assert.fail(item.kind)
+}
+
+test('a call that outlives its snapshots says what it says within one, while blocks come', async () => {
+  // Two stores with the same blocks, so that neither run finds what the other has kept.
+  const [still, moving] = [compute(), compute()]
+  const who = toHex(ADDRESSES[WHO] as Uint8Array)
+  const slots = SLOTS.map((slot) => toHex(slot))
+  const old = `0x${(FIRST + 3).toString(16)}`
+  const calls: readonly (readonly [method: string, ...params: unknown[]])[] = [
+    ['eth_getProof', who, slots, 'latest'],
+    ['eth_getProof', who, slots, old],
+    ['eth_getStorageValues', { [who]: slots }, old],
+    ['eth_getLogs', { fromBlock: old, toBlock: 'latest' }],
+    ['eth_feeHistory', '0x400', 'latest', [10, 50]],
+    ['eth_getBlockReceipts', old],
+    ['debug_getRawReceipts', old],
+  ]
+  for (const [method, ...params] of calls) {
+    const quick = still.run(method, params, 0)
+    assert.doesNotMatch(quick.text, /"error"/, method)
+    assert.equal(quick.bound, 1)
+    moving.add()
+    const slow = moving.run(method, params, SNAPSHOT_MS / LOOKS_PER_SNAPSHOT)
+    assert.equal(slow.text, quick.text, method)
+    if (!method.endsWith('Receipts')) assert.ok(slow.bound > 1, `${method} has bound its snapshot anew`)
+  }
+  await still.close()
+  await moving.close()
+})

@@ -1,0 +1,72 @@
+/** eth_createAccessList. */
+import { findAccessList } from '#evm/call/access-list.ts'
+import type { CallContext, CallInput, CallOutcome, CallRunner } from '#evm/call/call.ts'
+import { overrideState } from '#evm/call/overrides.ts'
+import { fillFees } from '#evm/fill-fees.ts'
+import { nonceOf } from '#evm/pre-check.ts'
+import { unsignedTransaction } from '#evm/unsigned-transaction.ts'
+import { toHex } from '#lib/bytes.ts'
+import { callObject } from '#rpc/decode/call-object.ts'
+import type { StateOverrides } from '#chain/call-input.ts'
+import { stateOverrides } from '#rpc/decode/overrides.ts'
+import { type BlockPlace, blockPlace, LATEST, optional, readParams, required } from '#rpc/decode/params.ts'
+import { accessListJson, quantityText } from '#rpc/encode/encode.ts'
+import { failed } from '#rpc/errors.ts'
+import type { Handler } from '#replica/rpc/call/handler.ts'
+import { type AnswerContext, missingState, stateAt } from '#replica/rpc/view/answer-context.ts'
+import { callFailure, paceOfCode } from './call-context.ts'
+
+const NOBODY = new Uint8Array(20)
+
+export function createAccessList(
+  caller: CallRunner,
+  suggestedTip: (context: AnswerContext) => bigint,
+): Handler {
+  return (params, context) => {
+    const [call, where, state] = readParams(
+      params,
+      required(callObject),
+      optional<BlockPlace>(blockPlace, LATEST),
+      optional<StateOverrides>(stateOverrides, new Map()),
+    )
+    const { view: own, header, rules } = stateAt(context, where)
+    // geth refuses to move precompiles here, and runs them whatever is overridden.
+    const overridden = overrideState(own, state, undefined)
+    if ('kind' in overridden) throw callFailure(overridden, context)
+    const { view } = overridden
+    // Without any fee the sender needs no funds for gas.
+    const priced = namesFee(call)
+      ? fillFees(call, { header, rules, suggestedTip: () => suggestedTip(context) })
+      : call
+    if ('kind' in priced) throw failed('server', priced.reason)
+    const nonce = call.nonce ?? nonceOf(call.from ?? NOBODY, view)
+    if (typeof nonce !== 'bigint') throw missingState(context)
+    const input = { ...priced, nonce }
+    const at = { view, header, rules, gasMax: context.gasMax, pace: paceOfCode(context) }
+    const { accessList, outcome } = findAccessList(caller, input, at)
+    if (outcome.kind === 'missing') throw missingState(context)
+    if (outcome.kind === 'refused') throw failed('server', refusalText(outcome, { ...input, accessList }, at))
+    return {
+      accessList: accessListJson(accessList),
+      ...(outcome.kind === 'reverted' && { error: 'execution reverted' }),
+      ...(outcome.kind === 'halted' && { error: outcome.reason }),
+      gasUsed: quantityText(outcome.gasUsed),
+    }
+  }
+}
+
+function namesFee({ gasPrice, maxFeePerGas, maxPriorityFeePerGas, maxFeePerBlobGas }: CallInput): boolean {
+  return [gasPrice, maxFeePerGas, maxPriorityFeePerGas, maxFeePerBlobGas].some((fee) => fee !== undefined)
+}
+
+/** geth's message names the transaction that the call would become. */
+function refusalText(
+  { reason, suppliedGas: gas }: Extract<CallOutcome, { kind: 'refused' }>,
+  call: CallInput & { readonly nonce: bigint },
+  { header, rules: { chainId } }: CallContext,
+): string {
+  if (gas === undefined) return reason
+  const legacyFees = header.baseFeePerGas === undefined
+  const { hash } = unsignedTransaction(call, { nonce: call.nonce, gas, chainId, legacyFees })
+  return `failed to apply transaction: ${toHex(hash)} err: ${reason}`
+}

@@ -1,0 +1,63 @@
+/**
+ * The tips that a block's transactions paid above its base fee. Gas prices and fee histories read a sliding
+ * window of the same blocks, so tips are cached by block hash. They are read straight from the rows' bytes,
+ * because decoding transactions costs ten times as much.
+ */
+import { tipOf } from '#rpc/encode/transaction-bytes.ts'
+import { type AnswerContext, headerAt } from '#replica/rpc/view/answer-context.ts'
+
+/** Wei per gas; a bigint if it is not a safe integer. */
+export type Tip = number | bigint
+
+export interface BlockTips {
+  /** Of all transactions, lowest first. */
+  readonly tips: readonly Tip[]
+  /** Cumulative gas of the transactions. */
+  readonly gasUpTo: readonly number[]
+  /** The lowest meaningful tips, as geth's oracle samples them. */
+  readonly samples: readonly Tip[]
+  readonly heldBytes: number
+}
+
+/** geth's defaults. Tips under 2 wei, and tips paid by the block's own beneficiary, are ignored. */
+const SAMPLES = 3
+const SAMPLED_FROM = 2
+const BYTES_PER_TRANSACTION = 16
+
+export function tipsAt(context: AnswerContext, number: number): BlockTips {
+  const { cache, snapshot } = context
+  return cache.get(`tips ${snapshot.hashAt(number)}`, () => readTips(context, number)) as BlockTips
+}
+
+interface Paid {
+  readonly tip: Tip
+  readonly gas: number
+  readonly isOwn: boolean
+}
+
+function readTips(context: AnswerContext, number: number): BlockTips {
+  const { baseFeePerGas = 0n, beneficiary } = headerAt(context, number)
+  const gasUsed = context.snapshot.gasUsed(number)
+  const paid: Paid[] = []
+  context.snapshot.visitTransactions(number, (bytes, transactionAt, senderAt) => {
+    const isOwn = beneficiary.every((byte, i) => byte === bytes[senderAt + i])
+    paid.push({ tip: tipOf(bytes, transactionAt, baseFeePerGas), gas: gasUsed?.[paid.length] ?? 0, isOwn })
+  })
+  paid.sort((a, b) => (a.tip < b.tip ? -1 : a.tip > b.tip ? 1 : 0))
+  let sum = 0
+  return {
+    tips: paid.map(({ tip }) => tip),
+    gasUpTo: paid.map(({ gas }) => (sum += gas)),
+    samples: samplesOf(paid),
+    heldBytes: BYTES_PER_TRANSACTION * paid.length,
+  }
+}
+
+function samplesOf(paid: readonly Paid[]): Tip[] {
+  const samples: Tip[] = []
+  for (const { tip, isOwn } of paid) {
+    if (samples.length === SAMPLES) break
+    if (tip >= SAMPLED_FROM && !isOwn) samples.push(tip)
+  }
+  return samples
+}

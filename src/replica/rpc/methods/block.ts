@@ -1,0 +1,216 @@
+/** Methods about blocks and their receipts. */
+import { blobBaseFee } from '#chain/block/fees.ts'
+import type { Header } from '#chain/header/header.ts'
+import { assert } from '#lib/assert.ts'
+import type { EncodedResult } from '#rpc/answer.ts'
+import { encodedBlock } from '#rpc/encode/block-bytes.ts'
+import { headerJson, type Json, ommerJson, quantityText } from '#rpc/encode/encode.ts'
+import { failed } from '#rpc/errors.ts'
+import {
+  blockHash,
+  type BlockPlace,
+  blockPlace,
+  boolean,
+  hexUint,
+  numberPlace,
+  readParams,
+  required,
+} from '#rpc/decode/params.ts'
+import { encodedJson, type JsonBytes, jsonBytes } from '#rpc/encode/json-bytes.ts'
+import { type ReceiptPlace, receiptPlace, writeReceipt } from '#rpc/encode/receipt-bytes.ts'
+import { GROUP_TRANSACTIONS } from '#store/rows/body-rows.ts'
+import type { RawBlock, StoredReceipt } from '#store/snapshot.ts'
+import { type AnswerContext, findNumber, headerAt, isUnmarked } from '#replica/rpc/view/answer-context.ts'
+import type { Handler, Handlers } from '#replica/rpc/call/handler.ts'
+
+export const NUMBER = required<BlockPlace>(numberPlace)
+export const HASH = required<BlockPlace>((value, index) => ({
+  kind: 'hash',
+  hash: blockHash(value, index),
+  requireCanonical: false,
+}))
+const FULL = required(boolean)
+
+export const blockMethods = {
+  eth_getBlockByNumber: (params, context) => wholeBlock(context, ...readParams(params, NUMBER, FULL)),
+  eth_getBlockByHash: (params, context) => wholeBlock(context, ...readParams(params, HASH, FULL)),
+  eth_getHeaderByNumber: (params, context) => {
+    const [place] = readParams(params, NUMBER)
+    return isUnmarked(context, place) ? null : headerOf(context, place)
+  },
+  eth_getHeaderByHash: (params, context) => headerOf(context, ...readParams(params, HASH)),
+  eth_getBlockTransactionCountByNumber: counting(NUMBER, ({ transactions }) => transactions.length),
+  eth_getBlockTransactionCountByHash: counting(HASH, ({ transactions }) => transactions.length),
+  eth_getUncleCountByBlockNumber: counting(NUMBER, ({ ommers }) => ommers.length),
+  eth_getUncleCountByBlockHash: counting(HASH, ({ ommers }) => ommers.length),
+  eth_getUncleByBlockNumberAndIndex: (params, context) =>
+    ommerAt(context, ...readParams(params, NUMBER, required(hexUint))),
+  eth_getUncleByBlockHashAndIndex: (params, context) =>
+    ommerAt(context, ...readParams(params, HASH, required(hexUint))),
+  eth_getBlockReceipts: (params, context) => {
+    const number = findNumber(context, ...readParams(params, required(blockPlace)))
+    return (number === undefined ? undefined : receiptsOf(context, number)) ?? null
+  },
+} satisfies Handlers
+
+export function blockAt(context: AnswerContext, place: BlockPlace): RawBlock | undefined {
+  const { cache, snapshot } = context
+  const number = findNumber(context, place)
+  if (number === undefined) return undefined
+  return cache.get(`block ${snapshot.hashAt(number)}`, () => {
+    const block = snapshot.rawBlock(number)
+    return block && { ...block, heldBytes: block.size + block.transactions.length * TRANSACTION_VIEWS_BYTES }
+  })
+}
+
+/**
+ * Memory per transaction: the views of its bytes, hash and sender, and the bloom data cached for its logs.
+ */
+const TRANSACTION_VIEWS_BYTES = 1_024
+/** A header, and the texts that receipts share. */
+const GROUP_BYTES = 4_096
+
+/** One transaction, with what its group has in common. */
+export interface OneTransaction {
+  readonly raw: Uint8Array
+  readonly sender: Uint8Array
+  readonly index: number
+  readonly block: {
+    readonly header: Header
+    /** As they are stored. */
+    readonly receipts: Uint8Array
+    readonly place: ReceiptPlace
+    readonly blobGasPrice: bigint | undefined
+  }
+}
+
+/** Reads and keeps only the group of transactions that this one is stored with. */
+export function transactionAt(
+  context: AnswerContext,
+  number: number,
+  index: number,
+): OneTransaction | undefined {
+  const { cache, snapshot } = context
+  const group = Math.floor(index / GROUP_TRANSACTIONS)
+  const kept = cache.get(`group ${group} ${snapshot.hashAt(number)}`, () => {
+    const { senders, transactions } = snapshot.transactionGroup(number, group) ?? {}
+    if (senders === undefined || transactions?.[0] === undefined) return undefined
+    const [header, receipts] = [headerAt(context, number), snapshot.receiptList(number)]
+    if (receipts === undefined) throw missingReceipts(number)
+    const views = transactions.length * TRANSACTION_VIEWS_BYTES
+    const heldBytes = GROUP_BYTES + transactions[0].buffer.byteLength + receipts.length + views
+    const block = {
+      header,
+      receipts,
+      place: placeOfReceipts(context, header),
+      blobGasPrice: blobPriceOf(context, header),
+    }
+    return { senders, transactions, block, heldBytes }
+  })
+  const [raw, sender] = [
+    kept?.transactions[index % GROUP_TRANSACTIONS],
+    kept?.senders[index % GROUP_TRANSACTIONS],
+  ]
+  return kept && raw && sender && { raw, sender, index, block: kept.block }
+}
+
+function missingReceipts(number: number): Error {
+  return failed('internal', `the receipts of block ${number} are not in the store`)
+}
+
+/** The receipt of one transaction. The other receipts are not built. */
+export function receiptOf(context: AnswerContext, one: OneTransaction, hash: Uint8Array): Uint8Array {
+  const { raw, sender, index } = one
+  const { header, receipts, place, blobGasPrice } = one.block
+  const receipt = context.snapshot.receipt(header.number, index, receipts)
+  assert(receipt !== undefined, 'a transaction has its receipt')
+  return jsonBytes((out) => writeReceipt(out, place, { raw, hash, sender, index, receipt, blobGasPrice }))
+}
+
+/** All receipts of a block as one list. */
+function receiptsOf(context: AnswerContext, number: number): EncodedResult | undefined {
+  const { cache, pace, snapshot } = context
+  return cache.encoded(`receipts ${snapshot.hashAt(number)}`, () => {
+    const block = snapshot.rawBlock(number)
+    if (block === undefined) return undefined
+    const receipts = snapshot.receipts(number, pace)
+    if (receipts === undefined) throw missingReceipts(number)
+    return encodedJson((out) => {
+      const write = receiptWriter(out, context, block)
+      out.text('[')
+      receipts.forEach((receipt, index) => {
+        pace()
+        if (index > 0) out.text(',')
+        write(receipt, index)
+      })
+      out.text(']')
+    })
+  })
+}
+
+function placeOfReceipts({ config, snapshot }: AnswerContext, header: Header): ReceiptPlace {
+  const { receiptFields } = config.rulesAt(header.number, header.timestamp).set
+  const first = receiptFields && snapshot.transactionGroup(header.number, 0)?.transactions[0]
+  return receiptPlace(header, first && receiptFields?.(first))
+}
+
+/** Reads `extra` of a block's receipts by index, and nothing until it is called. */
+export function extraReader(
+  { snapshot }: AnswerContext,
+  number: number,
+): (index: number) => StoredReceipt['extra'] {
+  let list: Uint8Array | undefined
+  return (index) => {
+    list ??= snapshot.receiptList(number)
+    if (list === undefined) throw missingReceipts(number)
+    return snapshot.receipt(number, index, list)?.extra
+  }
+}
+
+function blobPriceOf({ config }: AnswerContext, header: Header): bigint | undefined {
+  const { blob } = config.rulesAt(header.number, header.timestamp)
+  return blob && header.excessBlobGas !== undefined ? blobBaseFee(header.excessBlobGas, blob) : undefined
+}
+
+function receiptWriter(
+  out: JsonBytes,
+  context: AnswerContext,
+  { header, hashes, transactions, senders }: RawBlock,
+): (receipt: StoredReceipt, index: number) => void {
+  const [place, blobGasPrice] = [placeOfReceipts(context, header), blobPriceOf(context, header)]
+  return (receipt, index) => {
+    const [raw, hash, sender] = [transactions[index], hashes[index], senders[index]]
+    assert(raw !== undefined && hash !== undefined && sender !== undefined, 'a receipt has its transaction')
+    writeReceipt(out, place, { raw, hash, sender, index, receipt, blobGasPrice })
+  }
+}
+
+function wholeBlock(context: AnswerContext, place: BlockPlace, full: boolean): Json | EncodedResult {
+  const number = findNumber(context, place)
+  if (number === undefined) return null
+  const transactions = full ? 'full' : 'hashes'
+  const encoded = context.cache.encoded(`${transactions} ${context.snapshot.hashAt(number)}`, () => {
+    const block = context.snapshot.rawBlock(number)
+    return (
+      block && encodedBlock({ ...block, extraOf: extraReader(context, number) }, transactions, context.pace)
+    )
+  })
+  return encoded ?? null
+}
+
+function headerOf(context: AnswerContext, place: BlockPlace): Json {
+  const number = findNumber(context, place)
+  return number === undefined ? null : headerJson(headerAt(context, number))
+}
+
+function ommerAt(context: AnswerContext, place: BlockPlace, index: number): Json {
+  const ommer = blockAt(context, place)?.ommers[index]
+  return ommer === undefined ? null : ommerJson(ommer)
+}
+
+function counting(place: typeof NUMBER, count: (block: RawBlock) => number): Handler {
+  return (params, context) => {
+    const block = blockAt(context, ...readParams(params, place))
+    return block === undefined ? null : quantityText(count(block))
+  }
+}

@@ -1,0 +1,89 @@
+/**
+ * Shared by the methods that run code: the block and state that it sees, its time limit, and error messages.
+ */
+import type { Header } from '#chain/header/header.ts'
+import type { CallContext, CallOutcome } from '#evm/call/call.ts'
+import { isCapped } from '#evm/call/estimate-gas.ts'
+import { overrideEnvironment, overrideState } from '#evm/call/overrides.ts'
+import { environmentOf } from '#evm/environment.ts'
+import { toHex } from '#lib/bytes.ts'
+import type { Pace } from '#lib/pace.ts'
+import type { HeaderOverrides, StateOverrides } from '#chain/call-input.ts'
+import { revertMessage } from '#rpc/encode/revert.ts'
+import { failed, type RpcFailure } from '#rpc/errors.ts'
+import {
+  type AnswerContext,
+  type ForwardWanted,
+  missingState,
+  type StatePlace,
+  TimeOver,
+} from '#replica/rpc/view/answer-context.ts'
+
+export interface Pretended {
+  readonly state: StateOverrides
+  readonly block: HeaderOverrides
+  /** Whether a block counts as one of proof of stake. */
+  readonly merges: (header: Header) => boolean
+}
+
+export function mergesAsInCalls({ prevRandao }: HeaderOverrides): Pretended['merges'] {
+  return ({ difficulty }) => difficulty === 0n || prevRandao !== undefined
+}
+
+/** The block's own environment and state, or what the overrides make of them. */
+export function callContext(
+  context: AnswerContext,
+  { view, header, rules: ownRules }: StatePlace,
+  { state, block, merges }: Pretended,
+): CallContext {
+  const { gasMax } = context
+  const at = { view, header, rules: ownRules, gasMax, pace: paceOfCode(context) }
+  if (state.size === 0 && Object.keys(block).length === 0) return at
+  for (const name of ['beaconRoot', 'withdrawals'] as const)
+    if (block[name] !== undefined)
+      throw failed('server', `block override "${name}" is not supported for this RPC method`)
+  const number = block.number ?? header.number
+  const timestamp = block.timestamp ?? header.timestamp
+  const merged = merges(header)
+  const rules = context.config.pretendedRules({ number, timestamp, merged })
+  // geth asks for this one by number and time alone.
+  const isTransactionCapped = isCapped(context.config.pretendedRules({ number, timestamp, merged: true }))
+  const environment = overrideEnvironment(environmentOf(header, rules, 'call'), block)
+  const overridden = overrideState(view, state, environment)
+  if ('kind' in overridden) throw callFailure(overridden, context)
+  const { view: over, precompiles } = overridden
+  return { ...at, rules, environment: { ...environment, precompiles }, view: over, isTransactionCapped }
+}
+
+/** geth has its own error message for code that times out. */
+export function paceOfCode({ pace, timeMaxMs }: AnswerContext): Pace {
+  return () => {
+    try {
+      pace()
+    } catch (thrown) {
+      if (!(thrown instanceof TimeOver)) throw thrown
+      throw failed('server', `execution aborted (timeout = ${timeMaxMs / 1_000}s)`)
+    }
+  }
+}
+
+export function callFailure(
+  outcome: Exclude<CallOutcome, { kind: 'returned' }>,
+  context: AnswerContext,
+): RpcFailure | ForwardWanted {
+  switch (outcome.kind) {
+    case 'reverted':
+      return failed('reverted', revertMessage(outcome.output), toHex(outcome.output))
+    case 'halted':
+      return failed('server', outcome.reason)
+    case 'refused': {
+      const { reason, suppliedGas } = outcome
+      return failed(
+        'server',
+        suppliedGas === undefined ? reason : `err: ${reason} (supplied gas ${suppliedGas})`,
+      )
+    }
+    case 'missing':
+      return missingState(context)
+  }
+}

@@ -1,0 +1,71 @@
+/** eth_call and eth_estimateGas. */
+import type { Header } from '#chain/header/header.ts'
+import type { CallContext, CallInput, CallRunner } from '#evm/call/call.ts'
+import { estimateGas } from '#evm/call/estimate-gas.ts'
+import { toHex } from '#lib/bytes.ts'
+import { callObject } from '#rpc/decode/call-object.ts'
+import type { BlockOverrides, StateOverrides } from '#chain/call-input.ts'
+import { blockOverrides, stateOverrides } from '#rpc/decode/overrides.ts'
+import { type BlockPlace, blockPlace, LATEST, optional, readParams, required } from '#rpc/decode/params.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+import { failed } from '#rpc/errors.ts'
+import type { Handlers } from '#replica/rpc/call/handler.ts'
+import { type AnswerContext, stateAt } from '#replica/rpc/view/answer-context.ts'
+import { callContext, callFailure, mergesAsInCalls } from './call-context.ts'
+
+const CALL = [
+  required(callObject),
+  optional<BlockPlace>(blockPlace, LATEST),
+  optional<StateOverrides>(stateOverrides, new Map()),
+  optional<BlockOverrides>(blockOverrides, {}),
+] as const
+
+export function callMethods(caller: CallRunner) {
+  return {
+    eth_call: (params, context) => {
+      const [call, where, state, block] = readParams(params, ...CALL)
+      const merges = mergesAsInCalls(block)
+      const at = callContext(context, stateAt(context, where), { state, block, merges })
+      const outcome = caller.call(call, at)
+      if (outcome.kind === 'returned') return toHex(outcome.output)
+      throw callFailure(outcome, context)
+    },
+    eth_estimateGas: (params, context) => {
+      const [call, where, state, block] = readParams(params, ...CALL)
+      // Like geth, which builds a header from the overrides here: a block without difficulty is proof of
+      // stake.
+      const merges = ({ difficulty }: Header): boolean =>
+        (difficulty === 0n ? 0n : (block.difficulty ?? difficulty)) === 0n
+      const at = callContext(context, stateAt(context, where), { state, block, merges })
+      return quantityText(estimatedGas(caller, { call, at: withOwnPrecompiles(at) }, context))
+    },
+  } satisfies Handlers
+}
+
+/** geth checks overrides of precompiles here too, but estimates without them. */
+function withOwnPrecompiles(at: CallContext): CallContext {
+  return at.environment ? { ...at, environment: { ...at.environment, precompiles: [] } } : at
+}
+
+/** @throws RpcFailure in geth's words; ForwardWanted if the state is not here */
+export function estimatedGas(
+  caller: CallRunner,
+  { call, at }: { readonly call: CallInput; readonly at: CallContext },
+  context: AnswerContext,
+): bigint {
+  const estimate = estimateGas(caller, call, at)
+  switch (estimate.kind) {
+    case 'estimated':
+      return estimate.gas
+    case 'exceeds':
+      throw failed('server', `gas required exceeds allowance (${estimate.allowance})`)
+    case 'noFunds':
+      throw failed('server', estimate.reason)
+    case 'failed': {
+      const { outcome, gas } = estimate
+      if (outcome.kind === 'refused' && outcome.suppliedGas !== undefined)
+        throw failed('server', `failed with ${gas} gas: ${outcome.reason}`)
+      throw callFailure(outcome, context)
+    }
+  }
+}

@@ -1,0 +1,195 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { cursorText } from '#rpc/subscriptions/resume/cursor.ts'
+import { bigintTo, fromUtf8, toHex } from '#lib/bytes.ts'
+import { unpaced } from '#lib/pace.ts'
+import { createPrng } from '#lib/prng.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { openStore } from '#store/open-store.ts'
+import { dropRemoved, keepRemoved } from '#store/progress/removed-blocks.ts'
+import { createChainBuilder, headerOf, makeAddress, type NextBlock } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { encodeFrame } from '#feed/codec/frame.ts'
+import { type AnswerContext, Beside, type ForwardWanted } from '#replica/rpc/view/answer-context.ts'
+import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { parityMethods } from './parity-methods.ts'
+import { pagedLogs } from './paged-logs.ts'
+import { storageRange } from './storage-range.ts'
+
+const WHO = makeAddress(7)
+const word = (n: number): Uint8Array => bigintTo(BigInt(n), 32)
+const logs = (count: number): NextBlock => ({
+  logs: [Array(count).fill({ address: WHO, topics: [], data: word(1) })],
+})
+
+interface Page {
+  readonly logs: readonly { blockHash: string; blockNumber: string; logIndex: string; removed: boolean }[]
+  readonly cursor: string
+  readonly more: boolean
+}
+
+/** @param base the block that the store begins at, without a state */
+function replica(base?: Frame) {
+  const builder = createChainBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(
+    builder.identity,
+    base ? { header: headerOf(base), hashesBelow: new Uint8Array() } : builder.genesis,
+  )
+  const chain: Frame[] = []
+  const cache = createResultCache(0, createMeterRegistry())
+  let position = base ? headerOf(base).number : 0
+  const within = <T>(read: (context: AnswerContext) => T): T => {
+    const snapshot = store.snapshot()
+    try {
+      return read({
+        ...{ snapshot, head: { ...snapshot.heads, position }, announcedNumber: 0, cache },
+        ...{ config: builder.genesis.config, gasMax: 0n, timeMaxMs: 0, nowMs: () => 0, pace: unpaced },
+      })
+    } catch (thrown) {
+      if (thrown instanceof Beside) return read(thrown.context)
+      throw thrown
+    } finally {
+      snapshot.release()
+    }
+  }
+  return {
+    ...{ chain, store, within },
+    add(block: NextBlock) {
+      const frame = builder.next({
+        ...block,
+        parent: chain.at(-1) ?? builder.genesis,
+        extra: `${++position}`,
+      })
+      store.commit((writer) => writer.apply(frame))
+      chain.push(frame)
+      return refOf(headerOf(frame))
+    },
+    undo(depth: number) {
+      for (const frame of chain.splice(-depth))
+        store.commit((writer) => {
+          writer.undo()
+          keepRemoved(writer, headerOf(frame), encodeFrame(frame, stored))
+        })
+    },
+    page: (...params: unknown[]): Page =>
+      within((context) => JSON.parse(fromUtf8(pagedLogs(params, context).bytes))),
+    range: (...params: unknown[]) =>
+      within((context) => storageRange([toHex(WHO), ...params], context)) as {
+        storage: object
+        next: string | null
+      },
+  }
+}
+
+const short = ({ logs }: Page): string =>
+  logs.map((log) => `${log.removed ? '-' : '+'}${Number(log.blockNumber)}.${Number(log.logIndex)}`).join(' ')
+
+test('a reader of pages ends with the logs of the chain, whatever is reorganised between its pages', () => {
+  for (let seed = 0; seed < 20; seed++) {
+    const prng = createPrng(seed)
+    const { chain, add, undo, page } = replica()
+    const held = new Set<string>()
+    let last: Page | undefined
+    for (let turn = 0; turn < 30 || last?.more; turn++) {
+      const depth = turn < 30 && prng.chance(0.3) ? Math.min(chain.length, prng.between(1, 4)) : -1
+      if (depth > 0) undo(depth)
+      for (let i = 0; i <= depth; i++) add(logs(prng.between(0, 3)))
+      last = page({ fromBlock: '0x2' }, last?.cursor, `0x${prng.between(1, 5)}`)
+      for (const { blockHash, logIndex, removed } of last.logs) {
+        const name = `${blockHash} ${Number(logIndex)}`
+        assert.equal(held.delete(name), removed, `seed ${seed}: a log goes once after it came once`)
+        if (!removed) held.add(name)
+      }
+    }
+    const wanted = chain
+      .slice(1)
+      .flatMap((frame) => frame.receipts[0]?.logs.map((_, i) => `${headerOf(frame).hash} ${i}`))
+    assert.deepEqual([...held], wanted, `seed ${seed}`)
+  }
+})
+
+test('pages go on behind a notification in the middle of a reorganisation, until its blocks are dropped', () => {
+  const { add, undo, page, store } = replica()
+  const [, block, left] = [add(logs(1)), add(logs(2)), add(logs(1))]
+  undo(2)
+  const [, head] = [add(logs(1)), add(logs(1)), add(logs(1))]
+  const cursor = {
+    from: { position: 3, head: left },
+    to: { position: 5, head },
+    block,
+    isRemoved: true,
+    logIndex: 0,
+  }
+  assert.equal(short(page({ toBlock: '0x3' }, cursorText(cursor))), '-2.1 -3.0 +2.0 +3.0')
+  assert.throws(() => page({}, cursorText({ ...cursor, to: { position: 99, head } })), /try again/)
+  store.commit((writer) => dropRemoved(writer, Number.MAX_SAFE_INTEGER))
+  assert.throws(() => page({}, cursorText(cursor)), /finalized block 0/)
+})
+
+test('pages of storage have the slots of their block, also those that were deleted later or on another branch', () => {
+  const prng = createPrng('slots')
+  const { add, undo, range, store } = replica()
+  const values = Array<number>(12).fill(0)
+  const blocks = Array.from({ length: 40 }, () => {
+    const key = prng.between(0, values.length - 1)
+    const value = (values[key] = values[key] === 0 ? prng.between(1, 9) : 0)
+    const slots = [WHO, makeAddress(8)].map((address, i) => ({
+      address,
+      key: word(key + i),
+      value: word(value),
+    }))
+    return {
+      ...add({ slots }),
+      wanted: values.flatMap((each, i) => (each === 0 ? [] : [[toHex(word(i)), toHex(word(each))]])),
+    }
+  })
+  undo(5)
+  for (let i = 0; i < 6; i++) add({})
+  for (const { hash, wanted } of blocks) {
+    const got: unknown[] = []
+    for (let start: string | null = '0x0'; start !== null; ) {
+      const { storage, next } = range(start, '0x2', hash)
+      assert.ok(next === null || Object.keys(storage).length === 2)
+      got.push(...Object.entries(storage))
+      start = next
+    }
+    assert.deepEqual(got, wanted)
+  }
+  assert.throws(() => range(null, '0x0'), /the limit is from 1/)
+  store.commit((writer) => void writer.pruneHistory(37, 1_000))
+  assert.throws(() => range(null, null, blocks.at(-1)?.hash), { name: 'ForwardWanted' })
+})
+
+test('a cursor inside the block that a replica began at is refused, and one behind it is served', () => {
+  const whole = replica()
+  whole.add(logs(3))
+  const joined = replica(whole.chain[0])
+  assert.throws(
+    () => joined.page({ toBlock: '0xffffffff' }, whole.page({}, null, '0x1').cursor),
+    /has the logs from block/,
+  )
+  assert.equal(short(joined.page({ toBlock: '0xffffffff' }, whole.page({}).cursor)), '')
+})
+
+test('a copied block has its logs, and its Parity traces are refused without a call to try again', () => {
+  const whole = replica()
+  whole.add(logs(1))
+  whole.add(logs(2))
+  const base = whole.chain[1] as Frame
+  const { store, page, within } = replica(base)
+  store.commit((writer) => writer.prepend(base))
+  assert.equal(page({}).logs.length, 2)
+  const hash = toHex(base.block.transactions[0]?.hash ?? assert.fail())
+  for (const [method, param] of [
+    ['trace_block', 'latest'],
+    ['trace_transaction', hash],
+  ] as const)
+    assert.throws(
+      () => within((context) => parityMethods()[method]([param], context)),
+      ({ otherwise }: ForwardWanted) => 'error' in otherwise && otherwise.error.code === -32000,
+    )
+})

@@ -1,0 +1,80 @@
+/** Drover's own methods, for questions that no standard method answers. */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
+import { bigintFrom, toHex } from '#lib/bytes.ts'
+import type { Pace } from '#lib/pace.ts'
+import { type BlockPlace, blockPlace, readParams, required } from '#rpc/decode/params.ts'
+import { type Json, quantityText } from '#rpc/encode/encode.ts'
+import { failed } from '#rpc/errors.ts'
+import type { ChangedKeys } from '#store/snapshot.ts'
+import type { Handlers } from '#replica/rpc/call/handler.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import { findNumber, headerAt, viewAt } from '#replica/rpc/view/answer-context.ts'
+import { storageRange } from './storage-range.ts'
+import { forksAfter } from '#chain/fork/later-forks.ts'
+
+const KEYS_MAX = answeringLimits.deltaKeysMax.value
+
+export const droverMethods = {
+  drover_status(params, { head, snapshot, config }) {
+    readParams(params)
+    const { cluster, generation } = snapshot.identity()
+    const forks = forksAfter(config.json, headerAt({ snapshot }, head.head.number))
+    const verified = snapshot.heads.verified.number < head.head.number ? snapshot.heads.verified : head.head
+    return {
+      ...{ cluster, generation, position: head.position },
+      ...{ head: refJson(head.head), safe: refJson(head.safe), finalized: refJson(head.finalized) },
+      ...{ verified: refJson(verified), stateFrom: quantityText(snapshot.historyFrom) },
+      ...(forks.length > 0 && { nextForks: forks.map(({ key, at }) => ({ key, at })) }),
+    }
+  },
+  drover_getBlockDelta(params, context) {
+    const [place] = readParams(params, required<BlockPlace>(blockPlace))
+    const number = findNumber(context, place)
+    if (number === undefined) return null
+    const { snapshot, head, pace } = context
+    if (number <= snapshot.historyFrom) {
+      const range = `${snapshot.historyFrom + 1} to ${head.head.number}`
+      throw failed(
+        'server',
+        `the changes of block ${number} are not kept: this replica has those of blocks ${range}`,
+      )
+    }
+    const keys = snapshot.changedBy(number)
+    const count = keys.accounts.length + keys.slots.length
+    if (count > KEYS_MAX)
+      throw failed('server', `block ${number} changed ${count} keys, more than ${KEYS_MAX}`)
+    return {
+      ...refJson({ number, hash: snapshot.hashAt(number) as BlockRef['hash'] }),
+      ...valuesAfter(keys, viewAt(context, { kind: 'number', number }), pace),
+    }
+  },
+  drover_getStorageRange: storageRange,
+} satisfies Handlers
+
+function refJson({ number, hash }: BlockRef): { readonly number: Json; readonly hash: Json } {
+  return { number: quantityText(number), hash }
+}
+
+/** Null for an account that the block deleted; zero for a slot. */
+function valuesAfter({ accounts, slots }: ChangedKeys, view: StateView, pace: Pace) {
+  const record = new Uint8Array(ACCOUNT_BYTES)
+  const account = (address: Uint8Array): Json => {
+    pace()
+    if (view.account(address, record) !== Lookup.found) return null
+    return {
+      nonce: quantityText(bigintFrom(record.subarray(0, 8))),
+      balance: quantityText(bigintFrom(record.subarray(8, 40))),
+      codeHash: toHex(record, 40),
+    }
+  }
+  const value = new Uint8Array(32)
+  const storage: Record<string, Record<string, Json>> = {}
+  for (const { address, key } of slots) {
+    pace()
+    view.slot(address, key, value)
+    const ofAccount = (storage[toHex(address)] ??= {})
+    ofAccount[toHex(key)] = toHex(value)
+  }
+  return { accounts: Object.fromEntries(accounts.map((each) => [toHex(each), account(each)])), storage }
+}

@@ -1,0 +1,18 @@
+/** The methods that run code. They share one EVM for single calls. */
+import { createCallRunner } from '#evm/call/call.ts'
+import type { Handlers } from '#replica/rpc/call/handler.ts'
+import type { AnswerContext } from '#replica/rpc/view/answer-context.ts'
+import { createAccessList } from './access-list.ts'
+import { callMethods } from './calls.ts'
+import { fillTransaction } from './fill-transaction.ts'
+import { createSimulate } from './simulate.ts'
+
+export function executionMethods(suggestedTip: (context: AnswerContext) => bigint) {
+  const caller = createCallRunner()
+  return {
+    ...callMethods(caller),
+    eth_createAccessList: createAccessList(caller, suggestedTip),
+    eth_fillTransaction: fillTransaction(caller, suggestedTip),
+    eth_simulateV1: createSimulate(),
+  } satisfies Handlers
+}

@@ -1,0 +1,210 @@
+/**
+ * eth_feeHistory, as geth answers it (eth/gasprice/feehistory.go). Each block's values are cached, so a long
+ * history costs little.
+ */
+import { blobBaseFee } from '#chain/block/fees.ts'
+import { GAS_PER_BLOB } from '#chain/block/verify-block.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { EncodedResult } from '#rpc/answer.ts'
+import { type Json, quantityText } from '#rpc/encode/encode.ts'
+import { failed } from '#rpc/errors.ts'
+import { cannot, goKind, invalid } from '#rpc/decode/geth-hex.ts'
+import { listOf, reading } from '#rpc/decode/go-struct.ts'
+import { numberPlace, readParams, required } from '#rpc/decode/params.ts'
+import {
+  type AnswerContext,
+  earliestNumber,
+  findNumber,
+  headerAt,
+  prunedHistory,
+} from '#replica/rpc/view/answer-context.ts'
+import type { Handlers } from '#replica/rpc/call/handler.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import { tipsAt } from './block-tips.ts'
+import { nextBlobFee, nextFee } from './fees.ts'
+
+const BLOCKS_MAX = 1_024
+const OWN_BLOCKS_MAX = answeringLimits.feeHistoryBlocksMax.value
+const PERCENTILES_MAX = 100
+
+export const feeHistoryMethods = { eth_feeHistory: feeHistory } satisfies Handlers
+
+function feeHistory(params: unknown, context: AnswerContext): Json | EncodedResult {
+  const [asked, place, wanted] = readParams(
+    params,
+    required(blockCount),
+    required(numberPlace),
+    required(floats),
+  )
+  if (asked < 1) return { oldestBlock: '0x0', gasUsedRatio: null }
+  checkPercentiles(wanted)
+  const last = findNumber(context, place)
+  if (last === undefined) {
+    const requested = place.kind === 'number' ? (place.exact ?? place.number) : 0
+    throw failed(
+      'server',
+      `request beyond head block: requested ${requested}, head ${context.head.head.number}`,
+    )
+  }
+  const count = Math.min(asked, BLOCKS_MAX, last - earliestNumber(context.snapshot) + 1)
+  if (last - count + 1 < context.snapshot.chainFrom) throw prunedHistory(context)
+  if (count < 1) return { oldestBlock: '0x0', gasUsedRatio: null }
+  if (count > OWN_BLOCKS_MAX) context.leave?.()
+  const first = last - count + 1
+  const stretches: Stretch[] = []
+  for (let from = first, to; from <= last; from = to + 1) {
+    context.pace()
+    to = Math.min(last, from - (from % STRETCH_BLOCKS) + STRETCH_BLOCKS - 1)
+    stretches.push(stretchAt(context, { from, to }, wanted))
+  }
+  const newest = headerAt(context, last)
+  const list = (name: keyof Stretch['lists'], next?: string): string =>
+    `"${name}":[${stretches.map(({ lists }) => lists[name]).join()}${next === undefined ? '' : `,"${next}"`}]`
+  const members = [
+    `"oldestBlock":"${quantityText(first)}"`,
+    ...(wanted.length > 0 ? [list('reward')] : []),
+    list('baseFeePerGas', quantityText(nextFee(context, newest))),
+    list('gasUsedRatio'),
+    list('baseFeePerBlobGas', quantityText(nextBlobFee(context, newest) ?? 0n)),
+    list('blobGasUsedRatio'),
+  ]
+  return new EncodedResult(utf8(`{${members.join()}}`))
+}
+
+/** What an answer says about some successive blocks: the items of its lists, as JSON text. */
+interface Stretch {
+  readonly lists: Readonly<
+    Record<'reward' | 'baseFeePerGas' | 'gasUsedRatio' | 'baseFeePerBlobGas' | 'blobGasUsedRatio', string>
+  >
+  readonly heldBytes: number
+}
+/** Stretches begin at multiples of this, so that later histories find them too. */
+const STRETCH_BLOCKS = 32
+
+/** A stretch is kept by the hash of its last block, which depends on all blocks before it. */
+function stretchAt(
+  context: AnswerContext,
+  { from, to }: { readonly from: number; readonly to: number },
+  percentiles: readonly number[],
+): Stretch {
+  const make = (): Stretch => {
+    const reward: string[][] = []
+    const blocks = Array.from({ length: to - from + 1 }, (_, i) => {
+      context.pace()
+      const fees = feesAt(context, from + i)
+      reward.push(rewards(context, { number: from + i, ...fees }, percentiles))
+      return fees
+    })
+    const lists = {
+      reward: itemsText(reward),
+      baseFeePerGas: itemsText(blocks.map(({ baseFee }) => baseFee)),
+      gasUsedRatio: itemsText(blocks.map(({ gasUsed, gasLimit }) => gasUsed / gasLimit)),
+      baseFeePerBlobGas: itemsText(blocks.map(({ blobFee }) => blobFee)),
+      blobGasUsedRatio: itemsText(blocks.map(({ blobGasUsedRatio }) => blobGasUsedRatio)),
+    }
+    return { lists, heldBytes: Object.values(lists).reduce((sum, { length }) => sum + length, 0) }
+  }
+  const key = `fee history ${from} ${context.snapshot.hashAt(to)} ${percentiles.join()}`
+  return context.cache.get(key, make) as Stretch
+}
+
+function itemsText(items: readonly Json[]): string {
+  return JSON.stringify(items).slice(1, -1)
+}
+
+/** The values from one header, in the form of the answer. */
+interface BlockFees {
+  readonly baseFee: string
+  readonly gasUsed: number
+  readonly gasLimit: number
+  readonly blobFee: string
+  readonly blobGasUsedRatio: number
+  readonly heldBytes: number
+}
+const FEES_BYTES = 150
+
+function feesAt(context: AnswerContext, number: number): BlockFees {
+  const { cache, config, snapshot } = context
+  const make = (): BlockFees => {
+    const { baseFeePerGas, gasUsed, gasLimit, excessBlobGas, blobGasUsed, timestamp } = headerAt(
+      context,
+      number,
+    )
+    const { blob } = config.rulesAt(number, timestamp)
+    return {
+      baseFee: quantityText(baseFeePerGas ?? 0n),
+      gasUsed: Number(gasUsed),
+      gasLimit: Number(gasLimit),
+      blobFee: quantityText(blob && excessBlobGas !== undefined ? blobBaseFee(excessBlobGas, blob) : 0n),
+      blobGasUsedRatio:
+        blob?.max && blobGasUsed !== undefined
+          ? Number(blobGasUsed) / Number(BigInt(blob.max) * GAS_PER_BLOB)
+          : 0,
+      heldBytes: FEES_BYTES,
+    }
+  }
+  return cache.get(`fees ${snapshot.hashAt(number)}`, make) as BlockFees
+}
+
+/** The tips at the wanted percentiles of the block's gas. */
+function rewards(
+  context: AnswerContext,
+  { number, gasUsed }: { readonly number: number; readonly gasUsed: number },
+  percentiles: readonly number[],
+): string[] {
+  if (percentiles.length === 0) return []
+  const { tips, gasUpTo } = tipsAt(context, number)
+  let at = 0
+  return percentiles.map((percentile) => {
+    const threshold = Math.floor((gasUsed * percentile) / 100)
+    while ((gasUpTo[at] as number) < threshold && at < tips.length - 1) at++
+    return quantityText(tips[at] ?? 0)
+  })
+}
+
+/**
+ * math.HexOrDecimal64: a number, or a text in hex or decimal, of 64 bits. The result is capped at BLOCKS_MAX.
+ */
+function blockCount(value: unknown, index: number): number {
+  // As it is written, escapes and all.
+  const written = JSON.stringify(value)
+  const text = typeof value === 'string' ? written.slice(1, -1) : written
+  if (text === '') return 0
+  const number = /^(0[xX][0-9a-fA-F]+|\d+)$/.test(text) ? bigintOf(text) : undefined
+  if (number === undefined || number > UINT64_MAX)
+    throw invalid(index, `invalid hex or decimal integer ${JSON.stringify(text)}`)
+  return number > BigInt(BLOCKS_MAX) ? BLOCKS_MAX : Number(number)
+}
+const UINT64_MAX = 2n ** 64n - 1n
+
+/** Leading zeros count for nothing; without them no number of 64 bits has more than 20 characters. */
+function bigintOf(text: string): bigint | undefined {
+  const short = text.replace(/^(0[xX])?0*(?=.)/, (prefix) => (/x/i.test(prefix) ? '0x' : ''))
+  return short.length > 20 ? undefined : BigInt(short)
+}
+
+function floats(value: unknown, index: number): readonly number[] {
+  return reading((remembered) =>
+    (listOf(value, { index, type: '[]float64' }, remembered) ?? []).map((one) => {
+      if (typeof one === 'number') return one
+      if (one !== null) remembered.error ??= cannot(goKind(one), { index, type: 'float64' })
+      return 0
+    }),
+  )
+}
+
+function checkPercentiles(wanted: readonly number[]): void {
+  if (wanted.length > PERCENTILES_MAX)
+    throw failed('server', `invalid reward percentile: over the query limit ${PERCENTILES_MAX}`)
+  for (const [i, one] of wanted.entries()) {
+    if (one < 0 || one > 100) throw failed('server', `invalid reward percentile: ${fixed(one)}`)
+    const before = wanted[i - 1]
+    if (before !== undefined && one <= before)
+      throw failed('server', `invalid reward percentile: #${i - 1}:${fixed(before)} >= #${i}:${fixed(one)}`)
+  }
+}
+
+/** Go's %f: no exponent, however large. */
+function fixed(number: number): string {
+  return Math.abs(number) < 1e21 ? number.toFixed(6) : `${BigInt(number)}.000000`
+}

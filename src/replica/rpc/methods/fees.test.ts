@@ -1,0 +1,206 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import fc from 'fast-check'
+import '#test/support/core.ts'
+import type { Frame } from '#chain/block/frame.ts'
+import type { ChainConfig } from '#chain/fork/rules.ts'
+import { headerFromFields } from '#chain/header/header-rlp.ts'
+import { decodeTransaction, encodeTransaction, type Unencoded } from '#chain/transaction/transaction-rlp.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { unpaced } from '#lib/pace.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { EncodedResult } from '#rpc/answer.ts'
+import { effectiveGasPrice, quantityText } from '#rpc/encode/encode.ts'
+import { openStore } from '#store/open-store.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { type AnswerContext, TooHeavy } from '#replica/rpc/view/answer-context.ts'
+import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { feeHistoryMethods } from './fee-history.ts'
+
+const PERCENTILES = [0, 10, 50, 99.5, 100]
+
+interface Paying {
+  readonly isLegacy: boolean
+  readonly price: bigint
+  readonly tip: bigint
+}
+/** Some are not safe integers, and none is below the base fee of 7. */
+const price = fc.oneof(fc.bigInt(7n, 15n), fc.bigInt(7n, 1n << 60n), fc.bigInt(7n, 1n << 90n))
+const blocks = fc.array(
+  fc.array(fc.record({ isLegacy: fc.boolean(), price, tip: price }), { maxLength: 12 }),
+  {
+    minLength: 1,
+    maxLength: 4,
+  },
+)
+
+function transactionOf({ isLegacy, price: most, tip }: Paying, nonce: number) {
+  const common = {
+    nonce: BigInt(nonce),
+    gasLimit: 21_000n,
+    to: makeAddress(1),
+    value: 1n,
+    data: new Uint8Array(2),
+  }
+  const signed = { r: 1n, s: 1n }
+  const fields: Unencoded = isLegacy
+    ? { type: 0, gasPrice: most, v: 27n, ...common, ...signed }
+    : {
+        type: 2,
+        chainId: 1n,
+        maxFeePerGas: most,
+        maxPriorityFeePerGas: tip,
+        accessList: [],
+        v: 0n,
+        ...common,
+        ...signed,
+      }
+  return decodeTransaction(encodeTransaction(fields))
+}
+
+/** From whole transactions and receipts, as geth does it. */
+function rewardsOf(snapshot: Snapshot, number: number): string[] {
+  const block = snapshot.block(number)
+  const receipts = snapshot.receipts(number)
+  assert.ok(block !== undefined && receipts !== undefined)
+  const { header, transactions } = block
+  const baseFee = header.baseFeePerGas ?? 0n
+  const paid = transactions.map((one, i) => ({
+    tip: effectiveGasPrice(one, baseFee) - baseFee,
+    gas: receipts[i]?.gasUsed ?? 0n,
+  }))
+  paid.sort((a, b) => (a.tip < b.tip ? -1 : a.tip > b.tip ? 1 : 0))
+  return PERCENTILES.map((percentile) => {
+    const threshold = BigInt(Math.floor((Number(header.gasUsed) * percentile) / 100))
+    let sum = 0n
+    const found = paid.find(({ gas }) => (sum += gas) >= threshold)
+    return quantityText((found ?? paid.at(-1))?.tip ?? 0n)
+  })
+}
+
+interface History {
+  readonly oldestBlock: string
+  readonly reward: readonly (readonly string[])[]
+  readonly gasUsedRatio: readonly number[]
+  /** One more than there are blocks. */
+  readonly baseFeePerGas: readonly string[]
+}
+
+function feeHistory(params: readonly unknown[], context: AnswerContext): History {
+  const answer = feeHistoryMethods.eth_feeHistory(params, context)
+  assert.ok(answer instanceof EncodedResult)
+  return JSON.parse(fromUtf8(answer.bytes)) as History
+}
+
+function contextOf(snapshot: Snapshot, config: ChainConfig): AnswerContext {
+  const { head, safe, finalized } = snapshot.heads
+  return {
+    ...{ snapshot, head: { position: 0, head, safe, finalized }, announcedNumber: head.number },
+    ...{ config, gasMax: 0n, timeMaxMs: 0, nowMs: () => 0, pace: unpaced },
+    cache: createResultCache(1e6, createMeterRegistry()),
+  }
+}
+
+test('a fee history read from rows, and one read from what was kept, are those of whole transactions and receipts', () => {
+  fc.assert(
+    fc.property(blocks, (wanted) => {
+      const chain = createChainBuilder()
+      const store = openStore(memoryKeyValue(), { compress: stored })
+      store.initialise(chain.identity, chain.genesis)
+      let parent: Frame | undefined
+      for (const paying of wanted) {
+        const frame = chain.next({ ...(parent && { parent }), logs: paying.map(() => []) })
+        const gasUsed = frame.receipts.at(-1)?.cumulativeGasUsed ?? 0n
+        const header = headerFromFields({ ...frame.block.header, gasUsed })
+        const made = { ...frame, block: { ...frame.block, header, transactions: paying.map(transactionOf) } }
+        store.commit((writer) => writer.apply(made))
+        parent = made
+      }
+      const snapshot = store.snapshot()
+      const context = contextOf(snapshot, chain.genesis.config)
+      const expected = Array.from({ length: snapshot.heads.head.number }, (_, i) =>
+        rewardsOf(snapshot, i + 1),
+      )
+      for (const _ of ['read', 'kept']) {
+        const answer = feeHistory([wanted.length, 'latest', PERCENTILES], context)
+        assert.deepEqual(answer.reward, expected)
+      }
+      snapshot.release()
+    }),
+    { numRuns: 200 },
+  )
+})
+
+/** Each block has one transaction, with its own tip and gas. `extra` gives another branch, with higher tips. */
+function longChain(blockCount: number, extra = '') {
+  const chain = createChainBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+  let parent: Frame | undefined
+  for (let i = 1; i <= blockCount; i++) {
+    const frame = chain.next({ ...(parent && { parent }), logs: [[]], extra })
+    const header = headerFromFields({ ...frame.block.header, gasUsed: BigInt(21_000 + i) })
+    const paying = { isLegacy: true, price: BigInt(7 + i + extra.length), tip: 0n }
+    parent = { ...frame, block: { ...frame.block, header, transactions: [transactionOf(paying, i)] } }
+    const made = parent
+    store.commit((writer) => writer.apply(made))
+  }
+  return { snapshot: store.snapshot(), config: chain.genesis.config }
+}
+
+test('a long fee history says of each block what a history of this block alone says, also when parts of it are kept', () => {
+  const { snapshot, config } = longChain(100)
+  const ask = (count: number, last: number, percentiles: readonly number[], context: AnswerContext) =>
+    feeHistory([count, quantityText(last), percentiles], context)
+  const shared = contextOf(snapshot, config)
+  const alone = Array.from({ length: 101 }, (_, i) => ask(1, i, [50], contextOf(snapshot, config)))
+  const range = fc.record({ last: fc.integer({ min: 0, max: 100 }), count: fc.integer({ min: 1, max: 101 }) })
+  fc.assert(
+    fc.property(range, fc.constantFrom([50], [10, 50]), ({ last, count }, percentiles) => {
+      const first = Math.max(0, last - count + 1)
+      const answer = ask(count, last, percentiles, shared)
+      const expected = alone.slice(first, last + 1)
+      assert.equal(answer.oldestBlock, quantityText(first))
+      assert.deepEqual(
+        answer.reward.map((each) => each.at(-1)),
+        expected.map(({ reward }) => reward[0]?.[0]),
+      )
+      assert.ok(answer.reward.every(({ length }) => length === percentiles.length))
+      assert.deepEqual(
+        answer.gasUsedRatio,
+        expected.flatMap(({ gasUsedRatio }) => gasUsedRatio),
+      )
+      assert.deepEqual(answer.baseFeePerGas, [
+        ...expected.map(({ baseFeePerGas }) => baseFeePerGas[0]),
+        expected.at(-1)?.baseFeePerGas[1],
+      ])
+    }),
+  )
+  snapshot.release()
+})
+
+test('after a reorg, a fee history has the tips of the new branch', () => {
+  const cache = createResultCache(1e6, createMeterRegistry())
+  const rewards = ['', 'x'].map((branch) => {
+    const { snapshot, config } = longChain(2, branch)
+    const { reward } = feeHistory([2, 'latest', [50]], { ...contextOf(snapshot, config), cache })
+    snapshot.release()
+    return reward.join()
+  })
+  assert.deepEqual(rewards, ['0x1,0x2', '0x2,0x3'])
+})
+
+test('a fee history of more than 32 blocks leaves its answer thread at once', () => {
+  const { snapshot, config } = longChain(40)
+  const leave = (): never => {
+    throw new TooHeavy()
+  }
+  const context = { ...contextOf(snapshot, config), leave }
+  const ask = (count: number) => feeHistory([count, 'latest', []], context)
+  assert.doesNotThrow(() => ask(32))
+  assert.throws(() => ask(33), TooHeavy)
+  snapshot.release()
+})

@@ -1,0 +1,106 @@
+/** Fee methods: geth's gas price oracle (eth/gasprice) and the fees of the next block, computed from stored blocks. */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { blobBaseFee, nextExcessBlobGas } from '#chain/block/fees.ts'
+import type { Header } from '#chain/header/header.ts'
+import { quantityText } from '#rpc/encode/encode.ts'
+import { readParams } from '#rpc/decode/params.ts'
+import { type AnswerContext, headerAt, onlyClient, prunedHistory } from '#replica/rpc/view/answer-context.ts'
+import type { Handlers } from '#replica/rpc/call/handler.ts'
+import { type Tip, tipsAt } from './block-tips.ts'
+
+/** geth's defaults: the 60th percentile of the lowest tips of each of the last 20 blocks. */
+const ORACLE = {
+  blocks: 20,
+  percentile: 60,
+  max: 500_000_000_000n,
+  start: 1_000_000n,
+} as const
+
+/** Wei per gas above the base fee, judged by the tips in the newest blocks. */
+export type TipOracle = (context: AnswerContext) => bigint
+
+export function createTipOracle(): TipOracle {
+  let memo: { readonly hash: BlockHash; readonly tip: bigint } | undefined
+  return (context) => {
+    const { hash } = context.head.head
+    if (memo?.hash !== hash) memo = { hash, tip: suggestTip(context) }
+    return memo.tip
+  }
+}
+
+export function feeMethods(suggestedTip: TipOracle) {
+  return {
+    eth_gasPrice: (params, context) => {
+      readParams(params)
+      return quantityText(
+        suggestedTip(context) + (headerAt(context, context.head.head.number).baseFeePerGas ?? 0n),
+      )
+    },
+    eth_maxPriorityFeePerGas: (params, context) => {
+      readParams(params)
+      return quantityText(suggestedTip(context))
+    },
+    eth_baseFee: (params, context) => {
+      readParams(params)
+      return quantityText(nextFee(context, headerAt(context, context.head.head.number)))
+    },
+    eth_blobBaseFee: (params, context) => {
+      readParams(params)
+      const fee = nextBlobFee(context, headerAt(context, context.head.head.number))
+      return fee === undefined ? null : quantityText(fee)
+    },
+  } satisfies Handlers
+}
+
+function suggestTip(context: AnswerContext): bigint {
+  const header = headerAt(context, context.head.head.number)
+  const { by, min } = context.config.rulesAt(header.number, header.timestamp).set.tips
+  const tip = by === 'capacity' ? tipByCapacity(context, header) : tipByPercentile(context)
+  return tip > ORACLE.max ? ORACLE.max : tip < min ? min : tip
+}
+
+/** op-geth's oracle: any tip will do, unless the block had no room for its largest transaction once more. */
+function tipByCapacity(context: AnswerContext, { number, gasUsed, gasLimit }: Header): bigint {
+  if (number < context.snapshot.chainFrom) throw prunedHistory(context)
+  const largest = (context.snapshot.gasUsed(number) ?? []).reduce((most, gas) => Math.max(most, gas), 0)
+  if (gasUsed + BigInt(largest) <= gasLimit) return 0n
+  const { tips } = tipsAt(context, number)
+  const median = BigInt(tips[tips.length >> 1] ?? 0)
+  return median + median / 10n
+}
+
+function tipByPercentile(context: AnswerContext): bigint {
+  const results: Tip[] = []
+  let number = context.head.head.number
+  let asked = 0
+  let limit: number = ORACLE.blocks
+  if (context.snapshot.hasHoles && Math.max(0, number - limit) < context.snapshot.chainFrom)
+    throw prunedHistory(context)
+  for (; asked < limit && number > context.snapshot.chainFrom; asked++, number--) {
+    context.pace()
+    const { samples } = tipsAt(context, number)
+    // Each block with at most one sample extends the window by one block, up to twice its size.
+    if (samples.length <= 1 && results.length + 1 + (limit - asked) < 2 * ORACLE.blocks)
+      limit = Math.min(limit + 1, 2 * ORACLE.blocks)
+    results.push(...(samples.length === 0 ? [ORACLE.start] : samples))
+  }
+  if (results.length === 0) return ORACLE.start
+  results.sort((a, b) => (a < b ? -1 : a > b ? 1 : 0))
+  return BigInt(results[Math.floor(((results.length - 1) * ORACLE.percentile) / 100)] as Tip)
+}
+
+/** Base fee of the block after this header's. */
+export function nextFee({ config }: AnswerContext, header: Header): bigint {
+  const { fork, set } = config.rulesAt(header.number + 1, header.timestamp)
+  const beforeLondon =
+    header.baseFeePerGas === undefined && !['london', 'arrowGlacier', 'grayGlacier', 'merge'].includes(fork)
+  const fee = beforeLondon ? 0n : set.nextBaseFee(header)
+  if (fee === undefined) throw onlyClient('the next base fee')
+  return fee
+}
+
+/** Blob base fee of the same block; undefined before blobs. */
+export function nextBlobFee({ config }: AnswerContext, header: Header): bigint | undefined {
+  const rules = config.rulesAt(header.number + 1, header.timestamp)
+  return rules.blob && blobBaseFee(nextExcessBlobGas(header, rules, rules.blob), rules.blob)
+}

@@ -1,0 +1,57 @@
+/**
+ * eth_fillTransaction: a transaction for a wallet to sign, with all that the user left out. Only a
+ * transaction pool knows the next nonce of a sender, and only a client makes commitments to blobs. So a
+ * client answers if either is needed.
+ */
+import type { CallRunner } from '#evm/call/call.ts'
+import { fillFees } from '#evm/fill-fees.ts'
+import { unsignedTransaction } from '#evm/unsigned-transaction.ts'
+import { equalBytes } from '#lib/bytes.ts'
+import { type CallObject, callObject } from '#rpc/decode/call-object.ts'
+import { LATEST, readParams, required } from '#rpc/decode/params.ts'
+import { filledTransactionJson } from '#rpc/encode/filled-transaction.ts'
+import { failed } from '#rpc/errors.ts'
+import type { Handler } from '#replica/rpc/call/handler.ts'
+import { type AnswerContext, ForwardWanted, NO_CLIENT, stateAt } from '#replica/rpc/view/answer-context.ts'
+import { paceOfCode } from './call-context.ts'
+import { estimatedGas } from './calls.ts'
+
+/** EIP-7594. */
+const BLOBS_MAX = 6
+
+export function fillTransaction(
+  caller: CallRunner,
+  suggestedTip: (context: AnswerContext) => bigint,
+): Handler {
+  return (params, context) => {
+    const [call] = readParams(params, required(callObject))
+    const { nonce } = call
+    if (nonce === undefined || call.blobs) throw new ForwardWanted({ error: NO_CLIENT })
+    const { view, header, rules } = stateAt(context, LATEST)
+    const priced = fillFees(call, { header, rules, suggestedTip: () => suggestedTip(context) })
+    if ('kind' in priced) throw failed('server', priced.reason)
+    const why = incompleteness(call)
+    if (why !== undefined) throw failed('server', why)
+    const { nonce: _, chainId = rules.chainId, gas: wanted, ...estimated } = priced
+    const { gasMax } = context
+    const at = { view, header, rules, gasMax, pace: paceOfCode(context) }
+    const gas = wanted ?? estimatedGas(caller, { call: estimated, at }, context)
+    if (chainId !== rules.chainId)
+      throw failed('server', `chainId does not match node's (have=${chainId}, want=${rules.chainId})`)
+    return filledTransactionJson(unsignedTransaction(priced, { nonce, gas, chainId }))
+  }
+}
+
+/** geth's error message for a missing field that has no default. */
+function incompleteness(call: CallObject): string | undefined {
+  const { to, input, data, blobVersionedHashes: blobs, authorizationList } = call
+  if (input && data && !equalBytes(input, data))
+    return 'both "data" and "input" are set and not equal. Please use "input" to pass transaction call data'
+  if (blobs?.length === 0) return 'need at least 1 blob for a blob transaction'
+  if (blobs && blobs.length > BLOBS_MAX)
+    return `too many blobs in transaction (have=${blobs.length}, max=${BLOBS_MAX})`
+  if (to !== undefined) return undefined
+  if (blobs) return 'missing "to" in blob transaction'
+  if (input === undefined || input.length === 0) return 'contract creation without any data provided'
+  return authorizationList && 'authorizationList provided for contract creation, but "to" field is missing'
+}

@@ -1,0 +1,113 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { concatBytes, fromUtf8 } from '#lib/bytes.ts'
+import { unpaced } from '#lib/pace.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { openStore } from '#store/open-store.ts'
+import type { Store } from '#store/store.ts'
+import { type ChainBuilder, createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { type Paging, ResultPage } from '#replica/rpc/view/result-page.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import { logMethods } from './logs.ts'
+
+const BLOCKS = 6
+const LOGS_EACH = 5
+const DATA_BYTES = 150_000
+const PAGE = answeringLimits.resultPageBytesMax.value
+
+/** Some blocks are in the index of logs, the others are found by their blooms. */
+function chainOfLargeLogs() {
+  const chain = createChainBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+  let parent: Parameters<typeof chain.next>[0] = {}
+  for (let i = 0; i < BLOCKS; i++) {
+    const logs = Array.from({ length: LOGS_EACH }, (_, n) => ({
+      ...{ address: makeAddress(1 + (n % 2)), topics: [] },
+      data: new Uint8Array(DATA_BYTES).fill(16 * i + n),
+    }))
+    const frame = chain.next({ ...parent, logs: [logs] })
+    store.commit((writer) => writer.apply(frame))
+    parent = { parent: frame }
+    if (i === BLOCKS / 2) store.commit((writer) => void writer.index(1_000_000))
+  }
+  const getLogs = asker(store, chain)
+  return (filter: object, paging?: Paging) => getLogs({ fromBlock: 'earliest', ...filter }, paging)
+}
+
+function asker(store: Store, chain: ChainBuilder) {
+  const snapshot = store.snapshot()
+  const { head, safe, finalized } = snapshot.heads
+  return (filter: object, paging?: Paging) =>
+    logMethods.eth_getLogs([filter], {
+      ...{ snapshot, head: { position: 0, head, safe, finalized }, announcedNumber: head.number },
+      ...{ config: chain.genesis.config, gasMax: 0n, timeMaxMs: 0, nowMs: () => 0, pace: unpaced, paging },
+      cache: createResultCache(0, createMeterRegistry()),
+    })
+}
+
+test('the pages of a long result are together what it would be whole', () => {
+  const getLogs = chainOfLargeLogs()
+  for (const filter of [{}, { address: `0x${Buffer.from(makeAddress(1)).toString('hex')}` }]) {
+    const whole = getLogs(filter)
+    assert.equal(fromUtf8(inPages(getLogs, filter)), fromUtf8(whole.bytes))
+  }
+})
+
+function inPages(getLogs: ReturnType<typeof asker>, filter: object): Uint8Array {
+  const pages: Uint8Array[] = []
+  for (let page = getLogs(filter, {}); ; ) {
+    assert.ok(page instanceof ResultPage)
+    assert.ok(page.bytes.length <= PAGE + 2 * DATA_BYTES + 1_000, 'a page is full, and at most one log more')
+    pages.push(page.bytes)
+    if (page.next === undefined) break
+    page = getLogs(filter, { from: page.next })
+  }
+  assert.ok(pages.length > 3)
+  return concatBytes(...pages)
+}
+
+test('a short result is one page', () => {
+  const page = chainOfLargeLogs()({ fromBlock: 'latest', address: `0x${'9'.repeat(40)}` }, {})
+  assert.ok(page instanceof ResultPage)
+  assert.deepEqual([fromUtf8(page.bytes), page.next], ['[]', undefined])
+})
+
+test('one block is answered however many logs it has, by number and by hash, whole and in pages', () => {
+  const chain = createChainBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+  const log = { address: makeAddress(1), topics: [], data: new Uint8Array(0) }
+  const half = new Array<typeof log>(6_000).fill(log)
+  const full = chain.next({ logs: [half, half] })
+  const next = chain.next({ parent: full, logs: [[log]] })
+  store.commit((writer) => [full, next].forEach((frame) => writer.apply(frame)))
+  const getLogs = asker(store, chain)
+  const whole = getLogs({ fromBlock: '0x1', toBlock: '0x1' })
+  const logs = JSON.parse(fromUtf8(whole.bytes)) as { logIndex: string }[]
+  assert.deepEqual([logs.length, logs.at(-1)?.logIndex], [12_000, '0x2edf'])
+  assert.deepEqual(getLogs({ blockHash: full.block.header.hash }).bytes, whole.bytes)
+  assert.deepEqual(inPages(getLogs, { fromBlock: '0x1', toBlock: '0x1' }), whole.bytes)
+  for (const [fromBlock, to] of [
+    ['0x0', '0x0'],
+    ['0x1', '0x1'],
+  ])
+    assert.throws(() => getLogs({ fromBlock, toBlock: '0x2' }), {
+      message: `query returned more than 10000 results. Try with this block range [${fromBlock}, ${to}].`,
+    })
+})
+
+test('small logs after a large one count with their own length', () => {
+  const chain = createChainBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+  const logOf = (bytes: number) => ({ address: makeAddress(1), topics: [], data: new Uint8Array(bytes) })
+  const frame = chain.next({ logs: [[logOf(600_000), ...Array.from({ length: 1_000 }, () => logOf(0))]] })
+  store.commit((writer) => writer.apply(frame))
+  const { bytes } = asker(store, chain)({ fromBlock: '0x0' })
+  assert.equal((JSON.parse(fromUtf8(bytes)) as unknown[]).length, 1_001)
+})

@@ -1,0 +1,236 @@
+/**
+ * eth_getLogs. In indexed blocks, the log index gives the candidate logs. Above the index, the headers'
+ * blooms give the candidate blocks. The log rows then decide which logs match. So a query reads little more
+ * than it returns.
+ */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { assert } from '#lib/assert.ts'
+import { failed } from '#rpc/errors.ts'
+import { checkAlternatives, logFilter, type LogFilter, matches, mayMatch } from '#rpc/decode/filter.ts'
+import { encodedJson, JSON_TEXT, type JsonBytes, ownJsonBytes } from '#rpc/encode/json-bytes.ts'
+import { logPlace, writeRawLog } from '#rpc/encode/receipt-bytes.ts'
+import { type BlockPlace, LATEST, type NumberPlace, readParams, required } from '#rpc/decode/params.ts'
+import { epochsOf, LogSearch } from '#store/log-index/log-search.ts'
+import type { LogPlace, StoredLog } from '#store/snapshot.ts'
+import { type AnswerContext, earliestNumber, findNumber, headerAt } from '#replica/rpc/view/answer-context.ts'
+import type { Handlers } from '#replica/rpc/call/handler.ts'
+import { type Cursor, ResultPage } from '#replica/rpc/view/result-page.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+
+/** Most blocks in a range and logs in an answer. Above either limit, the error suggests a range that fits. */
+export const LOG_BLOCKS_MAX = answeringLimits.logBlocksMax.value
+export const LOGS_MAX = answeringLimits.logsMax.value
+const LOGS_BYTES_MAX = answeringLimits.logsBytesMax.value
+/** Size limits of an unpaged result and of one page. */
+const WHOLE_BYTES_MAX = answeringLimits.responseCharactersMax.value
+const PAGE_BYTES_MAX = answeringLimits.resultPageBytesMax.value
+
+export const logMethods = {
+  eth_getLogs: (params, context) => {
+    const [filter] = readParams(params, required(logFilter))
+    const range = rangeOf(filter, context)
+    const { paging } = context
+    if (paging === undefined)
+      return encodedJson((out) => writeMatching(out, filter, range, { context, written: undefined }))
+    let next: LogCursor | undefined
+    const bytes = ownJsonBytes((out) => {
+      next = writeMatching(out, filter, range, { context, written: (paging.from as LogCursor) ?? BEGINNING })
+    })
+    return new ResultPage(bytes, next)
+  },
+} satisfies Handlers
+
+/** The next log to write, and how many were written before it. */
+interface LogCursor extends Cursor {
+  readonly number: number
+  readonly logIndex: number
+  readonly count: number
+}
+const BEGINNING: LogCursor = { number: 0, logIndex: 0, count: 0 }
+
+interface Reading {
+  readonly context: AnswerContext
+  /** Undefined if the result must be whole. */
+  readonly written: LogCursor | undefined
+}
+
+/** Writes the logs that match, or a page of them. @returns the place of the next page */
+function writeMatching(
+  out: JsonBytes,
+  filter: LogFilter,
+  { from, to }: Range,
+  reading: Reading,
+): LogCursor | undefined {
+  const found = createFound(out, filter, { ...reading, isOneBlock: from === to })
+  if (!found.isLaterPage) out.text('[')
+  const begin = Math.max(from, reading.written?.number ?? 0)
+  visitCandidates(filter, { from: begin, to }, reading.context, found.take)
+  const over = found.over()
+  if (over !== undefined) throw tooMany(over, { from, to }, found.reached())
+  if (found.next() === undefined) out.text(']')
+  return found.next()
+}
+
+/** Visits the logs that may match, in order, until `visit` returns false. @returns true if it never did */
+export function visitCandidates(
+  filter: LogFilter,
+  { from, to }: Range,
+  { snapshot, pace }: Pick<AnswerContext, 'snapshot' | 'pace'>,
+  visit: (number: number, log: StoredLog) => boolean,
+): boolean {
+  const search = new LogSearch(filter, pace)
+  const indexedTo = search.isOfAll() ? from - 1 : Math.min(to, snapshot.indexed)
+  let goesOn = true
+  const take = (number: number, log: StoredLog): boolean => (goesOn = visit(number, log))
+  for (const [first, last] of epochsOf(from, indexedTo)) {
+    snapshot.indexedLogs(search, { from: first, to: last }, take)
+    if (!goesOn) return false
+    pace()
+  }
+  for (let number = Math.max(from, indexedTo + 1); number <= to; number++) {
+    if (search.isOfAll() || mayMatch(filter, headerAt({ snapshot }, number).logsBloom))
+      snapshot.logs(number, (log) => take(number, log))
+    if (!goesOn) return false
+    pace()
+  }
+  return true
+}
+
+interface Range {
+  readonly from: number
+  readonly to: number
+}
+
+function rangeOf(filter: LogFilter, context: AnswerContext): Range {
+  checkAlternatives(filter)
+  const { where } = filter
+  if (where.kind === 'block') {
+    const number = findNumber(context, { kind: 'hash', hash: where.hash, requireCanonical: false })
+    if (number === undefined) throw failed('server', 'unknown block')
+    return { from: number, to: number }
+  }
+  const { from: begin = LATEST, to: end = LATEST } = where
+  // As in geth, a reversed range of numbers is invalid at any head.
+  if (begin.kind === 'number' && end.kind === 'number' && begin.number > end.number) throw invalidRange()
+  if ([begin, end].some((place) => place.kind === 'tag' && place.tag === 'pending'))
+    throw failed('invalidParams', 'pending logs are not supported')
+  // `latest` counts as higher than any number, even the head's.
+  if (height(begin, context) > height(end, context)) throw invalidRange()
+  // Before the call may be forwarded: geth has no limit of its own.
+  const lowest = height(begin, context)
+  if (lowest < context.snapshot.chainFrom)
+    checkWidth(lowest, Math.min(height(end, context), context.head.head.number))
+  const from = findNumber(context, begin)
+  if (from === undefined && isLatest(end)) throw invalidRange()
+  const to = findNumber(context, end)
+  if (from === undefined || to === undefined)
+    throw failed('invalidParams', 'block range extends beyond current head block')
+  checkWidth(from, to)
+  return { from, to }
+}
+
+function checkWidth(from: number, to: number): void {
+  if (to - from >= LOG_BLOCKS_MAX)
+    throw suggestion(`query exceeds the limit of ${LOG_BLOCKS_MAX} blocks`, from, from + LOG_BLOCKS_MAX - 1)
+}
+
+function isLatest(place: BlockPlace): boolean {
+  return place.kind === 'tag' && place.tag === 'latest'
+}
+
+/** @throws RpcFailure if there is no such block yet; the message differs from that of other methods */
+function height(place: NumberPlace, { head, snapshot }: AnswerContext): number {
+  if (place.kind === 'number') return place.number
+  switch (place.tag) {
+    case 'earliest':
+      return earliestNumber(snapshot)
+    case 'safe':
+    case 'finalized': {
+      const { number } = head[place.tag]
+      if (number === 0) throw failed('server', `${place.tag} header not found`)
+      return number
+    }
+    default:
+      return Number.POSITIVE_INFINITY
+  }
+}
+
+function invalidRange(): Error {
+  return failed('invalidParams', 'invalid block range params')
+}
+
+/**
+ * Writes the logs that match, in their order; shared data is read once. The first page also counts the logs
+ * that do not fit on it. So a query over its limits is refused before any byte is sent. One block is always
+ * answered: no smaller range could be asked for instead.
+ */
+function createFound(
+  out: JsonBytes,
+  filter: LogFilter,
+  { context, written, isOneBlock }: Reading & { readonly isOneBlock: boolean },
+) {
+  const { snapshot, pace } = context
+  const isLaterPage = written !== undefined && written.count > 0
+  const isCounted = !isOneBlock && !isLaterPage
+  const bytesMax = written === undefined ? WHOLE_BYTES_MAX : PAGE_BYTES_MAX
+  let count = written?.count ?? 0
+  let reached = 0
+  let bytesLeft = LOGS_BYTES_MAX
+  let next: LogCursor | undefined
+  let place: LogPlace | undefined
+  let shared = logPlace(NOWHERE)
+
+  const write = (number: number, log: StoredLog): void => {
+    if (place?.number !== number) {
+      place = snapshot.logPlace(number)
+      assert(place !== undefined, 'the block of a log is here')
+      shared = logPlace(place)
+    }
+    const { transactionIndex, logIndex } = log
+    const transactionHash = place.transactionHash(transactionIndex)
+    assert(transactionHash !== undefined, 'the transaction of a log is stored')
+    if (count > 0) out.put(JSON_TEXT.comma)
+    writeRawLog(out, shared, log, { transactionHash, transactionIndex, logIndex })
+  }
+  return {
+    isLaterPage,
+    next: () => next,
+    /** The limit that is exceeded. */
+    over(): string | undefined {
+      if (isOneBlock) return undefined
+      return count > LOGS_MAX ? `${LOGS_MAX} results` : bytesLeft < 0 ? `${LOGS_BYTES_MAX} bytes` : undefined
+    },
+    /** The block of the last log. */
+    reached: () => reached,
+    take(number: number, log: StoredLog): boolean {
+      pace()
+      if (written !== undefined && number === written.number && log.logIndex < written.logIndex) return true
+      if (!matches(filter, log)) return true
+      reached = number
+      if (next === undefined && out.length > bytesMax) {
+        if (written === undefined) throw failed('tooLarge', 'response too large')
+        next = { number, logIndex: log.logIndex, count }
+      }
+      if (next === undefined) write(number, log)
+      else if (!isCounted) return false
+      count++
+      bytesLeft -= 2 * log.dataTo
+      return isOneBlock || (count <= LOGS_MAX && bytesLeft >= 0)
+    },
+  }
+}
+const NOWHERE = { hash: '0x' as BlockHash, number: 0, timestamp: 0 }
+
+/** The error in Infura's wording, which indexers parse. It names the range that would have been answered. */
+function tooMany(limit: string, { from, to }: Range, reached: number): Error {
+  const message = `query returned more than ${limit}`
+  return suggestion(message, from, Math.max(from, Math.min(to, reached - 1)))
+}
+
+function suggestion(message: string, from: number, to: number): Error {
+  const range = { from: `0x${from.toString(16)}`, to: `0x${to.toString(16)}` }
+  return failed('limit', `${message}. Try with this block range [${range.from}, ${range.to}].`, {
+    ...range,
+    limit: LOGS_MAX,
+  })
+}

@@ -1,0 +1,124 @@
+/** Every method that a replica answers, as one table: a name of the method table without a handler does not compile. */
+import { keccak256 } from '#wasm/keccak.ts'
+import { toHex } from '#lib/bytes.ts'
+import { anyBytes } from '#rpc/decode/geth-hex.ts'
+import { type Json, quantityText } from '#rpc/encode/encode.ts'
+import { METHODS } from '#rpc/method-table.ts'
+import { openRpcDocument } from '#rpc/open-rpc.ts'
+import { readParams, required } from '#rpc/decode/params.ts'
+import { executionMethods } from './execution.ts'
+import { type AnswerContext, earliestNumber, ForwardWanted } from '#replica/rpc/view/answer-context.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import type { Handler, Handlers, Methods } from '#replica/rpc/call/handler.ts'
+import { parityMethods } from './parity-methods.ts'
+import { blockMethods } from './block.ts'
+import { configMethods } from './config.ts'
+import { droverMethods } from './drover.ts'
+import { feeHistoryMethods } from './fee-history.ts'
+import { createTipOracle, feeMethods } from './fees.ts'
+import { logMethods } from './logs.ts'
+import { pagedLogs } from './paged-logs.ts'
+import { proofMethods } from './proof.ts'
+import { rawMethods } from './raw.ts'
+import { signingMethods } from './signing.ts'
+import { stateMethods } from './state.ts'
+import { traceMethods } from './trace.ts'
+import { transactionMethods } from './transaction.ts'
+
+type AnsweredHere = {
+  [M in keyof typeof METHODS]: (typeof METHODS)[M]['where'] extends 'master' | 'filter' ? never : M
+}[keyof typeof METHODS]
+
+export function createMethods(clientVersion: string): Methods {
+  const handlers = createHandlers(clientVersion)
+  const names = Object.keys(handlers) as AnsweredHere[]
+  return new Map(names.map((name) => [name, { handler: handlers[name], lane: METHODS[name].lane }]))
+}
+
+function createHandlers(clientVersion: string): Record<AnsweredHere, Handler> {
+  const document = openRpcDocument(clientVersion)
+  const meta = {
+    web3_clientVersion: plain(() => clientVersion),
+    web3_sha3: (params) => {
+      const [bytes] = readParams(
+        params,
+        required((value, index) => anyBytes(value, { index, type: 'hexutil.Bytes' })),
+      )
+      return toHex(keccak256(bytes))
+    },
+    net_version: plain(({ config, snapshot }) => snapshot.identity().networkId ?? String(config.chainId)),
+    net_listening: plain(() => true),
+    net_peerCount: plain(() => {
+      throw new ForwardWanted({ result: '0x0' })
+    }),
+    eth_chainId: plain(({ config }) => quantityText(config.chainId)),
+    eth_blockNumber: plain(({ head }) => quantityText(head.head.number)),
+    // A replica that answers at all is at the head that it serves.
+    eth_syncing: plain(() => false),
+    eth_accounts: plain(() => []),
+    // In geth, this lists the pending transactions of the node's own accounts.
+    eth_pendingTransactions: plain(() => []),
+    eth_capabilities: plain(capabilities),
+    rpc_modules: plain(() => MODULES),
+    'rpc.discover': plain(() => document),
+  } satisfies Handlers
+  const suggestedTip = createTipOracle()
+  return {
+    ...meta,
+    ...signingMethods,
+    ...droverMethods,
+    drover_getLogs: pagedLogs,
+    ...stateMethods(),
+    ...executionMethods(suggestedTip),
+    ...proofMethods,
+    ...rawMethods,
+    ...configMethods,
+    ...blockMethods,
+    ...transactionMethods,
+    ...logMethods,
+    ...feeMethods(suggestedTip),
+    ...feeHistoryMethods,
+    ...traceMethods(),
+    ...parityMethods(),
+  }
+}
+
+/** Each namespace that all chains have, with the version that geth gives to all of its own. */
+const MODULES = Object.fromEntries(
+  Object.keys(METHODS)
+    .filter((name) => name.includes('_') && !name.startsWith('bor_'))
+    .map((name) => [name.split('_')[0], '1.0']),
+)
+
+/** A method without parameters. */
+function plain(answer: (context: AnswerContext) => Json): Handler {
+  return (params, context) => {
+    readParams(params)
+    return answer(context)
+  }
+}
+
+/** geth keeps the states of this many newest blocks on default flags. */
+const CLIENT_STATES = 128
+
+/**
+ * Which data is available for which blocks. Beside a running client, this is the data that the client has.
+ */
+function capabilities({ head, snapshot }: AnswerContext): Json {
+  const from = (oldest: number): Json => ({ disabled: false, oldestBlock: quantityText(oldest) })
+  const chain = from(earliestNumber(snapshot))
+  const clientState = from(Math.max(0, head.head.number + 1 - CLIENT_STATES))
+  return {
+    head: { number: quantityText(head.head.number), hash: head.head.hash },
+    state: snapshot.hasHoles ? clientState : from(snapshot.historyFrom),
+    tx: chain,
+    logs: chain,
+    receipts: chain,
+    blocks: chain,
+    stateproofs: snapshot.hasHoles ? clientState : ownProofs(snapshot, from),
+  }
+}
+
+function ownProofs(snapshot: Snapshot, from: (oldest: number) => Json): Json {
+  return snapshot.trieRows() === undefined ? { disabled: true } : from(snapshot.historyFrom)
+}

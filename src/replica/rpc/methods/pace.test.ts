@@ -1,0 +1,205 @@
+/**
+ * No call may block its answer thread. Here each row read advances a clock that nothing else moves. So a loop
+ * that forgets to call its pace runs to its end, and the test detects it.
+ */
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { bigintTo, toHex, utf8 } from '#lib/bytes.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { KeyValue, ReadTx } from '#io/storage/key-value.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { METHODS } from '#rpc/method-table.ts'
+import { openStore } from '#store/open-store.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import {
+  ADDRESSES,
+  after,
+  difference,
+  FIRST,
+  genesisWorld,
+  rootOf,
+  SLOTS,
+  worldBuilder,
+} from '#store/testing/trie-world.ts'
+import { createAnswerer } from '#replica/rpc/batch/answerer.ts'
+import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+
+const ROW_MS = 0.05
+const PAUSE_MS = 10
+/** A call gets its time, plus its longest loop iteration and the current one: a block, one proof or one piece of the index. */
+const HELD_MS_MAX = answeringLimits.answerTimeMaxMs.value + 4
+const BLOCKS = 100
+const INDEXED = 50
+const LOGS = 30
+
+const who = toHex(ADDRESSES[8] as Uint8Array)
+const old = `0x${(FIRST + 2).toString(16)}`
+const slots = Array.from({ length: 1_000 }, (_, i) => toHex(bigintTo(BigInt(i), 32)))
+/** Reads slot after slot, without end. */
+const contract = toHex(ADDRESSES[20] as Uint8Array)
+const readsOn = [{ to: contract }, 'latest', { [contract]: { code: '0x5f5b805450600101600156' } }]
+
+type Growing = {
+  [M in keyof typeof METHODS]: (typeof METHODS)[M] extends { where: 'replica'; lane: 'scan' } ? M : never
+}[keyof typeof METHODS]
+
+/**
+ * Calls that are too heavy for an answer thread. They cover each method whose work grows with its parameters,
+ * and some that read a large block.
+ */
+const HEAVY = {
+  eth_call: [readsOn],
+  eth_estimateGas: [readsOn],
+  eth_createAccessList: [readsOn],
+  eth_simulateV1: [[{ blockStateCalls: [{ calls: [readsOn[0]], stateOverrides: readsOn[2] }] }]],
+  eth_fillTransaction: [[{ to: who, nonce: '0x0' }]],
+  eth_getStorageValues: [
+    [{ [who]: slots }, 'latest'],
+    [{ [who]: slots }, old],
+  ],
+  eth_getProof: [
+    [who, slots, 'latest'],
+    [who, slots, old],
+  ],
+  eth_gasPrice: [[]],
+  eth_maxPriorityFeePerGas: [[]],
+  eth_feeHistory: [
+    ['0x20', 'latest', [10, 50]],
+    ['0x20', 'latest', []],
+  ],
+  eth_getLogs: [
+    [{ fromBlock: old, toBlock: 'latest' }],
+    [{ fromBlock: old, toBlock: 'latest', address: who }],
+    [{ fromBlock: old, toBlock: 'latest', topics: [[slots[1], slots[2]]] }],
+  ],
+  drover_getLogs: [[{ fromBlock: old }], [{ fromBlock: old, address: who }]],
+} satisfies Record<Growing, readonly (readonly unknown[])[]>
+const LARGE_BLOCK = { eth_getBlockReceipts: [[old]], debug_getRawReceipts: [[old]] }
+
+/** A store whose rows take time to read, and the time. */
+function slowStore() {
+  let nowMs = 0
+  let row = 0
+  let pausedRows: readonly number[] = []
+  /** The thread is preempted at these rows, counted from now. Repeating a row lengthens its pause. */
+  const pauseAtRows = (...rows: number[]) => void (pausedRows = rows.map((one) => row + one))
+  const slow = <A extends unknown[], T>(read: (...args: A) => T): ((...args: A) => T) => {
+    return (...args) => {
+      row++
+      nowMs += PAUSE_MS * pausedRows.filter((paused) => paused === row).length || ROW_MS
+      return read(...args)
+    }
+  }
+  const kv = memoryKeyValue()
+  const slowly: KeyValue = {
+    ...kv,
+    read(): ReadTx {
+      const tx = kv.read()
+      const { get, seek, seekBefore, next } = tx
+      return {
+        get: slow(get.bind(tx)),
+        seek: slow(seek.bind(tx)),
+        seekBefore: slow(seekBefore.bind(tx)),
+        next: slow(next.bind(tx)),
+        release: () => tx.release(),
+      }
+    },
+  }
+  const builder = worldBuilder()
+  const store = openStore(slowly, { compress: stored, trie: true })
+  store.initialise(builder.identity, builder.genesis)
+  let world = genesisWorld
+  for (let i = 1; i <= BLOCKS; i++) {
+    const next = after(world, [
+      { who: 8, balance: i, slots: SLOTS.map((_, slot) => [slot, 1 + ((i + slot) % 3)]) },
+    ])
+    const log = {
+      address: ADDRESSES[8] as Uint8Array,
+      topics: [bigintTo(BigInt(i % 3), 32)],
+      data: new Uint8Array(3),
+    }
+    const logs = Array.from({ length: LOGS }, () => Array.from({ length: 3 }, () => log))
+    store.commit((writer) =>
+      writer.apply(builder.next({ ...difference(world, next), stateRoot: rootOf(next), logs })),
+    )
+    if (i === INDEXED) store.commit((writer) => void writer.index(1e9))
+    world = next
+  }
+  return {
+    store,
+    pauseAtRows,
+    config: builder.genesis.config,
+    clock: { ...createVirtualClock(), nowMs: () => nowMs },
+  }
+}
+
+const { store, pauseAtRows, config, clock } = slowStore()
+
+/** How long a call holds its answer thread before it goes aside; undefined if it stays. */
+async function heldMsOf(
+  method: string,
+  params: readonly unknown[],
+  from = store,
+): Promise<number | undefined> {
+  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  board.setReady()
+  let heldMs: number | undefined
+  const answerer = createAnswerer(
+    { clientVersion: '', serve: 'eager', callGasMax: 50_000_000, callTimeMaxMs: 5_000, cacheBytes: 1e6 },
+    {
+      ...{ store: from, board, config, clock, log: silent, meter: createMeterRegistry() },
+      onceMoved: () => () => {},
+      aside: async () => {
+        heldMs = clock.nowMs() - startMs
+        return { kind: 'failed' }
+      },
+    },
+  )
+  const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
+  const startMs = clock.nowMs()
+  await answerer.answer(body, { signal: new AbortController().signal })
+  answerer.rest()
+  return heldMs
+}
+
+for (const [method, cases] of Object.entries({ ...HEAVY, ...LARGE_BLOCK }))
+  test(`${method} does not hold its thread: it goes aside`, async () => {
+    for (const params of cases) {
+      const heldMs = await heldMsOf(method, params)
+      assert.ok(heldMs !== undefined, 'it ran to its end here')
+      assert.ok(heldMs <= HELD_MS_MAX, `it held its thread for ${heldMs} ms`)
+    }
+  })
+
+test('a light call stays in its thread after one pause of that thread, but not after two', async () => {
+  const light = [{ [who]: slots.slice(0, 10) }, old]
+  pauseAtRows(5)
+  assert.equal(await heldMsOf('eth_getStorageValues', light), undefined)
+  pauseAtRows(5, 9)
+  assert.notEqual(await heldMsOf('eth_getStorageValues', light), undefined)
+})
+
+test('a light call goes aside after one pause that is longer than the limit', async () => {
+  const pauses = Math.ceil(answeringLimits.pauseTimeMaxMs.value / PAUSE_MS) + 1
+  pauseAtRows(...Array<number>(pauses).fill(5))
+  assert.notEqual(await heldMsOf('eth_getStorageValues', [{ [who]: slots.slice(0, 10) }, old]), undefined)
+})
+
+test('the read of one key goes aside if it may search a long history', async () => {
+  const seeksAt = (): number => answeringLimits.historySeeksMax.value + 1
+  const archive = { ...store, snapshot: () => ({ ...store.snapshot(), seeksAt }) }
+  assert.equal(await heldMsOf('eth_getBalance', [who, old]), undefined)
+  assert.ok(((await heldMsOf('eth_getBalance', [who, old], archive)) ?? assert.fail()) <= HELD_MS_MAX)
+})
+
+test('a call that needs a missing trie is forwarded from the answer thread, however long the history is', async () => {
+  const seeksAt = (): number => answeringLimits.historySeeksMax.value + 1
+  const noTrie = { seeksAt, proofsAt: () => undefined, trieRows: () => undefined }
+  const archive = { ...store, snapshot: () => ({ ...store.snapshot(), ...noTrie }) }
+  assert.equal(await heldMsOf('eth_getProof', [who, [], old], archive), undefined)
+  assert.equal(await heldMsOf('eth_simulateV1', [{ blockStateCalls: [{}] }, old], archive), undefined)
+})

@@ -1,0 +1,50 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import type { TouchedAccount } from '#wasm/run-watcher.ts'
+import { deltaOfTouched } from '#evm/trace/touched-delta.ts'
+import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { bigintTo, fromHex } from '#lib/bytes.ts'
+import { SPEC } from '#wasm/evm-values.ts'
+import { JsonBytes } from '#rpc/encode/json-bytes.ts'
+import { createBudget } from '#replica/rpc/view/trace-output.ts'
+import { createReplayTracer } from './parity-tracer.ts'
+import { stateDiff } from './state-diff.ts'
+
+const values = (balance: bigint, nonce = 0n) => ({
+  ...{ balance, nonce, codeHash: fromHex(EMPTY_CODE_HASH), code: new Uint8Array(0) },
+})
+const touched = (n: bigint, more: Pick<TouchedAccount, 'before' | 'after'>): TouchedAccount => ({
+  address: bigintTo(n, 20),
+  ...{ isNamed: false, isReached: true, isCreated: false, isDestructed: false, slots: [] },
+  ...more,
+})
+const nameOf = (n: number): string => `0x${String(n).padStart(40, '0')}`
+
+test('a state diff has births, deaths and changes, and nothing that stayed', () => {
+  const accounts = [
+    touched(1n, { before: values(0n), after: values(5n) }),
+    touched(2n, { before: values(7n), after: values(0n) }),
+    touched(3n, { before: values(7n, 1n), after: values(8n, 1n) }),
+    touched(4n, { before: values(7n), after: values(7n) }),
+    touched(5n, { before: values(0n), after: values(0n) }),
+  ]
+  assert.deepEqual(stateDiff(accounts), {
+    [nameOf(1)]: { balance: { '+': '0x5' }, code: { '+': '0x' }, nonce: { '+': '0x0' }, storage: {} },
+    [nameOf(2)]: { balance: { '-': '0x7' }, code: { '-': '0x' }, nonce: { '-': '0x0' }, storage: {} },
+    [nameOf(3)]: { balance: { '*': { from: '0x7', to: '0x8' } }, code: '=', nonce: '=', storage: {} },
+  })
+  assert.equal(deltaOfTouched(accounts).accounts.count, 3)
+})
+
+test('what a call returns and touches counts towards the limit of the traces', () => {
+  const parts = { traced: { gas: 0n, spec: SPEC.osaka }, out: new JsonBytes() }
+  const ended = { gasUsed: 0n, isFailed: false, output: new Uint8Array(100) }
+  assert.throws(
+    () => createReplayTracer([], { ...parts, budget: createBudget(199) }).write(ended),
+    /takes more/,
+  )
+  const { watcher } = createReplayTracer(['stateDiff'], { ...parts, budget: createBudget(1_000) })
+  const account = touched(1n, { before: values(0n), after: values(5n) })
+  assert.throws(() => watcher.touched?.account(account), /takes more/)
+})

@@ -1,0 +1,71 @@
+/** eth_getProof (EIP-1186), in geth's form: of an account and some of its slots, at any block within the horizon. */
+import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { type Hex, toHex } from '#lib/bytes.ts'
+import { type Json, quantityOfBytes } from '#rpc/encode/encode.ts'
+import {
+  address,
+  type BlockPlace,
+  blockPlace,
+  LATEST,
+  optional,
+  proofKeys,
+  readParams,
+  required,
+  strings,
+} from '#rpc/decode/params.ts'
+import type { StateProofs } from '#store/trie/proofs.ts'
+import { noTrie, stateAt } from '#replica/rpc/view/answer-context.ts'
+import type { Handlers } from '#replica/rpc/call/handler.ts'
+
+const NONE = toHex(new Uint8Array(32))
+/** More proofs do not fit the time of a call in an answer thread, so it does not begin them. */
+const OWN_KEYS_MAX = 128
+
+export const proofMethods = {
+  eth_getProof: (params, context) => {
+    const [who, texts, where] = readParams(
+      params,
+      required(address),
+      required(strings),
+      optional<BlockPlace>(blockPlace, LATEST),
+    )
+    const keys = proofKeys(texts)
+    const { view, header } = stateAt(context, where)
+    const proofs = context.snapshot.proofsAt(header.number, context.pace)
+    if (proofs === undefined) throw noTrie(context, 'proofs')
+    if (keys.length > OWN_KEYS_MAX) context.leave?.()
+    const record = new Uint8Array(ACCOUNT_BYTES)
+    const exists = view.account(who, record) === Lookup.found
+    const storageHash = exists ? toHex(proofs.storageRoot(who)) : NONE
+    const value = new Uint8Array(32)
+    const storageProof = keys.map(({ key, text }): Json => {
+      context.pace()
+      view.slot(who, key, value)
+      return {
+        key: text,
+        value: quantityOfBytes(value, 0, 32),
+        proof: storageHash === NONE || storageHash === EMPTY_TRIE_ROOT ? [] : nodes(proofs.slot(who, key)),
+      }
+    })
+    return {
+      address: toHex(who),
+      accountProof: nodesOrNull(proofs, who),
+      balance: quantityOfBytes(record, 8, 40),
+      codeHash: exists ? toHex(record, 40, 72) : NONE,
+      nonce: quantityOfBytes(record, 0, 8),
+      storageHash,
+      storageProof,
+    }
+  },
+} satisfies Handlers
+
+/** geth has no list if the state is empty. */
+function nodesOrNull(proofs: StateProofs, who: Uint8Array): Json {
+  const found = proofs.account(who)
+  return found.length === 0 ? null : nodes(found)
+}
+
+function nodes(proof: readonly Uint8Array[]): Hex[] {
+  return proof.map((node) => toHex(node))
+}

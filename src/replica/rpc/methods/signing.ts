@@ -1,0 +1,43 @@
+/**
+ * Methods that sign with a key of the node. No process of a cluster has keys, so these answer as a geth without accounts. They are never
+ * passed to an execution client, which may have some.
+ */
+import { callObject } from '#rpc/decode/call-object.ts'
+import { anyBytes, quantity } from '#rpc/decode/geth-hex.ts'
+import { address, optional, type Param, readParams, required } from '#rpc/decode/params.ts'
+import { failed } from '#rpc/errors.ts'
+import type { Handler, Handlers } from '#replica/rpc/call/handler.ts'
+
+const CALL = required(callObject)
+const bytes = required((value, index) => anyBytes(value, { index, type: 'hexutil.Bytes' }))
+const bits = (count: number, type: string): Param<bigint | undefined> =>
+  optional((value, index) => quantity(value, count, { index, type }), undefined)
+
+export const signingMethods = {
+  eth_sign: refusing(required(address), bytes),
+  eth_sendTransaction: refusing(CALL),
+  eth_signTransaction(params) {
+    const [{ gas, gasPrice, maxFeePerGas, maxPriorityFeePerGas, nonce }] = readParams(params, CALL)
+    if (gas === undefined) throw failed('server', 'gas not specified')
+    if (gasPrice === undefined && (maxFeePerGas === undefined || maxPriorityFeePerGas === undefined))
+      throw failed('server', 'missing gasPrice or maxFeePerGas/maxPriorityFeePerGas')
+    if (nonce === undefined) throw failed('server', 'nonce not specified')
+    throw unknownAccount()
+  },
+  eth_resend(params) {
+    const [{ nonce }] = readParams(params, CALL, bits(256, '*hexutil.Big'), bits(64, 'hexutil.Uint64'))
+    if (nonce === undefined) throw failed('server', 'missing transaction nonce in transaction spec')
+    throw unknownAccount()
+  },
+} satisfies Handlers
+
+function refusing(...shape: readonly Param<unknown>[]): Handler {
+  return (params) => {
+    readParams(params, ...shape)
+    throw unknownAccount()
+  }
+}
+
+function unknownAccount(): Error {
+  return failed('server', 'unknown account')
+}

@@ -1,0 +1,91 @@
+/**
+ * eth_simulateV1. Its blocks have real roots, so it needs the state trie of the block below them. A replica without one
+ * leaves the call to a client, because libraries refuse a block without a state root or hash.
+ */
+import type { FailureCause } from '#evm/simulate/failure.ts'
+import { simulate } from '#evm/simulate/simulate.ts'
+import { UsualBlocks } from '#evm/simulate/usual-blocks.ts'
+import type { Json } from '#rpc/encode/encode.ts'
+import { simulatedBlockJson } from '#rpc/encode/simulation.ts'
+import { type BlockPlace, blockPlace, LATEST, optional, readParams, required } from '#rpc/decode/params.ts'
+import { type SimulationRequest, simulationRequest } from '#rpc/decode/simulation.ts'
+import { type CODE, failed } from '#rpc/errors.ts'
+import { rpcLimits } from '#rpc/limits.ts'
+import type { Handler } from '#replica/rpc/call/handler.ts'
+import {
+  type AnswerContext,
+  forwardByRules,
+  missingState,
+  noTrie,
+  stateAt,
+} from '#replica/rpc/view/answer-context.ts'
+import { paceOfCode } from './call-context.ts'
+
+const CODE_OF = {
+  nonceTooLow: 'nonceTooLow',
+  nonceTooHigh: 'nonceTooHigh',
+  feeCapTooLow: 'feeCapTooLow',
+  tipAboveFeeCap: 'invalidParams',
+  insufficientFunds: 'insufficientFunds',
+  intrinsicGas: 'intrinsicGas',
+  initCodeSize: 'initCodeSize',
+  blockNumber: 'blockNumber',
+  blockTime: 'blockTime',
+  blockGas: 'blockGas',
+  clientLimit: 'clientLimit',
+  impossible: 'server',
+  resultSize: 'tooLarge',
+  other: 'internal',
+} as const satisfies Record<FailureCause, keyof typeof CODE>
+
+export function createSimulate(): Handler {
+  const usualBlocks = new UsualBlocks()
+  return (params, context) => simulateV1(params, context, usualBlocks)
+}
+
+function simulateV1(params: Parameters<Handler>[0], context: AnswerContext, usualBlocks: UsualBlocks): Json {
+  const [request, where] = readParams(
+    params,
+    required(simulationRequest),
+    optional<BlockPlace>(blockPlace, LATEST),
+  )
+  checkSize(request)
+  forwardByRules(context, 'eth_simulateV1')
+  const { view, header } = stateAt(context, where)
+  const pace = paceOfCode(context)
+  const trie = context.snapshot.trieRows(header.number, pace)
+  if (trie === undefined) throw noTrie(context, 'state roots')
+  const { config, gasMax } = context
+  const simulated = simulate(request, {
+    base: { header, view, trie },
+    config,
+    blocksMax: rpcLimits.simulatedBlocksMax.value,
+    gasMax,
+    bytesMax: rpcLimits.simulatedBytesMax.value,
+    pace,
+    usualBlocks,
+  })
+  if ('kind' in simulated) {
+    if (simulated.kind === 'missing') throw missingState(context)
+    throw failed(CODE_OF[simulated.cause], simulated.reason)
+  }
+  return simulated.map((block, i): Json => {
+    if (i > 0) pace()
+    return simulatedBlockJson(block, request.fullTransactions ? 'full' : 'hashes')
+  })
+}
+
+/** As geth does it, before any state is read. */
+function checkSize({ blocks }: SimulationRequest): void {
+  if (blocks.length === 0) throw failed('invalidParams', 'empty input')
+  if (blocks.length > rpcLimits.simulatedBlocksMax.value) throw failed('clientLimit', 'too many blocks')
+  const inBlock = rpcLimits.simulatedBlockCallsMax.value
+  const inAll = rpcLimits.simulatedCallsMax.value
+  let count = 0
+  for (const { calls } of blocks) {
+    if (calls.length > inBlock)
+      throw failed('clientLimit', `too many calls in block: ${calls.length} > ${inBlock}`)
+    count += calls.length
+    if (count > inAll) throw failed('clientLimit', `too many calls: ${count} > ${inAll}`)
+  }
+}

@@ -1,0 +1,107 @@
+/** Methods that read state at a block. */
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup, type StateView } from '#chain/state-view.ts'
+import { type Hex, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { EncodedResult } from '#rpc/answer.ts'
+import {
+  address,
+  type BlockPlace,
+  blockPlace,
+  LATEST,
+  optional,
+  readParams,
+  required,
+  slotsByAddress,
+  storageKey,
+  string,
+} from '#rpc/decode/params.ts'
+import { type Json, quantityOfBytes } from '#rpc/encode/encode.ts'
+import { jsonBytes } from '#rpc/encode/json-bytes.ts'
+import { failed } from '#rpc/errors.ts'
+import { rpcLimits } from '#rpc/limits.ts'
+import { type AnswerContext, coldState, viewAt } from '#replica/rpc/view/answer-context.ts'
+import type { Handlers } from '#replica/rpc/call/handler.ts'
+
+const SLOTS_MAX = rpcLimits.storageSlotsMax.value
+const ADDRESS = required(address)
+const AT = optional<BlockPlace>(blockPlace, LATEST)
+
+export function stateMethods() {
+  const accountOf = createAccountReader()
+  return {
+    eth_getBalance: (params, context) => {
+      const { record } = accountOf(readParams(params, ADDRESS, AT), context)
+      return quantityOfBytes(record, 8, 40)
+    },
+    eth_getTransactionCount: (params, context) => {
+      const { record } = accountOf(readParams(params, ADDRESS, AT), context)
+      return quantityOfBytes(record, 0, 8)
+    },
+    eth_getCode: (params, context) => {
+      const { record, view } = accountOf(readParams(params, ADDRESS, AT), context)
+      const hash = record.subarray(40, 72)
+      const isEmpty = hash.every((byte) => byte === 0) || toHex(hash) === EMPTY_CODE_HASH
+      return isEmpty ? '0x' : codeText(codeOf(view, hash, context))
+    },
+    eth_getStorageAt: (params, context) => {
+      const [who, text, where] = readParams(params, ADDRESS, required(string), AT)
+      const view = viewAt(context, where)
+      return slotText(view, who, storageKey(text))
+    },
+    eth_getStorageValues: (params, context) => {
+      const [wanted, where] = readParams(params, required(slotsByAddress), AT)
+      const slots = wanted.reduce((sum, [, keys]) => sum + keys.length, 0)
+      if (slots > SLOTS_MAX) throw failed('clientLimit', `too many slots (max ${SLOTS_MAX})`)
+      if (slots === 0) throw failed('invalidParams', 'empty request')
+      const view = viewAt(context, where)
+      const out: Record<string, Json> = {}
+      const value = new Uint8Array(32)
+      let isCold = false
+      for (const [who, keys] of wanted)
+        out[toHex(who)] = keys.map((key) => {
+          context.pace()
+          isCold = view.slot(who, key, value) === Lookup.missing || isCold // all of them are read, and so fetched
+          return toHex(value)
+        })
+      if (isCold) throw coldState()
+      return out
+    },
+  } satisfies Handlers
+}
+
+/** Reads into one array, whose bytes are those of the last account. */
+function createAccountReader() {
+  const record = new Uint8Array(ACCOUNT_BYTES)
+  return (
+    [who, where]: readonly [Uint8Array, BlockPlace],
+    context: AnswerContext,
+  ): { record: Uint8Array; view: StateView } => {
+    const view = viewAt(context, where)
+    if (known(view.account(who, record)) === Lookup.absent) record.fill(0)
+    return { record, view }
+  }
+}
+
+function slotText(view: StateView, who: Uint8Array, key: Uint8Array): Hex {
+  const value = new Uint8Array(32)
+  known(view.slot(who, key, value))
+  return toHex(value)
+}
+
+/** @throws ForwardWanted if the store began without that state */
+function known(lookup: Lookup): Lookup {
+  if (lookup === Lookup.missing) throw coldState()
+  return lookup
+}
+
+/** Writes bytes directly. As a string, large code would be copied and garbage-collected several times. */
+function codeText(code: Uint8Array): EncodedResult {
+  return new EncodedResult(jsonBytes((out) => void out.hex(code)))
+}
+
+function codeOf(view: StateView, hash: Uint8Array, { snapshot }: AnswerContext): Uint8Array {
+  const code = view.code(hash)
+  if (code === undefined && snapshot.hasHoles) throw coldState()
+  if (code === undefined) throw new Fault('store/damaged', `the code ${toHex(hash)} is not in the store`)
+  return code
+}

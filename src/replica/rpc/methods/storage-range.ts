@@ -1,0 +1,59 @@
+/** drover_getStorageRange: the slots of an account at a block, in the order of their keys, page by page. */
+import { Lookup } from '#chain/state-view.ts'
+import { bigintFrom, bigintTo, type Hex, toHex } from '#lib/bytes.ts'
+import { invalid } from '#rpc/decode/geth-hex.ts'
+import {
+  address,
+  type BlockPlace,
+  blockPlace,
+  hexUint,
+  LATEST,
+  optional,
+  readParams,
+  required,
+  storageKey,
+  string,
+} from '#rpc/decode/params.ts'
+import { type Json, quantityText } from '#rpc/encode/encode.ts'
+import { failed } from '#rpc/errors.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import { type AnswerContext, stateAt } from '#replica/rpc/view/answer-context.ts'
+
+const SLOTS_MAX = answeringLimits.rangeSlotsMax.value
+const KEYS_MAX = answeringLimits.rangeKeysMax.value
+const LAST_KEY = 2n ** 256n - 1n
+const SHAPE = [
+  required(address),
+  optional(string, '0x0'),
+  optional(hexUint, SLOTS_MAX),
+  optional<BlockPlace>(blockPlace, LATEST),
+] as const
+
+/** @throws RpcFailure, and those of stateAt */
+export function storageRange(params: unknown, context: AnswerContext): Json {
+  const [account, start, limit, place] = readParams(params, ...SHAPE)
+  if (limit < 1 || limit > SLOTS_MAX) throw invalid(2, `the limit is from 1 to ${SLOTS_MAX} slots`)
+  const { snapshot, pace } = context
+  if (snapshot.hasHoles)
+    throw failed(
+      'server',
+      'only a cluster that began at genesis knows the keys of all slots: read known slots with eth_getStorageValues',
+    )
+  const { view, header } = stateAt(context, place)
+  const storage: [Hex, Hex][] = []
+  const value = new Uint8Array(32)
+  let key = snapshot.nextSlot(account, storageKey(start), header.number)
+  for (let seen = 0; key !== undefined && seen < KEYS_MAX; seen++) {
+    pace()
+    if (view.slot(account, key, value) === Lookup.found) {
+      if (storage.length === limit) break
+      storage.push([toHex(key), toHex(value)])
+    }
+    const at = bigintFrom(key)
+    key = at === LAST_KEY ? undefined : snapshot.nextSlot(account, bigintTo(at + 1n, 32), header.number)
+  }
+  return {
+    ...{ number: quantityText(header.number), hash: header.hash },
+    ...{ storage: Object.fromEntries(storage), next: key === undefined ? null : toHex(key) },
+  }
+}

@@ -1,0 +1,154 @@
+/**
+ * debug_trace…: transactions run again, and calls run once, under a tracer (eth/tracers/api.go). A
+ * transaction of a block sees its original state: that of the parent, after the block's earlier steps.
+ */
+import { createCallRunner } from '#evm/call/call.ts'
+import { environmentOf } from '#evm/environment.ts'
+import { contradiction } from '#evm/message.ts'
+import type { Replay } from '#evm/trace/block-session.ts'
+import { toHex } from '#lib/bytes.ts'
+import { anyBytes } from '#rpc/decode/geth-hex.ts'
+import { callObject } from '#rpc/decode/call-object.ts'
+import {
+  type BlockPlace,
+  blockPlace,
+  hash32,
+  LATEST,
+  optional,
+  readParams,
+  required,
+} from '#rpc/decode/params.ts'
+import {
+  type TraceCallConfig,
+  traceCallConfig,
+  type TraceConfig,
+  traceConfig,
+} from '#rpc/decode/trace-config.ts'
+import { failed } from '#rpc/errors.ts'
+import type { Handlers } from '#replica/rpc/call/handler.ts'
+import { createTracer, refuseJavaScript } from '#replica/rpc/tracers/create-tracer.ts'
+import { createDeadline } from '#replica/rpc/tracers/deadline.ts'
+import { type TracedRange, traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
+import {
+  endOfCall,
+  numberOf,
+  placeBefore,
+  replayOf,
+  replayOfRlp,
+  stateAfter,
+} from '#replica/rpc/tracers/replayed-block.ts'
+import { type TraceResult, writeTrace } from '#replica/rpc/view/trace-output.ts'
+import {
+  type AnswerContext,
+  ForwardWanted,
+  NO_CLIENT,
+  prunedHistory,
+} from '#replica/rpc/view/answer-context.ts'
+import { HASH, NUMBER } from './block.ts'
+import { callContext, mergesAsInCalls } from './call-context.ts'
+
+const CONFIG = optional<TraceConfig>(withKnownTracer(traceConfig), {})
+const CALL_CONFIG = optional<TraceCallConfig>(withKnownTracer(traceCallConfig), {})
+const RLP = required((value, index) => anyBytes(value, { index, type: 'hexutil.Bytes' }))
+const AT = optional<BlockPlace>(blockPlace, LATEST)
+
+export function traceMethods() {
+  const caller = createCallRunner()
+  return {
+    debug_traceBlockByNumber: (params, context) =>
+      traceStored(context, ...readParams(params, NUMBER, CONFIG)),
+    debug_traceBlockByHash: (params, context) => traceStored(context, ...readParams(params, HASH, CONFIG)),
+    debug_traceBlock: (params, context) => {
+      const [rlp, config] = readParams(params, RLP, CONFIG)
+      return traceBlock(context, replayOfRlp(context, rlp), config)
+    },
+    debug_traceBadBlock: (params) => {
+      const [hash] = readParams(params, required(hash32), CONFIG)
+      throw failed('server', `bad block ${toHex(hash)} not found`)
+    },
+    debug_intermediateRoots: (params, context) => {
+      const [where] = readParams(params, HASH, CONFIG)
+      numberOf(context, where)
+      throw new ForwardWanted({ error: NO_CLIENT })
+    },
+    debug_traceTransaction: (params, context) => {
+      const [hash, config] = readParams(params, required(hash32), CONFIG)
+      const { snapshot, head } = context
+      const found = snapshot.transaction(hash)
+      if (found === undefined || found.number > head.head.number) {
+        if (snapshot.chainFrom > 0) throw prunedHistory(context)
+        throw failed('server', 'transaction not found')
+      }
+      const range = { ...tracing(config), first: found.index, last: found.index, around: alone }
+      return writeTrace(context, (output) =>
+        traceTransactions(context, replayOf(context, found.number), range, output),
+      )
+    },
+    debug_traceCall: (params, context) => {
+      const [call, where, config] = readParams(params, required(callObject), AT, CALL_CONFIG)
+      if (where.kind === 'tag' && where.tag === 'pending')
+        throw failed('server', 'tracing on top of pending is not supported')
+      const { blockOverrides: block = {}, stateOverrides: state = new Map(), txIndex } = config
+      const number = numberOf(context, where)
+      const [written, , options] = params as readonly [unknown, unknown, object?]
+      const place =
+        txIndex === undefined
+          ? stateAfter(context, number, [{ ...options, call: written }])
+          : placeBefore(context, number, txIndex)
+      const at = callContext(context, place, { state, block, merges: mergesAsInCalls(block) })
+      const environment = at.environment ?? environmentOf(at.header, at.rules, 'call')
+      const { spec, chain } = environment
+      // geth looks at the call before it looks at the tracer's options.
+      const refusal = contradiction(call, environment)
+      if (refusal !== undefined) throw failed('server', refusal.reason)
+      const gas = call.gas === undefined || call.gas > at.gasMax ? at.gasMax : call.gas
+      return writeTrace(context, (output) => {
+        const tracer = createTracer(config, { traced: { gas, spec, chain }, ...output })
+        const { pace, start } = createDeadline(context)
+        start(config.timeout)
+        tracer.write(endOfCall(caller.call(call, { ...at, pace, watcher: tracer.watcher }), context))
+      })
+    },
+  } satisfies Handlers
+}
+
+function withKnownTracer<C extends TraceConfig>(read: (value: unknown, index: number) => C): typeof read {
+  return (value, index) => {
+    const config = read(value, index)
+    refuseJavaScript(config)
+    return config
+  }
+}
+
+function traceStored(context: AnswerContext, where: BlockPlace, config: TraceConfig): TraceResult {
+  return traceBlock(context, replayOf(context, numberOf(context, where)), config)
+}
+
+function traceBlock(context: AnswerContext, replay: Omit<Replay, 'pace'>, config: TraceConfig): TraceResult {
+  const { transactions } = replay.block
+  return writeTrace(context, (output) => {
+    const { out } = output
+    const around = (i: number, trace: () => void): void => {
+      out.text(i === 0 ? '{"txHash":' : ',{"txHash":')
+      out.hex(transactions[i]?.hash ?? new Uint8Array(0)).text(',"result":')
+      trace()
+      out.text('}')
+    }
+    out.text('[')
+    traceTransactions(
+      context,
+      replay,
+      { ...tracing(config), first: 0, last: transactions.length - 1, around },
+      output,
+    )
+    out.text(']')
+  })
+}
+
+function tracing(config: TraceConfig): Pick<TracedRange, 'tracer' | 'timeout'> {
+  return { tracer: (parts) => createTracer(config, parts), timeout: config.timeout }
+}
+
+function alone(_index: number, trace: () => void): void {
+  trace()
+}

@@ -1,0 +1,138 @@
+/**
+ * Fetches state that calls have missed, proves it, and keeps it in the base. The call itself does not wait: a master's
+ * client answers it whole. The next call that reads the same state is answered here. A value is kept only from a block
+ * at which its key was missed. At any later block the key may have changed, and an older snapshot would read the new value.
+ */
+import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Counter } from '#io/meter.ts'
+import type { Base, Found } from '#store/base-state/base.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import type { ColdKeys } from './cold-keys.ts'
+import { provenAccount } from './proven-keys.ts'
+
+const ACCOUNTS_MAX = answeringLimits.coldAccountsMax.value
+const FETCHES_MAX = answeringLimits.coldFetchesMax.value
+/** geth's limit of one eth_getProof. */
+const SLOTS_MAX = 1_024
+
+/** Asks an execution client; undefined if none can answer now. */
+export type AskClient = (method: string, params: readonly unknown[]) => Promise<unknown>
+
+export interface Keeper {
+  /** Fetches the keys in the background. Above the limit they are dropped: a later call misses them again. */
+  want(cold: ColdKeys): void
+  /** Fetches the keys now, for a trace that waits. False if some are not kept. */
+  fetch(cold: ColdKeys, isWanted: () => boolean): Promise<boolean>
+  /** Keeps state that is proven already. False if the base cannot be written. */
+  keep(first: ColdKeys['first'], found: readonly Found[]): boolean
+}
+
+interface Wanted extends Omit<ColdKeys, 'keys'> {
+  readonly address: Hex
+  readonly slots: Set<Hex>
+  isAccountMissed: boolean
+}
+
+export function createKeeper({
+  base,
+  ask,
+  log,
+  kept,
+}: {
+  readonly base: Pick<Base, 'keep'>
+  readonly ask: AskClient
+  readonly log: Logger
+  readonly kept: Counter
+}): Keeper {
+  /** By address. The newest request decides the block, because clients prune the state of old blocks. */
+  const waiting = new Map<Hex, Wanted>()
+  let running = 0
+
+  const failed = (thrown: unknown, address?: Hex): false => {
+    if (faultCode(thrown) === undefined) throw thrown
+    log.warn('state from before the feed could not be kept', { address, why: messageOf(thrown) })
+    return false
+  }
+  const keep: Keeper['keep'] = (first, found) => {
+    try {
+      base.keep(first, found)
+    } catch (thrown) {
+      return failed(thrown)
+    }
+    kept.add(found.filter(({ kind }) => kind !== 'code').length)
+    return true
+  }
+  const fetch = async (wanted: Wanted): Promise<boolean> => {
+    const { first, block, stateRoot, address, slots, isAccountMissed } = wanted
+    const at = { blockHash: block }
+    const asked = [...slots]
+    try {
+      const proof = await ask('eth_getProof', [address, asked, at])
+      if (proof === undefined) return false
+      const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: asked })
+      const code = codeHash && (await fetchCode(ask, [address, at], codeHash))
+      const missed = found.filter(({ kind }) => kind !== 'account' || isAccountMissed)
+      return keep(first, code ? [...missed, code] : missed)
+    } catch (thrown) {
+      return failed(thrown, address)
+    }
+  }
+  const next = (): void => {
+    while (running < FETCHES_MAX) {
+      const [wanted] = waiting.values()
+      if (wanted === undefined) return
+      waiting.delete(wanted.address)
+      running++
+      void fetch(wanted).finally(() => {
+        running--
+        next()
+      })
+    }
+  }
+  return {
+    keep,
+    async fetch({ keys, ...place }, isWanted) {
+      // In parts, so that no account has too many slots.
+      for (let at = 0; at < keys.length; at += SLOTS_MAX) {
+        const part = new Map<Hex, Wanted>()
+        addTo(part, { ...place, keys: keys.slice(at, at + SLOTS_MAX) })
+        for (const left = [...part.values()]; left.length > 0; ) {
+          const some = left.splice(0, FETCHES_MAX).map(fetch)
+          if ((await Promise.all(some)).includes(false) || !isWanted()) return false
+        }
+      }
+      return true
+    },
+    want(cold) {
+      addTo(waiting, cold)
+      next()
+    },
+  }
+}
+
+function addTo(all: Map<Hex, Wanted>, { keys, ...place }: ColdKeys): void {
+  for (const key of keys) {
+    const { address } = key
+    let wanted = all.get(address)
+    if (wanted === undefined && all.size >= ACCOUNTS_MAX) continue
+    if (wanted?.block !== place.block)
+      all.set(address, (wanted = { ...place, address, slots: new Set(), isAccountMissed: false }))
+    if (key.kind === 'account') wanted.isAccountMissed = true
+    if (key.kind === 'slot' && wanted.slots.size < SLOTS_MAX) wanted.slots.add(key.slot)
+  }
+}
+
+async function fetchCode(
+  ask: AskClient,
+  params: readonly unknown[],
+  codeHash: Hex,
+): Promise<Found | undefined> {
+  const text = await ask('eth_getCode', params)
+  if (typeof text !== 'string' || !/^0x([0-9a-f]{2})*$/.test(text)) return undefined
+  const code = fromHex(text)
+  const hash = keccak256(code)
+  return toHex(hash) === codeHash ? { kind: 'code', hash, code } : undefined
+}

@@ -1,0 +1,82 @@
+/**
+ * A replica's connection to the masters, for reads of state from before the feed. The first request opens it.
+ * If it is lost or gives no answer, the replica connects to the next master. A request that finds no master
+ * is not retried: a later call asks again.
+ */
+import { utf8 } from '#lib/bytes.ts'
+import type { Chunks } from '#lib/chunks.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { type Link, openLink } from '#link/client.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Transport } from '#io/net/transport.ts'
+import type { Random } from '#io/random.ts'
+import { responseText } from '#link/codec/response.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import type { AskClient } from './keeper.ts'
+
+const DEADLINE_MS = answeringLimits.coldTimeMaxMs.value
+
+export interface MasterLineParts {
+  readonly transport: Transport
+  readonly clock: Clock
+  readonly random: Random
+  readonly chunks: Chunks
+  readonly log: Logger
+  /** Aborted when the replica ends. */
+  readonly signal: AbortSignal
+}
+
+export function createMasterLine(
+  options: {
+    readonly name: string
+    readonly masters: readonly string[]
+    readonly secret: string | undefined
+  },
+  parts: MasterLineParts,
+): AskClient {
+  let line: Promise<Link | undefined> | undefined
+  let turn = 0
+
+  const forget = (close: () => void): void => {
+    parts.signal.removeEventListener('abort', close)
+    line = undefined
+  }
+  const open = async (): Promise<Link | undefined> => {
+    const address = options.masters[turn++ % options.masters.length]
+    if (address === undefined || parts.signal.aborted) return undefined
+    let close = (): void => {}
+    try {
+      const connection = await parts.transport.connect(address, { timeoutMs: DEADLINE_MS })
+      close = () => connection.close()
+      parts.signal.addEventListener('abort', close)
+      if (parts.signal.aborted) close()
+      const { name, secret } = options
+      const link = await openLink(
+        connection,
+        { address, group: address, name, secret },
+        { ...parts, onOpen: () => {}, onStatus: () => {}, onFeedEnd: () => {} },
+      )
+      void link.ended.then(() => forget(close))
+      return link
+    } catch (thrown) {
+      if (!(thrown instanceof Fault)) throw thrown
+      parts.log.debug('a master cannot be asked for state from before the feed', {
+        address,
+        why: messageOf(thrown),
+      })
+      forget(close)
+      return undefined
+    }
+  }
+  return async (method, params) => {
+    const link = await (line ??= open())
+    if (link === undefined) return undefined
+    const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
+    const outcome = await link.ask({ body, deadlineMs: DEADLINE_MS }, { signal: parts.signal })
+    const text = outcome.kind === 'answer' ? responseText(outcome.answer) : undefined
+    // This master's client is down or slow. The next master's client may be healthy.
+    if (text === undefined && options.masters.length > 1) link.close()
+    return text === undefined ? undefined : (JSON.parse(text) as { readonly result?: unknown }).result
+  }
+}

@@ -1,0 +1,69 @@
+/**
+ * Accounts and slots of one block, from a client's eth_getProof. Each is proven against the state root that the feed
+ * gave: a wrong node has another hash and is never found, so a client cannot lie, only fail.
+ */
+import { ancestorsOf } from '#chain/proof/ancestors.ts'
+import { ProvenState } from '#chain/proof/proven-state.ts'
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
+import { jsonBytes, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
+import { fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Found } from '#store/base-state/base.ts'
+
+export interface ProvenAccount {
+  readonly found: readonly Found[]
+  /** Undefined if the account has no code. */
+  readonly codeHash: Hex | undefined
+}
+
+/**
+ * @param proof the result of eth_getProof for `address` and `slots`
+ * @throws Fault replica/bad-proof, chain/malformed, chain/rlp
+ */
+export function provenAccount(
+  proof: unknown,
+  {
+    stateRoot,
+    address,
+    slots,
+  }: { readonly stateRoot: Uint8Array; readonly address: Hex; readonly slots: readonly Hex[] },
+): ProvenAccount {
+  const json = jsonObject(proof, 'proof')
+  const storage = jsonList(json['storageProof'] ?? [], 'storageProof')
+  const nodes = [
+    ...nodesIn(json['accountProof'] ?? [], 'accountProof'),
+    ...storage.flatMap((slot) => nodesIn(jsonObject(slot, 'storageProof')['proof'], 'proof')),
+  ]
+  const state = new ProvenState(stateRoot, { state: nodes, codes: [] }, NO_ANCESTORS)
+  const who = fromHex(address)
+  const account = new Uint8Array(ACCOUNT_BYTES)
+  const exists = known(state.account(who, account), address)
+  const codeHash = toHex(account, 40)
+  const found = slots.map((text): Found => {
+    const value = new Uint8Array(32)
+    const slot = fromHex(text)
+    known(state.slot(who, slot, value), address)
+    return { kind: 'slot', address: who, slot, value }
+  })
+  return {
+    found: [{ kind: 'account', address: who, account: exists ? account : undefined }, ...found],
+    codeHash: exists && codeHash !== EMPTY_CODE_HASH ? codeHash : undefined,
+  }
+}
+
+const NO_ANCESTORS = ancestorsOf({ number: 0, parentHash: `0x${'00'.repeat(32)}` as never }, [])
+
+function nodesIn(list: unknown, what: string): Uint8Array[] {
+  return jsonList(list, what).map((node) => jsonBytes(node, what))
+}
+
+function known(lookup: Lookup, address: Hex): boolean {
+  if (lookup !== Lookup.missing) return lookup === Lookup.found
+  throw new Fault(
+    'replica/bad-proof',
+    `a client's proof of ${address} does not lead to the state root of its block`,
+    {
+      address,
+    },
+  )
+}

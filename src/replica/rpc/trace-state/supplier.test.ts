@@ -1,0 +1,60 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { Need } from '#replica/rpc/state-fetch/need.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import { createSupplier } from './supplier.ts'
+
+const block = '0x01' as BlockHash
+const WITNESS: Need = { of: 7, kind: 'witness', block }
+const KEYS: Need = {
+  of: 7,
+  kind: 'keys',
+  cold: { first: block, block, stateRoot: new Uint8Array(32), keys: [] },
+}
+const { signal } = new AbortController()
+
+function rig(answers: Readonly<Record<string, unknown>> = {}) {
+  const asked: string[] = []
+  const clock = createVirtualClock()
+  const ask = async (method: string) => {
+    asked.push(method)
+    return answers[method]
+  }
+  return {
+    asked,
+    clock,
+    begin: createSupplier({ ask, clock, keeper: { keep: () => true, fetch: async () => true } }),
+  }
+}
+
+test('many traces of one block cost the client one witness', async () => {
+  const { asked, begin } = rig({ debug_executionWitness: 'nodes' })
+  for (const supplied of await Promise.all(Array.from({ length: 10 }, () => begin()(WITNESS, signal))))
+    assert.deepEqual(supplied, { of: 7, kind: 'witness', json: 'nodes' })
+  assert.equal(asked.length, 1)
+})
+
+test('without a witness a trace hears which states the client keeps, if the client says so', async () => {
+  const { begin } = rig({ eth_capabilities: { state: { oldestBlock: '0x9' } } })
+  assert.deepEqual(await begin()(WITNESS, signal), { of: 7, kind: 'noWitness', oldestState: 9 })
+  assert.deepEqual(await rig().begin()(WITNESS, signal), { of: 7, kind: 'nothing' })
+})
+
+test('a trace gets no more after its rounds, after its time, or when its user is gone', async () => {
+  const { asked, begin, clock } = rig()
+  const [eager, slow] = [begin(), begin()]
+  for (let i = 0; i < answeringLimits.coldTraceRoundsMax.value; i++) assert.ok(await eager(KEYS, signal))
+  assert.equal(await eager(KEYS, signal), undefined)
+  await clock.advance(answeringLimits.coldTraceTimeMaxMs.value + 1)
+  assert.equal(await slow(WITNESS, signal), undefined)
+  assert.equal(await begin()(WITNESS, AbortSignal.abort()), undefined)
+  assert.deepEqual(asked, [])
+})
+
+test('a witness that does not come delays no other trace while there is room', async () => {
+  const { begin } = rig({ debug_executionWitness: new Promise(() => {}) })
+  void begin()(WITNESS, signal)
+  for (let i = 0; i < 2 * answeringLimits.coldTracesMax.value; i++) assert.ok(await begin()(KEYS, signal))
+})

@@ -1,0 +1,116 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { code } from '#evm/testing/bytecode.ts'
+import { wholeWitness } from '#evm/testing/witness.ts'
+import { address, createWorld, nextBlock, type World } from '#evm/testing/world.ts'
+import { stateBeforeTransaction } from '#evm/trace/block-session.ts'
+import { bigintTo, toHex } from '#lib/bytes.ts'
+import { unpaced } from '#lib/pace.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { openBase } from '#store/base-state/base.ts'
+import { openStore } from '#store/open-store.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import type { Supplied } from '#replica/rpc/state-fetch/need.ts'
+import { type AnswerContext, ForwardWanted } from '#replica/rpc/view/answer-context.ts'
+import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+import { stateOfBlock, stateOfCalls } from './traced-state.ts'
+
+const worldWith = (value: bigint): World =>
+  createWorld({ 1: { balance: 10n ** 18n }, 2: { code: code('5 SLOAD'), storage: { 5: value } } })
+const world = worldWith(6n)
+const block = nextBlock(world, [{ from: address(1), to: address(2), nonce: 0 }])
+
+function witnessOf({ header, view }: World): Supplied {
+  const lists = Object.entries({ ...wholeWitness(header, view) })
+  return {
+    of: 1,
+    kind: 'witness',
+    json: Object.fromEntries(lists.map(([name, list]) => [name, list.map((bytes) => toHex(bytes))])),
+  }
+}
+
+/** A store that began at the world's block without its state. */
+function replica() {
+  const base = openBase(memoryKeyValue())
+  const store = openStore(memoryKeyValue(), { compress: stored, base })
+  const identity = { ...createChainBuilder().identity, genesisHash: world.header.hash }
+  store.initialise(identity, { header: world.header, hashesBelow: new Uint8Array(0) })
+  /** Undefined if the run needs nothing. */
+  const wish = (supplied: Supplied, run = runBlock): ForwardWanted | undefined => {
+    const snapshot = store.snapshot()
+    try {
+      run({
+        ...{
+          snapshot,
+          supplied,
+          head: { ...snapshot.heads, position: 0 },
+          announcedNumber: 0,
+          config: world.config,
+        },
+        ...{
+          cache: createResultCache(0, createMeterRegistry()),
+          gasMax: 0n,
+          timeMaxMs: 0,
+          nowMs: () => 0,
+          pace: unpaced,
+        },
+      })
+      return undefined
+    } catch (thrown) {
+      if (thrown instanceof ForwardWanted) return thrown
+      throw thrown
+    } finally {
+      snapshot.release()
+    }
+  }
+  return { base, wish }
+}
+
+function runBlock(context: AnswerContext): void {
+  const replay = { block, rules: world.rules, view: context.snapshot.stateAt(0), pace: unpaced }
+  assert.ok(!('reason' in stateBeforeTransaction({ ...replay, view: stateOfBlock(context, replay) }, 1)))
+}
+
+test('one witness gives a block all the state that it reads', () => {
+  const { base, wish } = replica()
+  assert.equal(wish({ kind: 'nothing' })?.need?.kind, 'witness')
+  const need = wish(witnessOf(world))?.need
+  assert.ok(need?.kind === 'keep')
+  base.keep(need.first, need.found)
+  assert.equal(wish({ kind: 'nothing' }), undefined)
+})
+
+test('a witness of another state or a garbled one gives nothing, and is not asked for again', () => {
+  const { wish } = replica()
+  for (const supplied of [witnessOf(worldWith(7n)), { of: 1, kind: 'witness', json: null } as const]) {
+    const need = wish(supplied)?.need
+    assert.deepEqual(need?.kind === 'keep' && need.found, [])
+  }
+  assert.equal(wish({ of: 1, kind: 'nothing' })?.need?.kind, 'keys')
+})
+
+test('a block that is too old for a witness is refused with the range', () => {
+  const { wish } = replica()
+  assert.match(
+    JSON.stringify(wish({ of: 1, kind: 'noWitness', oldestState: 1 })?.otherwise),
+    /-32000.*witnesses of blocks 2 to/,
+  )
+  assert.equal(wish({ of: 1, kind: 'noWitness', oldestState: 0 })?.need?.kind, 'keys')
+})
+
+test('a call takes keys from the prestate tracer, and no values', () => {
+  const { wish } = replica()
+  const call = (context: AnswerContext): void =>
+    void stateOfCalls(context, 0, [{ call: {} }])?.account(address(1), new Uint8Array(72))
+  assert.equal(wish({ kind: 'nothing' }, call)?.need?.kind, 'prestates')
+  const [who, slot] = [toHex(address(2)), toHex(bigintTo(5n, 32))]
+  const jsons = [undefined, { garbled: 1, [who]: { storage: { [slot]: '0x1' } } }]
+  const need = wish({ of: 'calls', kind: 'prestates', jsons }, call)?.need
+  assert.deepEqual(need?.kind === 'keys' && need.cold.keys.slice(1), [
+    { kind: 'account', address: who },
+    { kind: 'slot', address: who, slot },
+  ])
+})

@@ -1,0 +1,116 @@
+/** The frames of a transaction as a tree, with their failures in geth's words (eth/tracers/native/call.go). */
+import type { EvmLog } from '#wasm/evm-values.ts'
+import { type EnteredFrame, FRAME_OPCODE, type LeftFrame, type RunWatcher } from '#wasm/run-watcher.ts'
+import { haltText } from '#evm/error-text/halt-text.ts'
+import type { Budget } from '#replica/rpc/view/trace-output.ts'
+import type { Traced } from './tracer.ts'
+
+export const REVERTED = 'execution reverted'
+
+export interface FrameLog extends EvmLog {
+  /** Within the block. */
+  readonly index: number
+  /** Subcalls of the frame that were made before it. */
+  readonly position: number
+}
+
+export interface Frame extends EnteredFrame {
+  readonly calls: Frame[]
+  readonly logs: FrameLog[]
+  gasUsed: bigint
+  output: Uint8Array
+  /** Undefined if it succeeded. */
+  error: string | undefined
+}
+
+export interface FrameTree {
+  readonly frames: NonNullable<RunWatcher['frames']>
+  /** The transaction's own frame, after the run. */
+  root(): Frame | undefined
+}
+
+export interface FrameOptions {
+  readonly hasCalls: boolean
+  readonly hasLogs: boolean
+  /** Asked as a frame ends: false leaves it out of its parent's calls. */
+  readonly keeps?: (frame: Frame) => boolean
+}
+
+/**
+ * Memory of a frame and of a log, without their data. They take more in a compute thread's heap than later in
+ * JSON.
+ */
+const FRAME_BYTES = 1_300
+const LOG_BYTES = 1_000
+
+export function watchFrames(traced: Traced, options: FrameOptions, budget: Budget): FrameTree {
+  let root: Frame | undefined
+  const open: { readonly frame: Frame; readonly logsBefore: number }[] = []
+  let logs = traced.place?.logsBefore ?? 0
+  const isKept = (): boolean => options.hasCalls || open.length === 1
+  return {
+    root: () => root,
+    frames: {
+      enter(entered) {
+        // The top frame includes the transaction's intrinsic gas.
+        const gas = open.length === 0 ? traced.gas : entered.gas
+        const frame = {
+          ...entered,
+          gas,
+          calls: [],
+          logs: [],
+          gasUsed: 0n,
+          output: NO_BYTES,
+          error: undefined,
+        }
+        open.push({ frame, logsBefore: logs })
+        if (isKept()) budget.take(FRAME_BYTES + 2 * entered.input.length)
+      },
+      exit(left) {
+        const last = open.at(-1)
+        if (last === undefined) return
+        const { frame, logsBefore } = last
+        const parent = open.at(-2)?.frame
+        if (isKept()) budget.take(2 * left.output.length)
+        open.pop()
+        finish(frame, left, traced.spec)
+        if (frame.error !== undefined) {
+          logs = logsBefore
+          forgetLogs(frame)
+        }
+        if (parent === undefined) root = frame
+        else if (options.hasCalls && options.keeps?.(frame) !== false) parent.calls.push(frame)
+      },
+      log(log) {
+        const frame = open.at(-1)?.frame
+        const index = logs++
+        if (frame === undefined || !options.hasLogs || !isKept()) return
+        budget.take(LOG_BYTES + 2 * log.data.length)
+        frame.logs.push({ ...log, index, position: frame.calls.length })
+      },
+    },
+  }
+}
+
+const NO_BYTES = new Uint8Array(0)
+
+function finish(frame: Frame, left: LeftFrame, spec: number): void {
+  frame.gasUsed = left.gasUsed
+  frame.error = errorOf(frame, left, spec)
+  if (left.kind !== 'halt') frame.output = left.output
+}
+
+function errorOf({ opcode }: Frame, left: LeftFrame, spec: number): string | undefined {
+  if (left.kind === 'success') return undefined
+  if (left.kind === 'revert') return REVERTED
+  return haltText(left, isCreation(opcode), spec)
+}
+
+export function isCreation(opcode: number): boolean {
+  return opcode === FRAME_OPCODE.create || opcode === FRAME_OPCODE.create2
+}
+
+function forgetLogs(frame: Frame): void {
+  frame.logs.length = 0
+  for (const call of frame.calls) forgetLogs(call)
+}

@@ -1,0 +1,66 @@
+/** geth's callTracer (eth/tracers/native/call.go): the frames of a transaction, nested. */
+import { JSON_TEXT, type JsonBytes, memberNames } from '#rpc/encode/json-bytes.ts'
+import { revertReason } from '#rpc/encode/revert.ts'
+import { type Frame, type FrameLog, isCreation, REVERTED, watchFrames } from './call-frames.ts'
+import { nameOf } from './frame-names.ts'
+import type { Tracer, TracerParts } from './tracer.ts'
+import { FAILED_DEPOSIT } from '#evm/error-text/halt-text.ts'
+
+const N = memberNames(
+  'gas', 'gasUsed', 'to', 'input', 'output', 'error', 'revertReason', 'calls', 'logs', 'value', 'topics', 'data', 'index', 'position',
+) // biome-ignore format: one table
+
+export interface CallTracerConfig {
+  readonly onlyTopCall?: boolean
+  readonly withLog?: boolean
+}
+
+export function createCallTracer(
+  { onlyTopCall = false, withLog = false }: CallTracerConfig,
+  { traced, budget, out }: TracerParts,
+): Tracer {
+  const tree = watchFrames(traced, { hasCalls: !onlyTopCall, hasLogs: withLog }, budget)
+  return {
+    watcher: tree,
+    write({ gasUsed }) {
+      const root = tree.root()
+      if (root === undefined) return void out.put(JSON_TEXT.null)
+      root.gasUsed = gasUsed
+      if (root.error === FAILED_DEPOSIT) writeUnbegun(out, root)
+      else writeFrame(out, root)
+    },
+  }
+}
+
+/** op-geth reports nothing about such a transaction but its gas. */
+function writeUnbegun(out: JsonBytes, { gasUsed, error }: Frame): void {
+  out.text('{"from":').hex(new Uint8Array(20)).put(N.gas).integer(0).put(N.gasUsed).integer(gasUsed)
+  out.text(`,"input":"0x","error":"${error}","type":"STOP"}`)
+}
+
+function writeFrame(out: JsonBytes, frame: Frame): void {
+  const { opcode, from, to, value, gas, gasUsed, input, output, error, calls, logs } = frame
+  const reason = error === REVERTED ? revertReason(output) : undefined
+  out.text('{"from":').hex(from).put(N.gas).integer(gas).put(N.gasUsed).integer(gasUsed)
+  if (!isCreation(opcode) || error === undefined) out.put(N.to).hex(to)
+  out.put(N.input).hex(input)
+  if (output.length > 0) out.put(N.output).hex(output)
+  if (error !== undefined) out.put(N.error).text(JSON.stringify(error))
+  if (reason !== undefined && reason !== '') out.put(N.revertReason).text(JSON.stringify(reason))
+  if (calls.length > 0) writeList(out.put(N.calls), calls, writeFrame)
+  if (logs.length > 0) writeList(out.put(N.logs), logs, writeLog)
+  if (value !== undefined) out.put(N.value).integer(value)
+  out.text(',"type":"').text(nameOf(opcode)).text('"}')
+}
+
+function writeLog(out: JsonBytes, { address, topics, data, index, position }: FrameLog): void {
+  out.put(JSON_TEXT.address).hex(address)
+  writeList(out.put(N.topics), topics, (_, topic) => out.hex(topic))
+  out.put(N.data).hex(data).put(N.index).integer(index).put(N.position).integer(position).put(JSON_TEXT.close)
+}
+
+function writeList<T>(out: JsonBytes, items: readonly T[], write: (out: JsonBytes, item: T) => void): void {
+  out.put(JSON_TEXT.openList)
+  for (const [i, item] of items.entries()) write(i === 0 ? out : out.put(JSON_TEXT.comma), item)
+  out.put(JSON_TEXT.closeList)
+}

@@ -1,0 +1,134 @@
+/** geth's flatCallTracer (eth/tracers/native/call_flat.go): the frames of a transaction as Parity lists them. */
+import { FRAME_OPCODE, type RunWatcher } from '#wasm/run-watcher.ts'
+import { precompilesOf } from '#evm/precompiles.ts'
+import { toHex } from '#lib/bytes.ts'
+import { type Json, quantityText } from '#rpc/encode/encode.ts'
+import { type Frame, isCreation, REVERTED, watchFrames } from './call-frames.ts'
+import { nameOf } from './frame-names.ts'
+import type { Budget } from '#replica/rpc/view/trace-output.ts'
+import type { Ended, Traced, Tracer, TracerParts } from './tracer.ts'
+
+export interface FlatCallTracerConfig {
+  readonly convertParityErrors?: boolean
+  readonly includePrecompiles?: boolean
+}
+
+export function createFlatCallTracer(
+  config: FlatCallTracerConfig,
+  { traced, budget, out }: TracerParts,
+): Tracer {
+  const flat = watchFlatFrames(config, traced, budget)
+  return { watcher: flat, write: (ended) => void out.text(JSON.stringify(flat.traces(ended))) }
+}
+
+type FlatTrace = Readonly<Record<string, Json | undefined>>
+
+export interface FlatFrames {
+  readonly frames: NonNullable<RunWatcher['frames']>
+  /** After the run, in the order of their beginnings. */
+  traces(ended: Ended): FlatTrace[]
+}
+
+interface FlatOptions extends FlatCallTracerConfig {
+  /** Keeps a call to a precompile that carries ether. geth hides it, Parity and Erigon do not. */
+  readonly includePayments?: boolean
+}
+
+export function watchFlatFrames(
+  { convertParityErrors = false, includePrecompiles = false, includePayments = false }: FlatOptions,
+  traced: Traced,
+  budget: Budget,
+): FlatFrames {
+  const isHidden = ({ opcode, to, value = 0n }: Frame): boolean =>
+    (opcode === FRAME_OPCODE.call || opcode === FRAME_OPCODE.staticCall) &&
+    !(includePayments && value > 0n) &&
+    precompilesOf(traced).has(toHex(to))
+  const keeps = (frame: Frame): boolean => includePrecompiles || !isHidden(frame)
+  const tree = watchFrames(traced, { hasCalls: true, hasLogs: false, keeps }, budget)
+  return {
+    frames: tree.frames,
+    traces({ gasUsed }) {
+      const root = tree.root()
+      if (root === undefined) return []
+      root.gasUsed = gasUsed
+      const traces: FlatTrace[] = []
+      flatten(root, [], { place: placeOf(traced), convertParityErrors, traces })
+      return traces
+    },
+  }
+}
+
+interface Flat {
+  readonly place: ReturnType<typeof placeOf>
+  readonly convertParityErrors: boolean
+  /** Each frame before its calls. */
+  readonly traces: FlatTrace[]
+}
+
+function flatten(frame: Frame, traceAddress: readonly number[], flat: Flat): void {
+  const { error, calls, opcode } = frame
+  const hasResult = opcode !== FRAME_OPCODE.selfDestruct && (error === undefined || error === REVERTED)
+  const { blockHash, blockNumber, transactionHash, transactionPosition } = flat.place
+  flat.traces.push({
+    action: actionOf(frame, traceAddress.length === 0),
+    blockHash,
+    blockNumber,
+    ...(error !== undefined && { error: flat.convertParityErrors ? parityError(error) : error }),
+    ...(hasResult && { result: resultOf(frame) }),
+    subtraces: calls.length,
+    traceAddress,
+    transactionHash,
+    transactionPosition,
+    type: isCreation(opcode) ? 'create' : opcode === FRAME_OPCODE.selfDestruct ? 'suicide' : 'call',
+  })
+  for (const [i, call] of calls.entries()) flatten(call, [...traceAddress, i], flat)
+}
+
+function actionOf({ opcode, from, to, gas, input, value }: Frame, isRoot: boolean): Json {
+  if (opcode === FRAME_OPCODE.selfDestruct)
+    return { address: toHex(from), balance: quantityText(value ?? 0n), refundAddress: toHex(to) }
+  const name = nameOf(opcode).toLowerCase()
+  const paid = value === undefined && isRoot ? {} : { value: quantityText(value ?? 0n) }
+  const sent = { from: toHex(from), gas: quantityText(gas), ...paid }
+  return isCreation(opcode)
+    ? { creationMethod: name, ...sent, init: toHex(input) }
+    : { callType: name, ...sent, input: toHex(input), to: toHex(to) }
+}
+
+function resultOf({ opcode, to, gasUsed, output, error }: Frame): Json {
+  const used = { gasUsed: quantityText(gasUsed) }
+  if (!isCreation(opcode)) return { ...used, output: toHex(output) }
+  return { ...(error === undefined && { address: toHex(to) }), code: toHex(output), ...used }
+}
+
+function placeOf({ place }: Traced) {
+  return {
+    blockHash: place?.header.hash ?? null,
+    blockNumber: place?.header.number ?? 0,
+    transactionHash: place === undefined ? null : toHex(place.hash),
+    transactionPosition: place?.index ?? 0,
+  }
+}
+
+const PARITY_ERRORS: Readonly<Record<string, string>> = {
+  'contract creation code storage out of gas': 'Out of gas',
+  'out of gas': 'Out of gas',
+  'gas uint64 overflow': 'Out of gas',
+  'max code size exceeded': 'Out of gas',
+  'invalid jump destination': 'Bad jump destination',
+  [REVERTED]: 'Reverted',
+  'return data out of bounds': 'Out of bounds',
+  'stack limit reached 1024 (1023)': 'Out of stack',
+  'precompiled failed': 'Built-in failed',
+  'invalid input length': 'Built-in failed',
+}
+const PARITY_ERRORS_BY_START = [
+  ['out of gas:', 'Out of gas'],
+  ['invalid opcode:', 'Bad instruction'],
+  ['stack underflow', 'Stack underflow'],
+] as const
+
+function parityError(error: string): string {
+  const byStart = PARITY_ERRORS_BY_START.find(([start]) => error.startsWith(start))
+  return PARITY_ERRORS[error] ?? byStart?.[1] ?? error
+}

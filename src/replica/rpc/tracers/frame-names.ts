@@ -1,0 +1,16 @@
+/** Names of the instructions that begin frames. */
+import { FRAME_OPCODE } from '#wasm/run-watcher.ts'
+
+const NAMES: Readonly<Record<number, string>> = {
+  [FRAME_OPCODE.create]: 'CREATE',
+  [FRAME_OPCODE.call]: 'CALL',
+  [FRAME_OPCODE.callCode]: 'CALLCODE',
+  [FRAME_OPCODE.delegateCall]: 'DELEGATECALL',
+  [FRAME_OPCODE.create2]: 'CREATE2',
+  [FRAME_OPCODE.staticCall]: 'STATICCALL',
+  [FRAME_OPCODE.selfDestruct]: 'SELFDESTRUCT',
+}
+
+export function nameOf(opcode: number): string {
+  return NAMES[opcode] ?? ''
+}

@@ -1,0 +1,138 @@
+/**
+ * The blocks and states that traces begin with, with geth's errors if they are missing (eth/tracers/api.go).
+ */
+import { blockFromRlp, type SenderlessBlock } from '#chain/block/block-rlp.ts'
+import { decodeRlp } from '#chain/codec/rlp.ts'
+import { headerDifference } from '#chain/header/header-rules.ts'
+import { recoverSender } from '#chain/transaction/sender.ts'
+import type { CallOutcome } from '#evm/call/call.ts'
+import { type Replay, type ReplayedBlock, stateBeforeTransaction } from '#evm/trace/block-session.ts'
+import { Fault } from '#lib/fault.ts'
+import type { BlockPlace } from '#rpc/decode/params.ts'
+import { failed } from '#rpc/errors.ts'
+import { stateOfBlock, stateOfCalls, type WrittenCall } from '#replica/rpc/trace-state/traced-state.ts'
+import {
+  type AnswerContext,
+  findNumber,
+  missingState,
+  prunedHistory,
+  stateAt,
+  type StatePlace,
+} from '#replica/rpc/view/answer-context.ts'
+import { createDeadline } from './deadline.ts'
+import type { Ended } from './tracer.ts'
+
+/**
+ * The number of a block in the view. Fails with geth's error if there is none.
+ * @throws RpcFailure, ForwardWanted, NotHereYet, Beside
+ */
+export function numberOf(context: AnswerContext, where: BlockPlace): number {
+  // As in geth, `requireCanonical` is ignored for a hash.
+  const named = where.kind === 'hash' ? { ...where, requireCanonical: false } : where
+  const number = findNumber(context, named)
+  if (number !== undefined) return number
+  const name =
+    where.kind === 'hash' ? where.hash : `#${where.kind === 'tag' ? 0 : (where.exact ?? where.number)}`
+  throw failed('server', `block ${name} not found`)
+}
+
+/** The state after a block, for these calls. */
+export function stateAfter(
+  context: AnswerContext,
+  number: number,
+  calls: readonly WrittenCall[],
+): StatePlace {
+  const place = stateAt(context, { kind: 'number', number })
+  return { ...place, view: stateOfCalls(context, number, calls) ?? place.view }
+}
+
+/** The block, its rules and the state of its parent. */
+export function replayOf(context: AnswerContext, number: number): Omit<Replay, 'pace'> {
+  if (number === 0) throw failed('server', 'genesis is not traceable')
+  const parent = { kind: 'number', number: number - 1 } as const
+  const { snapshot, config } = context
+  // A store with holes has the state of its first block, but not its body.
+  const isFirst =
+    snapshot.hasHoles && parent.number === snapshot.headersFrom && parent.number >= snapshot.historyFrom
+  const view = isFirst ? snapshot.stateAt(parent.number) : stateAt(context, parent).view
+  const block = keptBlock(context, number)
+  if (block === undefined) throw prunedHistory(context)
+  const replay = { block, view, rules: config.rulesAt(number, block.header.timestamp) }
+  return { ...replay, view: stateOfBlock(context, replay) }
+}
+
+/** Users often trace the transactions of a block one by one, and decoding it takes longer than running one. */
+function keptBlock({ snapshot, cache }: AnswerContext, number: number): ReplayedBlock | undefined {
+  return cache.get(`replayed ${snapshot.hashAt(number)}`, () => {
+    const block = snapshot.block(number)
+    return block && { ...block, heldBytes: DECODED_FACTOR * block.size }
+  })
+}
+/** Size of a decoded block in memory, as a multiple of its RLP size. */
+const DECODED_FACTOR = 8
+
+/**
+ * Like `replayOf`, for a block that a user has sent. Its header must fit its parent, because it sets the
+ * prices and the gas.
+ */
+export function replayOfRlp(context: AnswerContext, rlp: Uint8Array): Omit<Replay, 'pace'> {
+  const { header, transactions } = decodedBlock(rlp)
+  if (header.number === 0) throw failed('server', 'genesis is not traceable')
+  const number = numberOf(context, { kind: 'hash', hash: header.parentHash, requireCanonical: false })
+  const { view, header: parent } = stateAfter(context, number, [])
+  const rules = context.config.rulesAt(header.number, header.timestamp)
+  const wrong = headerDifference(header, parent, rules)
+  if (wrong !== undefined)
+    throw failed(
+      'server',
+      `invalid header: ${wrong.field} is ${wrong.expected}, and must be ${wrong.computed}`,
+    )
+  const senders = transactions.map((transaction) => {
+    context.pace()
+    const sender = recoverSender(transaction, rules.fork)
+    if (sender === undefined) throw failed('server', 'tracing failed: invalid transaction v, r, s values')
+    return sender
+  })
+  return { block: { header, transactions, senders }, view, rules }
+}
+
+function decodedBlock(rlp: Uint8Array): SenderlessBlock {
+  try {
+    const item = decodeRlp(rlp)
+    if (!(item instanceof Uint8Array)) return blockFromRlp(item)
+  } catch (thrown) {
+    if (!(thrown instanceof Fault)) throw thrown
+    throw failed('server', `could not decode block: ${thrown.message}`)
+  }
+  throw failed('server', 'could not decode block: rlp: expected input list for types.extblock')
+}
+
+/** The state before transaction `index` of a block, for a call in that block. */
+export function placeBefore(context: AnswerContext, number: number, wanted: bigint): StatePlace {
+  if (number === 0) throw failed('server', 'no transaction in genesis')
+  const replay = { ...replayOf(context, number), pace: createDeadline(context).pace }
+  const { header, transactions } = replay.block
+  const index = BigInt.asIntN(64, wanted)
+  if (index < 0n || (index > 0n && index >= transactions.length))
+    throw failed('server', `transaction index ${index} out of range for block ${header.hash}`)
+  const view = stateBeforeTransaction(replay, Number(index))
+  if ('reason' in view) throw missingState(context)
+  return { view, header, rules: replay.rules }
+}
+
+export function endOfCall(outcome: CallOutcome, context: AnswerContext): Ended {
+  switch (outcome.kind) {
+    case 'returned':
+    case 'reverted':
+      return { gasUsed: outcome.gasUsed, isFailed: outcome.kind === 'reverted', output: outcome.output }
+    case 'halted':
+      return { gasUsed: outcome.gasUsed, isFailed: true, output: new Uint8Array(0) }
+    case 'refused':
+      throw failed(
+        'server',
+        outcome.suppliedGas === undefined ? outcome.reason : `tracing failed: ${outcome.reason}`,
+      )
+    case 'missing':
+      throw missingState(context)
+  }
+}

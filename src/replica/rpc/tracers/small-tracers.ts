@@ -1,0 +1,78 @@
+/** geth's small tracers (eth/tracers/native): 4byteTracer, noopTracer and muxTracer. */
+import { FRAME_OPCODE, type RunWatcher } from '#wasm/run-watcher.ts'
+import { precompilesOf } from '#evm/precompiles.ts'
+import { type Hex, toHex } from '#lib/bytes.ts'
+import type { Tracer, TracerParts } from './tracer.ts'
+
+const CALLS: readonly number[] = [
+  FRAME_OPCODE.call,
+  FRAME_OPCODE.callCode,
+  FRAME_OPCODE.delegateCall,
+  FRAME_OPCODE.staticCall,
+]
+/** In the heap, which several tracers may share. */
+const NAME_BYTES = 200
+
+/** Counts the calls by selector and length of their arguments. */
+export function createFourByteTracer({ traced, budget, out }: TracerParts): Tracer {
+  let counts: Record<string, number> = {}
+  const precompiles = precompilesOf(traced)
+  return {
+    watcher: {
+      frames: {
+        enter({ opcode, to, input }) {
+          if (input.length < 4 || !CALLS.includes(opcode) || precompiles.has(toHex(to))) return
+          const name: `${Hex}-${number}` = `${toHex(input, 0, 4)}-${input.length - 4}`
+          if (counts[name] === undefined) budget.take(NAME_BYTES)
+          counts[name] = (counts[name] ?? 0) + 1
+        },
+        exit({ reason }) {
+          if (reason === 'FailedDeposit') counts = {} // it has called nothing
+        },
+      },
+    },
+    write: () => void out.text(JSON.stringify(counts)),
+  }
+}
+
+export function createNoopTracer({ out }: TracerParts): Tracer {
+  return { watcher: {}, write: () => void out.text('{}') }
+}
+
+/** Several tracers of one run, by their names. */
+export function createMuxTracer(
+  tracers: readonly (readonly [name: string, tracer: Tracer])[],
+  { out }: TracerParts,
+): Tracer {
+  return {
+    watcher: joined(tracers.map(([, { watcher }]) => watcher)),
+    write(ended) {
+      out.text('{')
+      for (const [i, [name, tracer]] of tracers.entries()) {
+        out.text(`${i === 0 ? '' : ','}${JSON.stringify(name)}:`)
+        tracer.write(ended)
+      }
+      out.text('}')
+    },
+  }
+}
+
+function joined(watchers: readonly RunWatcher[]): RunWatcher {
+  const frames = watchers.flatMap((watcher) => watcher.frames ?? [])
+  const touched = watchers.flatMap((watcher) => watcher.touched ?? [])
+  return {
+    ...(frames.length > 0 && {
+      frames: {
+        enter: (frame) => frames.forEach((each) => each.enter(frame)),
+        exit: (left) => frames.forEach((each) => each.exit(left)),
+        log: (log) => frames.forEach((each) => each.log?.(log)),
+      },
+    }),
+    ...(touched.length > 0 && {
+      touched: {
+        hasCodes: touched.some(({ hasCodes }) => hasCodes === true),
+        account: (account) => touched.forEach((each) => each.account(account)),
+      },
+    }),
+  }
+}

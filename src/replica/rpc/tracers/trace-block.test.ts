@@ -1,0 +1,73 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { code } from '#evm/testing/bytecode.ts'
+import { address, createWorld, nextBlock } from '#evm/testing/world.ts'
+import { unpaced } from '#lib/pace.ts'
+import type { TraceConfig } from '#rpc/decode/trace-config.ts'
+import { JsonBytes } from '#rpc/encode/json-bytes.ts'
+import { RpcFailure } from '#rpc/errors.ts'
+import { createTracer } from './create-tracer.ts'
+import { traceTransactions } from './trace-block.ts'
+import { TimeOver } from '#replica/rpc/view/answer-context.ts'
+import { createBudget } from '#replica/rpc/view/trace-output.ts'
+
+const world = createWorld({
+  1: { balance: 10n ** 18n },
+  3: { code: code('JUMPDEST 0 JUMP') },
+  // Calls an empty account as often as it can.
+  4: { code: code('JUMPDEST 0 0 0 0 0 0 STATICCALL POP 0 JUMP') },
+})
+const send = (to: number, nonce: number) => ({ from: address(1), to: address(to), nonce })
+
+function trace(
+  config: TraceConfig,
+  block: ReturnType<typeof nextBlock>,
+  nowMs = () => 0,
+  pace = unpaced,
+): void {
+  traceTransactions(
+    { nowMs, pace, snapshot: { hasHoles: false } },
+    { block, rules: world.rules, view: world.view },
+    {
+      tracer: (parts) => createTracer(config, parts),
+      timeout: config.timeout,
+      first: 0,
+      last: 0,
+      around: (_, run) => run(),
+    },
+    { out: new JsonBytes(), budget: createBudget() },
+  )
+}
+
+test('a transaction that runs for too long ends its trace with geth’s words', () => {
+  let now = 0
+  const endless = nextBlock(world, [{ ...send(3, 0), gas: 16_000_000n }])
+  assert.throws(
+    () => trace({ tracer: 'callTracer', timeout: '50ms' }, endless, () => now++),
+    (thrown) => thrown instanceof RpcFailure && thrown.error.message === 'execution timeout',
+  )
+})
+
+test('a trace that outlasts the whole call says that its own timeout does not help', () => {
+  const endless = nextBlock(world, [{ ...send(3, 0), gas: 16_000_000n }])
+  const over = (): never => {
+    throw new TimeOver()
+  }
+  assert.throws(
+    () => trace({ timeout: '60s', tracer: 'callTracer' }, endless, () => 0, over),
+    /execution timeout: .*--call-time-max/,
+  )
+})
+
+test('a trace has no more frames than fit into a compute thread', () => {
+  const crowded = nextBlock(world, [{ ...send(4, 0), gas: 16_000_000n }])
+  for (const tracer of ['callTracer', 'flatCallTracer'])
+    assert.throws(() => trace({ tracer }, crowded), /the trace takes more/)
+})
+
+test('a trace that is too long is refused with its limit, never cut', () => {
+  const budget = createBudget(100)
+  budget.take(100)
+  assert.throws(() => budget.take(1), /the trace takes more than 100 bytes/)
+})

@@ -1,0 +1,79 @@
+/** Runs transactions of a block under a tracer, each on its original state. */
+import type { Transaction } from '#chain/transaction/transaction.ts'
+import type { EvmOutcome } from '#wasm/evm-values.ts'
+import type { RunWatcher } from '#wasm/run-watcher.ts'
+import { environmentOf } from '#evm/environment.ts'
+import { type Replay, replayBlock } from '#evm/trace/block-session.ts'
+import { failed } from '#rpc/errors.ts'
+import { type AnswerContext, missingState, onlyClient } from '#replica/rpc/view/answer-context.ts'
+import { createDeadline } from './deadline.ts'
+import type { TraceOutput } from '#replica/rpc/view/trace-output.ts'
+import type { Ended, Tracer, TracerParts } from './tracer.ts'
+import { systemTypeOf } from '#chain/transaction/system-types.ts'
+
+export interface TracedRange {
+  /** Makes the tracer of each transaction. */
+  readonly tracer: (parts: TracerParts) => Tracer
+  /** A Go duration for each. */
+  readonly timeout?: string | undefined
+  /** Transactions `first` to `last`; those before them run unwatched. */
+  readonly first: number
+  readonly last: number
+  /** Writes the JSON that wraps the trace of a transaction. */
+  readonly around: (index: number, trace: () => void) => void
+}
+
+/** What a trace needs of the body's view. */
+export type TraceContext = Pick<AnswerContext, 'nowMs' | 'pace'> & {
+  readonly snapshot: Pick<AnswerContext['snapshot'], 'hasHoles'>
+}
+
+export function traceTransactions(
+  context: TraceContext,
+  replay: Omit<Replay, 'pace'>,
+  { tracer: create, timeout, first, last, around }: TracedRange,
+  { out, budget }: TraceOutput,
+): void {
+  const { block, rules } = replay
+  const { header, transactions } = block
+  if (systemTypeOf(transactions[last]?.type ?? 0)?.isUntraced)
+    throw onlyClient('the trace of this transaction')
+  const { spec, chain } = environmentOf(header, rules, 'transaction')
+  const { pace, start } = createDeadline(context)
+  const failure = replayBlock({ ...replay, pace }, (next) => {
+    let logsBefore = 0
+    const run = (watcher?: RunWatcher): Ended => {
+      pace()
+      const outcome = next(watcher)
+      if ('logs' in outcome) logsBefore += outcome.logs.length
+      return endOf(outcome, context)
+    }
+    for (let i = 0; i <= last; i++) {
+      if (i < first) run()
+      else
+        around(i, () => {
+          const { hash, gasLimit: gas } = transactions[i] as Transaction
+          const traced = { gas, spec, chain, place: { header, hash, index: i, logsBefore } }
+          const tracer = create({ traced, budget, out })
+          start(timeout)
+          tracer.write(run(tracer.watcher))
+          budget.ended()
+        })
+    }
+    return undefined
+  })
+  if (failure !== undefined) throw missingState(context)
+}
+
+function endOf(outcome: EvmOutcome, context: TraceContext): Ended {
+  switch (outcome.kind) {
+    case 'missing':
+      throw missingState(context)
+    case 'invalid':
+      throw failed('server', `tracing failed: ${outcome.reason}`)
+    case 'halt':
+      return { gasUsed: outcome.gasUsed, isFailed: true, output: new Uint8Array(0) }
+    default:
+      return { gasUsed: outcome.gasUsed, isFailed: outcome.kind === 'revert', output: outcome.output }
+  }
+}

@@ -1,0 +1,76 @@
+/**
+ * Serves blocks that a reorganisation removed, by their hash. The switch left their frames in the store's
+ * side table. A call about such a block runs in a view of its branch: the chain up to the fork point, then
+ * the branch's blocks.
+ */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { fromHex } from '#lib/bytes.ts'
+import type { Pace } from '#lib/pace.ts'
+import { branchSnapshot } from '#store/branch-snapshot.ts'
+import { removedFrame } from '#store/progress/removed-blocks.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import type { ResultCache } from './result-cache.ts'
+import { unagreedIn } from './frame-trust.ts'
+
+const BLOCKS_MAX = answeringLimits.branchBlocksMax.value
+
+export interface Branch {
+  readonly snapshot: Snapshot
+  readonly head: BlockRef
+}
+
+/**
+ * The branch that ends in this block. Undefined if it is not kept, or on its way: a block is not served before
+ * its time. Neither is a branch that too few masters have confirmed. Above the served head there are only the
+ * blocks that a reorganisation to a shorter branch has removed.
+ */
+export function branchTo(hash: BlockHash, served: BlockRef, reads: Reads): Branch | undefined {
+  const frames = framesTo(hash, served.number, reads)
+  const last = frames?.at(-1)
+  if (frames === undefined || last === undefined) return undefined
+  const unagreed = unagreedIn(reads.snapshot)
+  if (frames.some(({ block }) => unagreed.has(block.header.hash))) return undefined
+  return { snapshot: branchSnapshot(reads.snapshot, frames, reads.pace), head: refOf(last.block.header) }
+}
+
+interface Reads {
+  readonly snapshot: Snapshot
+  readonly cache: ResultCache
+  readonly pace: Pace
+}
+
+/** Size of a frame in memory, as a multiple of its packed size. */
+const UNPACKED_FACTOR = 4
+
+/** Parents first, from the block whose parent is on the chain. */
+function framesTo(
+  hash: BlockHash,
+  headNumber: number,
+  { snapshot, cache, pace }: Reads,
+): readonly Frame[] | undefined {
+  const frames: Frame[] = []
+  for (let at = hash; frames.length < BLOCKS_MAX; ) {
+    pace()
+    const bytes = snapshot.side(fromHex(at)) ?? removedFrame(snapshot, at)
+    if (bytes === undefined) return undefined
+    const kept = cache.get(`frame ${at}`, () => ({
+      frame: decodeFrame(bytes, snapshot.compress, 'covered'),
+      heldBytes: UNPACKED_FACTOR * bytes.length,
+    }))
+    const frame = kept?.frame as Frame
+    const { number, parentHash } = frame.block.header
+    if (number > headNumber && !wasRemoved(snapshot, at)) return undefined
+    frames.push(frame)
+    if (snapshot.numberOf(parentHash) === number - 1)
+      return number > headNumber ? undefined : frames.reverse()
+    at = parentHash
+  }
+  return undefined
+}
+
+function wasRemoved(snapshot: Snapshot, hash: BlockHash): boolean {
+  return snapshot.numberOf(hash) === undefined && removedFrame(snapshot, hash) !== undefined
+}

@@ -1,0 +1,84 @@
+/**
+ * Caches encoded blocks and receipts, and the blocks from which single transactions and receipts are read.
+ * Entries are keyed by block hash, so a reorganisation makes none of them stale. The cache is bounded by
+ * bytes, and evicts the least recently used entry.
+ */
+import type { Meter } from '#io/meter.ts'
+import { EncodedResult } from '#rpc/answer.ts'
+
+/** Bytes, or something that knows how many it holds. */
+export type Keepable = Uint8Array | { readonly heldBytes: number }
+
+export interface ResultCache {
+  /** The value cached under `key`, or else the result of `make`. Undefined is not cached. */
+  get<T extends Keepable>(key: string, make: () => T | undefined): T | undefined
+  /** The same for an answer, whose bytes may be lent if they are not kept. */
+  encoded(key: string, make: () => EncodedResult | undefined): EncodedResult | undefined
+  clear(): void
+}
+
+/** Overhead of one entry. */
+const ENTRY_BYTES = 200
+/** An entry above this fraction of the cache is not kept, because it would evict too much. */
+const SHARE_MAX = 4
+
+export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
+  const lookups = meter.counter(
+    'drover_replica_cache_lookups_total',
+    'encoded blocks and receipts that were asked for, by whether they were there',
+    { outcome: ['found', 'made'] },
+  )
+  const held = meter.gauge('drover_replica_cache_bytes', 'encoded blocks and receipts that are kept')
+  const entries = new Map<string, Keepable>()
+  let bytes = 0
+
+  const fits = (key: string, made: Keepable): boolean => sizeOf(key, made) <= bytesMax / SHARE_MAX
+  const keep = (key: string, made: Keepable): void => {
+    entries.set(key, made)
+    bytes += sizeOf(key, made)
+    for (const [oldest, entry] of entries) {
+      if (bytes <= bytesMax) break
+      entries.delete(oldest)
+      bytes -= sizeOf(oldest, entry)
+    }
+    held.set(bytes)
+  }
+  const find = (key: string): Keepable | undefined => {
+    const found = entries.get(key)
+    lookups.add(1, found === undefined ? MADE : FOUND)
+    if (found === undefined) return undefined
+    entries.delete(key) // becomes the most recently used
+    entries.set(key, found)
+    return found
+  }
+  return {
+    clear() {
+      entries.clear()
+      bytes = 0
+      held.set(bytes)
+    },
+    get<T extends Keepable>(key: string, make: () => T | undefined): T | undefined {
+      const found = find(key)
+      if (found !== undefined) return found as T
+      const made = make()
+      if (made !== undefined && fits(key, made)) keep(key, made)
+      return made
+    },
+    encoded(key, make) {
+      const found = find(key)
+      if (found !== undefined) return new EncodedResult(found as Uint8Array)
+      const made = make()
+      if (made === undefined || !fits(key, made.bytes)) return made
+      const owned = made.own()
+      keep(key, owned.bytes)
+      return owned
+    },
+  }
+}
+const FOUND = { outcome: 'found' } as const
+const MADE = { outcome: 'made' } as const
+
+/** A key may be longer than its entry: that of a fee history has the client's percentiles. */
+function sizeOf(key: string, entry: Keepable): number {
+  return ENTRY_BYTES + key.length + ('heldBytes' in entry ? entry.heldBytes : entry.byteLength)
+}

@@ -1,0 +1,53 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import type { Spools } from '#io/storage/spools.ts'
+import { answeringLimits } from '#replica/rpc/limits.ts'
+import { SpooledResult, writeTrace } from './trace-output.ts'
+
+const MIB = new Uint8Array(2 ** 20)
+
+function rig({ hasRoom = true, isInBatch = false } = {}) {
+  const sizes = new Map<string, number>()
+  const spools: Spools = {
+    create: () => 'only',
+    append(name, { length }) {
+      sizes.set(name, (sizes.get(name) ?? 0) + length)
+      return hasRoom
+    },
+    read: () => assert.fail('another thread reads'),
+    drop: (name) => void sizes.delete(name),
+  }
+  /** @param transactions MiB of steps of each */
+  const trace = (...transactions: readonly number[]) =>
+    writeTrace({ spools, paging: isInBatch ? undefined : {} }, ({ out, budget }) => {
+      for (const pieces of transactions) {
+        for (let i = 0; i < pieces; i++) {
+          out.raw(MIB)
+          budget.wrote(MIB.length)
+        }
+        budget.ended()
+      }
+    })
+  return { sizes, trace }
+}
+
+test('a short trace stays in memory, and a long one is whole in its spool', () => {
+  const { sizes, trace } = rig()
+  assert.ok(!(trace(1, 1) instanceof SpooledResult))
+  assert.ok(trace(200, 101) instanceof SpooledResult)
+  assert.deepEqual([...sizes.values()], [301 * MIB.length])
+})
+
+test('a limit that a later transaction meets is the error of the whole, and no spool is left', () => {
+  const { traceStepsBytesMax, spoolBytesMax, traceBytesMax } = answeringLimits
+  const cases = [
+    [rig(), [30, 300], `more than ${traceStepsBytesMax.value} bytes`],
+    [rig(), [250, 250, 250, 250, 250], `more than ${spoolBytesMax.value} bytes`],
+    [rig({ isInBatch: true }), [30, 30], `more than ${traceBytesMax.value} bytes`],
+    [rig({ hasRoom: false }), [1, 30], 'no room'],
+  ] as const
+  for (const [{ sizes, trace }, transactions, why] of cases) {
+    assert.throws(() => trace(...transactions), new RegExp(why))
+    assert.equal(sizes.size, 0)
+  }
+})

@@ -1,0 +1,428 @@
+/**
+ * Copiers beside a chain that continues, in virtual time. After every block, each key of each replica is
+ * either missing or right. `npm run sim -- --mutants` plants a fault for each rule of the copy, and these
+ * tests must object. SEEDS=100 runs more seeds.
+ */
+import '#test/support/core.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { refOf } from '#chain/block/frame.ts'
+import { encodeRlp } from '#chain/codec/rlp.ts'
+import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
+import { toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { createPrng } from '#lib/prng.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { encodeState, type FeedState, UNDISPUTED } from '#feed/fork-choice/machine-state.ts'
+import { checkCopy } from '#store/base-state/check-copy.ts'
+import { readMark } from '#store/base-state/copy-mark.ts'
+import { shareBelow } from '#store/base-state/entries.ts'
+import { decodeJoinPoint } from '#store/base-state/join-point.ts'
+import { FIRST_ROW, OVERLAY } from '#store/base-state/overlay.ts'
+import { openStore } from '#store/open-store.ts'
+import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
+import { inSnapshot } from '#store/store.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { askingState } from '#link/codec/state-sync.ts'
+import { runCopier } from './copier.ts'
+import { giveState } from './serve/giver.ts'
+import { stateBefore } from './serve/prestates.ts'
+import { memberSource } from './member-source.ts'
+import { clientSource } from './snap/client-source.ts'
+import { parseEnode } from './snap/enode.ts'
+import { dialSnap } from './snap/peer.ts'
+import { blockToRead, type OpenSource } from './source.ts'
+import { withCopy } from './steady.ts'
+import { codeOf, createChangingChain, KEYS, type TestBlock, viewOf } from './testing/changing-chain.ts'
+import { ENODE, type SnapNode, snapDialer } from './testing/snap-node.ts'
+
+const SEEDS = Array.from({ length: Number(process.env['SEEDS'] ?? 2) }, (_, i) => i)
+const BLOCK_MS = 1_000
+const BLOCKS_MAX = 600
+
+for (const seed of SEEDS) {
+  test(`a copy ends with the head's root, through kills, reorganisations and forgotten states (${seed})`, async () => {
+    const world = new World(seed, { finality: 8, kept: 10 })
+    const [r1, r2] = [new Replica(world), new Replica(world)]
+    r1.start()
+    r2.start(r1)
+    await world.untilWhole(() => {
+      if (world.prng.chance(0.2)) world.reorganise(world.prng.between(1, 8))
+      if (world.prng.chance(0.1)) r1.start()
+      if (world.prng.chance(0.1)) r2.start(r1)
+    })
+    // Blocks bring the same codes, so only the copy itself shows whether they were fetched.
+    for (const { copy } of [r1, r2])
+      assert.ok(copy.read().seek('code', Uint8Array.of(0)), 'the copy has codes')
+    assert.ok(world.forgotten > 0, 'the client forgot a state that was being read')
+    assert.deepEqual([...r1.warnings, ...r2.warnings], [], 'no copy began again')
+  })
+
+  test(`a client that alters its responses delays a copy, and changes nothing in it (${seed})`, async () => {
+    const world = new World(seed)
+    const { prng } = world
+    world.node.tamper = ({ code, data }) => {
+      if (data.length < 8 || !prng.chance(0.3)) return { code, data }
+      const at = prng.between(6, data.length - 1)
+      return { code, data: data.with(at, (data[at] as number) ^ 1) }
+    }
+    new Replica(world).start()
+    await world.untilWhole()
+  })
+
+  test(`a replica that begins later gets the changes in between, and passes them on (${seed})`, async () => {
+    const world = new World(seed)
+    let older = new Replica(world).start()
+    await world.untilWhole()
+    for (let generation = 0; generation < 2; generation++) {
+      await world.blocks(10)
+      older = new Replica(world).start(older)
+      await world.untilWhole()
+    }
+  })
+}
+
+test('a store that is filled again does not read the copy before it has the blocks of the copy', async () => {
+  const world = new World(0)
+  const r1 = new Replica(world).start()
+  await world.untilWhole()
+  r1.stop()
+  const again = new Replica(world, { first: 0, copy: r1.copy }).start()
+  for (let number = 0; number < world.chain.length; number++) {
+    again.follow(number)
+    await world.clock.advance(BLOCK_MS)
+    again.compare()
+  }
+  assert.deepEqual([again.isWhole(), again.warnings], [true, []])
+})
+
+test('a replica that is behind takes nothing that another one has read ahead of it', async () => {
+  const world = new World(0)
+  const r1 = new Replica(world).start()
+  await world.untilWhole()
+  const behind = new Replica(world, { first: 0 }).start(r1)
+  await world.clock.advance(60_000)
+  assert.equal(behind.share(), 0)
+  assert.match(behind.stalled ?? '', /has not applied/)
+})
+
+test('a copy begins again where its store begins again at a newer block', async () => {
+  const world = new World(0)
+  const r1 = new Replica(world).start()
+  await world.untilWhole()
+  r1.stop() // its store stands for a snapshot from before the new beginning
+  const first = reading(r1.copy, readMark)?.readAt.number
+  const younger = new Replica(world, { first, copy: r1.copy })
+  younger.compare()
+  younger.start()
+  await world.untilWhole()
+  assert.match(younger.warnings.join(), /begun again at a newer block/)
+})
+
+test('without finality a copy is read 64 blocks deep, and begins again after a deeper reorganisation', async () => {
+  const world = new World(0, { finality: 1_000, kept: 128 })
+  await world.blocks(100)
+  const r1 = new Replica(world, { first: 0 })
+  r1.follow()
+  r1.start()
+  await world.untilWhole()
+  world.reorganise(64)
+  assert.ok(r1.isWhole())
+  world.reorganise(100)
+  assert.ok(!r1.isWhole())
+  await world.untilWhole()
+  assert.match(r1.warnings.join(), /has left the chain/)
+})
+
+const TROUBLES: Record<string, [RegExp, (world: World) => void]> = {
+  'a full client': [
+    /too many peers/,
+    ({ node }) => (node.tamper = () => ({ code: 1, data: encodeRlp([Uint8Array.of(4)]) })),
+  ],
+  'a silent client': [
+    /does not answer/,
+    ({ node }) => (node.tamper = (sent) => (sent.code > 16 ? undefined : sent)),
+  ],
+  'a client without states': [/does not give the state/, ({ node }) => (node.stateOf = () => undefined)],
+  'a client with other codes': [
+    /does not give the code/,
+    ({ node }) => (node.codeOf = () => Uint8Array.of(1)),
+  ],
+  'a full disk': [/no room/, (world) => (world.hasRoom = false)],
+}
+for (const [name, [reason, begin]] of Object.entries(TROUBLES))
+  test(`${name} stalls a copy with its reason, and the copy goes on afterwards`, async () => {
+    const world = new World(0)
+    const healthy = { ...world.node, tamper: undefined }
+    begin(world)
+    const r1 = new Replica(world).start()
+    await world.clock.advance(200_000)
+    assert.match(r1.stalled ?? '', reason)
+    Object.assign(world.node, healthy)
+    world.hasRoom = true
+    await world.clock.advance(200_000)
+    assert.deepEqual([r1.isWhole(), r1.stalled], [true, undefined])
+  })
+
+test('a join point is offered only at a final block of the chain', async () => {
+  const world = new World(0, { finality: 8, kept: 20 })
+  const r1 = new Replica(world).start()
+  await assert.rejects(r1.ask('joinPoint', {}), /no join point yet/)
+  await world.untilWhole()
+  const offered = new Set<number>()
+  for (let i = 0; i < 45; i++) {
+    if (i % 15 === 3) world.reorganise(7)
+    await world.blocks(1)
+    const answer = await r1.ask('joinPoint', {}).catch(() => undefined)
+    if (answer === undefined) continue
+    const { header, joined } = decodeJoinPoint(answer.point)
+    assert.equal(header.hash, world.chain[header.number]?.header.hash)
+    assert.ok(header.number <= world.finalized(), `block ${header.number} is final`)
+    offered.add(joined.position)
+  }
+  assert.ok(offered.size > 1, 'a newer one replaces it')
+})
+
+test('after a fence a replica gives nothing of the void frames, though their blocks stay', async () => {
+  const world = new World(0, { finality: 8, kept: 20 })
+  const r1 = new Replica(world).start()
+  await world.untilWhole()
+  await world.blocks(3)
+  const voidFrom = world.chain.length - 6
+  world.trust = { revision: 1, voidFrom }
+  await world.blocks(12)
+  await assert.rejects(r1.ask('joinPoint', {}), /no join point/)
+  await assert.rejects(r1.ask('rows', { from: FIRST_ROW }), /dispute/)
+  const block = { rlp: new Uint8Array(0), senders: [], chainConfig: '', revision: 2 }
+  await assert.rejects(r1.ask('prestate', block), /same fences/)
+  const before = (number: number) =>
+    inSnapshot(r1.store, (snapshot) =>
+      stateBefore((world.chain[number] as TestBlock).header, snapshot, new Map()),
+    )
+  before(voidFrom)
+  assert.throws(() => before(voidFrom + 1), /has not applied the parent/)
+  assert.deepEqual(await askingState(giveState(r1.store, r1.copy, { prove: 'root' }))('prestate', block), {
+    rows: [],
+  })
+})
+
+test('a replica that begins later writes no changes to a full disk', async () => {
+  const world = new World(0)
+  const r1 = new Replica(world).start()
+  await world.untilWhole()
+  world.hasRoom = false
+  const r2 = new Replica(world).start(r1)
+  await world.blocks(40)
+  assert.deepEqual([r2.stalled, r2.copy.bytes(OVERLAY)], ['no room', 0])
+})
+
+test('a check finds a copy that is damaged, and refuses one that is not whole', async () => {
+  const world = new World(0)
+  const r1 = new Replica(world).start()
+  assert.throws(() => r1.check(), { code: 'check/incomplete' })
+  await world.clock.advance(200_000)
+  r1.copy.write((tx) => {
+    const { key, value } = tx.seek('storage', new Uint8Array(1)) ?? assert.fail()
+    tx.put('storage', key.slice(), value.with(-1, (value.at(-1) as number) ^ 2))
+  })
+  assert.match(JSON.stringify(r1.check()), /differs.*the state root/)
+  r1.copy.clear('code')
+  assert.match(JSON.stringify(r1.check()), /differs.*the code of/)
+})
+
+test('a replica refuses a malformed request for state with a fault', async () => {
+  const { ask } = new Replica(new World(0)).start()
+  const wrong = new Uint8Array(600)
+  await assert.rejects(ask('range', { from: wrong }), { code: 'copy/malformed' })
+  await assert.rejects(ask('rows', { from: wrong }), { code: 'copy/malformed' })
+  await assert.rejects(ask('codes', { hashes: [wrong] }), { code: 'copy/malformed' })
+  await assert.rejects(ask('enode', {}), /check its address/)
+})
+
+class World {
+  readonly clock = createVirtualClock()
+  readonly replicas = new Set<Replica>()
+  readonly prng
+  readonly builder
+  readonly chain: TestBlock[]
+  readonly node: SnapNode
+  readonly #finality: number
+  hasRoom = true
+  trust: Partial<FeedState> = UNDISPUTED
+  /** Requests for a state that the client did not have any more. */
+  forgotten = 0
+
+  constructor(seed: number, { finality, kept } = { finality: 2, kept: 8 }) {
+    this.prng = createPrng(seed)
+    this.builder = createChangingChain(this.prng.child('chain'))
+    this.chain = [this.builder.first]
+    this.#finality = finality
+    this.node = {
+      codeOf,
+      stateOf: (root) => {
+        const block = this.chain.slice(-kept).find(({ header }) => toHex(header.stateRoot) === root)
+        if (block === undefined) this.forgotten++
+        return block?.served
+      },
+      pageSize: () => this.prng.between(1, 6),
+      delayMs: () => this.prng.between(1, BLOCK_MS),
+    }
+  }
+
+  finalized(head = this.chain.length - 1): number {
+    return Math.max(0, head - this.#finality)
+  }
+
+  /** Replaces the newest blocks with as many others, and one more. */
+  reorganise(depth: number): void {
+    const { length } = this.chain
+    this.chain.length = Math.max(1, length - depth)
+    while (this.chain.length <= length) this.chain.push(this.builder.next(this.chain.at(-1) as TestBlock))
+    for (const replica of this.replicas) replica.follow()
+  }
+
+  async blocks(count: number): Promise<void> {
+    for (let i = 0; i < count; i++) {
+      this.reorganise(0)
+      await this.clock.advance(BLOCK_MS)
+      this.compareAll()
+    }
+  }
+
+  compareAll(): void {
+    for (const replica of this.replicas) replica.compare()
+  }
+
+  async untilWhole(trouble = (): void => {}): Promise<void> {
+    while (![...this.replicas].every((replica) => replica.isWhole())) {
+      assert.ok(this.chain.length < BLOCKS_MAX, 'the copy ends')
+      trouble()
+      await this.blocks(1)
+    }
+    for (const replica of this.replicas) assert.partialDeepStrictEqual(replica.check(), { kind: 'equal' })
+  }
+}
+
+class Replica {
+  readonly warnings: string[] = []
+  readonly copy: KeyValue
+  readonly store
+  readonly ask
+  readonly #world: World
+  #running = new AbortController()
+  stalled: string | undefined
+
+  constructor(
+    world: World,
+    {
+      first = world.finalized(),
+      copy = memoryKeyValue(),
+    }: { first?: number | undefined; copy?: KeyValue } = {},
+  ) {
+    this.#world = world
+    this.copy = copy
+    this.store = openStore(memoryKeyValue(), { compress: stored, copy })
+    const { header } = world.chain[first] as TestBlock
+    this.store.initialise(world.builder.identity, { header, hashesBelow: new Uint8Array(0) })
+    this.ask = askingState(giveState(this.store, copy, { prove: 'receipts' }))
+    world.replicas.add(this)
+  }
+
+  /** Kills the copier that runs, and starts one that copies from the client or from `giver`. */
+  start(giver?: Replica): this {
+    this.#running.abort()
+    const { signal } = (this.#running = new AbortController())
+    const { store, copy } = this
+    const parts = {
+      ...{ store, clock: this.#world.clock, meter: createMeterRegistry(), sources: [this.#source(giver)] },
+      // A kill may come between any two transactions, so readers must find the truth there too.
+      copy: { ...copy, clear: (table) => (copy.clear(table), this.#world.compareAll()) } satisfies KeyValue,
+      log: { ...silent, warn: (message: string) => void this.warnings.push(message) },
+      onStalled: (reason: string | undefined) => (this.stalled = reason),
+      requireRoom: () => {
+        if (!this.#world.hasRoom) throw new Fault('copy/disk-low', 'no room')
+      },
+    }
+    void runCopier({ joinEveryMs: BLOCK_MS }, parts, signal).catch((thrown: unknown) => {
+      if (!signal.aborted) throw thrown
+    })
+    return this
+  }
+
+  stop(): void {
+    this.#running.abort()
+  }
+
+  #source(giver: Replica | undefined): OpenSource {
+    const { node, clock } = this.#world
+    return async (signal) => {
+      if (giver !== undefined) {
+        const later = () => clock.sleep(node.delayMs(), signal)
+        return memberSource('a member', (name, request) => later().then(() => giver.ask(name, request)), this)
+      }
+      const ask = await dialSnap(parseEnode(ENODE), { clock, dialer: snapDialer(node, clock) }, signal)
+      return clientSource('the client', ask, () => withCopy(this.store, blockToRead))
+    }
+  }
+
+  follow(to = this.#world.chain.length - 1): void {
+    const { chain } = this.#world
+    this.store.commit((writer) => {
+      while (writer.head().hash !== chain[writer.head().number]?.header.hash) writer.undo()
+      for (const { frame } of chain.slice(writer.head().number + 1, to + 1))
+        writer.apply(frame ?? assert.fail())
+      const finalized = refOf((chain[this.#world.finalized(to)] as TestBlock).header)
+      writer.setMarks({ finalized, safe: finalized, verified: finalized })
+      const machine = encodeState({
+        state: { ...this.#world.trust, producers: new Map() } as FeedState,
+        side: [],
+      })
+      writer.setMachine(
+        to + 1,
+        encodeFeedProgress({ decidedAt: to, lastDigest: new Uint8Array(32), machine }),
+      )
+    })
+  }
+
+  share(): number | undefined {
+    return inSnapshot(this.store, (snapshot) => {
+      const mark = snapshot.copied()
+      return mark && shareBelow(mark.next)
+    })
+  }
+
+  isWhole(): boolean {
+    return this.share() === 1
+  }
+
+  check() {
+    const parts = { scratch: memoryKeyValue, onProgress() {} }
+    return inSnapshot(this.store, (snapshot) => checkCopy(snapshot, this.copy, parts))
+  }
+
+  /** At the head and at the oldest block. */
+  compare(): void {
+    const isWhole = this.isWhole()
+    inSnapshot(this.store, (snapshot) => {
+      for (const number of [snapshot.historyFrom, snapshot.heads.head.number]) {
+        const expected = valuesOf(viewOf(this.#world.chain[number] as TestBlock))
+        for (const [i, value] of valuesOf(snapshot.stateAt(number)).entries())
+          if (isWhole || value !== Lookup.missing)
+            assert.equal(value, expected[i], `key ${i} at block ${number}`)
+      }
+    })
+  }
+}
+
+function valuesOf(view: Pick<StateView, 'account' | 'slot'>): (string | Lookup)[] {
+  const out = new Uint8Array(ACCOUNT_BYTES)
+  const shown = (found: Lookup, length: number) => (found === Lookup.found ? toHex(out, 0, length) : found)
+  return KEYS.flatMap(({ address, slots }) => [
+    shown(view.account(address, out), ACCOUNT_BYTES),
+    ...slots.map((slot) => shown(view.slot(address, slot, out), 32)),
+  ])
+}

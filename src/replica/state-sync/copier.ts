@@ -1,0 +1,177 @@
+/**
+ * Fills in the state from before the feed, in the background of a replica that serves. It is the only writer
+ * of the copy (store/base-state/copy.ts). It takes ranges in key order from one source, and after any fault
+ * continues at the stored mark with the next source. So a kill or a lost connection costs one range.
+ *
+ * A range is stored only after its codes, and only if the block at which it was read is on this store's
+ * chain.
+ */
+import { describeBlock } from '#chain/block/block-ref.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { type Hex, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { firstOf } from '#lib/abort.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Meter } from '#io/meter.ts'
+import { type KeyValue, reading } from '#io/storage/key-value.ts'
+import { addCodes, addRange, beginCopy, hasCode } from '#store/base-state/copy.ts'
+import { type CopyMark, readMark } from '#store/base-state/copy-mark.ts'
+import { FIRST_KEY, isEnd, type Range } from '#store/base-state/entries.ts'
+import { OVERLAY } from '#store/base-state/overlay.ts'
+import { codeHashIn } from '#store/rows/rows.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import { keepJoinPoints } from './serve/join-points.ts'
+import { copyingLimits } from './limits.ts'
+import type { CopyOptions } from './options.ts'
+import { createProgress, type Progress } from './progress.ts'
+import type { OpenSource, Source } from './source.ts'
+import { notNow, requireApplied } from './steady.ts'
+import type { Board } from '#store/progress/shared-status.ts'
+
+const CODES_MAX = copyingLimits.copyCodesMax.value
+const RETRY_MS_MIN = 250
+const RETRY_MS_MAX = copyingLimits.copyRetryTimeMaxMs.value
+/** Members start in any order, so failures are not reported for this long. */
+const QUIET_MS = 15_000
+const LOOK_EVERY_MS = 1_000
+
+export interface CopierParts {
+  /** Has caught up with its feed, and reads `copy`. */
+  readonly store: Pick<Store, 'snapshot'>
+  readonly copy: KeyValue
+  readonly sources: readonly OpenSource[]
+  /** How far the chunks of a snapshot have come. A store that stands on one needs no copy. */
+  readonly fetched?: Board['base']
+  /** @throws Fault if the disk of the copy has too little room for a range */
+  readonly requireRoom: () => void
+  /** Told when no source helps any more, and when one does again. */
+  readonly onStalled: (reason: string | undefined) => void
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+}
+
+/** Runs until the signal is aborted, and then throws its reason. */
+export async function runCopier(
+  { joinEveryMs }: Pick<CopyOptions, 'joinEveryMs'>,
+  parts: CopierParts,
+  signal: AbortSignal,
+): Promise<never> {
+  const { sources, clock, log } = parts
+  const progress = createProgress(parts)
+  const keepJoinPoint = keepJoinPoints(joinEveryMs, parts)
+  let failures = 0
+  let failingSinceMs = 0
+  const succeeded = (): void => {
+    failures = 0
+    parts.onStalled(undefined)
+  }
+  for (let turn = 0; ; turn++) {
+    while (sources.length === 0 || inSnapshot(parts.store, (snapshot) => snapshot.baseMark())) {
+      progress.showChunks(parts.fetched?.())
+      succeeded()
+      await clock.sleep(RETRY_MS_MIN, signal)
+    }
+    const attempt = new AbortController()
+    try {
+      const mark = fittingMark(parts)
+      progress.show(mark)
+      if (isEnd(mark.next)) {
+        dropOverlay(parts.copy)
+        keepJoinPoint()
+        succeeded()
+      } else {
+        const open = sources[turn % sources.length] as OpenSource
+        await copyFrom(await open(firstOf(signal, attempt.signal)), mark, { ...parts, progress, succeeded })
+      }
+    } catch (thrown) {
+      if (signal.aborted || !(thrown instanceof Fault)) throw thrown
+      log.debug('an attempt to copy the state failed', { code: thrown.code, reason: thrown.message })
+      if (++failures === 1) failingSinceMs = clock.nowMs()
+      if (clock.nowMs() - failingSinceMs >= QUIET_MS) parts.onStalled(thrown.message)
+      progress.interrupted()
+    } finally {
+      attempt.abort()
+    }
+    const retryMs = Math.min(RETRY_MS_MAX, RETRY_MS_MIN * 2 ** Math.floor((failures - 1) / sources.length))
+    await clock.sleep(failures === 0 ? LOOK_EVERY_MS : retryMs, signal)
+  }
+}
+
+/**
+ * The mark of a copy that is valid for the store. A copy that cannot become valid is dropped.
+ * @throws Fault copy/not-now
+ */
+function fittingMark({ store, copy, log }: CopierParts): CopyMark {
+  const { fitting, first, head } = inSnapshot(store, (snapshot) => {
+    if (snapshot.catchingUpTo !== undefined) throw notNow('the store is between two blocks')
+    if (snapshot.baseMark() !== undefined) throw notNow('the store stands on a snapshot')
+    return { fitting: snapshot.copied(), first: snapshot.first(), head: snapshot.heads.head }
+  })
+  if (fitting !== undefined) return fitting
+  const old = reading(copy, readMark)
+  if (old === undefined) log.info('the copy of the whole state begins')
+  else if (first.number > old.since.number)
+    log.warn('the store has begun again at a newer block: so does the copy of the state', {
+      block: describeBlock(first),
+    })
+  else if (head.number >= old.readAt.number)
+    log.warn('state was copied at a block that has left the chain: the copy begins again', {
+      block: describeBlock(old.readAt),
+    })
+  else throw notNow(`state was copied at block ${old.readAt.number}, and the store is only at ${head.number}`)
+  return beginCopy(copy, first)
+}
+
+/** Returns when the copy is whole, or the source has nothing new. */
+async function copyFrom(
+  source: Source,
+  mark: CopyMark,
+  parts: CopierParts & { readonly progress: Progress; readonly succeeded: () => void },
+): Promise<void> {
+  const { store, copy, progress } = parts
+  const preparing = (): void => {
+    parts.requireRoom()
+    parts.succeeded()
+    progress.preparing()
+  }
+  progress.resume()
+  for (let { next } = mark; !isEnd(next); ) {
+    const from = next
+    await progress.survey(source, from)
+    for await (const { readAt, ...range } of source.ranges(from, preparing)) {
+      parts.requireRoom()
+      await fetchCodes(range, source, copy)
+      requireApplied(store, readAt)
+      const secondsLeft = progress.estimate(range)
+      addRange(copy, range, { readAt, secondsLeft })
+      progress.added(range, { source: source.name, secondsLeft })
+      parts.succeeded()
+      next = range.to
+    }
+    if (next === from) return
+  }
+}
+
+/** A whole copy has merged all its rows. */
+function dropOverlay(copy: KeyValue): void {
+  if (reading(copy, (tx) => tx.seek(OVERLAY, FIRST_KEY) !== undefined)) copy.clear(OVERLAY)
+}
+
+async function fetchCodes({ entries }: Range, source: Source, copy: KeyValue): Promise<void> {
+  const wanted = new Map<Hex, Uint8Array>()
+  reading(copy, (tx) => {
+    for (const { slot, value } of entries) {
+      const hash = slot.length === 0 ? codeHashIn(value) : undefined
+      if (hash !== undefined && !hasCode(tx, hash)) wanted.set(toHex(hash), hash)
+    }
+  })
+  while (wanted.size > 0) {
+    const given = await source.codes([...wanted.values()].slice(0, CODES_MAX))
+    const codes = given.filter((code) => wanted.delete(toHex(keccak256(code))))
+    if (codes.length === 0)
+      throw new Fault('copy/no-code', `${source.name} does not give the code ${wanted.keys().next().value}`)
+    addCodes(copy, codes)
+  }
+}

@@ -1,0 +1,37 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { END_KEY, type Entry, keyOf, NO_SLOT } from '#store/base-state/entries.ts'
+import { Estimate } from './estimate.ts'
+
+const HASHES = Array.from({ length: 256 }, (_, i) => new Uint8Array(32).with(0, i))
+
+/** One account has as many slots as there are accounts. Gives the error in seconds after each leaf of one second. */
+function errors(contract: number, estimate = new Estimate()): number[] {
+  const all = HASHES.flatMap((account, i) =>
+    [NO_SLOT, ...(i === contract ? HASHES : [])].map((slot): Entry => ({ account, slot, value: account })),
+  )
+  const keys = all.map(keyOf)
+  // A range never ends between an account and its first slot.
+  return keys.map((from, i) => {
+    const told = estimate.after({ from, to: keys[i + 1] ?? END_KEY, entries: all.slice(i, i + 1) }, 1_000)
+    return i === contract ? 0 : Math.abs(told - (keys.length - 1 - i))
+  })
+}
+
+test('a large contract is not expected again, and its own rest is counted', () => {
+  assert.ok(Math.max(...errors(20).slice(20)) < 15)
+})
+
+test('a large contract near the end counts from the beginning, if its size was asked', () => {
+  const estimate = new Estimate()
+  estimate.expect(HASHES[240] as Uint8Array, 256)
+  assert.ok(Math.max(...errors(240, estimate)) < 3)
+  assert.equal(Math.max(...errors(240)), 256)
+})
+
+test('after a restart within a contract, the stored estimate counts down', () => {
+  const estimate = new Estimate()
+  estimate.resume(900)
+  const from = new Uint8Array(64)
+  assert.equal(estimate.after({ from, to: from.with(32, 1), entries: [] }, 5_000), 895)
+})

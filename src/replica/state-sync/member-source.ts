@@ -1,0 +1,87 @@
+/**
+ * Ranges of the state from another replica, also while that one still copies. They come without proofs: a member has
+ * the cluster's secret, and is trusted as the feed is.
+ *
+ * The other copy may be older than this store, which then lacks the changes in between. So all rows of the other
+ * store are fetched first, into the overlay (store/base-state/overlay.ts), and merged into each range.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
+import { rlpBytes, rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
+import { equalBytes, utf8 } from '#lib/bytes.ts'
+import { Fault, faultCode } from '#lib/fault.ts'
+import { type KeyValue, reading, type ReadTx } from '#io/storage/key-value.ts'
+import { noteRead, rangeIn } from '#store/base-state/copy.ts'
+import { FIRST_ROW, overlaid, putOverlay } from '#store/base-state/overlay.ts'
+import { SLOT_KEY_BYTES } from '#store/rows/rows.ts'
+import type { Store } from '#store/store.ts'
+import type { AskState } from '#link/codec/state-sync.ts'
+import { copyingLimits } from './limits.ts'
+import type { Source } from './source.ts'
+import { notNow, requireApplied, withCopy } from './steady.ts'
+
+const OVERLAY_ROWS_MAX = copyingLimits.copyOverlayRowsMax.value
+const OVERLAY_KEY = utf8('overlay')
+
+interface Parts {
+  readonly store: Pick<Store, 'snapshot'>
+  readonly copy: KeyValue
+}
+
+export function memberSource(name: string, ask: AskState, parts: Parts): Source {
+  return {
+    name,
+    async *ranges(from, preparing) {
+      const { since, readAt, ...packed } = await ask('range', { from })
+      if (equalBytes(packed.to, from)) return
+      const range = rangeIn(packed, from)
+      const own = withCopy(parts.store, (_, mark) => mark.since)
+      if (since.number >= own.number) return yield { ...range, readAt }
+      await fillOverlay(since, ask, { ...parts, preparing })
+      const merged = reading(parts.copy, (tx) => overlaid(tx, range, OVERLAY_ROWS_MAX))
+      yield { ...merged, readAt: readAt.number > own.number ? readAt : own }
+    },
+    async slotCount(account) {
+      try {
+        return (await ask('slotCount', { account })).slots
+      } catch (thrown) {
+        // The other replica still copies, or is of an earlier release.
+        if (faultCode(thrown) === 'door/refused-request' || faultCode(thrown) === 'copy/not-now')
+          return undefined
+        throw thrown
+      }
+    },
+    codes: async (hashes) => (await ask('codes', { hashes })).codes,
+  }
+}
+
+/** Afterwards the overlay has every key that changed between the block `since` and this store's first one. */
+async function fillOverlay(
+  since: BlockRef,
+  ask: AskState,
+  { store, copy, preparing }: Parts & { readonly preparing: () => void },
+): Promise<void> {
+  for (let from = reading(copy, (tx) => nextRow(tx, since)); from.length > 0; ) {
+    const { first, readAt, rows, next } = await ask('rows', { from })
+    if (first > since.number) throw notNow('the other replica has begun its store again')
+    requireApplied(store, readAt)
+    if (next.length > SLOT_KEY_BYTES) throw new Fault('copy/malformed', 'a key of the response is too long')
+    preparing()
+    copy.write((tx) => {
+      putOverlay(tx, rows)
+      noteRead(tx, readAt)
+      tx.put('meta', OVERLAY_KEY, encodeRlp([rlpOf(since.number), next]))
+    })
+    from = next
+  }
+}
+
+/**
+ * The key at which the overlay resumes; empty if it is whole. An overlay made for a newer copy lacks keys.
+ */
+function nextRow(tx: ReadTx, since: BlockRef): Uint8Array {
+  const row = tx.get('meta', OVERLAY_KEY)?.slice()
+  if (row === undefined) return FIRST_ROW
+  const [madeFor, next] = rlpList(decodeRlp(row), 'the overlay')
+  return rlpNumber(madeFor, 'its block') <= since.number ? rlpBytes(next, 'its next key') : FIRST_ROW
+}

@@ -1,0 +1,89 @@
+/** Reports the progress of a copy. */
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Meter } from '#io/meter.ts'
+import type { CopyMark } from '#store/base-state/copy-mark.ts'
+import { isEnd, type Range, shareBelow } from '#store/base-state/entries.ts'
+import type { Store } from '#store/store.ts'
+import { Estimate } from './estimate.ts'
+import { createSurvey } from './survey.ts'
+
+const LOG_EVERY_MS = 30_000
+
+export type Progress = ReturnType<typeof createProgress>
+
+export function createProgress({
+  clock,
+  log,
+  meter,
+  store,
+}: {
+  readonly store: Pick<Store, 'snapshot'>
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+}) {
+  const ratio = meter.gauge(
+    'drover_replica_state_copied_ratio',
+    'share of the hashed key space that the copy of the state covers',
+  )
+  const left = meter.gauge(
+    'drover_replica_state_copy_left_seconds',
+    'estimated time until the copy of the state is whole',
+  )
+  const leaves = meter.counter(
+    'drover_replica_state_copied_leaves_total',
+    'accounts and slots that were copied',
+  )
+  /** Covers this process only, without the times in which no source answered. */
+  const estimate = new Estimate()
+  let lastMs = clock.nowMs()
+  let loggedMs = lastMs
+  let isInterrupted = true
+  const isTimeToLog = (): boolean => {
+    if (lastMs - loggedMs < LOG_EVERY_MS) return false
+    loggedMs = lastMs
+    return true
+  }
+  const show = ({ next, secondsLeft }: Pick<CopyMark, 'next' | 'secondsLeft'>): void => {
+    ratio.set(shareBelow(next))
+    left.set(secondsLeft)
+    estimate.resume(secondsLeft)
+  }
+  return {
+    show,
+    showChunks({ permille, secondsLeft } = { permille: 0, secondsLeft: 0 }): void {
+      ratio.set(permille / 1_000)
+      left.set(secondsLeft)
+    },
+    survey: createSurvey(store, estimate),
+    resume(): void {
+      if (isInterrupted) lastMs = clock.nowMs()
+      isInterrupted = false
+    },
+    interrupted(): void {
+      isInterrupted = true
+    },
+    /** Marks one-time work, which says nothing about the remaining time. */
+    preparing(): void {
+      lastMs = clock.nowMs()
+      if (isTimeToLog()) log.info("fetching the changes since the other replica's copy, which follows")
+    },
+    /** Seconds that are left after this range; 0 if that is not known yet. */
+    estimate(range: Range): number {
+      const ms = clock.nowMs() - lastMs
+      lastMs += ms
+      return estimate.after(range, ms)
+    },
+    added(
+      { to, entries }: Range,
+      { source, secondsLeft }: { readonly source: string; readonly secondsLeft: number },
+    ): void {
+      leaves.add(entries.length)
+      show({ next: to, secondsLeft })
+      if (isEnd(to)) return log.info('this replica has the whole state', { source })
+      if (!isTimeToLog()) return
+      log.info('copying the state', { source, percent: Math.floor(1_000 * shareBelow(to)) / 10, secondsLeft })
+    },
+  }
+}

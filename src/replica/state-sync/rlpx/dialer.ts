@@ -1,0 +1,121 @@
+/**
+ * RLPx over TCP: encrypted and authenticated frames of one message each (devp2p, rlpx.md, "Framing"). The socket
+ * is read only while a message is wanted, so a peer cannot fill the memory.
+ */
+import { createCipheriv, timingSafeEqual } from 'node:crypto'
+import { connect, type Socket } from 'node:net'
+import snappy from 'snappyjs'
+import { concatBytes } from '#lib/bytes.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { PeerConnection, PeerDialer } from '#io/net/peer.ts'
+import { breach, keyPair, type RunningHash, type Secrets, shakeHands, type Wire, xor } from './handshake.ts'
+
+/** EIP-706. */
+const MESSAGE_BYTES_MAX = 2 ** 24
+/** Requests are small. More than this waits only for a peer that does not read. */
+const UNSENT_BYTES_MAX = 2 ** 20
+const BLOCK_BYTES = 16
+/** The RLP of [capability id, context id], which are always zero. */
+const HEADER_DATA = [0xc2, 0x80, 0x80]
+const RLP_ZERO = 0x80
+
+/** @param secret the private key of this end, 32 bytes */
+export function createPeerDialer(secret: Uint8Array, keccak: () => RunningHash): PeerDialer {
+  const own = keyPair(secret)
+  return {
+    id: own.getPublicKey().subarray(1),
+    async dial({ id, host, port }, signal) {
+      const wire = wireOf(connect({ host, port, signal, noDelay: true }), `${host}:${port}`)
+      return frames(wire, await shakeHands({ own, remoteId: id }, wire, keccak))
+    },
+  }
+}
+
+function wireOf(socket: Socket, address: string): Wire {
+  const chunks: AsyncIterator<Buffer> = socket[Symbol.asyncIterator]()
+  const lost = (why: string): never => {
+    throw new Fault('peer/lost', `no connection to the peer port ${address}: ${why}`, { address })
+  }
+  socket.on('error', () => {}) // the next read reports it
+  let rest: Buffer = Buffer.alloc(0)
+  return {
+    write(bytes) {
+      if (socket.writableLength > UNSENT_BYTES_MAX) socket.destroy(new Error('the peer does not read'))
+      else socket.write(bytes)
+    },
+    async read(length) {
+      const parts = [rest]
+      for (let have = rest.length; have < length; ) {
+        const next = await chunks.next().catch((thrown: unknown) => lost(messageOf(thrown)))
+        if (next.done === true) return lost('the peer closed it')
+        parts.push(next.value)
+        have += next.value.length
+      }
+      const all = parts.length === 1 ? rest : Buffer.concat(parts)
+      rest = all.subarray(length)
+      return all.subarray(0, length)
+    },
+  }
+}
+
+function frames(wire: Wire, secrets: Secrets): PeerConnection {
+  const [egress, ingress] = [direction(secrets, secrets.egress), direction(secrets, secrets.ingress)]
+  const open = async (length: number, macOf: (text: Uint8Array) => Uint8Array): Promise<Buffer> => {
+    const bytes = await wire.read(length + BLOCK_BYTES)
+    const text = bytes.subarray(0, length)
+    if (!timingSafeEqual(macOf(text), bytes.subarray(length))) throw breach('a frame is not authentic')
+    return ingress.crypt(text)
+  }
+  return {
+    send({ code, data }) {
+      const payload = egress.messages++ === 0 ? data : snappy.compress(data)
+      const header = Buffer.alloc(BLOCK_BYTES)
+      header.set(HEADER_DATA, header.writeUIntBE(1 + payload.length, 0, 3))
+      const frame = new Uint8Array(padded(1 + payload.length))
+      frame[0] = code === 0 ? RLP_ZERO : code
+      frame.set(payload, 1)
+      const [headerText, frameText] = [egress.crypt(header), egress.crypt(frame)]
+      wire.write(concatBytes(headerText, egress.headerMac(headerText), frameText, egress.frameMac(frameText)))
+    },
+    async receive() {
+      const size = (await open(BLOCK_BYTES, ingress.headerMac)).readUIntBE(0, 3)
+      if (size === 0) throw breach('a frame is empty')
+      const frame = await open(padded(size), ingress.frameMac)
+      const payload = new Uint8Array(frame.buffer, frame.byteOffset + 1, size - 1)
+      const code = frame[0] === RLP_ZERO ? 0 : (frame[0] as number)
+      return { code, data: ingress.messages++ === 0 ? payload : uncompress(payload) }
+    },
+  }
+}
+
+/** The cipher and the message authentication codes of one direction (rlpx.md, "MAC"). */
+function direction({ aes, mac }: Secrets, hash: RunningHash) {
+  const stream = createCipheriv('aes-256-ctr', aes, new Uint8Array(BLOCK_BYTES))
+  const block = createCipheriv('aes-256-ecb', mac, null)
+  const digest = (): Uint8Array => hash.digest().subarray(0, BLOCK_BYTES)
+  const headerMac = (seed: Uint8Array): Uint8Array => {
+    hash.update(xor(block.update(digest()), seed))
+    return digest()
+  }
+  return {
+    messages: 0,
+    crypt: (bytes: Uint8Array): Buffer => stream.update(bytes),
+    headerMac,
+    frameMac: (text: Uint8Array): Uint8Array => {
+      hash.update(text)
+      return headerMac(digest())
+    },
+  }
+}
+
+function uncompress(payload: Uint8Array): Uint8Array {
+  try {
+    return snappy.uncompress(payload, MESSAGE_BYTES_MAX)
+  } catch (cause) {
+    throw breach(`a message cannot be decompressed (${messageOf(cause)})`, cause)
+  }
+}
+
+function padded(length: number): number {
+  return Math.ceil(length / BLOCK_BYTES) * BLOCK_BYTES
+}

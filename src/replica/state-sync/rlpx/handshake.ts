@@ -1,0 +1,136 @@
+/** The initiator's side of the RLPx handshake (devp2p, rlpx.md, "Initial Handshake"; EIP-8). */
+import {
+  createCipheriv,
+  createECDH,
+  createHash,
+  createHmac,
+  type ECDH,
+  randomBytes,
+  timingSafeEqual,
+} from 'node:crypto'
+import { signAsync } from '@noble/secp256k1'
+import { concatBytes } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+
+/** Keccak-256 that goes on after a digest. Node has none. */
+export interface RunningHash {
+  update(data: Uint8Array): this
+  digest(): Uint8Array
+}
+
+export interface Secrets {
+  readonly aes: Uint8Array
+  readonly mac: Uint8Array
+  readonly egress: RunningHash
+  readonly ingress: RunningHash
+}
+
+export interface Wire {
+  write(bytes: Uint8Array): void
+  read(length: number): Promise<Buffer>
+}
+
+const UNCOMPRESSED = Uint8Array.of(4)
+const VERSION = 4
+/** EIP-8 asks for at least this much, so that the message cannot be taken for the older format. */
+const PADDING_BYTES = 100
+/** An ECIES message is: public key ‖ initialisation vector ‖ ciphertext ‖ tag. */
+const [KEY_BYTES, IV_BYTES, TAG_BYTES] = [65, 16, 32]
+
+/** A new random key without `secret`. */
+export function keyPair(secret: Uint8Array = randomBytes(32)): ECDH {
+  const pair = createECDH('secp256k1')
+  pair.setPrivateKey(secret)
+  return pair
+}
+
+/** @throws Fault peer/protocol, and the faults of `wire` */
+export async function shakeHands(
+  { own, remoteId }: { readonly own: ECDH; readonly remoteId: Uint8Array },
+  wire: Wire,
+  keccak: () => RunningHash,
+): Promise<Secrets> {
+  const hash = (a: Uint8Array, b: Uint8Array): Uint8Array => keccak().update(a).update(b).digest()
+  const [ephemeral, nonce] = [randomBytes(32), randomBytes(32)]
+  const signed = await signAsync(xor(agree(own, remoteId), nonce), ephemeral, {
+    prehash: false,
+    format: 'recovered',
+  })
+  // The RLP of [r ‖ s ‖ recovery id, public key, nonce, version]. All lengths are fixed.
+  const body = concatBytes(
+    ...[Uint8Array.of(0xf8, 167, 0xb8, 65), signed.subarray(1), signed.subarray(0, 1)],
+    ...[Uint8Array.of(0xb8, 64), own.getPublicKey().subarray(1)],
+    ...[Uint8Array.of(0xa0), nonce, Uint8Array.of(VERSION)],
+  )
+  const auth = encrypt(concatBytes(body, randomBytes(PADDING_BYTES)), remoteId)
+  wire.write(auth)
+
+  const size = await wire.read(2)
+  const ack = await wire.read(size.readUInt16BE())
+  const remote = readAck(decrypt(ack, size, own))
+  const agreed = agree(keyPair(ephemeral), remote.ephemeralId)
+  const aes = hash(agreed, hash(agreed, hash(remote.nonce, nonce)))
+  const mac = hash(agreed, aes)
+  return {
+    ...{ aes, mac },
+    egress: keccak().update(xor(mac, remote.nonce)).update(auth),
+    ingress: keccak().update(xor(mac, nonce)).update(size).update(ack),
+  }
+}
+
+/** The RLP of [public key, nonce, version, …], and padding. */
+function readAck(body: Uint8Array): { readonly ephemeralId: Uint8Array; readonly nonce: Uint8Array } {
+  const items = body.subarray(body[0] === 0xf8 ? 2 : 3)
+  if (items.length < 99 || items[0] !== 0xb8 || items[1] !== 64 || items[66] !== 0xa0)
+    throw breach('its handshake is malformed')
+  return { ephemeralId: items.subarray(2, 66), nonce: items.subarray(67, 99) }
+}
+
+function encrypt(plain: Uint8Array, remoteId: Uint8Array): Uint8Array {
+  const once = keyPair()
+  const size = Buffer.alloc(2)
+  size.writeUInt16BE(KEY_BYTES + IV_BYTES + plain.length + TAG_BYTES)
+  const iv = randomBytes(IV_BYTES)
+  const { crypt, tag } = ecies(agree(once, remoteId), iv, size)
+  const text = crypt(plain)
+  return concatBytes(size, once.getPublicKey(), iv, text, tag(text))
+}
+
+function decrypt(message: Uint8Array, size: Uint8Array, own: ECDH): Uint8Array {
+  if (message.length < KEY_BYTES + IV_BYTES + TAG_BYTES) throw breach('its handshake is too short')
+  const iv = message.subarray(KEY_BYTES, KEY_BYTES + IV_BYTES)
+  const text = message.subarray(KEY_BYTES + IV_BYTES, -TAG_BYTES)
+  const { crypt, tag } = ecies(agree(own, message.subarray(1, KEY_BYTES)), iv, size)
+  if (!timingSafeEqual(tag(text), message.subarray(-TAG_BYTES)))
+    throw breach('its handshake is not authentic')
+  return crypt(text)
+}
+
+/** The keys come from one round of the concatenation KDF (NIST SP 800-56A). */
+function ecies(agreed: Uint8Array, iv: Uint8Array, size: Uint8Array) {
+  const keys = createHash('sha256')
+    .update(Uint8Array.of(0, 0, 0, 1))
+    .update(agreed)
+    .digest()
+  const tagKey = createHash('sha256').update(keys.subarray(16)).digest()
+  return {
+    crypt: (bytes: Uint8Array) => createCipheriv('aes-128-ctr', keys.subarray(0, 16), iv).update(bytes),
+    tag: (text: Uint8Array) => createHmac('sha256', tagKey).update(iv).update(text).update(size).digest(),
+  }
+}
+
+function agree(own: ECDH, id: Uint8Array): Uint8Array {
+  try {
+    return own.computeSecret(concatBytes(UNCOMPRESSED, id))
+  } catch (cause) {
+    throw breach('its public key is not on the curve', cause)
+  }
+}
+
+export function xor(a: Uint8Array, b: Uint8Array): Uint8Array {
+  return a.map((byte, i) => byte ^ (b[i] as number))
+}
+
+export function breach(what: string, cause?: unknown): Fault<'peer/protocol'> {
+  return new Fault('peer/protocol', `the peer does not speak RLPx: ${what}`, {}, { cause })
+}

@@ -1,0 +1,62 @@
+/** Older blocks between replicas, so that only one of them asks the execution client. The taker proves each block. */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { encodeBlock } from '#chain/block/block-rlp.ts'
+import { encodeReceipt } from '#chain/transaction/receipt-rlp.ts'
+import { fromHex, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { firstOf } from '#lib/abort.ts'
+import type { Clock } from '#io/clock.ts'
+import { copyingLimits } from '#replica/state-sync/limits.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import type { AskState, OlderBlock } from '#link/codec/state-sync.ts'
+
+const SKIP_MS = copyingLimits.copyRetryTimeMaxMs.value
+
+/** @param isCopying this replica still takes older blocks from a client */
+export function giveOlder(store: Pick<Store, 'snapshot'>, hash: Uint8Array, isCopying: boolean): OlderBlock {
+  return inSnapshot(store, (snapshot) => {
+    const number = snapshot.numberOf(toHex(hash) as BlockHash) ?? -1
+    const block = number >= snapshot.chainFrom ? snapshot.block(number) : undefined
+    if (block === undefined) return { rlp: new Uint8Array(0), receipts: [], isComing: isCopying }
+    const receipts = (snapshot.receipts(number) ?? []).map(encodeReceipt)
+    return { rlp: encodeBlock(block), receipts, isComing: false }
+  })
+}
+
+/**
+ * Asks the replicas in order, and stays with the first that has the block or will have it. The function gives
+ * undefined if there is none, and then rests for a while.
+ */
+export function olderTaker(
+  addresses: () => readonly string[],
+  {
+    call,
+    clock,
+  }: { readonly call: (address: string, signal: AbortSignal) => Promise<AskState>; readonly clock: Clock },
+  signal: AbortSignal,
+): (hash: BlockHash) => Promise<OlderBlock | undefined> {
+  let line:
+    | { readonly address: string; readonly ask: Promise<AskState>; readonly end: AbortController }
+    | undefined
+  let restsUntilMs = Number.NEGATIVE_INFINITY
+  const dial = (address: string) => {
+    const end = new AbortController()
+    return { address, end, ask: call(address, firstOf(signal, end.signal)) }
+  }
+  return async (hash) => {
+    if (clock.nowMs() < restsUntilMs) return undefined
+    for (const address of line === undefined ? addresses() : [line.address, ...addresses()]) {
+      line ??= dial(address)
+      try {
+        const given = await (await line.ask)('older', { hash: fromHex(hash) })
+        if (given.rlp.length > 0 || given.isComing) return given
+      } catch (thrown) {
+        if (!(thrown instanceof Fault)) throw thrown
+      }
+      line.end.abort()
+      line = undefined
+    }
+    restsUntilMs = clock.nowMs() + SKIP_MS
+    return undefined
+  }
+}

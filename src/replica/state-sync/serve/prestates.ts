@@ -1,0 +1,82 @@
+/**
+ * Gives a master the state that a block reads, if its client has forgotten that state. The master is some
+ * blocks ahead of this store, and perhaps on another branch. So the changes of the blocks that it asked for
+ * last are kept.
+ */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { blockFromRlp } from '#chain/block/block-rlp.ts'
+import { decodeRlp } from '#chain/codec/rlp.ts'
+import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
+import type { ChainConfig } from '#chain/fork/rules.ts'
+import type { Header } from '#chain/header/header.ts'
+import type { StateView } from '#chain/state-view.ts'
+import { recordPrestate } from '#evm/stateless/prestate.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { unpaced } from '#lib/pace.ts'
+import { copyingLimits } from '#replica/state-sync/limits.ts'
+import { notNow, trustIn } from '#replica/state-sync/steady.ts'
+import { isEnd } from '#store/base-state/entries.ts'
+import { type BlockChanges, stateAfter } from '#store/branch-snapshot.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import type { StateHandlers } from '#link/codec/state-sync.ts'
+
+const AHEAD_BLOCKS_MAX = copyingLimits.gapAheadBlocksMax.value
+
+export function givePrestates(store: Pick<Store, 'snapshot'>): NonNullable<StateHandlers['prestate']> {
+  const recent = new Map<BlockHash, BlockChanges>()
+  let recentRevision = 0
+  return ({ rlp, senders, chainConfig, revision }) =>
+    inSnapshot(store, (snapshot) => {
+      const mark = snapshot.copied()
+      if (snapshot.catchingUpTo !== undefined || !(mark ?? snapshot.baseMark()))
+        throw notNow('the replica has no copy of the state that fits its chain')
+      if (snapshot.holds === 'index' || (mark && !isEnd(mark.next))) return { rows: [] }
+      if (trustIn(snapshot).revision !== revision)
+        throw notNow('the replica and the master have not read the same fences')
+      if (recentRevision !== revision) recent.clear()
+      recentRevision = revision
+      const block = { ...blockFromRlp(decodeRlp(rlp)), senders }
+      if (senders.length !== block.transactions.length || senders.some(({ length }) => length !== 20))
+        throw new Fault('copy/malformed', 'the request does not have a sender for each transaction')
+      const { header } = block
+      const rules = configIn(chainConfig).rulesAt(header.number, header.timestamp)
+      const { rows, delta } = recordPrestate(block, rules, stateBefore(header, snapshot, recent))
+      recent.set(header.hash, { block: { header }, delta })
+      for (const hash of [...recent.keys()].slice(0, -AHEAD_BLOCKS_MAX)) recent.delete(hash)
+      return { rows }
+    })
+}
+
+/** Frames that a fence has made void count as not applied. @throws Fault copy/not-now */
+export function stateBefore(
+  header: Header,
+  snapshot: Snapshot,
+  recent: ReadonlyMap<BlockHash, BlockChanges>,
+): StateView {
+  const between: BlockChanges[] = []
+  let oldest = header
+  const { voidFrom = Number.POSITIVE_INFINITY } = trustIn(snapshot)
+  while (oldest.number > voidFrom || snapshot.hashAt(oldest.number - 1) !== oldest.parentHash) {
+    const parent = recent.get(oldest.parentHash)
+    if (parent === undefined) throw notNow(`the replica has not applied the parent of block ${header.number}`)
+    between.unshift(parent)
+    oldest = parent.block.header
+  }
+  if (oldest.number <= snapshot.historyFrom)
+    throw notNow(`block ${header.number} is below the replica's horizon`)
+  return stateAfter(snapshot.stateAt(oldest.number - 1), between, unpaced)
+}
+
+function configIn(text: string): ChainConfig {
+  try {
+    return parseChainConfig(JSON.parse(text))
+  } catch (cause) {
+    throw new Fault(
+      'copy/malformed',
+      `the rules of the chain cannot be read: ${messageOf(cause)}`,
+      {},
+      { cause },
+    )
+  }
+}

@@ -1,0 +1,104 @@
+/**
+ * Ranges of the state from an execution client whose chain keeps growing. One page of accounts is read with
+ * all their slots at one block. If the client forgets that block first, the next page begins at the key that
+ * was reached, at a newer block. That key may be in the middle of a contract. No trie node is ever healed.
+ */
+import { refOf } from '#chain/block/frame.ts'
+import { rlpStrings } from '#chain/codec/rlp-fields.ts'
+import type { Header } from '#chain/header/header.ts'
+import { equalBytes } from '#lib/bytes.ts'
+import { faultCode } from '#lib/fault.ts'
+import { copyingLimits } from '#replica/state-sync/limits.ts'
+import type { Source } from '#replica/state-sync/source.ts'
+import {
+  END_KEY,
+  type Entry,
+  FIRST_KEY,
+  keyOf,
+  nextHash,
+  NO_SLOT,
+  type Range,
+  splitKey,
+} from '#store/base-state/entries.ts'
+import { encodeAccount } from '#store/rows/rows.ts'
+import {
+  type Account,
+  fetchAccounts,
+  fetchSlots,
+  guessSlots,
+  hasStorage,
+  type Page,
+  PAGE_BYTES,
+} from './pages.ts'
+import type { AskSnap } from './peer.ts'
+
+const CONTRACTS_MAX = copyingLimits.copyContractsMax.value
+
+export function clientSource(name: string, ask: AskSnap, blockToRead: () => Header): Source {
+  return {
+    name,
+    async *ranges(from) {
+      const at = blockToRead()
+      try {
+        for await (const range of rangesOfPage(ask, at, from)) yield { ...range, readAt: refOf(at) }
+      } catch (thrown) {
+        if (faultCode(thrown) !== 'copy/state-gone' || blockToRead().hash === at.hash) throw thrown
+      }
+    },
+    slotCount: (account) => guessSlots(ask, blockToRead(), account),
+    codes: async (hashes) => rlpStrings((await ask('codes', [hashes, PAGE_BYTES]))[0], 'codes'),
+  }
+}
+
+/** One range for each request of slots. */
+async function* rangesOfPage(ask: AskSnap, at: Header, first: Uint8Array): AsyncGenerator<Range> {
+  const page = await fetchAccounts(ask, at, splitKey(first).account)
+  const end = page.hasMore ? nextHash((page.items.at(-1) as Account).hash) : END_KEY
+  let accounts = page.items
+  for (let from = first; from !== end; ) {
+    const { account, slot } = splitKey(from)
+    const begun = accounts.slice(0, 1).find(({ hash }) => slot.length > 0 && equalBytes(hash, account))
+    const contracts = accounts.filter(hasStorage).slice(0, CONTRACTS_MAX)
+    const origin = contracts[0] === begun ? slot : FIRST_KEY
+    const storages = contracts.length === 0 ? [] : await fetchSlots(ask, at, { contracts, origin })
+    const { entries, done, to = end } = interleave(accounts, storages, begun)
+    yield { from, to, entries }
+    accounts = accounts.slice(done)
+    from = to
+  }
+}
+
+/**
+ * Lists accounts with their slots, up to the first slot that is not in `storages`.
+ * @param begun an account whose own entry is in the copy already
+ */
+function interleave(
+  accounts: readonly Account[],
+  storages: readonly Page<Entry>[],
+  begun: Account | undefined,
+): { readonly entries: Entry[]; readonly done: number; readonly to?: Uint8Array } {
+  const entries: Entry[] = []
+  let next = 0
+  for (const [done, account] of accounts.entries()) {
+    const storage = hasStorage(account) ? storages[next++] : NO_SLOTS
+    if (storage === undefined) return { entries, done, to: account.hash }
+    if (account !== begun) entries.push({ account: account.hash, slot: NO_SLOT, value: rowOf(account) })
+    for (const entry of storage.items) entries.push(entry)
+    if (!storage.hasMore) continue
+    const slot = nextHash((entries.at(-1) as Entry).slot)
+    return { entries, done, to: keyOf({ account: account.hash, slot }) }
+  }
+  return { entries, done: accounts.length }
+}
+
+const NO_SLOTS: Page<Entry> = { items: [], hasMore: false }
+
+function rowOf({ nonce, balance, codeHash }: Account): Uint8Array {
+  return encodeAccount(padded(nonce, 8), padded(balance, 32), codeHash)
+}
+
+function padded(integer: Uint8Array, length: number): Uint8Array {
+  const out = new Uint8Array(length)
+  out.set(integer, length - integer.length)
+  return out
+}

@@ -1,0 +1,117 @@
+/** Pages of accounts and slots from a peer, each proven before it is returned (devp2p, caps/snap.md). */
+import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
+import { rlpBytes, rlpList, rlpOf, rlpPairs, rlpStrings } from '#chain/codec/rlp-fields.ts'
+import type { Header } from '#chain/header/header.ts'
+import type { AccountLeaf } from '#chain/proof/account-leaf.ts'
+import { proveRange } from '#chain/proof/range-proof.ts'
+import { EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { RootBuilder } from '#chain/trie/root-builder.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { equalBytes, fromHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { copyingLimits } from '#replica/state-sync/limits.ts'
+import { type Entry, FIRST_KEY, shareBelow } from '#store/base-state/entries.ts'
+import type { AskSnap } from './peer.ts'
+
+export const PAGE_BYTES: Uint8Array = rlpOf(copyingLimits.copyPageBytesMax.value)
+/** About a hundred slots, enough to estimate a size within 10 %. */
+const SAMPLE_BYTES = rlpOf(4_096)
+const LAST_HASH = new Uint8Array(32).fill(0xff)
+const [NO_STORAGE, NO_CODE] = [fromHex(EMPTY_TRIE_ROOT), fromHex(EMPTY_CODE_HASH)]
+
+export interface Account extends AccountLeaf {
+  readonly hash: Uint8Array
+}
+
+export interface Page<T> {
+  readonly items: readonly T[]
+  /** The trie has more leaves after the last item. */
+  readonly hasMore: boolean
+}
+
+export function hasStorage({ storageRoot }: Account): boolean {
+  return !equalBytes(storageRoot, NO_STORAGE)
+}
+
+/** Accounts from the hash `origin` on. @throws Fault copy/state-gone, chain/range-proof, and those of `ask` */
+export async function fetchAccounts(ask: AskSnap, at: Header, origin: Uint8Array): Promise<Page<Account>> {
+  const [accounts, nodes] = await ask('accounts', [at.stateRoot, origin, LAST_HASH, PAGE_BYTES])
+  const items = rlpList(accounts, 'accounts').map(readAccount)
+  const proof = rlpStrings(nodes, 'a proof')
+  if (items.length === 0 && proof.length === 0) throw stateGone(at)
+  const leaves = items.map(({ hash, nonce, balance, storageRoot, codeHash }) => ({
+    key: hash,
+    value: encodeRlp([nonce, balance, storageRoot, codeHash]),
+  }))
+  return { items, hasMore: proveRange(at.stateRoot, { origin, leaves, proof }) }
+}
+
+/** On the wire, the root of an empty storage and the hash of no code are left out. */
+function readAccount(item: RlpItem): Account {
+  const [hash, slim] = rlpList(item, 'an account')
+  const [nonce, balance, storageRoot, codeHash] = rlpStrings(slim, 'an account')
+  return {
+    hash: rlpBytes(hash, 'the hash of an account'),
+    nonce: rlpBytes(nonce, 'nonce'),
+    balance: rlpBytes(balance, 'balance'),
+    storageRoot: storageRoot?.length ? storageRoot : NO_STORAGE,
+    codeHash: codeHash?.length ? codeHash : NO_CODE,
+  }
+}
+
+/**
+ * A page of slots for each of the first contracts, at least one. Only the last page can have more behind it.
+ * @param origin the hash at which the first contract's page begins
+ * @throws as fetchAccounts
+ */
+export async function fetchSlots(
+  ask: AskSnap,
+  at: Header,
+  { contracts, origin }: { readonly contracts: readonly Account[]; readonly origin: Uint8Array },
+): Promise<Page<Entry>[]> {
+  const hashes = contracts.map(({ hash }) => hash)
+  const [slots, nodes] = await ask('slots', [at.stateRoot, hashes, origin, LAST_HASH, PAGE_BYTES])
+  const lists = rlpList(slots, 'slots')
+  const proof = rlpStrings(nodes, 'a proof')
+  if (lists.length === 0 && proof.length === 0) throw stateGone(at)
+  const builder = new RootBuilder()
+  // A proof without a list says that the first contract has no slot from the origin on.
+  return contracts.slice(0, Math.max(1, lists.length)).map(({ hash: account, storageRoot }, i, answered) => {
+    const leaves = rlpPairs(lists[i] ?? [], 'a slot')
+    const claim = {
+      leaves,
+      origin: i === 0 ? origin : FIRST_KEY,
+      proof: i === answered.length - 1 ? proof : [],
+    }
+    return {
+      hasMore: proveRange(storageRoot, claim, builder),
+      items: leaves.map(({ key, value }) => ({
+        account,
+        slot: key,
+        value: rlpBytes(decodeRlp(value), 'a slot'),
+      })),
+    }
+  })
+}
+
+/**
+ * The size of a contract, from the share of all hashes that some of its slots span. They are taken at the hash of a
+ * block, where the contract's author cannot have crowded them. @throws those of `ask`
+ */
+export async function guessSlots(ask: AskSnap, at: Header, account: Uint8Array): Promise<number | undefined> {
+  const origin = fromHex(at.hash)
+  origin[0] = (origin[0] as number) >> 1
+  const [slots, nodes] = await ask('slots', [at.stateRoot, [account], origin, LAST_HASH, SAMPLE_BYTES])
+  if (rlpStrings(nodes, 'a proof').length === 0) return undefined
+  const leaves = rlpPairs(rlpList(slots, 'slots')[0] ?? [], 'a slot')
+  const share = shareBelow(leaves.at(-1)?.key ?? origin) - shareBelow(origin)
+  return share > 0 ? (leaves.length - 1) / share : 0
+}
+
+function stateGone({ number }: Header): Fault<'copy/state-gone'> {
+  return new Fault(
+    'copy/state-gone',
+    `the execution client does not give the state of block ${number}: it is too far from this replica's head, or is still syncing`,
+    { block: number },
+  )
+}

@@ -1,0 +1,124 @@
+/**
+ * A peer of an execution client that asks for state and has nothing to give. A client speaks snap/1 only beside eth,
+ * so this peer also greets in eth/69, as a node of the client's network that has only the genesis (devp2p: rlpx.md,
+ * caps/eth.md, caps/snap.md). Nothing that the client says here is trusted.
+ */
+import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
+import { rlpBytes, rlpList, rlpNumber, rlpOf } from '#chain/codec/rlp-fields.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { firstOf } from '#lib/abort.ts'
+import type { Clock } from '#io/clock.ts'
+import type { PeerAddress, PeerConnection, PeerDialer, PeerMessage } from '#io/net/peer.ts'
+import { copyingLimits } from '#replica/state-sync/limits.ts'
+
+const [HELLO, DISCONNECT, PING, PONG] = [0, 1, 2, 3]
+/**
+ * The 18 codes of eth/69 begin here, and those of snap follow. A response has the code after its request's.
+ */
+const STATUS = 16
+/** GetBlockHeaders, GetBlockBodies, GetPooledTransactions, GetReceipts. */
+const ETH_REQUESTS = [3, 5, 9, 15].map((code) => STATUS + code)
+export const SNAP_REQUESTS = { accounts: 34, slots: 36, codes: 38 } as const
+
+const P2P_VERSION = 5
+const TIME_MAX_MS = copyingLimits.copyPeerTimeMaxMs.value
+const TOO_MANY_PEERS = 4
+const REASONS: Readonly<Record<number, string>> = {
+  3: 'it has no use for this peer, because it is syncing or does not speak eth/69 and snap/1',
+  [TOO_MANY_PEERS]: 'it has too many peers',
+  5: 'a peer with the same key is connected',
+  8: 'it is stopping',
+}
+
+/**
+ * Sends the fields of a request without its id, and gives those of the response. One call at a time.
+ * @throws Fault peer/*, chain/rlp, chain/malformed
+ */
+export type AskSnap = (
+  what: keyof typeof SNAP_REQUESTS,
+  fields: readonly RlpItem[],
+) => Promise<readonly RlpItem[]>
+
+/** The connection lasts until the signal is aborted. @throws Fault peer/full, and as AskSnap */
+export async function dialSnap(
+  address: PeerAddress,
+  { dialer, clock }: { readonly dialer: PeerDialer; readonly clock: Clock },
+  signal: AbortSignal,
+): Promise<AskSnap> {
+  const failed = new AbortController()
+  const inTime = async <T>(work: Promise<T>): Promise<T> => {
+    const late = new Fault('peer/lost', `the peer port ${address.host}:${address.port} does not answer`)
+    const timer = clock.after(TIME_MAX_MS, () => failed.abort(late))
+    try {
+      return await work
+    } catch (thrown) {
+      failed.abort(thrown)
+      throw failed.signal.reason
+    } finally {
+      timer.cancel()
+    }
+  }
+  const connection = await inTime(dialer.dial(address, firstOf(signal, failed.signal)))
+  await inTime(greet(connection, dialer.id))
+
+  let id = 0
+  let waiting: (PromiseWithResolvers<readonly RlpItem[]> & { readonly code: number }) | undefined
+  const listen = async (): Promise<never> => {
+    for (;;) {
+      const { code, data } = await receive(connection)
+      if (code !== waiting?.code) continue
+      const [answered, ...fields] = rlpList(decodeRlp(data), 'a response')
+      if (rlpNumber(answered, 'the id of a response') === id) waiting.resolve(fields)
+    }
+  }
+  listen().catch((thrown: unknown) => {
+    failed.abort(thrown)
+    waiting?.reject(thrown)
+  })
+  return async (what, fields) => {
+    failed.signal.throwIfAborted()
+    waiting = { ...Promise.withResolvers(), code: SNAP_REQUESTS[what] + 1 }
+    send(connection, SNAP_REQUESTS[what], [rlpOf(++id), ...fields])
+    return inTime(waiting.promise)
+  }
+}
+
+async function greet(connection: PeerConnection, id: Uint8Array): Promise<void> {
+  const expect = async (wanted: number): Promise<readonly RlpItem[]> => {
+    const { code, data } = await receive(connection)
+    if (code === wanted) return rlpList(decodeRlp(data), 'a greeting')
+    throw new Fault('peer/protocol', `the peer greets with message ${code}, not with ${wanted}`)
+  }
+  const capabilities = Object.entries({ eth: 69, snap: 1 }).map(([name, version]) => [
+    utf8(name),
+    rlpOf(version),
+  ])
+  send(connection, HELLO, [rlpOf(P2P_VERSION), utf8('drover'), capabilities, rlpOf(0), id])
+  await expect(HELLO)
+  // Version, network, genesis and fork id; then the oldest block, the newest one and its hash.
+  const status = await expect(STATUS)
+  send(connection, STATUS, [...status.slice(0, 4), rlpOf(0), rlpOf(0), rlpBytes(status[2], 'the genesis')])
+}
+
+/** The next message that is not a request of the client. Those get an empty response. */
+async function receive(connection: PeerConnection): Promise<PeerMessage> {
+  for (;;) {
+    const { code, data } = await connection.receive()
+    if (code === DISCONNECT) throw disconnected(data.at(-1) ?? 0)
+    if (code === PING) send(connection, PONG, [])
+    else if (ETH_REQUESTS.includes(code))
+      send(connection, code + 1, [rlpBytes(rlpList(decodeRlp(data), 'a request')[0], 'its id'), []])
+    else return { code, data }
+  }
+}
+
+function send(connection: PeerConnection, code: number, item: RlpItem): void {
+  connection.send({ code, data: encodeRlp(item) })
+}
+
+/** Clients send the reason alone or in a list. It is the last byte of both. */
+function disconnected(reason: number): Fault {
+  const message = `the execution client closed its peer port: ${REASONS[reason] ?? `reason ${reason & 0x3f}`}`
+  return new Fault(reason === TOO_MANY_PEERS ? 'peer/full' : 'peer/lost', message, { reason })
+}

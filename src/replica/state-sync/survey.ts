@@ -1,0 +1,40 @@
+/** Asks ahead for the sizes of contracts, for the estimate. The largest ones are in use, so new blocks name them. */
+import { keccak256 } from '#wasm/keccak.ts'
+import { compareBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import type { Estimate } from './estimate.ts'
+import { copyingLimits } from './limits.ts'
+import type { Source } from './source.ts'
+
+const CONTRACTS_MAX = copyingLimits.copySurveyedMax.value
+const CONTRACTS_A_BLOCK = 4
+
+/** @param next the key that the copy has reached @throws what the source throws */
+export type Survey = (source: Source, next: Uint8Array) => Promise<void>
+
+export function createSurvey(store: Pick<Store, 'snapshot'>, estimate: Estimate): Survey {
+  const seen = new Set<Hex>()
+  let lastNumber = 0
+  const busiest = (snapshot: Snapshot): Uint8Array[] => {
+    const { number } = snapshot.heads.head
+    if (number === lastNumber || number <= snapshot.historyFrom || snapshot.catchingUpTo !== undefined)
+      return []
+    lastNumber = number
+    return [...Map.groupBy(snapshot.changedBy(number).slots, ({ address }) => toHex(address))]
+      .sort(([, a], [, b]) => b.length - a.length)
+      .map(([address]) => keccak256(fromHex(address)))
+  }
+  return async (source, next) => {
+    if (seen.size >= CONTRACTS_MAX) return
+    const ahead = inSnapshot(store, busiest).filter(
+      (account) => compareBytes(account, next) >= 0 && !seen.has(toHex(account)),
+    )
+    for (const account of ahead.slice(0, CONTRACTS_A_BLOCK)) {
+      const slots = await source.slotCount(account)
+      if (slots === undefined) continue
+      seen.add(toHex(account))
+      estimate.expect(account, slots)
+    }
+  }
+}

@@ -1,0 +1,127 @@
+/** A chain with true state roots on which accounts, slots and codes come, change and go at random. */
+import type { Frame } from '#chain/block/frame.ts'
+import { encodeRlp } from '#chain/codec/rlp.ts'
+import { rlpOf } from '#chain/codec/rlp-fields.ts'
+import { valuesBefore } from '#chain/delta/values-before.ts'
+import type { Header } from '#chain/header/header.ts'
+import { serveTrie } from '#chain/proof/testing/served-trie.ts'
+import { Lookup, type StateView } from '#chain/state-view.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { bigintFrom, bigintTo, concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
+import type { Prng } from '#lib/prng.ts'
+import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import type { ServedState } from './snap-node.ts'
+
+/** The number of slots that each account can have. The first one's take several packs. */
+const ROOMS = [90, 8, 3, 2, 1, 1, 1, ...Array<number>(13).fill(0)]
+const CODES = [0, 0, 1, 23, 24, 2_500].map((length) => new Uint8Array(length).fill(7))
+const ADDRESSES = ROOMS.map((_, i) => makeAddress(i + 1))
+export const KEYS = ROOMS.map((room, i) => ({
+  address: ADDRESSES[i] as Uint8Array,
+  slots: Array.from({ length: room + 1 }, (_, slot) => bigintTo(BigInt(slot), 32)),
+}))
+
+/** It does not exist if the balance is 0. Accounts with room for slots never go, as from Cancun on. */
+interface Account {
+  readonly balance: bigint
+  readonly code: Uint8Array
+  readonly slots: readonly bigint[]
+}
+
+export interface TestBlock {
+  readonly header: Header
+  /** Undefined of the first block. */
+  readonly frame?: Frame
+  readonly accounts: readonly Account[]
+  readonly served: ServedState
+}
+
+export function codeOf(hash: string): Uint8Array | undefined {
+  return CODES.find((code) => toHex(keccak256(code)) === hash)
+}
+
+export function createChangingChain(prng: Prng) {
+  const word = (): bigint => bigintFrom(prng.bytes(prng.pick([0, 0, 1, 20, 32])))
+  const changed = (account: Account, chance: number): Account => ({
+    balance: prng.chance(chance) ? word() | BigInt(account.slots.length) : account.balance,
+    code: prng.chance(chance) ? prng.pick(CODES) : account.code,
+    slots: account.slots.map((value) => (prng.chance(chance) ? word() : value)),
+  })
+  const empty = (room: number): Account => ({
+    balance: 0n,
+    code: new Uint8Array(0),
+    slots: Array(room).fill(0n),
+  })
+  const first = withTries(ROOMS.map((room) => changed(empty(room), 1)))
+  const builder = createChainBuilder({ stateRoot: first.served.accounts.root })
+  return {
+    identity: builder.identity,
+    first: { ...first, header: builder.genesis.header } as TestBlock,
+    next(parent: TestBlock): TestBlock {
+      const state = withTries(parent.accounts.map((account) => changed(account, 0.02)))
+      const frame = builder.next({
+        ...changesOf(parent.accounts, state.accounts),
+        ...{ parent, stateRoot: state.served.accounts.root, extra: toHex(prng.bytes(4)) },
+      })
+      const before = valuesBefore(frame.delta, viewOf(parent))
+      return { ...state, header: frame.block.header, frame: { ...frame, before } }
+    },
+  }
+}
+
+export function viewOf({ accounts }: TestBlock): Pick<StateView, 'account' | 'slot'> {
+  const find = (address: Uint8Array) =>
+    accounts[ADDRESSES.findIndex((one) => equalBytes(one, address))] as Account
+  return {
+    account(address, out) {
+      const { balance, code } = find(address)
+      if (balance === 0n) return Lookup.absent
+      out.set(concatBytes(bigintTo(1n, 8), bigintTo(balance, 32), keccak256(code)))
+      return Lookup.found
+    },
+    slot(address, slot, out) {
+      const value = find(address).slots[Number(bigintFrom(slot))] ?? 0n
+      out.set(bigintTo(value, 32))
+      return value === 0n ? Lookup.absent : Lookup.found
+    },
+  }
+}
+
+function changesOf(before: readonly Account[], after: readonly Account[]) {
+  const pairs = ADDRESSES.map((address, i) => ({
+    address,
+    was: before[i] as Account,
+    ...(after[i] as Account),
+  }))
+  const accounts = pairs.filter(({ was, balance, code }) => was.balance !== balance || was.code !== code)
+  const codes = accounts.filter(
+    ({ was, code, balance }) => balance > 0n && code.length > 0 && (was.code !== code || was.balance === 0n),
+  )
+  return {
+    accounts: accounts.map(({ address, balance, code }) => ({
+      address,
+      after: balance === 0n ? undefined : { nonce: 1n, balance, codeHash: keccak256(code) },
+    })),
+    slots: pairs.flatMap(({ address, was, slots }) =>
+      slots.flatMap((value, i) =>
+        value === was.slots[i] ? [] : { address, key: bigintTo(BigInt(i), 32), value: bigintTo(value, 32) },
+      ),
+    ),
+    codes: [...new Set(codes.map(({ code }) => code))].map((code) => ({ hash: keccak256(code), code })),
+  }
+}
+
+function withTries(accounts: readonly Account[]): Pick<TestBlock, 'accounts' | 'served'> {
+  const leaves = accounts.flatMap(({ balance, code, slots }, i) => {
+    if (balance === 0n) return []
+    const storage = serveTrie(
+      slots.flatMap((value, slot) =>
+        value === 0n ? [] : { key: keccak256(bigintTo(BigInt(slot), 32)), value: encodeRlp(rlpOf(value)) },
+      ),
+    )
+    const value = encodeRlp([rlpOf(1), rlpOf(balance), storage.root, keccak256(code)])
+    return { key: keccak256(ADDRESSES[i] as Uint8Array), value, storage }
+  })
+  const storages = new Map(leaves.map(({ key, storage }) => [toHex(key), storage]))
+  return { accounts, served: { accounts: serveTrie(leaves), storages } }
+}

@@ -1,0 +1,126 @@
+/**
+ * Copies the blocks from before the feed into the store, newest first, one in each transaction. The store's
+ * oldest block names the next one. So the copy has no state of its own: it resumes after a kill, and starts
+ * over when the store does. A pause follows each block in proportion to its time, so a busy client or a busy
+ * applier gets less of this work.
+ */
+import { type BlockHash, type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import type { ChainConfig } from '#chain/fork/rules.ts'
+import { assert } from '#lib/assert.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import { type Logger, logTrouble } from '#io/logger.ts'
+import type { Meter } from '#io/meter.ts'
+import { pauseAfter } from '#store/progress/throttle.ts'
+import type { Board } from '#store/progress/shared-status.ts'
+import type { Store, StoreWriter } from '#store/store.ts'
+import type { OlderBlock } from '#link/codec/state-sync.ts'
+import { type Ask, fetchOlder, proveGiven } from './fetch-older.ts'
+import { createProgress } from './progress.ts'
+
+/** Pause after a failure, and between checks of a store that needs no block. */
+const REST_MS = 1_000
+
+export interface OlderParts {
+  readonly store: Pick<Store, 'snapshot'>
+  readonly config: Pick<ChainConfig, 'rulesAt'>
+  readonly board: Board
+  /** False if the store cannot be written now. */
+  readonly commit: (change: (writer: StoreWriter) => void) => boolean
+  /** The disk has more free space than the copy must leave. */
+  readonly hasRoom: () => boolean
+  /** One for each master. After a failure the next one is asked. */
+  readonly clients: readonly Ask[]
+  /** Other replicas, which are asked first. Undefined if none has the block or will have it. */
+  readonly members?: ((hash: BlockHash) => Promise<OlderBlock | undefined>) | undefined
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+}
+
+/** Runs until the signal is aborted. @param blocks counted down from the feed's base, which is the first of them */
+export async function copyOlder(
+  { blocks, loadPercent }: { readonly blocks: number; readonly loadPercent: number },
+  parts: OlderParts,
+  signal: AbortSignal,
+): Promise<void> {
+  const { store, clients, clock, config } = parts
+  const progress = createProgress(parts)
+  const trouble = logTrouble(parts.log, {
+    says: 'an older block cannot be copied: it is tried again, at each master in turn',
+    over: 'older blocks are copied again',
+  })
+  const giveWay = (): Promise<void> => clock.sleep(0)
+  let turn = 0
+  let asksMembers = true
+  /** Gives the pause that must follow. */
+  const copy = async (block: BlockRef): Promise<number> => {
+    const startMs = clock.nowMs()
+    let given: OlderBlock | undefined
+    try {
+      if (!parts.hasRoom()) throw new Fault('history/no-room', 'the disk has less room than --copy-disk-free')
+      const ask = clients[turn % clients.length] as Ask
+      given = asksMembers ? await parts.members?.(block.hash) : undefined
+      if (given?.isComing) return REST_MS
+      const older = await (given
+        ? proveGiven(block.hash, given, giveWay)
+        : fetchOlder(block.hash, { ask, config }, giveWay))
+      // The store may have begun again meanwhile.
+      if (signal.aborted || missingIn(store, blocks)?.next?.hash !== block.hash) return 0
+      if (!parts.commit((writer) => writer.prepend(older))) return REST_MS
+    } catch (thrown) {
+      if (!(thrown instanceof Fault)) throw thrown
+      if (thrown.code === 'chain/unknown-fork') {
+        blocks = missingIn(store, blocks)?.copied ?? blocks
+        parts.log.warn('the copy of older blocks ends here: the execution client answers for the rest', {
+          block: describeBlock(block),
+          reason: thrown.message,
+        })
+        return REST_MS
+      }
+      if (!signal.aborted)
+        trouble.met({ block: describeBlock(block), code: thrown.code, reason: thrown.message })
+      // Members and clients take turns, so that no wrong one stops the copy.
+      if (!asksMembers || parts.members === undefined) turn++
+      asksMembers = !asksMembers
+      return REST_MS
+    }
+    trouble.over()
+    asksMembers = true
+    const workMs = clock.nowMs() - startMs
+    const pauseMs = pauseAfter(workMs, loadPercent)
+    progress.copied(workMs + pauseMs, given ? 'replica' : 'client')
+    return pauseMs
+  }
+  while (!signal.aborted) {
+    const missing = parts.board.isReady() ? missingIn(store, blocks) : undefined
+    if (missing !== undefined) progress.show(missing)
+    const pauseMs = missing?.next === undefined ? REST_MS : await copy(missing.next)
+    await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: the loop ends
+  }
+}
+
+interface Missing {
+  /** Number of the oldest block that is stored whole. */
+  readonly oldest: number
+  readonly copied: number
+  readonly left: number
+  readonly next?: BlockRef
+}
+
+/** Undefined while the store is between two blocks. */
+function missingIn(store: OlderParts['store'], blocks: number): Missing | undefined {
+  const snapshot = store.snapshot()
+  try {
+    const { chainFrom: oldest, headersFrom: base, catchingUpTo } = snapshot
+    if (catchingUpTo !== undefined) return undefined
+    const left = Math.max(0, oldest - Math.max(0, base + 1 - blocks))
+    const counts = { oldest, left, copied: base + 1 - oldest }
+    if (left === 0) return counts
+    const hash = oldest > base ? snapshot.hashAt(base) : snapshot.header(oldest)?.parentHash
+    assert(hash !== undefined, 'a store has the headers of its base and of its oldest block')
+    return { ...counts, next: { number: oldest - 1, hash } }
+  } finally {
+    snapshot.release()
+  }
+}

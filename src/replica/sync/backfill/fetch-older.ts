@@ -1,0 +1,115 @@
+/**
+ * Fetches a block from before the feed, and verifies all of it. Its hash comes from its child. The header
+ * must have that hash, body and receipts must have the header's roots, and senders are recovered from the
+ * signatures.
+ */
+import { blockFromJson, headerOf, needsRawBlock, receiptFromJson } from '#chain/block/block-json.ts'
+import type { Address, BlockHash } from '#chain/block/block-ref.ts'
+import { blockFromRlp } from '#chain/block/block-rlp.ts'
+import { blobBaseFee } from '#chain/block/fees.ts'
+import type { Block, Frame } from '#chain/block/frame.ts'
+import { blockDifference, type Difference, receiptsDifference } from '#chain/block/verify-block.ts'
+import { jsonBigint, jsonList, jsonObject } from '#chain/codec/json-fields.ts'
+import { decodeRlp } from '#chain/codec/rlp.ts'
+import type { ChainConfig } from '#chain/fork/rules.ts'
+import { headerFromJson } from '#chain/header/header-json.ts'
+import { decodeReceipt } from '#chain/transaction/receipt-rlp.ts'
+import { recoverSender } from '#chain/transaction/sender.ts'
+import { Fault } from '#lib/fault.ts'
+import type { OlderBlock } from '#link/codec/state-sync.ts'
+
+/** Yellow Paper §11.1. */
+const OMMERS_MAX = 2
+/** EIP-4844. */
+const BLOB_TYPE = 3
+/** About 5 ms of work. */
+const SENDERS_A_TURN = 16
+
+/** Gives the result of a call to an execution client; undefined if there is none now. */
+export type Ask = (method: string, params: readonly unknown[]) => Promise<unknown>
+
+/**
+ * @param giveWay lets the thread apply a new block meanwhile
+ * @throws Fault history/unavailable, history/unproven, history/other-rules, chain/*
+ */
+export async function fetchOlder(
+  hash: BlockHash,
+  { ask, config }: { readonly ask: Ask; readonly config: Pick<ChainConfig, 'rulesAt'> },
+  giveWay: () => Promise<void>,
+): Promise<Pick<Frame, 'block' | 'receipts'>> {
+  const need = async (method: string, ...more: readonly unknown[]): Promise<unknown> => {
+    const result = await ask(method, [hash, ...more])
+    if (result !== undefined && result !== null) return result
+    throw new Fault(
+      'history/unavailable',
+      `${method} has no result: the master or its client is away, or the client does not keep the block`,
+    )
+  }
+  const json = await need('eth_getBlockByHash', true)
+  const { number, timestamp } = headerOf(json, hash)
+  if (config.rulesAt(number, timestamp).set.hasUnprovenTransactions)
+    throw new Fault('chain/unknown-fork', 'its client shows transactions that no root proves')
+  const named = jsonList(jsonObject(json, 'block')['uncles'] ?? [], 'uncles').slice(0, OMMERS_MAX)
+  const ommers = await Promise.all(named.map((_, i) => need('eth_getUncleByBlockHashAndIndex', `0x${i}`)))
+  const raw = needsRawBlock(json) ? await need('debug_getRawBlock') : undefined
+  const block = { ...blockFromJson(json, hash, raw), ommers: ommers.map((ommer) => headerFromJson(ommer)) }
+  refuse(blockDifference(block))
+  const told = block.transactions.length === 0 ? [] : jsonList(await need('eth_getBlockReceipts'), 'receipts')
+  const receipts = block.transactions.map(({ type }, i) => receiptFromJson(told[i], type))
+  refuse(receiptsDifference(block, receipts))
+  checkBlobPrice(block, told, config)
+  return { block: { ...block, senders: await recoverSenders(block, giveWay) }, receipts }
+}
+
+/** Like `fetchOlder`, for a block from another replica. @throws Fault history/unproven, chain/* */
+export async function proveGiven(
+  hash: BlockHash,
+  given: OlderBlock,
+  giveWay: () => Promise<void>,
+): Promise<Pick<Frame, 'block' | 'receipts'>> {
+  const block = { ...blockFromRlp(decodeRlp(given.rlp)), senders: [] }
+  if (block.header.hash !== hash)
+    throw new Fault('history/unproven', 'another replica gives a different block')
+  const receipts = given.receipts.map(decodeReceipt)
+  refuse(blockDifference(block) ?? receiptsDifference(block, receipts))
+  return { block: { ...block, senders: await recoverSenders(block, giveWay) }, receipts }
+}
+
+function refuse(difference: Difference | undefined): void {
+  if (difference === undefined) return
+  const { field, computed, expected } = difference
+  throw new Fault('history/unproven', `its ${field} is ${computed}, but its header has ${expected}`, {
+    field,
+  })
+}
+
+/** No root covers this price: a replica computes it. Rules from `eth_config` are wrong for blocks of earlier forks. */
+function checkBlobPrice(
+  { header, transactions }: Block,
+  receipts: readonly unknown[],
+  config: Pick<ChainConfig, 'rulesAt'>,
+): void {
+  const index = transactions.findIndex(({ type }) => type === BLOB_TYPE)
+  if (index < 0) return
+  const told = jsonBigint(jsonObject(receipts[index], 'receipt')['blobGasPrice'], 'blobGasPrice')
+  const { blob } = config.rulesAt(header.number, header.timestamp)
+  const own = blob && blobBaseFee(header.excessBlobGas ?? 0n, blob)
+  if (own !== told)
+    throw new Fault(
+      'history/other-rules',
+      `its blob gas price is ${told} at the client, but ${own} by the rules of this store: lower --history`,
+    )
+}
+
+async function recoverSenders({ transactions }: Block, giveWay: () => Promise<void>): Promise<Address[]> {
+  const senders: Address[] = []
+  for (const [i, transaction] of transactions.entries()) {
+    if (i % SENDERS_A_TURN === 0) await giveWay()
+    // The first rules accept every signature that a later fork does.
+    const sender = recoverSender(transaction, 'frontier')
+    if (sender === undefined)
+      throw new Fault('history/unproven', `its transaction ${i} has no valid signature`)
+    senders.push(sender)
+  }
+  return senders
+}

@@ -1,0 +1,55 @@
+/**
+ * Reports the progress of copying older blocks. The estimate follows the last blocks, because their size
+ * changes over the years.
+ */
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Meter } from '#io/meter.ts'
+import type { Board } from '#store/progress/shared-status.ts'
+
+const LOG_EVERY_MS = 30_000
+/** The mean time per block covers about this many blocks. */
+const MEAN_BLOCKS = 256
+
+export function createProgress({
+  board,
+  clock,
+  log,
+  meter,
+}: {
+  readonly board: Board
+  readonly clock: Clock
+  readonly log: Logger
+  readonly meter: Meter
+}) {
+  const gauges = {
+    oldest: meter.gauge('drover_replica_history_oldest_number', 'oldest block in the store, with --history'),
+    left: meter.gauge('drover_replica_history_left_blocks', 'blocks that --history has still to copy'),
+    seconds: meter.gauge(
+      'drover_replica_history_left_seconds',
+      'estimated time until --history has copied all its blocks',
+    ),
+  }
+  let count = 0
+  let fromReplicas = 0
+  let meanMs = 0
+  let logged = { ms: Number.NEGATIVE_INFINITY, count }
+  return {
+    /** @param ms of one block, with its pause */
+    copied(ms: number, source: 'replica' | 'client'): void {
+      if (source === 'replica') fromReplicas++
+      meanMs += (ms - meanMs) / Math.min(++count, MEAN_BLOCKS)
+    },
+    show({ oldest, copied, left }: Readonly<Record<'oldest' | 'copied' | 'left', number>>): void {
+      const secondsLeft = Math.ceil((left * meanMs) / 1_000)
+      board.setHistory({ permille: Math.floor((1_000 * copied) / (copied + left)), secondsLeft })
+      gauges.oldest.set(oldest)
+      gauges.left.set(left)
+      gauges.seconds.set(secondsLeft)
+      if (count === logged.count || (left > 0 && clock.nowMs() - logged.ms < LOG_EVERY_MS)) return
+      logged = { ms: clock.nowMs(), count }
+      if (left === 0) log.info('the older blocks are copied', { oldest, fromReplicas })
+      else log.info('copying older blocks', { oldest, blocksLeft: left, secondsLeft })
+    },
+  }
+}

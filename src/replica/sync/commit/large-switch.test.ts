@@ -1,0 +1,305 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import fc from 'fast-check'
+import '#test/support/core.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import type { KeyValue } from '#io/storage/key-value.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { openStore } from '#store/open-store.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { FIRST, genesisWorld, rootOf, worldBuilder } from '#store/testing/trie-world.ts'
+import { createServedHeads } from '#replica/rpc/view/answer-heads.ts'
+import { Applier, type ApplierOptions } from '#replica/sync/follow/applier.ts'
+import { applyingLimits } from '#replica/sync/limits.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { catchUp } from '#replica/sync/follow/catch-up.ts'
+import { linkStatus } from '#replica/rpc/server/link-status.ts'
+import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { address, damaged, Feed, headAt, partsOf, stored, word } from '#replica/sync/testing/feed.ts'
+import { allRows, plansOf, tell } from '#replica/sync/testing/history.ts'
+import { comparable, dumpTables } from '#store/testing/dump.ts'
+
+const options: ApplierOptions = {
+  horizon: { kind: 'blocks', blocks: 128 },
+  verify: 'digest',
+  prove: 'receipts',
+}
+const { signal } = new AbortController()
+
+class Killed extends Error {}
+
+interface Life {
+  readonly rowsMax?: number
+  readonly trie?: boolean
+  /** Transactions until it is killed. */
+  readonly transactions?: number
+  /** Records taken at once. */
+  readonly atOnce?: number
+  /** Sees the store after each transaction. */
+  readonly look?: (snapshot: Snapshot) => void
+}
+
+/**
+ * One run of a replica over `kv`, from whatever it finds there to the feed's end; false if it is killed
+ * before.
+ */
+async function live(feed: Feed, kv: KeyValue, life: Life = {}): Promise<boolean> {
+  let left = life.transactions ?? Number.POSITIVE_INFINITY
+  const watched: KeyValue = {
+    ...kv,
+    write(change) {
+      if (left-- === 0) throw new Killed()
+      const done = kv.write(change)
+      const seen = openStore(kv, { compress: stored })
+      if (seen.identity() === undefined) return done
+      const snapshot = seen.snapshot()
+      life.look?.(snapshot)
+      snapshot.release()
+      return done
+    },
+  }
+  const clock = createVirtualClock()
+  const parts = {
+    ...{
+      store: openStore(watched, { compress: stored, trie: life.trie === true }),
+      compress: stored,
+      log: silent,
+      moved: () => {},
+    },
+    // Two block times pass at each look: nothing is held back.
+    clock: { ...clock, nowMs: () => (nowMs += 100_000) },
+    board: createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+    metrics: createApplierMetrics(createMeterRegistry()),
+    feed: feed.log,
+  }
+  let nowMs = 0
+  const limited = { ...options, ...(life.rowsMax !== undefined && { commitRowsMax: life.rowsMax }) }
+  const { next: end } = await feed.log.bounds()
+  try {
+    await startingPointOf(parts.store, feed.chain.genesis, feed.log, signal)
+    const applier = new Applier(limited, parts, await catchUp(limited, parts, signal))
+    while (applier.position() < end) {
+      const records = await feed.log.read(applier.position(), { maxBytes: 1e9 })
+      applier.take(records.slice(0, Math.min(life.atOnce ?? 1, end - applier.position())))
+    }
+    while (applier.tidy());
+    return true
+  } catch (thrown) {
+    if (thrown instanceof Killed) return false
+    throw thrown
+  }
+}
+
+const rowsMaxOf = fc.constantFrom(1, 40, 70, 150)
+/** Up, and deep back and up again. */
+const deep = [0, 0, 0, 0, 4, 1].map((depth) => ({ depth, parts: 1, sibling: 'none' }) as const)
+
+test('killed after any transaction of any switch, a store becomes row by row the one that made each switch at once', async () => {
+  let halves = 0
+  await fc.assert(
+    fc.asyncProperty(plansOf(7), rowsMaxOf, fc.constantFrom(1, 7, 1_000), async (plan, rowsMax, atOnce) => {
+      const feed = new Feed()
+      await tell(feed, plan)
+      const whole = memoryKeyValue()
+      await live(feed, whole)
+      const expected = chainRows(whole, atOnce)
+      for (let transactions = 1; ; transactions++) {
+        const kv = memoryKeyValue()
+        const isWhole = await live(feed, kv, { rowsMax, transactions, atOnce })
+        halves += isHalf(kv) ? 1 : 0
+        // The next run may be of another version, with another limit.
+        await live(feed, kv, { rowsMax: transactions % 2 === 0 ? rowsMax : 90, atOnce })
+        const found = chainRows(kv, atOnce)
+        for (const table of Object.keys(expected))
+          assert.deepEqual(
+            found[table],
+            expected[table],
+            `${table}, killed after ${transactions} transactions`,
+          )
+        if (isWhole) return
+      }
+    }),
+    { numRuns: 6, examples: [[deep, 40, 1]] },
+  )
+  assert.ok(halves > 0, `${halves} kills in the middle of a switch`)
+})
+/** In batches, how much is written of the records after the last decision depends on where they begin. */
+function chainRows(kv: KeyValue, atOnce: number): Record<string, readonly string[]> {
+  const { meta, side, ...rest } = allRows(kv)
+  return atOnce === 1 ? { meta, side, ...rest } : rest
+}
+function isHalf(kv: KeyValue): boolean {
+  const store = openStore(kv, { compress: stored })
+  if (store.identity() === undefined) return false
+  const snapshot = store.snapshot()
+  snapshot.release()
+  return snapshot.catchingUpTo !== undefined
+}
+
+test('a reader between two transactions sees what a store without limit shows, or that nothing may be served', async () => {
+  let halves = 0
+  await fc.assert(
+    fc.asyncProperty(plansOf(12), rowsMaxOf, async (plan, rowsMax) => {
+      const feed = new Feed()
+      await tell(feed, plan)
+      const served = createServedHeads('eager')
+      const shown = new Map<number, string>()
+      await live(feed, memoryKeyValue(), {
+        look: (snapshot) =>
+          snapshot.position > 0 &&
+          shown.set(snapshot.position, JSON.stringify([snapshot.heads, served(snapshot)])),
+      })
+      const limited = createServedHeads('eager')
+      let before = JSON.stringify(undefined)
+      await live(feed, memoryKeyValue(), {
+        rowsMax,
+        look(snapshot) {
+          if (snapshot.position === 0) return
+          const now = JSON.stringify(limited(snapshot))
+          if (snapshot.catchingUpTo !== undefined) {
+            halves++
+            assert.equal(now, before, 'what was said of the heads stays, until it is made')
+            return
+          }
+          assert.equal(JSON.stringify([snapshot.heads, limited(snapshot)]), shown.get(snapshot.position))
+          before = now
+        },
+      })
+    }),
+    { numRuns: 25, examples: [[deep, 40]] },
+  )
+  assert.ok(halves > 0, `${halves} looks at half a switch`)
+})
+
+test('gateways are told not to ask from the first transaction of a switch to before its last, and the head as it was', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const old = feed.branch(undefined, 'old', 6)
+  const other = feed.branch(undefined, 'other', 8)
+  for (const frames of [old, other])
+    await feed.say('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(frames.at(-1) as Frame))
+  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  board.setReady()
+  const served = createServedHeads('eager')
+  const told: string[] = []
+  await live(feed, memoryKeyValue(), {
+    rowsMax: 60,
+    look(snapshot) {
+      const store = { snapshot: () => ({ ...snapshot, release: () => {} }) }
+      const { phase, head } = linkStatus({ store, board, served, decided: [], clock: createVirtualClock() })
+      const now = `${phase} ${head.head.number}`
+      if (now !== told.at(-1)) told.push(now)
+    },
+  })
+  assert.deepEqual(told, ['ready 0', 'catchingUp 0', 'ready 6', 'catchingUp 6', 'ready 8'])
+})
+
+test('with a trie, three blocks replace two in one transaction if each has a sixth of the limit, as on mainnet', async () => {
+  const feed = new Feed(worldBuilder())
+  await feed.begin()
+  const log = { address: address(2), topics: [word(1), word(2), word(3)], data: word(0) }
+  const content = { stateRoot: rootOf(genesisWorld), logs: [Array.from({ length: 27 }, () => log)] }
+  for (const length of [2, 3]) {
+    let parent: Frame | undefined
+    for (let i = 0; i < length; i++) {
+      parent = feed.chain.next({ ...content, parent: parent ?? feed.chain.genesis, extra: `${length}` })
+      await feed.say('m1', ...partsOf(parent))
+    }
+    await feed.say('m1', headAt(parent as Frame))
+  }
+  const seen = new Set<number | string>()
+  await live(feed, memoryKeyValue(), {
+    ...{ trie: true, rowsMax: 6 * 50 },
+    look: ({ catchingUpTo, heads }) => seen.add(catchingUpTo === undefined ? heads.head.number : 'a plan'),
+  })
+  assert.deepEqual([...seen], [FIRST, FIRST + 2, FIRST + 3])
+})
+
+test('a long branch that one record names is applied in transactions of the limit, and one that fits in one', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const frames = feed.branch(undefined, '', 32)
+  const top = frames.at(-1) as Frame
+  await feed.say('m1', ...frames.flatMap((frame) => partsOf(frame)), headAt(top))
+  for (const [rowsMax, transactions] of [
+    [10_000, 1],
+    [200, 5],
+  ] as const) {
+    const heads: number[] = []
+    const kv = memoryKeyValue()
+    await live(feed, kv, {
+      rowsMax,
+      atOnce: 1_000,
+      look({ heads: { head } }) {
+        if (head.number !== heads.at(-1)) heads.push(head.number)
+      },
+    })
+    const snapshot = openStore(kv, { compress: stored }).snapshot()
+    assert.deepEqual(snapshot.heads.head, refOf(top.block.header))
+    assert.equal(snapshot.catchingUpTo, undefined)
+    snapshot.release()
+    assert.equal(heads.at(-1), 32)
+    assert.equal(heads.filter((number) => number > 0).length, transactions, heads.join())
+  }
+})
+
+for (const kind of ['wrong', 'damaged'] as const)
+  test(`killed after any transaction, a store whose ${kind} frames are fenced becomes the one that never saw them`, async () => {
+    const [honest, fenced] = [new Feed(), new Feed()]
+    const frames = honest.branch(undefined, 'a', 4)
+    const { delta, deltaHash } = honest.block(undefined, 'lie', 11)
+    for (const feed of [honest, fenced]) await feed.begin()
+    for (const [i, frame] of frames.entries()) {
+      await honest.say('m1', ...partsOf(frame), headAt(frame))
+      const bad = kind === 'wrong' ? partsOf({ ...frame, delta, deltaHash }) : damaged(partsOf(frame))
+      await fenced.say('m1', ...(i < 2 ? partsOf(frame) : bad), headAt(frame))
+    }
+    await fenced.say('m2', { kind: 'fence', master: 'm1', from: 2 })
+    for (const frame of frames.slice(1)) await fenced.say('m2', ...partsOf(frame), headAt(frame))
+    const rowsOf = (kv: KeyValue) => ({ ...comparable(dumpTables(kv)), side: dumpTables(kv).side })
+    const expected = memoryKeyValue()
+    await live(honest, expected)
+    for (const life of [{ rowsMax: 1 }, { rowsMax: 70, atOnce: 5 }, {}, { atOnce: 100 }])
+      for (let transactions = 1, isWhole = false; !isWhole; transactions++) {
+        const kv = memoryKeyValue()
+        isWhole = await live(fenced, kv, { ...life, transactions })
+        await live(fenced, kv, life)
+        assert.deepEqual(rowsOf(kv), rowsOf(expected), JSON.stringify({ ...life, transactions }))
+      }
+  })
+
+test('a burst of blocks that each have a head event never takes the replica out of service', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  for (const frame of feed.branch(undefined, '', 20)) await feed.say('m1', ...partsOf(frame), headAt(frame))
+  const marks = new Set<number | undefined>()
+  await live(feed, memoryKeyValue(), {
+    rowsMax: 150,
+    atOnce: 1_000,
+    look: ({ catchingUpTo }) => void marks.add(catchingUpTo),
+  })
+  assert.deepEqual([...marks], [undefined])
+})
+
+test('heads that come together share a transaction only until they have the rows of a mainnet block', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  // A slot counts as two rows, so two of these blocks reach the limit.
+  const slots = Array.from({ length: applyingLimits.gatheredRowsMax.value / 4 }, (_, i) => ({
+    address: address(1 + (i >> 8)),
+    key: word(i & 0xff),
+  }))
+  let parent: Frame | undefined
+  for (let number = 1; number <= 5; number++) {
+    const changes = slots.map((slot) => ({ ...slot, value: word(number) }))
+    parent = feed.chain.next({ parent: parent ?? feed.chain.genesis, slots: changes })
+    await feed.say('m1', ...partsOf(parent), headAt(parent))
+  }
+  const stops = new Set<number>()
+  await live(feed, memoryKeyValue(), { atOnce: 1_000, look: ({ heads }) => stops.add(heads.head.number) })
+  assert.deepEqual([...stops], [0, 2, 4, 5])
+})

@@ -1,0 +1,21 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { ReorgHold } from './reorg-hold.ts'
+
+for (const blockMs of [200, 1_000])
+  test(`without timestamps, a stall and its burst leave the hold at two blocks of ${blockMs} ms`, async () => {
+    const clock = createVirtualClock()
+    const hold = new ReorgHold(clock, () => undefined)
+    let number = 0
+    const apply = async (blocks: number, eachMs: number): Promise<void> => {
+      for (let i = 0; i < blocks; i++) {
+        await clock.advance(eachMs)
+        hold.applied(++number)
+      }
+    }
+    await apply(100, blockMs)
+    await clock.advance(100 * blockMs)
+    await apply(100, 20)
+    assert.equal(hold.waitMs(number, number - 1, Number.POSITIVE_INFINITY), 2 * blockMs)
+  })

@@ -1,0 +1,78 @@
+/**
+ * Undoes and applies blocks within a transaction, as many as it can take. A block is never split: a block
+ * over the row limit gets its own transaction. The largest block that 60 million gas allow changes some
+ * 16,000 slots (31,000 rows of state and history, in random places) or writes 160,000 logs (side by side).
+ * The first case touches at most three pages per slot, or about eight with a trie, and the second a few
+ * thousand in all. A durable store keeps 131,071 dirty pages in memory, and LMDB writes further ones early.
+ * test/e2e/store/large-switch.e2e.test.ts commits one of 45,000 rows.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { Frame, Level } from '#chain/block/frame.ts'
+import { fromHex } from '#lib/bytes.ts'
+import type { Compress } from '#io/compress.ts'
+import { dropRemoved, keepRemoved } from '#store/progress/removed-blocks.ts'
+import type { StoreWriter } from '#store/store.ts'
+import { encodeFrame } from '#feed/codec/frame.ts'
+import { rowsOf } from './commit-size.ts'
+import { nextStep, type SwitchPlan } from '#store/progress/switch-plan.ts'
+
+export type Blocks = Pick<SwitchPlan, 'undo' | 'apply' | 'dropped' | 'voidFrom'>
+
+export interface SwitchParts {
+  readonly compress: Compress
+  readonly isProven: (level: Level) => boolean
+  /** The frame of a block to apply. */
+  readonly frameOf: (block: BlockRef, writer: StoreWriter) => Frame
+}
+
+export interface Switched {
+  /** The switch is made; otherwise the transaction is full. */
+  readonly isDone: boolean
+  /** The verified block at the writer's head. */
+  readonly verified: BlockRef
+  /** The plan that the next transaction continues with. */
+  readonly plan: Blocks
+}
+
+/**
+ * Continues with a switch from the writer's head: at least one step, and then until about `rowsMax` rows are
+ * written.
+ */
+export function switchBlocks(
+  writer: StoreWriter,
+  given: Blocks,
+  begun: BlockRef,
+  rowsMax: number,
+  { compress, isProven, frameOf }: SwitchParts,
+): Switched {
+  let plan = given
+  const { voidFrom = Number.POSITIVE_INFINITY } = plan
+  const dropped = new Set(plan.dropped)
+  let verified = begun
+  let rows = 0
+  for (let step = nextStep(plan, writer.head()); step !== undefined; step = nextStep(plan, writer.head())) {
+    const { kind, block } = step
+    if (rows >= rowsMax) return { isDone: false, verified, plan }
+    if (kind === 'undo') {
+      const frame = writer.undo()
+      rows += rowsOf(frame)
+      if (block.number < voidFrom) {
+        const encoded = encodeFrame(frame, compress)
+        if (!dropped.has(block.hash)) writer.putSide(fromHex(block.hash), encoded)
+        keepRemoved(writer, frame.block.header, encoded)
+      }
+      if (verified.hash === block.hash) verified = writer.head()
+      continue
+    }
+    const frame = frameOf(block, writer)
+    if (rows > 0 && rows + rowsOf(frame) > rowsMax) return { isDone: false, verified, plan }
+    rows += rowsOf(frame)
+    if (plan.voidFrom !== undefined) plan = { undo: [], apply: plan.apply, dropped: [] }
+    const isNext = verified.hash === writer.head().hash
+    writer.apply(frame)
+    if (isNext && isProven(frame.level)) verified = block
+    writer.removeSide(fromHex(block.hash))
+    dropRemoved(writer, frame.block.header.timestamp)
+  }
+  return { isDone: true, verified, plan }
+}

@@ -1,0 +1,611 @@
+import { type HeadMove, MOVE_BLOCKS_MAX } from '#chain/block/head-move.ts'
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import fc from 'fast-check'
+import '#test/support/core.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { stateRoot } from '#chain/block/roots.ts'
+import { Fault } from '#lib/fault.ts'
+import type { KeyValue } from '#io/storage/key-value.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createLineage } from '#rpc/subscriptions/machine/lineage.ts'
+import { openStore } from '#store/open-store.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import type { Store } from '#store/store.ts'
+import { dropRemoved, removedFrame } from '#store/progress/removed-blocks.ts'
+import { dumpTables } from '#store/testing/dump.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { makeAddress } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { Applier, type ApplierOptions, type ApplierParts } from './applier.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import { PASSED_HEADS_MAX } from '#link/codec/head.ts'
+import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { decodeFeedProgress } from '#store/progress/feed-progress.ts'
+import { startingPointOf } from './starting-point.ts'
+import { announcedStore } from '#replica/sync/testing/announced-store.ts'
+import { address, beatAt, damaged, Feed, headAt, partsOf, stored, word } from '#replica/sync/testing/feed.ts'
+import { allRows, plansOf, tell } from '#replica/sync/testing/history.ts'
+import { toHex } from '#lib/bytes.ts'
+import { branchTo } from '#replica/rpc/view/beside.ts'
+import { createResultCache } from '#replica/rpc/view/result-cache.ts'
+
+const options: ApplierOptions = {
+  horizon: { kind: 'blocks', blocks: 128 },
+  verify: 'digest',
+  prove: 'receipts',
+}
+
+/** One run of a replica over a store. */
+async function replica(feed: Feed, kv = memoryKeyValue(), more: Partial<ApplierOptions> = {}) {
+  const store = openStore(kv, { compress: stored })
+  const { genesis } = feed.chain
+  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  const clock = createVirtualClock()
+  const meter = createMeterRegistry()
+  const standing = await startingPointOf(store, genesis, feed.log, new AbortController().signal)
+  const told: HeadContext[] = []
+  const moves: HeadMove[] = []
+  const moved: ApplierParts['moved'] = (decided, made) => {
+    told.push(...decided)
+    moves.push(...made)
+  }
+  const announced = announcedStore(store, board)
+  const collaborators = { store: announced, board, compress: stored, clock, log: silent, moved }
+  const metrics = createApplierMetrics(meter)
+  const applier = new Applier({ ...options, ...more }, { ...collaborators, metrics }, standing)
+  return {
+    ...{ kv, store, applier, board, clock, meter, told, moves },
+    /** Takes up to `count` records as one batch. */
+    async take(count = Number.POSITIVE_INFINITY): Promise<void> {
+      const batch = await feed.log.read(applier.position(), { maxBytes: 1e9 })
+      applier.take(batch.slice(0, count))
+    },
+    see: <T>(look: (snapshot: Snapshot) => T): T => see(store, look),
+    head: () => see(store, ({ heads }) => heads.head),
+  }
+}
+function see<T>(store: Store, look: (snapshot: Snapshot) => T): T {
+  const snapshot = store.snapshot()
+  try {
+    return look(snapshot)
+  } finally {
+    snapshot.release()
+  }
+}
+const refAt = (frame: Frame | undefined) => refOf((frame as Frame).block.header)
+
+test('killed at any record and started again, a store becomes row by row the one that was never stopped', async () => {
+  await fc.assert(
+    fc.asyncProperty(plansOf(9), async (plan) => {
+      const feed = new Feed()
+      await tell(feed, plan)
+      const { next } = await feed.log.bounds()
+      const whole = await replica(feed)
+      while (whole.applier.position() < next) await whole.take(1)
+      const expected = allRows(whole.kv)
+      for (let cut = 1; cut < next; cut++) {
+        const first = await replica(feed)
+        while (first.applier.position() < cut) await first.take(1)
+        const second = await replica(feed, first.kv) // from what is stored: what a kill leaves
+        while (second.applier.position() < next) await second.take(1)
+        assert.deepEqual(allRows(first.kv), expected, `killed before record ${cut}`)
+      }
+      // Copies of removed blocks go with time alone.
+      for (const _ of plan) whole.store.commit((writer) => dropRemoved(writer, Number.MAX_SAFE_INTEGER))
+      assert.equal(
+        valuesBeside(whole.kv),
+        await countBeside(feed, whole.store),
+        'nothing is left beside the chain',
+      )
+    }),
+    { numRuns: 5 },
+  )
+})
+/** Values in the table of what stands beside the chain: their first parts. */
+function valuesBeside(kv: KeyValue): number {
+  return dumpTables(kv).side.filter((row) => row.split(' ')[0]?.endsWith('0000')).length
+}
+/** What the stored feed machine counts on. */
+async function countBeside(feed: Feed, store: Store): Promise<number> {
+  const { machine } = await startingPointOf(store, feed.chain.genesis, feed.log, new AbortController().signal)
+  return machine.side().length + [...machine.unfinished().values()].reduce((sum, parts) => sum + parts, 0)
+}
+test('in one batch or record by record, the store has the same heads', async () => {
+  await fc.assert(
+    fc.asyncProperty(plansOf(9), async (plan) => {
+      const feed = new Feed()
+      await tell(feed, plan)
+      const [slow, fast] = [await replica(feed), await replica(feed)]
+      while (slow.applier.position() < (await feed.log.bounds()).next) await slow.take(1)
+      await fast.take()
+      assert.deepEqual(
+        fast.see(({ heads }) => heads),
+        slow.see(({ heads }) => heads),
+      )
+    }),
+    { numRuns: 20 },
+  )
+})
+
+test('gateways are told the heads that one commit passes, the same as by a replica that commits each', async () => {
+  let passed = 0
+  await fc.assert(
+    fc.asyncProperty(plansOf(9), async (plan) => {
+      const feed = new Feed()
+      await tell(feed, plan)
+      const [slow, fast] = [await replica(feed), await replica(feed)]
+      while (slow.applier.position() < (await feed.log.bounds()).next) await slow.take(1)
+      await fast.take()
+      assert.deepEqual(fast.told, slow.told.slice(-PASSED_HEADS_MAX))
+      passed += fast.told.length - 1
+    }),
+    { numRuns: 20 },
+  )
+  assert.ok(passed > 0)
+})
+
+test('gateways are told which blocks went and came with each head, also where one commit makes many moves', async () => {
+  let undone = 0
+  await fc.assert(
+    fc.asyncProperty(plansOf(9), async (plan) => {
+      const feed = new Feed()
+      await tell(feed, plan)
+      const [slow, fast] = [await replica(feed), await replica(feed)]
+      const lineage = createLineage(1_000)
+      let head = slow.head()
+      while (slow.applier.position() < (await feed.log.bounds()).next) {
+        const before = slow.moves.length
+        await slow.take(1)
+        for (const move of slow.moves.slice(before)) lineage.learn(move)
+        const change = lineage.between(head, slow.head())
+        assert.ok(!('parentless' in change))
+        const numbers = slow.see((snapshot) => change.added.map(({ hash }) => snapshot.numberOf(hash)))
+        assert.deepEqual(
+          numbers,
+          change.added.map(({ number }) => number),
+          'what came is on the chain',
+        )
+        undone += change.removed.length
+        head = slow.head()
+      }
+      await fast.take()
+      assert.deepEqual(fast.moves, slow.moves)
+    }),
+    { numRuns: 20 },
+  )
+  assert.ok(undone > 0)
+})
+
+test('a move of too many blocks is told without them', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const blocks = feed.branch(undefined, '', MOVE_BLOCKS_MAX + 2)
+  const last = blocks.pop() as Frame
+  await feed.say('m1', ...blocks.flatMap((frame) => partsOf(frame)), headAt(blocks.at(-1) as Frame))
+  await feed.say('m1', ...partsOf(last), headAt(last))
+  const { take, moves } = await replica(feed)
+  await take()
+  const join = refAt(blocks.at(-1))
+  assert.deepEqual(
+    moves.map(({ change }) => change),
+    ['cut', { join, removed: [], added: [refAt(last)] }],
+  )
+})
+
+test('a reorganisation is one commit: a reader sees the old head or the new one', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const old = feed.branch(undefined, '', 3)
+  await feed.say('m1', ...old.flatMap((frame) => partsOf(frame)), headAt(old.at(-1) as Frame))
+  const { take, see: look, head, board } = await replica(feed)
+  await take()
+  const before = look(({ sequence }) => sequence)
+  const other = feed.branch(undefined, 'x', 5)
+  await feed.say('m1', ...other.flatMap((frame) => partsOf(frame)), headAt(other.at(-1) as Frame))
+  await take()
+  assert.deepEqual(head(), refAt(other.at(-1)))
+  assert.equal(
+    look(({ sequence }) => sequence),
+    before + 1,
+  )
+  assert.equal(board.sequence(), before + 1)
+  const [first] = old
+  assert.ok(
+    look((snapshot) => snapshot.side(bytesOf(first as Frame))) !== undefined,
+    'what was undone stands beside',
+  )
+})
+function bytesOf({ block }: Frame): Uint8Array {
+  return Uint8Array.from(Buffer.from(block.header.hash.slice(2), 'hex'))
+}
+
+test('a shorter branch is held back until it is as high', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const long = feed.branch(undefined, '', 4)
+  await feed.say('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(long.at(-1) as Frame))
+  const { take, head, board, applier, told, moves } = await replica(feed)
+  await take()
+  const short = feed.branch(undefined, 'short', 4)
+  await feed.say('m1', ...partsOf(short[0] as Frame), headAt(short[0] as Frame))
+  await take()
+  assert.deepEqual(head(), refAt(long[3]), 'the lower head is not shown')
+  assert.ok(board.applied() < applier.position(), 'what is held back is not applied')
+  assert.ok((applier.heldForMs() ?? 0) > 0)
+  assert.equal(told.length, 1, 'no gateway is told of it')
+  assert.equal(moves.length, 1)
+  await feed.say('m1', ...short.slice(1).flatMap((frame) => partsOf(frame)), headAt(short[3] as Frame))
+  await take()
+  assert.deepEqual(head(), refAt(short[3]), 'as high, it is taken at once')
+  assert.equal(moves.length, 3, 'the way to it leads over the head that was held back')
+  assert.equal(applier.heldForMs(), undefined)
+})
+
+test('a branch that stays shorter is applied once, after two block times', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const long = feed.branch(undefined, '', 4)
+  await feed.say('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(long.at(-1) as Frame))
+  const { take, head, clock, applier, meter, board } = await replica(feed)
+  await take()
+  const [short] = feed.branch(undefined, 'short', 1)
+  await feed.say('m1', ...partsOf(short as Frame), headAt(short as Frame))
+  await take()
+  await clock.advance((applier.heldForMs() ?? 0) - 1)
+  applier.flush()
+  assert.deepEqual(head(), refAt(long[3]))
+  await clock.advance(1)
+  applier.flush()
+  assert.deepEqual(head(), refAt(short))
+  assert.match(meter.render(), /drover_replica_head_step_downs_total 1\n/)
+  assert.equal(board.announcedNumber(), 1, 'a request for block 2 does not wait for it')
+})
+
+test('a master that follows to a lower head later takes back what its beats announced meanwhile', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const long = feed.branch(undefined, '', 4)
+  const [old, short] = [long.at(-1), ...feed.branch(undefined, 'short', 1)] as [Frame, Frame]
+  await feed.say('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(old))
+  await feed.say('m2', headAt(old))
+  await feed.say('m1', ...partsOf(short), headAt(short), beatAt(refAt(short)))
+  await feed.say('m2', beatAt(refAt(old)))
+  const { take, board } = await replica(feed)
+  await take()
+  assert.equal(board.announcedNumber(), 4)
+  await feed.say('m2', headAt(short))
+  await take()
+  assert.equal(board.announcedNumber(), 1)
+})
+
+test('when the frame of a lower head comes after its event, the announced number falls with the head', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const long = feed.branch(undefined, '', 4)
+  const [old, short] = [long.at(-1), ...feed.branch(undefined, 'short', 1)] as [Frame, Frame]
+  await feed.say('m1', ...long.flatMap((frame) => partsOf(frame)), headAt(old), headAt(short))
+  const { take, board } = await replica(feed)
+  await take()
+  assert.equal(board.announcedNumber(), 4)
+  await feed.say('m1', ...partsOf(short))
+  await take()
+  assert.equal(board.announcedNumber(), 1)
+})
+
+test('a master that alone loses blocks takes back none that the cluster has', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const chain = feed.branch(undefined, '', 4)
+  await feed.say('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(chain[3] as Frame))
+  await feed.say('m2', headAt(chain[3] as Frame), headAt(chain[0] as Frame))
+  const { take, board } = await replica(feed)
+  await take()
+  assert.equal(board.announcedNumber(), 4)
+})
+
+test('neither a burst of blocks nor a restart shortens the hold of a lower head', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const first = await replica(feed)
+  first.board.setReady()
+  const chain = feed.branch(undefined, '', 41) // with timestamps 12 s apart
+  for (const frame of chain) {
+    await feed.say('m1', ...partsOf(frame), headAt(frame))
+    await first.clock.advance(500)
+    await first.take()
+  }
+  const [short] = feed.branch(undefined, 'short', 1)
+  await feed.say('m1', ...partsOf(short as Frame), headAt(short as Frame))
+  for (const life of [first, await replica(feed, first.kv)]) {
+    await life.take()
+    assert.deepEqual(life.head(), refAt(chain.at(-1)))
+    assert.equal(life.applier.heldForMs(), 24_000)
+  }
+})
+
+test('a lower head of a client for development is held back too, but for a shorter time', async () => {
+  const feed = new Feed()
+  await feed.begin(1, true)
+  const chain = feed.branch(undefined, '', 4)
+  await feed.say('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(chain[3] as Frame))
+  const { take, head, clock, applier } = await replica(feed)
+  await take()
+  const [short] = feed.branch(undefined, 'short', 1)
+  await feed.say('m1', ...partsOf(short as Frame), headAt(short as Frame))
+  await take()
+  assert.deepEqual([head(), applier.heldForMs()], [refAt(chain[3]), 500])
+  await clock.advance(500)
+  applier.flush()
+  assert.deepEqual(head(), refAt(short))
+})
+
+test('a frame that fails its checks stops the applier at its parent, also after a restart', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const [a, b, c] = feed.branch(undefined, '', 3) as [Frame, Frame, Frame]
+  await feed.say('m1', ...partsOf(a), headAt(a), ...damaged(partsOf(b)))
+  const first = await replica(feed)
+  await first.take()
+  await feed.say('m1', headAt(b), ...partsOf(c), headAt(c))
+  for (const life of [first, await replica(feed, first.kv), await replica(feed)]) {
+    await life.take()
+    assert.deepEqual(life.head(), refAt(a))
+    assert.match(
+      life.applier.halted() ?? '',
+      new RegExp(`block 2 ${refAt(b).hash} failed its checks: .*digest`),
+    )
+  }
+})
+
+test('a halt ends when its bad frame is reorganised away, and begins again when the head returns', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const [bad, child, grandchild] = feed.branch(undefined, 'bad', 3) as [Frame, Frame, Frame]
+  const [a, b] = feed.branch(undefined, '', 2) as [Frame, Frame]
+  const { take, head, applier, kv } = await replica(feed)
+  await feed.say('m1', ...damaged(partsOf(bad)), headAt(bad), ...partsOf(child), headAt(child))
+  await feed.say('m1', ...partsOf(a), ...partsOf(b), headAt(b))
+  await take()
+  assert.deepEqual([head(), applier.halted()], [refAt(b), undefined])
+  await feed.say('m1', ...partsOf(grandchild), headAt(grandchild))
+  const restarted = await replica(feed, kv)
+  await restarted.take()
+  assert.deepEqual(restarted.head(), refAt(b))
+  assert.match(restarted.applier.halted() ?? '', /^block 1 /)
+})
+
+test('strict verification recomputes the roots of the header, which digests cannot vouch for', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const [a] = feed.branch(undefined, '', 1) as [Frame] // its header's roots are zeros
+  await feed.say('m1', ...partsOf(a), headAt(a))
+  const strict = await replica(feed, memoryKeyValue(), { verify: 'strict' })
+  await strict.take()
+  assert.equal(strict.head().number, 0)
+  assert.match(strict.applier.halted() ?? '', /transactionsRoot is 0x/)
+})
+
+test('a bad frame on a branch that nobody follows stops nothing', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const [a, b] = feed.branch(undefined, '', 2) as [Frame, Frame]
+  const other = feed.block(a, 'other', 1)
+  await feed.say('m1', ...partsOf(a), headAt(a), ...damaged(partsOf(other)), ...partsOf(b), headAt(b))
+  const { take, head, applier } = await replica(feed)
+  await take()
+  assert.deepEqual(head(), refAt(b))
+  assert.equal(applier.halted(), undefined)
+})
+
+test('verified is the highest block with every block up to it proven, and goes back with a reorganisation', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const a = feed.block(undefined, '', 1, 'root')
+  const b = feed.block(a, '', 2, 'receipts')
+  const c = feed.block(b, '', 3, 'root')
+  const { take, see: look } = await replica(feed, memoryKeyValue(), { prove: 'root' })
+  const verified = () => look(({ heads }) => heads.verified)
+  await feed.say('m1', ...[a, b, c].flatMap((frame) => partsOf(frame)), headAt(c))
+  await take()
+  assert.deepEqual(verified(), refAt(a))
+  const d = feed.block(a, 'd', 4, 'root')
+  const e = feed.block(d, 'd', 5, 'root')
+  await feed.say('m1', ...partsOf(d), ...partsOf(e), headAt(e))
+  await take()
+  assert.deepEqual(verified(), refAt(e))
+  const f = feed.block(undefined, 'f', 6, 'none')
+  const onF = [f, ...feed.branch(f, 'f', 2)]
+  await feed.say('m1', ...onF.flatMap((frame) => partsOf(frame)), headAt(onF[2] as Frame))
+  await take()
+  assert.deepEqual(verified(), refOf(feed.chain.genesis.header))
+})
+
+test('a commit that fails changes nothing and can be made again', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const old = feed.branch(undefined, '', 3)
+  const other = feed.branch(undefined, 'x', 4)
+  await feed.say('m1', ...old.flatMap((frame) => partsOf(frame)), headAt(old[2] as Frame))
+  const kv = memoryKeyValue()
+  let isFull = false
+  const full: KeyValue = {
+    ...kv,
+    write: (change) =>
+      kv.write((tx) => {
+        const done = change(tx)
+        if (isFull) throw new Fault('store/disk-low', 'full')
+        return done
+      }),
+  }
+  const { take, head } = await replica(feed, full as typeof kv)
+  await take()
+  await feed.say('m1', ...other.flatMap((frame) => partsOf(frame, 2)), headAt(other[3] as Frame))
+  isFull = true
+  await assert.rejects(take(), { code: 'store/disk-low' })
+  await assert.rejects(take(), { code: 'store/disk-low' })
+  assert.deepEqual(head(), refAt(old[2]))
+  isFull = false
+  await take()
+  assert.deepEqual(head(), refAt(other[3]))
+})
+
+test('records that decide nothing are not written, until there are many', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const base = refOf(feed.chain.genesis.header)
+  const { take, see: look, applier } = await replica(feed)
+  const before = look(({ sequence }) => sequence)
+  await feed.say('m1', ...Array.from({ length: 999 }, () => beatAt(base)))
+  await take()
+  assert.equal(
+    look(({ sequence }) => sequence),
+    before,
+  )
+  await feed.say('m1', beatAt(base))
+  await take()
+  assert.equal(
+    look(({ position }) => position),
+    applier.position(),
+  )
+})
+
+test('state is kept for the horizon and for everything that is not final', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const chain = feed.branch(undefined, '', 300)
+  const at = (number: number): Frame => chain[number - 1] as Frame
+  await feed.say('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(at(300), at(100)))
+  const { take, see: look, applier } = await replica(feed)
+  await take()
+  const historyFrom = () => look((snapshot) => snapshot.historyFrom)
+  while (applier.tidy());
+  assert.equal(historyFrom(), 100, 'what is not final can be undone')
+  await feed.say('m1', headAt(at(300), at(290)))
+  await take()
+  while (applier.tidy());
+  assert.equal(historyFrom(), 172, 'the horizon is 128 blocks')
+  const before = look(({ sequence }) => sequence)
+  assert.equal(applier.tidy(), false)
+  assert.equal(
+    look(({ sequence }) => sequence),
+    before,
+    'nothing to tidy is no commit',
+  )
+})
+
+test('the position that decided the head is stored with it', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const [a] = feed.branch(undefined, '', 1) as [Frame]
+  await feed.say('m1', ...partsOf(a), headAt(a), beatAt(refAt(a)))
+  const { take, see: look } = await replica(feed)
+  await take()
+  assert.equal(decodeFeedProgress(look((snapshot) => snapshot.machine()) as Uint8Array).decidedAt, 2)
+})
+
+test('a feed of another genesis, a feed that was replaced or is cut short, are refused by name', async () => {
+  const feed = new Feed()
+  await tell(feed, [{ depth: 0, parts: 1, sibling: 'none' }])
+  const { signal } = new AbortController()
+  const { genesis } = feed.chain
+  const other = createChainBuilder({
+    accounts: [{ address: address(1), after: { nonce: 1n, balance: 2n, codeHash: word(0) } }],
+  }).genesis
+  const foreign = { ...other, header: { ...other.header, stateRoot: stateRoot(other.accounts, []) } }
+  const empty = openStore(memoryKeyValue(), { compress: stored })
+  await assert.rejects(startingPointOf(empty, foreign, feed.log, signal), {
+    code: 'replica/foreign-genesis',
+  })
+  const { take, store } = await replica(feed)
+  await take()
+  const open = (log: Feed['log']) => startingPointOf(store, genesis, log, signal)
+  await open(feed.log)
+  await assert.rejects(open(createMemoryRecordLog('another')), { code: 'feed/replaced' })
+  await assert.rejects(open(createMemoryRecordLog()), { code: 'feed/replaced' })
+
+  const twin = createMemoryRecordLog()
+  const records = await feed.log.read(0, { maxBytes: 1e9 })
+  await twin.append(records.map(({ bytes }) => bytes.toReversed()))
+  await assert.rejects(open(twin), { code: 'feed/replaced' })
+
+  await feed.log.trim(records.length)
+  await open(feed.log)
+  await feed.say('m1', beatAt(refOf(genesis.header)), beatAt(refOf(genesis.header)))
+  await feed.log.trim(records.length + 1)
+  await assert.rejects(open(feed.log), { code: 'feed/too-old' })
+})
+
+test('a block that two clients confirm is verified as agreed, and one that they do not cannot be read by its hash', async () => {
+  const feed = new Feed()
+  await feed.begin(2)
+  const [first, sibling] = [feed.block(undefined, 'a', 1), feed.block(undefined, 'b', 2)]
+  const vote = (client: string, frame: Frame): Promise<void> => {
+    const checked = [{ block: refAt(frame), deltaHash: toHex(frame.deltaHash), level: frame.level }]
+    return feed.say(client, ...partsOf(frame), { kind: 'headEvent', head: refAt(frame), checked, client })
+  }
+  await vote('m3', sibling)
+  await vote('m1', first)
+  await vote('m2', first)
+  for (const [prove, verified] of [
+    ['agreed', 1],
+    ['root', 0],
+  ] as const) {
+    const one = await replica(feed, undefined, { prove })
+    await one.take()
+    one.see((snapshot) => {
+      assert.deepEqual([snapshot.heads.head, snapshot.heads.verified.number], [refAt(first), verified])
+      const reads = { snapshot, cache: createResultCache(0, one.meter), pace: () => {} }
+      assert.equal(branchTo(refAt(sibling).hash, refAt(first), reads), undefined)
+    })
+  }
+})
+
+test('an index that is far behind tells how long a block takes', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  // With its own row, each block has 500 rows in the index: 20 blocks a step.
+  const logs = [
+    Array.from({ length: 499 }, (_, i) => ({ address: makeAddress(i), topics: [], data: new Uint8Array(0) })),
+  ]
+  const chain: Frame[] = []
+  while (chain.length < 50) chain.push(feed.chain.next({ parent: chain.at(-1) ?? feed.chain.genesis, logs }))
+  await feed.say('m1', ...chain.flatMap((frame) => partsOf(frame)), headAt(chain.at(-1) as Frame))
+  const { take, applier, board, clock } = await replica(feed)
+  await take()
+  while (applier.tidy()) await clock.advance(100)
+  assert.equal(board.indexUs(), 5_000)
+})
+
+test('a fence at once voids the frames that have left the chain', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const { take, see: look } = await replica(feed)
+  const [left, stays] = [feed.block(undefined, 'a', 1), feed.block(undefined, 'b', 2)]
+  for (const frame of [left, stays]) {
+    await feed.say('m1', ...partsOf(frame), headAt(frame))
+    await take()
+  }
+  const isKept = () => look((snapshot) => removedFrame(snapshot, left.block.header.hash) !== undefined)
+  assert.ok(isKept())
+  await feed.say('m2', { kind: 'fence', master: 'm1', from: 1 })
+  await take()
+  assert.ok(!isKept())
+})
+
+test('a fence ends the halt at a bad frame, and the good frame of the same block is applied', async () => {
+  const feed = new Feed()
+  await feed.begin()
+  const { take, head, applier } = await replica(feed)
+  const frame = feed.block(undefined, '', 1)
+  await feed.say('m1', ...damaged(partsOf(frame)), headAt(frame))
+  await take()
+  assert.match(applier.halted() ?? '', /^block 1 /)
+  await feed.say('m2', { kind: 'fence', master: 'm1', from: 1 }, ...partsOf(frame), headAt(frame))
+  await take()
+  assert.deepEqual([head(), applier.halted()], [refAt(frame), undefined])
+})

@@ -1,0 +1,356 @@
+/**
+ * Applies the feed to the store, and is the store's only writer. Each record goes through the feed machine.
+ * Its decisions are collected and written in one transaction, together with the machine's state and the
+ * position. So a kill at any point loses nothing and applies nothing twice, and a reorganisation is one
+ * switch.
+ *
+ * A switch that is too large for one transaction is first written as a plan. It is then made in several
+ * transactions, while nothing is served (switch-writer.ts). Records that decide nothing are not written: after
+ * a restart they are read again, with the same result. A failed transaction leaves the applier unchanged, and
+ * can be retried.
+ *
+ * The applier never decides anything itself. It stops at a decision whose frame fails its checks. It then
+ * keeps reading without writing, as long as a fence or a reorganisation can still remove that frame.
+ */
+import type { HeadMove } from '#chain/block/head-move.ts'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { assert } from '#lib/assert.ts'
+import type { Horizon } from '#lib/options.ts'
+import type { LogRecord } from '#io/record-log/record-log.ts'
+import type { Dispute, FeedEffect, WholeFrame } from '#feed/fork-choice/effects.ts'
+import type { FeedHeads, FeedMachine } from '#feed/fork-choice/machine.ts'
+import type { RecordBody } from '#feed/records/records.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import { inSnapshot, type StoreWriter } from '#store/store.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+import { createAlarmLog } from '#replica/sync/commit/alarm-log.ts'
+import type { Verify } from '#feed/codec/frame-check.ts'
+import { PASSED_HEADS_MAX } from '#link/codec/head.ts'
+import { PendingSwitch } from '#replica/sync/commit/pending-switch.ts'
+import { rowsOf } from '#replica/sync/commit/commit-size.ts'
+import { type AnnouncingStep, announcingStep } from '#replica/sync/commit/announce.ts'
+import { ReorgHold } from '#replica/sync/commit/reorg-hold.ts'
+import { applyingLimits } from '#replica/sync/limits.ts'
+import type { SideShelf } from '#replica/sync/side-chain/side-shelf.ts'
+import type { StartingPoint } from './starting-point.ts'
+import { tellSwitch } from '#replica/sync/commit/switch-log.ts'
+import { type Restart, restartAfter, restartStore } from '#replica/sync/commit/restart.ts'
+import { type Made, SwitchWriter, type SwitchWriterOptions, type SwitchWriterParts } from './switch-writer.ts'
+import { stampedBlockMs } from './horizon.ts'
+import { Tidying } from './compaction.ts'
+import { WholeFrames } from '#replica/sync/side-chain/whole-frames.ts'
+import { UntoldMoves } from '#replica/sync/commit/untold-moves.ts'
+import { keptAbove } from '#feed/fork-choice/tree.ts'
+import type { ToldForks } from '#replica/sync/commit/told-forks.ts'
+
+/** Limit of one transaction. */
+const BLOCKS_PER_COMMIT_MAX = applyingLimits.commitBlocksMax.value
+/** Limit of the bytes that are read but not written, even if nothing is decided yet. */
+const UNWRITTEN_BYTES_MAX = applyingLimits.unwrittenBytesMax.value
+const UNWRITTEN_RECORDS_MAX = applyingLimits.unwrittenRecordsMax.value
+/** After `evm_revert` a user waits for the lower head. But `anvil_reorg` passes through lower heads too. */
+const SET_BACK_HOLD_MS = applyingLimits.setBackHoldMaxMs.value
+
+export interface ApplierOptions extends SwitchWriterOptions {
+  readonly horizon: Horizon
+  readonly verify: Verify
+}
+
+export interface ApplierParts extends Omit<SwitchWriterParts, 'frames'> {
+  readonly forks?: ToldForks | undefined
+  /**
+   * Tells the answer threads that something changed, the heads that were decided since the last call, and the
+   * moves that led to them. A move is told once it is in the store.
+   */
+  readonly moved: (decided: readonly HeadContext[], moves: readonly HeadMove[]) => void
+}
+
+export class Applier {
+  readonly #parts: ApplierParts
+  readonly #machine: FeedMachine
+  readonly #stepMachine: AnnouncingStep
+  readonly #shelf: SideShelf
+  readonly #hold: ReorgHold
+  readonly #tellAlarm: ReturnType<typeof createAlarmLog>
+  readonly #frames: WholeFrames
+  readonly #writer: SwitchWriter
+  #position: number
+  #writtenPosition: number
+  #lastRecord: Uint8Array | undefined
+  #decidedAt: number
+  readonly #tidying: Tidying
+  #pending = new PendingSwitch()
+  #pendingRows = 0
+  #marksMoved = false
+  /** Heads for the next `moved`. */
+  #decided: HeadContext[] = []
+  /** Moves for the next `moved`. Those to a head that is held back wait with it. */
+  readonly #moves = new UntoldMoves()
+  #halted: { readonly number: number; readonly why: string } | undefined
+  /** The feed has continued at a newer base. */
+  #restart: Restart | undefined
+  #isOver = false
+
+  constructor(options: ApplierOptions, parts: ApplierParts, standing: StartingPoint) {
+    this.#parts = parts
+    this.#machine = standing.machine
+    this.#stepMachine = announcingStep(standing.machine, parts)
+    this.#shelf = standing.shelf
+    this.#frames = new WholeFrames(standing.shelf, options.verify, parts)
+    this.#writer = new SwitchWriter(options, { ...parts, frames: this.#frames }, standing)
+    this.#position = standing.position
+    this.#writtenPosition = standing.position
+    this.#decidedAt = standing.decidedAt
+    this.#tidying = new Tidying(options.horizon, parts)
+    if (standing.plan !== undefined) this.#pending = PendingSwitch.of(standing.plan)
+    this.#hold = new ReorgHold(parts.clock, () => inSnapshot(parts.store, stampedBlockMs))
+    this.#tellAlarm = createAlarmLog(parts)
+  }
+
+  /** Next position to read. */
+  position(): number {
+    return this.#position
+  }
+  /** Why nothing is applied any more, if so. */
+  halted(): string | undefined {
+    return this.#halted?.why
+  }
+  /** No fence can replace the bad frame any more, so records are not taken. */
+  isHaltedForGood(): boolean {
+    if (this.#halted === undefined) return false
+    const { floor, head } = this.#decidedHeads()
+    return this.#halted.number <= keptAbove(floor.number, head.number)
+  }
+  dispute(): Dispute | undefined {
+    return this.#machine.dispute()
+  }
+  /** The store has restarted at a newer base. A new applier continues from the store's current position. */
+  isOver(): boolean {
+    return this.#isOver
+  }
+  /** While a lower head is held back: milliseconds until `flush` should be called, whatever comes from the feed. */
+  heldForMs(): number | undefined {
+    return this.#hold.isHolding() && !this.#isStopped() ? this.#holdMs() : undefined
+  }
+
+  /** Takes records from the log and commits their decisions. A batch that failed halfway resumes there. */
+  take(records: readonly LogRecord[]): void {
+    this.gather(records)
+    this.flush()
+  }
+
+  /** Takes records, but commits only when much has piled up. For callers that know more records wait. */
+  gather(records: readonly LogRecord[]): void {
+    if (this.#restart === undefined) this.#gather(records)
+    if (this.#restart !== undefined) this.#beginAgain(this.#restart)
+  }
+
+  #gather(records: readonly LogRecord[]): void {
+    this.#finishSwitch()
+    for (const { position, bytes } of records) {
+      if (position < this.#position) continue
+      // While a bad frame is known, each decision is written by itself: the store stops at the last one
+      // before it. A trie finds a bad frame only when it is applied.
+      const isToProve = !this.#pending.isEmpty() && this.#parts.store.keepsTrie()
+      if (isToProve || this.#shelf.hasRefused() || this.#isFull()) this.flush()
+      if (this.isHaltedForGood()) return
+      assert(position === this.#position, 'records are taken in order, without gaps')
+      this.#step(position, bytes)
+      if (this.#restart !== undefined) return
+    }
+  }
+
+  /** Writes everything that is decided, unless the head must still be held back. */
+  flush(): void {
+    if (this.#isOver) return
+    this.#finishSwitch()
+    const decided = this.#decided
+    this.#decided = []
+    if (this.#isStopped() || this.#isHeld()) return // no gateway is told of a head that is held back
+    const bad = this.#pending.apply.find(({ hash }) => this.#shelf.whyRefused(hash) !== undefined)
+    if (bad !== undefined) return this.#halt(bad)
+    const isDecided = !this.#pending.isEmpty() || this.#marksMoved
+    if (isDecided || this.#isMuchUnwritten()) this.#write()
+    if (this.#isStopped()) return
+    const { board, metrics, moved } = this.#parts
+    board.setApplied(this.#position)
+    metrics.position.set(this.#position)
+    moved(decided, this.#moves.take())
+  }
+
+  /** Milliseconds until `tidy` should be called. */
+  tidyInMs(): number {
+    return this.#tidying.waitMs()
+  }
+  /**
+   * One small step of deferred work (compaction.ts). To be called when no record waits. True while there is more
+   * to do.
+   */
+  tidy(): boolean {
+    assert(!this.#writer.hasPlan(), 'nothing is tidied in the middle of a switch')
+    return this.#tidying.step((change) => this.#writer.commit(change))
+  }
+
+  /** Commits a change that moves no head. False if that cannot be done now. */
+  commitAside(change: (writer: StoreWriter) => void): boolean {
+    if (this.#restart !== undefined || this.#writer.hasPlan()) return false
+    this.#writer.commit(change)
+    return true
+  }
+
+  #step(position: number, bytes: Uint8Array): void {
+    const { body, ...envelope } = decodeRecord(bytes)
+    if (body.kind === 'beat')
+      this.#parts.forks?.hear(envelope.producer, body, (change) => this.commitAside(change))
+    const effects = this.#stepMachine(position, { ...envelope, body })
+    for (const effect of effects)
+      if (effect.kind === 'rebased')
+        this.#restart = restartAfter({ position, bytes }, effect.rebase, this.#machine)
+      else this.#note(effect, body, position)
+    if (this.#decidedAt === position) this.#decided.push({ position, ...this.#decidedHeads() })
+    if (this.#decided.length > PASSED_HEADS_MAX) this.#decided.shift()
+    this.#position = position + 1
+    this.#lastRecord = bytes
+  }
+
+  /** Decisions that are not in the store yet become void too. */
+  #beginAgain(restart: Restart): void {
+    if (this.#isOver) return
+    restartStore(this.#parts, restart)
+    this.#isOver = true
+    const { position } = restart
+    this.#parts.board.setApplied(this.#position)
+    this.#parts.moved([{ position, ...this.#decidedHeads() }], [{ position, change: 'cut' }])
+  }
+
+  #note(effect: Exclude<FeedEffect, { kind: 'rebased' }>, body: RecordBody, position: number): void {
+    switch (effect.kind) {
+      case 'partKept':
+        assert(body.kind === 'framePart', 'parts come from part records')
+        this.#shelf.keepPart(effect.producer, effect.index, Uint8Array.from(body.bytes))
+        return
+      case 'partsDropped':
+        this.#shelf.dropParts(effect.producer)
+        return
+      case 'frameWhole':
+        if (this.#isBehindHalt(effect.frame)) this.#frames.skip(effect.frame)
+        else this.#frames.keep(effect.frame)
+        return
+      case 'headMoved':
+        if (effect.undo.some(({ number }) => number === this.#halted?.number)) this.#halted = undefined
+        this.#pending.move(effect.undo, effect.apply, effect.voidFrom)
+        this.#moves.keep(position, effect)
+        for (const block of [...effect.undo, ...effect.apply])
+          this.#pendingRows += rowsOf(this.#frames.decoded(block))
+        this.#decidedAt = position
+        return
+      case 'marksMoved':
+        this.#marksMoved = true
+        this.#decidedAt = position
+        return
+      case 'sideDropped':
+        this.#pending.drop(effect.blocks)
+        return
+      case 'fenced':
+        return this.#takeFence(effect)
+      case 'alarm':
+        this.#tellAlarm(effect.alarm)
+        return
+      case 'adopted':
+        assert(false, 'a feed is adopted when its store is made')
+    }
+  }
+
+  #takeFence({ master, from, blocks }: Extract<FeedEffect, { kind: 'fenced' }>): void {
+    this.#parts.log.warn('a master is fenced: frames of other masters replace those from this block on', {
+      master,
+      from,
+    })
+    this.#shelf.discard(blocks, from)
+    this.#pending.fenced()
+    this.#marksMoved = true // so that the void frames leave the store now
+    if (this.#halted && from <= this.#halted.number) this.#halted = undefined
+  }
+
+  #isBehindHalt({ block, parent }: WholeFrame): boolean {
+    if (this.#halted === undefined || block.number <= this.#halted.number) return false
+    return (
+      this.#shelf.whyRefused(parent) !== undefined || this.#pending.apply.some(({ hash }) => hash === parent)
+    )
+  }
+  /** The next commit would need a frame that is bad or void. */
+  #isStopped(): boolean {
+    const voidFrom = this.#machine.voidFrom() ?? Number.POSITIVE_INFINITY
+    return this.#halted !== undefined || (this.#pending.apply.at(-1)?.number ?? 0) >= voidFrom
+  }
+  #holdMs(): number {
+    const maxMs = this.#machine.goesBack() ? SET_BACK_HOLD_MS : Number.POSITIVE_INFINITY
+    return this.#hold.waitMs(this.#writer.head().number, this.#decidedHeads().head.number, maxMs)
+  }
+  #isHeld(): boolean {
+    const wasHolding = this.#hold.isHolding()
+    const isHeld = this.#holdMs() > 0
+    if (isHeld && !wasHolding) this.#parts.metrics.held.add(1)
+    return isHeld
+  }
+  #decidedHeads(): FeedHeads {
+    const heads = this.#machine.heads()
+    assert(heads !== undefined, 'an applier begins after the generation record')
+    return heads
+  }
+  #isFull(): boolean {
+    return (
+      this.#pending.apply.length >= BLOCKS_PER_COMMIT_MAX ||
+      this.#pendingRows >= this.#writer.gatheredRowsMax() ||
+      this.#isMuchUnwritten()
+    )
+  }
+  #isMuchUnwritten(): boolean {
+    return (
+      this.#position - this.#writtenPosition >= UNWRITTEN_RECORDS_MAX ||
+      this.#shelf.newBytes() >= UNWRITTEN_BYTES_MAX
+    )
+  }
+
+  #halt({ hash, number }: BlockRef): void {
+    const why = this.#shelf.whyRefused(hash) ?? ''
+    this.#halted = { number, why: `block ${number} ${hash} failed its checks: ${why}` }
+  }
+
+  /** In one transaction; or, if that would be too large, in several. */
+  #write(): void {
+    const read = { position: this.#position, decidedAt: this.#decidedAt, lastRecord: this.#lastRecord }
+    const outcome = this.#writer.write(this.#pending, read)
+    switch (outcome.kind) {
+      case 'made':
+        return this.#written(outcome)
+      case 'wrongRoot':
+        this.#halted = outcome
+        return
+      case 'planned':
+        this.#parts.moved([], [])
+        return this.#finishSwitch()
+    }
+  }
+
+  #finishSwitch(): void {
+    const made = this.#writer.finishPlan(this.#decidedAt)
+    if (made !== undefined) this.#written(made)
+  }
+
+  #written({ from, heads }: Made): void {
+    const { undo, apply } = this.#pending
+    const wasHeld = this.#hold.isHolding()
+    tellSwitch(this.#parts, { from, heads, undone: undo.length, applied: apply.length, wasHeld })
+    if (wasHeld) this.#hold.released()
+    if (this.#parts.board.isReady() && apply.length > 0) this.#hold.applied(heads.head.number)
+    this.#tidying.written(apply.length, this.#pendingRows)
+    if (heads.head.hash !== from.hash) this.#parts.board.setHeadAtMs(this.#parts.clock.wallMs())
+    this.#writtenPosition = this.#position
+    this.#shelf.written(this.#pending.gone())
+    this.#pending = new PendingSwitch()
+    this.#pendingRows = 0
+    this.#marksMoved = false
+    this.#frames.committed()
+  }
+}

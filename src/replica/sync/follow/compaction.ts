@@ -1,0 +1,107 @@
+/**
+ * The applier's idle work: it indexes logs, merges waiting blocks into the state, drops history below the
+ * horizon, and joins old runs. Each transaction is one small step, because the next block may come at any
+ * moment. No step runs right after a switch. Other replicas on the machine need the cores for the same block
+ * then, and waiting users send their requests.
+ */
+import type { Clock } from '#io/clock.ts'
+import type { Horizon } from '#lib/options.ts'
+import type { Board } from '#store/progress/shared-status.ts'
+import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
+import { oldestKept } from './horizon.ts'
+import { applyingLimits } from '#replica/sync/limits.ts'
+
+const INDEXED_ROWS_MAX = applyingLimits.indexedRowsMax.value
+/** Rows of history dropped in one transaction. */
+const PRUNED_ROWS_MAX = applyingLimits.prunedRowsMax.value
+const WIDENED_ROWS_MAX = applyingLimits.widenedRowsMax.value
+const AFTER_SWITCH_MS = applyingLimits.tidyAfterSwitchMs.value
+const UNTIDIED_BLOCKS_MAX = applyingLimits.untidiedBlocksMax.value
+const MERGE_REST_MS = applyingLimits.mergeRestMs.value
+/** A change counts as two rows, so merging is a fifth faster than new blocks at least. */
+const ROWS_A_MERGE_STEP = (2 * MERGE_POLICY.stepChanges) / 1.2
+
+export class Tidying {
+  readonly #horizon: Horizon
+  readonly #store: Store
+  readonly #clock: Clock
+  readonly #board: Board
+  /** Where the index stood when it last fell behind. */
+  #behind: { readonly indexed: number; readonly atMs: number } | undefined
+  /** New blocks since tidying last finished, and the time of the last one. */
+  #blocks = 0
+  #blocksMs = 0
+  /** Nothing is left to do since the last commit of something else. */
+  #isDone = false
+  /** Steps of a merge that the new blocks have earned. The rest waits, so that sixteen blocks are not merged between two. */
+  #mergeSteps = 0
+  #isMergeResting = false
+
+  constructor(
+    horizon: Horizon,
+    { store, clock, board }: { readonly store: Store; readonly clock: Clock; readonly board: Board },
+  ) {
+    this.#horizon = horizon
+    this.#store = store
+    this.#clock = clock
+    this.#board = board
+  }
+
+  /** Something was written, with so many new blocks and rows (commit-size.ts). */
+  written(blocks: number, rows: number): void {
+    this.#isMergeResting = false
+    this.#mergeSteps += Math.ceil(rows / ROWS_A_MERGE_STEP)
+    this.#isDone = false
+    this.#blocks += blocks
+    if (blocks > 0) this.#blocksMs = this.#clock.nowMs()
+  }
+
+  /**
+   * Milliseconds until the next step is due. Beats, marks and an unbroken run of blocks do not postpone it.
+   */
+  waitMs(): number {
+    if (this.#isMergeResting) return Math.max(0, this.#blocksMs + MERGE_REST_MS - this.#clock.nowMs())
+    const isLate = this.#blocks === 0 || this.#blocks >= UNTIDIED_BLOCKS_MAX
+    return isLate ? 0 : Math.max(0, this.#blocksMs + AFTER_SWITCH_MS - this.#clock.nowMs())
+  }
+
+  /** One step; true while there is more to do. */
+  step(commit: (change: (writer: StoreWriter) => void) => void): boolean {
+    if (this.#isDone) return false
+    const { chore, from, isAny } = this.#due()
+    if (isAny)
+      commit((writer) => {
+        if (writer.index(INDEXED_ROWS_MAX)) this.#behind = undefined
+        else this.#timeIndex(writer.indexed())
+        if (from !== undefined) writer.pruneHistory(from, PRUNED_ROWS_MAX)
+        if (chore === 'merge') writer.merge()
+        if (chore === 'joinPostings') writer.joinPostings(applyingLimits.joinedPostingsMax.value)
+        if (chore === 'widen') writer.widenHistory(WIDENED_ROWS_MAX)
+      })
+    this.#isDone = !isAny
+    this.#isMergeResting = chore === 'merge' && --this.#mergeSteps <= 0 && this.#behind === undefined
+    if (this.#isDone || this.#isMergeResting) this.#blocks = this.#mergeSteps = 0
+    return isAny
+  }
+
+  #timeIndex(indexed: number): void {
+    const nowMs = this.#clock.nowMs()
+    this.#behind ??= { indexed, atMs: nowMs }
+    const blocks = indexed - this.#behind.indexed
+    if (blocks > 0) this.#board.setIndexUs((1_000 * (nowMs - this.#behind.atMs)) / blocks)
+  }
+
+  #due() {
+    return inSnapshot(this.#store, (snapshot) => {
+      const { historyFrom, indexed, heads } = snapshot
+      const chore = snapshot.chore()
+      // The size of history counts only after the old rows are gone.
+      if (chore === 'prune') return { chore, from: historyFrom, isAny: true }
+      const wanted = oldestKept(this.#horizon, snapshot, () => this.#store.historyBytes())
+      const kept = Math.min(wanted, this.#board.heldFrom())
+      const from = kept > historyFrom ? kept : undefined
+      return { chore, from, isAny: chore !== undefined || from !== undefined || indexed < heads.head.number }
+    })
+  }
+}

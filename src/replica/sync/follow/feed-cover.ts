@@ -1,0 +1,69 @@
+/**
+ * Estimates how long the feed would keep a store's next record if the store stopped now. It divides the
+ * distance from the feed's start to the store's position by the recent rate of records. A feed that still has
+ * its first record covers every store for ever. The estimate has a margin and is only for operators. The feed
+ * itself decides whether a store can continue (`feed/too-old`).
+ */
+import type { Clock } from '#io/clock.ts'
+import type { Conditions } from '#telemetry/conditions.ts'
+import type { LogBounds } from '#io/record-log/record-log.ts'
+import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
+import type { Board } from '#store/progress/shared-status.ts'
+import { applyingLimits } from '#replica/sync/limits.ts'
+
+const LOOK_EVERY_MS = applyingLimits.coverLookEveryMs.value
+const SAMPLES_MAX = applyingLimits.coverSamplesMax.value
+/** The warning clears only at this multiple of the margin, because the estimate fluctuates. */
+const ENOUGH_AGAIN = 1.25
+
+export interface CoverSample extends LogBounds {
+  readonly atMs: number
+}
+
+/**
+ * Seconds; Infinity if nothing was dropped; undefined while the rate is not known.
+ * @param samples oldest first
+ */
+export function coverSeconds(samples: readonly CoverSample[], position: number): number | undefined {
+  const [oldest, newest] = [samples[0], samples.at(-1)]
+  if (oldest === undefined || newest === undefined) return undefined
+  if (newest.first === 0) return Number.POSITIVE_INFINITY
+  const seconds = (newest.atMs - oldest.atMs) / 1_000
+  const records = newest.next - oldest.next
+  if (seconds <= 0 || records <= 0) return undefined
+  return (Math.max(0, position - newest.first) * seconds) / records
+}
+
+/** Keeps checking until the signal is aborted. @param bounds of the feed; undefined while it is away */
+export async function watchFeedCover(
+  options: { readonly feedCoverMinMs: number },
+  parts: {
+    readonly board: Board
+    readonly clock: Clock
+    readonly conditions: Conditions<ReplicaCondition>
+    readonly metrics: ApplierMetrics
+    readonly bounds: () => Promise<LogBounds> | undefined
+  },
+  signal: AbortSignal,
+): Promise<void> {
+  const { board, clock, conditions, metrics } = parts
+  const minSeconds = options.feedCoverMinMs / 1_000
+  let samples: readonly CoverSample[] = []
+  const look = async (): Promise<void> => {
+    const bounds = await parts.bounds()?.catch(() => undefined) // an outage is reported elsewhere
+    if (bounds === undefined) return
+    samples = [...samples, { ...bounds, atMs: clock.nowMs() }].slice(-SAMPLES_MAX)
+    const seconds = coverSeconds(samples, board.applied())
+    board.setFeedCover({ first: bounds.first, seconds })
+    metrics.feedFirst.set(bounds.first)
+    if (seconds === undefined) return
+    metrics.feedCover.set(seconds)
+    const isShort = seconds < minSeconds * (conditions.has('feed/short') ? ENOUGH_AGAIN : 1)
+    const facts = { seconds: Math.round(seconds), position: board.applied(), feedFirst: bounds.first }
+    conditions.set('feed/short', isShort, facts)
+  }
+  while (!signal.aborted) {
+    await look()
+    await clock.sleep(LOOK_EVERY_MS, signal).catch(() => {}) // aborted: the loop ends
+  }
+}

@@ -1,0 +1,207 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createConditions } from '#telemetry/conditions.ts'
+import { silent } from '#io/logger.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createApplierMetrics, REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
+import { beatAt } from '#replica/sync/testing/feed.ts'
+import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { encodeRecord } from '#feed/codec/record.ts'
+import { createFeedHealth } from './feed-health.ts'
+
+const NO_BLOCKS = 0
+
+/** A replica whose feed is what the test says. */
+function replica({ staleAfterMs = 60_000, stampedBlockMs = undefined as number | undefined } = {}) {
+  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  const clock = createVirtualClock()
+  const meter = createMeterRegistry()
+  const moves: boolean[] = []
+  const stop = new AbortController()
+  let head = 0
+  const metrics = createApplierMetrics(meter)
+  /** One past its last record, and the next that the applier reads. */
+  const feed = { next: 0, read: 0, last: [] as { position: number; bytes: Uint8Array }[] }
+  const conditions = createConditions(REPLICA_CONDITIONS, {
+    log: silent,
+    gauge: metrics.condition,
+    changed(codes) {
+      const wasStale = board.isStale()
+      board.setConditions(codes)
+      if (board.isStale() !== wasStale) moves.push(board.isStale())
+    },
+  })
+  const health = createFeedHealth(
+    { staleAfterMs },
+    {
+      ...{ board, clock, metrics, conditions },
+      head: () => head,
+      stampedBlockMs: () => stampedBlockMs,
+      position: () => feed.read,
+      feed: () => ({ bounds: async () => ({ first: 0, next: feed.next }), read: async () => feed.last }),
+    },
+  )
+  void health.watch(stop.signal)
+  const value = (name: string): number =>
+    Number(new RegExp(`^drover_replica_${name} (.*)$`, 'm').exec(meter.render())?.[1])
+  /** Beats each half second, and a block each `blockMs`. */
+  const live = async (ms: number, blockMs: number): Promise<void> => {
+    for (let at = 0; at < ms; at += 500) {
+      if (at % blockMs === 0) board.announce(board.announcedNumber() + 1)
+      health.heard()
+      await clock.advance(500)
+    }
+  }
+  return {
+    board,
+    clock,
+    conditions,
+    feed,
+    moves,
+    value,
+    live,
+    apply: (number: number) => (head = number),
+    end: () => stop.abort(),
+  }
+}
+
+test('a replica whose feed is silent leaves, and comes back when it is at the end and has been for a while', async () => {
+  const { board, clock, moves, value, live, end } = replica()
+  await live(10_000, 2_000)
+  await clock.advance(59_000)
+  assert.equal(board.isStale(), false)
+  await clock.advance(2_000)
+  assert.equal(board.isStale(), true)
+  assert.ok(value('feed_silent_seconds') > 60)
+
+  board.setFeedEnd(100) // found again, and much to read
+  await live(10_000, 2_000)
+  assert.equal(board.isStale(), true)
+  board.setApplied(100)
+  await live(2_000, 2_000)
+  assert.equal(board.isStale(), true, 'not at once')
+  await live(3_000, 2_000)
+  assert.equal(board.isStale(), false)
+  assert.deepEqual(moves, [true, false])
+  end()
+})
+
+test('a replica that stood still does not blame the feed, but leaves if that was too long', async () => {
+  const { board, clock, conditions, live, end } = replica()
+  const isSilentAfter = async (pausedMs: number, runMs: number): Promise<boolean> => {
+    clock.pause(pausedMs)
+    await clock.advance(runMs)
+    return conditions.has('feed/silent')
+  }
+  await live(2_000, 2_000)
+  assert.equal(await isSilentAfter(30_000, 9_000), false)
+  assert.equal(await isSilentAfter(0, 4_000), true)
+  assert.equal(await isSilentAfter(5_000, 0), true, 'a pause does not end a silence')
+  await live(2_000, 2_000)
+  assert.equal(await isSilentAfter(61_000, 0), false)
+  assert.equal(board.isStale(), true)
+  end()
+})
+
+test('the first slow block after a burst is no stalled chain', async () => {
+  const { board, value, live, end } = replica({ stampedBlockMs: 12_000 })
+  board.announce(1)
+  await live(30_000, 500)
+  await live(59_000, NO_BLOCKS)
+  assert.equal(value('chain_stalled'), 0)
+  await live(3_000, NO_BLOCKS)
+  assert.equal(value('chain_stalled'), 1)
+  end()
+})
+
+test('a chain has not stalled before any block is announced, nor while it grows again from a lower head', async () => {
+  const { board, value, live, end } = replica({ stampedBlockMs: 2_000 })
+  await live(30_000, NO_BLOCKS)
+  assert.equal(value('chain_stalled'), 0)
+  board.announce(100)
+  await live(2_000, 2_000)
+  board.announce(50)
+  await live(30_000, 2_000)
+  assert.equal(value('chain_stalled'), 0)
+  end()
+})
+
+test('a chain that stands still is told from a feed that is silent, in block times', async () => {
+  const { board, value, live, clock, end } = replica()
+  board.announce(1)
+  await live(60_000, 2_000)
+  assert.equal(value('chain_stalled'), 0)
+  await live(8_000, NO_BLOCKS)
+  assert.equal(value('chain_stalled'), 0)
+  await live(5_000, NO_BLOCKS)
+  assert.equal(value('chain_stalled'), 1)
+  assert.equal(board.isStale(), false)
+  await live(4_000, 2_000)
+  assert.equal(value('chain_stalled'), 0)
+  await clock.advance(30_000)
+  assert.equal(value('chain_stalled'), 0, 'nobody is heard: who knows')
+  end()
+})
+
+test('how far the store is behind the masters is counted in blocks', async () => {
+  const { value, live, apply, end } = replica()
+  await live(20_000, 2_000)
+  apply(7)
+  await live(500, 2_000)
+  assert.equal(value('behind_blocks'), 11 - 7)
+  apply(11)
+  await live(500, NO_BLOCKS)
+  assert.equal(value('behind_blocks'), 0)
+  end()
+})
+
+test('while the applier stands still, the last record of the feed announces its block', async () => {
+  const { board, clock, feed, end } = replica()
+  const body = beatAt({ number: 20, hash: `0x${'11'.repeat(32)}` as BlockHash })
+  const envelope = { schema: 1, cluster: 'test', producer: 'm1', epoch: 1, incarnation: 1n, sequence: 1 }
+  feed.last = [{ position: 9, bytes: encodeRecord({ ...envelope, body }) }]
+  feed.next = 10
+  await clock.advance(5_000)
+  board.announce(4)
+  board.setApplied(9)
+  assert.equal(board.announcedNumber(), 20)
+  board.setApplied(10)
+  assert.equal(board.announcedNumber(), 4)
+  end()
+})
+
+test('an applier that is slow for long is behind, one that catches up quickly is not', async () => {
+  const { board, conditions, clock, end, feed } = replica()
+  board.setReady()
+  const follow = async (seconds: number, appliedAfterSeconds: number): Promise<void> => {
+    for (let i = 0; i < seconds; i++) {
+      feed.next += 10
+      feed.read = Math.max(feed.read, feed.next - 10 * appliedAfterSeconds)
+      await clock.advance(1_000)
+    }
+  }
+  await follow(20, 0)
+  await follow(20, 3)
+  assert.equal(conditions.has('replica/behind'), false)
+  await follow(30, 9)
+  assert.equal(conditions.has('replica/behind'), true)
+  await follow(30, 9)
+  assert.equal(conditions.has('replica/behind'), true, 'without a flicker')
+  await follow(10, 0)
+  assert.equal(conditions.has('replica/behind'), false)
+  end()
+})
+
+test('with a beat every ten seconds, a stale replica comes back at the second beat', async () => {
+  const { board, clock, live, end } = replica()
+  await clock.advance(61_000)
+  await live(500, NO_BLOCKS)
+  await clock.advance(9_500)
+  assert.equal(board.isStale(), true)
+  await live(500, NO_BLOCKS)
+  await clock.advance(1_000)
+  assert.equal(board.isStale(), false)
+  end()
+})

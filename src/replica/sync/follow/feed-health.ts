@@ -1,0 +1,188 @@
+/**
+ * Tells three cases apart: the feed is silent, the applier lags behind it, or the chain itself has stalled.
+ * Masters beat at least once a second by default, so a feed without new records is lost, even if its
+ * connection looks fine. The feed's end is checked separately, because a stuck applier (a full disk) reads
+ * nothing and would seem caught up.
+ *
+ * If the feed is silent for too long, the replica tells gateways and load balancers to ask others. It returns
+ * only after it has been at the feed's end for a while, so it does not flap.
+ */
+import type { Clock } from '#io/clock.ts'
+import type { Conditions } from '#telemetry/conditions.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
+import type { Board } from '#store/progress/shared-status.ts'
+import { applyingLimits } from '#replica/sync/limits.ts'
+
+const LOOK_EVERY_MS = applyingLimits.healthLookEveryMs.value
+const END_EVERY_MS = applyingLimits.feedEndLookEveryMs.value
+const BEHIND_MS_MAX = applyingLimits.behindTimeMaxMs.value
+const SILENT_MS_MAX = applyingLimits.feedSilentTimeMaxMs.value
+/** The replica must hear the feed for this long before it serves again. */
+const BACK_AFTER_MS = applyingLimits.healthBackAfterMs.value
+/** The chain has stalled if masters are heard, but none has a new block for this many block times. */
+const STALLED_BLOCK_TIMES = 5
+const STALLED_MS_MIN = applyingLimits.chainStalledMinMs.value
+/** Weight of the newest block in the learned block time. */
+const NEWEST = 0.2
+
+export interface FeedHealth {
+  /** Records have come. */
+  heard(): void
+  /** Until the signal is aborted. */
+  watch(signal: AbortSignal): Promise<void>
+}
+
+export interface FeedHealthParts {
+  readonly board: Board
+  readonly clock: Clock
+  readonly metrics: ApplierMetrics
+  readonly conditions: Conditions<ReplicaCondition>
+  /** Number of the store's head. */
+  readonly head: () => number
+  /** The block time by the stored headers, if they tell it. */
+  readonly stampedBlockMs: () => number | undefined
+  /** Next position that the applier reads; undefined before it begins. */
+  readonly position: () => number | undefined
+  /** Undefined while it is away. */
+  readonly feed: () => Pick<RecordLog, 'bounds' | 'read'> | undefined
+}
+
+export function createFeedHealth(
+  options: { readonly staleAfterMs: number },
+  parts: FeedHealthParts,
+): FeedHealth {
+  const { board, clock, metrics, conditions } = parts
+  let heardMs = clock.nowMs()
+  let lookedMs = heardMs
+  /** When the silence began, moved on by the time in which this process could not listen. */
+  let listenedSinceMs = heardMs
+  let backSinceMs: number | undefined
+  const heard = (): void => {
+    heardMs = clock.nowMs()
+  }
+  const lookAtChain = createChainWatch(parts)
+  const lookAtEnd = createEndWatch(parts, heard)
+
+  const lookAtFeed = (nowMs: number): void => {
+    const silentMs = nowMs - heardMs
+    metrics.silent.set(silentMs / 1_000)
+    board.setSilentSeconds(silentMs / 1_000)
+    // An unreachable feed is also silent. Report only one of the two conditions.
+    if (conditions.has('feed/away')) listenedSinceMs = nowMs
+    // A late check means that this process stood still, which is no fault of the feed.
+    const lateMs = Math.max(0, nowMs - lookedMs - 2 * LOOK_EVERY_MS)
+    listenedSinceMs = Math.min(nowMs, Math.max(heardMs, listenedSinceMs) + lateMs)
+    lookedMs = nowMs
+    conditions.set('feed/silent', nowMs - listenedSinceMs > SILENT_MS_MAX)
+    if (!conditions.has('feed/stale')) {
+      conditions.set('feed/stale', silentMs > options.staleAfterMs)
+      backSinceMs = undefined
+      return
+    }
+    // Beats may be further apart than BACK_AFTER_MS, so the time between two records counts.
+    const isBack = silentMs <= options.staleAfterMs && board.applied() >= board.feedEnd()
+    if (!isBack) backSinceMs = undefined
+    else backSinceMs ??= nowMs
+    if (backSinceMs !== undefined && heardMs - backSinceMs >= BACK_AFTER_MS)
+      conditions.set('feed/stale', false)
+  }
+
+  return {
+    heard,
+    async watch(signal) {
+      while (!signal.aborted) {
+        const nowMs = clock.nowMs()
+        lookAtEnd(nowMs)
+        lookAtChain(nowMs, nowMs - heardMs < STALLED_MS_MIN)
+        lookAtFeed(nowMs)
+        await clock.sleep(LOOK_EVERY_MS, signal).catch(() => {}) // aborted: the loop ends
+      }
+    },
+  }
+}
+
+/** Distinguishes a stalled chain from a stalled feed, measured in block times. */
+function createChainWatch({ board, clock, metrics, conditions, head, stampedBlockMs }: FeedHealthParts) {
+  let announced = board.announcedNumber()
+  let announcedMs = clock.nowMs()
+  let blockMs: number | undefined
+  return (nowMs: number, isHeard: boolean): void => {
+    const number = board.announcedNumber()
+    if (number > announced) {
+      const eachMs = (nowMs - announcedMs) / (number - announced)
+      // The first interval begins at this process's start, not at a block.
+      blockMs =
+        announced === 0 ? undefined : blockMs === undefined ? eachMs : blockMs + NEWEST * (eachMs - blockMs)
+    }
+    if (number !== announced) announcedMs = nowMs
+    announced = number
+    const stillMs = nowMs - announcedMs
+    // The learned time is too short after a client or this replica has caught up.
+    const limitMs = (): number =>
+      STALLED_BLOCK_TIMES * (stampedBlockMs() ?? blockMs ?? Number.POSITIVE_INFINITY)
+    const isStalled = isHeard && announced > 0 && stillMs > STALLED_MS_MIN && stillMs > limitMs()
+    conditions.set('chain/stalled', isStalled, { number: announced })
+    metrics.stalled.set(isStalled ? 1 : 0)
+    metrics.behind.set(Math.max(0, announced - head()))
+  }
+}
+
+/**
+ * Asks the feed for its end and measures how long a record waits until it is applied. The end found by one
+ * check is a mark, which the applier must reach in time. If the applier does not move, the last record is
+ * read for the masters' head.
+ */
+function createEndWatch(parts: FeedHealthParts, heard: () => void) {
+  const { board, clock, metrics, conditions } = parts
+  let askedMs = Number.NEGATIVE_INFINITY
+  let isAsking = false
+  let end = 0
+  let lastPosition: number | undefined
+  let markedEnd = 0
+  let measuredMs = clock.nowMs()
+  /** How long the mark has been unreached, and the applier's lag judged by this mark and the previous one. */
+  let unmetMs = 0
+  let behindMs = 0
+
+  const ask = async (feed: Pick<RecordLog, 'bounds' | 'read'>, position: number): Promise<void> => {
+    const { next } = await feed.bounds()
+    if (next > end) heard()
+    end = next
+    if (next <= position || position !== lastPosition) return
+    const [last] = await feed.read(next - 1, { maxBytes: 1 })
+    const body = last && decodeRecord(last.bytes).body
+    if (body?.kind === 'beat' || body?.kind === 'headEvent') board.announceAhead(body.head.number, next - 1)
+  }
+  const measure = (nowMs: number, position: number): void => {
+    const isExplained = conditions.has('store/disk-low') || conditions.has('replica/bad-frame')
+    if (position >= markedEnd || isExplained) {
+      behindMs = isExplained ? 0 : unmetMs
+      unmetMs = 0
+      markedEnd = end
+    } else {
+      // Time without a check, because the feed or this process stood still, does not count as the applier's
+      // lag.
+      unmetMs += Math.min(nowMs - measuredMs, 2 * END_EVERY_MS)
+      behindMs = Math.max(behindMs, unmetMs)
+    }
+    measuredMs = nowMs
+    const records = Math.max(0, end - position)
+    metrics.lag.set(records)
+    conditions.set('replica/behind', board.isReady() && behindMs > BEHIND_MS_MAX, { records })
+  }
+  return (nowMs: number): void => {
+    const [feed, position] = [parts.feed(), parts.position()]
+    if (isAsking || feed === undefined || position === undefined || nowMs - askedMs < END_EVERY_MS) return
+    askedMs = nowMs
+    isAsking = true
+    void ask(feed, position)
+      .catch(() => {}) // the applier's own read reports the outage
+      .then(() => {
+        isAsking = false
+        measure(clock.nowMs(), parts.position() ?? position)
+        lastPosition = position
+      })
+  }
+}

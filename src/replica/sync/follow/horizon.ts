@@ -1,0 +1,142 @@
+/**
+ * The operator's setting for how far back state can be read: a block count, a span of chain time, a size, or
+ * everything. History that is not final is always kept, because its blocks may have to be undone.
+ */
+import type { Header } from '#chain/header/header.ts'
+import { isBlockTime, medianGapMs } from '#chain/header/timestamps.ts'
+import { assert } from '#lib/assert.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Compress } from '#io/compress.ts'
+import type { Horizon } from '#lib/options.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { readTo } from '#replica/sync/read-ahead/read-to.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+
+/** If history is too large, this many blocks are dropped before its size is checked again. */
+const BLOCKS_AT_ONCE = 16
+/** The assumed block time if neither the store nor the feed shows it: that of the fastest chains. */
+const LEAST_BLOCK_SECONDS = 0.2
+/** The assumed size of a block's history if it is unknown: that of an empty block. */
+const LEAST_BLOCK_BYTES = 4_096
+const SAMPLE_BLOCKS = 100
+const MEDIAN_BLOCKS = 16
+/** The newest records of the feed that are searched for blocks. On mainnet most of them are beats. */
+const SAMPLE_RECORDS = 512
+
+type Reads = Pick<Snapshot, 'heads' | 'historyFrom' | 'chainFrom' | 'header'>
+
+/** The oldest block whose state must be kept by `horizon`; not below what is kept now.
+ *  @param historyBytes what history takes now */
+export function oldestKept(horizon: Horizon, snapshot: Reads, historyBytes: () => number): number {
+  const { heads, historyFrom } = snapshot
+  return Math.max(historyFrom, Math.min(heads.finalized.number, wanted(horizon, snapshot, historyBytes)))
+}
+
+function wanted(horizon: Horizon, snapshot: Reads, historyBytes: () => number): number {
+  const head = snapshot.heads.head.number
+  switch (horizon.kind) {
+    case 'blocks':
+      return head - horizon.blocks
+    case 'time':
+      return firstAfter(snapshot, secondsOf(snapshot, head) - horizon.seconds) - 1
+    case 'bytes':
+      return snapshot.historyFrom + (historyBytes() > horizon.bytes ? BLOCKS_AT_ONCE : 0)
+    case 'all':
+      return snapshot.historyFrom
+  }
+}
+
+/**
+ * The first block above historyFrom that is younger than `seconds`, by binary search: no block is older than
+ * its parent.
+ */
+function firstAfter(snapshot: Reads, seconds: number): number {
+  let low = snapshot.historyFrom + 1
+  let high = snapshot.heads.head.number
+  while (low < high) {
+    const middle = Math.floor((low + high) / 2)
+    if (secondsOf(snapshot, middle) > seconds) high = middle
+    else low = middle + 1
+  }
+  return low
+}
+
+/**
+ * Estimates, on the high side, how many blocks below the head need history in a store that is far behind.
+ * @param blockSeconds the measured block time
+ */
+export function blocksWithHistory(horizon: Horizon, blockSeconds = LEAST_BLOCK_SECONDS): number {
+  switch (horizon.kind) {
+    case 'blocks':
+      return horizon.blocks
+    case 'time':
+      return Math.ceil((2 * horizon.seconds) / blockSeconds) // twice, because the chain may have become faster
+    case 'bytes':
+      return Math.ceil(horizon.bytes / LEAST_BLOCK_BYTES)
+    case 'all':
+      return Number.POSITIVE_INFINITY
+  }
+}
+
+/** The recent block time; undefined if the store has too few blocks. */
+export function blockSecondsInStore(snapshot: Reads): number | undefined {
+  const { number } = snapshot.heads.head
+  const from = Math.max(snapshot.chainFrom + 1, number - SAMPLE_BLOCKS)
+  return from < number ? blockSecondsBetween(snapshot.header(from), snapshot.header(number)) : undefined
+}
+
+/** For timers: the median, which a halt of the chain does not move. Undefined if the timestamps do not tell it. */
+export function stampedBlockMs(snapshot: Reads): number | undefined {
+  const { number } = snapshot.heads.head
+  const times: number[] = []
+  for (let n = Math.max(snapshot.chainFrom, number - MEDIAN_BLOCKS) + 1; n <= number; n++) {
+    const header = snapshot.header(n)
+    if (header !== undefined) times.push(1_000 * header.timestamp)
+  }
+  const ms = medianGapMs(times) ?? 0
+  return isBlockTime(ms) ? ms : undefined
+}
+
+/** The block time in the last records of a range of the feed; undefined if they have too few blocks. */
+export async function blockSecondsInFeed(
+  range: { readonly from: number; readonly end: number },
+  { feed, compress }: { readonly feed: RecordLog; readonly compress: Compress },
+  signal: AbortSignal,
+): Promise<number | undefined> {
+  let first: Uint8Array | undefined
+  let last: Uint8Array | undefined
+  for await (const records of readTo(
+    feed,
+    Math.max(range.from, range.end - SAMPLE_RECORDS),
+    range.end,
+    signal,
+  ))
+    for (const { bytes } of records) {
+      const { body } = decodeRecord(bytes)
+      if (body.kind !== 'framePart' || body.count > 1) continue
+      first ??= body.bytes
+      last = body.bytes
+    }
+  try {
+    const [older, newer] = [first, last].map((bytes) => bytes && decodeFrame(bytes, compress).block.header)
+    return blockSecondsBetween(older, newer)
+  } catch (thrown) {
+    if (thrown instanceof Fault) return undefined // the applier reports a bad frame if it needs it
+    throw thrown
+  }
+}
+
+/** On the low side: timestamps are whole seconds, so their difference may be a second too long. */
+function blockSecondsBetween(older: Header | undefined, newer: Header | undefined): number | undefined {
+  if (older === undefined || newer === undefined) return undefined
+  const [seconds, blocks] = [newer.timestamp - older.timestamp - 1, newer.number - older.number]
+  return seconds > 0 && blocks > 0 ? seconds / blocks : undefined
+}
+
+function secondsOf(snapshot: Reads, number: number): number {
+  const header = snapshot.header(number)
+  assert(header !== undefined, 'blocks from historyFrom to the head are stored')
+  return header.timestamp
+}

@@ -1,0 +1,232 @@
+/**
+ * Finds a replica's starting point. An empty store adopts the feed's generation, and either the given genesis
+ * or the base that the generation names. An existing store is checked against its feed, and the feed machine
+ * is restored to the stored position.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { hashText } from '#chain/codec/rlp-fields.ts'
+import type { Genesis } from '#chain/fork/genesis.ts'
+import { headerFromRlp } from '#chain/header/header-rlp.ts'
+import { Lookup } from '#chain/state-view.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { assert } from '#lib/assert.ts'
+import { equalBytes, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { createFeedMachine, type FeedMachine, restoreFeedMachine } from '#feed/fork-choice/machine.ts'
+import type { Generation } from '#feed/records/records.ts'
+import { rememberedFrom } from '#feed/fork-choice/tree.ts'
+import type { FetchJoinPoint } from '#store/base-state/join-point.ts'
+import type { Heads } from '#store/identity.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+import { decodeFeedProgress, encodeFeedProgress } from '#store/progress/feed-progress.ts'
+import { SideShelf } from '#replica/sync/side-chain/side-shelf.ts'
+import { branchesAt, planIn, type SwitchPlan } from '#store/progress/switch-plan.ts'
+
+/** Where the store stands when applying begins. */
+export interface StartingPoint {
+  readonly machine: FeedMachine
+  readonly shelf: SideShelf
+  /** Next to read. */
+  readonly position: number
+  readonly decidedAt: number
+  readonly sequence: number
+  readonly heads: Heads
+  readonly historyFrom: number
+  /** The last block whose logs are in the index. */
+  readonly indexed: number
+  /** The plan of an unfinished switch. */
+  readonly plan?: SwitchPlan | undefined
+}
+
+/** Waits for the first record of a feed that is still empty.
+ *  @throws Fault replica/foreign-genesis, feed/replaced, feed/too-old, feed/foreign, store/foreign */
+export async function startingPointOf(
+  store: Store,
+  genesis: Genesis | undefined,
+  log: RecordLog,
+  signal: AbortSignal,
+): Promise<StartingPoint> {
+  store.finishRestart()
+  // Also covers a kill between creating the store and writing its first feed state.
+  if (store.identity() === undefined || !hasFeedState(store)) await makeStore(store, genesis, log, signal)
+  await matchFeed(store, genesis, log)
+  return standingIn(store)
+}
+
+/**
+ * Begins an empty store at a member's join point, if the feed has dropped its beginning. A whole feed is read
+ * from its beginning, because that gives all blocks too.
+ * @throws Fault copy/no-source, feed/foreign
+ */
+export async function joinTrimmed(
+  store: Store,
+  { feed, fetch }: { readonly feed: RecordLog; readonly fetch: FetchJoinPoint },
+  signal: AbortSignal,
+): Promise<void> {
+  if (store.identity() !== undefined) return
+  const { first } = await feed.bounds()
+  if (first === 0) return
+  const point = await fetch(first, signal)
+  if (point.identity.feed !== (await feed.identity()))
+    throw new Fault('feed/foreign', 'the replica of --state-from follows another feed: check both addresses')
+  store.initialise(point.identity, point)
+}
+
+/** The starting point of an existing store that matches its feed. */
+export function standingIn(store: Store): StartingPoint {
+  return inSnapshot(store, restore)
+}
+
+function hasFeedState(store: Store): boolean {
+  return inSnapshot(store, (snapshot) => snapshot.machine() !== undefined)
+}
+
+async function makeStore(
+  store: Store,
+  genesis: Genesis | undefined,
+  log: RecordLog,
+  signal: AbortSignal,
+): Promise<void> {
+  const { first } = await log.bounds()
+  if (first > 0) {
+    throw new Fault(
+      'feed/too-old',
+      `the feed begins at position ${first}: its beginning is gone, and this store is empty. Start it with --snapshots, or beside a running node name a replica with the whole state (--state-from)`,
+      { first },
+    )
+  }
+  for await (const records of log.tail(0, signal)) {
+    const [beginning] = records
+    assert(beginning !== undefined, 'a tail gives records')
+    const machine = createFeedMachine()
+    const [effect] = machine.step(0, decodeRecord(beginning.bytes))
+    assert(effect?.kind === 'adopted', 'the first record of a feed is adopted')
+    const { generation, cluster } = effect
+    initialise(store, { generation, genesis, cluster, feed: await log.identity() })
+    const lastDigest = keccak256(beginning.bytes)
+    const state = encodeFeedProgress({ decidedAt: 0, lastDigest, machine: machine.encode() })
+    const heads = machine.heads()
+    assert(heads !== undefined, 'a feed has heads from its generation on')
+    store.commit((writer) => {
+      writer.setMarks({ safe: heads.safe, finalized: heads.finalized, verified: heads.head })
+      writer.setMachine(1, state)
+    })
+    return
+  }
+  signal.throwIfAborted()
+}
+
+function initialise(
+  store: Store,
+  {
+    generation,
+    genesis,
+    cluster,
+    feed,
+  }: {
+    readonly generation: Generation
+    readonly genesis: Genesis | undefined
+    readonly cluster: string
+    readonly feed: string
+  },
+): void {
+  const { chainId, base, living, networkId } = generation
+  const header = headerFromRlp(generation.baseHeader)
+  const identity = {
+    ...{ cluster, chainId, generation: generation.generation, feed },
+    ...(networkId !== undefined && { networkId: String(networkId) }),
+  }
+  if (living !== undefined) {
+    const { chainConfig, hashesBelow } = living
+    const { genesisHash } = generation
+    return store.initialise({ ...identity, genesisHash, chainConfig }, { header, hashesBelow })
+  }
+  if (genesis === undefined)
+    throw new Fault(
+      'replica/genesis-needed',
+      `the feed begins at the genesis of chain ${chainId}, whose state is not on it: give the genesis file that the masters use (--genesis)`,
+      { chainId: String(chainId) },
+    )
+  matchGenesis(generation, genesis)
+  store.initialise({ ...identity, genesisHash: base.hash }, { ...genesis, header })
+}
+
+function matchGenesis(generation: Generation, genesis: Genesis): void {
+  const root = toHex(genesis.header.stateRoot)
+  if (generation.chainId === genesis.config.chainId && generation.baseStateRoot === root) return
+  throw new Fault(
+    'replica/foreign-genesis',
+    `the feed is of chain ${generation.chainId} with genesis state ${generation.baseStateRoot}; the genesis file says chain ${genesis.config.chainId} with ${root}. Give the file that the masters use`,
+    { feedChainId: String(generation.chainId), fileChainId: String(genesis.config.chainId) },
+  )
+}
+
+/** The feed is the one that the store was made from. @throws Fault replica/foreign-genesis, feed/replaced, feed/too-old */
+export async function matchFeed(store: Store, genesis: Genesis | undefined, log: RecordLog): Promise<void> {
+  const identity = store.identity()
+  assert(identity !== undefined, 'the store has been made')
+  if (genesis !== undefined && identity.chainId !== genesis.config.chainId) {
+    throw new Fault(
+      'replica/foreign-genesis',
+      `the store is of chain ${identity.chainId}, the genesis file of chain ${genesis.config.chainId}: one of the two is the wrong one`,
+    )
+  }
+  const snapshot = store.snapshot()
+  const { position } = snapshot
+  const stored = snapshot.machine()
+  snapshot.release()
+  assert(stored !== undefined, 'a store is filled from its feed')
+  const feed = await log.identity()
+  const { first, next } = await log.bounds()
+  if (first > position) {
+    throw new Fault(
+      'feed/too-old',
+      `the store has read the feed to ${position}, which now begins at ${first}: remove the store's folder and start from a newer copy, or start with --snapshots`,
+      { first, position },
+    )
+  }
+  const { lastDigest } = decodeFeedProgress(stored)
+  if (feed === identity.feed && next >= position && (await isLast(log, first, position, lastDigest))) return
+  throw new Fault(
+    'feed/replaced',
+    `the feed is not the one that this store was made from (${identity.feed}, read to ${position}): check --feed and --generation. If they are right, remove the store's folder to fill it again`,
+    { feed, next, position },
+  )
+}
+
+/** Checks that the feed has the last taken record at the same position, unless it was trimmed. */
+async function isLast(log: RecordLog, first: number, position: number, digest: Uint8Array): Promise<boolean> {
+  if (position - 1 < first) return true
+  const [record] = await log.read(position - 1, { maxBytes: 1 })
+  return record !== undefined && equalBytes(keccak256(record.bytes), digest)
+}
+
+function restore(snapshot: Snapshot): StartingPoint {
+  const stored = snapshot.machine()
+  assert(stored !== undefined, 'a store is filled from its feed')
+  const { decidedAt, machine: bytes } = decodeFeedProgress(stored)
+  const plan = planIn(snapshot)
+  const machine = restoreFeedMachine(bytes, canonicalOf(snapshot, plan))
+  const { position, sequence, heads, historyFrom, indexed } = snapshot
+  const beside = machine.side().map(({ block }) => block.hash)
+  const shelf = new SideShelf(snapshot, beside, machine.unfinished())
+  return { machine, shelf, position, decidedAt, sequence, heads, historyFrom, indexed, plan }
+}
+
+/** The machine's chain. During a switch, this is the chain after the switch. */
+function canonicalOf(snapshot: Snapshot, plan: SwitchPlan | undefined): BlockRef[] {
+  const { head, finalized } = snapshot.heads
+  const kept = plan === undefined ? head.number : branchesAt(plan)
+  const added = plan?.apply ?? []
+  const from = Math.max(0, rememberedFrom(finalized.number, kept + added.length))
+  // Not `hashAt`: a store that began at a join point has only the hashes of the older blocks.
+  const state = snapshot.stateAt(head.number)
+  const hash = new Uint8Array(32)
+  const canonical: BlockRef[] = []
+  for (let number = kept; number >= from && state.blockHash(number, hash) === Lookup.found; number--)
+    canonical.push({ number, hash: hashText(hash) })
+  return [...canonical.reverse(), ...added]
+}

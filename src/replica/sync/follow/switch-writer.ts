@@ -1,0 +1,218 @@
+/**
+ * Makes the applier's transactions, and knows the heads that the store has. A switch is one transaction,
+ * together with the machine's state and the position. A switch that is too large for that is first written as
+ * a plan (switch-plan.ts), and then made in several transactions. A failed transaction can be retried.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { type Frame, isProven, type Level } from '#chain/block/frame.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { assert } from '#lib/assert.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Compress } from '#io/compress.ts'
+import type { Logger } from '#io/logger.ts'
+import type { FeedHeads, FeedMachine } from '#feed/fork-choice/machine.ts'
+import type { Heads } from '#store/identity.ts'
+import type { Store, StoreWriter } from '#store/store.ts'
+import type { ApplierMetrics } from '#replica/sync/metrics.ts'
+import type { Board } from '#store/progress/shared-status.ts'
+import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
+import type { PendingSwitch } from '#replica/sync/commit/pending-switch.ts'
+import { areMore } from '#replica/sync/commit/commit-size.ts'
+import { applyingLimits } from '#replica/sync/limits.ts'
+import type { SideShelf } from '#replica/sync/side-chain/side-shelf.ts'
+import type { StartingPoint } from './starting-point.ts'
+import { type Blocks, type Switched, switchBlocks } from '#replica/sync/commit/store-switch.ts'
+import { putPlan, removePlan, type SwitchPlan } from '#store/progress/switch-plan.ts'
+import type { WholeFrames } from '#replica/sync/side-chain/whole-frames.ts'
+import { Fault } from '#lib/fault.ts'
+
+const ROWS_PER_COMMIT_MAX = applyingLimits.commitRowsMax.value
+
+export interface SwitchWriterOptions {
+  readonly prove: Level
+  /** Overrides the row limit of one transaction, for tests and the simulation. */
+  readonly commitRowsMax?: number
+}
+
+export interface SwitchWriterParts {
+  readonly store: Store
+  readonly board: Board
+  readonly compress: Compress
+  readonly clock: Clock
+  readonly log: Logger
+  readonly metrics: ApplierMetrics
+  readonly frames: WholeFrames
+}
+
+/** How far the applier has read the feed. */
+interface Read {
+  /** Next to read. */
+  readonly position: number
+  readonly decidedAt: number
+  readonly lastRecord: Uint8Array | undefined
+}
+
+/** A switch that is in the store. */
+export interface Made {
+  readonly kind: 'made'
+  readonly from: BlockRef
+  readonly heads: Heads
+}
+
+type Outcome =
+  | Made
+  | { readonly kind: 'planned' }
+  | { readonly kind: 'wrongRoot'; readonly number: number; readonly why: string }
+
+/** Rolls back a transaction that would grow too large. */
+class TooLarge extends Error {}
+
+export class SwitchWriter {
+  readonly #options: SwitchWriterOptions
+  readonly #parts: SwitchWriterParts
+  readonly #machine: FeedMachine
+  readonly #shelf: SideShelf
+  #sequence: number
+  #heads: Heads
+  /** The position at which the heads in the store were decided. */
+  #servedAt: number
+  /** The switch that is made in part. */
+  #plan: SwitchPlan | undefined
+
+  constructor(options: SwitchWriterOptions, parts: SwitchWriterParts, standing: StartingPoint) {
+    this.#options = options
+    this.#parts = parts
+    this.#machine = standing.machine
+    this.#shelf = standing.shelf
+    this.#sequence = standing.sequence
+    this.#heads = standing.heads
+    this.#servedAt = standing.decidedAt
+    this.#plan = standing.plan
+  }
+
+  head(): BlockRef {
+    return this.#heads.head
+  }
+  hasPlan(): boolean {
+    return this.#plan !== undefined
+  }
+  /** Half of a transaction at most, so that the next block still fits. A plan would stop serving. */
+  gatheredRowsMax(): number {
+    return Math.min(applyingLimits.gatheredRowsMax.value, this.#rowsMax() / 2)
+  }
+
+  /** After `planned`, the caller must call `finishPlan`. After `wrongRoot`, the store is unchanged. */
+  write(pending: PendingSwitch, read: Read): Outcome {
+    try {
+      return this.#writeAtOnce(pending, read)
+    } catch (thrown) {
+      if (thrown instanceof Fault && thrown.code === 'store/state-root')
+        return { kind: 'wrongRoot', number: Number(thrown.detail['number']), why: thrown.message }
+      if (!(thrown instanceof TooLarge)) throw thrown
+      this.#writePlan(pending, read)
+      return { kind: 'planned' }
+    }
+  }
+
+  /** Makes the planned switch to its end. Undefined if there is none. */
+  finishPlan(decidedAt: number): Made | undefined {
+    while (this.#plan !== undefined) {
+      let plan = this.#plan
+      const { head, safe, finalized } = this.#decidedHeads()
+      let { verified } = this.#heads
+      let isDone = false
+      this.commit((writer) => {
+        const made = this.#switch(writer, plan)
+        ;({ verified, isDone } = made)
+        writer.setMarks({ safe, finalized, verified })
+        if (isDone) removePlan(writer)
+        else if (made.plan !== plan) {
+          plan = { ...made.plan, from: plan.from, decidedAt: plan.decidedAt }
+          putPlan(writer, plan)
+        }
+      })
+      this.#heads = { ...this.#heads, verified }
+      this.#plan = isDone ? undefined : plan
+      if (isDone) return this.#made({ head, safe, finalized, verified }, decidedAt)
+    }
+    return undefined
+  }
+
+  commit(change: (writer: StoreWriter) => void): void {
+    const startedMs = this.#parts.clock.nowMs()
+    // Before the commit: a reader that sees an older sequence in its snapshot knows that a newer one may be there (architecture §3).
+    this.#parts.board.setSequence(this.#sequence + 1)
+    this.#sequence = this.#parts.store.commit(change)
+    this.#parts.metrics.commitSeconds.observe((this.#parts.clock.nowMs() - startedMs) / 1_000)
+  }
+
+  #rowsMax(): number {
+    return this.#options.commitRowsMax ?? ROWS_PER_COMMIT_MAX
+  }
+
+  #writeAtOnce(pending: PendingSwitch, read: Read): Made {
+    const known = pending.apply.map((block) => this.#parts.frames.decoded(block))
+    if (areMore(known, this.#rowsMax())) throw new TooLarge() // without trying
+    const { head, safe, finalized } = this.#decidedHeads()
+    let { verified } = this.#heads
+    this.commit((writer) => {
+      const switched = this.#switch(writer, pending.blocks())
+      if (!switched.isDone) throw new TooLarge()
+      verified = switched.verified
+      this.#shelf.write(writer, pending.gone())
+      writer.setMarks({ safe, finalized, verified })
+      this.#writeFeedState(writer, read)
+    })
+    return this.#made({ head, safe, finalized, verified }, read.decidedAt)
+  }
+
+  /**
+   * The first of several transactions writes everything but the switch. After it the switch always completes.
+   */
+  #writePlan(pending: PendingSwitch, read: Read): void {
+    const { safe, finalized } = this.#decidedHeads()
+    const plan = { ...pending.blocks(), from: this.#heads, decidedAt: this.#servedAt }
+    const gone = pending.goneBefore()
+    this.#parts.log.info('a switch is too large for one transaction: nothing is served until it is made', {
+      undo: plan.undo.length,
+      apply: plan.apply.length,
+    })
+    this.commit((writer) => {
+      this.#shelf.write(writer, gone)
+      putPlan(writer, plan)
+      writer.setMarks({ safe, finalized, verified: this.#heads.verified })
+      this.#writeFeedState(writer, read)
+    })
+    this.#shelf.written(gone)
+    this.#plan = plan
+  }
+
+  #writeFeedState(writer: StoreWriter, { position, decidedAt, lastRecord }: Read): void {
+    if (lastRecord === undefined) return // set once any record was taken
+    const state = { decidedAt, lastDigest: keccak256(lastRecord), machine: this.#machine.encode() }
+    writer.setMachine(position, encodeFeedProgress(state))
+  }
+
+  #switch(writer: StoreWriter, blocks: Blocks): Switched {
+    const frameOf = (block: BlockRef): Frame => this.#parts.frames.read(block, writer)
+    const isEnough = (level: Level): boolean => isProven(level, this.#options.prove, this.#machine.agree())
+    const parts = { compress: this.#parts.compress, isProven: isEnough, frameOf }
+    const made = switchBlocks(writer, blocks, this.#heads.verified, this.#rowsMax(), parts)
+    const { head } = this.#decidedHeads()
+    assert(!made.isDone || writer.head().hash === head.hash, 'the store follows the machine')
+    return made
+  }
+
+  #made(heads: Heads, decidedAt: number): Made {
+    const from = this.#heads.head
+    this.#heads = heads
+    this.#servedAt = decidedAt
+    return { kind: 'made', from, heads }
+  }
+
+  #decidedHeads(): FeedHeads {
+    const heads = this.#machine.heads()
+    assert(heads !== undefined, 'a switch is made after the generation record')
+    return heads
+  }
+}

@@ -1,0 +1,77 @@
+/**
+ * A checked frame of a final block: the rows that it adds to the store, or the reason why it is bad. Also the
+ * interface of a reader thread, which checks frames ahead of the applier.
+ */
+import type { Part } from '#chain/part.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Compress } from '#io/compress.ts'
+import type { LogRecord } from '#io/record-log/record-log.ts'
+import type { WholeFrame } from '#feed/fork-choice/effects.ts'
+import { checkForStore, type StoreNeeds } from '#replica/sync/side-chain/check-for-store.ts'
+import { type BlockRows, blockRows } from '#store/rows/block-rows.ts'
+import { heldOf } from '#store/rows/held-frame.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+
+export type ReadyFrame =
+  | { readonly kind: 'good'; readonly rows: BlockRows }
+  | { readonly kind: 'bad'; readonly why: string }
+
+/** A record, with its frame if that is whole and already checked. */
+export interface ReadyRecord extends LogRecord {
+  readonly frame?: ReadyFrame
+}
+
+/** Reads a stretch of the feed ahead of the applier. */
+export interface Reader {
+  /** The next records, in the feed's pieces. Undefined once no more will come, for any reason. */
+  next(): Promise<readonly ReadyRecord[] | undefined>
+  /** Ends it, also in the middle. */
+  close(): Promise<void>
+}
+
+/** Records from one position to before another, with the checks that the replica wants. */
+export interface Stretch extends StoreNeeds {
+  readonly from: number
+  readonly end: number
+  /** The part that the store holds; undefined means `all`. */
+  readonly holds?: Part | undefined
+  /** Limit of the bytes that all readers together have read ahead. */
+  readonly aheadBytesMax: number
+  /** This reader's index among several. They take turns with runs of `runRecords` records. */
+  readonly share?: { readonly index: number; readonly of: number; readonly runRecords: number }
+}
+
+type Wishes = Pick<Stretch, 'verify' | 'hasHoles' | 'holds'>
+
+export type StartReader = (stretch: Stretch, signal: AbortSignal) => Promise<Reader>
+
+export function readyFrame(
+  bytes: Uint8Array,
+  named: WholeFrame,
+  wishes: Wishes,
+  compress: Compress,
+): ReadyFrame {
+  const verdict = checkForStore(bytes, named, wishes, compress)
+  return verdict.kind === 'good'
+    ? { kind: 'good', rows: blockRows(heldOf(verdict.frame, wishes.holds ?? 'all'), compress) }
+    : verdict
+}
+
+/** Checks the frame of a record that holds a whole frame. Other records pass unchanged. */
+export function readyRecord(record: LogRecord, wishes: Wishes, compress: Compress): ReadyRecord {
+  const { producer, body } = decoded(record) ?? {}
+  if (producer === undefined || body?.kind !== 'framePart' || body.count !== 1) return record
+  const { block, parent, frameDigest, deltaHash, level } = body
+  const named = { block, parent, producer, frameDigest, deltaHash, level }
+  return { ...record, frame: readyFrame(body.bytes, named, wishes, compress) }
+}
+
+/** Undefined for an unreadable record. The applier reports it when it gets there. */
+function decoded({ bytes }: LogRecord): ReturnType<typeof decodeRecord> | undefined {
+  try {
+    return decodeRecord(bytes)
+  } catch (thrown) {
+    if (thrown instanceof Fault) return undefined
+    throw thrown
+  }
+}

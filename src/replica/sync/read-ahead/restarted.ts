@@ -1,0 +1,60 @@
+/**
+ * Restarts a reader that ends early, because its link to the feed was lost or one of its threads failed. The
+ * new reader starts after the last delivered record, so none is delivered twice. Records that were sent but
+ * not delivered are read again. The applier waits meanwhile, because it is slower alone. After several
+ * attempts without a steady run between them, reading ahead ends.
+ */
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import { applyingLimits } from '#replica/sync/limits.ts'
+import type { StartReader } from './ready-frame.ts'
+
+const RESTARTS_MAX = applyingLimits.readerRestartsMax.value
+/** Doubles each time. Six attempts take 6.3 s, enough for a feed host or a broker to come back. */
+const PAUSE_MS_FIRST = 100
+/** A reader that ran this long failed for a new reason. A busy applier notices a failure sooner than this. */
+const STEADY_MS = 30_000
+
+export interface RestartParts {
+  readonly clock: Clock
+  readonly log: Logger
+  /** Why the last reader ended. */
+  readonly why?: () => string | undefined
+}
+
+export function restarted(start: StartReader, { clock, log, why }: RestartParts): StartReader {
+  return async (stretch, signal) => {
+    let reader = await start(stretch, signal)
+    let startedMs = clock.nowMs()
+    let next = stretch.from
+    let tries = 0
+    let isClosed = false
+    /** False if it is given up. */
+    const again = async (): Promise<boolean> => {
+      if (clock.nowMs() - startedMs >= STEADY_MS) tries = 0
+      if (tries === RESTARTS_MAX) return false
+      const pauseMs = PAUSE_MS_FIRST * 2 ** tries++
+      log.warn('reading ahead has ended and begins again', { position: next, reason: why?.(), pauseMs })
+      await reader.close()
+      await clock.sleep(pauseMs, signal).catch(() => {}) // aborted: nothing comes any more
+      if (signal.aborted || isClosed) return false
+      reader = await start({ ...stretch, from: next }, signal)
+      startedMs = clock.nowMs()
+      return true
+    }
+    return {
+      async next() {
+        for (;;) {
+          const records = await reader.next()
+          next += records?.length ?? 0
+          if (records !== undefined || isClosed || signal.aborted || next >= stretch.end) return records
+          if (!(await again())) return undefined
+        }
+      },
+      async close() {
+        isClosed = true
+        await reader.close()
+      },
+    }
+  }
+}

@@ -1,0 +1,82 @@
+/**
+ * The whole frames that came with the feed and are not applied yet. Each is checked once. Frames that came
+ * since the last commit stay decoded, so that the next commit need not decode them again. The others are on
+ * the shelf.
+ */
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import type { Frame } from '#chain/block/frame.ts'
+import { assert } from '#lib/assert.ts'
+import type { Compress } from '#io/compress.ts'
+import type { Logger } from '#io/logger.ts'
+import type { WholeFrame } from '#feed/fork-choice/effects.ts'
+import type { ApplierMetrics } from '#replica/sync/metrics.ts'
+import type { Store, StoreWriter } from '#store/store.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+import type { Verify } from '#feed/codec/frame-check.ts'
+import { checkForStore } from './check-for-store.ts'
+import type { SideShelf } from './side-shelf.ts'
+
+interface WholeFramesParts {
+  readonly store: Pick<Store, 'hasHoles'>
+  readonly compress: Compress
+  readonly log: Logger
+  readonly metrics: Pick<ApplierMetrics, 'refused'>
+}
+
+export class WholeFrames {
+  readonly #shelf: SideShelf
+  readonly #verify: Verify
+  readonly #parts: WholeFramesParts
+  readonly #decoded = new Map<string, Frame>()
+
+  constructor(shelf: SideShelf, verify: Verify, parts: WholeFramesParts) {
+    this.#shelf = shelf
+    this.#verify = verify
+    this.#parts = parts
+  }
+
+  /** Takes the frame whose last part has come. A bad one is logged, and the shelf knows why. */
+  keep(named: WholeFrame): void {
+    const { store, compress, log, metrics } = this.#parts
+    const { block, producer } = named
+    const bytes = this.#shelf.takeParts(producer)
+    const verdict = checkForStore(
+      bytes,
+      named,
+      { verify: this.#verify, hasHoles: store.hasHoles() },
+      compress,
+    )
+    if (verdict.kind === 'good') {
+      this.#shelf.putFrame(block.hash, bytes)
+      this.#decoded.set(block.hash, verdict.frame)
+      return
+    }
+    this.#shelf.refuse(block.hash, verdict.why)
+    metrics.refused.add(1)
+    const facts = { code: 'replica/bad-frame', block: describeBlock(block), producer, why: verdict.why }
+    log.error('a frame failed its checks and will not be applied', facts)
+  }
+
+  /** For a frame above a bad one. Nothing is written during a halt, so keeping such frames would fill the memory. */
+  skip({ block, producer }: WholeFrame): void {
+    this.#shelf.dropParts(producer)
+    this.#shelf.refuse(block.hash, 'it descends from a block that failed them')
+  }
+
+  /** Undefined if it came before the last commit. */
+  decoded({ hash }: BlockRef): Frame | undefined {
+    return this.#decoded.get(hash)
+  }
+
+  read(block: BlockRef, writer: StoreWriter): Frame {
+    const decoded = this.decoded(block)
+    if (decoded !== undefined) return decoded
+    const bytes = this.#shelf.frame(block.hash, writer)
+    assert(bytes !== undefined, 'every whole frame is kept until it is applied or dropped')
+    return decodeFrame(bytes, this.#parts.compress)
+  }
+
+  committed(): void {
+    this.#decoded.clear()
+  }
+}

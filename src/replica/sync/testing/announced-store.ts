@@ -1,0 +1,32 @@
+/**
+ * A store that refuses a commit which the board does not show yet: an answer thread would continue with the
+ * snapshot before it.
+ */
+import { assert } from '#lib/assert.ts'
+import type { Store } from '#store/store.ts'
+import type { Board } from '#store/progress/shared-status.ts'
+
+export function announcedStore(store: Store, board: Board): Store {
+  const check = (): void => {
+    const snapshot = store.snapshot()
+    snapshot.release()
+    assert(board.sequence() > snapshot.sequence, 'the board is raised before the commit')
+  }
+  return {
+    ...store,
+    commit(change) {
+      check()
+      return store.commit(change)
+    },
+    bulk(bytesMax) {
+      const bulk = store.bulk(bytesMax)
+      return {
+        ...bulk,
+        finish(change) {
+          check()
+          return bulk.finish(change)
+        },
+      }
+    },
+  }
+}

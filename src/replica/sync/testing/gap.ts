@@ -1,0 +1,50 @@
+/** A feed that began at a block of a running client, and continued at a newer one after a gap. */
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import type { ValuesBefore } from '#chain/delta/delta.ts'
+import { toHex } from '#lib/bytes.ts'
+import type { RecordBody } from '#feed/records/records.ts'
+import { type ChainBuilder, createChainBuilder } from '#store/testing/frame-builder.ts'
+import { address, Feed, headAt, partsOf, word } from './feed.ts'
+
+/** A living base at the first block of a chain. */
+function baseOf({ genesis: { header } }: ChainBuilder) {
+  const hashesBelow = word(header.number % 256)
+  return { base: refOf(header), baseHeader: header.rlp, living: { chainConfig: '{}', hashesBelow } }
+}
+
+/** Blocks that each change one slot, whose values before are known. */
+function blocks(chain: ChainBuilder, count: number): Frame[] {
+  const before: ValuesBefore = {
+    ...{ exists: new Uint8Array(), nonces: new Uint8Array(), balances: new Uint8Array() },
+    ...{ codeHashes: new Uint8Array(), slotValues: word(0) },
+  }
+  return Array.from({ length: count }, (_, i) => ({
+    ...chain.next({ slots: [{ address: address(i), key: word(1), value: word(1) }] }),
+    before,
+  }))
+}
+
+/**
+ * A feed of blocks 301 to 304, with frames that no head event named, and, after a gap, 501 to 503.
+ * @param beforeGap more records, which follow block 304
+ */
+export async function feedWithGap(
+  beforeGap?: (head: Frame) => readonly RecordBody[],
+): Promise<{ readonly feed: Feed; readonly last: Frame }> {
+  const [old, young] = [createChainBuilder({ number: 300 }), createChainBuilder({ number: 500 })]
+  const feed = new Feed(old)
+  const { header, config } = old.genesis
+  await feed.say('m1', {
+    ...{ kind: 'generation', chainId: config.chainId, generation: 1, settings: { agree: 1 } },
+    ...{ genesisHash: header.hash, baseStateRoot: toHex(header.stateRoot), ...baseOf(old) },
+  })
+  const before = blocks(old, 6)
+  for (const frame of before.slice(0, 4)) await feed.say('m1', ...partsOf(frame), headAt(frame, before[0]))
+  if (beforeGap !== undefined) await feed.say('m1', ...beforeGap(before[3] as Frame))
+  await feed.say('m1', ...partsOf(before[4] as Frame), ...partsOf(before[5] as Frame, 2).slice(0, 1))
+  const after = refOf((before[3] as Frame).block.header)
+  await feed.say('m1', { kind: 'rebase', after, ...baseOf(young) })
+  const since = blocks(young, 3)
+  for (const frame of since) await feed.say('m1', ...partsOf(frame), headAt(frame))
+  return { feed, last: since[2] as Frame }
+}

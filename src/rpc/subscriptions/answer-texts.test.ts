@@ -1,0 +1,42 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { sizeOf } from '#lib/bytes.ts'
+import { Room } from '#lib/fairness/room.ts'
+import type { Call } from '#rpc/envelope.ts'
+import { textsOf } from './answer-texts.ts'
+
+/** Collects an answer of 60 pieces of 10 bytes. */
+async function outcomeOf(room: Room, signal = new AbortController().signal): Promise<string> {
+  let left = 60
+  let isCancelled = false
+  const stream = {
+    next: () => (left-- > 0 ? ['0123456789'] : undefined),
+    cancel: () => void (isCancelled = true),
+  }
+  const {
+    texts: [text = []],
+  } = await textsOf({ jsons: [stream] }, [{ idText: '1' } as Call], {
+    room,
+    signal,
+    client: 7,
+  })
+  return isCancelled ? `error ${JSON.parse(String(text[0])).error.code}` : `${sizeOf(text)} bytes`
+}
+
+test('long answers share their memory: some of a crowd are refused, and the room is free afterwards', async () => {
+  const room = new Room(1_000)
+  const crowd = await Promise.all([1, 2, 3].map(() => outcomeOf(room)))
+  assert.deepEqual(crowd.sort(), ['600 bytes', 'error -32005', 'error -32005'])
+  assert.equal(await outcomeOf(room), '600 bytes')
+})
+
+test('an answer is not collected for a connection that is lost', async () => {
+  assert.equal(await outcomeOf(new Room(1_000), AbortSignal.abort()), 'error -32005')
+})
+
+test('a filter does not move on when errors take the place of its batch', async () => {
+  const broken = { next: () => Promise.reject(new Error('lost')), cancel() {} }
+  const collector = { signal: new AbortController().signal, client: 'a' as never, room: new Room(1) }
+  const { sent } = await textsOf({ jsons: ['[]', broken], sent: assert.fail }, [], collector)
+  assert.equal(sent, undefined)
+})

@@ -1,0 +1,100 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { type Broadcast, createBroadcast } from './broadcast.ts'
+import { eventLimits } from './limits.ts'
+
+/** The owner of a consumer is the first letter of its id. */
+function rig() {
+  const clock = createVirtualClock()
+  const told = new Map<string, string>()
+  const order: string[] = []
+  const gone = new Set<string>()
+  const owners: Record<string, object> = {}
+  const made: Broadcast<string, number> = createBroadcast(clock, {
+    lineOf: ([owner = '']) => (gone.has(owner) ? undefined : made.lineOf((owners[owner] ??= {}))),
+    tell(id, result) {
+      order.push(id)
+      told.set(id, (told.get(id) ?? '') + fromUtf8(result))
+    },
+    behind: ([owner]) => void gone.add(owner as string),
+  })
+  return { clock, told, order, gone, broadcast: made.tell }
+}
+const idsOf = (owner: string, count: number) => Array.from({ length: count }, (_, i) => `${owner}${i}`)
+
+test('thousands of consumers get each event in order, a few in each turn', async () => {
+  const { clock, told, order, broadcast } = rig()
+  for (const event of ['a', 'b', 'c']) broadcast(idsOf('x', 2_000), utf8(event), 0)
+  assert.equal(order.length, 100)
+  await clock.advance(1)
+  assert.deepEqual([...new Set(told.values())], ['abc'])
+  assert.equal(order.length, 6_000)
+  broadcast(['x0'], utf8('d'), 0)
+  assert.equal(told.get('x0'), 'abcd')
+})
+
+test('a connection with thousands of subscriptions does not delay the others', async () => {
+  const { clock, told, order, broadcast } = rig()
+  for (const event of ['a', 'b', 'c']) broadcast([...idsOf('x', 4_000), 'y'], utf8(event), 0)
+  await clock.advance(1)
+  assert.equal(told.get('y'), 'abc')
+  assert.ok(order.lastIndexOf('y') < 400, `after ${order.lastIndexOf('y')} others`)
+})
+
+test('an owner gets its waiting events together, so that they leave in one write', async () => {
+  const { clock, order, broadcast } = rig()
+  broadcast(idsOf('w', 100), utf8('fills the first turn'), 0)
+  for (const event of ['a', 'b']) broadcast(['x', 'y'], utf8(event), 0)
+  await clock.advance(1)
+  assert.deepEqual(order.slice(100), ['x', 'x', 'y', 'y'])
+})
+
+test('an owner for whom too many events wait is given up, and nobody else', async () => {
+  const { clock, told, order, gone, broadcast } = rig()
+  const events = Math.ceil(eventLimits.waitingEventsMax.value / 4_000) + 2
+  for (let i = 0; i < events; i++) broadcast([...idsOf('x', 4_000), 'y'], utf8('.'), 0)
+  await clock.advance(1)
+  assert.deepEqual([...gone], ['x'])
+  assert.equal(told.get('y')?.length, events)
+  assert.ok(order.length < eventLimits.waitingEventsMax.value / 10, 'the rest is dropped')
+})
+
+test('if too many events wait for all owners together, those with the most are given up', async () => {
+  const { clock, told, gone, broadcast } = rig()
+  const owners = Array.from({ length: 40 }, (_, i) => String.fromCharCode(0x100 + i))
+  const ids = [...owners.flatMap((owner) => idsOf(owner, 1_000)), 'y']
+  const events = Math.ceil((1.2 * eventLimits.allWaitingEventsMax.value) / ids.length)
+  for (let i = 0; i < events; i++) broadcast(ids, utf8('.'), 0)
+  await clock.advance(1)
+  assert.ok(gone.size > 0 && gone.size < 10, `${gone.size} are given up`)
+  assert.equal(told.get('y')?.length, events)
+})
+
+test('thousands of owners that each want a whole block of logs all get it', async () => {
+  const { clock, told, gone, broadcast } = rig()
+  const ids = Array.from({ length: 5_000 }, (_, i) => String.fromCharCode(0x100 + i))
+  const events = Math.ceil((1.1 * eventLimits.allWaitingEventsMax.value) / ids.length)
+  for (let i = 0; i < events; i++) broadcast(ids, utf8('.'), 0)
+  await clock.advance(1)
+  assert.equal(gone.size, 0)
+  assert.deepEqual(new Set(told.values()), new Set(['.'.repeat(events)]))
+})
+
+test('a consumer that causes another event while it is told makes no owner lose its place', async () => {
+  const clock = createVirtualClock()
+  const told = new Set<number>()
+  const owners = Array.from({ length: 1_000 }, () => ({}))
+  const made: Broadcast<number, undefined> = createBroadcast(clock, {
+    lineOf: (id) => made.lineOf(owners[id] as object),
+    tell(id, result) {
+      told.add(id)
+      if (id === 150) made.tell([], result, undefined)
+    },
+    behind: () => assert.fail('no line is long'),
+  })
+  made.tell([...owners.keys()], utf8('a'), undefined)
+  await clock.advance(1)
+  assert.equal(told.size, owners.length)
+})

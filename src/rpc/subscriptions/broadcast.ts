@@ -1,0 +1,156 @@
+/**
+ * Gives events to their consumers, a limited number in one turn. A write to a socket takes about 10 µs, so one event
+ * for thousands of subscribers would otherwise delay every request.
+ *
+ * The consumers of one owner, such as a connection, get their events in order. Owners take turns, so one with
+ * thousands of subscriptions does not delay the others.
+ */
+import type { Clock } from '#io/clock.ts'
+import { eventLimits } from './limits.ts'
+
+const PER_TURN_MAX = 1_000
+/** Turns begin short and double: the logs of a block come just after its header, and should leave in the same writes. */
+const FIRST_TURN_MAX = 100
+/** Limit of notifications added to their owners' queues in one turn. */
+const SORTED_PER_TURN_MAX = 20_000
+/**
+ * Notifications that one owner gets before the next owner is served. A connection sends them in one write.
+ */
+const SHARE_MAX = 25
+const WAITING_MAX = eventLimits.waitingEventsMax.value
+const FRESH_MAX = eventLimits.unsortedEventsMax.value
+/** While all lines together are full, such a line is to blame. Ten thousand clients may each want 1,000 logs. */
+const LONG_LINE = 2_048
+const ALL_WAITING_MAX = eventLimits.allWaitingEventsMax.value
+
+export interface Broadcast<Id, At> {
+  /** The consumers of an owner keep its line. A lookup for each notification would miss the processor's cache. */
+  readonly lineOf: (owner: object) => Line<Id, At>
+  readonly tell: (ids: readonly Id[], result: Uint8Array, at: At) => void
+}
+
+export interface BroadcastEvents<Id, At> {
+  /** Undefined for a consumer that is closed. */
+  readonly lineOf: (id: Id) => Line<Id, At> | undefined
+  /** Called at once for the first consumers, and in later turns for the others. */
+  readonly tell: (id: Id, result: Uint8Array, at: At) => void
+  /** Too many events wait for the owner of this consumer. They are dropped. */
+  readonly behind: (id: Id) => void
+}
+
+interface Waiting<Id, At> {
+  readonly ids: readonly Id[]
+  readonly result: Uint8Array
+  readonly at: At
+  /** The number of `ids` that are already queued. */
+  sorted: number
+}
+
+/** The notifications of one owner, as a linked list. */
+export interface Line<Id, At> {
+  first: Notification<Id, At> | undefined
+  last: Notification<Id, At> | undefined
+  length: number
+  /** The line waits for its share. It may have been emptied meanwhile. */
+  isDue: boolean
+}
+
+interface Notification<Id, At> {
+  readonly id: Id
+  readonly event: Waiting<Id, At>
+  next: Notification<Id, At> | undefined
+}
+
+export function createBroadcast<Id, At>(
+  clock: Clock,
+  { lineOf, tell, behind }: BroadcastEvents<Id, At>,
+): Broadcast<Id, At> {
+  /** Events whose consumers are not in the lines yet. */
+  const fresh: Waiting<Id, At>[] = []
+  const lines = new WeakMap<object, Line<Id, At>>()
+  /** The one that waits longest for its share is first. */
+  const due: Line<Id, At>[] = []
+  /** Lines of `due` that the running `send` has served. A consumer may cause another `send` while it is told. */
+  let served = 0
+  let perTurn = FIRST_TURN_MAX
+  let room = perTurn
+  let sortRoom = SORTED_PER_TURN_MAX
+  let isPlanned = false
+  let allWaiting = 0
+
+  const queue = (id: Id, event: Waiting<Id, At>): void => {
+    const line = lineOf(id)
+    if (line === undefined) return
+    const last = { id, event, next: undefined }
+    if (line.last === undefined) line.first = last
+    else line.last.next = last
+    line.last = last
+    if (!line.isDue) due.push(line)
+    line.isDue = true
+    allWaiting++
+    if (++line.length > WAITING_MAX) giveUp(line)
+  }
+  /** Once in a turn, because it looks at all lines. */
+  const makeRoom = (): void => {
+    if (allWaiting < ALL_WAITING_MAX - PER_TURN_MAX) return
+    const longest = due.reduce((a, b) => (b.length > a.length ? b : a))
+    if (longest.length > LONG_LINE || fresh.length > FRESH_MAX) giveUp(longest)
+  }
+  const giveUp = (line: Line<Id, At>): void => {
+    const { first } = line
+    allWaiting -= line.length
+    line.first = line.last = undefined
+    line.length = 0
+    // Its last consumers may be closed, while others still wait.
+    for (let one = first; one !== undefined; one = one.next)
+      if (lineOf(one.id) !== undefined) return behind(one.id)
+  }
+  const sort = (): void => {
+    for (
+      let event = fresh[0];
+      event && sortRoom > 0 && allWaiting < ALL_WAITING_MAX;
+      event = fresh[0], sortRoom--
+    )
+      if (event.sorted < event.ids.length) queue(event.ids[event.sorted++] as Id, event)
+      else fresh.shift()
+  }
+  const tellShare = (line: Line<Id, At>): void => {
+    for (let told = 0; line.first !== undefined && told < SHARE_MAX && room > 0; told++, room--) {
+      const { id, event, next } = line.first
+      line.first = next
+      if (--line.length === 0) line.last = undefined
+      allWaiting--
+      if (lineOf(id) !== undefined) tell(id, event.result, event.at)
+    }
+    if (line.length > 0) due.push(line)
+    else line.isDue = false
+  }
+  const send = (): void => {
+    sort()
+    // Not `shift`, which moves the whole of a long array each time.
+    while (room > 0 && served < due.length) tellShare(due[served++] as Line<Id, At>)
+    if (served > 0) due.splice(0, served)
+    served = 0
+    if (isPlanned) return
+    isPlanned = true
+    clock.after(0, () => {
+      isPlanned = false
+      makeRoom()
+      const isDone = fresh.length === 0 && due.length === 0
+      room = perTurn = isDone ? FIRST_TURN_MAX : Math.min(2 * perTurn, PER_TURN_MAX)
+      sortRoom = SORTED_PER_TURN_MAX
+      if (!isDone) send()
+    })
+  }
+  return {
+    lineOf(owner) {
+      const line = lines.get(owner) ?? { first: undefined, last: undefined, length: 0, isDue: false }
+      lines.set(owner, line)
+      return line
+    },
+    tell(ids, result, at) {
+      fresh.push({ ids, result, at, sorted: 0 })
+      send()
+    },
+  }
+}

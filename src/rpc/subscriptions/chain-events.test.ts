@@ -1,0 +1,181 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { HeadChange } from '#chain/block/head-move.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { openScope } from '#lib/scope.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { resultText } from '#rpc/errors.ts'
+import { createChainEvents } from './chain-events.ts'
+import { eventLimits } from './limits.ts'
+import { createEventMetrics } from './metrics.ts'
+
+/** The chains of the cluster's heads, by position: numbers, and a letter for another branch. */
+const chainOf = (text: string): BlockRef[] =>
+  text.split(' ').map((name) => ({ number: Number.parseInt(name, 10), hash: name as BlockHash }))
+
+function changeOf(from: readonly BlockRef[], to: readonly BlockRef[]): HeadChange {
+  let shared = 0
+  while (shared < from.length && from[shared]?.hash === to[shared]?.hash) shared++
+  return {
+    join: from[shared - 1] as BlockRef,
+    removed: from.slice(shared).toReversed(),
+    added: to.slice(shared),
+  }
+}
+
+/** @param heads one chain for each feed position, from 1 on */
+function rig(...heads: readonly string[]) {
+  const chains = heads.map(chainOf)
+  const parents = new Map(
+    chains.flatMap((chain) => chain.map((block, i) => [block.hash, chain[i - 1]?.hash])),
+  )
+  const scope = openScope('test')
+  const clock = createVirtualClock()
+  const asked: string[] = []
+  const cluster = { isAway: false }
+  const events = createChainEvents(
+    {
+      ...{ clock, log: silent, metrics: createEventMetrics(createMeterRegistry()) },
+      async ask(body) {
+        const { method, params } = JSON.parse(fromUtf8(body))
+        if (cluster.isAway) return undefined
+        asked.push(`${method} ${params[0]}`)
+        const json = JSON.stringify({
+          hash: params[0],
+          number: Number.parseInt(params[0], 10),
+          parentHash: parents.get(params[0]),
+        })
+        return { batch: false, items: [{ kind: 'answered', json: resultText('1', json) }] }
+      },
+    },
+    scope,
+  )
+  const told = new Map<string, string[]>()
+  const close = events.close
+  return {
+    close,
+    ...{ clock, scope, cluster, asked },
+    told: (id: string) => told.get(id),
+    open(id: string, then = (_event: string): void => {}) {
+      const mine: string[] = []
+      told.set(id, mine)
+      const tell = (result: Uint8Array): void => {
+        const event = JSON.parse(fromUtf8(result)).hash
+        mine.push(event)
+        then(event)
+      }
+      events.open(id, { kind: 'headers' }, { tell, lost: (why) => void mine.push(why) })
+    },
+    learn(...positions: readonly number[]) {
+      for (const position of positions) {
+        const [from, to] = [chains[position - 2], chains[position - 1]] as [BlockRef[], BlockRef[]]
+        events.learn({ position, change: changeOf(from, to) })
+      }
+    },
+    serve(position: number) {
+      const head = chains[position - 1]?.at(-1) as BlockRef
+      events.served({ position, head, safe: head, finalized: head })
+    },
+  }
+}
+
+test('heads that were skipped are told if they are on the new branch, in their order', async () => {
+  const { learn, serve, open, told, clock, scope } = rig(
+    '0 1',
+    '0 1 2 3',
+    '0 1 2 3b',
+    '0 1 2 3b 4b 5b',
+    '0 1 2 3b 4b 5b 6b',
+  )
+  serve(1)
+  open('a')
+  learn(2, 3, 4, 5)
+  serve(5)
+  await clock.advance(1)
+  assert.deepEqual(told('a'), ['3b', '5b', '6b'])
+  await scope.close()
+})
+
+test('a block that was told, left and came back below a new head is not told again', async () => {
+  const { learn, serve, open, told, clock, scope } = rig('0 1', '0 1 2', '0 1 2b', '0 1 2 3', '0 1 2 3 4')
+  serve(1)
+  open('a')
+  for (const position of [2, 3, 4, 5]) {
+    learn(position)
+    serve(position)
+  }
+  await clock.advance(1)
+  assert.deepEqual(told('a'), ['2', '2b', '3', '4'])
+  await scope.close()
+})
+
+test('where moves are missing, headers tell the way, and later openings and heads wait for it', async () => {
+  const { serve, learn, open, told, clock, asked, scope } = rig('0 1 2 3', '0 1 2b 3b', '0 1 2b 3b 4b')
+  serve(1)
+  open('a')
+  serve(2)
+  open('b')
+  learn(3)
+  serve(3)
+  assert.deepEqual(told('a'), [])
+  await clock.advance(1)
+  assert.deepEqual(
+    asked.slice(0, 4).toSorted(),
+    ['2', '2b', '3', '3b'].map((hash) => `eth_getHeaderByHash ${hash}`),
+  )
+  assert.deepEqual([told('a'), told('b')], [['2b', '3b', '4b'], ['4b']])
+  await scope.close()
+})
+
+test('a read is repeated until a member answers; after a limit the consumer is closed', async () => {
+  const { serve, learn, open, told, clock, cluster, scope } = rig('0 1', '0 1 2', '0 1 2 3')
+  serve(1)
+  open('a')
+  learn(2, 3)
+  cluster.isAway = true
+  serve(2)
+  await clock.advance(eventLimits.blockReadTimeMaxMs.value / 2)
+  assert.deepEqual(told('a'), [])
+  cluster.isAway = false
+  await clock.advance(2_000)
+  assert.equal(told('a')?.length, 1)
+  cluster.isAway = true
+  serve(3)
+  await clock.advance(2 * eventLimits.blockReadTimeMaxMs.value)
+  assert.equal(told('a')?.at(-1), 'unreadable')
+  await scope.close()
+})
+
+test('a consumer that closes while it is told of an event does not change the order for others', async () => {
+  const { serve, learn, open, close, told, clock, scope } = rig('0 1', '0 1 2', '0 1 2 3', '0 1 2 3 4')
+  serve(1)
+  open('a', (event) => event === '3' && close('a'))
+  open('b')
+  serve(2)
+  learn(3, 4)
+  serve(3)
+  serve(4)
+  await clock.advance(1)
+  assert.deepEqual(
+    [told('a'), told('b')],
+    [
+      ['2', '3'],
+      ['2', '3', '4'],
+    ],
+  )
+  await scope.close()
+})
+
+test('blocks whose moves no replica remembers are told as heads', async () => {
+  const { serve, learn, open, told, clock, scope } = rig('0 1', '0 1 2', '0 1 2 3', '0 1 2 3 4 5')
+  serve(1)
+  open('a')
+  learn(4)
+  serve(4)
+  await clock.advance(1)
+  assert.deepEqual(told('a'), ['2', '3', '5'])
+  await scope.close()
+})

@@ -1,0 +1,243 @@
+/**
+ * Tells consumers the events of the served chain, and drives the machine that makes them from moves of the served
+ * head (protocol/subscriptions). Events of a block leave only after its head is served.
+ *
+ * Heads and openings are taken in their order. If the way between two heads is unknown, its headers are read
+ * first, and what comes later waits.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { HeadContext } from '#chain/block/head-context.ts'
+import type { HeadMove } from '#chain/block/head-move.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { type ClientKey, Room } from '#lib/fairness/room.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { Scope } from '#lib/scope.ts'
+import type { ServedMove, ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
+import {
+  createSubscriptions,
+  type Interest,
+  type Loss,
+  type SubscriptionInput,
+} from '#rpc/subscriptions/machine/subscriptions.ts'
+import { createBroadcast, type Line } from './broadcast.ts'
+import { type Cursor, cursorAt, NO_EVENT } from './resume/cursor.ts'
+import { eventLimits } from './limits.ts'
+import { createMachine } from './machine.ts'
+import type { EventMetrics } from './metrics.ts'
+import { type AskBody, type BlockReader, createBlockReader } from './read-block.ts'
+import { replay } from './resume/replay.ts'
+import { shareReads } from './resume/shared-reads.ts'
+import { createWays } from './ways.ts'
+
+const RESUMING_MAX = eventLimits.resumingMax.value
+const CURSOR_AGE_BLOCKS_MAX = eventLimits.cursorAgeBlocksMax.value
+
+/** A subscription or a polled filter. */
+export interface Consumer {
+  /** One event in JSON. Its consumers share the bytes. */
+  readonly tell: (result: Uint8Array, at: Cursor) => void
+  /** An event would be missing: the consumer is closed, and its user must hear of it. */
+  readonly lost: (why: Loss) => void
+  /** The connection that it shares with others. */
+  readonly owner?: object
+  readonly client?: ClientKey
+  /** The consumer also gets `NO_EVENT`, at the start and occasionally, so it always has a recent cursor. */
+  readonly wantsCursors?: boolean
+}
+
+export interface ChainEvents {
+  /** A replica has told a move of the cluster's head. */
+  learn(move: HeadMove): void
+  served(head: HeadContext): void
+  /** That of the served head; undefined before the first one. */
+  finalized(): BlockRef | undefined
+  /** The move from one served head to a later one; undefined if it can no longer be reconstructed. */
+  way(from: ServedPlace, to: ServedPlace): Promise<ServedMove | undefined>
+  /** The consumer gets the events of every head that is served from now on. */
+  open(id: string, interest: Interest, consumer: Consumer): void
+  /**
+   * The consumer first gets the events after a cursor, which may come from another gateway.
+   * @returns `later` if the cursor's head is not served here yet, too many consumers are resuming, or no member
+   * answers. `unknown` if the missed events are too many or no longer available. In both cases the consumer is not
+   * opened.
+   */
+  resume(
+    id: string,
+    interest: Interest,
+    consumer: Consumer,
+    cursor: Cursor,
+  ): Promise<'resumed' | 'later' | 'unknown'>
+  close(id: string): void
+}
+
+export interface ChainEventsParts {
+  readonly ask: AskBody
+  readonly clock: Clock
+  readonly log: Logger
+  readonly metrics: EventMetrics
+}
+
+/** A consumer as the broadcast gets it, so that a notification costs one lookup of its id. */
+interface Entry extends Pick<Consumer, 'tell' | 'lost' | 'wantsCursors'> {
+  readonly id: string
+  /** Undefined once the consumer is closed. */
+  line: Line<Entry | undefined, Cursor> | undefined
+}
+
+type Waiting =
+  | ServedPlace
+  | (SubscriptionInput & { readonly kind: 'closed' })
+  /** `begun` receives the last head that precedes the consumer's events. */
+  | (SubscriptionInput & { readonly kind: 'opened'; begun?(at: ServedPlace | undefined): void })
+
+export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts, scope: Scope): ChainEvents {
+  const blocks = createBlockReader(ask, clock, scope.signal)
+  const missedBlocks = shareReads(blocks, clock)
+  const ways = createWays(blocks)
+  const consumers = new Map<string, Entry>()
+  let last: ServedPlace | undefined
+  let final: BlockRef | undefined
+  let inbox: Waiting[] = []
+  let isFinding = false
+  let renewedAtNumber = Number.NEGATIVE_INFINITY
+  const resuming = new Room(RESUMING_MAX)
+
+  /** The logs of a block share their lists of consumers. */
+  const entriesOf = new WeakMap<readonly string[], readonly (Entry | undefined)[]>()
+  const broadcast = createBroadcast<Entry | undefined, Cursor>(clock, {
+    lineOf: (entry) => entry?.line,
+    tell: (entry, result, at) => entry?.tell(result, at),
+    behind(entry) {
+      const { id, lost } = entry as Entry
+      close(id)
+      lost('behind')
+    },
+  })
+  const take = createMachine(
+    createSubscriptions(),
+    { blocks, scope },
+    {
+      tell({ ids, result, event, logIndex = 0 }) {
+        metrics.events.add(ids.length)
+        const entries = entriesOf.get(ids) ?? ids.map((id) => consumers.get(id))
+        entriesOf.set(ids, entries)
+        broadcast.tell(entries, utf8(result), { ...event, logIndex })
+      },
+      lose({ ids, why }) {
+        log.warn('subscribers are closed, because events would be missing', {
+          subscriptions: ids.length,
+          why,
+        })
+        for (const id of ids) {
+          const consumer = consumers.get(id)
+          forget(id)
+          consumer?.lost(why)
+        }
+      },
+      idle: () => renewCursors(),
+    },
+  )
+  /** Only while no event waits for its block: a cursor must not overtake an event. */
+  const renewCursors = (): void => {
+    if (last === undefined || isFinding || inbox.length > 0) return
+    if (last.head.number < renewedAtNumber + CURSOR_AGE_BLOCKS_MAX) return
+    renewedAtNumber = last.head.number
+    const wanting = [...consumers.values()].filter(({ wantsCursors }) => wantsCursors)
+    if (wanting.length > 0) broadcast.tell(wanting, NO_EVENT, cursorAt(last))
+  }
+  const forget = (id: string): boolean => {
+    const entry = consumers.get(id)
+    if (entry !== undefined) entry.line = undefined
+    const isOpen = consumers.delete(id)
+    metrics.subscriptions.set(consumers.size)
+    return isOpen
+  }
+
+  const follow = (): void => {
+    while (!isFinding) {
+      const next = inbox.shift()
+      if (next === undefined) return
+      if ('kind' in next) {
+        take(next)
+        if (next.kind === 'opened') next.begun?.(last)
+        continue
+      }
+      const from = last
+      last = next
+      if (from === undefined) renewCursors()
+      if (from === undefined || consumers.size === 0) continue
+      const known = ways.known(from, next)
+      if (known !== undefined) take({ kind: 'moved', ...known })
+      else {
+        isFinding = true
+        scope.spawn('find the way between two heads', async () => {
+          const found = await ways.find(from, next)
+          take(found === undefined ? { kind: 'jumped' } : { kind: 'moved', ...found })
+          isFinding = false
+          follow()
+        })
+      }
+    }
+  }
+  const open = (id: string, interest: Interest, consumer: Consumer): Promise<ServedPlace | undefined> => {
+    const { promise, resolve } = Promise.withResolvers<ServedPlace | undefined>()
+    const { tell, lost, wantsCursors = false, owner = consumer } = consumer
+    consumers.set(id, { id, tell, lost, wantsCursors, line: broadcast.lineOf(owner) })
+    metrics.subscriptions.set(consumers.size)
+    const begun = (at: ServedPlace | undefined): void => {
+      if (at !== undefined && wantsCursors && consumers.has(id)) tell(NO_EVENT, cursorAt(at))
+      resolve(at)
+    }
+    inbox.push({ kind: 'opened', id, interest, begun })
+    follow()
+    return promise
+  }
+  const close = (id: string): void => {
+    if (!forget(id)) return
+    inbox.push({ kind: 'closed', id })
+    follow()
+  }
+
+  scope.defer(() => {
+    inbox = []
+  })
+  return {
+    way: ways.find,
+    close,
+    learn: ways.learn,
+    finalized: () => final,
+    served({ position, head, finalized }) {
+      final = finalized
+      inbox.push({ position, head })
+      follow()
+    },
+    open: (...of) => void open(...of),
+    async resume(id, interest, consumer, cursor) {
+      if (!resuming.admits(consumer.client)) return 'later'
+      resuming.enter(consumer.client)
+      /** Events that came while the missed ones were read. */
+      let held: Parameters<Consumer['tell']>[] | undefined = []
+      const tell: Consumer['tell'] = (...event) => {
+        if (held === undefined) consumer.tell(...event)
+        else held.push(event)
+      }
+      const now = await open(id, interest, { ...consumer, tell })
+      const isEarly = now === undefined || now.position < cursor.to.position
+      const missed = { interest, cursor, until: now ?? cursor.to }
+      const timeouts = blocks.timeouts()
+      // A consumer that is closed meanwhile gives its place back at the next block.
+      const part: BlockReader['part'] = async (...of) =>
+        consumers.has(id) ? missedBlocks.part(...of) : undefined
+      const isTold = !isEarly && (await replay(missed, consumer.tell, { blocks: { part }, ways, scope }))
+      resuming.leave(consumer.client)
+      if (!isTold) {
+        close(id)
+        return isEarly || blocks.timeouts() > timeouts ? 'later' : 'unknown'
+      }
+      for (const event of held) consumer.tell(...event)
+      held = undefined
+      return 'resumed'
+    },
+  }
+}

@@ -1,0 +1,56 @@
+/** Steps one machine of subscriptions, and reads the blocks that it asks for. */
+import { unreachable } from '#lib/assert.ts'
+import type { Scope } from '#lib/scope.ts'
+import {
+  isWaiting,
+  step,
+  type SubscriptionEffect,
+  type SubscriptionInput,
+  type Subscriptions,
+} from '#rpc/subscriptions/machine/subscriptions.ts'
+import type { BlockReader } from './read-block.ts'
+
+export interface MachineEvents {
+  readonly tell: (effect: SubscriptionEffect & { readonly kind: 'tell' }) => void
+  readonly lose: (effect: SubscriptionEffect & { readonly kind: 'lose' }) => void
+  /** No event waits for its block. */
+  readonly idle?: () => void
+}
+
+export function createMachine(
+  view: Subscriptions,
+  { blocks, scope }: { readonly blocks: Pick<BlockReader, 'part'>; readonly scope: Scope },
+  events: MachineEvents,
+): (input: SubscriptionInput) => void {
+  const inputs: SubscriptionInput[] = []
+
+  const perform = (effect: SubscriptionEffect): void => {
+    switch (effect.kind) {
+      case 'read': {
+        const { block, part } = effect
+        return scope.spawn(`read the ${part} of a block`, async () => {
+          const json = await blocks.part(block.hash, part)
+          const of = { block: block.hash, part }
+          take(json === undefined ? { kind: 'unreadable', ...of } : { kind: 'read', ...of, json })
+        })
+      }
+      case 'tell':
+        return events.tell(effect)
+      case 'lose':
+        return events.lose(effect)
+      default:
+        return unreachable(effect, 'effects of subscriptions')
+    }
+  }
+  /** A consumer may close others while it is told of an event. That waits, so that no event overtakes another. */
+  const take = (input: SubscriptionInput): void => {
+    inputs.push(input)
+    if (inputs.length > 1) return
+    for (let next: SubscriptionInput | undefined = input; next !== undefined; next = inputs[0]) {
+      for (const effect of step(view, next)) perform(effect)
+      inputs.shift()
+    }
+    if (!isWaiting(view)) events.idle?.()
+  }
+  return take
+}

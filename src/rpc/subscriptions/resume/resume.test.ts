@@ -1,0 +1,369 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { HeadChange } from '#chain/block/head-move.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { openScope, type Scope } from '#lib/scope.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
+import type { Interest } from '#rpc/subscriptions/machine/subscriptions.ts'
+import { resultText } from '#rpc/errors.ts'
+import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
+import { type Cursor, cursorIn, cursorText, NO_EVENT } from './cursor.ts'
+import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
+
+type Chain = readonly BlockRef[]
+
+/** The chain of each head, by feed position. A step goes back and forward again. */
+const histories = fc
+  .array(fc.record({ back: fc.constantFrom(0, 0, 0, 1, 2), forward: fc.integer({ min: 1, max: 3 }) }), {
+    minLength: 3,
+    maxLength: 12,
+  })
+  .map((steps) => {
+    let blocks = 0
+    const block = (number: number): BlockRef => ({
+      number,
+      hash: `0x${(++blocks).toString(16).padStart(64, '0')}` as BlockHash,
+    })
+    const chains: Chain[] = [[block(0), block(1)]]
+    for (const { back, forward } of steps) {
+      const before = chains.at(-1) as Chain
+      const chain = before.slice(0, Math.max(1, before.length - back))
+      for (let i = 0; i < forward; i++) chain.push(block(chain.length))
+      chains.push(chain)
+    }
+    return chains
+  })
+
+function changeOf(from: Chain, to: Chain): HeadChange {
+  let shared = 0
+  while (shared < from.length && from[shared]?.hash === to[shared]?.hash) shared++
+  return {
+    join: from[shared - 1] as BlockRef,
+    removed: from.slice(shared).toReversed(),
+    added: to.slice(shared),
+  }
+}
+
+/** A gateway of a cluster with these heads; two logs a block. */
+function gatewayOf(chains: readonly Chain[], scope: Scope, data = '0x') {
+  const parents = new Map(chains.flatMap((chain) => chain.map(({ hash }, i) => [hash, chain[i - 1]?.hash])))
+  const clock = createVirtualClock()
+  const replicas = { isAway: false, reads: 0 }
+  const events = createChainEvents(
+    {
+      ...{
+        clock: { ...clock, sleep: async (ms, signal) => (ms > 0 ? clock.sleep(ms, signal) : undefined) },
+        log: silent,
+        metrics: createEventMetrics(createMeterRegistry()),
+      },
+      async ask(body) {
+        const { method, params } = JSON.parse(fromUtf8(body))
+        if (replicas.isAway) return undefined
+        replicas.reads++
+        const [hash] = params
+        const logs = [0, 1].map((i) => ({
+          address: '0x1',
+          topics: [],
+          data,
+          blockHash: hash,
+          logIndex: `0x${i}`,
+        }))
+        const result =
+          method === 'eth_getBlockReceipts'
+            ? [{ logs }]
+            : {
+                hash,
+                number: chains.flat().find((block) => block.hash === hash)?.number,
+                parentHash: parents.get(hash),
+              }
+        return { batch: false, items: [{ kind: 'answered', json: resultText('1', JSON.stringify(result)) }] }
+      },
+    },
+    scope,
+  )
+  return {
+    ...{ ...events, replicas, clock },
+    serve(position: number) {
+      const [from, to] = [chains[position - 1] ?? [], chains[position] as Chain]
+      if (position > 0) events.learn({ position, change: changeOf(from, to) })
+      const head = to.at(-1) as BlockRef
+      events.served({ position, head, safe: head, finalized: head })
+    },
+  }
+}
+
+const settle = () => new Promise((later) => setImmediate(later))
+
+const LOGS: Interest = { kind: 'logs', addresses: [], topics: [] }
+const HEADS: Interest = { kind: 'headers' }
+
+for (const [name, interest] of Object.entries({ logs: LOGS, heads: HEADS }))
+  test(`a subscription to ${name} goes on behind any cursor, also at a gateway that served other heads`, async () => {
+    await fc.assert(
+      fc.asyncProperty(histories, fc.nat(1_000), fc.nat(10), async (chains, stop, ahead) => {
+        const scope = openScope('test')
+        const [first, second] = [gatewayOf(chains, scope), gatewayOf(chains, scope)]
+        const all: { readonly text: string; readonly at: Cursor }[] = []
+        const consumer = (to: { text: string; at: Cursor }[]) => ({
+          tell: (result: Uint8Array, at: Cursor) => void to.push({ text: fromUtf8(result), at }),
+          lost: assert.fail,
+        })
+        first.serve(0)
+        first.open('a', interest, consumer(all))
+        for (let position = 1; position < chains.length; position++) first.serve(position)
+        await settle()
+
+        const chosen = all[stop % all.length] as (typeof all)[number]
+        const cursor = cursorIn(cursorText(chosen.at)) as Cursor
+        const heard = all.slice(0, (stop % all.length) + 1)
+        const later = Math.min(cursor.to.position + ahead, chains.length - 1)
+        for (let position = 0; position <= later; position++) second.serve(position)
+        const resumed = second.resume('b', interest, consumer(heard), cursor)
+        for (let position = later + 1; position < chains.length; position++) second.serve(position)
+        assert.equal(await resumed, 'resumed')
+        await settle()
+        // The second gateway may have skipped heads, and with them blocks that came and went.
+        const start = chains[0] as Chain
+        if (interest === LOGS) assert.deepEqual(chainIn(start, heard), chainIn(start, all))
+        else assert.equal(heard.at(-1)?.text, all.at(-1)?.text)
+        assert.equal(new Set(heard.map(({ at }) => cursorText(at))).size, heard.length, 'nothing comes twice')
+        await scope.close()
+      }),
+      { numRuns: 50 },
+    )
+  })
+
+/** The logs that are on the chain after these events. Each comes and goes in turns. */
+function chainIn(start: Chain, events: readonly { readonly text: string }[]): readonly string[] {
+  const present = new Set(start.flatMap(({ hash }) => [`${hash} 0x0`, `${hash} 0x1`]))
+  for (const { text } of events) {
+    const { blockHash, logIndex, removed } = JSON.parse(text)
+    const log = `${blockHash} ${logIndex}`
+    assert.equal(present.has(log), removed, `${log} ${removed ? 'is gone' : 'is there'} already`)
+    if (removed) present.delete(log)
+    else present.add(log)
+  }
+  return [...present].toSorted()
+}
+
+test('a subscription behind a page of drover_getLogs hears that the page’s block is gone', async () => {
+  const scope = openScope('test')
+  const [first, left, head] = [0, 1, 1].map((number, i) => ({ number, hash: `0x${i}` })) as [
+    BlockRef,
+    BlockRef,
+    BlockRef,
+  ]
+  const gateway = gatewayOf(
+    [
+      [first, left],
+      [first, head],
+    ],
+    scope,
+  )
+  for (const position of [0, 1]) gateway.serve(position)
+  const cursor = {
+    from: { position: 0, head: left },
+    to: { position: 0, head: left },
+    block: left,
+    isRemoved: false,
+    logIndex: 9,
+  }
+  const removed: boolean[] = []
+  await gateway.resume(
+    'a',
+    LOGS,
+    { tell: (_, at) => void removed.push(at.isRemoved), lost: assert.fail },
+    cursor,
+  )
+  assert.deepEqual(removed, [true, true, false, false])
+  await scope.close()
+})
+
+test('a cursor from the future comes too early, and one of another chain is unknown', async () => {
+  const scope = openScope('test')
+  const block = (number: number): BlockRef => ({
+    number,
+    hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
+  })
+  const chain = [0, 1, 2].map(block)
+  const gateway = gatewayOf([chain.slice(0, 2), chain], scope)
+  gateway.serve(0)
+  const cursor = {
+    ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
+    ...{ block: block(2), isRemoved: false, logIndex: 0 },
+  }
+  const consumer = { tell: assert.fail, lost: assert.fail }
+  assert.equal(await gateway.resume('a', LOGS, consumer, cursor), 'later')
+  gateway.serve(1)
+  const stranger = { position: 1, head: { number: 2, hash: `0x${'ee'.repeat(32)}` as BlockHash } }
+  assert.equal(await gateway.resume('b', LOGS, consumer, { ...cursor, to: stranger }), 'unknown')
+  await scope.close()
+})
+
+test('there is a limit for what one subscription may have missed', async () => {
+  const scope = openScope('test')
+  const block = (number: number): BlockRef => ({
+    number,
+    hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
+  })
+  const chain = [0, 1, 2, 3].map(block)
+  const chains = [chain.slice(0, 2), chain.slice(0, 3), chain]
+  const gateway = gatewayOf(chains, scope, '0'.repeat(eventLimits.resumedEventsBytesMax.value / 2))
+  for (const position of chains.keys()) gateway.serve(position)
+  const cursor = {
+    ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
+    ...{ block: block(2), isRemoved: false, logIndex: 1 },
+  }
+  assert.equal(await gateway.resume('a', LOGS, { tell() {}, lost: assert.fail }, cursor), 'unknown')
+  await scope.close()
+})
+
+test('a subscription resumes over a limited number of blocks', async () => {
+  await using scope = openScope('test')
+  const most = eventLimits.resumedBlocksMax.value
+  const block = (number: number): BlockRef => ({
+    number,
+    hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
+  })
+  const chain = Array.from({ length: most + 2 }, (_, number) => block(number))
+  const gateway = gatewayOf([chain.slice(0, 1), chain.slice(0, 2), chain.slice(0, -1), chain], scope)
+  const cursor = {
+    ...{ from: { position: 0, head: block(0) }, to: { position: 1, head: block(1) } },
+    ...{ block: block(1), isRemoved: false, logIndex: 0 },
+  }
+  const resume = (id: string) => gateway.resume(id, LOGS, { tell() {}, lost: assert.fail }, cursor)
+  for (const position of [0, 1, 2]) gateway.serve(position)
+  assert.equal(await resume('a'), 'resumed')
+  gateway.serve(3)
+  assert.equal(await resume('b'), 'unknown')
+})
+
+test('a limited number of subscriptions resumes at once, and one client cannot take all places', async () => {
+  const scope = openScope('test')
+  const block = (number: number): BlockRef => ({
+    number,
+    hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
+  })
+  const chain = [0, 1, 2, 3].map(block)
+  const gateway = gatewayOf([chain.slice(0, 2), chain.slice(0, 3), chain], scope)
+  for (const position of [0, 1, 2]) gateway.serve(position)
+  const cursor = {
+    ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
+    ...{ block: block(2), isRemoved: false, logIndex: 0 },
+  }
+  const most = eventLimits.resumingMax.value
+  const resume = (_: unknown, i: number) =>
+    gateway.resume(String(i), LOGS, { tell() {}, lost: assert.fail }, cursor)
+  const flood = Promise.all(Array.from({ length: most + 3 }, resume))
+  assert.equal(
+    await gateway.resume('other', LOGS, { tell() {}, lost: assert.fail, client: 2 }, cursor),
+    'resumed',
+  )
+  assert.equal((await flood).filter((outcome) => outcome === 'resumed').length, most * 0.8)
+  assert.equal(await resume(0, most), 'resumed')
+  await scope.close()
+})
+
+test('a gateway that began later tells each new head behind a cursor', async () => {
+  const scope = openScope('test')
+  const block = (number: number): BlockRef => ({
+    number,
+    hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
+  })
+  const chain = [0, 1, 2, 3, 4, 5].map(block)
+  const chains = [2, 3, 4, 5, 6].map((length) => chain.slice(0, length))
+  const gateway = gatewayOf(chains, scope)
+  gateway.serve(4) // no replica tells the earlier moves any more
+  const cursor = {
+    ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
+    ...{ block: block(2), isRemoved: false, logIndex: 0 },
+  }
+  const told: number[] = []
+  const consumer = {
+    tell: (_: Uint8Array, at: Cursor) => void told.push(at.block.number),
+    lost: assert.fail,
+  }
+  assert.equal(await gateway.resume('a', HEADS, consumer, cursor), 'resumed')
+  assert.deepEqual(told, [3, 4, 5])
+  await scope.close()
+})
+
+test('a subscription gets cursors without events too, and none overtakes an event', async () => {
+  await using scope = openScope('test')
+  const age = eventLimits.cursorAgeBlocksMax.value
+  const chain = Array.from({ length: age + 3 }, (_, number) => ({
+    number,
+    hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
+  }))
+  const gateway = gatewayOf(
+    chain.map((_, i) => chain.slice(0, i + 1)),
+    scope,
+  )
+  const told: string[] = []
+  const cursors: Cursor[] = []
+  const tell = (result: Uint8Array, at: Cursor): void => {
+    told.push(`${result === NO_EVENT ? 'cursor' : 'head'} ${at.block.number}`)
+    if (result === NO_EVENT) cursors.push(at)
+  }
+  gateway.serve(0)
+  gateway.open('a', HEADS, { tell, lost: assert.fail, wantsCursors: true })
+  for (let position = 1; position <= age + 1; position++) gateway.serve(position)
+  await settle()
+  assert.deepEqual(told.splice(0), [
+    'cursor 0',
+    ...chain.slice(1, -1).map(({ number }) => `head ${number}`),
+    `cursor ${age + 1}`,
+  ])
+  gateway.close('a')
+  gateway.serve(age + 2)
+  await gateway.resume('b', HEADS, { tell, lost: assert.fail }, cursors[1] as Cursor)
+  assert.deepEqual(told, [`head ${age + 2}`])
+})
+
+test('other texts are no cursors', () => {
+  for (const text of ['', 'x', '1-2-3', `${'9'.repeat(99)}-1-1-1`]) assert.equal(cursorIn(text), undefined)
+})
+
+/** A gateway that has served each of these blocks, and a cursor at the first. */
+function afterHeads(count: number, scope: Scope) {
+  const chain = Array.from({ length: count + 1 }, (_, number) => ({
+    number,
+    hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
+  }))
+  const gateway = gatewayOf(
+    chain.map(({ number }) => chain.slice(0, number + 1)),
+    scope,
+  )
+  for (const { number } of chain) gateway.serve(number)
+  const [from, to] = chain.map((head) => ({ position: head.number, head })) as [ServedPlace, ServedPlace]
+  const cursor = { from, to, block: to.head, isRemoved: false, logIndex: 0 }
+  return { gateway, resume: () => gateway.resume('a', LOGS, { tell() {}, lost: assert.fail }, cursor) }
+}
+
+test('a cursor stays good while no replica answers', async () => {
+  const scope = openScope('test')
+  const { gateway, resume } = afterHeads(3, scope)
+  gateway.replicas.isAway = true
+  const outcome = resume()
+  await gateway.clock.advance(2 * eventLimits.blockReadTimeMaxMs.value)
+  assert.equal(await outcome, 'later')
+  gateway.replicas.isAway = false
+  assert.equal(await resume(), 'resumed')
+  await scope.close()
+})
+
+test('no more blocks are read for a subscription that is closed while it resumes', async () => {
+  const scope = openScope('test')
+  const { gateway, resume } = afterHeads(200, scope)
+  const outcome = resume()
+  gateway.close('a')
+  await outcome
+  assert.equal(gateway.replicas.reads, 0)
+  await scope.close()
+})

@@ -1,0 +1,30 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { shareReads } from './shared-reads.ts'
+
+test('subscribers that resume together cause one read of each part, and a later one reads anew', async () => {
+  const clock = createVirtualClock()
+  let reads = 0
+  const blocks = shareReads({ part: async (_, part) => `${part} ${++reads}` }, clock)
+  const read = (part: 'header' | 'receipts') => blocks.part('0x01' as BlockHash, part)
+  const together = Promise.all([read('header'), read('receipts'), read('header')])
+  await clock.advance(3_000)
+  assert.deepEqual(
+    [...(await together), await read('header')],
+    ['header 1', 'receipts 2', 'header 1', 'header 3'],
+  )
+})
+
+test('reads over the limit of characters are not kept', async () => {
+  const clock = createVirtualClock()
+  const large = 'x'.repeat(eventLimits.keptEventsCharactersMax.value + 1)
+  let reads = 0
+  const blocks = shareReads({ part: async () => (reads++, large) }, clock)
+  const read = () => blocks.part('0x01' as BlockHash, 'receipts')
+  await read()
+  await Promise.all([read(), clock.advance(1)])
+  assert.equal(reads, 2)
+})

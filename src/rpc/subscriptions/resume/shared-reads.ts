@@ -1,0 +1,31 @@
+/** When a gateway dies, thousands of its subscribers resume here and have missed the same blocks. Each block is read once for all. */
+import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import type { BlockReader } from '#rpc/subscriptions/read-block.ts'
+import type { Clock } from '#io/clock.ts'
+
+const CHARACTERS_MAX = eventLimits.keptEventsCharactersMax.value
+const KEPT_MS = 2_000
+
+export function shareReads(blocks: Pick<BlockReader, 'part'>, clock: Clock): Pick<BlockReader, 'part'> {
+  const reads = new Map<string, Promise<string | undefined>>()
+  let characters = 0
+  let sinceMs = 0
+  return {
+    async part(block, part) {
+      if (characters > CHARACTERS_MAX || clock.nowMs() - sinceMs > KEPT_MS) {
+        reads.clear()
+        characters = 0
+        sinceMs = clock.nowMs()
+      }
+      const key = `${part} ${block}`
+      const shared = reads.get(key)
+      // In a turn of its own, or else a long replay would keep all other requests waiting.
+      if (shared !== undefined) return clock.sleep(0).then(() => shared)
+      const read = blocks.part(block, part)
+      reads.set(key, read)
+      const json = await read
+      characters += json?.length ?? 0
+      return json
+    },
+  }
+}

@@ -1,0 +1,420 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { createPrng } from '#lib/prng.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { openScope } from '#lib/scope.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { errorText, resultText } from '#rpc/errors.ts'
+import { createGate } from '#rpc/gate.ts'
+import { rpcLimits } from '#rpc/limits.ts'
+import type { AnswerBody } from '#rpc/subscriptions/answer-texts.ts'
+import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
+import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
+import { sessionParts, SocketSession } from './socket-session.ts'
+import { createTestSocket, UPGRADE } from '#rpc/subscriptions/testing/test-socket.ts'
+
+const MAX = eventLimits.unreadEventsBytesMax.value
+const block = (number: number): BlockRef => ({
+  number,
+  hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
+})
+const call = (id: number, method: string, ...params: unknown[]) => ({ jsonrpc: '2.0', id, method, params })
+const result = (id: number, value: unknown) => ({ jsonrpc: '2.0', id, result: value })
+
+interface Call {
+  readonly id?: number
+  readonly method: string
+}
+
+/** Each method's result is its name. */
+const echo: AnswerBody = (body) => {
+  const read: Call | Call[] = JSON.parse(fromUtf8(body))
+  const calls = [read].flat().filter(({ id }) => id !== undefined)
+  return { jsons: calls.map(({ id, method }) => resultText(String(id), JSON.stringify(method))) }
+}
+
+function rig({ answer = echo, clientRequestsMax = 10_000, extraData = '0x' } = {}) {
+  const scope = openScope('test')
+  const meter = createMeterRegistry()
+  const metrics = createEventMetrics(meter)
+  const clock = createVirtualClock()
+  const header = utf8(resultText('1', JSON.stringify({ number: '0x1', size: '0x2', extraData })))
+  const events = createChainEvents(
+    {
+      ...{ clock, log: silent, metrics },
+      ask: async () => ({ batch: false, items: [{ kind: 'encoded', parts: [header] }] }),
+    },
+    scope,
+  )
+  const gate = createGate({ clientRequestsMax, bodyBytesMax: 1_000 }, { isShort: () => false, refused() {} })
+  const parts = { answer, events, gate, clock, random: createPrng('ids'), log: silent, metrics }
+  const shared = sessionParts(parts)
+  let ended = 0
+  const open = () => {
+    const socket = createTestSocket()
+    new SocketSession(socket, gate.messagesOf(UPGRADE), shared, () => ended++)
+    return socket
+  }
+  let position = 1
+  events.served({ position, head: block(1), safe: block(0), finalized: block(0) })
+  const grow = async (): Promise<void> => {
+    const [join, head] = [block(position), block(position + 1)]
+    events.learn({ position: ++position, change: { join, removed: [], added: [head] } })
+    events.served({ position, head, safe: block(0), finalized: block(0) })
+    await settle()
+  }
+  return { open, grow, clock, scope, meter, ended: () => ended }
+}
+
+/** Everything that is ready happens. */
+const settle = () => new Promise((later) => setImmediate(later))
+
+/** The id in the last answer. */
+const idIn = (got: readonly unknown[]): string => (got.at(-1) as { result: string }).result
+const notificationsOf = (got: readonly unknown[], id: string) =>
+  got.filter((one) => (one as { params?: { subscription: string } }).params?.subscription === id)
+
+test('requests, batches and notifications without an answer', async () => {
+  const { open, scope } = rig()
+  const socket = open()
+  socket.say(call(1, 'a'))
+  socket.say([call(2, 'b'), { jsonrpc: '2.0', method: 'silent' }, call(3, 'c')])
+  socket.say({ jsonrpc: '2.0', method: 'silent' })
+  socket.say([{ jsonrpc: '2.0', method: 'silent' }])
+  await settle()
+  assert.deepEqual(socket.got, [result(1, 'a'), [result(2, 'b'), result(3, 'c')]])
+  await scope.close()
+})
+
+test('a subscription gets each new head until it ends', async () => {
+  const { open, grow, scope } = rig()
+  const [socket, other] = [open(), open()]
+  socket.say(call(1, 'eth_subscribe', 'newHeads'))
+  await settle()
+  const id = idIn(socket.got)
+  assert.match(id, /^0x[1-9a-f][0-9a-f]{10,31}$/)
+  await grow()
+  const [notification] = notificationsOf(socket.got, id) as { params: { result: Record<string, unknown> } }[]
+  assert.equal(notification?.params.result['number'], '0x1')
+  assert.equal(notification.params.result['slotNumber'], null)
+  assert.ok(!('size' in notification.params.result))
+  other.say(call(2, 'eth_unsubscribe', id))
+  socket.say(call(3, 'eth_unsubscribe', id))
+  socket.say(call(4, 'eth_unsubscribe', id))
+  await settle()
+  const missing = { code: -32000, message: 'subscription not found' }
+  assert.deepEqual(other.got, [{ jsonrpc: '2.0', id: 2, error: missing }])
+  assert.deepEqual(socket.got.slice(-2), [result(3, true), { jsonrpc: '2.0', id: 4, error: missing }])
+  await grow()
+  assert.equal(notificationsOf(socket.got, id).length, 1)
+  await scope.close()
+})
+
+test('in a batch, subscriptions begin before the reads, and the answer comes before the first event', async () => {
+  const slow = Promise.withResolvers<void>()
+  const { open, grow, scope } = rig({
+    answer: async (body, asker) => {
+      await slow.promise
+      return echo(body, asker)
+    },
+  })
+  const socket = open()
+  const invalid = { jsonrpc: '1.0', id: 7 }
+  socket.say([
+    call(1, 'a'),
+    call(2, 'eth_subscribe', 'newHeads'),
+    invalid,
+    call(3, 'eth_subscribe', 'x'),
+    call(4, 'b'),
+  ])
+  await grow()
+  assert.equal(socket.got.length, 0)
+  slow.resolve()
+  await settle()
+  const [answers, ...events] = socket.got as [{ id: number; result: string }[], ...unknown[]]
+  assert.deepEqual(
+    answers.map(({ id }) => id),
+    [1, 2, 7, 3, 4],
+  )
+  assert.deepEqual([answers[0]?.result, answers[4]?.result], ['a', 'b'])
+  assert.equal(notificationsOf(events, answers[1]?.result ?? '').length, 1)
+  await scope.close()
+})
+
+test('a client that asks for cursors can go on behind one', async () => {
+  const { open, grow, scope } = rig()
+  const [first, second] = [open(), open()]
+  first.say(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
+  await settle()
+  await grow()
+  const { params } = first.got[2] as { params: { cursor: string } }
+  await grow()
+  second.say(call(2, 'eth_subscribe', 'newHeads', { cursor: params.cursor }))
+  await settle()
+  await grow()
+  assert.deepEqual(
+    second.got.map((message) => (message as { method?: string }).method),
+    [undefined, 'eth_subscription', 'drover_cursor', 'eth_subscription'],
+  )
+  for (const cursor of ['x', 7, null]) second.say(call(3, 'eth_subscribe', 'logs', { cursor }))
+  await settle()
+  const errors = second.got.slice(4).map((message) => (message as { error: { code: number } }).error.code)
+  assert.deepEqual(
+    errors.toSorted((a, b) => a - b),
+    [-32602, -32602, -32602],
+  )
+  await scope.close()
+})
+
+test('who answers hears that a client has its answer, and hears nothing where the client left before', async () => {
+  let sent = 0
+  const answer: AnswerBody = async (body, asker) => ({ ...(await echo(body, asker)), sent: () => sent++ })
+  const { open, scope } = rig({ answer })
+  const socket = open()
+  socket.say(call(1, 'a'))
+  await settle()
+  assert.equal(sent, 1)
+  socket.unread = 10
+  socket.say(call(2, 'b'))
+  await settle()
+  assert.equal(sent, 1)
+  socket.unread = 0
+  socket.say(call(3, 'c'))
+  assert.equal(sent, 2, 'before the next request is answered')
+  const gone = open()
+  gone.say(call(4, 'd'))
+  gone.leave()
+  await settle()
+  assert.equal(sent, 3)
+  await scope.close()
+})
+
+test('eth_subscribe without an id has no answer, and sends events', async () => {
+  const { open, grow, scope } = rig()
+  const socket = open()
+  socket.say({ jsonrpc: '2.0', method: 'eth_subscribe', params: ['newHeads'] })
+  await grow()
+  assert.equal(socket.got.length, 1)
+  await scope.close()
+})
+
+test('a client that does not read its events is closed and counted; a long answer is no reason', async () => {
+  const { open, grow, scope, meter } = rig({ extraData: `0x${'00'.repeat(MAX / 4)}` })
+  const socket = open()
+  socket.say(call(1, 'eth_subscribe', 'newHeads'))
+  await settle()
+  socket.unread = 2 * MAX
+  await grow()
+  assert.deepEqual(socket.closed, []) // half of that is events; the rest may be a long answer
+  socket.say(call(2, 'an answer is no sign that the client reads'))
+  await settle()
+  await grow()
+  assert.deepEqual(socket.closed, [[1013, 'notifications are not read fast enough']])
+  assert.match(meter.render(), /drover_events_sockets_closed_total\{reason="slow"\} 1/)
+  const { length } = socket.got
+  await grow()
+  assert.equal(socket.got.length, length)
+  await scope.close()
+})
+
+test('all that a client missed behind its cursor may come at once', async () => {
+  const { open, grow, scope } = rig({ extraData: `0x${'00'.repeat(MAX / 4 - 260)}` })
+  const [first, second] = [open(), open()]
+  first.say(call(1, 'eth_subscribe', 'newHeads', { cursor: true }))
+  await settle()
+  for (let i = 0; i < 3; i++) await grow()
+  const { params } = first.got[2] as { params: { cursor: string } }
+  second.unread = 2 * MAX
+  second.say(call(2, 'eth_subscribe', 'newHeads', { cursor: params.cursor }))
+  await settle()
+  assert.equal(notificationsOf(second.got, (second.got[0] as { result: string }).result).length, 3)
+  assert.deepEqual(second.closed, [])
+  await scope.close()
+})
+
+test('a client whose batch is answered late has a limit for the events that wait for it', async () => {
+  const { open, grow, scope } = rig({
+    answer: () => new Promise(() => {}),
+    extraData: `0x${'00'.repeat(MAX / 4)}`,
+  })
+  const socket = open()
+  const most = eventLimits.heldEventsBytesMax.value / (MAX / 2)
+  socket.say([call(1, 'slow'), call(2, 'eth_subscribe', 'newHeads')])
+  for (let i = 1; i < most; i++) await grow()
+  assert.deepEqual(socket.closed, [])
+  await grow()
+  assert.deepEqual(socket.closed, [[1013, 'notifications would be missing, subscribe again']])
+  await scope.close()
+})
+
+test('over a limit an invalid call is answered too', async () => {
+  const { open, scope } = rig({ answer: () => new Promise(() => {}), clientRequestsMax: 1 })
+  const socket = open()
+  socket.say(call(1, 'slow'))
+  socket.say({ jsonrpc: '2.0', id: 2 })
+  await settle()
+  assert.deepEqual(socket.got, [
+    { jsonrpc: '2.0', id: 2, error: { code: -32600, message: 'invalid request' } },
+  ])
+  await scope.close()
+})
+
+test('over a limit each call hears it, with its id', async () => {
+  const { open, scope } = rig({ answer: () => new Promise(() => {}), clientRequestsMax: 1 })
+  const socket = open()
+  socket.say(call(1, 'slow'))
+  socket.say([call(2, 'a'), call(3, 'b')])
+  await settle()
+  assert.deepEqual(
+    (socket.got[0] as { id: number; error: { code: number } }[]).map(({ id, error }) => [id, error.code]),
+    [
+      [2, -32005],
+      [3, -32005],
+    ],
+  )
+  await scope.close()
+})
+
+test('there is a limit for the subscriptions of one connection', async () => {
+  const { open, scope } = rig()
+  const socket = open()
+  const max = eventLimits.subscriptionsMax.value
+  for (let i = 0; i <= max; i++) socket.say(call(i, 'eth_subscribe', 'syncing'))
+  await settle()
+  assert.match(
+    JSON.stringify(socket.got),
+    /"id":4096,"error":{"code":-32005,"message":"too many subscriptions/,
+  )
+  assert.equal(socket.got.filter((one) => 'result' in (one as object)).length, max)
+  await scope.close()
+})
+
+test('long criteria count for the client, until their subscriptions end', async () => {
+  const { open, scope } = rig()
+  const topics = [Array.from({ length: 1_000 }, (_, i) => `0x${String(i).padStart(64, '0')}`)]
+  const wide = call(1, 'eth_subscribe', 'logs', { topics })
+  const fitting = Math.floor(
+    rpcLimits.clientSubscriptionsBytesMax.value / (JSON.stringify(wide).length + 512),
+  )
+  const [first, second] = [open(), open()]
+  for (let i = 0; i < fitting; i++) first.say(wide)
+  second.say(wide)
+  await settle()
+  assert.equal(first.got.filter((one) => 'result' in (one as object)).length, fitting)
+  assert.match(JSON.stringify(second.got), /-32005.*too many subscriptions of one client/)
+  first.leave()
+  second.say(wide)
+  await settle()
+  assert.ok('result' in (second.got[1] as object))
+  await scope.close()
+})
+
+test('a message that is not JSON is answered, and the connection ends', async () => {
+  const { open, scope } = rig()
+  const socket = open()
+  socket.say('{"id":')
+  await settle()
+  assert.deepEqual(socket.got, [
+    { jsonrpc: '2.0', id: null, error: { code: -32700, message: 'parse error' } },
+  ])
+  assert.deepEqual(socket.closed, [[1000, '']])
+  await scope.close()
+})
+
+test('a drain answers what is under way, and then closes', async () => {
+  const slow = Promise.withResolvers<void>()
+  const { open, scope, ended } = rig({
+    answer: async (body, asker) => {
+      await slow.promise
+      return echo(body, asker)
+    },
+  })
+  const [busy, idle] = [open(), open()]
+  busy.say(call(1, 'a'))
+  for (const socket of [busy, idle]) socket.drain()
+  busy.say(call(2, 'too late'))
+  assert.deepEqual([busy.closed, idle.closed], [[], [[1001, 'this server stops']]])
+  slow.resolve()
+  await settle()
+  assert.deepEqual([busy.got, busy.closed], [[result(1, 'a')], [[1001, 'this server stops']]])
+  for (const socket of [busy, idle]) socket.leave()
+  assert.equal(ended(), 2)
+  await scope.close()
+})
+
+/** Odd blocks have two transactions. Block 3 cannot be traced, and the first trace must be asked for again. */
+function tracedChain(parentOf = (number: number) => `0x${number - 1}`): AnswerBody {
+  let traces = 0
+  return (body) => {
+    const {
+      method,
+      params: [name],
+    } = JSON.parse(fromUtf8(body))
+    const found = {
+      number: name,
+      hash: name,
+      parentHash: parentOf(Number(name)),
+      transactions: name % 2 === 1 ? ['a', 'b'] : [],
+    }
+    if (method === 'eth_getBlockByNumber') return { jsons: [resultText('1', JSON.stringify(found))] }
+    if (traces++ === 0) return { error: { code: -32005, message: 'busy' } }
+    return {
+      jsons: [name === '0x3' ? errorText('1', { code: -32000, message: 'no state' }) : resultText('1', '[]')],
+    }
+  }
+}
+
+test('traceChain waits for its reader, and tells the blocks with transactions and the last one', async () => {
+  const { open, clock, scope } = rig({ answer: tracedChain() })
+  const socket = open()
+  socket.unread = 1
+  socket.say(call(1, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
+  await settle()
+  socket.say(call(2, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
+  await clock.advance(1_000)
+  assert.match(JSON.stringify(socket.got.at(-1)), /traces another range/)
+  socket.unread = 0
+  await clock.advance(1_000)
+  assert.deepEqual(
+    socket.got.slice(2).map((one) => (one as { params: { result: unknown } }).params.result),
+    [
+      { block: '0x1', hash: '0x1', traces: [] },
+      { block: '0x3', hash: '0x3', traces: [{ txHash: 'a', error: 'no state' }, null] },
+      { block: '0x4', hash: '0x4', traces: [] },
+    ],
+  )
+  socket.say(call(3, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
+  await settle()
+  socket.say(call(4, 'debug_unsubscribe', idIn(socket.got)))
+  await clock.advance(1_000)
+  assert.deepEqual([socket.got.at(-1), socket.closed], [result(4, true), []])
+  await scope.close()
+})
+
+test('traceChain never goes on with the blocks of another branch', async () => {
+  const { open, clock, scope } = rig({ answer: tracedChain(() => '0xff') })
+  const socket = open()
+  socket.say(call(1, 'debug_subscribe', 'traceChain', '0x0', '0x4'))
+  await settle()
+  await clock.advance(1_000)
+  assert.equal(socket.got.length, 2)
+  assert.match(JSON.stringify(socket.closed), /1013/)
+  await scope.close()
+})
+
+test('a server without pending transactions refuses their subscription, and says where they are', async () => {
+  const { open, scope } = rig()
+  const socket = open()
+  socket.say(call(1, 'eth_subscribe', 'newPendingTransactions'))
+  await settle()
+  const error = {
+    code: -32601,
+    message: 'a replica hears of no pending transactions: subscribe at a gateway',
+  }
+  assert.deepEqual(socket.got, [{ jsonrpc: '2.0', id: 1, error }])
+  await scope.close()
+})

@@ -1,0 +1,281 @@
+/**
+ * JSON-RPC over one WebSocket. A message is answered like a body over HTTP, with the same limits and errors, and
+ * may also subscribe. Messages do not wait for each other. A client that does not read its notifications is
+ * closed, so that nothing is kept for it without end.
+ */
+import type { Burst } from '#chain/block/head-context.ts'
+import { type Parts, sizeOf } from '#lib/bytes.ts'
+import { Room } from '#lib/fairness/room.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import type { ServedWebSocket, WebSocketServer } from '#io/net/web-socket.ts'
+import type { Random } from '#io/random.ts'
+import { type Body, type Call, readBody } from '#rpc/envelope.ts'
+import { CODE, errorText, type RpcError } from '#rpc/errors.ts'
+import type { MessageGate, RpcGate } from '#rpc/gate.ts'
+import {
+  type AnswerBody,
+  asMessage,
+  bodyOf,
+  callsIn,
+  refusalTexts,
+  textsOf,
+} from '#rpc/subscriptions/answer-texts.ts'
+import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
+import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import type { CloseReason, EventMetrics } from '#rpc/subscriptions/metrics.ts'
+import type { PendingEvents } from '#rpc/subscriptions/pending-events.ts'
+import {
+  createSocketSubscriptions,
+  isSubscriptionCall,
+  type SocketSubscriptions,
+  type SubscriptionAnswer,
+} from './socket-subscriptions.ts'
+
+const UNREAD_BYTES_MAX = eventLimits.unreadEventsBytesMax.value
+const PARSE_ERROR = errorText('null', { code: CODE.parse, message: 'parse error' })
+
+/** Codes of RFC 6455 §7.4.1, and 1013 of IANA's registry: try again later. */
+const FAREWELLS = {
+  slow: [1013, 'notifications are not read fast enough'],
+  missed: [1013, 'notifications would be missing, subscribe again'],
+  failed: [1011, 'a request failed'],
+  draining: [1001, 'this server stops'],
+  malformed: [1000, ''], // as geth: the next message may be the rest of a broken one
+} as const satisfies Record<CloseReason, readonly [code: number, text: string]>
+
+export interface SocketParts {
+  readonly answer: AnswerBody
+  /** Charges a call that a subscription makes for its user. An error refuses it. */
+  readonly charge?: (body: Uint8Array) => RpcError | undefined
+  readonly events: ChainEvents
+  /** Undefined at a replica, which does not hear of them. */
+  readonly pending?: PendingEvents | undefined
+  /** Of a gateway that shares its head: whether it gets a read grant in time. */
+  readonly isCurrent?: ((signal: AbortSignal) => Promise<boolean>) | undefined
+  readonly gate: RpcGate
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly metrics: EventMetrics
+}
+
+interface SessionParts extends SocketParts {
+  readonly collected: Room
+  readonly together: WebSocketServer['together']
+  /** Sessions that got notifications in this turn. */
+  readonly notified: SocketSession[]
+}
+
+/** Adds what all sessions of a server share. */
+export function sessionParts(
+  parts: SocketParts,
+  together: SessionParts['together'] = (run) => run(),
+): SessionParts {
+  return { ...parts, together, collected: new Room(eventLimits.socketCollectedBytesMax.value), notified: [] }
+}
+
+type Calls = Extract<Body, { kind: 'calls' }>
+/** An answer that the session produces itself. */
+type Own = SubscriptionAnswer | undefined
+
+export class SocketSession {
+  readonly #socket: ServedWebSocket
+  readonly #gate: MessageGate
+  readonly #parts: SessionParts
+  readonly #subscriptions: SocketSubscriptions
+  readonly #gone = new AbortController()
+  /** Callbacks of answers that the operating system may not have accepted yet. */
+  #sent: (() => void)[] = []
+  /** Of the messages of this turn. */
+  #burst: Burst | undefined
+  #underWay = 0
+  #isDraining = false
+  #isClosed = false
+  /** Bytes of notifications, less all bytes that the client has read since. Other unread bytes belong to answers. */
+  #notifiedBytes = 0
+  /** After the last write. */
+  #unreadBytes = 0
+  /** Notifications of this turn. They leave together, because a write costs far more than its bytes. */
+  #unsent: Parts[] | undefined
+
+  /** @param ended called once, when the connection is closed */
+  constructor(socket: ServedWebSocket, gate: MessageGate, parts: SessionParts, ended: () => void) {
+    this.#socket = socket
+    this.#gate = gate
+    this.#parts = parts
+    this.#subscriptions = createSocketSubscriptions({
+      ...parts,
+      gate,
+      send: this.#notify.bind(this),
+      mayBegin:
+        parts.isCurrent &&
+        (async () => (await parts.isCurrent?.(this.#gone.signal)) === true && !this.#isClosed),
+      lost: () => this.#close('missed'),
+      traces: {
+        clock: parts.clock,
+        ask: (call, signal) => this.#askFor(call, signal),
+        isReady: () => socket.unreadBytes() === 0,
+        tell: (notification) => this.#send(notification),
+      },
+    })
+    socket.onMessage((bytes) => {
+      if (!this.#isDraining && !this.#isClosed) void this.#take(bytes)
+    })
+    socket.onDraining(() => {
+      this.#isDraining = true
+      this.#endIfDrained()
+    })
+    socket.onLost(() => {
+      this.#isClosed = true
+      this.#gone.abort('the connection is lost')
+      this.#subscriptions.closeAll()
+      ended()
+    })
+  }
+
+  async #take(bytes: Uint8Array): Promise<void> {
+    this.#confirm()
+    const body = readBody(bytes)
+    if (body.kind === 'refused') {
+      this.#send([body.json])
+      if (body.json === PARSE_ERROR) this.#close('malformed')
+      return
+    }
+    const refusal = this.#gate.enter(bytes.length)
+    if (refusal !== undefined) return this.#send(asMessage(refusalTexts(body.items, refusal), body.batch))
+    this.#underWay++
+    try {
+      await this.#answer(body, bytes)
+    } catch (thrown) {
+      this.#parts.log.error('a request over a WebSocket failed', {
+        error: messageOf(thrown),
+        code: faultCode(thrown),
+      })
+      this.#close('failed') // its client would wait for an answer
+    } finally {
+      this.#underWay--
+      this.#gate.left(bytes.length)
+      this.#endIfDrained()
+    }
+  }
+
+  /** Subscriptions begin before the other calls of a batch are read, so that no block falls between them. */
+  async #answer({ batch, items }: Calls, bytes: Uint8Array): Promise<void> {
+    const begun = items.map(async (item): Promise<Own> => {
+      if (item.kind === 'refused') return { json: item.json, granted: undefined }
+      return isSubscriptionCall(item.call) ? this.#subscriptions.answer(item.call) : undefined
+    })
+    const burst = this.#burstNow()
+    const own = await Promise.all(begun)
+    const granted = own.flatMap((answer) => answer?.granted ?? [])
+    const others = callsIn(items.filter((_, i) => own[i] === undefined))
+    const body = others.length === items.length ? bytes : bodyOf(others, batch)
+    const asker = { signal: this.#gone.signal, client: this.#gate.client, burst }
+    const answer = others.length === 0 ? { jsons: [] } : await this.#parts.answer(body, asker)
+    const { texts, sent } = await textsOf(answer, others, { ...asker, room: this.#parts.collected })
+    const joined = items.flatMap((item, i): readonly Parts[] => {
+      const mine = own[i]
+      if (mine !== undefined) return mine.json === undefined ? [] : [[mine.json]]
+      return item.kind === 'call' && item.call.notification ? [] : texts.splice(0, 1)
+    })
+    this.#send(asMessage(joined, batch))
+    // These notifications count as part of the answer, because resuming from a cursor may produce many.
+    for (const notification of this.#subscriptions.release(granted)) this.#send(notification)
+    if (sent !== undefined) this.#sent.push(sent)
+    this.#confirm()
+  }
+
+  /** A request that a subscription makes counts as its client's, until its answer is whole. */
+  async #askFor(call: Call, signal: AbortSignal): Promise<Parts> {
+    const body = bodyOf([call], false)
+    const error = this.#parts.charge?.(body) ?? this.#gate.enter(body.length)
+    if (error !== undefined) return [errorText(call.idText, error)]
+    try {
+      const asker = { signal, client: this.#gate.client }
+      const answer = await this.#parts.answer(body, asker)
+      const { texts } = await textsOf(answer, [call], { ...asker, room: this.#parts.collected })
+      return asMessage(texts, false)
+    } finally {
+      this.#gate.left(body.length)
+    }
+  }
+
+  /** A message of a later turn must not join it: its client may have seen a later head elsewhere. */
+  #burstNow(): Burst {
+    if (this.#burst === undefined) void Promise.resolve().then(() => (this.#burst = undefined))
+    return (this.#burst ??= { head: undefined })
+  }
+
+  #confirm(): void {
+    if (this.#isClosed || this.#sent.length === 0 || this.#socket.unreadBytes() > 0) return
+    for (const sent of this.#sent.splice(0)) sent()
+  }
+
+  #send(message: Parts): void {
+    if (message.length === 0 || this.#isClosed) return
+    this.#flush()
+    this.#write([message])
+    this.#countUnread()
+  }
+
+  #write(messages: readonly Parts[]): void {
+    const readBytes = this.#unreadBytes && Math.max(0, this.#unreadBytes - this.#socket.unreadBytes())
+    this.#notifiedBytes = Math.max(0, this.#notifiedBytes - readBytes)
+    this.#socket.send(...messages)
+  }
+
+  /** After each write. */
+  #countUnread(): void {
+    this.#unreadBytes = this.#socket.unreadBytes()
+    this.#notifiedBytes = Math.min(this.#notifiedBytes, this.#unreadBytes)
+  }
+
+  #notify(notification: Parts): void {
+    if (this.#isClosed) return
+    this.#notifiedBytes += sizeOf(notification)
+    if (this.#unsent !== undefined) return void this.#unsent.push(notification)
+    this.#unsent = [notification]
+    if (this.#parts.notified.push(this) === 1) void Promise.resolve().then(() => this.#flushAll())
+  }
+
+  #flushAll(): void {
+    const sessions = this.#parts.notified.splice(0).filter((session) => session.#unsent !== undefined)
+    this.#parts.together(() => {
+      for (const session of sessions) session.#writeUnsent()
+    })
+    for (const session of sessions) session.#closeIfSlow()
+  }
+
+  #flush(): void {
+    if (this.#unsent === undefined) return
+    this.#writeUnsent()
+    this.#closeIfSlow()
+  }
+
+  #writeUnsent(): void {
+    const unsent = this.#unsent
+    this.#unsent = undefined
+    if (unsent !== undefined) this.#write(unsent)
+  }
+
+  #closeIfSlow(): void {
+    this.#countUnread()
+    if (this.#notifiedBytes > UNREAD_BYTES_MAX) this.#close('slow')
+  }
+
+  #endIfDrained(): void {
+    if (this.#isDraining && this.#underWay === 0) this.#close('draining')
+  }
+
+  #close(reason: CloseReason): void {
+    if (this.#isClosed) return
+    this.#isClosed = true
+    this.#flush()
+    this.#parts.metrics.closed.add(1, { reason })
+    this.#subscriptions.closeAll()
+    const [code, text] = FAREWELLS[reason]
+    this.#socket.close(code, text)
+  }
+}

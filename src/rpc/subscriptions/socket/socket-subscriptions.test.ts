@@ -1,0 +1,41 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { createPrng } from '#lib/prng.ts'
+import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
+import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import { cursorText } from '#rpc/subscriptions/resume/cursor.ts'
+import { createSocketSubscriptions } from './socket-subscriptions.ts'
+
+test('a replay that does not fit beside others is refused for now, and its connection stays', async () => {
+  const block = { number: 1, hash: `0x${'1'.repeat(64)}` } as BlockRef
+  const place = { position: 1, head: block }
+  const at = { from: place, to: place, block, isRemoved: false, logIndex: 0 }
+  const missed = new Uint8Array(0.4 * eventLimits.heldEventsBytesMax.value)
+  const events: Partial<ChainEvents> = {
+    async resume(_id, _interest, { tell }) {
+      tell(missed, at)
+      return 'resumed'
+    },
+    close() {},
+    finalized: () => block,
+  }
+  const subscriptions = createSocketSubscriptions({
+    ...{ events: events as ChainEvents, random: createPrng(1), traces: {} as never },
+    ...{ send: () => assert.fail('it is held'), lost: assert.fail },
+    gate: { client: 'a' as never, subscribe: () => undefined, ended() {} },
+  })
+  const params = ['logs', { cursor: cursorText(at) }]
+  const resume = () =>
+    subscriptions.answer({
+      idText: '1',
+      method: 'eth_subscribe',
+      params,
+      requestText: '',
+      notification: false,
+    })
+  const answers = await Promise.all([resume(), resume(), resume()])
+  assert.match(String(answers[2].json), /-32005/)
+  assert.equal(subscriptions.release(answers.flatMap(({ granted }) => granted ?? [])).length, 2)
+  assert.notEqual((await resume()).granted, undefined)
+})

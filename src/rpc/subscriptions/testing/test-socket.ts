@@ -1,0 +1,39 @@
+/** The WebSocket of a user, whose messages and farewell a test reads. */
+import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
+import type { ServedWebSocket } from '#io/net/web-socket.ts'
+
+export interface TestSocket extends ServedWebSocket {
+  /** Parsed messages to the user. */
+  readonly got: unknown[]
+  readonly closed: (readonly [code: number, reason: string])[]
+  /** What the user has not read. */
+  unread: number
+  say(message: unknown): void
+  drain(): void
+  leave(): void
+}
+
+/** The request that a test's WebSocket began with. */
+export const UPGRADE = { method: 'GET', headers: {}, remote: '10.0.0.1' }
+
+export function createTestSocket(): TestSocket {
+  let onMessage = (_message: Uint8Array): void => {}
+  let onLost = (): void => {}
+  let onDraining = (): void => {}
+  const socket: TestSocket = {
+    got: [],
+    closed: [],
+    unread: 0,
+    send: (...messages) =>
+      void socket.got.push(...messages.map((one) => JSON.parse(fromUtf8(joinParts(one))))),
+    unreadBytes: () => socket.unread,
+    onMessage: (handler) => void (onMessage = handler),
+    onLost: (handler) => void (onLost = handler),
+    onDraining: (handler) => void (onDraining = handler),
+    close: (code, reason) => void socket.closed.push([code, reason]),
+    say: (message) => onMessage(utf8(typeof message === 'string' ? message : JSON.stringify(message))),
+    drain: () => onDraining(),
+    leave: () => onLost(),
+  }
+  return socket
+}

@@ -1,0 +1,50 @@
+/**
+ * Finds the path between two served heads from the moves of the cluster's head. If moves are missing, block
+ * headers fill the gap. Replicas keep only the latest moves, so a gateway that is new or was cut off cannot know which
+ * older blocks were heads. All of these blocks are listed as heads.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { HeadChange, HeadMove } from '#chain/block/head-move.ts'
+import { createLineage } from '#rpc/subscriptions/machine/lineage.ts'
+import type { ServedMove, ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
+import { eventLimits } from './limits.ts'
+import type { BlockReader } from './read-block.ts'
+
+export interface Ways {
+  learn(move: HeadMove): void
+  /** Undefined where headers have to be read first. */
+  known(from: ServedPlace, to: ServedPlace): ServedMove | undefined
+  /** Undefined where the way cannot be known any more, or is too long. */
+  find(from: ServedPlace, to: ServedPlace): Promise<ServedMove | undefined>
+}
+
+export function createWays({ parentOf }: Pick<BlockReader, 'parentOf'>): Ways {
+  const lineage = createLineage(eventLimits.keptBlocksMax.value)
+
+  const moveOf = (change: HeadChange, from: ServedPlace, to: ServedPlace): ServedMove => {
+    // Prefer the position at which the block became the head: `from.position` may be a later change of
+    // finality.
+    const since = lineage.headAt(from.head.hash) ?? from.position
+    const wasHead = ({ hash }: BlockRef): boolean =>
+      hash === to.head.hash || !lineage.isNamed(hash) || (lineage.headAt(hash) ?? 0) > since
+    return { from, to, change, heads: change.added.filter(wasHead) }
+  }
+  const find: Ways['find'] = async (from, to) => {
+    for (let read = 0; read <= eventLimits.parentsReadMax.value; read++) {
+      const change = lineage.between(from.head, to.head)
+      if (!('parentless' in change)) return moveOf(change, from, to)
+      const parent = await parentOf(change.parentless)
+      if (parent === undefined) return undefined
+      lineage.learnParent(change.parentless.hash, parent)
+    }
+    return undefined
+  }
+  return {
+    find,
+    learn: lineage.learn,
+    known(from, to) {
+      const change = lineage.between(from.head, to.head)
+      return 'parentless' in change ? undefined : moveOf(change, from, to)
+    },
+  }
+}

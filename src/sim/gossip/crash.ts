@@ -1,0 +1,42 @@
+/** Many nodes die at once. How many survivors does a broadcast reach, at once and after cycles of repair? */
+import type { Prng } from '#lib/prng.ts'
+import type { PeerSets } from '#gossip/hyparview/peer-sets.ts'
+import { nodeWith } from './grow.ts'
+import { World } from './world.ts'
+
+/** How a node notices a death: the link breaks at once, a send fails, or a send or a keep-alive fails. */
+export const DETECTORS = ['break', 'send', 'keep-alive'] as const
+
+export interface Crash {
+  readonly share: number
+  readonly detector: (typeof DETECTORS)[number]
+  /** A node that is cut off joins again, through a living contact. */
+  readonly rejoins: boolean
+}
+
+const KEEP_ALIVE_MS = 200
+
+/**
+ * Shares of the survivors that are reached: by a broadcast in the moment of the crash, on the tree from before it, and
+ * by one after each of two cycles. `grown` does not change.
+ */
+export function crash(
+  grown: readonly PeerSets<number>[],
+  { share, detector, rejoins }: Crash,
+  prng: Prng,
+): number[] {
+  const order = grown.map((_, node) => ({ node, place: prng.unit() })).sort((a, b) => a.place - b.place)
+  const survivors = order.map(({ node }) => node)
+  const victims = survivors.splice(0, Math.round(share * grown.length))
+  const [origin, contact] = [prng.pick(survivors), prng.pick(survivors)]
+  const copies = grown.map((node, self) => nodeWith(self, node, prng))
+  const world = new World(copies, prng, rejoins ? { contact: () => contact } : {})
+  world.broadcast(origin).rest()
+  world.kill(victims, detector === 'break' ? 'breakingLinks' : 'silently')
+  if (detector === 'keep-alive')
+    for (const node of survivors) world.after(prng.between(1, KEEP_ALIVE_MS), node, { kind: 'probe' })
+  return [0, 1, 2].map((cycle) => {
+    if (cycle > 0) world.everywhere('cycle').rest()
+    return world.broadcast(origin).rest().reached.size / survivors.length
+  })
+}

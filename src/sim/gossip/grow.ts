@@ -1,0 +1,54 @@
+/** Grows an overlay as the HyParView paper does: nodes join one by one through the first, and then cycles run. */
+import type { Prng } from '#lib/prng.ts'
+import {
+  PEER_OPTIONS,
+  type PeerEffect,
+  type PeerEvent,
+  type PeerOptions,
+} from '#gossip/hyparview/messages.ts'
+import { PeerSets } from '#gossip/hyparview/peer-sets.ts'
+
+/** So many nodes run their cycle together. The processor then overlaps their waits for memory. */
+const AT_ONCE = 32
+const CYCLE = { kind: 'cycle' } as const
+const CONTACT = { kind: 'contactFound', peer: 0 } as const
+
+/** A node is named by its index. Messages take no time, and none is lost. */
+export function grow(count: number, prng: Prng, cycles = 50): PeerSets<number>[] {
+  const nodes = Array.from({ length: count }, (_, self) => new PeerSets(self, PEER_OPTIONS, prng))
+  const settle = (some: readonly PeerSets<number>[], event: PeerEvent<number>): void => {
+    const effects: PeerEffect<number>[] = []
+    for (const node of some) node.step(event, effects)
+    for (let i = 0; i < effects.length; i++) {
+      const effect = effects[i] as PeerEffect<number>
+      if ('to' in effect) nodes[effect.to]?.step(effect, effects)
+    }
+  }
+  for (const node of nodes) settle([node], CONTACT)
+  for (let cycle = 0; cycle < cycles; cycle++)
+    for (let i = 0; i < count; i += AT_ONCE) settle(nodes.slice(i, i + AT_ONCE), CYCLE)
+  return nodes
+}
+
+/** A node that has these peers already. */
+export function nodeWith(
+  self: number,
+  {
+    active,
+    passive = [],
+    options = PEER_OPTIONS,
+  }: {
+    readonly active: readonly number[]
+    readonly passive?: readonly number[]
+    readonly options?: PeerOptions
+  },
+  prng: Prng,
+): PeerSets<number> {
+  const node = new PeerSets(self, options, prng)
+  for (const from of active) node.step({ kind: 'accept', from, to: self }, [])
+  node.step(
+    { kind: 'shuffleReply', from: self, to: self, sample: { peers: passive, ages: passive.map(() => 0) } },
+    [],
+  )
+  return node
+}

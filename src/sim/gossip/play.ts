@@ -1,0 +1,144 @@
+/**
+ * The playground without its page. A script of actions and a seed give a list of moments, the same in every JavaScript
+ * engine. So the page steps back by showing an earlier moment.
+ */
+import { createPrng, type Prng } from '#lib/prng.ts'
+import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'
+import { nodeWith } from './grow.ts'
+import { type Message, World } from './world.ts'
+
+export const NODES_MAX = 26
+/** Small sets, so that a picture of ten nodes is no mesh. */
+const OPTIONS = { ...PEER_OPTIONS, activeMax: 3, passiveMax: 6, activeWalk: 3, passiveWalk: 2 }
+/** The example of Oren Eini's articles "Gossip much?". Its root is F. */
+const ARTICLE_LINKS = ['FE', 'FG', 'FJ', 'EG', 'EI', 'GH', 'JI', 'IH', 'HC', 'CB', 'CA', 'BD', 'BA', 'AD']
+const HOP_MS = 10
+const SLOW_HOP_MS = 400
+
+export interface Script {
+  readonly seed: string
+  readonly preset: 'article' | 'one node'
+  /** `article`: of two payloads that cross at equal depth only one is pruned in each broadcast, as in the article. */
+  readonly mode: 'tree' | 'flood' | 'article'
+  readonly actions: readonly Action[]
+}
+
+/** For `add`, the node is the contact. `slow` makes a slow node fast again. */
+export interface Action {
+  readonly kind: 'add' | 'broadcast' | 'kill' | 'slow' | 'cycle'
+  readonly node: number
+}
+
+export interface Moment {
+  /** The index of the action that led to it; −1 at the start. */
+  readonly action: number
+  readonly log: readonly string[]
+  readonly sent: readonly Message[]
+  readonly nodes: readonly NodePicture[]
+  /** For each broadcast so far. The first message is the client's to the origin, as the article counts. */
+  readonly broadcasts: readonly Readonly<
+    Record<'payloads' | 'ihave' | 'prune' | 'graft' | 'reached', number>
+  >[]
+}
+
+interface NodePicture extends Readonly<Record<'active' | 'passive' | 'lazy', readonly number[]>> {
+  readonly state: 'dead' | 'slow' | 'well'
+  readonly isReached: boolean
+}
+
+export function nameOf(node: number): string {
+  return String.fromCharCode(65 + node)
+}
+
+export function play(script: Script): Moment[] {
+  const stage = new Stage(script)
+  const moments = [stage.moment(-1, [])]
+  for (const [index, action] of script.actions.entries()) {
+    stage.act(action)
+    moments.push(stage.moment(index, [`${action.kind} ${nameOf(action.node)}`]))
+    while (stage.world.advance()) {
+      const moment = stage.moment(index, [])
+      if (moment.sent.length > 0 || JSON.stringify(moment.nodes) !== JSON.stringify(moments.at(-1)?.nodes))
+        moments.push(moment)
+    }
+  }
+  return moments
+}
+
+class Stage {
+  readonly world: World
+  readonly #prng: Prng
+  readonly #mode: Script['mode']
+  readonly #slow = new Set<number>()
+  /** Sender and receiver of the prunes that article mode leaves out. */
+  readonly #unpruned = new Set<string>()
+  readonly #sent: Message[] = []
+  readonly #counts: World['counts'][] = []
+  #origin = 0
+
+  constructor({ seed, preset, mode }: Script) {
+    const prng = (this.#prng = createPrng(seed))
+    const all = Array.from({ length: preset === 'article' ? 10 : 1 }, (_, node) => node)
+    const nodes = all.map((self) => {
+      const links = preset === 'article' ? ARTICLE_LINKS.filter((link) => link.includes(nameOf(self))) : []
+      const active = links.map((link) => link.replace(nameOf(self), '').charCodeAt(0) - 65)
+      return nodeWith(self, { active, passive: all, options: OPTIONS }, prng)
+    })
+    this.#mode = mode
+    this.world = new World(nodes, prng, {
+      contact: () => prng.pick(this.world.living()),
+      delayMs: (message) => this.#carry(message),
+    })
+  }
+
+  act({ kind, node }: Action): void {
+    const { world } = this
+    const next = world.nodes.length
+    if (kind === 'cycle') world.everywhere('cycle').everywhere('probe')
+    else if (kind === 'kill') world.kill([node], 'breakingLinks')
+    else if (kind === 'slow') this.#slow[this.#slow.has(node) ? 'delete' : 'add'](node)
+    else if (kind === 'broadcast') this.#counts.push(world.broadcast((this.#origin = node)).counts)
+    else if (next < NODES_MAX) {
+      world.add(nodeWith(next, { active: [], options: OPTIONS }, this.#prng))
+      world.after(1, next, { kind: 'contactFound', peer: node })
+    }
+  }
+
+  moment(action: number, lines: readonly string[]): Moment {
+    const { nodes, dead, counts, nowMs } = this.world
+    const sent = this.#sent.splice(0)
+    return {
+      ...{ action, sent },
+      log: [
+        ...lines,
+        ...sent.map(({ from, to, kind }) => `${nowMs} ms ${nameOf(from)}→${nameOf(to)} ${kind}`),
+      ],
+      nodes: nodes.map(({ peers, trees }, node) => ({
+        ...{
+          active: [...peers.active],
+          passive: [...peers.passive],
+          lazy: trees.lazyIn(String(this.#origin)),
+        },
+        state: dead.has(node) ? 'dead' : this.#slow.has(node) ? 'slow' : 'well',
+        isReached: counts.reached.has(node),
+      })),
+      broadcasts: this.#counts.map(({ sent: { gossip = 0, ihave = 0, prune = 0, graft = 0 }, reached }) => ({
+        ...{ payloads: 1 + gossip, ihave, prune, graft, reached: reached.size },
+      })),
+    }
+  }
+
+  #carry(message: Message): number | undefined {
+    const { kind, from, to } = message
+    if (kind === 'prune' && (this.#mode === 'flood' || this.#unpruned.delete(`${from} ${to}`))) {
+      const { sent } = this.world.counts
+      sent.prune = (sent.prune ?? 1) - 1
+      return undefined
+    }
+    const crosses =
+      kind === 'gossip' && this.#sent.some((one) => one.kind === kind && one.from === to && one.to === from)
+    if (crosses && this.#mode === 'article') this.#unpruned.add(`${Math.min(from, to)} ${Math.max(from, to)}`)
+    this.#sent.push(message)
+    return this.#slow.has(from) || this.#slow.has(to) ? SLOW_HOP_MS : HOP_MS
+  }
+}

@@ -1,0 +1,37 @@
+/** The ways to share trees between origins, measured on one overlay (docs/decisions/0020). */
+import type { Prng } from '#lib/prng.ts'
+import type { PeerSets } from '#gossip/hyparview/peer-sets.ts'
+import type { TreeOptions } from '#gossip/plumtree/messages.ts'
+import { mean } from './graph.ts'
+import { World } from './world.ts'
+
+/** Each origin broadcasts this often before the round that is measured. */
+const ROUNDS_TO_LEARN = 3
+
+export const TREE_RULES = {
+  flood: { treesMax: 0 },
+  'one shared tree': { rule: () => '' },
+  'hashed into 8 trees': { rule: (self, came) => came ?? String(Number(self) % 8) },
+  // The sender, after the three nodes through which the payload reached it.
+  'last three nodes': { rule: (self, came) => [...(came?.split(' ').slice(-3) ?? []), self].join(' ') },
+  'per origin': {},
+  'per origin, 16 kept': { treesMax: 16 },
+} satisfies Record<string, Partial<TreeOptions>>
+
+/** Means for one broadcast. `redundancy` (RMR) is payloads for each receiver, less one. `trees` is for each node. */
+export function measureRule(
+  grown: readonly PeerSets<number>[],
+  { rule, origins }: { readonly rule: Partial<TreeOptions>; readonly origins: readonly number[] },
+  prng: Prng,
+): Record<'lastHop' | 'redundancy' | 'grafts' | 'trees', number> {
+  const world = new World(grown, prng, { trees: { payloadsMax: 1, idsMax: 2, ...rule } })
+  const round = () => origins.map((origin) => world.broadcast(origin).rest())
+  for (let i = 0; i < ROUNDS_TO_LEARN; i++) round()
+  const all = round()
+  return {
+    lastHop: mean(all.map(({ lastHop }) => lastHop)),
+    redundancy: mean(all.map(({ sent, reached }) => (sent.gossip ?? 0) / (reached.size - 1) - 1)),
+    grafts: mean(all.map(({ sent }) => sent.graft ?? 0)),
+    trees: mean(world.nodes.map(({ trees }) => trees.sizes().trees)),
+  }
+}

@@ -1,0 +1,64 @@
+/** A chain of empty blocks with reorganisations, and feeds that follow it, each with its own positions and delays. */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import type { Part } from '#chain/part.ts'
+import type { Prng } from '#lib/prng.ts'
+import type { DecidedHead } from '#chain/block/decided-head.ts'
+
+const FINAL_DEPTH = 6
+const SAFE_DEPTH = 2
+
+export interface SimFeed {
+  readonly name: string
+  /** At its end. */
+  head: DecidedHead
+  /** Its masters are dead. */
+  isStopped: boolean
+  holds?: Part
+}
+
+export class SimChain {
+  /** The branch that ends in each block, by number. */
+  readonly #branches = new Map<BlockHash, readonly BlockRef[]>()
+  readonly #random: Prng
+  #branch: readonly BlockRef[] = []
+
+  constructor(random: Prng) {
+    this.#random = random
+    while (this.#branch.length <= FINAL_DEPTH) this.#branch = this.#extend(this.#branch)
+  }
+
+  /** Adds a block, or replaces up to five by as many or one more. */
+  grow(): void {
+    const depth = this.#random.chance(0.3) ? this.#random.between(1, FINAL_DEPTH - 1) : 0
+    const length = this.#branch.length + (depth > 0 && this.#random.chance(0.4) ? 0 : 1)
+    this.#branch = this.#branch.slice(0, this.#branch.length - depth)
+    while (this.#branch.length < length) this.#branch = this.#extend(this.#branch)
+  }
+
+  headAt(position: number): DecidedHead {
+    return headOf(this.#branch, position)
+  }
+
+  /** Of a higher chain that shares no block with this one. */
+  foreignHead(): DecidedHead {
+    let branch: readonly BlockRef[] = []
+    while (branch.length < this.#branch.length + 4 * FINAL_DEPTH) branch = this.#extend(branch)
+    return headOf(branch, 1)
+  }
+
+  hashAt({ head }: DecidedHead, number: number): BlockHash | undefined {
+    return this.#branches.get(head.hash)?.[number]?.hash
+  }
+
+  #extend(branch: readonly BlockRef[]): readonly BlockRef[] {
+    const hash = `0x${this.#branches.size.toString(16).padStart(64, '0')}` as BlockHash
+    const longer = [...branch, { number: branch.length, hash }]
+    this.#branches.set(hash, longer)
+    return longer
+  }
+}
+
+function headOf(branch: readonly BlockRef[], position: number): DecidedHead {
+  const below = (depth: number): BlockRef => branch.at(-1 - depth) as BlockRef
+  return { position, head: below(0), safe: below(SAFE_DEPTH), finalized: below(FINAL_DEPTH) }
+}

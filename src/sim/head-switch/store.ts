@@ -1,0 +1,66 @@
+/**
+ * A linearizable store for head records, far cheaper than simulated members of Raft. For a process that is cut off
+ * it loses requests and answers, and carries out some writes long after their callers have given up.
+ */
+import type { FrontStore } from '#gateway/group/store.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Prng } from '#lib/prng.ts'
+import type { Item } from '#control/control.ts'
+import type { Life } from '#sim/world/life.ts'
+import type { World } from '#sim/world/world.ts'
+
+const TIMEOUT_MS = 100
+
+export class SimStore {
+  /** Names of processes. */
+  readonly cutOff = new Set<string>()
+  delayMsMax = 2
+  readonly #items = new Map<string, Item>()
+  readonly #world: World
+  readonly #random: Prng
+  #revision = 0
+
+  constructor(world: World) {
+    this.#world = world
+    this.#random = world.random.child('store')
+  }
+
+  client(life: Life): FrontStore {
+    const items = this.#items
+    return {
+      list: (prefix) =>
+        this.#call(life, () => ({
+          revision: this.#revision,
+          items: [...items.values()].filter(({ key }) => key.startsWith(prefix)),
+        })),
+      write: (puts, guards = []) =>
+        this.#call(life, () => {
+          if (guards.some(({ key, revision }) => (items.get(key)?.revision ?? 0) !== revision))
+            return { kind: 'conflict' }
+          const revision = ++this.#revision
+          for (const { key, value } of puts) {
+            if (this.#world.isVerbose) this.#world.trace.line(life.name, `writes ${key} ${value}`)
+            if (value === null) items.delete(key)
+            else items.set(key, { key, value, revision })
+          }
+          return { kind: 'done', revision }
+        }),
+    }
+  }
+
+  #call<const T>(life: Life, work: () => T): Promise<T> {
+    const random = this.#random
+    const { promise, resolve, reject } = Promise.withResolvers<T>()
+    if (this.cutOff.has(life.name)) {
+      if (random.chance(0.5)) this.#world.scheduler.after(random.unit() * 3 * TIMEOUT_MS, undefined, work)
+      life.after(TIMEOUT_MS, () =>
+        reject(new Fault('control/unavailable', 'the simulated store does not answer')),
+      )
+    } else
+      this.#world.scheduler.after(random.unit() * this.delayMsMax, undefined, () => {
+        const result = work()
+        life.after(random.unit() * this.delayMsMax, () => resolve(result))
+      })
+    return promise
+  }
+}

@@ -1,0 +1,63 @@
+/** The blocks of a snapshot are frames without a delta, because every release reads all versions of those. */
+import { makeDelta } from '#chain/delta/delta-builder.ts'
+import { deltaHash } from '#chain/delta/delta-hash.ts'
+import { assert } from '#lib/assert.ts'
+import { snapshotLimits } from '#snapshot/limits.ts'
+import type { Chunk } from '#store/chunks/chunk.ts'
+import type { Run } from '#store/chunks/manifest.ts'
+import type { SortedRows } from '#store/chunks/sorted-rows.ts'
+import { u32 } from '#store/codec/bytes.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { encodeFrame } from '#feed/codec/frame.ts'
+import type { LayerParts } from './layers.ts'
+import type { Still } from './still.ts'
+
+/** A last chunk of this size is written again, or frequent snapshots would leave many small ones. */
+const SMALL_BYTES = snapshotLimits.chunkBytesMax.value / 4
+
+/**
+ * Adds the store's blocks around the chunks of an earlier snapshot of the same chain. Chunks below a gap that the store
+ * cannot fill are left out.
+ */
+export async function writeBlocks(
+  { point, read }: Still,
+  before: Run,
+  { repository, step }: Omit<LayerParts, 'base'>,
+): Promise<Run> {
+  const oldest = read(({ chainFrom }) => chainFrom)
+  async function* rows(from: number, to: number): SortedRows {
+    for (let number = from; number <= to; number++) {
+      await step('writing blocks', (number - from) / (to + 1 - from))
+      yield [{ key: u32(number), value: read((view) => frameOf(view, number)) }]
+    }
+  }
+  const last = before.at(-1)
+  const kept = last && last.bytes < SMALL_BYTES && Number(last.first) >= oldest ? before.slice(0, -1) : before
+  const run: Chunk[] = []
+  let to = point.header.number
+  for (const chunk of kept.toReversed()) {
+    const from = Number(chunk.last) + 1
+    if (from <= to && from < oldest) break
+    run.unshift(chunk, ...(await repository.writeRun(rows(from, to), 'none')))
+    to = Number(chunk.first) - 1
+  }
+  return [...(await repository.writeRun(rows(oldest, to), 'none')), ...run]
+}
+
+function frameOf(view: Snapshot, number: number): Uint8Array {
+  const [block, receipts] = [view.block(number), view.receipts(number)]
+  assert(block !== undefined && receipts !== undefined, 'a store has its blocks from chainFrom on')
+  const delta = makeDelta({ accounts: [], slots: [], cleared: [], codes: [] })
+  return encodeFrame(
+    {
+      block,
+      receipts,
+      delta,
+      deltaHash: deltaHash(delta),
+      senders: 'claimed',
+      source: 'file',
+      level: 'none',
+    },
+    view.compress,
+  )
+}

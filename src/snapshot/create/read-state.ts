@@ -1,0 +1,150 @@
+/**
+ * The whole state of a live store at one block, in the order of hashed keys. The store's own rows have plain keys, so
+ * they are sorted in a scratch store first. Only that step needs the block's history.
+ */
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { concatBytes } from '#lib/bytes.ts'
+import { type KeyValue, reading, type Row } from '#io/storage/key-value.ts'
+import { snapshotLimits } from '#snapshot/limits.ts'
+import type { Repository } from '#snapshot/repository/repository.ts'
+import type { Step } from '#snapshot/repository/verify.ts'
+import { copiedPacks, rangeIn } from '#store/base-state/copy.ts'
+import { readMark } from '#store/base-state/copy-mark.ts'
+import { FIRST_KEY, HASH_BYTES, isEnd, keyOf, shareBelow } from '#store/base-state/entries.ts'
+import { FIRST_ROW, OVERLAY, valueIn } from '#store/base-state/overlay.ts'
+import { codeKey, hashedKey, withPlainKey } from '#store/chunks/keys.ts'
+import { overlay, type SortedRows, withoutRemoved } from '#store/chunks/sorted-rows.ts'
+import { getParts } from '#store/parts.ts'
+import { Tag } from '#store/rows/rows.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { moved, type Still } from './still.ts'
+
+const ROWS_MAX = snapshotLimits.snapshotRowsAtOnce.value
+const [PACKS_MAX, CODES_MAX] = [128, 64]
+/** The share of rows that are accounts, as on mainnet. For the estimate only. */
+const ACCOUNTS_SHARE = 0.25
+
+type Reads = Pick<KeyValue, 'read'>
+
+export interface StateParts {
+  /** The tables of the store. */
+  readonly kv: Reads
+  readonly copy: Reads | undefined
+  /** Has the snapshot that the store stands on. */
+  readonly base: Repository
+  readonly scratch: KeyValue
+  readonly step: Step
+  readonly rowsMax?: number
+}
+
+/** Returns a function that streams the state. @throws Fault snapshot/* */
+export async function readState(
+  number: number,
+  read: Still['read'],
+  parts: StateParts,
+): Promise<() => SortedRows> {
+  const { kv, copy, base, scratch } = parts
+  const { mark, hasHoles } = read((view) => ({ mark: view.baseMark(), hasHoles: view.hasHoles }))
+  const layers = mark && (await base.manifest('manifests', mark.id)).layers
+  const readKept: Still['read'] = (use) =>
+    read((view) => {
+      if (view.historyFrom > number) throw moved(`the replica has pruned the state of block ${number}`)
+      const now = view.baseMark()
+      if (now?.id !== mark?.id || (now?.sweptAt ?? 0) > number) throw moved('the replica has folded its top')
+      return use(view)
+    })
+  await sortTop({ number, hasHoles }, readKept, parts)
+  const below = (): SortedRows[] => {
+    if (layers !== undefined) return layers.map((run) => base.rows(run))
+    return hasHoles && copy ? [copiedRows(copy), codesIn(copy)] : []
+  }
+  return () => withoutRemoved(overlay([...below(), sortedRows(scratch), codesIn(kv)]))
+}
+
+async function sortTop(
+  { number, hasHoles }: { readonly number: number; readonly hasHoles: boolean },
+  read: Still['read'],
+  { scratch, step, rowsMax = ROWS_MAX }: StateParts,
+): Promise<void> {
+  const seen = new Set<BlockHash | undefined>()
+  // A store without holes drops the row of a key that a later block deletes. That block's list still names the key.
+  const nextRows = (view: Snapshot, from: Uint8Array): ReturnType<Snapshot['topRows']> => {
+    let later = view.heads.head.number + 1
+    while (!hasHoles && later - 1 > number && !seen.has(view.hashAt(later - 1))) later--
+    let rows: Row[] = []
+    for (const state = view.stateAt(number); later <= view.heads.head.number; later++) {
+      if (rows.length >= ROWS_MAX) return { rows, next: from }
+      seen.add(view.hashAt(later))
+      rows = rows.concat(changedKeys(view, later).map((key) => ({ key, value: valueIn(state, key) })))
+    }
+    const top = view.topRows(number, { from, rowsMax })
+    return { rows: rows.concat(top.rows), next: top.next }
+  }
+  scratch.clear(OVERLAY)
+  for (let next: Uint8Array | undefined = FIRST_ROW; next !== undefined; ) {
+    const from: Uint8Array = next
+    const share = shareBelow(from.slice(1))
+    await step(
+      'reading the replica',
+      from[0] === Tag.slot ? ACCOUNTS_SHARE + (1 - ACCOUNTS_SHARE) * share : ACCOUNTS_SHARE * share,
+    )
+    const page = read((view) => nextRows(view, from))
+    for (let at = 0; at < page.rows.length; at += ROWS_MAX)
+      scratch.write((tx) => {
+        for (const row of page.rows.slice(at, at + ROWS_MAX))
+          tx.put(
+            OVERLAY,
+            hashedKey(row.key),
+            hasHoles || row.value.length === 0 ? row.value : withPlainKey(row),
+          )
+      })
+    next = page.next
+  }
+}
+
+/** Tagged. */
+export function changedKeys(view: Snapshot, number: number): Uint8Array[] {
+  const { accounts, slots } = view.changedBy(number)
+  return [
+    ...accounts.map((address) => concatBytes(Uint8Array.of(Tag.account), address)),
+    ...slots.map(({ address, key }) => concatBytes(Uint8Array.of(Tag.slot), address, key)),
+  ]
+}
+
+function* sortedRows(scratch: Reads): SortedRows {
+  for (let from: Uint8Array | undefined = FIRST_KEY; from !== undefined; )
+    yield reading(scratch, (tx) => {
+      const rows: Row[] = []
+      let row = tx.seek(OVERLAY, from as Uint8Array)
+      for (; row && rows.length < ROWS_MAX; row = tx.next(OVERLAY))
+        rows.push({ key: row.key.slice(), value: row.value.slice() })
+      from = row?.key.slice()
+      return rows
+    })
+}
+
+function* copiedRows(copy: Reads): SortedRows {
+  for (let from = FIRST_KEY; !isEnd(from); ) {
+    const packed = reading(copy, (tx) => {
+      const mark = readMark(tx)
+      if (mark === undefined || !isEnd(mark.next)) throw moved('the replica copies its state again')
+      return copiedPacks(tx, mark, { from, packsMax: PACKS_MAX })
+    })
+    yield rangeIn(packed, from).entries.map((entry) => ({ key: keyOf(entry), value: entry.value }))
+    from = packed.to
+  }
+}
+
+/** Codes are never removed, so those of later blocks come too. */
+function* codesIn(kv: Reads): SortedRows {
+  for (let from: Uint8Array | undefined = FIRST_KEY; from !== undefined; )
+    yield reading(kv, (tx) => {
+      const rows: Row[] = []
+      while (from !== undefined && rows.length < CODES_MAX) {
+        const hash: Uint8Array | undefined = tx.seek('code', from)?.key.slice(0, HASH_BYTES)
+        if (hash) rows.push({ key: codeKey(hash), value: getParts(tx, 'code', hash) as Uint8Array })
+        from = hash && concatBytes(hash, Uint8Array.of(0xff))
+      }
+      return rows
+    })
+}

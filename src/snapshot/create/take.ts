@@ -1,0 +1,158 @@
+/**
+ * Takes a snapshot of a live store. It reads the store's own rows at the head, waits until that block is
+ * final, writes what differs from the last snapshot, and reads everything back. Only then does it publish the
+ * manifest.
+ */
+import { refOf } from '#chain/block/frame.ts'
+import { toHex } from '#lib/bytes.ts'
+import { faultCode, messageOf } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Logger } from '#io/logger.ts'
+import { snapshotLimits } from '#snapshot/limits.ts'
+import type { Lock } from '#snapshot/repository/lock.ts'
+import { noting, type Repository } from '#snapshot/repository/repository.ts'
+import { verify, type VerifyParts } from '#snapshot/repository/verify.ts'
+import { encodeJoinPoint, type JoinPoint } from '#store/base-state/join-point.ts'
+import type { Chunk } from '#store/chunks/chunk.ts'
+import { hashedKey } from '#store/chunks/keys.ts'
+import { chunkFinder } from '#store/chunks/lookup.ts'
+import type { Manifest, Run } from '#store/chunks/manifest.ts'
+import type { SortedRows } from '#store/chunks/sorted-rows.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import { writeBlocks } from './blocks.ts'
+import { type LayerParts, writeLayers } from './layers.ts'
+import { changedKeys, readState, type StateParts } from './read-state.ts'
+import { notNow, type Still, stillOfHead, trustIn } from './still.ts'
+
+const LOOK_EVERY_MS = 200
+const [HOT_BLOCKS, HOT_CHUNKS_MAX] = [32, 1_024]
+
+export interface TakeParts extends StateParts, LayerParts, VerifyParts {
+  readonly store: Pick<Store, 'snapshot'>
+  /** Asks the replica to keep the state of this block and of all later ones. Undefined ends that. */
+  readonly holdHistory: (from: number | undefined) => Promise<void>
+  /** What a master knows of the feed at the point. */
+  readonly checkpointAt?: ((point: JoinPoint) => Promise<Uint8Array>) | undefined
+  readonly lock: Pick<Lock, 'check'>
+  readonly clock: Pick<Clock, 'nowMs' | 'wallMs' | 'sleep'>
+  readonly log: Logger
+}
+
+/** @param waitMs for the finality of the block @throws Fault snapshot/* */
+export async function takeSnapshot(
+  { waitMs, dropsBlocks = false }: { readonly waitMs: number; readonly dropsBlocks?: boolean },
+  parts: TakeParts,
+): Promise<Manifest> {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      await parts.holdHistory(inSnapshot(parts.store, ({ historyFrom }) => historyFrom))
+      const [still, takenAtMs] = [stillOfHead(parts.store), Math.floor(parts.clock.wallMs())]
+      const state = await readState(still.point.header.number, still.read, parts)
+      await parts.holdHistory(undefined)
+      await untilFinal(still, waitMs, parts)
+      return await publish({ still, state, takenAtMs, dropsBlocks }, parts)
+    } catch (thrown) {
+      if (faultCode(thrown) !== 'snapshot/moved' || attempt === snapshotLimits.snapshotAttemptsMax.value)
+        throw thrown
+      parts.log.warn('the snapshot begins again', { reason: messageOf(thrown) })
+    }
+  }
+}
+
+async function untilFinal({ point, read }: Still, waitMs: number, { clock, step }: TakeParts): Promise<void> {
+  const { number } = point.header
+  const left = (): number => number - read(({ heads }) => heads.finalized.number)
+  for (
+    const [untilMs, all] = [clock.nowMs() + waitMs, left()];
+    left() > 0;
+    await clock.sleep(LOOK_EVERY_MS)
+  ) {
+    if (clock.nowMs() >= untilMs)
+      throw notNow(
+        `block ${number} did not become final within --wait. The replica must run, and its chain must go on`,
+      )
+    await step(`waiting until block ${number} is final`, 1 - left() / all)
+  }
+}
+
+interface Taken {
+  readonly still: Still
+  readonly state: () => SortedRows
+  readonly takenAtMs: number
+  readonly dropsBlocks: boolean
+}
+
+async function publish({ still, state, takenAtMs, dropsBlocks }: Taken, parts: TakeParts): Promise<Manifest> {
+  const { repository } = parts
+  const { header, joined, identity } = still.point
+  const { cluster, chainId, generation, feed } = identity
+  const { found, faults } = await repository.list('manifests')
+  const last = found.find((one) => one.feed === feed && one.position <= joined.position)
+  // The last snapshot may hold old blocks that the replica lacks, and a pruning would remove them for good.
+  const away = faults.find(({ code }) => code === 'snapshot/storage')
+  if (last === undefined && away !== undefined && !dropsBlocks) throw away
+  const checkpoint = await parts.checkpointAt?.(still.point)
+  const fields = {
+    ...{ cluster, chainId: String(chainId), generation, feed, position: joined.position },
+    ...{ block: refOf(header), stateRoot: toHex(header.stateRoot), takenAtMs },
+    hasPlainKeys: still.read(({ hasHoles }) => !hasHoles),
+    joinPoint: await repository.put(encodeJoinPoint(still.point)),
+    checkpoint: checkpoint && (await repository.put(checkpoint)),
+  }
+  const writeOn = async (
+    before: Pick<Manifest, 'layers' | 'blocks'>,
+    target: Repository,
+  ): Promise<Omit<Manifest, 'id'>> => {
+    const blocks = await writeBlocks(still, before.blocks, { ...parts, repository: target })
+    if (last !== undefined && !dropsBlocks) refuseFewerBlocks(blocks, last, still)
+    const layers = await writeLayers(state(), before.layers, { ...parts, repository: target })
+    const draft = { ...fields, layers, blocks, hot: hotChunks(still, layers) }
+    await verify(draft, parts, before.blocks)
+    return draft
+  }
+  // A killed run may have left chunks that this one needs.
+  const skipping = await repository.skippingStock()
+  const draft = await writeOn(last ?? { layers: [], blocks: [] }, skipping).catch(async (thrown: unknown) => {
+    if (faultCode(thrown) !== 'snapshot/damaged') throw thrown
+    parts.log.warn('a chunk is damaged: this snapshot gets a new base', { reason: messageOf(thrown) })
+    return writeOn({ layers: [], blocks: await readable(last?.blocks ?? [], parts) }, repository)
+  })
+  parts.lock.check()
+  return repository.publish('manifests', draft)
+}
+
+/** Prunes would remove the older blocks, and the feed may not have them any more. A rebase ends them in any case. */
+function refuseFewerBlocks(blocks: Run, last: Manifest, { read }: Still): void {
+  const [from, had] = [Number(blocks[0]?.first ?? Number.POSITIVE_INFINITY), Number(last.blocks[0]?.first)]
+  if (from > had && (read(trustIn).livingFrom ?? 0) <= last.block.number)
+    throw notNow(
+      `it would lack blocks from ${had} on, which the last one has. Take it from a replica that has them, or add --drop-old-blocks`,
+    )
+}
+
+async function readable(run: Run, { repository, step }: TakeParts): Promise<Run> {
+  const good: Chunk[] = []
+  for (const [i, chunk] of run.entries()) {
+    await step('looking for damaged blocks', i / run.length)
+    if (await noting([], repository.get(chunk))) good.push(chunk)
+  }
+  return good
+}
+
+/** Users read the contracts that blocks write. */
+function hotChunks({ read }: Still, layers: readonly Run[]): string[] {
+  const finders = layers.map(chunkFinder)
+  const uses = new Map<string, number>()
+  for (let depth = 0; depth < HOT_BLOCKS; depth++) {
+    const keys = read((view) => {
+      const number = view.heads.head.number - depth
+      return number > view.historyFrom ? changedKeys(view, number) : []
+    })
+    for (const { hash } of keys.map(hashedKey).flatMap((key) => finders.flatMap((find) => find(key) ?? [])))
+      uses.set(hash, (uses.get(hash) ?? 0) + 1)
+  }
+  return [...uses]
+    .sort(([, a], [, b]) => b - a)
+    .slice(0, HOT_CHUNKS_MAX)
+    .map(([hash]) => hash)
+}

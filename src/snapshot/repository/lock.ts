@@ -1,0 +1,74 @@
+/**
+ * Keeps a prune from removing the chunks of a snapshot that has no manifest yet. Each side writes its lock first, and
+ * then looks for the other's, so at least one of them gives way. Ages are measured by the storage's clock alone.
+ */
+import { toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Random } from '#io/random.ts'
+import { openScope } from '#lib/scope.ts'
+import type { Objects } from '#io/storage/objects.ts'
+import { snapshotLimits } from '#snapshot/limits.ts'
+import { noting } from './repository.ts'
+
+const LIFE_MS = snapshotLimits.snapshotLockTimeMaxMs.value
+const RENEW_EVERY_MS = LIFE_MS / 12
+
+export interface Lock extends AsyncDisposable {
+  /** Call it before each step that needs the lock. @throws Fault snapshot/busy if it may have lapsed at any time */
+  check(): void
+}
+
+/** Writers do not exclude each other. @throws Fault snapshot/busy, snapshot/storage */
+export async function lockRepository(
+  objects: Objects,
+  kind: 'write' | 'prune',
+  { clock, random }: { readonly clock: Clock; readonly random: Random },
+): Promise<Lock> {
+  const own = `${kind}-${toHex(random.bytes(8)).slice(2)}`
+  let renewedMs = clock.nowMs()
+  const isHeld = (): boolean => clock.nowMs() - renewedMs < 0.75 * LIFE_MS
+  const renew = async (): Promise<void> => {
+    const startedMs = clock.nowMs()
+    await objects.put(`locks/${own}`, Uint8Array.of(1))
+    if (isHeld()) renewedMs = Math.max(renewedMs, startedMs)
+  }
+  const scope = openScope('lock')
+  const release = async (): Promise<void> => {
+    await scope.close()
+    await noting([], objects.remove(`locks/${own}`)) // else it lapses
+  }
+  await renew()
+  const rival = await findRival(objects, own)
+  if (rival !== undefined) {
+    await release()
+    throw new Fault(
+      'snapshot/busy',
+      `${objects.address} has the lock ${rival}: try again later. The lock of a killed command lapses after ${LIFE_MS / 1_000} s`,
+    )
+  }
+  scope.spawn('renew', async (signal) => {
+    for (;;) {
+      await clock.sleep(RENEW_EVERY_MS, signal)
+      // Not awaited: one write that hangs must not cost the lock.
+      scope.spawn('renew once', () => noting([], renew()))
+    }
+  })
+  return {
+    [Symbol.asyncDispose]: release,
+    check() {
+      if (!isHeld())
+        throw new Fault('snapshot/busy', `the lock of ${objects.address} was not renewed in time: try again`)
+    },
+  }
+}
+
+async function findRival(objects: Objects, own: string): Promise<string | undefined> {
+  const locks = await objects.list('locks')
+  const nowMs = locks.find(({ file }) => file === own)?.writtenAtMs ?? 0
+  for (const { file, writtenAtMs } of locks) {
+    if (nowMs - writtenAtMs > LIFE_MS) await objects.remove(`locks/${file}`)
+    else if (file !== own && (file.startsWith('prune') || own.startsWith('prune'))) return file
+  }
+  return undefined
+}

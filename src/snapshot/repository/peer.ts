@@ -1,0 +1,136 @@
+/**
+ * Objects between two processes of a cluster, at the door `state`. A giver admits a few replicas at a time, so that twenty
+ * new ones do not share its disk and finish last together. Each that is done gives to the next.
+ */
+import { concatBytes, releaseIfLong } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { firstOf } from '#lib/abort.ts'
+import type { Clock, Timer } from '#io/clock.ts'
+import type { Counter } from '#io/meter.ts'
+import type { ObjectFiles, Objects } from '#io/storage/objects.ts'
+import { Slots } from '#gossip/admission/slots.ts'
+import { snapshotLimits } from '#snapshot/limits.ts'
+import type { AskState, StateHandlers } from '#link/codec/state-sync.ts'
+
+const PIECE_BYTES = snapshotLimits.peerPieceBytesMax.value
+const NAME = /^(chunks|manifests|clients|locks|trials)(\/\w[\w.-]{0,127})?$/
+/** Each piece renews a slot. */
+const SLOTS = { count: snapshotLimits.peerTakersMax.value, holdMs: 10_000 }
+const TAKER_CHARACTERS_MAX = 300
+/** A replica does not call a peer again for so long after a failure, so that each chunk does not wait for it. */
+const COOLDOWN_MS = 4_000
+
+export function giveObjects(
+  objects: Objects,
+  files: Pick<ObjectFiles, 'read'>,
+  { clock, served }: { readonly clock: Pick<Clock, 'nowMs'>; readonly served?: Counter },
+): StateHandlers {
+  const slots = new Slots<string>(SLOTS)
+  let piece: Uint8Array | undefined
+  // A replica needs a manifest and a short chunk before it can serve, so those need no slot.
+  const isLongChunk = (name: string): boolean =>
+    name.startsWith('chunks/') && files.read(name, PIECE_BYTES, new Uint8Array(1)) > 0
+  return {
+    listObjects: async ({ folder }) => ({ listed: await objects.list(checked(folder)) }),
+    getObject({ name, offset, taker }) {
+      checked(name)
+      if (
+        taker !== '' &&
+        isLongChunk(name) &&
+        !slots.take(taker.slice(0, TAKER_CHARACTERS_MAX), clock.nowMs())
+      )
+        return { piece: new Uint8Array(), isLast: false, isBusy: true }
+      piece ??= new Uint8Array(PIECE_BYTES)
+      const length = files.read(name, offset, piece)
+      served?.add(length)
+      return { piece: piece.subarray(0, length), isLast: length < piece.length, isBusy: false }
+    },
+  }
+}
+
+export function takeObjects(objects: Objects): StateHandlers {
+  return {
+    putObject: ({ name, content }) => objects.put(checked(name), content).then(() => ({})),
+    removeObject: ({ name }) => objects.remove(checked(name)).then(() => ({})),
+  }
+}
+
+function checked(name: string): string {
+  if (NAME.test(name)) return name
+  throw new Fault('snapshot/storage', 'a repository has no object with such a name')
+}
+
+interface PeerParts {
+  /** Opens a connection that ends with its signal. Calls that overlap get one each. */
+  readonly dial: (signal: AbortSignal) => Promise<AskState>
+  readonly clock: Clock
+  /** The name of a replica. Its `get` throws Fault snapshot/no-slot while the peer admits no more. */
+  readonly taker?: string | undefined
+}
+
+export function peerObjects(
+  address: string,
+  { dial, clock, taker = '' }: PeerParts,
+  signal: AbortSignal,
+): Objects {
+  let away: { readonly fault: Fault; readonly untilMs: number } | undefined
+  const idle: { readonly ask: AskState; readonly end: AbortController }[] = []
+  let timer: Timer | undefined
+  const closeIdle = (): void => {
+    timer?.cancel()
+    signal.removeEventListener('abort', closeIdle)
+    for (const { end } of idle.splice(0)) end.abort()
+  }
+  const call = async <T>(work: (ask: AskState) => Promise<T>): Promise<T> => {
+    if (away !== undefined && clock.nowMs() < away.untilMs) throw away.fault
+    const old = idle.pop()
+    const end = old?.end ?? new AbortController()
+    try {
+      const ask = old?.ask ?? (await dial(firstOf(signal, end.signal)))
+      const result = await work(ask)
+      idle.push({ ask, end })
+      timer?.cancel()
+      timer = clock.after(snapshotLimits.peerIdleTimeMaxMs.value, closeIdle)
+      signal.addEventListener('abort', closeIdle)
+      return result
+    } catch (cause) {
+      end.abort()
+      if (!(cause instanceof Fault)) throw cause
+      if (old !== undefined && cause.code === 'net/lost') return call(work) // the peer may have restarted
+      const why = `${address} cannot be used: ${cause.message}`
+      const fault = new Fault('snapshot/storage', why, { address }, { cause })
+      if (taker !== '') away = { fault, untilMs: clock.nowMs() + COOLDOWN_MS }
+      throw fault
+    }
+  }
+  return {
+    address,
+    list: (folder) => call(async (ask) => (await ask('listObjects', { folder })).listed),
+    async get(name) {
+      const content = await call((ask) => getInPieces({ name, taker }, ask))
+      if (content !== 'busy') return content
+      throw new Fault('snapshot/no-slot', `${address} gives chunks to ${SLOTS.count} other replicas`)
+    },
+    put: (name, content) => call(async (ask) => void (await ask('putObject', { name, content }))),
+    remove: (name) => call(async (ask) => void (await ask('removeObject', { name }))),
+  }
+}
+
+/** No object is empty. */
+async function getInPieces(
+  { name, taker }: { readonly name: string; readonly taker: string },
+  ask: AskState,
+): Promise<Uint8Array | 'busy' | undefined> {
+  const pieces: Uint8Array[] = []
+  for (let offset = 0; offset < snapshotLimits.peerObjectBytesMax.value; ) {
+    const { piece, isLast, isBusy } = await ask('getObject', { name, offset, taker })
+    if (isBusy) return 'busy'
+    pieces.push(piece)
+    offset += piece.length
+    if (!isLast && piece.length > 0) continue
+    const content = concatBytes(...pieces)
+    pieces.forEach(releaseIfLong)
+    return offset === 0 ? undefined : content
+  }
+  throw new Fault('snapshot/storage', `${name} is too large`)
+}

@@ -1,0 +1,83 @@
+/** Reads a whole snapshot back: the hash of every chunk, the roots and parents of its blocks, and the state root in one pass. */
+import { type BlockHash, sameBlock } from '#chain/block/block-ref.ts'
+import type { Frame } from '#chain/block/frame.ts'
+import { toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Compress } from '#io/compress.ts'
+import { shareBelow } from '#store/base-state/entries.ts'
+import { decodeJoinPoint } from '#store/base-state/join-point.ts'
+import type { Chunk } from '#store/chunks/chunk.ts'
+import type { Manifest, Run } from '#store/chunks/manifest.ts'
+import type { SortedRows } from '#store/chunks/sorted-rows.ts'
+import { type Counts, proveRows } from '#store/chunks/state-root.ts'
+import { getU32 } from '#store/codec/bytes.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+import { notAsCommitted } from '#feed/codec/frame-check.ts'
+import type { Repository } from './repository.ts'
+
+/** Awaited between the steps of long work. It shows progress, pauses, and throws to stop the work. @param share 0 to 1 */
+export type Step = (what: string, share: number) => Promise<void>
+
+export interface VerifyParts {
+  readonly repository: Repository
+  readonly compress: Compress
+  readonly step: Step
+}
+
+/**
+ * @param proven chunks whose blocks were checked before. Only their hashes and their ends are checked again.
+ * @throws Fault snapshot/damaged, snapshot/unproven, snapshot/storage
+ */
+export async function verify(
+  manifest: Omit<Manifest, 'id'>,
+  parts: VerifyParts,
+  proven: Run = [],
+): Promise<Counts> {
+  const { repository, step } = parts
+  const { header, joined, identity } = decodeJoinPoint(await repository.get(manifest.joinPoint))
+  const isSamePlace = joined.position === manifest.position && identity.feed === manifest.feed
+  if (!sameBlock(header, manifest.block) || toHex(header.stateRoot) !== manifest.stateRoot || !isSamePlace)
+    throw new Fault('snapshot/unproven', 'the manifest and its join point are of different blocks')
+  if (manifest.checkpoint) await repository.get(manifest.checkpoint)
+  await verifyBlocks(manifest, new Set(proven), parts)
+  return proveRows(stepped('verifying the state', repository.state(manifest.layers), step), manifest)
+}
+
+async function verifyBlocks(
+  { blocks, block }: Pick<Manifest, 'blocks' | 'block'>,
+  proven: ReadonlySet<Chunk>,
+  { repository, compress, step }: VerifyParts,
+): Promise<void> {
+  const first = Number(blocks[0]?.first)
+  let parent: BlockHash | undefined
+  for (const chunk of blocks)
+    for await (const rows of repository.rows([chunk]))
+      for (const { key, value } of rows) {
+        const number = getU32(key, 0)
+        await step('verifying blocks', (number - first) / (block.number + 1 - first))
+        const isInner = number > Number(chunk.first) && number < Number(chunk.last)
+        parent =
+          isInner && proven.has(chunk)
+            ? undefined
+            : provenHash(decodeFrame(value, compress, 'covered'), number, parent)
+      }
+  if (blocks.length > 0 && parent !== block.hash)
+    throw new Fault('snapshot/unproven', `the blocks do not end with block ${block.number}`)
+}
+
+function provenHash(frame: Frame, number: number, parent: BlockHash | undefined): BlockHash {
+  const { header } = frame.block
+  const isLinked = header.number === number && header.parentHash === (parent ?? header.parentHash)
+  // A store makes the body of block 0 itself.
+  const why = isLinked ? number > 0 && notAsCommitted(frame) : 'it does not follow the block before it'
+  if (why) throw new Fault('snapshot/unproven', `block ${number} is wrong: ${why}`)
+  return header.hash
+}
+
+/** For rows with hashed keys. */
+export async function* stepped(what: string, stream: SortedRows, step: Step): SortedRows {
+  for await (const rows of stream) {
+    if (rows[0] !== undefined) await step(what, shareBelow(rows[0].key))
+    yield rows
+  }
+}

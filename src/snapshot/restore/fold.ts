@@ -1,0 +1,142 @@
+/** The applier's part in snapshots, in short transactions between new blocks: it folds the top, and stores the snapshot's blocks. */
+import { describeBlock } from '#chain/block/block-ref.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Clock } from '#io/clock.ts'
+import type { Compress } from '#io/compress.ts'
+import { type Logger, logTrouble } from '#io/logger.ts'
+import type { Row } from '#io/storage/key-value.ts'
+import { snapshotLimits } from '#snapshot/limits.ts'
+import { noting, type Repository } from '#snapshot/repository/repository.ts'
+import type { ReadKey } from '#store/chunks/lookup.ts'
+import { chunkName, type Manifest } from '#store/chunks/manifest.ts'
+import { getU32 } from '#store/codec/bytes.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
+import { decodeFrame } from '#feed/codec/frame.ts'
+
+const LOOK_EVERY_MS = 250
+const SWEEP_MS = snapshotLimits.foldStepMaxMs.value
+
+export interface BlockParts {
+  readonly store: Pick<Store, 'snapshot'>
+  /** False if the store cannot be written now. */
+  readonly commit: (change: (writer: StoreWriter) => void) => boolean
+  readonly base: Repository
+  readonly compress: Compress
+  readonly clock: Pick<Clock, 'nowMs' | 'sleep'>
+}
+
+export interface FoldParts extends BlockParts {
+  readonly chunks: (id: string) => ReadKey
+  /** Tells the keeper of the chunks (keep-base.ts). */
+  readonly wanted: (name: string) => void
+  /** While a snapshot of this store is taken: it reads the top first, and then only the base. */
+  readonly held: () => 'top' | 'base' | undefined
+  readonly log: Logger
+}
+
+/** Its state root was verified, so any feed's snapshot of a block of this chain will do. */
+export function canFoldInto(
+  { block, hasPlainKeys }: Pick<Manifest, 'block' | 'hasPlainKeys'>,
+  view: Snapshot,
+): boolean {
+  if (!view.hasHoles || hasPlainKeys || view.catchingUpTo !== undefined) return false
+  const mark = view.baseMark()
+  if (mark !== undefined && mark.next.length > 0) return false
+  const oldest = mark === undefined ? view.headersFrom : Math.max(mark.sweptAt, mark.block.number + 1)
+  return (
+    block.number >= oldest &&
+    block.number <= view.heads.finalized.number &&
+    view.hashAt(block.number) === block.hash
+  )
+}
+
+/** Runs until the signal is aborted, and then throws its reason. The store must have caught up. */
+export async function keepFolding(parts: FoldParts, signal: AbortSignal): Promise<never> {
+  const trouble = logTrouble(parts.log, {
+    says: 'the store cannot take in its snapshot now: it is tried again',
+    over: 'the store takes in its snapshot again',
+  })
+  let own: { readonly files: string; readonly found: readonly Manifest[] } | undefined
+  const look = async (): Promise<void> => {
+    const files = JSON.stringify(await parts.base.first.list('manifests'))
+    if (own?.files !== files) own = { files, found: (await parts.base.list('manifests')).found }
+    signal.throwIfAborted()
+    await fold(own.found, parts, signal)
+    const id = inSnapshot(parts.store, (view) => view.baseMark()?.id)
+    const current = own.found.find((one) => one.id === id)
+    const missing = current && (await storeBlocks(current, parts, signal))
+    if (missing !== undefined) parts.wanted(missing)
+  }
+  for (;;) {
+    const faults: Fault[] = []
+    await noting(faults, look())
+    signal.throwIfAborted()
+    if (faults[0] === undefined) trouble.over()
+    else trouble.met({ code: faults[0].code, reason: faults[0].message })
+    await parts.clock.sleep(LOOK_EVERY_MS, signal)
+  }
+}
+
+async function fold(own: readonly Manifest[], parts: FoldParts, signal: AbortSignal): Promise<void> {
+  const { store, commit, clock, log, held } = parts
+  const next = inSnapshot(store, (view) => own.find((one) => canFoldInto(one, view)))
+  if (next !== undefined && held() === undefined && commit((writer) => writer.standOn(next)))
+    log.info('the store stands on a newer snapshot', { snapshot: next.id, block: describeBlock(next.block) })
+  const isToSweep = (): boolean => inSnapshot(store, (view) => Boolean(view.baseMark()?.next.length))
+  while (held() !== 'top' && isToSweep()) {
+    const untilMs = clock.nowMs() + SWEEP_MS
+    if (!commit((writer) => writer.sweep(parts.chunks, () => clock.nowMs() < untilMs))) return
+    if (!isToSweep()) log.info('the top is folded into the snapshot')
+    await clock.sleep(2 * SWEEP_MS, signal)
+  }
+}
+
+/**
+ * Stores the snapshot's blocks below the store's oldest one, newest first. Returns the name of a chunk that it needs
+ * and cannot read. @throws Fault snapshot/unproven, store/*
+ */
+export async function storeBlocks(
+  { blocks }: Pick<Manifest, 'blocks'>,
+  parts: BlockParts,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  for (;;) {
+    const number = inSnapshot(parts.store, ({ chainFrom }) => chainFrom - 1)
+    const chunk = blocks.find(({ last }) => Number(last) >= number)
+    if (chunk === undefined || Number(chunk.first) > number) return undefined
+    const rows = await noting([], allRows(parts.base.rows([chunk])))
+    if (rows === undefined) return chunkName(chunk.hash)
+    do await parts.clock.sleep(0, signal)
+    while (prependSome(rows, parts))
+    if (inSnapshot(parts.store, ({ chainFrom }) => chainFrom > Number(chunk.first))) return undefined
+  }
+}
+
+async function allRows(stream: AsyncIterable<Row[]>): Promise<Map<number, Uint8Array>> {
+  const frames = new Map<number, Uint8Array>()
+  for await (const rows of stream) for (const { key, value } of rows) frames.set(getU32(key, 0), value)
+  return frames
+}
+
+/** False if it stored nothing. */
+function prependSome(
+  frames: ReadonlyMap<number, Uint8Array>,
+  { store, commit, compress, clock }: BlockParts,
+): boolean {
+  let { number, hash } = inSnapshot(store, ({ chainFrom, hashAt, header }) => ({
+    number: chainFrom - 1,
+    hash: hashAt(chainFrom - 1) ?? header(chainFrom)?.parentHash,
+  }))
+  if (!frames.has(number)) return false
+  return commit((writer) => {
+    const untilMs = clock.nowMs() + snapshotLimits.restoreStepMaxMs.value
+    do {
+      const frame = decodeFrame(frames.get(number) as Uint8Array, compress, 'covered')
+      if (frame.block.header.hash !== hash)
+        throw new Fault('snapshot/unproven', `block ${number} of the snapshot is not on this chain`)
+      writer.prepend(frame)
+      hash = frame.block.header.parentHash
+    } while (frames.has(--number) && clock.nowMs() < untilMs)
+  })
+}

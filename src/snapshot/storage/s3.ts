@@ -1,0 +1,62 @@
+/** Objects in a bucket of S3. The SDK finds credentials and the region where all tools of AWS do. */
+import {
+  DeleteObjectCommand,
+  GetObjectCommand,
+  ListObjectsV2Command,
+  PutObjectCommand,
+  S3Client,
+} from '@aws-sdk/client-s3'
+import { Fault, messageOf } from '#lib/fault.ts'
+import type { Listed, Objects } from '#io/storage/objects.ts'
+import { objectLimits } from './limits.ts'
+
+/** @param address `s3://BUCKET/PREFIX` @param endpoint URL of a server that is not Amazon's */
+export function openS3(address: string, endpoint: string | undefined, signal: AbortSignal): Objects {
+  const [Bucket, ...path] = address.split('/').slice(1).filter(Boolean)
+  const client = createClient(endpoint)
+  signal.addEventListener('abort', () => client.destroy(), { once: true })
+  const at = (name: string) => ({ Bucket, Key: [...path, name].join('/') })
+  const inTime = () => ({ abortSignal: AbortSignal.timeout(objectLimits.s3TimeMaxMs.value) })
+  const failed = (cause: unknown): never => {
+    throw new Fault(
+      'snapshot/storage',
+      `${address} cannot be used: ${messageOf(cause)}`,
+      { address },
+      { cause },
+    )
+  }
+  return {
+    address,
+    async list(folder) {
+      const Prefix = at(`${folder}/`).Key
+      const listed: Listed[] = []
+      let ContinuationToken: string | undefined
+      do {
+        const command = new ListObjectsV2Command({ Bucket, Prefix, ContinuationToken })
+        const page = await client.send(command, inTime()).catch(failed)
+        for (const { Key = '', Size = 0, LastModified } of page.Contents ?? [])
+          listed.push({ file: Key.slice(Prefix.length), bytes: Size, writtenAtMs: Number(LastModified) })
+        ContinuationToken = page.NextContinuationToken
+      } while (ContinuationToken)
+      return listed
+    },
+    get: (name) =>
+      client
+        .send(new GetObjectCommand(at(name)), inTime())
+        .then(({ Body }) => Body?.transformToByteArray())
+        .catch((cause: Error) => (cause.name === 'NoSuchKey' ? undefined : failed(cause))),
+    put: (name, Body) =>
+      client.send(new PutObjectCommand({ ...at(name), Body }), inTime()).then(() => {}, failed),
+    remove: (name) => client.send(new DeleteObjectCommand(at(name)), inTime()).then(() => {}, failed),
+  }
+}
+
+function createClient(endpoint: string | undefined): S3Client {
+  return new S3Client({
+    ...(endpoint && { endpoint, forcePathStyle: true, region: process.env['AWS_REGION'] ?? 'us-east-1' }),
+    maxAttempts: 8,
+    // Every object is checked by its name, and many other servers refuse these checksums.
+    requestChecksumCalculation: 'WHEN_REQUIRED',
+    responseChecksumValidation: 'WHEN_REQUIRED',
+  })
+}

@@ -1,0 +1,63 @@
+import '#test/support/core.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { bigintTo, utf8 } from '#lib/bytes.ts'
+import { makeAddress } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { type BaseReader, openBase } from './base.ts'
+
+const FIRST = `0x${'01'.repeat(32)}` as BlockHash
+const OTHER = `0x${'02'.repeat(32)}` as BlockHash
+const [ALICE, NOBODY, STRANGER] = [1, 2, 3].map(makeAddress) as [Uint8Array, Uint8Array, Uint8Array]
+const KEY = bigintTo(7n, 32)
+const CODE = utf8('a code that takes more than one row '.repeat(100))
+const HASH = keccak256(CODE)
+
+test('what is kept is found again, and what is kept as absent is not missing', () => {
+  const base = openBase(memoryKeyValue())
+  const account = new Uint8Array(ACCOUNT_BYTES).fill(5)
+  base.keep(FIRST, [
+    { kind: 'account', address: ALICE, account },
+    { kind: 'account', address: NOBODY, account: undefined },
+    { kind: 'slot', address: ALICE, slot: KEY, value: bigintTo(9n, 32) },
+    { kind: 'slot', address: NOBODY, slot: KEY, value: new Uint8Array(32) },
+    { kind: 'code', hash: HASH, code: CODE },
+  ])
+  const out = new Uint8Array(ACCOUNT_BYTES)
+  const word = new Uint8Array(32)
+  reading(base.reader(FIRST), (reader) => {
+    assert.equal(reader.account(ALICE, out), Lookup.found)
+    assert.deepEqual(out, account)
+    assert.equal(reader.account(NOBODY, out), Lookup.absent)
+    assert.equal(reader.account(STRANGER, out), Lookup.missing)
+    assert.equal(reader.slot(ALICE, KEY, word), Lookup.found)
+    assert.deepEqual(word, bigintTo(9n, 32))
+    assert.equal(reader.slot(NOBODY, KEY, word), Lookup.absent)
+    assert.equal(reader.slot(STRANGER, KEY, word), Lookup.missing)
+    assert.deepEqual(reader.code(HASH), CODE)
+    assert.equal(reader.code(KEY), undefined)
+  })
+})
+
+test('a base of another first block gives nothing, and goes when something is kept for this one', () => {
+  const base = openBase(memoryKeyValue())
+  base.keep(OTHER, [{ kind: 'account', address: ALICE, account: undefined }])
+  const out = new Uint8Array(ACCOUNT_BYTES)
+  reading(base.reader(FIRST), (reader) => assert.equal(reader.account(ALICE, out), Lookup.missing))
+  base.keep(FIRST, [{ kind: 'account', address: NOBODY, account: undefined }])
+  reading(base.reader(FIRST), (reader) => {
+    assert.equal(reader.account(ALICE, out), Lookup.missing)
+    assert.equal(reader.account(NOBODY, out), Lookup.absent)
+  })
+})
+
+function reading(reader: BaseReader, read: (reader: BaseReader) => void): void {
+  try {
+    read(reader)
+  } finally {
+    reader.release()
+  }
+}

@@ -1,0 +1,137 @@
+/**
+ * The base of a store that began without a state. It holds the accounts, slots and codes from before the
+ * first block that calls have requested. Keys are hashed (keccak-256), as in Ethereum's tries and in the copy
+ * of the whole state (copy.ts). Each row was proven against a header of the chain, and never changes. A key
+ * that no block has changed has the same value in all the store's blocks. Any other key has a row in the
+ * store itself.
+ */
+import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
+import { ACCOUNT_BYTES, Lookup } from '#chain/state-view.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { assert } from '#lib/assert.ts'
+import { concatBytes, fromUtf8, utf8 } from '#lib/bytes.ts'
+import { type KeyValue, reading, type ReadTx, type WriteTx } from '#io/storage/key-value.ts'
+import { getParts, insertParts } from '#store/parts.ts'
+import { decodeAccount, decodeSlot, encodeAccount, encodeSlot } from '#store/rows/rows.ts'
+import { emptyTables } from './empty-tables.ts'
+
+/** Version of the rows here. A base outlives releases, so a later one converts what it finds. */
+const FORMAT = 1
+const NAME_KEY = utf8('name')
+const ABSENT = new Uint8Array(0)
+
+export interface Base extends BaseReads {
+  /**
+   * Adds proven values for a store that began at block `first`. Existing rows stay, unless they belong to a
+   * different first block.
+   */
+  keep(first: BlockHash, found: readonly Found[]): void
+}
+
+export interface BaseReads {
+  /**
+   * For a store that began at block `first`. If the base belongs to a different block, every key is missing.
+   */
+  reader(first: BlockHash): BaseReader
+}
+
+/** Reads on one snapshot, which the caller releases within a second. */
+export interface BaseReader {
+  /** As of StateView. */
+  account(address: Address, out: Uint8Array): Lookup
+  slot(address: Address, slot: Hash32, out: Uint8Array): Lookup
+  code(codeHash: Hash32): Uint8Array | undefined
+  release(): void
+}
+
+export type Found =
+  /** `account` has the ACCOUNT_BYTES of StateView; undefined where it does not exist. */
+  | { readonly kind: 'account'; readonly address: Address; readonly account: Uint8Array | undefined }
+  /** `value` has 32 bytes; zero means absent. */
+  | { readonly kind: 'slot'; readonly address: Address; readonly slot: Hash32; readonly value: Uint8Array }
+  | { readonly kind: 'code'; readonly hash: Hash32; readonly code: Uint8Array }
+
+export function openBase(kv: KeyValue): Base {
+  let named: string | undefined
+  return {
+    ...readBase(kv),
+    keep(first, found) {
+      const name = nameOf(first)
+      if (named !== name && reading(kv, nameIn) !== name) {
+        emptyTables(kv)
+        kv.write((tx) => tx.put('meta', NAME_KEY, utf8(name)))
+      }
+      named = name
+      kv.write((tx) => {
+        for (const one of found) keep(tx, one)
+      })
+    },
+  }
+}
+
+/** For threads that only read. */
+export function readBase(kv: Pick<KeyValue, 'read'>): BaseReads {
+  return {
+    reader(first) {
+      const tx = kv.read()
+      return nameIn(tx) === nameOf(first) ? bind(tx) : bindNothing(tx)
+    },
+  }
+}
+
+function nameOf(first: BlockHash): string {
+  return `${FORMAT} ${first}`
+}
+
+function nameIn(tx: ReadTx): string | undefined {
+  const row = tx.get('meta', NAME_KEY)
+  return row && fromUtf8(row)
+}
+
+function bindNothing(tx: ReadTx): BaseReader {
+  const missing = (): Lookup => Lookup.missing
+  return { account: missing, slot: missing, code: () => undefined, release: () => tx.release() }
+}
+
+function keep(tx: WriteTx, one: Found): void {
+  switch (one.kind) {
+    case 'account': {
+      const { account } = one
+      assert(account === undefined || account.length === ACCOUNT_BYTES, 'an account has its layout')
+      const row = account
+        ? encodeAccount(account.subarray(0, 8), account.subarray(8, 40), account.subarray(40))
+        : ABSENT
+      tx.insert('accounts', keccak256(one.address), row)
+      return
+    }
+    case 'slot':
+      tx.insert('storage', slotKey(one.address, one.slot), encodeSlot(one.value))
+      return
+    case 'code':
+      insertParts(tx, 'code', one.hash, one.code)
+  }
+}
+
+function bind(tx: ReadTx): BaseReader {
+  return {
+    account(address, out) {
+      const row = tx.get('accounts', keccak256(address))
+      if (row === undefined) return Lookup.missing
+      if (row.length === 0) return Lookup.absent
+      decodeAccount(row, out)
+      return Lookup.found
+    },
+    slot(address, slot, out) {
+      const row = tx.get('storage', slotKey(address, slot))
+      decodeSlot(row ?? ABSENT, out)
+      if (row === undefined) return Lookup.missing
+      return row.length === 0 ? Lookup.absent : Lookup.found
+    },
+    code: (codeHash) => getParts(tx, 'code', codeHash),
+    release: () => tx.release(),
+  }
+}
+
+export function slotKey(address: Address, slot: Hash32): Uint8Array {
+  return concatBytes(keccak256(address), keccak256(slot))
+}

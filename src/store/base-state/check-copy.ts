@@ -1,0 +1,83 @@
+/** Computes the state root of a store's head from its rows and the copy under them, in one pass over the copy. */
+import { encodeRlp } from '#chain/codec/rlp.ts'
+import { ACCOUNT_BYTES } from '#chain/state-view.ts'
+import { RootBuilder } from '#chain/trie/root-builder.ts'
+import { equalBytes, toHex, trimZeros } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { reading } from '#io/storage/key-value.ts'
+import { codeHashIn, decodeAccount } from '#store/rows/rows.ts'
+import type { Snapshot } from '#store/snapshot.ts'
+import type { CheckParts, Verdict } from '#store/trie/check.ts'
+import type { Layers } from './below.ts'
+import { copiedPacks, rangeIn } from './copy.ts'
+import { type Entry, FIRST_KEY, isEnd, shareBelow } from './entries.ts'
+import { FIRST_ROW, overlaid, putOverlay } from './overlay.ts'
+
+const ROWS_AT_ONCE = 10_000
+const PACKS_AT_ONCE = 256
+
+/** Also checks that every contract has its code. @throws Fault check/incomplete */
+export function checkCopy(snapshot: Snapshot, copy: Layers['copy'], parts: CheckParts): Verdict {
+  const block = snapshot.heads.head.number
+  const state = snapshot.stateAt(block)
+  const [trie, storage] = [new RootBuilder(), new RootBuilder()]
+  const counts = { accounts: 0, slots: 0 }
+  let owner: Entry | undefined
+  const finishOwner = (): void => owner && trie.leaf(owner.account, leafOf(owner.value, storage.root()))
+  for (const entry of entriesAtHead(snapshot, copy, parts)) {
+    if (entry.slot.length > 0) {
+      if (owner === undefined || !equalBytes(owner.account, entry.account))
+        return differs(`the owner of slot ${toHex(entry.slot)}`, entry.account)
+      storage.leaf(entry.slot, encodeRlp(entry.value))
+      counts.slots++
+      continue
+    }
+    finishOwner()
+    owner = entry
+    counts.accounts++
+    const codeHash = codeHashIn(entry.value)
+    if (codeHash && !state.code(codeHash)) return differs(`the code of ${toHex(entry.account)}`, codeHash)
+  }
+  finishOwner()
+  const [root, expected] = [trie.root(), snapshot.header(block)?.stateRoot as Uint8Array]
+  if (!equalBytes(root, expected)) return differs(`the state root of block ${block}`, expected, root)
+  return { kind: 'equal', block, root, ...counts }
+}
+
+function* entriesAtHead(snapshot: Snapshot, copy: Layers['copy'], parts: CheckParts): Generator<Entry> {
+  const mark = snapshot.copied()
+  if (copy === undefined || mark === undefined || !isEnd(mark.next))
+    throw new Fault(
+      'check/incomplete',
+      'the store began without a state and has no whole copy of it: let the replica finish with --copy-state or --state-from',
+    )
+  const scratch = parts.scratch()
+  for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined; ) {
+    const { rows, next } = snapshot.topRows(snapshot.heads.head.number, { from, rowsMax: ROWS_AT_ONCE })
+    scratch.write((tx) => putOverlay(tx, rows))
+    from = next
+  }
+  for (let from = FIRST_KEY; !isEnd(from); ) {
+    const packed = reading(copy, (tx) => copiedPacks(tx, mark, { from, packsMax: PACKS_AT_ONCE }))
+    const range = reading(scratch, (tx) => overlaid(tx, rangeIn(packed, from), ROWS_AT_ONCE))
+    yield* range.entries
+    from = range.to
+    parts.onProgress(shareBelow(from), 1)
+  }
+}
+
+export function leafOf(row: Uint8Array, storageRoot: Uint8Array): Uint8Array {
+  const account = new Uint8Array(ACCOUNT_BYTES)
+  decodeAccount(row, account)
+  const [nonce, balance] = [account.subarray(0, 8), account.subarray(8, 40)]
+  return encodeRlp([trimZeros(nonce), trimZeros(balance), storageRoot, account.subarray(40)])
+}
+
+function differs(what: string, expected: Uint8Array, computed?: Uint8Array): Verdict {
+  return {
+    kind: 'differs',
+    what,
+    expected: toHex(expected),
+    computed: computed ? toHex(computed) : 'nothing',
+  }
+}

@@ -1,0 +1,111 @@
+/**
+ * A join point lets an empty store begin in the middle of a feed. It is what another store knew at one position,
+ * without any state: its head, the feed machine and the side frames. The new store cannot undo that head, so a join
+ * point is given out only once its head is final.
+ */
+import { decodeRlp, encodeRlp } from '#chain/codec/rlp.ts'
+import {
+  rlpBlockRef,
+  rlpBytes,
+  rlpList,
+  rlpNumber,
+  rlpOf,
+  rlpOfBlockRef,
+  rlpPairs,
+} from '#chain/codec/rlp-fields.ts'
+import { headerFromRlp } from '#chain/header/header-rlp.ts'
+import type { ReadTx, Row } from '#io/storage/key-value.ts'
+import type { LivingStart, StoreIdentity } from '#store/identity.ts'
+import {
+  decodeIdentity,
+  encodeIdentity,
+  FORKS_KEY,
+  OLDEST_SCHEMA,
+  readIdentity,
+  readMachine,
+  readStatus,
+} from '#store/meta.ts'
+import { isRowOfRemoved } from '#store/progress/removed-blocks.ts'
+import { readBlockHash, readHeader } from '#store/rows/chain-rows.ts'
+import { getParts } from '#store/parts.ts'
+import { HASH_BYTES } from './entries.ts'
+
+/** 32 MB, half of a message. Side frames go when their numbers are final, so a later join point is smaller. */
+const SIDE_ROWS_MAX = 16_384
+/**
+ * The feed machine remembers 1,024 blocks below its highest one, and up to 65,536 (2 MB) above the finalized one
+ * (feed/fork-choice/tree.ts).
+ */
+const [HASHES_BELOW_MIN, HASHES_BELOW_MAX] = [2_048, 65_536]
+
+export interface JoinPoint extends Required<LivingStart> {
+  readonly identity: StoreIdentity
+}
+
+/** A member's join point at or after the feed's first position. @throws Fault copy/no-source */
+export type FetchJoinPoint = (feedFirst: number, signal: AbortSignal) => Promise<JoinPoint>
+
+/** Undefined where the side frames are too large. */
+export function readJoinPoint(tx: ReadTx): JoinPoint | undefined {
+  const { heads, position } = readStatus(tx)
+  const { head, ...marks } = heads
+  const [identity, header, machine] = [readIdentity(tx), readHeader(tx, head.number), readMachine(tx)]
+  if (!identity || !header || !machine) return undefined
+  if (identity.holds !== undefined) return undefined // its side frames are not whole
+  const side: Row[] = []
+  for (let row = tx.seek('side', new Uint8Array(1)); row; row = tx.next('side')) {
+    if (isRowOfRemoved(row.key)) continue
+    if (side.push({ key: row.key.slice(), value: row.value.slice() }) > SIDE_ROWS_MAX) return undefined
+  }
+  const count = Math.min(Math.max(HASHES_BELOW_MIN, head.number - marks.finalized.number), HASHES_BELOW_MAX)
+  const forks = getParts(tx, 'meta', FORKS_KEY)
+  const joined = { position, machine, marks, side, ...(forks && { forks }) }
+  return { identity, header, hashesBelow: readHashesBelow(tx, head.number, count), joined }
+}
+
+/** Ascending. Fewer than `countMax` where the store has no more. */
+function readHashesBelow(tx: ReadTx, above: number, countMax: number): Uint8Array {
+  const hashes = new Uint8Array(HASH_BYTES * Math.min(countMax, above))
+  let from = hashes.length
+  for (let number = above - 1; from > 0; number--) {
+    const hash = readBlockHash(tx, number)
+    if (hash === undefined) break
+    from -= HASH_BYTES
+    hashes.set(hash, from)
+  }
+  return hashes.subarray(from)
+}
+
+export function encodeJoinPoint({ identity, header, hashesBelow, joined }: JoinPoint): Uint8Array {
+  const { position, machine, marks, side, forks } = joined
+  return encodeRlp([
+    // Nothing in a join point has changed since that schema, so the release before can join too.
+    ...[encodeIdentity(identity, OLDEST_SCHEMA), header.rlp, hashesBelow, rlpOf(position), machine],
+    ...[marks.safe, marks.finalized].map(rlpOfBlockRef),
+    side.map(({ key, value }) => [key, value]),
+    ...(forks ? [forks] : []),
+  ])
+}
+
+/** @throws Fault chain/rlp, chain/malformed, store/schema */
+export function decodeJoinPoint(bytes: Uint8Array): JoinPoint {
+  const [identity, header, hashesBelow, position, machine, safe, finalized, side, forks] = rlpList(
+    decodeRlp(bytes),
+    'a join point',
+  )
+  return {
+    identity: decodeIdentity(rlpBytes(identity, 'identity')),
+    header: headerFromRlp(rlpBytes(header, 'header')),
+    hashesBelow: rlpBytes(hashesBelow, 'hashes'),
+    joined: {
+      position: rlpNumber(position, 'position'),
+      machine: rlpBytes(machine, 'machine'),
+      marks: {
+        safe: rlpBlockRef(safe, 'safe'),
+        finalized: rlpBlockRef(finalized, 'finalized'),
+      },
+      side: rlpPairs(side, 'side frames'),
+      ...(forks && { forks: rlpBytes(forks, 'forks') }),
+    },
+  }
+}

@@ -1,0 +1,101 @@
+/**
+ * Brings ranges of a copy up to a later block. The store above the copy has every key that has changed since, but
+ * in the order of plain keys. So its rows are first sorted by hash in a table, the overlay, and then merged into
+ * the ranges.
+ */
+import { ACCOUNT_BYTES, Lookup, type StateView } from '#chain/state-view.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { compareBytes, concatBytes } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { ReadTx, Row, WriteTx } from '#io/storage/key-value.ts'
+import {
+  ACCOUNT_KEY_BYTES,
+  ACCOUNT_VALUE_BYTES_MAX,
+  encodeAccount,
+  encodeSlot,
+  SLOT_KEY_BYTES,
+  Tag,
+} from '#store/rows/rows.ts'
+import { type WaitingBlocks, waitingKeys } from '#store/diff-layers/waiting.ts'
+import { compareEntries, type Entry, keyOf, NO_SLOT, type Range, splitKey } from './entries.ts'
+
+export const OVERLAY = 'changes'
+/** The lowest tagged key (rows/rows.ts). */
+export const FIRST_ROW: Uint8Array = concatBytes(Uint8Array.of(Tag.account), new Uint8Array(20))
+
+const TABLES = [
+  [Tag.account, 'accounts'],
+  [Tag.slot, 'storage'],
+] as const
+
+export interface TopRows {
+  /** Tagged plain keys. An empty value means absent. */
+  readonly rows: readonly Row[]
+  /** The key to go on with; undefined at the end. */
+  readonly next: Uint8Array | undefined
+}
+
+/** The keys that a store's tables or waiting blocks have, from a tagged key on, with their values in `state`. */
+export function readTopRows(
+  tx: ReadTx,
+  { state, waiting }: { readonly state: StateView; readonly waiting: WaitingBlocks },
+  { from, rowsMax }: { readonly from: Uint8Array; readonly rowsMax: number },
+): TopRows {
+  const merged: Uint8Array[] = []
+  for (const [tag, table] of TABLES) {
+    if (tag < (from[0] as number)) continue
+    let row = tx.seek(table, (tag === from[0] ? from : FIRST_ROW).subarray(1))
+    for (; row !== undefined && merged.length <= rowsMax; row = tx.next(table))
+      merged.push(concatBytes(Uint8Array.of(tag), row.key))
+  }
+  const keys = [...merged, ...waitingKeys(waiting, from, rowsMax + 1)]
+    .sort(compareBytes)
+    .filter((key, i, all) => i === 0 || compareBytes(key, all[i - 1] as Uint8Array) !== 0)
+  return {
+    rows: keys.slice(0, rowsMax).map((key) => ({ key, value: valueIn(state, key) })),
+    next: keys[rowsMax],
+  }
+}
+
+/** As it is stored; empty where the key is absent. */
+export function valueIn(state: StateView, tagged: Uint8Array): Uint8Array {
+  const address = tagged.slice(1, ACCOUNT_KEY_BYTES)
+  const out = new Uint8Array(ACCOUNT_BYTES)
+  if (tagged[0] === Tag.slot) {
+    state.slot(address, tagged.slice(ACCOUNT_KEY_BYTES), out)
+    return encodeSlot(out.subarray(0, 32))
+  }
+  if (state.account(address, out) !== Lookup.found) return new Uint8Array(0)
+  return encodeAccount(out.subarray(0, 8), out.subarray(8, 40), out.subarray(40))
+}
+
+/** @throws Fault copy/malformed */
+export function putOverlay(tx: WriteTx, rows: readonly Row[]): void {
+  for (const { key, value } of rows) {
+    const [keyBytes, valueBytesMax] =
+      key[0] === Tag.slot ? [SLOT_KEY_BYTES, 32] : [ACCOUNT_KEY_BYTES, ACCOUNT_VALUE_BYTES_MAX]
+    if (key.length !== keyBytes || value.length > valueBytesMax)
+      throw new Fault('copy/malformed', 'a changed account or slot has a wrong length')
+    const account = keccak256(key.subarray(1, ACCOUNT_KEY_BYTES))
+    const slot = key[0] === Tag.slot ? keccak256(key.subarray(ACCOUNT_KEY_BYTES)) : NO_SLOT
+    tx.put(OVERLAY, keyOf({ account, slot }), value)
+  }
+}
+
+/** The range with the overlay's values. It ends earlier where the overlay has more than `changesMax` rows in it. */
+export function overlaid(tx: ReadTx, range: Range, changesMax: number): Range {
+  const changes: Entry[] = []
+  let { to } = range
+  for (let row = tx.seek(OVERLAY, range.from); row && compareBytes(row.key, to) < 0; row = tx.next(OVERLAY)) {
+    if (changes.length === changesMax) to = row.key.slice()
+    else changes.push({ ...splitKey(row.key.slice()), value: row.value.slice() })
+  }
+  if (changes.length === 0) return range
+  const end = splitKey(to)
+  // The sort is stable, so a change stands before the entry that it replaces.
+  const entries = [...changes, ...range.entries]
+    .sort(compareEntries)
+    .filter((entry, i, all) => i === 0 || compareEntries(entry, all[i - 1] as Entry) !== 0)
+    .filter((entry) => entry.value.length > 0 && compareEntries(entry, end) < 0)
+  return { from: range.from, to, entries }
+}

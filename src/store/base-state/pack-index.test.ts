@@ -1,0 +1,28 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { compareBytes, toHex } from '#lib/bytes.ts'
+import { createPrng } from '#lib/prng.ts'
+import { u32 } from '#store/codec/bytes.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { indexPacks, packNumber } from './pack-index.ts'
+
+test('every key of a pack finds that pack, also where keys are prefixes of each other', () => {
+  const prng = createPrng('index')
+  const draw = (): Uint8Array => prng.bytes(prng.between(1, 12)).map((byte) => byte % 3)
+  for (let round = 0; round < 50; round++) {
+    const distinct = new Map(Array.from({ length: 500 }, draw).map((key) => [toHex(key), key]))
+    const keys = [...distinct.values()].sort(compareBytes)
+    const packs: Uint8Array[][] = []
+    while (keys.length > 0) packs.push(keys.splice(0, prng.between(1, 5)))
+    const ends = packs.map((pack) => ({ first: pack[0] as Uint8Array, last: pack.at(-1) as Uint8Array }))
+    const kv = memoryKeyValue()
+    kv.write((tx) => {
+      // Format 1 has a row for each pack.
+      ends.slice(0, round).forEach(({ last }, number) => tx.append('hashes', last, u32(number)))
+      indexPacks(tx, round, ends.slice(round))
+    })
+    const tx = kv.read()
+    packs.forEach((pack, number) => pack.forEach((key) => assert.equal(packNumber(tx, key), number)))
+    assert.equal(packNumber(tx, Uint8Array.of(3)), undefined)
+  }
+})

@@ -1,0 +1,60 @@
+/**
+ * Finds the pack of a key without reading a pack. One row names up to 32 packs in a row, and stands under the last key
+ * of the last one. A separator is the shortest prefix of a pack's first key that is above the pack before it (Bayer and
+ * Unterauer 1977). It leaves out the bytes that it shares with the separator before it.
+ *
+ *   row = number of its first pack u32 ‖ for each further pack: shared 1 ‖ length 1 ‖ rest of the separator
+ */
+import { type ReadTx, VALUE_BYTES_MAX, type WriteTx } from '#io/storage/key-value.ts'
+import { getU32, u32 } from '#store/codec/bytes.ts'
+import { HASH_BYTES } from './entries.ts'
+import { sharedBytes } from '#store/chunks/page.ts'
+
+const INDEX = 'hashes'
+const PACKS_MAX = 32
+const SEPARATOR_BYTES_MAX = 2 + 2 * HASH_BYTES
+
+/** The keys at the ends of a pack. */
+export interface PackKeys {
+  readonly first: Uint8Array
+  readonly last: Uint8Array
+}
+
+/** @param from the number of the first of these packs, which follow all that the index has */
+export function indexPacks(tx: WriteTx, from: number, packs: readonly PackKeys[]): void {
+  let row = [...u32(from)]
+  let before: Uint8Array = new Uint8Array(0)
+  for (const [i, { last }] of packs.entries()) {
+    const next = packs[i + 1]?.first
+    const isFull = (i + 1) % PACKS_MAX === 0 || row.length + SEPARATOR_BYTES_MAX > VALUE_BYTES_MAX
+    if (next === undefined || isFull) {
+      tx.append(INDEX, last, Uint8Array.from(row))
+      row = [...u32(from + i + 1)]
+      before = new Uint8Array(0)
+      continue
+    }
+    const separator = next.subarray(0, sharedBytes(last, next) + 1)
+    const shared = sharedBytes(before, separator)
+    row.push(shared, separator.length - shared, ...separator.subarray(shared))
+    before = separator
+  }
+}
+
+/** The only pack that can have the key. Undefined where all packs are below it. */
+export function packNumber(tx: ReadTx, key: Uint8Array): number | undefined {
+  const row = tx.seek(INDEX, key)?.value
+  if (row === undefined) return undefined
+  let number = getU32(row, 0)
+  // The key is not below the last separator, and shares `matched` bytes with it.
+  for (let at = 4, matched = 0; at < row.length; number++) {
+    const shared = row[at] as number
+    const end = at + 2 + (row[at + 1] as number)
+    if (shared < matched) break
+    if (shared === matched) {
+      for (at += 2; at < end && row[at] === key[matched]; at++) matched++
+      if (at < end && (row[at] as number) > (key[matched] ?? -1)) break
+    }
+    at = end
+  }
+  return number
+}

@@ -1,0 +1,88 @@
+/**
+ * Neighbouring entries in one row. An account's hash stands once before its slots, so a slot takes 33 bytes and its
+ * value, where a row of its own takes 100.
+ *
+ *   item = tag 1 ‖ hash 32 ‖ value        tag = length of the value, plus 128 for an account
+ *
+ * An account without a value only names the owner of the slots behind it. Each pack begins with an account.
+ */
+import { equalBytes } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { VALUE_BYTES_MAX } from '#io/storage/key-value.ts'
+import { ACCOUNT_VALUE_BYTES_MAX } from '#store/rows/rows.ts'
+import { type Entry, HASH_BYTES, NO_SLOT } from './entries.ts'
+
+const ACCOUNT = 0x80
+const VALUE_AT = 1 + HASH_BYTES
+const NO_VALUE = new Uint8Array(0)
+
+/** @param take gets each pack, which is valid until it returns, with its first and its last entry */
+export function pack(
+  entries: readonly Entry[],
+  take: (bytes: Uint8Array, first: Entry, last: Entry) => void,
+): void {
+  const row = new Uint8Array(VALUE_BYTES_MAX)
+  let end = 0
+  let first = entries[0] as Entry
+  let last: Entry | undefined
+  const put = (kind: number, hash: Uint8Array, value: Uint8Array): void => {
+    row[end] = kind | value.length
+    row.set(hash, end + 1)
+    row.set(value, end + VALUE_AT)
+    end += VALUE_AT + value.length
+  }
+  for (const entry of entries) {
+    const { account, slot, value } = entry
+    const isSlot = slot.length > 0
+    const isNewOwner = isSlot && last?.account !== account && !equalBytes(last?.account ?? NO_VALUE, account)
+    if (last !== undefined && end + (isNewOwner ? 2 : 1) * VALUE_AT + value.length > row.length) {
+      take(row.subarray(0, end), first, last)
+      first = entry
+      end = 0
+    }
+    if (isNewOwner || (isSlot && end === 0)) put(ACCOUNT, account, NO_VALUE)
+    put(isSlot ? 0 : ACCOUNT, isSlot ? slot : account, value)
+    last = entry
+  }
+  if (last !== undefined) take(row.subarray(0, end), first, last)
+}
+
+/**
+ * The entries of one pack or of several in a row, as views of `bytes`.
+ * @throws Fault copy/malformed
+ */
+export function unpack(bytes: Uint8Array): Entry[] {
+  const entries: Entry[] = []
+  let account: Uint8Array | undefined
+  for (let at = 0; at < bytes.length; ) {
+    const isAccount = (bytes[at] as number) >= ACCOUNT
+    const length = (bytes[at] as number) & ~ACCOUNT
+    const hash = bytes.subarray(at + 1, at + VALUE_AT)
+    at += VALUE_AT + length
+    if (isAccount) account = hash
+    if (account === undefined || at > bytes.length || length > (isAccount ? ACCOUNT_VALUE_BYTES_MAX : 32))
+      throw new Fault('copy/malformed', 'a pack of the copied state is malformed')
+    if (length > 0)
+      entries.push({ account, slot: isAccount ? NO_SLOT : hash, value: bytes.subarray(at - length, at) })
+  }
+  return entries
+}
+
+/** The value of a key as a view of the pack; empty where the pack does not have the key. */
+export function findInPack(bytes: Uint8Array, key: Uint8Array): Uint8Array {
+  const isSlotWanted = key.length > HASH_BYTES
+  const matches = (at: number, keyAt: number): boolean => {
+    for (let i = 0; i < HASH_BYTES; i++) if (bytes[at + 1 + i] !== key[keyAt + i]) return false
+    return true
+  }
+  let isOwner = false
+  for (let at = 0; at < bytes.length; ) {
+    const tag = bytes[at] as number
+    const end = at + VALUE_AT + (tag & ~ACCOUNT)
+    if (tag >= ACCOUNT) isOwner = matches(at, 0)
+    if (isOwner && (!isSlotWanted || (tag < ACCOUNT && matches(at, HASH_BYTES))))
+      return bytes.subarray(at + VALUE_AT, end)
+    at = end
+  }
+  return NO_VALUE
+}

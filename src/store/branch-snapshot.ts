@@ -1,0 +1,262 @@
+/**
+ * A snapshot of a branch that is not canonical. It combines a snapshot of the chain, up to the block where
+ * the branch begins, with the branch's own blocks in memory. It is read by number like any snapshot. The
+ * branch's transactions cannot be found by hash.
+ */
+import type { Address, BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { createdAddress } from '#chain/transaction/sender.ts'
+import { slotAt } from '#chain/delta/delta-builder.ts'
+import { StagedState } from '#chain/delta/staged-state.ts'
+import type { TrieReader } from '#chain/trie/rows.ts'
+import { stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
+import { Lookup, type StateView } from '#chain/state-view.ts'
+import { assert } from '#lib/assert.ts'
+import { compareBytes, concatBytes, equalBytes, fromHex } from '#lib/bytes.ts'
+import { type Pace, unpaced } from '#lib/pace.ts'
+import { leastKey } from './history/next-slot.ts'
+import { blockSize } from './rows/block-size.ts'
+import { groupOf } from './rows/body-rows.ts'
+import { encodeLog, LOG_ADDRESS_AT, LOG_FIXED_BYTES } from './codec/receipt.ts'
+import type { ChangedKeys, RawBlock, Snapshot, StoredLog, StoredReceipt } from './snapshot.ts'
+import { proofsOf } from './trie/proofs.ts'
+import { effectiveNonce } from '#chain/transaction/system-types.ts'
+
+const TOPIC_BYTES = 32
+const ADDRESS_BYTES = 20
+
+/**
+ * @param frames at least one, each the parent of the next, the first a child of a block of the snapshot's chain
+ * @param pace asked before each block of the branch that a state or trie is made of
+ */
+export function branchSnapshot(snapshot: Snapshot, frames: readonly Frame[], pace: Pace = unpaced): Snapshot {
+  const [first] = frames
+  assert(first !== undefined, 'a branch has a block')
+  const from = first.block.header.number
+  assert(
+    snapshot.hashAt(from - 1) === first.block.header.parentHash,
+    'the first block of a branch has its parent on the chain',
+  )
+  const head: BlockRef = refOf((frames.at(-1) as Frame).block.header)
+  const numbers = new Map<BlockHash, number>(
+    frames.map(({ block: { header } }) => [header.hash, header.number]),
+  )
+  /**
+   * Reads a block of the branch from memory, and an older block from the chain. Undefined above the branch's
+   * head.
+   */
+  const at = <T>(
+    number: number,
+    ofBranch: (frame: Frame) => T,
+    ofChain: (number: number) => T | undefined,
+  ): T | undefined => {
+    if (number < from) return ofChain(number)
+    const frame = frames[number - from]
+    return frame && ofBranch(frame)
+  }
+  const hashAt = (number: number): BlockHash | undefined =>
+    at(number, ({ block }) => block.header.hash, snapshot.hashAt)
+  let changedSlots: ChangedKeys['slots'] | undefined
+  return {
+    ...snapshot,
+    // Every state of the branch stands on that of the block below it.
+    historyFrom: from - 1 < snapshot.historyFrom ? head.number + 1 : snapshot.historyFrom,
+    heads: { ...snapshot.heads, head },
+    hashAt,
+    header: (number) =>
+      at(
+        number,
+        ({ block }) => block.header,
+        (n) => snapshot.header(n),
+      ),
+    numberOf(hash) {
+      const number = numbers.get(hash) ?? snapshot.numberOf(hash)
+      return number !== undefined && hashAt(number) === hash ? number : undefined
+    },
+    stateAt(number) {
+      return number < from
+        ? snapshot.stateAt(number)
+        : stateAfter(snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)
+    },
+    changedBy: (number) =>
+      at(
+        number,
+        ({ delta }) => keysOf(delta),
+        (n) => snapshot.changedBy(n),
+      ) ?? NOTHING,
+    nextSlot(address, first, number) {
+      changedSlots ??= frames.flatMap(({ delta }) => keysOf(delta).slots)
+      const own = changedSlots.filter(
+        (slot) => equalBytes(slot.address, address) && compareBytes(slot.key, first) >= 0,
+      )
+      return leastKey([
+        snapshot.nextSlot(address, first, Math.min(number, from - 1)),
+        ...own.map(({ key }) => key),
+      ])
+    },
+    proofsAt(number, asked) {
+      const rows = this.trieRows(number, asked)
+      return rows && proofsOf(rows, this.stateAt(number))
+    },
+    trieRows(number = head.number, asked = pace) {
+      const below = snapshot.trieRows(Math.min(number, from - 1), asked)
+      if (below === undefined || number < from) return below
+      return trieOf(below, snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)
+    },
+    block: (number) =>
+      at(
+        number,
+        ({ block }) => ({ ...block, size: rawOf(block).size }),
+        (n) => snapshot.block(n),
+      ),
+    rawBlock: (number, header) =>
+      at(
+        number,
+        ({ block }) => rawOf(block),
+        (n) => snapshot.rawBlock(n, header),
+      ),
+    visitTransactions: (number, visit) =>
+      at(
+        number,
+        ({ block: { transactions, senders } }) =>
+          transactions.forEach(({ raw }, i) =>
+            visit(concatBytes(senders[i] as Address, raw), ADDRESS_BYTES, 0),
+          ),
+        (n) => snapshot.visitTransactions(n, visit),
+      ),
+    transactionGroup: (number, group) =>
+      at(
+        number,
+        ({ block }) => groupOf(rawOf(block), group),
+        (n) => snapshot.transactionGroup(n, group),
+      ),
+    transactionHashes: (number) =>
+      at(
+        number,
+        ({ block }) => block.transactions.map(({ hash }) => hash),
+        (n) => snapshot.transactionHashes(n),
+      ),
+    logPlace: (number) =>
+      at(
+        number,
+        ({ block: { header, transactions } }) => ({
+          hash: header.hash,
+          number,
+          timestamp: header.timestamp,
+          transactionHash: (index: number) => transactions[index]?.hash,
+        }),
+        (n) => snapshot.logPlace(n),
+      ),
+    receipts: (number, asked) => at(number, receiptsOf, (n) => snapshot.receipts(n, asked)),
+    gasUsed: (number) =>
+      at(
+        number,
+        (frame) => receiptsOf(frame).map(({ gasUsed }) => Number(gasUsed)),
+        (n) => snapshot.gasUsed(n),
+      ),
+    receiptList: (number) =>
+      at(
+        number,
+        () => new Uint8Array(0),
+        (n) => snapshot.receiptList(n),
+      ),
+    receipt: (number, index, list) =>
+      at(
+        number,
+        (frame) => receiptsOf(frame)[index] as StoredReceipt,
+        (n) => snapshot.receipt(n, index, list),
+      ),
+    transaction: () => undefined,
+    logs: (number, visit) =>
+      at(
+        number,
+        (frame) => visitLogs(frame, visit),
+        (n) => snapshot.logs(n, visit),
+      ),
+    indexed: Math.min(snapshot.indexed, from - 1),
+  }
+}
+
+const NOTHING: ChangedKeys = { accounts: [], slots: [] }
+
+function keysOf(delta: Frame['delta']): ChangedKeys {
+  const { accounts, slots } = delta
+  return {
+    accounts: Array.from({ length: accounts.count }, (_, i) =>
+      accounts.addresses.subarray(20 * i, 20 * i + 20),
+    ),
+    slots: Array.from({ length: slots.count }, (_, i) => slotAt(delta, i)),
+  }
+}
+
+export interface BlockChanges extends Pick<Frame, 'delta'> {
+  readonly block: Pick<Frame['block'], 'header'>
+}
+
+export function stateAfter(base: StateView, frames: readonly BlockChanges[], pace: Pace): StateView {
+  const state = new StagedState(base)
+  for (const { delta } of frames) {
+    pace()
+    state.apply(delta)
+  }
+  const hashes = new Map(frames.map(({ block: { header } }) => [header.number, fromHex(header.hash)]))
+  return {
+    account: (address, out) => state.account(address, out),
+    slot: (address, slot, out) => state.slot(address, slot, out),
+    code: (hash) => state.code(hash),
+    blockHash(number, out) {
+      const hash = hashes.get(number)
+      if (hash === undefined) return state.blockHash(number, out)
+      out.set(hash)
+      return Lookup.found
+    },
+  }
+}
+
+/** The trie at the fork point, updated to the branch's last block. */
+function trieOf(below: TrieReader, base: StateView, frames: readonly Frame[], pace: Pace): TrieReader {
+  const rows = stagedRows(below)
+  const state = new StagedState(base)
+  for (const { delta } of frames) {
+    pace()
+    state.apply(delta)
+    updateStateTrie(rows, delta, state)
+  }
+  return rows
+}
+
+function rawOf({ transactions, ...block }: Frame['block']): RawBlock {
+  const raw = { ...block, transactions: transactions.map((transaction) => transaction.raw) }
+  return { ...raw, hashes: transactions.map(({ hash }) => hash), size: blockSize(raw) }
+}
+
+function receiptsOf({ block: { transactions, senders }, receipts }: Frame): readonly StoredReceipt[] {
+  let before = 0n
+  let firstLogIndex = 0
+  return receipts.map((receipt, i): StoredReceipt => {
+    const transaction = transactions[i]
+    assert(transaction !== undefined, 'a receipt has its transaction')
+    const created = transaction.to === undefined && {
+      contractAddress: createdAddress(senders[i] as Address, effectiveNonce(transaction, receipt.extra)),
+    }
+    const stored = { ...receipt, ...created, gasUsed: receipt.cumulativeGasUsed - before, firstLogIndex }
+    before = receipt.cumulativeGasUsed
+    firstLogIndex += receipt.logs.length
+    return stored
+  })
+}
+
+function visitLogs({ receipts }: Frame, visit: (log: StoredLog) => boolean): void {
+  let logIndex = 0
+  for (const [transactionIndex, { logs }] of receipts.entries())
+    for (const log of logs) {
+      const bytes = encodeLog(log, transactionIndex)
+      const topicCount = log.topics.length
+      const row = {
+        ...{ logIndex: logIndex++, transactionIndex, bytes, topicCount },
+        ...{ addressAt: LOG_ADDRESS_AT, topicsAt: LOG_FIXED_BYTES },
+        ...{ dataAt: LOG_FIXED_BYTES + TOPIC_BYTES * topicCount, dataTo: bytes.length },
+      }
+      if (!visit(row)) return
+    }
+}

@@ -1,0 +1,175 @@
+/**
+ * Collects many changes in order and returns the last value of each key, approximately in key order. It uses
+ * flat buffers and one native sort, because a Map with a million short keys would cost more than the writes
+ * that it saves. All buffers have the same size, so adding one copies nothing.
+ */
+import { assert } from '#lib/assert.ts'
+import { release } from '#lib/bytes.ts'
+
+/** Limit of changes. The place of a change is a number of 21 bits. */
+export const CHANGES_MAX = 2 ** 21
+const PLACE_BITS = 21
+const FIRST_CHANGES = 4_096
+/**
+ * Size of a buffer in bits. The position of a row consists of its buffer's number and, in this many low bits,
+ * the offset in the buffer. A row always fits in one buffer.
+ */
+const BUFFER_BITS = 22
+const BUFFER_BYTES = 2 ** BUFFER_BITS
+
+export interface LatestValue {
+  readonly key: Uint8Array
+  /** Empty where the key is absent. */
+  readonly value: Uint8Array
+  /** The number of changes before this one. */
+  readonly place: number
+}
+
+export class LatestValues {
+  readonly #keyBytes: number
+  /** Rows `key ‖ length of the value 1 ‖ value`, one after another. No row crosses two buffers. */
+  #buffers: Uint8Array[] = []
+  /** Used bytes of the last buffer. */
+  #length = BUFFER_BYTES
+  /** The position of each row. */
+  #starts = new Uint32Array(FIRST_CHANGES)
+  #count = 0
+
+  /** @param keyBytes length of every key, at least 8 */
+  constructor(keyBytes: number) {
+    this.#keyBytes = keyBytes
+  }
+
+  count(): number {
+    return this.#count
+  }
+
+  /** Memory that it holds until `clear`. */
+  bytes(): number {
+    return this.#buffers.length * BUFFER_BYTES
+  }
+
+  /** Adds changes in the format of ValuePacker. */
+  add(rows: Uint8Array): void {
+    let from = 0
+    for (let at = 0; at < rows.length; ) {
+      const end = at + this.#keyBytes + 1 + (rows[at + this.#keyBytes] as number)
+      assert(end <= rows.length, 'packed values have their stated length')
+      if (this.#length + end - from > BUFFER_BYTES) {
+        this.#copy(rows.subarray(from, at))
+        this.#buffers.push(new Uint8Array(BUFFER_BYTES))
+        this.#length = 0
+        from = at
+      }
+      if (this.#count === this.#starts.length) this.#growStarts()
+      this.#starts[this.#count++] = (this.#buffers.length - 1) * BUFFER_BYTES + this.#length + at - from
+      at = end
+    }
+    this.#copy(rows.subarray(from))
+  }
+
+  /** Removes all changes and frees the memory. Results of `take` are invalid afterwards. */
+  clear(): void {
+    for (const buffer of this.#buffers) release(buffer)
+    this.#buffers = []
+    this.#length = BUFFER_BYTES
+    this.#count = 0
+  }
+
+  /** The last value of each key. The arrays are views. */
+  *take(): Generator<LatestValue> {
+    const order = this.#order()
+    const words = new Uint32Array(order.buffer)
+    for (let from = 0; from < order.length; ) {
+      // Little-endian words: the lowest bits of the low word are the place.
+      const prefixHigh = words[2 * from + 1]
+      const prefixLow = (words[2 * from] as number) >>> PLACE_BITS
+      let to = from + 1
+      while (words[2 * to + 1] === prefixHigh && (words[2 * to] as number) >>> PLACE_BITS === prefixLow) to++
+      if (to === from + 1) yield this.#row((words[2 * from] as number) & (CHANGES_MAX - 1))
+      else yield* this.#lastOfEach(words, from, to)
+      from = to
+    }
+  }
+
+  /**
+   * One sortable number for each change: 43 bits of its key, from the bytes that differ most, then its place.
+   * Sorted.
+   */
+  #order(): BigUint64Array {
+    const order = new BigUint64Array(this.#count)
+    const words = new Uint32Array(order.buffer)
+    // Slots are sorted by the start of the address, then by the start of the slot's own key.
+    const second = this.#keyBytes > 20 ? 20 : 4
+    for (let i = 0; i < this.#count; i++) {
+      const start = this.#starts[i] as number
+      const bytes = this.#buffers[start >>> BUFFER_BITS] as Uint8Array
+      const at = start & (BUFFER_BYTES - 1)
+      const eleven = ((bytes[at + second] as number) << 3) | ((bytes[at + second + 1] as number) >>> 5)
+      words[2 * i] = ((eleven << PLACE_BITS) | i) >>> 0
+      words[2 * i + 1] =
+        (((bytes[at] as number) << 24) |
+          ((bytes[at + 1] as number) << 16) |
+          ((bytes[at + 2] as number) << 8) |
+          (bytes[at + 3] as number)) >>>
+        0
+    }
+    return order.sort()
+  }
+
+  /**
+   * The last value of each key, among changes that share the sorted bits. They are still in their original
+   * order.
+   */
+  *#lastOfEach(words: Uint32Array, from: number, to: number): Generator<LatestValue> {
+    const places: number[] = []
+    for (let i = from; i < to; i++) {
+      const place = (words[2 * i] as number) & (CHANGES_MAX - 1)
+      const last = places.length - 1
+      // Most often all are changes of one key.
+      if (last >= 0 && this.#compare(places[last] as number, place) === 0) places[last] = place
+      else places.push(place)
+    }
+    if (places.length > 1) places.sort((a, b) => this.#compare(a, b)) // stable: the last value of a key stays last
+    for (let i = 0; i < places.length; i++) {
+      const [place, following] = [places[i] as number, places[i + 1]]
+      if (following === undefined || this.#compare(place, following) !== 0) yield this.#row(place)
+    }
+  }
+
+  /** Orders the keys of two changes. */
+  #compare(a: number, b: number): number {
+    const [startA, startB] = [this.#starts[a] as number, this.#starts[b] as number]
+    const bytesA = this.#buffers[startA >>> BUFFER_BITS] as Uint8Array
+    const bytesB = this.#buffers[startB >>> BUFFER_BITS] as Uint8Array
+    const [atA, atB] = [startA & (BUFFER_BYTES - 1), startB & (BUFFER_BYTES - 1)]
+    for (let k = 0; k < this.#keyBytes; k++) {
+      const difference = (bytesA[atA + k] as number) - (bytesB[atB + k] as number)
+      if (difference !== 0) return difference
+    }
+    return 0
+  }
+
+  #row(place: number): LatestValue {
+    const bytes = this.#buffers[(this.#starts[place] as number) >>> BUFFER_BITS] as Uint8Array
+    const at = (this.#starts[place] as number) & (BUFFER_BYTES - 1)
+    const valueAt = at + this.#keyBytes + 1
+    return {
+      place,
+      key: bytes.subarray(at, at + this.#keyBytes),
+      value: bytes.subarray(valueAt, valueAt + (bytes[valueAt - 1] as number)),
+    }
+  }
+
+  #copy(rows: Uint8Array): void {
+    this.#buffers.at(-1)?.set(rows, this.#length)
+    this.#length += rows.length
+  }
+
+  #growStarts(): void {
+    assert(this.#count < CHANGES_MAX, 'changes are written before the limit is reached')
+    const larger = new Uint32Array(Math.min(2 * this.#starts.length, CHANGES_MAX))
+    larger.set(this.#starts)
+    this.#starts = larger
+  }
+}

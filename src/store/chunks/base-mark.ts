@@ -1,0 +1,41 @@
+/**
+ * The row of a store that names the snapshot under it. A key without a row in the store has the snapshot's value at
+ * every block from `sweptAt` on. So any snapshot of such a block can take its place, in one transaction.
+ */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { fromHex, toHex, utf8 } from '#lib/bytes.ts'
+import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
+
+export const BASE_KEY = utf8('base')
+
+export interface BaseMark {
+  /** Of the manifest. */
+  readonly id: string
+  readonly block: BlockRef
+  readonly sweptAt: number
+  /** The tagged key at which the sweep goes on (sweep.ts). Empty when it is done. */
+  readonly next: Uint8Array
+}
+
+export function readBaseMark(tx: Pick<ReadTx, 'get'>): BaseMark | undefined {
+  const row = tx.get('meta', BASE_KEY)
+  if (row === undefined) return undefined
+  const from = new ByteReader(row)
+  return {
+    id: toHex(from.raw(32)).slice(2),
+    block: { number: from.u32(), hash: toHex(from.raw(32)) as BlockHash },
+    sweptAt: from.u32(),
+    next: from.sized().slice(),
+  }
+}
+
+export function putBaseMark(tx: WriteTx, { id, block, sweptAt, next }: BaseMark): void {
+  const out = new ByteWriter()
+  out.raw(fromHex(`0x${id}`))
+  out.u32(block.number)
+  out.raw(fromHex(block.hash))
+  out.u32(sweptAt)
+  out.sized(next)
+  tx.put('meta', BASE_KEY, out.done())
+}

@@ -1,0 +1,68 @@
+/** Makes a store from a snapshot. Its identity is written last, so a store that was interrupted counts as empty. */
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { concatBytes } from '#lib/bytes.ts'
+import type { Compress } from '#io/compress.ts'
+import type { KeyValue, Row, WriteTx } from '#io/storage/key-value.ts'
+import { HASH_BYTES } from '#store/base-state/entries.ts'
+import type { JoinPoint } from '#store/base-state/join-point.ts'
+import {
+  beginInTheMiddle,
+  emptyStore,
+  firstStatus,
+  putFeedPlace,
+  refuseOtherRoot,
+} from '#store/initialise.ts'
+import { INITIALISING_KEY, putIdentity, putKeepsTrie, putStatus } from '#store/meta.ts'
+import { putParts } from '#store/parts.ts'
+import { putBlock, sinkInto } from '#store/rows/chain-rows.ts'
+import { buildTrie } from '#store/trie/build.ts'
+import { kindOf, splitPlainKey } from './keys.ts'
+import type { SortedRows } from './sorted-rows.ts'
+import { standOn } from './sweep.ts'
+
+/** An empty top on the snapshot with this id. All that the store had is removed. */
+export function beginOnSnapshot(kv: KeyValue, id: string, point: JoinPoint): void {
+  emptyStore(kv)
+  kv.write((tx) => {
+    beginInTheMiddle(tx, point.identity, point)
+    standOn(tx, { id, block: refOf(point.header) }, new Uint8Array(0))
+  })
+}
+
+export interface WholeSnapshot {
+  readonly point: JoinPoint
+  /** With plain keys. */
+  readonly state: SortedRows
+  /** Ascending, up to the block of the point. Each batch is a transaction. */
+  readonly blocks: AsyncIterable<readonly Frame[]>
+}
+
+/** A store with all the state in its own tables. All that it had is removed. @throws Fault store/state-root */
+export async function fillFromSnapshot(
+  kv: KeyValue,
+  { point, state, blocks }: WholeSnapshot,
+  { compress, trie }: { readonly compress: Compress; readonly trie: boolean },
+): Promise<void> {
+  emptyStore(kv)
+  let owner: Uint8Array = new Uint8Array(0)
+  const put = (tx: WriteTx, row: Row): void => {
+    if (kindOf(row.key) === 'code') return putParts(tx, 'code', row.key.slice(0, HASH_BYTES), row.value)
+    const { plain, value } = splitPlainKey(row)
+    if (kindOf(row.key) === 'slot') tx.put('storage', concatBytes(owner, plain), value)
+    else tx.put('accounts', (owner = plain), value)
+  }
+  for await (const rows of state) kv.write((tx) => rows.forEach((row) => put(tx, row)))
+  if (trie) refuseOtherRoot(buildTrie(kv), point)
+  let chainFrom = point.header.number
+  for await (const frames of blocks) {
+    chainFrom = Math.min(chainFrom, frames[0]?.block.header.number ?? chainFrom)
+    kv.write((tx) => frames.forEach((frame) => putBlock(sinkInto(tx), frame, compress)))
+  }
+  kv.write((tx) => {
+    putStatus(tx, { ...firstStatus(refOf(point.header)), chainFrom, indexed: Math.max(0, chainFrom - 1) })
+    putFeedPlace(tx, point.joined)
+    if (trie) putKeepsTrie(tx)
+    putIdentity(tx, point.identity)
+    tx.remove('meta', INITIALISING_KEY)
+  })
+}

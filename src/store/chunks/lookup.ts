@@ -1,0 +1,108 @@
+/** Reads single keys of a snapshot from its chunks in place. Each page is checked before it is used. */
+import { compareBytes, fromHex, shortLived } from '#lib/bytes.ts'
+import { faultCode } from '#lib/fault.ts'
+import type { ObjectFiles } from '#io/storage/objects.ts'
+import { type Checksum, type Chunk, isPageOf, lengthOf, mayHave, offsetOf } from './chunk.ts'
+import { chunkLimits } from './limits.ts'
+import { chunkName, decodeManifest, manifestName, type Run } from './manifest.ts'
+import { findInPage } from './page.ts'
+
+const ABSENT = new Uint8Array(0)
+const MISSING = Symbol('missing')
+
+/** Empty where the key is absent. Undefined where a chunk that may have it is not here, or is damaged. */
+export type ReadKey = (key: Uint8Array) => Uint8Array | undefined
+
+export interface LookupParts {
+  /** Asked in this order. */
+  readonly places: readonly ObjectFiles[]
+  readonly checksum: Checksum
+  /** Told the name of each object that the first place could not give. */
+  readonly wanted: (name: string) => void
+}
+
+/** Returns the reader of the snapshot with an id. It keeps the one that was asked for last. */
+export function openLookups(parts: LookupParts): (id: string) => ReadKey {
+  let last: { readonly id: string; readonly read: ReadKey } | undefined
+  return (id) => {
+    if (last?.id === id) return last.read
+    for (const place of parts.places) {
+      try {
+        const { layers } = decodeManifest(id, place.readAll(manifestName(id)) ?? ABSENT)
+        last = { id, read: createLookup(layers, parts) }
+        return last.read
+      } catch (thrown) {
+        if (faultCode(thrown) !== 'snapshot/damaged') throw thrown
+        parts.wanted(manifestName(id))
+      }
+    }
+    return () => undefined
+  }
+}
+
+export function createLookup(layers: readonly Run[], parts: LookupParts): ReadKey {
+  const newestFirst = layers.map(chunkFinder).reverse()
+  const cache = new Map<Chunk, OpenChunk>()
+  let cached = 0
+  const indexPage = ({ name, pages }: OpenChunk, pointer: Uint8Array): Uint8Array | undefined => {
+    let page = pages.get(offsetOf(pointer))
+    if (page !== undefined) return page
+    page = readPage(name, pointer, parts)?.slice()
+    if (++cached % chunkLimits.indexPagesCachedMax.value === 0) cache.clear()
+    if (page !== undefined) pages.set(offsetOf(pointer), page)
+    return page
+  }
+  const find = (chunk: Chunk, key: Uint8Array): Uint8Array | undefined | typeof MISSING => {
+    let open = cache.get(chunk)
+    if (open === undefined)
+      cache.set(chunk, (open = { name: chunkName(chunk.hash), root: fromHex(chunk.root), pages: new Map() }))
+    let pointer: Uint8Array | undefined = open.root
+    for (let level = 0; level < 2; level++) {
+      const page = indexPage(open, pointer)
+      pointer = page && findInPage(page, key, 'orNext')
+      if (pointer === undefined) return MISSING
+    }
+    if (!mayHave(pointer, key)) return undefined
+    const page = readPage(open.name, pointer, parts)
+    return page === undefined ? MISSING : findInPage(page, key, 'exact')
+  }
+  return (key) => {
+    for (const chunkOf of newestFirst) {
+      const chunk = chunkOf(key)
+      const value = chunk && find(chunk, key)
+      if (value !== undefined) return value === MISSING ? undefined : value
+    }
+    return ABSENT
+  }
+}
+
+interface OpenChunk {
+  readonly name: string
+  readonly root: Uint8Array
+  /** By offset. */
+  readonly pages: Map<number, Uint8Array>
+}
+
+/** Finds the only chunk of a run that can have a key. */
+export function chunkFinder(run: Run): (key: Uint8Array) => Chunk | undefined {
+  const lasts: Uint8Array[] = []
+  return (key) => {
+    let low = 0
+    for (let high = run.length; low < high; ) {
+      const middle = (low + high) >>> 1
+      if (compareBytes((lasts[middle] ??= fromHex((run[middle] as Chunk).last)), key) < 0) low = middle + 1
+      else high = middle
+    }
+    return run[low]
+  }
+}
+
+function readPage(name: string, pointer: Uint8Array, { places, checksum, wanted }: LookupParts) {
+  const page = shortLived(lengthOf(pointer))
+  for (const place of places) {
+    if (place.read(name, offsetOf(pointer), page) === page.length && isPageOf(pointer, page, checksum))
+      return page
+    wanted(name)
+  }
+  return undefined
+}

@@ -1,0 +1,78 @@
+/**
+ * Sorted rows in a few kilobytes. A key leaves out the bytes that it shares with the key before it, as in LevelDB.
+ *
+ *   row = shared 1 ‖ length of the rest 1 ‖ rest of the key ‖ length of the value (LEB128) ‖ value
+ */
+import type { Row } from '#io/storage/key-value.ts'
+import { ByteWriter } from '#store/codec/bytes.ts'
+
+export function encodePage(rows: readonly Row[], out = new ByteWriter()): ByteWriter {
+  let before: Uint8Array = new Uint8Array(0)
+  for (const { key, value } of rows) {
+    const shared = sharedBytes(before, key)
+    out.u8(shared)
+    out.u8(key.length - shared)
+    for (let i = shared; i < key.length; i++) out.u8(key[i] as number)
+    let length = value.length
+    for (; length >= 0x80; length >>>= 7) out.u8(length | 0x80)
+    out.u8(length)
+    out.raw(value)
+    before = key
+  }
+  return out
+}
+
+/** The values are views of the page. */
+export function decodePage(page: Uint8Array, rows: Row[] = []): Row[] {
+  let before = new Uint8Array(0)
+  for (let at = 0; at < page.length; at = endOfValue(page, at)) {
+    const shared = page[at++] as number
+    const key = new Uint8Array(shared + (page[at++] as number))
+    for (let i = 0; i < key.length; i++) key[i] = (i < shared ? before[i] : page[at++]) as number
+    rows.push({ key, value: valueAt(page, at) })
+    before = key
+  }
+  return rows
+}
+
+/** A view of the value of `key`. With `orNext`, that of the first greater key where the page lacks it. */
+export function findInPage(
+  page: Uint8Array,
+  key: Uint8Array,
+  wanted: 'exact' | 'orNext',
+): Uint8Array | undefined {
+  // The last row was below the key, and shared `matched` bytes with it.
+  for (let at = 0, matched = 0; at < page.length; ) {
+    const shared = page[at] as number
+    const end = at + 2 + (page[at + 1] as number)
+    let isAbove = shared < matched
+    if (shared === matched) {
+      for (at += 2; at < end && page[at] === key[matched]; at++) matched++
+      if (at === end && matched === key.length) return valueAt(page, end)
+      isAbove = at < end && (page[at] as number) > (key[matched] ?? -1)
+    }
+    if (isAbove) return wanted === 'exact' ? undefined : valueAt(page, end)
+    at = endOfValue(page, end)
+  }
+  return undefined
+}
+
+export function sharedBytes(a: Uint8Array, b: Uint8Array): number {
+  let count = 0
+  while (count < a.length && a[count] === b[count]) count++
+  return count
+}
+
+function valueAt(page: Uint8Array, lengthAt: number): Uint8Array {
+  let at = lengthAt
+  while ((page[at++] as number) >= 0x80);
+  return page.subarray(at, endOfValue(page, lengthAt))
+}
+
+function endOfValue(page: Uint8Array, lengthAt: number): number {
+  for (let at = lengthAt, length = 0, weight = 1; ; weight *= 0x80) {
+    const byte = page[at++] ?? 0
+    length += (byte & 0x7f) * weight
+    if (byte < 0x80) return at + length
+  }
+}

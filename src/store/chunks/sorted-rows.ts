@@ -1,0 +1,83 @@
+/** Streams of rows in the order of their keys. They come in batches, because a promise for each row would cost more than the row. */
+import { compareBytes, equalBytes } from '#lib/bytes.ts'
+import type { Row } from '#io/storage/key-value.ts'
+
+export type SortedRows = AsyncIterable<readonly Row[]> | Iterable<readonly Row[]>
+
+const REMOVED = new Uint8Array(0)
+
+/** Of equal keys, the row of the last stream. */
+export function overlay(streams: readonly SortedRows[]): SortedRows {
+  return streams.length === 0
+    ? []
+    : streams.reduceRight((above, below) => zip(below, above, (older, newer) => newer ?? older))
+}
+
+export async function* withoutRemoved(stream: SortedRows): SortedRows {
+  for await (const rows of stream) yield rows.filter(({ value }) => value.length > 0)
+}
+
+/** The layer that turns one state into another. */
+export function difference(before: SortedRows, after: SortedRows): SortedRows {
+  return zip(before, after, (older, newer) => {
+    if (older === undefined) return newer
+    if (newer === undefined) return { key: older.key, value: REMOVED }
+    return equalBytes(older.value, newer.value) ? undefined : newer
+  })
+}
+
+/** Calls `choose` once for each key of either stream. */
+async function* zip(
+  left: SortedRows,
+  right: SortedRows,
+  choose: (left: Row | undefined, right: Row | undefined) => Row | undefined,
+): SortedRows {
+  const [a, b] = [new Cursor(left), new Cursor(right)]
+  for (;;) {
+    await a.fill()
+    await b.fill()
+    if (a.row() === undefined && b.row() === undefined) return
+    const chosen: Row[] = []
+    while (!a.isDry() && !b.isDry()) {
+      const [x, y] = [a.row(), b.row()]
+      const order = x === undefined ? 1 : y === undefined ? -1 : compareBytes(x.key, y.key)
+      const row = choose(order <= 0 ? a.take() : undefined, order >= 0 ? b.take() : undefined)
+      if (row !== undefined) chosen.push(row)
+    }
+    yield chosen
+  }
+}
+
+class Cursor {
+  readonly #batches: AsyncIterator<readonly Row[]> | Iterator<readonly Row[]>
+  #rows: readonly Row[] = []
+  #at = 0
+  #isOver = false
+
+  constructor(stream: SortedRows) {
+    this.#batches =
+      Symbol.asyncIterator in stream ? stream[Symbol.asyncIterator]() : stream[Symbol.iterator]()
+  }
+
+  /** The next row is not known before `fill`. */
+  isDry(): boolean {
+    return !this.#isOver && this.#at === this.#rows.length
+  }
+
+  async fill(): Promise<void> {
+    while (this.isDry()) {
+      const next = await this.#batches.next()
+      this.#isOver = next.done === true
+      this.#rows = next.done ? [] : next.value
+      this.#at = 0
+    }
+  }
+
+  row(): Row | undefined {
+    return this.#rows[this.#at]
+  }
+
+  take(): Row | undefined {
+    return this.#rows[this.#at++]
+  }
+}

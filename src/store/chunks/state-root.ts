@@ -1,0 +1,82 @@
+/** Proves the rows of a snapshot against a state root, in one pass. Only the hashes of the codes are held in memory. */
+import { encodeRlp } from '#chain/codec/rlp.ts'
+import { RootBuilder } from '#chain/trie/root-builder.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { equalBytes, type Hex, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Row } from '#io/storage/key-value.ts'
+import { leafOf } from '#store/base-state/check-copy.ts'
+import { HASH_BYTES } from '#store/base-state/entries.ts'
+import { codeHashIn } from '#store/rows/rows.ts'
+import { kindOf, splitPlainKey } from './keys.ts'
+import type { Manifest } from './manifest.ts'
+import { sharedBytes } from './page.ts'
+import type { SortedRows } from './sorted-rows.ts'
+
+export type Counts = Record<'accounts' | 'slots' | 'codes', number>
+
+/** @throws Fault snapshot/unproven */
+export async function proveRows(
+  stream: SortedRows,
+  { stateRoot, hasPlainKeys }: Pick<Manifest, 'stateRoot' | 'hasPlainKeys'>,
+): Promise<Counts> {
+  const prover = new Prover()
+  for await (const rows of stream)
+    for (const row of rows)
+      if (kindOf(row.key) === 'code') prover.code(row)
+      else prover.leaf(row.key, hasPlainKeys ? provenValue(row) : row.value)
+  const root = toHex(prover.root())
+  if (root !== stateRoot) throw unproven(`its root is ${root}, and the header has ${stateRoot}`)
+  return prover.counts
+}
+
+class Prover {
+  readonly counts: Counts = { accounts: 0, slots: 0, codes: 0 }
+  readonly #accounts = new RootBuilder()
+  readonly #storage = new RootBuilder()
+  /** False: an account names the code, and it has not come yet. */
+  readonly #hasCode = new Map<Hex, boolean>()
+  #owner: Row | undefined
+
+  code({ key, value }: Row): void {
+    const hash = toHex(key, 0, HASH_BYTES)
+    if (toHex(keccak256(value)) !== hash) throw unproven(`the code ${hash} has another hash`)
+    this.#hasCode.set(hash, true)
+    this.counts.codes++
+  }
+
+  leaf(key: Uint8Array, value: Uint8Array): void {
+    if (kindOf(key) === 'slot') {
+      if (this.#owner === undefined || sharedBytes(this.#owner.key, key) < HASH_BYTES)
+        throw unproven(`the slot ${toHex(key)} has no account`)
+      this.#storage.leaf(key.slice(HASH_BYTES), encodeRlp(value))
+      this.counts.slots++
+      return
+    }
+    this.#finishOwner()
+    this.#owner = { key, value }
+    this.counts.accounts++
+    const code = codeHashIn(value)
+    if (code && !this.#hasCode.has(toHex(code))) this.#hasCode.set(toHex(code), false)
+  }
+
+  root(): Uint8Array {
+    for (const [hash, isThere] of this.#hasCode) if (!isThere) throw unproven(`it lacks the code ${hash}`)
+    this.#finishOwner()
+    return this.#accounts.root()
+  }
+
+  #finishOwner(): void {
+    if (this.#owner) this.#accounts.leaf(this.#owner.key, leafOf(this.#owner.value, this.#storage.root()))
+  }
+}
+
+function provenValue(row: Row): Uint8Array {
+  const { plain, value } = splitPlainKey(row)
+  if (equalBytes(keccak256(plain), row.key.slice(-HASH_BYTES))) return value
+  throw unproven(`the key ${toHex(plain)} has another hash`)
+}
+
+function unproven(why: string): Fault {
+  return new Fault('snapshot/unproven', `the state is not that of its block: ${why}`)
+}

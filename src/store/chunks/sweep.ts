@@ -1,0 +1,64 @@
+/**
+ * Folds the top of a store into a newer snapshot. One transaction names the new snapshot. Then a sweep removes, in small
+ * steps, each row whose value the snapshot has too. No step changes an answer, so it can stop anywhere.
+ */
+import { assert } from '#lib/assert.ts'
+import { concatBytes, equalBytes } from '#lib/bytes.ts'
+import type { Row, WriteTx } from '#io/storage/key-value.ts'
+import { FIRST_ROW } from '#store/base-state/overlay.ts'
+import { historyKey, valueBefore } from '#store/bulk/stretches.ts'
+import { placeOf } from '#store/flat-state.ts'
+import type { StoreIdentity } from '#store/identity.ts'
+import { putIdentity, readIdentity, type Status } from '#store/meta.ts'
+import { tableOf, Tag } from '#store/rows/rows.ts'
+import { waitingBefore, type WaitingCache } from '#store/diff-layers/waiting.ts'
+import { type BaseMark, putBaseMark, readBaseMark } from './base-mark.ts'
+import { hashedKey } from './keys.ts'
+import type { ReadKey } from './lookup.ts'
+
+export interface Sweeping {
+  readonly chunks: (id: string) => ReadKey
+  /** Asked after each row. */
+  readonly goesOn: () => boolean
+}
+
+/** The block must be final and on the store's chain. */
+export function standOn(tx: WriteTx, { id, block }: Pick<BaseMark, 'id' | 'block'>, next = FIRST_ROW): void {
+  assert(block.number >= (readBaseMark(tx)?.sweptAt ?? 0), 'a new base has the values of all swept rows')
+  putBaseMark(tx, { id, block, sweptAt: block.number, next })
+  putIdentity(tx, readIdentity(tx) as StoreIdentity) // raises its schema
+}
+
+export function sweep(
+  tx: WriteTx,
+  { status, cache }: { readonly status: Readonly<Status>; readonly cache: WaitingCache },
+  { chunks, goesOn }: Sweeping,
+): void {
+  const mark = readBaseMark(tx)
+  if (mark === undefined || mark.next.length === 0) return
+  const [read, waiting] = [chunks(mark.id), cache.at(tx, status)]
+  const final = placeOf(Math.max(status.heads.finalized.number, status.historyFrom), status, waiting)
+  // Undo needs the row of a key that changed above the final block. A key in a waiting block would get its
+  // row again.
+  const isSettled = (key: Uint8Array): boolean =>
+    waitingBefore(waiting, key) === undefined &&
+    valueBefore(tx, 'history', historyKey(key, 0), final) === undefined
+  let { sweptAt } = mark
+  let row = rowFrom(tx, mark.next)
+  for (let isOn = true; row !== undefined && isOn; isOn = goesOn()) {
+    const below = isSettled(row.key) ? read(hashedKey(row.key)) : undefined
+    if (below !== undefined && equalBytes(below, row.value)) {
+      tx.remove(tableOf(row.key), row.key.subarray(1))
+      sweptAt = Math.max(sweptAt, final.number)
+    }
+    row = rowFrom(tx, concatBytes(row.key, Uint8Array.of(0)))
+  }
+  putBaseMark(tx, { ...mark, sweptAt, next: row?.key ?? new Uint8Array(0) })
+}
+
+/** A copy of the first row from a tagged key on. */
+function rowFrom(tx: WriteTx, tagged: Uint8Array): Row | undefined {
+  const row = tx.seek(tableOf(tagged), tagged.slice(1))
+  if (row !== undefined) return { key: concatBytes(tagged.slice(0, 1), row.key), value: row.value.slice() }
+  return tagged[0] === Tag.account ? rowFrom(tx, Uint8Array.of(Tag.slot, 0)) : undefined
+}

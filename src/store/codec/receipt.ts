@@ -1,0 +1,129 @@
+/**
+ * Encodes receipts and logs for the store. Logs have their own rows, so a query for logs reads no receipts,
+ * and the receipts do not contain them. A log's row is `topic count 1 ‖ transaction index 4 ‖ address 20 ‖
+ * topics ‖ data`.
+ */
+import type { Address } from '#chain/block/block-ref.ts'
+import type { Log, Receipt } from '#chain/transaction/receipt.ts'
+import { assert } from '#lib/assert.ts'
+import { shortLived } from '#lib/bytes.ts'
+import { ByteReader, ByteWriter, getU32, putU32 } from './bytes.ts'
+
+const STATE_ROOT = 2
+/** Positions of the address and of the first topic in a log's row. */
+export const LOG_ADDRESS_AT = 5
+export const LOG_FIXED_BYTES = 25
+
+export interface ReceiptRow {
+  readonly type: number
+  readonly outcome: Receipt['outcome']
+  readonly cumulativeGasUsed: bigint
+  readonly logCount: number
+  readonly contractAddress?: Address
+  readonly extra?: readonly bigint[]
+}
+
+export function encodeReceipts(
+  receipts: readonly Receipt[],
+  created: readonly (Address | undefined)[],
+): Uint8Array {
+  const out = new ByteWriter(32 * receipts.length + 4)
+  out.u32(receipts.length)
+  receipts.forEach((receipt, i) => {
+    out.u8(receipt.type)
+    writeOutcome(out, receipt.outcome)
+    out.u64(receipt.cumulativeGasUsed)
+    out.u32(receipt.logs.length)
+    const address = created[i]
+    out.u8((address === undefined ? 0 : 1) + 2 * (receipt.extra?.length ?? 0))
+    if (address !== undefined) out.raw(address)
+    if (receipt.extra !== undefined) for (const value of receipt.extra) out.u64(value)
+  })
+  return out.done()
+}
+
+/**
+ * One receipt of an encoded list, with the gas and the number of logs of the receipts before it. Undefined
+ * where the list is shorter.
+ */
+export function decodeReceipt(
+  bytes: Uint8Array,
+  index: number,
+): { readonly row: ReceiptRow; readonly gasBefore: bigint; readonly firstLogIndex: number } | undefined {
+  if (index >= getU32(bytes, 0)) return undefined
+  let at = 4
+  let gasAt: number | undefined
+  let firstLogIndex = 0
+  for (let i = 0; i < index; i++) {
+    gasAt = at + (bytes[at + 1] === STATE_ROOT ? 34 : 2)
+    firstLogIndex += getU32(bytes, gasAt + 8)
+    at = gasAt + 13 + tailBytes(bytes[gasAt + 12] as number)
+  }
+  const gasBefore = gasAt === undefined ? 0n : new ByteReader(bytes, gasAt).u64()
+  return { row: readRow(new ByteReader(bytes, at)), gasBefore, firstLogIndex }
+}
+
+/** Gas of each receipt of an encoded list; nothing else of them is read. */
+export function decodeGasUsed(bytes: Uint8Array): number[] {
+  const gasUsed: number[] = []
+  let before = 0
+  for (let left = getU32(bytes, 0), at = 4; left > 0; left--) {
+    const gasAt = at + (bytes[at + 1] === STATE_ROOT ? 34 : 2)
+    const sum = getU32(bytes, gasAt) * 2 ** 32 + getU32(bytes, gasAt + 4)
+    gasUsed.push(sum - before)
+    before = sum
+    at = gasAt + 13 + tailBytes(bytes[gasAt + 12] as number)
+  }
+  return gasUsed
+}
+
+export function decodeReceipts(bytes: Uint8Array): ReceiptRow[] {
+  const from = new ByteReader(bytes)
+  const rows: ReceiptRow[] = []
+  for (let left = from.u32(); left > 0; left--) rows.push(readRow(from))
+  assert(from.ended, 'a receipts row is as long as its layout says')
+  return rows
+}
+
+function readRow(from: ByteReader): ReceiptRow {
+  const type = from.u8()
+  const outcome = readOutcome(from)
+  const row = { type, outcome, cumulativeGasUsed: from.u64(), logCount: from.u32() }
+  const tail = from.u8()
+  if (tail === 0) return row
+  return {
+    ...row,
+    ...((tail & 1) === 1 && { contractAddress: from.raw(20) }),
+    ...(tail > 1 && { extra: Array.from({ length: tail >> 1 }, () => from.u64()) }),
+  }
+}
+
+/** The lowest bit of `tail` says that a created address follows. The others count the integers after it. */
+function tailBytes(tail: number): number {
+  return 20 * (tail & 1) + 8 * (tail >> 1)
+}
+
+function writeOutcome(out: ByteWriter, outcome: Receipt['outcome']): void {
+  if ('status' in outcome) return out.u8(outcome.status)
+  out.u8(STATE_ROOT)
+  out.raw(outcome.stateRoot)
+}
+
+function readOutcome(from: ByteReader): Receipt['outcome'] {
+  const kind = from.u8()
+  if (kind === STATE_ROOT) return { stateRoot: from.raw(32) }
+  assert(kind === 0 || kind === 1, 'an outcome is a status or a root')
+  return { status: kind }
+}
+
+export function encodeLog(log: Log, transactionIndex: number): Uint8Array {
+  const { address, topics, data } = log
+  const topicsEnd = LOG_FIXED_BYTES + 32 * topics.length
+  const out = shortLived(topicsEnd + data.length)
+  out[0] = topics.length
+  putU32(out, 1, transactionIndex)
+  out.set(address, LOG_ADDRESS_AT)
+  topics.forEach((topic, i) => out.set(topic, LOG_FIXED_BYTES + 32 * i))
+  out.set(data, topicsEnd)
+  return out
+}

@@ -1,0 +1,109 @@
+/** Writes the changes of a new head block as they are. Unless it clears a storage, no state is read for it. */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { Frame } from '#chain/block/frame.ts'
+import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
+import { assert } from '#lib/assert.ts'
+import { compareBytes, concatBytes } from '#lib/bytes.ts'
+import type { WriteTx } from '#io/storage/key-value.ts'
+import { ChangesWriter, Entry } from '#store/history/history.ts'
+import type { Status } from '#store/meta.ts'
+import { partKey, putParts } from '#store/parts.ts'
+import { accountRow, fillAddress, fillSlotKey, slotRow } from '#store/rows/delta-columns.ts'
+import { ValuePacker } from '#store/rows/packed-rows.ts'
+import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#store/rows/rows.ts'
+import { makeRoom, mergeAll, type Merging } from './merge.ts'
+import { putValues } from './waiting-block.ts'
+import { filledSlots } from './waiting.ts'
+
+const NONE = new Uint8Array()
+/** Shared by all blocks. */
+const values = new ValuePacker()
+
+/** Also moves the head to `head`. */
+export function applyDelta(
+  tx: WriteTx,
+  status: Status,
+  { head, delta, before }: Pick<Frame, 'delta' | 'before'> & { readonly head: BlockRef },
+  how: Merging,
+): void {
+  const { hasHoles } = how
+  assert(!hasHoles || before !== undefined, 'a frame for a store without a first state has the values before')
+  assert(!hasHoles || delta.cleared.length === 0, 'no storage is wiped from Cancun on (EIP-6780)')
+  const wiped = clearedBy(delta)
+    .flatMap((address) => [...filledSlots(tx, how.cache.at(tx, status), { address, number: head.number })])
+    .sort(compareBytes)
+  const listed = delta.accounts.count + delta.slots.count + wiped.length
+  makeRoom(tx, status, how, Math.min(listed, how.policy.changesMax))
+  const place = { number: head.number, undone: status.waiting.undone }
+  const count = writeChanges(tx, place, delta, { told: hasHoles ? before : undefined, wiped })
+  const { waiting } = status
+  status.heads = { ...status.heads, head }
+  status.waiting = { ...waiting, blocks: waiting.blocks + 1, changes: waiting.changes + count }
+  if (count > how.policy.changesMax) mergeAll(tx, status, how)
+}
+
+interface BesideDelta {
+  readonly told: ValuesBefore | undefined
+  /** Ascending tagged keys, which become zero unless the delta lists them. */
+  readonly wiped: readonly Uint8Array[]
+}
+
+type Add = (tagged: Uint8Array, after: Uint8Array, before?: Uint8Array) => void
+
+/** The sorted keys of the state come first. Returns their number. */
+function writeChanges(
+  tx: WriteTx,
+  { number, undone }: { readonly number: number; readonly undone: number },
+  delta: Delta,
+  more: BesideDelta,
+): number {
+  const changes = new ChangesWriter(tx, number)
+  const sizes = { count: 0, keyBytes: 0, undone }
+  values.clear()
+  const add: Add = (tagged, after, before = NONE) => {
+    changes.list(tagged)
+    values.add(NONE, after)
+    values.add(NONE, before)
+    sizes.count += 1
+    sizes.keyBytes += tagged.length
+  }
+  addAccounts(delta, more.told, add)
+  addSlots(delta, more, add)
+  for (const address of clearedBy(delta)) changes.list(concatBytes(Uint8Array.of(Entry.cleared), address))
+  for (const { hash, code } of delta.codes) {
+    changes.list(concatBytes(Uint8Array.of(Entry.code), hash))
+    if (tx.get('code', partKey(hash, 0)) === undefined) putParts(tx, 'code', hash, code)
+  }
+  changes.end()
+  putValues(tx, number, sizes, values.done())
+  return sizes.count
+}
+
+function addAccounts({ accounts }: Delta, told: ValuesBefore | undefined, add: Add): void {
+  const tagged = new Uint8Array(ACCOUNT_KEY_BYTES).fill(Tag.account)
+  const address = tagged.subarray(1)
+  for (let i = 0; i < accounts.count; i++) {
+    fillAddress(address, accounts, i)
+    add(tagged, accountRow(accounts, i), told && accountRow(told, i))
+  }
+}
+
+function addSlots({ slots }: Delta, { told, wiped }: BesideDelta, add: Add): void {
+  const tagged = new Uint8Array(SLOT_KEY_BYTES).fill(Tag.slot)
+  const key = tagged.subarray(1)
+  let next = 0
+  for (let i = 0; i < slots.count; i++) {
+    fillSlotKey(key, slots, i)
+    for (; next < wiped.length; next++) {
+      const order = compareBytes(wiped[next] as Uint8Array, tagged)
+      if (order > 0) break
+      if (order < 0) add(wiped[next] as Uint8Array, NONE)
+    }
+    add(tagged, slotRow(slots, i), told && slotRow({ values: told.slotValues }, i))
+  }
+  for (const rest of wiped.slice(next)) add(rest, NONE)
+}
+
+function clearedBy({ cleared }: Delta): Uint8Array[] {
+  return Array.from({ length: cleared.length / 20 }, (_, i) => cleared.subarray(20 * i, 20 * i + 20))
+}

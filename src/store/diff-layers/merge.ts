@@ -1,0 +1,107 @@
+/**
+ * Merges the oldest waiting blocks into the tables of the state, in key order and in steps. A step writes the rows of
+ * its keys, their history and the next key in one transaction. Nothing about a merge is kept in memory.
+ */
+import { equalBytes } from '#lib/bytes.ts'
+import { type KeyValue, reading, type WriteTx } from '#io/storage/key-value.ts'
+import { newestRun } from '#store/bulk/stretches.ts'
+import { mergedTo, putStatus, readStatus, type Status } from '#store/meta.ts'
+import { tableOf } from '#store/rows/rows.ts'
+import { HistoryEntries, STATE_HISTORY } from '#store/history/history-runs.ts'
+import { addToRun } from '#store/history/runs.ts'
+import type { MergePolicy } from './limits.ts'
+import { removeValues } from './waiting-block.ts'
+import { SortedChanges, type WaitingCache } from './waiting.ts'
+
+/** Of one step while nothing else waits for the store. Settling commits each: lmdb is slow after large transactions. */
+const SETTLED_CHANGES_MAX = 2_000
+
+export interface Merging {
+  readonly hasHoles: boolean
+  readonly policy: MergePolicy
+  readonly cache: WaitingCache
+}
+
+/** True where an idle writer should make a step. Large blocks merge early, so that new blocks rarely have to. */
+export function isToMerge(status: Readonly<Status>, { runBlocks, changesMax }: MergePolicy): boolean {
+  const { merge, changes } = status.waiting
+  const isDeep = endOfRun(status, runBlocks) + runBlocks <= status.heads.head.number
+  return merge !== undefined || isDeep || changes > 0.75 * changesMax
+}
+
+/**
+ * Merges about `changesMax` changes of one run, and returns their number. At least one block must be waiting.
+ */
+export function mergeStep(tx: WriteTx, status: Status, how: Merging, changesMax: number): number {
+  const { waiting, heads } = status
+  const { to, next } = waiting.merge ?? {
+    to: Math.min(endOfRun(status, how.policy.runBlocks), heads.head.number),
+    next: new Uint8Array(0),
+  }
+  const run = how.cache.at(tx, status).filter(({ number }) => number <= to)
+  const changes = new SortedChanges(run, next)
+  const history = new HistoryEntries()
+  let change = changes.least()
+  while (change !== undefined && history.all.length < changesMax) {
+    const tagged = change.key
+    let value = tx.get(tableOf(tagged), tagged.subarray(1)) ?? change.block.before(change.index)
+    do {
+      history.add(tagged, change.block.number, value)
+      value = change.block.after(change.index)
+      change = changes.next()
+    } while (change !== undefined && equalBytes(change.key, tagged))
+    putLatest(tx, tagged, value, how)
+  }
+  addToRun(tx, STATE_HISTORY, newestRun(to), history.all)
+  status.waiting = { ...waiting, merge: change && { to, next: change.key } }
+  if (change === undefined) for (const block of run) endWaiting(tx, status, block)
+  return history.all.length
+}
+
+/**
+ * Call before adding a block with this many changes. Enforces the limits even if the writer is never idle.
+ */
+export function makeRoom(tx: WriteTx, status: Status, how: Merging, changes: number): void {
+  const { runBlocks, blocksMax, changesMax } = how.policy
+  const isFull = ({ waiting }: Status): boolean =>
+    waiting.blocks >= blocksMax || waiting.changes + changes > changesMax
+  // A share, not a whole run, so that no single block pays for sixteen.
+  let left = Math.max(1, 2 * changes, status.waiting.changes / runBlocks)
+  while (left > 0 && isFull(status)) left -= mergeStep(tx, status, how, left)
+}
+
+export function mergeAll(tx: WriteTx, status: Status, how: Merging): void {
+  while (status.waiting.blocks > 0) mergeStep(tx, status, how, SETTLED_CHANGES_MAX)
+}
+
+/** See Store.settle. No answer changes, so the transactions take no sequence numbers. */
+export function settle(kv: KeyValue, how: Merging): void {
+  while (reading(kv, readStatus).waiting.blocks > 0)
+    kv.write((tx) => {
+      const status = readStatus(tx)
+      mergeStep(tx, status, how, SETTLED_CHANGES_MAX)
+      putStatus(tx, status)
+    })
+}
+
+/** For a block that is merged or undone. */
+export function endWaiting(
+  tx: WriteTx,
+  status: Status,
+  block: { readonly number: number; readonly count: number },
+): void {
+  const { waiting } = status
+  removeValues(tx, block.number)
+  status.waiting = { ...waiting, blocks: waiting.blocks - 1, changes: waiting.changes - block.count }
+}
+
+/** An absent key keeps an empty row in a store with holes, where no row means unknown. */
+export function putLatest(tx: WriteTx, tagged: Uint8Array, value: Uint8Array, { hasHoles }: Merging): void {
+  if (value.length === 0 && !hasHoles) tx.remove(tableOf(tagged), tagged.subarray(1))
+  else tx.put(tableOf(tagged), tagged.subarray(1), value)
+}
+
+function endOfRun(status: Readonly<Status>, runBlocks: number): number {
+  const first = mergedTo(status) + 1
+  return first - (first % runBlocks) + runBlocks - 1
+}

@@ -1,0 +1,140 @@
+/**
+ * Takes the changes of the head block back, and returns its original delta. A waiting block is just dropped. For a
+ * merged block the tables get the values from history.
+ */
+import type { Delta, ValuesBefore } from '#chain/delta/delta.ts'
+import { ACCOUNT_BYTES } from '#chain/state-view.ts'
+import { assert } from '#lib/assert.ts'
+import { concatBytes, toHex } from '#lib/bytes.ts'
+import type { WriteTx } from '#io/storage/key-value.ts'
+import { newestRun } from '#store/bulk/stretches.ts'
+import { u32 } from '#store/codec/bytes.ts'
+import { Entry, isStateKey, readChanges } from '#store/history/history.ts'
+import type { Status } from '#store/meta.ts'
+import { getParts, removeParts } from '#store/parts.ts'
+import { decodeAccount, decodeSlot, tableOf, Tag, taggedBytes } from '#store/rows/rows.ts'
+import { blockOf, STATE_HISTORY, valueOf } from '#store/history/history-runs.ts'
+import { takeFromRun } from '#store/history/runs.ts'
+import { endWaiting, mergeAll, type Merging, putLatest } from './merge.ts'
+import { WaitingBlock } from './waiting-block.ts'
+import { waitingBefore } from './waiting.ts'
+
+const ABSENT = new Uint8Array()
+
+/** The caller must move the head to its parent next. */
+export function undoDelta(
+  tx: WriteTx,
+  status: Status,
+  how: Merging,
+): { readonly delta: Delta; readonly before?: ValuesBefore } {
+  const { number } = status.heads.head
+  if (status.waiting.merge?.to === number) mergeAll(tx, status, how)
+  const restored = status.waiting.blocks > 0 ? dropWaiting(tx, status, how) : restore(tx, number, how)
+  status.waiting = { ...status.waiting, undone: (status.waiting.undone + 1) >>> 0 }
+  const entries = readChanges(tx, number)
+  assert(entries.filter(isStateKey).length === restored.length, 'every listed change has its history')
+  removeParts(tx, 'changes', u32(number))
+  const cleared = entries.filter((entry) => entry[0] === Entry.cleared).map((entry) => entry.subarray(1))
+  const codes = entries
+    .filter((entry) => entry[0] === Entry.code)
+    .map((entry) => readCode(tx, entry.subarray(1)))
+  const after = restored.map(({ tagged, after: value }) => ({ tagged, value }))
+  const wiped = new Set(cleared.map((address) => toHex(address)))
+  const delta = {
+    accounts: accountColumns(after.filter(({ tagged }) => tagged[0] === Tag.account)),
+    // For a cleared account, the delta lists only the slots that are not zero after the block.
+    slots: slotColumns(
+      after.filter(
+        ({ tagged, value }) =>
+          tagged[0] === Tag.slot && (value.length > 0 || !wiped.has(toHex(tagged, 1, 21))),
+      ),
+    ),
+    cleared: concatBytes(...cleared),
+    codes,
+  }
+  return how.hasHoles ? { delta, before: valuesBefore(restored) } : { delta }
+}
+
+interface KeyAfter {
+  readonly tagged: Uint8Array
+  /** As stored; empty where absent. */
+  readonly value: Uint8Array
+}
+
+interface Restored {
+  readonly tagged: Uint8Array
+  /** As stored; empty where absent. */
+  readonly before: Uint8Array
+  readonly after: Uint8Array
+}
+
+function dropWaiting(tx: WriteTx, status: Status, { hasHoles, cache }: Merging): Restored[] {
+  const block = new WaitingBlock(tx, status.heads.head.number)
+  const restored = Array.from({ length: block.count }, (_, i) => ({
+    tagged: block.key(i),
+    before: block.before(i),
+    after: block.after(i),
+  }))
+  if (hasHoles) {
+    // The store keeps what it has learned: a key that was known once is never missing again.
+    const older = cache.at(tx, status).slice(0, -1)
+    for (const { tagged, before } of restored)
+      if (waitingBefore(older, tagged) === undefined) tx.insert(tableOf(tagged), tagged.subarray(1), before)
+  }
+  endWaiting(tx, status, block)
+  return restored
+}
+
+function restore(tx: WriteTx, number: number, how: Merging): Restored[] {
+  // Only history of final blocks is widened, and those are never undone.
+  const entries = takeFromRun(tx, STATE_HISTORY, newestRun(number), (entry) => blockOf(entry) === number)
+  return entries.map((entry) => {
+    const [tagged, before] = [entry.subarray(0, taggedBytes(entry, 0)), valueOf(entry)]
+    const after = tx.get(tableOf(tagged), tagged.subarray(1))?.slice() ?? ABSENT
+    putLatest(tx, tagged, before, how)
+    return { tagged, before, after }
+  })
+}
+
+function valuesBefore(restored: readonly Restored[]): ValuesBefore {
+  const rows = restored.map(({ tagged, before: value }) => ({ tagged, value }))
+  const { exists, nonces, balances, codeHashes } = accountColumns(
+    rows.filter(({ tagged }) => tagged[0] === Tag.account),
+  )
+  const { values } = slotColumns(rows.filter(({ tagged }) => tagged[0] === Tag.slot))
+  return { exists, nonces, balances, codeHashes, slotValues: values }
+}
+
+function readCode(tx: WriteTx, hash: Uint8Array): Delta['codes'][number] {
+  const code = getParts(tx, 'code', hash)
+  assert(code !== undefined, 'code is never removed')
+  return { hash, code }
+}
+
+function accountColumns(rows: readonly KeyAfter[]): Delta['accounts'] {
+  const count = rows.length
+  const addresses = concatBytes(...rows.map(({ tagged }) => tagged.subarray(1)))
+  const exists = new Uint8Array(count)
+  const nonces = new Uint8Array(8 * count)
+  const balances = new Uint8Array(32 * count)
+  const codeHashes = new Uint8Array(32 * count)
+  const account = new Uint8Array(ACCOUNT_BYTES)
+  rows.forEach(({ value }, i) => {
+    if (value.length === 0) return
+    decodeAccount(value, account)
+    exists[i] = 1
+    nonces.set(account.subarray(0, 8), 8 * i)
+    balances.set(account.subarray(8, 40), 32 * i)
+    codeHashes.set(account.subarray(40, 72), 32 * i)
+  })
+  return { count, addresses, exists, nonces, balances, codeHashes }
+}
+
+function slotColumns(rows: readonly KeyAfter[]): Delta['slots'] {
+  const count = rows.length
+  const addresses = concatBytes(...rows.map(({ tagged }) => tagged.subarray(1, 21)))
+  const keys = concatBytes(...rows.map(({ tagged }) => tagged.subarray(21)))
+  const values = new Uint8Array(32 * count)
+  rows.forEach(({ value }, i) => decodeSlot(value, values.subarray(32 * i, 32 * i + 32)))
+  return { count, addresses, keys, values }
+}

@@ -1,0 +1,170 @@
+/**
+ * The changes of one block that is served but not yet in the tables of the state. Its sorted keys are in `changes`,
+ * as those of every block. Its values are one list in the same order: `bytes 1 ‖ value after ‖ bytes 1 ‖ value
+ * before`. Only a store without a first state fills in the values before. The list is in `meta`, because readers
+ * cannot open the folders of older releases with a further table.
+ */
+import { assert } from '#lib/assert.ts'
+import { concatBytes, utf8 } from '#lib/bytes.ts'
+import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { getU32, u32 } from '#store/codec/bytes.ts'
+import { partKey, appendParts, removeParts } from '#store/parts.ts'
+import { taggedBytes } from '#store/rows/rows.ts'
+
+/** After all other keys of `meta`. */
+const PREFIX = utf8('waiting')
+const SIZES_BYTES = 16
+
+/** The sizes of one block's list. They precede the list, so that a reader allocates once. */
+export interface Sizes {
+  readonly count: number
+  readonly keyBytes: number
+  /**
+   * Identifies the list (see Waiting.undone). The block's hash cannot: after a fence the same block may have
+   * different changes.
+   */
+  readonly undone: number
+}
+
+export function putValues(
+  tx: WriteTx,
+  block: number,
+  { count, keyBytes, undone }: Sizes,
+  values: Uint8Array,
+): void {
+  appendParts(
+    tx,
+    'meta',
+    prefixOf(block),
+    concatBytes(...[count, keyBytes, values.length, undone].map(u32), values),
+  )
+}
+
+export function removeValues(tx: WriteTx, block: number): void {
+  removeParts(tx, 'meta', prefixOf(block))
+}
+
+/** A copy in this thread's memory. It never changes. */
+export class WaitingBlock {
+  readonly number: number
+  readonly count: number
+  readonly #undone: number
+  readonly #keys: Uint8Array
+  readonly #values: Uint8Array
+  readonly #keyAt: Uint32Array
+  readonly #valueAt: Uint32Array
+  /** A Bloom filter with a word or more for each key. Most reads are of keys that the block did not change. */
+  readonly #filter: Int32Array
+
+  constructor(tx: Pick<ReadTx, 'get'>, number: number) {
+    const sizes = readSizes(tx, number)
+    this.#undone = getU32(sizes, 12)
+    this.number = number
+    this.count = getU32(sizes, 0)
+    const keys = (this.#keys = readRows(tx, 'changes', u32(number), getU32(sizes, 4)))
+    const values = (this.#values = readRows(tx, 'meta', prefixOf(number), SIZES_BYTES + getU32(sizes, 8)))
+    const filter = (this.#filter = new Int32Array(2 ** (32 - Math.clz32(this.count))))
+    this.#keyAt = new Uint32Array(this.count)
+    this.#valueAt = new Uint32Array(this.count)
+    for (let i = 0, keyAt = 0, valueAt = SIZES_BYTES; i < this.count; i++) {
+      this.#keyAt[i] = keyAt
+      this.#valueAt[i] = valueAt
+      const hash = hashOfKey(keys, keyAt)
+      const word = hash & (filter.length - 1)
+      filter[word] = (filter[word] as number) | bitsOf(hash)
+      keyAt += taggedBytes(keys, keyAt)
+      valueAt = behind(values, behind(values, valueAt))
+    }
+  }
+
+  /** For a snapshot in which a block of this number waits. */
+  isIn(tx: Pick<ReadTx, 'get'>): boolean {
+    return getU32(readSizes(tx, this.number), 12) === this.#undone
+  }
+
+  /** The index of a tagged key with this {@link hashOfKey}, or -1. */
+  find(tagged: Uint8Array, hash: number): number {
+    const bits = bitsOf(hash)
+    if (((this.#filter[hash & (this.#filter.length - 1)] as number) & bits) !== bits) return -1
+    const i = this.firstFrom(tagged)
+    return i < this.count && this.#compare(i, tagged) === 0 ? i : -1
+  }
+
+  /** The index of the first key at or after this one; `count` where there is none. */
+  firstFrom(tagged: Uint8Array): number {
+    let low = 0
+    for (let high = this.count; low < high; ) {
+      const middle = (low + high) >>> 1
+      if (this.#compare(middle, tagged) < 0) low = middle + 1
+      else high = middle
+    }
+    return low
+  }
+
+  key(i: number): Uint8Array {
+    const at = this.#keyAt[i] as number
+    return this.#keys.subarray(at, at + taggedBytes(this.#keys, at))
+  }
+
+  /** As the tables store it; empty where absent. */
+  after(i: number): Uint8Array {
+    return this.#value(this.#valueAt[i] as number)
+  }
+
+  before(i: number): Uint8Array {
+    return this.#value(behind(this.#values, this.#valueAt[i] as number))
+  }
+
+  #value(at: number): Uint8Array {
+    return this.#values.subarray(at + 1, behind(this.#values, at))
+  }
+
+  /** Keys of different lengths differ in their tags. */
+  #compare(i: number, tagged: Uint8Array): number {
+    for (let k = 0, at = this.#keyAt[i] as number; k < tagged.length; k++, at++) {
+      const order = (this.#keys[at] as number) - (tagged[k] as number)
+      if (order !== 0) return order
+    }
+    return 0
+  }
+}
+
+/** Of the last four bytes of the address and of the whole key. Keys that collide cost a binary search, no more. */
+export function hashOfKey(bytes: Uint8Array, at: number): number {
+  const end = at + taggedBytes(bytes, at)
+  const mixed = Math.imul(Math.imul(getU32(bytes, at + 17), 0x9e3779b1) ^ getU32(bytes, end - 4), 0x85ebca6b)
+  return mixed ^ (mixed >>> 16)
+}
+
+function bitsOf(hash: number): number {
+  return (1 << (hash >>> 17)) | (1 << (hash >>> 22)) | (1 << (hash >>> 27))
+}
+
+function behind(values: Uint8Array, at: number): number {
+  return at + 1 + (values[at] as number)
+}
+
+function readSizes(tx: Pick<ReadTx, 'get'>, block: number): Uint8Array {
+  return readRows(tx, 'meta', prefixOf(block), SIZES_BYTES)
+}
+
+function prefixOf(block: number): Uint8Array {
+  return concatBytes(PREFIX, u32(block))
+}
+
+/** The first `length` bytes of the numbered rows under a prefix. */
+function readRows(
+  tx: Pick<ReadTx, 'get'>,
+  table: 'changes' | 'meta',
+  prefix: Uint8Array,
+  length: number,
+): Uint8Array {
+  const out = new Uint8Array(length)
+  for (let part = 0, at = 0; at < length; part++) {
+    const row = tx.get(table, partKey(prefix, part))
+    assert(row !== undefined, 'all rows of a waiting block are stored')
+    out.set(row.subarray(0, length - at), at)
+    at += row.length
+  }
+  return out
+}

@@ -1,0 +1,143 @@
+/**
+ * The newest blocks of a store wait: they are served from their own lists of changes, and the tables of the state get
+ * them later, many at once (README.md). This file has the reader's side.
+ */
+import { compareBytes, concatBytes, equalBytes } from '#lib/bytes.ts'
+import type { ReadTx } from '#io/storage/key-value.ts'
+import { mergedTo, type Status } from '#store/meta.ts'
+import { Tag } from '#store/rows/rows.ts'
+import { rowIn } from '#store/history/runs.ts'
+import { hashOfKey, WaitingBlock } from './waiting-block.ts'
+
+const SLOT_TAG = Uint8Array.of(Tag.slot)
+
+/** Oldest first, up to the head. */
+export type WaitingBlocks = readonly WaitingBlock[]
+
+/** Keeps the waiting blocks that this thread has read. */
+export class WaitingCache {
+  #blocks: WaitingBlocks = []
+  #undone = 0
+
+  /** `tx` and `status` are of one snapshot. The result never changes. */
+  at(tx: Pick<ReadTx, 'get'>, status: Readonly<Status>): WaitingBlocks {
+    const { blocks, undone } = status.waiting
+    const [known, first] = [this.#blocks, mergedTo(status) + 1]
+    const offset = first - (known[0]?.number ?? first)
+    const isSameChain = undone === this.#undone
+    if (isSameChain && offset === 0 && known.length === blocks) return known
+    this.#blocks = Array.from({ length: blocks }, (_, i) => {
+      const block = known[offset + i]
+      return block && (isSameChain || block.isIn(tx)) ? block : new WaitingBlock(tx, first + i)
+    })
+    this.#undone = undone
+    return this.#blocks
+  }
+
+  /** After a transaction that failed: its blocks were never stored. */
+  forget(): void {
+    this.#blocks = []
+  }
+}
+
+/** The value from the key's newest change up to block `number`. */
+export function waitingAfter(
+  blocks: WaitingBlocks,
+  tagged: Uint8Array,
+  number: number,
+): Uint8Array | undefined {
+  const hash = hashOfKey(tagged, 0)
+  for (let b = blocks.length - 1; b >= 0; b--) {
+    const block = blocks[b] as WaitingBlock
+    const i = block.number <= number ? block.find(tagged, hash) : -1
+    if (i >= 0) return block.after(i)
+  }
+  return undefined
+}
+
+/** The value before the key's oldest change. Only a store without a first state has it. */
+export function waitingBefore(blocks: WaitingBlocks, tagged: Uint8Array): Uint8Array | undefined {
+  const hash = hashOfKey(tagged, 0)
+  for (const block of blocks) {
+    const i = block.find(tagged, hash)
+    if (i >= 0) return block.before(i)
+  }
+  return undefined
+}
+
+/** The first `count` distinct tagged keys from `from` on. */
+export function waitingKeys(blocks: WaitingBlocks, from: Uint8Array, count: number): Uint8Array[] {
+  const keys: Uint8Array[] = []
+  const changes = new SortedChanges(blocks, from)
+  for (let change = changes.least(); change && keys.length < count; change = changes.next())
+    if (keys.length === 0 || !equalBytes(change.key, keys.at(-1) as Uint8Array)) keys.push(change.key)
+  return keys
+}
+
+/**
+ * The tagged keys of an account's slots that are not zero after block `number`, in no order. The tables must have
+ * nothing of a later block. Between two keys it passes over waiting changes only.
+ */
+export function* filledSlots(
+  tx: Pick<ReadTx, 'seek' | 'next'>,
+  blocks: WaitingBlocks,
+  { address, number }: { readonly address: Uint8Array; readonly number: number },
+): Generator<Uint8Array> {
+  const prefix = concatBytes(SLOT_TAG, address)
+  const changes = new SortedChanges(
+    blocks.filter((block) => block.number <= number),
+    prefix,
+  )
+  for (let change = changes.least(); change && equalBytes(change.key.subarray(0, prefix.length), prefix); ) {
+    const { block, index, key } = change
+    change = changes.next()
+    const isNewest = change === undefined || !equalBytes(change.key, key)
+    if (isNewest && block.after(index).length > 0) yield key
+  }
+  for (let row = tx.seek('storage', address); row && rowIn(address, row); row = tx.next('storage')) {
+    const tagged = concatBytes(SLOT_TAG, row.key)
+    if (row.value.length > 0 && waitingAfter(blocks, tagged, number) === undefined) yield tagged
+  }
+}
+
+export interface Change {
+  readonly block: WaitingBlock
+  readonly index: number
+  readonly key: Uint8Array
+}
+
+/** The changes of several blocks from a tagged key on, ordered by key and then by block. */
+export class SortedChanges {
+  /** The next change of each block, the least one last. */
+  readonly #fronts: Change[] = []
+
+  constructor(blocks: WaitingBlocks, from: Uint8Array) {
+    for (const block of blocks) this.#add(block, block.firstFrom(from))
+  }
+
+  least(): Change | undefined {
+    return this.#fronts.at(-1)
+  }
+
+  /** Drops the least change, and returns the one after it. */
+  next(): Change | undefined {
+    const { block, index } = this.#fronts.pop() as Change
+    this.#add(block, index + 1)
+    return this.least()
+  }
+
+  #add(block: WaitingBlock, index: number): void {
+    if (index === block.count) return
+    const fronts = this.#fronts
+    const key = block.key(index)
+    let low = 0
+    for (let high = fronts.length; low < high; ) {
+      const middle = (low + high) >>> 1
+      const other = fronts[middle] as Change
+      if ((compareBytes(other.key, key) || other.block.number - block.number) > 0) low = middle + 1
+      else high = middle
+    }
+    for (let i = fronts.length; i > low; i--) fronts[i] = fronts[i - 1] as Change
+    fronts[low] = { block, index, key }
+  }
+}

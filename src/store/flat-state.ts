@@ -1,0 +1,144 @@
+/**
+ * State at one block B. A waiting block up to B has the value, the newest one first. Else the tables have the latest
+ * merged value of each key, and history has the previous value for each change. So the value is in the first history
+ * entry above B, or, if there is none, in the tables.
+ */
+import type { Address, Hash32 } from '#chain/block/block-ref.ts'
+import { Lookup, type StateView } from '#chain/state-view.ts'
+import { bigintFrom, bigintTo } from '#lib/bytes.ts'
+import type { ReadTx } from '#io/storage/key-value.ts'
+import { readBlockHash } from './rows/chain-rows.ts'
+import type { BaseReader } from './base-state/base.ts'
+import { getParts } from './parts.ts'
+import { ACCOUNT_KEY_BYTES, decodeAccount, decodeSlot, SLOT_KEY_BYTES, Tag } from './rows/rows.ts'
+import { NOT_WIDENED, valueBefore, type Widening } from './bulk/stretches.ts'
+import { nextSlot } from './history/next-slot.ts'
+import { mergedTo, type Status } from './meta.ts'
+import { filledSlots, waitingAfter, waitingBefore, type WaitingBlocks } from './diff-layers/waiting.ts'
+
+export function flatState(
+  tx: Pick<ReadTx, 'get' | 'seek' | 'next'>,
+  place: Place,
+  holes: Holes = NO_HOLES,
+): StateView {
+  return new FlatState(tx, place, holes)
+}
+
+/** The state of the tables, in a store where no block waits. */
+export function latestState(tx: Pick<ReadTx, 'get' | 'seek' | 'next'>, head: number): StateView {
+  return flatState(tx, { number: head, head, widening: NOT_WIDENED, waiting: [] })
+}
+
+/** Where the state after block `number` is found. */
+export function placeOf(number: number, status: Readonly<Status>, waiting: WaitingBlocks): Place {
+  return { number, head: status.waiting.merge?.to ?? mergedTo(status), widening: status.widening, waiting }
+}
+
+const NO_HOLES: Holes = { hasHoles: false }
+const SLOTS = 1n << 256n
+
+interface Place {
+  readonly number: number
+  /** The newest block of which the tables have any change. */
+  readonly head: number
+  readonly widening: Widening
+  readonly waiting: WaitingBlocks
+}
+
+interface Holes {
+  /** A key without a row is missing, unless the base has it. */
+  readonly hasHoles: boolean
+  /** What the store stands on; read only where it has no row. */
+  readonly below?: (() => BaseReader) | undefined
+}
+
+// Shared by all views, because each read fills and uses a probe at once.
+const accountProbe = makeProbe(ACCOUNT_KEY_BYTES, Tag.account)
+const slotProbe = makeProbe(SLOT_KEY_BYTES, Tag.slot)
+
+class FlatState implements StateView {
+  readonly #tx: Pick<ReadTx, 'get' | 'seek' | 'next'>
+  readonly #place: Place
+  readonly #holes: Holes
+
+  constructor(tx: Pick<ReadTx, 'get' | 'seek' | 'next'>, place: Place, holes: Holes) {
+    this.#tx = tx
+    this.#place = place
+    this.#holes = holes
+  }
+
+  account(address: Address, out: Uint8Array): Lookup {
+    accountProbe.key.set(address)
+    const row = this.#read('accounts', accountProbe)
+    if (row === undefined) {
+      const { hasHoles, below } = this.#holes
+      return hasHoles ? (below?.().account(address, out) ?? Lookup.missing) : Lookup.absent
+    }
+    if (row.length === 0) return Lookup.absent
+    decodeAccount(row, out)
+    return Lookup.found
+  }
+
+  slot(address: Address, slot: Hash32, out: Uint8Array): Lookup {
+    slotProbe.key.set(address)
+    slotProbe.key.set(slot, 20)
+    const row = this.#read('storage', slotProbe)
+    if (row === undefined && this.#holes.hasHoles && this.#holes.below !== undefined)
+      return this.#holes.below().slot(address, slot, out)
+    if (row === undefined || row.length === 0) {
+      out.fill(0, 0, 32)
+      return row === undefined && this.#holes.hasHoles ? Lookup.missing : Lookup.absent
+    }
+    decodeSlot(row, out)
+    return Lookup.found
+  }
+
+  hasStorage(address: Address): boolean {
+    const { number, head, waiting } = this.#place
+    if (number >= head) return filledSlots(this.#tx, waiting, { address, number }).next().done !== true
+    // Only a master that derives an old block again comes here. Its short history bounds the walk.
+    const place = { ...this.#place, waiting: waiting.filter((block) => block.number <= number) }
+    const value = new Uint8Array(32)
+    for (let from = 0n; from < SLOTS; ) {
+      const slot = nextSlot(this.#tx, { address, from: bigintTo(from, 32) }, place)
+      if (slot === undefined) break
+      if (this.slot(address, slot, value) === Lookup.found) return true
+      from = bigintFrom(slot) + 1n
+    }
+    return false
+  }
+
+  code(codeHash: Hash32): Uint8Array | undefined {
+    return getParts(this.#tx, 'code', codeHash) ?? this.#holes.below?.().code(codeHash)
+  }
+
+  blockHash(number: number, out: Uint8Array): Lookup {
+    const hash = number > this.#place.number ? undefined : readBlockHash(this.#tx, number)
+    if (hash === undefined) return Lookup.absent
+    out.set(hash)
+    return Lookup.found
+  }
+
+  #read(table: 'accounts' | 'storage', probe: Probe): Uint8Array | undefined {
+    const { number, head, waiting } = this.#place
+    return (
+      waitingAfter(waiting, probe.tagged, number) ??
+      (number < head ? valueBefore(this.#tx, 'history', probe.history, this.#place) : undefined) ??
+      this.#tx.get(table, probe.key) ??
+      (this.#holes.hasHoles ? waitingBefore(waiting, probe.tagged) : undefined)
+    )
+  }
+}
+
+/** A reusable history key. `key` is the part of it that is also the key of the latest value. */
+interface Probe {
+  readonly history: Uint8Array
+  readonly tagged: Uint8Array
+  readonly key: Uint8Array
+}
+
+function makeProbe(taggedBytes: number, tag: number): Probe {
+  const history = new Uint8Array(8 + taggedBytes)
+  history[4] = tag
+  return { history, tagged: history.subarray(4, 4 + taggedBytes), key: history.subarray(5, 4 + taggedBytes) }
+}

@@ -1,0 +1,141 @@
+/**
+ * The history of the state as runs, one for each stretch of blocks. An entry is `tagged key ‖ block 4 ‖ bytes 1 ‖ value
+ * before`. A row is `stretch 4 ‖ last tagged key ‖ its block 4 ‖ 0` → entries. A row of schema 6 lacks the 0 and has
+ * one value alone. Such rows are read as they are, and packed when they move.
+ */
+import { compareBytes, concatBytes } from '#lib/bytes.ts'
+import type { ReadTx, Row } from '#io/storage/key-value.ts'
+import { getU32, putU32 } from '#store/codec/bytes.ts'
+import { PART_BYTES } from '#store/parts.ts'
+import { taggedBytes } from '#store/rows/rows.ts'
+import { fillingOrder, type RunLayout } from './runs.ts'
+
+const STRETCH_BYTES = 4
+const BLOCK_BYTES = 4
+const PACKED = Uint8Array.of(0)
+/** Reused for each row. */
+const packed = new Uint8Array(PART_BYTES)
+
+export const STATE_HISTORY: RunLayout<Uint8Array> = {
+  table: 'history',
+  compare: compareBytes,
+  probe: (run, entry) => concatBytes(run, entry.subarray(0, lengthAt(entry, 0))),
+  unpack(row) {
+    const bytes = entriesOf(row).slice()
+    const entries: Uint8Array[] = []
+    for (let at = 0; at < bytes.length; ) entries.push(bytes.subarray(at, (at = endOf(bytes, at))))
+    return entries
+  },
+  pack(tx, run, entries) {
+    const rows = inRows(entries)
+    for (const i of fillingOrder(rows.length)) {
+      const row = rows[i] as Uint8Array[]
+      const last = row.at(-1) as Uint8Array
+      let length = 0
+      for (const entry of row) {
+        packed.set(entry, length)
+        length += entry.length
+      }
+      tx.put(
+        'history',
+        concatBytes(run, last.subarray(0, lengthAt(last, 0)), PACKED),
+        packed.subarray(0, length),
+      )
+    }
+  },
+}
+
+function inRows(entries: readonly Uint8Array[]): Uint8Array[][] {
+  const rows: Uint8Array[][] = []
+  let row: Uint8Array[] = []
+  let room = 0
+  for (const entry of entries) {
+    if (entry.length > room) {
+      rows.push((row = []))
+      room = PART_BYTES
+    }
+    row.push(entry)
+    room -= entry.length
+  }
+  return rows
+}
+
+/** The trie's history has a row for each entry: `stretch 4 ‖ position ‖ block 4` → reference. */
+export const TRIE_HISTORY: RunLayout<Row> = {
+  table: 'trieHistory',
+  compare: (a, b) => compareBytes(a.key, b.key),
+  probe: (run, { key }) => concatBytes(run, key),
+  unpack: ({ key, value }) => [{ key: key.slice(STRETCH_BYTES), value: value.slice() }],
+  pack(tx, run, entries) {
+    for (const { key, value } of entries) tx.put('trieHistory', concatBytes(run, key), value)
+  },
+}
+
+const CHUNK_BYTES = 8_192
+
+/** Collects new entries. They share arrays, because V8 allocates each array over 64 bytes outside its heap. */
+export class HistoryEntries {
+  readonly all: Uint8Array[] = []
+  #chunk = new Uint8Array(0)
+  #used = 0
+
+  add(tagged: Uint8Array, block: number, before: Uint8Array): void {
+    const valueAt = tagged.length + BLOCK_BYTES + 1
+    if (this.#used + valueAt + before.length > this.#chunk.length) {
+      this.#chunk = new Uint8Array(CHUNK_BYTES)
+      this.#used = 0
+    }
+    const entry = this.#chunk.subarray(this.#used, (this.#used += valueAt + before.length))
+    entry.set(tagged)
+    putU32(entry, tagged.length, block)
+    entry[valueAt - 1] = before.length
+    entry.set(before, valueAt)
+    this.all.push(entry)
+  }
+}
+
+export function blockOf(entry: Uint8Array): number {
+  return getU32(entry, taggedBytes(entry, 0))
+}
+
+/** Empty where the key was absent. */
+export function valueOf(entry: Uint8Array): Uint8Array {
+  return entry.subarray(lengthAt(entry, 0) + 1)
+}
+
+/**
+ * The first entry at or after `probe`, which is `stretch ‖ tagged key ‖ block`. Undefined unless it is in that stretch
+ * and shares the first `sharedBytes` of the tagged key. Valid until the next read.
+ */
+export function findEntry(
+  tx: Pick<ReadTx, 'seek'>,
+  probe: Uint8Array,
+  sharedBytes: number,
+): Uint8Array | undefined {
+  const row = tx.seek('history', probe)
+  if (row === undefined || getU32(row.key, 0) !== getU32(probe, 0)) return undefined
+  const bytes = entriesOf(row)
+  const length = probe.length - STRETCH_BYTES
+  for (let at = 0; at < bytes.length; at = endOf(bytes, at)) {
+    let same = 0
+    while (same < length && bytes[at + same] === probe[STRETCH_BYTES + same]) same++
+    if (same < length && (bytes[at + same] as number) < (probe[STRETCH_BYTES + same] as number)) continue
+    return same < sharedBytes ? undefined : bytes.subarray(at, endOf(bytes, at))
+  }
+  return undefined
+}
+
+function entriesOf({ key, value }: Row): Uint8Array {
+  if (key.length > lengthAt(key, STRETCH_BYTES)) return value
+  return concatBytes(key.subarray(STRETCH_BYTES), Uint8Array.of(value.length), value)
+}
+
+/** Where the entry that begins at `at` has the length of its value. */
+function lengthAt(bytes: Uint8Array, at: number): number {
+  return at + taggedBytes(bytes, at) + BLOCK_BYTES
+}
+
+function endOf(bytes: Uint8Array, at: number): number {
+  const place = lengthAt(bytes, at)
+  return place + 1 + (bytes[place] as number)
+}

@@ -1,0 +1,34 @@
+/** The slots of an account in the order of their keys. A slot that a later block has deleted is found in history alone. */
+import type { Address, Hash32 } from '#chain/block/block-ref.ts'
+import { compareBytes, concatBytes, equalBytes } from '#lib/bytes.ts'
+import type { ReadTx } from '#io/storage/key-value.ts'
+import { stretchesAbove } from '#store/bulk/stretches.ts'
+import { u32 } from '#store/codec/bytes.ts'
+import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES, Tag } from '#store/rows/rows.ts'
+import { findEntry } from './history-runs.ts'
+import { rowIn } from './runs.ts'
+import { type WaitingBlocks, waitingKeys } from '#store/diff-layers/waiting.ts'
+
+/** See Snapshot.nextSlot. */
+export function nextSlot(
+  tx: Pick<ReadTx, 'seek'>,
+  { address, from }: { readonly address: Address; readonly from: Hash32 },
+  place: Parameters<typeof stretchesAbove>[0] & { readonly waiting: WaitingBlocks },
+): Hash32 | undefined {
+  const tagged = concatBytes(Uint8Array.of(Tag.slot), address, from)
+  const slotIn = (key: Uint8Array | undefined): Hash32 | undefined =>
+    key && equalBytes(key.subarray(1, ACCOUNT_KEY_BYTES), address)
+      ? key.slice(ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES)
+      : undefined
+  return leastKey([
+    rowIn(address, tx.seek('storage', tagged.slice(1)))?.key.slice(address.length),
+    slotIn(waitingKeys(place.waiting, tagged, 1)[0]),
+    ...stretchesAbove(place).map((stretch) =>
+      slotIn(findEntry(tx, concatBytes(u32(stretch), tagged, u32(0)), ACCOUNT_KEY_BYTES)),
+    ),
+  ])
+}
+
+export function leastKey(keys: readonly (Hash32 | undefined)[]): Hash32 | undefined {
+  return keys.filter((key) => key !== undefined).sort(compareBytes)[0]
+}

@@ -1,0 +1,49 @@
+/**
+ * Prunes the history of the state and of its trie. The lists of changes go block by block, oldest first and row by
+ * row, so a block of any size is pruned in bounded steps. The state's values go when their whole stretch is that old.
+ */
+import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { getU32, u32 } from '#store/codec/bytes.ts'
+import { removeHistory, rowOfOldStretch } from '#store/bulk/stretches.ts'
+import { mergedTo, type Status } from '#store/meta.ts'
+import { keyedPositions } from '#store/trie/block-trie.ts'
+
+type Seeks = Pick<ReadTx, 'seek'>
+
+/** Deletes about `rowsMax` rows of the blocks up to `historyFrom`. Returns true when none is left to delete. */
+export function prune(tx: WriteTx, status: Readonly<Status>, rowsMax: number): boolean {
+  let rows = 0
+  for (const [table, oldestKey] of oldRows(tx, status))
+    for (let key = oldestKey(); key !== undefined; key = oldestKey()) {
+      if (rows++ >= rowsMax) return false
+      if (table === 'trieChanges') rows += removeKeyed(tx, key, status)
+      tx.remove(table, key)
+    }
+  return true
+}
+
+export function isToPrune(tx: Seeks, status: Readonly<Status>): boolean {
+  return oldRows(tx, status).some(([, oldestKey]) => oldestKey() !== undefined)
+}
+
+function oldRows(tx: Seeks, status: Readonly<Status>) {
+  // A waiting block still needs its list.
+  const stateTo = Math.min(status.historyFrom, mergedTo(status))
+  return [
+    ['changes', () => oldestList(tx, 'changes', stateTo)],
+    ['history', () => rowOfOldStretch(tx, stateTo)],
+    ['trieChanges', () => oldestList(tx, 'trieChanges', status.historyFrom)],
+  ] as const
+}
+
+function oldestList(tx: Seeks, table: 'changes' | 'trieChanges', to: number): Uint8Array | undefined {
+  const key = tx.seek(table, u32(0))?.key
+  return key !== undefined && getU32(key, 0) <= to ? key.slice() : undefined
+}
+
+/** Removes the references that a row of the trie's changes has moved to its history. Returns their number. */
+function removeKeyed(tx: WriteTx, key: Uint8Array, { widening }: Readonly<Status>): number {
+  const positions = keyedPositions(tx.get('trieChanges', key) as Uint8Array)
+  for (const position of positions) removeHistory(tx, position, { block: getU32(key, 0), widening })
+  return positions.length
+}

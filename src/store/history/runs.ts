@@ -1,0 +1,123 @@
+/**
+ * Sorted runs in full rows. A write of LMDB costs about the same for 80 bytes as for 1.9 KB, so history and the index
+ * of logs put many entries into each row. The key of a row is its run's prefix and its *last* entry. So one search
+ * finds the row with the first entry at or after any key.
+ */
+import type { ReadTx, Row, Table, WriteTx } from '#io/storage/key-value.ts'
+
+export interface RunLayout<Entry> {
+  readonly table: Table
+  compare(a: Entry, b: Entry): number
+  /** The key from which a search finds the entry's row. */
+  probe(run: Uint8Array, entry: Entry): Uint8Array
+  /** Copies, ascending. */
+  unpack(row: Row): Entry[]
+  /** Writes ascending entries as new rows. */
+  pack(tx: WriteTx, run: Uint8Array, entries: readonly Entry[]): void
+}
+
+/** Adds ascending entries. This is cheapest behind the run's last entry, where no row is written again. */
+export function addToRun<Entry>(
+  tx: WriteTx,
+  layout: RunLayout<Entry>,
+  run: Uint8Array,
+  entries: readonly Entry[],
+): void {
+  for (let from = 0; from < entries.length; ) {
+    const row = rowIn(run, tx.seek(layout.table, layout.probe(run, entries[from] as Entry)))
+    if (row === undefined) return layout.pack(tx, run, entries.slice(from))
+    const joined = layout.unpack(row)
+    const last = joined.at(-1) as Entry
+    tx.remove(layout.table, row.key.slice())
+    do joined.push(entries[from++] as Entry)
+    while (from < entries.length && layout.compare(entries[from] as Entry, last) <= 0)
+    layout.pack(tx, run, joined.sort(layout.compare))
+  }
+}
+
+/** Reads the whole run, and removes and returns the entries that match. */
+export function takeFromRun<Entry>(
+  tx: WriteTx,
+  layout: RunLayout<Entry>,
+  run: Uint8Array,
+  matches: (entry: Entry) => boolean,
+): Entry[] {
+  const taken: Entry[] = []
+  for (let row = rowIn(run, tx.seek(layout.table, run)); row !== undefined; ) {
+    const key = row.key.slice()
+    const before = taken.length
+    const kept: Entry[] = []
+    for (const entry of layout.unpack(row)) (matches(entry) ? taken : kept).push(entry)
+    if (taken.length > before) {
+      tx.remove(layout.table, key)
+      layout.pack(tx, run, kept)
+    }
+    row = rowIn(run, tx.seek(layout.table, Uint8Array.of(...key, 0)))
+  }
+  return taken
+}
+
+/**
+ * Moves about `entriesMax` entries of several runs into another one. They are the least of all, so the entries that
+ * have moved always come before those that have not. Returns their number.
+ */
+export function moveToRun<Entry>(
+  tx: WriteTx,
+  layout: RunLayout<Entry>,
+  { from, to }: { readonly from: readonly Uint8Array[]; readonly to: Uint8Array },
+  entriesMax: number,
+): number {
+  const starts = from.map((run) => readStart(tx, layout, run, entriesMax / from.length))
+  const [bound] = starts.flatMap(({ cut }) => (cut === undefined ? [] : [cut])).sort(layout.compare)
+  const moved: Entry[] = []
+  for (const { run, key, entries } of starts.flatMap(({ rows }) => rows)) {
+    let count = 0
+    while (
+      count < entries.length &&
+      (bound === undefined || layout.compare(entries[count] as Entry, bound) <= 0)
+    )
+      moved.push(entries[count++] as Entry)
+    if (count === 0) continue
+    tx.remove(layout.table, key)
+    layout.pack(tx, run, entries.slice(count))
+  }
+  addToRun(tx, layout, to, moved.sort(layout.compare))
+  return moved.length
+}
+
+interface Start<Entry> {
+  readonly rows: { readonly run: Uint8Array; readonly key: Uint8Array; readonly entries: Entry[] }[]
+  /** The last entry that was read, if more follow. */
+  readonly cut: Entry | undefined
+}
+
+function readStart<Entry>(
+  tx: Pick<ReadTx, 'seek' | 'next'>,
+  { table, unpack }: RunLayout<Entry>,
+  run: Uint8Array,
+  entriesMax: number,
+): Start<Entry> {
+  const rows: Start<Entry>['rows'] = []
+  let row = rowIn(run, tx.seek(table, run))
+  for (let count = 0; row !== undefined && count < entriesMax; row = rowIn(run, tx.next(table))) {
+    const entries = unpack(row)
+    rows.push({ run, key: row.key.slice(), entries })
+    count += entries.length
+  }
+  return { rows, cut: row && rows.at(-1)?.entries.at(-1) }
+}
+
+/**
+ * The order in which to write neighbouring full rows. A page holds two, and LMDB leaves one on each page if they come
+ * in ascending order. So every second row is written first, and the others fill those pages.
+ */
+export function* fillingOrder(rows: number): Generator<number> {
+  for (const first of [0, 1]) for (let row = first; row < rows; row += 2) yield row
+}
+
+/** The row, if its key begins with `prefix`. */
+export function rowIn(prefix: Uint8Array, row: Row | undefined): Row | undefined {
+  if (row === undefined) return undefined
+  for (let i = 0; i < prefix.length; i++) if (row.key[i] !== prefix[i]) return undefined
+  return row
+}

@@ -1,0 +1,180 @@
+import '#test/support/core.ts'
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import fc from 'fast-check'
+import type { AccountChange, SlotChange, ValuesBefore } from '#chain/delta/delta.ts'
+import type { Frame } from '#chain/block/frame.ts'
+import { EMPTY_CODE_HASH, Lookup } from '#chain/state-view.ts'
+import { bigintFrom, bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts'
+import { openStore } from './open-store.ts'
+import { stored } from './testing/stored.ts'
+import { memoryKeyValue } from './testing/memory-key-value.ts'
+import { blockRows } from './rows/block-rows.ts'
+import { createChainBuilder, makeAddress } from './testing/frame-builder.ts'
+import type { Store } from './store.ts'
+
+const FIRST_NUMBER = 300
+/** Accounts whose state the store was never given; blocks change some of them. */
+const HOLDERS = [0, 1, 2, 3]
+const CODE_HASH = fromHex(EMPTY_CODE_HASH)
+
+/** Balance of each holder, and the value of its only slot; 0 means absent. */
+interface State {
+  readonly balances: readonly bigint[]
+  readonly values: readonly bigint[]
+}
+const FIRST: State = { balances: [5n, 0n, 7n, 8n], values: [1n, 2n, 0n, 3n] }
+const KEY = bigintTo(1n, 32)
+
+test('a store without a first state knows exactly what blocks have changed since', () => {
+  const change = fc.record({ holder: fc.nat(2), balance: fc.bigInt(0n, 2n), value: fc.bigInt(0n, 2n) })
+  const step = fc.oneof(
+    { weight: 3, arbitrary: fc.array(change, { maxLength: 3 }) },
+    { weight: 1, arbitrary: fc.constant('undo' as const) },
+  )
+  fc.assert(
+    fc.property(fc.array(step, { maxLength: 12 }), (steps) => {
+      const { store, chain } = begin()
+      const states: State[] = [FIRST]
+      const frames: Frame[] = []
+      const touched = { balances: new Set<number>(), values: new Set<number>() }
+      for (const each of steps) {
+        if (each === 'undo') {
+          const frame = frames.pop()
+          if (frame === undefined) continue
+          states.pop()
+          let undone: Frame | undefined
+          store.commit((writer) => void (undone = writer.undo()))
+          assert.deepEqual(undone, frame)
+        } else {
+          const before = states.at(-1) as State
+          const after = { balances: [...before.balances], values: [...before.values] }
+          for (const { holder, balance, value } of each) {
+            after.balances[holder] = balance
+            after.values[holder] = value
+          }
+          const parent = frames.at(-1) ?? chain.genesis
+          const frame = frameBetween(before, after, (changes) => chain.next({ ...changes, parent }))
+          store.commit((writer) => writer.apply(frame))
+          for (const i of HOLDERS) {
+            if (before.balances[i] !== after.balances[i]) touched.balances.add(i)
+            if (before.values[i] !== after.values[i]) touched.values.add(i)
+          }
+          frames.push(frame)
+          states.push(after)
+        }
+        compare(store, states, touched)
+      }
+    }),
+    { numRuns: 200 },
+  )
+})
+
+test('many blocks applied at once leave absent keys known as absent', () => {
+  const { store, chain } = begin()
+  const after = { balances: [0n, 0n, 7n, 8n], values: [0n, 2n, 0n, 3n] }
+  const frame = frameBetween(FIRST, after, (changes) => chain.next(changes))
+  const bulk = store.bulk()
+  bulk.add(blockRows(frame, stored))
+  bulk.finish(() => {})
+  const snapshot = store.snapshot()
+  const view = snapshot.stateAt(FIRST_NUMBER + 1)
+  assert.equal(view.account(makeAddress(0), new Uint8Array(72)), Lookup.absent)
+  assert.equal(view.account(makeAddress(2), new Uint8Array(72)), Lookup.missing)
+  assert.equal(view.slot(makeAddress(0), KEY, new Uint8Array(32)), Lookup.absent)
+  assert.equal(view.slot(makeAddress(1), KEY, new Uint8Array(32)), Lookup.missing)
+  snapshot.release()
+})
+
+test('the first block of such a store has its header and the hashes below it, and no body', () => {
+  const { store, chain } = begin()
+  const { header } = chain.genesis
+  const snapshot = store.snapshot()
+  assert.equal(snapshot.heads.head.hash, header.hash)
+  assert.equal(snapshot.header(FIRST_NUMBER)?.hash, header.hash)
+  assert.equal(snapshot.chainFrom, FIRST_NUMBER + 1)
+  assert.equal(snapshot.rawBlock(FIRST_NUMBER), undefined)
+  const hash = new Uint8Array(32)
+  const view = snapshot.stateAt(FIRST_NUMBER)
+  assert.equal(view.blockHash(FIRST_NUMBER - 2, hash), Lookup.found)
+  assert.equal(toHex(hash), toHex(bigintTo(1n, 32)))
+  assert.equal(view.blockHash(FIRST_NUMBER - 3, hash), Lookup.absent)
+  snapshot.release()
+})
+
+test('a store that begins without a state refuses to keep a trie', () => {
+  const chain = createChainBuilder({ number: FIRST_NUMBER })
+  const store = openStore(memoryKeyValue(), { compress: stored, trie: true })
+  assert.throws(
+    () => store.initialise(chain.identity, { header: chain.genesis.header, hashesBelow: new Uint8Array(0) }),
+    { code: 'store/no-state' },
+  )
+})
+
+function begin() {
+  const chain = createChainBuilder({ number: FIRST_NUMBER })
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  const hashesBelow = concatBytes(bigintTo(1n, 32), bigintTo(2n, 32))
+  store.initialise(chain.identity, { header: chain.genesis.header, hashesBelow })
+  return { store, chain }
+}
+
+function compare(
+  store: Store,
+  states: readonly State[],
+  touched: Record<'balances' | 'values', ReadonlySet<number>>,
+): void {
+  const snapshot = store.snapshot()
+  const account = new Uint8Array(72)
+  const word = new Uint8Array(32)
+  states.forEach((state, i) => {
+    const view = snapshot.stateAt(FIRST_NUMBER + i)
+    for (const holder of HOLDERS) {
+      const balance = state.balances[holder] as bigint
+      const value = state.values[holder] as bigint
+      const found = view.account(makeAddress(holder), account)
+      assert.equal(found, touched.balances.has(holder) ? lookupOf(balance) : Lookup.missing)
+      if (found === Lookup.found) assert.equal(bigintFrom(account.subarray(8, 40)), balance)
+      const slot = view.slot(makeAddress(holder), KEY, word)
+      assert.equal(slot, touched.values.has(holder) ? lookupOf(value) : Lookup.missing)
+      if (slot === Lookup.found) assert.equal(bigintFrom(word), value)
+    }
+  })
+  snapshot.release()
+}
+
+function lookupOf(value: bigint): Lookup {
+  return value === 0n ? Lookup.absent : Lookup.found
+}
+
+function frameBetween(
+  before: State,
+  after: State,
+  make: (changes: { accounts: AccountChange[]; slots: SlotChange[] }) => Frame,
+): Frame {
+  const accounts = HOLDERS.filter((i) => before.balances[i] !== after.balances[i])
+  const slots = HOLDERS.filter((i) => before.values[i] !== after.values[i])
+  const frame = make({
+    accounts: accounts.map((i) => ({
+      address: makeAddress(i),
+      after:
+        after.balances[i] === 0n
+          ? undefined
+          : { nonce: 0n, balance: after.balances[i] as bigint, codeHash: CODE_HASH },
+    })),
+    slots: slots.map((i) => ({
+      address: makeAddress(i),
+      key: KEY,
+      value: bigintTo(after.values[i] as bigint, 32),
+    })),
+  })
+  const old = accounts.map((i) => before.balances[i] as bigint)
+  const valuesBefore: ValuesBefore = {
+    exists: Uint8Array.from(old, (balance) => Number(balance !== 0n)),
+    nonces: new Uint8Array(8 * old.length),
+    balances: concatBytes(...old.map((balance) => bigintTo(balance, 32))),
+    codeHashes: concatBytes(...old.map((balance) => (balance === 0n ? new Uint8Array(32) : CODE_HASH))),
+    slotValues: concatBytes(...slots.map((i) => bigintTo(before.values[i] as bigint, 32))),
+  }
+  return { ...frame, before: valuesBefore }
+}

@@ -1,0 +1,232 @@
+/**
+ * Writes the first state of a store. The state may be too large for one transaction, so a mark is written
+ * first and the identity last. A store that still has the mark is emptied and written again. A store without
+ * identity is never read.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import { type Block, refOf } from '#chain/block/frame.ts'
+import type { Genesis } from '#chain/fork/genesis.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { assert } from '#lib/assert.ts'
+import { bigintTo, compareBytes, concatBytes, equalBytes, toHex, utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Compress } from '#io/compress.ts'
+import type { KeyValue, WriteTx } from '#io/storage/key-value.ts'
+import { emptyTables } from './base-state/empty-tables.ts'
+import { putBlock, putHash, putHeader, sinkInto } from './rows/chain-rows.ts'
+import type { FeedPlace, LivingStart, StoreIdentity } from './identity.ts'
+import {
+  FORKS_KEY,
+  IDENTITY_KEY,
+  INITIALISING_KEY,
+  putHasHoles,
+  putIdentity,
+  putKeepsTrie,
+  putMachine,
+  putRestart,
+  putStatus,
+  readRestart,
+  readStatus,
+  removeRestart,
+  type Status,
+  mergedTo,
+  NONE_WAITING,
+  SCHEMA,
+} from './meta.ts'
+import { removeValues } from './diff-layers/waiting-block.ts'
+import { putParts, removeParts } from './parts.ts'
+import { encodeAccount, encodeSlot } from './rows/rows.ts'
+import { buildTrie } from './trie/build.ts'
+import { NOT_WIDENED } from './bulk/stretches.ts'
+import { BASE_KEY } from './chunks/base-mark.ts'
+
+/** Limit of rows in one transaction, because LMDB's list of dirty pages is bounded. */
+const ROWS_MAX = 30_000
+const HASH_BYTES = 32
+
+export function initialiseStore(
+  kv: KeyValue,
+  identity: StoreIdentity,
+  start: Genesis | LivingStart,
+  options: { readonly compress: Compress; readonly trie: boolean },
+): void {
+  emptyStore(kv)
+  if ('accounts' in start) writeGenesis(kv, identity, start, options)
+  else kv.write((tx) => beginInTheMiddle(tx, identity, start))
+}
+
+/** The chain's rows begin with the block after this one, because the body of this one is not on the feed. */
+export function beginInTheMiddle(tx: WriteTx, identity: StoreIdentity, start: LivingStart): void {
+  putFirstBlock(tx, start)
+  putStatus(tx, statusInTheMiddle(start))
+  if (start.joined !== undefined) putFeedPlace(tx, start.joined)
+  putHasHoles(tx)
+  putIdentity(tx, identity)
+  tx.remove('meta', INITIALISING_KEY)
+}
+
+export function putFeedPlace(tx: WriteTx, { position, machine, marks, side, forks }: FeedPlace): void {
+  const status = readStatus(tx)
+  putStatus(tx, {
+    ...status,
+    position,
+    heads: { ...status.heads, safe: marks.safe, finalized: marks.finalized },
+  })
+  putMachine(tx, machine)
+  if (forks !== undefined) putParts(tx, 'meta', FORKS_KEY, forks)
+  for (const { key, value } of side) tx.put('side', key, value)
+}
+
+function putFirstBlock(tx: WriteTx, { header, hashesBelow }: LivingStart): void {
+  const count = hashesBelow.length / HASH_BYTES
+  assert(count <= header.number, 'there are no more blocks below the first than its number')
+  for (let i = 0; i < count; i++)
+    putHash(tx, header.number - count + i, hashesBelow.subarray(HASH_BYTES * i, HASH_BYTES * (i + 1)))
+  putHeader(sinkInto(tx), header, [])
+}
+
+function statusInTheMiddle({ header }: LivingStart): Status {
+  return { ...firstStatus(refOf(header)), chainFrom: header.number + 1 }
+}
+
+/**
+ * Makes everything in the store void, in the transaction of the caller, whose status becomes that of the new store.
+ * `finishRestart` does the rest.
+ */
+export function restartAt(tx: WriteTx, status: Status, start: LivingStart): void {
+  const { sequence, position, schema } = status
+  for (let block = status.heads.head.number; block > mergedTo(status); block--) removeValues(tx, block)
+  const waiting = { ...NONE_WAITING, undone: (status.waiting.undone + 1) >>> 0 }
+  const number = start.header.number
+  Object.assign(status, {
+    ...statusInTheMiddle(start),
+    sequence,
+    position,
+    schema,
+    waiting,
+    catchingUpTo: number,
+  })
+  tx.remove('meta', BASE_KEY)
+  putRestart(tx, start)
+}
+
+/** Empties a store that `restartAt` has made void, and writes its first block. Any other store stays as it is. */
+export function finishRestart(kv: KeyValue): void {
+  const reader = kv.read()
+  const start = readRestart(reader)
+  reader.release()
+  if (start === undefined) return
+  emptyTables(kv, 'meta')
+  kv.write((tx) => {
+    putFirstBlock(tx, start)
+    const status = readStatus(tx)
+    putStatus(tx, { ...status, sequence: status.sequence + 1, catchingUpTo: undefined })
+    removeRestart(tx)
+  })
+}
+
+function writeGenesis(
+  kv: KeyValue,
+  identity: StoreIdentity,
+  genesis: Genesis,
+  { compress, trie }: { readonly compress: Compress; readonly trie: boolean },
+): void {
+  inChunks(kv, stateRows(genesis), (tx, { table, key, value }) => tx.put(table, key, value))
+  if (trie) refuseOtherRoot(buildTrie(kv), genesis)
+  kv.write((tx) => {
+    for (const { hash, code } of genesis.codes) putParts(tx, 'code', hash, code)
+    putBlock(sinkInto(tx), genesisBlock(genesis), compress)
+    const head = refOf(genesis.header)
+    putStatus(tx, firstStatus(head))
+    putIdentity(tx, identity)
+    if (trie) putKeepsTrie(tx)
+    tx.remove('meta', INITIALISING_KEY)
+  })
+}
+
+export function firstStatus(head: BlockRef): Status {
+  return {
+    sequence: 1,
+    position: 0,
+    historyFrom: head.number,
+    chainFrom: head.number,
+    olderBlocks: 0,
+    indexed: head.number,
+    catchingUpTo: undefined,
+    widening: NOT_WIDENED,
+    waiting: NONE_WAITING,
+    schema: SCHEMA,
+    heads: { head, safe: head, finalized: head, verified: head },
+  }
+}
+
+/** @throws Fault store/state-root */
+export function refuseOtherRoot(root: Uint8Array, { header }: Pick<Genesis, 'header'>): void {
+  // anvil's block 0 always has the root of the empty state. Its block 1 has a correct root.
+  if (equalBytes(root, header.stateRoot) || toHex(header.stateRoot) === EMPTY_TRIE_ROOT) return
+  const [expected, computed] = [toHex(header.stateRoot), toHex(root)]
+  throw new Fault(
+    'store/state-root',
+    `the first block has state root ${expected}, but the given genesis state has ${computed}: give the genesis file of this chain, or start without --trie`,
+    { expected, computed },
+  )
+}
+
+/** Removes everything except the mark. */
+export function emptyStore(kv: KeyValue): void {
+  kv.write((tx) => {
+    removeParts(tx, 'meta', IDENTITY_KEY)
+    tx.put('meta', INITIALISING_KEY, utf8('the first state is being written'))
+  })
+  emptyTables(kv, INITIALISING_KEY)
+}
+
+interface StateRow {
+  readonly table: 'accounts' | 'storage'
+  readonly key: Uint8Array
+  readonly value: Uint8Array
+}
+
+function stateRows(genesis: Genesis): StateRow[] {
+  const accounts: StateRow[] = genesis.accounts.flatMap(({ address, after }) =>
+    after === undefined
+      ? []
+      : {
+          table: 'accounts' as const,
+          key: address,
+          value: encodeAccount(bigintTo(after.nonce, 8), bigintTo(after.balance, 32), after.codeHash),
+        },
+  )
+  const slots: StateRow[] = genesis.slots.flatMap(({ address, key, value }) => {
+    const stored = encodeSlot(value)
+    return stored.length === 0
+      ? []
+      : { table: 'storage' as const, key: concatBytes(address, key), value: stored }
+  })
+  const byKey = (a: StateRow, b: StateRow): number => compareBytes(a.key, b.key)
+  return [...accounts.sort(byKey), ...slots.sort(byKey)]
+}
+
+function inChunks<T>(kv: KeyValue, rows: readonly T[], put: (tx: WriteTx, row: T) => void): void {
+  for (let from = 0; from < rows.length; from += ROWS_MAX) {
+    kv.write((tx) => {
+      for (const row of rows.slice(from, from + ROWS_MAX)) put(tx, row)
+    })
+  }
+}
+
+/**
+ * The first block in the form of a frame. It has no transactions, and an empty list of withdrawals if the
+ * header commits to one.
+ */
+function genesisBlock({ header }: Genesis): Parameters<typeof putBlock>[1] {
+  const block: Block = { header, transactions: [], senders: [], ommers: [] }
+  return {
+    block: header.withdrawalsRoot === undefined ? block : { ...block, withdrawals: [] },
+    receipts: [],
+    senders: 'recovered',
+    source: 'file',
+    level: 'root',
+    deltaHash: new Uint8Array(32),
+  }
+}

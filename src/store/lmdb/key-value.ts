@@ -1,0 +1,295 @@
+/**
+ * KeyValue on LMDB: a memory-mapped file, one writer, readers in any thread or process on stable snapshots.
+ * `kill -9` loses nothing; the effect of a power loss depends on `durable`. Within one process open the
+ * writer before any reader, because all threads share its map.
+ */
+import { accessSync, constants, existsSync, mkdirSync, statSync } from 'node:fs'
+import { open, type RootDatabase } from 'lmdb'
+import { assert } from '#lib/assert.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { type KeyValue, type ReadTx, TABLES, type Table, type WriteTx } from '#io/storage/key-value.ts'
+import { lockFolder } from '#io/node/disk/folder-lock.ts'
+import { checkMark, markClean, markWriting, syncMarked } from './clean-mark.ts'
+import { bytesOnDisk, checkDataFile, dataFile, PAGE_BYTES } from './data-file.ts'
+import { Buffers, Instructions, type NativeTable } from './native.ts'
+import { diskLow, openReserve, type Reserve } from './reserve.ts'
+import { Transaction, type Tables } from './transaction.ts'
+import { storeLimits } from './limits.ts'
+
+export interface LmdbOptions {
+  readonly path: string
+  readonly mode: 'writer' | 'reader'
+  /**
+   * True: a commit returns when it is on disk. False: much faster, but a power loss may damage the store
+   * (`kill -9` does not).
+   */
+  readonly durable: boolean
+  /**
+   * How much of the file the system can keep in memory. Set by the writer; readers of this process share the
+   * setting. A new or larger file is read without read-ahead: neighbouring pages would evict pages that are
+   * needed. Undefined: the file fits into memory.
+   */
+  readonly cacheBytes?: number
+  /** Replaces the limit of that name. */
+  readonly mapStepBytes?: number
+  /** Called where `close` could not sync the store in time. */
+  readonly onUnsynced?: () => void
+}
+
+export interface LmdbKeyValue extends KeyValue {
+  /**
+   * Frees the slots of dead readers, which would keep old pages for ever, and returns their number. Call it
+   * every minute.
+   */
+  maintain(): number
+}
+
+/**
+ * Writing stops this share of a step (4 GiB) before the end of the map. At the end lmdb maps the file again inside
+ * the transaction, without a lock against reader threads, and ignores a failure (mdb.c, mdb_page_alloc).
+ */
+const MAP_MARGIN_SHARE = 1 / 256
+const TABLES_MAX = 24
+const READERS_MAX = storeLimits.readersMax.value
+const TABLE_OPTIONS = {
+  encoding: 'binary',
+  keyEncoding: 'binary',
+  cache: false,
+  compression: false,
+} as const
+/**
+ * By default lmdb keeps its list of free pages from one transaction to the next, and saves only the parts that changed.
+ * That made a valid commit fail with MDB_BAD_TXN (decision 19). A list that was just read is always saved whole.
+ */
+const FREE_PAGES = { maxFreeSpaceToRetain: 0 }
+/** lmdb's flag to commit before returning. An exception in the callback aborts the transaction. */
+const SYNCHRONOUS_COMMIT = 2
+const DAMAGED: ReadonlySet<unknown> = new Set([-30_797, -30_796, -30_795, -30_794, -30_793])
+
+/** @throws Fault store/not-a-directory, store/not-writable, store/absent, store/held, store/disk-low, store/damaged, store/unclean */
+export function openLmdb(options: LmdbOptions): LmdbKeyValue {
+  const unlock = options.mode === 'writer' ? prepareWriter(options.path) : prepareReader(options.path)
+  try {
+    return openTables(options, unlock)
+  } catch (cause) {
+    unlock()
+    throw describe(options.path, cause)
+  }
+}
+
+function prepareWriter(path: string): () => void {
+  try {
+    mkdirSync(path, { recursive: true })
+    accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK)
+    if (existsSync(dataFile(path))) accessSync(dataFile(path), constants.R_OK | constants.W_OK)
+    return lockFolder(path, { code: 'store/held', what: 'store' })
+  } catch (cause) {
+    throw describe(path, cause)
+  }
+}
+
+function prepareReader(path: string): () => void {
+  if (existsSync(path) && !statSync(path).isDirectory()) throw notADirectory(path)
+  if (existsSync(dataFile(path))) return () => {}
+  throw new Fault('store/absent', `there is no store in ${path}: the writing process creates it`, { path })
+}
+
+function openTables(options: LmdbOptions, unlock: () => void): LmdbKeyValue {
+  const { path, durable, cacheBytes, mapStepBytes = storeLimits.mapStepBytes.value } = options
+  const usedBytes = existsSync(dataFile(path)) ? checkDataFile(path) : 0
+  const mapSize = Math.ceil(usedBytes / mapStepBytes + 0.5) * mapStepBytes
+  const isWriter = options.mode === 'writer'
+  const bytes = bytesOnDisk(path)
+  if (isWriter) checkMark(path)
+  if (isWriter && !durable) markWriting(path)
+  if (isWriter && durable) syncMarked(path)
+  // lmdb supports this option, but its types lack it.
+  const paging = { noReadAhead: cacheBytes !== undefined && (bytes === 0 || bytes > cacheBytes) }
+  const root = open({
+    path,
+    ...TABLE_OPTIONS,
+    noSubdir: false,
+    readOnly: !isWriter,
+    noSync: !durable,
+    useWritemap: !durable,
+    overlappingSync: false,
+    ...paging,
+    ...FREE_PAGES,
+    pageSize: PAGE_BYTES,
+    mapSize,
+    maxDbs: TABLES_MAX,
+    maxReaders: READERS_MAX,
+  })
+  const tables = Object.fromEntries(TABLES.map((name) => [name, openTable(root, name, path)])) as Tables
+  root.readerCheck()
+  const reserve = isWriter && !durable ? openReserve(dataFile(path)) : undefined
+  const usedBytesMax = mapSize - MAP_MARGIN_SHARE * mapStepBytes
+  const { onUnsynced } = options
+  return keyValue({ root, tables, path, isWriter, durable, reserve, usedBytesMax, unlock, onUnsynced })
+}
+
+function openTable(root: RootDatabase, name: Table, path: string): NativeTable {
+  const table = root.openDB({ name, ...TABLE_OPTIONS }) as NativeTable | undefined
+  if (table !== undefined) return table
+  throw new Fault('store/damaged', `the store in ${path} has no table ${name}: remove it and start again`, {
+    path,
+    table: name,
+  })
+}
+
+interface Opened {
+  readonly root: RootDatabase
+  readonly tables: Tables
+  readonly path: string
+  readonly isWriter: boolean
+  readonly durable: boolean
+  readonly reserve: Reserve | undefined
+  readonly usedBytesMax: number
+  readonly unlock: () => void
+  readonly onUnsynced: LmdbOptions['onUnsynced']
+}
+
+function keyValue({
+  root,
+  tables,
+  path,
+  isWriter,
+  durable,
+  reserve,
+  usedBytesMax,
+  unlock,
+  onUnsynced,
+}: Opened): LmdbKeyValue {
+  const buffers = new Buffers(tables.meta)
+  const { env: environment } = root as unknown as {
+    env: { readonly address: number; info(): { lastPageNumber: number } }
+  }
+  const instructions = new Instructions(environment.address, () => reserve?.row())
+  return {
+    read: () => bindReader(root, tables, buffers),
+    write(change) {
+      assert(isWriter, 'a reader does not write')
+      const usedBytes = (environment.info().lastPageNumber + 1) * PAGE_BYTES
+      if (usedBytes > usedBytesMax) throw mapFull(path)
+      reserve?.ensure(usedBytes)
+      try {
+        return writeOnce(root, new Transaction(tables, buffers, 0, instructions), change)
+      } catch (cause) {
+        throw describe(path, cause)
+      }
+    },
+    clear(table) {
+      assert(isWriter, 'a reader does not write')
+      try {
+        tables[table].clearSync()
+      } catch (cause) {
+        throw describe(path, cause)
+      }
+    },
+    bytes(table) {
+      root.resetReadTxn()
+      const bound = root.useReadTransaction()
+      const { treeBranchPageCount, treeLeafPageCount, overflowPages } = tables[table].db.stat()
+      bound.done()
+      return (treeBranchPageCount + treeLeafPageCount + overflowPages) * PAGE_BYTES
+    },
+    async close() {
+      const isClean = isWriter && !durable && (await isSynced(root, path))
+      // Never close LMDB during its own sync. Leave it open: the end of the process is as safe as a kill.
+      if (isClean || !isWriter || durable) await root.close()
+      else onUnsynced?.()
+      reserve?.close()
+      if (isClean) markClean(path)
+      unlock()
+    },
+    maintain: () => root.readerCheck(),
+  }
+}
+
+/**
+ * True when everything is on disk, false if that takes too long. The store is then left as a killed process
+ * leaves it.
+ */
+function isSynced(root: RootDatabase, path: string): Promise<boolean> {
+  return new Promise((resolve, reject) => {
+    const late = setTimeout(() => resolve(false), storeLimits.closeTimeMaxMs.value)
+    const settle = (cause?: unknown): void => {
+      clearTimeout(late)
+      if (cause) reject(describe(path, cause))
+      else resolve(true)
+    }
+    ;(root as unknown as { sync(done: (cause?: unknown) => void): void }).sync(settle)
+  })
+}
+
+function writeOnce<T>(root: RootDatabase, tx: Transaction, change: (tx: WriteTx) => T): T {
+  let outcome: { readonly value: T } | undefined
+  root.transactionSync(() => {
+    try {
+      outcome = { value: change(tx) } // not returned: lmdb would wait for a promise
+    } finally {
+      tx.end()
+    }
+  }, SYNCHRONOUS_COMMIT)
+  assert(outcome !== undefined, 'a transaction that returns has run')
+  return outcome.value
+}
+
+function bindReader(root: RootDatabase, tables: Tables, buffers: Buffers): ReadTx {
+  root.resetReadTxn() // else the snapshot may be up to one turn of the event loop old
+  const bound = root.useReadTransaction() as unknown as { readonly address: number; done(): void }
+  const tx = new Transaction(tables, buffers, bound.address)
+  return {
+    get: (table, key) => tx.get(table, key),
+    seek: (table, key) => tx.seek(table, key),
+    seekBefore: (table, key) => tx.seekBefore(table, key),
+    next: (table) => tx.next(table),
+    release() {
+      tx.end()
+      bound.done()
+    },
+  }
+}
+
+/**
+ * Turns an error of the disk or the file into a fault for the operator. Returns any other error unchanged.
+ */
+function describe(path: string, cause: unknown): unknown {
+  if (cause instanceof Fault) return cause
+  const { code } = cause as { code?: unknown }
+  if (code === 'ENOTDIR' || code === 'EEXIST') return notADirectory(path, cause)
+  if (code === 'EACCES' || code === 'EPERM' || code === 'EROFS' || code === 13 || code === 30) {
+    return new Fault(
+      'store/not-writable',
+      `the store's directory ${path} cannot be written: check its owner, its mode and its mount`,
+      { path },
+      { cause },
+    )
+  }
+  if (DAMAGED.has(code)) {
+    return new Fault(
+      'store/damaged',
+      `the store in ${path} is damaged (${messageOf(cause)}): remove it and start again; the replica refills it from the feed`,
+      { path },
+      { cause },
+    )
+  }
+  return diskLow(path, cause)
+}
+
+function mapFull(path: string): Fault {
+  return new Fault(
+    'store/disk-low',
+    `the store in ${path} has filled its memory map: restart the process, and it maps more`,
+    { path },
+  )
+}
+
+function notADirectory(path: string, cause?: unknown): Fault {
+  return new Fault(
+    'store/not-a-directory',
+    `${path} is not a directory: the store needs its own directory`,
+    { path },
+    { cause },
+  )
+}

@@ -1,0 +1,91 @@
+/**
+ * Reserves disk space for a store that is written through its memory map. There a full disk is not an error
+ * but a SIGBUS, which ends the process. So before each transaction this module writes zeros behind the last
+ * page through the file, where a full disk is an ordinary ENOSPC. A transaction that may outgrow the reserve
+ * checks the free space while it grows, and gives up if the disk is nearly full.
+ */
+import { closeSync, openSync, statfsSync, writeSync } from 'node:fs'
+import { constants } from 'node:os'
+import { Fault } from '#lib/fault.ts'
+import { PAGE_BYTES } from './data-file.ts'
+import { storeLimits } from './limits.ts'
+
+const RESERVE_BYTES = storeLimits.diskReserveBytes.value
+/**
+ * One page, as LMDB writes. After larger writes the kernel caches large folios, and the first write to each
+ * page through the map then checks every block of the folio. That costs 15 ms of system time a mainnet block
+ * instead of 2 (Linux 6.18, ext4).
+ */
+const STEP_BYTES = PAGE_BYTES
+/** A row dirties its own page and, when a page splits, a share of the parent and sibling pages. */
+const PAGES_A_ROW = 2
+/** Rows between two checks of the free space. */
+const ROWS_A_LOOK = 256
+/** Rows that fit into the reserve. */
+const ROWS_RESERVED = RESERVE_BYTES / PAGE_BYTES / PAGES_A_ROW
+
+export interface Reserve {
+  /** Call it before each transaction, with the bytes that the store uses.
+   *  @throws Fault store/disk-low */
+  ensure(usedBytes: number): void
+  /** Call it before each row is written. @throws Fault store/disk-low */
+  row(): void
+  close(): void
+}
+
+/** @param freeBytes free disk space that is available without root rights */
+export function openReserve(path: string, freeBytes = () => freeBytesOf(path)): Reserve {
+  const file = openSync(path, 'r+')
+  const zeros = new Uint8Array(STEP_BYTES)
+  let reservedBytes = 0
+  let rows = 0
+  let lookAt = 0
+  return {
+    ensure(usedBytes) {
+      rows = 0
+      lookAt = ROWS_RESERVED - ROWS_A_LOOK
+      // Never write zeros below the used size: a transaction may have grown past the reserve.
+      if (reservedBytes < usedBytes) reservedBytes = usedBytes
+      try {
+        while (reservedBytes < usedBytes + RESERVE_BYTES)
+          reservedBytes += writeSync(file, zeros, 0, zeros.length, reservedBytes)
+      } catch (cause) {
+        throw diskLow(path, cause)
+      }
+    },
+    row() {
+      if (++rows < lookAt) return
+      lookAt = rows + ROWS_A_LOOK
+      // The margin covers other processes that write to the disk until the next check.
+      if (freeBytes() < RESERVE_BYTES + ROWS_A_LOOK * PAGES_A_ROW * PAGE_BYTES) throw noRoom(path)
+    },
+    close: () => closeSync(file),
+  }
+}
+
+function freeBytesOf(path: string): number {
+  const { bavail, bsize } = statfsSync(path)
+  return bavail * bsize
+}
+
+/** Node gives names, and LMDB numbers. */
+const NO_ROOM: readonly unknown[] = ['ENOSPC', 'EDQUOT', constants.errno.ENOSPC, constants.errno.EDQUOT]
+
+/**
+ * Turns a full disk or quota into a fault. Returns any other error unchanged. Where a part of a write still fits, LMDB
+ * reports EIO (lmdb 3.5.6). Only the free space tells that from a failing disk.
+ */
+export function diskLow(path: string, cause: unknown): unknown {
+  const { code } = cause as NodeJS.ErrnoException
+  const isShort = (code as unknown) === constants.errno.EIO && freeBytesOf(path) < RESERVE_BYTES
+  return isShort || NO_ROOM.includes(code) ? noRoom(path, cause) : cause
+}
+
+function noRoom(path: string, cause?: unknown): Fault {
+  return new Fault(
+    'store/disk-low',
+    `the disk of ${path} has less than ${RESERVE_BYTES >> 20} MiB free: free some space, and writing continues`,
+    { path },
+    cause === undefined ? {} : { cause },
+  )
+}

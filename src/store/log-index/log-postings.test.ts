@@ -1,0 +1,70 @@
+import '#test/support/core.ts'
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import type { Frame } from '#chain/block/frame.ts'
+import { equalBytes } from '#lib/bytes.ts'
+import { createPrng } from '#lib/prng.ts'
+import { reading } from '#io/storage/key-value.ts'
+import { openStore } from '#store/open-store.ts'
+import { inSnapshot } from '#store/store.ts'
+import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { epochsOf, LogSearch } from './log-search.ts'
+import { runsOf } from './posting-runs.ts'
+
+function begin() {
+  const [kv, chain] = [memoryKeyValue(), createChainBuilder()]
+  const store = openStore(kv, { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+  const frames: Frame[] = []
+  const add = (senders: readonly number[]): void => {
+    const logs = [senders.map((n) => ({ address: makeAddress(n), topics: [], data: new Uint8Array() }))]
+    frames.push(chain.next({ parent: frames.at(-1) ?? chain.genesis, logs }))
+    store.commit((writer) => (writer.apply(frames.at(-1) as Frame), writer.index(1)))
+  }
+  const search = (address: Uint8Array, first: number, last: number): string[] =>
+    inSnapshot(store, (snapshot) => {
+      const found: string[] = []
+      const wanted = new LogSearch({ addresses: [address], topics: [] })
+      for (const [from, to] of epochsOf(first, last))
+        snapshot.indexedLogs(
+          wanted,
+          { from, to },
+          (number, log) => found.push(`${number} ${log.logIndex}`) > 0,
+        )
+      return found
+    })
+  return { kv, store, frames, add, search }
+}
+
+test('the index names exactly the logs of a term while runs are joined and blocks are undone', () => {
+  const { kv, store, frames, add, search } = begin()
+  const prng = createPrng('postings')
+  // Each goes back into a wide run, one that is half joined and one that is whole.
+  const reorganisations = [165, 330]
+  while (frames.length < 340) {
+    add(Array.from({ length: prng.pick([0, 3, 9, 20, 20, 250]) }, () => prng.between(0, 11)))
+    store.commit((writer) => writer.joinPostings(1))
+    const depth =
+      frames.length === reorganisations[0] ? reorganisations.shift() && 80 : prng.chance(0.05) && 7
+    if (depth) store.commit((writer) => frames.splice(-depth).forEach(() => writer.undo()))
+    const [address, from] = [makeAddress(prng.between(0, 11)), prng.between(0, frames.length)]
+    const to = Math.min(frames.length, from + prng.between(0, 99))
+    const expected = frames
+      .slice(from, to)
+      .flatMap(({ block, receipts }) =>
+        receipts[0]?.logs.flatMap((log, i) =>
+          equalBytes(log.address, address) ? [`${block.header.number} ${i}`] : [],
+        ),
+      )
+    assert.deepEqual(search(address, from + 1, to), expected)
+  }
+  assert.equal(reading(kv, (tx) => runsOf(tx, { from: 0, to: 127 })).length, 1)
+})
+
+test('a log is found whose index does not fit into a posting', () => {
+  const { add, search } = begin()
+  add([...new Array<number>(65_540).fill(1), 2])
+  assert.ok(search(makeAddress(2), 1, 1).includes('1 65540'))
+})

@@ -1,0 +1,75 @@
+/**
+ * Writes the index of logs (posting-runs.ts) from the blocks' log rows, when the applier is idle. It reaches up to the
+ * block `indexed`. Each block gets a run of its own. Runs are later joined into wider ones, so that a query searches
+ * once for 128 blocks.
+ */
+import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { getU32, u32 } from '#store/codec/bytes.ts'
+import { LOG_ADDRESS_AT, LOG_FIXED_BYTES } from '#store/codec/receipt.ts'
+import type { Status } from '#store/meta.ts'
+import { takeFromRun } from '#store/history/runs.ts'
+import { ADDRESS, termHash } from './log-term.ts'
+import {
+  firstRunFrom,
+  hasOldRows,
+  isOfBlock,
+  oldKeyOf,
+  postingOf,
+  POSTINGS,
+  RUN_BLOCKS,
+  runOf,
+} from './posting-runs.ts'
+
+type Seeks = Pick<ReadTx, 'seek' | 'next'>
+
+/** Writes the postings of a block whose logs are stored. Returns their number. */
+export function indexBlock(tx: WriteTx, block: number): number {
+  const postings: number[] = []
+  visitTerms(tx, block, (term, logIndex) => postings.push(postingOf(term, block, logIndex)))
+  const sorted = new Float64Array(postings).sort()
+  postings.length = 0
+  for (let i = 0; i < sorted.length; i++)
+    if (i === 0 || sorted[i] !== sorted[i - 1]) postings.push(sorted[i] as number)
+  POSTINGS.pack(tx, runOf(0, block), postings)
+  return postings.length
+}
+
+/** Removes the postings of a block, while its logs are still stored. */
+export function unindexBlock(tx: WriteTx, block: number): void {
+  for (const level of RUN_BLOCKS.keys())
+    takeFromRun(tx, POSTINGS, runOf(level, block), (posting) => isOfBlock(posting, block))
+  const terms = new Set<number>()
+  if (hasOldRows(tx, block)) visitTerms(tx, block, (term) => terms.add(term))
+  for (const term of terms) tx.remove('postings', oldKeyOf(term, block))
+}
+
+/** The next runs to join. All blocks of the wider run are indexed, and deep enough that undo is rare. */
+export function runsToJoin(
+  tx: Seeks,
+  { chainFrom, olderBlocks, indexed }: Readonly<Status>,
+): { readonly from: readonly Uint8Array[]; readonly to: Uint8Array } | undefined {
+  for (let level = 0; level + 1 < RUN_BLOCKS.length; level++) {
+    const [narrow, wide] = RUN_BLOCKS.slice(level) as [number, number]
+    const found = firstRunFrom(tx, level, Math.ceil((chainFrom - olderBlocks) / wide) * wide)
+    const first = Math.floor(found / wide) * wide
+    if (first + 1.25 * wide > indexed) continue
+    const from = Array.from({ length: wide / narrow }, (_, i) => runOf(level, first + i * narrow))
+    return { from, to: runOf(level + 1, first) }
+  }
+  return undefined
+}
+
+function visitTerms(tx: Seeks, block: number, visit: (term: number, logIndex: number) => unknown): void {
+  for (let row = tx.seek('logs', u32(block)); row !== undefined; row = tx.next('logs')) {
+    if (getU32(row.key, 0) !== block) break
+    // The address and the topics are in a log's first part.
+    if (row.key[8] !== 0 || row.key[9] !== 0) continue
+    const index = getU32(row.key, 4)
+    const { value } = row
+    visit(termHash(ADDRESS, value, LOG_ADDRESS_AT, LOG_FIXED_BYTES), index)
+    for (let topic = 0; topic < (value[0] as number); topic++) {
+      const from = LOG_FIXED_BYTES + 32 * topic
+      visit(termHash(ADDRESS + 1 + topic, value, from, from + 32), index)
+    }
+  }
+}

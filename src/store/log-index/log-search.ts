@@ -1,0 +1,165 @@
+/**
+ * Finds the candidate logs of a query in the index, 128 blocks at a time. The most selective position so far
+ * is read first, the others only for the remaining blocks. So a query's cost depends on its matches, not on
+ * its most common term.
+ */
+import { type Pace, unpaced } from '#lib/pace.ts'
+import type { ReadTx } from '#io/storage/key-value.ts'
+import { ANY_LOG, type BlockRange, EPOCH_BLOCKS, runsOf, visitPostings } from './posting-runs.ts'
+import { ADDRESS, termHash } from './log-term.ts'
+
+type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
+
+/** Blocks are looked up one by one if that takes at most this many seeks. Otherwise the range is scanned. */
+const LOOKUPS_MAX = 12
+/** With so many candidates in a block, all its logs are looked at. */
+const LISTED_LOGS_MAX = 944
+/** Of each block. */
+const FEW_LOGS = 4
+/**
+ * Once the rarest position has matched more blocks than this, an untried position is read: it may be rarer.
+ */
+const UNTRIED = 2 * EPOCH_BLOCKS
+
+/**
+ * A log must have one of the addresses, and one of the topics at each position. An empty list matches
+ * anything.
+ */
+export interface LogTerms {
+  readonly addresses: readonly Uint8Array[]
+  readonly topics: readonly (readonly Uint8Array[])[]
+}
+
+/** Block number → indexes of its candidate logs, both ascending. */
+export type Candidates = ReadonlyMap<number, readonly number[] | 'any'>
+
+type Found = Map<number, readonly number[] | 'any'>
+
+interface Position {
+  /** Hashes of the alternatives. */
+  readonly terms: readonly number[]
+  /** The number of blocks that this position has matched so far; undefined if it was never searched. */
+  found: number | undefined
+}
+
+export class LogSearch {
+  readonly #positions: Position[]
+  readonly #pace: Pace
+
+  /** @param pace asked at each search and block; its transaction stays open meanwhile */
+  constructor({ addresses, topics }: LogTerms, pace: Pace = unpaced) {
+    this.#pace = pace
+    // Before anything is known: third and fourth topics are the rarest, events' signatures the most common.
+    const [event, second, ...others] = topics.map((alternatives, i) =>
+      position(ADDRESS + 1 + i, alternatives),
+    )
+    this.#positions = [...others.toReversed(), second, position(ADDRESS, addresses), event].flatMap((each) =>
+      each === undefined || each.terms.length === 0 ? [] : [each],
+    )
+  }
+
+  /** True if the query has no terms, so the index cannot narrow it. */
+  isOfAll(): boolean {
+    return this.#positions.length === 0
+  }
+
+  /** Of blocks `from` to `to`, which are of one epoch. A log that is not among them does not match. */
+  candidates(tx: Reads, from: number, to: number): Candidates {
+    this.#positions.sort((a, b) => (a.found ?? UNTRIED) - (b.found ?? UNTRIED))
+    let left: Found | undefined
+    const runs = runsOf(tx, { from, to })
+    for (const each of this.#positions) {
+      const ranges: BlockRange[] =
+        left !== undefined && left.size * each.terms.length * runs.length <= LOOKUPS_MAX
+          ? [...left.keys()].map((block) => ({ from: block, to: block }))
+          : [{ from, to }]
+      const found = read(tx, each, { runs, ranges }, this.#pace)
+      // If only single blocks were looked up, this count is a lower bound.
+      each.found = (each.found ?? 0) + found.size
+      left = left === undefined ? found : intersect(left, found)
+      if (isFew(left)) break
+    }
+    return new Map([...(left ?? [])].sort(([a], [b]) => a - b))
+  }
+}
+
+/** Ranges of one epoch each, ascending, that together are `from` to `to`. */
+export function* epochsOf(from: number, to: number): Generator<readonly [number, number]> {
+  for (let start = from; start <= to; ) {
+    const end = Math.min(to, start | (EPOCH_BLOCKS - 1))
+    yield [start, end]
+    start = end + 1
+  }
+}
+
+function position(at: number, alternatives: readonly Uint8Array[]): Position {
+  return { terms: [...new Set(alternatives.map((bytes) => termHash(at, bytes)))], found: undefined }
+}
+
+function read(
+  tx: Reads,
+  { terms }: Position,
+  { runs, ranges }: { readonly runs: readonly Uint8Array[]; readonly ranges: readonly BlockRange[] },
+  pace: Pace,
+): Found {
+  const lists = new Map<number, number[]>()
+  let list: number[] = []
+  let listBlock = -1
+  const note = (block: number, logIndex: number): void => {
+    if (block !== listBlock) {
+      pace()
+      lists.set((listBlock = block), (list = lists.get(block) ?? []))
+    }
+    if (list.length < LISTED_LOGS_MAX) list.push(logIndex)
+  }
+  for (const term of terms)
+    for (const run of runs)
+      for (const { from, to } of ranges) {
+        pace()
+        visitPostings(tx, run, { term, from, to }, note)
+      }
+  return new Map([...lists].map(([block, indexes]) => [block, ordered(indexes)]))
+}
+
+function ordered(indexes: number[]): readonly number[] | 'any' {
+  if (indexes.length === LISTED_LOGS_MAX || indexes.includes(ANY_LOG)) return 'any'
+  const ascends = indexes.every((index, i) => i === 0 || index > (indexes[i - 1] as number))
+  return ascends ? indexes : [...new Set(indexes)].sort((a, b) => a - b)
+}
+
+function intersect(left: Candidates, right: Candidates): Map<number, readonly number[] | 'any'> {
+  const both = new Map<number, readonly number[] | 'any'>()
+  for (const [block, indexes] of left) {
+    const others = right.get(block)
+    if (others === undefined) continue
+    const common = intersectIndexes(indexes, others)
+    if (common === 'any' || common.length > 0) both.set(block, common)
+  }
+  return both
+}
+
+function intersectIndexes(
+  a: readonly number[] | 'any',
+  b: readonly number[] | 'any',
+): readonly number[] | 'any' {
+  if (a === 'any') return b
+  if (b === 'any') return a
+  const common: number[] = []
+  for (let i = 0, j = 0; i < a.length && j < b.length; ) {
+    const [one, other] = [a[i] as number, b[j] as number]
+    if (one === other) common.push(one)
+    if (one <= other) i++
+    if (other <= one) j++
+  }
+  return common
+}
+
+/** True if reading the remaining logs costs no more than another index search. */
+function isFew(left: Found): boolean {
+  let logs = 0
+  for (const indexes of left.values()) {
+    if (indexes === 'any') return false
+    logs += indexes.length
+  }
+  return logs <= FEW_LOGS * left.size
+}

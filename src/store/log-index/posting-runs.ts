@@ -1,0 +1,150 @@
+/**
+ * The layout of the index of logs. A posting says that a log has a term. It is one number of 53 bits: `term 30 ‖ block
+ * of the epoch 7 ‖ log index 16`. A run has the sorted postings of 1, 16 or 128 blocks, as big-endian doubles, which
+ * sort like their values. A row's key is `0xf0 + level ‖ first block 4 ‖ last posting 8`.
+ *
+ * Schema 6 had a row for each term and block: `epoch 4 ‖ term 6 ‖ block of the epoch 1` → log indexes of two bytes, or
+ * nothing for "any". Those rows stay, and are read like one more run.
+ */
+import { concatBytes } from '#lib/bytes.ts'
+import type { ReadTx } from '#io/storage/key-value.ts'
+import { getU32, putU32, u32 } from '#store/codec/bytes.ts'
+import { PART_BYTES } from '#store/parts.ts'
+import { fillingOrder, rowIn, type RunLayout } from '#store/history/runs.ts'
+
+export const EPOCH_BLOCKS = 128
+/** Blocks of a run, by its level. */
+export const RUN_BLOCKS: readonly number[] = [1, 16, EPOCH_BLOCKS]
+/** Stands for this log index and all higher ones. */
+export const ANY_LOG = 0xffff
+
+const LOGS = ANY_LOG + 1
+const FIRST_LEVEL = 0xf0
+const POSTING_BYTES = 8
+const ROW_POSTINGS = PART_BYTES / POSTING_BYTES
+const OLD_RUN_BYTES = 4
+
+// Reused for each row.
+const bytes = new Uint8Array(PART_BYTES)
+const view = new DataView(bytes.buffer)
+
+type Seeks = Pick<ReadTx, 'seek' | 'next'>
+
+/** Blocks of one epoch. */
+export interface BlockRange {
+  readonly from: number
+  readonly to: number
+}
+
+export const POSTINGS: RunLayout<number> = {
+  table: 'postings',
+  compare: (a, b) => (a < b ? -1 : a > b ? 1 : 0),
+  probe: keyOf,
+  unpack({ value }) {
+    bytes.set(value)
+    const postings: number[] = []
+    for (let at = 0; at < value.length; at += POSTING_BYTES) postings.push(view.getFloat64(at))
+    return postings
+  },
+  pack(tx, run, postings) {
+    for (const row of fillingOrder(Math.ceil(postings.length / ROW_POSTINGS))) {
+      const from = row * ROW_POSTINGS
+      const count = Math.min(ROW_POSTINGS, postings.length - from)
+      const key = keyOf(run, postings[from + count - 1] as number)
+      for (let i = 0; i < count; i++) view.setFloat64(POSTING_BYTES * i, postings[from + i] as number)
+      tx.put('postings', key, bytes.subarray(0, POSTING_BYTES * count))
+    }
+  },
+}
+
+/** @param term 48 bits, of which the highest 30 are kept */
+export function postingOf(term: number, block: number, logIndex: number): number {
+  return (
+    (Math.floor(term / 2 ** 18) * EPOCH_BLOCKS + (block % EPOCH_BLOCKS)) * LOGS + Math.min(logIndex, ANY_LOG)
+  )
+}
+
+export function isOfBlock(posting: number, block: number): boolean {
+  return Math.floor(posting / LOGS) % EPOCH_BLOCKS === block % EPOCH_BLOCKS
+}
+
+/** The run of a level that covers the block. */
+export function runOf(level: number, block: number): Uint8Array {
+  const run = new Uint8Array(5).fill(FIRST_LEVEL + level)
+  putU32(run, 1, block - (block % (RUN_BLOCKS[level] as number)))
+  return run
+}
+
+/** Where the first stored run of a level begins that covers this block or a later one. */
+export function firstRunFrom(tx: Seeks, level: number, block: number): number {
+  const key = tx.seek('postings', runOf(level, block))?.key
+  return key?.[0] === FIRST_LEVEL + level ? getU32(key, 1) : Number.POSITIVE_INFINITY
+}
+
+/** The stored runs that may have postings of these blocks. While runs are joined, a block's postings are in several. */
+export function runsOf(tx: Seeks, { from, to }: BlockRange): Uint8Array[] {
+  const runs = hasOldRows(tx, from) ? [oldRunOf(from)] : []
+  RUN_BLOCKS.forEach((blocks, level) => {
+    for (let first = from; first <= to; first += blocks) {
+      first = firstRunFrom(tx, level, first)
+      if (first <= to) runs.push(runOf(level, first))
+    }
+  })
+  return runs
+}
+
+/** Visits a term's postings in one run, ascending. `visit` must not read the store. */
+export function visitPostings(
+  tx: Seeks,
+  run: Uint8Array,
+  wanted: BlockRange & { readonly term: number },
+  visit: (block: number, logIndex: number) => void,
+): void {
+  if (run.length === OLD_RUN_BYTES) return visitOldRows(tx, wanted, visit)
+  const { term, from, to } = wanted
+  const [least, most] = [postingOf(term, from, 0), postingOf(term, to, ANY_LOG)]
+  for (let row = tx.seek('postings', keyOf(run, least)); row && rowIn(run, row); row = tx.next('postings')) {
+    bytes.set(row.value)
+    for (let at = 0, end = row.value.length; at < end; at += POSTING_BYTES) {
+      const posting = view.getFloat64(at)
+      if (posting > most) return
+      if (posting >= least) visit(from + ((posting - least) >>> 16), (posting - least) & ANY_LOG)
+    }
+  }
+}
+
+export function hasOldRows(tx: Seeks, block: number): boolean {
+  const run = oldRunOf(block)
+  return rowIn(run, tx.seek('postings', run)) !== undefined
+}
+
+export function oldKeyOf(term: number, block: number): Uint8Array {
+  const rest = Uint8Array.of(term >>> 8, term, block % EPOCH_BLOCKS)
+  return concatBytes(oldRunOf(block), u32(Math.floor(term / 0x1_0000)), rest)
+}
+
+function visitOldRows(
+  tx: Seeks,
+  { term, from, to }: BlockRange & { readonly term: number },
+  visit: (block: number, logIndex: number) => void,
+): void {
+  const key = oldKeyOf(term, from)
+  const prefix = key.slice(0, -1)
+  for (let row = tx.seek('postings', key); row && rowIn(prefix, row); row = tx.next('postings')) {
+    const block = from - (from % EPOCH_BLOCKS) + (row.key[prefix.length] as number)
+    if (block > to) return
+    const { value } = row
+    if (value.length === 0) visit(block, ANY_LOG)
+    for (let at = 0; at < value.length; at += 2)
+      visit(block, ((value[at] as number) << 8) | (value[at + 1] as number))
+  }
+}
+
+function oldRunOf(block: number): Uint8Array {
+  return u32(Math.floor(block / EPOCH_BLOCKS))
+}
+
+function keyOf(run: Uint8Array, posting: number): Uint8Array {
+  view.setFloat64(0, posting)
+  return concatBytes(run, bytes.subarray(0, POSTING_BYTES))
+}

@@ -1,0 +1,263 @@
+/**
+ * Metadata of the store: its identity as readable text, and its status. The status is one small row that
+ * every commit rewrites, so binding a snapshot needs one read.
+ */
+import type { BlockRef } from '#chain/block/block-ref.ts'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { headerFromRlp } from '#chain/header/header-rlp.ts'
+import { assert } from '#lib/assert.ts'
+import { equalBytes, fromHex, fromUtf8, type Hex, toHex, utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { ByteReader, ByteWriter } from './codec/bytes.ts'
+import type { Heads, LivingStart, StoredFork, StoreIdentity } from './identity.ts'
+import { getParts, removeParts, replaceParts } from './parts.ts'
+import { NOT_WIDENED, type Widening } from './bulk/stretches.ts'
+import { configText } from '#chain/fork/later-forks.ts'
+import { BASE_KEY } from './chunks/base-mark.ts'
+
+/** Version of the byte layouts in this folder. */
+export const SCHEMA = 7
+/** Its rows are still read. The first commit gives such a store the new schema. */
+export const OLDEST_SCHEMA = 6
+/**
+ * The schema of a store on top of a snapshot. A release that ignores the base mark would mistake swept keys
+ * for unchanged ones.
+ */
+export const BASED_SCHEMA = 8
+
+export const IDENTITY_KEY = utf8('identity')
+export const INITIALISING_KEY = utf8('initialising')
+const STATUS_KEY = utf8('status')
+const MACHINE_PREFIX = utf8('machine')
+const TRIE_KEY = utf8('trie')
+export const FORKS_KEY = utf8('forks')
+const HOLES_KEY = utf8('holes')
+const RESTART_KEY = utf8('restart')
+
+/** Small values that change with every commit. */
+export interface Status {
+  sequence: number
+  position: number
+  historyFrom: number
+  chainFrom: number
+  /** So many blocks below chainFrom were copied later. They are stored and indexed too. */
+  olderBlocks: number
+  /** The index of logs covers all blocks from chainFrom to this one. */
+  indexed: number
+  /**
+   * The state or the head is moving to this block or further, in several transactions. Until then the store
+   * must not be served.
+   */
+  catchingUpTo: number | undefined
+  /** The progress of moving history into wider stretches. */
+  widening: Widening
+  heads: Heads
+  waiting: Waiting
+  /** Of the release that wrote this status. */
+  readonly schema: number
+}
+
+/** The newest blocks, which the tables of the state do not have whole (store/diff-layers/README.md). */
+export interface Waiting {
+  readonly blocks: number
+  readonly changes: number
+  /** The tables have the blocks up to `to` for all tagged keys below `next`. */
+  readonly merge: { readonly to: number; readonly next: Uint8Array } | undefined
+  /** Counts undone blocks. While it stays the same, a block's number identifies its changes. */
+  readonly undone: number
+}
+
+export const NONE_WAITING: Waiting = { blocks: 0, changes: 0, merge: undefined, undone: 0 }
+
+/** The last block that the tables of the state have whole. */
+export function mergedTo({ heads, waiting }: Readonly<Status>): number {
+  return heads.head.number - waiting.blocks
+}
+
+/** @throws Fault store/schema */
+export function readIdentity(tx: Pick<ReadTx, 'get'>): StoreIdentity | undefined {
+  const row = getParts(tx, 'meta', IDENTITY_KEY)
+  return row && decodeIdentity(row)
+}
+
+/** @throws Fault store/schema */
+export function decodeIdentity(row: Uint8Array): StoreIdentity {
+  const stored = JSON.parse(fromUtf8(row)) as Record<string, unknown>
+  const [, version, part] = /^(\d+)(?: (state|index))?$/.exec(String(stored['schema'])) ?? []
+  const [schema, holds] = [Number(version), part as 'state' | 'index' | undefined]
+  if (!(schema >= OLDEST_SCHEMA && schema <= BASED_SCHEMA)) {
+    const newer = schema > BASED_SCHEMA ? 'a downgrade is refused. Start the release that wrote it, or ' : ''
+    throw new Fault(
+      'store/schema',
+      `the store has schema ${String(stored['schema'])}, but this version reads ${OLDEST_SCHEMA} to ${BASED_SCHEMA}: ${newer}remove its directory and start again; it is filled from a snapshot or the feed`,
+      { stored: stored['schema'], read: SCHEMA },
+    )
+  }
+  return {
+    cluster: String(stored['cluster']),
+    chainId: BigInt(String(stored['chainId'])),
+    genesisHash: String(stored['genesisHash']) as BlockHash,
+    generation: Number(stored['generation']),
+    feed: String(stored['feed']),
+    ...(holds && { holds }),
+    ...(stored['networkId'] !== undefined && { networkId: String(stored['networkId']) }),
+    ...(stored['chainConfig'] !== undefined && { chainConfig: String(stored['chainConfig']) }),
+  }
+}
+
+export function putIdentity(tx: WriteTx, identity: StoreIdentity): void {
+  const schema = tx.get('meta', BASE_KEY) === undefined ? SCHEMA : BASED_SCHEMA
+  replaceParts(tx, 'meta', IDENTITY_KEY, encodeIdentity(identity, schema))
+}
+
+/** A part is named in the schema, so that a release without parts refuses the store and does not take it for whole. */
+export function encodeIdentity({ holds, ...identity }: StoreIdentity, version = SCHEMA): Uint8Array {
+  const schema = holds === undefined ? version : `${version} ${holds}`
+  return utf8(JSON.stringify({ schema, ...identity, chainId: identity.chainId.toString() }))
+}
+
+export function readForks(tx: Pick<ReadTx, 'get'>): readonly StoredFork[] {
+  const row = getParts(tx, 'meta', FORKS_KEY)
+  const revive = (key: string, value: number) => (key === 'baseFeeUpdateFraction' ? BigInt(value) : value)
+  return row === undefined ? [] : (JSON.parse(fromUtf8(row), revive) as StoredFork[])
+}
+
+export function putForks(tx: WriteTx, forks: readonly StoredFork[]): void {
+  replaceParts(tx, 'meta', FORKS_KEY, utf8(configText(forks)))
+}
+
+export function readStatus(tx: Pick<ReadTx, 'get'>): Status {
+  return decodeStatus(statusRow(tx))
+}
+
+/**
+ * A reader of the status that caches the last result, because most reads see the same commit as the one
+ * before.
+ */
+export function createStatusReader(): (tx: Pick<ReadTx, 'get'>) => Readonly<Status> {
+  let read: { readonly row: Uint8Array; readonly status: Readonly<Status> } | undefined
+  return (tx) => {
+    const row = statusRow(tx)
+    if (read === undefined || !equalBytes(read.row, row))
+      read = { row: row.slice(), status: decodeStatus(row) }
+    return read.status
+  }
+}
+
+function statusRow(tx: Pick<ReadTx, 'get'>): Uint8Array {
+  const row = tx.get('meta', STATUS_KEY)
+  assert(row !== undefined, 'a store is initialised before it is read')
+  return row
+}
+
+function decodeStatus(row: Uint8Array): Status {
+  const from = new ByteReader(row)
+  const sequence = Number(from.u64())
+  const position = Number(from.u64())
+  const historyFrom = from.u32()
+  const chainFrom = from.u32()
+  const indexed = from.u32()
+  const catchingUpTo = from.u8() === 0 ? undefined : from.u32()
+  const widening = { moving: from.u8(), keyed: from.u32(), from: NOT_WIDENED.from.map(() => from.u32()) }
+  const [head, safe, finalized, verified] = [readRef(from), readRef(from), readRef(from), readRef(from)]
+  return {
+    sequence,
+    position,
+    historyFrom,
+    chainFrom,
+    olderBlocks: from.ended ? 0 : from.u32(),
+    schema: from.ended ? OLDEST_SCHEMA : from.u8(),
+    waiting: from.ended ? NONE_WAITING : readWaiting(from),
+    indexed,
+    catchingUpTo,
+    widening,
+    heads: { head, safe, finalized, verified },
+  }
+}
+
+export function putStatus(tx: WriteTx, status: Status): void {
+  const out = new ByteWriter()
+  out.u64(BigInt(status.sequence))
+  out.u64(BigInt(status.position))
+  out.u32(status.historyFrom)
+  out.u32(status.chainFrom)
+  out.u32(status.indexed)
+  out.u8(status.catchingUpTo === undefined ? 0 : 1)
+  if (status.catchingUpTo !== undefined) out.u32(status.catchingUpTo)
+  out.u8(status.widening.moving)
+  out.u32(status.widening.keyed)
+  for (const from of status.widening.from) out.u32(from)
+  const { head, safe, finalized, verified } = status.heads
+  for (const ref of [head, safe, finalized, verified]) {
+    out.u32(ref.number)
+    out.raw(fromHex(ref.hash))
+  }
+  out.u32(status.olderBlocks)
+  out.u8(SCHEMA)
+  const { blocks, changes, undone, merge } = status.waiting
+  for (const count of [blocks, changes, undone]) out.u32(count)
+  out.u8(merge === undefined ? 0 : 1)
+  if (merge !== undefined) {
+    out.u32(merge.to)
+    out.sized(merge.next)
+  }
+  // From now on the older release must refuse the store.
+  if (status.schema < SCHEMA) putIdentity(tx, readIdentity(tx) as StoreIdentity)
+  tx.put('meta', STATUS_KEY, out.done())
+}
+
+export function readMachine(tx: Pick<ReadTx, 'get'>): Uint8Array | undefined {
+  return getParts(tx, 'meta', MACHINE_PREFIX)
+}
+
+export function putMachine(tx: WriteTx, state: Uint8Array): void {
+  replaceParts(tx, 'meta', MACHINE_PREFIX, state)
+}
+
+/** True where the store keeps a state trie. This is decided when the store is created. */
+export function readKeepsTrie(tx: Pick<ReadTx, 'get'>): boolean {
+  return tx.get('meta', TRIE_KEY) !== undefined
+}
+
+export function putKeepsTrie(tx: WriteTx): void {
+  tx.put('meta', TRIE_KEY, utf8('kept'))
+}
+
+/**
+ * True where the store began without a state. A key without a row is then missing, and the row of an absent key is
+ * empty. This is decided when the store is created.
+ */
+export function readHasHoles(tx: Pick<ReadTx, 'get'>): boolean {
+  return tx.get('meta', HOLES_KEY) !== undefined
+}
+
+export function putHasHoles(tx: WriteTx): void {
+  tx.put('meta', HOLES_KEY, utf8('a key without a row is missing'))
+}
+
+/** The first block of a store that is being emptied to begin again there. */
+export function readRestart(tx: Pick<ReadTx, 'get'>): LivingStart | undefined {
+  const row = getParts(tx, 'meta', RESTART_KEY)
+  if (row === undefined) return undefined
+  const { header, hashesBelow } = JSON.parse(fromUtf8(row)) as Record<'header' | 'hashesBelow', Hex>
+  return { header: headerFromRlp(fromHex(header)), hashesBelow: fromHex(hashesBelow) }
+}
+
+export function putRestart(tx: WriteTx, { header, hashesBelow }: LivingStart): void {
+  const text = JSON.stringify({ header: toHex(header.rlp), hashesBelow: toHex(hashesBelow) })
+  replaceParts(tx, 'meta', RESTART_KEY, utf8(text))
+}
+
+export function removeRestart(tx: WriteTx): void {
+  removeParts(tx, 'meta', RESTART_KEY)
+}
+
+function readWaiting(from: ByteReader): Waiting {
+  const counts = { blocks: from.u32(), changes: from.u32(), undone: from.u32() }
+  return { ...counts, merge: from.u8() === 0 ? undefined : { to: from.u32(), next: from.sized().slice() } }
+}
+
+function readRef(from: ByteReader): BlockRef {
+  return { number: from.u32(), hash: toHex(from.raw(32)) as BlockHash }
+}

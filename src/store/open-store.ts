@@ -1,0 +1,320 @@
+/**
+ * The store over any KeyValue. Each commit is one transaction and stores a sequence number, one higher than
+ * the last. A snapshot therefore shows which commit it belongs to.
+ */
+import type { Part } from '#chain/part.ts'
+import type { BlockHash, BlockRef, Hash32 } from '#chain/block/block-ref.ts'
+import type { Genesis } from '#chain/fork/genesis.ts'
+import { assert } from '#lib/assert.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Compress } from '#io/compress.ts'
+import { type KeyValue, reading, type ReadTx } from '#io/storage/key-value.ts'
+import {
+  BlockHashes,
+  findTransaction,
+  hashText,
+  readBlockHash,
+  readHeader,
+  readNumber,
+  readReceiptList,
+  readTimestamp,
+  readTransactionHashes,
+} from './rows/chain-rows.ts'
+import { readGroup, readGroups } from './rows/body-rows.ts'
+import { Below, type Layers } from './base-state/below.ts'
+import { readJoinPoint } from './base-state/join-point.ts'
+import { readTopRows } from './base-state/overlay.ts'
+import { bulkApply, dropAboveHead } from './bulk/bulk-apply.ts'
+import { visitTransactions } from './codec/body.ts'
+import { decodeGasUsed } from './codec/receipt.ts'
+import { countStretches } from './bulk/stretches.ts'
+import { flatState, placeOf } from './flat-state.ts'
+import { isToPrune } from './history/pruning.ts'
+import { runsToJoin } from './log-index/log-postings.ts'
+import { changedKeys } from './history/history.ts'
+import { nextSlot } from './history/next-slot.ts'
+import type { LivingStart, StoreIdentity } from './identity.ts'
+import { finishRestart, initialiseStore } from './initialise.ts'
+import { LogRow, visitLogs, visitSomeLogs } from './log-index/log-rows.ts'
+import {
+  createStatusReader,
+  putStatus,
+  readForks,
+  readIdentity,
+  readHasHoles,
+  readKeepsTrie,
+  readMachine,
+  readStatus,
+  type Status,
+} from './meta.ts'
+import { getParts } from './parts.ts'
+import type { Chore, LogPlace, Snapshot } from './snapshot.ts'
+import type { Store } from './store.ts'
+import { readRawBlock, readStoredBlock, readStoredReceipt, readStoredReceipts } from './stored-block.ts'
+import { proofsOf, trieAt } from './trie/proofs.ts'
+import { sidePrefix, storeWriter, wideningOf, type Writing } from './writer.ts'
+import { MERGE_POLICY, type MergePolicy } from './diff-layers/limits.ts'
+import { isToMerge, settle } from './diff-layers/merge.ts'
+import { type WaitingBlocks, WaitingCache } from './diff-layers/waiting.ts'
+import { readBaseMark } from './chunks/base-mark.ts'
+
+export interface StoreOptions extends Layers {
+  readonly compress: Compress
+  /** Keep a state trie. Only used when the store is created; an existing store keeps its setting. */
+  readonly trie?: boolean
+  /** The part that a new store gets, and that an existing one must have. Readers leave it out. */
+  readonly holds?: Part
+  readonly policy?: MergePolicy
+}
+
+const HISTORY_TABLES = ['history', 'changes', 'trieHistory', 'trieChanges'] as const
+
+/** @throws Fault store/schema where `kv` contains a store with the layout of another version */
+export function openStore(
+  kv: KeyValue,
+  { compress, trie = false, holds, policy = MERGE_POLICY, ...layers }: StoreOptions,
+): Store {
+  const identity = (): StoreIdentity | undefined => reading(kv, readIdentity)
+  const statusOf = createStatusReader()
+  /** Fixed when the store is created, and never read before that. */
+  let holes: boolean | undefined
+  const hasHoles = (tx: Pick<ReadTx, 'get'>): boolean => (holes ??= readHasHoles(tx))
+  let part: Part | undefined
+  const partIn = (tx: Pick<ReadTx, 'get'>): Part => (part ??= readIdentity(tx)?.holds ?? 'all')
+  const cache = new WaitingCache()
+  const how = (tx: Pick<ReadTx, 'get'>): Writing => ({
+    compress,
+    policy,
+    cache,
+    hasHoles: hasHoles(tx),
+    holds: partIn(tx),
+  })
+  refuseOtherPart(identity(), holds)
+  return {
+    identity,
+    forks: () => reading(kv, readForks),
+    initialise(given, start) {
+      const wanted = holds === undefined || holds === 'all' ? given : { ...given, holds }
+      const stored = identity()
+      if (trie && !('accounts' in start)) throw noStateForTrie()
+      if (stored === undefined) return initialiseStore(kv, wanted, checked(wanted, start), { compress, trie })
+      refuseForeign(stored, wanted)
+      if (trie && !reading(kv, readKeepsTrie)) throw noTrie()
+    },
+    keepsTrie: () => reading(kv, readKeepsTrie),
+    hasHoles: () => reading(kv, hasHoles),
+    finishRestart: () => finishRestart(kv),
+    snapshot() {
+      const tx = kv.read()
+      return bindSnapshot(tx, statusOf(tx), how(tx), layers)
+    },
+    commit(change) {
+      try {
+        return kv.write((tx) => {
+          const status = readStatus(tx)
+          status.sequence += 1
+          change(storeWriter(tx, status, how(tx)))
+          putStatus(tx, status)
+          return status.sequence
+        })
+      } catch (thrown) {
+        cache.forget()
+        throw thrown
+      }
+    },
+    settle: () => settle(kv, reading(kv, how)),
+    historyBytes: () => HISTORY_TABLES.reduce((sum, table) => sum + kv.bytes(table), 0),
+    dropAboveHead: () => dropAboveHead(kv, compress),
+    bulk(bytesMax = Number.POSITIVE_INFINITY) {
+      const { heads, catchingUpTo } = reading(kv, readStatus)
+      const parts = reading(kv, (tx) => ({ kv, keepsTrie: readKeepsTrie(tx), ...how(tx) }))
+      return bulkApply(parts, { head: heads.head, isHalfWay: catchingUpTo !== undefined, bytesMax })
+    },
+  }
+}
+
+function checked(identity: StoreIdentity, start: Genesis | LivingStart): Genesis | LivingStart {
+  assert(
+    !('accounts' in start) || identity.genesisHash === start.header.hash,
+    'the identity has the hash of the written genesis',
+  )
+  return start
+}
+
+function noStateForTrie(): Fault {
+  return new Fault(
+    'store/no-state',
+    'the feed begins at a block whose state is not on it, so no state trie can be kept: start without --trie',
+  )
+}
+
+function refuseForeign(stored: StoreIdentity, wanted: StoreIdentity): void {
+  for (const field of ['cluster', 'chainId', 'genesisHash', 'generation', 'feed'] as const) {
+    if (stored[field] === wanted[field]) continue
+    throw new Fault(
+      'store/foreign',
+      `the store belongs to ${field} ${stored[field]}, not to ${wanted[field]}: use another directory, or remove this one to fill it again`,
+      { field, stored: String(stored[field]), wanted: String(wanted[field]) },
+    )
+  }
+}
+
+function refuseOtherPart(identity: StoreIdentity | undefined, wanted: Part | undefined): void {
+  const stored = identity && (identity.holds ?? 'all')
+  if (stored === undefined || wanted === undefined || stored === wanted) return
+  throw new Fault(
+    'store/part',
+    `the store was made with --serve ${stored}, but ${wanted} is needed here: use a store with that part, or remove this one to fill it again`,
+    { stored, wanted },
+  )
+}
+
+function noTrie(): Fault {
+  return new Fault(
+    'store/no-trie',
+    'the store was created without a state trie: start without --trie, or remove its directory to fill it again',
+  )
+}
+
+function bindSnapshot(
+  tx: ReadTx,
+  status: Readonly<Status>,
+  { hasHoles, holds, compress, cache, policy }: Writing,
+  layers: Layers,
+): Snapshot {
+  const { head } = status.heads
+  const chainFrom = status.chainFrom - status.olderBlocks
+  const isHere = (number: number): boolean => number >= chainFrom && number <= head.number
+  /** A store that began without a state has only the header of its first block. */
+  const headersFrom = hasHoles ? status.chainFrom - 1 : status.chainFrom
+  const isNamed = (number: number): boolean =>
+    number >= Math.min(headersFrom, chainFrom) && number <= head.number
+  const logRow = new LogRow()
+  const first = (): BlockRef => ({ number: headersFrom, hash: firstHash(tx, headersFrom) })
+  const hashAt = (number: number): BlockHash | undefined => {
+    const hash = isNamed(number) ? readBlockHash(tx, number) : undefined
+    return hash && hashText(hash)
+  }
+  let blocks: WaitingBlocks | undefined
+  const waiting = (): WaitingBlocks => (blocks ??= cache.at(tx, status))
+  let below: Below | undefined
+  const readBelow = (): Below => (below ??= new Below(layers, { first, hashAt }, readBaseMark(tx)))
+  return {
+    sequence: status.sequence,
+    heads: status.heads,
+    position: status.position,
+    historyFrom: status.historyFrom,
+    chore: () => choreOf(tx, status, policy),
+    chainFrom,
+    headersFrom,
+    hasHoles,
+    holds,
+    machine: () => readMachine(tx),
+    stateAt(number) {
+      assert(number >= status.historyFrom && number <= head.number, 'state is read within the horizon')
+      return flatState(tx, placeOf(number, status, waiting()), {
+        hasHoles,
+        below: hasHoles ? readBelow : undefined,
+      })
+    },
+    seeksAt: (number) => countStretches({ number, head: head.number, widening: status.widening }),
+    changedBy(number) {
+      assert(number > status.historyFrom && number <= head.number, 'changes are read within the history')
+      return changedKeys(tx, number)
+    },
+    nextSlot: (address, from, number) => nextSlot(tx, { address, from }, placeOf(number, status, waiting())),
+    proofsAt(number, pace) {
+      const rows = this.trieRows(number, pace)
+      return rows && proofsOf(rows, this.stateAt(number))
+    },
+    trieRows(number = head.number, pace) {
+      if (!readKeepsTrie(tx)) return undefined
+      return trieAt(tx, { number, head: head.number, widening: status.widening }, pace)
+    },
+    first,
+    baseMark: () => readBaseMark(tx),
+    copied: () => (hasHoles && status.catchingUpTo === undefined ? readBelow().copied : undefined),
+    topRows(number, wanted) {
+      return readTopRows(tx, { state: this.stateAt(number), waiting: waiting() }, wanted)
+    },
+    joinPoint: () => readJoinPoint(tx),
+    hashAt,
+    header: (number) => (isNamed(number) ? readHeader(tx, number) : undefined),
+    numberOf(hash) {
+      const number = readNumber(tx, hash)
+      return number !== undefined && isNamed(number) ? number : undefined
+    },
+    block: (number) => (isHere(number) ? readStoredBlock(tx, number, compress) : undefined),
+    rawBlock: (number, header) => (isHere(number) ? readRawBlock(tx, number, compress, header) : undefined),
+    visitTransactions(number, visit) {
+      for (const group of isHere(number) ? readGroups(tx, number, compress) : [])
+        visitTransactions(group, visit)
+    },
+    transactionGroup: (number, group) =>
+      isHere(number) ? readGroup(tx, { number, group }, compress) : undefined,
+    transactionHashes: (number) => (isHere(number) ? readTransactionHashes(tx, number) : undefined),
+    logPlace: (number) => (isHere(number) ? readLogPlace(tx, number) : undefined),
+    receipts: (number, pace) =>
+      isHere(number) ? readStoredReceipts(tx, number, { compress, pace }) : undefined,
+    gasUsed(number) {
+      const list = this.receiptList(number)
+      return list && decodeGasUsed(list)
+    },
+    receiptList: (number) => (isHere(number) ? readReceiptList(tx, number, compress) : undefined),
+    receipt: (number, index, list) => readStoredReceipt(tx, { number, index }, { list, logRow }),
+    transaction(hash: Hash32) {
+      const place = findTransaction(tx, hash)
+      return place && isHere(place.number) ? place : undefined
+    },
+    logs(number, visit) {
+      if (isHere(number)) visitLogs(tx, number, visit, logRow)
+    },
+    identity() {
+      const identity = readIdentity(tx)
+      assert(identity !== undefined, 'a store is initialised before it is read')
+      return identity
+    },
+    catchingUpTo: status.catchingUpTo,
+    indexed: status.indexed,
+    indexedLogs(search, { from, to }, visit) {
+      assert(from >= chainFrom && to <= status.indexed, 'the range of a log search is indexed')
+      for (const [number, indexes] of search.candidates(tx, from, to))
+        if (!visitSomeLogs(tx, { number, indexes }, (log) => visit(number, log), logRow)) return
+    },
+    compress,
+    side: (key) => getParts(tx, 'side', sidePrefix(key)),
+    release() {
+      logRow.free()
+      below?.release()
+      tx.release()
+    },
+  }
+}
+
+function choreOf(tx: ReadTx, status: Readonly<Status>, policy: MergePolicy): Chore | undefined {
+  if (isToPrune(tx, status)) return 'prune'
+  if (runsToJoin(tx, status) !== undefined) return 'joinPostings'
+  if (wideningOf(status).moving > 0) return 'widen'
+  // Last, because new blocks merge by themselves where the writer has little idle time.
+  return isToMerge(status, policy) ? 'merge' : undefined
+}
+
+/** Of the block that the store began at. */
+function firstHash(tx: ReadTx, headersFrom: number): BlockHash {
+  const hash = readBlockHash(tx, headersFrom)
+  assert(hash !== undefined, 'a store keeps the header of its first block')
+  return hashText(hash)
+}
+
+function readLogPlace(tx: ReadTx, number: number): LogPlace {
+  const hashes = new BlockHashes(tx, number)
+  const hash = hashes.block()
+  const timestamp = readTimestamp(tx, number)
+  assert(hash !== undefined && timestamp !== undefined, 'a block of the chain has its header and its hashes')
+  return {
+    hash: hashText(hash),
+    number,
+    timestamp,
+    transactionHash: (index) => hashes.transaction(index),
+  }
+}

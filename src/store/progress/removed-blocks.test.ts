@@ -1,0 +1,52 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { toHex } from '#lib/bytes.ts'
+import {
+  dropRemoved,
+  keepRemoved,
+  REMOVED_BLOCKS_MAX,
+  REMOVED_SECONDS_MAX,
+  removedFrame,
+  voidRemoved,
+} from './removed-blocks.ts'
+
+const hashOf = (n: number): BlockHash => `0x${String(n).padStart(64, '0')}` as BlockHash
+
+function rig() {
+  const rows = new Map<string, Uint8Array>()
+  const table = {
+    side: (key: Uint8Array) => rows.get(toHex(key)),
+    putSide: (key: Uint8Array, bytes: Uint8Array) => void rows.set(toHex(key), bytes),
+    removeSide: (key: Uint8Array) => void rows.delete(toHex(key)),
+  }
+  return {
+    ...{ rows, table },
+    keep: (n: number) => keepRemoved(table, { hash: hashOf(n), timestamp: n, number: n }, Uint8Array.of(1)),
+    has: (n: number) => removedFrame(table, hashOf(n)) !== undefined,
+  }
+}
+
+test('a removed block is kept for a day, and then leaves no row behind', () => {
+  const { rows, table, keep, has } = rig()
+  for (const n of [1, 2, 1]) keep(n)
+  dropRemoved(table, 2 + REMOVED_SECONDS_MAX)
+  assert.deepEqual([1, 2].map(has), [false, true])
+  dropRemoved(table, 3 + REMOVED_SECONDS_MAX)
+  assert.equal(rows.size, 0)
+})
+
+test('of too many removed blocks the oldest go', () => {
+  const { keep, has } = rig()
+  for (let n = 0; n <= REMOVED_BLOCKS_MAX; n++) keep(n)
+  assert.deepEqual([0, 1, REMOVED_BLOCKS_MAX].map(has), [false, true, true])
+})
+
+test('a fence makes the removed blocks from its number on unreadable', () => {
+  const { rows, table, keep, has } = rig()
+  for (const n of [3, 1, 2]) keep(n)
+  voidRemoved(table, 2)
+  assert.deepEqual([1, 2, 3].map(has), [true, false, false])
+  dropRemoved(table, 4 + REMOVED_SECONDS_MAX)
+  assert.equal(rows.size, 0)
+})

@@ -1,0 +1,22 @@
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { createThrottle, pauseAfter } from './throttle.ts'
+
+test('requests and the work on their answers take their share of the time', async () => {
+  const clock = createVirtualClock()
+  const throttle = createThrottle(10, clock, new AbortController().signal)
+  const startedMs: number[] = []
+  const copy = async (): Promise<void> => {
+    for (const ms of [10, 50, 1, 1]) {
+      await throttle(() => (startedMs.push(clock.nowMs()), clock.sleep(ms)))
+      await clock.sleep(30)
+    }
+  }
+  await Promise.all([copy(), clock.advance(2_000)])
+  assert.deepEqual(startedMs, [0, 400, 1_200, 1_510])
+})
+
+test('a process that was stopped for an hour does not pause for nine', () => {
+  assert.equal(pauseAfter(3_600_000, 10), 270_000)
+})

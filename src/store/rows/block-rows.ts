@@ -1,0 +1,85 @@
+/**
+ * The store rows of a final block. They are made without access to the store, so another thread can prepare
+ * them and the store's only writer just writes them. All fields are plain data that can be transferred
+ * between threads.
+ */
+import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
+import { type Frame, type Level, refOf } from '#chain/block/frame.ts'
+import type { Compress } from '#io/compress.ts'
+import { putBlock } from './chain-rows.ts'
+import { accountRow, fillAddress, fillSlotKey, slotRow } from './delta-columns.ts'
+import { RowPacker, ValuePacker } from './packed-rows.ts'
+import { insertParts } from '#store/parts.ts'
+
+export interface BlockRows {
+  readonly block: BlockRef
+  readonly parent: BlockHash
+  readonly timestamp: number
+  readonly level: Level
+  /** The state root in its header. */
+  readonly stateRoot: Uint8Array
+  /** Packed rows of the chain's tables and of `code`, and their number. */
+  readonly chain: Uint8Array
+  readonly chainCount: number
+  /** Packed latest values. Keys are addresses in `accounts`, and address and slot in `slots`. */
+  readonly accounts: Uint8Array
+  readonly slots: Uint8Array
+  /** n × 20: addresses whose previous slots are deleted. */
+  readonly cleared: Uint8Array
+}
+
+export const ACCOUNT_KEY = 20
+export const SLOT_KEY = 52
+
+/** Shared by all blocks, because new arrays for each block would create as much garbage as there are rows. */
+const chain = new RowPacker()
+const values = new ValuePacker()
+
+export function blockRows(frame: Frame, compress: Compress): BlockRows {
+  const { header } = frame.block
+  chain.clear() // an earlier frame may have thrown
+  putBlock(chain, frame, compress)
+  for (const { hash, code } of frame.delta.codes) insertParts(chain, 'code', hash, code)
+  return {
+    block: refOf(header),
+    parent: header.parentHash,
+    timestamp: header.timestamp,
+    level: frame.level,
+    stateRoot: header.stateRoot.slice(),
+    chain: chain.done(),
+    chainCount: chain.count(),
+    accounts: packAccounts(frame),
+    slots: packSlots(frame),
+    cleared: frame.delta.cleared.slice(),
+  }
+}
+
+/** The approximate size in bytes. */
+export function bytesOfRows({ chain, accounts, slots, cleared }: BlockRows): number {
+  return chain.length + accounts.length + slots.length + cleared.length
+}
+
+/** The buffers to transfer to another thread. Each contains only one array. */
+export function buffersOfRows({ chain, accounts, slots, cleared }: BlockRows): ArrayBuffer[] {
+  return [chain, accounts, slots, cleared].map(({ buffer }) => buffer as ArrayBuffer)
+}
+
+function packAccounts({ delta: { accounts } }: Frame): Uint8Array {
+  values.clear()
+  const address = new Uint8Array(ACCOUNT_KEY)
+  for (let i = 0; i < accounts.count; i++) {
+    fillAddress(address, accounts, i)
+    values.add(address, accountRow(accounts, i))
+  }
+  return values.done()
+}
+
+function packSlots({ delta: { slots } }: Frame): Uint8Array {
+  values.clear()
+  const key = new Uint8Array(SLOT_KEY)
+  for (let i = 0; i < slots.count; i++) {
+    fillSlotKey(key, slots, i)
+    values.add(key, slotRow(slots, i))
+  }
+  return values.done()
+}

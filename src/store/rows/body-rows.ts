@@ -1,0 +1,131 @@
+/**
+ * The stored body of a block. Its transactions are compressed in groups, so that reading one expands few others. Each
+ * group is encoded as a body of its own, and the last one has the ommers and withdrawals. The value is `provenance 35 ‖
+ * 0xff ‖ groups 4 ‖ where each group begins and the last ends, 4 each ‖ groups`. A small body, and any of schema 6, is
+ * `provenance 35 ‖ its only group`.
+ */
+import { type Block, type Frame, LEVELS, SOURCES } from '#chain/block/frame.ts'
+import { assert } from '#lib/assert.ts'
+import { concatBytes } from '#lib/bytes.ts'
+import type { Compress } from '#io/compress.ts'
+import type { ReadTx } from '#io/storage/key-value.ts'
+import { type Body, decodeBody, encodeBody } from '#store/codec/body.ts'
+import { ByteReader, getU32, u32 } from '#store/codec/bytes.ts'
+import { getParts, getRange } from '#store/parts.ts'
+
+export const GROUP_TRANSACTIONS = 32
+
+const CODECS = ['stored', 'zstd'] as const
+const PROVENANCE_BYTES = 35
+/** In place of a codec. */
+const GROUPED = 0xff
+const PLACES_AT = PROVENANCE_BYTES + 5
+
+type Gets = Pick<ReadTx, 'get'>
+
+/** Facts about a frame that are stored so that undo can return the original frame. */
+export type Provenance = Pick<Frame, 'senders' | 'source' | 'level' | 'deltaHash'>
+
+export function bodyValue(frame: Provenance & { readonly block: Block }, compress: Compress): Uint8Array {
+  const { block } = frame
+  const count = Math.max(1, Math.ceil(block.transactions.length / GROUP_TRANSACTIONS))
+  const groups = Array.from({ length: count }, (_, i) => {
+    const rest = i === count - 1 ? block : { header: block.header, ommers: [] }
+    return pack(encodeBody({ ...rest, ...groupOf(block, i) }), compress)
+  })
+  if (count === 1) return concatBytes(encodeProvenance(frame), ...groups)
+  let at = PLACES_AT + 4 * (count + 1)
+  const places = [at, ...groups.map(({ length }) => (at += length))]
+  return concatBytes(
+    encodeProvenance(frame),
+    Uint8Array.of(GROUPED),
+    u32(count),
+    ...places.map(u32),
+    ...groups,
+  )
+}
+
+export function readBody(
+  tx: Gets,
+  number: number,
+  compress: Compress,
+): { readonly body: Body; readonly provenance: Provenance } | undefined {
+  const value = getParts(tx, 'bodies', u32(number))
+  if (value === undefined) return undefined
+  const groups = groupsIn(value, compress).map(decodeBody)
+  const joined = (list: 'senders' | 'transactions') =>
+    new Array<Uint8Array>().concat(...groups.map((group) => group[list]))
+  const body = {
+    ...(groups.at(-1) as Body),
+    senders: joined('senders'),
+    transactions: joined('transactions'),
+  }
+  return { body, provenance: decodeProvenance(value) }
+}
+
+/** Each is an encoded body. */
+export function readGroups(tx: Gets, number: number, compress: Compress): Uint8Array[] {
+  const value = getParts(tx, 'bodies', u32(number))
+  return value === undefined ? [] : groupsIn(value, compress)
+}
+
+/** One group of a stored block; empty behind the last one. */
+export function readGroup(
+  tx: Gets,
+  { number, group }: { readonly number: number; readonly group: number },
+  compress: Compress,
+): Pick<Body, 'senders' | 'transactions'> {
+  const range = (from: number, to: number): Uint8Array => getRange(tx, 'bodies', u32(number), { from, to })
+  const head = range(PROVENANCE_BYTES, PLACES_AT)
+  if (head[0] !== GROUPED)
+    return groupOf(decodeBody(readGroups(tx, number, compress)[0] as Uint8Array), group)
+  if (group >= getU32(head, 1)) return { senders: [], transactions: [] }
+  const places = range(PLACES_AT + 4 * group, PLACES_AT + 4 * group + 8)
+  return decodeBody(unpack(range(getU32(places, 0), getU32(places, 4)), compress))
+}
+
+export function groupOf<T>(
+  { senders, transactions }: { readonly senders: readonly Uint8Array[]; readonly transactions: readonly T[] },
+  group: number,
+): { readonly senders: readonly Uint8Array[]; readonly transactions: readonly T[] } {
+  const [from, to] = [group * GROUP_TRANSACTIONS, (group + 1) * GROUP_TRANSACTIONS]
+  return { senders: senders.slice(from, to), transactions: transactions.slice(from, to) }
+}
+
+function groupsIn(value: Uint8Array, compress: Compress): Uint8Array[] {
+  if (value[PROVENANCE_BYTES] !== GROUPED) return [unpack(value.subarray(PROVENANCE_BYTES), compress)]
+  const place = (i: number): number => getU32(value, PLACES_AT + 4 * i)
+  return Array.from({ length: getU32(value, PROVENANCE_BYTES + 1) }, (_, i) =>
+    unpack(value.subarray(place(i), place(i + 1)), compress),
+  )
+}
+
+function encodeProvenance({ senders, source, level, deltaHash }: Provenance): Uint8Array {
+  return Uint8Array.of(
+    senders === 'claimed' ? 1 : 0,
+    SOURCES.indexOf(source),
+    LEVELS.indexOf(level),
+    ...deltaHash,
+  )
+}
+
+function decodeProvenance(bytes: Uint8Array): Provenance {
+  const from = new ByteReader(bytes)
+  const senders = from.u8() === 1 ? 'claimed' : 'recovered'
+  const source = SOURCES[from.u8()]
+  const level = LEVELS[from.u8()]
+  assert(source !== undefined && level !== undefined, 'a stored block names a known source and level')
+  return { senders, source, level, deltaHash: from.raw(32) }
+}
+
+/** `codec 1 ‖ raw length 4 ‖ bytes`. */
+export function pack(raw: Uint8Array, compress?: Compress): Uint8Array {
+  const bytes = compress?.compress(raw) ?? raw
+  return concatBytes(Uint8Array.of(CODECS.indexOf(compress?.codec ?? 'stored')), u32(raw.length), bytes)
+}
+
+export function unpack(packed: Uint8Array, compress: Compress): Uint8Array {
+  const codec = CODECS[packed[0] as number]
+  assert(codec !== undefined, 'a packed row names a known codec')
+  return compress.expand(codec, packed.subarray(5), getU32(packed, 1))
+}

@@ -1,0 +1,222 @@
+/**
+ * Stores the canonical chain in rows: header, body, receipts and logs by block number, and indexes from
+ * hashes to numbers. `blockHashes` has the block's own hash, then the hashes of its transactions. BLOCKHASH
+ * and answers without full transactions read only this row.
+ */
+import type { Address, BlockHash, Hash32 } from '#chain/block/block-ref.ts'
+import { createdAddress } from '#chain/transaction/sender.ts'
+import type { Frame } from '#chain/block/frame.ts'
+import type { Header } from '#chain/header/header.ts'
+import { headerFromRlp, timestampIn } from '#chain/header/header-rlp.ts'
+import type { Receipt } from '#chain/transaction/receipt.ts'
+import { concatBytes, equalBytes, fromHex, toHex } from '#lib/bytes.ts'
+import type { Compress } from '#io/compress.ts'
+import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { getU32, putU32, u32 } from '#store/codec/bytes.ts'
+import { decodeReceipts, encodeLog, encodeReceipts, type ReceiptRow } from '#store/codec/receipt.ts'
+import { getParts, getRange, PART_BYTES, partKey, appendParts, removeParts } from '#store/parts.ts'
+import { bodyValue, pack, unpack } from './body-rows.ts'
+import { effectiveNonce } from '#chain/transaction/system-types.ts'
+
+type Gets = Pick<ReadTx, 'get'>
+
+const PLACE_BYTES = 8
+const PREFIX_BYTES = 8
+const HASH_BYTES = 32
+
+/** The target of a block's rows: a transaction, or an array that is written later. */
+export interface BlockSink extends Pick<WriteTx, 'append'> {
+  put(table: 'hashes', key: Uint8Array, value: Uint8Array): void
+  /** Adds the position of a transaction under the prefix of its hash. */
+  place(prefix: Uint8Array, place: Uint8Array): void
+}
+
+export function sinkInto(tx: WriteTx): BlockSink {
+  return {
+    append: (table, key, value) => tx.append(table, key, value),
+    put: (table, key, value) => tx.put(table, key, value),
+    place: (prefix, place) => addPlace(tx, prefix, place),
+  }
+}
+
+export function putBlock(into: BlockSink, frame: Omit<Frame, 'delta'>, compress: Compress): void {
+  const { header, transactions, senders } = frame.block
+  const block = u32(header.number)
+  putHeader(
+    into,
+    header,
+    transactions.map((transaction) => transaction.hash),
+  )
+  appendParts(into, 'bodies', block, bodyValue(frame, compress))
+  const created = transactions.map((transaction, i) =>
+    transaction.to === undefined
+      ? createdAddress(senders[i] as Address, effectiveNonce(transaction, frame.receipts[i]?.extra))
+      : undefined,
+  )
+  // Not compressed: a receipt has 15 bytes here, and expanding the list costs more than the rest of an answer.
+  appendParts(into, 'receipts', block, pack(encodeReceipts(frame.receipts, created)))
+  const key = logPrefix(header.number, 0)
+  let logIndex = 0
+  frame.receipts.forEach((receipt, index) => {
+    for (const log of receipt.logs) {
+      putU32(key, 4, logIndex++)
+      appendParts(into, 'logs', key, encodeLog(log, index))
+    }
+  })
+  transactions.forEach(({ hash }, index) =>
+    into.place(hash.slice(0, PREFIX_BYTES), placeOf(header.number, index)),
+  )
+}
+
+/** The hash alone, of a block older than the chain's rows: BLOCKHASH reads it. Ascending, before any header. */
+export function putHash(tx: Pick<WriteTx, 'append'>, number: number, hash: Uint8Array): void {
+  appendParts(tx, 'blockHashes', u32(number), hash)
+}
+
+export function putHeader(into: BlockSink, header: Header, transactionHashes: readonly Hash32[]): void {
+  const block = u32(header.number)
+  const hash = fromHex(header.hash)
+  appendParts(into, 'headers', block, header.rlp)
+  appendParts(into, 'blockHashes', block, concatBytes(hash, ...transactionHashes))
+  into.put('hashes', hash, block)
+}
+
+/** Removes all rows of a block. The caller has already read its header and receipts. */
+export function removeBlock(tx: WriteTx, header: Header, receipts: readonly Pick<Receipt, 'logs'>[]): void {
+  const block = u32(header.number)
+  readTransactionHashes(tx, header.number)?.forEach((hash, index) => {
+    removePlace(tx, hash, header.number, index)
+  })
+  const logCount = receipts.reduce((sum, receipt) => sum + receipt.logs.length, 0)
+  for (let i = 0; i < logCount; i++) removeParts(tx, 'logs', logPrefix(header.number, i))
+  for (const table of ['headers', 'bodies', 'receipts', 'blockHashes'] as const) {
+    removeParts(tx, table, block)
+  }
+  tx.remove('hashes', fromHex(header.hash))
+}
+
+export function readHeader(tx: Gets, number: number): Header | undefined {
+  const rlp = getParts(tx, 'headers', u32(number))
+  return rlp && headerFromRlp(rlp)
+}
+
+/** 32 bytes, a copy. */
+export function readBlockHash(tx: Gets, number: number): Uint8Array | undefined {
+  return tx.get('blockHashes', partKey(u32(number), 0))?.slice(0, HASH_BYTES)
+}
+
+export function readTransactionHashes(tx: Gets, number: number): Hash32[] | undefined {
+  const bytes = getParts(tx, 'blockHashes', u32(number))
+  if (bytes === undefined) return undefined
+  const hashes: Hash32[] = []
+  for (let at = 32; at < bytes.length; at += 32) hashes.push(bytes.subarray(at, at + 32))
+  return hashes
+}
+
+export function readNumber(tx: Gets, hash: BlockHash): number | undefined {
+  const row = tx.get('hashes', fromHex(hash))
+  return row && getU32(row, 0)
+}
+
+export function readReceiptRows(tx: Gets, number: number, compress: Compress): ReceiptRow[] | undefined {
+  const bytes = readReceiptList(tx, number, compress)
+  return bytes && decodeReceipts(bytes)
+}
+
+/** All receipts of a block, encoded. */
+export function readReceiptList(tx: Gets, number: number, compress: Compress): Uint8Array | undefined {
+  const bytes = getParts(tx, 'receipts', u32(number))
+  return bytes && unpack(bytes, compress)
+}
+
+function readTransactionHash(tx: Gets, number: number, index: number): Hash32 {
+  const from = HASH_BYTES * (index + 1)
+  return getRange(tx, 'blockHashes', u32(number), { from, to: from + HASH_BYTES })
+}
+
+/** The hashes of a block and its transactions. Neighbouring hashes share one read. */
+export class BlockHashes {
+  readonly #tx: Gets
+  readonly #number: number
+  #at = -1
+  #part: Uint8Array | undefined
+
+  constructor(tx: Gets, number: number) {
+    this.#tx = tx
+    this.#number = number
+  }
+
+  /** The block's own hash; undefined where the block is not stored. */
+  block(): Uint8Array | undefined {
+    return this.#hash(0)
+  }
+
+  transaction(index: number): Hash32 | undefined {
+    return this.#hash(HASH_BYTES * (index + 1))
+  }
+
+  #hash(at: number): Uint8Array | undefined {
+    const wanted = Math.floor(at / PART_BYTES)
+    if (wanted !== this.#at) {
+      this.#part = this.#tx.get('blockHashes', partKey(u32(this.#number), wanted))?.slice()
+      this.#at = wanted
+    }
+    const from = at % PART_BYTES
+    return this.#part && this.#part.length > from ? this.#part.subarray(from, from + HASH_BYTES) : undefined
+  }
+}
+
+/** Seconds. */
+export function readTimestamp(tx: Gets, number: number): number | undefined {
+  const rlp = tx.get('headers', partKey(u32(number), 0))
+  return rlp && timestampIn(rlp)
+}
+
+export function findTransaction(tx: Gets, hash: Hash32): { number: number; index: number } | undefined {
+  const places = tx.get('transactions', hash.slice(0, PREFIX_BYTES))?.slice()
+  if (places === undefined) return undefined
+  for (let at = 0; at < places.length; at += PLACE_BYTES) {
+    const place = { number: getU32(places, at), index: getU32(places, at + 4) }
+    const found = readTransactionHash(tx, place.number, place.index)
+    if (equalBytes(found, hash)) return place
+  }
+  return undefined
+}
+
+/** Adds a position. The row is a list, because several transactions can share a prefix. */
+export function addPlace(tx: WriteTx, key: Uint8Array, place: Uint8Array): void {
+  if (tx.insert('transactions', key, place)) return
+  const others = tx.get('transactions', key)?.slice() ?? new Uint8Array()
+  for (let at = 0; at < others.length; at += PLACE_BYTES)
+    if (equalBytes(others.subarray(at, at + PLACE_BYTES), place)) return // a bulk run can repeat
+  tx.put('transactions', key, concatBytes(others, place))
+}
+
+function removePlace(tx: WriteTx, hash: Hash32, number: number, index: number): void {
+  const key = hash.slice(0, PREFIX_BYTES)
+  const places = tx.get('transactions', key)?.slice() ?? new Uint8Array()
+  const place = placeOf(number, index)
+  const kept: Uint8Array[] = []
+  for (let at = 0; at < places.length; at += PLACE_BYTES) {
+    const other = places.subarray(at, at + PLACE_BYTES)
+    if (!equalBytes(other, place)) kept.push(other)
+  }
+  if (kept.length === 0) tx.remove('transactions', key)
+  else tx.put('transactions', key, concatBytes(...kept))
+}
+
+function placeOf(number: number, index: number): Uint8Array {
+  const place = new Uint8Array(PLACE_BYTES)
+  putU32(place, 0, number)
+  putU32(place, 4, index)
+  return place
+}
+
+function logPrefix(number: number, logIndex: number): Uint8Array {
+  return placeOf(number, logIndex)
+}
+
+/** The hash as text, as in JSON-RPC and block references. */
+export function hashText(bytes: Uint8Array): BlockHash {
+  return toHex(bytes) as BlockHash
+}

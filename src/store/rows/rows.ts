@@ -1,0 +1,105 @@
+/** Keys and values of the state tables. In history, a key has a tag in front of it. */
+import { ACCOUNT_BYTES, EMPTY_CODE_HASH } from '#chain/state-view.ts'
+import { assert } from '#lib/assert.ts'
+import { copyOf, fromHex } from '#lib/bytes.ts'
+
+/**
+ * A tagged key is `tag ‖ address` or `tag ‖ address ‖ slot`. `changes` and `history` contain the same bytes.
+ */
+export const Tag = { account: 1, slot: 2 } as const
+export const ACCOUNT_KEY_BYTES = 21
+export const SLOT_KEY_BYTES = 53
+
+export const ACCOUNT_VALUE_BYTES_MAX = 73
+const EMPTY_CODE = fromHex(EMPTY_CODE_HASH)
+const CONTRACT = 0x80
+
+/** The length of the tagged key that begins at `at`. */
+export function taggedBytes(bytes: Uint8Array, at: number): number {
+  return bytes[at] === Tag.account ? ACCOUNT_KEY_BYTES : SLOT_KEY_BYTES
+}
+
+/** The table of the latest value of a tagged key. */
+export function tableOf(tagged: Uint8Array): 'accounts' | 'storage' {
+  return tagged[0] === Tag.account ? 'accounts' : 'storage'
+}
+
+/**
+ * `flags 1 ‖ nonce ‖ [code hash 32] ‖ balance`, with integers without leading zeros. The flags contain the
+ * contract bit and the length of the nonce.
+ * @param i the entry, where the three arrays are columns of 8, 32 and 32 bytes
+ */
+export function encodeAccount(
+  nonce: Uint8Array,
+  balance: Uint8Array,
+  codeHash: Uint8Array,
+  i = 0,
+): Uint8Array {
+  const [nonceTo, to] = [8 * i + 8, 32 * i + 32]
+  const nonceFrom = afterZeros(nonce, 8 * i, nonceTo)
+  const balanceFrom = afterZeros(balance, 32 * i, to)
+  const isContract = !isEmptyCode(codeHash, 32 * i)
+  const nonceEnd = 1 + nonceTo - nonceFrom
+  const codeEnd = nonceEnd + (isContract ? 32 : 0)
+  const out = new Uint8Array(codeEnd + to - balanceFrom)
+  out[0] = (isContract ? CONTRACT : 0) | (nonceTo - nonceFrom)
+  copy(nonce, nonceFrom, nonceTo, out, nonceEnd)
+  if (isContract) copy(codeHash, 32 * i, to, out, codeEnd)
+  copy(balance, balanceFrom, to, out, out.length)
+  return out
+}
+
+function isEmptyCode(hashes: Uint8Array, at: number): boolean {
+  for (let k = 0; k < 32; k++) if (hashes[at + k] !== EMPTY_CODE[k]) return false
+  return true
+}
+
+/** Writes the {@link ACCOUNT_BYTES} of a stored account to `out`. */
+export function decodeAccount(row: Uint8Array, out: Uint8Array): void {
+  assert(row.length > 0 && row.length <= ACCOUNT_VALUE_BYTES_MAX, 'a stored account has its layout')
+  const flags = row[0] as number
+  const nonceEnd = 1 + (flags & 15)
+  const codeEnd = nonceEnd + (flags & CONTRACT ? 32 : 0)
+  out.fill(0, 0, 40)
+  copy(row, 1, nonceEnd, out, 8)
+  if (flags & CONTRACT) copy(row, nonceEnd, codeEnd, out, ACCOUNT_BYTES)
+  else out.set(EMPTY_CODE, 40)
+  copy(row, codeEnd, row.length, out, 40)
+}
+
+/** A view of the code hash of a stored account; undefined where the account has no code. */
+export function codeHashIn(row: Uint8Array): Uint8Array | undefined {
+  const flags = row[0] as number
+  return flags & CONTRACT ? row.subarray(1 + (flags & 15), 33 + (flags & 15)) : undefined
+}
+
+/**
+ * A copy of a slot's value without leading zeros; empty where it is zero.
+ * @param i the entry, where the array is a column of 32 bytes
+ */
+export function encodeSlot(value: Uint8Array, i = 0): Uint8Array {
+  const to = Math.min(value.length, 32 * i + 32)
+  const from = afterZeros(value, 32 * i, to)
+  return copyOf(value, from, to - from)
+}
+
+/** Writes 32 bytes to `out`. */
+export function decodeSlot(row: Uint8Array, out: Uint8Array): void {
+  out.fill(0, 0, 32 - row.length)
+  copy(row, 0, row.length, out, 32)
+}
+
+/**
+ * Copies `row[from, to)` so that it ends before `end` of `out`. A loop, because a subarray costs more for
+ * short rows.
+ */
+function copy(row: Uint8Array, from: number, to: number, out: Uint8Array, end: number): void {
+  for (let i = from, at = end - (to - from); i < to; i++, at++) out[at] = row[i] as number
+}
+
+/** The position of the first byte that is not zero, or `to`. */
+function afterZeros(bytes: Uint8Array, from: number, to: number): number {
+  let at = from
+  while (at < to && bytes[at] === 0) at++
+  return at
+}

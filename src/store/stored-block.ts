@@ -1,0 +1,143 @@
+/**
+ * Rebuilds blocks, receipts and frames from the chain's rows. Hashes that can be computed from stored bytes
+ * are not stored.
+ */
+
+import type { Block, Frame } from '#chain/block/frame.ts'
+import { headerFromRlp } from '#chain/header/header-rlp.ts'
+import type { Log, Receipt } from '#chain/transaction/receipt.ts'
+import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
+import { assert } from '#lib/assert.ts'
+import { type Pace, unpaced } from '#lib/pace.ts'
+import type { Compress } from '#io/compress.ts'
+import type { ReadTx } from '#io/storage/key-value.ts'
+import { blockSize } from './rows/block-size.ts'
+import { type Provenance, readBody } from './rows/body-rows.ts'
+import { readHeader, readReceiptRows, readTransactionHashes } from './rows/chain-rows.ts'
+import { decodeReceipt } from './codec/receipt.ts'
+import { copyLog, type LogRow, visitLogs, visitSomeLogs } from './log-index/log-rows.ts'
+import type { RawBlock, StoredBlock, StoredReceipt } from './snapshot.ts'
+
+type Reads = Pick<ReadTx, 'get' | 'seek' | 'next'>
+
+/** Undefined for a block that is not stored; a genesis or base has no transactions. */
+export function readStoredBlock(tx: Reads, number: number, compress: Compress): StoredBlock | undefined {
+  const found = readBlock(tx, number, compress)
+  if (found === undefined) return undefined
+  const transactions = found.block.transactions.map(({ raw }) => raw)
+  return { ...found.block, size: blockSize({ ...found.block, transactions }) }
+}
+
+export function readRawBlock(
+  tx: Reads,
+  number: number,
+  compress: Compress,
+  header = readHeader(tx, number),
+): RawBlock | undefined {
+  const stored = header && readBody(tx, number, compress)
+  const hashes = stored && readTransactionHashes(tx, number)
+  if (header === undefined || stored === undefined || hashes === undefined) return undefined
+  const block = { header, ...stored.body, ommers: stored.body.ommers.map((rlp) => headerFromRlp(rlp)) }
+  return { ...block, hashes, size: blockSize(block) }
+}
+
+export function readStoredReceipts(
+  tx: Reads,
+  number: number,
+  { compress, pace }: { readonly compress: Compress; readonly pace?: Pace | undefined },
+): readonly StoredReceipt[] | undefined {
+  const rows = readReceiptRows(tx, number, compress)
+  if (rows === undefined) return undefined
+  const logs = readLogs(tx, number, pace)
+  let firstLogIndex = 0
+  let gasBefore = 0n
+  return rows.map(({ logCount, ...row }) => {
+    const receipt = {
+      ...row,
+      logs: logs.slice(firstLogIndex, firstLogIndex + logCount),
+      gasUsed: row.cumulativeGasUsed - gasBefore,
+      firstLogIndex,
+    }
+    firstLogIndex += logCount
+    gasBefore = row.cumulativeGasUsed
+    return receipt
+  })
+}
+
+/** Reads one receipt of an encoded list, with its logs. */
+export function readStoredReceipt(
+  tx: Reads,
+  { number, index }: { readonly number: number; readonly index: number },
+  { list, logRow }: { readonly list: Uint8Array; readonly logRow: LogRow },
+): StoredReceipt | undefined {
+  const found = decodeReceipt(list, index)
+  if (found === undefined) return undefined
+  const { row, gasBefore, firstLogIndex } = found
+  const { type, outcome, cumulativeGasUsed, logCount, contractAddress, extra } = row
+  const logs: Log[] = []
+  const indexes: number[] = []
+  for (let i = 0; i < logCount; i++) indexes.push(firstLogIndex + i)
+  visitSomeLogs(tx, { number, indexes }, (log) => logs.push(copyLog(log)) > 0, logRow)
+  const receipt = {
+    type,
+    outcome,
+    cumulativeGasUsed,
+    logs,
+    gasUsed: cumulativeGasUsed - gasBefore,
+    firstLogIndex,
+  }
+  if (contractAddress === undefined && extra === undefined) return receipt
+  return { ...receipt, ...(contractAddress && { contractAddress }), ...(extra && { extra }) }
+}
+
+/** The frame of a stored block. `delta` is called last. */
+export function readFrame(
+  tx: Reads,
+  number: number,
+  compress: Compress,
+  delta: () => Pick<Frame, 'delta' | 'before'>,
+): Frame {
+  const found = readBlock(tx, number, compress)
+  const stored = readStoredReceipts(tx, number, { compress })
+  assert(found !== undefined && stored !== undefined, 'a block above the base is stored whole')
+  const receipts = stored.map(
+    ({ type, outcome, cumulativeGasUsed, logs, extra }): Receipt => ({
+      type,
+      outcome,
+      cumulativeGasUsed,
+      logs,
+      ...(extra && { extra }),
+    }),
+  )
+  return { block: found.block, receipts, ...delta(), ...found.provenance }
+}
+
+function readBlock(
+  tx: Reads,
+  number: number,
+  compress: Compress,
+): { block: Block; provenance: Provenance } | undefined {
+  const header = readHeader(tx, number)
+  const stored = header && readBody(tx, number, compress)
+  if (header === undefined || stored === undefined) return undefined
+  const { senders, transactions, ommers, withdrawals } = stored.body
+  const block = {
+    header,
+    transactions: transactions.map((raw) => decodeTransaction(raw)),
+    senders,
+    ommers: ommers.map((rlp) => headerFromRlp(rlp)),
+  }
+  return {
+    block: withdrawals === undefined ? block : { ...block, withdrawals },
+    provenance: stored.provenance,
+  }
+}
+
+function readLogs(tx: Reads, number: number, pace: Pace = unpaced): Log[] {
+  const logs: Log[] = []
+  visitLogs(tx, number, (log) => {
+    pace()
+    return logs.push(copyLog(log)) > 0
+  })
+  return logs
+}

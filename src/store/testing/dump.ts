@@ -1,0 +1,69 @@
+/** Prints the rows of a store, so that two stores can be compared table by table. */
+import { toHex } from '#lib/bytes.ts'
+import { type KeyValue, reading, type Row, TABLES, type Table } from '#io/storage/key-value.ts'
+import { getU32 } from '#store/codec/bytes.ts'
+import { prune } from '#store/history/pruning.ts'
+import { EPOCH_BLOCKS, POSTINGS } from '#store/log-index/posting-runs.ts'
+import { NONE_WAITING, putStatus, readHasHoles, readIdentity, readStatus } from '#store/meta.ts'
+import { isRowOfRemoved } from '#store/progress/removed-blocks.ts'
+import { blockOf, STATE_HISTORY } from '#store/history/history-runs.ts'
+import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
+import { mergeAll } from '#store/diff-layers/merge.ts'
+import { WaitingCache } from '#store/diff-layers/waiting.ts'
+import { memoryKeyValue } from './memory-key-value.ts'
+
+/** The rows of each table in order, as `key value` in hex. */
+export type Dump = Record<Table, string[]>
+
+/** Without removed blocks: a store that catches up has never had them. */
+export function dumpRows(kv: KeyValue): Dump {
+  const linesOf = (table: Table): string[] =>
+    rowsOf(kv, table)
+      .filter(({ key }) => table !== 'side' || !isRowOfRemoved(key))
+      .map(({ key, value }) => `${toHex(key)} ${toHex(value)}`)
+  return Object.fromEntries(TABLES.map((table) => [table, linesOf(table)])) as Dump
+}
+
+/**
+ * The same for a copy in which no block waits and pruning is done. History and postings are listed by entry, because the cuts of their
+ * rows depend on when the writer was idle.
+ */
+export function dumpTables(kv: KeyValue): Dump {
+  if (reading(kv, readIdentity) === undefined) return dumpRows(kv)
+  const copy = memoryKeyValue()
+  const historyFrom = copy.write((tx) => {
+    for (const table of TABLES) for (const { key, value } of rowsOf(kv, table)) tx.put(table, key, value)
+    const status = readStatus(tx)
+    mergeAll(tx, status, { hasHoles: readHasHoles(tx), policy: MERGE_POLICY, cache: new WaitingCache() })
+    prune(tx, status, Number.POSITIVE_INFINITY)
+    putStatus(tx, { ...status, waiting: NONE_WAITING })
+    return status.historyFrom
+  })
+  const history = rowsOf(copy, 'history').flatMap(STATE_HISTORY.unpack)
+  const postings = rowsOf(copy, 'postings').flatMap((row) =>
+    POSTINGS.unpack(row).map((posting) => `${Math.floor(getU32(row.key, 1) / EPOCH_BLOCKS)} ${posting}`),
+  )
+  return {
+    ...dumpRows(copy),
+    history: history.flatMap((entry) => (blockOf(entry) > historyFrom ? [toHex(entry)] : [])).sort(),
+    postings: postings.sort(),
+  }
+}
+
+function rowsOf(kv: KeyValue, table: Table): Row[] {
+  return reading(kv, (tx) => {
+    const rows: Row[] = []
+    for (let row = tx.seek(table, new Uint8Array(1)); row !== undefined; row = tx.next(table))
+      rows.push({ key: row.key.slice(), value: row.value.slice() })
+    return rows
+  })
+}
+
+/**
+ * The tables that must be equal in two stores at the same block with the same horizon. Left out are `meta`
+ * (commit counter and feed machine), side frames, and code, because undone blocks leave their code behind.
+ */
+export function comparable(dump: Dump): Omit<Dump, 'meta' | 'side' | 'code'> {
+  const { meta: _meta, side: _side, code: _code, ...same } = dump
+  return same
+}

@@ -1,0 +1,20 @@
+/** A store whose process is killed between two of its transactions. */
+import type { KeyValue } from '#io/storage/key-value.ts'
+
+export class Killed extends Error {}
+
+/** Allows `transactions` writes, then throws {@link Killed}. */
+export function dying(kv: KeyValue, transactions: number): KeyValue {
+  let left = transactions
+  return {
+    ...kv,
+    clear(table) {
+      if (left-- === 0) throw new Killed()
+      kv.clear(table)
+    },
+    write(change) {
+      if (left-- === 0) throw new Killed()
+      return kv.write(change)
+    },
+  }
+}

@@ -1,0 +1,4 @@
+import { keyValueContract } from '#io/storage/key-value.contract.ts'
+import { memoryKeyValue } from './memory-key-value.ts'
+
+keyValueContract({ name: 'memory', open: memoryKeyValue, numRuns: 100 })

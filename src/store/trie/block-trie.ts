@@ -1,0 +1,117 @@
+/**
+ * The state trie in the store. `trie` has the rows of the latest state (chain/trie/rows.ts). `trieChanges`
+ * has the previous references of each block's changes (`layers.ts`). Undo restores them without hashing.
+ */
+import type { Delta } from '#chain/delta/delta.ts'
+import type { StateView } from '#chain/state-view.ts'
+import { decodeBranch, encodeBranch } from '#chain/trie/branch-row.ts'
+import { emptyBranch } from '#chain/trie/reference.ts'
+import { ACCOUNTS, isRootKey, positionOf, type TrieReader, type TrieRows } from '#chain/trie/rows.ts'
+import { updateStateTrie } from '#chain/trie/state-trie.ts'
+import { trieRootOf } from '#chain/trie/update.ts'
+import { assert } from '#lib/assert.ts'
+import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
+import { historyKey, keyedTo, type Widening } from '#store/bulk/stretches.ts'
+import {
+  type Entry,
+  firstLayerRow,
+  KEYED,
+  layerRowAfter,
+  type LayerRow,
+  LayerWriter,
+  putKeyedRow,
+  readLayerRow,
+  referencesOf,
+  WHOLE,
+} from './layers.ts'
+
+export function trieReader(tx: Pick<ReadTx, 'get'>): TrieReader {
+  return { get: (key) => tx.get('trie', key) }
+}
+
+/** Updates the trie to the state after block `number` and returns the new state root. */
+export function applyToTrie(tx: WriteTx, number: number, delta: Delta, after: StateView): Uint8Array {
+  const layer = new LayerWriter()
+  const rows: TrieRows = {
+    ...rowsWithoutHistory(tx),
+    changed: (key, nibbles, before) => layer.changed(key, nibbles, before),
+  }
+  const root = updateStateTrie(rows, delta, after)
+  layer.write(tx, number)
+  return root
+}
+
+/** Writes rows without keeping their previous references. */
+export function rowsWithoutHistory(tx: WriteTx): TrieRows {
+  return {
+    get: (key) => tx.get('trie', key),
+    put: (key, row) => tx.put('trie', key, row),
+    remove: (key) => void tx.remove('trie', key),
+  }
+}
+
+export function stateRootOf(tx: Pick<ReadTx, 'get'>): Uint8Array {
+  return trieRootOf(trieReader(tx), ACCOUNTS)
+}
+
+/** Restores the trie from before block `number`, the head, and removes the block's changes. */
+export function undoInTrie(tx: WriteTx, number: number): void {
+  for (let row = firstLayerRow(tx, number); row?.block === number; row = layerRowAfter(tx, row.key)) {
+    assert(row.kind === WHOLE, 'a block that can be undone is not final, so its references have not moved')
+    for (const entry of row.entries) putBack(tx, entry)
+    tx.remove('trieChanges', row.key)
+  }
+}
+
+function putBack(tx: WriteTx, entry: Entry): void {
+  const { key } = entry
+  if (isRootKey(key)) {
+    const [before] = entry.before
+    if (before === undefined) tx.remove('trie', key)
+    else tx.put('trie', key, before)
+    return
+  }
+  const row = tx.get('trie', key)
+  const branch = row === undefined ? emptyBranch() : decodeBranch(row)
+  for (const [nibble, before] of referencesOf(entry)) branch[nibble] = before
+  if (branch.every((child) => child === undefined)) tx.remove('trie', key)
+  else tx.put('trie', key, encodeBranch(branch))
+}
+
+/**
+ * Moves the previous references of old blocks to rows of `trieHistory`, up to the end of the stretch that is
+ * being filled. Each call writes about `rowsMax` rows. Returns the block below which this is done.
+ */
+export function keyLayers(tx: WriteTx, widening: Widening, rowsMax: number): number {
+  const end = keyedTo(widening)
+  let rows = 0
+  for (let row = firstLayerRow(tx, widening.keyed); row !== undefined && row.block < end; ) {
+    if (rows >= rowsMax) return row.block
+    if (row.kind === WHOLE) rows += keyRow(tx, row)
+    row = layerRowAfter(tx, row.key)
+  }
+  return end
+}
+
+function keyRow(tx: WriteTx, row: LayerRow): number {
+  let rows = 1
+  for (const entry of row.entries)
+    for (const [nibble, before] of referencesOf(entry)) {
+      const key = historyKey(positionOf(entry.key, nibble), row.block, KEYED_LEVEL)
+      tx.put('trieHistory', key, before ?? new Uint8Array(0))
+      rows++
+    }
+  putKeyedRow(tx, row)
+  return rows
+}
+
+/** The level at which moved references are written: the stretch that is being filled. */
+export const KEYED_LEVEL = 1
+
+/** The positions that a row of `trieChanges` has moved to `trieHistory`. */
+export function keyedPositions(value: Uint8Array): Uint8Array[] {
+  if (value[0] !== KEYED) return []
+  return readLayerRow(value.slice()).entries.flatMap((entry) =>
+    referencesOf(entry).map(([nibble]) => positionOf(entry.key, nibble)),
+  )
+}

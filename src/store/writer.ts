@@ -1,0 +1,166 @@
+/**
+ * Changes the store within one transaction. Applying a block writes its changes as they are, and the tables of the
+ * state get them later (store/diff-layers/README.md). Undoing also rebuilds the block's frame from its rows. After undo the
+ * store answers as before apply, except that code is never removed.
+ */
+import type { Part } from '#chain/part.ts'
+import { type BlockRef, describeBlock } from '#chain/block/block-ref.ts'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import type { StateView } from '#chain/state-view.ts'
+import { assert } from '#lib/assert.ts'
+import { concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import type { Compress } from '#io/compress.ts'
+import type { WriteTx } from '#io/storage/key-value.ts'
+import { putBlock, readHeader, removeBlock, sinkInto } from './rows/chain-rows.ts'
+import { heldOf } from './rows/held-frame.ts'
+import { applyDelta } from './diff-layers/apply-delta.ts'
+import { isToMerge, mergeStep, type Merging } from './diff-layers/merge.ts'
+import { undoDelta } from './diff-layers/undo-delta.ts'
+import { moveToRun } from './history/runs.ts'
+import { POSTINGS } from './log-index/posting-runs.ts'
+import type { Heads } from './identity.ts'
+import { flatState, placeOf } from './flat-state.ts'
+import { restartAt } from './initialise.ts'
+import { indexBlock, runsToJoin, unindexBlock } from './log-index/log-postings.ts'
+import { mergedTo, putForks, putMachine, readKeepsTrie, type Status } from './meta.ts'
+import { getParts, removeParts, replaceParts } from './parts.ts'
+import { prune } from './history/pruning.ts'
+import type { StoreWriter } from './store.ts'
+import { readFrame } from './stored-block.ts'
+import { keyedTo, nextWidening, widen, type Widening } from './bulk/stretches.ts'
+import { applyToTrie, keyLayers, undoInTrie } from './trie/block-trie.ts'
+import { standOn, sweep } from './chunks/sweep.ts'
+
+export const SIDE_KEY_BYTES_MAX = 64
+/** Only undo reads these, and it never reaches a block from before the feed. */
+const WITHOUT_DELTA = {
+  senders: 'recovered',
+  source: 'file',
+  level: 'none',
+  deltaHash: new Uint8Array(32),
+} as const
+
+export interface Writing extends Merging {
+  readonly compress: Compress
+  readonly holds: Part
+}
+
+export function storeWriter(tx: WriteTx, status: Status, how: Writing): StoreWriter {
+  const { compress, hasHoles, cache, policy } = how
+  return {
+    head: () => status.heads.head,
+    apply(whole) {
+      const frame = heldOf(whole, how.holds)
+      const { header } = frame.block
+      const { head } = status.heads
+      assert(header.parentHash === head.hash, 'a block extends the head it is applied to')
+      assert(header.number === head.number + 1, 'a block has the number after its parent')
+      applyDelta(tx, status, { ...frame, head: refOf(header) }, how)
+      if (readKeepsTrie(tx))
+        proveRoot(tx, frame, flatState(tx, placeOf(header.number, status, cache.at(tx, status))))
+      putBlock(sinkInto(tx), frame, compress)
+    },
+    undo() {
+      const { head } = status.heads
+      if (head.number <= status.historyFrom) throw tooDeep(head, status.historyFrom)
+      if (head.number === status.indexed) {
+        unindexBlock(tx, head.number)
+        status.indexed -= 1
+      }
+      const frame = readFrame(tx, head.number, compress, () => undoDelta(tx, status, how))
+      undoInTrie(tx, head.number)
+      removeBlock(tx, frame.block.header, frame.receipts)
+      const parent = readHeader(tx, head.number - 1)
+      assert(parent?.hash === frame.block.header.parentHash, 'the parent of the head is stored')
+      status.heads = { ...status.heads, head: refOf(parent) }
+      return frame
+    },
+    prepend(older) {
+      const { number } = older.block.header
+      assert(number === status.chainFrom - status.olderBlocks - 1, 'older blocks are stored without a gap')
+      putBlock(sinkInto(tx), { ...older, ...WITHOUT_DELTA }, compress)
+      indexBlock(tx, number)
+      status.olderBlocks += 1
+    },
+    setForks: (forks) => putForks(tx, forks),
+    standOn: (snapshot) => standOn(tx, snapshot),
+    sweep: (chunks, goesOn) => sweep(tx, { status, cache }, { chunks, goesOn }),
+    setMarks(marks: Omit<Heads, 'head'>) {
+      status.heads = { ...marks, head: status.heads.head }
+    },
+    setMachine(position, state) {
+      status.position = position
+      putMachine(tx, state)
+    },
+    restartAt(start) {
+      assert(hasHoles, 'only a store without a first state begins again')
+      restartAt(tx, status, start)
+    },
+    setCatchingUpTo(number) {
+      status.catchingUpTo = number
+    },
+    putSide: (key, bytes) => replaceParts(tx, 'side', sidePrefix(key), bytes),
+    removeSide: (key) => removeParts(tx, 'side', sidePrefix(key)),
+    side: (key) => getParts(tx, 'side', sidePrefix(key)),
+    indexed: () => status.indexed,
+    index(rowsMax) {
+      let rows = 0
+      while (status.indexed < status.heads.head.number && rows < rowsMax)
+        rows += 1 + indexBlock(tx, (status.indexed += 1))
+      return status.indexed === status.heads.head.number
+    },
+    pruneHistory(number, rowsMax) {
+      assert(number <= status.heads.head.number, 'the state at the head is always kept')
+      status.historyFrom = Math.max(status.historyFrom, number)
+      return prune(tx, status, rowsMax)
+    },
+    joinPostings(postingsMax) {
+      const runs = runsToJoin(tx, status)
+      if (runs !== undefined) moveToRun(tx, POSTINGS, runs, postingsMax)
+    },
+    merge() {
+      if (isToMerge(status, policy)) mergeStep(tx, status, how, policy.stepChanges)
+    },
+    isToWiden: () => wideningOf(status).moving > 0,
+    widenHistory(rowsMax) {
+      const widening = wideningOf(status)
+      if (widening.keyed < keyedTo(widening))
+        status.widening = { ...widening, keyed: keyLayers(tx, widening, rowsMax) }
+      else status.widening = widening.moving > 0 ? widen(tx, widening, rowsMax) : widening
+      return wideningOf(status).moving === 0
+    },
+  }
+}
+
+/** `length 1 ‖ key`, so no key is a prefix of the parts of another. */
+export function sidePrefix(key: Uint8Array): Uint8Array {
+  assert(key.length > 0 && key.length <= SIDE_KEY_BYTES_MAX, 'a side key has 1 to 64 bytes')
+  return concatBytes(Uint8Array.of(key.length), key)
+}
+
+/** @throws Fault store/state-root */
+function proveRoot(tx: WriteTx, { block: { header }, delta }: Frame, after: StateView): void {
+  const root = applyToTrie(tx, header.number, delta, after)
+  if (equalBytes(root, header.stateRoot)) return
+  const [expected, computed] = [toHex(header.stateRoot), toHex(root)]
+  throw new Fault(
+    'store/state-root',
+    `the state after block ${describeBlock(refOf(header))} has root ${computed}, but its header has ${expected}: the delta of the block is wrong`,
+    { number: header.number, hash: header.hash, expected, computed },
+  )
+}
+
+/** The current or next move of history rows. */
+export function wideningOf(status: Status): Widening {
+  const { widening, heads, historyFrom } = status
+  return nextWidening(widening, { finalized: heads.finalized.number, historyFrom, merged: mergedTo(status) })
+}
+
+function tooDeep(head: BlockRef, historyFrom: number): Fault {
+  return new Fault(
+    'replica/too-deep',
+    `block ${describeBlock(head)} cannot be undone: history is kept only above block ${historyFrom}. Remove the store to fill it again, or set a larger horizon`,
+    { number: head.number, hash: head.hash, historyFrom },
+  )
+}

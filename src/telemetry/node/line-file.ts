@@ -1,0 +1,55 @@
+/**
+ * Appends lines to a file, in batches and off the thread: a slow or full disk loses lines and delays no caller. The file
+ * is opened for each batch, so a program that rotates logs needs no signal.
+ */
+import { appendFile, rename, stat } from 'node:fs/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Fault, messageOf } from '#lib/fault.ts'
+
+const BATCH_MS = 50
+const OWNER_ONLY = { mode: 0o600 }
+
+export interface LineFileOptions {
+  /** A longer file is renamed to PATH.1. */
+  readonly bytesMax: number
+  readonly queuedBytesMax: number
+  readonly written: () => void
+  readonly lost: (lines: number, cause: unknown) => void
+}
+
+/** @throws Fault disk/failed where the file cannot be written at the start */
+export async function openLineFile(
+  path: string,
+  { bytesMax, queuedBytesMax, written, lost }: LineFileOptions,
+) {
+  await appendFile(path, '', OWNER_ONLY).catch((cause: unknown) => {
+    throw new Fault('disk/failed', `${path} cannot be written: ${messageOf(cause)}`, { path }, { cause })
+  })
+  const queue: string[] = []
+  let queuedBytes = 0
+  let writing: Promise<void> | undefined
+  const write = async (lines: readonly string[]): Promise<void> => {
+    const before = await stat(path).catch(() => undefined) // another program has moved it
+    if (before?.isFile() && before.size >= bytesMax) await rename(path, `${path}.1`)
+    await appendFile(path, lines.join(''), OWNER_ONLY)
+  }
+  const drain = async (): Promise<void> => {
+    while (queue.length > 0) {
+      await sleep(BATCH_MS)
+      const lines = queue.splice(0)
+      queuedBytes = 0
+      await write(lines).then(written, (cause: unknown) => lost(lines.length, cause))
+    }
+    writing = undefined
+  }
+  return {
+    /** @param line with its line feed */
+    append(line: string): void {
+      if (queuedBytes + line.length > queuedBytesMax) return lost(1, 'the disk is too slow')
+      queue.push(line)
+      queuedBytes += line.length
+      writing ??= drain()
+    },
+    flushed: async (): Promise<void> => writing,
+  }
+}

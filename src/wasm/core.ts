@@ -1,0 +1,179 @@
+/**
+ * Loads the WebAssembly core. The composition root installs one module per thread. Each thread has a *hash*
+ * instance, which no host import ever enters, and *EVM* instances, which are replaced after a trap. The
+ * module is deterministic: it gives the same results on every platform and in the simulation.
+ */
+import { assert } from '#lib/assert.ts'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { KeccakInstance } from './keccak-instance.ts'
+
+/**
+ * The raw exports of `crates/src/`. A returned number is a `Status` of codec.rs (0: done), unless it is a
+ * length or a pointer.
+ */
+export interface CoreExports {
+  readonly memory: WebAssembly.Memory
+  alloc(length: number): number
+  in_buf(length: number): number
+  out_ptr(): number
+  out_len(): number
+  keccak(length: number): void
+  sha256(length: number): void
+  recover(): number
+  code_cache(limitBytes: number): number
+  set_env(length: number): number
+  call(length: number, kinds: number, stepsBytesMax: number): void
+  block_begin(): number
+  block_access_index(index: number): number
+  block_tx(length: number, kinds: number, stepsBytesMax: number): void
+  block_system_call(length: number): void
+  log_places(kept: number): void
+  block_credit(length: number): number
+  block_account(): number
+  block_slot(): number
+  block_set_code(length: number): number
+  block_finish(): number
+  block_abandon(): void
+}
+
+/**
+ * The imports of `crates/src/host.rs`: pointers into the instance's memory. A negative result ends the run.
+ */
+export interface CoreImports {
+  account(address: number, out: number): number
+  storage(address: number, slot: number, out: number): number
+  code(hash: number, outPointer: number): number
+  block_hash(low: number, high: number, out: number): number
+  precompile(
+    spec: number,
+    address: number,
+    gas: number,
+    input: number,
+    length: number,
+    out: number,
+    room: number,
+  ): number
+  tick(): number
+  record(events: number, length: number): number
+}
+
+/** Slots of the view cache; a power of two. */
+const VIEWS = 64
+
+/** An instance and its memory as bytes. The byte array is replaced whenever the memory has grown. */
+export class CoreInstance {
+  readonly exports: CoreExports
+  /** The core's panic message. */
+  panicText = ''
+  #bytes = new Uint8Array(0)
+  readonly #views: Uint8Array[] = []
+
+  constructor(module: WebAssembly.Module, imports: CoreImports) {
+    const host = {
+      ...imports,
+      panic: (at: number, length: number) => {
+        this.panicText = fromUtf8(this.memory().slice(at, at + length))
+      },
+    }
+    this.exports = new WebAssembly.Instance(module, { host }).exports as unknown as CoreExports
+  }
+
+  /** Valid until the instance allocates. */
+  memory(): Uint8Array {
+    // Growth of the memory detaches the old array and makes it empty. Checking its length is cheaper than
+    // reading `buffer`.
+    if (this.#bytes.length === 0) this.#bytes = new Uint8Array(this.exports.memory.buffer)
+    return this.#bytes
+  }
+
+  /**
+   * A view of the memory, valid until the instance allocates. Runs use the same few places repeatedly, so
+   * views are cached.
+   */
+  view(at: number, length: number): Uint8Array {
+    const slot = ((at >>> 2) ^ (at >>> 9)) & (VIEWS - 1)
+    const known = this.#views[slot]
+    if (known !== undefined && known.length === length && known.byteOffset === at) return known
+    const fresh = this.memory().subarray(at, at + length)
+    this.#views[slot] = fresh
+    return fresh
+  }
+
+  /** Copies bytes into the input buffer. */
+  input(bytes: Uint8Array): void {
+    const at = this.exports.in_buf(bytes.length)
+    assert(at !== 0, 'an input is within the limit of the core (INPUT_BYTES_MAX)')
+    this.memory().set(bytes, at)
+  }
+
+  /** A copy of the output buffer. */
+  output(): Uint8Array {
+    return this.outputView().slice()
+  }
+
+  /** The output buffer itself, until the next run. */
+  outputView(): Uint8Array {
+    return this.view(this.exports.out_ptr(), this.exports.out_len())
+  }
+}
+
+const unreachableImports: CoreImports = {
+  account: () => -1,
+  storage: () => -1,
+  code: () => -1,
+  block_hash: () => -1,
+  precompile: () => 0,
+  tick: () => 1,
+  record: () => 1,
+}
+
+// The one allowed singleton of this thread (architecture §11): pure code hashes everywhere, and a hasher as a
+// parameter of every function would add nothing.
+let installed:
+  | { readonly module: WebAssembly.Module; readonly hash: CoreInstance; readonly keccak: KeccakInstance }
+  | undefined
+
+/** Gives this thread its core. Called once by the composition root of each thread, and by tests. */
+export function installCore(module: WebAssembly.Module): void {
+  installed ??= { module, hash: new CoreInstance(module, unreachableImports), keccak: new KeccakInstance() }
+}
+
+/** Faster code for some of the core's work (`crates/native/src/lib.rs`). It changes no result. */
+export interface NativeCode {
+  /**
+   * Runs the precompile at `address` under the fork `spec`, and writes gas used (4, little-endian) ‖ output.
+   * Returns the bytes written, or 0 for any failure and for work that it leaves to the core. Never throws.
+   */
+  precompile(spec: number, address: number, gas: number, input: Uint8Array, out: Uint8Array): number
+  /** Writes 32 bytes. */
+  keccak?(data: Uint8Array, out: Uint8Array): void
+}
+
+let native: NativeCode | undefined
+
+/** Gives this thread native code, or takes it away. */
+export function installNativeCode(code: NativeCode | undefined): void {
+  native = code
+}
+
+export function nativeCode(): NativeCode | undefined {
+  return native
+}
+
+/** The instance for hashing and recovery. Host imports never run inside it, so they may use it. */
+export function hashInstance(): CoreInstance {
+  assert(installed !== undefined, 'installCore has run in this thread')
+  return installed.hash
+}
+
+/** Hashes only, and faster than the core. */
+export function keccakInstance(): KeccakInstance {
+  assert(installed !== undefined, 'installCore has run in this thread')
+  return installed.keccak
+}
+
+/** A fresh EVM instance (about 0.3 ms). */
+export function newInstance(imports: CoreImports): CoreInstance {
+  assert(installed !== undefined, 'installCore has run in this thread')
+  return new CoreInstance(installed.module, imports)
+}

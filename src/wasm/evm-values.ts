@@ -1,0 +1,232 @@
+/** Inputs and outputs of the EVM in its own terms: no header, no JSON-RPC, no store. */
+import type { Hex } from '#lib/bytes.ts'
+
+/**
+ * State as the EVM reads it; `chain/state-view.ts` implements it. Lookups return −1 for missing, 0 for
+ * absent, 1 for found. The arrays are valid only during the call.
+ */
+export interface HostState {
+  account(address: Uint8Array, out: Uint8Array): number
+  slot(address: Uint8Array, slot: Uint8Array, out: Uint8Array): number
+  code(codeHash: Uint8Array): Uint8Array | undefined
+  blockHash(number: number, out: Uint8Array): number
+}
+
+/** revm's SpecId, in its numbering. */
+export const SPEC = {
+  frontier: 0, homestead: 1, tangerine: 2, spuriousDragon: 3, byzantium: 4, petersburg: 5, istanbul: 6, berlin: 7, london: 8,
+  merge: 9, shanghai: 10, cancun: 11, prague: 12, osaka: 13, amsterdam: 14,
+} as const // biome-ignore format: one table
+export type Spec = (typeof SPEC)[keyof typeof SPEC]
+
+export interface EvmEnvironment {
+  /**
+   * `call` follows eth_call: nonce, base fee, sender's code, block gas limit and chain id are not checked,
+   * but the balance is.
+   */
+  readonly checks: 'transaction' | 'call'
+  /**
+   * Gas that a `call` may spend on execution, whatever its limit is; the rest is for state (EIP-8037). Without it
+   * all of the limit is for execution.
+   */
+  readonly executionGasMax?: bigint
+  readonly spec: Spec
+  readonly chainId: bigint
+  readonly number: number
+  readonly timestamp: number
+  readonly gasLimit: bigint
+  readonly baseFee: bigint
+  /** The block has no base fee, even if its fork's rules have one. A call in it uses legacy fees. */
+  readonly legacyFees?: boolean
+  readonly beneficiary: Uint8Array
+  readonly difficulty: bigint
+  /** Slot of the beacon chain, from Amsterdam on (EIP-7843). */
+  readonly slot?: bigint | undefined
+  /** From the Merge on. */
+  readonly prevRandao?: Uint8Array | undefined
+  /** From Cancun on. */
+  readonly blob?:
+    | {
+        readonly excessGas: bigint
+        /** Wei per blob gas. */
+        readonly gasPrice: bigint
+        readonly fraction: bigint
+        readonly blobsPerTransactionMax: number
+      }
+    | undefined
+  /**
+   * Precompiles that are not at their fork's address. The set of warm addresses does not change, as in geth.
+   */
+  readonly precompiles?: readonly PrecompileChange[]
+  /** Absent: Ethereum's. */
+  readonly chain?: CoreRules | undefined
+}
+
+/** `RuleSet` of crates/src/rules. Ethereum's number is 0. */
+export const RULE_SET = { opStack: 1, bor: 2 } as const
+
+/** How a chain differs from Ethereum inside a transaction. */
+export interface CoreRules {
+  readonly ruleSet: (typeof RULE_SET)[keyof typeof RULE_SET]
+  /** 20 bytes. Undefined: the base fee is burnt. */
+  readonly baseFeeRecipient: Uint8Array | undefined
+  /** In place of EIP-170's limit. */
+  readonly codeBytesMax?: number
+  /** In place of EIP-7825's limit. */
+  readonly transactionGasMax?: bigint
+  readonly precompiles: readonly PrecompileRule[]
+}
+
+/** `fork` is Ethereum's precompile at the same fork. `rip7212` is P256VERIFY at half of Osaka's price. */
+export const PRECOMPILE_VERSIONS = ['absent', 'fork', 'osaka', 'rip7212'] as const
+
+export interface PrecompileRule {
+  /** The address as a number. */
+  readonly number: number
+  readonly version: (typeof PRECOMPILE_VERSIONS)[number]
+  /** A longer input fails. */
+  readonly inputBytesMax?: number
+}
+
+/** The payment of a transaction that does not simply pay for its gas. Amounts are wei. */
+export type Payment =
+  | { readonly kind: 'deposit'; readonly mint: bigint }
+  | {
+      readonly kind: 'surcharge'
+      readonly l1Fee: bigint
+      readonly operatorPerMillionGas: bigint
+      readonly operatorConstant: bigint
+    }
+
+export interface PrecompileChange {
+  readonly at: Uint8Array
+  /** The fork's address of the precompile that answers there. Absent: the account's own code does. */
+  readonly runs?: Uint8Array
+}
+
+interface EvmAuthorization {
+  readonly chainId: bigint
+  readonly address: Uint8Array
+  readonly nonce: bigint
+  readonly yParity: number
+  readonly r: bigint
+  readonly s: bigint
+}
+
+export interface EvmTransaction {
+  readonly type: number
+  readonly from: Uint8Array
+  /** Absent: contract creation. */
+  readonly to?: Uint8Array | undefined
+  readonly gas: bigint
+  /** For types 2 and up the fee cap. */
+  readonly gasPrice: bigint
+  readonly priorityFee?: bigint | undefined
+  readonly value: bigint
+  readonly nonce: bigint
+  readonly chainId?: bigint | undefined
+  readonly data: Uint8Array
+  readonly accessList?:
+    | readonly { readonly address: Uint8Array; readonly storageKeys: readonly Uint8Array[] }[]
+    | undefined
+  readonly blobHashes?: readonly Uint8Array[] | undefined
+  readonly maxFeePerBlobGas?: bigint | undefined
+  readonly authorizationList?: readonly EvmAuthorization[] | undefined
+  readonly payment?: Payment | undefined
+}
+
+/** A call by the system address 0xff…fe. */
+export interface SystemCall {
+  readonly to: Uint8Array
+  readonly data: Uint8Array
+}
+
+/** A withdrawal or a reward. The sum for an address is below 2^128. */
+export interface Credit {
+  readonly address: Uint8Array
+  readonly wei: bigint
+}
+
+export interface EvmLog {
+  readonly address: Uint8Array
+  readonly topics: readonly Uint8Array[]
+  readonly data: Uint8Array
+}
+
+interface Ran {
+  /** After refunds, and at least the floor of EIP-7623. Receipts have this value. */
+  readonly gasUsed: bigint
+  /** Before refunds. */
+  readonly gasSpent: bigint
+  /**
+   * The shares that count for the block. From Amsterdam on, a block's gas is the larger of the two sums
+   * (EIP-8037).
+   */
+  readonly blockGas: { readonly regular: bigint; readonly state: bigint }
+  readonly output: Uint8Array
+  /** A run that failed has none, unless its chain logs fees. */
+  readonly logs: readonly EvmLog[]
+}
+
+/** State that the run read and the host does not have. */
+export type MissingKey =
+  | { readonly kind: 'account'; readonly address: Hex }
+  | { readonly kind: 'slot'; readonly address: Hex; readonly slot: Hex }
+  | { readonly kind: 'code'; readonly hash: Hex }
+  | { readonly kind: 'blockHash'; readonly number: number }
+
+export interface Halted extends Ran {
+  readonly kind: 'halt'
+  /** revm's name of the reason. */
+  readonly reason: string
+  /**
+   * The instruction at which the outermost frame stopped, and the number of items on its stack. Both are
+   * meaningless if that frame ran no code.
+   */
+  readonly opcode: number
+  readonly stackItems: number
+  /** The operand in the code of a `DUPN`, `SWAPN` or `EXCHANGE` (EIP-8024). */
+  readonly immediate: number
+  /**
+   * The operands of an instruction on memory or of a creation that failed for its cost or size, the top of the
+   * stack first. Topics and salts are not included. Empty if the constant cost of the instruction was not paid.
+   */
+  readonly operands: readonly bigint[]
+}
+
+export type EvmOutcome =
+  | (Ran & { readonly kind: 'success'; readonly created?: Uint8Array })
+  | (Ran & { readonly kind: 'revert' })
+  | Halted
+  /** The transaction cannot be in this block; `reason` is in revm's words. */
+  | { readonly kind: 'invalid'; readonly reason: string }
+  | { readonly kind: 'missing'; readonly keys: readonly MissingKey[] }
+
+export interface BlockChange {
+  readonly address: Uint8Array
+  readonly exists: boolean
+  readonly existed: boolean
+  /**
+   * The existence, nonce, balance or code hash changed. Otherwise the account is listed for its slots or
+   * because it was wiped.
+   */
+  readonly changed: boolean
+  /**
+   * The account was deleted at the end of a transaction of the block. All its non-zero slots after the block
+   * are listed.
+   */
+  readonly wiped: boolean
+  readonly nonce: bigint
+  readonly balance: Uint8Array
+  readonly codeHash: Uint8Array
+  readonly slots: readonly { readonly key: Uint8Array; readonly value: Uint8Array }[]
+}
+
+/** Net changes: an account or slot with the same value before and after the session is not included. */
+export interface BlockChanges {
+  readonly accounts: readonly BlockChange[]
+  /** The new codes of accounts. */
+  readonly codes: readonly { readonly hash: Uint8Array; readonly code: Uint8Array }[]
+  /** RLP of the block's access list (EIP-7928), from Amsterdam on. */
+  readonly accessList?: Uint8Array
+}

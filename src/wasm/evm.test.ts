@@ -1,0 +1,243 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { environmentOf } from '#evm/environment.ts'
+import { code, returning } from '#evm/testing/bytecode.ts'
+import { address, createWorld } from '#evm/testing/world.ts'
+import { bigintFrom, bigintTo, compareBytes, toHex } from '#lib/bytes.ts'
+import { faultCode } from '#lib/fault.ts'
+import { createEvm, dropInstances, type Evm } from './evm.ts'
+import type { BlockChange, BlockChanges, EvmOutcome, HostState } from './evm-values.ts'
+
+const LOOP = code('JUMPDEST 0 JUMP')
+/** Calls SHA-256 with 32 KB for ever. */
+const PRECOMPILE_LOOP = code('JUMPDEST 0 0 32768 0 2 GAS STATICCALL POP 0 JUMP')
+
+const world = createWorld({
+  1: { balance: 10n ** 18n },
+  2: { code: returning('7 SLOAD'), storage: { 7: 42n } },
+  3: { code: LOOP },
+  4: { code: PRECOMPILE_LOOP },
+  5: { code: returning('32769 0 BLOCKHASH POP') },
+})
+const environment = environmentOf(world.header, world.rules, 'call')
+
+function callTo(n: number) {
+  return {
+    type: 0,
+    from: address(1),
+    to: address(n),
+    gas: 10_000_000n,
+    gasPrice: 0n,
+    value: 0n,
+    nonce: 0n,
+    data: new Uint8Array(0),
+  }
+}
+/** The world's state, with some of its reads replaced. */
+function stateWith(replaced: Partial<HostState>): HostState {
+  return {
+    account: (a, out) => world.view.account(a, out),
+    slot: (a, slot, out) => world.view.slot(a, slot, out),
+    code: (hash) => world.view.code(hash),
+    blockHash: (number, out) => world.view.blockHash(number, out),
+    ...replaced,
+  }
+}
+function outputOf(outcome: EvmOutcome): bigint {
+  assert.equal(outcome.kind, 'success')
+  return outcome.kind === 'success' ? bigintFrom(outcome.output) : -1n
+}
+
+test('an exception in a state read ends the run, reaches the caller, and leaves the instance usable', () => {
+  const evm = createEvm()
+  const broken = new Error('the disk is gone')
+  const failing = stateWith({
+    slot() {
+      throw broken
+    },
+  })
+  evm.bind(failing, environment)
+  assert.throws(() => evm.call(callTo(2)), broken)
+  evm.bind(world.view, environment)
+  assert.equal(outputOf(evm.call(callTo(2))), 42n)
+})
+
+test('a run that ends because no read succeeds any more does not end the next one', () => {
+  const evm = createEvm()
+  const over = new Error('its time is over')
+  let isOver = false
+  const failing = stateWith({
+    account(a, out) {
+      if (isOver) throw over
+      return world.view.account(a, out)
+    },
+    slot() {
+      isOver = true
+      throw over
+    },
+  })
+  evm.bind(failing, environment)
+  assert.throws(() => evm.call(callTo(2)), over)
+  evm.bind(world.view, environment)
+  assert.equal(outputOf(evm.call(callTo(2))), 42n)
+})
+
+test('a missing state key ends the run, and the outcome names the key', () => {
+  let evm = createEvm()
+  const slot = `0x${'07'.padStart(64, '0')}`
+  for (const [replaced, key] of [
+    [{ slot: () => -1 }, { kind: 'slot', address: toHex(address(2)), slot }],
+    [{ account: () => -1 }, { kind: 'account', address: toHex(address(1)) }],
+    [{ code: () => undefined }, { kind: 'code' }],
+  ] as const) {
+    // A new instance, because an instance caches code by its hash.
+    evm = createEvm()
+    evm.bind(stateWith(replaced), environment)
+    const outcome = evm.call(callTo(2))
+    assert.equal(outcome.kind, 'missing')
+    if (outcome.kind === 'missing') assert.deepEqual({ ...outcome.keys[0], ...key }, outcome.keys[0])
+  }
+  evm.bind(world.view, environment)
+  assert.equal(outputOf(evm.call(callTo(2))), 42n)
+})
+
+test('a trap is a fault, and the next run uses a new instance', () => {
+  const evm = createEvm()
+  const absurd = { length: 0xffff_fff0 } as Uint8Array
+  evm.bind(stateWith({ code: () => absurd }), environment)
+  assert.throws(
+    () => evm.call(callTo(2)),
+    (thrown) => faultCode(thrown) === 'core/trap',
+  )
+  evm.bind(world.view, environment)
+  assert.equal(outputOf(evm.call(callTo(2))), 42n)
+})
+
+test('a pace that throws ends an endless loop, and a loop of precompile calls, with what it threw', () => {
+  const evm = createEvm()
+  const over = new Error('time is over')
+  for (const [n, looksMax] of [
+    [3, 3],
+    [4, 3],
+  ] as const) {
+    let looks = 0
+    evm.bind(world.view, environment, () => {
+      if (++looks === looksMax) throw over
+    })
+    assert.throws(() => evm.call({ ...callTo(n), gas: 1n << 40n }), over)
+    assert.equal(looks, looksMax)
+  }
+  evm.bind(world.view, environment)
+  assert.equal(outputOf(evm.call(callTo(2))), 42n)
+})
+
+test('state that enters the EVM from within one of its reads is a bug', () => {
+  const evm = createEvm()
+  evm.bind(stateWith({ slot: () => (evm.call(callTo(1)), 0) }), environment)
+  assert.throws(() => evm.call(callTo(2)), /never enters the instance that called it/)
+})
+
+test('code that does not fit in the cache is analysed again, not refused', () => {
+  const many = createWorld(
+    Object.fromEntries(
+      Array.from({ length: 40 }, (_, i) => [100 + i, { code: returning(`${i} .5b`.repeat(1)) }]),
+    ),
+  )
+  const evm = createEvm()
+  evm.bind(many.view, environment)
+  for (let round = 0; round < 2; round++)
+    for (let i = 0; i < 40; i++) assert.equal(outputOf(evm.call(callTo(100 + i))), BigInt(i))
+})
+
+test('after the memory is freed the next run allocates it again, and an open session keeps its memory', () => {
+  const evm = createEvm()
+  evm.bind(world.view, environment)
+  const before = outputOf(evm.call(callTo(2)))
+  dropInstances()
+  assert.equal(outputOf(evm.call(callTo(2))), before)
+  evm.begin()
+  dropInstances()
+  assert.doesNotThrow(() => evm.finish())
+})
+
+test('runs without any code leave no memory behind, as calls and in a session', () => {
+  const evm = createEvm()
+  evm.bind(world.view, environment)
+  evm.begin()
+  const before = process.memoryUsage().external
+  for (let i = 0; i < 2_000; i++) {
+    evm.call(callTo(9))
+    evm.transact(callTo(9))
+  }
+  assert.ok(process.memoryUsage().external - before < 16 * 1024 * 1024)
+})
+
+test('a session finds nothing of the one before it, whether that was finished, abandoned or left open', () => {
+  const { view, header, rules } = createWorld({
+    1: { balance: 10n ** 18n },
+    2: { code: returning('7 SLOAD 1 ADD DUP1 7 SSTORE') },
+    3: { code: returning('8 BLOCKHASH') },
+    4: { code: returning('GAS 1 BALANCE POP GAS SWAP1 SUB') }, // shows whether a precompile is warm
+  })
+  const inBlock = { ...environmentOf(header, rules, 'call'), number: 9 }
+  const session = (evm: Evm, hashByte: number) => {
+    const state: HostState = {
+      account: (a, out) => view.account(a, out),
+      slot: (a, slot, out) => view.slot(a, slot, out),
+      code: (hash) => view.code(hash),
+      blockHash(_, out) {
+        out.fill(hashByte)
+        return 1
+      },
+    }
+    evm.bind(state, inBlock)
+    evm.begin()
+    const system = evm.systemCall(address(4), new Uint8Array(0))
+    return [system, evm.transact(callTo(2)), evm.transact(callTo(3))].map(outputOf)
+  }
+  const fresh = createEvm()
+  const expected = { outputs: session(fresh, 2), changes: fresh.finish() }
+  assert.deepEqual(expected.outputs.slice(1), [1n, bigintFrom(new Uint8Array(32).fill(2))])
+  for (const end of ['finish', 'abandon', undefined] as const) {
+    const evm = createEvm()
+    session(evm, 1)
+    if (end !== undefined) evm[end]()
+    assert.deepEqual(session(evm, 2), expected.outputs, end)
+    assert.deepEqual(byAddress(evm.finish()), byAddress(expected.changes), end)
+  }
+})
+
+test('credits to one account are added up, and a missing account is named', () => {
+  const evm = createEvm()
+  evm.bind(world.view, environment)
+  evm.begin()
+  const credits = [9, 1, 9].map((n, i) => ({ address: address(n), wei: 10n ** BigInt(i) }))
+  assert.equal(evm.credit(credits), 'done')
+  const balances = byAddress(evm.finish()).map(({ balance }) => bigintFrom(balance))
+  assert.deepEqual(balances, [10n ** 18n + 10n, 101n])
+  evm.bind(stateWith({ account: () => -1 }), environment)
+  evm.begin()
+  const keys = [{ kind: 'account', address: toHex(address(1)) }]
+  assert.deepEqual(evm.credit(credits), { kind: 'missing', keys })
+})
+
+function byAddress({ accounts }: BlockChanges): BlockChange[] {
+  return accounts.toSorted((a, b) => compareBytes(a.address, b.address))
+}
+
+test('a halt without a frame says nothing of the frame of an earlier run', () => {
+  const { view, header, rules } = createWorld({ 2: { code: code('1 0xffffffffffffffff MSTORE') } })
+  const starved = { ...callTo(2), to: bigintTo(1n, 20), gas: 21_100n } // ecrecover costs 3,000
+  for (const run of ['call', 'transact'] as const) {
+    const evm = createEvm()
+    evm.bind(view, environmentOf(header, rules, 'call'))
+    evm.begin()
+    const alone = evm[run](starved)
+    assert.deepEqual([alone.kind, evm[run](callTo(2)).kind], ['halt', 'halt'])
+    assert.deepEqual(evm[run](starved), alone, run)
+    evm[run](callTo(2))
+    evm.begin()
+    assert.deepEqual(evm[run](starved), alone, `${run}, in the next session`)
+  }
+})

@@ -1,0 +1,285 @@
+/**
+ * One EVM instance: it runs calls and block sessions on state that a host provides synchronously. An
+ * exception in a host read ends the run and is thrown again here. A *missing* key ends the run, and the
+ * outcome names the key. A trap destroys the instance; the next run creates a new one.
+ */
+import { assert } from '#lib/assert.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
+import { type Pace, unpaced } from '#lib/pace.ts'
+import { type CoreInstance, newInstance } from './core.ts'
+import {
+  decodeChanges,
+  decodeOutcome,
+  encodeAddressed,
+  encodeCredits,
+  encodeEnvironment,
+  encodeSystemCalls,
+  encodeTransaction,
+} from './evm-codec.ts'
+import { FlatReader, FlatWriter } from './flat-bytes.ts'
+import type {
+  BlockChanges,
+  Credit,
+  EvmEnvironment,
+  EvmOutcome,
+  EvmTransaction,
+  HostState,
+  SystemCall,
+} from './evm-values.ts'
+import { createHost } from './host-imports.ts'
+import { kindsOf, type RunWatcher } from './run-watcher.ts'
+
+/** Enough for most inputs; the writer grows for larger ones. */
+const INPUT_BYTES = 1_024
+/** Limit of the analysed bytecode that an instance caches. */
+export const CODE_CACHE_BYTES = 64 * 1024 * 1024
+
+/**
+ * Every run throws Fault core/trap after a trap, Fault core/failed where revm gave up, and any exception of
+ * the host's state.
+ */
+export interface Evm {
+  /**
+   * Binds state and block for the runs that follow. `pace` is called at each read of state and every few
+   * thousand jumps. If it throws, the run ends and the exception is rethrown.
+   */
+  bind(state: HostState, environment: EvmEnvironment, pace?: Pace): void
+  /** One transaction whose changes are dropped. */
+  call(transaction: EvmTransaction, watcher?: RunWatcher): EvmOutcome
+  /** Begins a block session and drops any open one. The session keeps all changes until `finish`. */
+  begin(): void
+  /** Sets the index in the block's access list (EIP-7928) for the following runs; `begin` sets it to 0. */
+  accessIndex(index: number): void
+  transact(transaction: EvmTransaction, watcher?: RunWatcher): EvmOutcome
+  /**
+   * Counts the logs that instructions of the last run have made, those of reverted frames too.
+   * @param kept the number of logs in its outcome. `places` has the position of each in that count, from 0.
+   */
+  logPlaces(kept: number): { readonly made: number; readonly places: readonly number[] }
+  /** A call by the system address, kept in the session. */
+  systemCall(address: Uint8Array, data: Uint8Array): EvmOutcome
+  /**
+   * One or more system calls that share warm keys and transient storage. The outcome is the last one's, with
+   * the logs of all.
+   */
+  systemCalls(calls: readonly SystemCall[]): EvmOutcome
+  /** Adds wei to accounts in the session, once to each. 'missing' where the host does not have one of them. */
+  credit(credits: readonly Credit[]): Changed
+  /** Replaces the code of an account in the session. */
+  setCode(address: Uint8Array, code: Uint8Array): Changed
+  /** An account as the session has it, in the form of {@link HostState}. */
+  account(address: Uint8Array, out: Uint8Array): number
+  /** The same of a slot. */
+  slot(address: Uint8Array, slot: Uint8Array, out: Uint8Array): number
+  /** Ends the session and returns its net changes. */
+  finish(): BlockChanges
+  /** Ends the session and discards its changes. */
+  abandon(): void
+  /** Frees the instance's memory, unless a session is open. */
+  drop(): void
+}
+
+type Changed = 'done' | Extract<EvmOutcome, { kind: 'missing' }>
+
+// Part of the one singleton that a thread may have (core.ts): an instance costs 9 MB, and its code cache is
+// reused between runs.
+let ofThread: Evm | undefined
+let ofCalls: Evm | undefined
+
+/** All EVMs of this thread that are not garbage-collected yet. */
+const made = new Set<WeakRef<Evm>>()
+
+/** Frees the memory and caches of this thread's instances. The next run creates a new instance. */
+export function dropInstances(): void {
+  for (const ref of made) {
+    const evm = ref.deref()
+    if (evm === undefined) made.delete(ref)
+    else evm.drop()
+  }
+}
+
+/**
+ * The EVM of this thread. Runs must not interleave: bind, run and read the outcome without awaiting anything
+ * in between.
+ */
+export function threadEvm(): Evm {
+  ofThread ??= createEvm()
+  return ofThread
+}
+
+/**
+ * A second one, for single calls, which may run while the first has a session. All callers share it, because an
+ * instance keeps the memory of its largest run.
+ */
+export function callEvm(): Evm {
+  ofCalls ??= createEvm()
+  return ofCalls
+}
+
+export function createEvm(): Evm {
+  let environment: EvmEnvironment | undefined
+  let instance: CoreInstance | undefined
+  let running = false
+  let session = false
+  /** Reused for every input. */
+  const writer = new FlatWriter(INPUT_BYTES)
+
+  const core = (): CoreInstance => {
+    if (instance === undefined) {
+      instance = newInstance(host.imports)
+      instance.exports.code_cache(CODE_CACHE_BYTES)
+      // Not with `writer`, which holds the input of the run that needs this instance.
+      if (environment !== undefined)
+        send(instance, encodeEnvironment(new FlatWriter(INPUT_BYTES), environment))
+    }
+    return instance
+  }
+  const host = createHost(core)
+
+  /**
+   * A trapped instance has a leaked stack, so the next run gets a new one. An import can trap too, when it
+   * allocates.
+   */
+  const trapped = (cause: unknown): Fault => {
+    const said = instance?.panicText || messageOf(cause)
+    instance = undefined
+    return new Fault('core/trap', `the EVM core failed: ${said}`, {}, { cause })
+  }
+  /** Calls into the instance; a trap becomes Fault core/trap. */
+  const enter = <T>(run: (core: CoreInstance) => T): T => {
+    assert(!running, 'a host import never enters the instance that called it')
+    host.thrown = undefined
+    if (host.missing.length > 0) host.missing = []
+    const entered = core()
+    running = true
+    try {
+      return run(entered)
+    } catch (cause) {
+      throw trapped(cause)
+    } finally {
+      running = false
+    }
+  }
+  const outcomeOf = (input: Uint8Array, run: (core: CoreInstance) => void): EvmOutcome => {
+    const output = enter((entered) => {
+      entered.input(input)
+      run(entered)
+      return entered.outputView()
+    })
+    rethrow()
+    return decodeOutcome(output, host.missing)
+  }
+  /** The instance records only what the watcher of this run wants. */
+  const watched = (
+    watcher: RunWatcher | undefined,
+    run: (kinds: number, stepsBytesMax: number) => EvmOutcome,
+  ): EvmOutcome => {
+    if (watcher === undefined) return run(0, 0)
+    host.watcher = watcher
+    try {
+      return run(kindsOf(watcher), watcher.steps?.textBytesMax ?? 0)
+    } finally {
+      host.watcher = undefined
+    }
+  }
+  const rethrow = (): void => {
+    if (host.thrown === undefined) return
+    const { by } = host.thrown
+    if (by instanceof WebAssembly.RuntimeError) throw trapped(by)
+    throw by
+  }
+  const change = (name: 'block_credit' | 'block_set_code', input: Uint8Array): Changed => {
+    const status = enter((entered) => {
+      entered.input(input)
+      return entered.exports[name](input.length)
+    })
+    rethrow()
+    if (host.missing.length > 0) return { kind: 'missing', keys: host.missing }
+    expectDone(status)
+    return 'done'
+  }
+  const read = (name: 'block_account' | 'block_slot', key: Uint8Array, out: Uint8Array): number => {
+    const found = enter((entered) => {
+      entered.input(key)
+      const status = entered.exports[name]()
+      if (status === 1) out.set(entered.outputView())
+      return status
+    })
+    rethrow()
+    return found
+  }
+
+  const evm: Evm = {
+    bind(state, bound, pace = unpaced) {
+      host.state = state
+      host.pace = pace
+      if (environment === bound && instance !== undefined) return
+      environment = bound
+      enter((entered) => send(entered, encodeEnvironment(writer, bound)))
+    },
+    call(transaction, watcher) {
+      const input = encodeTransaction(writer, transaction)
+      return watched(watcher, (kinds, stepsBytesMax) =>
+        outcomeOf(input, ({ exports }) => exports.call(input.length, kinds, stepsBytesMax)),
+      )
+    },
+    begin() {
+      expectDone(enter(({ exports }) => exports.block_begin()))
+      session = true
+    },
+    accessIndex(index) {
+      expectDone(enter(({ exports }) => exports.block_access_index(index)))
+    },
+    transact(transaction, watcher) {
+      const input = encodeTransaction(writer, transaction)
+      return watched(watcher, (kinds, stepsBytesMax) =>
+        outcomeOf(input, ({ exports }) => exports.block_tx(input.length, kinds, stepsBytesMax)),
+      )
+    },
+    logPlaces(kept) {
+      const reader = new FlatReader(
+        enter((entered) => {
+          entered.exports.log_places(kept)
+          return entered.outputView()
+        }),
+      )
+      return { made: reader.u32(), places: reader.list(kept, () => reader.u32()) }
+    },
+    systemCall: (to, data) => evm.systemCalls([{ to, data }]),
+    systemCalls(calls) {
+      const input = encodeSystemCalls(writer, calls)
+      return outcomeOf(input, ({ exports }) => exports.block_system_call(input.length))
+    },
+    credit: (credits) => change('block_credit', encodeCredits(writer, credits)),
+    setCode: (address, code) => change('block_set_code', encodeAddressed(writer, address, code)),
+    account: (address, out) => read('block_account', address, out),
+    slot: (address, slot, out) => read('block_slot', encodeAddressed(writer, address, slot), out),
+    finish() {
+      session = false
+      return decodeChanges(
+        enter((entered) => {
+          expectDone(entered.exports.block_finish())
+          return entered.outputView()
+        }),
+      )
+    },
+    abandon() {
+      session = false
+      enter(({ exports }) => exports.block_abandon())
+    },
+    drop() {
+      if (!running && !session) instance = undefined
+    },
+  }
+  made.add(new WeakRef(evm))
+  return evm
+}
+
+function send(core: CoreInstance, environment: Uint8Array): void {
+  core.input(environment)
+  expectDone(core.exports.set_env(environment.length))
+}
+
+function expectDone(status: number): void {
+  assert(status === 0, 'the core knows this layout and this order of calls')
+}

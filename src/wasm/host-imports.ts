@@ -1,0 +1,128 @@
+/**
+ * The host side of the EVM's imports. An import never throws into WebAssembly, because the exception would
+ * unwind past Rust. An exception of a state read is stored and thrown again after Rust has returned; a
+ * missing key is recorded. Either ends the run.
+ */
+import { assert } from '#lib/assert.ts'
+import { toHex } from '#lib/bytes.ts'
+import { type Pace, unpaced } from '#lib/pace.ts'
+import { type CoreImports, type CoreInstance, nativeCode } from './core.ts'
+import type { HostState, MissingKey } from './evm-values.ts'
+import { type RunWatcher, tell } from './run-watcher.ts'
+
+const ACCOUNT_BYTES = 72
+/** The EVM stops at the first missing key, so this limit is only a safeguard. */
+const MISSING_KEYS_MAX = 16
+
+/** The state that the imports of one instance read, and the failures since the run began. */
+export interface Host {
+  readonly imports: CoreImports
+  state: HostState | undefined
+  pace: Pace
+  /** Of the run at hand. */
+  watcher: RunWatcher | undefined
+  thrown: { readonly by: unknown } | undefined
+  missing: MissingKey[]
+}
+
+/** @param core the instance that calls these imports */
+export function createHost(core: () => CoreInstance): Host {
+  const bytes = (at: number, length: number): Uint8Array => core().view(at, length)
+  /** Code can make many reads without a jump, so each read also calls `pace`. */
+  const state = (): HostState => {
+    assert(host.state !== undefined, 'state is bound before a run')
+    host.pace()
+    return host.state
+  }
+  const failed = (by: unknown): number => {
+    host.thrown = { by }
+    return -1
+  }
+  const noted = (key: MissingKey): number => {
+    if (host.missing.length < MISSING_KEYS_MAX) host.missing.push(key)
+    return -1
+  }
+  const host: Host = {
+    state: undefined,
+    pace: unpaced,
+    watcher: undefined,
+    thrown: undefined,
+    missing: [],
+    imports: {
+      account(address, out) {
+        try {
+          const found = state().account(bytes(address, 20), bytes(out, ACCOUNT_BYTES))
+          return found < 0 ? noted({ kind: 'account', address: toHex(bytes(address, 20)) }) : found
+        } catch (by) {
+          return failed(by)
+        }
+      },
+      storage(address, slot, out) {
+        try {
+          const found = state().slot(bytes(address, 20), bytes(slot, 32), bytes(out, 32))
+          if (found >= 0) return found
+          return noted({ kind: 'slot', address: toHex(bytes(address, 20)), slot: toHex(bytes(slot, 32)) })
+        } catch (by) {
+          return failed(by)
+        }
+      },
+      code(hash, outPointer) {
+        try {
+          const code = state().code(bytes(hash, 32))
+          return code === undefined
+            ? noted({ kind: 'code', hash: toHex(bytes(hash, 32)) })
+            : handOver(core(), code, outPointer)
+        } catch (by) {
+          return failed(by)
+        }
+      },
+      block_hash(low, high, out) {
+        const number = (high >>> 0) * 2 ** 32 + (low >>> 0)
+        try {
+          const found = state().blockHash(number, bytes(out, 32))
+          return found < 0 ? noted({ kind: 'blockHash', number }) : found
+        } catch (by) {
+          return failed(by)
+        }
+      },
+      precompile: (spec, address, gas, input, length, out, room) =>
+        nativeCode()?.precompile(spec, address, gas, bytes(input >>> 0, length), bytes(out, room)) ?? 0,
+      tick() {
+        try {
+          host.pace()
+          return 0
+        } catch (by) {
+          host.thrown = { by }
+          return 1
+        }
+      },
+      record(events, length) {
+        try {
+          host.pace()
+          assert(host.watcher !== undefined, 'only a watched run is recorded')
+          tell(
+            host.watcher,
+            core()
+              .memory()
+              .subarray(events, events + length),
+          )
+          return 0
+        } catch (by) {
+          host.thrown = { by }
+          return 1
+        }
+      },
+    },
+  }
+  return host
+}
+
+/** Copies the code into memory that the core allocates and owns. Returns the code's length. */
+function handOver(core: CoreInstance, code: Uint8Array, outPointer: number): number {
+  if (code.length === 0) return 0
+  const pointer = core.exports.alloc(code.length)
+  const memory = core.memory()
+  memory.set(code, pointer)
+  new DataView(memory.buffer).setUint32(outPointer, pointer, true)
+  return code.length
+}

@@ -1,0 +1,30 @@
+/** Recovers the signer of a message (Yellow Paper appendix F). */
+import { bigintTo, concatBytes } from '#lib/bytes.ts'
+import { hashInstance, nativeCode } from './core.ts'
+import { SPEC } from './evm-values.ts'
+
+const ORDER = 0xfffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141n
+export const ECRECOVER = { address: 1, gas: 3_000, inputBytes: 128, answerBytes: 36 } as const
+
+// Reused, because native code gets a fresh array only after V8 has moved it out of its heap.
+const asked = new Uint8Array(ECRECOVER.inputBytes)
+const answer = new Uint8Array(ECRECOVER.answerBytes)
+
+/** The 20 bytes of the signer's address, or undefined where the signature is invalid. */
+export function recoverAddress(
+  messageHash: Uint8Array,
+  yParity: number,
+  r: bigint,
+  s: bigint,
+): Uint8Array | undefined {
+  if (r <= 0n || s <= 0n || r >= ORDER || s >= ORDER || yParity < 0 || yParity > 1) return undefined
+  asked.set(messageHash, 0)
+  asked[63] = 27 + yParity
+  asked.set(bigintTo(r, 32), 64)
+  asked.set(bigintTo(s, 32), 96)
+  const written = nativeCode()?.precompile(SPEC.frontier, ECRECOVER.address, ECRECOVER.gas, asked, answer)
+  if (written === answer.length) return answer.slice(-20)
+  const core = hashInstance()
+  core.input(concatBytes(messageHash, asked.subarray(64), Uint8Array.of(yParity)))
+  return core.exports.recover() === 1 ? core.output() : undefined
+}

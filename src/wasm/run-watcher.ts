@@ -1,0 +1,215 @@
+/**
+ * The events of a run (`crates/src/watch.rs`), reported as they happen. The core records only the events
+ * that the watcher selects. A run without a watcher has no overhead.
+ */
+import { assert } from '#lib/assert.ts'
+import type { EvmLog } from './evm-values.ts'
+import { FlatReader } from './flat-bytes.ts'
+
+/** The instruction by which a frame began. The transaction's own frame counts as CALL or CREATE. */
+export const FRAME_OPCODE = {
+  create: 0xf0, call: 0xf1, callCode: 0xf2, delegateCall: 0xf4, create2: 0xf5, staticCall: 0xfa, selfDestruct: 0xff,
+} as const // biome-ignore format: one table
+
+export interface EnteredFrame {
+  /** One of {@link FRAME_OPCODE}. */
+  readonly opcode: number
+  readonly from: Uint8Array
+  /** Where the code comes from, the new contract's address, or who gets the balance of a self-destruct. */
+  readonly to: Uint8Array
+  /** Wei. A static call has none; a delegate call has that of its caller, and moves nothing. */
+  readonly value?: bigint
+  readonly gas: bigint
+  readonly input: Uint8Array
+}
+
+export interface LeftFrame {
+  readonly kind: 'success' | 'revert' | 'halt'
+  readonly gasUsed: bigint
+  /** revm's name of the reason of a halt, with where the frame stopped. Empty otherwise. */
+  readonly reason: string
+  readonly opcode: number
+  readonly immediate: number
+  readonly stackItems: number
+  /** As in `Halted`. */
+  readonly operands: readonly bigint[]
+  readonly output: Uint8Array
+}
+
+export interface AccountValues {
+  readonly nonce: bigint
+  readonly balance: bigint
+  readonly codeHash: Uint8Array
+  /** Empty unless the watcher wants codes. */
+  readonly code: Uint8Array
+}
+
+interface Touch {
+  /** An instruction named it, as geth's access list tracer counts it. */
+  readonly isNamed: boolean
+  /** That instruction could be paid for, or the transaction itself names it. */
+  readonly isReached: boolean
+}
+
+export interface TouchedSlot extends Touch {
+  readonly key: Uint8Array
+  readonly before: Uint8Array
+  readonly after: Uint8Array
+}
+
+/** An account that a run touched. One that is neither named nor reached was only loaded. */
+export interface TouchedAccount extends Touch {
+  readonly address: Uint8Array
+  /** The run created it, or tried to. */
+  readonly isCreated: boolean
+  /** Its code ran SELFDESTRUCT. */
+  readonly isDestructed: boolean
+  readonly before: AccountValues
+  readonly after: AccountValues
+  readonly slots: readonly TouchedSlot[]
+}
+
+/**
+ * The callbacks run inside the EVM, so they must not use the EVM. If one throws, the run ends and the
+ * exception is rethrown.
+ */
+export interface RunWatcher {
+  readonly frames?: {
+    /** Calls, creations and self-destructs, each followed by its `exit`. */
+    enter(frame: EnteredFrame): void
+    exit(left: LeftFrame): void
+    /** A log of the frame that is open. It is void if that frame or one around it fails. */
+    log?(log: EvmLog): void
+  }
+  /** After the run, and only if it was valid. */
+  readonly touched?: { readonly hasCodes?: boolean; account(account: TouchedAccount): void }
+  /** Parity's vmTrace as JSON text, in pieces of ASCII. */
+  readonly operations?: (piece: Uint8Array) => void
+  /** Each instruction, as JSON text. Cannot be combined with the other fields. */
+  readonly steps?: StepWatcher
+}
+
+/** Steps as geth's struct logger tells them (eth/tracers/logger), separated by commas. */
+export interface StepWatcher {
+  readonly hasStack: boolean
+  readonly hasMemory: boolean
+  readonly hasStorage: boolean
+  readonly hasReturnData: boolean
+  /**
+   * A step is reported only if the text of the earlier steps is at most this long. 0: no limit. Negative: no
+   * steps.
+   */
+  readonly textBytesMax: number
+  /** A piece of the text as ASCII, valid only during the call. It may end within a step. */
+  text(piece: Uint8Array): void
+}
+
+const WANTED = {
+  frames: 1, touched: 2, codes: 4, steps: 8, memory: 16, stack: 32, storage: 64, returnData: 128, operations: 256,
+} as const // biome-ignore format: one table
+const EVENT = { enter: 1, exit: 2, log: 3, account: 4, text: 5 } as const
+const TOUCH = { named: 1, reached: 2, created: 4, destructed: 8 } as const
+const ENDS = ['success', 'revert', 'halt'] as const
+
+/** The `kinds` of watch.rs. */
+export function kindsOf({ frames, touched, operations, steps }: RunWatcher): number {
+  if (steps !== undefined) {
+    assert((frames ?? touched ?? operations) === undefined, 'steps are told alone')
+    return (
+      WANTED.steps |
+      (steps.hasMemory ? WANTED.memory : 0) |
+      (steps.hasStack ? WANTED.stack : 0) |
+      (steps.hasStorage ? WANTED.storage : 0) |
+      (steps.hasReturnData ? WANTED.returnData : 0)
+    )
+  }
+  return (
+    (frames ? WANTED.frames : 0) |
+    (operations ? WANTED.operations : 0) |
+    (touched ? WANTED.touched : 0) |
+    (touched?.hasCodes === true ? WANTED.codes : 0)
+  )
+}
+
+/** @param record whole events */
+export function tell(watcher: RunWatcher, record: Uint8Array): void {
+  if (watcher.steps !== undefined) return watcher.steps.text(record)
+  const r = new FlatReader(record)
+  while (!r.isAtEnd()) {
+    const kind = r.u8()
+    switch (kind) {
+      case EVENT.enter:
+        watcher.frames?.enter(readEntered(r))
+        break
+      case EVENT.exit:
+        watcher.frames?.exit(readLeft(r))
+        break
+      case EVENT.log: {
+        const log = readLog(r)
+        watcher.frames?.log?.(log)
+        break
+      }
+      case EVENT.text:
+        watcher.operations?.(r.sized())
+        break
+      default:
+        assert(kind === EVENT.account, 'the core records known events')
+        watcher.touched?.account(readAccount(r))
+    }
+  }
+}
+
+function readEntered(r: FlatReader): EnteredFrame {
+  const [opcode, from, to] = [r.u8(), r.bytes(20), r.bytes(20)]
+  const hasValue = r.u8() === 1
+  const value = r.u256()
+  return { opcode, from, to, gas: r.u64(), input: r.sized(), ...(hasValue && { value }) }
+}
+
+function readLeft(r: FlatReader): LeftFrame {
+  const kind = ENDS[r.u8()]
+  assert(kind !== undefined, 'a frame ends in a known way')
+  const gasUsed = r.u64()
+  const reason = r.text()
+  const [opcode, immediate, stackItems] = [r.u8(), r.u8(), r.u32()]
+  const operands = readOperands(r)
+  return { kind, gasUsed, reason, opcode, immediate, stackItems, operands, output: r.sized() }
+}
+
+const NO_OPERANDS: readonly bigint[] = []
+
+export function readOperands(r: FlatReader): readonly bigint[] {
+  const count = r.u8()
+  return count === 0 ? NO_OPERANDS : r.list(count, () => r.u256())
+}
+
+export function readLog(r: FlatReader): EvmLog {
+  const address = r.bytes(20)
+  const topics = r.list(r.u8(), () => r.bytes(32))
+  return { address, topics, data: r.sized() }
+}
+
+function readAccount(r: FlatReader): TouchedAccount {
+  const address = r.bytes(20)
+  const flags = r.u8()
+  return {
+    address,
+    ...touchOf(flags),
+    isCreated: (flags & TOUCH.created) !== 0,
+    isDestructed: (flags & TOUCH.destructed) !== 0,
+    before: readValues(r),
+    after: readValues(r),
+    slots: r.list(r.u32(), () => {
+      const key = r.bytes(32)
+      return { key, ...touchOf(r.u8()), before: r.bytes(32), after: r.bytes(32) }
+    }),
+  }
+}
+
+function touchOf(flags: number): Touch {
+  return { isNamed: (flags & TOUCH.named) !== 0, isReached: (flags & TOUCH.reached) !== 0 }
+}
+
+function readValues(r: FlatReader): AccountValues {
+  return { nonce: r.u64(), balance: r.u256(), codeHash: r.bytes(32), code: r.sized() }
+}

@@ -1,0 +1,119 @@
+/**
+ * Each of three members has 128 MB. The run measures how many batches the store serves, and then offers ten
+ * times as many, whether or not answers come. Last it offers new keys until the store is full.
+ */
+import { connect, type Socket } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
+import { wholeFlag } from '#tools/flags.ts'
+import type { Fire, FireOptions } from './chaos.ts'
+import { groupsMissing, openMemoryGroup } from './memory-group.ts'
+
+const LIMIT_BYTES = 128_000_000
+const OVERLOAD = 10
+const CONNECTIONS_MAX = 1_000
+const BATCHES = 250
+
+export const fire: Fire = {
+  name: 'control-memory',
+  summary: 'members of the control store get 128 MB and ten times the load that they can serve',
+  flags: ['seconds'],
+  checkFlags: parseFlags,
+  missing: groupsMissing,
+  async run({ quick, flags }) {
+    const groups = [1, 2, 3].map((id) => openMemoryGroup(`control-${id}`, LIMIT_BYTES))
+    try {
+      await using rig = await startControlRig('drover', { groups: groups.map(({ procs }) => procs) })
+      const counts = await overload(rig, parseFlags({ quick, flags }).seconds)
+      const kills = groups.reduce((sum, group) => sum + group.kills(), 0)
+      const checks = {
+        'a member has ended': rig.members.some(({ process }) => !process.isRunning),
+        'nothing was refused': counts.refused === 0,
+        'nothing was served': counts.served === 0,
+        'a request had no answer, or another than 200 and 503': counts.broken > 0,
+      }
+      return {
+        verdict: `${counts.times} times the capacity: ${counts.served} served, ${counts.refused} refused, ${kills} killed`,
+        violations: Object.entries(checks).flatMap(([what, isSo]) => (isSo ? what : [])),
+        counts: {
+          ...counts,
+          kills,
+          highestMegabytes: Math.round(Math.max(...groups.map((group) => group.highestBytes())) / 1e6),
+        },
+        missing: counts.times < OVERLOAD ? ['the speed to offer ten times the capacity'] : [],
+      }
+    } finally {
+      for (const group of groups) group.remove()
+    }
+  },
+}
+
+async function overload(rig: ControlRig, seconds: number) {
+  const [same, growing] = [[batchOf(0)], Array.from({ length: BATCHES }, (_, n) => batchOf(n))]
+  const calm = { perSecond: Number.POSITIVE_INFINITY, connections: 16, seconds: 3 }
+  await offer(rig, same, calm)
+  const capacity = Math.round((await offer(rig, same, calm)).served / calm.seconds)
+  const flood = { perSecond: OVERLOAD * capacity, connections: CONNECTIONS_MAX, seconds }
+  const { served, refused, broken } = await offer(rig, same, flood)
+  const filling = await offer(rig, growing, flood)
+  const control = rig.client()
+  await control.write([{ key: '0/0/0', value: null }]).finally(() => control.close())
+  const times = Number(((served + refused) / seconds / capacity).toFixed(1))
+  return { capacity, times, served, refused, broken: broken + filling.broken, refusedAsFull: filling.full }
+}
+
+/** 1,024 small keys. A request must cost the store far more than its sender, or one machine could not overload it. */
+function batchOf(n: number): Buffer {
+  const commands = Array.from({ length: 64 }, (_, i) => ({
+    kind: 'write',
+    puts: Array.from({ length: 16 }, (_, k) => ({ key: `${n}/${i}/${k}`, value: 'value' })),
+  }))
+  const body = JSON.stringify({ commands })
+  return Buffer.from(`POST /run HTTP/1.1\r\nhost: control\r\ncontent-length: ${body.length}\r\n\r\n${body}`)
+}
+
+async function offer(
+  rig: ControlRig,
+  requests: readonly Buffer[],
+  { perSecond, connections, seconds }: Record<'perSecond' | 'connections' | 'seconds', number>,
+) {
+  const { port } = await rig.leader()
+  const counts = { served: 0, refused: 0, broken: 0, full: 0 }
+  const [idle, busy] = [new Set<Socket>(), new Set<Socket>()]
+  const open = (): Socket => {
+    const socket = connect({ host: '127.0.0.1', port, noDelay: true }).setEncoding('latin1')
+    let answer = ''
+    socket.on('data', (text: string) => {
+      answer += text
+      if (!/[\]}]\n$/.test(answer)) return
+      counts[answer.startsWith('200', 9) ? 'served' : answer.startsWith('503', 9) ? 'refused' : 'broken']++
+      if (answer.includes('"full"')) counts.full++
+      busy.delete(socket)
+      if (answer.includes('connection: close')) socket.destroy()
+      else idle.add(socket)
+      answer = ''
+    })
+    return socket
+      .on('error', () => {})
+      .on('close', () => idle.delete(socket) || (counts.broken += Number(busy.delete(socket))))
+  }
+  const begunMs = performance.now()
+  const elapsed = (): number => (performance.now() - begunMs) / 1_000
+  for (let sent = 0; elapsed() < seconds; await sleep(1)) {
+    while (sent < perSecond * elapsed() && busy.size < connections) {
+      const [socket = open()] = idle
+      idle.delete(socket)
+      busy.add(socket)
+      socket.write(requests[sent++ % requests.length] as Buffer)
+    }
+  }
+  while (busy.size > 0 && elapsed() < seconds + 30) await sleep(10)
+  for (const socket of [...idle, ...busy]) socket.destroy()
+  return { ...counts, broken: counts.broken + busy.size }
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    seconds: wholeFlag(flags, 'seconds', quick ? 8 : 30),
+  } as const
+}

@@ -1,0 +1,91 @@
+/** The users and the judge of the control store's simulation, on three real processes that are killed and stopped. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { createPrng, type Prng } from '#lib/prng.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { type User, Workload } from '#sim/control/workload.ts'
+import { type ControlRig, ENGINES, startControlRig } from '#test/e2e/control/rig.ts'
+import { needs } from '#test/support/needs.ts'
+import { refuse, wholeFlag, wordFlag } from '#tools/flags.ts'
+import type { Fire } from './chaos.ts'
+
+const TIMEOUT_MS = 5_000
+const RECOVERY_MS_MAX = 60_000
+
+export const fire: Fire = {
+  name: 'control',
+  summary: 'members of the control store are killed and stopped; every history must be linearizable',
+  flags: ['engine', 'seconds', 'pause-ms', 'seed'],
+  async run({ quick, flags }) {
+    const engine = wordFlag(flags, 'engine', ENGINES) ?? 'drover'
+    const { skip } = needs('etcd')
+    if (engine === 'etcd' && skip !== undefined) refuse('fire control', skip)
+    const [clock, random] = [createClock(), createPrng(wholeFlag(flags, 'seed', 1))]
+    // Small, so that a member that was away needs a snapshot.
+    await using rig = await startControlRig(engine, {
+      flags: engine === 'drover' ? ['--control-snapshot-after=8KiB'] : [],
+    })
+    const workload = new Workload({
+      keys: 8,
+      pauseMs: wholeFlag(flags, 'pause-ms', 250),
+      leaseMs: 500,
+      nowMs: clock.nowMs,
+    })
+    const userOf = (name: string): User => ({
+      control: rig.client(TIMEOUT_MS),
+      clock,
+      random: random.child(name),
+    })
+    const users = [userOf('a'), userOf('b'), userOf('c')] as const
+    const observers = [userOf('d'), userOf('e')]
+    const watching = Promise.all(users.map((user) => workload.watch(user)))
+    const [faults] = await Promise.all([
+      disturb(rig, random, 1_000 * wholeFlag(flags, 'seconds', quick ? 30 : 600)).finally(() =>
+        workload.stop(),
+      ),
+      ...observers.map((user) => workload.observe(user)),
+      ...users.flatMap((user) => [workload.use(user), workload.lock(user)]),
+    ])
+    const unsettled = await Promise.race([
+      workload.settle(users[0]).then(async () => void (await watching)),
+      sleep(RECOVERY_MS_MAX, 'the store does not serve again'),
+    ])
+    const untried = (['locks', 'changes'] as const).filter((name) => workload.counts[name] === 0)
+    if (!unsettled) for (const { control } of [...users, ...observers]) control.close()
+    return {
+      verdict: `${workload.counts.answered} operations on ${engine}, ${faults.kills} kills and ${faults.stops} stops`,
+      violations: [
+        ...workload.violations(),
+        ...untried.map((name) => `there were no ${name}`),
+        ...(unsettled ? [unsettled] : []),
+      ],
+      counts: { ...workload.counts, ...faults },
+    }
+  },
+}
+
+/** A member that ends by itself fails the run, because `rig.leader` waits for all. */
+async function disturb(
+  rig: ControlRig,
+  random: Prng,
+  lastsMs: number,
+): Promise<{ kills: number; stops: number }> {
+  const counts = { kills: 0, stops: 0 }
+  for (const endMs = performance.now() + lastsMs; performance.now() < endMs; ) {
+    await sleep(random.between(500, 5_000))
+    const [leader, any] = [await rig.leader(), random.pick(rig.members)]
+    const victims = new Set(
+      random.pick([[leader], [leader], [leader], [any], [any], [leader, any], rig.members]),
+    )
+    await Promise.all(
+      [...victims].map(async ({ process }) => {
+        const isKill = random.chance(0.5)
+        counts[isKill ? 'kills' : 'stops']++
+        await (isKill ? process.kill('SIGKILL') : process.signal('SIGSTOP'))
+        await sleep(random.between(50, 3_000))
+        await (isKill ? process.start() : process.signal('SIGCONT'))
+      }),
+    )
+  }
+  await rig.leader()
+  return counts
+}

@@ -1,0 +1,69 @@
+/** The files of deploy/, the Containerfile and a release, each judged by its own program. A part without its programs is named. */
+import { spawnSync } from 'node:child_process'
+import { globSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { messageOf } from '#lib/fault.ts'
+import { anvilPath, ETCD } from '#test/support/needs.ts'
+import { wordFlag } from '#tools/flags.ts'
+import { ROOT } from '#tools/release/bundle.ts'
+import { buildAndStartImage } from './deploy/image.ts'
+import { applyManifests, runPods } from './deploy/kubernetes.ts'
+import { makeRelease } from './deploy/release.ts'
+import type { Fire, FireOptions } from './chaos.ts'
+
+const PARTS: Record<string, { programs: readonly string[]; run(dir: string): unknown }> = {
+  systemd: { programs: ['systemd-analyze'], run: verifyUnits },
+  image: { programs: ['buildah'], run: buildAndStartImage },
+  manifests: { programs: ['kube-apiserver', 'kubectl', ETCD], run: applyManifests },
+  release: { programs: ['cargo'], run: makeRelease },
+  pods: { programs: [anvilPath() ?? 'anvil'], run: runPods },
+}
+
+export const fire: Fire = {
+  name: 'deploy',
+  summary: 'systemd verifies the units, buildah builds and starts the image, Kubernetes takes the manifests',
+  flags: ['only'],
+  missing(flags) {
+    const lacks = chosen(flags).map(([name]) => lacksOf(name))
+    return lacks.every(({ length }) => length > 0) ? `it needs ${lacks.flat().join(', ')}` : undefined
+  },
+  async run({ flags, say }) {
+    const [held, violations, missing]: [string[], string[], string[]] = [[], [], []]
+    for (const [name, part] of chosen(flags)) {
+      const absent = lacksOf(name)
+      missing.push(...absent)
+      if (absent.length > 0) continue
+      say(name)
+      const dir = mkdtempSync(join(tmpdir(), 'drover-deploy-'))
+      try {
+        await part.run(dir)
+        held.push(name)
+      } catch (thrown) {
+        violations.push(`${name}: ${messageOf(thrown)}`)
+      } finally {
+        rmSync(dir, { recursive: true, force: true })
+      }
+    }
+    return { verdict: held.join(', '), violations, missing, counts: { parts: held.length } }
+  },
+}
+
+function chosen(flags: FireOptions['flags']) {
+  const only = wordFlag(flags, 'only', Object.keys(PARTS))
+  return Object.entries(PARTS).filter(([name]) => name === (only ?? name))
+}
+
+function lacksOf(name: string): string[] {
+  const programs = PARTS[name]?.programs ?? []
+  const absent = programs.filter((program) => spawnSync(program, ['--help']).error !== undefined)
+  const isDirty = name === 'release' && spawnSync('git', ['status', '--porcelain']).stdout.length > 0
+  return isDirty ? [...absent, 'a tree without uncommitted changes'] : absent
+}
+
+/** An unknown key is only a warning to systemd, so any line about a unit counts. */
+function verifyUnits(): void {
+  const units = globSync(join(ROOT, 'deploy', 'systemd', '*.service'))
+  const { status, stderr } = spawnSync('systemd-analyze', ['verify', ...units], { encoding: 'utf8' })
+  if (status !== 0 || stderr.includes('drover-')) throw new Error(stderr)
+}

@@ -1,0 +1,38 @@
+/** Makes the files of a release from the present commit, and reads them as their receiver would. */
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { createHash } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { ownRelease } from '#cli/shared/release.ts'
+import { ROOT } from '#tools/release/bundle.ts'
+
+interface Bill {
+  readonly components: readonly { readonly name: string; readonly purl: string }[]
+}
+interface Provenance {
+  readonly binaries: readonly { readonly file: string; readonly moduleSha256: string }[]
+}
+
+export function makeRelease(dir: string): void {
+  const run = (command: string, ...words: readonly string[]): unknown =>
+    execFileSync(command, words, { cwd: dir, stdio: 'pipe' })
+  const name = `drover-${ownRelease()}`
+  const read = (...path: readonly string[]): Buffer => readFileSync(join(dir, ...path))
+  run(process.execPath, join(ROOT, 'tools', 'release.ts'), '--out', dir)
+  run('sha256sum', '--check', '--strict', 'SHA256SUMS')
+  run('tar', 'xzf', `${name}.tgz`)
+
+  const { binaries } = JSON.parse(String(read(`${name}.provenance.json`))) as Provenance
+  assert.equal(binaries.length, 2)
+  for (const { file, moduleSha256 } of binaries)
+    assert.equal(createHash('sha256').update(read('package', file)).digest('hex'), moduleSha256, file)
+
+  const { components } = JSON.parse(String(read(`${name}.cdx.json`))) as Bill
+  const names = components.map((component) => component.name)
+  for (const shipped of ['lmdb', 'revm-interpreter']) assert.ok(names.includes(shipped), `no ${shipped}`)
+  assert.ok(!names.includes('esbuild'), 'the bill names a development package')
+  const licences = String(read('package', 'dist', 'third-party-licences.txt'))
+  for (const crate of components.filter(({ purl }) => purl.startsWith('pkg:cargo/')))
+    assert.ok(licences.includes(`\n${crate.name} `), `no licence of ${crate.name}`)
+}

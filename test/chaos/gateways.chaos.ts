@@ -1,0 +1,200 @@
+/**
+ * Three gateways behind HAProxy in round robin, four replicas, Kafka, two masters and a control store of three. Clients
+ * ask as fast as they can while processes are killed, paused and upgraded, and the chain is reorganised. Before that,
+ * the same clients ask the two geth nodes of the masters behind the same balancer, and no process fails.
+ */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { holdMsAtMost, holdsAt, startFront, type TestFront } from '#test/e2e/cluster/front.ts'
+import { CHANGING_ACCOUNT } from '#test/e2e/cluster/geth-rig.ts'
+import { grows } from '#test/e2e/cluster/judge.ts'
+import { makeLaterRelease } from '#test/e2e/cluster/later-release.ts'
+import { type KafkaRig, keepLogs, openKafkaRig } from '#test/e2e/cluster/rig.ts'
+import type { DroverProcess } from '#test/support/drover-process.ts'
+import { startHaproxy } from '#test/support/haproxy.ts'
+import { needs } from '#test/support/needs.ts'
+import { numberFlag, wholeFlag } from '#tools/flags.ts'
+import type { Verdict } from '#test/consistency/checker.ts'
+import { Clients, type ClientsOptions } from '#test/consistency/clients.ts'
+import type { Fire, FireOptions } from './chaos.ts'
+
+const BLOCK_MS = { fast: 250, slow: 2_000 }
+const REORG_EVERY_BLOCKS = 8
+const DEPTH_MAX = 5
+const BATCH_BALANCES = 60
+const QUICK_FAULTS = 3
+const PAUSE_MS = 2_500
+
+export const fire: Fire = {
+  name: 'gateways',
+  summary: 'clients hop between three gateways while processes fail, beside two geth behind HAProxy',
+  flags: ['answers', 'seconds', 'clients', 'geth-seconds', 'logs'],
+  checkFlags: parseFlags,
+  missing: () => needs('geth', 'kafka', 'haproxy').skip,
+  async run(options) {
+    const { quick, flags, say } = options
+    await using ends = new AsyncDisposableStack()
+    const rig = ends.adopt(await openKafkaRig({ blockTimeMs: BLOCK_MS.slow, blocks: 'light' }), (one) =>
+      one.close(),
+    )
+    await rig.cluster.gateway.process.stop()
+    const front = ends.use(await startFront([rig.cluster], { members: 3 }))
+    ends.defer(() => keepAllLogs(rig, front, flags['logs']))
+    const chain = ends.use(await growChain(rig))
+    const asking = {
+      reference: rig.reference.http,
+      account: CHANGING_ACCOUNT,
+      balances: BATCH_BALANCES,
+      clients: parseFlags({ quick, flags }).clients,
+    }
+    const geth = await askGeth(rig, chain, {
+      ...asking,
+      forMs: 1_000 * parseFlags({ quick, flags }).gethSeconds,
+    })
+    say(`two geth: ${summaryOf(geth)}`)
+
+    const balancer = ends.use(await startHaproxy(front.urls, rig.dir))
+    const clients = new Clients({ ...asking, urls: [balancer.url] })
+    chain.reorgs = 0
+    const { faults, wrongs } = await disturb({ rig, front, chain, clients }, options)
+    const ours = await clients.stop()
+    return {
+      verdict: `${faults} faults. Drover: ${summaryOf(ours)}. Two geth: ${summaryOf(geth)}`,
+      violations: [...ours.violations, ...wrongs],
+      counts: {
+        ...{
+          ...ours.counts,
+          faults,
+          reorgs: chain.reorgs,
+          holdMsMedianAtMost: holdMsAtMost(await holdsAt(front.urls), 0.5),
+        },
+        ...Object.fromEntries(Object.entries(geth.counts).map(([name, count]) => [`geth ${name}`, count])),
+      },
+    }
+  },
+}
+
+interface Chain extends AsyncDisposable {
+  blockMs: number
+  reorgs: number
+}
+
+async function growChain({ network }: KafkaRig): Promise<Chain> {
+  await network.quiet()
+  let isOver = false
+  const chain = { blockMs: BLOCK_MS.fast, reorgs: 0 }
+  const grow = async (): Promise<void> => {
+    for (let turn = 1; !isOver; turn++) {
+      const made =
+        turn % REORG_EVERY_BLOCKS === 0 ? network.reorg(1 + (chain.reorgs++ % DEPTH_MAX)) : network.block()
+      await Promise.all([made, sleep(chain.blockMs)])
+    }
+  }
+  const growing = grow()
+  return Object.assign(chain, {
+    [Symbol.asyncDispose]() {
+      isOver = true
+      return growing
+    },
+  })
+}
+
+async function askGeth(
+  { network, dir }: KafkaRig,
+  chain: Chain,
+  asking: Omit<ClientsOptions, 'urls'> & { forMs: number },
+): Promise<Verdict> {
+  using http = await startHaproxy(
+    network.clients.map(({ node }) => node.http),
+    dir,
+  )
+  using sockets = await startHaproxy(
+    network.clients.map(({ node }) => node.webSocket),
+    dir,
+  )
+  const clients = new Clients({
+    ...asking,
+    urls: [http.url],
+    webSocketUrls: [sockets.url.replace('http', 'ws')],
+  })
+  for (chain.blockMs of [BLOCK_MS.fast, BLOCK_MS.slow]) await sleep(asking.forMs / 2)
+  return clients.stop()
+}
+
+/** One fault after the other until there are enough answers, or the time is over. The first half has fast blocks. */
+async function disturb(
+  { rig, front, chain, clients }: { rig: KafkaRig; front: TestFront; chain: Chain; clients: Clients },
+  { quick, flags, say }: FireOptions,
+): Promise<{ faults: number; wrongs: string[] }> {
+  const wanted = parseFlags({ quick, flags }).answers
+  const { counts } = clients.checker
+  const all = await faultsOf(rig, front)
+  const wrongs: string[] = []
+  const [startMs, maxMs] = [performance.now(), 1_000 * parseFlags({ quick, flags }).seconds]
+  const progress = (): number => Math.max(counts.answers / wanted, (performance.now() - startMs) / maxMs)
+  let faults = 0
+  for (; progress() < 1 || faults < (quick ? QUICK_FAULTS : all.length); faults++) {
+    const [name, strike] = all[faults % all.length] as Fault
+    const before = counts.failed
+    chain.blockMs = progress() < 0.5 ? BLOCK_MS.fast : BLOCK_MS.slow
+    await strike(Math.floor(faults / all.length))
+    await Promise.all(front.urls.map((url) => grows(url, 2)))
+    const failed = counts.failed - before
+    const line = `${name}: ${failed} requests failed${failed > 0 ? ` (${clients.failure})` : ''}`
+    say(`${line}; ${counts.answers} answers, ${counts.stepsBack} steps back`)
+    // Only a gateway takes requests with it: those on its connections.
+    if (failed > 0 && !/gateway|coordinator/.test(name)) wrongs.push(line)
+  }
+  return { faults, wrongs }
+}
+
+type Fault = readonly [name: string, strike: (round: number) => Promise<unknown>]
+
+async function faultsOf({ cluster, dir }: KafkaRig, front: TestFront): Promise<readonly Fault[]> {
+  const release = await makeLaterRelease(join(dir, 'release'), 1)
+  const replicas = cluster.replicas.map(({ process }) => process)
+  const of = (all: readonly DroverProcess[], round: number) => all[round % all.length] as DroverProcess
+  const follower = async () => of(front.gateways, front.gateways.indexOf(await front.coordinator()) + 1)
+  const kill = (process: DroverProcess) => process.kill('SIGKILL').then(() => process.start())
+  const upgrade = (process: DroverProcess) => process.stop().then(() => process.from(release).start())
+  const pause = async (process: DroverProcess): Promise<void> => {
+    process.signal('SIGSTOP')
+    await sleep(PAUSE_MS)
+    process.signal('SIGCONT')
+  }
+  return [
+    ['kill a replica', (round) => kill(of(replicas, round))],
+    ['kill the coordinator', () => front.coordinator().then(kill)],
+    ['pause the coordinator', () => front.coordinator().then(pause)],
+    ['kill a master', (round) => kill(of(cluster.masters, round))],
+    ['pause another gateway', () => follower().then(pause)],
+    ['pause a replica', (round) => pause(of(replicas, round + 1))],
+    ['kill a member of the control store', (round) => kill(of(front.members, round))],
+    ['kill another gateway', () => follower().then(kill)],
+    ['pause a master', (round) => pause(of(cluster.masters, round + 1))],
+    ['upgrade the coordinator', () => front.coordinator().then(upgrade)],
+    ['pause a member of the control store', (round) => pause(of(front.members, round + 1))],
+    ['upgrade a replica', (round) => upgrade(of(replicas, round))],
+  ]
+}
+
+function summaryOf({ counts }: Verdict): string {
+  const { answers, requests, stepsBack, shownButUnknown, tornBatches } = counts
+  return `${answers} answers in ${requests} requests, ${stepsBack} steps back, ${shownButUnknown} blocks shown but unknown, ${tornBatches} torn batches`
+}
+
+function keepAllLogs(rig: KafkaRig, { gateways }: TestFront, dir: string | undefined): void {
+  if (dir === undefined) return
+  keepLogs(rig, dir)
+  for (const [i, { log }] of gateways.entries()) writeFileSync(join(dir, `g${i + 1}.log`), log)
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    clients: wholeFlag(flags, 'clients', 64),
+    gethSeconds: wholeFlag(flags, 'geth-seconds', quick ? 4 : 60),
+    answers: wholeFlag(flags, 'answers', quick ? 100_000 : 10_000_000),
+    seconds: numberFlag(flags, 'seconds', Infinity),
+  } as const
+}

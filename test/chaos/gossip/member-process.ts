@@ -1,0 +1,125 @@
+/** One process of `npm run test:chaos -- overlay`: the production member on real sockets, without a role beside it. */
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { createPrng } from '#lib/prng.ts'
+import { toHex } from '#lib/bytes.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createTransport } from '#io/node/net/transport.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { type Fields, silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { openScope } from '#lib/scope.ts'
+import { aggregate, holders } from '#gossip/membership/answers.ts'
+import { trending, trendOf } from '#gossip/membership/trending.ts'
+import { type Member, startMember } from '#gossip/member.ts'
+import { METHODS } from '#rpc/method-table.ts'
+
+/** Told whenever it changes. */
+export interface View {
+  readonly alive: readonly string[]
+  readonly failing: readonly string[]
+  readonly trends: number
+}
+export type Orders = typeof orders
+
+const n = Number(process.argv[2])
+const meter = createMeterRegistry()
+const real = createClock()
+const settingsAtMs: Record<string, number> = {}
+let aheadMs = 0
+let member: Member
+
+/** The same in all processes of a machine. */
+const machineMs = (): number => Number(process.hrtime.bigint()) / 1e6
+const count = (name: string): number =>
+  Number(new RegExp(`^drover_member_${name} (.*)`, 'm').exec(meter.render())?.[1])
+
+const orders = {
+  loaded: () => true,
+  async listen(host: string, contacts: string[]) {
+    const clock = { ...real, nowMs: () => real.nowMs() + aheadMs, wallMs: () => real.wallMs() + aheadMs }
+    const log = {
+      ...silent,
+      info: (_: string, fields?: Fields) => void (settingsAtMs[String(fields?.['value'])] = machineMs()),
+    }
+    const card = {
+      name: `${n}`,
+      role: 'replica',
+      cluster: 'fire',
+      state: n % 2 === 0 ? 'whole' : undefined,
+    } as const
+    member = await startMember(
+      {
+        listen: `${host}:0`,
+        contacts,
+        secret: 'the secret of this run',
+        card,
+        pulse: () => ({ head: n, generation: 3, load: n }),
+      },
+      { transport: createTransport(), clock, random: createRandom(), log, meter },
+      openScope('member'),
+    )
+    tellViews()
+    return member.knowledge.self
+  },
+  set(value: string) {
+    const atMs = machineMs()
+    member.set('avoid', value)
+    return atMs
+  },
+  vote: (against: string) => member.witness.vote(against),
+  async query(above: number) {
+    const answers = await member.query(2_000)
+    const known = member.knowledge.members()
+    return {
+      holders: holders(known, answers, { above, generation: 3 }).map(({ owner }) => owner),
+      sum: aggregate(known, answers, 'load')?.sum,
+    }
+  },
+  trend() {
+    const prng = createPrng(n)
+    const counted = (names: string[]) => new Map(names.map((name) => [name, prng.between(1, 999)]))
+    const contracts = Array.from({ length: 40 }, (_, i) => toHex(createPrng(i + n).bytes(20)))
+    member.knowledge.tell(
+      'trend',
+      trendOf({ methods: counted(Object.keys(METHODS)), contracts: counted(contracts) }),
+    )
+  },
+  /** Stops this process. When it goes on, its clocks show an hour more. */
+  sleep() {
+    process.kill(process.pid, 'SIGSTOP')
+    aheadMs += 3_600_000
+  },
+  report: () => ({
+    settingsAtMs,
+    neighbours: member.work.overlay.node.peers.active,
+    sentBytes: count('sent_bytes_total'),
+    copies: count('copies_total'),
+    tableBytes: member.knowledge.table.bytes,
+    cpuMs: (process.cpuUsage().user + process.cpuUsage().system) / 1_000,
+  }),
+  trending: () => JSON.stringify(trending(member.knowledge.members())),
+}
+
+function tellViews(): void {
+  let told = ''
+  member.watch(() => {
+    const known = member.knowledge.members()
+    const those = (wanted: string): string[] =>
+      known.flatMap(({ owner, health }) => (health === wanted ? owner : []))
+    const view: View = {
+      alive: those('alive'),
+      failing: those('failing'),
+      trends: known.filter(({ facts }) => facts.trend).length,
+    }
+    if (JSON.stringify(view) !== told) process.send?.({ view })
+    told = JSON.stringify(view)
+  })
+}
+
+installCommittedCore()
+process.on('disconnect', () => process.exit())
+process.on('message', ({ id, name, args }: { id: number; name: keyof Orders; args: never[] }) => {
+  void Promise.resolve((orders[name] as (...args: never[]) => unknown)(...args)).then((result) =>
+    process.send?.({ id, result }),
+  )
+})

@@ -1,0 +1,88 @@
+/**
+ * Measures how long users wait for a new block: from the first execution client that has it until the gateway
+ * shows it.
+ */
+import type { HeadWatch } from './head-watch.ts'
+import type { Hex } from '#test/e2e/geth/devnet.ts'
+import type { FedClient } from '#test/e2e/geth/fed-client.ts'
+import type { Network } from '#test/e2e/geth/network.ts'
+import type { FeedTimes } from './feed-times.ts'
+
+/** Allowed delay after a leader's death, in addition to one block time. */
+const GRACE_MS = 100
+
+/** Delays of one block, measured from the first client that had it. */
+interface Delay {
+  readonly ms: number
+  /** Until a client with a live master had the block. Before that, it could not be published. */
+  readonly toSurvivorMs: number
+  /** Until its frame was complete on the feed. The rest of `ms` is the delay of replicas and gateway. */
+  readonly toFeedMs: number
+}
+
+export interface Delays {
+  /** Median and maximum delay of the blocks since `fromMs`, as counts with this name. */
+  since(name: string, fromMs: number, watch: HeadWatch | undefined): Record<string, number>
+  /**
+   * The slowest block around a master's death. It covers blocks that clients had from one block time before
+   * the death on. For a block that is not shown yet, the delay up to now counts.
+   * @param dead the client of the master that died at `fromMs`
+   */
+  afterDeath(fromMs: number, dead: FedClient, watch: HeadWatch | undefined): Delay
+  ofDeaths(): Record<string, number>
+}
+
+const NONE: Delay = { ms: 0, toSurvivorMs: 0, toFeedMs: 0 }
+
+export function createDelays(network: Network, feed: FeedTimes, blockTimeMs: number): Delays {
+  const deaths: Delay[] = []
+  const earliest = (hash: Hex, clients: readonly FedClient[]): number =>
+    Math.min(...clients.map((client) => client.headAtMs.get(hash) ?? Infinity))
+  const since = (fromMs: number, survivors: readonly FedClient[], watch: HeadWatch | undefined): Delay[] => {
+    const nowMs = performance.now()
+    return network.chain.flatMap(({ number, hash }) => {
+      const hadAtMs = earliest(hash, network.clients)
+      if (hadAtMs < fromMs || hadAtMs > nowMs) return []
+      const after = (atMs: number | undefined): number =>
+        Math.max(0, Math.min(atMs ?? Infinity, nowMs) - hadAtMs)
+      const ms = after(watch?.seenAtMs[number])
+      const toSurvivorMs = Math.min(ms, after(earliest(hash, survivors)))
+      return [{ ms, toSurvivorMs, toFeedMs: after(feed.wholeAtMs.get(hash)) }]
+    })
+  }
+  return {
+    since(name, fromMs, watch) {
+      const all = since(fromMs, network.clients, watch).map(({ ms }) => ms)
+      return { [`${name}_delay_p50_ms`]: at(all, 0.5), [`${name}_delay_max_ms`]: at(all, 1) }
+    },
+    afterDeath(fromMs, dead, watch) {
+      const survivors = network.clients.filter((client) => client !== dead)
+      const [first = NONE, ...others] = since(fromMs - blockTimeMs, survivors, watch)
+      const slowest = others.reduce((a, b) => (b.ms > a.ms ? b : a), first)
+      deaths.push(slowest)
+      return slowest
+    },
+    ofDeaths() {
+      const all = deaths.map(({ ms }) => ms)
+      const ofSurvivors = deaths.map(({ ms, toSurvivorMs }) => ms - toSurvivorMs)
+      const over = (delays: readonly number[]): number =>
+        delays.filter((one) => one > blockTimeMs + GRACE_MS).length
+      return {
+        leader_deaths: deaths.length,
+        death_delay_p50_ms: at(all, 0.5),
+        death_delay_p90_ms: at(all, 0.9),
+        death_delay_max_ms: at(all, 1),
+        death_delays_over_goal: over(all),
+        survivor_delay_p50_ms: at(ofSurvivors, 0.5),
+        survivor_delay_max_ms: at(ofSurvivors, 1),
+        survivor_delays_over_goal: over(ofSurvivors),
+      }
+    },
+  }
+}
+
+/** A quantile of the delays: 0 is the smallest, 1 the largest. */
+function at(delays: readonly number[], part: number): number {
+  const sorted = delays.toSorted((a, b) => a - b)
+  return Math.round(sorted[Math.floor((sorted.length - 1) * part)] ?? 0)
+}

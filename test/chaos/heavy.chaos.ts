@@ -1,0 +1,298 @@
+/**
+ * Ten clients send the heaviest requests to the replicas without pause, while blocks arrive. They ask for
+ * long fee histories, wide log ranges, proofs of 1,024 slots and calls of 50 Mgas. Each must be answered
+ * correctly. No replica may be considered dead, and no light read may fail.
+ */
+import '#test/support/core.ts'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { constants, tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { devGenesis } from '#cli/dev/genesis.ts'
+import { readGenesis } from '#cli/shared/genesis-path.ts'
+import { toHex } from '#lib/bytes.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { lowerPriority } from '#io/node/thread/priority.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { openStore } from '#store/open-store.ts'
+import { M1 } from '#test/bench/m1/blocks.ts'
+import { type GeneratedFeed, generateFeed } from '#test/bench/m1/generated-feed.ts'
+import { type LoadOrder, type LoadReport, startLoad } from '#test/bench/load.ts'
+import { rootAfter } from '#test/bench/m1/root-after.ts'
+import { addressOf, slotKey } from '#test/bench/m1/world.ts'
+import { type Cluster, startCluster, UNCACHED } from '#test/support/cluster.ts'
+import { post, type RpcAnswer } from '#test/support/json-rpc.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { numberFlag, wholeFlag } from '#tools/flags.ts'
+import type { Fire } from './chaos.ts'
+
+const WORLD_SLOTS = 50_000
+const READY_MS = 300_000
+/** Bodies, receipts and logs of a block on mainnet. Few changes of state, because each replica and this process keep its trie. */
+const PROFILE = { ...M1, accounts: 60, slots: 90 }
+/** Mainnet's. */
+const BLOCK_MS = 12_000
+const LIGHT_EVERY_MS = 10
+const LOAD_CORE = 1
+/** A period of light reads only. If replicas are unresponsive even then, the machine is too busy. */
+const CALM_MS = 5_000
+const SLOTS = 1_024
+/** State of the block that is asked about stays within it. */
+const HORIZON = 512
+/** A retry of a client, which counts as a refusal. */
+const AGAIN_MS = 20
+
+export const fire: Fire = {
+  name: 'heavy',
+  summary:
+    'heavy requests of --clients N without pause for --seconds N, over --blocks N of M1, beside light reads',
+  flags: ['clients', 'seconds', 'blocks', 'replicas', 'block-ms'],
+  async run({ quick, flags, say }) {
+    const clients = wholeFlag(flags, 'clients', 10)
+    const seconds = numberFlag(flags, 'seconds', quick ? 15 : 60)
+    const blocks = wholeFlag(flags, 'blocks', quick ? 96 : 1_024)
+    const replicas = wholeFlag(flags, 'replicas', 4)
+    const blockMs = wholeFlag(flags, 'block-ms', BLOCK_MS)
+    const rig = await openRig({ blocks, replicas }, say)
+    // A process of its own: this one compares long answers, and would count its own delays.
+    const load = startLoad({ core: LOAD_CORE })
+    try {
+      const kinds = kindsAt(blocks)
+      const expected = await calmly(rig.cluster, kinds)
+      const { url } = rig.cluster.gateway
+      const evictionsBefore = await evictionsOf(url)
+      await load.run(lightReads(url, CALM_MS / 1_000))
+      const calm = (await evictionsOf(url)) - evictionsBefore
+      const counts = noCounts()
+      // Comparing long answers is work of the clients, which have machines of their own.
+      await lowerPriority(/./, constants.priority.PRIORITY_LOW)
+      const endMs = performance.now() + 1_000 * seconds
+      const [light] = await Promise.all([
+        load.run(lightReads(url, seconds)),
+        ...Array.from({ length: clients }, (_, i) =>
+          askOn(url, { kinds, expected, first: i, endMs }, counts),
+        ),
+        rig.grow(endMs, blockMs),
+      ])
+      const evictions = (await evictionsOf(url)) - evictionsBefore - calm
+      return report(counts, light, { clients, replicas, seconds, blocks, calm, evictions })
+    } finally {
+      await load.close()
+      await rig.close()
+    }
+  },
+}
+
+interface Kind {
+  readonly method: string
+  readonly params: readonly unknown[]
+}
+
+/** All at one block, so that the right answer stays the same. */
+function kindsAt(block: number): readonly Kind[] {
+  const at = `0x${block.toString(16)}`
+  const event = toHex(slotKey(0, 20))
+  const slots = Array.from({ length: SLOTS }, (_, i) => toHex(slotKey(0, i)))
+  // Counts down from 1,920,000, 26 gas a step: 49.9 Mgas.
+  const counting = { data: '0x63001d4c005b6001900380600557602a5f5260205ff3' }
+  return [
+    { method: 'eth_feeHistory', params: ['0x400', at, [10, 50, 90]] },
+    { method: 'eth_getLogs', params: [{ fromBlock: '0x1', toBlock: at, topics: [event] }] },
+    { method: 'eth_getProof', params: [toHex(addressOf(0)), slots, at] },
+    { method: 'eth_call', params: [counting, at] },
+  ]
+}
+
+interface Counts {
+  answered: number
+  refused: number
+  /** What refusals said, by method. */
+  readonly refusals: Set<string>
+  readonly wrong: string[]
+}
+
+const noCounts = (): Counts => ({
+  ...{ answered: 0, refused: 0, refusals: new Set<string>(), wrong: [] },
+})
+
+/** The answers of all replicas before the load starts. */
+async function calmly({ replicas }: Cluster, kinds: readonly Kind[]): Promise<readonly string[]> {
+  const answers: string[] = []
+  for (const { method, params } of kinds) {
+    const texts = new Set<string>()
+    for (const { url } of replicas) texts.add(await textOf(url, { method, params }))
+    const [text] = texts
+    if (text === undefined || texts.size > 1 || text.includes('"error"'))
+      throw new Error(`${method}: replicas say ${[...texts].map((one) => one.slice(0, 300)).join(' or ')}`)
+    answers.push(text)
+  }
+  return answers
+}
+
+async function textOf(url: string, { method, params }: Kind): Promise<string> {
+  return (await post(url, { jsonrpc: '2.0', id: 1, method, params })).text()
+}
+
+async function askOn(
+  url: string,
+  asks: {
+    readonly kinds: readonly Kind[]
+    readonly expected: readonly string[]
+    readonly first: number
+    readonly endMs: number
+  },
+  counts: Counts,
+): Promise<void> {
+  const { kinds, expected, first, endMs } = asks
+  for (let turn = first; performance.now() < endMs; turn++) {
+    const which = turn % kinds.length
+    const kind = kinds[which] as Kind
+    const text = await textOf(url, kind)
+    if (text === expected[which]) counts.answered++
+    else if (isRefusal(text)) {
+      counts.refused++
+      counts.refusals.add(`${kind.method}: ${text}`)
+      await sleep(AGAIN_MS)
+    } else counts.wrong.push(`${kind.method}: ${text.slice(0, 300)}`)
+  }
+}
+
+function isRefusal(text: string): boolean {
+  const { error } = JSON.parse(text) as RpcAnswer
+  return error !== undefined && [-32002, -32005].includes(error.code)
+}
+
+function lightReads(url: string, seconds: number): LoadOrder {
+  const params = [toHex(addressOf(1)), 'latest']
+  const bodies = [JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'eth_getBalance', params })]
+  const { hostname, port } = new URL(url)
+  return {
+    host: hostname,
+    port: Number(port),
+    connections: 1,
+    bodies,
+    pauseMs: LIGHT_EVERY_MS,
+    until: { seconds },
+  }
+}
+
+async function evictionsOf(url: string): Promise<number> {
+  const text = await (await fetch(`${url}/metrics`)).text()
+  return Number(/^drover_gateway_evictions_total (\d+)$/m.exec(text)?.[1] ?? 0)
+}
+
+function report(
+  { answered, refused, refusals, wrong }: Counts,
+  light: LoadReport,
+  shape: Readonly<Record<'clients' | 'replicas' | 'seconds' | 'blocks' | 'calm' | 'evictions', number>>,
+) {
+  const p99Ms = Math.round(light.p99Ms * 10) / 10
+  const violations = [...wrong]
+  if (answered === 0) violations.push('no heavy request was answered')
+  const { calm, evictions } = shape
+  if (calm === 0) {
+    if (refused > 0) violations.push(`${refused} heavy requests were refused: ${[...refusals].join(', ')}`)
+    if (light.failures > 0)
+      violations.push(`${light.failures} light reads failed, the first: ${light.firstFailure}`)
+    if (evictions > 0) violations.push(`${evictions} times a replica was taken for dead`)
+  }
+  return {
+    verdict: `${answered} heavy requests answered; eth_getBalance p99 ${p99Ms} ms`,
+    violations,
+    missing: calm === 0 ? [] : [`time for this: replicas were silent ${calm} times beside light reads alone`],
+    counts: {
+      ...shape,
+      answered,
+      refused,
+      wrong: wrong.length,
+      light: light.requests,
+      lightFailed: light.failures,
+      p99Ms,
+    },
+  }
+}
+
+interface Rig {
+  readonly cluster: Cluster
+  /** Further blocks until then. */
+  grow(endMs: number, blockMs: number): Promise<void>
+  close(): Promise<void>
+}
+
+/** A feed of M1 whose state roots are right, and replicas at its end. */
+async function openRig(
+  { blocks, replicas }: { readonly blocks: number; readonly replicas: number },
+  say: (line: string) => void,
+): Promise<Rig> {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-heavy-'))
+  const genesisFile = join(dir, 'genesis.json')
+  writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))
+  const kv = openLmdb({ path: join(dir, 'roots'), mode: 'writer', durable: false })
+  const feed = feedOver(kv, readGenesis(genesisFile))
+  const close = async (): Promise<void> => {
+    await kv.close()
+    rmSync(dir, { recursive: true, force: true })
+  }
+  try {
+    const cluster = await startCluster({
+      ...UNCACHED,
+      ...{ client: 'ws://127.0.0.1:9', genesisFile, masters: 0, replicas, horizon: HORIZON },
+      // A slow machine must not decide: calls may take as long as a gateway waits.
+      replicaOptions: ['--trie', '--call-time-max', '30s'],
+      onFeed: (log) => log.append([feed.generation]),
+    })
+    const log = await cluster.openFeed()
+    for (let i = 0; i < blocks; i++) await log.append(feed.next())
+    await log.close()
+    say(`${blocks} blocks are on the feed`)
+    await waitFor(
+      'the gateway to serve the last block',
+      READY_MS,
+      async () =>
+        (await textOf(cluster.gateway.url, { method: 'eth_blockNumber', params: [] })).includes(
+          `"0x${blocks.toString(16)}"`,
+        ) || undefined,
+    )
+    say('all replicas are at its end')
+    return {
+      cluster,
+      grow: (endMs, blockMs) => growUntil(cluster, feed, { endMs, blockMs }),
+      async close() {
+        await cluster.stop()
+        await close()
+      },
+    }
+  } catch (thrown) {
+    await close()
+    throw thrown
+  }
+}
+
+function feedOver(kv: ReturnType<typeof openLmdb>, genesis: ReturnType<typeof readGenesis>): GeneratedFeed {
+  const compress = createZstd()
+  const store = openStore(kv, { compress, trie: true })
+  const { config, header } = genesis
+  store.initialise(
+    { cluster: 'bench', chainId: config.chainId, genesisHash: header.hash, generation: 1, feed: 'roots' },
+    genesis,
+  )
+  return generateFeed(genesis, PROFILE, {
+    rootOf: rootAfter(kv, compress),
+    made: (frame) => void store.commit((writer) => writer.apply(frame)),
+    slots: WORLD_SLOTS,
+  })
+}
+
+async function growUntil(
+  cluster: Cluster,
+  feed: GeneratedFeed,
+  { endMs, blockMs }: { readonly endMs: number; readonly blockMs: number },
+): Promise<void> {
+  const log: RecordLog = await cluster.openFeed()
+  while (performance.now() < endMs) {
+    await log.append(feed.next())
+    await sleep(Math.min(blockMs, Math.max(0, endMs - performance.now())))
+  }
+  await log.close()
+}

@@ -1,0 +1,168 @@
+/** The attacks of the hostile run. Each sends so many requests to one process, and judges the answers. */
+import { messageOf } from '#lib/fault.ts'
+import type { Prng } from '#lib/prng.ts'
+import { createHostile, type HostileRequest, wrongAnswer } from './hostile-bodies.ts'
+import type { HostileCall, HostileCalls } from './hostile-calls.ts'
+import { openHostileSocket } from './hostile-socket.ts'
+import { LastAnswered, openRaw, sendMutatedHead } from './raw-http.ts'
+
+export interface Siege {
+  readonly url: string
+  readonly prng: Prng
+  readonly calls: HostileCalls
+  readonly violations: string[]
+  readonly count: (name: string) => void
+}
+
+const CONNECTIONS = 48
+/** Requests in flight on one connection of HTTP. */
+const PIPELINE = 4
+/** Attempts for a request whose connection closed after the refusal of an earlier request. */
+const ATTEMPTS_MAX = 20
+/** Each message that is not JSON costs a WebSocket, and the system has too few ports for all of them. */
+const NOT_JSON_CHANCE = 0.03
+/** More than one connection may have. */
+const SUBSCRIPTIONS_PER_FLOOD = 6_000
+const SUBSCRIBING_AT_ONCE = 100
+const BOMBS_AT_ONCE = 4
+const TRY_AGAIN_LATER = 1013
+
+export async function overHttp(
+  requests: number,
+  { url, prng, calls, violations, count }: Siege,
+): Promise<void> {
+  const port = Number(new URL(url).port)
+  const next = createHostile(prng.unit, calls.any)
+  let left = requests
+  await inParallel(CONNECTIONS, async () => {
+    let connection = openRaw(port)
+    const ask = async (request: HostileRequest, attempt = 1): Promise<void> => {
+      const current = connection
+      try {
+        const { status, contentType, body } = await (await current).post(request.body, request.contentType)
+        const wrong = wrongAnswer(status, contentType, body, request.maySayNothing)
+        if (wrong !== undefined)
+          violations.push(`${wrong}: ${startOf(request.body)} → ${status} ${startOf(body)}`)
+        count(outcomeOf(body))
+      } catch (thrown) {
+        if (connection === current) connection = openRaw(port)
+        if (thrown instanceof LastAnswered && attempt < ATTEMPTS_MAX) await ask(request, attempt + 1)
+        else violations.push(`no answer (${messageOf(thrown)}): ${startOf(request.body)}`)
+      }
+    }
+    await inParallel(PIPELINE, async () => {
+      for (; left-- > 0; count('http')) await ask(next())
+    })
+    ;(await connection).close()
+  })
+}
+
+/** One message at a time on each WebSocket, because a malformed message has no id to find its answer by. */
+export async function overSockets(
+  requests: number,
+  { url, prng, calls, violations, count }: Siege,
+): Promise<void> {
+  const next = createHostile(prng.unit, calls.any)
+  const open = () => openHostileSocket(url, violations)
+  let left = requests
+  await inParallel(CONNECTIONS, async () => {
+    let [asking, telling] = [await open(), await open()]
+    for (; left-- > 0; count('sockets')) {
+      let request = next()
+      while (!request.isJson && !prng.chance(NOT_JSON_CHANCE)) request = next()
+      if (request.maySayNothing) {
+        if (!telling.isOpen()) telling = await open()
+        telling.send(request.body)
+        continue
+      }
+      const answer = await asking.ask(request.body)
+      if (typeof answer === 'string') count(outcomeOf(answer))
+      else violations.push(`no answer (closed with ${answer}): ${startOf(request.body)}`)
+      if (typeof answer === 'string' && !answer.includes('"code":-32700')) continue
+      asking.close()
+      asking = await open()
+    }
+    for (const socket of [asking, telling]) socket.close()
+  })
+}
+
+/** Each connection subscribes beyond its limit, and vanishes without a word. */
+export async function subscriptions(
+  requests: number,
+  { url, calls, violations, count }: Siege,
+): Promise<void> {
+  for (let left = requests; left > 0; ) {
+    const socket = await openHostileSocket(url, violations)
+    const until = Math.max(0, left - SUBSCRIPTIONS_PER_FLOOD)
+    await inParallel(SUBSCRIBING_AT_ONCE, async () => {
+      for (; left > until && socket.isOpen(); count('subscriptions')) {
+        left--
+        const answer = await socket.ask(textOf(calls.subscription()))
+        if (typeof answer === 'string') count(`subscription_${outcomeOf(answer)}`)
+        else if (answer !== TRY_AGAIN_LATER)
+          violations.push(`a flood of subscriptions was closed with ${answer}`)
+      }
+    })
+    socket.close()
+  }
+}
+
+/** Over HTTP and a WebSocket in turns. */
+export async function bombs(requests: number, { url, calls, violations, count }: Siege): Promise<void> {
+  const byHttp = async (text: string): Promise<string> => {
+    const connection = await openRaw(Number(new URL(url).port))
+    const { status, contentType, body } = await connection
+      .post(Buffer.from(text), 'application/json')
+      .finally(connection.close)
+    const wrong = wrongAnswer(status, contentType, body, false)
+    if (wrong !== undefined) throw new Error(wrong)
+    return body
+  }
+  const bySocket = async (text: string): Promise<string> => {
+    const socket = await openHostileSocket(url, violations)
+    const answer = await socket.ask(text)
+    socket.close()
+    if (typeof answer === 'number') throw new Error(`closed with ${answer}`)
+    return answer
+  }
+  let left = requests
+  await inParallel(BOMBS_AT_ONCE, async () => {
+    for (; left-- > 0; count('bombs')) {
+      const text = textOf(calls.bomb())
+      await (left % 2 === 0 ? byHttp : bySocket)(text).then(
+        (answer) => count(`bomb_${outcomeOf(answer)}`),
+        (thrown) => violations.push(`no valid answer (${messageOf(thrown)}): ${text}`),
+      )
+    }
+  })
+}
+
+export async function mutatedHeads(heads: number, { url, prng, violations, count }: Siege): Promise<void> {
+  let left = heads
+  await inParallel(CONNECTIONS, async () => {
+    for (; left-- > 0; count('heads')) {
+      const status = await sendMutatedHead(Number(new URL(url).port), prng.unit)
+      if (status < 0) violations.push('an answer that does not begin like HTTP')
+      if (status === 500) violations.push('a head was answered with 500')
+    }
+  })
+}
+
+/** For the counts, which show that the requests are not all refused at the door. */
+function outcomeOf(answer: string): string {
+  const [found, code] = /"result"|"error":\{"code":(-?\d+)/.exec(answer) ?? []
+  if (found === undefined) return 'other'
+  return code === undefined ? 'result' : `error_${code}`
+}
+
+function inParallel(lanes: number, run: () => Promise<void>): Promise<unknown> {
+  return Promise.all(Array.from({ length: lanes }, run))
+}
+
+function textOf(call: HostileCall): string {
+  return JSON.stringify({ jsonrpc: '2.0', id: 1, ...call })
+}
+
+function startOf(body: Uint8Array | string): string {
+  return Buffer.from(body.slice(0, 400)).toString()
+}

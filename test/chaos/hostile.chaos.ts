@@ -1,0 +1,223 @@
+/**
+ * Sends a million hostile requests over HTTP and WebSockets to a replica and a gateway: malformed ones, extreme
+ * parameters for each method, bombs, floods of subscriptions, and mutated HTTP heads besides. No process or thread
+ * dies, memory is bounded, every answer is valid JSON-RPC, and another client's light reads go on.
+ */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { type Hex, keccak256 } from 'viem'
+import { messageOf } from '#lib/fault.ts'
+import { createPrng } from '#lib/prng.ts'
+import { HOLDERS, startTokenChain, type TokenChain } from '#test/e2e/clients/token-chain.ts'
+import type { DroverProcess } from '#test/support/drover-process.ts'
+import { post } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { wholeFlag } from '#tools/flags.ts'
+import type { Fire, FireOptions } from './chaos.ts'
+import { bombs, mutatedHeads, overHttp, overSockets, type Siege, subscriptions } from './hostile-attacks.ts'
+import { createHostileCalls } from './hostile-calls.ts'
+import { anonymousBytes } from './rig.ts'
+
+/** They run at the same time. A bomb costs as much as thousands of the others. */
+const SHARES = [
+  [overHttp, 0.45],
+  [overSockets, 0.45],
+  [subscriptions, 0.1],
+  [bombs, 0.0003],
+] as const
+const ROUNDS = 8
+/** Violations that are printed after a round. */
+const SAID_MAX = 5
+const MIB = 1024 * 1024
+const PEAK_BYTES_MAX = 1_024 * MIB
+/**
+ * Allowed growth of each part of a process's memory, from the first half of the rounds to the last two. Objects
+ * include filters, which are kept for ten minutes. A thread lets its EVMs grow by 128 MiB before it drops them
+ * (io/node/memory/idle-release.ts). The sum is not judged, because V8's spare pages come and go, 110 MiB a thread.
+ */
+const GROWTH_BYTES_MAX = { objects: 64 * MIB, EVMs: 128 * MIB, malloc: 64 * MIB }
+type Part = keyof typeof GROWTH_BYTES_MAX
+const PARTS = Object.keys(GROWTH_BYTES_MAX) as Part[]
+const ARENA_BYTES = 64 * MIB
+const SETTLE_MS = 1_000
+/** A process returns freed pages every five seconds (io/node/memory/allocator.ts). */
+const TRIMMED_MS = 6_000
+const BLOCK_PAUSE_MS = 6_000
+const READ_EVERY_MS = 250
+/** Libraries try about as often. */
+const READ_ATTEMPTS_MAX = 4
+
+interface Target {
+  readonly name: string
+  readonly url: string
+  readonly process: DroverProcess
+  peakBytes: number
+  /** Its memory after each round and a collection of garbage, in bytes. */
+  readonly settled: Record<Part | 'all', number>[]
+}
+
+export const fire: Fire = {
+  name: 'hostile',
+  summary:
+    'hostile requests over HTTP and WebSockets at a replica and a gateway (--requests N, --heads N, --seed N)',
+  flags: ['requests', 'heads', 'seed'],
+  checkFlags: parseFlags,
+  missing: () => needs('geth').skip,
+  async run({ quick, flags, say }) {
+    const { requests, heads, seed } = parseFlags({ quick, flags })
+    say(`seed ${seed}`)
+    // Each bomb runs until its gas ends, also on a busy machine.
+    const replicaOptions = ['--call-time-max', '60s']
+    await using chain = await collecting(() => startTokenChain({ replicas: 1, replicaOptions }))
+    const violations: string[] = []
+    const counts: Record<string, number> = { seed }
+    const count = (name: string): void => void (counts[name] = (counts[name] ?? 0) + 1)
+    const { gateway, replicas, master } = chain.cluster
+    const targets = Object.entries({ gateway, replica: replicas[0] ?? gateway }).map(
+      ([name, target]): Target => ({ ...target, name, peakBytes: 0, settled: [] }),
+    )
+    const watch = setInterval(() => {
+      for (const target of targets.filter(({ process }) => process.isRunning))
+        target.peakBytes = Math.max(target.peakBytes, anonymousBytes(target.process.pid))
+    }, READ_EVERY_MS)
+    try {
+      const prng = createPrng(seed)
+      const part = (all: number): number => Math.ceil(all / ROUNDS / targets.length)
+      for (let round = 1; round <= ROUNDS; round++)
+        for (const { name, url, process, settled } of targets) {
+          const known = violations.length
+          const siege = { url, prng, violations, count, calls: createHostileCalls(prng, hashesOf(chain)) }
+          const attacks = SHARES.map(([attack, share]) => attack(part(requests * share), siege))
+          await liveThrough(Promise.all([...attacks, mutatedHeads(part(heads), siege)]), chain, siege)
+          const bytes = await collect(process, round)
+          settled.push(bytes)
+          const parts = PARTS.map((part) => `${part} ${mib(bytes[part])}`).join(', ')
+          say(
+            `${name}, round ${round} of ${ROUNDS}: ${mib(bytes.all)} (${parts}), ${violations.length} violations`,
+          )
+          violations.slice(known, known + SAID_MAX).forEach(say)
+        }
+      await chain.grow()
+      await chain.served()
+    } catch (thrown) {
+      violations.unshift(`the run broke off: ${messageOf(thrown)}`)
+    }
+    clearInterval(watch)
+    const processes = [master, ...targets.map(({ process }) => process)]
+    violations.unshift(...processes.flatMap(failuresOf), ...targets.flatMap(excessOf))
+    const peaks = targets.map(({ name, peakBytes }) => `the ${name} took at most ${mib(peakBytes)}`)
+    const sent = ['http', 'sockets', 'subscriptions', 'bombs'].reduce(
+      (sum, name) => sum + (counts[name] ?? 0),
+      0,
+    )
+    const verdict = `${sent} requests and ${counts['heads']} heads beside ${counts['light_reads']} light reads; ${peaks.join(', ')}`
+    return { verdict, violations, counts }
+  },
+}
+
+/** The processes that `start` starts obey `collect`. */
+async function collecting<T>(start: () => Promise<T>): Promise<T> {
+  process.env['NODE_OPTIONS'] = `--expose-gc --import=${join(import.meta.dirname, 'collect-on-signal.ts')}`
+  try {
+    return await start()
+  } finally {
+    delete process.env['NODE_OPTIONS']
+  }
+}
+
+/** @returns the bytes that the process holds after a collection */
+async function collect(target: DroverProcess, round: number): Promise<Target['settled'][number]> {
+  await sleep(SETTLE_MS)
+  process.kill(target.pid as number, 'SIGURG')
+  await sleep(TRIMMED_MS)
+  const lines = [...target.log.matchAll(new RegExp(`collection ${round} leaves (\\d+) (\\d+) bytes`, 'g'))]
+  if (lines.length === 0) throw new Error(`the ${target.args[0]} did not report its memory`)
+  const sum = (group: number): number => lines.reduce((all, line) => all + Number(line[group]), 0)
+  return { all: anonymousBytes(target.pid), objects: sum(1), EVMs: sum(2), malloc: arenaBytes(target.pid) }
+}
+
+/**
+ * The used pages of glibc's arenas. The first is the heap. Each other one begins at a multiple of its size, and its
+ * unused rest is the next mapping. The memory of an EVM can begin at such an address too, but it reserves 8 GiB.
+ */
+function arenaBytes(pid: number | undefined): number {
+  const smaps = readFileSync(`/proc/${pid}/smaps`, 'utf8')
+  const mappings = [...smaps.matchAll(/^(\w+)-(\w+) (.*)[^]*?^Anonymous: +(\d+)/gm)].map((found) => ({
+    ...{ start: Number(`0x${found[1]}`), end: Number(`0x${found[2]}`) },
+    ...{ isHeap: found[3]?.endsWith('[heap]'), bytes: Number(found[4]) * 1_024 },
+  }))
+  const ends = new Set(mappings.map(({ end }) => end))
+  return mappings
+    .filter(({ start, isHeap }) => isHeap || (start % ARENA_BYTES === 0 && ends.has(start + ARENA_BYTES)))
+    .reduce((sum, { bytes }) => sum + bytes, 0)
+}
+
+/** Of the newest block and its transactions. */
+function hashesOf({ blocks }: TokenChain): readonly string[] {
+  return blocks
+    .slice(-1)
+    .flatMap(({ hash, payload }) => [
+      hash,
+      ...(payload['transactions'] as Hex[]).map((raw) => keccak256(raw)),
+    ])
+}
+
+/** While the attacks run, the chain grows and another client reads a balance. */
+async function liveThrough(
+  attacks: Promise<unknown>,
+  chain: TokenChain,
+  { url, violations, count }: Siege,
+): Promise<void> {
+  const body = { jsonrpc: '2.0', id: 1, method: 'eth_getBalance', params: [HOLDERS[0], 'latest'] }
+  let isOver = false
+  const read = async (): Promise<void> => {
+    for (let failures = 0; !isOver; await sleep(READ_EVERY_MS)) {
+      const asked = post(url, body, { 'x-forwarded-for': '192.0.2.1' })
+      const answer = await asked.then((response) => response.text()).catch(messageOf)
+      failures = answer.includes('"result":"0x') ? 0 : failures + 1
+      count(failures === 0 ? 'light_reads' : 'light_reads_repeated')
+      if (failures === READ_ATTEMPTS_MAX) violations.push(`a light read failed ${failures} times: ${answer}`)
+    }
+  }
+  const grow = async (): Promise<void> => {
+    // On a busy machine a call to geth may time out. The next block takes its place.
+    for (; !isOver; await sleep(BLOCK_PAUSE_MS))
+      count(
+        await chain.grow().then(
+          () => 'blocks',
+          () => 'blocks_failed',
+        ),
+      )
+  }
+  await Promise.all([attacks.finally(() => (isOver = true)), read(), grow()])
+}
+
+function excessOf({ name, peakBytes, settled }: Target): readonly string[] {
+  if (peakBytes > PEAK_BYTES_MAX) return [`the ${name} took ${mib(peakBytes)}`]
+  return PARTS.flatMap((part) => {
+    const bytes = settled.map((round) => round[part])
+    const growthBytes = Math.min(...bytes.slice(-2)) - Math.max(...bytes.slice(0, ROUNDS / 2))
+    return growthBytes > GROWTH_BYTES_MAX[part]
+      ? [`the ${name} grew (${part}): ${bytes.map(mib).join(', ')}`]
+      : []
+  })
+}
+
+function failuresOf({ args: [name], isRunning, log }: DroverProcess): readonly string[] {
+  if (!isRunning) return [`the ${name} ended:\n${log.slice(-1_000)}`]
+  const lines = log.match(/(?:a request|a call|thread).{0,20} (?:failed|ended).*/g) ?? []
+  return [...new Set(lines)].map((line) => `the ${name} logged: ${line.slice(0, 400)}`)
+}
+
+function mib(bytes = 0): string {
+  return `${Math.round(bytes / MIB)} MiB`
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    requests: wholeFlag(flags, 'requests', quick ? 10_000 : 1_000_000),
+    heads: wholeFlag(flags, 'heads', quick ? 600 : 50_000),
+    seed: wholeFlag(flags, 'seed', Math.floor(Math.random() * 2 ** 32), 0),
+  } as const
+}

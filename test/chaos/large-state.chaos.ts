@@ -1,0 +1,154 @@
+/**
+ * A replica whose state is five times as large as the memory of its control group. The state is a real geth's, with
+ * made-up slots between the real ones, so answers can be compared. Full blocks come while slots are read.
+ */
+import { execFileSync } from 'node:child_process'
+import { readFileSync, renameSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { createPrng } from '#lib/prng.ts'
+import { bytesOnDisk, dataFile, PAGE_BYTES } from '#store/lmdb/data-file.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { reading } from '#io/storage/key-value.ts'
+import { addRange, beginCopy, copiedPacks, rangeIn } from '#store/base-state/copy.ts'
+import { type CopyMark, readMark } from '#store/base-state/copy-mark.ts'
+import { type Entry, isEnd, nextHash } from '#store/base-state/entries.ts'
+import { type PoolMember, startPool, untilWhole } from '#test/e2e/geth/attached/pool.ts'
+import { type LivingRig, startLivingRig } from '#test/e2e/geth/attached/rig.ts'
+import { result, resultsOf } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+import type { Fire } from './chaos.ts'
+import { groupsMissing, openMemoryGroup } from './memory-group.ts'
+
+const MEMORY_BYTES = 512 << 20
+const ACCOUNTS = 100_000
+const SLOTS = 3 * ACCOUNTS
+const BLOCK_TIME_MS = 12_000
+/** As long as an address. */
+const VALUE = new Uint8Array(20).fill(1)
+const SLOT_BYTES = 58
+const BATCH = 100
+
+export const fire: Fire = {
+  name: 'large-state',
+  summary: 'a replica with a state of five times its memory applies full blocks and answers from the disk',
+  flags: [],
+  missing: () => needs('geth').skip ?? groupsMissing(),
+  async run({ quick, say }) {
+    await using stack = new AsyncDisposableStack()
+    const group = openMemoryGroup('large-state', MEMORY_BYTES)
+    stack.defer(group.remove)
+    const rig = await startLivingRig({
+      accounts: ACCOUNTS,
+      slots: SLOTS,
+      seed: 1,
+      history: 4,
+      finalityLag: 2,
+      payments: 150,
+    })
+    stack.defer(rig.stop)
+    const pool = await startPool(rig.socket)
+    stack.defer(pool.stop)
+    const replica = await pool.replica('r1', '--copy-state', '--copy-load', '100')
+    await untilWhole(replica)
+    await replica.process.stop()
+    const path = join(replica.dataPath, 'copy')
+    const slots = await inflate(path, Math.ceil((5 * MEMORY_BYTES) / SLOT_BYTES / SLOTS))
+    say(`${slots} slots in ${Math.round(bytesOnDisk(path) / 2 ** 20)} MiB`)
+    await replica.process.inGroup(group.procs).start()
+
+    const rounds = []
+    for (let round = 0; round < (quick ? 2 : 10); round++) {
+      const [servedMs, read] = await Promise.all([serveBlock(rig, replica), readSlots(rig, replica, round)])
+      rounds.push({ servedMs, ...read })
+      say(JSON.stringify(rounds.at(-1)))
+    }
+    const counts = {
+      storeToMemory: bytesOnDisk(path) / MEMORY_BYTES,
+      bytesPerSlot: bytesOnDisk(path) / slots,
+      slowestBlockMs: Math.max(...rounds.map(({ servedMs }) => servedMs)),
+      // The first round also reads the index.
+      pagesPerSlot:
+        rounds.slice(1).reduce((sum, { pagesPerSlot }) => sum + pagesPerSlot, 0) / (rounds.length - 1),
+      wrong: rounds.reduce((sum, { wrong }) => sum + wrong, 0),
+      kills: group.kills(),
+    }
+    const checks = {
+      'the state is too small': counts.storeToMemory < 5,
+      'a block was not served before the next one': counts.slowestBlockMs > BLOCK_TIME_MS,
+      'a slot took more than one page from the disk': !quick && counts.pagesPerSlot > 1.1,
+      'a slot was wrong': counts.wrong > 0,
+      'the kernel killed the replica': counts.kills > 0,
+    }
+    const violations = Object.entries(checks).flatMap(([what, isSo]) => (isSo ? what : []))
+    return { verdict: `${slots} slots in ${MEMORY_BYTES >> 20} MiB of memory`, violations, counts }
+  },
+}
+
+/** Gives each slot `times` neighbours, and drops the copy from the system's cache. Returns the number of slots. */
+async function inflate(path: string, times: number): Promise<number> {
+  const small = openLmdb({ path, mode: 'reader', durable: true })
+  const large = openLmdb({ path: `${path}.large`, mode: 'writer', durable: true })
+  const mark = reading(small, readMark) as CopyMark
+  let slots = 0
+  for (let from = beginCopy(large, mark.since).next; !isEnd(from); ) {
+    const range = rangeIn(
+      reading(small, (tx) => copiedPacks(tx, mark, { from, packsMax: 8 })),
+      from,
+    )
+    const entries = range.entries.flatMap((entry) =>
+      entry.slot.length === 0 ? entry : withNeighbours(entry, times),
+    )
+    addRange(large, { ...range, entries }, mark)
+    slots += entries.filter(({ slot }) => slot.length > 0).length
+    from = range.to
+  }
+  await Promise.all([small.close(), large.close()])
+  rmSync(path, { recursive: true })
+  renameSync(`${path}.large`, path)
+  execFileSync('dd', [`if=${dataFile(path)}`, 'iflag=nocache', 'count=0', 'status=none'])
+  return slots
+}
+
+/** Their hashes follow right behind that of the entry. */
+function withNeighbours(entry: Entry, times: number): Entry[] {
+  const all = [entry]
+  for (let { slot } = entry; all.length <= times; )
+    all.push({ account: entry.account, slot: (slot = nextHash(slot)), value: VALUE })
+  return all
+}
+
+/** Milliseconds from the block's announcement to the client until the replica serves it. */
+async function serveBlock({ network }: LivingRig, { url }: PoolMember): Promise<number> {
+  await network.block()
+  const startMs = performance.now()
+  const isServed = async () =>
+    Number(await result(url, 'eth_blockNumber')) === network.chain.length || undefined
+  await waitFor('the block', 10 * BLOCK_TIME_MS, isServed)
+  return Math.round(performance.now() - startMs)
+}
+
+/** Reads a tenth of the keepers' slots in random order. No slot is read in two rounds, so none comes from a cache. */
+async function readSlots({ world, twin }: LivingRig, { url, process }: PoolMember, round: number) {
+  const prng = createPrng(round)
+  const calls = Array.from({ length: (world.keepers * world.slotsEach) / 10 }, (_, i) => {
+    const slot = world.keeperSlot(10 * Math.floor(i / world.keepers) + round)
+    return {
+      order: prng.unit(),
+      call: ['eth_getStorageAt', [world.keeper(i % world.keepers), slot, '0x4']] as const,
+    }
+  })
+    .sort((a, b) => a.order - b.order)
+    .map(({ call }) => call)
+  const diskBytes = (): number =>
+    Number(/^read_bytes: (\d+)/m.exec(readFileSync(`/proc/${process.pid}/io`, 'utf8'))?.[1])
+  await waitFor('the replica', 60_000, async () => (await fetch(`${url}/ready`)).ok || undefined)
+  const before = diskBytes()
+  let wrong = 0
+  for (let at = 0; at < calls.length; at += BATCH) {
+    const batch = calls.slice(at, at + BATCH)
+    const [ours, theirs] = await Promise.all([resultsOf(url, batch), resultsOf(twin, batch)])
+    wrong += ours.filter((value, i) => value !== theirs[i]).length
+  }
+  return { wrong, pagesPerSlot: (diskBytes() - before) / PAGE_BYTES / calls.length }
+}

@@ -1,0 +1,29 @@
+/** Runs test/e2e/chains/op-stack.ts. */
+import { messageOf } from '#lib/fault.ts'
+import { needs } from '#test/support/needs.ts'
+import { wholeFlag } from '#tools/flags.ts'
+import type { Fire, FireOptions } from './chaos.ts'
+
+export const fire: Fire = {
+  name: 'op-stack',
+  summary:
+    'clusters follow a real op-geth from Bedrock to Jovian, through deposits, failures and reorganisations',
+  flags: ['blocks', 'seed'],
+  checkFlags: parseFlags,
+  missing: () => needs('op-geth').skip,
+  async run({ quick, flags, say }) {
+    const counts = { blocks: parseFlags({ quick, flags }).blocks, seed: flags['seed'] ?? '1' }
+    const { playOpStack } = await import('#test/e2e/chains/op-stack.ts')
+    const violations = await playOpStack(counts, say).then(
+      () => [],
+      (thrown: unknown) => [messageOf(thrown)],
+    )
+    return { verdict: `${counts.blocks} blocks of op-geth`, violations, counts }
+  },
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    blocks: wholeFlag(flags, 'blocks', quick ? 70 : 1_000, 70),
+  } as const
+}

@@ -1,0 +1,186 @@
+/** Sixty real members on this machine, through each use of the overlay with its fault. It judges times too. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { messageOf } from '#lib/fault.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { wholeFlag, wordFlag } from '#tools/flags.ts'
+import type { Fire } from './chaos.ts'
+import { Remote } from './gossip/remote.ts'
+
+const WAIT_MS = 40_000
+const TREND_MS = 12_000
+
+interface Stage {
+  readonly living: [Remote, Remote, ...Remote[]]
+  readonly host: string
+  readonly facts: number
+  /** Notes a figure, and a violation if it is above `most`. */
+  note(name: string, value: number, most?: number): void
+}
+
+export const fire: Fire = {
+  name: 'overlay',
+  summary: 'members join at once, tell facts, lie, pause, and a third of them is killed',
+  flags: ['members', 'host'],
+  async run({ quick, flags, say }) {
+    const members = wholeFlag(flags, 'members', quick ? 20 : 60, 9)
+    const host = wordFlag(flags, 'host', ['127.0.0.1', '[::1]']) ?? '127.0.0.1'
+    const [counts, violations, all] = [{} as Record<string, number>, [] as string[], [] as Remote[]]
+    const note: Stage['note'] = (name, value, most = Number.POSITIVE_INFINITY) => {
+      counts[name] = Number(value.toFixed(3))
+      say(`${name}: ${counts[name]}`)
+      if (!(value <= most)) violations.push(`${name} is ${counts[name]}, above ${most}`)
+    }
+    const killAll = (): void => all.forEach(({ child }) => child.kill('SIGKILL'))
+    process.once('exit', killAll) // a stopped process does not notice the end of its parent
+    try {
+      for (let n = 0; n < members; n++) await (all[n] = new Remote(n)).order('loaded')
+      const stage: Stage = { living: [...all] as Stage['living'], host, facts: quick ? 20 : 300, note }
+      for (const scene of [join, trends, facts, votes, away, killThird]) await scene(stage)
+    } catch (thrown) {
+      violations.push(messageOf(thrown))
+    } finally {
+      killAll()
+    }
+    return { verdict: `${members} processes on ${host}`, violations, counts }
+  },
+}
+
+async function join({ living, host, note }: Stage): Promise<void> {
+  const [first, ...others] = living
+  first.address = await first.order('listen', host, [])
+  for (const one of others) one.address = await one.order('listen', host, [first.address])
+  note('joinedMs', await untilAgreed(living), 2_000)
+  await sleep(3_000)
+}
+
+/** All frames count, keep-alives too. A full push sends the whole table to each neighbour each second. */
+async function trends({ living, note }: Stage): Promise<void> {
+  const before = await reportsOf(living)
+  const over = sleep(TREND_MS).then(() => reportsOf(living))
+  const agreed = timeUntil('all trends', () => living.every(({ view }) => view.trends === living.length))
+  await Promise.all(living.map((one) => one.order('trend')))
+  note('trendsAgreedMs', await agreed, TREND_MS)
+  const after = await over
+  const grown = (of: 'sentBytes' | 'cpuMs'): number =>
+    sum(after.map((one) => one[of])) - sum(before.map((one) => one[of]))
+  const pushed = sum(
+    after.map(({ tableBytes, neighbours }) => (tableBytes * neighbours.length * TREND_MS) / 1_000),
+  )
+  note('bytesOfFullPush', grown('sentBytes') / pushed, living.length >= 60 ? 1 / 20 : 1)
+  note('bytesPerMemberAndSecond', (1_000 * grown('sentBytes')) / TREND_MS / living.length)
+  note('percentOfACorePerMember', (100 * grown('cpuMs')) / TREND_MS / living.length)
+  note(
+    'differentRankings',
+    new Set(await Promise.all(living.map((one) => one.order('trending')))).size - 1,
+    0,
+  )
+}
+
+/** Each fact is a soft setting, from one member after the other. Its time is that of the last member to have it. */
+async function facts({ living, facts, note }: Stage): Promise<void> {
+  const toldMs: number[] = []
+  for (let i = 0; i < facts; i++) {
+    toldMs.push(await (living[i % living.length] as Remote).order('set', `fact ${i}`))
+    await sleep(150)
+  }
+  await sleep(1_000)
+  const reports = await reportsOf(living)
+  const times = toldMs
+    .map(
+      (atMs, i) =>
+        Math.max(
+          ...reports.map(({ settingsAtMs }) => settingsAtMs[`fact ${i}`] ?? Number.POSITIVE_INFINITY),
+        ) - atMs,
+    )
+    .sort((a, b) => a - b)
+  note('factMedianMs', times[facts / 2] as number)
+  note('factP99Ms', times[Math.ceil(0.99 * facts) - 1] as number, 50)
+  note('factMostMs', times.at(-1) as number)
+  note(
+    'withoutLastSetting',
+    reports.filter(({ settingsAtMs }) => !(`fact ${facts - 1}` in settingsAtMs)).length,
+    0,
+  )
+}
+
+async function votes({ living, note }: Stage): Promise<void> {
+  const [{ address }, ...others] = living
+  for (let i = 0; i < 8; i++) await Promise.all([others[0].order('vote', address), sleep(250)])
+  note('evictedByOneLiar', accusedAmong(living), 0)
+  const evicted = timeUntil('the verdict', () => others.every(({ view }) => view.failing.includes(address)))
+  await Promise.all(others.slice(0, 3).map((one) => one.order('vote', address)))
+  note('evictedByThreeMs', await evicted, 2_000)
+}
+
+async function away({ living, note }: Stage): Promise<void> {
+  const [first, sleeper] = living
+  const before = await sleeper.order('report')
+  const others = living.filter((one) => one !== sleeper)
+  sleeper.order('sleep').catch(() => {}) // a later order tells of its end
+  const isUnlinked = async () =>
+    (await reportsOf(others)).every(({ neighbours }) => !neighbours.includes(sleeper.address))
+  note('pausedUnlinkedMs', await timeUntil('new links', isUnlinked), 1_000)
+  await untilAgreed(others)
+  await first.order('set', 'meanwhile')
+  await sleep(1_500)
+  sleeper.child.kill('SIGCONT')
+  const isLevel = async () =>
+    'meanwhile' in (await sleeper.order('report')).settingsAtMs && living.every((one) => one.sees(living))
+  note('levelAfterAnHourMs', await timeUntil('the sleeper to be level', isLevel))
+  note('copiesOtherThanOne', Math.abs((await sleeper.order('report')).copies - before.copies - 1), 0)
+}
+
+/** The killed members include the contact through which all others joined. */
+async function killThird({ living: all, note }: Stage): Promise<void> {
+  const living = all.filter(({ n }) => n % 3 !== 0)
+  for (const one of all) one.accused.clear()
+  for (const one of all) if (!living.includes(one)) one.child.kill('SIGKILL')
+  note('healedMs', await timeUntil('the overlay to heal', () => isHealed(living)), 3_000)
+  // Not during the repair: on two cores it leaves the asker too little time to take all answers.
+  const { holders, sum: load } = await all[1].order('query', 3)
+  note(
+    'holdersMissed',
+    living.filter(({ n, address }) => (n % 2 === 0 && n > 3) !== holders.includes(address)).length,
+    0,
+  )
+  note('sumStatedError', load?.error ?? Number.NaN)
+  note('sumTrueError', Math.abs(sum(living.map(({ n }) => n)) - (load?.value ?? Number.NaN)), load?.error)
+  await sleep(3_000)
+  note('aliveCalledDead', accusedAmong(living), 0)
+}
+
+/** All know who is dead, and symmetric links between the living join them all. */
+async function isHealed(living: readonly Remote[]): Promise<boolean> {
+  if (!living.every((one) => one.sees(living))) return false
+  const reports = await reportsOf(living)
+  const links = new Map(living.map(({ address }, i) => [address, reports[i]?.neighbours ?? []]))
+  const reached = new Set([living[0]?.address ?? ''])
+  for (const address of reached)
+    for (const peer of links.get(address) ?? []) {
+      if (!links.get(peer)?.includes(address)) return false
+      reached.add(peer)
+    }
+  return reached.size === living.length
+}
+
+function accusedAmong(living: readonly Remote[]): number {
+  return living.filter(({ address }) => living.some(({ accused }) => accused.has(address))).length
+}
+
+function untilAgreed(living: readonly Remote[]): Promise<number> {
+  return timeUntil('all to know who is alive', () => living.every((one) => one.sees(living)))
+}
+
+async function timeUntil(what: string, holds: () => boolean | Promise<boolean>): Promise<number> {
+  const startMs = performance.now()
+  await waitFor(what, WAIT_MS, async () => (await holds()) || undefined)
+  return Math.round(performance.now() - startMs)
+}
+
+function reportsOf(living: readonly Remote[]) {
+  return Promise.all(living.map((one) => one.order('report')))
+}
+
+function sum(values: readonly number[]): number {
+  return values.reduce((all, value) => all + value, 0)
+}

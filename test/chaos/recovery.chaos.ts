@@ -1,0 +1,214 @@
+/**
+ * A cluster from the genesis on two geth, with its snapshots on S3. Commands are killed and repeated, and the feed is
+ * trimmed. Then a master loses its folder and its client's, and one command brings both back without a consensus client.
+ */
+import assert from 'node:assert/strict'
+import { existsSync, globSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { compareChains, compareStates } from '#test/e2e/geth/compare.ts'
+import type { FedClient } from '#test/e2e/geth/fed-client.ts'
+import { TRIM_SECRET } from '#test/e2e/geth/attached/pool.ts'
+import { Network } from '#test/e2e/geth/network.ts'
+import { drover, killedWhen, shellCommandFor, untilLogged, WAIT_MS } from '#test/e2e/snapshot/commands.ts'
+import { startS3 } from '#test/e2e/snapshot/s3-server.ts'
+import { type Cluster, startCluster } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { makeBrokers } from '#test/support/kafka-broker.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+import type { Fire } from './chaos.ts'
+
+const MAIN = process.env['TEST_DROVER_MAIN'] ?? join(import.meta.dirname, '..', '..', 'src', 'cli', 'main.ts')
+
+interface Stage {
+  readonly network: Network
+  readonly cluster: Cluster
+  readonly place: readonly string[]
+  readonly stack: AsyncDisposableStack
+  readonly say: (line: string) => void
+}
+
+export const fire: Fire = {
+  name: 'recovery',
+  summary:
+    'killed snapshots and restores, a trimmed feed, and a master that has lost its machine with its client',
+  // `--feed kafka` takes a broker in place of the feed host.
+  flags: ['feed'],
+  missing: () => needs('geth', 's3').skip,
+  async run({ quick, flags, say }) {
+    await using stack = new AsyncDisposableStack()
+    const network = await Network.start({ clients: 1, blockTimeMs: 500, kind: 'ordinary' })
+    stack.defer(() => network.stop())
+    const cluster = await startCluster({
+      client: [network.builder.webSocket, `ipc:${network.clients[0]?.node.ipc}`],
+      ...{ genesisFile: network.net.genesisFile, masters: 2, replicas: 1 },
+      ...(flags['feed'] === 'kafka' && { feed: await startKafka(stack) }),
+      hostOptions: ['--segment-max', '64KiB', '--trim-secret', TRIM_SECRET],
+    })
+    stack.defer(cluster.stop)
+    const s3 = await startS3(cluster.dir)
+    stack.defer(s3.stop)
+    const stage = {
+      network,
+      cluster,
+      stack,
+      say,
+      place: ['--snapshots', s3.place, '--s3-endpoint', s3.endpoint],
+    }
+    const kills = await snapshotAndTrim(stage)
+    const counts = {
+      kills,
+      ...(await replaceMaster(stage, quick ? 10 : 100)),
+      compared: await replaceReplicas(stage),
+    }
+    const everything = [...stage.place, '--feed', cluster.feedAddress]
+    say(await drover('snapshot', 'list', ...everything))
+    for (const command of ['status', 'plan'])
+      say(await drover(command, '--gateway', cluster.gateway.url, ...everything))
+    return {
+      verdict: 'a master, its client and two replicas were replaced on a trimmed feed',
+      violations: [],
+      counts,
+    }
+  },
+}
+
+/** The cluster's replica is stopped all the time, so the feed drops what it needs. Returns the number of kills. */
+async function snapshotAndTrim({ network, cluster, place, say }: Stage): Promise<number> {
+  const { dir, feedAddress } = cluster
+  await network.block()
+  await untilAtHead(cluster.gateway.url, network)
+  await cluster.replicas[0]?.process.stop()
+  for (let i = 0; i < 40; i++) await network.block()
+  const common = [...place, '--feed', feedAddress]
+  const create = [
+    'snapshot',
+    'create',
+    ...common,
+    '--data',
+    join(dir, 'own'),
+    '--sync',
+    '--',
+    '--genesis',
+    network.net.genesisFile,
+  ]
+  const objects = (kind: string): number => globSync(join(dir, 'bucket', 'snapshots', kind, '*')).length
+  network.begin()
+  const kills = [await killedWhen(() => objects('chunks') > 1, ...create)]
+  await waitFor(
+    'the end of its replica',
+    WAIT_MS,
+    () => !existsSync(join(dir, 'own', 'replica.lock')) || undefined,
+  )
+  say(await drover(...create))
+  await network.quiet()
+  const restore = ['snapshot', 'restore', ...place, '--data', join(dir, 'restored'), '--trie']
+  kills.push(await killedWhen(() => existsSync(join(dir, 'restored', 'store', 'data.mdb')), ...restore))
+  say(await drover(...restore))
+  say(await drover('check', '--data', join(dir, 'restored')))
+  const trimmed = await drover(
+    'snapshot',
+    'retain',
+    ...common,
+    '--data',
+    dir,
+    '--retain-age',
+    '0s',
+    '--trim-secret',
+    TRIM_SECRET,
+  )
+  assert.match(trimmed, /^[1-9]\d* records are dropped/m)
+  return kills.filter(Boolean).length
+}
+
+async function replaceMaster({ network, cluster, place, stack, say }: Stage, blocks: number) {
+  const [client, old, port] = [
+    network.clients[0] as FedClient,
+    cluster.masters[1] as DroverProcess,
+    `${cluster.operators[1]}`,
+  ]
+  const { node } = client
+  const folder = [...place, '--client-data', node.settings.dir]
+  const start = ['--client-start', await shellCommandFor(() => node.start(), stack)]
+  const stop = [
+    '--client',
+    `ipc:${node.ipc}`,
+    '--client-stop',
+    await shellCommandFor(() => node.stop(), stack),
+  ]
+  assert.match((await DroverProcess.run('snapshot', 'client', ...folder)).output, /stop the client first/)
+  client.hold()
+  say(
+    await drover(
+      'maintain',
+      '--master',
+      port,
+      '--wait',
+      '1m',
+      '--',
+      process.execPath,
+      MAIN,
+      'snapshot',
+      'client',
+      ...folder,
+      ...stop,
+      ...start,
+    ),
+  )
+  await Promise.all([old.kill('SIGKILL'), node.stop('SIGKILL')])
+  for (const path of [node.settings.dir, join(cluster.dir, 'm2')]) rmSync(path, { recursive: true })
+  for (let i = 0; i < blocks; i++) await network.block()
+
+  const engine = ['--engine', `http://127.0.0.1:${node.ports.auth}`, '--engine-jwt', node.settings.jwtFile]
+  const master = new DroverProcess(...old.args, ...folder, ...start, ...engine)
+  stack.defer(() => master.stop())
+  const startedMs = performance.now()
+  await master.start()
+  await untilAtHead(node.http, network).catch(() => assert.fail(master.log))
+  const clientMs = Math.round(performance.now() - startedMs)
+  await waitFor('the master', WAIT_MS, async () => (await fetch(`${port}/ready`)).ok || undefined)
+  const masterMs = Math.round(performance.now() - startedMs)
+  // From now on, blocks can come from the new master only.
+  await cluster.master.stop()
+  client.release()
+  await network.block()
+  return { blocksBehind: blocks, clientMs, masterMs }
+}
+
+/** Returns the number of values that were compared with geth's. */
+async function replaceReplicas({ network, cluster, place, stack }: Stage): Promise<number> {
+  const { process: old, url } = cluster.replicas[0] as Cluster['replicas'][number]
+  const restored = old.args.with(old.args.indexOf('--data') + 1, join(cluster.dir, 'restored'))
+  const [withTrie, tooOld] = [
+    new DroverProcess(...restored, '--trie'),
+    new DroverProcess(...old.args, ...place),
+  ]
+  const head = network.chain.length
+  let compared = 0
+  for (const replica of [withTrie, tooOld]) {
+    await withTrie.stop()
+    stack.defer(() => replica.stop())
+    await replica.start()
+    await untilAtHead(url, network).catch(() => assert.fail(replica.log))
+    await compareChains(network.builder, url, 0, 12)
+    compared += await compareStates(network.builder, url, head - 1, head)
+  }
+  await untilLogged(tooOld, 'the feed has dropped what this folder needs')
+  return compared
+}
+
+async function startKafka(stack: AsyncDisposableStack): Promise<string> {
+  const { brokers, end } = await makeBrokers(1)
+  stack.defer(end)
+  await brokers[0]?.start()
+  return `kafka://${brokers[0]?.address}/recovery`
+}
+
+async function untilAtHead(url: string, { chain }: Network): Promise<void> {
+  await waitFor(
+    `${url} at the head`,
+    WAIT_MS,
+    async () => Number(await result(url, 'eth_blockNumber')) === chain.length || undefined,
+  )
+}

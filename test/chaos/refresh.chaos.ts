@@ -1,0 +1,186 @@
+/** `drover refresh` beside a living geth, under 64 clients on two gateways. It is killed twice, and run again. */
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { messageOf } from '#lib/fault.ts'
+import { type ControlRig, startControlRig } from '#test/e2e/control/rig.ts'
+import { type LivingRig, startLivingRig } from '#test/e2e/geth/attached/rig.ts'
+import { drover, killedWhen, shellCommandFor, WAIT_MS } from '#test/e2e/snapshot/commands.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+import type { Fire } from './chaos.ts'
+
+const CLIENTS = 64
+
+export const fire: Fire = {
+  name: 'refresh',
+  summary: 'a new generation takes over under 64 clients: no head goes back, and no request fails',
+  flags: [],
+  missing: () => needs('geth').skip,
+  async run({ quick, say }) {
+    await using stack = new AsyncDisposableStack()
+    const rig = await startLivingRig({
+      accounts: 200,
+      slots: 600,
+      seed: 'refresh',
+      history: 4,
+      finalityLag: 2,
+      payments: 1,
+    })
+    stack.defer(rig.stop)
+    const control = stack.use(await startControlRig('drover', { count: 1 }))
+    const [first, second] = [await generationOf(1, rig, control), await generationOf(2, rig, control)]
+    for (const { stop } of [first, second]) stack.defer(stop)
+    await drover('control', 'generation', 'add', first.feed, ...control.flags)
+    await first.start('one')
+    const urls = await startGateways([first, second], control, stack)
+    rig.network.begin()
+    const named = (number: string | undefined) => (number === '1' ? first : second)
+    const words = [
+      ...['refresh', ...control.flags, '--new-feed', second.feed],
+      ...['--start', await shellCommandFor(([number, cluster = '']) => named(number).start(cluster), stack)],
+      ...['--stop', await shellCommandFor(([number]) => named(number).stop(), stack)],
+    ]
+    const refresh = [...words, '--ready', second.url]
+    const clients = hammer(urls, rig)
+    stack.defer(clients.stop)
+    const kills = [await killedWhen(second.isRunning, ...refresh)]
+    const { output } = await DroverProcess.run(...words, '--ready', first.url)
+    if (!output.includes(`--ready: ${first.url} follows`))
+      clients.violations.push(`an old replica counted as ready: ${output}`)
+    const stricter = await DroverProcess.run(...refresh, '--agree', '2')
+    if (!stricter.output.includes('has this feed with --agree 1'))
+      clients.violations.push(`another --agree was not refused: ${stricter.output}`)
+    kills.push(await killedWhen((log) => /waiting:|gateways serve/.test(log), ...refresh))
+    say(await drover(...refresh))
+    const headAfter = clients.counts.head
+    await sleep(quick ? 5_000 : 15_000)
+    await clients.stop()
+    const { violations, counts } = clients
+    if (first.isRunning() || counts.head === headAfter)
+      violations.push('the new generation does not serve alone')
+    return {
+      verdict: `${counts.answers} answers to ${CLIENTS} clients`,
+      violations,
+      counts: { ...counts, kills: kills.filter(Boolean).length },
+    }
+  },
+}
+
+/** A feed host, a master, and a replica that copies the state. */
+async function generationOf(number: number, { socket }: LivingRig, { dir, flags }: ControlRig) {
+  const [feed, master, replica] = ['feed', 'm', 'r'].map(
+    (name) => `unix:${join(dir, `${name}${number}.link`)}`,
+  ) as [string, string, string]
+  const [port, masterPort] = [await freePort(), await freePort()]
+  const own = (id: string): string[] => [
+    '--id',
+    id + number,
+    '--data',
+    join(dir, id + number),
+    ...flags,
+    '--generation',
+    `${number}`,
+  ]
+  let processes: DroverProcess[] = []
+  let started: Promise<unknown> | undefined
+  const start = (cluster: string): Promise<unknown> => {
+    processes = [
+      [
+        'replica',
+        ...own('r'),
+        '--port',
+        `${port}`,
+        '--link',
+        replica,
+        '--masters',
+        master,
+        '--copy-state',
+        '--copy-load',
+        '100',
+        '--copy-disk-free',
+        '0',
+      ],
+      [
+        'master',
+        ...own('m'),
+        '--port',
+        `${masterPort}`,
+        '--link',
+        master,
+        '--client',
+        `ipc:${socket}`,
+        '--cluster',
+        cluster,
+      ],
+      ['feed', 'serve', '--data', join(dir, `feed${number}`), '--listen', feed],
+    ].map((words) => new DroverProcess(...words))
+    return Promise.all(processes.map((one) => one.start(WAIT_MS)))
+  }
+  return {
+    ...{ feed, master, replica, url: `http://127.0.0.1:${port}` },
+    start: (cluster: string) => (started ??= start(cluster)),
+    isRunning: () => processes.some(({ isRunning }) => isRunning),
+    stop: async () => void (await Promise.all(processes.map((one) => one.stop()))),
+  }
+}
+
+async function startGateways(
+  generations: readonly Record<'master' | 'replica', string>[],
+  { flags }: ControlRig,
+  stack: AsyncDisposableStack,
+): Promise<string[]> {
+  const links = (role: 'master' | 'replica'): string[] => [
+    `--${role}s`,
+    generations.map((one) => one[role]).join(),
+  ]
+  const urls: string[] = []
+  for (const id of ['g1', 'g2']) {
+    const port = await freePort()
+    const gateway = new DroverProcess(
+      'gateway',
+      '--id',
+      id,
+      '--port',
+      `${port}`,
+      ...flags,
+      ...links('master'),
+      ...links('replica'),
+    )
+    stack.defer(() => gateway.stop())
+    await gateway.start()
+    urls.push(`http://127.0.0.1:${port}`)
+  }
+  for (const url of urls) await waitFor('a head', WAIT_MS, () => result(url, 'eth_blockNumber'))
+  return urls
+}
+
+/** Each head must be at least the highest one that any client had seen before the request. */
+function hammer(urls: readonly string[], { world }: LivingRig) {
+  const [violations, counts] = [[] as string[], { answers: 0, head: 0, headsBack: 0, failed: 0 }]
+  let isOn = true
+  const round = async (turn: number): Promise<void> => {
+    const ask = (method: string, ...params: unknown[]) =>
+      result(urls[turn++ % urls.length] as string, method, params)
+    const [seen, head] = [counts.head, await ask('eth_blockNumber')]
+    if (Number(head) < seen) violations.push(`head ${Number(head)} after ${seen} (${++counts.headsBack})`)
+    counts.head = Math.max(counts.head, Number(head))
+    if ((await ask('eth_getBlockByNumber', head, false)) === null)
+      violations.push(`block ${head} was shown and is unknown`)
+    await ask('eth_getBalance', world.holder(turn % world.holders), 'latest')
+    counts.answers += 3
+  }
+  const all = Array.from({ length: CLIENTS }, async (_, turn) => {
+    while (isOn)
+      await round(turn++).catch((thrown: unknown) =>
+        violations.push(`${messageOf(thrown)} (${++counts.failed})`),
+      )
+  })
+  const stop = async (): Promise<void> => {
+    isOn = false
+    await Promise.all(all)
+  }
+  return { violations, counts, stop }
+}

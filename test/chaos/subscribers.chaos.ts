@@ -1,0 +1,148 @@
+/**
+ * Crowds of WebSockets subscribe to `newHeads` and `logs` at one gateway, while the chain grows and is reorganised.
+ * Each client must get exactly the events that geth sends, none before its block is served, and the gateway's memory
+ * is bounded. The delay from the served head to the client is printed beside its bar. It depends on the machine, so
+ * it does not change the verdict.
+ */
+import { readFileSync } from 'node:fs'
+import { pad } from 'viem'
+import type { GatewayStatus } from '#gateway/status/status.ts'
+import { HOLDERS, startTokenChain, TOKEN, type TokenChain } from '#test/e2e/clients/token-chain.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { wholeFlag } from '#tools/flags.ts'
+import type { Fire, FireOptions } from './chaos.ts'
+import { type Client, RawSubscribers } from './raw-subscribers.ts'
+
+const CROWDS = [
+  { clients: 1_000, barMs: 50 },
+  { clients: 10_000, barMs: 250 },
+]
+const RESIDENT_BYTES_MAX = 400e6
+/** Their events are judged and their delays printed, but they are not in the percentiles. */
+const WARM_UP_BLOCKS = 3
+const JOINING_AT_ONCE = 100
+const LISTEN_MS = 500
+const WAIT_MS = 60_000
+
+interface Rig {
+  readonly chain: TokenChain
+  readonly sockets: RawSubscribers
+  readonly crowd: readonly Client[]
+  /** One client of geth for each holder. */
+  readonly atGeth: readonly Client[]
+  readonly violations: string[]
+}
+
+export const fire: Fire = {
+  name: 'subscribers',
+  summary: '1,000 and 10,000 WebSockets with newHeads and logs at one gateway (--blocks N for each crowd)',
+  flags: ['blocks'],
+  checkFlags: parseFlags,
+  missing: () => needs('geth').skip,
+  async run({ quick, flags, say }) {
+    const { blocks } = parseFlags({ quick, flags })
+    await using chain = await startTokenChain({ replicas: 1 })
+    const { gateway } = chain.cluster
+    const sockets = new RawSubscribers()
+    const join = (url: string, place: number) => sockets.join(url, wishesOf(place))
+    const atGeth = await Promise.all(HOLDERS.map((_, place) => join(chain.geth.webSocket, place)))
+    const crowd: Client[] = []
+    const violations: string[] = []
+    const counts: Record<string, number> = { blocks }
+    const rig = { chain, sockets, crowd, atGeth, violations }
+    const lines: string[] = []
+    for (const { clients, barMs } of CROWDS) {
+      while (crowd.length < clients)
+        crowd.push(
+          ...(await Promise.all(Array.from({ length: JOINING_AT_ONCE }, (_, i) => join(gateway.url, i)))),
+        )
+      const delays: number[][] = []
+      for (let i = 0; i < WARM_UP_BLOCKS + blocks; i++) delays.push(await moveHead(0, rig))
+      await moveHead(2, rig)
+      say(
+        `${clients} clients, the first and the last of each block: ${delays.map((ms) => `${Math.round(Math.min(...ms))}–${Math.round(Math.max(...ms))}`)} ms`,
+      )
+      const sorted = Float64Array.from(delays.slice(WARM_UP_BLOCKS).flat()).sort()
+      const [p50 = 0, p99 = 0] = [0.5, 0.99].map((part) =>
+        Math.round(sorted[Math.floor(sorted.length * part)] ?? 0),
+      )
+      const bytes = peakResidentBytes(gateway.process.pid)
+      if (bytes > RESIDENT_BYTES_MAX)
+        violations.push(`the gateway took ${bytes} bytes for ${clients} clients`)
+      Object.assign(counts, {
+        [`p50_ms_${clients}`]: p50,
+        [`p99_ms_${clients}`]: p99,
+        [`bytes_${clients}`]: bytes,
+      })
+      lines.push(
+        `${clients} clients: ${Math.round(bytes / 1e6)} MB, p99 ${p99} ms, ${p99 < barMs ? 'under' : 'OVER'} ${barMs}`,
+      )
+    }
+    for (const { socket } of [...crowd, ...atGeth]) socket.destroy()
+    return { verdict: lines.join('; '), violations, counts }
+  },
+}
+
+/**
+ * Makes a block, or a reorganisation of this depth, and judges what each client hears.
+ * @returns the delay of each notification in milliseconds
+ */
+async function moveHead(
+  depth: number,
+  { chain, sockets, crowd, atGeth, violations }: Rig,
+): Promise<number[]> {
+  await sockets.record(depth === 0 ? chain.grow() : chain.reorg(depth), LISTEN_MS)
+  const expected = 2 + 2 * depth
+  await waitFor(`${expected} events at each client`, WAIT_MS, () =>
+    [...crowd, ...atGeth].every(({ inbox }) => inbox.length >= expected) ? true : undefined,
+  )
+  const servedMs = await servedSinceMs(chain.cluster.gateway.url)
+  const wanted = atGeth.map(({ inbox }) => eventsIn(inbox.splice(0)))
+  return crowd.flatMap(({ inbox }, place) => {
+    const heard = inbox.splice(0)
+    if (eventsIn(heard) !== wanted[place % wanted.length])
+      violations.push(`client ${place} heard ${eventsIn(heard)}`)
+    if (heard.some(({ atMs }) => atMs < servedMs))
+      violations.push(`client ${place} heard of a block too early`)
+    return heard.map(({ atMs }) => atMs - servedMs)
+  })
+}
+
+/** The earliest time at which the gateway can have begun to serve its head. So no delay is understated. */
+async function servedSinceMs(url: string): Promise<number> {
+  const ask = async (): Promise<number> => {
+    const askedMs = performance.now()
+    const { heads } = (await (await fetch(`${url}/status`)).json()) as GatewayStatus
+    return askedMs - (heads[0]?.ageMs ?? 0) - 1 // the age is rounded
+  }
+  return Math.max(await ask(), await ask(), await ask())
+}
+
+/** Heads first, because the order between two subscriptions is not fixed. */
+function eventsIn(inbox: Client['inbox']): string {
+  const results = inbox.map(({ text }) => JSON.parse(text).params.result)
+  const heads = results.flatMap(({ hash }) => hash ?? [])
+  const logs = results.flatMap(({ blockHash, logIndex, removed }) =>
+    blockHash ? [blockHash, logIndex, removed] : [],
+  )
+  return [...heads, ...logs].join()
+}
+
+/** The heads, and the transfers to one holder: one log in each block. */
+function wishesOf(place: number): readonly unknown[] {
+  return [
+    ['newHeads'],
+    ['logs', { address: TOKEN, topics: [null, null, pad(HOLDERS[place % HOLDERS.length] ?? '0x')] }],
+  ]
+}
+
+function peakResidentBytes(pid: number | undefined): number {
+  return Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) * 1_024
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    blocks: wholeFlag(flags, 'blocks', quick ? 10 : 60),
+  } as const
+}

@@ -1,0 +1,37 @@
+/** The scenes of test/e2e/geth/attached/independence.ts at full size. */
+import { messageOf } from '#lib/fault.ts'
+import { playIndependence } from '#test/e2e/geth/attached/independence.ts'
+import { needs } from '#test/support/needs.ts'
+import { wholeFlag, wordFlag } from '#tools/flags.ts'
+import type { Fire, FireOptions } from './chaos.ts'
+
+export const fire: Fire = {
+  name: 'whole-state',
+  summary: 'replicas copy the state of a living geth through kills and a gap, and then answer without it',
+  flags: ['accounts', 'kills', 'requests', 'finds-by'],
+  checkFlags: parseFlags,
+  missing: () => needs('geth').skip,
+  async run({ quick, flags, say }) {
+    const counts = parseFlags({ quick, flags })
+    const violations = await playIndependence(counts, async (name, scene) =>
+      say(`${name}: ${await scene()}`),
+    ).then(
+      () => [],
+      (thrown: unknown) => [messageOf(thrown)],
+    )
+    return {
+      verdict: `${counts.accounts} accounts, ${counts.requests} requests without the client`,
+      violations,
+      counts,
+    }
+  },
+}
+
+function parseFlags({ quick, flags }: Pick<FireOptions, 'quick' | 'flags'>) {
+  return {
+    accounts: wholeFlag(flags, 'accounts', quick ? 10_000 : 100_000),
+    kills: wholeFlag(flags, 'kills', quick ? 1 : 8),
+    requests: wholeFlag(flags, 'requests', quick ? 400 : 100_000),
+    findsBy: wordFlag(flags, 'finds-by', ['options', 'overlay']) ?? 'options',
+  } as const
+}

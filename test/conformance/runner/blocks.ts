@@ -1,0 +1,72 @@
+/** Executes recorded blocks and compares the results with their headers. */
+import { dirname, join } from 'node:path'
+import '#test/support/core.ts'
+import { commitToReceipts } from '#chain/block/roots.ts'
+import { blockDifference, type Difference, executionDifference } from '#chain/block/verify-block.ts'
+import { isActive } from '#chain/fork/rules.ts'
+import { headerDifference } from '#chain/header/header-rules.ts'
+import { ProvenState } from '#chain/proof/proven-state.ts'
+import { NO_ROWS } from '#chain/trie/state-trie.ts'
+import { deriveBlock, rootDifference } from '#evm/block/derive-block.ts'
+import { executeBlock } from '#evm/block/execute-block.ts'
+import { toHex } from '#lib/bytes.ts'
+import { messageOf } from '#lib/fault.ts'
+import { type Codes, readBlock, readCodes, type RecordedBlock } from './recorded-block.ts'
+import type { Counts, Verdict } from './run.ts'
+import { readRecord } from './chains/configs.ts'
+import { judgeRpcRecord, type RpcRecord } from './chains/rpc-records.ts'
+
+export function runBlocks(
+  { dir, files }: { readonly dir: string; readonly files: readonly string[] },
+  report: (file: string, verdict: Verdict) => void,
+): Counts {
+  const counts = { passed: 0, failed: 0, skipped: 0 }
+  const codes = new Map<string, Codes>()
+  for (const file of files) {
+    const verdict = judge(join(dir, file), codes)
+    counts[verdict.kind]++
+    report(file, verdict)
+  }
+  return counts
+}
+
+/** @param codes by folder, as far as they have been read */
+function judge(path: string, codes: Map<string, Codes>): Verdict {
+  try {
+    const dir = dirname(path)
+    const record = readRecord<RpcRecord>(path)
+    if (typeof record.block !== 'string') return judgeRpcRecord(record, dir)
+    const own = codes.get(dir) ?? readCodes(dir)
+    codes.set(dir, own)
+    const recorded = readBlock(path, own)
+    const { file, block, parent, rules } = recorded
+    const found =
+      differs('hash', file.hash, block.header.hash) ??
+      blockDifference(block) ??
+      (parent && headerDifference(block.header, parent, rules)) ??
+      resultDifference(recorded)
+    if (found === undefined) return { kind: 'passed' }
+    return { kind: 'failed', why: `${found.field}: expected ${found.expected}, computed ${found.computed}` }
+  } catch (thrown) {
+    return { kind: 'failed', why: messageOf(thrown) }
+  }
+}
+
+function resultDifference({ block, rules, witness, state }: RecordedBlock): Difference | undefined {
+  if (witness !== undefined && isActive(rules, 'cancun')) {
+    const derived = deriveBlock(block, rules, witness)
+    return 'difference' in derived ? derived.difference : undefined
+  }
+  const executed = executeBlock(block, rules, state, { trie: NO_ROWS })
+  if (executed.kind === 'refused') return differs('transactions', 'executable', executed.reason)
+  // Before Byzantium receipts hold state roots, which need the whole trie.
+  const found = isActive(rules, 'byzantium')
+    ? executionDifference(block, executed)
+    : (differs('gasUsed', `${block.header.gasUsed}`, `${executed.gasUsed}`) ??
+      differs('logsBloom', toHex(block.header.logsBloom), toHex(commitToReceipts(executed.receipts).bloom)))
+  return found ?? (state instanceof ProvenState ? rootDifference(block, state, executed.delta) : undefined)
+}
+
+function differs(field: string, expected: string, computed: string): Difference | undefined {
+  return expected === computed ? undefined : { field, expected, computed }
+}

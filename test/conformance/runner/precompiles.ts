@@ -1,0 +1,173 @@
+/** Runs precompiles in each way that this platform has, and compares the outcomes with those of WebAssembly alone. */
+import assert from 'node:assert/strict'
+import { readdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import '#test/support/core.ts'
+import type { Fork } from '#chain/fork/rules.ts'
+import { loadAddon, loadSecp256k1 } from '#cli/shared/core.ts'
+import { installNativeCode, type NativeCode, nativeCode } from '#wasm/core.ts'
+import { recoverAddress } from '#wasm/recover.ts'
+import { type CallOutcome, createCallRunner } from '#evm/call/call.ts'
+import { createWorld, type World } from '#evm/testing/world.ts'
+import { bigintFrom, bigintTo, concatBytes, fromHex, toHex } from '#lib/bytes.ts'
+import { unpaced } from '#lib/pace.ts'
+import { createPrng, type Prng } from '#lib/prng.ts'
+import type { Counts, Verdict } from './run.ts'
+
+interface Vector {
+  readonly Name: string
+  readonly Input: string
+  readonly Expected?: string
+  readonly Gas?: number
+  readonly ExpectedError?: string
+}
+
+/** The address of each precompile, and a fork with the gas prices of the vectors. */
+const PRECOMPILES: Record<string, readonly [address: number, fork: Fork]> = {
+  ecRecover: [0x01, 'cancun'],
+  modexp: [0x05, 'byzantium'],
+  modexp_eip2565: [0x05, 'berlin'],
+  modexp_eip7883: [0x05, 'osaka'],
+  bn256Add: [0x06, 'cancun'],
+  bn256ScalarMul: [0x07, 'cancun'],
+  bn256Pairing: [0x08, 'cancun'],
+  blake2F: [0x09, 'cancun'],
+  blake2f: [0x09, 'cancun'],
+  pointEvaluation: [0x0a, 'cancun'],
+  blsG1Add: [0x0b, 'prague'],
+  blsG1Mul: [0x0c, 'prague'],
+  blsG1MultiExp: [0x0c, 'prague'],
+  blsG2Add: [0x0d, 'prague'],
+  blsG2Mul: [0x0e, 'prague'],
+  blsG2MultiExp: [0x0e, 'prague'],
+  blsPairing: [0x0f, 'prague'],
+  blsMapG1: [0x10, 'prague'],
+  blsMapG2: [0x11, 'prague'],
+  p256Verify: [0x100, 'osaka'],
+}
+
+const ENOUGH_GAS = 1n << 50n
+/** Random inputs are made from vectors up to this cost, and run with twice as much gas at most. */
+const DRAWN_GAS_MAX = 80_000
+/** Of secp256k1 and BN254: each field's modulus and each group's order. */
+const EDGES = [
+  0xfffffffffffffffffffffffffffffffffffffffffffffffffffffffefffffc2fn,
+  0xfffffffffffffffffffffffffffffffebaaedce6af48a03bbfd25e8cd0364141n,
+  0x30644e72e131a029b85045b68181585d97816a916871ca8d3c208c16d87cfd47n,
+  0x30644e72e131a029b85045b68181585d2833e84879b9709143e1f593f0000001n,
+]
+
+export const WAYS: Readonly<Record<string, NativeCode | undefined>> = {
+  addon: loadAddon(),
+  secp256k1: loadSecp256k1(),
+}
+
+export interface Case {
+  readonly name: string
+  readonly address: number
+  readonly world: World
+  readonly input: Uint8Array
+  readonly gas: bigint
+  readonly vector?: Vector
+}
+
+export function vectorFiles(dir: string): string[] {
+  return readdirSync(dir).filter((name) => name.endsWith('.json'))
+}
+
+export function readCases(dir: string, file: string): Case[] {
+  const [address, fork] =
+    PRECOMPILES[file.replace(/^fail-|\.json$/g, '')] ??
+    assert.fail(`${file} belongs to an unknown precompile`)
+  const world = createWorld({}, fork)
+  return (JSON.parse(readFileSync(join(dir, file), 'utf8')) as Vector[]).map((vector) => ({
+    ...{ name: `${file} ${vector.Name}`, address, world, vector },
+    ...{ input: fromHex(`0x${vector.Input}`), gas: ENOUGH_GAS },
+  }))
+}
+
+interface Comparison {
+  readonly dir: string
+  readonly files: readonly string[]
+  readonly vectors: 'all' | 'cheap'
+  readonly inputs: number
+}
+
+/** The vectors, then `inputs` random changes of them. */
+export function comparePrecompiles(
+  { dir, files, inputs, vectors }: Comparison,
+  report: (name: string, verdict: Verdict) => void,
+): Counts {
+  const counts = { passed: 0, failed: 0, skipped: 0 }
+  const note = (name: string, verdict: Verdict): void => {
+    counts[verdict.kind]++
+    report(name, verdict)
+  }
+  for (const [name, way] of Object.entries(WAYS))
+    if (!way) note(name, { kind: 'skipped', why: 'it does not load here' })
+  const lists = files.map((file) => readCases(dir, file))
+  const cheap = lists.map((list) => list.filter(({ vector }) => (vector?.Gas ?? 0) <= DRAWN_GAS_MAX))
+  for (const one of (vectors === 'all' ? lists : cheap).flat()) note(one.name, judge(one))
+  // All ways recover signers, so that gets a fifth of the inputs.
+  const drawn = cheap.flatMap((list) => new Array<Case[]>(list[0]?.address === 1 ? 7 : 1).fill(list))
+  const prng = createPrng('precompiles')
+  for (let i = 0; i < inputs; i++)
+    note(`random input ${i}`, judge(changed(prng.pick(prng.pick(drawn)), prng)))
+  return counts
+}
+
+const runner = createCallRunner()
+
+export function callPrecompile({ address, world, input, gas }: Case): CallOutcome {
+  return runner.call({ to: bigintTo(BigInt(address), 20), input }, { ...world, gasMax: gas, pace: unpaced })
+}
+
+export function withNativeCode<T>(code: NativeCode | undefined, work: () => T): T {
+  const before = nativeCode()
+  installNativeCode(code)
+  try {
+    return work()
+  } finally {
+    installNativeCode(before)
+  }
+}
+
+function judge(one: Case): Verdict {
+  const run = () => [callPrecompile(one), one.address === 1 && signerOf(one.input)]
+  const expected = withNativeCode(undefined, run)
+  for (const [name, way] of Object.entries(WAYS)) {
+    if (way === undefined || (name === 'secp256k1' && one.address !== 1)) continue
+    if (isDeepStrictEqual(withNativeCode(way, run), expected)) continue
+    return {
+      kind: 'failed',
+      why: `${name} differs at ${one.address} with ${one.gas} gas for ${toHex(one.input)}`,
+    }
+  }
+  return { kind: 'passed' }
+}
+
+/** As for the sender of a transaction. */
+function signerOf(input: Uint8Array): Uint8Array | undefined {
+  const word = (i: number): bigint => bigintFrom(input.subarray(32 * i, 32 * i + 32))
+  return recoverAddress(bigintTo(word(0), 32), Number(word(1)) - 27, word(2), word(3))
+}
+
+function changed(one: Case, prng: Prng): Case {
+  const input = one.input.slice()
+  const at = prng.between(0, input.length)
+  const withWord = (word: Uint8Array): Uint8Array =>
+    concatBytes(input.subarray(0, at & ~31), word, input.subarray((at & ~31) + 32))
+  const change = prng.pick<() => Partial<Case>>([
+    () => ({ input: input.fill((input[at] ?? 0) ^ (1 << prng.between(0, 7)), at, at + 1) }),
+    () => ({ input: withWord(prng.bytes(32)) }),
+    // The last word is often a scalar, for which every value is valid.
+    () => ({ input: concatBytes(input.subarray(0, -32), prng.bytes(32)) }),
+    () => ({ input: withWord(bigintTo(prng.pick([1n, 28n, ...EDGES]) + BigInt(prng.between(-1, 1)), 32)) }),
+    () => ({ input: prng.chance(0.5) ? input.subarray(0, at) : concatBytes(input, prng.bytes(at % 64)) }),
+    () => ({ gas: BigInt(21_000 + 16 * input.length + prng.between(0, one.vector?.Gas ?? 0)) }),
+    // The hashes have no vectors.
+    () => ({ address: prng.pick([2, 3, one.address]), input: prng.bytes(input.length) }),
+  ])
+  return { ...one, gas: BigInt(2 * DRAWN_GAS_MAX), ...change() }
+}

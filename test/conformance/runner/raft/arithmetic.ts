@@ -1,0 +1,67 @@
+/** Plays the files about quorums and changes of membership. Their output is compared byte for byte. */
+import {
+  changed,
+  type ChangeRefusal,
+  type MembershipChange,
+  membersOf,
+  NO_MEMBERS,
+  reachedByQuorum,
+  tally,
+} from '#control/raft/membership.ts'
+import { type Progress, seated } from '#control/raft/progress.ts'
+import { type Case, valuesOf } from './cases.ts'
+import { membershipText, progressLines, readSeats } from './notation.ts'
+
+const OUTCOMES = { won: 'VoteWon', lost: 'VoteLost', open: 'VotePending' }
+const REFUSALS = {
+  joint: 'config is already joint',
+  notJoint: "can't leave a non-joint config",
+  noOldVoter: "can't make a zero-voter config joint",
+  noVoter: 'removed all voters',
+  severalVoters: 'more than one voter changed without entering joint config',
+} satisfies Record<ChangeRefusal, string>
+export const WAYS: Record<string, MembershipChange['way']> = {
+  simple: 'direct',
+  'enter-joint': 'enter',
+  'leave-joint': 'leave',
+}
+
+export function playQuorum(one: Case): string[] {
+  const idsOf = (name: string): number[] => valuesOf(one, name).map(Number).filter(Number.isInteger)
+  const halves = { voters: idsOf('cfg'), outgoing: idsOf('cfgj') }
+  const ids = [...new Set([...halves.voters, ...halves.outgoing])]
+  const said = valuesOf(one, one.verb === 'vote' ? 'votes' : 'idx').flatMap((word, i) =>
+    word === '_' ? [] : [[ids[i] ?? 0, word] as const],
+  )
+  if (one.verb === 'vote')
+    return [OUTCOMES[tally(halves, new Map(said.map(([id, word]) => [id, word === 'y'])))]]
+  const indexes = new Map(said.map(([id, word]) => [id, Number(word)]))
+  const indexOf = (id: number): number => indexes.get(id) ?? 0
+  const committed = String(reachedByQuorum(halves, indexOf)).replace('Infinity', '∞')
+  if (ids.length === 0) return [`<empty majority quorum>${committed}`]
+  ids.sort((a, b) => a - b)
+  const rows = ids.map((id) => {
+    const lower = ids.filter((other) => indexOf(other) < indexOf(id)).length
+    const bar = indexes.has(id) ? `${'x'.repeat(lower)}>` : '?'
+    return `${bar.padEnd(ids.length + 1)} ${String(indexOf(id)).padStart(5)}    (id=${id})`
+  })
+  return [`${' '.repeat(ids.length)}    idx`, ...rows, committed]
+}
+
+/** The log grows by one entry with each command. */
+export function createChangePlayer(): (one: Case) => string[] {
+  let membership = NO_MEMBERS
+  let progress = new Map<number, Progress>()
+  let lastIndex = -1
+  return (one) => {
+    lastIndex++
+    const way = valuesOf(one, 'autoleave')[0] === 'true' ? 'through' : WAYS[one.verb]
+    if (way === undefined) throw new Error('the command is unknown')
+    const after = changed(membership, { way, seats: readSeats(one.input) })
+    if (after === 'joint' && way === 'direct') return ["can't apply simple config change in joint config"]
+    if (typeof after === 'string') return [REFUSALS[after]]
+    membership = after
+    progress = seated(progress, membersOf(membership), lastIndex)
+    return [membershipText(membership), ...progressLines(progress, membership)]
+  }
+}

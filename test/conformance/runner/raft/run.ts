@@ -1,0 +1,49 @@
+/** Judges `protocol/raft` by the data-driven files of etcd-io/raft. A file's first command tells its kind. */
+import { readdirSync } from 'node:fs'
+import { messageOf } from '#lib/fault.ts'
+import type { Verdict } from '#test/conformance/runner/run.ts'
+import { createChangePlayer, playQuorum, WAYS } from './arithmetic.ts'
+import { type Case, readCases } from './cases.ts'
+import { Script } from './script.ts'
+
+/** Lines of the other implementation's logger. */
+const PROSE = /^(ok$|$|(DEBUG|INFO|WARN|ERROR) |raft: cannot step)/
+
+export function raftFiles(dir: string): string[] {
+  return readdirSync(dir, { recursive: true, encoding: 'utf8' })
+    .filter((file) => file.endsWith('.txt'))
+    .sort()
+}
+
+export function judgeRaftFile(text: string): Verdict {
+  const cases = readCases(text)
+  const verb = cases[0]?.verb
+  if (verb === undefined) return { kind: 'skipped', why: 'it has no command' }
+  if (verb === 'committed' || verb === 'vote') return judge(cases, playQuorum)
+  if (verb in WAYS) return judge(cases, createChangePlayer())
+  const script = new Script()
+  return judge(
+    cases.map((one) => ({ ...one, expected: meaningOf(one.expected) })),
+    (one) => meaningOf(script.play(one)),
+  )
+}
+
+function meaningOf(lines: readonly string[]): string[] {
+  return lines
+    .flatMap((line) => line.split('\n'))
+    .map((line) => line.trim())
+    .filter((line) => !PROSE.test(line))
+}
+
+function judge(cases: readonly Case[], play: (one: Case) => readonly string[]): Verdict {
+  for (const one of cases) {
+    try {
+      const lines = play(one)
+      const at = [...lines, undefined].findIndex((line, i) => line !== one.expected[i])
+      if (at >= 0) throw new Error(`expected "${one.expected[at] ?? ''}", got "${lines[at] ?? ''}"`)
+    } catch (thrown) {
+      return { kind: 'failed', why: `line ${one.line}, ${one.verb}: ${messageOf(thrown)}` }
+    }
+  }
+  return { kind: 'passed' }
+}

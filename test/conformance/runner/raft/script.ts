@@ -1,0 +1,166 @@
+/** Plays a conversation with a cluster, command by command, and says what happened in the suite's notation. */
+import { type MembershipChange, seatOf } from '#control/raft/membership.ts'
+import { propose } from '#control/raft/proposals.ts'
+import type { Proposal } from '#control/raft/replication.ts'
+import { type Case, operandsOf, valuesOf } from './cases.ts'
+import { progressLines, readSeats, ROLES, section } from './notation.ts'
+import { type Letter, letterOf, ScriptedMember } from './scripted-member.ts'
+
+const ROUNDS_MAX = 10_000
+const DROPPED = 'raft proposal dropped'
+
+export class Script {
+  readonly #members: ScriptedMember[] = []
+  #letters: Letter[] = []
+  #level = 'debug'
+
+  play(one: Case): string[] {
+    const lines = this.#tell(one) ?? this.#act(one)
+    const level = valuesOf(one, 'log-level')[0] ?? this.#level
+    return level.toLowerCase() === 'none' ? lines.filter((line) => line === DROPPED) : lines
+  }
+
+  /** Commands with output; undefined for the others. */
+  #tell(one: Case): string[] | undefined {
+    const [first, second = ''] = operandsOf(one)
+    switch (one.verb) {
+      case 'stabilize':
+        return this.#stabilize(first === undefined ? this.#members : operandsOf(one).map(this.#member))
+      case 'process-ready':
+        return this.#each(one, 'handling Ready', (member) => {
+          const lines = member.handleEffects()
+          return lines.length > 0 ? lines : ['<empty Ready>']
+        })
+      case 'process-append-thread':
+        return this.#each(one, 'processing append thread', (member) => member.work('append'))
+      case 'process-apply-thread':
+        return this.#each(one, 'processing apply thread', (member) => member.work('apply'))
+      case 'deliver-msgs':
+        return this.#deliverNamed(one)
+      case 'propose':
+      case 'propose-conf-change': {
+        const proposal = one.verb === 'propose' ? { data: second } : changeOf(one)
+        return typeof propose(this.#member(first).raft, proposal) === 'number' ? [] : [DROPPED]
+      }
+      case 'compact':
+        this.#member(first).compact(Number(second))
+        return this.#member(first).diskLines()
+      case 'raft-log':
+        return this.#member(first).diskLines()
+      case 'raft-state':
+        return this.#members.map(stateLine)
+      case 'status': {
+        const { role, membership, options } = this.#member(first).raft
+        return role.kind === 'leader' ? progressLines(role.progress, membership, options) : []
+      }
+      case 'send-snapshot': {
+        const { term, snapshot: mark } = this.#member(first).raft
+        const letter = letterOf({
+          from: Number(first),
+          to: Number(second),
+          term,
+          body: { kind: 'snapshot', mark },
+        })
+        this.#letters.push(letter)
+        return [letter.text]
+      }
+    }
+    return undefined
+  }
+
+  #act(one: Case): [] {
+    const [first = valuesOf(one, 'from')[0], second = valuesOf(one, 'to')[0]] = operandsOf(one)
+    const member = (): ScriptedMember => this.#member(first)
+    const tick = (times: number): void => {
+      for (let i = 0; i < times; i++) member().step({ kind: 'tick', chance: 0.99 })
+    }
+    const actions: Record<string, () => unknown> = {
+      'log-level': () => (this.#level = first ?? ''),
+      'add-nodes': () => {
+        for (let i = 0; i < Number(first); i++)
+          this.#members.push(
+            new ScriptedMember(this.#members.length + 1, one, (letter) => this.#letters.push(letter)),
+          )
+      },
+      campaign: () => member().step({ kind: 'campaign' }),
+      'forget-leader': () => member().step({ kind: 'forgetLeader' }),
+      'transfer-leadership': () => member().step({ kind: 'transfer', member: Number(second) }),
+      'report-unreachable': () => member().step({ kind: 'unreachable', member: Number(second) }),
+      'tick-heartbeat': () => tick(member().raft.options.heartbeatTicks),
+      'tick-election': () => tick(member().raft.options.electionTicks),
+      'set-randomized-election-timeout': () =>
+        (member().raft.timeoutTicks = Number(valuesOf(one, 'timeout')[0])),
+    }
+    const action = actions[one.verb]
+    if (action === undefined) throw new Error('the command is unknown')
+    action()
+    return []
+  }
+
+  #stabilize(members: readonly ScriptedMember[]): string[] {
+    const lines: string[] = []
+    for (let round = 0; round < ROUNDS_MAX; round++) {
+      const before = lines.length
+      const all = (title: string, act: (member: ScriptedMember) => string[]): void => {
+        for (const member of members) lines.push(...section(`> ${member.id} ${title}`, act(member)))
+      }
+      all('handling Ready', (member) => member.handleEffects())
+      all('receiving messages', ({ id }) => this.#take(({ to }) => to === id).map(this.#deliver))
+      for (const thread of ['append', 'apply'] as const)
+        all(`processing ${thread} thread`, (member) =>
+          member.jobs[thread].slice().flatMap(() => member.work(thread)),
+        )
+      if (lines.length === before) return lines
+    }
+    throw new Error('the cluster does not come to rest')
+  }
+
+  #deliverNamed(one: Case): string[] {
+    const [type] = valuesOf(one, 'type')
+    const isFor = (id: string, { to, text }: Letter): boolean =>
+      to === Number(id) && (type === undefined || text.split(' ')[1] === type)
+    const lines = one.words.flatMap(({ name, values }) => {
+      if (name !== 'drop') return this.#take((letter) => isFor(name, letter)).map(this.#deliver)
+      const dropped = values.flatMap((id) => this.#take((letter) => isFor(id, letter) && !letter.isLocal))
+      return dropped.map(({ text }) => `dropped: ${text}`)
+    })
+    return lines.length > 0 ? lines : ['no messages']
+  }
+
+  #each(one: Case, title: string, act: (member: ScriptedMember) => string[]): string[] {
+    const members = operandsOf(one).map(this.#member)
+    return members.flatMap((member) =>
+      members.length > 1 ? [`> ${member.id} ${title}`, ...act(member)] : act(member),
+    )
+  }
+
+  #take(isWanted: (letter: Letter) => boolean): Letter[] {
+    const taken = this.#letters.filter(isWanted)
+    this.#letters = this.#letters.filter((letter) => !isWanted(letter))
+    return taken
+  }
+
+  readonly #deliver = ({ to, event, text }: Letter): string => {
+    this.#member(to).step(event)
+    return text
+  }
+
+  readonly #member = (id: string | number | undefined): ScriptedMember => {
+    const member = this.#members[Number(id) - 1]
+    if (member === undefined) throw new Error(`there is no member ${id}`)
+    return member
+  }
+}
+
+function stateLine({ id, raft: { role, membership, term, leader } }: ScriptedMember): string {
+  const seat = seatOf(membership, id) === 'voter' ? 'Voter' : 'Non-Voter'
+  return `${id}: ${ROLES[role.kind]} (${seat}) Term:${term} Lead:${leader}`
+}
+
+function changeOf(one: Case): Proposal {
+  const count = one.input.match(/\S+/g)?.length ?? 0
+  const ways: Record<string, MembershipChange['way']> = { explicit: 'enter', implicit: 'through' }
+  const way = ways[valuesOf(one, 'transition')[0] ?? ''] ?? (['leave', 'direct'] as const)[count] ?? 'through'
+  const type = valuesOf(one, 'v1')[0] === 'true' ? 'EntryConfChange' : 'EntryConfChangeV2'
+  return { data: `${type} ${one.input}`.trim(), change: { way, seats: readSeats(one.input) } }
+}

@@ -1,0 +1,90 @@
+/**
+ * `npm run differential -- --living`: starts an ordinary geth with a history, its archive twin and a cluster
+ * that is attached to it. Blocks keep coming, and some are reorganised away, while random requests are judged.
+ */
+import { type LivingRig, startLivingRig } from '#test/e2e/geth/attached/rig.ts'
+import { startAttached } from '#test/support/attached-cluster.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { createLivingJudge, type LivingReport } from './run.ts'
+import { startStandIn } from './stand-in.ts'
+import { startTrouble, type TroubleOptions } from './trouble.ts'
+
+/** Who is judged: a cluster attached to the socket, one that also copies the state, one that begins at genesis, or the client itself. */
+export const SUBJECTS = ['attached', 'copying', 'genesis', 'client'] as const
+export type Subject = (typeof SUBJECTS)[number]
+
+export interface LivingCommand extends TroubleOptions {
+  readonly requests: number
+  readonly accounts: number
+  readonly history: number
+  /** Distance of the client's finalized block from its head. */
+  readonly finality: number
+  readonly older: number
+  readonly subject: Subject
+}
+
+const SLOTS_PER_ACCOUNT = 3
+const FIRST_ANSWER_MS_MAX = 120_000
+
+/** Returns the exit code. */
+export async function runLiving(options: LivingCommand): Promise<number> {
+  const { accounts, seed, history, finality: finalityLag } = options
+  const say = (line: string): void => console.error(line)
+  const slots = SLOTS_PER_ACCOUNT * accounts
+  const rig = await startLivingRig({ accounts, slots, seed, history, finalityLag, say })
+  const stops: (() => unknown)[] = [() => rig.stop()]
+  try {
+    rig.network.begin()
+    const subject = await startSubject(options.subject, rig, say)
+    stops.unshift(subject.stop)
+    const judge = await createLivingJudge({ rig, url: subject.url, older: options.older }, (line) =>
+      console.log(`${line}\n`),
+    )
+    const calm = startTrouble(rig, options, subject.kill, say)
+    stops.unshift(calm)
+    const startedMs = performance.now()
+    const report = await judge.run({ requests: options.requests, seed })
+    console.log(summary(report, options.requests, performance.now() - startedMs))
+    return report.different > 0 ? 1 : 0
+  } finally {
+    for (const stop of stops) await stop()
+  }
+}
+
+async function startSubject(
+  subject: Subject,
+  rig: LivingRig,
+  say: (line: string) => void,
+): Promise<{ readonly url: string; stop(): unknown; kill?(id: string): Promise<void> }> {
+  if (subject === 'client') return startStandIn(rig.socket)
+  const isGenesis = subject === 'genesis'
+  const cluster = await startAttached({
+    client: isGenesis ? rig.client.node.http : `ipc:${rig.socket}`,
+    more: isGenesis ? ['--genesis', rig.genesisFile] : ['--state', subject === 'copying' ? 'copy' : 'ask'],
+    firstAnswerMsMax: FIRST_ANSWER_MS_MAX,
+    isRight: (url) => isRight(rig, url),
+  })
+  say(`the first right answer came ${(cluster.firstAnswerMs / 1_000).toFixed(1)} s after the start`)
+  return cluster
+}
+
+/** The balance of an account that no block has touched is only known to the client. */
+export async function isRight({ world, twin }: LivingRig, url: string): Promise<boolean> {
+  const request = ['eth_getBalance', [world.holder(0), 'latest']] as const
+  return (await result(url, ...request)) === (await result(twin, ...request))
+}
+
+export function summary(report: LivingReport, requests: number, ms: number): string {
+  const sum = (counts: ReadonlyMap<string, number>): number =>
+    [...counts.values()].reduce((total, count) => total + count, 0)
+  const forwarded = sum(report.forwarded)
+  const lines = [
+    `${requests} requests: ${report.equal} equal, ${report.different} different, ${sum(report.allowed)} differ on purpose, ` +
+      `${report.moved} not judged because the chain moved (${(ms / 1_000).toFixed(1)} s, ${report.waits} waits)`,
+    `the cluster itself answered ${requests - forwarded}, an execution client ${forwarded}:`,
+  ]
+  for (const [method, count] of [...report.forwarded].sort(([, a], [, b]) => b - a))
+    lines.push(`  ${method}: ${count} of ${report.asked.get(method)}`)
+  for (const [name, count] of report.allowed) lines.push(`${count} differ on purpose: ${name}`)
+  return lines.join('\n')
+}

@@ -1,0 +1,147 @@
+/**
+ * The objects that requests ask for. Hot ones occur in blocks since the cluster has begun, so its feed brought
+ * them. Cold ones have been there since genesis, and only an execution client has them.
+ */
+import type { Hex } from '#lib/bytes.ts'
+import type { Prng } from '#lib/prng.ts'
+import type { World } from '#test/e2e/geth/attached/world.ts'
+import { callData } from '#test/e2e/geth/wallet.ts'
+import { resultsOf } from '#test/support/json-rpc.ts'
+import type { Facts } from '#test/differential/facts.ts'
+import type { BlockName } from '#test/e2e/geth/attached/rig.ts'
+
+export interface Knowledge {
+  /** The newest head that the cluster has named. */
+  readonly head: BlockName
+  /** The oldest block to ask for. */
+  readonly lowest: number
+  /** Reads the blocks up to this head of the cluster. */
+  learn(head: BlockName): Promise<void>
+  /** Some hot and some cold objects, in the form that the draws of requests take. */
+  facts(prng: Prng): Facts
+  /** A contract with one of its slots. */
+  slot(prng: Prng): readonly [contract: Hex, slot: Hex]
+  /** A block on the branch of the head, or sometimes one that was reorganised away. */
+  hash(prng: Prng, lowest: number): Hex
+}
+
+export interface Branches {
+  ancestor(head: Hex, number: number): Hex | undefined
+}
+
+interface Block {
+  readonly miner: Hex
+  readonly transactions: readonly { hash: Hex; from: Hex; to: Hex | null; input: Hex }[]
+}
+interface Receipt {
+  readonly contractAddress: Hex | null
+  readonly logs: readonly { readonly address: Hex; readonly topics: readonly Hex[] }[]
+}
+
+const SIDE_SHARE = 0.05
+/** Blocks that left the chain are only asked for while their numbers cannot be final. */
+const SIDE_BLOCKS = 8
+const SAMPLES = 5
+const INPUT_CHARACTERS_MAX = 1_000
+
+export function createKnowledge(options: {
+  readonly world: World
+  readonly branches: Branches
+  readonly twin: string
+  readonly first: BlockName
+  /** Blocks below the first head that are asked for too. */
+  readonly older: number
+}): Knowledge {
+  const { world, branches, twin } = options
+  const lowest = Math.max(1, options.first.number - options.older)
+  const hot = { addresses: [] as Hex[], contracts: [] as Hex[], topics: [] as Hex[], inputs: [] as Hex[] }
+  const transactions: Hex[] = []
+  const read = new Map<Hex, number>()
+  let head = options.first
+  let reading: Promise<void> = Promise.resolve()
+
+  const readBlock = async (hash: Hex): Promise<void> => {
+    const at = { blockHash: hash }
+    const [block, receipts] = (await resultsOf(twin, [
+      ['eth_getBlockByHash', [hash, true]],
+      ['eth_getBlockReceipts', [at]],
+    ])) as [Block, Receipt[]]
+    hot.addresses.push(block.miner)
+    for (const { hash: transaction, from, to, input } of block.transactions) {
+      transactions.push(transaction)
+      hot.addresses.push(from, to ?? from)
+      if (input.length > 2 && input.length < INPUT_CHARACTERS_MAX) hot.inputs.push(input)
+      if (input.length > 2 && to !== null) hot.contracts.push(to)
+    }
+    for (const { contractAddress, logs } of receipts) {
+      if (contractAddress !== null) hot.contracts.push(contractAddress)
+      for (const { address, topics } of logs) {
+        hot.contracts.push(address)
+        hot.topics.push(...topics)
+      }
+    }
+  }
+  const readUpTo = async (newest: BlockName): Promise<void> => {
+    for (let number = newest.number; number >= lowest; number--) {
+      const hash = branches.ancestor(newest.hash, number)
+      if (hash === undefined || read.has(hash)) return
+      read.set(hash, number)
+      await readBlock(hash)
+    }
+  }
+  const cold = (prng: Prng): Hex => world.holder(prng.between(0, Math.floor(world.holders * 1.2)))
+  /** Half of them come from the newest blocks. */
+  const recent = (prng: Prng, from: readonly Hex[], otherwise: Hex): Hex =>
+    from.length === 0 ? otherwise : prng.pick(prng.chance(0.5) ? from.slice(-100) : from)
+  const several = (make: () => Hex): Hex[] => Array.from({ length: SAMPLES }, make)
+
+  return {
+    get head() {
+      return head
+    },
+    lowest,
+    learn(newest) {
+      if (newest.hash === head.hash && read.has(newest.hash)) return reading
+      head = newest
+      reading = reading.then(() => readUpTo(newest))
+      return reading
+    },
+    facts(prng) {
+      const addresses = [
+        ...several(() => recent(prng, hot.addresses, cold(prng))),
+        ...several(() => cold(prng)),
+      ]
+      const keeper = world.keeper(prng.between(0, world.keepers - 1))
+      const reads = BigInt(prng.between(1, 40))
+      return {
+        ...{ blocks: [...read.keys()], sides: [], transactions, topics: hot.topics },
+        addresses: [...addresses, keeper, world.token],
+        contracts: [keeper, world.token, world.token, recent(prng, hot.contracts, keeper)],
+        callData: [
+          ...addresses.map((each) => callData('Token', 'balanceOf', [each])),
+          callData('Token', 'transfer', [prng.pick(addresses), 1n]),
+          callData('Burner', 'sloadLoop', [BigInt(prng.between(0, world.slotsEach)), reads]),
+          callData('Burner', 'store', [BigInt(prng.between(0, world.slotsEach)), 2n, 0n]),
+          recent(prng, hot.inputs, '0x'),
+        ],
+      }
+    },
+    slot(prng) {
+      if (prng.chance(0.5))
+        return [
+          world.token,
+          world.balanceSlot(prng.chance(0.5) ? cold(prng) : recent(prng, hot.addresses, cold(prng))),
+        ]
+      const slot = world.keeperSlot(prng.between(0, Math.floor(world.slotsEach * 1.2)))
+      return [world.keeper(prng.between(0, world.keepers - 1)), slot]
+    },
+    hash(prng, from) {
+      const sides = [...read].filter(
+        ([hash, number]) =>
+          number > head.number - SIDE_BLOCKS && branches.ancestor(head.hash, number) !== hash,
+      )
+      if (sides.length > 0 && prng.chance(SIDE_SHARE)) return prng.pick(sides)[0]
+      return branches.ancestor(head.hash, prng.between(from, head.number)) ?? head.hash
+    },
+  }
+}

@@ -1,0 +1,123 @@
+/**
+ * Asks a cluster many questions while its chain goes on, and counts: equal answers, different ones, and how
+ * many an execution client had to give.
+ */
+import assert from 'node:assert/strict'
+import { createPrng } from '#lib/prng.ts'
+import type { LivingRig } from '#test/e2e/geth/attached/rig.ts'
+import { requestText } from '#test/differential/requests.ts'
+import { askCluster } from './ask-cluster.ts'
+import { type Judged, judge } from './judge.ts'
+import { createKnowledge, type Knowledge } from './knowledge.ts'
+import { asAsked, type Question } from './question.ts'
+import { randomQuestion } from './questions.ts'
+
+export interface LivingReport {
+  readonly equal: number
+  readonly different: number
+  /** Intended differences, by name. */
+  readonly allowed: ReadonlyMap<string, number>
+  /** Questions whose block the archive had left in every attempt. */
+  readonly moved: number
+  /** Answers that an execution client gave, by method, and all answers. */
+  readonly forwarded: ReadonlyMap<string, number>
+  readonly asked: ReadonlyMap<string, number>
+  /** How often the cluster said that an answer is not available yet. */
+  readonly waits: number
+}
+
+export interface LivingRun {
+  readonly requests: number
+  readonly seed: number | string
+  readonly atOnce?: number
+  /** A question that matches is replaced by a new one. */
+  readonly isLeftOut?: (question: Question) => Promise<boolean>
+}
+
+export interface LivingJudge {
+  run(options: LivingRun): Promise<LivingReport>
+}
+
+const AT_ONCE = 4
+const SHOWN_MAX = 40
+const FIRST: Question = { method: 'eth_getBlockByNumber', params: ['latest', false], about: 'block' }
+
+/** @param options.older blocks below the cluster's first head that are asked for too */
+export async function createLivingJudge(
+  { rig, url, older = 0 }: { readonly rig: LivingRig; readonly url: string; readonly older?: number },
+  say: (line: string) => void,
+): Promise<LivingJudge> {
+  const { head: first } = await askCluster(url, FIRST)
+  if (first === undefined) throw new Error('the cluster does not name its head')
+  const { twin, world } = rig
+  const known = createKnowledge({ ...{ world, twin, first, older }, branches: rig })
+  await known.learn(first)
+  const tip = () => rig.network.chain.at(-1) ?? assert.fail('a living chain has blocks')
+  const sides = { cluster: url, twin, ancestor: rig.ancestor, markAt: rig.markAt, tip }
+  return {
+    async run({ requests, seed, atOnce = AT_ONCE, isLeftOut }) {
+      const tally = createTally(say, sides)
+      let next = 0
+      const worker = async (): Promise<void> => {
+        while (next < requests) {
+          const number = next++
+          const prng = createPrng(`${seed}/${number}`)
+          let question = randomQuestion(prng, known)
+          while (await isLeftOut?.(question)) question = randomQuestion(prng, known)
+          const judged = await judge(question, sides)
+          tally.add(number, question, judged)
+          await learn(known, judged)
+        }
+      }
+      await Promise.all(Array.from({ length: atOnce }, worker))
+      return tally.report
+    },
+  }
+}
+
+async function learn(known: Knowledge, { own: { head } }: Judged): Promise<void> {
+  if (head !== undefined && head.number > known.head.number) await known.learn(head)
+}
+
+function createTally(say: (line: string) => void, urls: { readonly cluster: string; readonly twin: string }) {
+  const report = {
+    ...{ equal: 0, different: 0, moved: 0, waits: 0, allowed: new Map<string, number>() },
+    ...{ forwarded: new Map<string, number>(), asked: new Map<string, number>() },
+  }
+  const shown = new Map<string, number>()
+  return {
+    report,
+    add(number: number, question: Question, { verdict, own, pinned }: Judged): void {
+      const { method } = question
+      count(report.asked, method)
+      if (own.isForwarded) count(report.forwarded, method)
+      report.waits += own.waits
+      if (verdict.kind === 'allowed') count(report.allowed, verdict.deviation)
+      else report[verdict.kind]++
+      if (verdict.kind !== 'different') return
+      const kind = `${method} ${verdict.what.replace(/\d+|0x[0-9a-f]+/gi, '#').slice(0, 60)}`
+      const alike = shown.get(kind)
+      if (alike !== undefined) say(`request ${number} differs as ${alike} does`)
+      if (alike !== undefined || shown.size >= SHOWN_MAX) return
+      shown.set(kind, number)
+      const by = own.isForwarded ? 'an execution client' : 'the cluster itself'
+      say(
+        [
+          `request ${number}, answered by ${by} at block ${own.head?.number} ${own.head?.hash}: ${verdict.what}`,
+          `  ours  ${verdict.ours}`,
+          `  twin  ${verdict.twins}`,
+          `  ${curl(urls.cluster, requestText(asAsked(question)))}`,
+          `  ${curl(urls.twin, requestText(pinned))}`,
+        ].join('\n'),
+      )
+    },
+  }
+}
+
+function count(counts: Map<string, number>, name: string): void {
+  counts.set(name, (counts.get(name) ?? 0) + 1)
+}
+
+function curl(url: string, text: string): string {
+  return `curl -s ${url} -H 'content-type: application/json' -d '${text.replaceAll("'", String.raw`'\''`)}'`
+}

@@ -1,0 +1,62 @@
+/**
+ * Disrupts the chain and the cluster while requests are compared. Events come one at a time, at intervals
+ * counted in blocks.
+ */
+import { createPrng } from '#lib/prng.ts'
+import type { LivingRig } from '#test/e2e/geth/attached/rig.ts'
+
+export interface TroubleOptions {
+  readonly seed: string
+  /** A reorganisation comes after so many blocks. 0: none. */
+  readonly reorgEvery: number
+  /** A process is killed or restarted after so many blocks. 0: never. */
+  readonly killEvery: number
+}
+
+const REORG_DEPTH_MAX = 8
+const LOOK_EVERY_MS = 100
+const ROLES = ['m1', 'r1', 'r2'] as const
+
+/**
+ * @param kill kills a role of the cluster and waits until it is back. Undefined if there is no cluster.
+ * @returns a function that ends it
+ * @throws that function throws what an event has thrown
+ */
+export function startTrouble(
+  { network, client }: LivingRig,
+  { seed, reorgEvery, killEvery }: TroubleOptions,
+  kill: ((id: string) => Promise<void>) | undefined,
+  say: (line: string) => void,
+): () => Promise<void> {
+  const prng = createPrng(`${seed}/trouble`)
+  const due = { reorg: network.chain.length + reorgEvery, kill: network.chain.length + killEvery }
+  const events: Record<keyof typeof due, () => Promise<void>> = {
+    async reorg() {
+      const depth = prng.between(1, REORG_DEPTH_MAX)
+      say(`block ${network.chain.length}: a reorganisation of depth ${depth}`)
+      await network.reorg(depth)
+      due.reorg = network.chain.length + reorgEvery
+    },
+    async kill() {
+      const victim = prng.pick(kill === undefined ? ['the client'] : ['the client', ...ROLES])
+      say(`block ${network.chain.length}: ${victim} is ${victim === 'the client' ? 'restarted' : 'killed'}`)
+      await (victim === 'the client' ? client.restart() : kill?.(victim))
+      due.kill = network.chain.length + killEvery
+    },
+  }
+  let going: Promise<void> | undefined
+  let failure: unknown
+  const timer = setInterval(() => {
+    const length = network.chain.length
+    const isReorg = reorgEvery > 0 && length >= due.reorg
+    if (going !== undefined || (!isReorg && (killEvery === 0 || length < due.kill))) return
+    going = events[isReorg ? 'reorg' : 'kill']()
+      .catch((thrown: unknown) => (failure = thrown))
+      .then(() => (going = undefined))
+  }, LOOK_EVERY_MS)
+  return async () => {
+    clearInterval(timer)
+    await going
+    if (failure !== undefined) throw failure
+  }
+}

@@ -1,0 +1,108 @@
+/**
+ * Named differences from op-geth, beside those from geth. op-geth 1.101702.3 stands on geth 1.17.2, and Drover answers as
+ * 1.17.8 on every chain. docs/chains.md describes each.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import type { Answer, Answers } from '#test/differential/deviations.ts'
+import { jsonText } from '#test/differential/json-text.ts'
+
+const says = ({ error }: Answer, pattern: RegExp): boolean => pattern.test(error?.message ?? '')
+const names = ({ request }: Answers, pattern: RegExp): boolean => pattern.test(jsonText(request.params))
+
+export const OP_GETH_DEVIATIONS = {
+  'optional-block': ({ request, geth }) =>
+    /^(eth_get(Balance|Code|TransactionCount|Storage|Proof)|debug_traceCall)/.test(request.method) &&
+    says(geth, /^missing value for required argument [12]$/),
+  'null-argument': ({ request: { params }, geth, ours }) =>
+    Array.isArray(params) &&
+    params.some((one) => jsonText(one) === 'null') &&
+    (says(ours, /^missing value for required argument/) ||
+      says(geth, /^header not found$|neither block nor hash/)),
+  'empty-block-object': ({ ours }) => says(ours, /must specify either BlockHash or BlockNumber$/),
+  'header-words': ({ geth, ours }) =>
+    says(geth, /^header not found$/) &&
+    says(ours, /^(header for hash not found|hash is not currently canonical)$/),
+  'access-list-fees': (answers) =>
+    answers.request.method === 'eth_createAccessList' &&
+    says(answers.geth, /^failed to apply transaction/) &&
+    !names(answers, /"(gasPrice|max\w*FeePer\w+)":"/),
+  'estimate-gas-limit': ({ request, ours }) => {
+    const limit = /"gasLimit":"(0x[\da-f]+)"/i.exec(jsonText(request.params))?.[1]
+    return (
+      request.method === 'eth_estimateGas' &&
+      limit !== undefined &&
+      says(ours, new RegExp(`^(gas required exceeds allowance \\(|failed with )${BigInt(limit)}\\b`))
+    )
+  },
+  'type-before-fork': ({ request, ours }) =>
+    says(ours, /transaction type not supported: (blob|setcode) tx/) && !isAtHead(request.params),
+  'order-of-checks': ({ geth, ours }) =>
+    says(ours, /^both gasPrice and authorizationList specified$/) ||
+    says(geth, /^insufficient gas to process all authorizations$/) ||
+    (geth.error !== undefined &&
+      says(ours, /^blob transaction of type create$|^EIP-7702 transaction cannot be used/)),
+  'memory-address': ({ geth, ours }) =>
+    [geth, ours].every((one) => says(one, /empty withdrawals operation list/)),
+  'trace-form': (answers) => isSameTrace(answers, [inOlderForm]),
+  'failed-deposit': (answers) => isSameTrace(answers, [inOlderForm, withoutFailedDeposit]),
+} satisfies Record<string, (answers: Answers) => boolean>
+
+/** The head has all types. There, without a pretended time, none may be refused. */
+function isAtHead(params: unknown): boolean {
+  const [, place = 'latest'] = params as readonly unknown[]
+  return ['latest', 'safe', 'finalized'].includes(place as string) && !/"time":/i.test(jsonText(params))
+}
+
+type Node = Record<string, unknown>
+/** Changes one object of a trace, whose members have been changed before. */
+type Edit = (node: Node) => Node
+
+/** Everything that the edits leave must be equal. */
+function isSameTrace({ request, geth, ours }: Answers, edits: readonly Edit[]): boolean {
+  const edited = (value: unknown): unknown => {
+    if (Array.isArray(value)) return value.map(edited)
+    if (typeof value !== 'object' || value === null) return value
+    const node = Object.fromEntries(Object.entries(value).map(([key, member]) => [key, edited(member)]))
+    return edits.reduce((each, edit) => edit(each), node)
+  }
+  if (!request.method.startsWith('debug_trace')) return false
+  const [theirs, own] = [edited(geth), edited(ours)] as [Answer, Answer]
+  if (/"limit":[1-9]/.test(jsonText(request.params))) {
+    // Shorter words let one more step fit under the limit.
+    const lengths = stepsIn(own).map(({ length }) => length)
+    for (const [i, steps] of stepsIn(theirs).entries()) if (steps.length - 1 === lengths[i]) steps.pop()
+  }
+  return isDeepStrictEqual(theirs, own)
+}
+
+function stepsIn({ result }: Answer): unknown[][] {
+  const traces = Array.isArray(result) ? result.map((one: Node) => one['result']) : [result]
+  return traces.map((trace) => ((trace as Node | undefined)?.['structLogs'] ?? []) as unknown[])
+}
+
+const NO_CODE = /^0x(0{64}|c5d2460186f7233c927e7db2dcc703c0e500b653ca82273b7bfad8045d85a470)$/
+
+/** Words of steps have no 0x, and a diff shows neither an empty code nor its hash. */
+function inOlderForm(node: Node): Node {
+  const bare = (value: unknown): unknown => JSON.parse(JSON.stringify(value ?? null).replaceAll('"0x', '"'))
+  if ('pc' in node) return { ...node, storage: bare(node['storage']), memory: bare(node['memory']) }
+  if (NO_CODE.test(String(node['codeHash'])))
+    return without(node, node['code'] === '0x' ? ['code', 'codeHash'] : ['codeHash'])
+  if (!('post' in node)) return node
+  const { pre, post } = node as Record<'pre' | 'post', Record<string, Node>>
+  const unchanged = Object.keys(post).filter((address) => isDeepStrictEqual(post[address], {}))
+  return { pre: without(pre, unchanged), post: without(post, unchanged) }
+}
+
+/** op-geth's tracers do not see that a deposit could not begin, except for callTracer. */
+function withoutFailedDeposit(node: Node): Node {
+  if (isDeepStrictEqual(node['structLogs'], []) && node['returnValue'] === '0x')
+    return without(node, ['failed'])
+  const isFailed =
+    node['error'] === 'failed deposit transaction' || (node['action'] as Node)?.['callType'] === 'stop'
+  return isFailed && 'action' in node ? without(node, ['action', 'error', 'result', 'type']) : node
+}
+
+function without(node: Node, keys: readonly string[]): Node {
+  return Object.fromEntries(Object.entries(node).filter(([key]) => !keys.includes(key)))
+}

@@ -1,0 +1,132 @@
+/** A real geth schedules Amsterdam under a running cluster whose release does not know that fork. */
+import assert from 'node:assert/strict'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import test from 'node:test'
+import { makeRelease } from '#test/e2e/cluster/later-release.ts'
+import { compareChains } from '#test/e2e/geth/compare.ts'
+import { Devnet } from '#test/e2e/geth/devnet.ts'
+import type { GethNode } from '#test/e2e/geth/node.ts'
+import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
+import { startCluster } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { answer, result } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+const PROJECT = join(import.meta.dirname, '..', '..', '..')
+const WAIT_MS = 120_000
+const FORK_TIME = Math.floor(Date.now() / 1_000) + 21.5 * 86_400
+const user = new Wallet('next fork')
+/** A transfer to oneself costs 21,000 gas before Amsterdam, and 12,000 under it. */
+const TO_SELF = [{ from: user.address, to: user.address }, 'latest']
+
+test('an unknown fork is announced, refused, and passed by an upgrade in place', needs('geth'), async (t) => {
+  const net = await Devnet.start({ alloc: fund(user), nodes: 0, fork: 'amsterdam' })
+  schedule(net, undefined)
+  net.fork = 'osaka'
+  const node = await net.addNode({ kind: 'ordinary', args: ['--http.api', 'eth,net,web3,debug,testing'] })
+  t.after(() => net.stop())
+  const produce = async (timestamp?: number) =>
+    net.produce({ txs: [await user.sign({ to: user.address })], ...(timestamp && { timestamp }) })
+  await produce()
+  const cluster = await startCluster({
+    ...{ client: node.http, genesisFile: net.genesisFile, isAttached: true, replicas: 1 },
+    release: await releaseBeforeAmsterdam(join(net.dir, 'release')),
+  })
+  await using _ = { [Symbol.asyncDispose]: cluster.stop }
+  const { master, gateway, operators } = cluster
+  const replica = cluster.replicas[0] ?? assert.fail()
+  const serves = (block: number, condition: string | null) =>
+    Promise.all([replica, gateway].map(({ url }) => waitForHeaders(url, block, condition)))
+  await serves(1, null)
+
+  await upgradeClient(net, node)
+  await waitForText(`${operators[0]}/metrics`, `drover_master_unknown_fork_timestamp_seconds ${FORK_TIME}`)
+  await waitForText(`${replica.url}/metrics`, 'code="fork/ahead"} 1')
+  // The gateway hears of the fork from the master and from the replica, each in its own time.
+  await waitFor('the fork in the status', WAIT_MS, async () => {
+    const { output } = await DroverProcess.run('status', '--gateway', gateway.url)
+    assert.match(output, /next fork {2}unnamed, .*, in 21 days/)
+    assert.match(output, /m1: the chain has scheduled a fork that this release does not know/)
+    return true
+  })
+
+  // The master meets the last blocks before the fork together with the first ones after it.
+  master.signal('SIGSTOP')
+  for (let i = 0; i < 2; i++) await produce()
+  net.fork = 'amsterdam'
+  for (let i = 0; i < 4; i++) await produce(FORK_TIME + 12 * i)
+  master.signal('SIGCONT')
+  await serves(3, 'fork/stopped')
+  await master.logged(new RegExp(`stopped before a fork.*unnamedTime ${FORK_TIME}`))
+  await waitForText(`${replica.url}/ready`, 'ready, but a master has stopped before a fork')
+  assert.equal(await result(gateway.url, 'eth_getTransactionCount', [user.address, 'latest']), '0x3')
+  assert.equal(Number(await result(gateway.url, 'eth_estimateGas', TO_SELF)), 21_000)
+
+  // The wrong order, masters first, must not give a wrong answer either.
+  await upgrade(master)
+  await serves(7, 'fork/passed')
+  assert.match(
+    JSON.stringify(await answer(replica.url, 'eth_estimateGas', TO_SELF)),
+    /rules from amsterdamTime/,
+  )
+  assert.equal(await result(replica.url, 'eth_getTransactionCount', [user.address, 'latest']), '0x7')
+  assert.equal(
+    Number(await waitFor('a client', WAIT_MS, () => result(gateway.url, 'eth_estimateGas', TO_SELF))),
+    12_000,
+  )
+
+  // With no master to tell it, the replica finds the fork in its store.
+  await master.stop()
+  await upgrade(replica.process)
+  await serves(7, null)
+  assert.equal(Number(await result(replica.url, 'eth_estimateGas', TO_SELF)), 12_000)
+  await compareChains(node, replica.url, 1, 7)
+})
+
+/** This source with other names in the place of Amsterdam's. */
+function releaseBeforeAmsterdam(folder: string): Promise<string> {
+  const files = ['schedule', 'blob-schedule', 'reported-names'].map((name) => `chain/ethereum/${name}.ts`)
+  return makeRelease(folder, files, (text) => text.replaceAll(/amsterdamTime|BUILDER_/g, 'not$&'))
+}
+
+function schedule({ genesisFile }: Devnet, amsterdamTime: number | undefined): void {
+  const genesis = JSON.parse(readFileSync(genesisFile, 'utf8')) as { config: object }
+  writeFileSync(genesisFile, JSON.stringify({ ...genesis, config: { ...genesis.config, amsterdamTime } }))
+}
+
+async function upgradeClient(net: Devnet, node: GethNode): Promise<void> {
+  await node.stop()
+  schedule(net, FORK_TIME)
+  await node.init()
+  await node.start()
+}
+
+async function upgrade(process: DroverProcess): Promise<void> {
+  await process.stop()
+  await process.from(PROJECT).start()
+}
+
+function waitForText(url: string, text: string): Promise<true> {
+  return waitFor(`${text} at ${url}`, WAIT_MS, async () => {
+    const response = await fetch(url)
+    return ((await response.text()).includes(text) && response.ok) || undefined
+  })
+}
+
+function waitForHeaders(url: string, block: number, condition: string | null): Promise<true> {
+  return waitFor(`block ${block} and ${condition} at ${url}`, WAIT_MS, async () => {
+    const body = '{"jsonrpc":"2.0","id":1,"method":"eth_blockNumber"}'
+    const { headers } = await fetch(url, {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body,
+    })
+    assert.deepEqual(
+      [headers.get('x-block-number'), headers.get('x-drover-condition')],
+      [String(block), condition],
+    )
+    return true as const
+  })
+}

@@ -1,0 +1,128 @@
+/**
+ * A stand-in for bor, which cannot be built from a registry. It seals blocks, hides the events of a state sync from JSON,
+ * has no witnesses by hash, and has a `bor_` method.
+ * Its blocks are executed by Drover's own rule set, so it tests the pipeline and not the rules.
+ */
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { json as readJson } from 'node:stream/consumers'
+import '#test/support/core.ts'
+import { blockSize, encodeBlock } from '#chain/block/block-rlp.ts'
+import type { Block } from '#chain/block/frame.ts'
+import { KeySet } from '#chain/proof/state-keys.ts'
+import { parseGenesis } from '#chain/fork/genesis-file.ts'
+import { headerFromFields } from '#chain/header/header-rlp.ts'
+import { recoverSender } from '#chain/transaction/sender.ts'
+import { decodeTransaction } from '#chain/transaction/transaction-rlp.ts'
+import { MapState } from '#evm/testing/map-state.ts'
+import { proofNodes, sealBlock } from '#evm/testing/witness.ts'
+import { concatBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
+import { blockJson, quantityText } from '#rpc/encode/encode.ts'
+import type { Wallet } from '#test/e2e/geth/wallet.ts'
+
+const BLOCK_SECONDS = 2
+
+type Built = Block & { readonly state: MapState }
+
+const INVALID = { code: -32_602, message: 'invalid argument 0: hex number > 64 bits' }
+
+export async function startSimulatedBor(genesisText: string, producer: Wallet) {
+  const genesis = parseGenesis(genesisText)
+  const view = MapState.fromGenesis(genesis)
+  const copy = (): MapState => Object.assign(new MapState(), structuredClone(view))
+  const blocks: Built[] = [
+    { header: genesis.header, transactions: [], senders: [], ommers: [], state: copy() },
+  ]
+  const served = await serve({
+    ...blockMethods(blocks),
+    eth_chainId: () => quantityText(genesis.config.chainId),
+    net_version: () => String(genesis.config.chainId),
+    web3_clientVersion: () => 'bor/simulated',
+    admin_nodeInfo: () => ({ protocols: { eth: { config: genesis.config.json } } }),
+    bor_getAuthor: () => producer.address,
+  })
+  const produce = async (raws: readonly Hex[]): Promise<void> => {
+    const parent = (blocks.at(-1) as Block).header
+    const [number, timestamp] = [parent.number + 1, parent.timestamp + BLOCK_SECONDS]
+    const header = headerFromFields({
+      ...parent,
+      parentHash: parent.hash,
+      number,
+      timestamp,
+      extraData: new Uint8Array(32),
+    })
+    const transactions = raws.map((raw) => decodeTransaction(fromHex(raw)))
+    const senders = transactions.map((one) => recoverSender(one) as Uint8Array)
+    const own = genesis.config.rulesAt(number, timestamp)
+    // The producer knows its address before there is a seal to recover it from.
+    const rules = { ...own, set: { ...own.set, feeRecipient: () => fromHex(producer.address) } }
+    const block = sealBlock({ header, transactions, senders, ommers: [] }, { ...genesis, rules, view })
+    const seal = fromHex(await producer.account.sign({ hash: block.header.hash }))
+    const extraData = concatBytes(header.extraData, seal.with(64, (seal[64] as number) - 27))
+    blocks.push({ ...block, header: headerFromFields({ ...block.header, extraData }), state: copy() })
+  }
+  return { ...served, produce }
+}
+
+type Methods = Record<string, (...params: unknown[]) => unknown>
+
+function blockMethods(blocks: readonly Built[]): Methods {
+  const find = (place: unknown): Built | undefined => {
+    const hash = (place as { blockHash?: unknown }).blockHash ?? place
+    return place === 'latest'
+      ? blocks.at(-1)
+      : (blocks.find(({ header }) => header.hash === hash) ?? blocks[Number(place)])
+  }
+  const at = (show: (block: Built, isFull: unknown) => unknown) => (place: unknown, isFull: unknown) => {
+    const block = find(place)
+    return block === undefined ? null : show(block, isFull)
+  }
+  const whole = at((block, isFull) =>
+    blockJson({ ...block, size: blockSize(block) }, isFull ? 'full' : 'hashes'),
+  )
+  const stateAt = (place: unknown): MapState => find(place)?.state ?? new MapState()
+  const codeHashOf = (address: unknown, place: unknown): Hex =>
+    toHex(stateAt(place).accounts.get(String(address))?.codeHash ?? new Uint8Array(32))
+  return {
+    eth_blockNumber: () => quantityText(blocks.length - 1),
+    eth_getBlockByNumber: whole,
+    eth_getBlockByHash: whole,
+    debug_getRawBlock: at((block) => toHex(encodeBlock(block))),
+    // bor takes a number here, not a hash.
+    debug_executionWitness: () => INVALID,
+    eth_getBalance: (address, place) =>
+      quantityText(stateAt(place).accounts.get(String(address))?.balance ?? 0),
+    eth_getCode: (address, place) =>
+      toHex(stateAt(place).codes.get(codeHashOf(address, place)) ?? new Uint8Array(0)),
+    eth_getProof(address, slots, place) {
+      const keys = new KeySet()
+      keys.want(address as Hex, slots as Hex[])
+      const accountProof = proofNodes(stateAt(place), keys).map((node) => toHex(node))
+      return { accountProof, storageProof: [], codeHash: codeHashOf(address, place) }
+    },
+  }
+}
+
+async function serve(methods: Methods) {
+  const answer = ({ id, method, params = [] }: { id: unknown; method: string; params?: unknown[] }) => {
+    const error = { code: -32_601, message: `the method ${method} does not exist/is not available` }
+    const result = methods[method]?.(...params)
+    return {
+      jsonrpc: '2.0',
+      id,
+      ...(result === undefined || result === INVALID ? { error: result ?? error } : { result }),
+    }
+  }
+  const server = createServer((request, response) => {
+    readJson(request).then(
+      (body) => response.end(JSON.stringify(Array.isArray(body) ? body.map(answer) : answer(body as never))),
+      () => response.writeHead(400).end(),
+    )
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  return {
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    stop: () => server.close().closeAllConnections(),
+  }
+}

@@ -1,0 +1,82 @@
+/**
+ * Runs `bin/drover.mjs` under a Node that is too old for the sources. It must start the Node from its
+ * packages, and leave no process behind when it is killed.
+ */
+import assert from 'node:assert/strict'
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { chmodSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { delimiter, join } from 'node:path'
+import test from 'node:test'
+import { waitFor } from '#test/support/wait.ts'
+
+const BIN = join(import.meta.dirname, '..', '..', '..', 'bin', 'drover.mjs')
+const WAIT_MS = 60_000
+
+/** The first on the PATH that is older than 24; npm puts the packages' own before it. */
+const oldNode = (process.env['PATH'] ?? '')
+  .split(delimiter)
+  .map((folder) => join(folder, 'node'))
+  .find((file) => existsSync(file) && Number(/^v(\d+)/.exec(versionOf(file))?.[1]) < 24)
+
+function versionOf(node: string): string {
+  return execFileSync(node, ['--version'], { encoding: 'utf8' })
+}
+
+/** A feed host that is ready, with the pid of the process that holds its folder. */
+async function startHost(node: string, dir: string): Promise<{ child: ChildProcess; log: () => string }> {
+  const args = ['feed', 'serve', '--data', join(dir, 'feed'), '--listen', `unix:${join(dir, 'socket')}`]
+  const child = spawn(node, [BIN, ...args], { stdio: ['ignore', 'ignore', 'pipe'] })
+  let log = ''
+  child.stderr.on('data', (bytes: Buffer) => (log += bytes.toString()))
+  await waitFor('the feed host', WAIT_MS, () => (existsSync(join(dir, 'socket')) ? true : undefined))
+  return { child, log: () => log }
+}
+
+const skip = oldNode === undefined ? 'no Node older than 24 on the PATH' : false
+
+test('the real process ends when the one that started it is killed, and in order when it is told to', {
+  skip,
+  timeout: 3 * WAIT_MS,
+}, async () => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-bin-'))
+  const started: ChildProcess[] = []
+  try {
+    const killed = await startHost(oldNode as string, dir)
+    started.push(killed.child)
+    killed.child.kill('SIGKILL')
+    // The real process holds the pipe of the log. At its end the log is complete, and the folder is free.
+    await once(killed.child, 'close', { signal: AbortSignal.timeout(WAIT_MS) })
+    assert.ok(!existsSync(join(dir, 'socket')))
+    assert.match(killed.log(), /supervisor gone/)
+
+    const told = await startHost(oldNode as string, dir)
+    started.push(told.child)
+    told.child.kill('SIGTERM')
+    const [code, signal] = (await once(told.child, 'close')) as [number | null, string | null]
+    assert.deepEqual([code, signal], [0, null])
+    assert.match(told.log(), /"stopping".*SIGTERM/)
+  } finally {
+    for (const child of started) child.stderr?.destroy() // a process that is left would hold the test open
+    rmSync(dir, { recursive: true, force: true })
+  }
+})
+
+test('compiled code is kept in a private folder, and nowhere if others can write to that', {
+  skip: process.platform === 'win32' && 'needs modes of files',
+}, (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-bin-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  const run = (): string[] => {
+    execFileSync(process.execPath, [BIN, '--version'], { env: { TMPDIR: dir } })
+    return readdirSync(dir, { recursive: true, encoding: 'utf8' })
+  }
+  const own = `code-of-drover-${process.geteuid?.()}`
+  const files = run()
+  assert.ok(files.length > 1 && files.every((file) => file.startsWith(own)), String(files))
+
+  for (const name of readdirSync(join(dir, own))) rmSync(join(dir, own, name), { recursive: true })
+  chmodSync(join(dir, own), 0o777)
+  assert.deepEqual(run(), [own])
+})

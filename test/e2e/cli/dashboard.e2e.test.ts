@@ -1,0 +1,138 @@
+/** The page of a cluster in a real browser, as a newcomer meets it: everything moves, a kill is seen, and the cluster heals. */
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import type { ClusterStatus } from '#dashboard/contract.ts'
+import { listenerAt } from '#io/node/process/listener.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { type Page, startBrowser } from '#test/support/browser.ts'
+import { makeAuthority } from '#test/support/certificates.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+const SEEN_MS = 60_000
+const TOKEN = 'a token of 20 letters'
+/** A replica may be back so soon that no look at the page in between sees it gone. */
+const KEEP_TITLES = `
+  titles = []
+  new MutationObserver(() => titles.push(document.title))
+    .observe(document.querySelector('title'), { childList: true })`
+
+/** Waits until the text of an element fits. */
+const sees = (page: Page, selector: string, text: RegExp): Promise<string> =>
+  waitFor(`${selector} with ${text}`, SEEN_MS, async () => {
+    const seen = String(await page.evaluate(`document.querySelector('${selector}')?.textContent`))
+    return text.test(seen) ? seen : undefined
+  })
+
+/** Waits until an expression is true in the page. */
+const holds = (page: Page, expression: string): Promise<true> =>
+  waitFor(expression, SEEN_MS, async () => (await page.evaluate(expression)) === true || undefined)
+
+test('a page shows the way of each block, and what a kill and a reorganisation do', {
+  ...needs('anvil', 'chromium'),
+  timeout: 400_000,
+}, async (t) => {
+  const ports = ['--port', String(await freePort()), '--dashboard-port', String(await freePort())]
+  const dev = new DroverProcess('dev', '--replicas', '2', ...ports)
+  t.after(() => dev.stop())
+  const { page: url, gateway: address } = (await dev.start()) as { page: string; gateway: string }
+  const browser = await startBrowser()
+  try {
+    const page = await browser.open(url, { width: 1280, scheme: 'light' })
+    await sees(page, '#verdict h1', /^All is well$/)
+    await sees(page, '#chosen', /^Block [\d,]+ · \d+ transactions? · .* · users had it after \d+ ms$/)
+    await sees(page, '#load', /eth_call/)
+    // Master, two replicas and gateway have a block.
+    await holds(page, `document.querySelectorAll('#columns .column .dot').length >= 4`)
+
+    await page.evaluate(KEEP_TITLES)
+    await page.evaluate(`document.querySelector('[data-kill=r2]').click()`)
+    const worst = await waitFor('a title that names r2', SEEN_MS, async () => {
+      const titles = (await page.evaluate('JSON.stringify(titles)')) as string
+      return (JSON.parse(titles) as string[]).find((title) =>
+        /^▲ Drover: r2 (is gone|catches up)/.test(title),
+      )
+    })
+    assert.ok(worst)
+    await sees(page, '#verdict h1', /^All is well$/)
+
+    await page.evaluate(`document.querySelector('[data-replace]').click()`)
+    await sees(page, '#events', /The chain replaced 3 blocks\. Users (stayed at|went on to) block [\d,]+\./)
+    const struck = await page.evaluate(`document.querySelectorAll('#columns .column.replaced').length`)
+    assert.equal(struck, 3)
+
+    const gateway = listenerAt(address) as number
+    process.kill(gateway, 'SIGSTOP')
+    const dimmed = `getComputedStyle(document.querySelector('#figures')).opacity`
+    const title = `document.querySelector('#verdict h1').textContent`
+    await holds(page, `${title} === 'The gateway is gone' && ${dimmed} < 1`)
+    process.kill(gateway, 'SIGCONT')
+    await holds(page, `${title} === 'All is well' && ${dimmed} === '1'`)
+
+    await dev.stop()
+    await sees(page, '#verdict h1', /^This page has lost its server$/)
+    const broken = page.errors.filter((error) => !error.includes('/stream'))
+    assert.deepEqual(broken, [])
+
+    let refused = 0
+    const proxy = createServer((request, response) => {
+      if (request.url === '/stream') refused++
+      response.writeHead(502, { connection: 'close' }).end()
+    })
+    t.after(() => proxy.close().closeAllConnections())
+    proxy.listen(Number(new URL(url).port), '127.0.0.1')
+    await waitFor('the page to try again after a 502', SEEN_MS, () => refused > 1 || undefined)
+  } finally {
+    await browser.close()
+  }
+})
+
+test('other machines can open the page only with TLS and a token', {
+  ...needs('openssl'),
+  timeout: 200_000,
+}, async () => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-page-'))
+  const { cert, key, ca } = makeAuthority(dir, 'test').issue('localhost')
+  const token = join(dir, 'token')
+  writeFileSync(token, `${TOKEN}\n`)
+  const [open, tls] = [
+    ['--host', '0.0.0.0'],
+    ['--page-cert', cert, '--page-key', key],
+  ]
+  const refusals = [open, [...open, ...tls], [...open, '--page-token-file', token]]
+  for (const args of refusals) {
+    const { code, output } = await DroverProcess.run('dashboard', ...args)
+    assert.notEqual(code, 0)
+    assert.match(output, /add --page-cert, --page-key and --page-token-file, or leave --host out/)
+  }
+  const port = String(await freePort())
+  const dashboard = new DroverProcess(
+    'dashboard',
+    '--port',
+    port,
+    ...open,
+    ...tls,
+    '--page-token-file',
+    token,
+  )
+  try {
+    await dashboard.start()
+    const read = (...headers: readonly string[]): string => {
+      const url = `https://localhost:${port}/status.json`
+      const { stdout } = spawnSync('curl', ['-s', '--cacert', ca, ...headers, url], { encoding: 'utf8' })
+      return stdout
+    }
+    assert.match(read(), /<form method="post" action="\/login">/)
+    const status = JSON.parse(read('-H', `Authorization: Bearer ${TOKEN}`)) as ClusterStatus
+    assert.equal(status.dev, null, 'it offers nothing to break')
+  } finally {
+    await dashboard.stop()
+    rmSync(dir, { recursive: true })
+  }
+})

@@ -1,0 +1,92 @@
+/** A replica joins the cluster of `drover dev` with one address, pauses, and stops, while a user asks the gateway. */
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { fetchStatus } from '#cli/dashboard/status.ts'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createTransport } from '#io/node/net/transport.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { visit } from '#gossip/visit.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { untilServing } from './serving.ts'
+
+const WAIT_MS = 60_000
+
+test(
+  'a replica with one address serves, serves again after a pause, and stops without a failed request',
+  needs('anvil'),
+  async (t) => {
+    installCommittedCore()
+    await using stack = new AsyncDisposableStack()
+    const dir = mkdtempSync(join(tmpdir(), 'drover-join-'))
+    stack.defer(() => rmSync(dir, { recursive: true, force: true }))
+    const dev = new DroverProcess(
+      'dev',
+      `--dashboard-port=${await freePort()}`,
+      '--masters',
+      '1',
+      '--replicas',
+      '1',
+      '--port',
+      `${await freePort()}`,
+    )
+    stack.defer(() => dev.stop())
+    const { gateway } = (await dev.start()) as { gateway: string }
+    await untilServing(gateway, 1)
+    const contact = await waitFor('the address', WAIT_MS, () => /^ {2}overlay +(\S+)/m.exec(dev.log)?.[1])
+    const place = ['--id', 'new', '--data', dir, '--port', '0', '--link', `unix:${join(dir, 'link')}`]
+    const replica = new DroverProcess('replica', '--join', contact, ...place)
+    stack.defer(() => replica.stop())
+
+    const until = (what: string, holds: () => Promise<boolean>) =>
+      waitFor(what, WAIT_MS, async () => (await holds()) || undefined)
+    const atGateway = async () => (await fetchStatus(gateway)).replicas.find(({ id }) => id === 'new')
+    const parts = { transport: createTransport(), clock: createClock(), random: createRandom() }
+    const look = () =>
+      sleep(200).then(() => visit({ join: [contact], secret: undefined, timeoutMs: 300 }, parts))
+    const inOverlay = async () => (await look()).members.find(({ name }) => name === 'new')
+    const failures: unknown[] = []
+    let [asked, isAsking] = [0, true]
+    const users = Array.from({ length: 4 }, async () => {
+      for (; isAsking; await sleep(20), asked++)
+        await result(gateway, 'eth_getBalance', [`0x${'11'.repeat(20)}`, 'latest']).catch((thrown) =>
+          failures.push(thrown),
+        )
+    })
+    stack.defer(() => void (isAsking = false))
+
+    await replica.start()
+    await until('requests at the new replica', async () => ((await inOverlay())?.load ?? 0) > 0)
+    replica.signal('SIGSTOP')
+    await until('votes against it', async () => (await inOverlay())?.health === 'failing')
+    replica.signal('SIGCONT')
+    await until('its return', async () => (await atGateway())?.routable === true)
+    assert.equal(await replica.kill('SIGTERM'), 0)
+    await until('its leave', async () => (await atGateway()) === undefined)
+    assert.deepEqual((await fetchStatus(gateway)).unlisted, ['new'])
+    await until('its leave at the contact', async () => (await inOverlay())?.health === 'left')
+    await until('the trend', async () => (await look()).trending.methods[0]?.name === 'eth_getBalance')
+    isAsking = false
+    await Promise.all(users)
+    assert.deepEqual(failures, [])
+
+    const { output } = await DroverProcess.run('members', '--join', contact)
+    t.diagnostic(`${asked} requests\n${output}`)
+    for (const line of [
+      'new +replica +left',
+      'feed +feed host',
+      'm1 +master',
+      'gateway-1 +gateway',
+      'dashboard +dashboard',
+    ])
+      assert.match(output, new RegExp(line))
+  },
+)

@@ -1,0 +1,38 @@
+/** `npm start` runs `drover dev` below a shell, which does not pass a SIGTERM on. */
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import { freePort } from '#test/support/free-port.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+const MAIN = join(import.meta.dirname, '..', '..', '..', 'src', 'cli', 'main.ts')
+const WAIT_MS = 60_000
+
+test('a cluster cleans up when the shell of its npm has ended', {
+  ...needs('anvil'),
+  timeout: 3 * WAIT_MS,
+}, async () => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-npm-'))
+  const ports = `--port ${await freePort()} --dashboard-port ${await freePort()}`
+  // The second command keeps the shell from becoming the process itself.
+  const shell = spawn('sh', ['-c', `"${process.execPath}" "${MAIN}" dev ${ports}; true`], {
+    env: { ...process.env, npm_lifecycle_event: 'start', TMPDIR: dir },
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
+  let output = ''
+  shell.stdout.on('data', (bytes: Buffer) => (output += bytes.toString()))
+  try {
+    await waitFor('the cluster', WAIT_MS, () => (output.includes('is running') ? true : undefined))
+    const folders = (): string[] => readdirSync(dir).filter((name) => name.startsWith('drover-'))
+    assert.ok(folders().length > 0)
+    shell.kill('SIGKILL')
+    await waitFor('its folders to go', WAIT_MS, () => (folders().length === 0 ? true : undefined))
+  } finally {
+    shell.stdout.destroy()
+    rmSync(dir, { recursive: true, force: true })
+  }
+})

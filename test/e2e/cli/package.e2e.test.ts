@@ -1,0 +1,121 @@
+/** The tarball of `npm pack`, installed in an empty folder by the machine's own Node, without the clone's packages. */
+import assert from 'node:assert/strict'
+import { execFile, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { delimiter, join } from 'node:path'
+import test from 'node:test'
+import { promisify } from 'node:util'
+import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
+import { ownRelease } from '#cli/shared/release.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { GETH, needs } from '#test/support/needs.ts'
+import { askSocket } from '#test/support/socket-rpc.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { ROOT } from '#tools/release/bundle.ts'
+
+const WAIT_MS = 120_000
+/** npx must not fetch a package of this name. */
+const DROVER = ['--no', '--', 'drover']
+
+/** Without all that `npm test` has added. */
+const env = {
+  ...Object.fromEntries(
+    Object.entries(process.env).filter(([name]) => !/^npm_(?!config_registry)/.test(name)),
+  ),
+  PATH: (process.env['PATH'] ?? '')
+    .split(delimiter)
+    .filter((folder) => !folder.includes('node_modules'))
+    .join(delimiter),
+}
+
+async function run(cwd: string, command: string, ...words: readonly string[]): Promise<string> {
+  return (await promisify(execFile)(command, words, { cwd, env })).stdout
+}
+
+test('the package runs a cluster and its page in an empty folder', async (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover package '))
+  t.after(() => rmSync(dir, { recursive: true, force: true }))
+  await run(ROOT, 'npm', 'pack', '--pack-destination', dir)
+  await run(
+    dir,
+    'npm',
+    'install',
+    '--prefix',
+    dir,
+    '--prefer-offline',
+    '--no-audit',
+    `./drover-${ownRelease()}.tgz`,
+  )
+  for (const absent of ['drover/src', 'typescript', 'esbuild', 'viem'])
+    assert.ok(!existsSync(join(dir, 'node_modules', absent)), absent)
+  assert.equal(await run(dir, 'npx', ...DROVER, '--version'), `drover ${ownRelease()}\n`)
+
+  await t.test('its own chain', needs('anvil'), async () => {
+    await using dev = await startDev(dir, '--data=own')
+    const transfer = { from: DEV_ACCOUNTS[0], to: DEV_ACCOUNTS[1], value: '0x1' }
+    const trace = await waitFor('a trace', WAIT_MS, () =>
+      result(dev.gateway, 'debug_traceCall', [transfer, 'latest', { tracer: 'callTracer' }]),
+    )
+    assert.partialDeepStrictEqual(trace, { gasUsed: '0x5208' })
+    for (const file of ['', 'page.js', 'style.css'])
+      assert.equal((await fetch(`${dev.page}/${file}`)).status, 200, file)
+
+    const manifest = join(dir, 'node_modules', 'drover', 'package.json')
+    writeFileSync(manifest, readFileSync(manifest, 'utf8').replace(`"${ownRelease()}"`, '"99.0.0"'))
+    await assert.rejects(
+      run(dir, 'npx', ...DROVER, 'drain', '--only-threads', '--data=own/r1'),
+      /release 99\.0\.0 was installed over the files of this process/,
+    )
+  })
+
+  await t.test("a geth's chain", needs('geth'), async () => {
+    // As docs/operations.md makes a test chain.
+    const genesis = await run(dir, GETH, '--dev', 'dumpgenesis')
+    writeFileSync(join(dir, 'genesis.json'), genesis.replace('"bogotaTime":0,', ''))
+    await run(dir, GETH, '--datadir=geth', 'init', 'genesis.json')
+    const socket = join(dir, 'geth', 'geth.ipc')
+    const geth = spawn(GETH, ['--dev', '--dev.period=1', '--datadir=geth'], { cwd: dir, stdio: 'ignore' })
+    const ended = once(geth, 'exit')
+    try {
+      await waitFor('geth', WAIT_MS, () => existsSync(socket) || undefined)
+      await using dev = await startDev(dir, '--client=ipc:geth/geth.ipc', '--state=ask')
+      const request = { jsonrpc: '2.0', id: 1, method: 'eth_getBlockByNumber', params: ['0x2', false] }
+      const own = JSON.parse(await askSocket(socket, JSON.stringify(request))) as { result: object }
+      assert.deepEqual(await result(dev.gateway, request.method, request.params), own.result)
+    } finally {
+      geth.kill('SIGKILL')
+      await ended
+    }
+  })
+})
+
+/** Resolves when the cluster has served three blocks. */
+async function startDev(dir: string, ...more: readonly string[]) {
+  const [port, pagePort] = [await freePort(), await freePort()]
+  const words = [...DROVER, 'dev', '--replicas=1', `--port=${port}`, `--dashboard-port=${pagePort}`, ...more]
+  const npx = spawn('npx', words, { cwd: dir, env, stdio: ['ignore', 'pipe', 'inherit'] })
+  // Each process of the cluster holds the pipe, so it closes when all have ended.
+  const closed = once(npx, 'close')
+  const stop = async (): Promise<void> => {
+    npx.kill('SIGTERM')
+    await closed
+  }
+  let output = ''
+  npx.stdout.on('data', (bytes: Buffer) => (output += bytes.toString()))
+  const gateway = `http://127.0.0.1:${port}`
+  try {
+    await waitFor('the cluster', WAIT_MS, () => output.includes('is running') || undefined)
+    await waitFor(
+      'blocks',
+      WAIT_MS,
+      async () => Number(await result(gateway, 'eth_blockNumber', [])) > 2 || undefined,
+    )
+  } catch (thrown) {
+    await stop()
+    throw thrown
+  }
+  return { gateway, page: `http://127.0.0.1:${pagePort}`, [Symbol.asyncDispose]: stop }
+}

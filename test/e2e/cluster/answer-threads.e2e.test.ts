@@ -1,0 +1,158 @@
+/**
+ * A replica with several answer threads on one port. No thread answers at an older head than another has
+ * shown.
+ */
+import assert from 'node:assert/strict'
+import { readdirSync, readFileSync } from 'node:fs'
+import { Agent, request } from 'node:http'
+import { getPriority } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { V8_HELPERS } from '#io/node/thread/priority.ts'
+import type { GatewayStatus } from '#gateway/status/status.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { openRig, rigNeeds } from './rig.ts'
+
+const THREADS = 3
+const CONNECTIONS = 12
+const BLOCKS = 40
+const BLOCK_MS = 100
+const WAIT_MS = 30_000
+
+test('answer threads', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
+  const rig = await openRig({
+    blockTimeMs: BLOCK_MS,
+    replicas: 1,
+    lastReplica: ['--answer-threads', String(THREADS)],
+  })
+  try {
+    const { gateway, replicas } = rig.cluster
+    const replica = replicas.at(-1)
+    assert.ok(replica)
+
+    await t.test('a gateway has a stream to each thread, and counts them as one replica', async () => {
+      await waitFor('a stream to each thread, and all of it routable', WAIT_MS, async () => {
+        const status = (await (await fetch(`${gateway.url}/status`)).json()) as GatewayStatus
+        const one = status.replicas.at(-1)
+        return one?.streams === THREADS && one.phase === 'ready' && one.routable ? true : undefined
+      })
+    })
+    await t.test('a head that one thread has shown is never followed by a lower one from another', () =>
+      neverBack(replica.url, 'each on connections of their own'),
+    )
+    await t.test('the same through a gateway', () => neverBack(gateway.url, 'over their links'))
+    await t.test('every thread reports the metrics of all threads', async () => {
+      const before = await counted(replica.url)
+      for (let i = 0; i < 60; i++) await asker(replica.url).ask({ fresh: true })
+      // Each request uses a new connection, which can reach any thread. So does each request for the metrics.
+      for (let i = 0; i < 12; i++) assert.equal((await counted(replica.url)) - before, 60)
+    })
+    await t.test(
+      "V8's helpers give way to the threads that apply and answer",
+      { skip: process.platform !== 'linux' || getPriority() > 0 },
+      () => {
+        const { pid } = replica.process
+        const helpers = readdirSync(`/proc/${pid}/task`).filter((id) => V8_HELPERS.test(threadName(id)))
+        assert.ok(helpers.length > 0)
+        for (const id of helpers) assert.ok(getPriority(Number(id)) > getPriority(pid))
+      },
+    )
+    await t.test('a port of another process is refused by name, although ports can be shared', async () => {
+      const { code, output } = await DroverProcess.run(
+        ...['replica', '--id', 'second', '--genesis', rig.genesisFile, '--feed', 'unix:/nowhere'],
+        ...['--data', join(rig.dir, 'second'), '--port', new URL(replica.url).port, '--log-format', 'people'],
+      )
+      assert.equal(code, 1)
+      assert.match(output, /is taken: stop the process there or choose another port/)
+    })
+  } finally {
+    await rig.close()
+  }
+})
+
+/** Empty if the thread has ended. */
+function threadName(id: string): string {
+  try {
+    return readFileSync(`/proc/${id}/comm`, 'utf8')
+  } catch {
+    return ''
+  }
+}
+
+/** A replica that has just started gets many blocks at once. From here on they come one by one. */
+async function atHead(url: string): Promise<void> {
+  await waitFor('a head that grows as the chain does', WAIT_MS, async () => {
+    const before = Number(await result(url, 'eth_blockNumber'))
+    await sleep(5 * BLOCK_MS)
+    return Number(await result(url, 'eth_blockNumber')) - before < 10 ? true : undefined
+  })
+}
+
+/**
+ * Sends requests over many connections, one at a time. No answer may be at an older head than the previous
+ * one.
+ */
+async function neverBack(url: string, where: string): Promise<void> {
+  await atHead(url)
+  const askers = Array.from({ length: CONNECTIONS }, () => asker(url))
+  const first = Number(await result(url, 'eth_blockNumber'))
+  let highest = first
+  let answers = 0
+  // Each request starts after the previous answer, so a lower head is a step back.
+  for (let turn = 0; highest < first + BLOCKS || answers <= BLOCKS; turn++) {
+    const number = await (askers[turn % CONNECTIONS] as Asker).ask()
+    assert.ok(number >= highest, `head ${number} after ${highest}, ${where}`)
+    highest = number
+    answers++
+  }
+  for (const { close } of askers) close()
+}
+
+interface Asker {
+  ask(options?: { readonly fresh: boolean }): Promise<number>
+  close(): void
+}
+
+/** A client with its own keep-alive connection. */
+function asker(url: string): Asker {
+  const agent = new Agent({ keepAlive: true, maxSockets: 1 })
+  return {
+    close: () => agent.destroy(),
+    ask({ fresh } = { fresh: false }) {
+      const { promise, resolve, reject } = Promise.withResolvers<number>()
+      const asking = request(
+        url,
+        {
+          method: 'POST',
+          agent: fresh ? new Agent() : agent,
+          headers: { 'content-type': 'application/json' },
+        },
+        (response) => {
+          let text = ''
+          response.on('data', (bytes) => (text += String(bytes)))
+          response.on('end', () => resolve(Number((JSON.parse(text) as { result: string }).result)))
+          response.on('error', reject)
+        },
+      )
+      asking.on('error', reject)
+      asking.end('{"jsonrpc":"2.0","id":1,"method":"eth_blockNumber","params":[]}')
+      return promise
+    },
+  }
+}
+
+async function counted(url: string): Promise<number> {
+  const { promise, resolve, reject } = Promise.withResolvers<string>()
+  request(`${url}/metrics`, { agent: new Agent() }, (response) => {
+    let text = ''
+    response.on('data', (bytes) => (text += String(bytes)))
+    response.on('end', () => resolve(text))
+  })
+    .on('error', reject)
+    .end()
+  const line = /^drover_replica_requests_total\{method="eth_blockNumber"\} (\d+)$/m.exec(await promise)
+  return Number(line?.[1] ?? 0)
+}

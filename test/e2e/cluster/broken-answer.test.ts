@@ -1,0 +1,137 @@
+/** A long answer that cannot be finished must not look whole to its client, and operators must see that there are such answers. */
+import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'node:test'
+import '#test/support/core.ts'
+import type { ByteStream } from '#lib/byte-stream.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { createPrng } from '#lib/prng.ts'
+import { createOwnHttpServer } from '#io/node/http/own-server.ts'
+import { createDirectory } from '#link/directory.ts'
+import { silent } from '#io/logger.ts'
+import type { Mailbox } from '#io/mailbox.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { openScope } from '#lib/scope.ts'
+import { createMemoryTransport } from '#io/testing/memory-transport.ts'
+import { converse } from '#io/testing/raw-http.ts'
+import { createVirtualClock, type VirtualClock } from '#io/testing/virtual-clock.ts'
+import type { ComputeAsk, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
+import { type Serving, startServing } from '#replica/rpc/server/serving.ts'
+import { startGateway } from '#gateway/gateway.ts'
+import { echoHead, headAt, SECRET, startStubReplica } from '#gateway/testing/stub-replica.ts'
+import { openStore } from '#store/open-store.ts'
+import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+
+const BODY_BYTES_MAX = 1_000
+const BODY = '{"jsonrpc":"2.0","id":1,"method":"eth_getLogs","params":[{}]}'
+const BEGINNING = '{"jsonrpc":"2.0","id":1,"result":["the first page"'
+const REQUEST = `POST / HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: ${BODY.length}\r\n\r\n${BODY}`
+
+/** All that a client receives until its connection ends. */
+async function receive(
+  { handle, gate, onBroken }: Pick<Serving, 'handle' | 'gate' | 'onBroken'>,
+  clock: VirtualClock,
+): Promise<string> {
+  const place = { host: '127.0.0.1', port: 0, bodyBytesMax: BODY_BYTES_MAX }
+  const listener = await createOwnHttpServer().listen({ ...place, gate, onBroken }, handle)
+  const client = converse(listener.port)
+  client.send(REQUEST)
+  const received = client.text()
+  let isOver = false
+  const over = received.finally(() => (isOver = true))
+  while (!isOver) {
+    await clock.advance(10)
+    await sleep(1)
+  }
+  await listener.close({ graceMs: 0 })
+  return over
+}
+
+function assertBroken(received: string): void {
+  assert.match(received, /^HTTP\/1.1 200 /)
+  assert.ok(received.endsWith(`\r\n${BEGINNING}\r\n`), `the last chunk is missing: ${received}`)
+}
+
+test('a gateway ends the connection of an answer that its replica cannot finish, and counts it', async () => {
+  const clock = createVirtualClock()
+  const transport = createMemoryTransport(clock)
+  const scope = openScope('test')
+  const replica = await startStubReplica({ address: 'r:1', at: headAt(5) }, { transport, clock })
+  const pages = [utf8(BEGINNING)]
+  const stream: ByteStream = {
+    next() {
+      const page = pages.shift()
+      if (page === undefined) throw new Error('its block was reorganised away')
+      return [page]
+    },
+    cancel: () => assert.fail('it broke off before'),
+  }
+  replica.answer = (body, { head }) => ({ ...echoHead(body, head), items: [{ kind: 'streamed', stream }] })
+  const meter = createMeterRegistry()
+  const gateway = startGateway(
+    {
+      ...{ id: 'test', secret: SECRET, bodyBytesMax: BODY_BYTES_MAX, requestTimeMaxMs: 5_000 },
+      ...{ clientRequestsMax: 10, requestsInFlightMax: 10, requestsQueuedMax: 10 },
+    },
+    {
+      ...{ transport, clock, meter, random: createPrng(1), log: silent },
+      directory: createDirectory({ replica: ['r:1'], master: [] }),
+    },
+    scope,
+  )
+  await clock.advance(50)
+  assertBroken(await receive(gateway, clock))
+  assert.match(meter.render(), /^drover_gateway_answers_broken_total 1$/m)
+  await scope.close()
+})
+
+test('a replica ends the connection of an answer whose next page fails, and counts it', async () => {
+  const clock = createVirtualClock()
+  const scope = openScope('test')
+  const chain = createChainBuilder()
+  const store = openStore(memoryKeyValue(), { compress: stored })
+  store.initialise(chain.identity, chain.genesis)
+  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  board.setReady()
+  const meter = createMeterRegistry()
+  let looks = 0
+  const serving = await startServing(
+    {
+      ...{ id: 'r', link: 'r:1', secret: SECRET, clientVersion: 'test', serve: 'eager', prove: 'receipts' },
+      ...{ callGasMax: 1_000_000, callTimeMaxMs: 5_000, cacheBytes: 0 },
+      ...{ bodyBytesMax: BODY_BYTES_MAX, clientRequestsMax: 10 },
+    },
+    {
+      ...{ board, meter, config: chain.genesis.config, random: createPrng(1), log: silent },
+      openStore: () => store,
+      applier: { post: () => {}, onMessage: (take) => take({ kind: 'opened' }) },
+      transport: createMemoryTransport(clock),
+      // Every call is too long for the answer thread.
+      clock: { ...clock, nowMs: () => clock.nowMs() + 100 * ++looks },
+      renderMetrics: () => meter.render(),
+      compute: failingAfterOnePage(),
+    },
+    scope,
+  )
+  await serving.storeOpened
+  assertBroken(await receive(serving, clock))
+  assert.match(meter.render(), /^drover_replica_answers_broken_total 1$/m)
+  await scope.close()
+})
+
+function failingAfterOnePage(): Mailbox<ComputeAsk, ComputeReply> {
+  let tell: (reply: ComputeReply) => void = () => {}
+  return {
+    onMessage: (take) => void (tell = take),
+    post(ask) {
+      if (ask.kind === 'cancel') return
+      const isFirst = ask.call.paging?.from === undefined
+      const item = { kind: 'encoded', parts: [utf8(BEGINNING)] } as const
+      const page = { kind: 'answered', item, next: { number: 1 } } as const
+      queueMicrotask(() => tell({ id: ask.id, outcome: isFirst ? page : { kind: 'failed' } }))
+    },
+  }
+}

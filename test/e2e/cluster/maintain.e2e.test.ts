@@ -1,0 +1,168 @@
+/**
+ * `drover maintain` with real masters. A command only runs while the other client serves, never two at once,
+ * and users notice nothing.
+ */
+import assert from 'node:assert/strict'
+import { existsSync, readFileSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import test from 'node:test'
+import { grows } from './judge.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { openRig, rigNeeds } from './rig.ts'
+
+const WAIT_MS = 60_000
+
+interface Status {
+  readonly ready: boolean
+  readonly open: readonly { readonly lease: string; readonly holder: string }[]
+  readonly masters: readonly { readonly master: string; readonly why: string | null }[]
+}
+
+test('maintenance under a lease', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
+  const rig = await openRig({
+    ...{ blockTimeMs: 300, masters: 2, replicas: 1 },
+    masterOptions: (id) => ['--client-id', `client of ${id}`],
+  })
+  try {
+    const { gateway, masters, operators } = rig.cluster
+    const [first, second] = operators as [string, string]
+    const status = async (url: string): Promise<Status> =>
+      (await (await fetch(`${url}/maintenance`)).json()) as Status
+    const maintain = (url: string, ...words: readonly string[]) =>
+      DroverProcess.run('maintain', '--master', url, ...words)
+    const bothServe = (): Promise<true> =>
+      waitFor('both masters to serve', WAIT_MS, async () => {
+        const standings = await Promise.all([first, second].map(status))
+        const all = standings.flatMap((one) => [
+          ...one.masters.map(({ why }) => why === null),
+          one.open.length === 0,
+        ])
+        return all.length === 6 && all.every(Boolean) ? true : undefined
+      })
+    const log = join(rig.dir, 'log')
+    const work = (name: string): string[] => [
+      ...['--', process.execPath, '-e'],
+      `const fs = require("fs"); fs.appendFileSync(${JSON.stringify(log)}, "+${name}"); setTimeout(() => { fs.appendFileSync(${JSON.stringify(log)}, "-${name}"); process.exit(3) }, 1500)`,
+    ]
+    const leasesAt = (url: string, count: number): Promise<true> =>
+      waitFor(`${count} leases at ${url}`, WAIT_MS, async () => {
+        const { ready, open } = await status(url)
+        return (ready && open.length === count) || undefined
+      })
+    const standsAs = (url: string, id: string, state: string): Promise<true> =>
+      waitFor(
+        `${id} ${state}`,
+        WAIT_MS,
+        async () =>
+          (await status(url)).masters.some(({ master, why }) => master === id && why === state) || undefined,
+      )
+    // A master that pauses for three beats counts as silent. So a lease may be refused even after `bothServe`.
+    const begin = (reason: string, alarmAfterMs: number): Promise<string> =>
+      waitFor('a lease', WAIT_MS, async () => {
+        const response = await fetch(`${first}/maintenance`, {
+          method: 'POST',
+          headers: { 'content-type': 'application/json' },
+          body: JSON.stringify({ do: 'begin', reason, alarmAfterMs }),
+        })
+        const { lease, error } = (await response.json()) as { lease?: string; error?: string }
+        return lease ?? assert.fail(error)
+      })
+    /** Runs `meanwhile` during a command under a lease of the first master. The command then ends with `code`. */
+    const during = async (code: number, meanwhile: () => Promise<unknown>): Promise<void> => {
+      const atWork = join(rig.dir, 'at-work')
+      const script = `touch "$0"; while [ -e "$0" ]; do sleep 0.1; done; exit ${code}`
+      const done = maintain(first, '--wait', '60s', '--', 'sh', '-c', script, atWork)
+      try {
+        // Wait for the command, not only for the lease: the lease is on the feed before `drover maintain` has
+        // its answer.
+        await waitFor('the command', WAIT_MS, () => existsSync(atWork) || undefined)
+        await leasesAt(second, 1)
+        await meanwhile()
+      } finally {
+        rmSync(atWork, { force: true })
+      }
+      const ended = await done
+      assert.equal(ended.code, code, ended.output)
+      assert.deepEqual((await status(first)).open, [])
+      await leasesAt(second, 0)
+    }
+
+    await t.test('a command runs while the other client serves; its exit code comes back', async () => {
+      await bothServe()
+      await during(3, () => grows(gateway.url, 2))
+    })
+    await t.test('two simultaneous commands run one after the other', async () => {
+      await bothServe()
+      const both = await Promise.all(
+        [first, second].map((url, i) => maintain(url, '--wait', '60s', ...work(String(i)))),
+      )
+      assert.deepEqual(
+        both.map(({ code }) => code),
+        [3, 3],
+        both.map(({ output }) => output).join('\n'),
+      )
+      assert.match(readFileSync(log, 'utf8'), /^(\+0-0\+1-1|\+1-1\+0-0)$/)
+    })
+    await t.test(
+      'a master that is killed during maintenance keeps its lease while the command runs',
+      async () => {
+        await bothServe()
+        await during(4, async () => {
+          await masters[0]?.kill('SIGKILL')
+          await standsAs(second, 'm1', 'is silent')
+          await masters[0]?.start()
+          await standsAs(second, 'm1', 'is maintaining')
+          await grows(gateway.url, 2)
+          for (const url of [first, second]) await leasesAt(url, 1)
+        })
+      },
+    )
+    await t.test('if the operator is gone too, the lease ends when the client serves again', async () => {
+      await bothServe()
+      await begin('a reboot', 60_000)
+      await masters[0]?.kill('SIGKILL')
+      await leasesAt(second, 1)
+      await masters[0]?.start()
+      await leasesAt(second, 0)
+    })
+    await t.test(
+      'without another serving client, maintenance is refused with the reason, unless the operator overrides it',
+      async () => {
+        await bothServe()
+        await masters[1]?.kill('SIGKILL')
+        await standsAs(first, 'm2', 'is silent')
+        const refused = await maintain(first, '--', 'true')
+        assert.equal(refused.code, 75, refused.output)
+        assert.match(refused.output, /m2 is silent.*maintain\/refused/)
+        const overridden = await maintain(first, '--override', '--', 'true')
+        assert.equal(overridden.code, 0, overridden.output)
+        await masters[1]?.start()
+      },
+    )
+    await t.test(
+      'the operator is warned if the other client fails, and an abandoned lease is released',
+      async () => {
+        await bothServe()
+        const lease = await begin('a long one', 500)
+        await fetch(`${first}/maintenance?lease=${lease}`) // the holder of a lease must keep asking for its status
+        await masters[1]?.kill('SIGKILL')
+        for (const alarm of ['too few clients serve', 'longer than was said'])
+          await masters[0]?.logged(new RegExp(`${alarm}.*${lease}`))
+        assert.equal((await maintain(first, '--release', lease)).code, 0)
+        await leasesAt(first, 0)
+        await grows(gateway.url, 2)
+        await masters[1]?.start()
+      },
+    )
+    await t.test('the errors for invalid requests name the mistake', async () => {
+      assert.match((await maintain(first)).output, /what shall be done/)
+      assert.match((await maintain(first, '--release', 'x')).output, /16 hex digits/)
+      assert.match((await maintain('http://127.0.0.1:9', '--status')).output, /maintain\/no-master/)
+      const asPage = await fetch(`${first}/maintenance`, { method: 'POST', body: '{"do":"end"}' })
+      assert.equal(asPage.status, 415)
+    })
+  } finally {
+    await rig.close()
+  }
+})

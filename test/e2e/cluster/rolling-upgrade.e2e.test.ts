@@ -1,0 +1,159 @@
+/**
+ * Upgrades a cluster twice, one process after the other, in two orders. The later releases are copies of the source with raised versions. A
+ * client sees no more than plain restarts.
+ */
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import test from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
+import type { Cluster } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { answer } from '#test/support/json-rpc.ts'
+import { untilLinked } from '#test/support/linked.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
+import { type Record as RecordMessage, RecordSchema } from '#feed/codec/gen/drover/feed/v1/feed_pb.js'
+import { fromBinary } from '#feed/codec/protobuf.ts'
+import { RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
+import { grows } from './judge.ts'
+import { makeLaterRelease } from './later-release.ts'
+import { onFeed } from './published.ts'
+import { openRig, rigNeeds } from './rig.ts'
+
+const WAIT_MS = 30_000
+const POLL_EVERY_MS = 100
+/** Of a feed that this release began. */
+const SCHEMA = RECORD_VERSIONS_WRITTEN.to
+
+/** Polls the head and the nonce of an account that sends transactions all the time. Neither may go back. */
+class Client {
+  answers = 0
+  /** True while the gateway itself starts: then a request may find no listener, or no replica. */
+  isGatewayAway = true
+  readonly wrongs: string[] = []
+  readonly #url: string
+  #running = true
+  readonly #done: Promise<unknown>
+
+  constructor(url: string) {
+    this.#url = url
+    this.#done = Promise.all([
+      this.#poll('eth_blockNumber', []),
+      this.#poll('eth_getTransactionCount', [DEV_ACCOUNTS[0], 'latest']),
+    ])
+  }
+  async stop(): Promise<void> {
+    this.#running = false
+    await this.#done
+  }
+  async #poll(method: string, params: readonly unknown[]): Promise<void> {
+    let highest = 0
+    while (this.#running) {
+      await sleep(POLL_EVERY_MS)
+      const wasAway = this.isGatewayAway
+      const { result, error } = await answer(this.#url, method, params, AbortSignal.timeout(WAIT_MS)).catch(
+        (thrown: Error) => ({ result: undefined, error: { message: String(thrown.cause ?? thrown) } }),
+      )
+      if (typeof result === 'string') {
+        this.answers++
+        if (Number(result) < highest) this.wrongs.push(`${method}: ${Number(result)} after ${highest}`)
+        highest = Math.max(highest, Number(result))
+      } else if (!wasAway && !this.isGatewayAway) this.wrongs.push(`${method}: ${error?.message}`)
+    }
+  }
+}
+
+test('a cluster is upgraded one process after the other', {
+  ...rigNeeds('embedded'),
+  timeout: 400_000, // a busy machine takes minutes for all the starts
+}, async (t) => {
+  const rig = await openRig({
+    ...{ blockTimeMs: 500, masters: 2, replicas: 2 },
+    replicaOptions: ['--compute-threads', '0'],
+  })
+  const { cluster } = rig
+  const { feed, gateway, masters } = cluster
+  const replicas = cluster.replicas.map(({ process }) => process)
+  const client = new Client(gateway.url)
+  // The later releases have new paths in each run, so their code would pile up in the shared cache.
+  process.env['NODE_COMPILE_CACHE'] = join(rig.dir, 'compiled')
+
+  const replace = async (replaced: readonly DroverProcess[], release: string): Promise<void> => {
+    for (const one of replaced) {
+      client.isGatewayAway = one === gateway.process
+      await one.stop()
+      await one.from(release).start()
+      await untilLinked(gateway.url, WAIT_MS)
+      client.isGatewayAway = false
+      await grows(gateway.url, 1)
+    }
+  }
+  try {
+    await untilLinked(gateway.url, WAIT_MS)
+    client.isGatewayAway = false
+    const next = await makeLaterRelease(join(rig.dir, 'next'), 1)
+    const afterNext = await makeLaterRelease(join(rig.dir, 'after-next'), 2)
+    const onFeedAddress = ['--feed', cluster.feedAddress]
+    const raise = ['feed', 'raise', ...onFeedAddress, '--gateway', gateway.url]
+
+    await t.test('a release two versions ahead is refused by name', async () => {
+      const { code, output } = await DroverProcess.runFrom(afterNext, 'feed', 'inspect', ...onFeedAddress)
+      assert.notEqual(code, 0)
+      assert.match(output, /version \d+, the host speaks \d+: upgrade the older one/)
+    })
+    await t.test('to the next release, the gateway first and the feed host last', async () => {
+      await replace([gateway.process, ...replicas], next)
+      const { code, output } = await DroverProcess.runFrom(next, ...raise)
+      assert.notEqual(code, 0)
+      assert.match(output, /m1 reads schema \d+ at most, but the new one is \d+: upgrade it first/)
+      await replace([...masters, feed], next)
+    })
+    await t.test('a master that cannot write the schema of the feed does not start', async () => {
+      const master = cluster.master
+      await master.stop()
+      await master
+        .from(afterNext)
+        .start()
+        .catch(() => {}) // it may end before it is ready
+      assert.notEqual(await master.ended(), 0)
+      await master.logged(/run "drover feed raise" of the release before this one/)
+      await master.from(next).start()
+      await untilLinked(gateway.url, WAIT_MS)
+    })
+    await t.test('masters write the old schema until an operator raises it', async () => {
+      const before = await recordsOf(cluster, 0)
+      assert.deepEqual([...new Set(before.map(({ schema }) => schema))], [SCHEMA])
+      const { code, output } = await DroverProcess.runFrom(next, ...raise)
+      assert.equal(code, 0, output)
+      await waitFor('records of both masters in the new schema', WAIT_MS, async () => {
+        const raised = (await recordsOf(cluster, before.length)).filter(({ schema }) => schema === SCHEMA + 1)
+        const writers = new Set(raised.map(({ producer }) => producer))
+        return writers.has('m1') && writers.has('m2') ? true : undefined
+      })
+    })
+    await t.test('to the release after that, the feed host first and the gateway last', FULL_SIZE_ONLY, () =>
+      replace([feed, ...masters, ...replicas, gateway.process], afterNext),
+    )
+    await t.test('clients noticed nothing but the restarts of the gateway', async () => {
+      await client.stop()
+      assert.deepEqual(client.wrongs, [])
+      assert.ok(client.answers > 200, `${client.answers} answers`)
+    })
+  } finally {
+    await client.stop()
+    await rig.close()
+  }
+})
+
+/** Decoded without a check of the schema, because this release does not read the later ones. */
+function recordsOf(cluster: Cluster, from: number): Promise<RecordMessage[]> {
+  return onFeed(cluster, async (log) => {
+    const { next } = await log.bounds()
+    const records: RecordMessage[] = []
+    while (from + records.length < next)
+      for (const { bytes } of await log.read(from + records.length, { maxBytes: 1e6 }))
+        records.push(fromBinary(RecordSchema, bytes))
+    return records
+  })
+}

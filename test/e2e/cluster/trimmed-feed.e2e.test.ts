@@ -1,0 +1,215 @@
+/**
+ * A feed host that deletes old records. `drover status` shows the consequence for each store. Killed masters
+ * rejoin from their checkpoints. A master without a checkpoint is refused by name, and can start from a copy
+ * of another master's folder. `drover feed trim` never deletes records that a master needs.
+ */
+import assert from 'node:assert/strict'
+import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import { fetchMasterPlaces } from '#cli/feed/master-place.ts'
+import { fetchStatus } from '#cli/dashboard/status.ts'
+import { DEV_ACCOUNTS, devGenesis } from '#cli/dev/genesis.ts'
+import type { GatewayStatus } from '#gateway/status/status.ts'
+import { Anvil } from '#test/support/anvil.ts'
+import { type Cluster, startCluster } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { result, resultsOf } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { onFeed, publishedSince } from './published.ts'
+
+const WAIT_MS = 60_000
+const KIB = 1_024
+const TRIM_SECRET = 'of operators alone'
+const RETAIN_BYTES = 320 * KIB
+const TRANSFERS = 100
+
+async function metricAt(url: string, name: string): Promise<number> {
+  const text = await (await fetch(`${url}/metrics`)).text()
+  return Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(text)?.[1])
+}
+
+async function feedBytes(cluster: Cluster): Promise<number> {
+  const log = await cluster.openFeed()
+  try {
+    return (await log.segments()).reduce((sum, { bytes }) => sum + bytes, 0)
+  } finally {
+    await log.close()
+  }
+}
+const bounds = (cluster: Cluster) => onFeed(cluster, (log) => log.bounds())
+
+test('retention and killed masters', { ...needs('anvil'), timeout: 300_000 }, async (t) => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-trimmed-'))
+  const genesisFile = join(dir, 'genesis.json')
+  writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))
+  const anvil = await Anvil.start(genesisFile)
+  const cluster = await startCluster({
+    ...{ client: anvil.webSocket, genesisFile, dir, masters: 2, replicas: 1 },
+    hostOptions: [
+      ...['--segment-max', '64KiB', '--retain-bytes', `${RETAIN_BYTES}`, '--retain-without-base'],
+      ...['--trim-secret', TRIM_SECRET],
+    ],
+  })
+  const { masters, gateway, operators } = cluster
+  const [m1, m2] = masters as [DroverProcess, DroverProcess]
+  const number = async (): Promise<number> => Number(await anvil.rpc('eth_blockNumber'))
+  const isServed = async (): Promise<void> => {
+    const wanted = await number()
+    await waitFor(`block ${wanted}`, WAIT_MS, async () =>
+      Number(await result(gateway.url, 'eth_blockNumber')) === wanted ? true : undefined,
+    )
+  }
+  const mine = async (): Promise<void> => {
+    const [from, to] = DEV_ACCOUNTS
+    const transfer = ['eth_sendTransaction', [{ from, to, value: '0x1', gas: '0x5208' }]] as const
+    await resultsOf(
+      anvil.http,
+      Array.from({ length: TRANSFERS }, () => transfer),
+    )
+    await anvil.mine()
+    await isServed()
+  }
+  const metric = (place: number, name: string): Promise<number> => metricAt(operators[place] as string, name)
+  const bothRanked = (): Promise<true> =>
+    waitFor('both masters to have a place', WAIT_MS, async () => {
+      const ranks = await Promise.all([0, 1].map((place) => metric(place, 'drover_master_rank')))
+      return ranks.toSorted((a, b) => a - b).join() === '0,1' ? true : undefined
+    })
+  const status = (): Promise<GatewayStatus> => fetchStatus(gateway.url)
+  try {
+    await t.test('before any record is deleted, the feed covers all stores', async () => {
+      while ((await feedBytes(cluster)) < RETAIN_BYTES / 2) await mine()
+      const output = await waitFor('the replica to know', WAIT_MS, async () => {
+        const run = await DroverProcess.run('status', '--gateway', gateway.url)
+        return /^r1 .* all of it /m.test(run.output) ? run.output : undefined
+      })
+      assert.doesNotMatch(output, /begins at position/)
+    })
+
+    const all = operators.join(',')
+    const trim = async (before: number, named: string): Promise<string> => {
+      const feed = ['--feed', cluster.feedAddress, '--before', `${before}`, '--master', named]
+      const said = ['--replicas-too', '--retain-without-base', '--trim-secret', TRIM_SECRET]
+      return (await DroverProcess.run('feed', 'trim', ...feed, ...said)).output
+    }
+    await t.test('a manual trim stops at the checkpoints of all masters', async () => {
+      await waitFor('each master to know the other', WAIT_MS, async () => {
+        const places = await fetchMasterPlaces(operators, undefined)
+        return places.every((place) => place.kind === 'kept' && place.seen.length === 2) || undefined
+      })
+      const { first, next } = await bounds(cluster)
+      const faraway = 1_000 * next // whatever the masters keep meanwhile
+      assert.match(await trim(1, operators[0] as string), /m2 is a master of this feed/)
+      assert.match(await trim(faraway, all), /m[12] would need the feed from position \d+ on/)
+      assert.equal((await bounds(cluster)).first, first)
+    })
+
+    await t.test('each start writes a checkpoint to the folder', async () => {
+      const { next } = await bounds(cluster)
+      for (const [place, master] of masters.entries()) {
+        await master.kill('SIGKILL')
+        await master.start()
+        await waitFor('a checkpoint', WAIT_MS, async () =>
+          (await metric(place, 'drover_master_checkpoint_position')) >= next - 1 ? true : undefined,
+        )
+      }
+      await bothRanked()
+      assert.match(await trim(1, all), /^\d+ records are dropped/m)
+      const asked = ['--gateway', gateway.url, '--master', `${all},http://127.0.0.1:1`]
+      const { output } = await DroverProcess.run('status', ...asked)
+      for (const [place, id] of ['m1', 'm2'].entries()) {
+        const [, from] = new RegExp(`^${id} +.+? +(\\d+) +${operators[place]}$`, 'm').exec(output) ?? []
+        assert.ok(Number(from) >= next, output)
+      }
+      assert.match(output, /^– +– +– +– +http:\/\/127\.0\.0\.1:1 does not answer/m)
+    })
+
+    await t.test(
+      'after records were deleted, the status says so, and for how long each store is covered',
+      async () => {
+        while ((await bounds(cluster)).first === 0) await mine()
+        // The beats of the masters fill segments too, so the first position may move at any time.
+        await waitFor('the status to say so', WAIT_MS, async () => {
+          const { first } = await bounds(cluster)
+          const [replica] = (await status()).replicas
+          assert.equal(replica?.feedFirst, first)
+          assert.ok((replica.feedCoverSeconds ?? 0) > 0, String(replica.feedCoverSeconds))
+          const { output } = await DroverProcess.run('status', '--gateway', gateway.url)
+          assert.match(output, new RegExp(`begins at position ${first}: a new master needs a snapshot`))
+          assert.match(output, /^r1 .* \d+ (s|min|h|d) /m)
+          return true
+        })
+      },
+    )
+
+    await t.test("the feed host's metrics count stored, appended and deleted records", async () => {
+      const ofHost = (name: string): Promise<number> =>
+        metricAt(cluster.feedMetrics, `drover_feedhost_${name}`)
+      // Retention drops a segment a moment after the next one has begun, and counts it after that.
+      const first = await waitFor('retention to be done', WAIT_MS, async () => {
+        const kept = await bounds(cluster)
+        assert.equal(await ofHost('first_position'), kept.first)
+        assert.ok((await ofHost('dropped_bytes_total')) >= 64 * KIB)
+        assert.ok((await ofHost('log_bytes')) <= RETAIN_BYTES)
+        return kept.first
+      })
+      const next = await ofHost('next_position')
+      assert.ok(next > first && next <= (await bounds(cluster)).next)
+      assert.ok((await ofHost('records_appended_total')) >= next)
+      assert.ok((await ofHost('segments')) > 1)
+      assert.ok((await ofHost('connections')) >= 3) // two masters and a replica
+      assert.equal(await (await fetch(`${cluster.feedMetrics}/live`)).text(), 'live')
+      assert.equal((await fetch(`${cluster.feedMetrics}/`)).status, 404)
+      assert.equal((await fetch(`${cluster.feedMetrics}/metrics`, { method: 'POST' })).status, 405)
+    })
+
+    await t.test(
+      'both killed masters rejoin the shortened feed and publish the blocks that they missed',
+      async () => {
+        const before = await number()
+        for (const master of masters) await master.kill('SIGKILL')
+        await anvil.mine(3)
+        for (const master of masters) await master.start()
+        await isServed()
+        await bothRanked()
+        await mine()
+        const { blocks } = await onFeed(cluster, async (log) =>
+          publishedSince(log, (await log.bounds()).first),
+        )
+        for (let at = before; at <= (await number()); at++) {
+          const { hash } = await anvil.rpc<{ hash: string }>(
+            'eth_getBlockByNumber',
+            `0x${at.toString(16)}`,
+            false,
+          )
+          assert.ok(blocks.has(hash), `block ${at} is not on the feed`)
+        }
+      },
+    )
+
+    await t.test(
+      'a master without a checkpoint is refused, and serves with a copy of another master’s folder',
+      async () => {
+        await m2.kill('SIGKILL')
+        rmSync(join(dir, 'm2', 'feed-checkpoint'))
+        await m2.start().catch(() => {})
+        const ended = m2.isRunning ? await m2.ended() : 1
+        assert.notEqual(ended, 0)
+        await m2.logged(/feed\/too-old/)
+        await m1.stop()
+        rmSync(join(dir, 'm2'), { recursive: true })
+        cpSync(join(dir, 'm1'), join(dir, 'm2'), { recursive: true })
+        await Promise.all([m1.start(), m2.start()])
+        await bothRanked()
+        await mine()
+      },
+    )
+  } finally {
+    await cluster.stop()
+    await anvil.stop()
+    rmSync(dir, { recursive: true, force: true })
+  }
+})

@@ -1,0 +1,114 @@
+/** The page names each state of `verdicts/scenes.ts`, and `drover status` uses the same words. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import { readDocument } from '#cli/dashboard/remote-document.ts'
+import { fetchStatus, renderStatus } from '#cli/dashboard/status.ts'
+import type { ClusterStatus, Verdict } from '#dashboard/contract.ts'
+import { smallDisksMissing } from '#test/support/small-disk.ts'
+import { listenerAt } from '#io/node/process/listener.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { Anvil } from '#test/support/anvil.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { answer } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { play, scenesOf } from './verdicts/scenes.ts'
+import { openPage, openStage, PATIENCE_MS } from './verdicts/stage.ts'
+
+test('the page and drover status say what is wrong', {
+  ...needs('anvil'),
+  ...FULL_SIZE_ONLY,
+  timeout: 1_200_000,
+}, async (t) => {
+  const stage = await openStage()
+  t.after(stage.close)
+  if (stage.disk === undefined) t.diagnostic(`no disk is filled: ${smallDisksMissing()}`)
+  const { url } = stage.cluster.gateway
+  for (const [name, scene] of Object.entries(scenesOf(stage)))
+    await t.test(name, () =>
+      play(scene, stage, async ({ title }) => {
+        if (scene.isOnlyOnPage) return
+        await waitFor(
+          `drover status with ${title}`,
+          PATIENCE_MS,
+          async () => renderStatus(await fetchStatus(url)).startsWith(`${title}. `) || undefined,
+        )
+      }),
+    )
+  await t.test('drover status --json prints the document of the page', async () => {
+    const { output } = await DroverProcess.run('status', '--gateway', url, '--json')
+    const { verdict, members } = JSON.parse(output) as ClusterStatus
+    assert.equal(verdict.level, 'bad')
+    assert.equal(members.map(({ id }) => id).join(), 'client,m1,m2,r1,r2,r3,gateway')
+    assert.match(members[3]?.address ?? '', /r1\.sock$/)
+  })
+  await t.test('the gateway pushes its status', async () => {
+    const socket = new WebSocket(`${url.replace('http', 'ws')}/status`)
+    const [{ data }] = (await once(socket, 'message')) as [{ data: string }]
+    socket.close()
+    assert.match(data, /"failedInLastMinute":\d/)
+  })
+})
+
+test('beside a running node, reads that only the node can answer are lost with the masters', {
+  ...needs('anvil'),
+  timeout: 600_000,
+}, async () => {
+  const anvil = await Anvil.plain('--block-time', '1')
+  const ports = ['--port', String(await freePort()), '--dashboard-port', String(await freePort())]
+  const dev = new DroverProcess('dev', '--client', anvil.http, '--replicas', '1', ...ports)
+  try {
+    const { page, gateway } = (await dev.start(PATIENCE_MS)) as {
+      readonly page: string
+      readonly gateway: string
+    }
+    const verdict = async (title: string): Promise<Verdict> =>
+      waitFor(title, PATIENCE_MS, async () => {
+        const document = await readDocument(page)
+        return document.verdict.title === title ? document.verdict : undefined
+      })
+    await verdict('All is well')
+    const read = () => answer(gateway, 'eth_getBalance', [`0x${'77'.repeat(20)}`, 'latest'])
+    assert.equal((await read()).result, '0x0')
+    const master = /^ *m1 +(\S+)/m.exec(dev.log)?.[1] ?? ''
+    const pid = listenerAt(master) as number
+    process.kill(pid, 'SIGSTOP')
+    // A paused master would outlive its supervisor, and keep this process alive through the pipe of its log.
+    using _ = { [Symbol.dispose]: () => void process.kill(pid, 'SIGCONT') }
+    const { effect } = await verdict('The master is gone')
+    assert.match(effect, /refused, and so are reads that only the client can answer\.$/)
+    const { error } = await answer(gateway, 'eth_getBalance', [`0x${'78'.repeat(20)}`, 'latest'])
+    assert.equal(error?.code, -32005)
+    assert.notEqual((await fetchStatus(gateway)).failedInLastMinute, 0)
+  } finally {
+    await dev.stop()
+    await anvil.stop()
+  }
+})
+
+test('a cluster whose replicas have not come yet waits for its first block', async () => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-first-'))
+  const url = `http://127.0.0.1:${await freePort()}`
+  const gateway = new DroverProcess(
+    'gateway',
+    '--port',
+    new URL(url).port,
+    '--replicas',
+    `unix:${dir}/r1.sock`,
+  )
+  await gateway.start()
+  const page = await openPage(['--gateway', url])
+  try {
+    await page.says(/^Waiting for the first block$/)
+    await page.says(/^No replica can answer$/)
+  } finally {
+    await page.close()
+    await gateway.stop()
+    rmSync(dir, { recursive: true })
+  }
+})

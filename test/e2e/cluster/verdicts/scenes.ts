@@ -1,0 +1,289 @@
+/**
+ * Each state that the page of a cluster can name, brought about with real processes. `verdicts.e2e.test.ts` checks
+ * the words, and `npm run test:chaos -- verdicts` the time until they appear.
+ */
+import { rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fetchStatus } from '#cli/dashboard/status.ts'
+import { feedOpener } from '#cli/shared/feed.ts'
+import type { Verdict } from '#dashboard/contract.ts'
+import { IDLE_ACCOUNT } from '#test/chaos/rig.ts'
+import { NO_SECURITY } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { BLOCK_TIME_MS, PATIENCE_MS, type Stage, TRIM_SECRET } from './stage.ts'
+
+/** More code than EIP-170 allows. */
+const DEPLOYS_28_KB = '0x6170005ff3'
+const BLOCKS_MISSED = 600
+/** With a smaller lag, the page may never show it. The replica is then made to miss blocks again. */
+const BLOCKS_BEHIND_MIN = 100
+const TRIES_MAX = 5
+const THROTTLE = { runsMs: 30, pausesMs: 170 }
+const MAINTENANCE_MS = 1_000
+const WELL = /^All is well$/
+const OLD_BLOCK = /^Users can read up to block [\d,]+/
+
+export interface Scene {
+  /** The verdict that the scene waits for before it begins; "All is well" by default. */
+  readonly after?: RegExp
+  /** Resolves when the cause is there. */
+  readonly begin: () => unknown
+  readonly end?: () => unknown
+  readonly title: RegExp
+  readonly effect?: RegExp
+  /** The cause must last this long before it is the state, by the definition of the state. */
+  readonly lastsMs?: number
+  /** `drover status` cannot be compared: no gateway answers, the gateway does not know it, or it soon passes. */
+  readonly isOnlyOnPage?: boolean
+}
+
+type Scenes = Readonly<Record<string, Scene>>
+
+/** In the order in which they must be played. */
+export function scenesOf(stage: Stage): Scenes {
+  return {
+    ...absences(stage),
+    ...shortages(stage),
+    ...heldHead(stage),
+    ...backlogs(stage),
+    ...lasting(stage),
+  }
+}
+
+/** @param seen runs while the state lasts, with the time from the state's beginning to its verdict */
+export async function play(
+  scene: Scene,
+  { page }: Stage,
+  seen: (verdict: Verdict, ms: number) => unknown,
+): Promise<void> {
+  await page.says(scene.after ?? WELL)
+  try {
+    await scene.begin()
+    const fromMs = performance.now() + (scene.lastsMs ?? 0)
+    const verdict = await page.says(scene.title, scene.effect ?? /./)
+    await seen(verdict, Math.round(performance.now() - fromMs))
+  } finally {
+    await scene.end?.()
+  }
+}
+
+function absences(stage: Stage): Scenes {
+  const { cluster, miner, anvil } = stage
+  const { r1, r2, r3, gateway } = membersOf(stage)
+  const signalClient = (signal: NodeJS.Signals) => () => process.kill(anvil.pid as number, signal)
+  const twoAnswer = /2 of 3 replicas answer\.$/
+  return {
+    'the gateway is paused': { ...pause(gateway), title: /^The gateway is gone$/, isOnlyOnPage: true },
+    'the gateway is killed': { ...kill(gateway), title: /^The gateway is gone$/, isOnlyOnPage: true },
+    'a replica is paused': { ...pause(r2), title: /^r2 is gone$/, effect: twoAnswer },
+    'a replica is killed': { ...kill(r2), title: /^r2 is gone$/, effect: twoAnswer },
+    'all replicas are paused': { ...pause(r1, r2, r3), title: /^No replica can answer$/ },
+    'one of two masters is killed': {
+      ...kill(cluster.master),
+      title: /^m1 is gone$/,
+      effect: /Another master/,
+    },
+    'all masters are paused': {
+      ...pause(...cluster.masters),
+      title: /^All masters are gone$/,
+      effect: OLD_BLOCK,
+    },
+    'the feed host is killed': { ...kill(cluster.feed), title: /^The feed stands still$/, effect: OLD_BLOCK },
+    'the client is paused': {
+      ...{ begin: signalClient('SIGSTOP'), end: signalClient('SIGCONT') },
+      ...{ title: /^The execution client is gone$/, effect: OLD_BLOCK },
+    },
+    'the client has no new block': {
+      ...{ begin: () => miner.stop().then(() => anvil.mine()), end: () => miner.start() },
+      ...{ title: /^The chain stands still$/, effect: OLD_BLOCK, lastsMs: 5 * BLOCK_TIME_MS },
+    },
+  }
+}
+
+function shortages(stage: Stage): Scenes {
+  const { cluster, disk, dir } = stage
+  const { r1, r2 } = membersOf(stage)
+  const atWork = join(dir, 'at-work')
+  let maintenance: Promise<unknown> | undefined
+  return {
+    ...(disk !== undefined && {
+      'the disk of a replica is full': {
+        async begin() {
+          disk.fill()
+          await logs(r1, 'store/disk-low') // the store has room of its own for a while
+        },
+        ...{ end: () => disk.empty(), title: /^r1: the disk is full$/ },
+      },
+    }),
+    'a replica has too little memory': {
+      ...restart(r2, [...r2.args, '--memory-max', '128MiB']),
+      ...{ title: /^r2: memory is short$/, effect: /^New requests are refused/ },
+    },
+    'a maintenance takes longer than was said': {
+      async begin() {
+        writeFileSync(atWork, '')
+        maintenance = DroverProcess.run(
+          ...['maintain', '--master', cluster.operators[0] as string, '--override'],
+          ...['--alarm-after', `${MAINTENANCE_MS}ms`],
+          ...['--', 'sh', '-c', 'while [ -e "$0" ]; do sleep 0.1; done', atWork],
+        )
+        await logs(cluster.master, 'maintenance begins')
+      },
+      async end() {
+        rmSync(atWork)
+        await maintenance
+      },
+      ...{ title: /^m1 and m2: maintenance .* longer than was said$/, lastsMs: MAINTENANCE_MS },
+    },
+  }
+}
+
+/** One replica of three is no majority, and this gateway has no master that could confirm its head. */
+function heldHead(stage: Stage): Scenes {
+  const { r2, r3, gateway } = membersOf(stage)
+  const withoutMasters = restart(gateway, gateway.args.toSpliced(gateway.args.indexOf('--masters'), 2))
+  const two = pause(r2, r3)
+  return {
+    'too few replicas confirm a new head': {
+      async begin() {
+        await withoutMasters.begin()
+        await waitFor('all replicas to be asked', PATIENCE_MS, async () => {
+          const { replicas } = await fetchStatus(stage.cluster.gateway.url)
+          return replicas.every(({ routable }) => routable) || undefined
+        })
+        two.begin()
+        await stage.anvil.mine()
+      },
+      async end() {
+        two.end()
+        await withoutMasters.end()
+      },
+      ...{ title: /^gateway: the served head stands still/, effect: OLD_BLOCK, isOnlyOnPage: true },
+    },
+  }
+}
+
+function backlogs(stage: Stage): Scenes {
+  const { cluster, anvil } = stage
+  const [masters, r2] = [pause(...cluster.masters), pause(membersOf(stage).r2)]
+  // At full speed it may catch up between two updates of the page.
+  const slowR2 = throttle(membersOf(stage).r2)
+  const mine = () => anvil.rpc('anvil_mine', `0x${BLOCKS_MISSED.toString(16)}`)
+  const published = () =>
+    waitFor('the masters to publish all blocks', PATIENCE_MS, async () => {
+      const mined = Number(await anvil.rpc('eth_blockNumber'))
+      return mined - Number(await result(cluster.gateway.url, 'eth_blockNumber')) < 3 || undefined
+    })
+  const lagOfR2 = () =>
+    waitFor('r2 to be back', PATIENCE_MS, async () => {
+      const { head, replicas } = await fetchStatus(cluster.gateway.url)
+      const line = replicas[1]
+      if (line === undefined || line.phase === 'away') return undefined
+      return (head?.number ?? 0) - (line.head ?? 0)
+    })
+  return {
+    'the masters have missed many blocks': {
+      async begin() {
+        masters.begin()
+        r2.begin()
+        await mine()
+        masters.end()
+      },
+      end: published,
+      ...{ title: /^The masters catch up/, effect: /the client is [\d,]+ blocks? ahead/, isOnlyOnPage: true },
+    },
+    'a replica has missed many blocks': {
+      async begin() {
+        slowR2.begin()
+        for (let tries = 1; tries < TRIES_MAX && (await lagOfR2()) < BLOCKS_BEHIND_MIN; tries++) {
+          slowR2.end()
+          r2.begin()
+          await mine()
+          await published()
+          slowR2.begin()
+        }
+      },
+      end: slowR2.end,
+      ...{ after: /^r2 is gone$/, title: /^r2 catches up/, isOnlyOnPage: true },
+    },
+  }
+}
+
+/** The cluster does not recover from these. Each is graver than the one before. */
+function lasting({ cluster, anvil }: Stage): Scenes {
+  const short = /^r1, r2 and r3: the feed covers this store for a short time only$/
+  const refused = /^The masters take no new block$/
+  return {
+    'the feed has dropped its older half': {
+      async begin() {
+        const chainId = Number(await anvil.rpc('eth_chainId'))
+        const rights = { chainId, mayCreate: false, trimSecret: TRIM_SECRET }
+        const log = await feedOpener(cluster.feedAddress, NO_SECURITY, rights)()
+        await log.trim(Math.floor((await log.bounds()).next / 2))
+        await log.close()
+      },
+      title: short,
+    },
+    'a block breaks the rules of the chain': {
+      async begin() {
+        await anvil.rpc('eth_sendTransaction', { from: IDLE_ACCOUNT, data: DEPLOYS_28_KB, gas: '0x989680' })
+        await anvil.mine()
+      },
+      ...{ after: short, title: refused, effect: OLD_BLOCK },
+    },
+    'the client is killed': {
+      ...{ after: refused, begin: () => anvil.stop() },
+      ...{ title: /^The execution client is gone$/, effect: OLD_BLOCK },
+    },
+  }
+}
+
+function membersOf({ cluster }: Stage) {
+  const replica = (at: number) => cluster.replicas[at]?.process as DroverProcess
+  return { r1: replica(0), r2: replica(1), r3: replica(2), gateway: cluster.gateway.process }
+}
+
+function kill(member: DroverProcess) {
+  return { begin: () => member.kill('SIGKILL'), end: () => member.start(PATIENCE_MS) }
+}
+
+function pause(...members: readonly DroverProcess[]) {
+  return {
+    begin: () => members.forEach((each) => each.signal('SIGSTOP')),
+    end: () => members.forEach((each) => each.signal('SIGCONT')),
+  }
+}
+
+/** Lets a member run for a small share of the time, in pauses that are too short to count as an absence. */
+function throttle(member: DroverProcess) {
+  let timer: NodeJS.Timeout | undefined
+  const run = (): void => {
+    member.signal('SIGCONT')
+    timer = setTimeout(() => {
+      member.signal('SIGSTOP')
+      timer = setTimeout(run, THROTTLE.pausesMs)
+    }, THROTTLE.runsMs)
+  }
+  return {
+    begin: run,
+    end() {
+      clearTimeout(timer)
+      member.signal('SIGCONT')
+    },
+  }
+}
+
+/** Runs a member with other arguments for one scene. */
+function restart(member: DroverProcess, args: readonly string[]) {
+  const other = new DroverProcess(...args)
+  return {
+    begin: () => member.stop().then(() => other.start(PATIENCE_MS)),
+    end: () => other.stop().then(() => member.start(PATIENCE_MS)),
+  }
+}
+
+function logs(member: DroverProcess, text: string): Promise<true> {
+  return waitFor(`"${text}" in the log`, PATIENCE_MS, () => member.log.includes(text) || undefined)
+}

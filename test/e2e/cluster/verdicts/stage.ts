@@ -1,0 +1,84 @@
+/** A cluster of seven members with an open page, on which the scenes of `scenes.ts` are played. */
+import { join } from 'node:path'
+import { followDocument, readDocument } from '#cli/dashboard/remote-document.ts'
+import type { Verdict } from '#dashboard/contract.ts'
+import { openRig, type Rig } from '#test/chaos/rig.ts'
+import { mountSmallDisk, type SmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+export const BLOCK_TIME_MS = 1_000
+export const TRIM_SECRET = 'of operators alone'
+/** For any step, on a machine that has much else to do. */
+export const PATIENCE_MS = 120_000
+const DISK_MB = 48
+
+export interface Stage extends Rig {
+  readonly page: Page
+  /** Of r1; undefined where this machine mounts none. */
+  readonly disk: SmallDisk | undefined
+}
+
+export async function openStage(): Promise<Stage> {
+  let disk: SmallDisk | undefined
+  const rig = await openRig({
+    ...{ blockTimeMs: BLOCK_TIME_MS, masters: 2, replicas: 3 },
+    clientFlags: ['--disable-code-size-limit'],
+    hostOptions: ['--segment-max', '64KiB', '--trim-secret', TRIM_SECRET],
+    prepare(dir) {
+      if (smallDisksMissing() === undefined) disk = mountSmallDisk(join(dir, 'r1'), DISK_MB)
+    },
+    unmount: () => disk?.unmount(),
+  })
+  const { feedAddress, gateway, replicas, operators } = rig.cluster
+  const metrics = [
+    ...replicas.map(({ url }, i) => `r${i + 1}=${url}`),
+    ...operators.map((url, i) => `m${i + 1}=${url}`),
+  ]
+  try {
+    const page = await openPage([
+      ...['--gateway', gateway.url, '--feed', feedAddress],
+      ...['--client', rig.anvil.webSocket, '--metrics', metrics.join()],
+    ])
+    return { ...rig, page, disk, close: () => page.close().then(rig.close) }
+  } catch (thrown) {
+    await rig.close()
+    throw thrown
+  }
+}
+
+export interface Page {
+  /** Of the dashboard. */
+  readonly pid: number
+  /** The first verdict with this title and effect from now on. @throws with the verdicts that came instead */
+  says(title: RegExp, effect?: RegExp): Promise<Verdict>
+  close(): Promise<void>
+}
+
+/** Starts a dashboard, and reads its stream as a browser does. */
+export async function openPage(args: readonly string[]): Promise<Page> {
+  const dashboard = new DroverProcess('dashboard', '--port', '0', ...args)
+  const { url } = (await dashboard.start(PATIENCE_MS)) as { readonly url: string }
+  const closed = new AbortController()
+  const verdicts = [(await readDocument(url)).verdict]
+  const reading = followDocument(url, ({ verdict }) => verdicts.push(verdict), { signal: closed.signal })
+  return {
+    pid: dashboard.pid as number,
+    async says(title, effect = /^/) {
+      verdicts.splice(0, verdicts.length - 1)
+      try {
+        return await waitFor(`${title} and ${effect}`, PATIENCE_MS, () =>
+          verdicts.find((one) => title.test(one.title) && effect.test(one.effect)),
+        )
+      } catch (cause) {
+        const said = new Set(verdicts.map((one) => `${one.title}. ${one.effect}`))
+        throw new Error(`the page said: ${[...said].join('\n')}`, { cause })
+      }
+    },
+    async close() {
+      closed.abort()
+      await reading
+      await dashboard.stop()
+    },
+  }
+}

@@ -1,0 +1,133 @@
+/**
+ * Maintenance windows of real clients: stalls a client under a lease, and compares the stalls with the leases
+ * on the feed.
+ */
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { messageOf } from '#lib/fault.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { leaseText } from '#feed/records/records.ts'
+import type { LeaseEffect } from '#feed/fork-choice/leases.ts'
+import { createReadBack } from '#master/feed/read-back.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+import type { KafkaRig } from './rig.ts'
+
+const READ_BYTES = 4e6
+
+export interface Window {
+  readonly code: number | null
+  readonly output: string
+}
+
+/**
+ * Stops the client of master `place` (from 0) with SIGSTOP for a while, under a lease. The start and end are
+ * written to a file in the rig's folder.
+ */
+export function stallUnderLease(
+  rig: KafkaRig,
+  place: number,
+  options: { readonly stallMs: number; readonly waitMs: number },
+): Promise<Window> {
+  const pid = rig.network.clients[place]?.node.pid
+  const name = `c${place + 1}`
+  const log = stallFile(rig)
+  const work = [
+    `echo "+${name}" >> "${log}"`,
+    `kill -STOP ${pid}`,
+    `sleep ${options.stallMs / 1_000}`,
+    `kill -CONT ${pid}`,
+    `echo "-${name}" >> "${log}"`,
+  ]
+  return DroverProcess.run(
+    ...['maintain', '--master', rig.cluster.operators[place] as string, '--reason', `stall of ${name}`],
+    ...['--wait', `${options.waitMs}ms`, '--', '/bin/sh', '-c', work.join('; ')],
+  )
+}
+
+/** Waits until every master reports that its client serves the head. */
+export async function allServe({ cluster }: KafkaRig, withinMs: number): Promise<void> {
+  const url = `${cluster.operators[0]}/maintenance`
+  let said = 'nothing'
+  await waitFor('all masters to serve', withinMs, async () => {
+    const { masters } = (await (await fetch(url)).json()) as { masters: readonly { why: string | null }[] }
+    said = JSON.stringify(masters)
+    const all = masters.length === cluster.masters.length
+    return all && masters.every(({ why }) => why === null) ? true : undefined
+  }).catch((cause: unknown) => {
+    throw new Error(`${messageOf(cause)}; the first master said ${said}`, { cause })
+  })
+}
+
+/** Starts and ends of the stalls in order: `+c1`, `-c1`, …. */
+export function stallsOf(rig: KafkaRig): string[] {
+  const file = stallFile(rig)
+  return existsSync(file) ? readFileSync(file, 'utf8').split('\n').filter(Boolean) : []
+}
+
+/** Stalls that began before the previous one ended. */
+export function overlapsIn(stalls: readonly string[]): string[] {
+  return stalls.flatMap((line, i) =>
+    i % 2 === (line.startsWith('+') ? 0 : 1) && (i % 2 === 0 || line.slice(1) === stalls[i - 1]?.slice(1))
+      ? []
+      : [`${line} after ${stalls.slice(0, i).join(' ')}`],
+  )
+}
+
+export interface LeaseHistory {
+  readonly granted: number
+  readonly ended: number
+  /** The reason of each refusal. */
+  readonly refusals: readonly string[]
+  /** Maximum number of leases open at the same time. */
+  readonly openMax: number
+  readonly openNow: number
+  /** Requests and their outcomes, with their feed positions. */
+  readonly story: readonly string[]
+}
+
+/** Reads the leases from the feed, like every master. */
+export async function leasesOn(log: RecordLog): Promise<LeaseHistory> {
+  const effects: LeaseEffect[] = []
+  const story: string[] = []
+  const reader = createReadBack('judge', createRandom(), {
+    onAlarm: () => {},
+    onLease: (effect) => effects.push(effect),
+  })
+  const { first, next } = await log.bounds()
+  let openMax = 0
+  for (let at = first; at < next; ) {
+    const records = await log.read(at, { maxBytes: READ_BYTES })
+    at += records.length
+    for (const record of records) {
+      const before = effects.length
+      reader.take(record)
+      const { producer, epoch, body } = decodeRecord(record.bytes)
+      const said = `${record.position} ${producer}/${epoch} ${body.kind}`
+      if (body.kind === 'maintenanceLease' || body.kind === 'maintenanceRelease')
+        story.push(`${said} ${leaseText(body.lease)}`)
+      for (const effect of effects.slice(before)) {
+        const { id } = 'lease' in effect ? effect.lease : effect
+        story.push(
+          `${said}: ${effect.kind} ${leaseText(id)}${effect.kind === 'ended' ? ` by ${effect.by}` : ''}`,
+        )
+      }
+      openMax = Math.max(openMax, reader.leases.open().length)
+    }
+  }
+  const count = (kind: LeaseEffect['kind']): number => effects.filter((one) => one.kind === kind).length
+  return {
+    granted: count('granted'),
+    ended: count('ended'),
+    refusals: effects.flatMap((one) => (one.kind === 'refused' ? [one.why] : [])),
+    openMax,
+    openNow: reader.leases.open().length,
+    story,
+  }
+}
+
+function stallFile({ dir }: KafkaRig): string {
+  return join(dir, 'stalls')
+}

@@ -1,0 +1,84 @@
+/** Two gateways take their head and their API keys from a real etcd, which asks for TLS and a client's certificate. */
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { startFront, statusAt } from '#test/e2e/cluster/front.ts'
+import { CHANGING_ACCOUNT, openGethRig } from '#test/e2e/cluster/geth-rig.ts'
+import { grows } from '#test/e2e/cluster/judge.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { makeAuthority } from '#test/support/certificates.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { post } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { Clients } from '#test/consistency/clients.ts'
+import { EtcdProcess } from './rig.ts'
+
+const NUMBER = { jsonrpc: '2.0', id: 1, method: 'eth_blockNumber' }
+const WAIT_MS = 60_000
+
+test('gateways on a real etcd', {
+  ...needs('geth', 'etcd', 'openssl'),
+  ...FULL_SIZE_ONLY,
+  timeout: 300_000,
+}, async (t) => {
+  await using ends = new AsyncDisposableStack()
+  const { cluster, reference } = await openGethRig({ blockTimeMs: 300, replicas: 1 }, ends)
+  await cluster.gateway.process.stop()
+  const { store, tls } = await startSecuredEtcd(cluster.dir, ends)
+  const key = async (...words: string[]): Promise<string> => {
+    const flags = ['--control', store, '--control-timeout=60s', ...tls]
+    const { code, output } = await DroverProcess.run('control', 'key', ...words, ...flags)
+    assert.equal(code, 0, output)
+    return output.trim()
+  }
+  await key('add', 'anonymous')
+  const front = ends.use(await startFront([cluster], { store, gateways: [tls, [...tls, '--keys=control']] }))
+  const [open, keyed] = front.urls as [string, string]
+  const clients = new Clients({
+    ...{ urls: front.urls, reference: reference.http, account: CHANGING_ACCOUNT },
+    ...{ clients: 2, pauseMs: 20 },
+  })
+  ends.defer(async () => void (await clients.stop()))
+
+  await t.test('follow the API keys', async () => {
+    const url = `${keyed}/${await key('add', 'shop')}`
+    const answers = (status: number) =>
+      waitFor(`a ${status}`, WAIT_MS, async () => (await post(url, NUMBER)).status === status || undefined)
+    await answers(200)
+    await key('remove', 'shop')
+    await answers(401)
+  })
+  await t.test('show one head, also when their coordinator is paused', async () => {
+    await grows(open, 2)
+    const leads = (await statusAt(open)).front?.isCoordinator
+    const coordinator = front.gateways[leads ? 0 : 1] as DroverProcess
+    coordinator.signal('SIGSTOP')
+    await grows(leads ? keyed : open, 2).finally(() => coordinator.signal('SIGCONT'))
+    await front.serving()
+    const { counts, violations } = await clients.stop()
+    assert.deepEqual(violations, [])
+    assert.ok(counts.requests > 0)
+  })
+})
+
+async function startSecuredEtcd(dir: string, ends: AsyncDisposableStack) {
+  const authority = makeAuthority(dir, 'etcd-ca')
+  const [host, caller] = [authority.issue('localhost'), authority.issue('gateway')]
+  const [port, peer] = [await freePort(), `http://127.0.0.1:${await freePort()}`]
+  const client = `https://127.0.0.1:${port}`
+  const flags = {
+    ...{ 'data-dir': join(dir, 'etcd'), 'initial-cluster': `default=${peer}` },
+    ...{ 'listen-peer-urls': peer, 'initial-advertise-peer-urls': peer },
+    ...{ 'listen-client-urls': client, 'advertise-client-urls': client },
+    ...{ 'cert-file': host.cert, 'key-file': host.key, 'trusted-ca-file': host.ca, 'client-cert-auth': true },
+  }
+  const etcd = new EtcdProcess(Object.entries(flags).map(([flag, value]) => `--${flag}=${value}`))
+  ends.defer(() => etcd.kill('SIGKILL'))
+  await etcd.start()
+  return {
+    store: `etcds://localhost:${port}`,
+    tls: ['--etcd-ca', caller.ca, '--etcd-cert', caller.cert, '--etcd-key', caller.key],
+  }
+}

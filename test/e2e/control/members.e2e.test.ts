@@ -1,0 +1,68 @@
+import assert from 'node:assert/strict'
+import { rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { controlContract } from '#control/control.contract.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { postJson, type RigMember, startControlRig } from './rig.ts'
+
+test('three real members of the control store', async (t) => {
+  await using rig = await startControlRig('drover')
+  const run = (...words: string[]) =>
+    DroverProcess.run('control', ...words, ...rig.flags, '--control-timeout=60s')
+  const [first] = rig.members as [RigMember]
+  const listen = `127.0.0.1:${await freePort()}`
+  const carrier = new DroverProcess(
+    ...[
+      'feed',
+      'serve',
+      '--data',
+      join(rig.dir, 'feed'),
+      '--listen=127.0.0.1:0',
+      ...rig.flags,
+      '--control-timeout=500ms',
+    ],
+    ...['--control-id=4', '--control-data', join(rig.dir, '4'), '--control-listen', listen],
+  )
+  t.after(() => carrier.kill('SIGKILL'))
+  await controlContract(t, rig.client)
+
+  await t.test('each member takes JSON over HTTP, and names what is wrong with a request', async () => {
+    for (const { port } of rig.members) {
+      const post = (path: string, body: unknown) =>
+        waitFor('a leader', 60_000, () =>
+          postJson(port, path, body).then((answer) => (answer[0] === 503 ? undefined : answer)),
+        )
+      const put = { key: 'http', value: `${port}` }
+      const [, { revision }] = await post('/set', put)
+      assert.deepEqual((await post('/get', { key: 'http' }))[1]['item'], { ...put, revision })
+      assert.deepEqual(await post('/write', { puts: [put], guards: [{ key: 'http', revision: 0 }] }), [
+        409,
+        { kind: 'conflict' },
+      ])
+      assert.match(JSON.stringify(await post('/write', { puts: [put], guard: [] })), /400.*unknown field/)
+      for (const body of [null, 7, [], { key: 1 }]) assert.equal((await post('/delete', body))[0], 400)
+    }
+  })
+  await t.test('a member that has lost its folder is sent away', async () => {
+    await first.process.kill('SIGKILL')
+    rmSync(first.dir, { recursive: true })
+    const { code, output } = await DroverProcess.run(...(first.process as DroverProcess).args)
+    assert.match(output, /control\/forgotten/)
+    assert.equal(code, 1)
+  })
+  await t.test('a feed host takes a setting, and carries the member that replaces the lost one', async () => {
+    assert.equal((await run('setting', 'set', 'feed', 'metrics-port', '0')).code, 0)
+    assert.ok('metrics' in (await carrier.start()))
+    const { output } = await run('add', `4=${listen}`, '--replace=1')
+    assert.deepEqual(output.match(/^\d(?= .*(voter|leader))/gm), ['2', '3', '4'])
+  })
+  await t.test('without a quorum the feed host starts with the last known setting', async () => {
+    await Promise.all(rig.members.map(({ process }) => process.kill('SIGKILL')))
+    assert.equal(await carrier.kill('SIGTERM'), 0)
+    assert.ok('metrics' in (await carrier.start()))
+    assert.deepEqual(await run('get', 'row', '--read=any'), { code: 0, output: '79\n' })
+  })
+})

@@ -1,0 +1,148 @@
+/** Real processes of a control store on loopback: Drover's members, or etcd's with the same timeouts. */
+import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { openControl } from '#cli/control/open.ts'
+import { silent } from '#io/logger.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { ETCD } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+export const ENGINES = ['drover', 'etcd'] as const
+export type Engine = (typeof ENGINES)[number]
+const PATIENCE_MS = 60_000
+
+export interface RigMember {
+  readonly process: DroverProcess | EtcdProcess
+  /** Where its peers connect. */
+  readonly address: string
+  readonly port: number
+  readonly dir: string
+}
+
+export type ControlRig = Awaited<ReturnType<typeof startControlRig>>
+
+interface RigOptions {
+  readonly count?: number
+  readonly flags?: readonly string[]
+  /** The `cgroup.procs` file of each of Drover's members. */
+  readonly groups?: readonly string[]
+}
+
+export async function startControlRig(
+  engine: Engine,
+  { count = 3, flags = [], groups = [] }: RigOptions = {},
+) {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-control-'))
+  const places: Omit<RigMember, 'process'>[] = []
+  for (let id = 1; id <= count; id++)
+    places.push({
+      address: `127.0.0.1:${await freePort()}`,
+      port: await freePort(),
+      dir: join(dir, `${id}`),
+    })
+  const members = places.map((place, i): RigMember => {
+    const words = [...wordsOf(engine, places, i), ...flags]
+    if (engine === 'etcd') return { ...place, process: new EtcdProcess(words) }
+    const process = new DroverProcess('control', 'serve', ...words)
+    return { ...place, process: groups[i] === undefined ? process : process.inGroup(groups[i]) }
+  })
+  const control =
+    engine === 'etcd'
+      ? `etcd://${members.map(({ port }) => `127.0.0.1:${port}`).join()}`
+      : members.map(({ address }) => address).join()
+  const rig = {
+    ...{ engine, dir, members },
+    /** For commands. */
+    flags: ['--control', control, '--control-cache', dir],
+    client: (controlTimeoutMs = PATIENCE_MS) =>
+      openControl({ control, controlTimeoutMs, controlCachePath: dir }, silent),
+    /** Waits until all members follow one. */
+    leader: () =>
+      waitFor('a leader', PATIENCE_MS, async () => {
+        const views = await Promise.all(members.map(({ port }, i) => viewOf(engine, port, i + 1)))
+        return members[views.findIndex(({ id }) => views.every(({ leader }) => leader === id))]
+      }),
+    async [Symbol.asyncDispose]() {
+      await Promise.all(members.map(({ process }) => process.kill('SIGKILL')))
+      rmSync(dir, { recursive: true, force: true })
+    },
+  }
+  try {
+    await Promise.all(members.map(({ process }) => process.start()))
+    await rig.leader()
+    return rig
+  } catch (thrown) {
+    await rig[Symbol.asyncDispose]()
+    throw thrown
+  }
+}
+
+export async function postJson(
+  port: number,
+  path: string,
+  body: unknown,
+): Promise<[status: number, Record<string, unknown>]> {
+  const response = await fetch(`http://127.0.0.1:${port}${path}`, {
+    method: 'POST',
+    body: JSON.stringify(body),
+    signal: AbortSignal.timeout(PATIENCE_MS),
+  })
+  return [response.status, (await response.json()) as Record<string, unknown>]
+}
+
+async function viewOf(engine: Engine, port: number, id: number): Promise<{ id: unknown; leader: unknown }> {
+  const [, { leader, header }] = await postJson(
+    port,
+    engine === 'etcd' ? '/v3/maintenance/status' : '/members',
+    {},
+  )
+  return { id: engine === 'etcd' ? (header as { member_id: string }).member_id : id, leader }
+}
+
+function wordsOf(engine: Engine, places: readonly Omit<RigMember, 'process'>[], i: number): string[] {
+  const { address, port, dir } = places[i] as RigMember
+  const all = (scheme: string): string =>
+    places.map((place, n) => `${n + 1}=${scheme}${place.address}`).join()
+  const [peer, client] = [`http://${address}`, `http://127.0.0.1:${port}`]
+  const flags = {
+    drover: { 'control-id': i + 1, 'control-data': dir, 'control-founders': all(''), 'control-port': port },
+    etcd: {
+      ...{ name: i + 1, 'data-dir': dir, 'initial-cluster': all('http://'), 'log-level': 'error' },
+      ...{ 'listen-peer-urls': peer, 'initial-advertise-peer-urls': peer },
+      ...{ 'listen-client-urls': client, 'advertise-client-urls': client },
+      ...{ 'election-timeout': 150, 'heartbeat-interval': 15 },
+    },
+  }
+  return Object.entries(flags[engine]).map(([flag, value]) => `--${flag}=${value}`)
+}
+
+export class EtcdProcess {
+  readonly #words: readonly string[]
+  #child: ChildProcess | undefined
+
+  constructor(words: readonly string[]) {
+    this.#words = words
+    process.once('exit', () => this.#child?.kill('SIGKILL'))
+  }
+
+  get pid(): number | undefined {
+    return this.#child?.pid
+  }
+  get isRunning(): boolean {
+    return this.#child?.exitCode === null && this.#child.signalCode === null
+  }
+  async start(): Promise<void> {
+    this.#child = spawn(ETCD, this.#words, { stdio: 'ignore' })
+    await once(this.#child, 'spawn')
+  }
+  signal(signal: NodeJS.Signals): void {
+    this.#child?.kill(signal)
+  }
+  async kill(signal: NodeJS.Signals): Promise<void> {
+    if (this.isRunning && this.#child?.kill(signal)) await once(this.#child, 'exit')
+  }
+}

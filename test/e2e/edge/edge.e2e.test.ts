@@ -1,0 +1,253 @@
+/** Real processes behind geth: replicas with one part each, and a gateway with TLS, keys, an upstream and a relay. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
+import { request } from 'node:https'
+import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import { test } from 'node:test'
+import { WebSocket } from 'ws'
+import { rpc } from '#gateway/testing/stage.ts'
+import { partReadBy } from '#rpc/method-parts.ts'
+import { METHODS } from '#rpc/method-table.ts'
+import { signatureOf } from '#rpc/signature.ts'
+import { HOLDERS, startTokenChain, TOKEN, type TokenChain } from '#test/e2e/clients/token-chain.ts'
+import { startControlRig } from '#test/e2e/control/rig.ts'
+import { callData, Wallet } from '#test/e2e/geth/wallet.ts'
+import { makeAuthority } from '#test/support/certificates.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { post, result } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+const WAIT_MS = 60_000
+const KEY = 'the-key-of-the-shop'
+
+test('the edge', { ...needs('geth', 'openssl'), timeout: 600_000 }, async (t) => {
+  const wallet = new Wallet('shopper')
+  await using chain = await startTokenChain({ replicas: 1, funded: [wallet], replicaOptions: ['--trie'] })
+  await using running = new AsyncDisposableStack()
+  const { dir, feedAddress, gateway: whole } = chain.cluster
+  const link = (id: string): string => `unix:${join(dir, `${id}.sock`)}`
+  const start = async (...words: string[]) => {
+    const process = running.adopt(
+      new DroverProcess(...words, '--port', '0'),
+      async (one) => void (await one.kill('SIGKILL')),
+    )
+    return { process, ...((await process.start()) as { http: string; admin: string }) }
+  }
+  const replica = (id: string, ...more: string[]) =>
+    start(
+      'replica',
+      '--id',
+      id,
+      '--genesis',
+      chain.genesisFile,
+      '--feed',
+      feedAddress,
+      '--data',
+      join(dir, id),
+      '--link',
+      link(id),
+      ...more,
+    )
+  const authority = makeAuthority(dir, 'authority')
+  const files = { ...authority.issue('first'), keys: join(dir, 'keys.json'), audit: join(dir, 'audit') }
+  writeFileSync(files.keys, JSON.stringify({ shop: { key: KEY, lane: 'private' } }))
+  const [edge] = await Promise.all([
+    start(
+      ...[
+        'gateway',
+        '--replicas',
+        `${link('state')},${link('index')}`,
+        '--admin-port',
+        '0',
+        '--log-level',
+        'debug',
+      ],
+      ...[
+        '--https-cert',
+        files.cert,
+        '--https-key',
+        files.key,
+        '--keys',
+        files.keys,
+        '--audit-log',
+        files.audit,
+      ],
+      ...['--upstreams', `http://127.0.0.1:9/${KEY},${chain.geth.http}`, '--private-relays', chain.geth.http],
+    ),
+    replica('state', '--serve', 'state', '--trie'),
+    replica('index', '--serve', 'index'),
+  ])
+  const tls = { ca: readFileSync(files.ca), servername: 'first' }
+  const secure = async (path: string, body?: unknown) => {
+    const how = {
+      ...tls,
+      agent: false,
+      method: body ? 'POST' : 'GET',
+      headers: { 'content-type': 'application/json' },
+    }
+    const [response] = await once(request(edge.http + path, how).end(JSON.stringify(body)), 'response')
+    return { status: response.statusCode, body: await text(response) }
+  }
+  const served = async (): Promise<void> => {
+    await Promise.all([chain.served(), chain.served(edge.admin)])
+    await waitFor('both parts', WAIT_MS, () =>
+      Promise.all([result(edge.admin, 'eth_gasPrice'), result(edge.admin, 'eth_getCode', [TOKEN])]),
+    )
+  }
+
+  await t.test('two parts answer each method as one whole replica does, after a reorganisation', async () => {
+    await chain.grow()
+    await served()
+    await chain.reorg(1)
+    await served()
+    const calls = await callsOf(chain)
+    const [expected, got] = await Promise.all(
+      [whole.url, edge.admin].map(async (url) => (await post(url, calls)).json()),
+    )
+    assert.deepEqual(got, expected)
+    assert.ok(JSON.stringify(got).split('"result":').length > 50)
+  })
+
+  await t.test('a trace needs both parts, so it comes from the upstream and is marked', async () => {
+    const call = rpc('debug_traceBlockByNumber', ['latest', { tracer: 'callTracer' }])
+    const response = await post(edge.admin, call)
+    assert.equal(response.headers.get('x-drover-forwarded'), 'upstream')
+    assert.deepEqual(await response.json(), await (await post(whole.url, call)).json())
+    for (const [method, unserved] of Object.entries({
+      debug_traceBlockByNumber: '0xffff',
+      debug_traceTransaction: `0x${'ee'.repeat(32)}`,
+    })) {
+      const refused = await post(edge.admin, rpc(method, [unserved]))
+      assert.equal(refused.headers.get('x-drover-forwarded'), null)
+      assert.match(await refused.text(), /not found/)
+    }
+  })
+
+  await t.test(
+    'a transaction of a private key goes to the relay, and has a status up to its block',
+    async () => {
+      const raw = await wallet.sign({ to: HOLDERS[0], value: 1n })
+      const call = async (method: string, param: string) =>
+        JSON.parse((await secure(`/${KEY}`, rpc(method, [param]))).body).result
+      const hash = await call('eth_sendRawTransaction', raw)
+      assert.deepEqual(await call('drover_transactionStatus', hash), { status: 'pending', lane: 'private' })
+      await chain.grow([raw])
+      await served()
+      const { status, blockHash } = await call('drover_transactionStatus', hash)
+      assert.deepEqual([status, blockHash], ['included', chain.blocks.at(-1)?.hash])
+      await waitFor(
+        'its line in the audit log',
+        WAIT_MS,
+        () => readFileSync(files.audit, 'utf8').includes(hash) || undefined,
+      )
+    },
+  )
+
+  await t.test('HTTPS and WSS need a key; certificate and keys change while the gateway runs', async () => {
+    assert.deepEqual(
+      [(await secure('/', rpc('eth_chainId'))).status, (await secure('/metrics')).status],
+      [401, 404],
+    )
+    await assert.rejects(fetch(edge.http.replace('https', 'http')))
+    const long = Array(1_000).fill(rpc('eth_getCode', [TOKEN]))
+    assert.equal(JSON.parse((await secure(`/${KEY}`, long)).body).length, long.length)
+    const socket = new WebSocket(`${edge.http}/${KEY}`, tls)
+    await once(socket, 'open')
+    socket.send(JSON.stringify(long))
+    assert.equal(JSON.parse((await once(socket, 'message'))[0]).length, long.length)
+    assert.match(await (await fetch(`${edge.admin}/keys`)).text(), /^\{"shop":\{"calls":2003,/)
+
+    const renewed = authority.issue((tls.servername = 'second'))
+    for (const kind of ['cert', 'key'] as const) copyFileSync(renewed[kind], files[kind])
+    writeFileSync(files.keys, `{"shop": {"key": ${KEY}}}`)
+    await waitFor(
+      'the refusal of the file',
+      WAIT_MS,
+      () => edge.process.log.includes('is not JSON') || undefined,
+    )
+    assert.equal(
+      (await waitFor('the new certificate', WAIT_MS, () => secure(`/${KEY}`, rpc('eth_chainId')))).status,
+      200,
+    )
+    writeFileSync(files.keys, '{}')
+    assert.equal((await once(socket, 'close'))[0], 1008)
+    assert.ok(!(edge.process.log + readFileSync(files.audit, 'utf8')).includes(KEY))
+  })
+
+  await t.test(
+    'keys of the control store count at once, and at a start while the store is down',
+    async () => {
+      await using control = await startControlRig('drover', { count: 1 })
+      const words = [
+        'gateway',
+        '--replicas',
+        link('r1'),
+        '--keys',
+        'control',
+        ...control.flags,
+        '--control-timeout',
+        '1s',
+      ]
+      const { http } = await start(...words)
+      const command = async (...more: string[]) =>
+        (
+          await DroverProcess.run('control', 'key', ...more, ...control.flags, '--control-timeout=60s')
+        ).output.trim()
+      const key = await command('add', 'shop', '--rate', '100')
+      await waitFor('the new key', WAIT_MS, () => result(`${http}/${key}`, 'eth_chainId'))
+      assert.match(
+        await command('set', 'shop', '--deny', 'eth_chainId', '--rate', 'unset'),
+        /^shop +deny eth_chainId$/,
+      )
+      await waitFor(
+        'its new terms',
+        WAIT_MS,
+        async () => (await post(`${http}/${key}`, rpc('eth_chainId'))).status === 403 || undefined,
+      )
+      await control.members[0]?.process.kill('SIGKILL')
+      assert.equal((await post(`${(await start(...words)).http}/${key}`, rpc('eth_chainId'))).status, 403)
+    },
+  )
+})
+
+/** Each method that needs at most one part. */
+async function callsOf({ geth }: TokenChain): Promise<unknown[]> {
+  const block = (await result(geth.http, 'eth_getBlockByNumber', ['latest', false])) as {
+    hash: string
+    transactions: string[]
+  }
+  const call = { to: TOKEN, data: callData('Token', 'balanceOf', [HOLDERS[0]]) }
+  const values: Record<string, unknown> = {
+    ...{
+      call,
+      address: TOKEN,
+      slot: '0x0',
+      slots: [],
+      data: '0x01',
+      full: true,
+      index: '0x0',
+      types: ['trace'],
+    },
+    ...{
+      block: 'latest',
+      number: 'latest',
+      newest: 'latest',
+      blocks: '0x2',
+      percentiles: [50],
+      filter: { fromBlock: '0x0' },
+    },
+    ...{ simulation: { blockStateCalls: [{ calls: [call] }] }, calls: [[call, ['trace']]] },
+  }
+  return Object.entries(METHODS)
+    .filter(([name]) => partReadBy(name) !== 'all' && name !== 'eth_capabilities')
+    .map(([name, method]) => {
+      const hash = /Block|Header/.test(name) ? block.hash : block.transactions[0]
+      const params = signatureOf(method).params.map((param) =>
+        param.name === 'hash' ? hash : (values[param.name] ?? null),
+      )
+      return rpc(name, params, name)
+    })
+}

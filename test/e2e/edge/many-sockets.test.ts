@@ -1,0 +1,89 @@
+/** The native addon sends notifications to many real sockets at once (decision 35). */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { test, type TestContext } from 'node:test'
+import { loadAddon } from '#cli/shared/core.ts'
+import { ResponseSender } from '#io/node/http/connection/response-sender.ts'
+import { writeTogether } from '#io/node/net/direct/short-writes.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+const WAIT_MS = 30_000
+const addon = loadAddon()
+const skip = addon === undefined && 'this platform has no native addon'
+const together = (run: () => void): void => writeTogether(addon ?? assert.fail(), run)
+
+async function openPeers(t: TestContext, count: number) {
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const peers = []
+  while (peers.length < count) {
+    const far = connect((server.address() as AddressInfo).port, '127.0.0.1').setEncoding('utf8')
+    const [near] = (await once(server, 'connection')) as [Socket]
+    t.after(() => void [near.destroy(), far.destroy()])
+    const peer = { near, far, sent: '', got: '', unreadBytes: 0, say }
+    const sender = new ResponseSender(near, (changeBytes) => (peer.unreadBytes += changeBytes))
+    near.on('drain', () => sender.drained())
+    far.on('data', (text) => (peer.got += text))
+    function say(text: string): void {
+      peer.sent += text
+      sender.send([text.slice(0, 3), Buffer.from(text.slice(3))])
+    }
+    peers.push(peer)
+  }
+  server.close()
+  return peers
+}
+
+async function assertArrives(peers: readonly { sent: string; got: string }[]): Promise<void> {
+  await waitFor(
+    'all bytes',
+    WAIT_MS,
+    () => peers.every(({ sent, got }) => got.length >= sent.length) || undefined,
+  )
+  for (const [i, { sent, got }] of peers.entries()) assert.ok(got === sent, `socket ${i} got other bytes`)
+}
+
+test('each socket gets its own messages in order, whatever their number and length', { skip }, async (t) => {
+  const peers = await openPeers(t, 300)
+  // More than one call of the addon takes. Some sockets get a second message, and some a long one.
+  together(() =>
+    peers.forEach(({ say }, i) => {
+      say(`é${i};`.repeat(1_000))
+      if (i > 280) say(`again ${i};`.repeat(i % 2 === 0 ? 1 : 5_000))
+    }),
+  )
+  await assertArrives(peers)
+})
+
+test('bytes that full sockets do not take are counted at once, and follow in order', { skip }, async (t) => {
+  const peers = await openPeers(t, 3)
+  const slow = peers.slice(0, 2)
+  for (const { far } of slow) far.pause()
+  for (let round = 0; slow.some(({ unreadBytes }) => unreadBytes < 50_000); round++) {
+    assert.ok(round < 10_000, 'no socket gets full')
+    together(() => peers.forEach(({ say }, i) => say(`${i}:${round};`.repeat(i < 2 ? 1_500 : 1))))
+    for (const { near, unreadBytes } of peers) assert.ok(unreadBytes >= near.writableLength)
+  }
+  for (const { far } of slow) far.resume()
+  await assertArrives(peers)
+})
+
+test('a socket that is cut while its message waits is not written to', { skip }, async (t) => {
+  const [cut, other] = await openPeers(t, 2)
+  assert.ok(cut !== undefined && other !== undefined)
+  const descriptors: number[] = []
+  const watched = {
+    sendAll(bytes: Uint8Array, writes: Int32Array, threads: number) {
+      descriptors.push(...writes.filter((_, i) => i % 3 === 0))
+      addon?.sendAll(bytes, writes, threads)
+    },
+  }
+  writeTogether(watched, () => {
+    cut.say('lost')
+    other.say('kept')
+    cut.near.destroy()
+  })
+  assert.equal(descriptors[0], -1, 'its descriptor may belong to another socket by now')
+  await assertArrives([other])
+})

@@ -1,0 +1,29 @@
+/** Chooses the vectors of a block, and combines them into its content. */
+import type { Prng } from '#lib/prng.ts'
+import type { Hex, Withdrawal } from '#test/e2e/geth/devnet.ts'
+import type { Part } from './vectors.ts'
+
+const PARTS_MAX = 6
+
+/** One vector must come first, because it depends on the state before the block. */
+export function mixture(names: readonly string[], prng: Prng): string[] {
+  const chosen = new Set<string>()
+  for (let left = prng.between(1, PARTS_MAX); left > 0; left--) chosen.add(prng.pick(names))
+  const order = [...chosen]
+  const first = order.findIndex((name) => name.startsWith('created, destroyed in a reverted frame, then'))
+  if (first > 0) order.unshift(...order.splice(first, 1))
+  return order
+}
+
+export function together(parts: readonly Part[]): {
+  txs: Hex[]
+  withdrawals: Withdrawal[]
+  feeRecipient?: Hex
+} {
+  const feeRecipient = parts.find((part) => part.feeRecipient !== undefined)?.feeRecipient
+  return {
+    txs: parts.flatMap(({ txs }) => txs),
+    withdrawals: parts.flatMap(({ withdrawals }) => withdrawals ?? []),
+    ...(feeRecipient === undefined ? {} : { feeRecipient }),
+  }
+}

@@ -1,0 +1,106 @@
+/**
+ * An ordinary geth that has lived for a while, on default flags, with its archive twin. The twin builds the
+ * blocks, so it has them first, and it knows every state forever. A cluster that is attached to the ordinary
+ * node must answer as the twin does at the same block.
+ */
+import type { BuiltBlock, Hex } from '#test/e2e/geth/devnet.ts'
+import type { FedClient } from '#test/e2e/geth/fed-client.ts'
+import { Network } from '#test/e2e/geth/network.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { createLivingChain, safeLag } from './chain.ts'
+import { createWorld, type World } from './world.ts'
+
+const FINALITY_LAG = 32
+const BLOCK_TIME_MS = 1_000
+const CAUGHT_UP_MS = 120_000
+const SAY_EVERY_BLOCKS = 50
+
+export interface LivingOptions {
+  readonly accounts: number
+  readonly slots: number
+  readonly seed: number | string
+  /** Blocks before `startLivingRig` returns. */
+  readonly history: number
+  /** Default: 32 blocks. */
+  readonly finalityLag?: number | 'none'
+  readonly blockTimeMs?: number
+  /** Further options of both nodes. */
+  readonly args?: readonly string[]
+  readonly payments?: number
+  readonly say?: (line: string) => void
+}
+
+export interface BlockName {
+  readonly number: number
+  readonly hash: Hex
+}
+
+export interface LivingRig {
+  readonly world: World
+  /** Makes blocks (`block`, `reorg`), or lets them come at a steady pace (`begin`, `quiet`). */
+  readonly network: Network
+  /** The ordinary node. It can be restarted, killed, or kept from new blocks. */
+  readonly client: FedClient
+  /** Path of the ordinary node's geth.ipc. */
+  readonly socket: string
+  /** URL of the archive. */
+  readonly twin: string
+  readonly genesisFile: string
+  /** The hash of the block `number` on the branch that ends with `head`. Undefined if there is none. */
+  ancestor(head: Hex, number: number): Hex | undefined
+  /** The block that the chain announced as safe or final with this head. */
+  markAt(head: BlockName, tag: 'safe' | 'finalized'): BlockName | undefined
+  /** Waits until the ordinary node has every block. */
+  inStep(): Promise<void>
+  stop(): Promise<void>
+}
+
+export async function startLivingRig(options: LivingOptions): Promise<LivingRig> {
+  const { finalityLag = FINALITY_LAG, payments = 4, say = () => {} } = options
+  const world = createWorld(options)
+  const scenario = createLivingChain({
+    ...{ world, payments, seed: options.seed },
+    finalityLag: finalityLag === 'none' ? undefined : finalityLag,
+  })
+  const network = await Network.start({
+    ...{ clients: 1, kind: 'ordinary', blockTimeMs: options.blockTimeMs ?? BLOCK_TIME_MS, scenario },
+    args: options.args ?? [],
+  })
+  const client = network.clients[0] as FedClient
+  const inStep = async (): Promise<void> => {
+    await waitFor('the client to have all blocks', CAUGHT_UP_MS, () => client.isUpToDate || undefined)
+  }
+  try {
+    for (let made = 1; made <= options.history; made++) {
+      await network.block()
+      if (made % SAY_EVERY_BLOCKS === 0) say(`${made} blocks of history`)
+    }
+    await inStep()
+  } catch (thrown) {
+    const state = client.describe()
+    await network.stop()
+    throw new Error(`the history was not made: ${state}`, { cause: thrown })
+  }
+  const ancestor = (head: Hex, number: number): Hex | undefined => ancestorOf(network.blocks, head, number)
+  return {
+    ...{ world, network, client, inStep, ancestor },
+    socket: client.node.ipc,
+    twin: network.builder.http,
+    genesisFile: network.net.genesisFile,
+    markAt(head, tag) {
+      if (finalityLag === 'none') return undefined
+      const number = head.number - (tag === 'safe' ? safeLag(finalityLag) : finalityLag)
+      const hash = number < 1 ? undefined : ancestor(head.hash, number)
+      return hash && { number, hash }
+    },
+    stop: () => network.stop(),
+  }
+}
+
+function ancestorOf(blocks: ReadonlyMap<Hex, BuiltBlock>, head: Hex, number: number): Hex | undefined {
+  let at = blocks.get(head)
+  // The parent of block 1 is the genesis, which is not in the map.
+  while (at !== undefined && at.number > number + 1) at = blocks.get(at.parentHash)
+  if (at === undefined || at.number < number) return undefined
+  return at.number === number ? at.hash : at.parentHash
+}

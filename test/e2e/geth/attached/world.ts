@@ -1,0 +1,63 @@
+/**
+ * The state that a chain has from genesis: holders of ether and of a token, and contracts with many slots.
+ * Most of it is never touched again. So it tests reads of state that no new block brings.
+ */
+import { keccak256 } from '#wasm/keccak.ts'
+import { fromHex, toHex } from '#lib/bytes.ts'
+import '#test/support/core.ts'
+import type { Alloc, Hex } from '#test/e2e/geth/devnet.ts'
+import { contract } from '#test/e2e/geth/wallet.ts'
+
+const KEEPERS = 100
+const TOKEN: Hex = '0x00000000000000000000000000000000000070c3'
+
+export interface World {
+  readonly alloc: Alloc
+  /** Number of accounts that hold ether and the token. */
+  readonly holders: number
+  readonly keepers: number
+  /** Slots of each keeper. */
+  readonly slotsEach: number
+  readonly token: Hex
+  /** From `holders` on, the accounts do not exist at genesis. */
+  holder(index: number): Hex
+  /** A contract `Burner` whose mapping has `slotsEach` values. */
+  keeper(index: number): Hex
+  balanceSlot(holder: Hex): Hex
+  keeperSlot(index: number): Hex
+}
+
+/** @param sizes.slots all slots, of which each account takes one in the token */
+export function createWorld(sizes: { readonly accounts: number; readonly slots: number }): World {
+  const slotsEach = Math.max(1, Math.floor((sizes.slots - sizes.accounts) / KEEPERS))
+  const hash = (hex: string): Hex => toHex(keccak256(fromHex(`0x${hex}`)))
+  const world = {
+    ...{ holders: sizes.accounts, keepers: KEEPERS, slotsEach, token: TOKEN },
+    holder: (index: number): Hex => `0x${hash(word(index)).slice(26)}`,
+    keeper: (index: number): Hex => `0x${(0xeee000 + index).toString(16).padStart(40, '0')}`,
+    balanceSlot: (holder: Hex): Hex => hash(word(BigInt(holder)) + word(0)),
+    keeperSlot: (index: number): Hex => hash(word(index) + word(0)),
+  }
+  return { ...world, alloc: allocOf(world) }
+}
+
+function allocOf(world: Omit<World, 'alloc'>): Alloc {
+  const alloc: Alloc = {}
+  const balances: Record<string, string> = {}
+  for (let i = 0; i < world.holders; i++) {
+    const holder = world.holder(i)
+    alloc[holder] = { balance: `0x${(10n ** 18n + BigInt(i)).toString(16)}` }
+    balances[world.balanceSlot(holder)] = `0x${word(1_000_000 + i)}`
+  }
+  const slots = Array.from({ length: world.slotsEach }, (_, i) => [world.keeperSlot(i), `0x${word(i + 1)}`])
+  const storage = Object.fromEntries(slots) as Record<string, string>
+  const code = contract('Burner').runtime
+  for (let i = 0; i < world.keepers; i++)
+    alloc[world.keeper(i)] = { balance: '0x0', nonce: '0x1', code, storage }
+  alloc[world.token] = { balance: '0x0', nonce: '0x1', code: contract('Token').runtime, storage: balances }
+  return alloc
+}
+
+function word(value: number | bigint): string {
+  return value.toString(16).padStart(64, '0')
+}

@@ -1,0 +1,69 @@
+/**
+ * A short run of `npm run differential`: geth and a cluster give the same answers to random requests at the
+ * same block.
+ */
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { SUITE } from '#test/conformance/suite-answerer.ts'
+import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
+import {
+  type JudgedCluster,
+  obituaries,
+  startJudgedCluster,
+  startJudgedSuite,
+} from '#test/differential/chain.ts'
+import { compareEnvelopes } from '#test/differential/envelopes.ts'
+import { runDifferential } from '#test/differential/run.ts'
+import { compareStackEdges, WITH_IMMEDIATES } from '#test/differential/stack-edges.ts'
+import { compareTraceEdges } from '#test/differential/trace-edges.ts'
+
+const REQUESTS = sized(600, 2_000)
+const BLOCKS = 45
+const SUITE_REQUESTS = sized(400, 1_000)
+
+async function judge(
+  { urls, facts, processes, stop }: JudgedCluster,
+  requests: number,
+  instructions: readonly string[] = [],
+): Promise<void> {
+  try {
+    assert.deepEqual((await compareStackEdges(urls, instructions)).differences, [])
+    assert.deepEqual((await compareTraceEdges(urls)).differences, [])
+    const said: string[] = []
+    assert.equal(await compareEnvelopes(urls, (line) => said.push(line)), 0, said.join('\n'))
+    const report = await runDifferential({ requests, seed: 'test', urls, facts }, (line) => said.push(line))
+    assert.equal(report.different, 0, said.join('\n'))
+    const allowed = [...report.allowed.values()].reduce((sum, count) => sum + count, 0)
+    assert.ok(allowed < requests / 10, `${allowed} of ${requests} differ on purpose`)
+  } catch (thrown) {
+    throw new Error(`${String(thrown)}\n${obituaries(processes)}`, { cause: thrown })
+  } finally {
+    await stop()
+  }
+}
+
+for (const fork of ['osaka', 'amsterdam'] as const)
+  test(
+    `random valid and invalid requests on a chain of ${fork} get geth’s answers`,
+    {
+      ...needs('geth'),
+      timeout: 400_000,
+    },
+    async () =>
+      judge(
+        await startJudgedCluster({ seed: 'test', blocks: BLOCKS, fork }),
+        REQUESTS,
+        fork === 'amsterdam' ? WITH_IMMEDIATES : [],
+      ),
+  )
+
+test(
+  'random requests on a chain with all forks get geth’s answers',
+  {
+    ...needs('geth', 'shared'),
+    ...FULL_SIZE_ONLY,
+    timeout: 400_000,
+  },
+  async () => judge(await startJudgedSuite(SUITE), SUITE_REQUESTS),
+)

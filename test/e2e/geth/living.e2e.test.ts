@@ -1,0 +1,94 @@
+/**
+ * A cluster that is attached to a geth with a history, on default flags. Random requests get the archive's
+ * answers while blocks come, after a reorganisation, and after a master and a replica are killed.
+ */
+import assert from 'node:assert/strict'
+import test, { type TestContext } from 'node:test'
+import { type AttachedCluster, startAttached } from '#test/support/attached-cluster.ts'
+import { answer, result } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { sized } from '#test/support/size.ts'
+import { compareParity, compareParityCall } from '#test/differential/beyond/derived.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { isRight, summary } from '#test/differential/attached/command.ts'
+import { createLivingJudge, type LivingJudge } from '#test/differential/attached/run.ts'
+import { type LivingRig, startLivingRig } from './attached/rig.ts'
+
+const SIZES = { accounts: 2_000, slots: 6_000 }
+/**
+ * More than the 128 blocks whose states the client keeps. So only the archive knows the first ones.
+ * The last block is traced. It has a SELFDESTRUCT that is reverted.
+ */
+const HISTORY = 149
+const REQUESTS = sized(120, 300)
+const REORG_DEPTH = 3
+/** Most of it is the start of six processes, which takes about 19 s of CPU. */
+const FIRST_ANSWER_MS_MAX = 120_000
+
+test('a cluster beside a living geth answers like its archive', {
+  ...needs('geth'),
+  timeout: 400_000,
+}, async (t) => {
+  const rig = await startLivingRig({ ...SIZES, seed: 'living', history: HISTORY })
+  let cluster: AttachedCluster | undefined
+  try {
+    cluster = await startAttached({
+      client: `ipc:${rig.socket}`,
+      more: ['--state', 'ask'],
+      isRight: (url) => isRight(rig, url),
+      firstAnswerMsMax: FIRST_ANSWER_MS_MAX,
+    })
+    t.diagnostic(`the first right answer came after ${Math.round(cluster.firstAnswerMs)} ms`)
+    await judged(t, rig, cluster)
+  } catch (thrown) {
+    throw new Error(`the cluster's log:\n${cluster?.process.log.slice(-8_000)}`, { cause: thrown })
+  } finally {
+    await cluster?.stop()
+    await rig.stop()
+  }
+})
+
+async function judged(t: TestContext, rig: LivingRig, cluster: AttachedCluster): Promise<void> {
+  const said: string[] = []
+  const judge = await createLivingJudge({ rig, url: cluster.url }, (line) => said.push(line))
+  await t.test('traces of state from before the feed need one request each', () => tracesCold(rig, cluster))
+  rig.network.begin()
+  await t.test('while blocks come', (part) => isEqual(part, judge, said))
+  await t.test(`after a reorganisation of depth ${REORG_DEPTH}`, async (part) => {
+    await rig.network.reorg(REORG_DEPTH)
+    await isEqual(part, judge, said)
+  })
+  await t.test('after a master and a replica are killed', async (part) => {
+    await Promise.all([cluster.kill('m1'), cluster.kill('r1')])
+    await isEqual(part, judge, said)
+  })
+}
+
+/** geth has no `trace_…`, so each answer is a replica's own. */
+async function tracesCold({ twin, world }: LivingRig, { url }: AttachedCluster): Promise<void> {
+  const pair = { geth: twin, ours: url }
+  const head = `0x${HISTORY.toString(16)}`
+  await waitFor(
+    'the head',
+    FIRST_ANSWER_MS_MAX,
+    async () => (await result(url, 'eth_blockNumber')) === head || undefined,
+  )
+  // PUSH20 holder, BALANCE: more cold accounts than a trace may fetch one by one.
+  const reads = Array.from({ length: 60 }, (_, i) => `73${world.holder(i).slice(2)}31`)
+  // Calls to a precompile without ether, with it, and without again.
+  const calls = ['00', '01', '00'].map((wei) => `5f5f5f5f60${wei}60045af1`)
+  const call = await compareParityCall(pair, { input: `0x${[...reads, ...calls].join('')}` }, head)
+  const block = await compareParity(pair, Number(head))
+  assert.deepEqual([...call.differences, ...block.differences], [])
+  await result(url, 'trace_filter', [{ fromBlock: `0x${(Number(head) - 10).toString(16)}`, toBlock: head }])
+  const { error } = await answer(url, 'trace_block', ['0x1'])
+  assert.match(error?.message ?? '', /^not found in blocks \d+ to \d+/)
+}
+
+async function isEqual(part: TestContext, judge: LivingJudge, said: readonly string[]): Promise<void> {
+  const startedMs = performance.now()
+  const report = await judge.run({ requests: REQUESTS, seed: part.name })
+  part.diagnostic(summary(report, REQUESTS, performance.now() - startedMs))
+  assert.equal(report.different, 0, said.join('\n'))
+  assert.ok(report.moved < REQUESTS / 10, `${report.moved} requests could not be judged`)
+}

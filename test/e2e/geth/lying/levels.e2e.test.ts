@@ -1,0 +1,173 @@
+/**
+ * What each level of proof catches. Production masters follow a real geth through a proxy that lies, and the feed shows
+ * what replicas would get. The result must be the table in docs/proof.md. UPDATE=1 writes it there.
+ */
+import assert from 'node:assert/strict'
+import { readFileSync, writeFileSync } from 'node:fs'
+import test from 'node:test'
+import '#test/support/core.ts'
+import { parseGenesis } from '#chain/fork/genesis-file.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createHttpClient } from '#io/node/http/client.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { createWebSocketClient } from '#io/node/web-socket/client.ts'
+import { type Logger, silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
+import type { WholeFrame } from '#feed/fork-choice/effects.ts'
+import { createFeedMachine } from '#feed/fork-choice/machine.ts'
+import { createExecutionClient } from '#master/client/client.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { joinHalves } from '#sim/cluster/master-halves.ts'
+import { openStore } from '#store/open-store.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import type { Devnet } from '#test/e2e/geth/devnet.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+import { type Lie, startProxy } from './proxy.ts'
+import { LIES, startWorld } from './world.ts'
+
+const PAGE = new URL('../../../../docs/proof.md', import.meta.url)
+const TABLE = /^\| the client … \|.*\n(?:\|.*\n)+/m
+const LIED_ABOUT = 2
+
+interface Setup {
+  readonly level: string
+  readonly source: string
+  readonly store?: 'plain' | 'trie'
+  /** Answers that make a master choose its source. */
+  readonly fixed?: Readonly<Record<string, object>>
+}
+
+const AS_ANVIL = { web3_clientVersion: { result: 'anvil/v1' } }
+const SETUPS: readonly Setup[] = [
+  { level: 'receipts', source: 'trace', fixed: AS_ANVIL },
+  { level: 'receipts', source: 'execute', store: 'plain' },
+  { level: 'agreed', source: 'trace', fixed: AS_ANVIL },
+  { level: 'agreed', source: 'execute', store: 'plain' },
+  { level: 'root', source: 'execute', store: 'trie' },
+  { level: 'root', source: 'witness' },
+  {
+    level: 'root',
+    source: 'proofs',
+    fixed: { debug_executionWitness: { error: { code: -32601, message: 'no' } } },
+  },
+]
+
+test(
+  'each level catches the lies that docs/proof.md says, and the feed reaches the block before',
+  needs('geth'),
+  async (t) => {
+    const world = await startWorld()
+    const { net } = world
+    t.after(() => net.stop())
+    await world.pay()
+    const rows = Object.entries(LIES).map(([name, lie]) => ({ lie, cells: [name] }))
+    for (const setup of SETUPS) {
+      const { frame: truth, stop } = await follow(net, setup, undefined)
+      assert.equal(stop, undefined)
+      assert.equal(truth?.level, setup.level === 'agreed' ? 'receipts' : setup.level)
+      for (const { lie, cells } of rows) {
+        const found = await follow(net, setup, lie)
+        const harmless = found.told === 0 ? 'not asked' : 'ignored'
+        cells.push(found.stop ?? (found.frame?.frameDigest === truth?.frameDigest ? harmless : '**served**'))
+      }
+    }
+    const titles = ['the client …', ...SETUPS.map(({ level, source }) => `\`${level}\` by ${source}`)]
+    const lines = [titles, titles.map(() => '---'), ...rows.map(({ cells }) => cells)]
+    const table = lines.map((cells) => `| ${cells.join(' | ')} |\n`).join('')
+    const page = readFileSync(PAGE, 'utf8')
+    if (process.env['UPDATE'] === '1') writeFileSync(PAGE, page.replace(TABLE, table))
+    else assert.equal(TABLE.exec(page)?.[0], table)
+
+    for (const lie of [LIES['changes a log'], LIES['changes a receipt']]) {
+      const proxy = await startProxy(net.nodes[0]?.http ?? '', lie)
+      await result(proxy.url, 'eth_getBlockReceipts', ['latest'])
+      proxy.stop()
+      assert.equal(proxy.told(), 1, 'a master that asked for receipts would hear this lie')
+    }
+  },
+)
+
+/** Runs a new cluster's masters until the block is its head, or until they stop below it. Only the first hears the lie. */
+async function follow(net: Devnet, setup: Setup, lie: Lie | undefined) {
+  const feed = createMemoryRecordLog()
+  const judged = judgeOf(feed)
+  const lies = setup.level === 'agreed' ? [lie, undefined] : [lie]
+  const proxies = await Promise.all(
+    lies.map((told) => startProxy(net.nodes[0]?.http ?? '', told, setup.fixed)),
+  )
+  let isRefused = false
+  const note: Logger['error'] = (message, facts) => {
+    isRefused ||= /stays at the block's parent|a block that is none|did not give all state/.test(
+      `${message} ${facts?.['reason']}`,
+    )
+  }
+  const log = { ...silent, error: note, warn: note }
+  const abort = new AbortController()
+  const shared = { net, setup, feed, log, agree: lies.length, signal: abort.signal }
+  const running = Promise.all(proxies.map(({ url }) => runMaster(url, shared)))
+  try {
+    return await waitFor(`the end of ${setup.level} by ${setup.source}`, 60_000, async () => {
+      const { head, isDisputed, frame } = await judged()
+      const told = proxies[0]?.told()
+      if (head === LIED_ABOUT) return { told, frame }
+      if (isDisputed) return { told, stop: 'disputed' }
+      return isRefused && head === LIED_ABOUT - 1 ? { told, stop: 'refused' } : undefined
+    })
+  } finally {
+    abort.abort()
+    await running.finally(() => proxies.forEach((proxy) => proxy.stop()))
+  }
+}
+
+/** Each call reads the new records, and tells what the feed has decided. */
+function judgeOf(feed: RecordLog) {
+  const machine = createFeedMachine()
+  let next = 0
+  let frame: WholeFrame | undefined
+  return async () => {
+    for (const { bytes } of await feed.read(next, { maxBytes: 1e9 }))
+      for (const effect of machine.step(next++, decodeRecord(bytes)))
+        if (effect.kind === 'frameWhole') frame = effect.frame
+    return { head: machine.heads()?.head.number, isDisputed: machine.dispute() !== undefined, frame }
+  }
+}
+
+async function runMaster(
+  url: string,
+  {
+    net,
+    setup,
+    feed,
+    log,
+    agree,
+    signal,
+  }: { net: Devnet; setup: Setup; feed: RecordLog; log: Logger; agree: number; signal: AbortSignal },
+): Promise<void> {
+  const [clock, random, http] = [createClock(), createRandom(), createHttpClient()]
+  const client = createExecutionClient(
+    { url, timeoutMs: 30_000 },
+    { clock, random, http, webSocket: createWebSocketClient(), log },
+  )
+  const state =
+    setup.store === undefined
+      ? { heavy: client }
+      : {
+          store: openStore(memoryKeyValue(), { compress: stored, trie: setup.store === 'trie' }),
+          genesis: parseGenesis(readFileSync(net.genesisFile, 'utf8')),
+        }
+  const master = joinHalves(
+    { id: url, clientId: url, cluster: 'lied-to', beatMs: 500, agree, liesFrom: undefined },
+    {
+      ...{ ...state, client, clock, random, log, compress: stored },
+      metrics: createMasterMetrics(createMeterRegistry()),
+      openLog: async () => ({ ...feed, close: async () => {} }),
+    },
+  )
+  await master.run(signal).finally(() => http.close())
+}

@@ -1,0 +1,65 @@
+/** A client that lies: an HTTP proxy before a real one, which changes results on their way back. */
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { json } from 'node:stream/consumers'
+import { fromUtf8 } from '#lib/bytes.ts'
+import { createHttpClient } from '#io/node/http/client.ts'
+import type { RpcAnswer } from '#test/support/json-rpc.ts'
+
+interface Call {
+  readonly id: unknown
+  readonly method: string
+  readonly params: readonly unknown[]
+}
+
+/** Takes and gives a result as JSON text. */
+export type Lie = (json: string, call: Call) => string
+
+export interface Proxy {
+  readonly url: string
+  /** Results that the lie has changed. */
+  told(): number
+  stop(): void
+}
+
+/** @param fixed answers by method, for which the real client is not asked */
+export async function startProxy(
+  client: string,
+  lie: Lie = (truth) => truth,
+  fixed: Readonly<Record<string, object>> = {},
+): Promise<Proxy> {
+  let told = 0
+  const http = createHttpClient() // fetch takes much more CPU
+  const respond = async (call: Call): Promise<object> => {
+    const { id, method } = call
+    if (method in fixed) return { jsonrpc: '2.0', id, ...fixed[method] }
+    const { body } = await http.request(client, {
+      ...{ method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(call) },
+      ...{ timeoutMs: 60_000, responseBytesMax: 1e8 },
+    })
+    const real = JSON.parse(fromUtf8(body)) as RpcAnswer
+    if (real.error !== undefined) return real
+    const truth = JSON.stringify(real.result)
+    const said = lie(truth, call)
+    if (said !== truth) told++
+    return { ...real, result: JSON.parse(said) }
+  }
+  const server = createServer((request, response) => {
+    json(request)
+      .then((call) => respond(call as Call))
+      .then(
+        (body) => response.end(JSON.stringify(body)),
+        () => response.writeHead(502).end(), // a WebSocket was asked for, or the client has stopped
+      )
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  return {
+    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    told: () => told,
+    stop() {
+      server.close().closeAllConnections()
+      http.close()
+    },
+  }
+}

@@ -1,0 +1,74 @@
+/** A small chain, and the lies that a client can tell about its second block. */
+import { keccak256, toRlp } from 'viem'
+import { type BuiltBlock, Devnet, type Hex } from '#test/e2e/geth/devnet.ts'
+import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
+import type { Lie } from './proxy.ts'
+
+export const PAYER = new Wallet('payer').address
+/** As rich as the payer and with the same nonce, so that it could have sent the same transactions. */
+export const DOUBLE = new Wallet('double').address
+const [PAYEE, NEWCOMER, COUNTER] = ['aa', 'bb', 'cc'].map((byte) => `0x${byte.repeat(20)}`) as [Hex, Hex, Hex]
+/** These digits occur nowhere else, so a lie finds them in every kind of answer, also within a trie node. */
+const [BALANCE, COUNT, LOGGED] = ['1ba1a2ce1ba1a2ce', '2c0c072c0c072c0c', '3106ed3106ed3106']
+/** Adds one to slot 0, and logs slot 1. */
+const COUNTER_CODE = '0x5f546001015f556001545f5260205fa0'
+
+const word = (digits: string): string => `0x${digits.padStart(64, '0')}`
+
+/** A real geth with one empty, final block. `pay` adds the block that the lies are about. */
+export async function startWorld(): Promise<{ readonly net: Devnet; pay(): Promise<BuiltBlock> }> {
+  const payer = new Wallet('payer')
+  const storage = { [word('0')]: word(COUNT), [word('1')]: word(LOGGED) }
+  const net = await Devnet.start({
+    alloc: {
+      ...fund(payer, new Wallet('double')),
+      [PAYEE]: { balance: `0x${BALANCE}` },
+      [COUNTER]: { balance: '0x0', code: COUNTER_CODE, storage },
+    },
+  })
+  const { hash } = await net.produce()
+  return {
+    net,
+    async pay() {
+      const txs = await Promise.all(
+        [PAYEE, NEWCOMER, COUNTER].map((to) => payer.sign({ to, value: 1n, gas: 100_000n })),
+      )
+      return net.produce({ txs, safe: hash, finalized: hash })
+    },
+  }
+}
+
+const replacing =
+  (truth: string | RegExp, lie: string): Lie =>
+  (json) =>
+    json.replaceAll(truth, lie)
+const altering = (digits: string): Lie => replacing(digits, `7${digits.slice(1)}`)
+
+export const LIES = {
+  'changes a balance': altering(BALANCE),
+  'changes a slot': altering(COUNT),
+  'changes a slot that is logged': altering(LOGGED),
+  'changes a log': replacing(`"data":"${word(LOGGED)}"`, `"data":"${word('7')}"`),
+  'changes a receipt': replacing('"status":"0x1"', '"status":"0x0"'),
+  'changes a transaction': replacing('"value":"0x1"', '"value":"0x7"'),
+  'changes a sender': replacing(`"from":"${PAYER}"`, `"from":"${DOUBLE}"`),
+  'drops an account': (json) =>
+    JSON.stringify(JSON.parse(json.replaceAll(`"0x${BALANCE}"`, '"0x0"')), (_, value: unknown) =>
+      Array.isArray(value) ? value.filter((node) => !String(node).includes(BALANCE)) : value,
+    ),
+  'adds an account': (json, { method, params }) => {
+    if (method === 'debug_executionWitness')
+      return json.replace('"state":[', `"state":["${newcomersLeaf()}",`)
+    if (params[0] !== NEWCOMER) return json
+    if (method === 'eth_getBalance') return '"0x7"'
+    return json.replace('],"balance":"0x0"', `,"${newcomersLeaf()}"],"balance":"0x7"`)
+  },
+} as const satisfies Readonly<Record<string, Lie>>
+
+/** A leaf below the root, with a balance of 7. */
+function newcomersLeaf(): Hex {
+  return toRlp([
+    `0x3${keccak256(NEWCOMER).slice(3)}`,
+    toRlp(['0x', '0x07', keccak256('0x80'), keccak256('0x')]),
+  ])
+}

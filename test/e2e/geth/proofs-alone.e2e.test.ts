@@ -1,0 +1,160 @@
+/**
+ * A master without a store beside a geth whose HTTP port has the default namespaces. The deltas of blocks with
+ * difficult transactions, proven by `eth_getProof` alone, equal those of executing all blocks since the genesis.
+ */
+import '#test/support/core.ts'
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import test from 'node:test'
+import { refOf } from '#chain/block/frame.ts'
+import { parseGenesis } from '#chain/fork/genesis-file.ts'
+import { executeBlock } from '#evm/block/execute-block.ts'
+import { MapState } from '#evm/testing/map-state.ts'
+import { toHex } from '#lib/bytes.ts'
+import { createPrng } from '#lib/prng.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createHttpClient } from '#io/node/http/client.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { createWebSocketClient } from '#io/node/web-socket/client.ts'
+import { type Logger, silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createBriefCalls } from '#master/client/brief-calls.ts'
+import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
+import type { EngineClient } from '#master/client/engine-client.ts'
+import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#master/execute/messages.ts'
+import { createStatelessExecutor } from '#master/execute/stateless-executor.ts'
+import type { ReadBack } from '#master/feed/read-back.ts'
+import { mailboxPair } from '#io/mailbox.ts'
+import { createMasterMetrics } from '#master/metrics.ts'
+import { masterLimits } from '#master/limits.ts'
+import { livingSource } from '#master/source/living.ts'
+import { stored } from '#store/testing/stored.ts'
+import { needs } from '#test/support/needs.ts'
+import { sized } from '#test/support/size.ts'
+import { mixture, together } from './adversarial/mixture.ts'
+import { createVectors } from './adversarial/vectors.ts'
+import { Devnet, type Hex } from './devnet.ts'
+import { Wallet } from './wallet.ts'
+
+const BLOCKS = sized(30, 60)
+const DEFAULT_NAMESPACES = /^(eth|net|web3)_/
+
+/** Refuses the other namespaces in geth's words, and counts the keys that it is asked for. */
+function onDefaultFlags(client: ExecutionClient, count: { keys: number }): ExecutionClient {
+  const ask: ExecutionClient['ask'] = async (method, params) => {
+    if (!DEFAULT_NAMESPACES.test(method))
+      return { error: { code: -32601, message: `the method ${method} does not exist/is not available` } }
+    if (method === 'eth_getProof') count.keys += 1 + (params[1] as unknown[]).length
+    return client.ask(method, params)
+  }
+  return {
+    ...client,
+    ask,
+    async call(method, params) {
+      const outcome = await ask(method, params)
+      return 'result' in outcome ? outcome.result : assert.fail(`${method}: ${outcome.error.message}`)
+    },
+  }
+}
+
+async function difficultChain(fork: 'osaka' | 'amsterdam'): Promise<Devnet> {
+  const prng = createPrng(5)
+  Wallet.gasScale = fork === 'amsterdam' ? 5n : 1n
+  let net: Devnet | undefined
+  const nonceOf = async (address: Hex): Promise<number> =>
+    Number(await net?.nodes[0]?.rpc('eth_getTransactionCount', address, 'latest'))
+  const vectors = createVectors(prng.child('vectors'), nonceOf)
+  net = await Devnet.start({ alloc: vectors.alloc, fork })
+  await net.produce(together([await vectors.setup()]))
+  for (let number = 2; number <= BLOCKS; number++) {
+    const parts = []
+    // One at a time, because each vector signs with the next nonce.
+    for (const name of mixture(vectors.names, prng.child(`block ${number}`)))
+      parts.push(await vectors.make(name))
+    await net.produce(together(parts))
+  }
+  return net
+}
+
+for (const fork of ['osaka', 'amsterdam'] as const)
+  test(`${fork}: blocks are proven by standard methods alone, with the deltas of executing from genesis`, {
+    ...needs('geth'),
+    timeout: 400_000,
+  }, async (t) => {
+    const net = await difficultChain(fork)
+    const [clock, http] = [createClock(), createHttpClient()]
+    try {
+      const connect = (timeoutMs: number): ExecutionClient =>
+        createExecutionClient(
+          { url: net.nodes[0]?.http ?? '', timeoutMs },
+          { clock, random: createRandom(), http, webSocket: createWebSocketClient(), log: silent },
+        )
+      const count = { keys: 0 }
+      const rounds: number[] = []
+      const log: Logger = { ...silent, debug: (_, facts) => void rounds.push(Number(facts?.['rounds'])) }
+      const client = onDefaultFlags(connect(10_000), count)
+      const brief = createBriefCalls(() => connect(masterLimits.accessListTimeMaxMs.value), {
+        isDialled: false,
+        clock,
+      })
+      // geth gives access lists of blocks on its authenticated port alone.
+      const engine: EngineClient = {
+        async ask(method, params) {
+          return { result: await net.nodes[0]?.engine(method, ...params) }
+        },
+      }
+      const source = fork === 'amsterdam' ? 'bal' : 'proofs'
+      const chain = await livingSource({ heavy: client, brief, engine, clock, log }).identify(client)
+      assert.equal(chain.source, source)
+
+      const [mine, theirs] = mailboxPair<ExecutorRequest, ExecutorReply>()
+      const metrics = createMasterMetrics(createMeterRegistry())
+      createStatelessExecutor(theirs, { compress: stored, clock, log: silent, metrics })
+      const executor = openExecutorDoor(mine)
+      const generation = await chain.newFeed()
+      assert.equal(generation.base.number, 0)
+      const identity = {
+        cluster: 'test',
+        chainId: chain.chainId,
+        genesisHash: generation.genesisHash,
+        generation: 1,
+        feed: 'f',
+      }
+      const readBack = {
+        canonical: () => [generation.base],
+        base: () => generation,
+        generation: () => ({ body: generation }),
+      } as unknown as ReadBack
+      await chain.open({ identity, readBack }, executor)
+
+      const genesis = parseGenesis(readFileSync(net.genesisFile, 'utf8'))
+      const whole = MapState.fromGenesis(genesis)
+      for (let number = 1; number <= BLOCKS; number++) {
+        const { hash } = (await client.call('eth_getBlockByNumber', [`0x${number.toString(16)}`, false])) as {
+          hash: never
+        }
+        const fetched = (await chain.fetch(hash)) ?? assert.fail('the client has the block')
+        assert(fetched !== 'gap', 'the client has the state')
+        const { block } = fetched
+        const executed = executeBlock(block, genesis.config.rulesAt(number, block.header.timestamp), whole)
+        if (executed.kind === 'refused') assert.fail(executed.reason)
+        whole.applyDelta(executed.delta)
+        whole.hashes.set(number, block.header.hash)
+        const outcome = await chain.execute(fetched, executor)
+        assert(outcome !== 'gap', 'the client has the state')
+        if ('refusal' in outcome) assert.fail(JSON.stringify(outcome.refusal))
+        assert.deepEqual(outcome.frame.block, refOf(block.header))
+        assert.equal(outcome.frame.deltaHash, toHex(executed.deltaHash), `block ${number}`)
+        assert.equal(outcome.frame.level, 'root')
+      }
+      rounds.sort((a, b) => a - b)
+      // A list names all keys, so only the neighbours of removed ones can take a second round.
+      if (source === 'bal') assert((rounds.at(-1) ?? 0) <= 2, `${rounds.at(-1)} rounds`)
+      t.diagnostic(
+        `rounds: ${rounds[BLOCKS >> 1]} in the median, ${rounds.at(-1)} at most; ${Math.round(count.keys / BLOCKS)} keys a block`,
+      )
+    } finally {
+      http.close()
+      await net.stop()
+    }
+  })

@@ -1,0 +1,130 @@
+/**
+ * A whole cluster on a Kafka feed: two geth nodes with the same chain, a master for each, some replicas and a
+ * gateway. The broker, the leading master, its client and a replica fail in turn, and users notice nothing.
+ */
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { Hammer } from '#test/e2e/cluster/hammer.ts'
+import { exactReplicas, framesOf, grows, likeFromScratch } from '#test/e2e/cluster/judge.ts'
+import { onFeed } from '#test/e2e/cluster/published.ts'
+import { leaderOf, openKafkaRig, rigNeeds } from '#test/e2e/cluster/rig.ts'
+import { leasesOn, overlapsIn, stallsOf, stallUnderLease } from '#test/e2e/cluster/windows.ts'
+import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+const BLOCKS = 3
+const CLIENTS = 2
+const ASK_EVERY_MS = 50
+const STALL_MS = 1_000
+const WAIT_MS = 60_000
+const LOG_BYTES = 3_000
+
+test('a cluster on Kafka', { ...rigNeeds('kafka'), timeout: 300_000 }, async (t) => {
+  const rig = await openKafkaRig({
+    blockTimeMs: 400,
+    masters: 2,
+    replicas: sized(2, 4),
+    blocks: sized('light', 'full'),
+  })
+  const { cluster, network, keeper } = rig
+  const { gateway, masters, replicas } = cluster
+  const hammers = Array.from({ length: CLIENTS }, () => new Hammer(gateway.url, ASK_EVERY_MS))
+  /**
+   * Runs a step. If it fails, the logs of masters and clients are printed: a rare failure is hard to
+   * reproduce.
+   */
+  const step = (what: string, work: () => Promise<void>, options = {}): Promise<void> =>
+    t.test(what, options, async (part) => {
+      try {
+        await work()
+      } catch (thrown) {
+        for (const { args, log } of masters) part.diagnostic(`${args[2]}: ${log.slice(-LOG_BYTES)}`)
+        for (const client of network.clients) part.diagnostic(client.describe().slice(-LOG_BYTES))
+        throw thrown
+      }
+    })
+  try {
+    await step("serves the clients' blocks", () => grows(gateway.url, BLOCKS))
+    await step('recovers after a kill of the broker', async () => {
+      await keeper.kill()
+      await keeper.start()
+      await grows(gateway.url, BLOCKS)
+    })
+    await step('continues without its leading master', async () => {
+      const { master, name } = await leaderOf(rig)
+      await master.kill('SIGKILL')
+      // A gateway that is behind grows by the dead master's blocks too, so the feed must show the takeover.
+      await waitFor('a block of the other master', WAIT_MS, async () =>
+        (await leaderOf(rig)).name === name ? undefined : true,
+      )
+      await grows(gateway.url, BLOCKS)
+      await master.start()
+      await grows(gateway.url, BLOCKS)
+    })
+    await step(
+      "continues while the leader's client is paused, late or wiped",
+      async () => {
+        const { client } = await leaderOf(rig)
+        client.node.pause()
+        await grows(gateway.url, BLOCKS)
+        client.node.resume()
+        client.delayMs = 900
+        await grows(gateway.url, BLOCKS)
+        client.delayMs = 0
+        await Promise.all([client.kill({ wipe: true }), grows(gateway.url, BLOCKS)])
+      },
+      FULL_SIZE_ONLY,
+    )
+    await step(
+      'two clients under maintenance stall one after the other, and users notice neither',
+      async () => {
+        const both = [0, 1].map((place) =>
+          stallUnderLease(rig, place, { stallMs: STALL_MS, waitMs: WAIT_MS }),
+        )
+        await grows(gateway.url, BLOCKS)
+        for (const { code, output } of await Promise.all(both)) assert.equal(code, 0, output)
+        const stalls = stallsOf(rig)
+        assert.deepEqual([stalls.length, overlapsIn(stalls)], [4, []])
+        const { granted, ended, openMax, openNow } = await onFeed(cluster, leasesOn)
+        assert.deepEqual(
+          { granted, ended, openMax, openNow },
+          { granted: 2, ended: 2, openMax: 1, openNow: 0 },
+        )
+      },
+      FULL_SIZE_ONLY,
+    )
+    await step('continues after a reorganisation', async () => {
+      await network.reorg(2)
+      await grows(gateway.url, BLOCKS)
+    })
+    await step('a killed replica continues from its store', async () => {
+      const [replica] = replicas
+      assert.ok(replica)
+      await replica.process.kill('SIGKILL')
+      await replica.process.start()
+      await grows(replica.url, BLOCKS)
+    })
+    await Promise.all(hammers.map((hammer) => hammer.stop()))
+    await rig.quiet()
+    await t.test('no head went back', () => {
+      for (const { wrongs, answers } of hammers) {
+        assert.deepEqual(wrongs, [])
+        assert.ok(answers > 0)
+      }
+    })
+    await t.test('every block is on the feed, and replicas match the client exactly', async () => {
+      await exactReplicas(cluster, rig.reference, rig.accounts)
+      const frames = await framesOf(cluster)
+      const repeated = [...frames.values()].filter((times) => times > 1).length
+      // The number depends on the machine: if a master is slower than the grace, another one publishes the
+      // same block.
+      t.diagnostic(`${repeated} of ${frames.size} were published twice`)
+      assert.ok(repeated < frames.size / 2, `${repeated} of ${frames.size} were published twice`)
+      await likeFromScratch(cluster, rig.genesisFile)
+    })
+    assert.equal(masters.length, 2)
+  } finally {
+    await Promise.all(hammers.map((hammer) => hammer.stop()))
+    await rig.close()
+  }
+})

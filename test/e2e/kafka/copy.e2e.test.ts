@@ -1,0 +1,103 @@
+/**
+ * Copies a feed from an embedded host to Kafka, checks and shows it there, copies it back and trims it. A
+ * stopped copy continues where it ended.
+ */
+import assert from 'node:assert/strict'
+import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import { DEV_CHAIN_ID, devGenesis } from '#cli/dev/genesis.ts'
+import { grows } from '#test/e2e/cluster/judge.ts'
+import { Anvil } from '#test/support/anvil.ts'
+import { startCluster } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
+import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
+
+test('a feed moves from one machine to Kafka', {
+  ...needs('kafka', 'anvil'),
+  ...FULL_SIZE_ONLY,
+  timeout: 400_000,
+}, async () => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-copy-'))
+  const genesisFile = join(dir, 'genesis.json')
+  writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))
+  const { brokers, end } = await makeBrokers(1)
+  const broker = brokers[0] as KafkaBroker
+  await broker.start()
+  const anvil = await Anvil.start(genesisFile, '--block-time', '0.2')
+  const cluster = await startCluster({ client: anvil.webSocket, genesisFile, replicas: 1 })
+  try {
+    const to = `kafka://${broker.address}/moved`
+    const chain = ['--chain-id', String(DEV_CHAIN_ID)]
+    const run = (...words: readonly string[]) => DroverProcess.run('feed', ...words, ...chain)
+    const count = (output: string): number =>
+      Number(/(\d+) records are copied/.exec(output)?.[1] ?? Number.NaN)
+
+    await grows(cluster.gateway.url, 1) // a master is ready before it has written its first record
+    const first = await run('copy', '--from', cluster.feedAddress, '--to', to)
+    assert.equal(first.code, 0, first.output)
+    await grows(cluster.gateway.url, 3)
+    for (const process of [
+      cluster.gateway.process,
+      ...cluster.replicas.map((one) => one.process),
+      cluster.master,
+    ])
+      await process.stop() // no more records are written
+    const second = await run('copy', '--from', cluster.feedAddress, '--to', to)
+    assert.equal(second.code, 0, second.output)
+    assert.ok(count(first.output) > 0 && count(second.output) > 0, 'the copy continued')
+
+    const [here, there] = await Promise.all([
+      run('verify', '--feed', cluster.feedAddress),
+      run('verify', '--feed', to),
+    ])
+    assert.match(here.output, /records 0 to \d+ hold: \d+ frames, head \d+/)
+    assert.equal(there.output, here.output)
+
+    const other = new DroverProcess(
+      'feed',
+      'serve',
+      '--data',
+      join(dir, 'other'),
+      '--listen',
+      `unix:${join(dir, 'o.sock')}`,
+    )
+    await using _ = { [Symbol.asyncDispose]: () => other.stop() }
+    await other.start()
+    const back = await run('copy', '--from', to, '--to', `unix:${join(dir, 'o.sock')}`)
+    assert.equal(back.code, 0, back.output)
+    await other.stop()
+    assert.ok(readdirSync(join(dir, 'other')).length > 0)
+
+    const shown = await run('show', '--feed', to)
+    assert.match(shown.output, /generation +1 of chain \d+, cluster \S+, base 0/)
+    assert.match(shown.output, /newest +block \d+.*, 20\d\d-/)
+    assert.match(shown.output, /framePart +\d+ records/)
+    const trim = ['trim', '--feed', to, '--before', '5'] as const
+    const refused = await run(...trim)
+    assert.match(refused.output, /they cannot be started/)
+    assert.notEqual(refused.code, 0)
+    const unknown = await run(...trim, '--retain-without-base')
+    assert.match(unknown.output, /the positions of the replicas are unknown/)
+    const unnamed = await run(...trim, '--retain-without-base', '--replicas-too')
+    assert.match(unnamed.output, /the positions of the masters are unknown/)
+    const trimmed = await run(...trim, '--retain-without-base', '--replicas-too', '--masters-too')
+    assert.match(trimmed.output, /5 records are dropped; the feed is now 5 to \d+/)
+    assert.match((await run('show', '--feed', to, '--quick')).output, /its record was dropped/)
+    const unproven = await run('verify', '--feed', to)
+    assert.match(unproven.output, /begins at position 5/)
+    assert.notEqual(unproven.code, 0)
+
+    const missing = await DroverProcess.run('feed', 'verify', '--feed', to)
+    assert.equal(missing.code, 2)
+    assert.match(missing.output, /add --chain-id/)
+  } finally {
+    await cluster.stop()
+    await anvil.stop()
+    await end()
+    rmSync(dir, { recursive: true, force: true })
+  }
+})

@@ -1,0 +1,120 @@
+/**
+ * A cluster beside a geth with a history, with its feed on Kafka. All masters are away for longer than the client
+ * keeps states, so the feed goes on at a newer block. Then everything is restarted, the broker too.
+ */
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type TestContext } from 'node:test'
+import { DEVNET_CHAIN_ID } from '#test/e2e/geth/devnet.ts'
+import { startLivingRig } from '#test/e2e/geth/attached/rig.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { answer, result } from '#test/support/json-rpc.ts'
+import { makeBrokers } from '#test/support/kafka-broker.ts'
+import { needs } from '#test/support/needs.ts'
+import { FULL_SIZE_ONLY } from '#test/support/size.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { createLivingJudge, type LivingJudge } from '#test/differential/attached/run.ts'
+
+const SIZES = { accounts: 200, slots: 600, payments: 1 }
+const HISTORY = 5
+/** More than the 128 blocks whose states geth keeps. */
+const GAP_BLOCKS = 135
+const REQUESTS = 100
+const WAIT_MS = 180_000
+
+test('a cluster beside a living geth keeps its feed on Kafka', {
+  ...needs('geth', 'kafka'),
+  ...FULL_SIZE_ONLY,
+  timeout: 900_000,
+}, async (t) => {
+  await using stack = new AsyncDisposableStack()
+  const { brokers, end } = await makeBrokers(1)
+  stack.defer(end)
+  const [broker] = brokers
+  assert.ok(broker)
+  await broker.start()
+  const rig = await startLivingRig({ ...SIZES, seed: 'kafka', history: HISTORY })
+  stack.defer(rig.stop)
+  const dir = mkdtempSync(join(tmpdir(), 'drover-living-kafka-'))
+  stack.defer(() => rmSync(dir, { recursive: true, force: true }))
+  const [masterLink, replicaLink] = ['m1', 'r1'].map((name) => `unix:${join(dir, `${name}.sock`)}`)
+  const port = await freePort()
+  const url = `http://127.0.0.1:${port}`
+  const feed = ['--feed', `kafka://${broker.address}/living`]
+  const master = new DroverProcess(
+    ...['master', '--id', 'm1', '--client', `ipc:${rig.socket}`, ...feed, '--data', join(dir, 'm1')],
+    ...['--port', '0', '--link', String(masterLink)],
+  )
+  const replica = new DroverProcess(
+    ...['replica', '--id', 'r1', '--masters', String(masterLink), ...feed, '--data', join(dir, 'r1')],
+    ...['--chain-id', String(DEVNET_CHAIN_ID)],
+    ...['--port', '0', '--link', String(replicaLink)],
+  )
+  const gateway = new DroverProcess(
+    ...[
+      'gateway',
+      '--replicas',
+      String(replicaLink),
+      '--masters',
+      String(masterLink),
+      '--port',
+      String(port),
+    ],
+  )
+  const all = [master, replica, gateway]
+  const startAll = (): Promise<unknown> => Promise.all(all.map((process) => process.start(WAIT_MS)))
+  const stopAll = async (): Promise<void> => void (await Promise.all(all.map((process) => process.stop())))
+  stack.defer(stopAll)
+  /** Waits until the gateway serves the newest block. */
+  const inStep = async (): Promise<number> => {
+    await rig.network.block()
+    await rig.inStep()
+    const head = await result(rig.twin, 'eth_blockNumber')
+    await waitFor(`block ${Number(head)} is served`, WAIT_MS, async () =>
+      (await answer(url, 'eth_blockNumber', [])).result === head ? true : undefined,
+    )
+    return Number(head)
+  }
+  try {
+    await startAll()
+    const said: string[] = []
+    await inStep()
+    const step = (name: string, work: () => Promise<void>): Promise<void> =>
+      t.test(name, async (part) => {
+        await work()
+        await inStep()
+        // It asks for blocks from now on, because the client has dropped the states before a gap.
+        await isEqual(part, await createLivingJudge({ rig, url }, (line) => said.push(line)), said)
+      })
+    await step('it answers like the archive', async () => {})
+    await step('the feed goes on at a newer block after a gap that no master can fill', async () => {
+      const before = Number(await result(url, 'eth_blockNumber'))
+      await master.stop()
+      for (let made = 0; made < GAP_BLOCKS; made++) await rig.network.block()
+      await rig.inStep()
+      await master.start(WAIT_MS)
+      assert.ok((await inStep()) > before + GAP_BLOCKS)
+      assert.match(master.log, /the feed goes on at a newer block/)
+    })
+    await step('everything is restarted, the broker too', async () => {
+      await stopAll()
+      await broker.stop()
+      await rig.client.restart()
+      await broker.start()
+      await startAll()
+    })
+    assert.doesNotMatch(master.log, /newer block[^]*newer block/, 'the feed has one gap')
+  } catch (thrown) {
+    const logs = all.map(({ args, log }) => `--- ${args[0]}\n${log.slice(-4_000)}`).join('\n')
+    throw new Error(logs, { cause: thrown })
+  }
+})
+
+async function isEqual(part: TestContext, judge: LivingJudge, said: readonly string[]): Promise<void> {
+  const report = await judge.run({ requests: REQUESTS, seed: part.name })
+  assert.equal(report.different, 0, said.join('\n'))
+  assert.ok(report.moved < REQUESTS / 10, `${report.moved} requests could not be judged`)
+}

@@ -1,0 +1,226 @@
+/** A feed on a real Kafka broker: the contract of every feed, and faults that only Kafka has. */
+import assert from 'node:assert/strict'
+import { after, before, suite, test } from 'node:test'
+import { queryObjects } from 'node:v8'
+import { utf8 } from '#lib/bytes.ts'
+import { faultCode } from '#lib/fault.ts'
+import { openKafkaClient } from '#feed/kafka/client.ts'
+import { openKafkaRecordLog } from '#feed/kafka/record-log.ts'
+import type { LogRecord, TrimmableLog } from '#io/record-log/record-log.ts'
+import { recordLogContract } from '#io/record-log/record-log.contract.ts'
+import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { textsOf } from './texts.ts'
+
+const OPEN = { tlsAuthorities: undefined, sasl: undefined }
+const BACK_MS = 60_000
+const FOREVER = { maxBytes: 1e9 }
+
+suite('a feed on Kafka', needs('kafka'), () => {
+  let broker: KafkaBroker
+  let end: () => Promise<void>
+  let topics = 0
+
+  before(async () => {
+    const made = await makeBrokers(1)
+    broker = made.brokers[0] as KafkaBroker
+    end = made.end
+    await broker.start()
+  })
+  after(() => end())
+
+  const newTopic = (): string => `drover.test.1.${++topics}`
+  const open = (topic: string, mayCreate = true): Promise<TrimmableLog> =>
+    openKafkaRecordLog({ ...OPEN, brokers: [broker.address], topic, mayCreate })
+  const client = () => openKafkaClient([broker.address], OPEN)
+  /** Reopens the feed until it works, as masters and replicas do. */
+  const reopened = (topic: string): Promise<TrimmableLog> =>
+    waitFor('the feed to be back', BACK_MS, () => open(topic, false))
+
+  recordLogContract('kafka', async () => {
+    const topic = newTopic()
+    const log = await open(topic)
+    return { log, again: () => open(topic, false), end: () => log.close() }
+  })
+
+  test('a tail does not keep the records that it has given', async () => {
+    const log = await open(newTopic())
+    const tail = log.tail(0, new AbortController().signal)[Symbol.asyncIterator]()
+    const arraysAfter = async (records: number): Promise<number> => {
+      for (let i = 0; i < records; i++) await Promise.all([log.append([utf8('x')]), tail.next()])
+      return queryObjects(Uint8Array, { format: 'count' })
+    }
+    const before = await arraysAfter(10)
+    const grown = (await arraysAfter(100)) - before
+    await tail.return?.()
+    await log.close()
+    assert.ok(grown < 50, `${grown} more arrays after 100 records`)
+  })
+
+  test('a reader waits for the topic, which a master creates with the right settings', async () => {
+    const topic = newTopic()
+    await assert.rejects(open(topic, false), (thrown) => faultCode(thrown) === 'feed/topic-missing')
+    const log = await open(topic)
+    const asked = client()
+    const settings = await asked.settings(topic)
+    assert.deepEqual(
+      ['cleanup.policy', 'retention.ms', 'retention.bytes', 'max.message.bytes'].map((name) =>
+        settings.get(name),
+      ),
+      ['delete', '-1', '-1', '8388608'],
+    )
+    await asked.close()
+    await log.close()
+  })
+
+  test('a topic with unsuitable settings is refused, and the error names the command that corrects them', async () => {
+    const topic = newTopic()
+    const asked = client()
+    await asked.create(topic, 1, { 'cleanup.policy': 'compact', 'retention.ms': '1000' })
+    await asked.close()
+    await assert.rejects(open(topic), (thrown) => {
+      assert.equal(faultCode(thrown), 'feed/topic-settings')
+      const { message } = thrown as Error
+      assert.match(message, /cleanup\.policy is compact, not delete; retention\.ms is 1000, not -1/)
+      assert.match(
+        message,
+        new RegExp(`--entity-name ${topic} --add-config cleanup.policy=delete,retention.ms=-1`),
+      )
+      return true
+    })
+  })
+
+  test('a topic with retention is refused without --kafka-may-forget', async () => {
+    const topic = newTopic()
+    const asked = client()
+    const others = { 'max.message.bytes': '8388608', 'message.timestamp.type': 'LogAppendTime' }
+    await asked.create(topic, 1, { 'retention.ms': '3600000', ...others })
+    await asked.close()
+    await assert.rejects(open(topic), (thrown) => {
+      assert.equal(faultCode(thrown), 'feed/topic-settings')
+      assert.match((thrown as Error).message, /retention\.ms is 3600000, not -1.*--kafka-may-forget/)
+      return true
+    })
+    const log = await openKafkaRecordLog({
+      ...OPEN,
+      ...{ brokers: [broker.address], topic, mayCreate: false, mayForget: true },
+    })
+    assert.deepEqual(await log.append([utf8('a')]), [0])
+    await log.close()
+  })
+
+  test('an append of several batches keeps its order; a recreated topic differs from the old one', async () => {
+    const topic = newTopic()
+    const log = await open(topic)
+    const big = Array.from({ length: 12 }, (_, i) => new Uint8Array(900_000).fill(i))
+    assert.deepEqual(
+      await log.append(big),
+      big.map((_, i) => i),
+    )
+    const seen: LogRecord[] = []
+    while (seen.length < big.length) seen.push(...(await log.read(seen.length, FOREVER)))
+    assert.deepEqual(
+      seen.map(({ position, bytes }) => [position, bytes.length, bytes[0]]),
+      big.map((_, i) => [i, 900_000, i]),
+    )
+    await log.close()
+
+    const identity = await log.identity()
+    const asked = client()
+    await asked.remove(topic)
+    await asked.close()
+    const again = await waitFor('the new topic', BACK_MS, async () => {
+      const made = await open(topic)
+      if ((await made.identity()) !== identity) return made
+      await made.close()
+      return undefined
+    })
+    assert.deepEqual(await again.bounds(), { first: 0, next: 0 })
+    await again.close()
+  })
+
+  test('deleted positions differ from future ones, and foreign records are detected', async () => {
+    const topic = newTopic()
+    const log = await open(topic)
+    await log.append([utf8('a'), utf8('b'), utf8('c')])
+    const asked = client()
+    await asked.trim(topic, 2)
+    assert.deepEqual(await log.bounds(), { first: 2, next: 3 })
+    await assert.rejects(log.read(0, FOREVER), (thrown) => faultCode(thrown) === 'feed/too-old')
+    await assert.rejects(
+      allOf(log.tail(0, new AbortController().signal)),
+      (thrown) => faultCode(thrown) === 'feed/too-old',
+    )
+    assert.deepEqual(await log.read(4, FOREVER), [])
+
+    await asked.append(topic, [{ value: utf8('foreign'), headers: new Map() }])
+    await assert.rejects(log.read(3, FOREVER), (thrown) => faultCode(thrown) === 'feed/damaged')
+    await asked.close()
+    await log.close()
+  })
+
+  test('SIGKILL and SIGSTOP of the broker lose, repeat or reorder no acknowledged record, and readers continue', async () => {
+    const topic = newTopic()
+    let log = await open(topic)
+    const acknowledged: string[] = []
+    const unknown = new Set<string>()
+    const state = { running: true }
+    const writer = (async () => {
+      for (let i = 0; state.running; i++) {
+        const text = `record ${i}`
+        try {
+          await log.append([utf8(text)])
+          acknowledged.push(text)
+        } catch (thrown) {
+          assert.match(faultCode(thrown) ?? String(thrown), /^feed\/(append-unknown|lost)$/)
+          unknown.add(text)
+          await log.close()
+          log = await reopened(topic)
+        }
+      }
+    })()
+    const grown = (count: number): Promise<true> => {
+      const wanted = acknowledged.length + count
+      return waitFor(`${count} more records`, BACK_MS, () =>
+        acknowledged.length >= wanted ? true : undefined,
+      )
+    }
+    await grown(20)
+    await broker.stop('SIGKILL')
+    await broker.start()
+    await grown(20)
+    broker.pause()
+    await new Promise((resolve) => setTimeout(resolve, 2_000))
+    broker.resume()
+    await grown(20)
+    state.running = false
+    await writer
+
+    assert.deepEqual(
+      (await textsOf(log)).filter((text) => !unknown.has(text)),
+      acknowledged,
+    )
+    await log.close()
+  })
+
+  test('without a broker, opening fails at once with a clear error', async () => {
+    const away = openKafkaRecordLog({
+      ...OPEN,
+      brokers: ['127.0.0.1:9'],
+      topic: 'drover.test.1.1',
+      mayCreate: true,
+    })
+    await assert.rejects(away, (thrown) => {
+      assert.equal(faultCode(thrown), 'feed/lost')
+      assert.match((thrown as Error).message, /127\.0\.0\.1:9.*ECONNREFUSED/)
+      return true
+    })
+  })
+})
+
+async function allOf(batches: AsyncIterable<readonly LogRecord[]>): Promise<LogRecord[]> {
+  const out: LogRecord[] = []
+  for await (const batch of batches) out.push(...batch)
+  return out
+}

@@ -1,0 +1,16 @@
+/** Reads the records of a feed as texts. */
+import { fromUtf8 } from '#lib/bytes.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+
+const READ_BYTES = 1e9
+
+/** The texts of all records, from the first one to the current end. */
+export async function textsOf(log: RecordLog): Promise<string[]> {
+  const { next } = await log.bounds()
+  const texts: string[] = []
+  while (texts.length < next)
+    texts.push(
+      ...(await log.read(texts.length, { maxBytes: READ_BYTES })).map(({ bytes }) => fromUtf8(bytes)),
+    )
+  return texts
+}

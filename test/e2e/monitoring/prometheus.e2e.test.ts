@@ -1,0 +1,121 @@
+/** A real Prometheus with the rules and scrape jobs of deploy/ watches a small cluster, and raises the alarm when its client stops. */
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import { freePort } from '#test/support/free-port.ts'
+import { Anvil } from '#test/support/anvil.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { needs } from '#test/support/needs.ts'
+import { sized } from '#test/support/size.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { parseYaml, renderYaml } from '#tools/yaml.ts'
+
+const deploy = join(import.meta.dirname, '..', '..', '..', 'deploy', 'prometheus')
+const SCRAPED_MS = 60_000
+/** The rule wants it to be so for 30 s. At the usual size the test shortens that. */
+const FIRES_MS = 120_000
+
+const EVERY_SECOND = { scrape_interval: '1s', evaluation_interval: '1s' }
+
+interface Alert {
+  readonly state: string
+  readonly labels: Readonly<Record<string, string>>
+  readonly annotations: Readonly<Record<string, string>>
+}
+interface Config {
+  readonly scrape_configs: readonly {
+    readonly job_name: string
+    readonly static_configs: readonly [{ targets: readonly string[] }]
+  }[]
+}
+
+/** `r1  http://127.0.0.1:1234` in what `drover dev` prints. */
+function addressesIn(log: string): Record<string, readonly string[]> {
+  const all = [...log.matchAll(/^ {2}(gateway|[rm]\d) +http:\/\/(\S+)/gm)]
+  const of = (start: string): string[] =>
+    all.flatMap(([, id = '', address = '']) => (id.startsWith(start) ? address : []))
+  return { 'drover-gateway': of('gateway'), 'drover-replica': of('r'), 'drover-master': of('m') }
+}
+
+/** The configuration of deploy/ with the cluster's own addresses. */
+function writeConfig(dir: string, addresses: Record<string, readonly string[]>): string {
+  const config = parseYaml(readFileSync(join(deploy, 'prometheus.yml'), 'utf8')) as Config
+  for (const { job_name, static_configs } of config.scrape_configs) {
+    assert.ok(addresses[job_name]?.length, `the cluster has an address for ${job_name}`)
+    static_configs[0].targets = addresses[job_name]
+  }
+  const file = join(dir, 'prometheus.yml')
+  writeFileSync(file, renderYaml({ ...config, ...sized({ global: EVERY_SECOND }, {}) }))
+  const rules = readFileSync(join(deploy, 'drover.rules.yml'), 'utf8')
+  writeFileSync(
+    join(dir, 'drover.rules.yml'),
+    rules.replace(/(?<=DroverClientGone\n.*\n *for: )30s/, sized('2s', '$&')),
+  )
+  return file
+}
+
+async function startPrometheus(dir: string, config: string) {
+  const address = `127.0.0.1:${await freePort()}`
+  const options = [`--config.file=${config}`, `--storage.tsdb.path=${join(dir, 'data')}`]
+  const child = spawn('prometheus', [...options, `--web.listen-address=${address}`], { stdio: 'ignore' })
+  const ended = once(child, 'exit')
+  const ask = async (path: string): Promise<unknown> => {
+    const answer = (await (await fetch(`http://${address}/api/v1/${path}`)).json()) as {
+      readonly data: unknown
+    }
+    return answer.data
+  }
+  return {
+    alerts: async () => ((await ask('alerts')) as { readonly alerts: readonly Alert[] }).alerts,
+    async up(): Promise<number> {
+      const query = encodeURIComponent('sum(up)')
+      const { result } = (await ask(`query?query=${query}`)) as {
+        readonly result: { value: [number, string] }[]
+      }
+      return Number(result[0]?.value[1])
+    },
+    async stop(): Promise<void> {
+      child.kill()
+      await ended
+    },
+  }
+}
+
+test('Prometheus is quiet while all is well, and says that the execution client is gone when it is', {
+  ...needs('anvil', 'prometheus'),
+  timeout: 400_000,
+}, async () => {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-prometheus-'))
+  const anvil = await Anvil.plain()
+  const ports = ['--port', String(await freePort()), '--dashboard-port', String(await freePort())]
+  const dev = new DroverProcess('dev', '--client', anvil.http, '--replicas', '2', ...ports)
+  let prometheus: Awaited<ReturnType<typeof startPrometheus>> | undefined
+  try {
+    await dev.start()
+    const watching = await startPrometheus(dir, writeConfig(dir, addressesIn(dev.log)))
+    prometheus = watching
+    await waitFor('four processes to be scraped', SCRAPED_MS, async () =>
+      (await watching.up()) === 4 ? true : undefined,
+    )
+    const early = (await watching.alerts()).filter(({ state }) => state === 'firing')
+    assert.deepEqual(early, [])
+
+    await anvil.stop()
+    const { annotations } = await waitFor('the alert', FIRES_MS, async () =>
+      (await watching.alerts()).find(
+        ({ state, labels }) => state === 'firing' && labels['alertname'] === 'DroverClientGone',
+      ),
+    )
+    assert.equal(annotations['summary'], 'The execution client is gone')
+    assert.match(annotations['description'] ?? '', /^Users can read up to block \d+\. No new block comes/)
+  } finally {
+    await prometheus?.stop()
+    await dev.stop()
+    await anvil.stop()
+    rmSync(dir, { recursive: true, force: true })
+  }
+})

@@ -1,0 +1,161 @@
+/** The files in deploy/ for Prometheus and Grafana, judged by Prometheus' own tool: what fires, and that nothing does when all is well. */
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import { needs } from '#test/support/needs.ts'
+import { TROUBLES } from '#dashboard/troubles.ts'
+import { expressionsOf, type Panel } from '#tools/monitoring/board.ts'
+
+const deploy = join(import.meta.dirname, '..', '..', '..', 'deploy')
+
+/** Series → values in Prometheus' short form, a sample each 5 s: one gateway, two masters, three replicas, blocks of 5 s. */
+const WELL: Readonly<Record<string, string>> = {
+  ...gauge('up{job="drover-gateway",instance="g"', '1'),
+  ...gauge('drover_gateway_head_block{instance="g"', '1000+1x200'),
+  ...gauge('drover_gateway_routable_replicas{instance="g"', '3'),
+  ...gauge('drover_gateway_requests_total{outcome="unavailable",instance="g"', '0'),
+  ...each(['m1', 'm2'], (id) => ({
+    ...gauge(`up{job="drover-master",instance="${id}"`, '1'),
+    ...gauge(`drover_master_client_head_block{instance="${id}"`, '1000+1x200'),
+    ...gauge(`drover_master_head_block{instance="${id}"`, '1000+1x200'),
+    ...gauge(`drover_master_published_frames_total{instance="${id}"`, id === 'm1' ? '0+1x200' : '0'),
+    ...gauge(`drover_master_refused_blocks_total{instance="${id}"`, '0'),
+    ...gauge(`drover_master_condition{code="master/client-away",instance="${id}"`, '0'),
+    ...gauge(`drover_master_condition{code="feed/away",instance="${id}"`, '0'),
+  })),
+  ...each(['r1', 'r2', 'r3'], (id) => ({
+    ...gauge(`up{job="drover-replica",instance="${id}"`, '1'),
+    ...each(['chain/stalled', 'replica/behind', 'store/disk-low', 'feed/disputed'], (code) =>
+      gauge(`drover_replica_condition{code="${code}",instance="${id}"`, '0'),
+    ),
+  })),
+}
+
+function gauge(series: string, values: string): Record<string, string> {
+  return { [`${series},cluster="c"}`]: values.includes('x') ? values : `${values}x200` }
+}
+
+function each(ids: readonly string[], of: (id: string) => Record<string, string>): Record<string, string> {
+  return Object.assign({}, ...ids.map(of)) as Record<string, string>
+}
+
+/** Every series whose name holds `part`, with other values. */
+function but(part: string, values: string): (series: Record<string, string>) => Record<string, string> {
+  return (series) => {
+    const found = Object.keys(series).filter((name) => name.includes(part))
+    assert.ok(found.length > 0, `no series has ${part}`)
+    return { ...series, ...Object.fromEntries(found.map((name) => [name, `${values}x200`])) }
+  }
+}
+
+type Change = ReturnType<typeof but>
+const stands = but('drover_gateway_head_block', '1000')
+const clientStands = but('drover_master_client_head_block', '1000')
+const mastersSilent = but('drover_master_', '_')
+
+/** What has happened, and the alerts that fire after ten minutes. */
+const CASES: readonly (readonly [what: string, changes: readonly Change[], firing: string])[] = [
+  ['all is well', [], ''],
+  ['the gateway is gone', [but('job="drover-gateway"', '0')], 'GatewayGone'],
+  ['a replica is gone', [but('job="drover-replica",instance="r2"', '0')], 'ReplicaGone'],
+  [
+    'one replica is left',
+    [but('job="drover-replica",instance="r2"', '0'), but('routable', '1')],
+    'LastReplica ReplicaGone',
+  ],
+  ['no replica can answer', [but('routable', '0'), stands], 'NoReplica UsersBehind'],
+  ['one master is gone', [but('job="drover-master",instance="m2"', '0')], 'OneMasterGone'],
+  ['all masters are gone', [but('job="drover-master"', '0'), mastersSilent, stands], 'NoMaster'],
+  [
+    'the client of all masters is gone',
+    [but('client-away', '1'), but('chain/stalled', '1'), stands, clientStands],
+    'ClientGone MasterClientAway',
+  ],
+  ['the chain stands still', [but('chain/stalled', '1'), stands, clientStands], 'ChainStill'],
+  [
+    'the masters refuse a block',
+    [but('drover_master_head_block', '1000'), but('published_frames', '5'), stands],
+    'MastersRefuse UsersBehind',
+  ],
+  ['the masters catch up', [but('drover_master_head_block', '0+1')], 'MastersCatchUp'],
+  ['a replica catches up', [but('replica/behind",instance="r1"', '1')], 'ReplicaCatchesUp'],
+  ['two masters differ', [but('feed/disputed', '1')], 'MastersDiffer'],
+  ['a disk is full', [but('store/disk-low",instance="r1"', '1')], 'StoreDiskLow'],
+  ['the first request of an hour fails', [but('unavailable', '0x110 1')], 'RequestsFail'],
+]
+
+/** `drover_gateway_…` is at block 1000. */
+const CHAIN_STILL = TROUBLES.chainStill({
+  ...{
+    who: '',
+    isOne: true,
+    head: 'block 1000',
+    ahead: '',
+    left: null,
+    unharmed: '',
+    refused: '',
+    fading: '',
+    condition: { says: '', more: '', remedy: '' },
+    answering: '',
+    isDev: false,
+  },
+})
+
+function promtool(files: Readonly<Record<string, unknown>>, ...args: readonly string[]): string {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-promtool-'))
+  try {
+    for (const [name, value] of Object.entries(files)) writeFileSync(join(dir, name), JSON.stringify(value))
+    const { status, stdout, stderr } = spawnSync('promtool', args, { cwd: dir, encoding: 'utf8' })
+    assert.equal(status, 0, `${stdout}\n${stderr}`)
+    return stdout
+  } finally {
+    rmSync(dir, { recursive: true })
+  }
+}
+
+const skip = needs('prometheus')
+
+test('Prometheus takes the rules, the scrapes and every expression of the board', skip, () => {
+  promtool({}, 'check', 'config', join(deploy, 'prometheus', 'prometheus.yml'))
+  const { panels } = JSON.parse(readFileSync(join(deploy, 'grafana', 'drover.json'), 'utf8')) as {
+    readonly panels: readonly Panel[]
+  }
+  const rules = expressionsOf(panels).map((expr, i) => ({
+    ...{ record: `panel:${i}`, expr: expr.replaceAll('$__rate_interval', '1m') },
+  }))
+  assert.ok(rules.length > 90)
+  promtool({ 'board.yml': { groups: [{ name: 'board', rules }] } }, 'check', 'rules', 'board.yml')
+})
+
+const changed = (changes: readonly Change[]): readonly object[] =>
+  Object.entries(changes.reduce((all, change) => change(all), { ...WELL })).map(([series, values]) => ({
+    ...{ series, values },
+  }))
+
+/** Ten minutes of a cluster. */
+function judge(changes: readonly Change[], wanted: object): void {
+  const rule_files = [join(deploy, 'prometheus', 'drover.rules.yml')]
+  const tests = [{ interval: '5s', input_series: changed(changes), ...wanted }]
+  promtool({ 'case.yml': { rule_files, evaluation_interval: '5s', tests } }, 'test', 'rules', 'case.yml')
+}
+
+for (const [what, changes, firing] of CASES)
+  test(`when ${what}, these alerts fire: ${firing || 'none'}`, skip, () => {
+    const names = firing.split(' ').filter((name) => name !== '')
+    const exp_samples = names.map((name) => ({ labels: `{alertname="Drover${name}"}`, value: 1 }))
+    const expr = 'count by (alertname) (ALERTS{alertstate="firing"}) > bool 0'
+    judge(changes, { promql_expr_test: [{ expr, eval_time: '10m', exp_samples }] })
+  })
+
+test('an alert says what the page of the dashboard says', skip, () => {
+  const { title, effect, advice } = CHAIN_STILL
+  const alert = {
+    exp_labels: { severity: 'critical', cluster: 'c' },
+    exp_annotations: { summary: title, description: `${effect} ${advice}` },
+  }
+  const wanted = { alertname: 'DroverChainStill', eval_time: '10m', exp_alerts: [alert] }
+  judge([but('chain/stalled', '1'), stands, clientStands], { alert_rule_test: [wanted] })
+})

@@ -1,0 +1,67 @@
+/** Replicas that fetch chunks from peers, on a virtual clock. */
+import assert from 'node:assert/strict'
+import { hash } from 'node:crypto'
+import test from 'node:test'
+import { decodeRlp, encodeRlp, type RlpItem } from '#chain/codec/rlp.ts'
+import { utf8 } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { checksum } from '#io/node/checksum/crc32c.ts'
+import type { Objects } from '#io/storage/objects.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { snapshotLimits } from '#snapshot/limits.ts'
+import { giveObjects, peerObjects } from '#snapshot/repository/peer.ts'
+import { Repository } from '#snapshot/repository/repository.ts'
+import { answeringState, askingState } from '#link/codec/state-sync.ts'
+import { memoryRepository } from './memory-objects.ts'
+
+const TAKERS_MAX = snapshotLimits.peerTakersMax.value
+
+async function stage() {
+  const [clock, { objects, repository }] = [createVirtualClock(), memoryRepository()]
+  const long = await repository.put(new Uint8Array(snapshotLimits.peerPieceBytesMax.value + 1))
+  const short = await repository.put(Uint8Array.of(1))
+  const giver = () => answeringState(giveObjects(objects, objects, { clock }))
+  const peer = (answer: ReturnType<typeof giver>, taker?: string): Objects =>
+    peerObjects('peer', { dial: async () => askingState(answer), clock, taker }, new AbortController().signal)
+  const over = (...places: Objects[]) =>
+    new Repository(
+      { now: () => places, pause: () => clock.sleep(1_000).then(() => true) },
+      { sha256: async (bytes) => hash('sha256', bytes), checksum },
+    )
+  const full = giver()
+  for (let i = 0; i < TAKERS_MAX; i++) await over(peer(full, `r${i}`)).get(long)
+  return { clock, long, short, giver, peer, over, full }
+}
+
+test('a replica waits while others fetch, and gets the slot of one that has stopped', async () => {
+  const { clock, long, peer, over, full } = await stage()
+  let isDone = false
+  void over(peer(full, 'late'))
+    .get(long)
+    .then(() => (isDone = true))
+  for (let round = 0; round < 4; round++) {
+    await clock.advance(5_000)
+    for (let i = 0; i < TAKERS_MAX; i++) await over(peer(full, `r${i}`)).get(long)
+  }
+  assert.equal(isDone, false)
+  await clock.advance(12_000)
+  assert.equal(isDone, true)
+})
+
+test('a replica goes past a busy peer, and calls an absent one only once', async () => {
+  const { long, giver, peer, over, full } = await stage()
+  let calls = 0
+  const absent = peer(() => Promise.reject(new Fault('net/timeout', `call ${++calls}`)), 'late')
+  const repository = over(absent, peer(full, 'late'), peer(giver(), 'late'))
+  for (let i = 0; i < 3; i++) assert.equal((await repository.get(long)).length, long.bytes)
+  assert.equal(calls, 1)
+})
+
+test('a short chunk, a command and a caller of the release before need no slot', async () => {
+  const { long, short, peer, over, full } = await stage()
+  assert.equal((await over(peer(full, 'late')).get(short)).length, 1)
+  assert.equal((await over(peer(full)).get(long)).length, long.bytes)
+  const request = encodeRlp([utf8('getObject'), [utf8(`chunks/${long.hash}`), new Uint8Array()]])
+  const [piece] = decodeRlp(await full(request)) as RlpItem[]
+  assert.equal(piece?.length, long.bytes - 1)
+})

@@ -1,0 +1,248 @@
+/** The life of snapshots beside a living geth. Most new replicas get no master, so their answers come from chunks. */
+import assert from 'node:assert/strict'
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import test from 'node:test'
+import { feedOpener } from '#cli/shared/feed.ts'
+import { transportFor } from '#cli/shared/tls.ts'
+import { openExchange } from '#net/exchange.ts'
+import { fromHex } from '#lib/bytes.ts'
+import { createClock } from '#io/node/clock/clock.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { reading } from '#io/storage/key-value.ts'
+import { recordsBetween } from '#snapshot/repository/joining.ts'
+import { readBaseMark } from '#store/chunks/base-mark.ts'
+import type { Manifest } from '#store/chunks/manifest.ts'
+import { startPool, TRIM_SECRET, untilWhole } from '#test/e2e/geth/attached/pool.ts'
+import { type LivingRig, startLivingRig } from '#test/e2e/geth/attached/rig.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { NO_SECURITY } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { result, resultsOf } from '#test/support/json-rpc.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { askingState } from '#link/codec/state-sync.ts'
+import { decodeRecord } from '#feed/codec/record.ts'
+import { drover, flipLastByte, untilLogged, WAIT_MS } from './commands.ts'
+
+test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, async (t) => {
+  const rig = await startLivingRig({
+    accounts: 500,
+    slots: 1_500,
+    seed: 'snapshots',
+    history: 4,
+    finalityLag: 2,
+  })
+  t.after(rig.stop)
+  const pool = await startPool(rig.socket, () => [], 'overlay')
+  const added: DroverProcess[] = []
+  t.after(() => Promise.all(added.map((one) => one.kill('SIGKILL'))).then(pool.stop))
+  const r1 = await pool.replica('r1', '--copy-state', '--copy-load', '100')
+  const path = (...names: string[]): string => join(dirname(r1.dataPath), ...names)
+  const place = ['--snapshots', path('snapshots'), '--feed', pool.feed]
+  const create = async (id: string): Promise<void> => {
+    rig.network.begin()
+    await drover('snapshot', 'create', '--data', path(id), '--keep', '1', '--load', '100', ...place)
+    await rig.network.quiet()
+  }
+  const replica = async (id: string, ...more: string[]) => {
+    const port = await freePort()
+    const own = [
+      '--id',
+      id,
+      '--data',
+      path(id),
+      '--port',
+      `${port}`,
+      '--link',
+      pool.linkOf(id),
+      '--feed',
+      pool.feed,
+    ]
+    const process = new DroverProcess(
+      'replica',
+      ...own,
+      '--answer-threads',
+      '1',
+      '--compute-threads',
+      '0',
+      '--copy-disk-free',
+      '0',
+      ...more,
+    )
+    added.push(process)
+    return { process, url: `http://127.0.0.1:${port}` }
+  }
+  const baseChunk = (folder: string): string => {
+    const [id = ''] = readdirSync(path(folder, 'manifests'))
+    const { layers } = JSON.parse(readFileSync(path(folder, 'manifests', id), 'utf8')) as Manifest
+    return path(folder, 'chunks', layers[0]?.[0]?.hash ?? '')
+  }
+  const r2 = await replica(
+    'r2',
+    '--snapshots',
+    path('snapshots'),
+    '--base-data',
+    path('slow'),
+    '--fold-every',
+    '1s',
+  )
+  const r3 = await replica('r3', '--snapshots', `peer:${pool.linkOf('r2')}`)
+  for (let i = 0; i < 16; i++) await rig.network.block()
+  await untilWhole(r1)
+  await create('r1')
+  await r1.process.stop()
+
+  await t.test("the master's beats name the feed's living base", async () => {
+    const feed = await feedOpener(pool.feed, NO_SECURITY, { chainId: 0, mayCreate: false })()
+    const { next } = await feed.bounds()
+    const bases = new Set<number | undefined>()
+    let first: number | undefined
+    for await (const { position, bytes } of recordsBetween(feed, 0, next)) {
+      const { body } = decodeRecord(bytes)
+      if (body.kind === 'generation') first = body.base.number
+      if (body.kind !== 'beat') continue
+      bases.add(body.livingFrom)
+      assert.ok(body.readTo !== undefined && body.readTo <= position)
+    }
+    await feed.close()
+    assert.deepEqual([...bases], [first])
+  })
+  await t.test('the feed is trimmed only after a snapshot was restored', async () => {
+    const retain = [
+      'snapshot',
+      'retain',
+      ...place,
+      '--data',
+      path('trial'),
+      '--retain-age',
+      '0s',
+      '--trim-secret',
+      TRIM_SECRET,
+    ]
+    flipLastByte(baseChunk('snapshots'))
+    assert.match((await DroverProcess.run(...retain)).output, /^drover: .*snapshot\/damaged/m)
+    flipLastByte(baseChunk('snapshots'))
+    assert.match(await drover(...retain), /^([1-9]\d*) records are dropped; the feed begins at \1,/m)
+  })
+  await t.test('a new master and a new replica begin on the trimmed feed', async () => {
+    await pool.master.process.kill('SIGKILL')
+    rmSync(pool.master.dataPath, { recursive: true })
+    added.push(new DroverProcess(...pool.master.process.args, '--snapshots', path('snapshots')))
+    await Promise.all([added.at(-1)?.start(), r2.process.start(), rig.network.block()])
+    await assertAsTwin(r2.url, rig)
+  })
+  await t.test('so does a replica that holds a part', async () => {
+    for (const [part, methods] of [
+      ['state', /Balance|Storage|Code/],
+      ['index', /Block|Logs/],
+    ] as const) {
+      const { process, url } = await replica(part, '--snapshots', path('snapshots'), '--serve', part)
+      await process.start()
+      await assertAsTwin(url, rig, methods)
+      await process.stop()
+    }
+  })
+  await t.test(
+    'the replica folds its top into a snapshot of itself, across a kill, and so does one with a copy',
+    async () => {
+      const copier = await replica('r1', '--snapshots', path('snapshots'), '--fold-every', '1s')
+      await Promise.all([
+        create('r2'),
+        untilLogged(r2.process, 'fetching a newer').then(() => r2.process.kill('SIGKILL')),
+      ])
+      await Promise.all([r2.process.start(), copier.process.start()])
+      for (const id of ['r1', 'r2'])
+        await untilFolded(path(id), readdirSync(path('snapshots', 'manifests'))[0])
+      await rig.network.reorg(1)
+      for (const { url } of [r2, copier]) await assertAsTwin(url, rig)
+      await copier.process.stop()
+    },
+  )
+  await t.test(
+    'it executes a block for a master whose client has forgotten the state',
+    async ({ signal }) => {
+      const parts = { transport: transportFor(NO_SECURITY), clock: createClock(), random: createRandom() }
+      const ask = askingState(
+        await openExchange(
+          { address: pool.linkOf('r2'), role: 'master', name: 'm', secret: undefined },
+          parts,
+          signal,
+        ),
+      )
+      const { transactions } = (await result(rig.twin, 'eth_getBlockByNumber', ['latest', true])) as {
+        transactions: { from: string }[]
+      }
+      const { rows } = await ask('prestate', {
+        rlp: fromHex(String(await result(rig.twin, 'debug_getRawBlock', ['latest']))),
+        senders: transactions.map(({ from }) => fromHex(from)),
+        chainConfig: JSON.stringify(JSON.parse(readFileSync(rig.genesisFile, 'utf8')).config),
+        revision: 0,
+      })
+      assert.ok(rows.length > 0)
+    },
+  )
+  await t.test('a replica with one address finds a snapshot, and then gives it to the next one', async () => {
+    const contact = ['--join', pool.linkOf('overlay')]
+    const served = ['--data', path('snapshots'), '--listen', pool.linkOf('served')]
+    const server = new DroverProcess('snapshot', 'serve', ...served, ...contact)
+    added.push(server)
+    await server.start()
+    let giver = { name: 'snapshots', process: server }
+    for (const name of ['found', 'next']) {
+      const offered = new RegExp(`^snapshots +${giver.name} \\(block \\d+, generation 1\\)$`, 'm')
+      await waitFor(
+        'the offer',
+        WAIT_MS,
+        async () => offered.exec(await drover('members', ...contact)) ?? undefined,
+      )
+      const { process, url } = await pool.replica(name, '--compute-threads', '0')
+      await untilLogged(process, 'has all chunks')
+      await giver.process.stop()
+      await assertAsTwin(url, rig)
+      giver = { name, process }
+    }
+    await giver.process.stop()
+  })
+  await t.test('a replica begins at a peer, and recovers from a power loss and a damaged chunk', async () => {
+    await r3.process.start()
+    await untilLogged(r3.process, 'has all chunks')
+    await r3.process.kill('SIGKILL')
+    writeFileSync(path('r3', 'store', 'writing-since-boot'), 'another boot')
+    flipLastByte(baseChunk('r3/snapshot'))
+    await r3.process.start()
+    await assertAsTwin(r3.url, rig)
+    await untilLogged(r3.process, 'a damaged chunk was fetched again')
+    await r3.process.stop()
+    assert.match(await drover('check', '--data', path('r3')), /have the state root of the header/)
+  })
+})
+
+async function untilFolded(dataPath: string, id: string | undefined): Promise<void> {
+  const kv = openLmdb({ path: join(dataPath, 'store'), mode: 'reader', durable: false })
+  await waitFor(`the fold of ${dataPath}`, WAIT_MS, () => {
+    const mark = reading(kv, readBaseMark)
+    return (mark?.id === id && mark?.next.length === 0) || undefined
+  })
+  await kv.close()
+}
+
+/** A refusal is asked again, and any answer must be right. */
+async function assertAsTwin(url: string, { world, twin, network }: LivingRig, methods = /./): Promise<void> {
+  const at = network.chain.at(-1)?.hash
+  const calls = [
+    ...Array.from({ length: 40 }, (_, i) => world.holder(23 * i)).flatMap((holder) => [
+      ['eth_getBalance', [holder, at]] as const,
+      ['eth_getStorageAt', [world.token, world.balanceSlot(holder), at]] as const,
+    ]),
+    ['eth_getCode', [world.token, at]] as const,
+    ['eth_getBlockByNumber', ['0x5', true]] as const,
+    ['eth_getBlockReceipts', ['0x5']] as const,
+    ['eth_getLogs', [{ address: world.token, fromBlock: '0x3', toBlock: '0x12' }]] as const,
+  ].filter(([method]) => methods.test(method))
+  const ours: unknown[] = []
+  for (const [method, params] of calls)
+    ours.push(await waitFor(method, WAIT_MS, () => result(url, method, params)))
+  assert.deepEqual(ours, await resultsOf(twin, calls))
+}

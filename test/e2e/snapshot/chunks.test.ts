@@ -1,0 +1,76 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { compareBytes, concatBytes, equalBytes, toHex } from '#lib/bytes.ts'
+import { createPrng, type Prng } from '#lib/prng.ts'
+import type { Row } from '#io/storage/key-value.ts'
+import { writeLayers } from '#snapshot/create/layers.ts'
+import { bytesOf, type Manifest, type Run } from '#store/chunks/manifest.ts'
+import type { SortedRows } from '#store/chunks/sorted-rows.ts'
+import { walkBaseAndTop } from './base-and-top.ts'
+import { memoryRepository } from './memory-objects.ts'
+
+/** Keys of all three lengths, with long common prefixes. */
+function randomRows(prng: Prng, count: number): Row[] {
+  const rows = new Map<string, Row>()
+  while (rows.size < count) {
+    const owner = new Uint8Array(32).with(prng.pick([0, 31]), prng.between(0, 40))
+    const key = concatBytes(owner, prng.bytes(prng.pick([0, 1, 32, 32])))
+    rows.set(toHex(key), {
+      key,
+      value: prng.bytes(count > 100 && prng.chance(0.002) ? 20_000 : prng.between(1, 140)),
+    })
+  }
+  return [...rows.values()].sort((a, b) => compareBytes(a.key, b.key))
+}
+
+test('layers give the state that was written last, by key and as a stream, and stay below half the base', async () => {
+  const prng = createPrng(1)
+  const { repository, chunks } = memoryRepository(300_000)
+  let rows = randomRows(prng, 5_000)
+  let layers: readonly Run[] = []
+  const depths: number[] = []
+  for (const share of [0, 0.1, 0.02, 0.004, 0.001, 0.1, 0.9]) {
+    rows = rows.map((row) => (prng.chance(share) ? { ...row, value: prng.bytes(prng.pick([0, 200])) } : row))
+    const living = rows.filter(({ value }) => value.length > 0)
+    layers = await writeLayers([living], layers, { repository, base: repository, step: async () => {} })
+    const read = chunks()((await repository.publish('manifests', { layers } as Manifest)).id)
+    assert.ok(rows.every(({ key, value }) => equalBytes(read(key) as Uint8Array, value)))
+    assert.deepEqual(await collect(repository.state(layers)), living)
+    assert.ok(bytesOf(layers.slice(1).flat()) <= bytesOf(layers[0] as Run) / 2)
+    depths.push(layers.length)
+  }
+  assert.deepEqual(depths, [1, 2, 3, 4, 4, 2, 1])
+})
+
+test('any changed byte of a chunk or manifest fails its hash, and a read in place is then missing, never wrong', async () => {
+  const { repository, chunks, all, wanted } = memoryRepository(2_300)
+  const rows = randomRows(createPrng(2), 28)
+  const { id } = await repository.publish('manifests', {
+    layers: [await repository.writeRun([rows], 'filters')],
+  } as never)
+  for (const [name, { content }] of all)
+    for (const [at, byte] of content.entries()) {
+      content[at] = byte ^ (1 << (at % 8))
+      const whole = repository
+        .manifest('manifests', id)
+        .then(({ layers }) => collect(repository.state(layers)))
+      await assert.rejects(whole, { code: 'snapshot/damaged' })
+      const read = chunks()(id)
+      assert.ok(rows.every(({ key, value }) => equalBytes(read(key) ?? value, value)))
+      assert.ok(wanted.delete(name), `byte ${at} of ${name} is noticed`)
+      content[at] = byte
+    }
+})
+
+test('a top on snapshots equals a flat store', async () => {
+  for (let seed = 1; seed <= 6; seed++) {
+    const { folds, sweeps } = await walkBaseAndTop(seed, 1_000)
+    assert.ok(folds > 3 && sweeps > 3, `seed ${seed} folds and sweeps`)
+  }
+})
+
+async function collect(stream: SortedRows): Promise<Row[]> {
+  const all: Row[] = []
+  for await (const rows of stream) all.push(...rows)
+  return all
+}

@@ -1,0 +1,170 @@
+/** The commands and a replica as processes, on a feed of synthetic blocks. They need no execution client. */
+import assert from 'node:assert/strict'
+import { mkdtempSync, renameSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type TestContext } from 'node:test'
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { feedOpener } from '#cli/shared/feed.ts'
+import { openRepository } from '#cli/snapshot/support/places.ts'
+import { fromHex, toHex } from '#lib/bytes.ts'
+import { createZstd } from '#io/node/compress/zstd.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { damaged, Feed, headAt, partsOf } from '#replica/sync/testing/feed.ts'
+import { openStore } from '#store/open-store.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { freePort } from '#test/support/free-port.ts'
+import { NO_SECURITY } from '#test/support/cluster.ts'
+import '#test/support/core.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { result } from '#test/support/json-rpc.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+const WAIT_MS = 30_000
+const TRIM_SECRET = 'of operators alone'
+
+function folderFor(t: TestContext) {
+  const [dir, started] = [mkdtempSync(join(tmpdir(), 'drover-commands-')), [] as DroverProcess[]]
+  t.after(() =>
+    Promise.all(started.map((one) => one.kill('SIGKILL'))).then(() => rmSync(dir, { recursive: true })),
+  )
+  const path = (name: string): string => join(dir, name)
+  const process = (...words: string[]): DroverProcess => {
+    started.push(new DroverProcess(...words))
+    return started.at(-1) as DroverProcess
+  }
+  const open = (place: string) =>
+    openRepository({ ...NO_SECURITY, snapshots: [place], s3Endpoint: undefined }, t.signal)
+  /** A feed host with the records of this feed. */
+  const host = async ({ log, chain }: Feed) => {
+    const address = `unix:${path('feed.link')}`
+    const own = ['--data', path('feed'), '--listen', address, '--segment-max', '64KiB']
+    await process('feed', 'serve', ...own, '--trim-secret', TRIM_SECRET).start()
+    const opener = (more = {}) =>
+      feedOpener(address, NO_SECURITY, { ...chain.identity, mayCreate: false, ...more })()
+    const feed = await opener()
+    t.after(() => feed.close())
+    await feed.append((await log.read(0, { maxBytes: 1 << 20 })).map(({ bytes }) => bytes))
+    return { address, feed, opener }
+  }
+  return { path, process, open, host }
+}
+
+/** A stopped replica `r1` at the genesis, and its feed. */
+async function stoppedReplica(t: TestContext, blocks: number) {
+  const [folder, made] = [folderFor(t), new Feed(createChainBuilder({ stateRoot: fromHex(EMPTY_TRIE_ROOT) }))]
+  await made.begin()
+  const hosted = await folder.host(made)
+  const kv = openLmdb({ path: folder.path('r1/store'), mode: 'writer', durable: false })
+  const store = openStore(kv, { compress: createZstd() })
+  await startingPointOf(store, made.chain.genesis, hosted.feed, t.signal)
+  for (let i = 0; i < blocks; i++) store.commit((writer) => writer.apply(made.chain.next()))
+  await kv.close()
+  const create = ['snapshot', 'create', '--data', folder.path('r1'), '--snapshots', folder.path('snapshots')]
+  return { ...folder, ...hosted, create }
+}
+
+async function metricAt(port: number, series: string): Promise<number> {
+  const lines = (await (await fetch(`http://127.0.0.1:${port}/metrics`)).text()).split('\n')
+  return Number(lines.find((line) => line.startsWith(`${series} `))?.slice(series.length))
+}
+
+test('a schedule shows its newest snapshot and its failed rounds', async (t) => {
+  const [{ create, process, path }, port, startedMs] = [
+    await stoppedReplica(t, 0),
+    await freePort(),
+    Date.now(),
+  ]
+  process(...create, '--every', '1s', '--metrics-port', `${port}`)
+    .start()
+    .catch(() => {}) // it never says that it is ready
+  const round = (outcome: string) =>
+    waitFor(`a round that is ${outcome}`, WAIT_MS, async () =>
+      (await metricAt(port, `drover_snapshots_rounds_total{outcome="${outcome}"}`)) > 0 ? true : undefined,
+    )
+  await round('done')
+  renameSync(path('r1/store'), path('gone')) // in one step, because a round may open the store at any time
+  await round('failed')
+  assert.equal(await metricAt(port, 'drover_snapshots_newest_block'), 0)
+  assert.ok(
+    (await metricAt(port, 'drover_snapshots_newest_timestamp_seconds')) >= Math.floor(startedMs / 1_000),
+  )
+})
+
+test('a server of snapshots counts the bytes that it gives', async (t) => {
+  const [{ path, process, open }, port] = [folderFor(t), await freePort()]
+  const blob = await (await open(path('snapshots'))).put(new Uint8Array(1_234))
+  const own = ['--data', path('snapshots'), '--listen', '127.0.0.1:0', '--metrics-port', `${port}`]
+  const { address } = await process('snapshot', 'serve', ...own).start()
+  await (await open(`peer:${address}`)).get(blob)
+  assert.equal(await metricAt(port, 'drover_snapshots_served_bytes_total'), blob.bytes)
+})
+
+test('a failed create with --keep removes the chunks that no snapshot has, and still fails', async (t) => {
+  const { path, open } = folderFor(t)
+  const repository = await open(path('snapshots'))
+  await repository.put(Uint8Array.of(1))
+  const own = ['--data', path('none'), '--snapshots', path('snapshots'), '--keep', '1']
+  const { code, output } = await DroverProcess.run('snapshot', 'create', ...own)
+  assert.notEqual(code, 0)
+  assert.match(output, /has no store/)
+  assert.deepEqual(await repository.first.list('chunks'), [])
+})
+
+test('a checkpoint that cannot be read is refused before the wait for finality', async (t) => {
+  const { create, address, feed, opener, path } = await stoppedReplica(t, 1)
+  for (let i = 0; i < 3; i++) await feed.append([new Uint8Array(70_000)])
+  const operator = await opener({ trimSecret: TRIM_SECRET })
+  t.after(() => operator.close())
+  assert.ok((await operator.trim(3)).first > 0)
+  const { output } = await DroverProcess.run(
+    ...create,
+    '--feed',
+    address,
+    '--checkpoint',
+    path('none'),
+    '--wait',
+    '1s',
+  )
+  assert.ok(output.includes(`${path('none')} cannot be read`), output)
+})
+
+test('a replica that cannot reach the head answers for a final block, and is not ready', async (t) => {
+  const [{ path, process, host }, port] = [folderFor(t), await freePort()]
+  const made = new Feed(createChainBuilder({ number: 300 }))
+  const { header, config } = made.chain.genesis
+  const chainConfig = JSON.stringify({ chainId: Number(config.chainId), homesteadBlock: 0 })
+  await made.say('m1', {
+    ...{ kind: 'generation', chainId: config.chainId, generation: 1, settings: { agree: 1 } },
+    ...{ genesisHash: header.hash, base: refOf(header), baseHeader: header.rlp },
+    ...{ baseStateRoot: toHex(header.stateRoot), living: { chainConfig, hashesBelow: new Uint8Array(0) } },
+  })
+  const none = new Uint8Array(0)
+  const before = { exists: none, nonces: none, balances: none, codeHashes: none, slotValues: none }
+  const [final, head, bad] = [0, 1, 2].map((): Frame => ({ ...made.chain.next(), before })) as [
+    Frame,
+    Frame,
+    Frame,
+  ]
+  await made.say(
+    'm1',
+    ...partsOf(final),
+    ...partsOf(head),
+    headAt(head, final),
+    ...damaged(partsOf(bad)),
+    headAt(bad),
+  )
+  const own = ['--id', 'r1', '--data', path('r1'), '--port', `${port}`, '--link', `unix:${path('r1.link')}`]
+  await process('replica', ...own, '--feed', (await host(made)).address, '--answer-threads', '1').start()
+  const url = `http://127.0.0.1:${port}`
+  const block = (place: string) =>
+    result(url, 'eth_getBlockByNumber', [place, false]) as Promise<{ hash: string }>
+  assert.equal(
+    (await waitFor('the final block', WAIT_MS, () => block('0x12d'))).hash,
+    final.block.header.hash,
+  )
+  for (const place of ['latest', '0x12e', '0x200']) await assert.rejects(block(place), /not ready|503/)
+  assert.equal((await fetch(`${url}/ready`)).status, 503)
+})

@@ -1,0 +1,77 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { refOf } from '#chain/block/frame.ts'
+import { silent } from '#io/logger.ts'
+import type { RecordLog } from '#io/record-log/record-log.ts'
+import type { Beat } from '#feed/records/records.ts'
+import { beatAt } from '#replica/sync/testing/feed.ts'
+import { feedWithGap } from '#replica/sync/testing/gap.ts'
+import type { TestBlock } from '#replica/state-sync/testing/changing-chain.ts'
+import { hasGapAfter } from '#snapshot/repository/joining.ts'
+import { restoreIfNeeded } from '#snapshot/restore/restore.ts'
+import type { Manifest } from '#store/chunks/manifest.ts'
+import { liveStore } from './live-store.ts'
+
+test('a replica passes over a snapshot from before a gap in the feed, and a master does not', async () => {
+  const { take, feed, blocks, repository, objects } = await liveStore(9)
+  const taken = await take({ checkpointAt: async () => Uint8Array.of(1) })
+  await objects.remove(`manifests/${taken.id}`)
+  const old = await repository.publish('manifests', { ...taken, hasPlainKeys: false })
+  const restored = async (takes: 'state' | 'checkpoint'): Promise<Manifest[]> => {
+    const all: Manifest[] = []
+    const restore = async (one: Manifest) => void all.push(one)
+    await restoreIfNeeded({ place: undefined, takes, restore }, { feed: feed.log, repository, log: silent })
+    return all
+  }
+  assert.deepEqual(await restored('state'), [old])
+  const { header } = blocks.at(-1) as TestBlock
+  const living = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
+  await feed.say('m1', {
+    kind: 'rebase',
+    after: old.block,
+    base: refOf(header),
+    baseHeader: header.rlp,
+    living,
+  })
+  assert.deepEqual([await restored('state'), await restored('checkpoint')], [[], [old]])
+  // It lacks a chunk, so the old one is looked at first.
+  const young = await repository.publish('manifests', {
+    ...{ ...old, block: refOf(header), position: old.position + 1 },
+    checkpoint: { hash: '0'.repeat(64), bytes: 1 },
+  })
+  assert.deepEqual(await restored('state'), [young])
+})
+
+test('beats with the living base tell of a gap, and without them the feed is read', async () => {
+  for (const isTold of [false, true]) {
+    const { feed, last } = await feedWithGap()
+    const { next } = await feed.log.bounds()
+    const told = isTold ? { livingFrom: 500, readTo: next + 1 } : {}
+    await feed.say('m1', beatAt(refOf(last.block.header)))
+    await feed.say('m1', ...Array<Beat>(100).fill({ ...(beatAt(refOf(last.block.header)) as Beat), ...told }))
+    const starts: number[] = []
+    const log: RecordLog = {
+      ...feed.log,
+      read: (from, limit) => (starts.push(from), feed.log.read(from, limit)),
+    }
+    const isVoid = (number: number, position: number) =>
+      hasGapAfter(log, { block: { number }, position } as Manifest)
+    assert.deepEqual([await isVoid(301, 3), await isVoid(503, next)], [true, false])
+    assert.equal(Math.min(...starts) > next, isTold)
+  }
+})
+
+test('a rebase that the feed ignored is no gap, but only a master that has read it can tell', async () => {
+  const { feed, last } = await feedWithGap()
+  const { header } = last.block
+  const [block, { next: position }] = [refOf(header), await feed.log.bounds()]
+  const living = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
+  await feed.say('m2', { kind: 'rebase', after: block, base: block, baseHeader: header.rlp, living })
+  const isVoidAfter = async (beats: number, readTo: number): Promise<boolean> => {
+    await feed.say('m1', ...Array<Beat>(beats).fill({ ...(beatAt(block) as Beat), livingFrom: 500, readTo }))
+    return hasGapAfter(feed.log, { block, position } as Manifest)
+  }
+  assert.equal(await isVoidAfter(1, position), true)
+  assert.equal(await isVoidAfter(1, position + 1), false)
+  assert.equal(await isVoidAfter(100, position), true, 'a master that lags hides no rebase')
+})

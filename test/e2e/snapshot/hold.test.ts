@@ -1,0 +1,49 @@
+import assert from 'node:assert/strict'
+import { mkdtempSync, rmSync, utimesSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'node:test'
+import { holdReplica, obeyHolds } from '#cli/snapshot/support/hold.ts'
+import { silent } from '#io/logger.ts'
+import { openScope } from '#lib/scope.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { Tidying } from '#replica/sync/follow/compaction.ts'
+import { snapshotLimits } from '#snapshot/limits.ts'
+import { openStore } from '#store/open-store.ts'
+import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { inSnapshot } from '#store/store.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import '#test/support/core.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+test('a replica keeps history for a snapshot up to a limit, and forgets the hold of a killed command', async () => {
+  await using scope = openScope('test')
+  const dir = mkdtempSync(join(tmpdir(), 'drover-hold-'))
+  scope.defer(() => rmSync(dir, { recursive: true }))
+  const [chain, store] = [createChainBuilder(), openStore(memoryKeyValue(), { compress: stored })]
+  store.initialise(chain.identity, chain.genesis)
+  store.commit((writer) => {
+    for (let i = 0; i < 10; i++) writer.apply(chain.next({}))
+    writer.setMarks({ safe: writer.head(), finalized: writer.head(), verified: writer.head() })
+  })
+  const board = createBoard(new SharedArrayBuffer(BOARD_BYTES))
+  const keptFrom = (): number => {
+    const tidying = new Tidying({ kind: 'blocks', blocks: 1 }, { store, board, clock: createVirtualClock() })
+    while (tidying.step(store.commit));
+    return inSnapshot(store, ({ historyFrom }) => historyFrom)
+  }
+  const until = (isSo: () => boolean) => waitFor(String(isSo), 60_000, () => isSo() || undefined)
+  let bytes = 0
+  const held = obeyHolds(dir, { store: { historyBytes: () => bytes }, board, log: silent }, scope)
+  await holdReplica(dir, scope)(3)
+  await until(() => held() === 'top')
+  assert.equal(keptFrom(), 3)
+  bytes = snapshotLimits.snapshotHistoryBytesMax.value + 1
+  await until(() => keptFrom() === 9)
+  await until(() => {
+    utimesSync(join(dir, 'snapshot.hold'), 0, 0)
+    return held() === undefined
+  })
+})

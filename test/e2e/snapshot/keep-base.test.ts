@@ -1,0 +1,132 @@
+/** The keeper of a replica's chunks, while its store and its places change under it. */
+import assert from 'node:assert/strict'
+import test, { type TestContext } from 'node:test'
+import { refOf } from '#chain/block/frame.ts'
+import { Fault } from '#lib/fault.ts'
+import { silent } from '#io/logger.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { keepBase } from '#snapshot/restore/keep-base.ts'
+import type { CopyMark } from '#store/base-state/copy-mark.ts'
+import { END_KEY, FIRST_KEY } from '#store/base-state/entries.ts'
+import type { Blob } from '#store/chunks/chunk.ts'
+import { chunkName, type Manifest, manifestName } from '#store/chunks/manifest.ts'
+import { openStore } from '#store/open-store.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import '#test/support/core.ts'
+import { memoryRepository } from './memory-objects.ts'
+
+const CHUNKS = 20
+const LONG_MS = 20_000
+
+/** A store beside a running node, and a place with a snapshot of its final block. */
+async function replica(t: TestContext) {
+  const [chain, place, own, clock] = [
+    createChainBuilder(),
+    memoryRepository(),
+    memoryRepository(),
+    createVirtualClock(),
+  ]
+  const { header } = chain.genesis
+  const [store, start] = [
+    openStore(memoryKeyValue(), { compress: stored }),
+    { header, hashesBelow: new Uint8Array(0) },
+  ]
+  store.initialise(chain.identity, start)
+  const blobs: Blob[] = []
+  for (let i = 0; i < CHUNKS; i++) blobs.push(await place.repository.put(Uint8Array.of(i)))
+  const [joinPoint, ...layer] = blobs
+  const fields = {
+    block: refOf(header),
+    hasPlainKeys: false,
+    joinPoint,
+    layers: [layer],
+    blocks: [],
+    hot: [],
+  }
+  const snapshot = await place.repository.publish('manifests', fields as unknown as Manifest)
+  const world = {
+    /** How far the copy of the state is. */
+    copiedTo: undefined as Uint8Array | undefined,
+    /** Runs before each chunk is given. */
+    onChunk(_given: number): void {},
+    stalls: [] as string[],
+  }
+  const { get } = place.objects
+  let given = 0
+  place.objects.get = async (name) => {
+    if (name.startsWith('chunks/')) world.onChunk(given++)
+    return get(name)
+  }
+  const copied = () => world.copiedTo && ({ next: world.copiedTo } as CopyMark)
+  const keep = (options: { readonly keepsCopy: boolean }): void =>
+    void keepBase(
+      { ...options, foldEveryMs: 1_000 },
+      {
+        store: { snapshot: () => ({ ...store.snapshot(), copied }) },
+        ...{ repository: place.repository, base: own.repository, wanted: new Set(), clock, log: silent },
+        ...{ board: { setBase() {} }, onStalled: (reason) => reason && world.stalls.push(reason) },
+      },
+      t.signal,
+    ).catch((thrown: unknown) => assert.equal(thrown, t.signal.reason))
+  const chunksHere = (): number => blobs.filter(({ hash }) => own.all.has(chunkName(hash))).length
+  const isToFold = (): boolean => own.all.has(manifestName(snapshot.id))
+  return { store, start, place, snapshot, world, clock, keep, chunksHere, isToFold }
+}
+
+test('a replica keeps its whole copy of the state, unless an option names a place', async (t) => {
+  for (const keepsCopy of [true, false]) {
+    const { world, clock, keep, chunksHere, isToFold } = await replica(t)
+    world.copiedTo = END_KEY
+    keep({ keepsCopy })
+    await clock.advance(LONG_MS)
+    assert.deepEqual([chunksHere(), isToFold()], keepsCopy ? [0, false] : [CHUNKS, true])
+  }
+})
+
+test('a replica with an unfinished copy takes a snapshot', async (t) => {
+  const { world, clock, keep, isToFold } = await replica(t)
+  world.copiedTo = FIRST_KEY
+  keep({ keepsCopy: true })
+  await clock.advance(LONG_MS)
+  assert.ok(isToFold())
+})
+
+test('a copy that becomes whole while a snapshot is fetched stays, and the chunks go', async (t) => {
+  const { world, clock, keep, chunksHere, isToFold } = await replica(t)
+  world.onChunk = () => (world.copiedTo = END_KEY)
+  keep({ keepsCopy: true })
+  await clock.advance(LONG_MS)
+  assert.deepEqual([chunksHere(), isToFold()], [0, false])
+})
+
+test('the chunks of a half-fetched snapshot stay while no place offers it', async (t) => {
+  const { place, snapshot, world, clock, keep, chunksHere } = await replica(t)
+  world.onChunk = (given) => {
+    if (given < CHUNKS / 2) return
+    place.all.delete(manifestName(snapshot.id))
+    throw new Fault('snapshot/storage', 'the giver has left')
+  }
+  keep({ keepsCopy: false })
+  await clock.advance(LONG_MS)
+  assert.equal(chunksHere(), CHUNKS / 2)
+})
+
+test('a store that leaves its snapshot at a gap ends the fetch, and that is no stall', async (t) => {
+  const { store, start, snapshot, world, clock, keep } = await replica(t)
+  store.commit((writer) => writer.standOn(snapshot))
+  let fetched = 0
+  world.onChunk = (given) => {
+    fetched++
+    if (given > 0) return
+    store.commit((writer) =>
+      writer.restartAt({ ...start, header: createChainBuilder({ number: 500 }).genesis.header }),
+    )
+    store.finishRestart()
+  }
+  keep({ keepsCopy: false })
+  await clock.advance(LONG_MS)
+  assert.ok(fetched < CHUNKS / 2, `${fetched} chunks were fetched`)
+  assert.deepEqual(world.stalls, [])
+})

@@ -1,0 +1,97 @@
+/** A store whose chain grows, and snapshots of it in a repository in memory. */
+import { type Frame, refOf } from '#chain/block/frame.ts'
+import { headerFromFields } from '#chain/header/header-rlp.ts'
+import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { bigintTo, fromHex } from '#lib/bytes.ts'
+import { createPrng } from '#lib/prng.ts'
+import { silent } from '#io/logger.ts'
+import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { Feed } from '#replica/sync/testing/feed.ts'
+import { createChangingChain, KEYS, type TestBlock } from '#replica/state-sync/testing/changing-chain.ts'
+import { type TakeParts, takeSnapshot } from '#snapshot/create/take.ts'
+import type { Manifest } from '#store/chunks/manifest.ts'
+import { openStore } from '#store/open-store.ts'
+import { EAGER_MERGES } from '#store/testing/eager-merges.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import '#test/support/core.ts'
+import { memoryRepository } from './memory-objects.ts'
+
+export const step = async (): Promise<void> => {}
+export const lock = { check() {} }
+
+/** A flat store on a chain with true state roots. Blocks are final at a depth of 3. */
+export async function liveStore(seed: number) {
+  const chain = createChangingChain(createPrng(seed))
+  const feed = new Feed(
+    createChainBuilder({ stateRoot: chain.first.header.stateRoot, ...allocOf(chain.first) }),
+  )
+  await feed.begin()
+  const [kv, blocks, place] = [memoryKeyValue(), [chain.first], memoryRepository()]
+  const store = openStore(kv, { compress: stored, policy: EAGER_MERGES })
+  await startingPointOf(store, feed.chain.genesis, feed.log, new AbortController().signal)
+  const grow = async (): Promise<void> => {
+    blocks.push(withRoots(chain.next(blocks.at(-1) as TestBlock)))
+    const mark = refOf((blocks.at(-4) ?? chain.first).header)
+    store.commit((writer) => {
+      writer.apply(blocks.at(-1)?.frame as Frame)
+      writer.setMarks({ safe: mark, finalized: mark, verified: mark })
+    })
+  }
+  const { repository } = place
+  const take = (more: Partial<TakeParts> = {}): Promise<Manifest> =>
+    takeSnapshot(
+      { waitMs: 1 },
+      {
+        ...{
+          store,
+          kv,
+          repository,
+          step,
+          lock,
+          base: repository,
+          copy: undefined,
+          scratch: memoryKeyValue(),
+        },
+        ...{
+          holdHistory: step,
+          compress: stored,
+          log: silent,
+          clock: { nowMs: () => 0, wallMs: () => 1, sleep: grow },
+        },
+        ...more,
+      },
+    )
+  await grow()
+  return { ...place, feed, kv, store, blocks, grow, take }
+}
+
+/** Those of a block without transactions. */
+function withRoots(made: TestBlock): TestBlock {
+  const [frame, empty] = [made.frame as Frame, fromHex(EMPTY_TRIE_ROOT)]
+  const roots = { transactionsRoot: empty, receiptsRoot: empty, ommersHash: keccak256(Uint8Array.of(0xc0)) }
+  const header = headerFromFields({
+    ...made.header,
+    ...roots,
+    ...(frame.block.withdrawals && { withdrawalsRoot: empty }),
+  })
+  return { ...made, header, frame: { ...frame, block: { ...frame.block, header } } }
+}
+
+function allocOf({ accounts }: TestBlock) {
+  const all = accounts
+    .map((one, i) => ({ ...one, address: KEYS[i]?.address as Uint8Array }))
+    .filter(({ balance }) => balance > 0n)
+  return {
+    accounts: all.map(({ address, balance, code }) => ({
+      address,
+      after: { nonce: 1n, balance, codeHash: keccak256(code) },
+    })),
+    slots: all.flatMap(({ address, slots }) =>
+      slots.map((value, i) => ({ address, key: bigintTo(BigInt(i), 32), value: bigintTo(value, 32) })),
+    ),
+    codes: all.flatMap(({ code }) => (code.length > 0 ? { hash: keccak256(code), code } : [])),
+  }
+}

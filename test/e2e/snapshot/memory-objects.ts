@@ -1,0 +1,46 @@
+/** A repository in memory, with chunks of a few rows. */
+import { hash } from 'node:crypto'
+import { checksum } from '#io/node/checksum/crc32c.ts'
+import type { ObjectFiles, Objects } from '#io/storage/objects.ts'
+import { Repository } from '#snapshot/repository/repository.ts'
+import { openLookups } from '#store/chunks/lookup.ts'
+import { Killed } from '#store/testing/dying.ts'
+
+export function memoryRepository(chunkBytesMax = 1_500, nowMs = () => 0) {
+  const all = new Map<string, { readonly content: Uint8Array; readonly writtenAtMs: number }>()
+  const life = { writesLeft: Number.POSITIVE_INFINITY }
+  const write = (change: () => unknown): void => {
+    if (life.writesLeft-- <= 0) throw new Killed()
+    change()
+  }
+  const objects: Objects & ObjectFiles = {
+    address: 'memory',
+    list: async (folder) =>
+      [...all].flatMap(([name, { content, writtenAtMs }]) =>
+        name.startsWith(`${folder}/`)
+          ? { file: name.slice(folder.length + 1), bytes: content.length, writtenAtMs }
+          : [],
+      ),
+    get: async (name) => objects.readAll(name)?.slice(),
+    put: async (name, content) =>
+      write(() => all.set(name, { content: content.slice(), writtenAtMs: nowMs() })),
+    remove: async (name) => write(() => all.delete(name)),
+    readAll: (name) => all.get(name)?.content,
+    read(name, offset, into) {
+      const piece = objects.readAll(name)?.subarray(offset, offset + into.length) ?? []
+      into.set(piece)
+      return piece.length
+    },
+  }
+  const wanted = new Set<string>()
+  return {
+    ...{ all, life, objects, wanted },
+    repository: new Repository([objects], {
+      sha256: async (bytes) => hash('sha256', bytes),
+      checksum,
+      chunkBytesMax,
+    }),
+    /** With an empty cache. */
+    chunks: () => openLookups({ places: [objects], checksum, wanted: (name) => wanted.add(name) }),
+  }
+}

@@ -1,0 +1,76 @@
+/** A folder, a peer and a real S3 server keep objects alike. */
+import assert from 'node:assert/strict'
+import { getRandomValues } from 'node:crypto'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type TestContext } from 'node:test'
+import { openRepository, type PlaceSettings } from '#cli/snapshot/support/places.ts'
+import { openFolder } from '#snapshot/storage/folder.ts'
+import { NO_SECURITY } from '#test/support/cluster.ts'
+import { DroverProcess } from '#test/support/drover-process.ts'
+import { needs } from '#test/support/needs.ts'
+import { startS3 } from './s3-server.ts'
+
+function folderFor(t: TestContext): string {
+  const dir = mkdtempSync(join(tmpdir(), 'drover-places-'))
+  t.after(() => rmSync(dir, { recursive: true }))
+  return dir
+}
+
+async function assertKeeps(t: TestContext, place: string, more: Partial<PlaceSettings> = {}): Promise<void> {
+  const repository = await openRepository(
+    { ...NO_SECURITY, snapshots: [place], s3Endpoint: undefined, ...more },
+    t.signal,
+  )
+  const { first } = repository
+  assert.deepEqual([await first.list('chunks'), await first.get('chunks/none')], [[], undefined])
+  const content = new Uint8Array(9 << 20)
+  getRandomValues(content.subarray(-100))
+  const blob = await repository.put(content)
+  assert.deepEqual(new Uint8Array(await repository.get(blob)), content)
+  assert.ok((await repository.stock())(blob))
+  await first.put(`chunks/${blob.hash}`, Uint8Array.of(1))
+  await assert.rejects(repository.get(blob), { code: 'snapshot/damaged' })
+  for (let i = 0; i < 2; i++) await first.remove(`chunks/${blob.hash}`)
+  assert.deepEqual(await first.list('chunks'), [])
+}
+
+test('a folder keeps objects', (t) => assertKeeps(t, join(folderFor(t), 'new')))
+
+test('a folder on a full disk refuses a chunk, and still takes the lock of a prune', async (t) => {
+  const folder = openFolder(folderFor(t), Number.MAX_SAFE_INTEGER)
+  await assert.rejects(folder.put('chunks/a', new Uint8Array(1 << 20)), {
+    code: 'snapshot/storage',
+    message: /make room/,
+  })
+  await folder.put('locks/a', Uint8Array.of(1))
+  assert.deepEqual(await folder.list('chunks'), [])
+})
+
+test('a peer keeps objects, for callers with the secret for trimming', async (t) => {
+  const trimSecret = 'a secret of operators'
+  const peer = new DroverProcess(
+    'snapshot',
+    'serve',
+    '--data',
+    folderFor(t),
+    '--listen',
+    '127.0.0.1:0',
+    '--trim-secret',
+    trimSecret,
+  )
+  t.after(() => peer.stop())
+  const place = `peer:${(await peer.start())['address']}`
+  await assertKeeps(t, place, { trimSecret })
+  await assert.rejects(assertKeeps(t, place), { message: /--trim-secret-file/ })
+})
+
+test('S3 keeps objects', needs('s3'), async (t) => {
+  const { place, endpoint, stop } = await startS3(folderFor(t))
+  t.after(stop)
+  await assertKeeps(t, place, { s3Endpoint: endpoint })
+  await assert.rejects(assertKeeps(t, 's3://no-such-bucket', { s3Endpoint: endpoint }), {
+    code: 'snapshot/storage',
+  })
+})

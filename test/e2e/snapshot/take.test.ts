@@ -1,0 +1,376 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+import { refOf } from '#chain/block/frame.ts'
+import { headerFromFields } from '#chain/header/header-rlp.ts'
+import { ACCOUNT_BYTES } from '#chain/state-view.ts'
+import { keccak256 } from '#wasm/keccak.ts'
+import { toHex } from '#lib/bytes.ts'
+import { Fault } from '#lib/fault.ts'
+import { createRandom } from '#io/node/random/random.ts'
+import { silent } from '#io/logger.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { KEYS, type TestBlock, viewOf } from '#replica/state-sync/testing/changing-chain.ts'
+import { planOf } from '#snapshot/plan.ts'
+import { judgeByRecords } from '#snapshot/repository/joining.ts'
+import { lockRepository } from '#snapshot/repository/lock.ts'
+import { giveObjects } from '#snapshot/repository/peer.ts'
+import { prune } from '#snapshot/repository/prune.ts'
+import { verify } from '#snapshot/repository/verify.ts'
+import { fetchChunks } from '#snapshot/restore/fetch.ts'
+import { restoreIfNeeded, restoreStore } from '#snapshot/restore/restore.ts'
+import { stillOfHead } from '#snapshot/create/still.ts'
+import type { Chunk } from '#store/chunks/chunk.ts'
+import { blobsOf, chunkName, decodeManifest, encodeManifest, type Manifest } from '#store/chunks/manifest.ts'
+import { openStore } from '#store/open-store.ts'
+import { putPlan } from '#store/progress/switch-plan.ts'
+import { inSnapshot, type Store } from '#store/store.ts'
+import { dying, Killed } from '#store/testing/dying.ts'
+import { createChainBuilder } from '#store/testing/frame-builder.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import '#test/support/core.ts'
+import { liveStore, lock, step } from './live-store.ts'
+import { memoryRepository } from './memory-objects.ts'
+
+function assertState(store: Store, block: TestBlock): void {
+  const read = (view: ReturnType<typeof viewOf>, out = new Uint8Array(ACCOUNT_BYTES)): string[] =>
+    KEYS.flatMap(({ address, slots }) => [
+      `${view.account(address, out.fill(0))} ${out}`,
+      ...slots.map((slot) => `${view.slot(address, slot, out)} ${out}`),
+    ])
+  assert.deepEqual(
+    inSnapshot(store, (view) => read(view.stateAt(block.header.number))),
+    read(viewOf(block)),
+  )
+}
+
+/** Reruns `work`, killing it after more steps each time, until it completes. */
+async function killedEverywhere(
+  work: (steps: number) => Promise<unknown>,
+  afterKill: () => unknown,
+): Promise<void> {
+  for (let steps = 0; ; steps++) {
+    try {
+      await work(steps)
+      return assert.ok(steps > 1, 'it was killed')
+    } catch (thrown) {
+      if (!(thrown instanceof Killed)) throw thrown
+      await afterKill()
+    }
+  }
+}
+
+test('a snapshot has the state of its block, although blocks come between its reads', async () => {
+  const { take, grow, blocks, repository } = await liveStore(1)
+  const snapshot = await take({ rowsMax: 2, step: grow })
+  const kv = memoryKeyValue()
+  await restoreStore(snapshot, { trie: true }, { kv, repository, base: repository, compress: stored, step })
+  assert.ok(blocks.length > snapshot.block.number + 30)
+  assertState(openStore(kv, { compress: stored }), blocks[snapshot.block.number] as TestBlock)
+})
+
+test('a snapshot begins again when its block is reorganised away', async () => {
+  const { take, grow, blocks, store } = await liveStore(2)
+  const lost = blocks.at(-1)
+  const reorganise = async (): Promise<void> => {
+    if (blocks.at(-1) !== lost) return
+    store.commit((writer) => writer.undo())
+    blocks.pop()
+    await grow()
+  }
+  assert.deepEqual((await take({ step: reorganise })).block, refOf((blocks[1] as TestBlock).header))
+})
+
+test('a snapshot reads on during a large switch above its block, but not during one below or a catch-up', async () => {
+  const { grow, blocks, store } = await liveStore(2)
+  const { read, point } = stillOfHead(store)
+  await grow()
+  const [own, above] = [refOf(point.header), refOf((blocks.at(-1) as TestBlock).header)]
+  const readDuring = (...undo: (typeof own)[]): number => {
+    const from = inSnapshot(store, ({ heads }) => heads)
+    store.commit((writer) => putPlan(writer, { undo, apply: [], dropped: [], from, decidedAt: 0 }))
+    return read(({ heads }) => heads.head.number)
+  }
+  store.commit((writer) => writer.setCatchingUpTo(9))
+  assert.throws(() => read(() => {}), { message: /between two blocks/ })
+  assert.equal(readDuring(above), above.number)
+  assert.throws(() => readDuring(above, own), { message: /reorganised/ })
+})
+
+test('a store with a wrong row or without a code is not published', async () => {
+  for (const table of ['storage', 'code'] as const) {
+    const { take, kv, repository } = await liveStore(3)
+    kv.clear(table)
+    await assert.rejects(take(), { code: 'snapshot/unproven' })
+    assert.deepEqual((await repository.list('manifests')).found, [])
+  }
+})
+
+test('a store with a wrong transaction is not published', async () => {
+  const { take, store } = await liveStore(3)
+  const { receipts, block } = createChainBuilder().next({ logs: [[]] })
+  store.commit((writer) => {
+    const frame = writer.undo()
+    writer.apply({ ...frame, receipts, block: { ...block, header: frame.block.header } })
+  })
+  await assert.rejects(take(), { code: 'snapshot/unproven', message: /block 1 is wrong/ })
+})
+
+test('a store with an orphan among its blocks is not published', async () => {
+  const { take, store, grow } = await liveStore(3)
+  await grow()
+  const block = inSnapshot(store, (view) => view.block(1)) ?? assert.fail()
+  const orphan = { ...block, header: headerFromFields({ ...block.header, extraData: Uint8Array.of(1) }) }
+  const snapshot: Store['snapshot'] = () => {
+    const view = store.snapshot()
+    return { ...view, block: (number) => (number === 1 ? orphan : view.block(number)) }
+  }
+  await assert.rejects(take({ store: { snapshot } }), {
+    code: 'snapshot/unproven',
+    message: /block 2 is wrong: it does not follow the block before it/,
+  })
+})
+
+test('old blocks outlive damaged state, and damaged ones need a replica that has them', async () => {
+  const { take, store, objects } = await liveStore(10)
+  await take()
+  const { blocks, layers, block } = await take()
+  const young = { snapshot: () => ({ ...store.snapshot(), chainFrom: block.number }) }
+  objects.readAll(chunkName(layers[0]?.[0]?.hash ?? ''))?.reverse()
+  assert.deepEqual((await take({ store: young })).blocks[0], blocks[0])
+  objects.readAll(chunkName(blocks[0]?.hash ?? ''))?.reverse()
+  await assert.rejects(take({ store: young }), { message: /--drop-old-blocks/ })
+  assert.deepEqual((await take()).blocks[0], blocks[0])
+})
+
+test('no snapshot is taken while the earlier ones cannot be listed', async (t) => {
+  const { take, objects } = await liveStore(10)
+  await take()
+  const list = objects.list.bind(objects)
+  t.mock.method(objects, 'list', (kind: Parameters<typeof list>[0]) =>
+    kind === 'manifests' ? Promise.reject(new Fault('snapshot/storage', 'away')) : list(kind),
+  )
+  await assert.rejects(take(), { code: 'snapshot/storage' })
+})
+
+test('a start prefers a whole snapshot to a newer one that lacks a chunk', async () => {
+  const { take, repository, objects, feed } = await liveStore(11)
+  const [whole, newer, restored] = [await take(), await take(), [] as Manifest[]]
+  await objects.remove(chunkName(newer.layers.at(-1)?.[0]?.hash ?? ''))
+  await restoreIfNeeded(
+    { place: undefined, takes: 'state', restore: async (one) => void restored.push(one) },
+    { feed: feed.log, repository, log: silent },
+  )
+  assert.deepEqual(restored, [whole])
+})
+
+test('a manifest that is not JSON stops only a process whose options ask for a snapshot', async () => {
+  const { repository, objects, feed } = await liveStore(11)
+  const bytes = Uint8Array.of(0x7b)
+  await objects.put(`manifests/${toHex(keccak256(bytes)).slice(2)}`, bytes)
+  const start = (isOptional: boolean) =>
+    restoreIfNeeded(
+      { place: undefined, takes: 'state', restore: assert.fail as never, isOptional },
+      { feed: feed.log, repository, log: silent },
+    )
+  await start(true)
+  await assert.rejects(start(false), { code: 'snapshot/damaged', message: /not JSON/ })
+})
+
+test('a snapshot is a layer on the last one, unless that is damaged', async () => {
+  const { take, objects, repository } = await liveStore(4)
+  const [first, second] = [await take(), await take()]
+  assert.deepEqual([second.layers.length, second.layers[0]], [2, first.layers[0]])
+  objects.readAll(chunkName(first.layers[0]?.[1]?.hash ?? ''))?.reverse()
+  const third = await take()
+  assert.equal(third.layers.length, 1)
+  await verify(third, { repository, compress: stored, step })
+})
+
+test('a kill at any write of create or prune leaves only whole snapshots, and prune then leaves no garbage', async () => {
+  const { take, life, repository, all, store } = await liveStore(5)
+  const allWhole = async (): Promise<void> => {
+    const { found } = await repository.list('manifests')
+    assert.ok(found.length > 0)
+    for (const one of found) await verify(one, { repository, compress: stored, step })
+  }
+  await take()
+  store.commit((writer) =>
+    writer.setMarks({ safe: writer.head(), finalized: writer.head(), verified: writer.head() }),
+  )
+  for (const work of [take, () => prune(repository, { keep: 1 }, lock)])
+    await killedEverywhere((steps) => {
+      life.writesLeft = steps
+      return work()
+    }, allWhole)
+  await allWhole()
+  const { found } = await repository.list('manifests')
+  assert.deepEqual([found.length, all.size], [1, 1 + found.flatMap(blobsOf).length])
+})
+
+test('the run after a kill writes only the chunks that are missing or damaged', async () => {
+  for (const isDamaged of [false, true]) {
+    const { take, life, all, repository, store } = await liveStore(5)
+    store.commit((writer) =>
+      writer.setMarks({ safe: writer.head(), finalized: writer.head(), verified: writer.head() }),
+    )
+    life.writesLeft = 4
+    await assert.rejects(take(), Killed)
+    life.writesLeft = Number.POSITIVE_INFINITY
+    const left = [...all].slice(1) // the join point is always written
+    if (isDamaged) left.at(-1)?.[1].content.reverse()
+    await verify(await take(), { repository, compress: stored, step })
+    assert.deepEqual(
+      left.map(([name, object]) => all.get(name) === object),
+      Array(3).fill(!isDamaged),
+    )
+  }
+})
+
+test('prune removes the files of killed writes, and no foreign one', async () => {
+  const { all, objects, repository } = memoryRepository()
+  const [hash, mark] = ['a'.repeat(64), crypto.randomUUID()]
+  for (const name of [`chunks/${hash}`, `manifests/${hash}`, `clients/${hash}`, 'trials/last'])
+    await objects.put(`${name}.${mark}`, Uint8Array.of(1))
+  const kept = ['trials/last', 'manifests/notes.txt']
+  for (const name of kept) await objects.put(name, Uint8Array.of(1))
+  await prune(repository, { keep: 1 }, lock)
+  assert.deepEqual([...all.keys()], kept)
+})
+
+test('a restore over an old store that is killed at any transaction leaves that store or none', async () => {
+  const { take, repository, blocks, kv, store } = await liveStore(6)
+  const snapshot = await take()
+  await killedEverywhere(
+    (steps) =>
+      restoreStore(
+        snapshot,
+        { trie: false },
+        { kv: dying(kv, steps), repository, base: repository, compress: stored, step },
+      ),
+    () => store.identity() && assertState(store, blocks.at(-1) as TestBlock),
+  )
+  assertState(openStore(kv, { compress: stored }), blocks[snapshot.block.number] as TestBlock)
+})
+
+test('missed chunks are fetched first, hot ones before the rest, and a second place mends a damaged one', async () => {
+  const { take, repository, objects } = await liveStore(7)
+  const snapshot = await take()
+  const [cold, hot, missed] = snapshot.layers[0] as [Chunk, Chunk, Chunk]
+  const [near, own] = [memoryRepository(), memoryRepository()]
+  await fetchChunks(
+    { ...snapshot, hot: [hot.hash] },
+    { repository, base: near.repository, wanted: new Set([chunkName(missed.hash)]), step },
+  )
+  const order = [missed, hot, cold].map(({ hash }) => chunkName(hash))
+  assert.deepEqual(
+    [...near.all.keys()].filter((name) => order.includes(name)),
+    order,
+  )
+  objects.readAll(chunkName(hot.hash))?.reverse()
+  await assert.rejects(fetchChunks(snapshot, { repository, base: own.repository, step }), {
+    code: 'snapshot/damaged',
+  })
+  assert.equal(own.all.size, near.all.size - 1)
+  await fetchChunks(snapshot, { repository: repository.before(near.repository), base: own.repository, step })
+  await verify(snapshot, { ...own, compress: stored, step })
+})
+
+test('prune keeps the newest snapshot that starts masters, and does not count one that lacks a chunk', async () => {
+  const { take, repository, objects } = await liveStore(8)
+  const forMasters = await take({ checkpointAt: async () => Uint8Array.of(1) })
+  const [, whole, broken] = [await take(), await take(), await take()]
+  await objects.remove(chunkName(broken.joinPoint.hash))
+  await prune(repository, { keep: 1, dropGeneration: 1 }, lock)
+  assert.deepEqual((await repository.list('manifests')).found, [broken, whole, forMasters])
+})
+
+test('a prune and a writer exclude each other, until the lock of a killed one has lapsed', async () => {
+  let nowMs = 0
+  const { objects } = memoryRepository(1, () => nowMs)
+  const parts = { clock: { ...createVirtualClock(), nowMs: () => nowMs }, random: createRandom() }
+  const [writer] = [
+    await lockRepository(objects, 'write', parts),
+    await lockRepository(objects, 'write', parts),
+  ]
+  await assert.rejects(lockRepository(objects, 'prune', parts), { code: 'snapshot/busy' })
+  nowMs = 121_000
+  await lockRepository(objects, 'prune', parts)
+  assert.throws(writer.check, { code: 'snapshot/busy' })
+  await assert.rejects(lockRepository(objects, 'write', parts), { code: 'snapshot/busy' })
+})
+
+test('a snapshot from before a rebase, or of another feed, cannot be joined', async () => {
+  const { take, feed, blocks } = await liveStore(9)
+  const snapshot = await take()
+  assert.equal((await judgeByRecords(feed.log, [snapshot]))(snapshot), undefined)
+  const { header } = blocks.at(-1) as TestBlock
+  const living = { chainConfig: '{}', hashesBelow: new Uint8Array(0) }
+  await feed.say('m1', {
+    kind: 'rebase',
+    after: snapshot.block,
+    base: refOf(header),
+    baseHeader: header.rlp,
+    living,
+  })
+  const whyNot = await judgeByRecords(feed.log, [snapshot])
+  assert.match(whyNot(snapshot) ?? '', /newer block/)
+  assert.match(whyNot({ ...snapshot, feed: 'another' }) ?? '', /another feed/)
+  assert.equal(whyNot({ ...snapshot, position: snapshot.position + 1 }), undefined)
+})
+
+test('a snapshot of a later release is refused by name', () => {
+  const { id, bytes } = encodeManifest({ schema: 2 })
+  assert.throws(() => decodeManifest(id, bytes), { code: 'snapshot/schema' })
+})
+
+test('a peer gives no file outside its repository', () => {
+  const { objects } = memoryRepository()
+  for (const name of ['../node.key', 'chunks/../../node.key', '/etc/passwd', 'chunks/..'])
+    assert.throws(
+      () =>
+        giveObjects(objects, objects, { clock: { nowMs: () => 0 } }).getObject?.({
+          name,
+          offset: 0,
+          taker: 'r',
+        }),
+      {
+        code: 'snapshot/storage',
+      },
+    )
+})
+
+test('two clusters that are each down a tenth of the time are both down a hundredth', () => {
+  const sizes = { clientBytes: 1e12, snapshotBytes: 1e11, feedBytes: 0, machineCost: 100, terabyteCost: 10 }
+  const { availability, machines, cost } = planOf({
+    mtbfMs: 9,
+    mttrMs: 1,
+    clusters: 2,
+    replicas: 2,
+    ...sizes,
+  })
+  assert.deepEqual([availability, machines, cost], [0.99, 6, 640])
+})
+
+test('a prune whose lock has lapsed removes nothing', async () => {
+  let nowMs = 0
+  const { objects, repository } = memoryRepository(1, () => nowMs)
+  const clock = { ...createVirtualClock(), nowMs: () => nowMs }
+  await using lapsed = await lockRepository(objects, 'prune', { clock, random: createRandom() })
+  nowMs = 121_000
+  const underWay = await repository.put(Uint8Array.of(1))
+  await assert.rejects(prune(repository, { keep: 1 }, lapsed), { code: 'snapshot/busy' })
+  assert.ok((await repository.stock())(underWay))
+})
+
+test('a generation is dropped only when a later one has a whole snapshot', async () => {
+  const { take, repository } = await liveStore(8)
+  const old = await take()
+  const late = Uint8Array.of(1)
+  const joinPoint = { hash: await repository.hashOf(late), bytes: late.length }
+  await repository.publish('manifests', { ...old, feed: 'next', generation: old.generation + 1, joinPoint })
+  const options = { keep: 1, dropGeneration: old.generation }
+  assert.equal((await prune(repository, options, lock)).removed, 0)
+  await repository.put(late)
+  assert.equal((await prune(repository, options, lock)).removed, 1)
+})

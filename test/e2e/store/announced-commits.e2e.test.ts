@@ -1,0 +1,80 @@
+/** The production applier and an answer thread's snapshots in two threads: a commit that one thread has shown is not missed by another. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Worker } from 'node:worker_threads'
+import '#test/support/core.ts'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { Applier } from '#replica/sync/follow/applier.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { Feed, headAt, partsOf } from '#replica/sync/testing/feed.ts'
+import { openStore } from '#store/open-store.ts'
+import type { Store } from '#store/store.ts'
+import { stored } from '#store/testing/stored.ts'
+
+const BLOCKS = 20
+/**
+ * A pause before and after each commit, so that other threads can run between the commit and the board's
+ * update.
+ */
+const PAUSE_MS = 5
+
+const directory = mkdtempSync(join(tmpdir(), 'drover-announced-'))
+after(() => rmSync(directory, { recursive: true }))
+
+test('a commit that one thread has shown is never followed by an older one from another', async () => {
+  const path = join(directory, 'store')
+  const kv = openLmdb({ path, mode: 'writer', durable: false })
+  const buffer = new SharedArrayBuffer(BOARD_BYTES)
+  const cells = new Int32Array(new SharedArrayBuffer(12))
+  const real = openStore(kv, { compress: stored })
+  const pause = (): void => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, PAUSE_MS)
+  const store: Store = {
+    ...real,
+    commit(change) {
+      pause()
+      const sequence = real.commit(change)
+      Atomics.store(cells, 2, sequence)
+      pause()
+      return sequence
+    },
+  }
+  const feed = new Feed()
+  await feed.begin()
+  const standing = await startingPointOf(store, feed.chain.genesis, feed.log, new AbortController().signal)
+  const board = createBoard(buffer)
+  board.setSequence(standing.sequence)
+  const applier = new Applier(
+    { horizon: { kind: 'blocks', blocks: 128 }, verify: 'digest', prove: 'receipts' },
+    {
+      ...{ store, board, compress: stored, clock: createVirtualClock(), log: silent, moved: () => {} },
+      metrics: createApplierMetrics(createMeterRegistry()),
+    },
+    standing,
+  )
+  const workerData = { path, board: buffer, cells }
+  const worker = new Worker(new URL('./sharing-thread.ts', import.meta.url), { workerData })
+  const ended = once(worker, 'exit')
+  let failure: unknown
+  worker.once('error', (thrown) => (failure = thrown))
+  for (const frame of feed.branch(undefined, '', BLOCKS)) {
+    await feed.say('m1', ...partsOf(frame), headAt(frame))
+    const seen = Atomics.load(cells, 1)
+    applier.take(await feed.log.read(applier.position(), { maxBytes: 1e9 }))
+    while (failure === undefined && Atomics.load(cells, 1) === seen) await sleep(1)
+  }
+  Atomics.store(cells, 0, 1)
+  await ended
+  assert.equal(failure, undefined)
+  assert.ok(Atomics.load(cells, 1) >= BLOCKS)
+  await kv.close()
+})

@@ -1,0 +1,52 @@
+/** A replica on LMDB is killed repeatedly while it takes blocks in large groups. */
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { after, test } from 'node:test'
+import { openLmdb } from '#store/lmdb/key-value.ts'
+import { openStore } from '#store/open-store.ts'
+import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
+import { stored } from '#store/testing/stored.ts'
+import { allRows } from '#replica/sync/testing/history.ts'
+import { farFeed, live } from './far-behind.ts'
+
+const directory = mkdtempSync(join(tmpdir(), 'drover-catch-up-'))
+after(() => rmSync(directory, { recursive: true }))
+
+test('a store that is killed repeatedly while catching up ends with the same rows as one that never stopped', async () => {
+  const feed = await farFeed()
+  const whole = memoryKeyValue()
+  await live(feed, whole, 'one by one')
+  const expected = allRows(whole)
+  let betweenBlocks = 0
+  // The first process creates the store. Each further one starts from the state that the kill left.
+  for (const [i, transactions] of [40, 3, 4, 5, 6, 7, 3, 4, 5].entries()) {
+    const path = join(directory, 'killed')
+    await killedAfter(path, transactions)
+    const kv = openLmdb({ path, mode: 'writer', durable: false })
+    const store = openStore(kv, { compress: stored })
+    assert.ok(store.identity() !== undefined, 'the store was created before the kill')
+    const snapshot = store.snapshot()
+    if (snapshot.catchingUpTo !== undefined) betweenBlocks++
+    snapshot.release()
+    if (i === 8) {
+      await live(feed, kv, 8)
+      assert.deepEqual(allRows(kv), expected)
+    }
+    await kv.close()
+  }
+  assert.ok(betweenBlocks > 0, 'at least one kill left the state between two blocks')
+})
+
+async function killedAfter(path: string, transactions: number): Promise<void> {
+  const program = new URL('./catching-up-process.ts', import.meta.url).pathname
+  const child = spawn(process.execPath, [program, path, String(transactions)], {
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
+  const exited = once(child, 'exit')
+  child.stdout.on('data', () => child.kill('SIGKILL'))
+  assert.deepEqual(await exited, [null, 'SIGKILL'])
+}

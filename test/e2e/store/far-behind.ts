@@ -1,0 +1,74 @@
+/**
+ * A feed of 120 final blocks, identical in every process, and a replica on LMDB that takes a few blocks at
+ * once.
+ */
+import '#test/support/core.ts'
+import type { Compress } from '#io/compress.ts'
+import type { KeyValue } from '#io/storage/key-value.ts'
+import { type Logger, silent } from '#io/logger.ts'
+import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
+import { createVirtualClock } from '#io/testing/virtual-clock.ts'
+import { Applier } from '#replica/sync/follow/applier.ts'
+import { createApplierMetrics } from '#replica/sync/metrics.ts'
+import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
+import { catchUp } from '#replica/sync/follow/catch-up.ts'
+import type { StartReader } from '#replica/sync/read-ahead/ready-frame.ts'
+import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
+import { Feed, headAt, partsOf } from '#replica/sync/testing/feed.ts'
+import { openStore } from '#store/open-store.ts'
+import { stored } from '#store/testing/stored.ts'
+
+const BLOCKS = 120
+const HORIZON_BLOCKS = 16
+
+export async function farFeed(): Promise<Feed> {
+  const feed = new Feed()
+  await feed.begin()
+  for (const frame of feed.branch(undefined, '', BLOCKS))
+    await feed.say('m1', ...partsOf(frame), headAt(frame, frame))
+  return feed
+}
+
+interface LiveParts {
+  readonly startReader?: StartReader
+  readonly log?: Logger
+  readonly compress?: Compress
+}
+
+/**
+ * Brings a store to the end of the feed and tidies it. Returns the number of blocks that were taken in
+ * groups.
+ */
+export async function live(
+  feed: Pick<Feed, 'log' | 'chain'>,
+  kv: KeyValue,
+  blocksAtOnce: number | 'one by one',
+  { startReader, log = silent, compress = stored }: LiveParts = {},
+): Promise<number> {
+  const { signal } = new AbortController()
+  const options = {
+    horizon: { kind: 'blocks', blocks: HORIZON_BLOCKS },
+    verify: 'digest',
+    prove: 'receipts',
+  } as const
+  const store = openStore(kv, { compress })
+  const parts = {
+    ...{ store, compress, clock: createVirtualClock(), log, moved: () => {} },
+    board: createBoard(new SharedArrayBuffer(BOARD_BYTES)),
+    metrics: createApplierMetrics(createMeterRegistry()),
+  }
+  let standing = await startingPointOf(store, feed.chain.genesis, feed.log, signal)
+  const before = standing.heads.head.number
+  if (blocksAtOnce !== 'one by one')
+    standing = await catchUp(options, { ...parts, feed: feed.log, startReader }, signal, {
+      blocksAtOnce,
+      blocksMin: 1,
+    })
+  const taken = standing.heads.head.number - before
+  const applier = new Applier(options, parts, standing)
+  const { next } = await feed.log.bounds()
+  while (applier.position() < next)
+    applier.take((await feed.log.read(applier.position(), { maxBytes: 1 })).slice(0, 1))
+  while (applier.tidy());
+  return taken
+}

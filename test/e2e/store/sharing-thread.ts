@@ -1,0 +1,21 @@
+/** Binds shared snapshots as an answer thread does, until told to stop; fails where one is older than what another thread has shown. */
+import { workerData } from 'node:worker_threads'
+import { createClock } from '#io/node/clock/clock.ts'
+import { createBoard } from '#store/progress/shared-status.ts'
+import { createSharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
+import { openCounting } from './counting-chain.ts'
+
+/** `cells`: to stop it, how many commits it saw, and the last commit that another thread has shown. */
+const { path, board, cells } = workerData as { path: string; board: SharedArrayBuffer; cells: Int32Array }
+const { store } = openCounting(path, 'reader')
+const snapshots = createSharedSnapshots(store, { board: createBoard(board), clock: createClock() })
+let last = 0
+while (Atomics.load(cells, 0) === 0) {
+  const shown = Atomics.load(cells, 2)
+  const snapshot = snapshots.bind()
+  if (snapshot.sequence < shown) throw new Error(`commit ${snapshot.sequence} is shown after commit ${shown}`)
+  if (snapshot.sequence > last) Atomics.add(cells, 1, 1)
+  last = snapshot.sequence
+  snapshot.release()
+}
+snapshots.rest()

@@ -1,0 +1,171 @@
+/** Deliberate bugs in the control store, by the world of its simulation that must find them. */
+import type { Mutant, TestedMutant } from './mutants.ts'
+
+type Row = readonly [name: string, file: string, find: string, replace: string]
+
+function mutantsOf(world: string, folder: string, rows: readonly Row[]): Mutant[] {
+  const seedsMin = world === 'machines' ? 2_000 : 300
+  return rows.map(([name, file, find, replace]) => ({
+    ...{ name: `control: ${name}`, file: `${folder}${file}.ts`, find, replace },
+    ...{ caughtBy: ['control', 'live', 'bug'], scenario: `control-${world}`, seedsMin },
+  }))
+}
+
+/** For an order of events that seeds meet too rarely. */
+function tested(words: string, [name, file, find, replace]: Row): TestedMutant {
+  return {
+    name: `control: ${name}`,
+    file: `src/control/raft/${file}.ts`,
+    find,
+    replace,
+    test: ['src/control/raft/raft.test.ts', words],
+  }
+}
+
+export const controlMutants: readonly (Mutant | TestedMutant)[] = [
+  ...mutantsOf('machines', 'src/control/raft/', [
+    ['a member votes for every candidate of a term', 'election', '!isFree || ', ''],
+    ['a member votes for a candidate with an older log', 'election', ' || !isUpToDate', ''],
+    ['the longer log wins, whatever its term', 'election', 'request.last.term - own.term || ', ''],
+    ['a vote is not remembered', 'election', '  raft.vote = from\n', ''],
+    ['a vote is not synced', 'effects', 'mustSync = hasVoted || ', 'mustSync = '],
+    ['a restart forgets the vote', 'state', 'vote: hardState.vote', 'vote: NO_MEMBER'],
+    ['a vote leaves before its sync', 'state', "['voteReply', ", '['],
+    ['an append is answered before its sync', 'state', "'appended', 'mismatch'", "'mismatch'"],
+    [
+      'a trial vote counts as a vote',
+      'election',
+      "if (isTrial !== (body.kind === 'preVoteReply')) return",
+      '',
+    ],
+    ['a follower votes during a lease', 'election', '!request.isTransfer && isLoyal(raft, term)', 'false'],
+    [
+      'a lease lasts three times as long',
+      'following',
+      'sentMs + raft.options.leaseMs',
+      'sentMs + 3 * raft.options.leaseMs',
+    ],
+    ['a lease outlives a transfer', 'reads', ' || leader.hasSentTimeoutNow', ''],
+    [
+      'a leader reads before it has committed in its term',
+      'reads',
+      'log.termAt(log.commit) === term',
+      'true',
+    ],
+    [
+      'a read takes the round of heartbeats before it',
+      'reads',
+      'round: leader.round }',
+      'round: leader.round - 1 }',
+    ],
+    [
+      'a heartbeat commits what the follower may lack',
+      'reads',
+      'Math.min(progress.match, raft.log.commit)',
+      'raft.log.commit',
+    ],
+    [
+      'an entry of an old term commits by its count',
+      'replication',
+      ' || raft.log.termAt(index) !== raft.term',
+      '',
+    ],
+    [
+      'sent entries count as stored',
+      'replication',
+      'leader.progress.get(id)?.match ?? 0',
+      '(leader.progress.get(id)?.next ?? 1) - 1',
+    ],
+    [
+      'a leader waits for ever for the answer to a lost append',
+      'replication',
+      "body.cause === 'read'",
+      'true',
+    ],
+    [
+      'an append ignores the term before it',
+      'following',
+      '!log.has(previous)',
+      'previous.index > log.lastIndex',
+    ],
+    ['a late append cuts the log', 'following', 'if (!log.has(entry)) ', ''],
+    ['a follower keeps a conflicting entry', 'following', '!log.has(entry)', 'entry.index > log.lastIndex'],
+    ['a snapshot does not bring its membership', 'following', 'raft.membership = mark.membership', ''],
+    ['a replaced entry is not stored', 'log', 'this.storing = Math.min(this.storing, this.lastIndex)', ''],
+    ['messages of old terms count', 'raft', 'if (term < raft.term) return tellNewerTerm(raft, message)', ''],
+    ['a joint commit needs only the new voters', 'membership', ', reachedByMajority(outgoing, reached)', ''],
+    [
+      'a joint election needs only the new voters',
+      'membership',
+      '[voters, outgoing].every',
+      '[voters].every',
+    ],
+    ['several voters change without a joint membership', 'membership', 'moved.length > 1', 'false'],
+    ['two changes of membership are under way', 'proposals', 'leader.changeIndex <= log.applied && ', ''],
+    [
+      'a candidate learns nothing from a removed leader',
+      'raft',
+      '!body.isGranted) learnFromRefusal',
+      'false) learnFromRefusal',
+    ],
+  ]),
+  ...mutantsOf('members', 'src/control/server/', [
+    ['a repeated write runs again', 'store/store', 'if (session.number === last) return remembered', ''],
+    ['one guard that fails does not stop a write', 'store/store', '?? 0) !== revision', '?? 0) < revision'],
+    ['a restore forgets the keys of leases', 'store/store', 'table === this.keys', 'false'],
+    [
+      'an increment lacks deletions',
+      'store/table',
+      'this.changed.set(row.key, row)',
+      'if (row.revision > 0) this.changed.set(row.key, row)',
+    ],
+    ['a watch repeats its last change', 'store/history', 'revision <= after', 'revision < after - 1'],
+    ['a watch skips changes that are gone', 'store/history', 'if (after < this.#floor) return undefined', ''],
+    ['a watch stays silent', 'store/history', 'key.startsWith(prefix)', 'false'],
+    ['a watch misses deletions', 'store/store', 'this.history.add(', 'if (value !== null) this.history.add('],
+    ['a lease ends early', 'member/writes', 'Number(row.value) * DRIFT', 'Number(row.value) / 2'],
+    ['a deposed leader answers with the results of another', 'member/driver', 'this.writes.abandon()', ''],
+    [
+      'a read does not wait for its index',
+      'member/reads',
+      'raft.log.applied < question.index',
+      'question.index === Infinity',
+    ],
+    ['a stale read has any age', 'member/reads', ' < read.staleMs', ' < Infinity'],
+    ['a client misses its own write', 'member/reads', ' || store.revision < atLeast', ''],
+    [
+      'a member answers before its journal is synced',
+      'member/keeper',
+      'await folder.journal.write({ hardState: this.#hardState, isRestart, entries })',
+      'folder.journal.write({ hardState: this.#hardState, isRestart, entries }).catch(() => {})',
+    ],
+    ['a replay keeps replaced entries', 'disk/journal', 'entries.length = Math.max(place, 0)', ''],
+    ['the journal is trimmed beyond the snapshot', 'disk/journal', 'this.#records[0]?.position ?? ', ''],
+    ['a snapshot is not synced', 'disk/snapshots', 'await sync()\n      return end', 'return end'],
+    ['the name of a snapshot is not synced', 'disk/snapshots', 'await this.#parts.disk.syncNames()', ''],
+  ]),
+  ...mutantsOf('etcd', 'src/control/client/', [
+    ['a client of etcd forgets what it has read', 'etcd/client', 'see(revision)', ''],
+    ['a retry takes a new number', 'session', 'number: session.number }', 'number: ++session.number }'],
+    ['etcd does not compare the number of a session', 'etcd/writes', 'compare: isNew', 'compare: []'],
+    ['each read of etcd may be stale', 'etcd/client', "serializable: read === 'any'", 'serializable: true'],
+    ['a watch of etcd resumes one revision late', 'etcd/watch', 'after + 1', 'after + 2'],
+  ]),
+  tested('no further', [
+    'a follower commits beyond the append',
+    'following',
+    'Math.min(commit, index)',
+    'Math.min(commit, log.lastIndex)',
+  ]),
+  tested('late snapshot', ['a snapshot drops matching entries', 'following', 'raft.log.has(mark)', 'false']),
+  tested('just started', ['a restart forgets a lease', 'state', 'hardState.term > 0', 'false']),
+  tested('earlier life', ['a vote for a lost log counts', 'election', '!log.has(body.last)', 'false']),
+  tested('its own vote', [
+    'a candidate leads before its term is synced',
+    'election',
+    ' || !role.votes.has(raft.options.id)',
+    '',
+  ]),
+  tested('put back', ['the receipt of an old term counts', 'effects', ' || term !== raft.term', '']),
+  tested('not campaign', ['an old membership campaigns', 'election', 'log.applied, log.commit', '0, 0']),
+]

@@ -1,0 +1,118 @@
+/** Deliberate bugs in the flip of several gateways, by the world or the test that must find them. */
+import type { Mutant, TestedMutant } from './mutants.ts'
+
+type Row = readonly [name: string, find: string, replace: string]
+
+function mutantsOf(scenario: string, file: string, rows: readonly Row[]): Mutant[] {
+  return rows.map(([name, find, replace]) => ({
+    ...{ name: `flip: ${name}`, file: `src/${file}.ts`, find, replace },
+    ...{ caughtBy: ['P3'], scenario, seedsMin: scenario === 'flip-machines' ? 5_000 : 600 },
+  }))
+}
+
+function tested(words: string, file: string, [name, find, replace]: Row): TestedMutant {
+  return {
+    name: `flip: ${name}`,
+    file: `src/${file}.ts`,
+    find,
+    replace,
+    test: ['src/sim/head-switch/front.sim.test.ts', words],
+  }
+}
+
+const CLOSE = 'holder.untilMs = -Infinity // only'
+const DATE = 'asked.sentMs + forMs'
+const GRANT = '      takeGrant(holder, message)'
+const ALL_BACK = 'silent.length === 0'
+const RECORDED = '!isRecorded(view, to)'
+
+export const flipMutants: readonly (Mutant | TestedMutant)[] = [
+  ...mutantsOf('flip-machines', 'gateway/head/leases/holder', [
+    [
+      'a closed gateway that asks again goes back to the old head',
+      'const nonce = ++holder.nonce',
+      'const nonce = ++holder.nonce; if (holder.round.step % 2 && nowMs > holder.asks.at(-1)?.sentMs + 1) holder.untilMs = nowMs + 1',
+    ],
+    ['a gateway confirms a close and binds on', CLOSE, '//'],
+    [
+      'a grant ends by a timer that has not fired',
+      'arrivedMs < holder.untilMs',
+      'holder.untilMs > -Infinity',
+    ],
+    [
+      'a grant is dated from its arrival',
+      GRANT,
+      `${GRANT}; if (message.forMs) holder.untilMs = nowMs + message.forMs`,
+    ],
+    ['a grant is dated from the newest ask', DATE, 'holder.asks.at(-1).sentMs + forMs'],
+    [
+      'any grant serves the held requests',
+      GRANT,
+      `${GRANT}; holder.untilMs = Math.max(holder.untilMs, nowMs)`,
+    ],
+    [
+      'a grant of an earlier round counts',
+      'holder.round) < 0)',
+      "holder.round) < 0 && message.kind !== 'grant')",
+    ],
+    ['a grant that is over is reported as valid', 'valid: bind(holder, nowMs)', 'valid: bind(holder, -1)'],
+    ['a report leaves out the latest head', 'high: holder.head', 'high: undefined'],
+  ]),
+  ...mutantsOf('flip-machines', 'gateway/head/leases/coordinator', [
+    ['a silent gateway is left out', ALL_BACK, `${ALL_BACK} || phase.ticks > 1`],
+    ['a majority of releases is enough', ALL_BACK, '2 * silent.length < view.seats.size'],
+    ['the wait for a grant leaves out the drift of clocks', 'ms * CLOCK_RATIO_MAX', 'ms'],
+    ['a grant is not noted', 'if (forMs > 0) seat', 'if (false) seat'],
+    [
+      'a release of an earlier round counts',
+      "isOfRound && view.phase.kind === 'closing'",
+      "message.round.step % 2 && view.phase.kind === 'closing'",
+    ],
+    ['a coordinator does not check its authority', 'nowMs >= view.authorityUntilMs', 'false'],
+    ['a new coordinator does not wait for older grants', 'nowMs + outlast(grantMsMax)', 'nowMs'],
+    ['a gateway gets a grant before it is recorded', RECORDED, 'false'],
+    [
+      'a gateway with grants of no length is not recorded',
+      RECORDED,
+      `(nowMs >= seat.shortUntilMs && ${RECORDED})`,
+    ],
+    ['a gateway gets a grant while it is being removed', ' && writing.members.includes(id)', ''],
+    ['a member is removed without a floor', 'latest(ledger.floor, phase.served)', 'ledger.floor'],
+    ["a takeover begins at a replica's head, not at the feed's end", 'if (input.isEnd) view.end', 'view.end'],
+  ]),
+  ...mutantsOf('flip-gateways', 'gateway/group/election', [
+    ['a doubted coordinator is replaced at once', 'outlast(timesOf(old.grantMsMax).authorityMs)', '0'],
+    [
+      'a coordinator overlooks a doubt',
+      'const { record, order } = stored',
+      'const { order } = stored, record = { ...stored.record, isDoubted: false }',
+    ],
+    ['a successor forgets the members', 'old?.members ?? [id]', '[id]'],
+  ]),
+  ...mutantsOf('flip-gateways', 'gateway/group/front', [
+    ['a request is bound without a grant', 'head?.isOwn ? head : this.#grant.bind(arrivedMs)', 'head'],
+  ]),
+  ...mutantsOf('gateways', 'gateway/gateway', [
+    ['each gateway serves its own head', 'front ?? createHead(', 'createHead('],
+  ]),
+  tested('lagging replicas', 'gateway/group/lead', [
+    "a new coordinator does not read the feed's end",
+    'parts.feeds.readEndsAgain()',
+    '',
+  ]),
+  tested('longer grants', 'gateway/group/election', [
+    'a successor waits only for grants of its own length',
+    'Math.max(old?.grantMsMax ?? 0, grantMs)',
+    'grantMs',
+  ]),
+  tested('another chain', 'gateway/head/leases/succession', [
+    'a switch may drop the finalized block',
+    'has(served.finalized) !== true',
+    'false',
+  ]),
+  tested('is being written', 'gateway/head/leases/coordinator', [
+    'the old feed moves on during a switch',
+    ' || isSwitching',
+    '',
+  ]),
+]

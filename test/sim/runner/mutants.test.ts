@@ -1,0 +1,27 @@
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import test from 'node:test'
+import { controlMutants } from './control-mutants.ts'
+import { copyMutants } from './copy-mutants.ts'
+import { mutants } from './mutants.ts'
+import { flipMutants } from './flip-mutants.ts'
+import { snapshotMutants } from './snapshot-mutants.ts'
+import { storeMutants } from './store-mutants.ts'
+
+const root = join(import.meta.dirname, '..', '..', '..')
+
+test('the text that a mutant replaces occurs exactly once in its file', () => {
+  const stale = [
+    ...mutants,
+    ...copyMutants,
+    ...controlMutants,
+    ...flipMutants,
+    ...storeMutants,
+    ...snapshotMutants,
+  ].filter(({ file, find }) => readFileSync(join(root, file), 'utf8').split(find).length !== 2)
+  assert.deepEqual(
+    stale.map(({ name }) => name),
+    [],
+  )
+})

@@ -1,0 +1,690 @@
+/**
+ * Deliberate bugs in the production code. The simulation must detect each of them, which proves that its
+ * checkers can fail. `find` must occur exactly once in the file, so that a mutant is updated when its code
+ * changes.
+ */
+export interface Mutant {
+  readonly name: string
+  readonly file: string
+  readonly find: string
+  readonly replace: string
+  /** The promises that this bug may break first. */
+  readonly caughtBy: readonly string[]
+  readonly scenario: string
+  /** For a bug that few seeds meet. */
+  readonly seedsMin?: number
+}
+
+export interface TestedMutant extends Pick<Mutant, 'name' | 'file' | 'find' | 'replace'> {
+  /** A file of tests, and words in the name of the test that must fail. */
+  readonly test: readonly [file: string, words: string]
+}
+
+export const mutants: readonly (Mutant | TestedMutant)[] = [
+  {
+    name: 'a reorganisation does not undo the old branch',
+    file: 'src/store/progress/switch-plan.ts',
+    find: 'plan.undo.find((block) => sameBlock(block, head))',
+    replace: 'plan.undo.find(() => false)',
+    caughtBy: ['bug', 'P1', 'P3'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'trust: a dispute does not stop the head',
+    file: 'src/feed/fork-choice/disputes/disputes.ts',
+    find: 'if (stopsAtDisputes(state)) state.dispute = dispute',
+    replace: '',
+    caughtBy: ['P3'],
+    scenario: 'liars',
+  },
+  {
+    name: 'trust: a block needs no votes',
+    file: 'src/feed/fork-choice/judging.ts',
+    find: 'lackingVotes.has(hash)',
+    replace: 'false',
+    caughtBy: ['P2', 'P3'],
+    scenario: 'liars',
+  },
+  {
+    name: 'trust: one client votes twice',
+    file: 'src/feed/fork-choice/disputes/agreement.ts',
+    find: 'vote.client === client || ',
+    replace: '',
+    caughtBy: ['P3'],
+    scenario: 'liars',
+  },
+  {
+    name: 'trust: a fence does not end the dispute',
+    file: 'src/feed/fork-choice/disputes/fence.ts',
+    find: 'state.dispute = undefined',
+    replace: ';',
+    caughtBy: ['live'],
+    scenario: 'liars',
+  },
+  {
+    name: 'trust: a fence begins a block too late',
+    file: 'src/feed/fork-choice/disputes/fence.ts',
+    find: 'Math.max(fence.from,',
+    replace: 'Math.max(fence.from + 1,',
+    caughtBy: ['P2', 'P3', 'live'],
+    scenario: 'liars',
+  },
+  {
+    name: 'trust: a fenced master goes on',
+    file: 'src/feed/fork-choice/disputes/fence.ts',
+    find: 'master === id',
+    replace: 'false',
+    caughtBy: ['P2', 'P3', 'live'],
+    scenario: 'liars',
+  },
+  {
+    name: 'trust: a fence keeps the frames beside the chain',
+    file: 'src/feed/fork-choice/disputes/fence.ts',
+    find: '...tree.dropSide(), ',
+    replace: '',
+    caughtBy: ['P2', 'P3', 'live'],
+    scenario: 'liars',
+  },
+  {
+    name: 'trust: the head steps back after a fence',
+    file: 'src/feed/fork-choice/judging.ts',
+    find: 'event.head.number < state.head.number) return []',
+    replace: 'path.blocks.length === 0) return []',
+    caughtBy: ['P3'],
+    scenario: 'liars',
+  },
+  {
+    name: 'trust: a replica keeps a void block that comes again',
+    file: 'src/replica/sync/commit/pending-switch.ts',
+    find: ' && !isVoid',
+    replace: '',
+    caughtBy: ['P2', 'P5'],
+    scenario: 'liars',
+  },
+  {
+    name: 'trust: a master does not derive void blocks again',
+    file: 'src/master/disputes/obey.ts',
+    find: 'if (readBack.redo() !== undefined) {',
+    replace: 'if (false) {',
+    caughtBy: ['live', 'P2'],
+    scenario: 'liars',
+  },
+  {
+    name: 'trust: a master takes void frames for published',
+    file: 'src/master/feed/read-back.ts',
+    find: 'frames.keepOnly(canonical())',
+    replace: '',
+    caughtBy: ['live'],
+    scenario: 'liars',
+  },
+  {
+    name: 'an undone slot keeps its value',
+    file: 'src/store/diff-layers/undo-delta.ts',
+    find: 'putLatest(tx, tagged, before, how)',
+    replace: 'if (tagged[0] !== Tag.slot || before.length === 0) putLatest(tx, tagged, before, how)',
+    caughtBy: ['P1', 'live', 'bug'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'undoing a new slot does not remove it',
+    file: 'src/store/diff-layers/undo-delta.ts',
+    find: 'putLatest(tx, tagged, before, how)',
+    replace: 'if (tagged[0] !== Tag.slot || before.length > 0) putLatest(tx, tagged, before, how)',
+    caughtBy: ['P1', 'live', 'bug'], // a bug where the delta of an undone block then has another hash
+    scenario: 'reorgs',
+  },
+  {
+    name: 'history forgets the old value of a slot',
+    file: 'src/store/diff-layers/merge.ts',
+    find: 'history.add(tagged, change.block.number, value)',
+    replace:
+      "history.add(tagged, change.block.number, tableOf(tagged) === 'storage' ? new Uint8Array() : value)",
+    caughtBy: ['P1'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'the logs of an undone block are not removed',
+    file: 'src/store/rows/chain-rows.ts',
+    find: "for (let i = 0; i < logCount; i++) removeParts(tx, 'logs', logPrefix(header.number, i))",
+    replace: '',
+    caughtBy: ['P1', 'P4', 'P5', 'bug'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'an undone block is not kept beside the chain',
+    file: 'src/replica/sync/commit/store-switch.ts',
+    find: '!dropped.has(block.hash)',
+    replace: 'false',
+    caughtBy: ['bug', 'live'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'the position is stored one record too low',
+    file: 'src/replica/sync/follow/switch-writer.ts',
+    find: 'writer.setMachine(position, ',
+    replace: 'writer.setMachine(position - 1, ',
+    caughtBy: ['bug', 'P3'],
+    scenario: 'crashes',
+  },
+  {
+    name: 'the position is not committed with the block',
+    file: 'src/replica/sync/follow/switch-writer.ts',
+    find: 'this.#shelf.write(writer, pending.gone())',
+    replace: 'this.#shelf.write(writer, pending.gone())\n      if (this.#sequence % 3 === 0) return',
+    caughtBy: ['bug', 'P3', 'P1', 'live'],
+    scenario: 'crashes',
+  },
+  {
+    name: 'a lower head is served without a hold',
+    file: 'src/replica/sync/commit/reorg-hold.ts',
+    find: 'const HOLD_BLOCK_TIMES = 2',
+    replace: 'const HOLD_BLOCK_TIMES = 0',
+    caughtBy: ['P3'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'a restarted gateway serves before it knows the end of the feed',
+    file: 'src/gateway/head/machine/flip.ts',
+    find: 'if (from === undefined || head.position < from) return false',
+    replace: 'if (from === -1) return false',
+    caughtBy: ['P3'],
+    scenario: 'lagging',
+  },
+  {
+    name: 'a replica answers at a head that it does not have',
+    file: 'src/replica/rpc/view/answer-context.ts',
+    find: 'if (sameBlock(snapshot.heads.head, head)) return true',
+    replace: 'if (snapshot.heads.head.number > 0) return true',
+    caughtBy: ['P1', 'P8', 'P4', 'bug'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'latest is the newest block of the store, not of the answer',
+    file: 'src/replica/rpc/view/answer-context.ts',
+    find: `    case 'latest':
+      return head.head.number`,
+    replace: `    case 'latest':
+      return snapshot.heads.head.number`,
+    caughtBy: ['P8', 'P1'],
+    scenario: 'mixed',
+  },
+  {
+    name: 'the host answers an append before it is synced',
+    file: 'src/io/record-log/segmented-log.ts',
+    find: `    await segment.file.write(segment.end, parts)
+    await segment.file.sync().catch((thrown: unknown) => this.#break(segment, thrown))`,
+    replace: '    await segment.file.write(segment.end, parts)',
+    caughtBy: ['P5', 'bug'],
+    scenario: 'disk',
+  },
+  {
+    name: 'records can be read before they are synced',
+    file: 'src/io/record-log/segmented-log.ts',
+    find: `    await segment.file.sync().catch((thrown: unknown) => this.#break(segment, thrown))
+    // Only now: no record is read before it is synced.
+    for (const offset of offsets) segment.offsets.push(offset)
+    segment.next += offsets.length
+    const bytes = at - segment.end
+    segment.end = at`,
+    replace: `    for (const offset of offsets) segment.offsets.push(offset)
+    segment.next += offsets.length
+    const bytes = at - segment.end
+    segment.end = at
+    for (const grown of this.#listeners) grown(bytes)
+    await segment.file.sync()`,
+    caughtBy: ['P5', 'bug', 'live'],
+    scenario: 'disk',
+  },
+  {
+    name: 'a higher head wins while the leader lives',
+    file: 'src/feed/fork-choice/judging.ts',
+    find: '(head.number > state.head.number && isGone(state)) || // 4c',
+    replace: 'head.number > state.head.number || // 4c',
+    caughtBy: ['P3'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'a client that lost its state drags the cluster back',
+    file: 'src/feed/fork-choice/judging.ts',
+    find: 'if (!state.goesBack || id !== state.leader) return false',
+    replace: 'if (id !== state.leader) return false',
+    caughtBy: ['P3', 'bug'],
+    scenario: 'reorgs',
+    seedsMin: 400,
+  },
+  {
+    name: 'safe goes down when a master reports a lower block',
+    file: 'src/feed/fork-choice/judging.ts',
+    find: 'else if (onChain(event.safe) && event.safe.number > state.safe.number) state.safe',
+    replace: 'else if (onChain(event.safe)) state.safe',
+    caughtBy: ['P3', 'bug', 'live'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'finalized goes down',
+    file: 'src/feed/fork-choice/judging.ts',
+    find: 'if (onChain(event.finalized) && event.finalized.number > state.finalized.number)',
+    replace: 'if (onChain(event.finalized))',
+    caughtBy: ['P3', 'bug', 'live'],
+    scenario: 'mixed',
+  },
+  {
+    name: 'a restarted master does not compare its store with the feed',
+    file: 'src/master/source/line-up.ts',
+    find: "return number === head.number ? head : executor.ask('undoTo', { number })",
+    replace: 'return number > 0 ? head : head',
+    caughtBy: ['live', 'bug'],
+    scenario: 'crashes',
+    seedsMin: 300,
+  },
+  {
+    name: 'records of a lost append are not published again',
+    file: 'src/feed/fork-choice/publishing.ts',
+    find: `  lost(): void {
+    this.#appending = 0`,
+    replace: `  lost(): void {
+    this.appended()`,
+    caughtBy: ['live', 'bug'],
+    scenario: 'crashes',
+  },
+  {
+    name: 'a leader that was suspended for seconds publishes without reading the feed',
+    file: 'src/feed/fork-choice/publishing.ts',
+    find: 'if (isLate && this.#slowLooks < SLOW_LOOKS_MAX) this.#wokeMs = nowMs',
+    replace: '',
+    caughtBy: ['P5'],
+    scenario: 'sleepers',
+  },
+  {
+    name: 'a frame that was read back is published again',
+    file: 'src/feed/fork-choice/publishing.ts',
+    find: "(item) => item.kind === 'head' || needs(item.frame.block, item.frame.deltaHash),",
+    replace: "(item) => item.kind === 'head' || item.frame.bytes.length > 0,",
+    caughtBy: ['P5'],
+    scenario: 'calm',
+  },
+  {
+    name: "a block of another branch is taken for the master's own",
+    file: 'src/master/client/walk.ts',
+    find: "ref.number <= own.number && (await executor.ask('hashAt', { number: ref.number })) === ref.hash",
+    replace: 'ref.number <= own.number',
+    caughtBy: ['live', 'bug', 'P3'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'the block of a transaction is shown whatever the served head is',
+    file: 'src/gateway/forward/not-in-a-block.ts',
+    find: "return { kind: 'result', json: JSON.stringify(pendingObject(found)) }",
+    replace: 'return answer',
+    caughtBy: ['P4'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'the first replica to speak of a position decides it',
+    file: 'src/gateway/head/machine/claims.ts',
+    find: 'const vote = countVotes(voters, byVoter)',
+    replace: 'const vote = countVotes(new Set(byVoter.keys()), byVoter)',
+    // 100 seeds of `strays` do not find it: their masters contradict the wrong replica.
+    test: ['src/gateway/head/machine/claims.test.ts', 'every order of speaking'],
+  },
+  {
+    name: 'a replica that names wrong heads is asked on',
+    file: 'src/gateway/head/machine/claims.ts',
+    find: `if (group === undefined || group.owes > 0) return false
+  const claim = group.claims.get(head.position)`,
+    replace: `if (group === undefined) return false
+  const claim = head.position < 0 ? group.claims.get(0) : undefined`,
+    caughtBy: ['P1', 'P8'],
+    scenario: 'strays',
+  },
+  {
+    name: 'requests stay with a replica that stands still',
+    file: 'src/gateway/head/feed-view.ts',
+    find: 'if (silent.size > 0) leaveSilent()',
+    replace: 'if (silent.size < 0) leaveSilent()',
+    caughtBy: ['P7'],
+    scenario: 'strays',
+  },
+  {
+    name: 'a transaction of another branch is shown in its block',
+    file: 'src/gateway/forward/not-in-a-block.ts',
+    find: 'if (Number(blockNumber) < Math.min(chainFrom, head.head.number + 1)) return answer',
+    replace: 'if (Number(blockNumber) <= head.head.number) return answer',
+    caughtBy: ['P4'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'the gateway has no limit on running requests',
+    file: 'src/gateway/routing/admission.ts',
+    find: 'const mustWait = open >= openMax && !hasShare(client)',
+    replace: 'const mustWait = open < 0',
+    caughtBy: ['P7'],
+    scenario: 'network',
+  },
+  {
+    name: 'a feed is not reopened after a refused append',
+    file: 'src/master/feed/feed-link.ts',
+    find: 'await current?.close().catch((thrown: unknown) => {',
+    replace: 'await Promise.resolve().catch((thrown: unknown) => {',
+    caughtBy: ['P7'],
+    scenario: 'disk',
+  },
+  {
+    name: 'an undone account keeps its balance',
+    file: 'src/store/diff-layers/undo-delta.ts',
+    find: 'putLatest(tx, tagged, before, how)',
+    replace: 'if (tagged[0] !== Tag.account) putLatest(tx, tagged, before, how)',
+    caughtBy: ['P1', 'bug', 'live'],
+    scenario: 'deep-reorgs',
+  },
+  {
+    name: 'one block in eight writes no history',
+    file: 'src/store/diff-layers/merge.ts',
+    find: 'history.add(tagged, change.block.number, value)',
+    replace: 'if (change.block.number % 8 !== 3) history.add(tagged, change.block.number, value)',
+    caughtBy: ['P1', 'bug'],
+    scenario: 'deep-reorgs',
+  },
+  {
+    name: 'the horizon is one block too near',
+    file: 'src/replica/sync/follow/horizon.ts',
+    find: 'return head - horizon.blocks',
+    replace: 'return head - horizon.blocks + 1',
+    caughtBy: ['P1', 'P4'],
+    scenario: 'deep-reorgs',
+  },
+  {
+    name: 'history that an undo may need is pruned',
+    file: 'src/replica/sync/follow/horizon.ts',
+    find: 'Math.min(heads.finalized.number, wanted(',
+    replace: 'Math.min(heads.head.number, wanted(',
+    caughtBy: ['P1', 'bug'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'one stretch more is pruned than reported',
+    file: 'src/store/history/pruning.ts',
+    find: 'Math.min(status.historyFrom, mergedTo(status))',
+    replace: 'Math.min(status.historyFrom + 16, mergedTo(status))',
+    caughtBy: ['P1', 'bug'],
+    scenario: 'deep-reorgs',
+  },
+  {
+    name: 'a restarted replica does not finish its switch',
+    file: 'src/replica/sync/follow/starting-point.ts',
+    find: 'const plan = planIn(snapshot)',
+    replace: 'const plan = snapshot.position < 0 ? planIn(snapshot) : undefined',
+    caughtBy: ['bug', 'P3', 'live'],
+    scenario: 'switches',
+  },
+  {
+    name: "an answer thread receives the reply to another thread's question",
+    file: 'src/replica/rpc/server/answerers.ts',
+    find: 'asker.box.post({ ...news, nonce: asker.nonce })',
+    replace: 'asker.box.post(news)',
+    caughtBy: ['live', 'P3'],
+    scenario: 'lagging',
+  },
+  {
+    name: 'a transaction that nobody took is said to be taken',
+    file: 'src/gateway/transactions/submit.ts',
+    find: 'const said = ofLeading() ?? best(answers)',
+    replace:
+      "const said = ofLeading() ?? best(answers) ?? { kind: 'result', json: JSON.stringify(transactionHash(params)) }",
+    caughtBy: ['P5'],
+    scenario: 'crashes',
+  },
+  {
+    name: 'a transaction that a client knows already is refused',
+    file: 'src/gateway/transactions/submit.ts',
+    find: "const isKnown = typeof message === 'string' && ALREADY_KNOWN.test(message)",
+    replace: "const isKnown = typeof message !== 'string' && ALREADY_KNOWN.test('')",
+    caughtBy: ['P4'],
+    scenario: 'calm',
+  },
+  {
+    name: 'a lease is granted while another is open',
+    file: 'src/feed/fork-choice/leases.ts',
+    find: 'if (open !== undefined)\n      return `${open.holder} is under',
+    replace: 'if (open !== undefined && others > 1)\n      return `${open.holder} is under',
+    caughtBy: ['P6'],
+    scenario: 'maintenance',
+  },
+  {
+    name: 'beats still report serving during maintenance',
+    file: 'src/master/loops.ts',
+    find: "session.maintaining && session.phase !== 'draining'",
+    replace: "session.maintaining && session.phase === 'syncing'",
+    caughtBy: ['P6'],
+    scenario: 'maintenance',
+  },
+  {
+    name: 'a restarted master forgets its open lease',
+    file: 'src/master/maintenance/maintenance.ts',
+    find: 'if (holder === options.id && !judged.has(id)) resume(id)',
+    replace: '',
+    caughtBy: ['P6'],
+    scenario: 'maintenance',
+  },
+  {
+    name: 'a lease does not end with the next serving beat',
+    file: 'src/feed/fork-choice/leases.ts',
+    find: "return body.phase !== 'serving'",
+    replace: "return body.phase !== 'draining'",
+    caughtBy: ['P6'],
+    scenario: 'maintenance',
+  },
+  {
+    name: 'a view beside the chain lacks the newest block of its branch',
+    file: 'src/store/branch-snapshot.ts',
+    find: 'stateAfter(snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)',
+    replace: 'stateAfter(snapshot.stateAt(from - 1), frames.slice(0, number - from), pace)',
+    caughtBy: ['P1'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'a view beside the chain is built on the head, not on the fork block',
+    file: 'src/store/branch-snapshot.ts',
+    find: 'stateAfter(snapshot.stateAt(from - 1), ',
+    replace: 'stateAfter(snapshot.stateAt(snapshot.heads.head.number), ',
+    caughtBy: ['P1'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'the trie is not undone',
+    file: 'src/store/writer.ts',
+    find: '      undoInTrie(tx, head.number)\n',
+    replace: '',
+    caughtBy: ['bug', 'P2'],
+    scenario: 'tries',
+  },
+  {
+    name: 'undoing a new trie reference does not remove it',
+    file: 'src/store/trie/block-trie.ts',
+    find: 'for (const [nibble, before] of referencesOf(entry)) branch[nibble] = before',
+    replace: 'for (const [nibble, before] of referencesOf(entry)) branch[nibble] = before ?? branch[nibble]',
+    caughtBy: ['bug', 'P2'],
+    scenario: 'tries',
+  },
+  {
+    name: 'an undone storage root keeps its reference',
+    file: 'src/store/trie/block-trie.ts',
+    find: "else tx.put('trie', key, before)",
+    replace: "else if (key.length < 20) tx.put('trie', key, before)",
+    caughtBy: ['bug', 'P2'],
+    scenario: 'tries',
+  },
+  {
+    name: 'one block in four does not update existing trie rows',
+    file: 'src/store/trie/block-trie.ts',
+    find: `    ...rowsWithoutHistory(tx),
+    changed:`,
+    replace: `    ...rowsWithoutHistory(tx),
+    put: (key, row) => {
+      if (number % 4 !== 2 || tx.get('trie', key) === undefined) tx.put('trie', key, row)
+    },
+    changed:`,
+    caughtBy: ['bug', 'P2'],
+    scenario: 'tries',
+  },
+  {
+    name: 'deleted trie rows stay in the store',
+    file: 'src/store/trie/block-trie.ts',
+    find: `    ...rowsWithoutHistory(tx),
+    changed:`,
+    replace: `    ...rowsWithoutHistory(tx),
+    remove: () => {},
+    changed:`,
+    caughtBy: ['bug', 'P2', 'P5'],
+    scenario: 'tries',
+  },
+  {
+    name: 'one block in eight writes no trie history',
+    file: 'src/store/trie/block-trie.ts',
+    find: 'layer.write(tx, number)',
+    replace: 'if (number % 8 !== 3) layer.write(tx, number)',
+    caughtBy: ['bug', 'P2'],
+    scenario: 'tries',
+  },
+  {
+    name: 'the trie of an old block is the newest trie',
+    file: 'src/store/trie/proofs.ts',
+    find: 'if (place.number === place.head) return trieReader(tx)',
+    replace: 'if (place.number <= place.head) return trieReader(tx)',
+    caughtBy: ['bug', 'P2'],
+    scenario: 'tries',
+  },
+  {
+    name: 'the trie beside the chain lacks the newest block of its branch',
+    file: 'src/store/branch-snapshot.ts',
+    find: 'return trieOf(below, snapshot.stateAt(from - 1), frames.slice(0, number - from + 1), pace)',
+    replace: 'return trieOf(below, snapshot.stateAt(from - 1), frames.slice(0, number - from), pace)',
+    caughtBy: ['P2', 'bug'],
+    scenario: 'tries',
+  },
+  {
+    name: 'one block more of trie history is pruned than reported',
+    file: 'src/store/history/pruning.ts',
+    find: "'trieChanges', status.historyFrom)",
+    replace: "'trieChanges', status.historyFrom + 1)",
+    caughtBy: ['P2', 'bug'],
+    scenario: 'tries',
+  },
+  {
+    name: 'undoing a block takes its keys from a store without a first state',
+    file: 'src/store/diff-layers/undo-delta.ts',
+    find: 'if (waitingBefore(older, tagged) === undefined) tx.insert(',
+    replace: 'tx.remove(',
+    caughtBy: ['P1', 'bug'],
+    scenario: 'living',
+  },
+  {
+    name: 'the value before a block is taken from the values after it',
+    file: 'src/store/diff-layers/apply-delta.ts',
+    find: 'slotRow({ values: told.slotValues }, i)',
+    replace: 'slotRow(slots, i)',
+    caughtBy: ['P1', 'P5', 'bug'],
+    scenario: 'living',
+  },
+  {
+    name: 'state from before the feed is kept from a block that is not applied here',
+    file: 'src/replica/rpc/state-fetch/keeper.ts',
+    find: `    const proof = await ask('eth_getProof', [address, asked, at])
+      if (proof === undefined) return false
+      const { found, codeHash } = provenAccount(proof, { stateRoot, address, slots: asked })`,
+    replace: `    const proof = await ask('eth_getProof', [address, asked, 'latest'])
+    if (proof === undefined || stateRoot.length === 0) return false
+    const top = keccak256(fromHex((proof as { accountProof: Hex[] }).accountProof[0] as Hex))
+    const { found, codeHash } = provenAccount(proof, { stateRoot: top, address, slots: asked })`,
+    caughtBy: ['P1'],
+    scenario: 'living',
+  },
+  {
+    name: "a call for a client is not pinned to the answer's block",
+    file: 'src/replica/rpc/call/forwarded-request.ts',
+    find: 'return hash === undefined ? quantityText(number) : { blockHash: hash }',
+    replace: "return hash === undefined ? quantityText(number) : 'latest'",
+    caughtBy: ['P1', 'P2'],
+    scenario: 'living',
+  },
+  {
+    name: 'state that was kept for another feed is used',
+    file: 'src/store/base-state/base.ts',
+    find: 'return nameIn(tx) === nameOf(first) ? bind(tx) : bindNothing(tx)',
+    replace: "return nameIn(tx) === '' ? bindNothing(tx) : bind(tx)",
+    caughtBy: ['P1'],
+    scenario: 'living',
+  },
+  {
+    name: 'a store keeps its old state where the feed goes on behind a gap',
+    file: 'src/store/initialise.ts',
+    find: "  emptyTables(kv, 'meta')",
+    replace: '',
+    caughtBy: ['P1', 'P5', 'bug'],
+    scenario: 'living',
+  },
+  {
+    name: 'subscribers hear again of the block where two branches join',
+    file: 'src/rpc/subscriptions/machine/served-move.ts',
+    find: '...added.map(',
+    replace: '...(removed.length > 0 ? [join, ...added] : added).map(',
+    caughtBy: ['P5'],
+    scenario: 'reorgs',
+  },
+  {
+    // Two bugs together: a read at the served head would not find the block. The head hears each status
+    // 30 ms late, which is no bug, and widens the window.
+    name: 'subscribers follow the fastest replica instead of the served head',
+    file: 'src/gateway/gateway.ts',
+    find: 'const events = createChainEvents({ ask: asking(true), clock, log, metrics: eventMetrics }, scope)',
+    replace: `let told = -1, isOpen = false
+      const { take } = head
+      head.take = (input) => clock.after(30, () => take(input))
+      const askFastest = async (body, signal) => {
+        await clock.sleep(1) // the status follows its move
+        const link = links.all('replica').find((link) => link.heard()?.status.head?.position >= told)
+        return (await link?.ask({ head: link.heard().status.head, body, deadlineMs: 1000 }, { signal }))?.answer
+      }
+      const early = createChainEvents({ ask: askFastest, clock, log, metrics: eventMetrics }, scope)
+      const served = (place) => place.position > told && ((told = place.position), early.served(place))
+      const learn = ({ position, change }) => {
+        early.learn({ position, change })
+        if (isOpen) served({ position, head: change.added.at(-1) ?? change.join })
+      }
+      const events = { ...early, served, learn, open: (...of) => ((isOpen = true), early.open(...of)) }`,
+    caughtBy: ['P3'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'subscribers hear of each head twice',
+    file: 'src/rpc/subscriptions/machine/subscriptions.ts',
+    find: 'for (const block of heads)',
+    replace: 'for (const block of [...heads, ...heads.slice(-1)])',
+    caughtBy: ['P5'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'subscribers miss the head that a reorganisation brings',
+    file: 'src/rpc/subscriptions/machine/subscriptions.ts',
+    find: 'for (const block of heads)',
+    replace: 'for (const block of moved.change.removed.length > 0 ? [] : heads)',
+    caughtBy: ['P5'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'subscribers are not told that logs are gone',
+    file: 'src/rpc/subscriptions/machine/served-move.ts',
+    find: 'removed.toReversed()',
+    replace: 'removed.slice(0, 0)',
+    caughtBy: ['P5'],
+    scenario: 'reorgs',
+  },
+  {
+    name: 'subscribers miss the logs of blocks that the served head skipped',
+    file: 'src/rpc/subscriptions/machine/served-move.ts',
+    find: '...added.map(',
+    replace: '...added.slice(-1).map(',
+    caughtBy: ['P5'],
+    scenario: 'reorgs',
+  },
+]

@@ -1,0 +1,61 @@
+/**
+ * Runs seeds in this process. It loads the core, gives each turn its own macrotask, and reports an unhandled
+ * rejection as a bug.
+ */
+import { readFileSync } from 'node:fs'
+import { installCore } from '#wasm/core.ts'
+import type { ScenarioOptions } from '#sim/scenario/options.ts'
+import { type Host, runSeed, type SeedRun } from '#sim/scenario/run-seed.ts'
+import { Killed } from '#sim/world/life.ts'
+
+export type RunOne = (seed: number, options: ScenarioOptions, verbosity: 'short' | 'full') => Promise<SeedRun>
+
+/**
+ * Turns per round of the event loop. Each round polls the system for I/O, which a simulation never has.
+ * Promises settle between any two turns.
+ */
+const TURNS_IN_A_ROW = 64
+
+/** Call it once per process. */
+export function runHere(): RunOne {
+  const host = hostHere()
+  return (seed, options, verbosity) => {
+    // Stack traces of expected faults would take a third of the run time. Only a replay records them.
+    Error.stackTraceLimit = verbosity === 'full' ? 10 : 0
+    return runSeed(seed, options, { host, verbosity })
+  }
+}
+
+/** Call it once per process. */
+export function hostHere(): Host {
+  const wasm = readFileSync(new URL('../../../crates/drover_evm.wasm', import.meta.url))
+  installCore(new WebAssembly.Module(wasm))
+  /**
+   * The first unhandled rejection since the last turn. Rejections in killed processes are expected and
+   * ignored.
+   */
+  let unhandled: { readonly reason: unknown } | undefined
+  process.on('unhandledRejection', (reason) => {
+    if (!(reason instanceof Killed)) unhandled ??= { reason }
+  })
+  /** Gives each turn its own macrotask, so that all promises of the previous turn have settled. */
+  return (turn) => {
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    let isOver = false
+    const next = (): void => {
+      if (isOver) return
+      try {
+        const seen = unhandled
+        unhandled = undefined
+        if (seen !== undefined) throw seen.reason
+        if (turn()) return void setImmediate(next)
+        resolve()
+      } catch (thrown) {
+        reject(thrown)
+      }
+      isOver = true
+    }
+    for (let i = 0; i < TURNS_IN_A_ROW; i++) setImmediate(next)
+    return promise
+  }
+}

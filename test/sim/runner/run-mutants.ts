@@ -1,0 +1,151 @@
+/**
+ * Applies one mutant after another to a copy of the tree, and runs seeds there until one fails. The run fails
+ * if a mutant survives all its seeds or breaks an unexpected promise. Then a checker is blind, or the mutant
+ * has no effect.
+ */
+import { execFile } from 'node:child_process'
+import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { SHARED } from '#test/support/needs.ts'
+import { controlMutants } from './control-mutants.ts'
+import { copyMutants } from './copy-mutants.ts'
+import { type Mutant, mutants, type TestedMutant } from './mutants.ts'
+import { flipMutants } from './flip-mutants.ts'
+import { snapshotMutants } from './snapshot-mutants.ts'
+import { storeMutants } from './store-mutants.ts'
+
+const root = join(import.meta.dirname, '..', '..', '..')
+const COPIED = [
+  'test/e2e/snapshot',
+  'src',
+  'tools',
+  'test/support',
+  'test/conformance',
+  'package.json',
+  'crates/drover_evm.wasm',
+]
+const RUN_MS_MAX = 1_800_000
+
+export interface Chosen {
+  /** A part of the mutant's name; undefined for all mutants. */
+  readonly only: string | undefined
+  /** Number of mutants to skip at the beginning, to split a long run. */
+  readonly skip: number
+}
+
+interface Seeds {
+  readonly from: number
+  readonly seeds: number
+}
+
+/** Returns whether every mutant was caught by an expected promise. */
+export async function runMutants(
+  { only, skip }: Chosen,
+  { jobs, ...seeds }: Seeds & { readonly jobs: number },
+): Promise<boolean> {
+  const chosen = [
+    ...mutants,
+    ...copyMutants,
+    ...controlMutants,
+    ...flipMutants,
+    ...storeMutants,
+    ...snapshotMutants,
+  ]
+    .filter(({ name }) => only === undefined || name.includes(only))
+    .slice(skip)
+  const waiting = [...chosen]
+  let survivors = 0
+  let isStopped = false
+  process.once('SIGINT', () => (isStopped = true)).once('SIGTERM', () => (isStopped = true))
+  const lane = async (): Promise<void> => {
+    const parent = mkdtempSync(join(tmpdir(), 'drover-mutants-'))
+    const folder = join(parent, 'drover')
+    try {
+      symlinkSync(SHARED, join(parent, 'shared'))
+      for (const path of COPIED) cpSync(join(root, path), join(folder, path), { recursive: true })
+      symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'))
+      for (let next = waiting.shift(); next !== undefined && !isStopped; next = waiting.shift()) {
+        const verdict = await judge(next, folder, seeds)
+        // An interrupted run has no verdict.
+        if (isStopped) break
+        console.log(verdict.line)
+        if (!verdict.isCaught) survivors++
+      }
+    } finally {
+      rmSync(parent, { recursive: true, force: true })
+    }
+  }
+  await Promise.all(Array.from({ length: Math.min(jobs, chosen.length) }, lane))
+  console.log(`${chosen.length} mutants, ${survivors} not caught${isStopped ? ', stopped early' : ''}`)
+  return survivors === 0 && !isStopped
+}
+
+interface Verdict {
+  readonly isCaught: boolean
+  readonly line: string
+}
+
+async function judge(mutant: Mutant | TestedMutant, folder: string, seeds: Seeds): Promise<Verdict> {
+  const file = join(folder, mutant.file)
+  const whole = readFileSync(join(root, mutant.file), 'utf8')
+  if (whole.split(mutant.find).length !== 2) {
+    return {
+      isCaught: false,
+      line: `STALE     ${mutant.name}: its text does not occur exactly once in ${mutant.file}`,
+    }
+  }
+  writeFileSync(
+    file,
+    whole.replace(mutant.find, () => mutant.replace),
+  )
+  const verdict = await ('test' in mutant ? byTest(mutant, folder) : bySeeds(mutant, folder, seeds))
+  writeFileSync(file, whole)
+  return verdict
+}
+
+async function byTest({ name, test: [file, words] }: TestedMutant, folder: string): Promise<Verdict> {
+  const { stdout } = await run(folder, [
+    '--test',
+    '--test-reporter=tap',
+    `--test-name-pattern=${words}`,
+    file,
+  ])
+  const missing = /# SKIP (.*)/.exec(stdout)?.[1]
+  if (missing !== undefined) return { isCaught: false, line: `NOT RUN   ${name}: ${missing}` }
+  // A mutant that does not even load fails under the name of the file.
+  const failed = new RegExp(`^not ok \\d+ - (.*${words}.*)`, 'm').exec(stdout)?.[1]
+  return {
+    isCaught: failed !== undefined,
+    line: failed ? `caught    ${name}: ${failed}` : `SURVIVED  ${name}`,
+  }
+}
+
+async function bySeeds(mutant: Mutant, folder: string, { from, ...asked }: Seeds): Promise<Verdict> {
+  const seeds = Math.max(asked.seeds, mutant.seedsMin ?? 0)
+  const startedMs = performance.now()
+  const args = ['--from', String(from), '--seeds', String(seeds), '--scenario', mutant.scenario]
+  const { stdout, stderr } = await run(folder, ['tools/sim.ts', ...args, '--until-failure'])
+  const [, promised, what = ''] = /VIOLATION {2}(\w+): (.*)/.exec(stdout) ?? []
+  const seed = /seed (\d+) failed/.exec(stdout)?.[1]
+  const seconds = ((performance.now() - startedMs) / 1_000).toFixed(0)
+  if (promised === undefined || seed === undefined) {
+    const line = `SURVIVED  ${mutant.name} (${seeds} seeds of ${mutant.scenario}, ${seconds} s) ${stderr.slice(0, 300)}`
+    return { isCaught: false, line }
+  }
+  const isCaught = mutant.caughtBy.includes(promised)
+  const line = `${isCaught ? 'caught  ' : 'MISTAKEN'}  ${mutant.name}: ${promised} on seed ${seed} of ${mutant.scenario} (${seconds} s): ${what.slice(0, 140)}`
+  return { isCaught, line }
+}
+
+/** Returns the output, whatever the exit code. */
+function run(folder: string, args: readonly string[]): Promise<{ stdout: string; stderr: string }> {
+  const { promise, resolve } = Promise.withResolvers<{ stdout: string; stderr: string }>()
+  execFile(
+    process.execPath,
+    args,
+    { cwd: folder, timeout: RUN_MS_MAX, maxBuffer: 64 * 1024 * 1024 },
+    (_failed, stdout, stderr) => resolve({ stdout, stderr }),
+  )
+  return promise
+}

@@ -1,0 +1,79 @@
+/**
+ * `npm run sim -- --scenario control` and `flip`: seeds of one subject, in each of its worlds or in one (`control-etcd`).
+ * `flip-search` has no chance in it: its seeds are the numbers of the exhaustive searches.
+ */
+import { fork } from 'node:child_process'
+import { once } from 'node:events'
+import { CONTROL_WORLDS } from '#sim/control/run-seed.ts'
+import { search, SEARCHES } from '#sim/head-switch/explore.ts'
+import { FLIP_WORLDS } from '#sim/head-switch/worlds.ts'
+import type { Host } from '#sim/scenario/run-seed.ts'
+import { createWorld, type World } from '#sim/world/world.ts'
+import { refuse } from '#tools/flags.ts'
+import { hostHere } from './run-here.ts'
+
+const TRACE_LINES = 30
+const PROGRESS_SEEDS = 500
+
+type Play = (world: World, host: Host) => Promise<Readonly<Record<string, number>>>
+
+/** Stops at the first failure. Returns whether all seeds were clean. */
+export async function runWorlds(
+  scenario: string,
+  { from, seeds, verbosity }: { from: number; seeds: number; verbosity: 'short' | 'full' },
+): Promise<boolean> {
+  if (scenario === 'flip-search') return SEARCHES.slice(from - 1, from - 1 + seeds).every(runSearch)
+  const subject = scenario.startsWith('flip') ? 'flip' : 'control'
+  const worlds: Record<string, Play> = subject === 'flip' ? FLIP_WORLDS : CONTROL_WORLDS
+  const all = Object.keys(worlds)
+  const names = all.filter((name) => scenario === subject || scenario === `${subject}-${name}`)
+  if (names.length === 0)
+    refuse('sim', `--scenario is one of ${[subject, ...all].join(`, ${subject}-`)}, not ${scenario}`)
+  const host = hostHere()
+  const sums = new Map(names.map((name) => [name, new Map<string, number>()]))
+  Error.stackTraceLimit = verbosity === 'full' ? 10 : 0
+  for (let seed = from; seed < from + seeds; seed++) {
+    for (const [name, sum] of sums) {
+      const world = createWorld(seed, verbosity)
+      const counts = await worlds[name]?.(world, host).catch((thrown: unknown) =>
+        world.violate('bug', thrown instanceof Error ? String(thrown.stack) : String(thrown)),
+      )
+      for (const [what, count] of Object.entries(counts ?? {})) sum.set(what, (sum.get(what) ?? 0) + count)
+      if (verbosity === 'full') console.log(world.trace.lines().join('\n'))
+      if (world.violation() === undefined) continue
+      if (verbosity === 'short') console.log(world.trace.lines().slice(-TRACE_LINES).join('\n'))
+      console.log(`seed ${seed} failed: npm run sim -- --scenario ${subject}-${name} --seed ${seed}`)
+      return false
+    }
+    if (seed % PROGRESS_SEEDS === 0) console.log(`clean up to seed ${seed}`)
+  }
+  for (const [name, sum] of sums)
+    console.log(`${name}: ${[...sum].map(([what, count]) => `${count} ${what}`).join(', ')}`)
+  const { user, system } = process.cpuUsage()
+  console.log(`${seeds} seeds of ${scenario} are clean (${Math.round((user + system) / 1e6)} s of CPU)`)
+  return true
+}
+
+/** Gives each of several processes a range of the seeds. Each prints its own result. */
+export async function runWorldsApart(
+  scenario: string,
+  { from, seeds, jobs }: { from: number; seeds: number; jobs: number },
+): Promise<boolean> {
+  const each = Math.ceil(seeds / jobs)
+  const ends = Array.from({ length: Math.ceil(seeds / each) }, (_, job) => {
+    const range = [`--from=${from + job * each}`, `--seeds=${Math.min(each, seeds - job * each)}`]
+    return once(
+      fork(new URL('../../../tools/sim.ts', import.meta.url), [`--scenario=${scenario}`, ...range]),
+      'exit',
+    )
+  })
+  return (await Promise.all(ends)).every(([code]) => code === 0)
+}
+
+function runSearch([name, bounds]: (typeof SEARCHES)[number]): boolean {
+  const world = createWorld(0, 'short')
+  const { states } = search(world, bounds)
+  const isClean = world.violation() === undefined
+  console.log(isClean ? `${name}: all ${states} states are clean` : [name, ...world.trace.lines()].join('\n'))
+  return isClean
+}

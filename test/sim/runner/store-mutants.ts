@@ -1,0 +1,178 @@
+/** Deliberate bugs in waiting blocks and sorted runs. The rules are those of src/store/diff-layers/README.md. */
+import type { TestedMutant } from './mutants.ts'
+
+const TESTS = 'src/store/diff-layers/waiting.test.ts'
+const WHOLE = [TESTS, 'with a whole state'] as const
+const BASE = [TESTS, 'with a base'] as const
+const TRIE = [TESTS, 'with a trie'] as const
+
+export const storeMutants: readonly TestedMutant[] = [
+  {
+    name: 'store: rule 1: only the last step writes history',
+    file: 'src/store/diff-layers/merge.ts',
+    find: '  addToRun(tx,',
+    replace: '  if (change === undefined) addToRun(tx,',
+    test: WHOLE,
+  },
+  {
+    name: 'store: rule 2: blocks stop waiting after the first step',
+    file: 'src/store/diff-layers/merge.ts',
+    find: 'merge: change && { to, next: change.key } }\n  if (change === undefined) for',
+    replace: 'merge: undefined }\n  for',
+    test: WHOLE,
+  },
+  {
+    name: 'store: rule 3: the tables are taken for whole during a merge',
+    file: 'src/store/flat-state.ts',
+    find: 'status.waiting.merge?.to ?? mergedTo(status)',
+    replace: 'mergedTo(status)',
+    test: WHOLE,
+  },
+  {
+    name: 'store: rule 4: a view takes the waiting blocks of another snapshot',
+    file: 'src/store/diff-layers/waiting.ts',
+    find: 'offset === 0 && known.length === blocks',
+    replace: 'known.length === blocks',
+    test: WHOLE,
+  },
+  {
+    name: 'store: rule 5: a block is dropped from under its merge',
+    file: 'src/store/diff-layers/undo-delta.ts',
+    find: 'if (status.waiting.merge?.to === number) mergeAll(tx, status, how)',
+    replace: '',
+    test: WHOLE,
+  },
+  {
+    name: 'store: rule 6: waiting blocks are pruned',
+    file: 'src/store/history/pruning.ts',
+    find: 'Math.min(status.historyFrom, mergedTo(status))',
+    replace: 'status.historyFrom',
+    test: WHOLE,
+  },
+  {
+    name: 'store: rule 7: a cleared storage keeps its waiting slots',
+    file: 'src/store/diff-layers/apply-delta.ts',
+    find: 'how.cache.at(tx, status)',
+    replace: '[]',
+    test: WHOLE,
+  },
+  {
+    name: 'store: rule 8: any number of blocks may wait',
+    file: 'src/store/diff-layers/merge.ts',
+    find: 'waiting.blocks >= blocksMax || ',
+    replace: '',
+    test: [TESTS, 'bounded'],
+  },
+  {
+    name: 'store: rule 8: any number of changes may wait',
+    file: 'src/store/diff-layers/merge.ts',
+    find: ' || waiting.changes + changes > changesMax',
+    replace: '',
+    test: [TESTS, 'bounded'],
+  },
+  {
+    name: 'store: rule 9: a step merges the whole run',
+    file: 'src/store/diff-layers/merge.ts',
+    find: ' && history.all.length < changesMax',
+    replace: '',
+    test: [TESTS, 'idle step'],
+  },
+  {
+    name: 'store: rule 10: a failed block stays in memory',
+    file: 'src/store/open-store.ts',
+    find: 'cache.forget()',
+    replace: '',
+    test: TRIE,
+  },
+  {
+    name: 'store: rule 11: a filter forgets a key',
+    file: 'src/store/diff-layers/waiting-block.ts',
+    find: '(filter[word] as number) | bitsOf(hash)',
+    replace: 'bitsOf(hash)',
+    test: WHOLE,
+  },
+  {
+    name: 'store: rule 11: a reader keeps an undone block',
+    file: 'src/store/diff-layers/waiting.ts',
+    find: 'block.isIn(tx)',
+    replace: 'true',
+    test: WHOLE,
+  },
+  {
+    name: 'store: rule 12: catching up writes under waiting blocks',
+    file: 'src/store/bulk/bulk-apply.ts',
+    find: 'if (last === head) settle(kv, how)',
+    replace: '',
+    test: WHOLE,
+  },
+  {
+    name: 'store: rule 12: the trie reads the tables alone',
+    file: 'src/store/writer.ts',
+    find: 'cache.at(tx, status)',
+    replace: '[]',
+    test: TRIE,
+  },
+  {
+    name: 'store: rule 12: another replica does not get waiting keys',
+    file: 'src/store/base-state/overlay.ts',
+    find: ', ...waitingKeys(waiting, from, rowsMax + 1)',
+    replace: '',
+    test: BASE,
+  },
+  {
+    name: 'store: rule 12: a list of slots lacks waiting ones',
+    file: 'src/store/history/next-slot.ts',
+    find: 'slotIn(waitingKeys(place.waiting, tagged, 1)[0]),',
+    replace: '',
+    test: WHOLE,
+  },
+  {
+    name: 'store: the base is asked for a key that a later block changed',
+    file: 'src/store/flat-state.ts',
+    find: 'waitingBefore(waiting, probe.tagged)',
+    replace: 'undefined',
+    test: BASE,
+  },
+  {
+    name: 'store: a merge writes no tombstone',
+    file: 'src/store/diff-layers/merge.ts',
+    find: 'value.length === 0 && !hasHoles',
+    replace: 'value.length === 0',
+    test: BASE,
+  },
+  {
+    name: 'store: undo keeps a value of an older waiting block',
+    file: 'src/store/diff-layers/undo-delta.ts',
+    find: 'if (waitingBefore(older, tagged) === undefined) ',
+    replace: '',
+    test: BASE,
+  },
+  {
+    name: 'store: a stretch is pruned one block early',
+    file: 'src/store/bulk/stretches.ts',
+    find: 'stretchOf(block + 1, level)',
+    replace: 'stretchOf(block + 2, level)',
+    test: WHOLE,
+  },
+  {
+    name: 'store: later changes of a key move before earlier ones',
+    file: 'src/store/history/runs.ts',
+    find: 'cut: row && rows.at(-1)?.entries.at(-1)',
+    replace: 'cut: undefined',
+    test: ['src/store/bulk/stretches.test.ts', 'every step'],
+  },
+  {
+    name: 'store: an undone block stays in a wide run of the index',
+    file: 'src/store/log-index/log-postings.ts',
+    find: 'of RUN_BLOCKS.keys()',
+    replace: 'of [0, 1]',
+    test: ['src/store/log-index/log-postings.test.ts', 'exactly'],
+  },
+  {
+    name: 'store: the index of schema 6 is not read',
+    file: 'src/store/log-index/posting-runs.ts',
+    find: 'hasOldRows(tx, from) ? [oldRunOf(from)] : []',
+    replace: '[]',
+    test: ['src/store/old-stores.test.ts', 'goes on'],
+  },
+]

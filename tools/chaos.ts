@@ -1,0 +1,82 @@
+/**
+ * `npm run test:chaos -- PART [--quick] [--flag value …]`: runs test/chaos/PART.chaos.ts, or all parts. Each part
+ * prints a line with its verdict and a line of JSON with its counts. The exit code is 1 if a check failed. A
+ * part that needs a missing program is skipped with a message. If no part ran, the exit code is 3.
+ */
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Fire, FireReport } from '#test/chaos/chaos.ts'
+import { partFlags } from './flags.ts'
+import { startProcessesFromBundle } from './release/bundle.ts'
+
+/** Maximum number of violations to print. */
+const SHOWN_MAX = 20
+
+const dir = join(import.meta.dirname, '..', 'test', 'chaos')
+const names = readdirSync(dir).flatMap((file) => (file.endsWith('.chaos.ts') ? [file.slice(0, -9)] : []))
+
+const [part, ...words] = process.argv.slice(2)
+if (part === undefined || (part !== 'all' && !names.includes(part))) {
+  console.error(
+    `usage: npm run test:chaos -- PART [--quick] [--help] [--flag value …]; PART is all, or one of: ${names.join(', ')}`,
+  )
+  process.exit(2)
+}
+
+const load = async (name: string): Promise<Fire> =>
+  ((await import(join(dir, `${name}.chaos.ts`))) as { fire: Fire }).fire
+// Flags belong to single parts, so `all` has none.
+const known = { names: part === 'all' ? [] : (await load(part)).flags, switches: ['quick'] } as const
+const { switches, flags } = partFlags(`test:chaos ${part}`, known, words)
+const parts: Fire[] = []
+for (const name of part === 'all' ? names : [part]) parts.push(await load(name))
+for (const fire of parts) fire.checkFlags?.({ quick: switches.has('quick'), flags })
+
+// Exit normally on a signal, so that started processes end too.
+for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
+
+await startProcessesFromBundle()
+let held = true
+let hasRun = false
+for (const fire of parts) {
+  const { name } = fire
+  const missing = fire.missing?.(flags)
+  if (missing !== undefined) {
+    console.log(`chaos ${name}: not run, ${missing}`)
+    console.log(JSON.stringify({ chaos: name, ran: false, missing: [missing] }))
+    continue
+  }
+  console.error(`${name}: ${fire.summary}`)
+  const started = performance.now()
+  const report = await fire.run({
+    quick: switches.has('quick'),
+    flags,
+    say: (line) => console.error(`  ${line}`),
+  })
+  print(name, report, (performance.now() - started) / 1_000)
+  hasRun = true
+  held &&= report.violations.length === 0
+}
+process.exit(!hasRun ? 3 : held ? 0 : 1)
+
+function print(
+  name: string,
+  { verdict, violations, counts, missing = [] }: FireReport,
+  seconds: number,
+): void {
+  for (const violation of violations.slice(0, SHOWN_MAX)) console.log(`  violated: ${violation}`)
+  for (const one of missing) console.log(`  missing here: ${one}`)
+  const outcome = violations.length === 0 ? 'held' : `FAILED (${violations.length} violations)`
+  console.log(`chaos ${name}: ${outcome}: ${verdict} (${Math.round(seconds)} s)`)
+  const shown = violations.slice(0, SHOWN_MAX)
+  console.log(
+    JSON.stringify({
+      chaos: name,
+      ran: true,
+      ok: violations.length === 0,
+      counts,
+      missing,
+      violations: shown,
+    }),
+  )
+}

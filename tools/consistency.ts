@@ -1,0 +1,123 @@
+/**
+ * `npm run consistency`: many clients ask over HTTP and WebSockets, and every answer is judged (docs/gateways.md).
+ *   without --url           starts a cluster with three gateways, kills their coordinator, and then plants violations
+ *   --control ADDRESSES     an empty control store for that cluster, such as etcd://127.0.0.1:2379/history
+ *   --url A,B [--ws C,D]    any endpoints, asked in turn; --ws '' for HTTP alone
+ *   --reference URL         the node that knows the truth (default: the first endpoint)
+ *   --record FILE           writes the history, a JSON entry a line; --file FILE judges such a history
+ */
+import { openSync, writeSync } from 'node:fs'
+import { open } from 'node:fs/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
+import { messageOf } from '#lib/fault.ts'
+import { startFront } from '#test/e2e/cluster/front.ts'
+import { openRig, rigNeeds } from '#test/e2e/cluster/rig.ts'
+import { CHANGING_ACCOUNT, openGethRig } from '#test/e2e/cluster/geth-rig.ts'
+import { needs } from '#test/support/needs.ts'
+import { waitFor } from '#test/support/wait.ts'
+import { readFlags, refuse, wholeFlag } from './flags.ts'
+import { type Entry, HistoryChecker, type Verdict } from '#test/consistency/checker.ts'
+import { Clients } from '#test/consistency/clients.ts'
+import { tryPlants } from '#test/consistency/planted.ts'
+import { startProcessesFromBundle } from './release/bundle.ts'
+
+const TOOL = 'consistency'
+/** Violations are planted in this many leading entries, and in the reference node's answers. */
+const PLANTED_ENTRIES_MAX = 20_000
+
+const BLOCKS_AFTER_KILL = 8
+
+const flags = readFlags(TOOL, {
+  control: { type: 'string' },
+  url: { type: 'string' },
+  ws: { type: 'string' },
+  reference: { type: 'string' },
+  account: { type: 'string', default: DEV_ACCOUNTS[1] },
+  clients: { type: 'string', default: '64' },
+  seconds: { type: 'string', default: '10' },
+  record: { type: 'string' },
+  file: { type: 'string' },
+})
+const runMs = 1_000 * wholeFlag(flags, 'seconds', 10)
+const file = flags.record === undefined ? undefined : openSync(flags.record, 'w')
+const kept: Entry[] = []
+const common = {
+  clients: wholeFlag(flags, 'clients', 64),
+  account: flags.account,
+  record(entry: Entry): void {
+    if (kept.length < PLANTED_ENTRIES_MAX || entry.kind === 'truth') kept.push(entry)
+    if (file !== undefined) writeSync(file, `${JSON.stringify(entry)}\n`)
+  },
+}
+
+const { counts, violations } = await (flags.file
+  ? ofFile(flags.file)
+  : flags.url
+    ? ofEndpoints(flags.url)
+    : ofOwnCluster())
+const wrong = counts.answers === 0 ? ['no request was answered'] : violations
+for (const line of wrong) console.log(`violated: ${line}`)
+console.log(JSON.stringify({ ok: wrong.length === 0, ...counts }))
+process.exit(wrong.length === 0 ? 0 : 1)
+
+async function ofFile(path: string): Promise<Verdict> {
+  const checker = new HistoryChecker()
+  try {
+    for await (const line of (await open(path)).readLines()) checker.take(JSON.parse(line) as Entry)
+  } catch (thrown) {
+    refuse(TOOL, `${path} is no history from --record: ${messageOf(thrown)}`)
+  }
+  return checker.verdict()
+}
+
+async function ofEndpoints(list: string): Promise<Verdict> {
+  const urls = list.split(',')
+  if (urls.some((url) => URL.parse(url)?.protocol !== 'http:')) refuse(TOOL, '--url takes http://HOST:PORT,…')
+  const webSocketUrls = flags.ws?.split(',').filter(Boolean)
+  const clients = new Clients({
+    ...common,
+    urls,
+    webSocketUrls,
+    reference: flags.reference ?? (urls[0] as string),
+  })
+  await sleep(runMs)
+  return clients.stop()
+}
+
+async function ofOwnCluster(): Promise<Verdict> {
+  const { skip } = rigNeeds()
+  if (skip !== undefined) refuse(TOOL, `${skip}. Name endpoints with --url`)
+  await startProcessesFromBundle()
+  await using ends = new AsyncDisposableStack()
+  const hasGeth = needs('geth').skip === undefined
+  if (!hasGeth)
+    console.log(
+      'anvil is the reference, and is now and then wrong while it mines. `npm run setup:peers` brings geth',
+    )
+  const rig = hasGeth
+    ? await openGethRig({ blockTimeMs: 250 }, ends)
+    : ends.adopt(await openRig({ blockTimeMs: 250 }), (one) => one.close())
+  const front = ends.use(await startFront([rig.cluster], { store: flags.control }))
+  const clients = new Clients({
+    ...common,
+    ...(hasGeth && { account: CHANGING_ACCOUNT }),
+    urls: front.urls,
+    reference: rig.reference.http,
+  })
+  await sleep(runMs / 2)
+  await (await front.coordinator()).kill('SIGKILL')
+  console.log('the coordinator is killed: requests to its address fail from now on')
+  const wanted = (clients.checker.head()?.number ?? 0) + BLOCKS_AFTER_KILL
+  await sleep(runMs / 2)
+  await waitFor(
+    'new blocks after the kill',
+    60_000,
+    () => (clients.checker.head()?.number ?? 0) >= wanted || undefined,
+  )
+  const verdict = await clients.stop()
+  const plants = tryPlants(kept)
+  for (const { name, isFound } of plants) console.log(`planted ${name}: ${isFound ? 'found' : 'MISSED'}`)
+  const missed = plants.flatMap(({ name, isFound }) => (isFound ? [] : `the checker overlooks ${name}`))
+  return { ...verdict, violations: [...verdict.violations, ...missed] }
+}

@@ -1,0 +1,46 @@
+/**
+ * `npm run sim -- overlay`: the overlay's production machines in large worlds (docs/gossip.md).
+ *   --study NAME   graph, crash, trees, admission or knee
+ *   --seeds N      of `graph`: N seeds from --seed on
+ *   --json         a line of JSON for each row, in place of a table
+ *   --plot FILE    of `crash` and `admission`: writes the plot as SVG
+ */
+import { writeFileSync } from 'node:fs'
+import { readFlags, refuse, wholeFlag, wordFlag } from '#tools/flags.ts'
+import { svgOf } from './plot.ts'
+import { type Row, STUDIES } from './studies.ts'
+
+/** Fewer leave no survivor in the largest crash. */
+const NODES_MIN = 20
+
+export function runOverlay(args: readonly string[]): void {
+  const text = { type: 'string' } as const
+  const flags = readFlags(
+    'sim overlay',
+    { study: text, nodes: text, seed: text, seeds: text, plot: text, json: { type: 'boolean' } },
+    args,
+  )
+  const study = STUDIES[wordFlag(flags, 'study', Object.keys(STUDIES) as (keyof typeof STUDIES)[]) ?? 'graph']
+  if (flags.seeds !== undefined && study !== STUDIES.graph) refuse('--seeds', 'this study runs one --seed')
+  const { rows, plot } = study.run({
+    nodes: wholeFlag(flags, 'nodes', study.nodes, NODES_MIN),
+    seed: wholeFlag(flags, 'seed', 1, 0),
+    seeds: wholeFlag(flags, 'seeds', 1),
+  })
+  const lines = flags.json
+    ? rows.map((row) => JSON.stringify(row, (_, value) => rounded(value)))
+    : tableOf(rows)
+  console.log(lines.join('\n'))
+  if (flags.plot !== undefined)
+    writeFileSync(flags.plot, svgOf(plot ?? refuse('--plot', 'this study has none')))
+}
+
+function tableOf(rows: readonly Row[]): string[] {
+  const names = Object.keys(rows[0] ?? {})
+  const cells = rows.map((row) => names.map((name) => rounded(row[name] ?? '')))
+  return [names, names.map(() => '---'), ...cells].map((line) => `| ${line.join(' | ')} |`)
+}
+
+function rounded(value: unknown): unknown {
+  return typeof value === 'number' && !Number.isInteger(value) ? Number(value.toPrecision(4)) : value
+}

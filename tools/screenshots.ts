@@ -1,0 +1,39 @@
+/**
+ * `node tools/screenshots.ts URL FOLDER [NAME:WIDTH:light|dark …]`: pictures of a running dashboard. Look at them after a change of the page:
+ * no test sees what is ugly.
+ */
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { startBrowser } from '#test/support/browser.ts'
+import { waitFor } from '#test/support/wait.ts'
+
+const ALL = ['wide-light:1280:light', 'wide-dark:1280:dark', 'phone-light:390:light', 'phone-dark:390:dark']
+const DRAWN_MS = 60_000
+/** Rates need two readings after the page has opened. */
+const SETTLE_MS = 3_500
+
+const [url = 'http://127.0.0.1:8700', folder = 'pictures', ...wanted] = process.argv.slice(2)
+mkdirSync(folder, { recursive: true })
+const browser = await startBrowser()
+try {
+  for (const view of wanted.length > 0 ? wanted : ALL) {
+    const [name, width, scheme] = view.split(':')
+    const page = await browser.open(url, {
+      width: Number(width),
+      motion: 'reduce',
+      scheme: scheme === 'dark' ? 'dark' : 'light',
+    })
+    await waitFor('the page to be drawn', DRAWN_MS, async () =>
+      (await page.evaluate(`document.querySelector('#verdict h1') !== null`)) ? true : undefined,
+    )
+    await sleep(SETTLE_MS)
+    const file = join(folder, `${name}.png`)
+    writeFileSync(file, await page.picture())
+    console.log(file)
+    for (const error of page.errors) console.error(error)
+    await page.close()
+  }
+} finally {
+  await browser.close()
+}
