@@ -21,14 +21,10 @@ test('a caller that reads nothing gets statuses up to a limit, and is then cut o
     queuedBytes: () => queuedBytes,
     close: () => (isClosed = true),
   }
-  const caller = createLinkCaller(
-    connection,
-    { name: 'g', version: 6 },
-    {
-      ...{ clock, transport: createMemoryTransport(clock), random: createPrng(1), log: silent },
-      ...{ status: () => undefined, onChange: () => () => {}, isDraining: () => false, ended() {} },
-    },
-  )
+  const caller = createLinkCaller(connection, 'g', {
+    ...{ clock, transport: createMemoryTransport(clock), random: createPrng(1), log: silent },
+    ...{ status: () => undefined, onChange: () => () => {}, isDraining: () => false, ended() {} },
+  })
   const status = new Uint8Array(100_000)
   for (let i = 0; i < 1_000 && !isClosed; i++) caller.status(status)
   assert.equal(isClosed, true)
@@ -45,15 +41,11 @@ test('a request is refused as overloaded while its link runs the most requests t
     onMessage: (handler) => void (receive = handler),
     send: (...parts) => void told.push(decodeToCaller(concatBytes(...parts))),
   }
-  const caller = createLinkCaller(
-    connection,
-    { name: 'g', version: 6 },
-    {
-      ...{ clock, transport: createMemoryTransport(clock), random: createPrng(1), log: silent },
-      ...{ status: () => undefined, onChange: () => () => {}, isDraining: () => false, ended() {} },
-      forward: () => new Promise<never>(() => {}),
-    },
-  )
+  const caller = createLinkCaller(connection, 'g', {
+    ...{ clock, transport: createMemoryTransport(clock), random: createPrng(1), log: silent },
+    ...{ status: () => undefined, onChange: () => () => {}, isDraining: () => false, ended() {} },
+    forward: () => new Promise<never>(() => {}),
+  })
   const max = portLimits.linkRequestsMax.value
   for (let id = 1; id <= max + 1; id++)
     receive(encodeToPort({ kind: 'request', id, head: undefined, deadlineMs: 1_000, body: utf8('{}') }))

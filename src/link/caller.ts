@@ -31,8 +31,6 @@ const UNREAD_BYTES_MAX = portLimits.linkUnreadBytesMax.value
 const PENDING_UNREAD_BYTES_MAX = portLimits.linkPendingUnreadBytesMax.value
 
 export interface LinkCaller {
-  /** Of the link's messages, as the handshake has chosen it. */
-  readonly version: number
   inFlight(): number
   /** Nothing runs, and no answer waits to leave. */
   isIdle(): boolean
@@ -46,11 +44,7 @@ type CallerParts = LinkPortParts & {
 }
 
 /** @param name of the caller, for the log */
-export function createLinkCaller(
-  connection: Connection,
-  { name, version }: { readonly name: string; readonly version: number },
-  parts: CallerParts,
-): LinkCaller {
+export function createLinkCaller(connection: Connection, name: string, parts: CallerParts): LinkCaller {
   const { clock, log } = parts
   const running = new Map<number, LinkWork<unknown>>()
   const outbox = createOutbox(connection, clock)
@@ -171,7 +165,6 @@ export function createLinkCaller(
     }
   }, 'lent')
   return {
-    version,
     inFlight: () => running.size,
     isIdle: () => running.size === 0 && outbox.answers() === 0,
     status(message) {

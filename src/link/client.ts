@@ -75,7 +75,7 @@ function begin(
   parts: LinkParts,
 ): Link {
   const ended = Promise.withResolvers<unknown>()
-  const requests = createRequests(connection, { ...parts, version: host.version })
+  const requests = createRequests(connection, parts)
   let heard: ReturnType<Link['heard']>
   const link: Link = {
     ...place,
@@ -94,7 +94,7 @@ function begin(
     ended.resolve(cause)
   })
   connection.onMessage((bytes) => {
-    const message = decodeToCaller(bytes, host.version)
+    const message = decodeToCaller(bytes)
     if (message.kind === 'status' || message.kind === 'masterStatus') {
       heard = { status: message, atMs: parts.clock.nowMs() }
       parts.onStatus(link, message)

@@ -22,7 +22,7 @@ test('a body that does not fit into a message is refused, and the link goes on',
       sentBytes.push(bytes)
     },
   }
-  const parts = { clock: createVirtualClock(), chunks: createChunks(65_536, 1), version: 7 }
+  const parts = { clock: createVirtualClock(), chunks: createChunks(65_536, 1) }
   const requests = createRequests(connection, parts)
   const ask = (bytes: number) =>
     requests.ask({ body: new Uint8Array(bytes), deadlineMs: 1_000 }, new AbortController())
@@ -34,7 +34,7 @@ test('a body that does not fit into a message is refused, and the link goes on',
 
 test('requests that end in the middle of their answers leave no bytes behind', async () => {
   const clock = createVirtualClock()
-  const requests = createRequests(idle, { clock, chunks: createChunks(65_536, 16), version: 7 })
+  const requests = createRequests(idle, { clock, chunks: createChunks(65_536, 16) })
   const bytes = new Uint8Array(PIECE_BYTES_MAX)
   for (let id = 0; id <= COLLECTED_BYTES_MAX / bytes.length; id++) {
     const outcome = requests.ask({ body: new Uint8Array(1), deadlineMs: 10 }, new AbortController())
@@ -45,7 +45,7 @@ test('requests that end in the middle of their answers leave no bytes behind', a
 })
 
 test('the read for all subscribers goes on while memory is short', () => {
-  const parts = { clock: createVirtualClock(), chunks: createChunks(65_536, 16), version: 7 }
+  const parts = { clock: createVirtualClock(), chunks: createChunks(65_536, 16) }
   const requests = createRequests(idle, { ...parts, memory: { isShort: () => true } })
   const { signal } = new AbortController()
   void requests.ask({ body: new Uint8Array(1), deadlineMs: 10 }, { signal, isShared: true })
@@ -59,7 +59,7 @@ test('while memory is short, a long answer is dropped and its sender is told', a
   const requests = createRequests(
     { ...idle, send: (...parts) => void sent.push(...parts) },
     {
-      ...{ clock: createVirtualClock(), chunks: createChunks(65_536, 16), version: 7 },
+      ...{ clock: createVirtualClock(), chunks: createChunks(65_536, 16) },
       memory: { isShort: (bytes) => wanted.push(bytes) > 1 },
     },
   )

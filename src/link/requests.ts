@@ -21,8 +21,6 @@ const WINDOW_BYTES = portLimits.linkWindowBytesMax.value
 /** A body may grow when it is written again for a master. The rest of a message is short. */
 const BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 65_536
 const IDS = 4_294_967_296
-/** Earlier versions of the link refuse a request that names its client. */
-const VERSION_OF_CLIENTS = 7
 /** After this long we check whether the asker still waits. */
 export const PATIENCE_MS = 20
 
@@ -89,10 +87,7 @@ export interface RequestParts {
 }
 
 /** The requests under way on one stream. */
-export function createRequests(
-  connection: Connection,
-  { clock, chunks, memory, version }: RequestParts & { readonly version: number },
-) {
+export function createRequests(connection: Connection, { clock, chunks, memory }: RequestParts) {
   const waiting = new TransientMap<number, Waiting>()
   const collector = createAnswerCollector(chunks)
   const streams = createIncomingStreams(connection, { clock, chunks })
@@ -145,8 +140,7 @@ export function createRequests(
     waiting.set(id, { settle: resolve, asker, endsMs, dueMs, onSlow, takesStream, gone: undefined })
     deadlines.expect(dueMs)
     const deadlineMs = Math.ceil(request.deadlineMs)
-    const { traceparent } = asker
-    const client = version < VERSION_OF_CLIENTS ? undefined : asker.client
+    const { traceparent, client } = asker
     connection.send(encodeToPort({ kind: 'request', id, head, body, deadlineMs, traceparent, client }, memo))
     return promise
   }

@@ -50,11 +50,9 @@ export async function openLinkPort(options: LinkPortOptions, parts: LinkPortPart
     if (facts === undefined) return
     const phase = draining === undefined ? {} : { phase: 'draining' as const }
     const status = { ...facts, ...phase, inFlight: inFlight() }
-    const messages = new Map<number, Uint8Array>()
+    const message = encodeToCaller(status)
     for (const caller of callers) {
       if (!toOperators && operators.has(caller)) continue
-      const message = messages.get(caller.version) ?? encodeToCaller(status, caller.version)
-      messages.set(caller.version, message)
       caller.status(message)
     }
   }
@@ -72,22 +70,18 @@ export async function openLinkPort(options: LinkPortOptions, parts: LinkPortPart
     connection.onLost(() => exchanges.delete(connection))
     serveExchange(connection, parts.state)
   }
-  const take = (connection: Connection, { name, role, version, door }: Caller): void => {
+  const take = (connection: Connection, { name, role, door }: Caller): void => {
     if (door === 'state') return giveState(connection)
     if (callers.size >= LINKS_MAX) {
       parts.log.warn('a link was refused: there are too many', { caller: name, max: LINKS_MAX })
       connection.close()
       return
     }
-    const caller = createLinkCaller(
-      connection,
-      { name, version },
-      {
-        ...parts,
-        isDraining: () => draining !== undefined,
-        ended: () => callers.delete(caller),
-      },
-    )
+    const caller = createLinkCaller(connection, name, {
+      ...parts,
+      isDraining: () => draining !== undefined,
+      ended: () => callers.delete(caller),
+    })
     callers.add(caller)
     if (role === 'operator') operators.add(caller)
     pushStatus()

@@ -12,24 +12,24 @@ export interface Versions {
 /** The newest version of each format. The rolling upgrade test raises these numbers in a copy of the source. */
 const NEWEST = {
   handshake: 1,
-  link: 7,
+  link: 1,
   state: 1,
   control: 1,
   overlay: 1,
   flip: 1,
-  feedHost: 2,
+  feedHost: 1,
   feedRecord: 2,
 }
 
 /** The first version that any release still speaks. Earlier ones had greetings of their own. */
 const FIRST = {
   handshake: 1,
-  link: 5,
+  link: 1,
   state: 1,
   control: 1,
   overlay: 1,
   flip: 1,
-  feedHost: 2,
+  feedHost: 1,
   feedRecord: 1,
 }
 

@@ -1,7 +1,6 @@
 /**
  * Messages between a feed host and its clients, after the handshake: one byte of kind, an id that pairs answers with requests, big-endian
- * integers. The host pushes a tail within a window: the client acknowledges the bytes that it has taken. A message whose bytes differ
- * between two versions takes the one that the handshake has chosen (`net/versions.ts`).
+ * integers. The host pushes a tail within a window: the client acknowledges the bytes that it has taken.
  */
 import { assert } from '#lib/assert.ts'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'

@@ -157,17 +157,6 @@ test('every message to a replica reads back as it was written', () => {
   fc.assert(fc.property(toPort, (m) => assert.deepEqual(decodeToPort(encodeToPort(m)), m)))
 })
 
-test('a gateway of the release before reads a status without the fields that it does not know', () => {
-  fc.assert(
-    fc.property(toCaller, (message) => {
-      if (message.kind === 'piece') return
-      const read = decodeToCaller(encodeShort(message, 6), 6) as unknown
-      const { joinFrom: _, fills: __, olderFrom: ___, ...known } = message as Record<string, unknown>
-      assert.deepEqual(read, known)
-    }),
-  )
-})
-
 test('requests of one stream read back as they were written, whatever heads were named before', () => {
   const request = record({
     kind: fc.constant('request'),

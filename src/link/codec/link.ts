@@ -1,8 +1,7 @@
 /**
  * The messages between a gateway (the caller) and a replica or a master (the port), over one stream of whole messages. The handshake at the
  * door `link` comes first (`net/`). Then requests go to the port, and answers in pieces and statuses come back. A message is one byte
- * of kind and a flat little-endian body. Every decoder refuses a message that its encoder would not write. A message whose bytes differ
- * between two versions takes the one that the handshake has chosen (`net/versions.ts`).
+ * of kind and a flat little-endian body. Every decoder refuses a message that its encoder would not write.
  */
 import type { HeadMove } from '#chain/block/head-move.ts'
 import type { Piece, PieceParts } from './response.ts'
@@ -19,7 +18,6 @@ import {
   writeMove,
   writePassed,
 } from './head.ts'
-import { LINK_VERSIONS } from '#net/versions.ts'
 import {
   type MasterStatus,
   type PendingTransaction,
@@ -59,7 +57,7 @@ export interface LinkRequest {
   readonly body: Uint8Array
   /** Of the caller's span (W3C Trace Context), where the request is traced. */
   readonly traceparent?: string | undefined
-  /** The key of the user's client (lib/fairness/room.ts). Members before version 7 refuse it. */
+  /** The key of the user's client (lib/fairness/room.ts). */
   readonly client?: number | undefined
 }
 
@@ -229,17 +227,13 @@ function readToPort(reader: LinkReader, memo: HeadMemo | undefined): ToPort {
   }
 }
 
-/** @param version of the link, which statuses depend on */
-export function encodeToCaller(
-  message: Exclude<ToCaller, { kind: 'piece' }>,
-  version = LINK_VERSIONS.to,
-): Uint8Array {
+export function encodeToCaller(message: Exclude<ToCaller, { kind: 'piece' }>): Uint8Array {
   const out = new LinkWriter(ENVELOPE_BYTES).u8(TO_CALLER.indexOf(message.kind))
   switch (message.kind) {
     case 'status':
-      return writeStatus(out, message, version)
+      return writeStatus(out, message)
     case 'masterStatus':
-      return writeMasterStatus(out, message, version)
+      return writeMasterStatus(out, message)
     case 'notHeld':
       return out.u32(message.id).done()
     case 'refused':
@@ -270,20 +264,20 @@ export function encodePiece(id: number, { last, parts }: PieceParts): Uint8Array
 const PIECE_ENVELOPE_BYTES = 10
 
 /** A piece's bytes are a view of `bytes`. @throws Fault wire/link */
-export function decodeToCaller(bytes: Uint8Array, version = LINK_VERSIONS.to): ToCaller {
+export function decodeToCaller(bytes: Uint8Array): ToCaller {
   const reader = new LinkReader(bytes)
-  const message = readToCaller(reader, version)
+  const message = readToCaller(reader)
   reader.end()
   return message
 }
 
-function readToCaller(reader: LinkReader, version: number): ToCaller {
+function readToCaller(reader: LinkReader): ToCaller {
   const kind = reader.oneOf(TO_CALLER)
   switch (kind) {
     case 'status':
-      return readStatus(reader, version)
+      return readStatus(reader)
     case 'masterStatus':
-      return readMasterStatus(reader, version)
+      return readMasterStatus(reader)
     case 'piece':
       return { kind, id: reader.u32(), last: reader.flag(), bytes: reader.sized() }
     case 'notHeld':
@@ -299,7 +293,7 @@ function readToCaller(reader: LinkReader, version: number): ToCaller {
   }
 }
 
-function writeStatus(out: LinkWriter, status: ReplicaStatus, version: number): Uint8Array {
+function writeStatus(out: LinkWriter, status: ReplicaStatus): Uint8Array {
   out.u8(LINK_PHASES.indexOf(status.phase)).u64(status.applied)
   writeHead(out, status.head)
   out.optionalU64(status.announcedNumber).optionalU64(status.verifiedNumber)
@@ -308,15 +302,13 @@ function writeStatus(out: LinkWriter, status: ReplicaStatus, version: number): U
   out.optionalU64(status.feedSilentSeconds).codes(status.conditions)
   writePassed(out, status.passed)
   out.optionalU64(status.headAgeMs).u8(status.hasHoles === true ? 1 : 0)
-  if (version >= VERSION_OF_FILLS) {
-    const { fills = [], joinFrom } = status
-    out.optionalU64(joinFrom).optionalU64(status.olderFrom).u8(fills.length)
-    for (const { what, permille, secondsLeft } of fills) out.text(what).u32(permille).u32(secondsLeft)
-  }
+  const { fills = [], joinFrom } = status
+  out.optionalU64(joinFrom).optionalU64(status.olderFrom).u8(fills.length)
+  for (const { what, permille, secondsLeft } of fills) out.text(what).u32(permille).u32(secondsLeft)
   return out.done()
 }
 
-function readStatus(reader: LinkReader, version: number): ReplicaStatus {
+function readStatus(reader: LinkReader): ReplicaStatus {
   return {
     kind: 'status',
     phase: reader.oneOf(LINK_PHASES),
@@ -334,17 +326,12 @@ function readStatus(reader: LinkReader, version: number): ReplicaStatus {
     passed: readPassed(reader),
     headAgeMs: reader.optionalU64(),
     hasHoles: reader.flag(),
-    ...(version >= VERSION_OF_FILLS && {
-      joinFrom: reader.optionalU64(),
-      olderFrom: reader.optionalU64(),
-      fills: Array.from({ length: reader.u8() }, () => ({
-        what: reader.text(),
-        permille: reader.u32(),
-        secondsLeft: reader.u32(),
-      })),
-    }),
+    joinFrom: reader.optionalU64(),
+    olderFrom: reader.optionalU64(),
+    fills: Array.from({ length: reader.u8() }, () => ({
+      what: reader.text(),
+      permille: reader.u32(),
+      secondsLeft: reader.u32(),
+    })),
   }
 }
-
-/** Earlier versions of the link end a status before these fields. */
-const VERSION_OF_FILLS = 7

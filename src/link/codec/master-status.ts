@@ -44,10 +44,8 @@ export interface ClientStanding {
 export const CLIENT_STATES = ['there', 'maintained', 'silent', 'away'] as const
 export type ClientState = (typeof CLIENT_STATES)[number]
 const PHASES = ['ready', 'draining'] as const
-/** Earlier versions of the link end a status before the dispute. */
-const VERSION_OF_DISPUTE = 7
 
-export function writeMasterStatus(out: LinkWriter, status: MasterStatus, version: number): Uint8Array {
+export function writeMasterStatus(out: LinkWriter, status: MasterStatus): Uint8Array {
   const { head, client, dispute } = status
   out.u8(PHASES.indexOf(status.phase)).u64(status.applied).u32(status.inFlight)
   out.u8(CLIENT_STATES.indexOf(client.state)).u64(client.number).u64(client.behind)
@@ -55,14 +53,12 @@ export function writeMasterStatus(out: LinkWriter, status: MasterStatus, version
   if (head !== undefined) writeHead(out, head)
   writePassed(out, status.passed)
   out.text(status.leader ?? '').codes(status.conditions)
-  if (version >= VERSION_OF_DISPUTE) {
-    out.u8(dispute === undefined ? 0 : 1)
-    if (dispute !== undefined) out.u64(dispute.block).text(dispute.text)
-  }
+  out.u8(dispute === undefined ? 0 : 1)
+  if (dispute !== undefined) out.u64(dispute.block).text(dispute.text)
   return out.done()
 }
 
-export function readMasterStatus(reader: LinkReader, version: number): MasterStatus {
+export function readMasterStatus(reader: LinkReader): MasterStatus {
   return {
     kind: 'masterStatus',
     phase: reader.oneOf(PHASES),
@@ -73,8 +69,7 @@ export function readMasterStatus(reader: LinkReader, version: number): MasterSta
     passed: readPassed(reader),
     leader: reader.text() || undefined,
     conditions: reader.codes(),
-    ...(version >= VERSION_OF_DISPUTE &&
-      reader.flag() && { dispute: { block: reader.u64(), text: reader.text() } }),
+    ...(reader.flag() && { dispute: { block: reader.u64(), text: reader.text() } }),
   }
 }
 

@@ -36,11 +36,6 @@ const rows: Field<readonly { readonly key: Uint8Array; readonly value: Uint8Arra
   read: rlpPairs,
 }
 
-/** A field that an earlier release neither sends nor reads. It must be the last one. */
-function later<T>(field: Field<T>, absent: T): Field<T> {
-  return { ...field, read: (item, what) => (item === undefined ? absent : field.read(item, what)) }
-}
-
 const listed: Field<
   readonly { readonly file: string; readonly bytes: number; readonly writtenAtMs: number }[]
 > = {
@@ -74,8 +69,8 @@ const MESSAGES = {
   listObjects: { request: { folder: text }, response: { listed } },
   /** A caller that names itself as a `taker` needs a slot for a long chunk. Without one it gets only `isBusy`. */
   getObject: {
-    request: { name: text, offset: number, taker: later(text, '') },
-    response: { piece: bytes, isLast: flag, isBusy: later(flag, false) },
+    request: { name: text, offset: number, taker: text },
+    response: { piece: bytes, isLast: flag, isBusy: flag },
   },
   /** Of `drover snapshot serve` only. */
   putObject: { request: { name: text, content: bytes }, response: {} },

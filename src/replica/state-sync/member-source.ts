@@ -45,7 +45,7 @@ export function memberSource(name: string, ask: AskState, parts: Parts): Source 
       try {
         return (await ask('slotCount', { account })).slots
       } catch (thrown) {
-        // The other replica still copies, or is of an earlier release.
+        // The other replica still copies.
         if (faultCode(thrown) === 'door/refused-request' || faultCode(thrown) === 'copy/not-now')
           return undefined
         throw thrown
