@@ -10,23 +10,20 @@ import { apiKeyCommand } from './gateway/key-command.ts'
 import { generationCommand, settingCommand } from './control/tables.ts'
 import { withControl } from './control/with-control.ts'
 import { dashboardCommand } from './dashboard/dashboard.ts'
-import { topCommand } from './dashboard/top.ts'
 import { devCommand } from './dev/dev.ts'
 import { drainCommand } from './replica/drain.ts'
 import { exportCommand } from './replica/export.ts'
 import { feedInspectCommand, feedServeCommand } from './feed/feed.ts'
 import { feedCopyCommand, feedVerifyCommand } from './feed/feed-tools.ts'
 import { feedRaiseCommand } from './feed/feed-raise.ts'
-import { feedShowCommand } from './feed/feed-show.ts'
 import { feedTrimCommand } from './feed/feed-trim.ts'
 import { fenceCommand } from './feed/fence.ts'
 import { gatewayCommand } from './gateway/gateway.ts'
 import { importCommand } from './master/import.ts'
 import { maintainCommand } from './master/maintain.ts'
 import { masterCommand } from './master/master.ts'
-import { membersCommand } from './gossip/members.ts'
 import { replicaCommand } from './replica/replica.ts'
-import { statusCommand } from './dashboard/status.ts'
+import { statusCommand } from './dashboard/status-command.ts'
 import { clientCommand } from './snapshot/client.ts'
 import { createCommand } from './snapshot/create.ts'
 import { planCommand } from './snapshot/plan.ts'
@@ -34,29 +31,18 @@ import { refreshCommand } from './snapshot/refresh.ts'
 import { listCommand, pruneCommand, verifyCommand } from './snapshot/repository.ts'
 import { restoreCommand } from './snapshot/restore.ts'
 import { retainCommand } from './snapshot/retain.ts'
-import { serveCommand } from './snapshot/serve.ts'
 
 const roles = [masterCommand, replicaCommand, gatewayCommand, feedServeCommand]
 
 const others: readonly Command[] = [
   devCommand,
-  ...roles.map(withControl),
-  feedShowCommand,
+  ...roles.map((role) => withControl(role, { embedsMember: role === gatewayCommand })),
   feedInspectCommand,
   feedTrimCommand,
   feedRaiseCommand,
   feedVerifyCommand,
   feedCopyCommand,
-  ...[
-    createCommand,
-    listCommand,
-    verifyCommand,
-    pruneCommand,
-    restoreCommand,
-    retainCommand,
-    clientCommand,
-    serveCommand,
-  ],
+  ...[createCommand, listCommand, verifyCommand, pruneCommand, restoreCommand, retainCommand, clientCommand],
   refreshCommand,
   planCommand,
   controlServeCommand,
@@ -66,9 +52,7 @@ const others: readonly Command[] = [
   generationCommand,
   apiKeyCommand,
   dashboardCommand,
-  topCommand,
   statusCommand,
-  membersCommand,
   drainCommand,
   switchCommand,
   maintainCommand,

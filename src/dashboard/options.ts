@@ -1,4 +1,4 @@
-/** Options of `drover dashboard` and `drover top`. */
+/** Options of `drover dashboard` and `drover status --watch`. */
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 /** The cluster to follow. */

@@ -23,10 +23,7 @@ export type Exchange = (request: Uint8Array) => Promise<Uint8Array>
  * @throws Fault door/*, net/unreachable, net/timeout, net/lost; so does the exchange
  */
 export async function openExchange(
-  {
-    address,
-    ...call
-  }: Omit<Call, 'door' | 'versions'> & { readonly address: string; readonly door?: 'trim' },
+  { address, ...call }: Omit<Call, 'door' | 'versions'> & { readonly address: string },
   parts: GreetParts & { readonly transport: Transport },
   signal: AbortSignal,
 ): Promise<Exchange> {

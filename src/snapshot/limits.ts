@@ -53,7 +53,7 @@ export const snapshotLimits = {
   peerTakersMax: {
     value: 4,
     unit: 'readers',
-    what: 'replicas that fetch chunks from one replica or one `drover snapshot serve`',
+    what: 'replicas that fetch chunks from one replica',
     over: 'they ask another one, or wait',
   },
   peerSlotPausesMax: {
@@ -61,12 +61,6 @@ export const snapshotLimits = {
     unit: 'attempts',
     what: 'requests of a serving replica for one chunk, in about a minute, while no peer has a slot',
     over: 'it reports `copy/stalled`, and tries again',
-  },
-  peerConnectionsMax: {
-    value: 256,
-    unit: 'connections',
-    what: 'callers of `drover snapshot serve`',
-    over: 'the connection ends, and a replica tries again',
   },
   peerIdleTimeMaxMs: {
     value: 5_000,

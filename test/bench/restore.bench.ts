@@ -51,12 +51,9 @@ export const bench: Bench = {
     const dir = flags['keep'] ?? mkdtempSync(join(tmpdir(), 'drover-bench-'))
     if (flags['keep'] === undefined) stack.defer(() => rmSync(dir, { recursive: true }))
     mkdirSync(dir, { recursive: true })
-    const [folder, peer] = [join(dir, 'snapshot'), `unix:${join(dir, 'peer.link')}`]
-    for (const words of [
-      ['feed', 'serve', '--data', join(dir, 'feed'), '--listen', feedIn(dir)],
-      ['snapshot', 'serve', '--data', folder, '--listen', peer],
-    ])
-      await stack.adopt(new DroverProcess(...words), (one) => one.stop()).start()
+    const folder = join(dir, 'snapshot')
+    const host = new DroverProcess('feed', 'serve', '--data', join(dir, 'feed'), '--listen', feedIn(dir))
+    await stack.adopt(host, (one) => one.stop()).start()
     const feed = await feedOpener(feedIn(dir), NO_SECURITY, { chainId: CHAIN_ID, mayCreate: false })()
     if (!existsSync(join(folder, 'manifests'))) {
       const grow = await beginFeed(feed)
@@ -67,8 +64,13 @@ export const bench: Bench = {
     }
     await appendBeat(feed).then(() => feed.close())
     const rows: BenchRow[] = []
-    for (const [what, place] of Object.entries({ folder, peer: `peer:${peer}` })) {
-      rows.push(await restore(dir, { what, place }, say))
+    // The replica that restores from the directory then serves as the peer of the second one.
+    for (const [what, place] of Object.entries({
+      folder,
+      peer: `peer:unix:${join(dir, 'from-folder.link')}`,
+    })) {
+      const replica = stack.use(await replicaIn(dir, `from-${what}`, '--snapshots', place))
+      rows.push(await restore(dir, { what, replica }, say))
       say(JSON.stringify(rows.at(-1)))
     }
     const startedMs = performance.now()
@@ -83,11 +85,10 @@ const feedIn = (dir: string): string => `unix:${join(dir, 'feed.link')}`
 
 async function restore(
   dir: string,
-  { what, place }: { readonly what: string; readonly place: string },
+  { what, replica }: { readonly what: string; readonly replica: Awaited<ReturnType<typeof replicaIn>> },
   say: (line: string) => void,
 ): Promise<BenchRow> {
   const [{ block }] = (await openOwnChunks({ dataPath: dir }).list('manifests')).found as [Manifest]
-  await using replica = await replicaIn(dir, '--snapshots', place)
   const { url, process, secondsUntil } = replica
   const isRightAt = (at: string): Promise<boolean> =>
     result(url, 'eth_getBalance', [toHex(OWNER), at]).then(
@@ -114,11 +115,11 @@ async function restore(
   }
 }
 
-async function replicaIn(dir: string, ...more: readonly string[]) {
-  const [port, data] = [await freePort(), join(dir, 'replica')]
+async function replicaIn(dir: string, id: string, ...more: readonly string[]) {
+  const [port, data] = [await freePort(), join(dir, id)]
   const own = [
     '--id',
-    'r',
+    id,
     '--data',
     data,
     '--port',
@@ -193,7 +194,7 @@ async function appendBeat(feed: RecordLog): Promise<void> {
 }
 
 async function writeSnapshot(dir: string, megabytes: number): Promise<void> {
-  await using replica = await replicaIn(dir)
+  await using replica = await replicaIn(dir, 'replica')
   await replica.secondsUntil(async () => (await fetch(`${replica.url}/ready`)).ok)
   const kv = openLmdb({ path: join(replica.data, 'store'), mode: 'reader', durable: false })
   const [store, repository] = [openStore(kv, { compress: createZstd() }), openOwnChunks({ dataPath: dir })]

@@ -1,4 +1,4 @@
-/** `drover control members | add | remove | transfer | snapshot`. */
+/** `drover control members | add | remove | transfer`. */
 import { columns } from '#cli/shared/options/shown.ts'
 import type { ControlClient } from '#control/client/client.ts'
 import type { SeatWish, Topology } from '#control/client/requests.ts'
@@ -55,23 +55,11 @@ export const steeringCommands = [
     run: async (control, [id]) =>
       say([`the member ${(await own(control).steer({ kind: 'transfer', to: numberIn(id) })).leader} leads`]),
   }),
-  clientCommand({
-    name: 'snapshot',
-    summary: 'makes the leader of the control store write a snapshot now',
-    forms: [''],
-    async run(control) {
-      const { index, files } = await own(control).steer({ kind: 'snapshot' })
-      say([
-        `snapshot at index ${index}`,
-        ...columns(files.map(({ name, bytes }) => [name, `${bytes} bytes`])),
-      ])
-    },
-  }),
 ]
 
 function own(control: Control | ControlClient): ControlClient {
   if ('steer' in control) return control
-  throw wrong('Drover does not manage the members and snapshots of an etcd: use etcdctl')
+  throw wrong('Drover does not manage the members of an etcd cluster: use etcdctl')
 }
 
 function linesOf({ term, commit, leader, members }: Topology): string[] {

@@ -1,4 +1,4 @@
-/** Lets the command of a role take options from the control store, and carry a member of that store. */
+/** Adds the control store as a source of a role's options. A gateway can also embed a member of that store. */
 import { type Command, type DefinedCommand, writtenIn } from '#cli/shared/command.ts'
 import { parseOptions, resolveOptions, type Written } from '#cli/shared/options/parse.ts'
 import { loggerFor } from '#cli/shared/logging.ts'
@@ -19,13 +19,14 @@ const added = {
     value: 'N',
     help: 'the generation in the control store whose feed this process uses (default: the current one)',
   },
-  ...memberOptions,
 } as const satisfies OptionTable
 
-type Values = OptionValues<typeof added & typeof homeOptions> & { readonly feed?: string }
+type Values = OptionValues<typeof added & typeof memberOptions & typeof homeOptions> & {
+  readonly feed?: string
+}
 
-export function withControl(role: DefinedCommand): Command {
-  const options: OptionTable = { ...role.options, ...added }
+export function withControl(role: DefinedCommand, { embedsMember = false } = {}): Command {
+  const options: OptionTable = { ...role.options, ...added, ...(embedsMember && memberOptions) }
   const valuesIn = (written: Written, everyFlag: readonly string[]) =>
     resolveOptions(options, written, everyFlag).values as unknown as Values
   const storedFor = async (

@@ -1,4 +1,4 @@
-/** What `drover dashboard` and `drover top` follow, from their options. */
+/** What `drover dashboard` and `drover status --watch` follow, from their options. */
 import { feedChainId } from '#cli/feed/address.ts'
 import { socketsByAddress } from '#cli/shared/client-address.ts'
 import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'

@@ -72,7 +72,7 @@ export function agedDocument(last: ClusterStatus, silentMs: number): ClusterStat
     verdict: {
       ...{ level: 'bad', title: 'The dashboard does not answer', since: null },
       effect: `What is below was so ${seconds} s ago.`,
-      advice: 'Wait: it is asked again. drover top --gateway URL does without it.',
+      advice: 'Wait: it is asked again. drover status --watch --gateway URL does without it.',
     },
   }
 }

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
+import { PassThrough } from 'node:stream'
 import test from 'node:test'
-import { openScreen } from './screen.ts'
+import { onQuitKey, openScreen } from './screen.ts'
 
 test('a picture is cut to the terminal, which is left as it was found', () => {
   let written = ''
@@ -11,4 +12,19 @@ test('a picture is cut to the terminal, which is left as it was found', () => {
   const enter = '\u001b[?1049h\u001b[?25l'
   const picture = '\u001b[H\u001b[32m●\u001b[0m lon\u001b[K\r\ntwo\u001b[K\r\n\u001b[J'
   assert.equal(written, `${enter}${picture}\u001b[?25h\u001b[?1049l`)
+})
+
+test('onQuitKey reacts to q and Ctrl-C only, and restores line mode', () => {
+  const modes: boolean[] = []
+  const keyboard = Object.assign(new PassThrough(), { setRawMode: (raw: boolean) => modes.push(raw) })
+  let quits = 0
+  const restore = onQuitKey(keyboard, () => quits++)
+  const press = (key: string): number => {
+    keyboard.emit('data', Buffer.from(key))
+    return quits
+  }
+  assert.deepEqual(['x', 'q', '\u0003'].map(press), [0, 1, 2])
+  restore()
+  assert.equal(press('q'), 2)
+  assert.deepEqual(modes, [true, false])
 })

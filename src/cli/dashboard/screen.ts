@@ -1,4 +1,5 @@
 /** A terminal that shows one picture after another in the same place, and is left as it was found. */
+import type { Readable } from 'node:stream'
 import { MARKS } from './picture-text.ts'
 
 const ENTER = '\u001b[?1049h\u001b[?25l' // the second screen, without a cursor
@@ -31,6 +32,25 @@ export function openScreen(terminal: Terminal): Screen {
       terminal.write(`${TOP}${fitting.map((line) => `${line}${END_OF_LINE}\r\n`).join('')}${END_OF_SCREEN}`)
     },
     close: () => void terminal.write(LEAVE),
+  }
+}
+
+/** In raw mode, Ctrl-C arrives as a character instead of a signal. */
+const QUIT_KEYS = ['q', '\u0003']
+
+/** Calls `quit` when the user presses q or Ctrl-C. Returns a function that restores the terminal's line mode. */
+export function onQuitKey(
+  keyboard: Readable & { setRawMode(raw: boolean): unknown },
+  quit: () => void,
+): () => void {
+  const onData = (keys: Buffer): void => {
+    if (QUIT_KEYS.some((key) => keys.includes(key))) quit()
+  }
+  keyboard.setRawMode(true)
+  keyboard.on('data', onData)
+  return () => {
+    keyboard.off('data', onData).pause()
+    keyboard.setRawMode(false)
   }
 }
 

@@ -1,67 +1,16 @@
-/** `drover status`: the state of a cluster for people, as a gateway and its masters tell it. The masters know which records of the feed they still need. */
+/** Fetches a gateway's status and formats it for `drover status`. */
 import { columns } from '#cli/shared/options/shown.ts'
-import { installCommittedCore } from '#cli/shared/core.ts'
-import { secretIn } from '#cli/shared/secret.ts'
 import { conditionText, whyAway } from '#telemetry/condition-table.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
-import type { OptionTable } from '#lib/options.ts'
 import { documentOf } from '#dashboard/model/picture.ts'
 import { independenceOf } from '#dashboard/model/independence.ts'
 import type { GatewayStatus, MasterLine, ReplicaLine } from '#gateway/status/status.ts'
-import { defineCommand } from '#cli/shared/command.ts'
 import { independenceText } from './picture-text.ts'
-import {
-  fetchMasterPlaces,
-  type MasterPlace,
-  mastersOptions,
-  unheardMasters,
-} from '#cli/feed/master-place.ts'
+import { type MasterPlace, unheardMasters } from '#cli/feed/master-place.ts'
 import type { ScheduledFork } from '#chain/fork/rules.ts'
-import { feedOptions } from '#cli/shared/feed.ts'
-import { repositoryOptions } from '#snapshot/options.ts'
-import { snapshotLines } from '#cli/snapshot/standing.ts'
-import { someOptions } from '#cli/snapshot/task.ts'
-
-const options = {
-  gatewayUrl: {
-    flag: 'gateway',
-    type: 'text',
-    default: 'http://127.0.0.1:8545',
-    value: 'URL',
-    help: 'address of the gateway',
-  },
-  ...mastersOptions,
-  json: {
-    flag: 'json',
-    type: 'switch',
-    help: 'print the document of the dashboard as JSON, with the answers of masters under `places`',
-  },
-} as const satisfies OptionTable
 
 const TIMEOUT_MS = 5_000
 const FORKS_TIMEOUT_MS = 2_000
-
-export const statusCommand = defineCommand({
-  name: 'status',
-  summary: 'what a gateway knows of its cluster',
-  text: `
---master asks masters which record of the feed each would need when it is started again: a gateway does not know it. With --snapshots and --feed it says how long new members can still join.
-  drover status --gateway http://127.0.0.1:8545 --master http://127.0.0.1:8640`,
-  options: { ...options, ...repositoryOptions, feed: someOptions.feed, ...feedOptions },
-  async run({ values }) {
-    installCommittedCore() // hashes of the proof
-    const status = await fetchStatus(values.gatewayUrl)
-    const places = values.masters && (await fetchMasterPlaces(values.masters, secretIn(values)))
-    const snapshots = values.snapshots.length > 0 ? await snapshotLines(values) : undefined
-    const nextForks = await fetchNextForks(values.gatewayUrl)
-    process.stdout.write(
-      values.json
-        ? `${JSON.stringify({ ...documentOf(status, Date.now()), ...(places && { places }), ...(nextForks.length > 0 && { nextForks }), snapshots }, null, 2)}\n`
-        : `${renderStatus(status, nextForks)}${places === undefined ? '' : `\n${renderMasters(places)}`}`,
-    )
-    if (snapshots && !values.json) process.stdout.write(`\n${snapshots.join('\n')}\n`)
-  },
-})
 
 /** @throws Fault status/no-gateway */
 export async function fetchStatus(url: string): Promise<GatewayStatus> {
@@ -80,7 +29,7 @@ export async function fetchStatus(url: string): Promise<GatewayStatus> {
 }
 
 /** Empty where no replica answers, which the status itself explains. */
-async function fetchNextForks(url: string): Promise<readonly ScheduledFork[]> {
+export async function fetchNextForks(url: string): Promise<readonly ScheduledFork[]> {
   const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'drover_status' })
   const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body }
   const answer = await fetch(url, { ...request, signal: AbortSignal.timeout(FORKS_TIMEOUT_MS) })

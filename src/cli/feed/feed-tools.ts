@@ -42,7 +42,7 @@ Computes the digests, roots and state changes of every block again, and stops at
     if (oldest > 0)
       throw new Fault(
         'feed/too-old',
-        `the feed begins at position ${oldest}: what counts on it follows from its first record, which was dropped. drover feed show tells what is there`,
+        `the feed begins at position ${oldest}: what counts on it follows from its first record, which was dropped. drover feed inspect --summary shows what remains`,
         { first: oldest },
       )
     const { first, next } = await readAll(log, 'records', check.take)

@@ -30,8 +30,9 @@ import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
 import { overlayLimits } from '#gossip/limits.ts'
 import { overlayOptions } from '#gossip/options.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
-import { defineCommand } from '#cli/shared/command.ts'
+import { defineCommand, rejectFlagsWithout } from '#cli/shared/command.ts'
 import { oneFeedOptions } from './address.ts'
+import { summarizeFeed } from './summary.ts'
 
 export const feedServeCommand = defineCommand({
   name: 'feed serve',
@@ -102,6 +103,8 @@ const inspectOptions = {
   },
   limit: { flag: 'limit', type: 'integer', default: '50', min: 1, max: 100_000, help: 'how many records' },
   follow: { flag: 'follow', type: 'switch', help: 'continue with new records' },
+  summary: { flag: 'summary', type: 'switch', help: 'print a summary of the feed instead of its records' },
+  quick: { flag: 'quick', type: 'switch', help: 'with --summary, read only the first record' },
 } as const satisfies OptionTable
 
 const READ_BYTES = 1_000_000
@@ -111,11 +114,19 @@ export const feedInspectCommand = defineCommand({
   summary: 'shows the records of a feed',
   text: `
 Prints a line for each record: its position, its producer and its content.
-  drover feed inspect --feed 127.0.0.1:8650 --limit 20 --follow`,
+  drover feed inspect --feed 127.0.0.1:8650 --limit 20 --follow
+  drover feed inspect --feed 127.0.0.1:8650 --summary`,
   options: { ...inspectOptions, ...feedOptions },
-  async run({ values }) {
+  async run({ values, origins }) {
+    rejectFlagsWithout('--summary', values.summary, { options: { quick: inspectOptions.quick }, origins })
+    if (values.summary && [origins.from, origins.limit, origins.follow].includes('flag'))
+      throw new Fault('options/invalid', '--summary cannot be combined with --from, --limit or --follow')
     installCommittedCore() // hashes of the handshake
     const log = await feedOpener(values.feed, values, { chainId: chainIn(values), mayCreate: false })()
+    if (values.summary) {
+      process.stdout.write(await summarizeFeed(log, values).finally(() => log.close()))
+      return
+    }
     const { first, next } = await log.bounds()
     let at = Math.max(first, values.from ?? next - values.limit)
     let left = values.limit

@@ -1,4 +1,4 @@
-/** The output of `drover members` for people. */
+/** The output of `drover status --members` for people. */
 import { columns } from '#cli/shared/options/shown.ts'
 import type { Bounded } from '#gossip/membership/answers.ts'
 import { namesIn } from '#gossip/membership/settings.ts'

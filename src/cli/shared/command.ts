@@ -1,7 +1,8 @@
 /** A subcommand of `drover`: its options as data, and what it does with them. */
 import type { CommandHelp } from '#cli/shared/options/help.ts'
-import { type Parsed, parseOptions, type Written } from '#cli/shared/options/parse.ts'
+import { type Origin, type Parsed, parseOptions, type Written } from '#cli/shared/options/parse.ts'
 import { readConfigFile } from './config-file.ts'
+import { Fault } from '#lib/fault.ts'
 import type { LimitTable } from '#lib/limit.ts'
 import type { OptionTable } from '#lib/options.ts'
 
@@ -36,4 +37,18 @@ export function defineCommand<const T extends OptionTable>(definition: {
 /** @throws Fault options/config-file */
 export function writtenIn(args: readonly string[]): Written {
   return { ...readConfigFile(args, process.env), environment: process.env }
+}
+
+/**
+ * Rejects flags that have no effect unless the switch `mode` is set. Values from the environment or the config
+ * file are accepted, because other commands share those.
+ * @throws Fault options/invalid
+ */
+export function rejectFlagsWithout(
+  mode: string,
+  isSet: boolean,
+  { options, origins }: { readonly options: OptionTable; readonly origins: Readonly<Record<string, Origin>> },
+): void {
+  const [, spec] = Object.entries(options).find(([name]) => origins[name] === 'flag') ?? []
+  if (!isSet && spec !== undefined) throw new Fault('options/invalid', `--${spec.flag} requires ${mode}`)
 }

@@ -5,6 +5,7 @@
 import { join } from 'node:path'
 import { defineCommand } from '#cli/shared/command.ts'
 import { neededTrimSecret } from '#cli/shared/feed.ts'
+import { trimSecretOptions } from '#cli/shared/secret.ts'
 import { readAsMaster } from '#cli/snapshot/support/master.ts'
 import { FREE_BYTES_MIN, openOwnChunks } from '#cli/snapshot/support/places.ts'
 import { say, timeText } from '#cli/snapshot/support/steps.ts'
@@ -68,6 +69,7 @@ const options = {
     default: '2',
     help: 'so many of the newest snapshots can still be joined afterwards',
   },
+  ...trimSecretOptions,
   ...commonOptions,
 } as const satisfies OptionTable
 

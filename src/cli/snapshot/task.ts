@@ -5,7 +5,6 @@ import { installCommittedCore } from '#cli/shared/core.ts'
 import { feedOpener, feedOptions, type FeedSettings } from '#cli/shared/feed.ts'
 import { runTask } from '#cli/shared/task.ts'
 import { loggerFor, logOptions, type LogSettings } from '#cli/shared/logging.ts'
-import { trimSecretOptions } from '#cli/shared/secret.ts'
 import { createRoundMetrics, serveMetrics } from '#cli/snapshot/support/metrics.ts'
 import { openOnePlace, type PlaceSettings } from '#cli/snapshot/support/places.ts'
 import { createSteps } from '#cli/snapshot/support/steps.ts'
@@ -28,7 +27,7 @@ import type { Manifest } from '#store/chunks/manifest.ts'
 
 const RETRY_MS = 600_000
 
-export const commonOptions = { ...repositoryOptions, ...feedOptions, ...trimSecretOptions, ...logOptions }
+export const commonOptions = { ...repositoryOptions, ...feedOptions, ...logOptions }
 
 export const someOptions = {
   feed: { flag: 'feed', type: 'text', value: 'ADDRESS', help: FEED_FORMS },

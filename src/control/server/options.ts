@@ -1,4 +1,4 @@
-/** Options of a member of the control store, in `drover control serve` or in a process of another role. */
+/** Options of a member of the control store, in `drover control serve` or embedded in a gateway. */
 import type { OptionTable } from '#lib/options.ts'
 
 export const memberOptions = {

@@ -65,16 +65,13 @@ const MESSAGES = {
     request: { rlp: bytes, senders: list, chainConfig: text, revision: number },
     response: { rows },
   },
-  /** Of a replica or of `drover snapshot serve`: see io/storage/objects.ts. An absent object is empty. */
+  /** Of a replica: see io/storage/objects.ts. An absent object is empty. */
   listObjects: { request: { folder: text }, response: { listed } },
   /** A caller that names itself as a `taker` needs a slot for a long chunk. Without one it gets only `isBusy`. */
   getObject: {
     request: { name: text, offset: number, taker: text },
     response: { piece: bytes, isLast: flag, isBusy: flag },
   },
-  /** Of `drover snapshot serve` only. */
-  putObject: { request: { name: text, content: bytes }, response: {} },
-  removeObject: { request: { name: text }, response: {} },
   /** Of a master: the peer port of its client. */
   enode: { request: {}, response: { enode: text } },
   /** Of a master: its client shall take the peer with this public key, although it has enough peers. */

@@ -6,7 +6,6 @@ import { concatBytes, releaseIfLong } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { firstOf } from '#lib/abort.ts'
 import type { Clock, Timer } from '#io/clock.ts'
-import type { Counter } from '#io/meter.ts'
 import type { ObjectFiles, Objects } from '#io/storage/objects.ts'
 import { Slots } from '#gossip/admission/slots.ts'
 import { snapshotLimits } from '#snapshot/limits.ts'
@@ -23,7 +22,7 @@ const COOLDOWN_MS = 4_000
 export function giveObjects(
   objects: Objects,
   files: Pick<ObjectFiles, 'read'>,
-  { clock, served }: { readonly clock: Pick<Clock, 'nowMs'>; readonly served?: Counter },
+  { clock }: { readonly clock: Pick<Clock, 'nowMs'> },
 ): StateHandlers {
   const slots = new Slots<string>(SLOTS)
   let piece: Uint8Array | undefined
@@ -42,16 +41,8 @@ export function giveObjects(
         return { piece: new Uint8Array(), isLast: false, isBusy: true }
       piece ??= new Uint8Array(PIECE_BYTES)
       const length = files.read(name, offset, piece)
-      served?.add(length)
       return { piece: piece.subarray(0, length), isLast: length < piece.length, isBusy: false }
     },
-  }
-}
-
-export function takeObjects(objects: Objects): StateHandlers {
-  return {
-    putObject: ({ name, content }) => objects.put(checked(name), content).then(() => ({})),
-    removeObject: ({ name }) => objects.remove(checked(name)).then(() => ({})),
   }
 }
 
@@ -103,6 +94,8 @@ export function peerObjects(
       throw fault
     }
   }
+  const readOnly = (): Promise<never> =>
+    Promise.reject(new Fault('snapshot/storage', `${address} is read-only: write to a directory or to S3`))
   return {
     address,
     list: (folder) => call(async (ask) => (await ask('listObjects', { folder })).listed),
@@ -111,8 +104,8 @@ export function peerObjects(
       if (content !== 'busy') return content
       throw new Fault('snapshot/no-slot', `${address} gives chunks to ${SLOTS.count} other replicas`)
     },
-    put: (name, content) => call(async (ask) => void (await ask('putObject', { name, content }))),
-    remove: (name) => call(async (ask) => void (await ask('removeObject', { name }))),
+    put: readOnly,
+    remove: readOnly,
   }
 }
 

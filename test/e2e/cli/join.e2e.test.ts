@@ -78,7 +78,7 @@ test(
     await Promise.all(users)
     assert.deepEqual(failures, [])
 
-    const { output } = await DroverProcess.run('members', '--join', contact)
+    const { output } = await DroverProcess.run('status', '--members', '--join', contact)
     t.diagnostic(`${asked} requests\n${output}`)
     for (const line of [
       'new +replica +left',

@@ -37,9 +37,8 @@ test('the commands of the control store, with the address of one member', async 
     ])
     assert.equal(await watch.kill('SIGTERM'), 0)
   })
-  await t.test('transfer, snapshot and remove say what they have done', async () => {
+  await t.test('transfer and remove say what they have done', async () => {
     assert.equal(await said('transfer', '2'), 'the member 2 leads\n')
-    assert.match(await said('snapshot'), /^snapshot at index \d+\n\s*snapshot-\S+ +\d+ bytes/)
     assert.deepEqual((await said('remove', '1')).match(/^\s*\d(?= .*(voter|leader))/gm)?.map(Number), [2, 3])
   })
   await t.test('members finds the store by the list on the disk when that one member is dead', async () => {

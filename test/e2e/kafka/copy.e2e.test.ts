@@ -72,7 +72,7 @@ test('a feed moves from one machine to Kafka', {
     await other.stop()
     assert.ok(readdirSync(join(dir, 'other')).length > 0)
 
-    const shown = await run('show', '--feed', to)
+    const shown = await run('inspect', '--summary', '--feed', to)
     assert.match(shown.output, /generation +1 of chain \d+, cluster \S+, base 0/)
     assert.match(shown.output, /newest +block \d+.*, 20\d\d-/)
     assert.match(shown.output, /framePart +\d+ records/)
@@ -86,7 +86,10 @@ test('a feed moves from one machine to Kafka', {
     assert.match(unnamed.output, /the positions of the masters are unknown/)
     const trimmed = await run(...trim, '--retain-without-base', '--replicas-too', '--masters-too')
     assert.match(trimmed.output, /5 records are dropped; the feed is now 5 to \d+/)
-    assert.match((await run('show', '--feed', to, '--quick')).output, /its record was dropped/)
+    assert.match(
+      (await run('inspect', '--summary', '--feed', to, '--quick')).output,
+      /its record was dropped/,
+    )
     const unproven = await run('verify', '--feed', to)
     assert.match(unproven.output, /begins at position 5/)
     assert.notEqual(unproven.code, 0)

@@ -185,17 +185,14 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, a
   )
   await t.test('a replica with one address finds a snapshot, and then gives it to the next one', async () => {
     const contact = ['--join', pool.linkOf('overlay')]
-    const served = ['--data', path('snapshots'), '--listen', pool.linkOf('served')]
-    const server = new DroverProcess('snapshot', 'serve', ...served, ...contact)
-    added.push(server)
-    await server.start()
-    let giver = { name: 'snapshots', process: server }
+    const seed = await pool.replica('seed', '--snapshots', path('snapshots'), '--compute-threads', '0')
+    let giver = { name: 'seed', process: seed.process }
     for (const name of ['found', 'next']) {
       const offered = new RegExp(`^snapshots +${giver.name} \\(block \\d+, generation 1\\)$`, 'm')
       await waitFor(
         'the offer',
         WAIT_MS,
-        async () => offered.exec(await drover('members', ...contact)) ?? undefined,
+        async () => offered.exec(await drover('status', '--members', ...contact)) ?? undefined,
       )
       const { process, url } = await pool.replica(name, '--compute-threads', '0')
       await untilLogged(process, 'has all chunks')

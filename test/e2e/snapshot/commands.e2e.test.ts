@@ -93,15 +93,6 @@ test('a schedule shows its newest snapshot and its failed rounds', async (t) => 
   )
 })
 
-test('a server of snapshots counts the bytes that it gives', async (t) => {
-  const [{ path, process, open }, port] = [folderFor(t), await freePort()]
-  const blob = await (await open(path('snapshots'))).put(new Uint8Array(1_234))
-  const own = ['--data', path('snapshots'), '--listen', '127.0.0.1:0', '--metrics-port', `${port}`]
-  const { address } = await process('snapshot', 'serve', ...own).start()
-  await (await open(`peer:${address}`)).get(blob)
-  assert.equal(await metricAt(port, 'drover_snapshots_served_bytes_total'), blob.bytes)
-})
-
 test('a failed create with --keep removes the chunks that no snapshot has, and still fails', async (t) => {
   const { path, open } = folderFor(t)
   const repository = await open(path('snapshots'))

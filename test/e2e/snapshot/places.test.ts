@@ -1,4 +1,4 @@
-/** A folder, a peer and a real S3 server keep objects alike. */
+/** A folder and a real S3 server keep objects alike. */
 import assert from 'node:assert/strict'
 import { getRandomValues } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -8,7 +8,6 @@ import test, { type TestContext } from 'node:test'
 import { openRepository, type PlaceSettings } from '#cli/snapshot/support/places.ts'
 import { openFolder } from '#snapshot/storage/folder.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
-import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/needs.ts'
 import { startS3 } from './s3-server.ts'
 
@@ -48,22 +47,11 @@ test('a folder on a full disk refuses a chunk, and still takes the lock of a pru
   assert.deepEqual(await folder.list('chunks'), [])
 })
 
-test('a peer keeps objects, for callers with the secret for trimming', async (t) => {
-  const trimSecret = 'a secret of operators'
-  const peer = new DroverProcess(
-    'snapshot',
-    'serve',
-    '--data',
-    folderFor(t),
-    '--listen',
-    '127.0.0.1:0',
-    '--trim-secret',
-    trimSecret,
-  )
-  t.after(() => peer.stop())
-  const place = `peer:${(await peer.start())['address']}`
-  await assertKeeps(t, place, { trimSecret })
-  await assert.rejects(assertKeeps(t, place), { message: /--trim-secret-file/ })
+test('a peer is read-only', async (t) => {
+  const settings = { ...NO_SECURITY, snapshots: ['peer:127.0.0.1:1'], s3Endpoint: undefined }
+  const { first } = await openRepository(settings, t.signal)
+  for (const write of [() => first.put('chunks/a', Uint8Array.of(1)), () => first.remove('chunks/a')])
+    await assert.rejects(write, { code: 'snapshot/storage', message: /is read-only/ })
 })
 
 test('S3 keeps objects', needs('s3'), async (t) => {

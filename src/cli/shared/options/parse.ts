@@ -97,7 +97,6 @@ function readFlags(
     const [name, inline] = splitOnce(word.slice(2))
     const spec = flags.get(name)
     if (spec === undefined) {
-      refuseRenamed(name, `--${name}`, (flag) => `--${flag}`)
       const close = nearest(name, [...flags.keys(), 'help'])
       throw new Fault(
         'options/unknown',
@@ -186,26 +185,10 @@ function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
   }
 }
 
-/** Flags of earlier releases, and the flag that does the same now. */
-const RENAMED: Readonly<Record<string, string>> = { 'forward-secret': 'secret' }
-
-/** @throws Fault options/unknown */
-function refuseRenamed(name: string, shown: string, show: (flag: string) => string): void {
-  const now = Object.hasOwn(RENAMED, name) ? RENAMED[name] : undefined
-  if (now === undefined) return
-  throw new Fault(
-    'options/unknown',
-    `${shown} is now called ${show(now)}: all processes of a cluster have one secret`,
-  )
-}
-
 function refuseUnknownVariables(environment: Written['environment'], flags: readonly string[]): void {
   const known = [...flags.map(environmentName), ...OTHER_VARIABLES]
   for (const name of Object.keys(environment)) {
     if (!name.startsWith('DROVER_') || known.includes(name)) continue
-    for (const old of Object.keys(RENAMED))
-      if (name === environmentName(old))
-        refuseRenamed(old, `the environment variable ${name}`, environmentName)
     const close = nearest(name, known)
     throw new Fault(
       'options/unknown',
@@ -217,7 +200,6 @@ function refuseUnknownVariables(environment: Written['environment'], flags: read
 function refuseUnknownKeys(file: Readonly<Record<string, unknown>>, flags: readonly string[]): void {
   for (const key of Object.keys(file)) {
     if (flags.includes(key)) continue
-    refuseRenamed(key, `"${key}" in the config file`, (flag) => `"${flag}"`)
     const close = nearest(key, flags)
     throw new Fault(
       'options/unknown',

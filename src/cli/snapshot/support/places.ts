@@ -4,7 +4,7 @@ import { hostname } from 'node:os'
 import { join, resolve } from 'node:path'
 import { BroadcastChannel } from 'node:worker_threads'
 import { checkLinkAddress } from '#cli/shared/members.ts'
-import { secretIn, type SecretSettings, trimSecretIn, type TrimSecretSettings } from '#cli/shared/secret.ts'
+import { secretIn, type SecretSettings } from '#cli/shared/secret.ts'
 import { type TlsSettings, transportFor } from '#cli/shared/tls.ts'
 import { openExchange } from '#net/exchange.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
@@ -29,7 +29,7 @@ const WANTED_AGAIN_MS = 1_000
 /** A folder of snapshots may share its disk with a store. */
 export const FREE_BYTES_MIN = 64 << 20
 
-export type PlaceSettings = RepositoryOptions & SecretSettings & TlsSettings & Partial<TrimSecretSettings>
+export type PlaceSettings = RepositoryOptions & SecretSettings & TlsSettings
 type Owner = { readonly dataPath: string }
 
 /** Not for the place `overlay`. @throws Fault options/* */
@@ -66,13 +66,7 @@ export async function openPlace(place: string, settings: Opening, signal: AbortS
 }
 
 export function openPeer(place: string, settings: Opening, signal: AbortSignal): Objects {
-  const trimSecret = trimSecretIn({ trimSecret: undefined, trimSecretPath: undefined, ...settings })
-  const call = {
-    address: place.slice('peer:'.length),
-    name: processName(),
-    secret: trimSecret ?? secretIn(settings),
-    ...(trimSecret && { door: 'trim' as const }),
-  }
+  const call = { address: place.slice('peer:'.length), name: processName(), secret: secretIn(settings) }
   const parts = { transport: transportFor(settings), clock: createClock(), random: createRandom() }
   const dial = (until: AbortSignal) =>
     openExchange({ ...call, role: 'replica' }, parts, until).then(askingState)

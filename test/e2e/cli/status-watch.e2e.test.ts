@@ -1,4 +1,4 @@
-/** `drover top` without a terminal: one picture of a running cluster, from its gateway and from its dashboard. */
+/** `drover status --watch` without a terminal: one picture of a running cluster, from its gateway and from its dashboard. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { freePort } from '#test/support/free-port.ts'
@@ -16,8 +16,8 @@ test('one picture of a cluster is printed, whichever member is asked', {
     const { gateway, page } = (await dev.start()) as { readonly gateway: string; readonly page: string }
     await untilServing(gateway, 2)
     const pictures = await Promise.all([
-      DroverProcess.run('top', '--gateway', gateway),
-      DroverProcess.run('top', '--dashboard', page),
+      DroverProcess.run('status', '--watch', '--gateway', gateway),
+      DroverProcess.run('status', '--watch', '--dashboard', page),
     ])
     for (const { code, output } of pictures) {
       assert.equal(code, 0, output)
@@ -26,7 +26,7 @@ test('one picture of a cluster is printed, whichever member is asked', {
       for (const id of ['client', 'm1', 'r1', 'r2', 'gateway'])
         assert.match(output, new RegExp(`^[●▲] +${id} .* \\d+ `, 'm'))
     }
-    const { code, output } = await DroverProcess.run('top', '--dashboard', gateway)
+    const { code, output } = await DroverProcess.run('status', '--watch', '--dashboard', gateway)
     assert.equal(code, 1)
     assert.match(output, /^drover: no dashboard answers at .* \[dashboard\/away\]$/m)
   } finally {

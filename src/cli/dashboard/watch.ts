@@ -1,6 +1,5 @@
-/** `drover top`: the page of a cluster in a terminal. Elsewhere it prints one picture and ends. */
+/** `drover status --watch`: the dashboard in a terminal. Without a terminal it prints one screen and exits. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { defineCommand } from '#cli/shared/command.ts'
 import { fetchStatus } from './status.ts'
 import { createHome, type Home } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
@@ -13,13 +12,13 @@ import { tokenIn, tokenOptions } from './access.ts'
 import { clusterAccess, clusterIn } from './cluster.ts'
 import { pictureText } from './picture-text.ts'
 import { agedDocument, followDocument, readDocument } from './remote-document.ts'
-import { openScreen } from './screen.ts'
+import { onQuitKey, openScreen } from './screen.ts'
 
 const DRAW_EVERY_MS = 500
 /** Until rates are known: they need two readings, two seconds apart. */
 const SETTLE_MS = 3_500
 
-const options = {
+export const watchOptions = {
   dashboardUrl: {
     flag: 'dashboard',
     type: 'text',
@@ -33,35 +32,29 @@ const options = {
   logLevel: { ...logOptions.logLevel, default: 'error' },
 } as const satisfies OptionTable
 
-type TopOptions = OptionValues<typeof options>
+type WatchOptions = OptionValues<typeof watchOptions>
 
-export const topCommand = defineCommand({
-  name: 'top',
-  summary: 'the page of the cluster in a terminal',
-  text: `
-Shows what drover dashboard shows: how the cluster is, four figures, and a line for each member. ctrl-C ends it.
-  drover top --gateway http://127.0.0.1:8545
-  drover top --dashboard http://127.0.0.1:8700`,
-  options,
-  async run({ values }) {
-    const home = createHome('top', values)
-    if (!process.stdout.isTTY) return printOnce(values, home)
-    await runService(home, async () => {
-      const document = await follow(values, home)
-      const screen = openScreen(process.stdout)
-      home.scope.defer(() => screen.close())
-      home.scope.spawn('draw', async (signal) => {
-        for (;;) {
-          screen.draw(pictureText(document()))
-          await home.clock.sleep(DRAW_EVERY_MS, signal)
-        }
-      })
-      return {}
+/** Redraws the view until the user quits. @throws Fault status/no-gateway, dashboard/away */
+export async function watchCluster(values: WatchOptions): Promise<void> {
+  const home = createHome('status', values)
+  const { scope, clock } = home
+  if (!process.stdout.isTTY) return printOnce(values, home)
+  await runService(home, async () => {
+    const document = await follow(values, home)
+    const screen = openScreen(process.stdout)
+    scope.defer(() => screen.close())
+    if (process.stdin.isTTY) scope.defer(onQuitKey(process.stdin, () => process.kill(process.pid, 'SIGINT')))
+    scope.spawn('draw', async (signal) => {
+      for (;;) {
+        screen.draw(pictureText(document()))
+        await clock.sleep(DRAW_EVERY_MS, signal)
+      }
     })
-  },
-})
+    return {}
+  })
+}
 
-async function printOnce(values: TopOptions, home: Home): Promise<void> {
+async function printOnce(values: WatchOptions, home: Home): Promise<void> {
   try {
     const document = await follow(values, home)
     await sleep(SETTLE_MS)
@@ -72,7 +65,7 @@ async function printOnce(values: TopOptions, home: Home): Promise<void> {
 }
 
 /** Resolves when there is something to show. @throws Fault status/no-gateway, dashboard/away */
-async function follow(values: TopOptions, home: Home): Promise<() => ClusterStatus> {
+async function follow(values: WatchOptions, home: Home): Promise<() => ClusterStatus> {
   const { clock, scope } = home
   const { dashboardUrl } = values
   if (dashboardUrl !== undefined) {

@@ -1,59 +1,34 @@
-/** `drover feed show`: what a feed is and holds, in a few lines. */
+/** The summary of `drover feed inspect --summary`: a feed's range, size, generation, blocks and record counts. */
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { quantity } from '#cli/shared/options/shown.ts'
-import { installCommittedCore } from '#cli/shared/core.ts'
-import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
 import { concatBytes } from '#lib/bytes.ts'
 import { createZstd } from '#io/node/compress/zstd.ts'
-import type { OptionTable } from '#lib/options.ts'
-import type { LogRecord, LogSegment } from '#io/record-log/record-log.ts'
+import type { LogRecord, LogSegment, TrimmableLog } from '#io/record-log/record-log.ts'
 import type { FeedRecord, FramePart, RecordBody } from '#feed/records/records.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
-import { defineCommand } from '#cli/shared/command.ts'
-import { oneFeedOptions } from './address.ts'
 import { readAll } from './read-all.ts'
 
-const options = {
-  ...oneFeedOptions,
-  quick: {
-    flag: 'quick',
-    type: 'switch',
-    help: 'read only the first record, without kinds and blocks',
-  },
-} as const satisfies OptionTable
-
-export const feedShowCommand = defineCommand({
-  name: 'feed show',
-  summary: 'what a feed holds: its range, size, generation, blocks and kinds of records',
-  text: `
-Reads the whole feed once. With --quick it reads only the first record.
-  drover feed show --feed 127.0.0.1:8650`,
-  options: { ...options, ...feedOptions },
-  async run({ values }) {
-    installCommittedCore() // digests of the frames whose times are told
-    const log = await feedOpener(values.feed, values, { chainId: chainIn(values), mayCreate: false })()
-    try {
-      const survey = createSurvey()
-      const { first, next } = values.quick
-        ? await log.bounds()
-        : await readAll(log, 'records', (records) => records.forEach(survey.take))
-      if (values.quick && first < next) (await log.read(first, { maxBytes: 1 })).forEach(survey.take)
-      const segments = await log.segments()
-      const facts = { identity: await log.identity(), first, next, segments }
-      process.stdout.write(describeFeed(facts, survey, values.quick))
-    } finally {
-      await log.close()
-    }
-  },
-})
+/** Reads the entire feed, or only its first record if `quick` is set, and returns the summary as text. */
+export async function summarizeFeed(
+  log: TrimmableLog,
+  { quick }: { readonly quick: boolean },
+): Promise<string> {
+  const survey = createSurvey()
+  const { first, next } = quick
+    ? await log.bounds()
+    : await readAll(log, 'records', (records) => records.forEach(survey.take))
+  if (quick && first < next) (await log.read(first, { maxBytes: 1 })).forEach(survey.take)
+  const segments = await log.segments()
+  return describeFeed({ identity: await log.identity(), first, next, segments }, survey, quick)
+}
 
 interface BlockTime {
   readonly name: string
   readonly timeMs: number
 }
 
-export interface Survey {
+interface Survey {
   take(record: LogRecord): void
   /** Undefined if the record that began the generation was dropped. */
   generation(): string | undefined
@@ -62,7 +37,7 @@ export interface Survey {
   blocks(): { readonly oldest: BlockTime; readonly newest: BlockTime } | undefined
 }
 
-export function createSurvey(): Survey {
+function createSurvey(): Survey {
   const kinds = new Map<RecordBody['kind'], { records: number; bytes: number }>()
   const parts = new Map<string, FramePart[]>()
   let generation: string | undefined
@@ -104,7 +79,7 @@ interface FeedFacts {
   readonly segments: readonly LogSegment[]
 }
 
-export function describeFeed(
+function describeFeed(
   { identity, first, next, segments }: FeedFacts,
   survey: Survey,
   quick: boolean,

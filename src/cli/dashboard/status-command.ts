@@ -1,0 +1,57 @@
+/** `drover status`: prints the cluster's health once, as a live view (`--watch`), or as gossip sees it (`--members`). */
+import { fetchMasterPlaces, mastersOptions } from '#cli/feed/master-place.ts'
+import { memberQueryOptions, printMembers } from '#cli/gossip/members.ts'
+import { defineCommand, rejectFlagsWithout } from '#cli/shared/command.ts'
+import { installCommittedCore } from '#cli/shared/core.ts'
+import { secretIn } from '#cli/shared/secret.ts'
+import { snapshotLines } from '#cli/snapshot/standing.ts'
+import { documentOf } from '#dashboard/model/picture.ts'
+import { Fault } from '#lib/fault.ts'
+import type { OptionTable, OptionValues } from '#lib/options.ts'
+import { repositoryOptions } from '#snapshot/options.ts'
+import { fetchNextForks, fetchStatus, renderMasters, renderStatus } from './status.ts'
+import { watchCluster, watchOptions } from './watch.ts'
+
+const options = {
+  watch: { flag: 'watch', type: 'switch', help: 'show a live view in the terminal; q quits' },
+  members: { flag: 'members', type: 'switch', help: 'list the gossip members; needs --join' },
+  json: { flag: 'json', type: 'switch', help: 'print JSON' },
+  ...mastersOptions,
+  ...watchOptions,
+  ...memberQueryOptions,
+  ...repositoryOptions,
+} as const satisfies OptionTable
+
+export const statusCommand = defineCommand({
+  name: 'status',
+  summary: 'what a gateway knows of its cluster',
+  text: `
+--master asks masters which record of the feed each would need when it is started again: a gateway does not know it. With --snapshots and --feed it says how long new members can still join.
+  drover status --gateway http://127.0.0.1:8545 --master http://127.0.0.1:8640
+  drover status --watch
+  drover status --members --join 127.0.0.1:8600`,
+  options,
+  async run({ values, origins }) {
+    const { dashboardUrl, clientUrl, metrics } = watchOptions
+    rejectFlagsWithout('--watch', values.watch, { options: { dashboardUrl, clientUrl, metrics }, origins })
+    rejectFlagsWithout('--members', values.members, { options: memberQueryOptions, origins })
+    if (values.watch && (values.members || values.json))
+      throw new Fault('options/invalid', '--watch cannot be combined with --members or --json')
+    if (values.watch) return watchCluster(values)
+    installCommittedCore() // the handshake needs its hash functions
+    return values.members ? printMembers(values) : printStatus(values)
+  },
+})
+
+async function printStatus(values: OptionValues<typeof options>): Promise<void> {
+  const status = await fetchStatus(values.gatewayUrl)
+  const places = values.masters && (await fetchMasterPlaces(values.masters, secretIn(values)))
+  const snapshots = values.snapshots.length > 0 ? await snapshotLines(values) : undefined
+  const nextForks = await fetchNextForks(values.gatewayUrl)
+  process.stdout.write(
+    values.json
+      ? `${JSON.stringify({ ...documentOf(status, Date.now()), ...(places && { places }), ...(nextForks.length > 0 && { nextForks }), snapshots }, null, 2)}\n`
+      : `${renderStatus(status, nextForks)}${places === undefined ? '' : `\n${renderMasters(places)}`}`,
+  )
+  if (snapshots && !values.json) process.stdout.write(`\n${snapshots.join('\n')}\n`)
+}
