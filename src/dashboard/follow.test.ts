@@ -16,6 +16,8 @@ function follow(t: TestContext, way: 'pushes' | 'has no WebSockets') {
     JSON.stringify({
       ...{ upSeconds: 9, chainId: 1, head: { number: world.number }, safe: null, finalized: null },
       ...{ heads: [], replicas: [], masters: [], conditions: [], requestsPerSecond: 0 },
+      failedInLastMinute: 0,
+      leader: null,
     } satisfies GatewayPage)
   const parts: Partial<ClusterParts> = {
     ...{ clock, readClient: () => undefined },

@@ -21,6 +21,8 @@ const page = (more: Partial<GatewayPage> = {}): GatewayPage => ({
     safe: null,
     finalized: null,
     requestsPerSecond: 0,
+    failedInLastMinute: 0,
+    leader: null,
     conditions: [],
   },
   ...{ replicas: [replica('r1'), replica('r2')], masters: [master('m1')], ...more },

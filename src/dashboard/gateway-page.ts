@@ -15,9 +15,8 @@ export interface GatewayPage {
   readonly masters: readonly MasterLine[]
   readonly conditions: readonly string[]
   readonly requestsPerSecond: number
-  /** A gateway of the previous release does not report these two. */
-  readonly failedInLastMinute?: number
-  readonly leader?: string | null
+  readonly failedInLastMinute: number
+  readonly leader: string | null
   readonly dispute?: DisputeReport | undefined
 }
 

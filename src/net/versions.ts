@@ -18,18 +18,6 @@ const NEWEST = {
   overlay: 1,
   flip: 1,
   feedHost: 1,
-  feedRecord: 2,
-}
-
-/** The first version that any release still speaks. Earlier ones had greetings of their own. */
-const FIRST = {
-  handshake: 1,
-  link: 1,
-  state: 1,
-  control: 1,
-  overlay: 1,
-  flip: 1,
-  feedHost: 1,
   feedRecord: 1,
 }
 
@@ -39,7 +27,7 @@ const FIRST = {
  */
 export const GREETING_VERSION = newestTwo('handshake').from
 export const HANDSHAKE_VERSIONS: Versions = {
-  from: Math.max(FIRST.handshake, NEWEST.handshake - 2),
+  from: Math.max(1, NEWEST.handshake - 2),
   to: NEWEST.handshake,
 }
 export const LINK_VERSIONS = newestTwo('link')
@@ -49,12 +37,12 @@ export const OVERLAY_VERSIONS = newestTwo('overlay')
 export const FLIP_VERSIONS = newestTwo('flip')
 export const FEED_HOST_VERSIONS = newestTwo('feedHost')
 /** Records stay on a feed for years, so every release reads all versions since the first. */
-export const RECORD_VERSIONS_READ: Versions = { from: FIRST.feedRecord, to: NEWEST.feedRecord }
+export const RECORD_VERSIONS_READ: Versions = { from: 1, to: NEWEST.feedRecord }
 /** A master writes the version that its feed has (docs/upgrading.md). */
 export const RECORD_VERSIONS_WRITTEN = newestTwo('feedRecord')
 
 function newestTwo(format: keyof typeof NEWEST): Versions {
-  return { from: Math.max(FIRST[format], NEWEST[format] - 1), to: NEWEST[format] }
+  return { from: Math.max(1, NEWEST[format] - 1), to: NEWEST[format] }
 }
 
 export function isWithin(version: number, { from, to }: Versions): boolean {

@@ -31,7 +31,6 @@ import {
   type Status,
   mergedTo,
   NONE_WAITING,
-  SCHEMA,
 } from './meta.ts'
 import { removeValues } from './diff-layers/waiting-block.ts'
 import { putParts, removeParts } from './parts.ts'
@@ -94,7 +93,7 @@ function statusInTheMiddle({ header }: LivingStart): Status {
  * `finishRestart` does the rest.
  */
 export function restartAt(tx: WriteTx, status: Status, start: LivingStart): void {
-  const { sequence, position, schema } = status
+  const { sequence, position } = status
   for (let block = status.heads.head.number; block > mergedTo(status); block--) removeValues(tx, block)
   const waiting = { ...NONE_WAITING, undone: (status.waiting.undone + 1) >>> 0 }
   const number = start.header.number
@@ -102,7 +101,6 @@ export function restartAt(tx: WriteTx, status: Status, start: LivingStart): void
     ...statusInTheMiddle(start),
     sequence,
     position,
-    schema,
     waiting,
     catchingUpTo: number,
   })
@@ -155,7 +153,6 @@ export function firstStatus(head: BlockRef): Status {
     catchingUpTo: undefined,
     widening: NOT_WIDENED,
     waiting: NONE_WAITING,
-    schema: SCHEMA,
     heads: { head, safe: head, finalized: head, verified: head },
   }
 }

@@ -14,17 +14,9 @@ import type { Heads, LivingStart, StoredFork, StoreIdentity } from './identity.t
 import { getParts, removeParts, replaceParts } from './parts.ts'
 import { NOT_WIDENED, type Widening } from './bulk/stretches.ts'
 import { configText } from '#chain/fork/later-forks.ts'
-import { BASE_KEY } from './chunks/base-mark.ts'
 
 /** Version of the byte layouts in this folder. */
-export const SCHEMA = 7
-/** Its rows are still read. The first commit gives such a store the new schema. */
-export const OLDEST_SCHEMA = 6
-/**
- * The schema of a store on top of a snapshot. A release that ignores the base mark would mistake swept keys
- * for unchanged ones.
- */
-export const BASED_SCHEMA = 8
+export const SCHEMA = 1
 
 export const IDENTITY_KEY = utf8('identity')
 export const INITIALISING_KEY = utf8('initialising')
@@ -54,8 +46,6 @@ export interface Status {
   widening: Widening
   heads: Heads
   waiting: Waiting
-  /** Of the release that wrote this status. */
-  readonly schema: number
 }
 
 /** The newest blocks, which the tables of the state do not have whole (store/diff-layers/README.md). */
@@ -84,16 +74,8 @@ export function readIdentity(tx: Pick<ReadTx, 'get'>): StoreIdentity | undefined
 /** @throws Fault store/schema */
 export function decodeIdentity(row: Uint8Array): StoreIdentity {
   const stored = JSON.parse(fromUtf8(row)) as Record<string, unknown>
-  const [, version, part] = /^(\d+)(?: (state|index))?$/.exec(String(stored['schema'])) ?? []
-  const [schema, holds] = [Number(version), part as 'state' | 'index' | undefined]
-  if (!(schema >= OLDEST_SCHEMA && schema <= BASED_SCHEMA)) {
-    const newer = schema > BASED_SCHEMA ? 'a downgrade is refused. Start the release that wrote it, or ' : ''
-    throw new Fault(
-      'store/schema',
-      `the store has schema ${String(stored['schema'])}, but this version reads ${OLDEST_SCHEMA} to ${BASED_SCHEMA}: ${newer}remove its directory and start again; it is filled from a snapshot or the feed`,
-      { stored: stored['schema'], read: SCHEMA },
-    )
-  }
+  if (stored['version'] !== SCHEMA) throw unsupportedSchema(stored['version'])
+  const holds = stored['holds'] as StoreIdentity['holds']
   return {
     cluster: String(stored['cluster']),
     chainId: BigInt(String(stored['chainId'])),
@@ -106,15 +88,23 @@ export function decodeIdentity(row: Uint8Array): StoreIdentity {
   }
 }
 
-export function putIdentity(tx: WriteTx, identity: StoreIdentity): void {
-  const schema = tx.get('meta', BASE_KEY) === undefined ? SCHEMA : BASED_SCHEMA
-  replaceParts(tx, 'meta', IDENTITY_KEY, encodeIdentity(identity, schema))
+function unsupportedSchema(version: unknown): Fault<'store/schema'> {
+  const remove = 'remove its directory and start again; it is filled from a snapshot or the feed'
+  return new Fault(
+    'store/schema',
+    typeof version === 'number'
+      ? `the store has schema ${version}, but this release reads schema ${SCHEMA}: start the release that wrote it, or ${remove}`
+      : `the store was written by a development build with an unsupported layout: ${remove}`,
+    { stored: version, read: SCHEMA },
+  )
 }
 
-/** A part is named in the schema, so that a release without parts refuses the store and does not take it for whole. */
-export function encodeIdentity({ holds, ...identity }: StoreIdentity, version = SCHEMA): Uint8Array {
-  const schema = holds === undefined ? version : `${version} ${holds}`
-  return utf8(JSON.stringify({ schema, ...identity, chainId: identity.chainId.toString() }))
+export function putIdentity(tx: WriteTx, identity: StoreIdentity): void {
+  replaceParts(tx, 'meta', IDENTITY_KEY, encodeIdentity(identity))
+}
+
+export function encodeIdentity(identity: StoreIdentity): Uint8Array {
+  return utf8(JSON.stringify({ version: SCHEMA, ...identity, chainId: identity.chainId.toString() }))
 }
 
 export function readForks(tx: Pick<ReadTx, 'get'>): readonly StoredFork[] {
@@ -166,9 +156,8 @@ function decodeStatus(row: Uint8Array): Status {
     position,
     historyFrom,
     chainFrom,
-    olderBlocks: from.ended ? 0 : from.u32(),
-    schema: from.ended ? OLDEST_SCHEMA : from.u8(),
-    waiting: from.ended ? NONE_WAITING : readWaiting(from),
+    olderBlocks: from.u32(),
+    waiting: readWaiting(from),
     indexed,
     catchingUpTo,
     widening,
@@ -194,7 +183,6 @@ export function putStatus(tx: WriteTx, status: Status): void {
     out.raw(fromHex(ref.hash))
   }
   out.u32(status.olderBlocks)
-  out.u8(SCHEMA)
   const { blocks, changes, undone, merge } = status.waiting
   for (const count of [blocks, changes, undone]) out.u32(count)
   out.u8(merge === undefined ? 0 : 1)
@@ -202,8 +190,6 @@ export function putStatus(tx: WriteTx, status: Status): void {
     out.u32(merge.to)
     out.sized(merge.next)
   }
-  // From now on the older release must refuse the store.
-  if (status.schema < SCHEMA) putIdentity(tx, readIdentity(tx) as StoreIdentity)
   tx.put('meta', STATUS_KEY, out.done())
 }
 

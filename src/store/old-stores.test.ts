@@ -107,7 +107,7 @@ for (const name of readdirSync(FOLDER)) {
     store.commit((writer) => writer.apply(next))
     assert.equal(logsOfContract(store), 1)
     const identity = reading(kv, (tx) => getParts(tx, 'meta', IDENTITY_KEY))
-    assert.ok(fromUtf8(identity as Uint8Array).includes(`"schema":${SCHEMA}`))
+    assert.ok(fromUtf8(identity as Uint8Array).includes(`"version":${SCHEMA}`))
     for (let i = 0; i < 4; i++) store.commit((writer) => void writer.undo())
     const { history, changes, postings, storage } = dumpRows(kv)
     assert.deepEqual([history, changes, postings, storage], [[], [], [], []])

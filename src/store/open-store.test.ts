@@ -201,13 +201,16 @@ test('a store with another identity is refused, and the error names both identit
   }
 })
 
-test('a store of another schema is refused when it is opened', () => {
-  const { kv } = started()
-  kv.write((tx) => tx.put('meta', Uint8Array.of(...utf8('identity'), 0, 0), utf8('{"schema":999}')))
-  assert.throws(
-    () => open(kv),
-    (thrown) => faultCode(thrown) === 'store/schema',
-  )
+test('openStore rejects a newer schema, and a development build whose schema number was also 1', () => {
+  const cases = [
+    ['{"version":2}', /schema 2, but this release reads schema 1: start the release that wrote it/],
+    ['{"schema":1}', /development build .* remove its directory/],
+  ] as const
+  for (const [identity, message] of cases) {
+    const { kv } = started()
+    kv.write((tx) => tx.put('meta', Uint8Array.of(...utf8('identity'), 0, 0), utf8(identity)))
+    assert.throws(() => open(kv), { code: 'store/schema', message })
+  }
 })
 
 test('a partly written genesis is written again from the start', () => {

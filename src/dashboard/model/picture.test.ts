@@ -75,6 +75,7 @@ class Cluster {
         safe: null,
         finalized: null,
         failedInLastMinute: 0,
+        leader: null,
         requestsPerSecond: 20,
       },
       conditions: [],

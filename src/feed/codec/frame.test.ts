@@ -138,7 +138,7 @@ test('values before that do not fit the delta are refused', () => {
   refused({ exists: Uint8Array.of(0, 0) }, /an account that does not exist has values/)
 })
 
-test('a frame without values before has the same bytes as in the releases that did not know them', () => {
+test('encodeFrame reproduces the recorded frame of schema 1 byte for byte', () => {
   const recorded = readFileSync(join(import.meta.dirname, 'testdata', 'frame-v1.bin'))
   // Returns the recorded bytes of each section, because another version of zstd may compress differently.
   const sections = new Map<string, Uint8Array>()
@@ -296,7 +296,7 @@ const record: fc.Arbitrary<FeedRecord> = fc.record({
   body,
 })
 
-test('a record tells when it was written, and one of an earlier release does not', () => {
+test('decodeRecord returns writtenAtMs only if the producer set it', () => {
   const [untimed] = fc.sample(record, 1)
   assert.ok(untimed)
   const timed = { ...untimed, writtenAtMs: 1_700_000_000_000 }

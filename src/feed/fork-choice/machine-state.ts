@@ -11,7 +11,7 @@ import type { Dispute } from './effects.ts'
 import type { Fence, FramePart, HeadEvent, Phase } from '#feed/records/records.ts'
 import type { SideBlock } from './tree.ts'
 
-const VERSION = 2
+const VERSION = 1
 
 /** The fields of a head event that judging needs. */
 export type KeptEvent = Omit<HeadEvent, 'kind' | 'checked' | 'client'>
@@ -78,7 +78,7 @@ export interface FeedState {
   revision: number
 }
 
-/** Of a new feed, and of the states of earlier releases. */
+/** The dispute and fence state of a new feed. */
 export const UNDISPUTED = { dispute: undefined, fenced: [], voidFrom: undefined, revision: 0 } as const
 
 export interface StoredState {
@@ -120,13 +120,10 @@ export function decodeState(bytes: Uint8Array): StoredState {
     if (version !== VERSION)
       throw new Error(`it has version ${version}, but this release reads version ${VERSION}`)
     const state: FeedState = {
-      ...UNDISPUTED,
-      agree: 1,
+      // JSON omits undefined fields.
       leader: undefined,
-      goesBack: false, // states of earlier releases do not have the field
-      schema: 1, // states from the time when there was no other schema do not have the field
-      floor: rest.finalized, // the same block on every feed that began at a genesis
-      livingFrom: rest.floor === undefined ? null : 0, // earlier states do not have the field, but those of living feeds have a floor
+      dispute: undefined,
+      voidFrom: undefined,
       ...rest,
       producers: new Map(
         producers.map(([id, producer]: [string, { incarnation: string }]) => [

@@ -4,7 +4,6 @@ import { basename } from 'node:path'
 import test from 'node:test'
 import fc from 'fast-check'
 import type { BlockRef } from '#chain/block/block-ref.ts'
-import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import type { FeedEffect } from './effects.ts'
 import { createFeedMachine, restoreFeedMachine } from './machine.ts'
 import { converse, History, refNamed } from './testing/history.ts'
@@ -181,7 +180,7 @@ const distrustful = fc
       maxLength: 14,
     }),
   )
-  .map(([first, agree, steps]) => [`${first} agree=${agree}`, 'raise operator 2', ...steps.flat()])
+  .map(([first, agree, steps]) => [`${first} agree=${agree}`, ...steps.flat()])
 const histories = fc.oneof(plainHistories, distrustful)
 
 test('a restored machine judges any history the same from every position', () => {
@@ -237,41 +236,16 @@ test('a feed has the highest schema of its records, and the operator who raises 
   assert.equal(machine.rank('operator'), undefined)
 })
 
-test('a state that an earlier release stored, without a floor, goes on from its finalized block', () => {
-  const commands = ['generation m1', 'chain m1 1 3', 'head m1 3 final=2', 'frame m2 2b 1', 'frame m2 3b 2b']
-  const { bytes, canonical } = run(commands).states.at(-1) as ReturnType<typeof run>['states'][number]
-  const { floor, livingFrom, ...earlier } = JSON.parse(fromUtf8(bytes))
-  assert.deepEqual([floor, livingFrom], [refNamed('2'), null])
-  assert.deepEqual(restoreFeedMachine(utf8(JSON.stringify(earlier)), canonical).encode(), bytes)
-})
-
-test('a state of the release before, which knew no fences, is read', () => {
-  const { bytes, canonical } =
-    run(['generation m1', 'chain m1 1 3', 'head m1 3']).states.at(-1) ?? assert.fail()
-  const { agree: _agree, fenced: _fenced, revision: _revision, ...earlier } = JSON.parse(fromUtf8(bytes))
-  assert.deepEqual(restoreFeedMachine(utf8(JSON.stringify(earlier)), canonical).encode(), bytes)
-})
-
 test('an operator is told why a fence would not help', () => {
-  const why = (schema: number, master: string, from: number): string => {
+  const why = (master: string, from: number): string => {
     const machine = createFeedMachine()
-    converse(
-      [
-        'generation m1',
-        `raise operator ${schema}`,
-        'chain m1 1 4',
-        'head m1 4 final=1',
-        'frame m2 3 2 delta=x',
-      ],
-      machine,
-    )
+    converse(['generation m1', 'chain m1 1 4', 'head m1 4 final=1', 'frame m2 3 2 delta=x'], machine)
     return machine.whyNotFence({ kind: 'fence', master, from }) ?? 'it helps'
   }
-  assert.match(why(1, 'm1', 3), /drover feed raise/)
-  assert.match(why(2, 'm9', 3), /no master m9, only m1, m2/)
-  assert.match(why(2, 'm1', 1), /below 2 cannot be undone/)
-  assert.match(why(2, 'm1', 4), /block 3 would stay/)
-  assert.deepEqual([why(2, 'm1', 3), why(2, 'm2', 4)], ['it helps', 'it helps'])
+  assert.match(why('m9', 3), /no master m9, only m1, m2/)
+  assert.match(why('m1', 1), /below 2 cannot be undone/)
+  assert.match(why('m1', 4), /block 3 would stay/)
+  assert.deepEqual([why('m1', 3), why('m2', 4)], ['it helps', 'it helps'])
 })
 
 test('the state that is stored with every block stays small', () => {

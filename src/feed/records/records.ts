@@ -39,9 +39,6 @@ export type RecordBody =
   | Rebase
   | Fence
 
-/** From this schema on a feed may have fences, and a dispute stops its head. */
-export const SCHEMA_OF_FENCES = 2
-
 /** Always the first record of a feed. Later generation records are ignored. */
 export interface Generation {
   readonly kind: 'generation'
@@ -153,7 +150,7 @@ export interface Beat {
   }
   /** The forks that the client has scheduled after the feed's first block. Never empty. */
   readonly forks?: readonly ToldFork[]
-  /** The number of the feed's living base, as far as this master has read. Earlier releases leave it out. */
+  /** The number of the feed's living base, as far as this master has read. Absent on a feed from genesis. */
   readonly livingFrom?: number
   /** Comes with `livingFrom`, which is the result of all records below this position. */
   readonly readTo?: number

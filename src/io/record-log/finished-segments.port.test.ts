@@ -15,7 +15,7 @@ import { createRandom } from '#io/node/random/random.ts'
 import { silent } from '#io/logger.ts'
 import type { Disk } from '#io/storage/disk.ts'
 import { segmentLimits } from './limits.ts'
-import { decodeSegmentHead, encodeSegmentHead, SEGMENT_HEAD_BYTES } from './segment.ts'
+import { decodeSegmentHead, SEGMENT_HEAD_BYTES } from './segment.ts'
 import { openSegmentedLog, type SegmentedLog } from './segmented-log.ts'
 
 const SEGMENT_BYTES = 600
@@ -166,23 +166,6 @@ test('a flipped bit in a finished segment is named by who reads there; a wrong r
       await log.close()
     }
     writeFileSync(file, bytes)
-  })
-})
-
-test('segments of older releases, which do not say how the one before them ended, are read whole', async () => {
-  await withSegments(async (dir, files) => {
-    for (const file of files) {
-      const bytes = readFileSync(file)
-      const head = decodeSegmentHead(bytes, checksum)
-      assert.ok(head)
-      bytes.set(encodeSegmentHead({ ...head, previous: undefined }, checksum))
-      writeFileSync(file, bytes)
-    }
-    const { disk, bytes } = counted(createDisk(dir))
-    const log = await open(disk)
-    assert.ok(bytes() >= files.reduce((sum, file) => sum + readFileSync(file).length, 0))
-    await isWhole(log)
-    await log.close()
   })
 })
 

@@ -72,15 +72,7 @@ async function lineUp(
   for (const [i, one] of opened.entries()) {
     const after = opened[i + 1]
     const segment =
-      after?.head.previous === undefined
-        ? await scanned(one, one.name === lastName, parts)
-        : await finished(one, after.head)
-    if (after !== undefined && after.head.first !== segment.next)
-      throw new Fault(
-        'feed/damaged',
-        `${after.name} begins at ${after.head.first}, but the log before it ends at ${segment.next}: a segment is missing`,
-        { name: after.name },
-      )
+      after === undefined ? await scanned(one, one.name === lastName, parts) : await finished(one, after.head)
     segments.push(segment)
   }
   return segments
@@ -116,7 +108,7 @@ async function finished({ file, name, head }: Opened, { first, previous }: Segme
   return { file, name, first: head.first, begunMs: head.begunMs, next: first, end, offsets: undefined }
 }
 
-/** Reads a segment whole: the last one, whose end may be torn, and one whose successor does not tell its end. */
+/** Reads all of the newest segment that has a header. Its end may be torn. */
 async function scanned({ file, name, head }: Opened, isLast: boolean, parts: SegmentParts): Promise<Segment> {
   const { first, begunMs } = head
   const scan = scanSegment(await file.read(0, await file.size()), first, parts.checksum)

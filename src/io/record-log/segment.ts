@@ -22,11 +22,10 @@ export interface SegmentHead {
   /** 16 bytes. */
   readonly identity: Uint8Array
   readonly first: number
-  /** Milliseconds since 1970, by the host's clock; 0 in segments that older releases made. */
+  /** Milliseconds since 1970, by the host's clock. */
   readonly begunMs: number
   /**
-   * The previous segment, which was fully synced when this one began. Undefined in the log's first segment,
-   * and in segments of older releases.
+   * The previous segment, which was fully synced when this one began. Undefined in the log's first segment.
    */
   readonly previous: { readonly first: number; readonly end: number } | undefined
 }

@@ -159,7 +159,7 @@ class Log implements SegmentedLog {
   segments(): readonly LogSegment[] {
     return this.#segments.map(({ first, begunMs, next: after, end }) => ({
       ...{ first, next: after, bytes: end },
-      begunMs: begunMs === 0 ? undefined : begunMs,
+      begunMs,
     }))
   }
 

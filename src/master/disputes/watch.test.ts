@@ -32,7 +32,7 @@ test('a master says when the head waits for votes, and names a dispute even with
     { readBack, frames: { at: async () => undefined }, ownNumber: () => 1 },
     abort.signal,
   )
-  await after(0, 'generation m1 agree=2', 'raise operator 2', 'frame m1 1 0')
+  await after(0, 'generation m1 agree=2', 'frame m1 1 0')
   assert.deepEqual(await after(4_000, 'head m1 1 checked=1 client=a'), [128])
   assert.deepEqual(await after(2_000), [128, 'feed/unagreed'])
   assert.deepEqual(await after(9_000, 'head m2 1 checked=1 client=b'), [129])

@@ -68,5 +68,5 @@ test('the end of work whose lease was released does not end the next lease', asy
     [200, false],
   )
   await post(begin)
-  assert.equal((await post({ do: 'end' })).status, 200, 'a tool of an earlier release names none')
+  assert.equal((await post({ do: 'end' })).status, 200, 'without a lease id, the current lease ends')
 })

@@ -6,9 +6,7 @@ import type { ReadTx, WriteTx } from '#io/storage/key-value.ts'
 import { ByteReader, ByteWriter } from '#store/codec/bytes.ts'
 
 /** Version of all rows of a copy. A copy takes hours, so a later release converts it and never drops it. */
-const FORMAT = 2
-/** Its index has one pack in each row. Such rows are still valid. */
-const FORMAT_MIN = 1
+const FORMAT = 1
 export const MARK_KEY = utf8('copy')
 
 export interface CopyMark {
@@ -45,7 +43,7 @@ export function readMark(tx: Pick<ReadTx, 'get'>): CopyMark | undefined {
   if (row === undefined) return undefined
   const from = new ByteReader(row.slice())
   const format = from.u8()
-  if (format < FORMAT_MIN || format > FORMAT)
+  if (format !== FORMAT)
     throw new Fault(
       'copy/format',
       `the copy of the state has format ${format}, and this release reads ${FORMAT}: start the release that wrote it, or remove the folder \`copy\``,

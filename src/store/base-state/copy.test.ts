@@ -93,7 +93,7 @@ test("a member's page is refused where it is cut off, out of order or beyond its
 
 test('a copy of a later release is refused, and not dropped', () => {
   const kv = memoryKeyValue()
-  kv.write((tx) => tx.put('meta', MARK_KEY, Uint8Array.of(3)))
+  kv.write((tx) => tx.put('meta', MARK_KEY, Uint8Array.of(2)))
   assert.throws(() => reading(kv, readMark), { code: 'copy/format' })
 })
 

@@ -20,7 +20,6 @@ import {
   decodeIdentity,
   encodeIdentity,
   FORKS_KEY,
-  OLDEST_SCHEMA,
   readIdentity,
   readMachine,
   readStatus,
@@ -79,8 +78,7 @@ function readHashesBelow(tx: ReadTx, above: number, countMax: number): Uint8Arra
 export function encodeJoinPoint({ identity, header, hashesBelow, joined }: JoinPoint): Uint8Array {
   const { position, machine, marks, side, forks } = joined
   return encodeRlp([
-    // Nothing in a join point has changed since that schema, so the release before can join too.
-    ...[encodeIdentity(identity, OLDEST_SCHEMA), header.rlp, hashesBelow, rlpOf(position), machine],
+    ...[encodeIdentity(identity), header.rlp, hashesBelow, rlpOf(position), machine],
     ...[marks.safe, marks.finalized].map(rlpOfBlockRef),
     side.map(({ key, value }) => [key, value]),
     ...(forks ? [forks] : []),

@@ -2,7 +2,6 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { compareBytes, toHex } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
-import { u32 } from '#store/codec/bytes.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { indexPacks, packNumber } from './pack-index.ts'
 
@@ -17,8 +16,7 @@ test('every key of a pack finds that pack, also where keys are prefixes of each 
     const ends = packs.map((pack) => ({ first: pack[0] as Uint8Array, last: pack.at(-1) as Uint8Array }))
     const kv = memoryKeyValue()
     kv.write((tx) => {
-      // Format 1 has a row for each pack.
-      ends.slice(0, round).forEach(({ last }, number) => tx.append('hashes', last, u32(number)))
+      indexPacks(tx, 0, ends.slice(0, round))
       indexPacks(tx, round, ends.slice(round))
     })
     const tx = kv.read()

@@ -8,8 +8,7 @@ import type { Row, WriteTx } from '#io/storage/key-value.ts'
 import { FIRST_ROW } from '#store/base-state/overlay.ts'
 import { historyKey, valueBefore } from '#store/bulk/stretches.ts'
 import { placeOf } from '#store/flat-state.ts'
-import type { StoreIdentity } from '#store/identity.ts'
-import { putIdentity, readIdentity, type Status } from '#store/meta.ts'
+import type { Status } from '#store/meta.ts'
 import { tableOf, Tag } from '#store/rows/rows.ts'
 import { waitingBefore, type WaitingCache } from '#store/diff-layers/waiting.ts'
 import { type BaseMark, putBaseMark, readBaseMark } from './base-mark.ts'
@@ -26,7 +25,6 @@ export interface Sweeping {
 export function standOn(tx: WriteTx, { id, block }: Pick<BaseMark, 'id' | 'block'>, next = FIRST_ROW): void {
   assert(block.number >= (readBaseMark(tx)?.sweptAt ?? 0), 'a new base has the values of all swept rows')
   putBaseMark(tx, { id, block, sweptAt: block.number, next })
-  putIdentity(tx, readIdentity(tx) as StoreIdentity) // raises its schema
 }
 
 export function sweep(

@@ -1,8 +1,7 @@
 /**
  * The changes of one block that is served but not yet in the tables of the state. Its sorted keys are in `changes`,
  * as those of every block. Its values are one list in the same order: `bytes 1 ‖ value after ‖ bytes 1 ‖ value
- * before`. Only a store without a first state fills in the values before. The list is in `meta`, because readers
- * cannot open the folders of older releases with a further table.
+ * before`. Only a store without a first state fills in the values before. The list is in `meta`.
  */
 import { assert } from '#lib/assert.ts'
 import { concatBytes, utf8 } from '#lib/bytes.ts'

@@ -1,7 +1,6 @@
 /**
  * The history of the state as runs, one for each stretch of blocks. An entry is `tagged key ‖ block 4 ‖ bytes 1 ‖ value
- * before`. A row is `stretch 4 ‖ last tagged key ‖ its block 4 ‖ 0` → entries. A row of schema 6 lacks the 0 and has
- * one value alone. Such rows are read as they are, and packed when they move.
+ * before`. A row is `stretch 4 ‖ last tagged key ‖ its block 4` → entries.
  */
 import { compareBytes, concatBytes } from '#lib/bytes.ts'
 import type { ReadTx, Row } from '#io/storage/key-value.ts'
@@ -12,7 +11,6 @@ import { fillingOrder, type RunLayout } from './runs.ts'
 
 const STRETCH_BYTES = 4
 const BLOCK_BYTES = 4
-const PACKED = Uint8Array.of(0)
 /** Reused for each row. */
 const packed = new Uint8Array(PART_BYTES)
 
@@ -21,7 +19,7 @@ export const STATE_HISTORY: RunLayout<Uint8Array> = {
   compare: compareBytes,
   probe: (run, entry) => concatBytes(run, entry.subarray(0, lengthAt(entry, 0))),
   unpack(row) {
-    const bytes = entriesOf(row).slice()
+    const bytes = row.value.slice()
     const entries: Uint8Array[] = []
     for (let at = 0; at < bytes.length; ) entries.push(bytes.subarray(at, (at = endOf(bytes, at))))
     return entries
@@ -36,11 +34,7 @@ export const STATE_HISTORY: RunLayout<Uint8Array> = {
         packed.set(entry, length)
         length += entry.length
       }
-      tx.put(
-        'history',
-        concatBytes(run, last.subarray(0, lengthAt(last, 0)), PACKED),
-        packed.subarray(0, length),
-      )
+      tx.put('history', concatBytes(run, last.subarray(0, lengthAt(last, 0))), packed.subarray(0, length))
     }
   },
 }
@@ -114,7 +108,7 @@ export function findEntry(
 ): Uint8Array | undefined {
   const row = tx.seek('history', probe)
   if (row === undefined || getU32(row.key, 0) !== getU32(probe, 0)) return undefined
-  const bytes = entriesOf(row)
+  const bytes = row.value
   const length = probe.length - STRETCH_BYTES
   for (let at = 0; at < bytes.length; at = endOf(bytes, at)) {
     let same = 0
@@ -123,11 +117,6 @@ export function findEntry(
     return same < sharedBytes ? undefined : bytes.subarray(at, endOf(bytes, at))
   }
   return undefined
-}
-
-function entriesOf({ key, value }: Row): Uint8Array {
-  if (key.length > lengthAt(key, STRETCH_BYTES)) return value
-  return concatBytes(key.subarray(STRETCH_BYTES), Uint8Array.of(value.length), value)
 }
 
 /** Where the entry that begins at `at` has the length of its value. */

@@ -9,16 +9,7 @@ import { LOG_ADDRESS_AT, LOG_FIXED_BYTES } from '#store/codec/receipt.ts'
 import type { Status } from '#store/meta.ts'
 import { takeFromRun } from '#store/history/runs.ts'
 import { ADDRESS, termHash } from './log-term.ts'
-import {
-  firstRunFrom,
-  hasOldRows,
-  isOfBlock,
-  oldKeyOf,
-  postingOf,
-  POSTINGS,
-  RUN_BLOCKS,
-  runOf,
-} from './posting-runs.ts'
+import { firstRunFrom, isOfBlock, postingOf, POSTINGS, RUN_BLOCKS, runOf } from './posting-runs.ts'
 
 type Seeks = Pick<ReadTx, 'seek' | 'next'>
 
@@ -38,9 +29,6 @@ export function indexBlock(tx: WriteTx, block: number): number {
 export function unindexBlock(tx: WriteTx, block: number): void {
   for (const level of RUN_BLOCKS.keys())
     takeFromRun(tx, POSTINGS, runOf(level, block), (posting) => isOfBlock(posting, block))
-  const terms = new Set<number>()
-  if (hasOldRows(tx, block)) visitTerms(tx, block, (term) => terms.add(term))
-  for (const term of terms) tx.remove('postings', oldKeyOf(term, block))
 }
 
 /** The next runs to join. All blocks of the wider run are indexed, and deep enough that undo is rare. */

@@ -2,13 +2,10 @@
  * The layout of the index of logs. A posting says that a log has a term. It is one number of 53 bits: `term 30 ‖ block
  * of the epoch 7 ‖ log index 16`. A run has the sorted postings of 1, 16 or 128 blocks, as big-endian doubles, which
  * sort like their values. A row's key is `0xf0 + level ‖ first block 4 ‖ last posting 8`.
- *
- * Schema 6 had a row for each term and block: `epoch 4 ‖ term 6 ‖ block of the epoch 1` → log indexes of two bytes, or
- * nothing for "any". Those rows stay, and are read like one more run.
  */
 import { concatBytes } from '#lib/bytes.ts'
 import type { ReadTx } from '#io/storage/key-value.ts'
-import { getU32, putU32, u32 } from '#store/codec/bytes.ts'
+import { getU32, putU32 } from '#store/codec/bytes.ts'
 import { PART_BYTES } from '#store/parts.ts'
 import { fillingOrder, rowIn, type RunLayout } from '#store/history/runs.ts'
 
@@ -22,7 +19,6 @@ const LOGS = ANY_LOG + 1
 const FIRST_LEVEL = 0xf0
 const POSTING_BYTES = 8
 const ROW_POSTINGS = PART_BYTES / POSTING_BYTES
-const OLD_RUN_BYTES = 4
 
 // Reused for each row.
 const bytes = new Uint8Array(PART_BYTES)
@@ -83,7 +79,7 @@ export function firstRunFrom(tx: Seeks, level: number, block: number): number {
 
 /** The stored runs that may have postings of these blocks. While runs are joined, a block's postings are in several. */
 export function runsOf(tx: Seeks, { from, to }: BlockRange): Uint8Array[] {
-  const runs = hasOldRows(tx, from) ? [oldRunOf(from)] : []
+  const runs: Uint8Array[] = []
   RUN_BLOCKS.forEach((blocks, level) => {
     for (let first = from; first <= to; first += blocks) {
       first = firstRunFrom(tx, level, first)
@@ -100,7 +96,6 @@ export function visitPostings(
   wanted: BlockRange & { readonly term: number },
   visit: (block: number, logIndex: number) => void,
 ): void {
-  if (run.length === OLD_RUN_BYTES) return visitOldRows(tx, wanted, visit)
   const { term, from, to } = wanted
   const [least, most] = [postingOf(term, from, 0), postingOf(term, to, ANY_LOG)]
   for (let row = tx.seek('postings', keyOf(run, least)); row && rowIn(run, row); row = tx.next('postings')) {
@@ -111,37 +106,6 @@ export function visitPostings(
       if (posting >= least) visit(from + ((posting - least) >>> 16), (posting - least) & ANY_LOG)
     }
   }
-}
-
-export function hasOldRows(tx: Seeks, block: number): boolean {
-  const run = oldRunOf(block)
-  return rowIn(run, tx.seek('postings', run)) !== undefined
-}
-
-export function oldKeyOf(term: number, block: number): Uint8Array {
-  const rest = Uint8Array.of(term >>> 8, term, block % EPOCH_BLOCKS)
-  return concatBytes(oldRunOf(block), u32(Math.floor(term / 0x1_0000)), rest)
-}
-
-function visitOldRows(
-  tx: Seeks,
-  { term, from, to }: BlockRange & { readonly term: number },
-  visit: (block: number, logIndex: number) => void,
-): void {
-  const key = oldKeyOf(term, from)
-  const prefix = key.slice(0, -1)
-  for (let row = tx.seek('postings', key); row && rowIn(prefix, row); row = tx.next('postings')) {
-    const block = from - (from % EPOCH_BLOCKS) + (row.key[prefix.length] as number)
-    if (block > to) return
-    const { value } = row
-    if (value.length === 0) visit(block, ANY_LOG)
-    for (let at = 0; at < value.length; at += 2)
-      visit(block, ((value[at] as number) << 8) | (value[at + 1] as number))
-  }
-}
-
-function oldRunOf(block: number): Uint8Array {
-  return u32(Math.floor(block / EPOCH_BLOCKS))
 }
 
 function keyOf(run: Uint8Array, posting: number): Uint8Array {

@@ -20,8 +20,7 @@ interface Writer extends Reader {
   putSide(key: Uint8Array, bytes: Uint8Array): void
   removeSide(key: Uint8Array): void
 }
-/** An earlier release wrote no number. */
-type Entry = Pick<Header, 'hash' | 'timestamp'> & { readonly number?: number | undefined }
+type Entry = Pick<Header, 'hash' | 'timestamp' | 'number'>
 
 /** The queue has the entries from `first` to below `next`. */
 interface Ends {
@@ -49,7 +48,7 @@ export function keepRemoved(writer: Writer, { hash, timestamp, number }: Entry, 
 export function voidRemoved(writer: Writer, from: number): void {
   const { first, next } = read<Ends>(writer, ENDS_KEY) ?? { first: 0, next: 0 }
   for (let index = first; index < next; index++) {
-    const { hash, number = from } = read<Entry>(writer, entryKey(index)) as Entry
+    const { hash, number } = read<Entry>(writer, entryKey(index)) as Entry
     if (number >= from) writer.removeSide(frameKey(hash))
   }
 }

@@ -1,33 +1,30 @@
 import '#test/support/core.ts'
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { concatBytes } from '#lib/bytes.ts'
 import type { Compress } from '#io/compress.ts'
-import { encodeBody } from '#store/codec/body.ts'
 import { u32 } from '#store/codec/bytes.ts'
 import { putParts } from '#store/parts.ts'
 import { createChainBuilder, makeAddress } from '#store/testing/frame-builder.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { bodyValue, pack, readBody, readGroup } from './body-rows.ts'
+import { bodyValue, readBody, readGroup } from './body-rows.ts'
 
 for (const count of [0, 1, 32, 33, 64, 200])
-  test(`a body of ${count} transactions is read whole and by group, also as schema 6 stored it`, () => {
+  test(`a body of ${count} transactions is read whole and by group`, () => {
     const withdrawals = [{ index: 1n, validatorIndex: 2n, address: makeAddress(3), amount: 4n }]
     const frame = createChainBuilder().next({ logs: Array.from({ length: count }, () => []), withdrawals })
     const [{ senders }, transactions] = [frame.block, frame.block.transactions.map(({ raw }) => raw)]
     const value = bodyValue(frame, stored)
-    for (const bytes of [value, concatBytes(value.subarray(0, 35), pack(encodeBody(frame.block)))])
-      memoryKeyValue().write((tx) => {
-        putParts(tx, 'bodies', u32(1), bytes)
-        assert.deepEqual(readBody(tx, 1, stored)?.body, { senders, transactions, ommers: [], withdrawals })
-        let expanded = 0
-        const counting: Compress = { ...stored, expand: (_, packed) => ((expanded += packed.length), packed) }
-        for (let group = 0; group < 9; group++) {
-          const found = readGroup(tx, { number: 1, group }, counting)
-          assert.deepEqual(found.transactions, transactions.slice(32 * group, 32 * group + 32))
-          assert.deepEqual(found.senders, senders.slice(32 * group, 32 * group + 32))
-        }
-        if (bytes === value && count > 32) assert.ok(expanded < value.length, 'each group is expanded once')
-      })
+    memoryKeyValue().write((tx) => {
+      putParts(tx, 'bodies', u32(1), value)
+      assert.deepEqual(readBody(tx, 1, stored)?.body, { senders, transactions, ommers: [], withdrawals })
+      let expanded = 0
+      const counting: Compress = { ...stored, expand: (_, packed) => ((expanded += packed.length), packed) }
+      for (let group = 0; group < 9; group++) {
+        const found = readGroup(tx, { number: 1, group }, counting)
+        assert.deepEqual(found.transactions, transactions.slice(32 * group, 32 * group + 32))
+        assert.deepEqual(found.senders, senders.slice(32 * group, 32 * group + 32))
+      }
+      if (count > 32) assert.ok(expanded < value.length, 'each group is expanded once')
+    })
   })

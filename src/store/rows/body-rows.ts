@@ -1,7 +1,7 @@
 /**
  * The stored body of a block. Its transactions are compressed in groups, so that reading one expands few others. Each
  * group is encoded as a body of its own, and the last one has the ommers and withdrawals. The value is `provenance 35 ‖
- * 0xff ‖ groups 4 ‖ where each group begins and the last ends, 4 each ‖ groups`. A small body, and any of schema 6, is
+ * 0xff ‖ groups 4 ‖ where each group begins and the last ends, 4 each ‖ groups`. A small body is
  * `provenance 35 ‖ its only group`.
  */
 import { type Block, type Frame, LEVELS, SOURCES } from '#chain/block/frame.ts'
@@ -77,9 +77,9 @@ export function readGroup(
 ): Pick<Body, 'senders' | 'transactions'> {
   const range = (from: number, to: number): Uint8Array => getRange(tx, 'bodies', u32(number), { from, to })
   const head = range(PROVENANCE_BYTES, PLACES_AT)
-  if (head[0] !== GROUPED)
-    return groupOf(decodeBody(readGroups(tx, number, compress)[0] as Uint8Array), group)
-  if (group >= getU32(head, 1)) return { senders: [], transactions: [] }
+  const isGrouped = head[0] === GROUPED
+  if (group >= (isGrouped ? getU32(head, 1) : 1)) return { senders: [], transactions: [] }
+  if (!isGrouped) return decodeBody(readGroups(tx, number, compress)[0] as Uint8Array)
   const places = range(PLACES_AT + 4 * group, PLACES_AT + 4 * group + 8)
   return decodeBody(unpack(range(getU32(places, 0), getU32(places, 4)), compress))
 }

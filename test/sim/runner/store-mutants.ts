@@ -168,11 +168,4 @@ export const storeMutants: readonly TestedMutant[] = [
     replace: 'of [0, 1]',
     test: ['src/store/log-index/log-postings.test.ts', 'exactly'],
   },
-  {
-    name: 'store: the index of schema 6 is not read',
-    file: 'src/store/log-index/posting-runs.ts',
-    find: 'hasOldRows(tx, from) ? [oldRunOf(from)] : []',
-    replace: '[]',
-    test: ['src/store/old-stores.test.ts', 'goes on'],
-  },
 ]

@@ -5,7 +5,7 @@
  */
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { Dispute, FeedEffect, WholeFrame } from '#feed/fork-choice/effects.ts'
-import { type Checked, SCHEMA_OF_FENCES } from '#feed/records/records.ts'
+import type { Checked } from '#feed/records/records.ts'
 import type { FeedState } from '#feed/fork-choice/machine-state.ts'
 
 /** Number of blocks to compare. Masters check the same block within a few blocks of each other. */
@@ -36,11 +36,10 @@ export function disputed(state: FeedState, producer: string, said: Checked): Fee
 }
 
 /**
- * Readers of an older schema go on, and all readers must decide alike. A client for development changes its state
- * without a block, so its masters may differ although none is wrong.
+ * A dev node changes its state without a block, so its masters may differ although none is wrong.
  */
-function stopsAtDisputes({ schema, goesBack, agree }: FeedState): boolean {
-  return schema >= SCHEMA_OF_FENCES && (!goesBack || agree > 1)
+function stopsAtDisputes({ goesBack, agree }: FeedState): boolean {
+  return !goesBack || agree > 1
 }
 
 /** For people. The master whose frame counts comes first. */

@@ -5,7 +5,7 @@
  */
 import type { Born } from '#feed/fork-choice/base.ts'
 import type { FeedEffect } from '#feed/fork-choice/effects.ts'
-import { type Fence, SCHEMA_OF_FENCES } from '#feed/records/records.ts'
+import type { Fence } from '#feed/records/records.ts'
 import type { FeedState } from '#feed/fork-choice/machine-state.ts'
 import { keptAbove } from '#feed/fork-choice/tree.ts'
 import { forgetWords } from './disputes.ts'
@@ -17,7 +17,7 @@ const FENCED_MAX = 64
 export function takeFence({ state, tree }: Born, fence: Fence): FeedEffect | undefined {
   const { master } = fence
   const isKnown = state.fenced.some((known) => known.master === master && known.from <= fence.from)
-  if (isKnown || state.schema < SCHEMA_OF_FENCES) return undefined
+  if (isKnown) return undefined
   const from = Math.min(Math.max(fence.from, lowestToUndo(state)), state.voidFrom ?? state.head.number + 1)
   const blocks = [...tree.dropSide(), ...tree.canonical().filter(({ number }) => number >= from)]
   if (!leavesDispute({ state, tree }, master, from)) state.dispute = undefined
@@ -36,8 +36,6 @@ export function isFenced({ fenced }: FeedState, id: string): boolean {
 
 /** Why a fence would not do what its operator expects; undefined where it would. */
 export function whyNotFence({ state, tree }: Born, { master, from }: Fence): string | undefined {
-  if (state.schema < SCHEMA_OF_FENCES)
-    return `a fence needs schema ${SCHEMA_OF_FENCES}, and the feed has ${state.schema}: run "drover feed raise" first`
   if (!state.producers.has(master) && !isFenced(state, master))
     return `the feed has no master ${master}, only ${[...state.producers.keys()].join(', ')}`
   const lowest = lowestToUndo(state)

@@ -55,7 +55,6 @@ export function decideSlowly(records: readonly FeedRecord[]): Decided {
     const all = aliveOf(records.slice(0, end)).filter(
       ({ producer }) => !fences.some(({ master }) => master === producer),
     )
-    const knowsFences = records.slice(0, end).some(({ schema }) => schema >= 2)
     const record = all.find(({ position }) => position === end - 1)
     if (
       record?.body.kind === 'rebase' &&
@@ -71,13 +70,13 @@ export function decideSlowly(records: readonly FeedRecord[]): Decided {
     const before = alive.filter(({ position }) => position < end - 1)
     if (record?.body.kind === 'fence') {
       const { master, from } = record.body
-      if (!knowsFences || fences.some((each) => each.master === master && each.from <= from)) continue
+      if (fences.some((each) => each.master === master && each.from <= from)) continue
       fence(now, record.body, alive)
       fences.push(record.body)
       proposed.delete(master)
       voidTo = record.position
     } else if (record !== undefined) {
-      if (knowsFences && (!now.goesBack || now.agree > 1)) compare(now, record, alive)
+      if (!now.goesBack || now.agree > 1) compare(now, record, alive)
       if (now.dispute === undefined) decide(now, base, alive, before, record)
     }
   }

@@ -16,7 +16,7 @@ interface Holder {
   readonly pid: number
   /** When the process started, in the kernel's ticks; empty where the system does not tell. */
   readonly started: string
-  /** The kernel's name for the container's pids. Undefined on other systems than Linux, and in locks of older releases. */
+  /** The kernel's name for the container's pids. Undefined on other systems than Linux. */
   readonly pids?: string | undefined
   /** Name of its socket beside the lock. Undefined where the volume takes no sockets. */
   readonly socket?: string | undefined

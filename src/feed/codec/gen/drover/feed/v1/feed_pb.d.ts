@@ -655,7 +655,7 @@ export declare type Rebase = Message<"drover.feed.v1.Rebase"> & {
 export declare const RebaseSchema: GenMessage<Rebase>;
 
 /**
- * From schema 2 on. Later records of this master do not count. All frames beside the chain are void, and so are
+ * Later records of this master do not count. All frames beside the chain are void, and so are
  * the chain's frames from a block on.
  *
  * @generated from message drover.feed.v1.Fence
