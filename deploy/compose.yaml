@@ -78,7 +78,7 @@ services:
       - /etc/drover/genesis.json
       - --feed
       - kafka://kafka1:9092,kafka2:9092,kafka3:9092/mainnet
-      - --data
+      - --datadir
       - /data
       - --host
       - 0.0.0.0
@@ -120,7 +120,7 @@ services:
       - /etc/drover/genesis.json
       - --feed
       - kafka://kafka1:9092,kafka2:9092,kafka3:9092/mainnet
-      - --data
+      - --datadir
       - /data
       - --host
       - 0.0.0.0
@@ -159,7 +159,7 @@ services:
       - /etc/drover/genesis.json
       - --feed
       - kafka://kafka1:9092,kafka2:9092,kafka3:9092/mainnet
-      - --data
+      - --datadir
       - /data
       - --host
       - 0.0.0.0
@@ -196,7 +196,7 @@ services:
       - /etc/drover/genesis.json
       - --feed
       - kafka://kafka1:9092,kafka2:9092,kafka3:9092/mainnet
-      - --data
+      - --datadir
       - /data
       - --host
       - 0.0.0.0

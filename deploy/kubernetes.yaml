@@ -67,9 +67,9 @@ spec:
             - serve
             - --control-id
             - $(POD_INDEX)
-            - --control-data
+            - --control-datadir
             - /data/own
-            - --control-founders
+            - --control-initial-cluster
             - 1=drover-control-1.drover-control:8670,2=drover-control-2.drover-control:8670,3=drover-control-3.drover-control:8670
             - --control-listen
             - 0.0.0.0:8670
@@ -209,7 +209,7 @@ spec:
             - $(POD_NAME)
             - --host
             - 0.0.0.0
-            - --overlay
+            - --gossip-listen
             - $(POD_IP):8600
             - --join
             - drover-master-1.drover-master:8600,drover-master-2.drover-master:8600,drover-gateway-1.drover-gateway:8600
@@ -217,7 +217,7 @@ spec:
             - ws://geth-$(POD_INDEX):8546
             - --feed
             - $(FEED)
-            - --data
+            - --datadir
             - /data/own
             - --port
             - "8640"
@@ -355,17 +355,17 @@ spec:
             - $(POD_NAME)
             - --host
             - 0.0.0.0
-            - --overlay
+            - --gossip-listen
             - $(POD_IP):8600
             - --join
             - drover-master-1.drover-master:8600,drover-master-2.drover-master:8600,drover-gateway-1.drover-gateway:8600
-            - --data
+            - --datadir
             - /data/own
             - --port
             - "8555"
             - --link
             - $(POD_IP):8556
-            - --answer-threads
+            - --rpc-threads
             - "2"
           envFrom:
             - secretRef:
@@ -408,7 +408,7 @@ spec:
                   - node
                   - /opt/drover/bin/drover.mjs
                   - drain
-                  - --data
+                  - --datadir
                   - /data/own
           resources:
             requests:
@@ -508,7 +508,7 @@ spec:
             - $(POD_NAME)
             - --host
             - 0.0.0.0
-            - --overlay
+            - --gossip-listen
             - $(POD_IP):8600
             - --join
             - drover-master-1.drover-master:8600,drover-master-2.drover-master:8600,drover-gateway-1.drover-gateway:8600
@@ -518,11 +518,11 @@ spec:
             - 0.0.0.0
             - --admin-port
             - "8547"
-            - --front-listen
+            - --group-listen
             - $(POD_IP):8610
             - --control
             - drover-control-1.drover-control:8670,drover-control-2.drover-control:8670,drover-control-3.drover-control:8670
-            - --control-cache
+            - --control-cache-dir
             - /data/own
           envFrom:
             - secretRef:

@@ -66,7 +66,7 @@ test('each host, volume and dependency of the compose services exists', () => {
     const mounted = (service.volumes ?? []).map((volume) => volume.split(':') as [string, string])
     for (const [source] of mounted)
       assert.ok(source.startsWith('.') || source in volumes, `${name} mounts ${source}`)
-    for (const flag of ['--data', '--genesis']) {
+    for (const flag of ['--datadir', '--genesis']) {
       const path = service.command?.[service.command.indexOf(flag) + 1]
       if (service.command?.includes(flag))
         assert.ok(

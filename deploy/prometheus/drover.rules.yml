@@ -168,7 +168,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }}: too few masters confirm new blocks: the head waits for as many clients as --agree requires"
+          summary: "{{ $labels.instance }}: too few masters confirm new blocks: the head waits for as many clients as --master-quorum requires"
           description: Look at the other masters and their clients; masters with the same --client-id count once.
       - alert: DroverMemoryShort
         expr: drover_memory_short == 1
@@ -201,7 +201,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }}: the gateway gets no read grant, so it cannot share the head of the others"
-          description: Check the quorum of the control store, and that each gateway reaches the --front-listen of the others.
+          description: Check the quorum of the control store, and that each gateway reaches the --group-listen of the others.
       - alert: DroverMaintenanceLong
         expr: drover_master_condition{code="maintenance/long"} == 1
         for: 5m

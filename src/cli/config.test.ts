@@ -13,7 +13,7 @@ test('every option is shown with its value and where it comes from; nothing secr
     gateway,
     {
       args: ['--port', '9000', '--secret', 'tell nobody'],
-      environment: { DROVER_BODY_MAX: '1MiB' },
+      environment: { DROVER_MAX_REQUEST_SIZE: '1MiB' },
       file: { masters: 'm:1' },
     },
     everyFlag,
@@ -40,9 +40,9 @@ test('an option that has to be given is shown as such', () => {
 })
 
 test('limits that are options are shown with the value in force, beside those that are none', () => {
-  const { limits } = showConfig(gateway, { args: ['--body-max', '2MiB'], environment: {} }, everyFlag)
+  const { limits } = showConfig(gateway, { args: ['--max-request-size', '2MiB'], environment: {} }, everyFlag)
   const body = limits.find(({ name }) => name === 'bodyBytesMax')
-  assert.deepEqual([body?.value, body?.flag], [2_097_152, '--body-max'])
+  assert.deepEqual([body?.value, body?.flag], [2_097_152, '--max-request-size'])
   const batch = limits.find(({ name }) => name === 'batchCallsMax')
   assert.deepEqual([batch?.value, batch?.flag], [1_000, null])
 })

@@ -37,7 +37,7 @@ export const dashboardOptions = {
     flag: 'host',
     type: 'text',
     default: '127.0.0.1',
-    help: 'where the page is served; beyond this machine only with --page-cert, --page-key and a token',
+    help: 'where the page is served; beyond this machine only with --dashboard-cert, --dashboard-key and a token',
   },
   port: { flag: 'port', type: 'integer', default: '8700', min: 0, max: 65_535, help: 'its port (0: any)' },
   ...clusterOptions,

@@ -64,7 +64,7 @@ async function rig(
       secret: SECRET,
       bodyBytesMax: 10_000,
       requestTimeMaxMs: 5_000,
-      clientRequestsMax: 512,
+      callerRequestsMax: 512,
       trustedProxies: ['192.0.2.1'],
       requestsInFlightMax: options.inFlightMax ?? 100,
       requestsQueuedMax: options.queuedMax ?? 100,
@@ -358,7 +358,7 @@ for (const masters of [1, 2])
       const cluster = await rig({
         masters: Object.fromEntries(names.map((name) => [name, () => ({ result: '0x1' })])),
         replicas: count,
-        headOptions: { serve: 'verified', prove: 'root' },
+        headOptions: { serve: 'verified', 'proof-level': 'root' },
       })
       const { replicas, clock, gateway, call, meter, scope } = cluster
       for (let position = 6; position < 20; position++) {

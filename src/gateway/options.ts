@@ -35,13 +35,13 @@ export const gatewayOptions = {
     help: 'link addresses of the masters, for transactions, pending and deep history',
   },
   membersPath: {
-    flag: 'members',
+    flag: 'members-file',
     type: 'text',
     value: 'FILE',
     help: 'JSON file with `replicas` and `masters`, in place of these two options; it is read again when it changes',
   },
   bodyBytesMax: {
-    flag: 'body-max',
+    flag: 'max-request-size',
     type: 'bytes',
     default: '5MiB',
     min: 1_024,
@@ -49,7 +49,7 @@ export const gatewayOptions = {
     over: 'refused with 413',
   },
   requestTimeMaxMs: {
-    flag: 'request-time-max',
+    flag: 'request-timeout',
     type: 'duration',
     default: '30s',
     min: 100,
@@ -58,7 +58,7 @@ export const gatewayOptions = {
     over: 'what is not answered by then is refused with -32002',
   },
   requestsInFlightMax: {
-    flag: 'in-flight-max',
+    flag: 'max-in-flight',
     type: 'integer',
     default: '1024',
     min: 1,
@@ -67,7 +67,7 @@ export const gatewayOptions = {
     over: 'further ones wait',
   },
   requestsQueuedMax: {
-    flag: 'queue-max',
+    flag: 'max-queued',
     type: 'integer',
     default: '4096',
     min: 0,

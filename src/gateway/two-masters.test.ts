@@ -41,7 +41,7 @@ async function rig() {
   const gateway = startGateway(
     {
       ...{ id: 'test', secret: SECRET, bodyBytesMax: 10_000, requestTimeMaxMs: 30_000 },
-      ...{ clientRequestsMax: 512, requestsInFlightMax: 100, requestsQueuedMax: 100 },
+      ...{ callerRequestsMax: 512, requestsInFlightMax: 100, requestsQueuedMax: 100 },
     },
     {
       ...{ transport, clock, log: silent, meter: createMeterRegistry() },

@@ -9,10 +9,10 @@ export const overlayOptions = {
     type: 'list',
     default: '',
     value: 'ADDRESS,…',
-    help: 'the --overlay address of any member, or of several: this process joins their overlay',
+    help: 'the --gossip-listen address of any member, or of several: this process joins their overlay',
   },
-  overlay: {
-    flag: 'overlay',
+  gossipListen: {
+    flag: 'gossip-listen',
     type: 'text',
     value: 'ADDRESS',
     help: 'host:port or unix:PATH at which other members reach this process (default with --join: any port of 127.0.0.1)',

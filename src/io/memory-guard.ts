@@ -14,7 +14,7 @@ import type { Scope } from '#lib/scope.ts'
 /** Of every role that has a guard. */
 export const memoryOptions = {
   memoryMaxBytes: {
-    flag: 'memory-max',
+    flag: 'max-memory',
     type: 'bytes',
     min: 134_217_728,
     help: 'memory that this process may use, beside what its control group or the system allows; near it new requests are refused',
@@ -25,7 +25,7 @@ export const memoryLimits = {
   memoryReservePercent: {
     value: 15,
     unit: 'percent',
-    what: 'share of every limit of memory (--memory-max, cgroup, system, V8 heap) that is kept free',
+    what: 'share of every limit of memory (--max-memory, cgroup, system, V8 heap) that is kept free',
     over: 'new requests are refused with -32005 and 503, caches are dropped, until there is half as much again',
   },
   memoryReserveBytesMax: {

@@ -4,7 +4,16 @@ import type { LimitUnit } from './limit.ts'
 export interface OptionSpec {
   /** Without dashes, kebab-case: `block-time`. The environment name is DROVER_ and the flag in upper snake case. */
   readonly flag: string
-  readonly type: 'text' | 'integer' | 'duration' | 'bytes' | 'choice' | 'list' | 'switch' | 'horizon'
+  readonly type:
+    | 'text'
+    | 'integer'
+    | 'ratio'
+    | 'duration'
+    | 'bytes'
+    | 'choice'
+    | 'list'
+    | 'switch'
+    | 'horizon'
   /** Written as a user would write it. Without a default the option is either `required` or may be absent. */
   readonly default?: string
   readonly required?: true
@@ -13,7 +22,7 @@ export interface OptionSpec {
   readonly max?: number
   /** One line, for a person. */
   readonly help: string
-  /** Name of the value in the help: `DIR` in `--data DIR`. */
+  /** Name of the value in the help: `DIR` in `--datadir DIR`. */
   readonly value?: string
   /** Present if the option is a limit. It says what happens beyond the limit. */
   readonly over?: string
@@ -39,7 +48,7 @@ export type OptionValues<T extends OptionTable> = {
     | Value<T[K]>
     | (T[K] extends { default: string } | { required: true } | { type: 'switch' } ? never : undefined)
 }
-type Value<S extends OptionSpec> = S['type'] extends 'integer' | 'duration' | 'bytes'
+type Value<S extends OptionSpec> = S['type'] extends 'integer' | 'ratio' | 'duration' | 'bytes'
   ? number
   : S['type'] extends 'list'
     ? readonly string[]

@@ -246,7 +246,7 @@ async function patiently<T>(session: Session, ask: () => Promise<T>, signal: Abo
     } catch (thrown) {
       if (!isClientTrouble(thrown)) throw thrown
       trouble.met({ reason: messageOf(thrown) })
-      await session.parts.clock.sleep(session.options.beatMs, signal)
+      await session.parts.clock.sleep(session.options.heartbeatMs, signal)
     }
   }
 }

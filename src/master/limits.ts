@@ -82,13 +82,13 @@ export const masterLimits = {
   beatPauseMinMs: {
     value: 50,
     unit: 'ms',
-    what: 'shortest time between two beats: half a block time, at least this, at most --beat-interval',
+    what: 'shortest time between two beats: half a block time, at least this, at most --heartbeat-interval',
     over: 'beats are no closer, even with a shorter block time',
   },
   pollPauseMinMs: {
     value: 100,
     unit: 'ms',
-    what: "shortest time between two reads of the client's head, safe and finalized: half a block time, at least this, at most --beat-interval",
+    what: "shortest time between two reads of the client's head, safe and finalized: half a block time, at least this, at most --heartbeat-interval",
     over: 'reads are no closer, even with a shorter block time',
   },
   walkBlocksMax: {
@@ -124,7 +124,7 @@ export const masterLimits = {
   unagreedBlocksMax: {
     value: 128,
     unit: 'blocks',
-    what: "blocks that a master executes above the cluster's head, with `--agree` 2 or more",
+    what: "blocks that a master executes above the cluster's head, with `--master-quorum` 2 or more",
     over: 'it waits for the votes of other masters',
   },
   unagreedTimeMaxMs: {
@@ -172,7 +172,7 @@ export const masterLimits = {
   maintenanceAlarmTimeMaxMs: {
     value: 7 * 24 * 3_600_000,
     unit: 'ms',
-    what: 'longest time that --alarm-after may say',
+    what: 'longest time that --alert-after may say',
     over: 'the request is refused; a lease never ends by itself',
   },
   maintenanceUnheardTimeMaxMs: {
@@ -184,7 +184,7 @@ export const masterLimits = {
   flushLookEveryMs: {
     value: 10_000,
     unit: 'ms',
-    what: "time between two checks of the client's flush interval (--flush-every)",
+    what: "time between two checks of the client's flush interval (--trie-flush-interval)",
     over: 'a restarted client flushes by itself until then',
   },
   flushAskAgainMs: {
@@ -212,7 +212,7 @@ export const masterLimits = {
     over: 'the master is in the condition `master/client-behind`; with `--engine` the client is given the blocks',
   },
   feedSilentTimeMaxMs: {
-    value: 12_000, // a master reads back its own beats, which --beat-interval puts 10 s apart at most
+    value: 12_000, // a master reads back its own beats, which --heartbeat-interval puts 10 s apart at most
     unit: 'ms',
     what: 'time without a record of the feed, while the process runs',
     over: 'the master is in the condition `feed/silent`',

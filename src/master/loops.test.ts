@@ -32,7 +32,7 @@ for (const trouble of ['hangs', 'refuses every call', 'syncs anew'])
       ask: async () => (now === 'refuses every call' ? { error } : { result: await call() }),
     }
     const session = {
-      options: { beatMs: 1_000 },
+      options: { heartbeatMs: 1_000 },
       parts: { client, clock, log: silent, metrics: createMasterMetrics(createMeterRegistry()) },
       ...{ news: createBell(), conditions: new Map(), isForDevelopment: true, phase: 'syncing' },
       ...{ beatNow() {}, standingChanged() {} },

@@ -108,7 +108,7 @@ export async function beat(
 /** The option, or half a block time if that is shorter. */
 function pauseMs(session: Session, blockTime: BlockTime, minMs: number): number {
   const half = (blockTime.ms() ?? Number.POSITIVE_INFINITY) / 2
-  return Math.min(session.options.beatMs, Math.max(half, minMs))
+  return Math.min(session.options.heartbeatMs, Math.max(half, minMs))
 }
 
 /** A master without its client cannot lead. Its beats say `syncing` until the client is back. */
@@ -149,7 +149,7 @@ export async function poll(
       if (isTimeout(thrown)) session.news.ring() // a client that hangs announces no head
     }
     // Only a call shows that a client hangs. Two polls a beat show it within two seconds on a slow chain too.
-    const halfBeatMs = Math.max(POLL_MS_MIN, session.options.beatMs / 2)
+    const halfBeatMs = Math.max(POLL_MS_MIN, session.options.heartbeatMs / 2)
     await clock.sleep(Math.min(halfBeatMs, pauseMs(session, blockTime, POLL_MS_MIN)), signal)
   }
 }

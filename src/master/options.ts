@@ -37,7 +37,7 @@ export const masterOptions = {
     help: "the chain's genesis.json in geth's format: the master executes every block since then on a store of its own; without it a new feed begins at a recent block of the client, best with its socket (ipc:PATH)",
   },
   dataPath: {
-    flag: 'data',
+    flag: 'datadir',
     type: 'text',
     required: true,
     value: 'DIR',
@@ -51,7 +51,7 @@ export const masterOptions = {
     help: 'link addresses of replicas with the whole state: blocks whose state the client has forgotten are executed on theirs (default: those in the overlay)',
   },
   stateWaitMs: {
-    flag: 'state-wait',
+    flag: 'state-timeout',
     type: 'duration',
     default: '10m',
     help: 'how long such a block waits for one of these replicas',
@@ -76,15 +76,15 @@ export const masterOptions = {
     help: "id of the cluster (default: the feed's, or a random one for an empty feed)",
   },
   agree: {
-    flag: 'agree',
+    flag: 'master-quorum',
     type: 'integer',
     min: 1,
     max: 16,
     value: 'N',
     help: "a block becomes the head only when N masters on N different clients have derived the same changes; decided when the feed begins (default: the feed's, or 1 for an empty feed)",
   },
-  beatMs: {
-    flag: 'beat-interval',
+  heartbeatMs: {
+    flag: 'heartbeat-interval',
     type: 'duration',
     default: '1s',
     min: 10,
@@ -101,7 +101,7 @@ export const masterOptions = {
     over: 'the call fails (`master/client-timeout`), and is tried again where it must succeed',
   },
   flushEveryMs: {
-    flag: 'flush-every',
+    flag: 'trie-flush-interval',
     type: 'duration',
     value: 'TIME',
     min: 1_000,

@@ -6,11 +6,11 @@ import { rpcLimits } from './limits.ts'
 
 const MIB = 1_024 * 1_024
 
-function gate(clientRequestsMax: number) {
+function gate(callerRequestsMax: number) {
   const refused: GateReason[] = []
   let short = false
   const made = createGate(
-    { clientRequestsMax, bodyBytesMax: 5 * MIB },
+    { callerRequestsMax, bodyBytesMax: 5 * MIB },
     { isShort: () => short, refused: (reason) => refused.push(reason) },
   )
   const head = (remote: string, method: string, length: number | undefined) => ({
@@ -84,7 +84,7 @@ test('whatever the order of coming and going, a client is let in exactly while i
 
 test('users behind a known proxy are clients of their own', () => {
   const made = createGate(
-    { clientRequestsMax: 1, bodyBytesMax: MIB, trustedProxies: ['10.0.0.0/8'] },
+    { callerRequestsMax: 1, bodyBytesMax: MIB, trustedProxies: ['10.0.0.0/8'] },
     { isShort: () => false, refused: () => {} },
   )
   const enter = (user: string) =>
@@ -93,7 +93,7 @@ test('users behind a known proxy are clients of their own', () => {
   assert.equal(enter('192.0.2.2'), undefined)
   assert.equal(enter('192.0.2.2')?.status, 503)
   assert.throws(
-    () => createGate({ clientRequestsMax: 1, bodyBytesMax: 1, trustedProxies: ['nginx'] }, never),
+    () => createGate({ callerRequestsMax: 1, bodyBytesMax: 1, trustedProxies: ['nginx'] }, never),
     /--trusted-proxies is "nginx"/,
   )
 })
@@ -116,7 +116,7 @@ test('large bodies share a limit, and one client gets only a part of it; small b
 
 test('of a body without a length, what has arrived counts', () => {
   const made = createGate(
-    { clientRequestsMax: 100, bodyBytesMax: 5 * MIB },
+    { callerRequestsMax: 100, bodyBytesMax: 5 * MIB },
     { isShort: () => false, refused: () => {} },
   )
   const heads = Array.from({ length: 100 }, () => ({ method: 'POST', remote: 'a', headers: {} }))
@@ -138,7 +138,7 @@ test('of a body without a length, what has arrived counts', () => {
 
 test('the subscriptions of one client have a limit, and those of all clients', () => {
   const { messagesOf } = createGate(
-    { clientRequestsMax: 1, bodyBytesMax: MIB },
+    { callerRequestsMax: 1, bodyBytesMax: MIB },
     { isShort: () => false, refused() {} },
   )
   const open = (n: number) => messagesOf({ method: 'GET', headers: {}, remote: `192.0.2.${n}` })

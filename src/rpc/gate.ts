@@ -14,8 +14,8 @@ type Head = Pick<RpcHttpRequest, 'method' | 'headers'> & { readonly remote: stri
 
 /** Options of every role that has a gate. */
 export const gateOptions = {
-  clientRequestsMax: {
-    flag: 'client-in-flight-max',
+  callerRequestsMax: {
+    flag: 'max-in-flight-per-caller',
     type: 'integer',
     default: '512',
     min: 1,
@@ -70,7 +70,7 @@ const SUBSCRIPTION_BYTES = 512
 /** @throws Fault options/invalid */
 export function createGate(
   options: {
-    readonly clientRequestsMax: number
+    readonly callerRequestsMax: number
     readonly bodyBytesMax: number
     /** None where it is not given. */
     readonly trustedProxies?: readonly string[]
@@ -113,8 +113,8 @@ export function createGate(
     if (parts.isShort()) return refuse('memory', 'short of memory, try again')
     const known = clients.get(name)
     const client = known ?? { requests: 0, bytes: 0 }
-    if (client.requests >= options.clientRequestsMax)
-      return refuse('client', `too many requests of one client (max ${options.clientRequestsMax}), try again`)
+    if (client.requests >= options.callerRequestsMax)
+      return refuse('client', `too many requests of one client (max ${options.callerRequestsMax}), try again`)
     const refusal = weigh(client, length)
     if (refusal !== undefined) return refusal
     client.requests++

@@ -2,7 +2,7 @@
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 /** As a place of a replica: the members of the overlay that give snapshots. */
-export const OVERLAY = 'overlay'
+export const OVERLAY = 'gossip'
 
 export const repositoryOptions = {
   snapshots: {
@@ -28,13 +28,13 @@ export const baseOptions = {
     help: 'where snapshots are kept: a folder, s3://BUCKET/PREFIX, peer:ADDRESS or overlay; each is tried in turn (default with --join: overlay)',
   },
   basePath: {
-    flag: 'base-data',
+    flag: 'base-datadir',
     type: 'text',
     value: 'DIR',
-    help: "this replica's own folder for the snapshot that it stands on; it may be on a slower disk (default: in --data)",
+    help: "this replica's own folder for the snapshot that it stands on; it may be on a slower disk (default: in --datadir)",
   },
-  foldEveryMs: {
-    flag: 'fold-every',
+  rebaseIntervalMs: {
+    flag: 'rebase-interval',
     type: 'duration',
     default: '10m',
     min: 1_000,

@@ -88,7 +88,7 @@ export const CONDITIONS = {
     level: 'error',
   },
   'feed/unagreed': {
-    says: 'too few masters confirm new blocks: the head waits for as many clients as --agree requires',
+    says: 'too few masters confirm new blocks: the head waits for as many clients as --master-quorum requires',
     over: 'new blocks no longer wait for other masters',
     remedy: 'look at the other masters and their clients; masters with the same --client-id count once',
     ready: 'ready',
@@ -119,7 +119,7 @@ export const CONDITIONS = {
     says: 'the gateway gets no read grant, so it cannot share the head of the others',
     over: 'the gateway gets read grants again',
     remedy:
-      'check the quorum of the control store, and that each gateway reaches the --front-listen of the others',
+      'check the quorum of the control store, and that each gateway reaches the --group-listen of the others',
     ready: 'away',
     level: 'error',
   },

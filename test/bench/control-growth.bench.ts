@@ -45,7 +45,7 @@ async function grow(
   writes: number,
   keyOf: (i: number) => string,
 ): Promise<{ samples: Sample[]; restartMs: number }> {
-  await using rig = await startControlRig('drover', { count: 1, flags: ['--control-size-max=128MiB'] })
+  await using rig = await startControlRig('drover', { count: 1, flags: ['--control-max-size=128MiB'] })
   const [member, control] = [await rig.leader(), rig.client()]
   const samples: Sample[] = []
   await control.write([])

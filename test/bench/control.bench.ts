@@ -26,7 +26,7 @@ export const bench: Bench = {
     if (skip !== undefined) refuse('bench control', skip)
     const seconds = wholeFlag(flags, 'seconds', quick ? 1 : 2)
     // etcd's own defaults, for both: a busy machine must not cause elections.
-    await using drover = await startControlRig('drover', { flags: ['--control-election=1s'] })
+    await using drover = await startControlRig('drover', { flags: ['--control-election-timeout=1s'] })
     await using etcd = await startControlRig('etcd', {
       flags: ['--election-timeout=1000', '--heartbeat-interval=100'],
     })

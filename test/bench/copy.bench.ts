@@ -40,7 +40,7 @@ export const bench: Bench = {
 type Round = Awaited<ReturnType<typeof copyOnce>>
 
 async function copyOnce(load: number, rig: LivingRig, pool: Pool) {
-  const replica = await pool.replica('r1', '--copy-state', '--copy-load', `${load}`)
+  const replica = await pool.replica('r1', '--state-sync', '--sync-duty-cycle', `${load}`)
   const startNs = copierCpuNs(replica)
   const looks = await watch(replica)
   const [fromMs, toMs] = [looks[0]?.atMs ?? 0, performance.now()]
@@ -99,7 +99,7 @@ function rowOf(load: number, rounds: readonly Round[]): BenchRow {
     mean(({ looks }) => Math.max(...looks.filter(({ share }) => share <= upTo).map(({ mb }) => mb)))
   const estimates = rounds.flatMap((round) => round.estimates).sort((a, b) => a - b)
   return {
-    ...{ what: `--copy-load ${load}`, server: 'replica', us: mean(({ us }) => us) },
+    ...{ what: `--sync-duty-cycle ${load}`, server: 'replica', us: mean(({ us }) => us) },
     'leaves/s': Math.round(mean(({ perSecond }) => perSecond)),
     'bytes/leaf': mean(({ bytes }) => bytes),
     'MB at half': highestMb(0.5),

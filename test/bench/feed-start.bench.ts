@@ -87,7 +87,7 @@ interface Start {
 }
 
 async function start(dir: string, position: number): Promise<Start> {
-  const host = new DroverProcess('feed', 'serve', '--data', dir, '--listen', '127.0.0.1:0')
+  const host = new DroverProcess('feed', 'serve', '--datadir', dir, '--listen', '127.0.0.1:0')
   try {
     const startedMs = performance.now()
     const { address } = await host.start()

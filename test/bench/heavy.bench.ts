@@ -129,7 +129,14 @@ async function startServers(): Promise<{ readonly servers: readonly Server[]; st
         '--feed',
         `unix:${join(cluster.dir, 'feed.sock')}`,
       ],
-      ...['--data', join(dir, 'alone'), '--port', String(port), '--link', `unix:${join(dir, 'alone.sock')}`],
+      ...[
+        '--datadir',
+        join(dir, 'alone'),
+        '--port',
+        String(port),
+        '--link',
+        `unix:${join(dir, 'alone.sock')}`,
+      ],
       ...['--compute-threads', '0'],
     )
     stops.push(() => alone.stop())

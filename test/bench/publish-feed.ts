@@ -92,7 +92,7 @@ export interface BenchFeed {
 
 export async function startEmbedded(dir: string): Promise<BenchFeed> {
   const address = `unix:${join(dir, 'bare.sock')}`
-  const host = new DroverProcess('feed', 'serve', '--data', join(dir, 'bare'), '--listen', address)
+  const host = new DroverProcess('feed', 'serve', '--datadir', join(dir, 'bare'), '--listen', address)
   await host.start()
   return {
     address: undefined,

@@ -248,8 +248,8 @@ async function startOurs(source: Source, stops: Stops): Promise<ReadsServer[]> {
   const bare = new DroverProcess(
     'replica',
     ...['--id', 'r2', '--genesis', source.genesisFile, '--feed', `unix:${join(cluster.dir, 'feed.sock')}`],
-    ...['--data', join(cluster.dir, 'r2'), '--link', `unix:${join(cluster.dir, 'r2.sock')}`],
-    ...['--port', String(barePort), '--cache-bytes', '0'],
+    ...['--datadir', join(cluster.dir, 'r2'), '--link', `unix:${join(cluster.dir, 'r2.sock')}`],
+    ...['--port', String(barePort), '--cache-size', '0'],
   )
   stops.push(() => bare.stop())
   await bare.start()

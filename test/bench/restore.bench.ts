@@ -52,7 +52,7 @@ export const bench: Bench = {
     if (flags['keep'] === undefined) stack.defer(() => rmSync(dir, { recursive: true }))
     mkdirSync(dir, { recursive: true })
     const folder = join(dir, 'snapshot')
-    const host = new DroverProcess('feed', 'serve', '--data', join(dir, 'feed'), '--listen', feedIn(dir))
+    const host = new DroverProcess('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', feedIn(dir))
     await stack.adopt(host, (one) => one.stop()).start()
     const feed = await feedOpener(feedIn(dir), NO_SECURITY, { chainId: CHAIN_ID, mayCreate: false })()
     if (!existsSync(join(folder, 'manifests'))) {
@@ -120,7 +120,7 @@ async function replicaIn(dir: string, id: string, ...more: readonly string[]) {
   const own = [
     '--id',
     id,
-    '--data',
+    '--datadir',
     data,
     '--port',
     `${port}`,
@@ -131,7 +131,7 @@ async function replicaIn(dir: string, id: string, ...more: readonly string[]) {
   ]
   rmSync(data, { recursive: true, force: true })
   const [process, startedMs] = [
-    new DroverProcess('replica', ...own, '--copy-disk-free', '0', ...more),
+    new DroverProcess('replica', ...own, '--min-free-disk', '0', ...more),
     performance.now(),
   ]
   await process.start()

@@ -42,11 +42,11 @@ export const bench: Bench = {
     const taker = new DroverProcess(
       'snapshot',
       'create',
-      '--data',
+      '--datadir',
       join(dir, 'r1'),
       '--snapshots',
       join(dir, 'snapshots'),
-      '--every',
+      '--interval',
       '1s',
     )
     stack.defer(async () => void (await taker.kill('SIGKILL')))

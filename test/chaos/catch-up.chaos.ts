@@ -96,7 +96,7 @@ async function caughtUp(
   blocks: number,
 ): Promise<CaughtUp> {
   const process = new DroverProcess(...args)
-  rmSync(args[args.indexOf('--data') + 1] as string, { recursive: true, force: true })
+  rmSync(args[args.indexOf('--datadir') + 1] as string, { recursive: true, force: true })
   const group = limitMB === undefined ? undefined : openMemoryGroup(`catch-up-${limitMB}`, limitMB * MB)
   if (group !== undefined) process.inGroup(group.procs)
   const wrong: string[] = []

@@ -22,7 +22,7 @@ export const fire: Fire = {
     const [clock, random] = [createClock(), createPrng(wholeFlag(flags, 'seed', 1))]
     // Small, so that a member that was away needs a snapshot.
     await using rig = await startControlRig(engine, {
-      flags: engine === 'drover' ? ['--control-snapshot-after=8KiB'] : [],
+      flags: engine === 'drover' ? ['--control-snapshot-threshold=8KiB'] : [],
     })
     const workload = new Workload({
       keys: 8,

@@ -239,7 +239,7 @@ async function openRig(
       ...UNCACHED,
       ...{ client: 'ws://127.0.0.1:9', genesisFile, masters: 0, replicas, horizon: HORIZON },
       // A slow machine must not decide: calls may take as long as a gateway waits.
-      replicaOptions: ['--trie', '--call-time-max', '30s'],
+      replicaOptions: ['--trie', '--rpc-evm-timeout', '30s'],
       onFeed: (log) => log.append([feed.generation]),
     })
     const log = await cluster.openFeed()

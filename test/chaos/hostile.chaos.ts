@@ -68,7 +68,7 @@ export const fire: Fire = {
     const { requests, heads, seed } = parseFlags({ quick, flags })
     say(`seed ${seed}`)
     // Each bomb runs until its gas ends, also on a busy machine.
-    const replicaOptions = ['--call-time-max', '60s']
+    const replicaOptions = ['--rpc-evm-timeout', '60s']
     await using chain = await collecting(() => startTokenChain({ replicas: 1, replicaOptions }))
     const violations: string[] = []
     const counts: Record<string, number> = { seed }

@@ -49,7 +49,7 @@ export const fire: Fire = {
     stack.defer(rig.stop)
     const pool = await startPool(rig.socket)
     stack.defer(pool.stop)
-    const replica = await pool.replica('r1', '--copy-state', '--copy-load', '100')
+    const replica = await pool.replica('r1', '--state-sync', '--sync-duty-cycle', '100')
     await untilWhole(replica)
     await replica.process.stop()
     const path = join(replica.dataPath, 'copy')

@@ -44,7 +44,7 @@ export const fire: Fire = {
       client: [network.builder.webSocket, `ipc:${network.clients[0]?.node.ipc}`],
       ...{ genesisFile: network.net.genesisFile, masters: 2, replicas: 1 },
       ...(flags['feed'] === 'kafka' && { feed: await startKafka(stack) }),
-      hostOptions: ['--segment-max', '64KiB', '--trim-secret', TRIM_SECRET],
+      hostOptions: ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET],
     })
     stack.defer(cluster.stop)
     const s3 = await startS3(cluster.dir)
@@ -86,9 +86,9 @@ async function snapshotAndTrim({ network, cluster, place, say }: Stage): Promise
     'snapshot',
     'create',
     ...common,
-    '--data',
+    '--datadir',
     join(dir, 'own'),
-    '--sync',
+    '--run-replica',
     '--',
     '--genesis',
     network.net.genesisFile,
@@ -103,17 +103,17 @@ async function snapshotAndTrim({ network, cluster, place, say }: Stage): Promise
   )
   say(await drover(...create))
   await network.quiet()
-  const restore = ['snapshot', 'restore', ...place, '--data', join(dir, 'restored'), '--trie']
+  const restore = ['snapshot', 'restore', ...place, '--datadir', join(dir, 'restored'), '--trie']
   kills.push(await killedWhen(() => existsSync(join(dir, 'restored', 'store', 'data.mdb')), ...restore))
   say(await drover(...restore))
-  say(await drover('check', '--data', join(dir, 'restored')))
+  say(await drover('check', '--datadir', join(dir, 'restored')))
   const trimmed = await drover(
     'snapshot',
     'retain',
     ...common,
-    '--data',
+    '--datadir',
     dir,
-    '--retain-age',
+    '--retention-time',
     '0s',
     '--trim-secret',
     TRIM_SECRET,
@@ -129,7 +129,7 @@ async function replaceMaster({ network, cluster, place, stack, say }: Stage, blo
     `${cluster.operators[1]}`,
   ]
   const { node } = client
-  const folder = [...place, '--client-data', node.settings.dir]
+  const folder = [...place, '--client-datadir', node.settings.dir]
   const start = ['--client-start', await shellCommandFor(() => node.start(), stack)]
   const stop = [
     '--client',
@@ -179,7 +179,7 @@ async function replaceMaster({ network, cluster, place, stack, say }: Stage, blo
 /** Returns the number of values that were compared with geth's. */
 async function replaceReplicas({ network, cluster, place, stack }: Stage): Promise<number> {
   const { process: old, url } = cluster.replicas[0] as Cluster['replicas'][number]
-  const restored = old.args.with(old.args.indexOf('--data') + 1, join(cluster.dir, 'restored'))
+  const restored = old.args.with(old.args.indexOf('--datadir') + 1, join(cluster.dir, 'restored'))
   const [withTrie, tooOld] = [
     new DroverProcess(...restored, '--trie'),
     new DroverProcess(...old.args, ...place),

@@ -50,9 +50,9 @@ export const fire: Fire = {
     const { output } = await DroverProcess.run(...words, '--ready', first.url)
     if (!output.includes(`--ready: ${first.url} follows`))
       clients.violations.push(`an old replica counted as ready: ${output}`)
-    const stricter = await DroverProcess.run(...refresh, '--agree', '2')
-    if (!stricter.output.includes('has this feed with --agree 1'))
-      clients.violations.push(`another --agree was not refused: ${stricter.output}`)
+    const stricter = await DroverProcess.run(...refresh, '--master-quorum', '2')
+    if (!stricter.output.includes('has this feed with --master-quorum 1'))
+      clients.violations.push(`another --master-quorum was not refused: ${stricter.output}`)
     kills.push(await killedWhen((log) => /waiting:|gateways serve/.test(log), ...refresh))
     say(await drover(...refresh))
     const headAfter = clients.counts.head
@@ -78,7 +78,7 @@ async function generationOf(number: number, { socket }: LivingRig, { dir, flags 
   const own = (id: string): string[] => [
     '--id',
     id + number,
-    '--data',
+    '--datadir',
     join(dir, id + number),
     ...flags,
     '--generation',
@@ -97,10 +97,10 @@ async function generationOf(number: number, { socket }: LivingRig, { dir, flags 
         replica,
         '--masters',
         master,
-        '--copy-state',
-        '--copy-load',
+        '--state-sync',
+        '--sync-duty-cycle',
         '100',
-        '--copy-disk-free',
+        '--min-free-disk',
         '0',
       ],
       [
@@ -115,7 +115,7 @@ async function generationOf(number: number, { socket }: LivingRig, { dir, flags 
         '--cluster',
         cluster,
       ],
-      ['feed', 'serve', '--data', join(dir, `feed${number}`), '--listen', feed],
+      ['feed', 'serve', '--datadir', join(dir, `feed${number}`), '--listen', feed],
     ].map((words) => new DroverProcess(...words))
     return Promise.all(processes.map((one) => one.start(WAIT_MS)))
   }

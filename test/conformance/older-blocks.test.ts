@@ -1,4 +1,4 @@
-/** `--history` on the conformance chain, which has every fork, ommers, and receipts with state roots. Time is virtual. */
+/** `--block-history` on the conformance chain, which has every fork, ommers, and receipts with state roots. Time is virtual. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -34,7 +34,7 @@ export async function startAttached(options: {
   const dir = mkdtempSync(join(tmpdir(), 'drover-attached-'))
   const port = await freePort()
   const url = `http://127.0.0.1:${port}`
-  const place = ['--client', options.client, '--data', dir, '--port', String(port)]
+  const place = ['--client', options.client, '--datadir', dir, '--port', String(port)]
   const dev = new DroverProcess(
     'dev',
     `--dashboard-port=${await freePort()}`,

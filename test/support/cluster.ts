@@ -19,14 +19,14 @@ export const NO_SECURITY: FeedSettings = {
   tlsCaPath: undefined,
   kafkaTls: false,
   kafkaAuthoritiesPath: undefined,
-  kafkaMayForget: false,
+  kafkaAllowRetention: false,
   kafkaSasl: 'none',
   kafkaUser: undefined,
   kafkaPassword: undefined,
 }
 
 /** For a gateway whose identical calls must all reach a replica. */
-export const UNCACHED = { gatewayOptions: ['--cache-bytes', '0'] }
+export const UNCACHED = { gatewayOptions: ['--cache-size', '0'] }
 
 /** Replicas that start at the same time. With twenty at once, none would be ready in time. */
 const STARTING_AT_ONCE = 4
@@ -84,11 +84,11 @@ export async function startCluster(options: {
   const { chainId } = genesis.config
   const gatewayPort = await freePort()
   const fromGenesis = options.isAttached ? [] : ['--genesis', options.genesisFile]
-  const common = ['--log-format', 'people']
+  const common = ['--log-format', 'text']
   const openFeed = (mayCreate: boolean) => feedOpener(feedAddress, NO_SECURITY, { chainId, mayCreate })
 
   const metricsPort = String(await freePort())
-  const hosting = ['feed', 'serve', '--data', join(dir, 'feed'), '--listen', feedAddress]
+  const hosting = ['feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', feedAddress]
   hosting.push('--metrics-port', metricsPort)
   const feed = new DroverProcess(...hosting, ...(options.hostOptions ?? []), ...common)
   const masters: DroverProcess[] = []
@@ -99,7 +99,7 @@ export async function startCluster(options: {
     const link = `unix:${join(dir, `m${i}.sock`)}`
     operators.push(`http://127.0.0.1:${port}`)
     masterLinks.push(link)
-    const place = ['--id', `m${i}`, '--data', join(dir, `m${i}`), '--port', port, '--link', link]
+    const place = ['--id', `m${i}`, '--datadir', join(dir, `m${i}`), '--port', port, '--link', link]
     const client = typeof options.client === 'string' ? options.client : options.client[i - 1]
     if (client === undefined) throw new Error(`m${i} has no execution client`)
     const chain = ['--client', client, ...fromGenesis, '--feed', feedAddress]
@@ -112,8 +112,16 @@ export async function startCluster(options: {
     const link = `unix:${join(dir, `r${i}.sock`)}`
     const process = new DroverProcess(
       'replica',
-      ...['--id', `r${i}`, ...fromGenesis, '--feed', feedAddress, '--data', join(dir, `r${i}`)],
-      ...['--port', String(port), '--link', link, '--horizon', String(options.horizon ?? 128), ...common],
+      ...['--id', `r${i}`, ...fromGenesis, '--feed', feedAddress, '--datadir', join(dir, `r${i}`)],
+      ...[
+        '--port',
+        String(port),
+        '--link',
+        link,
+        '--state-history',
+        String(options.horizon ?? 128),
+        ...common,
+      ],
       ...(options.isAttached ? ['--masters', masterLinks.join(',')] : []),
       ...(options.replicaOptions ?? []),
       ...(i === (options.replicas ?? 2) ? (options.lastReplica ?? []) : []),

@@ -116,7 +116,7 @@ export class DroverProcess {
     this.#child?.disconnect()
   }
 
-  /** Sends a signal that the process survives. Only a gateway with --members survives SIGHUP. */
+  /** Sends a signal that the process survives. Only a gateway with --members-file survives SIGHUP. */
   signal(signal: 'SIGSTOP' | 'SIGCONT' | 'SIGHUP'): void {
     this.#child?.kill(signal)
   }

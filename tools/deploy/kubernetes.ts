@@ -31,7 +31,7 @@ const CONTROL = [1, 2, 3].map((id) => `${hostOf('control', id)}:8670`)
 const MEMBER = {
   id: '$(POD_NAME)',
   host: '0.0.0.0',
-  overlay: '$(POD_IP):8600',
+  'gossip-listen': '$(POD_IP):8600',
   join: [hostOf('master', 1), hostOf('master', 2), hostOf('gateway', 1)].map((host) => `${host}:8600`).join(),
 }
 
@@ -41,8 +41,8 @@ export const WORKLOADS: readonly Workload[] = [
     pods: CONTROL.length,
     args: commandOf('control serve', {
       'control-id': '$(POD_INDEX)',
-      'control-data': DATA,
-      'control-founders': CONTROL.map((address, i) => `${i + 1}=${address}`).join(),
+      'control-datadir': DATA,
+      'control-initial-cluster': CONTROL.map((address, i) => `${i + 1}=${address}`).join(),
       'control-listen': '0.0.0.0:8670',
       'control-host': '0.0.0.0',
       'control-port': '8680',
@@ -58,7 +58,7 @@ export const WORKLOADS: readonly Workload[] = [
       ...MEMBER,
       client: 'ws://geth-$(POD_INDEX):8546',
       feed: '$(FEED)',
-      data: DATA,
+      datadir: DATA,
       port: '8640',
       link: '$(POD_IP):8641',
     }),
@@ -71,13 +71,13 @@ export const WORKLOADS: readonly Workload[] = [
     pods: 2,
     args: commandOf('replica', {
       ...MEMBER,
-      data: DATA,
+      datadir: DATA,
       port: '8555',
       link: '$(POD_IP):8556',
-      'answer-threads': '2',
+      'rpc-threads': '2',
     }),
     preStop: {
-      exec: { command: ['node', '/opt/drover/bin/drover.mjs', ...commandOf('drain', { data: DATA })] },
+      exec: { command: ['node', '/opt/drover/bin/drover.mjs', ...commandOf('drain', { datadir: DATA })] },
     },
     probePort: 8555,
     memory: '4Gi',
@@ -91,9 +91,9 @@ export const WORKLOADS: readonly Workload[] = [
       port: '8545',
       'admin-host': '0.0.0.0',
       'admin-port': '8547',
-      'front-listen': '$(POD_IP):8610',
+      'group-listen': '$(POD_IP):8610',
       control: CONTROL.join(),
-      'control-cache': DATA,
+      'control-cache-dir': DATA,
     }),
     // The Service sends new connections for a moment after a pod is told to end.
     preStop: { sleep: { seconds: 5 } },

@@ -18,7 +18,7 @@ interface Service {
 const FEED = `kafka://kafka1:9092,kafka2:9092,kafka3:9092/${CLUSTER}`
 const MASTERS = 'master1:8641,master2:8641'
 const HTTP = { host: '${HTTP_HOST}', port: '${HTTP_PORT}' }
-const ON_THE_FEED = { id: '%i', feed: '${FEED}', data: '${DATA}', ...HTTP, link: '${LINK}' }
+const ON_THE_FEED = { id: '%i', feed: '${FEED}', datadir: '${DATA}', ...HTTP, link: '${LINK}' }
 
 const SERVICES: readonly Service[] = [
   {
@@ -52,7 +52,7 @@ const SERVICES: readonly Service[] = [
       HTTP_PORT: '8555',
       LINK: '127.0.0.1:8556',
     },
-    stop: commandOf('drain', { data: '${DATA}' }),
+    stop: commandOf('drain', { datadir: '${DATA}' }),
     memoryMax: '2G',
   },
   {
@@ -66,7 +66,7 @@ const SERVICES: readonly Service[] = [
       REPLICAS: 'replica1:8556,replica2:8556',
       MASTERS,
       DROVER_CONTROL: '',
-      DROVER_FRONT_LISTEN: '',
+      DROVER_GROUP_LISTEN: '',
     },
     memoryMax: '512M',
   },
@@ -74,7 +74,7 @@ const SERVICES: readonly Service[] = [
     role: 'feed',
     what: 'host of the embedded feed',
     command: 'feed serve',
-    options: { data: '${DATA}', listen: '${LISTEN}' },
+    options: { datadir: '${DATA}', listen: '${LISTEN}' },
     settings: { DATA: '/var/lib/drover-feed/data', LISTEN: '127.0.0.1:8650' },
     memoryMax: '512M',
   },
@@ -82,7 +82,7 @@ const SERVICES: readonly Service[] = [
     role: 'control',
     what: 'member %i of the control store',
     command: 'control serve',
-    options: { 'control-id': '%i', 'control-data': '${DATA}', 'control-founders': '${FOUNDERS}' },
+    options: { 'control-id': '%i', 'control-datadir': '${DATA}', 'control-initial-cluster': '${FOUNDERS}' },
     settings: {
       DATA: '/var/lib/drover-control/data',
       FOUNDERS: '1=control1:8670,2=control2:8670,3=control3:8670',

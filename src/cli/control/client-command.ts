@@ -24,7 +24,7 @@ export function clientCommand<const T extends OptionTable>(definition: {
   readonly options?: T
   run(control: Control | ControlClient, operands: readonly string[], values: OptionValues<T>): Promise<void>
 }): Command {
-  const name = `control ${definition.name}`
+  const { name } = definition
   const usage = definition.forms.map((form) => `drover ${name} ${form}`.trim())
   return defineCommand({
     name,

@@ -17,22 +17,22 @@ export async function sharingFor(
   { log, scope, secret }: Home,
 ): Promise<Sharing | undefined> {
   if (values.control === undefined) {
-    if (values.frontListen !== undefined)
-      throw wrong('--front-listen needs --control: gateways find each other there')
+    if (values.groupListen !== undefined)
+      throw wrong('--group-listen needs --control: gateways find each other there')
     return undefined
   }
-  const frontListen = values.frontListen ?? `${hostOf(values.overlay ?? '127.0.0.1:0')}:0`
-  checkOverlayAddress(frontListen, '--front-listen')
+  const groupListen = values.groupListen ?? `${hostOf(values.gossipListen ?? '127.0.0.1:0')}:0`
+  checkOverlayAddress(groupListen, '--group-listen')
   const isStoreLocal = values.control
     .replace(/^etcds?:\/\/([^/]+).*/, '$1')
     .split(',')
     .every(isLocal)
-  if (values.frontListen === undefined && isLocal(frontListen) && !isStoreLocal)
+  if (values.groupListen === undefined && isLocal(groupListen) && !isStoreLocal)
     throw wrong(
-      'gateways on other machines could not reach this one: add --front-listen HOST:PORT with an address of this machine, or 127.0.0.1:0 if all gateways run here',
+      'gateways on other machines could not reach this one: add --group-listen HOST:PORT with an address of this machine, or 127.0.0.1:0 if all gateways run here',
     )
-  refuseOpen(frontListen, secret)
-  const settings = { ...values, front: frontIn(values.front), frontListen }
+  refuseOpen(groupListen, secret)
+  const settings = { ...values, group: frontIn(values.group), groupListen }
   const { openControl } = await import('./open.ts')
   const control = openControl(values as ControlSettings, log)
   scope.defer(() => control.close())

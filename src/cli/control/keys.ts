@@ -16,7 +16,7 @@ const ifRevision = {
 
 export const keyCommands = [
   clientCommand({
-    name: 'get',
+    name: 'control get',
     summary: 'reads a key of the control store',
     forms: ['KEY'],
     options: {
@@ -38,7 +38,7 @@ export const keyCommands = [
     },
   }),
   clientCommand({
-    name: 'set',
+    name: 'control set',
     summary: 'writes a key of the control store',
     forms: ['KEY VALUE'],
     options: {
@@ -51,14 +51,14 @@ export const keyCommands = [
     },
   }),
   clientCommand({
-    name: 'delete',
+    name: 'control delete',
     summary: 'deletes a key of the control store',
     forms: ['KEY'],
     options: { ifRevision },
     run: (control, [key = ''], values) => write(control, { key, value: null }, values.ifRevision),
   }),
   clientCommand({
-    name: 'watch',
+    name: 'control watch',
     summary: 'prints the keys with a prefix, and then each change',
     forms: ['', 'PREFIX'],
     options: {

@@ -41,8 +41,8 @@ export function prepareMember(values: Values): {
   const { controlId: id, controlDataPath: dataPath, controlHost: host, controlPort: port } = values
   const { scope, secret, log, meter } = home
   if (id === undefined || dataPath === undefined)
-    throw wrong('a member of the control store needs --control-id and --control-data')
-  const founders = foundersIn(values.controlFounders ?? [])
+    throw wrong('a member of the control store needs --control-id and --control-datadir')
+  const founders = foundersIn(values.controlInitialCluster ?? [])
   const listen =
     values.controlListen ?? founders.find((founder) => founder.id === id)?.address ?? DEFAULT_ADDRESS
   const token = tokenIn(values, secret)
@@ -82,9 +82,10 @@ export function prepareMember(values: Values): {
 function foundersIn(words: readonly string[]): MemberAddress[] {
   const founders = words.map(memberIn)
   const membersMax = controlLimits.controlMembersMax.value
-  if (founders.length > membersMax) throw wrong(`--control-founders names more than ${membersMax} members`)
+  if (founders.length > membersMax)
+    throw wrong(`--control-initial-cluster names more than ${membersMax} members`)
   if (new Set(founders.flatMap(({ id, address }) => [id, address])).size < 2 * founders.length)
-    throw wrong('--control-founders names an id or an address twice')
+    throw wrong('--control-initial-cluster names an id or an address twice')
   return founders
 }
 

@@ -97,7 +97,7 @@ export function cacheOf<T>(
         writeFileSync(`${path}.${process.pid}`, JSON.stringify(content), { flush: true })
         renameSync(`${path}.${process.pid}`, path)
       } catch (thrown) {
-        log.warn('the cache of the control store cannot be written: set --control-cache', {
+        log.warn('the cache of the control store cannot be written: set --control-cache-dir', {
           error: messageOf(thrown),
         })
       }

@@ -20,7 +20,7 @@ export const controlOptions = {
     help: 'time for which a call to it is retried',
   },
   controlCachePath: {
-    flag: 'control-cache',
+    flag: 'control-cache-dir',
     type: 'text',
     value: 'DIR',
     help: 'keeps its last known members and settings (default: $STATE_DIRECTORY, or ~/.local/state/drover)',
@@ -67,6 +67,6 @@ export function memberIn(word: string): MemberAddress {
 /** @throws Fault options/control */
 export function frontIn(word: string): string {
   if (!/^[\w.-]{1,64}$/.test(word))
-    throw wrong('--front is 1 to 64 letters, digits, dots, dashes or underscores')
+    throw wrong('--group is 1 to 64 letters, digits, dots, dashes or underscores')
   return word
 }

@@ -24,7 +24,7 @@ export const controlServeCommand = defineCommand({
   summary: 'runs a member of the control store',
   text: `
 Three members agree on settings, generations and API keys while one of them is down (docs/control.md).
-  drover control serve --control-id 1 --control-data ./c1 --control-founders 1=a:8670,2=b:8670,3=c:8670`,
+  drover control serve --control-id 1 --control-datadir ./c1 --control-initial-cluster 1=a:8670,2=b:8670,3=c:8670`,
   options: { ...memberOptions, ...overlayOptions, ...memoryOptions, ...homeOptions },
   limits: {
     ...controlLimits,

@@ -1,4 +1,4 @@
-/** `drover control members | add | remove | transfer`. */
+/** `drover control members | add | remove | move-leader`. */
 import { columns } from '#cli/shared/options/shown.ts'
 import type { ControlClient } from '#control/client/client.ts'
 import type { SeatWish, Topology } from '#control/client/requests.ts'
@@ -8,7 +8,7 @@ import { memberIn, numberIn, wrong } from './options.ts'
 
 export const steeringCommands = [
   clientCommand({
-    name: 'members',
+    name: 'control members',
     summary: 'shows the members of the control store',
     forms: [''],
     options: { json: { flag: 'json', type: 'switch', help: 'print them as one JSON object' } },
@@ -18,7 +18,7 @@ export const steeringCommands = [
     },
   }),
   clientCommand({
-    name: 'add',
+    name: 'control add',
     summary: 'adds a running member, which votes once it has the log',
     forms: ['ID=HOST:PORT'],
     options: {
@@ -42,14 +42,14 @@ export const steeringCommands = [
     },
   }),
   clientCommand({
-    name: 'remove',
+    name: 'control remove',
     summary: 'removes a member of the control store for good',
     forms: ['ID'],
     run: async (control, [id]) =>
       say(linesOf(await own(control).steer({ kind: 'seat', seats: [{ id: numberIn(id), as: 'removed' }] }))),
   }),
   clientCommand({
-    name: 'transfer',
+    name: 'control move-leader',
     summary: 'makes a voter the leader of the control store',
     forms: ['ID'],
     run: async (control, [id]) =>

@@ -10,14 +10,14 @@ function optionsOf(rows: Record<string, string>, own = {}): Record<string, strin
 
 test('a role takes its own numbers and times from the store, but no path and no rule of judging', () => {
   const keys = [
-    'master/beat-interval',
-    'master/data',
-    'master/agree',
+    'master/heartbeat-interval',
+    'master/datadir',
+    'master/master-quorum',
     'master/of-a-later-release',
     'replica/port',
   ]
   assert.deepEqual(optionsOf(Object.fromEntries(keys.map((key) => [`settings/${key}`, '2']))), {
-    'beat-interval': '2',
+    'heartbeat-interval': '2',
   })
 })
 
@@ -27,7 +27,7 @@ test('a process joins the current generation, unless it names another one or a f
     'generations/1': '{"feed":"a:1"}',
     'generations/2': '{"feed":"b:1","agree":2}',
   }
-  assert.deepEqual(optionsOf(rows), { feed: 'b:1', agree: '2', generation: '2' })
+  assert.deepEqual(optionsOf(rows), { feed: 'b:1', 'master-quorum': '2', generation: '2' })
   for (const own of [{ generation: 1 }, { feed: 'a:1' }])
     assert.deepEqual(optionsOf(rows, own), { feed: 'a:1', generation: '1' })
   assert.deepEqual(optionsOf(rows, { feed: 'c:1' }), {})

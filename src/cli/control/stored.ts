@@ -23,11 +23,11 @@ export interface Role {
 /** `feed serve` is `feed`. */
 export const roleName = ({ name }: Role): string => name.replace(/ .*/, '')
 
-/** Paths, addresses, secrets and switches stay with each machine. `agree` belongs to a generation. */
+/** Paths, addresses, secrets and switches stay with each machine. `--master-quorum` belongs to a generation. */
 export function sharedOptions({ options }: Role): OptionSpec[] {
   return Object.values(options).filter(
     ({ type, flag }) =>
-      !['text', 'list', 'switch'].includes(type) && !/^(agree$|generation$|control-)/.test(flag),
+      !['text', 'list', 'switch'].includes(type) && !/^(master-quorum$|generation$|control-)/.test(flag),
   )
 }
 
@@ -88,11 +88,9 @@ export function storedOptions(
   // A flag that this release does not know may be meant for the next one.
   const flags = sharedOptions(role).map(({ flag }) => flag)
   const settings = below(`${SETTINGS}${roleName(role)}/`, config).filter(([flag]) => flags.includes(flag))
-  return Object.fromEntries([
-    ...settings,
-    ...Object.entries(plan ? { ...plan, generation: number } : {}).map(([flag, value]) => [
-      flag,
-      String(value),
-    ]),
-  ])
+  return {
+    ...Object.fromEntries(settings),
+    ...(plan && { feed: plan.feed, generation: String(number) }),
+    ...(plan?.agree !== undefined && { 'master-quorum': String(plan.agree) }),
+  }
 }

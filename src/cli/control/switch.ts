@@ -11,7 +11,7 @@ import { frontIn, wrong } from './options.ts'
 const options = {
   generation: { flag: 'generation', type: 'integer', min: 1, value: 'N', help: 'the generation to serve' },
   cluster: { flag: 'cluster', type: 'text', value: 'ID', help: 'the cluster to serve' },
-  front: { ...frontOptions.front, help: 'the --front of the gateways' },
+  group: { ...frontOptions.group, help: 'the --group of the gateways' },
   timeoutMs: {
     flag: 'timeout',
     type: 'duration',
@@ -37,12 +37,12 @@ The gateways need --control, and links to the replicas of both feeds (docs/gatew
   async run({ values }) {
     if ((values.generation ?? values.cluster) === undefined)
       throw wrong('name the feed to serve: give --generation, --cluster or both')
-    const front = frontIn(values.front)
+    const group = frontIn(values.group)
     const { openControl } = await import('./open.ts')
     const control = openControl(values, loggerFor('switch', { logLevel: 'warn', logFormat: 'auto' }))
     try {
       const waits = (why: string): void => say([`waiting: ${why}`])
-      const { feed } = await switchFeed({ ...values, front }, { control, clock: createClock(), waits })
+      const { feed } = await switchFeed({ ...values, group }, { control, clock: createClock(), waits })
       say([`the gateways serve ${feed}`])
     } finally {
       control.close()

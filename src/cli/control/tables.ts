@@ -19,7 +19,7 @@ import { type Role, roleName, sharedOptions } from './stored.ts'
 
 export function settingCommand(roles: readonly Role[]): Command {
   return clientCommand({
-    name: 'setting',
+    name: 'control setting',
     summary: 'options that all processes of a role take at their next start',
     forms: ['', 'set ROLE FLAG VALUE', 'delete ROLE FLAG'],
     async run(control, [verb, name = '', flag = '', value]) {
@@ -44,8 +44,10 @@ function checkSetting(
 ): void {
   const role = roles.find((each) => roleName(each) === name)
   if (role === undefined) throw wrong(`the role is one of ${roles.map(roleName).join(', ')}, not "${name}"`)
-  if (flag === 'agree')
-    throw wrong('a feed keeps the --agree that it began with: give it to `drover control generation add`')
+  if (flag === masterOptions.agree.flag)
+    throw wrong(
+      'a feed keeps the --master-quorum that it began with: give it to `drover control generation add`',
+    )
   const flags = sharedOptions(role).map((spec) => spec.flag)
   if (!flags.includes(flag)) {
     const close = nearest(flag, flags)
@@ -57,7 +59,7 @@ function checkSetting(
 }
 
 export const generationCommand = clientCommand({
-  name: 'generation',
+  name: 'control generation',
   summary: 'the feeds of the cluster, and the one that starting processes join',
   forms: ['', 'add FEED', 'use N'],
   options: { agree: masterOptions.agree },
@@ -74,7 +76,7 @@ export const generationCommand = clientCommand({
         [...plans].map(([number, plan]) => [
           String(number),
           plan.feed,
-          plan.agree === undefined ? '' : `agree ${plan.agree}`,
+          plan.agree === undefined ? '' : `quorum ${plan.agree}`,
           number === current ? 'current' : '',
         ]),
       ),

@@ -8,24 +8,34 @@ import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 /** Of a dashboard, and of programs that read one. */
 export const tokenOptions = {
-  pageToken: {
-    flag: 'page-token',
+  dashboardToken: {
+    flag: 'dashboard-token',
     type: 'text',
     value: 'TEXT',
     secret: 'value',
     help: 'the token that opens the page, at least 16 characters; better in the environment or a file',
   },
-  pageTokenPath: { flag: 'page-token-file', type: 'text', value: 'FILE', help: 'file that holds the token' },
+  dashboardTokenPath: {
+    flag: 'dashboard-token-file',
+    type: 'text',
+    value: 'FILE',
+    help: 'file that holds the token',
+  },
 } as const satisfies OptionTable
 
 export const accessOptions = {
-  pageCertPath: {
-    flag: 'page-cert',
+  dashboardCertPath: {
+    flag: 'dashboard-cert',
     type: 'text',
     value: 'FILE',
-    help: 'PEM certificate that browsers trust: the page is then served over HTTPS; needs --page-key',
+    help: 'PEM certificate that browsers trust: the page is then served over HTTPS; needs --dashboard-key',
   },
-  pageKeyPath: { flag: 'page-key', type: 'text', value: 'FILE', help: 'PEM private key of --page-cert' },
+  dashboardKeyPath: {
+    flag: 'dashboard-key',
+    type: 'text',
+    value: 'FILE',
+    help: 'PEM private key of --dashboard-cert',
+  },
   ...tokenOptions,
 } as const satisfies OptionTable
 
@@ -38,19 +48,22 @@ export interface Access {
 export function accessIn(
   values: OptionValues<typeof accessOptions> & { readonly host: string; readonly port: number },
 ): Access {
-  const { host, port, pageCertPath, pageKeyPath } = values
+  const { host, port, dashboardCertPath, dashboardKeyPath } = values
   const token = tokenIn(values)
-  const hasTls = pageCertPath !== undefined || pageKeyPath !== undefined
+  const hasTls = dashboardCertPath !== undefined || dashboardKeyPath !== undefined
   if (!isLocal(`${host}:${port}`) && (!hasTls || token === undefined))
     throw new Fault(
       'dashboard/open',
-      `the page would be open to every machine that reaches ${host}: add --page-cert, --page-key and --page-token-file, or leave --host out and put a proxy with a login before http://127.0.0.1:${port}`,
+      `the page would be open to every machine that reaches ${host}: add --dashboard-cert, --dashboard-key and --dashboard-token-file, or leave --host out and put a proxy with a login before http://127.0.0.1:${port}`,
       { host },
     )
-  return { token, certificate: hasTls ? certificateFrom('page', pageCertPath, pageKeyPath) : undefined }
+  return {
+    token,
+    certificate: hasTls ? certificateFrom('dashboard', dashboardCertPath, dashboardKeyPath) : undefined,
+  }
 }
 
 /** @throws Fault options/secret */
 export function tokenIn(values: OptionValues<typeof tokenOptions>): string | undefined {
-  return secretFrom('page-token', values.pageToken, values.pageTokenPath)
+  return secretFrom('dashboard-token', values.dashboardToken, values.dashboardTokenPath)
 }

@@ -22,7 +22,7 @@ export const dashboardCommand = defineCommand({
 Shows whether the cluster is healthy, the way of each block to users, load and cost.
   drover dashboard --gateway http://127.0.0.1:8545 --feed 127.0.0.1:8650 --client ws://127.0.0.1:8546
 Other machines can open it only with TLS and a token:
-  drover dashboard --host 0.0.0.0 --page-cert page.pem --page-key page.key --page-token-file token`,
+  drover dashboard --host 0.0.0.0 --dashboard-cert page.pem --dashboard-key page.key --dashboard-token-file token`,
   options: { ...dashboardOptions, ...accessOptions, ...overlayOptions, ...clusterAccess },
   limits: { ...httpLimits, ...dashboardLimits, ...overlayLimits },
   async run({ values }) {

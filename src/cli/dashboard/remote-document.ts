@@ -15,7 +15,7 @@ export async function readDocument(url: string, token?: string): Promise<Cluster
     const response = await fetch(new URL('/status.json', url), {
       ...{ headers: headersFor(token), signal: AbortSignal.timeout(ANSWER_MS) },
     })
-    if (response.status === 401) throw new Error('it wants the token of its page: add --page-token-file')
+    if (response.status === 401) throw new Error('it wants the token of its page: add --dashboard-token-file')
     if (!response.ok) throw new Error(`HTTP ${response.status} ${await response.text()}`)
     return (await response.json()) as ClusterStatus
   } catch (cause) {

@@ -118,7 +118,7 @@ function refuseLostChain(dir: string, unsavedFile: string): void {
   if (!existsSync(unsavedFile)) return
   throw new Fault(
     'dev/chain-lost',
-    `the last drover dev on ${dir} was killed before it saved anvil's chain, so its cluster cannot continue: remove the folder to start anew, or choose another one with --data`,
+    `the last drover dev on ${dir} was killed before it saved anvil's chain, so its cluster cannot continue: remove the folder to start anew, or choose another one with --datadir`,
   )
 }
 

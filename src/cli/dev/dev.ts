@@ -79,7 +79,7 @@ const options = {
     help: "anvil's time between blocks",
   },
   dataPath: {
-    flag: 'data',
+    flag: 'datadir',
     type: 'text',
     value: 'DIR',
     help: 'keep all data here and continue with it next time (default: a temporary folder, removed at the end)',
@@ -100,13 +100,13 @@ const options = {
   state: {
     flag: 'state',
     type: 'choice',
-    choices: ['copy', 'ask'],
-    default: 'copy',
+    choices: ['sync', 'on-demand'],
+    default: 'sync',
     help: 'beside a running node: each replica gets a copy of its whole state in the background, or replicas only ask it for what users read',
   },
   ...olderOptions,
-  copyLoadPercent: copyOptions.copyLoadPercent,
-  copyDiskFreeBytes: copyOptions.copyDiskFreeBytes,
+  syncDutyCyclePercent: copyOptions.syncDutyCyclePercent,
+  freeDiskBytesMin: copyOptions.freeDiskBytesMin,
   ...logOptions,
   logLevel: { ...logOptions.logLevel, default: 'warn' },
 } as const satisfies OptionTable
@@ -128,7 +128,7 @@ export const devCommand = defineCommand({
 Starts each role as a process of its own and keeps them running until ctrl-C, which leaves nothing behind. With anvil it also sends a little traffic: a few transfers in each block, and 20 reads a second.
   drover dev --masters 2 --replicas 3 --block-time 250ms
   drover dev --client ipc:/path/to/geth.ipc
-  drover dev --client ws://127.0.0.1:8546 --genesis genesis.json --data ./cluster`,
+  drover dev --client ws://127.0.0.1:8546 --genesis genesis.json --datadir ./cluster`,
   options,
   async run({ values }) {
     const log = loggerFor('dev', values)
@@ -184,7 +184,7 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
   if (values.clientUrl === undefined && existsSync(join(dir, 'feed')) && !existsSync(join(dir, OWN_GENESIS)))
     throw new Fault(
       'options/invalid',
-      `${dir} holds the chain of a client: give --client again, or another --data`,
+      `${dir} holds the chain of a client: give --client again, or another --datadir`,
     )
   process.stdout.write('starting the cluster …\n')
   const ports = await gatewayPorts(values)
@@ -202,10 +202,10 @@ async function startCluster(values: DevOptions, log: Logger, scope: Scope): Prom
     ports,
     genesisPath,
     copying: [
-      ...['--history', values.history, '--copy-load', `${values.copyLoadPercent}`],
-      ...['--copy-disk-free', `${values.copyDiskFreeBytes}`],
+      ...['--block-history', values.history, '--sync-duty-cycle', `${values.syncDutyCyclePercent}`],
+      ...['--min-free-disk', `${values.freeDiskBytesMin}`],
     ],
-    copiesState: values.state === 'copy',
+    copiesState: values.state === 'sync',
     keepsOlder: genesisPath === undefined && !(await isForDevelopment(client)),
   }
   const roles = await startRoles(plan, starter, scope)

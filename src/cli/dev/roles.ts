@@ -53,9 +53,9 @@ export async function startRoles(
   const feed = `unix:${join(sockets, 'feed')}`
   const overlayOf = (name: string): string => `unix:${join(sockets, `${name}.overlay`)}`
   const overlay = overlayOf('feed')
-  const member = (name: string): string[] => ['--join', overlay, '--overlay', overlayOf(name)]
-  const hosting = ['--data', join(dir, 'feed'), '--listen', feed, '--metrics-port', '0']
-  await start('feed host', 'feed', 'serve', ...hosting, '--overlay', overlay).ready
+  const member = (name: string): string[] => ['--join', overlay, '--gossip-listen', overlayOf(name)]
+  const hosting = ['--datadir', join(dir, 'feed'), '--listen', feed, '--metrics-port', '0']
+  await start('feed host', 'feed', 'serve', ...hosting, '--gossip-listen', overlay).ready
   const genesis = genesisPath === undefined ? [] : ['--genesis', genesisPath]
   const chain = [...genesis, '--feed', feed, ...(plan.trie ? ['--trie'] : [])]
   const copies = plan.keepsOlder && plan.copiesState
@@ -64,7 +64,7 @@ export async function startRoles(
     const id = `m${i}`
     const port = String(await anyFreePort())
     const link = `unix:${join(sockets, id)}`
-    const place = ['--id', id, '--data', join(dir, id), '--port', port, '--link', link]
+    const place = ['--id', id, '--datadir', join(dir, id), '--port', port, '--link', link]
     const child = start(id, 'master', ...chain, ...place, ...member(id))
     masters.push({ id, link, url: `http://127.0.0.1:${port}`, child })
   }
@@ -73,12 +73,12 @@ export async function startRoles(
     const id = `r${i}`
     const port = String(await anyFreePort())
     const link = `unix:${join(sockets, id)}`
-    const place = ['--id', id, '--data', join(dir, id), '--port', port, '--link', link]
+    const place = ['--id', id, '--datadir', join(dir, id), '--port', port, '--link', link]
     const before = plan.keepsOlder ? ['--masters', masters.map((master) => master.link).join(',')] : []
     if (plan.keepsOlder) before.push(...plan.copying)
-    if (!copies) before.push('--skip-state')
-    else if (i === 1) before.push('--copy-state')
-    const child = start(id, 'replica', ...chain, ...place, ...member(id), ...before, '--answer-threads', '1')
+    if (!copies) before.push('--skip-state-sync')
+    else if (i === 1) before.push('--state-sync')
+    const child = start(id, 'replica', ...chain, ...place, ...member(id), ...before, '--rpc-threads', '1')
     replicas.push({ id, url: `http://127.0.0.1:${port}`, child })
   }
   const gateways = await startGateways(plan.ports, { sockets, start, member })
@@ -101,8 +101,8 @@ async function startGateways(
     start(name, 'gateway', '--port', String(port), ...member(name), ...more)
   if (ports.length === 1) return ports.map((port) => gateway('gateway', port))
   const control = `unix:${join(sockets, 'control')}`
-  const founder = ['--control-id', '1', '--control-founders', `1=${control}`]
-  await start('control store', 'control', 'serve', ...founder, '--control-data', join(sockets, 'c1')).ready
+  const founder = ['--control-id', '1', '--control-initial-cluster', `1=${control}`]
+  await start('control store', 'control', 'serve', ...founder, '--control-datadir', join(sockets, 'c1')).ready
   return ports.map((port, i) =>
     gateway(
       `gateway-${i + 1}`,
@@ -111,7 +111,7 @@ async function startGateways(
       `gateway-${i + 1}`,
       '--control',
       control,
-      '--control-cache',
+      '--control-cache-dir',
       sockets,
     ),
   )

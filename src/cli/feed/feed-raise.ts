@@ -1,5 +1,5 @@
 /**
- * `drover feed raise` lets the masters of a feed write the newest schema of this release. A process that cannot read the new records ends,
+ * `drover feed upgrade` lets the masters of a feed write the newest schema of this release. A process that cannot read the new records ends,
  * so the command refuses while a gateway knows such a process.
  */
 import { installCommittedCore } from '#cli/shared/core.ts'
@@ -25,18 +25,18 @@ const options = {
     help: 'gateways that know the replicas and masters of the feed',
   },
   override: {
-    flag: 'override',
+    flag: 'force',
     type: 'switch',
     help: 'raise the schema without asking: a process that cannot read it ends until you upgrade it',
   },
 } as const satisfies OptionTable
 
 export const feedRaiseCommand = defineCommand({
-  name: 'feed raise',
+  name: 'feed upgrade',
   summary: 'lets masters write the newest schema of this release',
   text: `
 Run it after an upgrade of the whole cluster. It refuses while a gateway knows a replica or master that cannot read the new schema.
-  drover feed raise --feed 127.0.0.1:8650 --gateway http://127.0.0.1:8545`,
+  drover feed upgrade --feed 127.0.0.1:8650 --gateway http://127.0.0.1:8545`,
   options: { ...options, ...feedOptions },
   async run({ values }) {
     installCommittedCore() // hashes of the handshake
@@ -89,14 +89,14 @@ export function whyNotRaise(
   statuses: readonly GatewayStatus[],
 ): string | undefined {
   if (statuses.length === 0)
-    return 'no gateway was asked which schema the replicas and masters read: name all gateways with --gateway, or add --override'
+    return 'no gateway was asked which schema the replicas and masters read: name all gateways with --gateway, or add --force'
   const foreign = statuses.find((status) => status.cluster !== cluster)
   if (foreign !== undefined)
     return `a gateway serves the cluster ${foreign.cluster ?? '(not known yet)'}, but the feed belongs to ${cluster}: check --gateway`
   const members = statuses.flatMap(({ replicas, masters }) => [...replicas, ...masters])
   const away = members.find(({ recordVersion }) => recordVersion === null)
   if (away !== undefined)
-    return `${away.id} is away, so its release is not known: start it, take it out of the gateway's members, or add --override`
+    return `${away.id} is away, so its release is not known: start it, take it out of the gateway's members, or add --force`
   const old = members.find(({ recordVersion }) => (recordVersion ?? 0) < schema)
   if (old !== undefined)
     return `${old.id} reads schema ${old.recordVersion} at most, but the new one is ${schema}: upgrade it first`

@@ -25,10 +25,10 @@ const master = (id: string, needsFrom: number, seen = [id]): MasterPlace => ({
     conditions: [],
   },
 })
-const SAID = { retainWithoutBase: true, replicasToo: false, mastersToo: true }
+const SAID = { acceptHistoryLoss: true, ignoreReplicas: false, ignoreMasters: true }
 const why = (before: number, statuses: readonly GatewayStatus[], said = SAID) =>
   whyNotTrim(before, { statuses, masters: [] }, said) ?? 'may'
-const MASTERS_ALONE = { retainWithoutBase: true, replicasToo: true, mastersToo: false }
+const MASTERS_ALONE = { acceptHistoryLoss: true, ignoreReplicas: true, ignoreMasters: false }
 const whyMasters = (before: number, ...masters: readonly MasterPlace[]) =>
   whyNotTrim(before, { statuses: [], masters }, MASTERS_ALONE) ?? 'may'
 
@@ -44,8 +44,11 @@ test('where nobody knows where a replica stands nothing is trimmed, unless it ma
   assert.match(why(10, away), /r2 is away/)
   assert.match(why(10, [{ ...status(replica('r1', 200)), unlisted: ['r1', 'r3'] }]), /r3 is away/)
   assert.match(why(10, []), /name the gateways/)
-  assert.equal(why(10, away, { ...SAID, replicasToo: true }), 'may')
-  assert.match(why(10, [], { ...SAID, retainWithoutBase: false, replicasToo: true }), /--retain-without-base/)
+  assert.equal(why(10, away, { ...SAID, ignoreReplicas: true }), 'may')
+  assert.match(
+    why(10, [], { ...SAID, acceptHistoryLoss: false, ignoreReplicas: true }),
+    /--accept-history-loss/,
+  )
 })
 
 test('a feed is trimmed no further than the checkpoint of the master that has kept least', () => {
@@ -61,7 +64,7 @@ test('where nobody knows what a master has kept nothing is trimmed, unless it ma
   assert.match(whyMasters(10), /name their HTTP ports with --master/)
   assert.match(whyMasters(10, master('m1', 200, ['m1', 'm2'])), /m2 is a master of this feed/)
   const known = { statuses: [], masters: [] }
-  assert.equal(whyNotTrim(10, known, { ...MASTERS_ALONE, mastersToo: true }), undefined)
+  assert.equal(whyNotTrim(10, known, { ...MASTERS_ALONE, ignoreMasters: true }), undefined)
 })
 
 test('a retired master stops no trim, and the others stay protected', () => {
@@ -77,7 +80,7 @@ test('a master that is away is named, with what can be done', async () => {
   const away = await fetchMasterPlaces(['http://127.0.0.1:1'], undefined)
   assert.match(
     whyMasters(10, master('m1', 200, ['m1', 'm2']), ...away),
-    /127\.0\.0\.1:1 does not say where it stands.*--masters-too/,
+    /127\.0\.0\.1:1 does not say where it stands.*--ignore-masters/,
   )
 })
 

@@ -36,18 +36,18 @@ const options = {
     value: 'NAME,NAME',
     help: 'former masters that will not be started again; the others stay protected',
   },
-  retainWithoutBase: {
-    flag: 'retain-without-base',
+  acceptHistoryLoss: {
+    flag: 'accept-history-loss',
     type: 'switch',
     help: 'confirms that new masters and replicas cannot start from this feed without a snapshot',
   },
-  replicasToo: {
-    flag: 'replicas-too',
+  ignoreReplicas: {
+    flag: 'ignore-replicas',
     type: 'switch',
     help: 'trim even if a replica still needs the records, or its position is unknown; such a replica is lost',
   },
-  mastersToo: {
-    flag: 'masters-too',
+  ignoreMasters: {
+    flag: 'ignore-masters',
     type: 'switch',
     help: 'trim even if a master needs the records at its next start, or its position is unknown; such a master is lost',
   },
@@ -59,7 +59,7 @@ export const feedTrimCommand = defineCommand({
   text: `
 Refuses while a replica of the gateways or a named master still needs the records, and while one of them is away.
   drover feed trim --feed 127.0.0.1:8650 --trim-secret-file trim.secret --before 100000 \\
-    --gateway http://127.0.0.1:8545 --master http://127.0.0.1:8640 --retain-without-base`,
+    --gateway http://127.0.0.1:8545 --master http://127.0.0.1:8640 --accept-history-loss`,
   options: { ...options, ...trimSecretOptions, ...feedOptions },
   async run({ values }) {
     const { before } = values
@@ -67,7 +67,7 @@ Refuses while a replica of the gateways or a named master still needs the record
     installCommittedCore() // hashes of the handshake
     const known = {
       statuses: await Promise.all((values.gateways ?? []).map(fetchStatus)),
-      masters: await fetchMasterPlaces(values.mastersToo ? [] : (values.masters ?? []), secretIn(values)),
+      masters: await fetchMasterPlaces(values.ignoreMasters ? [] : (values.masters ?? []), secretIn(values)),
     }
     const no = whyNotTrim(before, known, values)
     if (no !== undefined) throw new Fault('feed/trim', no, { before })
@@ -75,7 +75,9 @@ Refuses while a replica of the gateways or a named master still needs the record
     const log = await feedOpener(values.feed, values, { ...chain, trimSecret })()
     try {
       const was = await log.bounds()
-      const other = values.replicasToo ? undefined : whyOtherFeed(await nameOf(log, values), known.statuses)
+      const other = values.ignoreReplicas
+        ? undefined
+        : whyOtherFeed(await nameOf(log, values), known.statuses)
       if (other !== undefined) throw new Fault('feed/trim', other, { before })
       const { first, next } = await log.trim(before)
       process.stdout.write(
@@ -114,7 +116,7 @@ export function whyOtherFeed(
   if (other === undefined) return undefined
   const serves =
     other.cluster === null ? 'no feed yet' : `${other.cluster}/${other.generation}, which is another feed`
-  return `a gateway serves ${serves}, so the positions of the replicas are unknown: name gateways of this feed, or add --replicas-too`
+  return `a gateway serves ${serves}, so the positions of the replicas are unknown: name gateways of this feed, or add --ignore-replicas`
 }
 
 interface Known {
@@ -123,34 +125,34 @@ interface Known {
 }
 
 interface Said {
-  readonly retainWithoutBase: boolean
-  readonly replicasToo: boolean
-  readonly mastersToo: boolean
+  readonly acceptHistoryLoss: boolean
+  readonly ignoreReplicas: boolean
+  readonly ignoreMasters: boolean
   readonly retired?: readonly string[] | undefined
 }
 
 /** The reason to refuse; undefined if no known member needs the records. */
 export function whyNotTrim(before: number, { statuses, masters }: Known, said: Said): string | undefined {
-  if (!said.retainWithoutBase)
-    return 'a new master begins at the first record, and so does a new replica without a join point: once it is gone they cannot be started. Add --retain-without-base if that is what you want, or let drover snapshot retain trim the feed safely'
+  if (!said.acceptHistoryLoss)
+    return 'a new master begins at the first record, and so does a new replica without a join point: once it is gone they cannot be started. Add --accept-history-loss if that is what you want, or let drover snapshot retain trim the feed safely'
   return (
-    (said.replicasToo ? undefined : whyNotReplicas(before, statuses)) ??
-    (said.mastersToo ? undefined : whyNotMasters(before, masters, said))
+    (said.ignoreReplicas ? undefined : whyNotReplicas(before, statuses)) ??
+    (said.ignoreMasters ? undefined : whyNotMasters(before, masters, said))
   )
 }
 
 function whyNotReplicas(before: number, statuses: readonly GatewayStatus[]): string | undefined {
   if (statuses.length === 0)
-    return 'the positions of the replicas are unknown: name the gateways with --gateway, or add --replicas-too'
+    return 'the positions of the replicas are unknown: name the gateways with --gateway, or add --ignore-replicas'
   const replicas = statuses.flatMap((status) => status.replicas)
   const unknown =
     replicas.find(({ position }) => position === null)?.id ??
     statuses.flatMap(({ unlisted = [] }) => unlisted).find((name) => !replicas.some(({ id }) => id === name))
   if (unknown !== undefined)
-    return `${unknown} is away, and its position is unknown: start it, or add --replicas-too and lose it`
+    return `${unknown} is away, and its position is unknown: start it, or add --ignore-replicas and lose it`
   const behind = replicas.find(({ position }) => nextOf(position) < before)
   if (behind !== undefined)
-    return `${behind.id} stands at ${behind.position} and needs what comes after: trim no further than ${nextOf(behind.position)}, or add --replicas-too and lose it`
+    return `${behind.id} stands at ${behind.position} and needs what comes after: trim no further than ${nextOf(behind.position)}, or add --ignore-replicas and lose it`
   const joinFrom = Math.max(0, ...replicas.map((replica) => replica.joinFrom ?? 0))
   if (joinFrom > 0 && joinFrom < before)
     return `new replicas begin at the join point at position ${joinFrom}: trim no further than that, or wait for the next one`
@@ -163,10 +165,10 @@ function whyNotMasters(
   { retired = [] }: Said,
 ): string | undefined {
   if (masters.length === 0)
-    return 'the positions of the masters are unknown: name their HTTP ports with --master, or add --masters-too'
+    return 'the positions of the masters are unknown: name their HTTP ports with --master, or add --ignore-masters'
   const silent = masters.find((master) => master.kind === 'silent')
   if (silent !== undefined)
-    return `the master at ${silent.url} does not say where it stands: ${silent.why}. Start it, or add --masters-too and lose it`
+    return `the master at ${silent.url} does not say where it stands: ${silent.why}. Start it, or add --ignore-masters and lose it`
   const unnamed = unheardMasters(masters).find((id) => !retired.includes(id))
   if (unnamed !== undefined)
     return `${unnamed} is a master of this feed, and its position is unknown: name its HTTP port with --master, too, or add --retired ${unnamed} and lose it`
@@ -174,7 +176,7 @@ function whyNotMasters(
     .filter((master) => master.kind === 'kept')
     .find(({ needsFrom }) => needsFrom < before)
   if (behind !== undefined)
-    return `${behind.id} would need the feed from position ${behind.needsFrom} on when it is started again: trim no further than ${behind.needsFrom}, wait until it has kept more, or add --masters-too and lose it`
+    return `${behind.id} would need the feed from position ${behind.needsFrom} on when it is started again: trim no further than ${behind.needsFrom}, wait until it has kept more, or add --ignore-masters and lose it`
   return undefined
 }
 

@@ -39,7 +39,7 @@ export const feedServeCommand = defineCommand({
   summary: 'hosts the embedded feed',
   text: `
 Masters append to the feed and replicas read it through this process. To listen for other machines it needs a secret.
-  drover feed serve --data ./feed --listen 0.0.0.0:8650 --secret-file cluster.secret`,
+  drover feed serve --datadir ./feed --listen 0.0.0.0:8650 --secret-file cluster.secret`,
   options: {
     ...feedHostOptions,
     ...overlayOptions,

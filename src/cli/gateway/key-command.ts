@@ -1,4 +1,4 @@
-/** `drover control key`: the table of API keys. */
+/** `drover key`: the table of API keys. */
 import { randomBytes } from 'node:crypto'
 import { clientCommand, say } from '#cli/control/client-command.ts'
 import { numberIn } from '#cli/control/options.ts'

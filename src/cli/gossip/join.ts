@@ -22,18 +22,18 @@ export interface Join {
 
 /** Checks the options now. Undefined without them. @throws Fault options/overlay, door/open */
 export function joinerFor(
-  { join: contacts, overlay, dataPath }: OverlayOptions & { readonly dataPath?: string },
+  { join: contacts, gossipListen, dataPath }: OverlayOptions & { readonly dataPath?: string },
   home: Home,
 ): Join | undefined {
-  if (overlay === undefined && contacts.length === 0) return undefined
-  const listen = absolute(overlay ?? '127.0.0.1:0')
-  checkOverlayAddress(listen, '--overlay')
+  if (gossipListen === undefined && contacts.length === 0) return undefined
+  const listen = absolute(gossipListen ?? '127.0.0.1:0')
+  checkOverlayAddress(listen, '--gossip-listen')
   for (const contact of contacts) checkOverlayAddress(contact, '--join')
   const far = contacts.find((contact) => !isLocal(contact))
   if (far !== undefined && isLocal(listen))
     throw new Fault(
       'options/overlay',
-      `the member at ${far} could not reach this process: add --overlay HOST:PORT with an address of this machine`,
+      `the member at ${far} could not reach this process: add --gossip-listen HOST:PORT with an address of this machine`,
     )
   refuseOpen(listen, home.secret)
   const notes = openNotes(dataPath, home)

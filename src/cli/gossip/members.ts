@@ -16,10 +16,10 @@ export const memberQueryOptions = {
     type: 'list',
     default: '',
     value: 'ADDRESS,…',
-    help: 'the --overlay address of a member; of several, the first that answers is asked',
+    help: 'the --gossip-listen address of a member; of several, the first that answers is asked',
   },
   timeoutMs: {
-    flag: 'query-time',
+    flag: 'query-timeout',
     type: 'duration',
     default: '1s',
     min: 10,

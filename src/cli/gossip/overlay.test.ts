@@ -46,7 +46,7 @@ async function cluster(folder: { dataPath?: string } = {}) {
     meter: createMeterRegistry(),
     secret: at('').secret,
   } as unknown as Home
-  const joiner = joinerFor({ join: ['a:1'], overlay: 'c:1', ...folder }, home) as Join
+  const joiner = joinerFor({ join: ['a:1'], gossipListen: 'c:1', ...folder }, home) as Join
   return {
     clock,
     network,
@@ -100,7 +100,11 @@ async function replicaWith(options: object) {
 test('a replica finds a feed that its machine reaches, masters and state, and each of its own options wins', async () => {
   assert.deepEqual(await replicaWith({}), ['a:8650', ['a:8641'], ['b:8556']])
   assert.deepEqual(await replicaWith({ feed: 'x:1', stateFrom: ['x:2'] }), ['x:1', ['a:8641'], undefined])
-  assert.deepEqual(await replicaWith({ masters: ['x:3'], skipsState: true }), ['a:8650', ['x:3'], undefined])
+  assert.deepEqual(await replicaWith({ masters: ['x:3'], skipStateSync: true }), [
+    'a:8650',
+    ['x:3'],
+    undefined,
+  ])
 })
 
 test('a replica looks for snapshots in the overlay, unless an option says where its state comes from', async () => {
@@ -111,7 +115,7 @@ test('a replica looks for snapshots in the overlay, unless an option says where 
   }
   const withGenesis = { feed: 'x:1', genesisPath: import.meta.filename }
   assert.deepEqual([await giversWith({}), await giversWith(withGenesis)], [[], undefined])
-  for (const open of [{}, withGenesis, { snapshots: ['s3://b', 'overlay'], skipsState: true }])
+  for (const open of [{}, withGenesis, { snapshots: ['s3://b', 'gossip'], skipStateSync: true }])
     assert.deepEqual(await giversWith(open, 9), ['b:8556'])
   for (const decided of [
     { snapshots: ['s3://b'] },
@@ -122,7 +126,7 @@ test('a replica looks for snapshots in the overlay, unless an option says where 
     assert.equal(await giversWith(decided, 9), undefined)
 })
 
-test('a replica with --history waits for a master, however long that takes', async () => {
+test('a replica with --block-history waits for a master, however long that takes', async () => {
   await using stage = await cluster()
   cutAll(stage)
   stage.clock.after(12_000, () => stage.network.heal('a:1'))
@@ -208,10 +212,10 @@ test('members that start alone know cluster, peers, feed and givers of state fro
 
 test('addresses that other members cannot dial are refused', () => {
   const wrong = [
-    [{ join: ['10.0.0.1:8600'], overlay: undefined }, /add --overlay/],
-    [{ join: ['http://127.0.0.1:8545'], overlay: undefined }, /--join: members cannot dial/],
-    [{ join: [], overlay: '0.0.0.0:8600' }, /--overlay: members cannot dial/],
-    [{ join: [], overlay: '10.0.0.1:8600' }, /secret/],
+    [{ join: ['10.0.0.1:8600'], gossipListen: undefined }, /add --gossip-listen/],
+    [{ join: ['http://127.0.0.1:8545'], gossipListen: undefined }, /--join: members cannot dial/],
+    [{ join: [], gossipListen: '0.0.0.0:8600' }, /--gossip-listen: members cannot dial/],
+    [{ join: [], gossipListen: '10.0.0.1:8600' }, /secret/],
   ] as const
   for (const [options, message] of wrong) assert.throws(() => joinerFor(options, {} as Home), message)
 })

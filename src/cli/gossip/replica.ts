@@ -68,7 +68,7 @@ export async function joinAsReplica(
   const findsState =
     servingOf(given).holds !== 'index' &&
     given.stateFrom.length === 0 &&
-    !given.skipsState &&
+    !given.skipStateSync &&
     options.genesisPath === undefined
   let slot: readonly string[] = []
   const found = (): Found => {
@@ -85,20 +85,20 @@ export async function joinAsReplica(
   const tell = tellFound(home.scope)
   const board = createBoard(shared.board)
   const copied = (): number => sumShared(shared.meters)('drover_replica_state_copied_ratio') ?? 0
-  const hasCopier = findsState || given.copyState || given.stateFrom.length > 0
+  const hasCopier = findsState || given.stateSync || given.stateFrom.length > 0
   let share = 0
   member.watch(() => member.announce({ isStarting: board.isReady() ? undefined : true }))
   if (hasCopier || findsSnapshots) member.watch(() => tell(found()))
   if (hasCopier)
     member.watch(() => {
       share = copied()
-      member.announce({ state: share === 1 ? 'whole' : given.copyState ? 'copying' : undefined })
+      member.announce({ state: share === 1 ? 'whole' : given.stateSync ? 'copying' : undefined })
     })
   const taker = {
     progress: () => (board.isReady() && share < 1 && !board.base() ? share : undefined),
     takeFrom: (links: readonly string[]) => (slot = links),
   }
-  if (findsState && !given.copyState)
+  if (findsState && !given.stateSync)
     home.scope.spawn('find a giver of state', (signal) => holdStateSlot(taker, member.work, signal))
   const isWhole = (): boolean => board.isReady() && board.base()?.permille === 1_000
   offerSnapshots({ repository: openOwnChunks(given), isWhole }, member, home)
@@ -111,9 +111,9 @@ async function takesSnapshots(
   { member, untilMs }: { readonly member: Member; readonly untilMs: number },
   { clock, scope }: Home,
 ): Promise<boolean> {
-  const { snapshots, stateFrom, copyState, skipsState, horizon } = given
+  const { snapshots, stateFrom, stateSync, skipStateSync, horizon } = given
   const isAsked = snapshots.includes(OVERLAY)
-  const isOpen = snapshots.length + stateFrom.length === 0 && !copyState && !skipsState
+  const isOpen = snapshots.length + stateFrom.length === 0 && !stateSync && !skipStateSync
   if (!isAsked && (!isOpen || horizon.kind === 'all' || servingOf(given).holds === 'index')) return false
   while (!member.isLevel() && clock.nowMs() < untilMs) await clock.sleep(LOOK_EVERY_MS, scope.signal)
   // With a genesis, a snapshot is used only at the start, and costs a thread.
@@ -127,7 +127,7 @@ async function fillOptions(
 ): Promise<Filled> {
   const { feed, chainId, genesisPath, masters } = given
   const isEnough = feed !== undefined && (genesisPath !== undefined || masters.length > 0)
-  const needsMaster = olderBlocksIn(given) > 0 || (given.copyState && given.copyPeer === undefined)
+  const needsMaster = olderBlocksIn(given) > 0 || (given.stateSync && given.stateSyncEnode === undefined)
   const untilMs = home.clock.nowMs() + PATIENCE_MS
   const look = (): Noted['chain'] | 'unknown' => {
     const refusal = member.refusal()

@@ -45,7 +45,7 @@ const importOptions = {
     help: "the chain's genesis.json in geth's format",
   },
   dataPath: {
-    flag: 'data',
+    flag: 'datadir',
     type: 'text',
     value: 'DIR',
     help: 'the store for executing the blocks (default: FILE.store); a killed import continues there',
@@ -79,7 +79,7 @@ const importOptions = {
     help: 'threads that recover the senders of transactions',
   },
   stay: {
-    flag: 'stay',
+    flag: 'keep-running',
     type: 'switch',
     help: 'after publishing, stay as a master of the cluster',
   },
@@ -90,7 +90,7 @@ export const importCommand = defineCommand({
   summary: 'executes and proves a chain file, into a store and onto a feed',
   text: `
 Reads blocks as RLP, as execution clients export them. Every block is executed and compared with its header, including the state root.
-  drover import chain.rlp --genesis genesis.json --feed 127.0.0.1:8650 --data ./import`,
+  drover import chain.rlp --genesis genesis.json --feed 127.0.0.1:8650 --datadir ./import`,
   options: { ...importOptions, ...feedOptions, ...logOptions },
   limits: { ...kafkaLimits, ...masterLimits, ...storeLimits, ...waitingLimits },
   async run({ values, operands }) {
@@ -134,7 +134,7 @@ Reads blocks as RLP, as execution clients export them. Every block is executed a
                 id: values.id,
                 cluster: clusterIn({ feed, cluster: values.cluster }),
                 generation: generationIn({ ...values, feed }),
-                beatMs: BEAT_MS,
+                heartbeatMs: BEAT_MS,
               },
               {
                 openLog: feedOpener(feed, values, { chainId: genesis.config.chainId, mayCreate: true }),

@@ -25,11 +25,11 @@ const options = {
     help: 'reason for the logs of the others (default: the command)',
   },
   others: {
-    flag: 'others',
+    flag: 'min-other-clients',
     type: 'integer',
     min: 0,
     max: 64,
-    help: 'number of other clients that must serve at the head (default: --agree of the feed, usually 1)',
+    help: 'number of other clients that must serve at the head (default: --master-quorum of the feed, usually 1)',
   },
   waitMs: {
     flag: 'wait',
@@ -40,7 +40,7 @@ const options = {
     help: 'how long to retry after a refusal',
   },
   alarmAfterMs: {
-    flag: 'alarm-after',
+    flag: 'alert-after',
     type: 'duration',
     default: '1h',
     min: 1_000,
@@ -48,7 +48,7 @@ const options = {
     help: 'time after which masters raise an alarm; the lease continues',
   },
   override: {
-    flag: 'override',
+    flag: 'force',
     type: 'switch',
     help: 'stall the client even if no other one serves; users may see an old head',
   },

@@ -59,9 +59,9 @@ export const masterCommand = defineCommand({
   summary: 'stands beside an execution client and publishes its blocks to the feed',
   text: `
 Executes the new blocks of the client's chain, publishes what is proven, and passes on what only the client knows.
-  drover master --id m1 --client ipc:/var/lib/geth/geth.ipc --feed 127.0.0.1:8650 --data ./m1
+  drover master --id m1 --client ipc:/var/lib/geth/geth.ipc --feed 127.0.0.1:8650 --datadir ./m1
 With --genesis the feed begins at the chain's first block.
-  drover master --id m1 --client ws://127.0.0.1:8546 --genesis genesis.json --feed 127.0.0.1:8650 --data ./m1`,
+  drover master --id m1 --client ws://127.0.0.1:8546 --genesis genesis.json --feed 127.0.0.1:8650 --datadir ./m1`,
   options: {
     ...masterOptions,
     ...masterSnapshotOptions,
@@ -156,7 +156,7 @@ With --genesis the feed begins at the chain's first block.
           cluster: clusterIn(values),
           generation: generationIn(values),
           agree: values.agree,
-          beatMs: values.beatMs,
+          heartbeatMs: values.heartbeatMs,
           clientId: clientIdIn(values),
           flushEveryMs: values.flushEveryMs,
           ...(values.peerClients && {

@@ -26,7 +26,7 @@ import { defineCommand } from '#cli/shared/command.ts'
 
 const options = {
   dataPath: {
-    flag: 'data',
+    flag: 'datadir',
     type: 'text',
     required: true,
     value: 'DIR',
@@ -39,7 +39,7 @@ export const checkCommand = defineCommand({
   summary: 'recomputes the state root of a store from its flat state',
   text: `
 Merges the newest blocks into the tables of the state, and reads every account and slot once. If the store has a state trie, both are compared, and the first different key is named. Otherwise a temporary trie is made. Beside a running node the replica needs a whole copy of the state.
-  drover check --data ./r1`,
+  drover check --datadir ./r1`,
   options,
   async run({ values }) {
     installCommittedCore()
@@ -47,7 +47,7 @@ Merges the newest blocks into the tables of the state, and reads every account a
     if (!existsSync(path))
       throw new Fault(
         'check/empty',
-        `${values.dataPath} has no store: give the --data of a replica. Those of \`drover dev\` are r1, r2, … in its folder`,
+        `${values.dataPath} has no store: give the --datadir of a replica. Those of \`drover dev\` are r1, r2, … in its folder`,
       )
     await using scope = openScope('check')
     const kv = openLmdb({ path, mode: 'writer', durable: true })

@@ -5,14 +5,14 @@ import { defineCommand } from '#cli/shared/command.ts'
 
 const options = {
   dataPath: {
-    flag: 'data',
+    flag: 'datadir',
     type: 'text',
     required: true,
     value: 'DIR',
     help: 'the folder that the replica was started with',
   },
-  onlyThreads: {
-    flag: 'only-threads',
+  threadsOnly: {
+    flag: 'threads-only',
     type: 'switch',
     help: 'replace the answer threads one after the other; the replica continues',
   },
@@ -23,10 +23,10 @@ export const drainCommand = defineCommand({
   summary: 'ends a replica of this machine without a failed request',
   text: `
 The replica tells gateways and load balancers (/ready is 503), answers its open requests and ends. The command returns after that.
-  drover drain --data ./r1`,
+  drover drain --datadir ./r1`,
   options,
   async run({ values }) {
-    await sendOrder(values.dataPath, values.onlyThreads ? 'renew' : 'drain')
-    process.stdout.write(values.onlyThreads ? 'the answer threads are new\n' : 'the replica has ended\n')
+    await sendOrder(values.dataPath, values.threadsOnly ? 'renew' : 'drain')
+    process.stdout.write(values.threadsOnly ? 'the answer threads are new\n' : 'the replica has ended\n')
   },
 })

@@ -19,7 +19,7 @@ const BLOCKS_AT_ONCE = 64
 
 const options = {
   dataPath: {
-    flag: 'data',
+    flag: 'datadir',
     type: 'text',
     required: true,
     value: 'DIR',
@@ -33,14 +33,14 @@ export const exportCommand = defineCommand({
   summary: 'writes the blocks of a store to a chain file',
   text: `
 Writes the blocks as RLP, without the genesis block, as drover import and execution clients read them. If the file exists, the export continues after its last block.
-  drover export chain.rlp --data ./r1`,
+  drover export chain.rlp --datadir ./r1`,
   options,
   async run({ values, operands }) {
     const [path, ...more] = operands
     if (path === undefined || more.length > 0)
       throw new Fault(
         'options/missing',
-        'drover export takes one file to write: drover export chain.rlp --data ./r1',
+        'drover export takes one file to write: drover export chain.rlp --datadir ./r1',
       )
     installCommittedCore()
     const kv = openLmdb({ path: join(values.dataPath, 'store'), mode: 'reader', durable: false })

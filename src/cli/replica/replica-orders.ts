@@ -57,7 +57,7 @@ export async function sendOrder(dataPath: string, order: ReplicaOrder): Promise<
   if (pid === undefined)
     throw new Fault(
       'drain/no-replica',
-      `no replica runs on ${dataPath}: give the folder that it was started with (--data)`,
+      `no replica runs on ${dataPath}: give the folder that it was started with (--datadir)`,
       { dataPath },
     )
   const file = orderFile(dataPath)

@@ -67,7 +67,7 @@ export async function startReplicaThreads(
   // Users' heavy calls run there: one that needs too much memory must not end the process, however often it comes.
   const patiently = { clock, log, restarts: countRestarts(clock, Number.POSITIVE_INFINITY) }
   const { replica, shared } = options
-  const streams = options.port.canShare ? answerThreads(replica) : 1
+  const streams = options.port.canShare ? rpcThreads(replica) : 1
   const queue = createComputeQueue(replica, { clock, log, meter, supply: options.cold?.supply })
   emptyTraceSpools(replica)
   const pool = createPool(shared, scope)
@@ -177,7 +177,7 @@ interface Shared {
 
 /** A thread that can be replaced needs two regions, because the old and the new thread overlap. */
 export function shareThings(replica: ThreadCounts): Shared {
-  const regions = 3 + 2 * answerThreads(replica) + 2 * replica.computeThreads
+  const regions = 3 + 2 * rpcThreads(replica) + 2 * replica.computeThreads
   const meters = new SharedArrayBuffer(sharedMetersBytes(regions))
   const free = Array.from({ length: regions }, (_, i) => regions - 1 - i)
   const takeRegion: Shared['takeRegion'] = () => {
@@ -294,10 +294,10 @@ function computerPlan(
   }
 }
 
-type ThreadCounts = Pick<ReplicaThreadsOptions['replica'], 'answerThreads' | 'computeThreads'>
+type ThreadCounts = Pick<ReplicaThreadsOptions['replica'], 'rpcThreads' | 'computeThreads'>
 
-function answerThreads(replica: ThreadCounts): number {
-  if (replica.answerThreads > 0) return replica.answerThreads
+function rpcThreads(replica: ThreadCounts): number {
+  if (replica.rpcThreads > 0) return replica.rpcThreads
   return Math.max(1, Math.min(ANSWER_THREADS_MAX, Math.floor(availableParallelism() / 2)))
 }
 

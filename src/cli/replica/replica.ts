@@ -53,9 +53,9 @@ export const replicaCommand = defineCommand({
   summary: 'applies the feed to a store and answers JSON-RPC',
   text: `
 Follows a feed from where its store stands and answers at one exact block.
-  drover replica --id r1 --genesis genesis.json --feed 127.0.0.1:8650 --data ./r1 --port 8555 --link 127.0.0.1:8556
+  drover replica --id r1 --genesis genesis.json --feed 127.0.0.1:8650 --datadir ./r1 --port 8555 --link 127.0.0.1:8556
 In an overlay it needs one address of any member, and gateways find it.
-  drover replica --id r2 --join 127.0.0.1:8600 --data ./r2 --port 8565 --link 127.0.0.1:8566`,
+  drover replica --id r2 --join 127.0.0.1:8600 --datadir ./r2 --port 8565 --link 127.0.0.1:8566`,
   options: {
     ...replicaOptions,
     ...overlayOptions,
@@ -148,8 +148,8 @@ function checkPart(values: ReplicaOptions & CopyOptions & OlderOptions): void {
   const { holds } = servingOf(values)
   const given = {
     all: {},
-    state: { history: olderBlocksIn(values) > 0 },
-    index: { trie: values.trie, 'copy-state': values.copyState, 'state-from': values.stateFrom.length > 0 },
+    state: { 'block-history': olderBlocksIn(values) > 0 },
+    index: { trie: values.trie, 'state-sync': values.stateSync, 'state-from': values.stateFrom.length > 0 },
   }[holds]
   const [flag] = Object.entries(given).find(([, isGiven]) => isGiven) ?? []
   if (flag !== undefined)
@@ -175,7 +175,7 @@ function checked<V extends ReplicaOptions & CopyOptions & OlderOptions & FeedSet
   if (olderBlocksIn(values) > 0 && values.masters.length === 0)
     throw new Fault(
       'options/invalid',
-      '--history takes its blocks through masters: give their link addresses with --masters',
+      '--block-history takes its blocks through masters: give their link addresses with --masters',
     )
   return { ...values, feed }
 }

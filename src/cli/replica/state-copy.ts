@@ -19,20 +19,20 @@ export function copyPath({ dataPath }: Place): string {
 
 /** Whether the replica needs a copier. @throws Fault options/invalid, peer/address */
 export function wantsCopier({
-  copyState,
-  copyPeer,
+  stateSync,
+  stateSyncEnode,
   stateFrom,
   masters,
 }: CopyOptions & ReplicaOptions): boolean {
-  if (copyPeer !== undefined && !copyState)
-    throw new Fault('options/invalid', '--copy-peer needs --copy-state')
-  if (copyPeer !== undefined) parseEnode(copyPeer)
-  else if (copyState && masters.length === 0)
+  if (stateSyncEnode !== undefined && !stateSync)
+    throw new Fault('options/invalid', '--state-sync-enode needs --state-sync')
+  if (stateSyncEnode !== undefined) parseEnode(stateSyncEnode)
+  else if (stateSync && masters.length === 0)
     throw new Fault(
       'options/invalid',
-      '--copy-state needs a way to the execution client: add --masters or --copy-peer',
+      '--state-sync needs a way to the execution client: add --masters or --state-sync-enode',
     )
-  return copyState || stateFrom.length > 0
+  return stateSync || stateFrom.length > 0
 }
 
 /**

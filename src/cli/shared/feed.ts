@@ -44,8 +44,8 @@ export const feedOptions = {
     secret: 'value',
     help: 'its password; better in the environment or a config file, because other users can read command lines',
   },
-  kafkaMayForget: {
-    flag: 'kafka-may-forget',
+  kafkaAllowRetention: {
+    flag: 'kafka-allow-retention',
     type: 'switch',
     help: 'accept a topic whose retention drops old records; new masters and replicas then need a snapshot',
   },
@@ -102,7 +102,7 @@ export function feedOpener(
       firstAsked: opened++ % place.brokers.length,
       topic,
       mayCreate,
-      mayForget: settings.kafkaMayForget,
+      mayForget: settings.kafkaAllowRetention,
       warn,
       ...security,
     })

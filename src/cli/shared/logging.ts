@@ -15,7 +15,7 @@ export const logOptions = {
   logFormat: {
     flag: 'log-format',
     type: 'choice',
-    choices: ['auto', 'people', 'json'],
+    choices: ['auto', 'text', 'json'],
     default: 'auto',
     help: 'auto: readable text on a terminal, JSON lines elsewhere',
   },
@@ -32,7 +32,7 @@ export function loggerFor(process_: string, settings: LogSettings): Logger {
   const format: LogFormat =
     settings.logFormat === 'auto'
       ? isatty(STANDARD_ERROR) // process.stderr.isTTY is undefined in worker threads
-        ? 'people'
+        ? 'text'
         : 'json'
       : (settings.logFormat as LogFormat)
   return createLogger({ level: settings.logLevel as LogLevel, format, fields: { process: process_ } })

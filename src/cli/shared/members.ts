@@ -37,7 +37,7 @@ export function openDirectory(
     return { directory: { watch }, readAgain: undefined }
   }
   if (replicas.length + masters.length > 0)
-    throw new Fault('options/members', '--members takes the place of --replicas and --masters: give one')
+    throw new Fault('options/members', '--members-file takes the place of --replicas and --masters: give one')
   let text = readText(membersPath)
   const directory = createDirectory(parseMembers(text, membersPath))
   let told = ''

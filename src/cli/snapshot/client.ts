@@ -23,7 +23,7 @@ export const clientCommand = defineCommand({
   text: `
 Stops the client, copies its folder without its keys, starts it again, and verifies the copy. Run it under a lease, so that another client serves meanwhile.
   drover maintain --master http://127.0.0.1:8640 -- drover snapshot client --snapshots ./snapshots \\
-    --client-data /var/lib/geth --client-stop 'systemctl stop geth' --client-start 'systemctl start geth'`,
+    --client-datadir /var/lib/geth --client-stop 'systemctl stop geth' --client-start 'systemctl start geth'`,
   options: {
     ...clientOptions,
     clientPath: { ...clientOptions.clientPath, required: true, help: "the execution client's folder" },

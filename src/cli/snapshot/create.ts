@@ -35,7 +35,7 @@ const FOLD_MS = 1_500
 
 const options = {
   dataPath: {
-    flag: 'data',
+    flag: 'datadir',
     type: 'text',
     required: true,
     value: 'DIR',
@@ -44,7 +44,7 @@ const options = {
   ...someOptions,
   keep: { ...keepOption, help: 'prune afterwards, and keep so many snapshots (default: prune nothing)' },
   loadPercent: {
-    flag: 'load',
+    flag: 'duty-cycle',
     type: 'integer',
     default: '50',
     min: 1,
@@ -70,9 +70,9 @@ const options = {
     help: 'go on although the last snapshot has old blocks that this one cannot have',
   },
   sync: {
-    flag: 'sync',
+    flag: 'run-replica',
     type: 'switch',
-    help: 'run a replica on --data for the time of each snapshot; further options for it follow after --',
+    help: 'run a replica on --datadir for the time of each snapshot; further options for it follow after --',
   },
   ...commonOptions,
 } as const satisfies OptionTable
@@ -84,7 +84,7 @@ export const createCommand = defineCommand({
   summary: 'takes a verified snapshot of a replica that keeps serving',
   text: `
 Run it on the replica's machine, as the replica's user. With --feed, new masters can begin at the snapshot too.
-  drover snapshot create --data ./r1 --feed 127.0.0.1:8650 --snapshots s3://backups/mainnet --every 6h --keep 3`,
+  drover snapshot create --datadir ./r1 --feed 127.0.0.1:8650 --snapshots s3://backups/mainnet --interval 6h --keep 3`,
   options,
   limits: { ...snapshotLimits, ...objectLimits },
   run: ({ values, operands }) =>
@@ -109,7 +109,7 @@ async function create(values: Values, task: Task): Promise<void> {
   const path = join(values.dataPath, 'store')
   if (!existsSync(path))
     throw notNow(
-      `${values.dataPath} has no store. Give the --data of a replica; those of drover dev are r1, r2, … in its folder`,
+      `${values.dataPath} has no store. Give the --datadir of a replica; those of drover dev are r1, r2, … in its folder`,
     )
   const kv = openLmdb({ path, mode: 'reader', durable: false })
   scope.defer(() => kv.close())
@@ -189,7 +189,7 @@ async function syncReplica(values: Values, more: readonly string[], task: Task):
   const place = [
     '--id',
     'snapshotter',
-    '--data',
+    '--datadir',
     values.dataPath,
     '--host',
     '127.0.0.1',
@@ -199,7 +199,7 @@ async function syncReplica(values: Values, more: readonly string[], task: Task):
     `127.0.0.1:${link}`,
   ]
   const variables = passedOn({ ...commonOptions, feed: someOptions.feed }, values)
-  const child = startRole('snapshotter', ['replica', ...place, '--answer-threads', '1', ...more], {
+  const child = startRole('snapshotter', ['replica', ...place, '--rpc-threads', '1', ...more], {
     ...task,
     variables,
   })

@@ -46,13 +46,13 @@ const options = {
     help: 'HTTP addresses of new replicas that must be ready, with all the state that they copy (default: any one at the head)',
   },
   agree: {
-    flag: 'agree',
+    flag: 'master-quorum',
     type: 'integer',
     min: 1,
     value: 'N',
     help: 'of the new generation (default: what the control store has for the served one, or else 1)',
   },
-  front: { ...frontOptions.front, help: 'the --front of the gateways' },
+  group: { ...frontOptions.group, help: 'the --group of the gateways' },
   timeoutMs: {
     flag: 'timeout',
     type: 'duration',
@@ -78,10 +78,10 @@ The new generation has its own feed and its own stores. After a failure or a kil
     const wrong = values.readyUrls.find((url) => !/^https?:\/\//.test(url))
     if (wrong !== undefined)
       throw new Fault('options/invalid', `--ready: ${wrong} is no URL of a replica's --port`)
-    const front = frontIn(values.front)
+    const group = frontIn(values.group)
     const { openControl } = await import('#cli/control/open.ts')
     const control = openControl(values, loggerFor('refresh', { logLevel: 'warn', logFormat: 'auto' }))
-    await refresh({ ...values, front }, control).finally(() => control.close())
+    await refresh({ ...values, group }, control).finally(() => control.close())
   },
 })
 
@@ -91,7 +91,7 @@ async function refresh(values: Values, control: Control): Promise<void> {
     ...{ DROVER_CONTROL: values.control, DROVER_CLUSTER: cluster },
     ...{ DROVER_GENERATION: `${number}`, DROVER_FEED: feeds.get(number)?.feed ?? values.newFeed },
   })
-  say(`starting generation ${generation} beside ${old}, with --agree ${agree}`)
+  say(`starting generation ${generation} beside ${old}, with --master-quorum ${agree}`)
   await runShell(values.start, variablesOf(generation))
   const step = createSteps(AbortSignal.timeout(values.timeoutMs))
   for (const url of values.readyUrls) await untilWhole(url, step, `${cluster}/${generation}`)
@@ -105,13 +105,13 @@ async function refresh(values: Values, control: Control): Promise<void> {
 }
 
 /** Adds the generation, unless an earlier run has. @throws Fault switch/no-front, control/* */
-async function planned({ front, newFeed, agree }: Values, control: Control) {
+async function planned({ group, newFeed, agree }: Values, control: Control) {
   const [, cluster, number] =
-    /^(.*)\/(\d+)$/.exec((await readFront(control, front)).record?.floor.feed ?? '') ?? []
+    /^(.*)\/(\d+)$/.exec((await readFront(control, group)).record?.floor.feed ?? '') ?? []
   if (cluster === undefined)
     throw new Fault(
       'switch/no-front',
-      `no gateway has served the front "${front}": start the gateways with this --control`,
+      `no gateway has served the front "${group}": start the gateways with this --control`,
     )
   const [served, { plans: feeds }] = [Number(number), generationsIn((await control.list(CONFIG)).items)]
   const plan = feeds.get(served)
@@ -125,10 +125,10 @@ async function planned({ front, newFeed, agree }: Values, control: Control) {
   if (agree !== undefined && agree !== (next.agree ?? 1))
     throw new Fault(
       'control/invalid',
-      `generation ${earlier} has this feed with --agree ${next.agree ?? 1}, which cannot be changed: name a new feed`,
+      `generation ${earlier} has this feed with --master-quorum ${next.agree ?? 1}, which cannot be changed: name a new feed`,
     )
   const generation = earlier ?? (await addGeneration(control, next))
-  const key = `fronts/${front}/before/${generation}`
+  const key = `fronts/${group}/before/${generation}`
   if (generation > served) await control.write([{ key, value: `${served}` }])
   const old = generation >= served ? await control.get(key) : undefined
   if (old === undefined)

@@ -21,10 +21,10 @@ export const restoreCommand = defineCommand({
   summary: "fills a replica's folder from a snapshot",
   text: `
 Takes the beginning of an id, or else the newest snapshot. After a kill, run the same command again. A replica with --snapshots needs no such step.
-  drover snapshot restore --snapshots ./snapshots --data ./r3`,
+  drover snapshot restore --snapshots ./snapshots --datadir ./r3`,
   options: {
     dataPath: {
-      flag: 'data',
+      flag: 'datadir',
       type: 'text',
       required: true,
       value: 'DIR',
@@ -59,7 +59,10 @@ export async function restoreWhole(
     feed !== undefined &&
     (feed !== snapshot.feed || inSnapshot(store, ({ position }) => position) !== snapshot.position)
   )
-    throw new Fault('snapshot/not-empty', 'the folder has another store: remove it, or choose another --data')
+    throw new Fault(
+      'snapshot/not-empty',
+      'the folder has another store: remove it, or choose another --datadir',
+    )
   if (!snapshot.hasPlainKeys) await fetchChunks(snapshot, task)
   if (feed === undefined) await restoreStore(snapshot, options, task)
   const commit = (change: (writer: StoreWriter) => void): boolean => store.commit(change) > 0

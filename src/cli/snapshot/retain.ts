@@ -51,14 +51,14 @@ const options = {
   ...someOptions,
   feed: { ...someOptions.feed, required: true },
   dataPath: {
-    flag: 'data',
+    flag: 'datadir',
     type: 'text',
     required: true,
     value: 'DIR',
     help: 'a folder with room for one replica, for the trial',
   },
   retainAgeMs: {
-    flag: 'retain-age',
+    flag: 'retention-time',
     type: 'duration',
     default: '1d',
     value: 'TIME',
@@ -80,7 +80,7 @@ export const retainCommand = defineCommand({
   summary: 'tries a restore, and then drops the records of the feed before it',
   text: `
 Restores and verifies the newest snapshot, and joins the feed with it as a replica and a master would. Only then it trims the feed.
-  drover snapshot retain --snapshots ./snapshots --feed 127.0.0.1:8650 --trim-secret-file trim.secret --data ./trial --every 1d`,
+  drover snapshot retain --snapshots ./snapshots --feed 127.0.0.1:8650 --trim-secret-file trim.secret --datadir ./trial --interval 1d`,
   options,
   run: ({ values }) => runRounds(values, (task) => retain(values, task)),
 })
@@ -184,7 +184,7 @@ export async function reasonsToKeep(
   const { found, faults } = await repository.list('clients')
   if (faults[0] !== undefined) throw faults[0]
   const reasons = kept.map((one): [string, number] => [`snapshot ${shortId(one)}`, one.position])
-  reasons.push(['--retain-age', await positionAt(feed, Date.now() - retainAgeMs)])
+  reasons.push(['--retention-time', await positionAt(feed, Date.now() - retainAgeMs)])
   const isThere = await repository.stock()
   for (const [name, copies] of Map.groupBy(found, (copy) => copy.name)) {
     // A restore falls back to an older copy too.

@@ -32,7 +32,7 @@ export const commonOptions = { ...repositoryOptions, ...feedOptions, ...logOptio
 export const someOptions = {
   feed: { flag: 'feed', type: 'text', value: 'ADDRESS', help: FEED_FORMS },
   everyMs: {
-    flag: 'every',
+    flag: 'interval',
     type: 'duration',
     min: 1_000,
     max: 14 * 86_400_000,
@@ -57,7 +57,7 @@ type Settings = PlaceSettings &
   Partial<MetricsOptions> &
   LogSettings & { readonly everyMs?: number | undefined; readonly loadPercent?: number }
 
-/** Runs one round, or with `--every` one after another until it is told to stop. */
+/** Runs one round, or with `--interval` one after another until it is told to stop. */
 export function runRounds(values: Settings, round: (task: Task) => Promise<void>): Promise<void> {
   installCommittedCore()
   const { everyMs, loadPercent = 100 } = values

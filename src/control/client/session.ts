@@ -114,6 +114,6 @@ export function unlessFull(outcome: Outcome): Exclude<Outcome, { kind: 'full' }>
   if (outcome.kind !== 'full') return outcome
   throw new Fault(
     'control/full',
-    'the control store is full: delete keys, revoke leases, or raise --control-size-max',
+    'the control store is full: delete keys, revoke leases, or raise --control-max-size',
   )
 }

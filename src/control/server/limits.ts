@@ -65,7 +65,7 @@ export const memberLimits = {
   controlBacklogPercent: {
     value: 300,
     unit: 'percent',
-    what: 'log since the last snapshot, as a share of --control-snapshot-after',
+    what: 'log since the last snapshot, as a share of --control-snapshot-threshold',
     over: 'the member takes no entries until the snapshot is written',
   },
   controlSessionsMax: {

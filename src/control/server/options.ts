@@ -9,9 +9,9 @@ export const memberOptions = {
     value: 'ID',
     help: 'be the member of the control store with this number; a number is never used twice',
   },
-  controlDataPath: { flag: 'control-data', type: 'text', value: 'DIR', help: "that member's own folder" },
-  controlFounders: {
-    flag: 'control-founders',
+  controlDataPath: { flag: 'control-datadir', type: 'text', value: 'DIR', help: "that member's own folder" },
+  controlInitialCluster: {
+    flag: 'control-initial-cluster',
     type: 'list',
     value: 'ID=HOST:PORT,…',
     help: 'the first members, the same list at each; any other member waits for `drover control add`',
@@ -51,7 +51,7 @@ export const memberOptions = {
     help: 'file that holds the token',
   },
   electionMs: {
-    flag: 'control-election',
+    flag: 'control-election-timeout',
     type: 'duration',
     default: '150ms',
     min: 50,
@@ -59,14 +59,14 @@ export const memberOptions = {
     help: 'a silent leader is replaced after one to two times this; at least ten round trips',
   },
   snapshotAfterBytes: {
-    flag: 'control-snapshot-after',
+    flag: 'control-snapshot-threshold',
     type: 'bytes',
     default: '2MiB',
     min: 1_024,
     help: 'log of the control store between two snapshots',
   },
   sizeBytesMax: {
-    flag: 'control-size-max',
+    flag: 'control-max-size',
     type: 'bytes',
     default: '8MiB',
     help: 'keys and values of the control store, each key counted with 125 bytes more',

@@ -128,7 +128,7 @@ export async function openTopic(
     const said = broken.map(({ setting, wanted }) => `${setting} is ${settings.get(setting)}, not ${wanted}`)
     const mended = broken.map(({ setting, wanted }) => `${setting}=${wanted}`).join(',')
     const hint = broken.some(({ forgets }) => forgets)
-      ? ' (or accept the loss of old records with --kafka-may-forget)'
+      ? ' (or accept the loss of old records with --kafka-allow-retention)'
       : ''
     return `the topic ${name} cannot hold a feed (${said.join('; ')}); correct it with: kafka-configs.sh --bootstrap-server ${where} --alter --entity-type topics --entity-name ${name} --add-config ${mended}${hint}`
   }

@@ -93,7 +93,7 @@ export interface Rebase {
 
 /** Settings that all replicas must share. Fork choice never depends on a local option. */
 export interface ClusterSettings {
-  /** `--agree N`: masters on N different clients must have derived the same deltaHash. */
+  /** `--master-quorum N`: masters on N different clients must have derived the same deltaHash. */
   readonly agree: number
   /** The client is for development. Its user may set it back to an older block (`evm_revert`), and the head follows. */
   readonly goesBack?: true

@@ -3,7 +3,7 @@ import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 export const feedHostOptions = {
   dataPath: {
-    flag: 'data',
+    flag: 'datadir',
     type: 'text',
     required: true,
     value: 'DIR',
@@ -32,28 +32,28 @@ export const feedHostOptions = {
     help: 'port of HTTP for /live and /metrics (0: any; default: neither is served)',
   },
   segmentBytesMax: {
-    flag: 'segment-max',
+    flag: 'segment-size',
     type: 'bytes',
     default: '64MiB',
     min: 65_536,
     help: 'size at which a new segment is begun',
   },
   retainBytes: {
-    flag: 'retain-bytes',
+    flag: 'retention-size',
     type: 'bytes',
     value: 'SIZE',
     help: 'keep the log within this size by dropping its oldest segments (default: keep everything)',
   },
   retainAgeMs: {
-    flag: 'retain-age',
+    flag: 'retention-time',
     type: 'duration',
     value: 'TIME',
     help: 'drop segments whose records are all older than this (default: keep everything)',
   },
-  retainWithoutBase: {
-    flag: 'retain-without-base',
+  acceptHistoryLoss: {
+    flag: 'accept-history-loss',
     type: 'switch',
-    help: 'needed with --retain-bytes and --retain-age: confirms that new masters and replicas cannot start from this feed without a snapshot',
+    help: 'needed with --retention-size and --retention-time: confirms that new masters and replicas cannot start from this feed without a snapshot',
   },
 } as const satisfies OptionTable
 

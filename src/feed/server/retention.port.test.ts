@@ -26,16 +26,16 @@ const SEGMENT_BYTES = 2_000
 const NEITHER = { retainBytes: undefined, retainAgeMs: undefined, segmentBytesMax: SEGMENT_BYTES }
 
 test('who turns retention on must say what is lost, and a size must hold two segments', () => {
-  const asked = { ...NEITHER, segmentBytesMax: 1_000, retainWithoutBase: false }
+  const asked = { ...NEITHER, segmentBytesMax: 1_000, acceptHistoryLoss: false }
   checkRetention(asked)
   for (const on of [{ retainBytes: 10_000 }, { retainAgeMs: HOUR_MS }]) {
     assert.throws(() => checkRetention({ ...asked, ...on }), {
       code: 'options/retention',
-      message: /no new replica and no new master.*--retain-without-base/,
+      message: /no new replica and no new master.*--accept-history-loss/,
     })
-    checkRetention({ ...asked, ...on, retainWithoutBase: true })
+    checkRetention({ ...asked, ...on, acceptHistoryLoss: true })
   }
-  assert.throws(() => checkRetention({ ...asked, retainBytes: 1_999, retainWithoutBase: true }), {
+  assert.throws(() => checkRetention({ ...asked, retainBytes: 1_999, acceptHistoryLoss: true }), {
     code: 'options/retention',
   })
 })

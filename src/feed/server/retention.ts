@@ -27,18 +27,18 @@ export interface RetentionOptions {
 }
 
 /** @throws Fault options/retention */
-export function checkRetention(options: RetentionOptions & { readonly retainWithoutBase: boolean }): void {
-  const { retainBytes, segmentBytesMax, retainWithoutBase } = options
+export function checkRetention(options: RetentionOptions & { readonly acceptHistoryLoss: boolean }): void {
+  const { retainBytes, segmentBytesMax, acceptHistoryLoss } = options
   if (!isOn(options)) return
-  if (!retainWithoutBase)
+  if (!acceptHistoryLoss)
     throw new Fault(
       'options/retention',
-      'a feed that drops its oldest records can start no new replica and no new master, and one of either that was away for longer than it keeps is lost. Let drover snapshot retain trim it safely, or add --retain-without-base if that is what you want',
+      'a feed that drops its oldest records can start no new replica and no new master, and one of either that was away for longer than it keeps is lost. Let drover snapshot retain trim it safely, or add --accept-history-loss if that is what you want',
     )
   if (retainBytes !== undefined && retainBytes < SEGMENTS_MIN * segmentBytesMax)
     throw new Fault(
       'options/retention',
-      `--retain-bytes ${retainBytes} is less than two segments of ${segmentBytesMax} bytes, and a segment is dropped whole: raise it, or lower --segment-max`,
+      `--retention-size ${retainBytes} is less than two segments of ${segmentBytesMax} bytes, and a segment is dropped whole: raise it, or lower --segment-size`,
     )
 }
 

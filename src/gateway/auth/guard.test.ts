@@ -29,7 +29,7 @@ async function rig(terms: KeyTerms) {
   accounts.set(new Map([['shop', { ...terms, digest: digestOf(KEY) }]]))
   const lines: string[] = []
   const costs = costsIn(['eth_call=7'])
-  const audit = createAudit({ level: 'notable', costs }, { clock, append: (line) => lines.push(line) })
+  const audit = createAudit({ level: 'events', costs }, { clock, append: (line) => lines.push(line) })
   const guard = new Guard(
     { costs, trustedProxies: ['10.0.0.1'], pages: 'public' },
     { accounts, audit, clock, random: createPrng(1), metrics: gateway.metrics },

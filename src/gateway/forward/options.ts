@@ -19,7 +19,7 @@ export const routeOptions = {
     help: 'endpoints that take eth_sendRawTransaction and keep it out of the public pool, for private transactions',
   },
   cacheBytes: {
-    flag: 'cache-bytes',
+    flag: 'cache-size',
     type: 'bytes',
     default: '32MiB',
     min: 0,

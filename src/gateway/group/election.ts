@@ -50,19 +50,19 @@ export class Election {
   /** Once a tick, one at a time. @param address where this gateway listens. @throws Fault control/* */
   async turn(address: string): Promise<void> {
     const { control, clock, follow } = this.#parts
-    const { id, front, grantMs } = this.#settings
+    const { id, group, leaseDurationMs } = this.#settings
     if (this.lead === undefined && !this.#missesCoordinator()) {
       this.#doubtFromMs = -Infinity
       return
     }
     const sentMs = clock.nowMs()
-    const stored = await readFront(control, front)
+    const stored = await readFront(control, group)
     if (this.#hasLeft) return
     const { record } = stored
     this.#see(stored)
     if (record?.holder?.id === id && this.lead?.state.round.term === record.term) {
       if (this.lead.isFit()) return this.#keep(this.lead, { ...stored, record }, sentMs)
-      this.#standFromMs = clock.nowMs() + grantMs
+      this.#standFromMs = clock.nowMs() + leaseDurationMs
     }
     this.#endTerm()
     // This gateway has resigned, or never learned that it had won.
@@ -76,11 +76,11 @@ export class Election {
    * @param high the latest head that it was granted. @throws Fault control/*
    */
   async leave(high: FrontHead | undefined): Promise<void> {
-    const { id, front } = this.#settings
+    const { id, group } = this.#settings
     this.#hasLeft = true
     if (this.lead === undefined) return
     this.lead = undefined
-    const { record, writeRecord } = await readFront(this.#parts.control, front)
+    const { record, writeRecord } = await readFront(this.#parts.control, group)
     if (record?.holder?.id !== id) return
     const members = record.members.filter((member) => member !== id)
     await writeRecord({ ...record, holder: undefined, members, floor: latest(record.floor, high) })
@@ -88,7 +88,8 @@ export class Election {
 
   #missesCoordinator(): boolean {
     return (
-      this.#parts.clock.nowMs() >= this.#parts.silentSinceMs() + timesOf(this.#settings.grantMs).silenceMs
+      this.#parts.clock.nowMs() >=
+      this.#parts.silentSinceMs() + timesOf(this.#settings.leaseDurationMs).silenceMs
     )
   }
 
@@ -97,7 +98,7 @@ export class Election {
     if (revision !== this.#seen.revision) this.#seen = { revision, sinceMs: nowMs }
     if (record === undefined) return
     if (record.term !== this.record?.term)
-      this.#doubtFromMs = nowMs + timesOf(this.#settings.grantMs).silenceMs
+      this.#doubtFromMs = nowMs + timesOf(this.#settings.leaseDurationMs).silenceMs
     this.record = record
     this.#termMax = Math.max(this.#termMax, record.term)
   }
@@ -109,10 +110,10 @@ export class Election {
 
   async #keep(lead: Lead, stored: StoredFront & { record: HeadRecord }, sentMs: number): Promise<void> {
     const { record, order } = stored
-    const { grantMs } = this.#settings
+    const { leaseDurationMs } = this.#settings
     const { writing, inheritedUntilMs } = lead.state
-    const grantMsMax = sentMs < inheritedUntilMs ? record.grantMsMax : grantMs
-    const authority = { kind: 'authority', untilMs: sentMs + timesOf(grantMs).authorityMs } as const
+    const grantMsMax = sentMs < inheritedUntilMs ? record.grantMsMax : leaseDurationMs
+    const authority = { kind: 'authority', untilMs: sentMs + timesOf(leaseDurationMs).authorityMs } as const
     // Before the write, so that grants continue while the store is full.
     if (!record.isDoubted) lead.take(authority)
     if (record.isDoubted || writing !== undefined || grantMsMax !== record.grantMsMax) {
@@ -128,7 +129,7 @@ export class Election {
 
   async #stand(stored: StoredFront, address: string): Promise<void> {
     const { clock, floorAfter, begin, follow } = this.#parts
-    const { id, grantMs } = this.#settings
+    const { id, leaseDurationMs } = this.#settings
     const nowMs = clock.nowMs()
     const old =
       stored.record ?? (this.record && { ...this.record, isDoubted: true, members: [UNKNOWN_MEMBER] })
@@ -142,7 +143,7 @@ export class Election {
       term: this.#termMax + 1,
       holder: { id, address },
       isDoubted: false,
-      grantMsMax: Math.max(old?.grantMsMax ?? 0, grantMs),
+      grantMsMax: Math.max(old?.grantMsMax ?? 0, leaseDurationMs),
       members: old?.members ?? [id],
       floor,
     }
@@ -150,7 +151,7 @@ export class Election {
     this.record = record
     this.#termMax = record.term
     this.lead = begin(record)
-    this.lead.take({ kind: 'authority', untilMs: nowMs + timesOf(grantMs).authorityMs })
+    this.lead.take({ kind: 'authority', untilMs: nowMs + timesOf(leaseDurationMs).authorityMs })
     follow(record.holder)
   }
 
@@ -159,7 +160,7 @@ export class Election {
     const { clock, control } = this.#parts
     if (clock.nowMs() < this.#doubtFromMs || !this.#missesCoordinator()) return
     if (!(await writeRecord({ ...record, isDoubted: true }))) return
-    this.#doubtFromMs = clock.nowMs() + this.#settings.grantMs
-    this.#see(await readFront(control, this.#settings.front)) // the wait begins with this read
+    this.#doubtFromMs = clock.nowMs() + this.#settings.leaseDurationMs
+    this.#see(await readFront(control, this.#settings.group)) // the wait begins with this read
   }
 }

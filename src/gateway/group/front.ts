@@ -79,14 +79,14 @@ export class Front implements Head {
     const life = toHex(parts.random.bytes(LIFE_ID_BYTES)).slice(2)
     const settings = { ...given, id: `${given.id.slice(0, NAME_CHARACTERS_MAX)}/${life}` }
     this.#settings = settings
-    this.#times = timesOf(settings.grantMs)
+    this.#times = timesOf(settings.leaseDurationMs)
     this.#parts = parts
     this.#waits = createWaits(parts.clock, (untilMs) => this.#graceMs(untilMs))
     this.wait = this.#waits.wait
     this.#shown = new Shown(parts)
     const feeds = (this.#feeds = new Feeds(parts, () => this.#refresh()))
     const lines = (this.#lines = new Lines(settings, { ...parts, ...this.#lineEvents() }, scope))
-    this.#grant = new ReadGrant(settings.grantMs, {
+    this.#grant = new ReadGrant(settings.leaseDurationMs, {
       ...parts,
       send: (message) =>
         lines.toCoordinator({ message, ready: this.#proposal()?.position, feeds: feeds.whole() }),
@@ -120,7 +120,7 @@ export class Front implements Head {
     if (head === undefined || (this.#isCutOff && !head.isOwn)) return false
     // A grant may come a moment before the statuses of the replicas that hold its head.
     const own = this.#own()
-    const isNew = this.#parts.clock.nowMs() < this.#heldMs + this.#settings.grantMs
+    const isNew = this.#parts.clock.nowMs() < this.#heldMs + this.#settings.leaseDurationMs
     return holders.length > 0 || (isNew && own !== undefined && this.#feeds.holders(own).length > 0)
   }
 
@@ -142,7 +142,7 @@ export class Front implements Head {
   status(): FrontStatus {
     const { record } = this.#election
     return {
-      name: this.#settings.front,
+      name: this.#settings.group,
       coordinator: record?.holder?.id ?? null,
       isCoordinator: this.hasAuthority(),
       term: record?.term ?? null,
@@ -168,7 +168,7 @@ export class Front implements Head {
     } finally {
       this.#grant.leave()
       const late = Promise.withResolvers<void>()
-      const timer = clock.after(this.#settings.grantMs, late.resolve)
+      const timer = clock.after(this.#settings.leaseDurationMs, late.resolve)
       await Promise.race([this.#tolerate(this.#election.leave(this.#grant.head())), late.promise])
       timer.cancel()
       await clock.sleep(this.#times.tickMs) // lets the last message leave
@@ -287,7 +287,7 @@ export class Front implements Head {
   #floorAfter(floor: FrontHead | undefined): FrontHead | undefined {
     const own = this.#own()
     const isBest = own !== undefined && own.feed === (floor ?? this.#feeds.lines()[0])?.feed
-    const hasWaited = this.#parts.clock.nowMs() >= this.#fitMs + this.#settings.grantMs
+    const hasWaited = this.#parts.clock.nowMs() >= this.#fitMs + this.#settings.leaseDurationMs
     return isBest || hasWaited || this.#grant.head() !== undefined ? (floor ?? own) : undefined
   }
 

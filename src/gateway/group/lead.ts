@@ -28,7 +28,7 @@ export class Lead {
   #isOutranked = false
 
   constructor(term: Term, settings: FrontSettings, parts: LeadParts) {
-    this.state = createCoordinator(term, settings.grantMs, parts.clock.nowMs())
+    this.state = createCoordinator(term, settings.leaseDurationMs, parts.clock.nowMs())
     this.#parts = parts
     this.#switcher = new Switcher(this.state, settings, parts)
     parts.feeds.readEndsAgain()
@@ -71,7 +71,9 @@ export class Lead {
     if (this.#missed !== undefined && this.#missed.index <= this.#ownIndex()) this.#missed = undefined
     const behindMs = this.#parts.clock.nowMs() - (this.#missed?.sinceMs ?? Infinity)
     return (
-      !this.#isOutranked && !this.#switcher.lacksFeed && behindMs < timesOf(this.state.grantMs).recoveryMs
+      !this.#isOutranked &&
+      !this.#switcher.lacksFeed &&
+      behindMs < timesOf(this.state.leaseDurationMs).recoveryMs
     )
   }
 

@@ -55,14 +55,14 @@ export class Lines {
 
   /** @throws Fault door/open, net/port-in-use, net/refused */
   listen(): ReturnType<typeof listenAtDoor> {
-    const { id, frontListen, secret } = this.#settings
+    const { id, groupListen, secret } = this.#settings
     const parts = this.#parts
     const house = {
       name: id,
       doors: { flip: { versions: FLIP_VERSIONS, secret } },
       about: () => new Uint8Array(),
     }
-    return listenAtDoor(frontListen, house, {
+    return listenAtDoor(groupListen, house, {
       ...parts,
       logger: parts.log,
       take: (connection, { name }) => {
@@ -86,10 +86,15 @@ export class Lines {
    * Dials this coordinator, unless a connection to it works. A silent connection may be dead without a reset.
    */
   follow(holder: HeadRecord['holder']): void {
-    const { id, grantMs } = this.#settings
+    const { id, leaseDurationMs } = this.#settings
     const nowMs = this.#parts.clock.nowMs()
     const old = this.#line
-    if (old !== undefined && old.id === holder?.id && (old.id === id || nowMs < old.heardMs + grantMs)) return
+    if (
+      old !== undefined &&
+      old.id === holder?.id &&
+      (old.id === id || nowMs < old.heardMs + leaseDurationMs)
+    )
+      return
     const line = holder && { id: holder.id, heardMs: nowMs }
     this.#line = line
     old?.connection?.close()
@@ -115,10 +120,10 @@ export class Lines {
   }
 
   async #dial(line: Line, address: string): Promise<void> {
-    const { id, secret, grantMs } = this.#settings
+    const { id, secret, leaseDurationMs } = this.#settings
     const parts = this.#parts
     try {
-      const connection = await parts.transport.connect(address, { timeoutMs: grantMs })
+      const connection = await parts.transport.connect(address, { timeoutMs: leaseDurationMs })
       if (this.#line !== line) return connection.close()
       line.connection = connection
       const call = { role: 'gateway', door: 'flip', versions: FLIP_VERSIONS, name: id, secret } as const

@@ -2,18 +2,18 @@
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 export const frontOptions = {
-  front: {
-    flag: 'front',
+  group: {
+    flag: 'group',
     type: 'text',
     default: 'main',
     value: 'NAME',
     help: 'gateways with the same --control and this name show one head; give each far region its own',
   },
-  frontListen: {
-    flag: 'front-listen',
+  groupListen: {
+    flag: 'group-listen',
     type: 'text',
     value: 'ADDRESS',
-    help: 'host:port or unix:PATH at which the other gateways reach this one (default: any port of the host of --overlay, or of 127.0.0.1)',
+    help: 'host:port or unix:PATH at which the other gateways reach this one (default: any port of the host of --gossip-listen, or of 127.0.0.1)',
   },
   consistency: {
     flag: 'consistency',
@@ -22,8 +22,8 @@ export const frontOptions = {
     default: 'strict',
     help: 'without a read grant: refuse requests that need the head, or answer at an own head and mark the answers',
   },
-  grantMs: {
-    flag: 'grant-time',
+  leaseDurationMs: {
+    flag: 'lease-duration',
     type: 'duration',
     default: '1s',
     min: 200,
@@ -37,36 +37,36 @@ export const frontOptions = {
     min: 0,
     help: 'another feed is served when the served one is so far behind it, or has had no replica for so long (0s: never)',
   },
-  switchFrom: {
-    flag: 'switch-from',
+  failoverMode: {
+    flag: 'failover-mode',
     type: 'choice',
-    choices: ['certain', 'known'],
-    default: 'certain',
+    choices: ['safe', 'unclean'],
+    default: 'safe',
     help: 'when a feed and a gateway are lost together: wait, or leave that feed from the last head that the living gateways know',
   },
 } as const satisfies OptionTable
 
 export interface FrontSettings extends OptionValues<typeof frontOptions> {
-  readonly frontListen: string
+  readonly groupListen: string
   /** The gateway's id. */
   readonly id: string
   readonly secret: string | undefined
 }
 
 /** All other times follow from the length of a grant. A coordinator is replaced before the grants that it gave run out. */
-export function timesOf(grantMs: number) {
+export function timesOf(leaseDurationMs: number) {
   return {
-    tickMs: grantMs / 20,
+    tickMs: leaseDurationMs / 20,
     /** Age of a grant at which the next is asked for. */
-    renewMs: grantMs / 4,
+    renewMs: leaseDurationMs / 4,
     /** A coordinator that leaves a request unanswered for this long is doubted. */
-    silenceMs: grantMs / 8,
+    silenceMs: leaseDurationMs / 8,
     /**
      * One read of the head record gives authority for this long. Gateways of all releases must agree on this
      * share.
      */
-    authorityMs: 0.3 * grantMs,
+    authorityMs: 0.3 * leaseDurationMs,
     /** The slowest change of coordinator is over by then. */
-    recoveryMs: 2 * grantMs,
+    recoveryMs: 2 * leaseDurationMs,
   }
 }

@@ -32,7 +32,7 @@ async function rig(anvilAt?: number) {
   const replicas = await Promise.all(
     addresses.map((address) => startStubReplica({ address, at: headAt(5) }, { transport, clock })),
   )
-  const limits = { bodyBytesMax: 10_000, requestTimeMaxMs: 5_000, clientRequestsMax: 9, requestsQueuedMax: 9 }
+  const limits = { bodyBytesMax: 10_000, requestTimeMaxMs: 5_000, callerRequestsMax: 9, requestsQueuedMax: 9 }
   if (anvilAt !== undefined) {
     const master = await startStubMaster('m:1', { transport, clock, headOptions: { client: 'development' } })
     master.answer = (method) =>

@@ -33,8 +33,8 @@ export class ReadGrant {
   #wallAheadMs = Infinity
   #hasLeft = false
 
-  constructor(grantMs: number, parts: ReadGrantParts) {
-    this.#times = timesOf(grantMs)
+  constructor(leaseDurationMs: number, parts: ReadGrantParts) {
+    this.#times = timesOf(leaseDurationMs)
     this.#parts = parts
   }
 

@@ -51,8 +51,8 @@ export interface StoredFront {
 }
 
 /** A linearizable read. @throws Fault control/* */
-export async function readFront(control: FrontStore, front: string): Promise<StoredFront> {
-  const prefix = `fronts/${front}/`
+export async function readFront(control: FrontStore, group: string): Promise<StoredFront> {
+  const prefix = `fronts/${group}/`
   const { items } = await control.list(prefix)
   const itemAt = (key: string): Item =>
     items.find((item) => item.key === key) ?? { key, value: '', revision: 0 }
@@ -63,7 +63,7 @@ export async function readFront(control: FrontStore, front: string): Promise<Sto
   if (found === undefined && head.revision > 0)
     throw new Fault(
       'control/invalid',
-      `${head.key} is no head record of this release: give the gateways another --front`,
+      `${head.key} is no head record of this release: give the gateways another --group`,
     )
   return {
     record: found,
@@ -100,12 +100,12 @@ export interface SwitchParts {
  */
 export async function switchFeed(
   {
-    front,
+    group,
     timeoutMs,
     cluster,
     generation,
     isForced,
-  }: WantedFeed & { readonly front: string; readonly timeoutMs: number },
+  }: WantedFeed & { readonly group: string; readonly timeoutMs: number },
   { control, clock, waits }: SwitchParts,
 ): Promise<HeadRecord['floor']> {
   const untilMs = clock.nowMs() + timeoutMs
@@ -114,11 +114,11 @@ export async function switchFeed(
   try {
     for (; clock.nowMs() < untilMs; await clock.sleep(LOOK_MS)) {
       if (!(await control.renew(lease))) lease = (await control.grant(ORDER_MS)).id
-      const { record: found, order, writeOrder } = await readFront(control, front)
+      const { record: found, order, writeOrder } = await readFront(control, group)
       if (found === undefined)
         throw new Fault(
           'switch/no-front',
-          `no gateway has served the front "${front}": start the gateways with this --control and --front`,
+          `no gateway has served the front "${group}": start the gateways with this --control and --group`,
         )
       if (order === undefined) await writeOrder({ cluster, generation, isForced, lease })
       const answer = order && order.lease !== lease ? 'another switch is under way' : order?.answer

@@ -66,7 +66,8 @@ export class Switcher {
 
   holdsHead(): boolean {
     return (
-      this.#attempt !== undefined || this.#parts.clock.nowMs() < this.#waitsSinceMs + this.#settings.grantMs
+      this.#attempt !== undefined ||
+      this.#parts.clock.nowMs() < this.#waitsSinceMs + this.#settings.leaseDurationMs
     )
   }
 
@@ -76,7 +77,7 @@ export class Switcher {
     if (typeof this.#attempt === 'object' && writing === undefined) this.#finish(this.#attempt, take)
     if (this.#attempt !== undefined || this.#state.writing !== undefined) return undefined
     const mayGuess =
-      this.#settings.switchFrom === 'known' && this.#parts.clock.nowMs() >= this.#state.inheritedUntilMs
+      this.#settings.failoverMode === 'unclean' && this.#parts.clock.nowMs() >= this.#state.inheritedUntilMs
     const served = phase.kind !== 'taking' || mayGuess ? lastKnown(this.#state) : undefined
     if (served !== undefined && switchesOf(served) < switchesOf(ledger.floor)) return undefined
     const answer = order === undefined || order.answer === SWITCHED ? undefined : this.#obey(order, served)
@@ -111,10 +112,10 @@ export class Switcher {
     if (unlinked !== undefined)
       return `${unlinked} has no link to ready replicas of ${to.feed} for all that it serves`
     if (served === undefined)
-      return 'the served head is unknown while the old feed cannot be read: see --switch-from'
+      return 'the served head is unknown while the old feed cannot be read: see --failover-mode'
     const early = objectionByNumbers(served, to)
     if (early === undefined) return this.#compare(served, to)
-    const isDue = clock.nowMs() >= this.#waitsSinceMs + WAIT_EVERY_GRANTS * this.#settings.grantMs
+    const isDue = clock.nowMs() >= this.#waitsSinceMs + WAIT_EVERY_GRANTS * this.#settings.leaseDurationMs
     if (isDue && served.head.number - to.head.number <= NEAR_BLOCKS) this.#waitsSinceMs = clock.nowMs()
     return `${to.feed} ${WHY[early]}`
   }
@@ -177,7 +178,7 @@ export class Switcher {
       if (objection === undefined) return
       const why = `${to.feed} ${WHY[objection]}`
       if (why !== this.#refused?.why) log.warn('another feed cannot be served yet', { why })
-      this.#refused = { why, untilMs: clock.nowMs() + this.#settings.grantMs }
+      this.#refused = { why, untilMs: clock.nowMs() + this.#settings.leaseDurationMs }
     })
     return undefined
   }

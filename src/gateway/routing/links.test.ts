@@ -67,11 +67,11 @@ test('a replica with another option that decides its head is refused by the name
   const first = await startStubReplica({ address: 'r1:1', at }, { transport, clock })
   const links = open({ log: { ...silent, error: (_, facts) => errors.push(facts?.['error']) } })
   await clock.advance(50)
-  const headOptions = { serve: 'verified', prove: 'root' }
+  const headOptions = { serve: 'verified', 'proof-level': 'root' }
   await startStubReplica({ address: 'r2:1', at, headOptions }, { transport, clock })
   await clock.advance(2_000)
   assert.equal(links.get('r2:1'), undefined)
-  assert.match(String(errors[0]), /r2:1 runs with --serve verified, replica at r1:1 with --serve eager/)
+  assert.match(String(errors[0]), /r2:1 runs with --serve verified, replica at r1:1 with --serve all/)
   await first.port.close()
   await clock.advance(2_000)
   assert.equal(links.get('r2:1')?.member.name, 'replica at r2:1')

@@ -30,7 +30,7 @@ interface Cast {
 export const PROVIDER_KEY = 'the-key-of-the-provider'
 const LIMITS = {
   ...{ bodyBytesMax: 100_000, requestTimeMaxMs: 5_000 },
-  ...{ clientRequestsMax: 512, requestsInFlightMax: 512, requestsQueuedMax: 0 },
+  ...{ callerRequestsMax: 512, requestsInFlightMax: 512, requestsQueuedMax: 0 },
 }
 
 export function rpc(method: string, params: readonly unknown[] = [], id: unknown = 1) {

@@ -92,7 +92,7 @@ export async function startStubReplica(
         name: `replica at ${options.address}`,
         ...{ holds: options.holds, keepsTrie: options.keepsTrie },
         streams: options.streams ?? 1,
-        headOptions: options.headOptions ?? { serve: 'eager' },
+        headOptions: options.headOptions ?? { serve: 'all' },
       },
     },
     {

@@ -40,18 +40,18 @@ export async function helpClient(
 ): Promise<void> {
   const { engine, clock, log } = session.parts
   if (engine === undefined) return
-  const { beatMs } = session.options
-  let pauseMs = beatMs
+  const { heartbeatMs } = session.options
+  let pauseMs = heartbeatMs
   let levelMs = clock.nowMs()
   while (!signal.aborted) {
     try {
       const behind = session.maintaining ? undefined : await lagOf(session, feed)
       if (behind === undefined) {
         levelMs = clock.nowMs()
-        pauseMs = beatMs
+        pauseMs = heartbeatMs
       } else if (clock.nowMs() - levelMs >= BEHIND_MS_MIN) {
         const isFurther = await feed.blockTime.without(() => helpOnce(session, engine, feed, behind, signal))
-        pauseMs = isFurther ? beatMs : Math.min(2 * pauseMs, AGAIN_MS_MAX)
+        pauseMs = isFurther ? heartbeatMs : Math.min(2 * pauseMs, AGAIN_MS_MAX)
       }
     } catch (thrown) {
       const isPassing = isClientTrouble(thrown) || isTransient(thrown) || faultCode(thrown) === 'feed/too-old'

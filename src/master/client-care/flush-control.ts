@@ -1,5 +1,5 @@
 /**
- * Makes geth's hash scheme flush its trie at a good time (`--flush-every`). geth keeps the tries of new blocks in memory. After an interval
+ * Makes geth's hash scheme flush its trie at a good time (`--trie-flush-interval`). geth keeps the tries of new blocks in memory. After an interval
  * of work on blocks it writes a whole trie to the disk, and takes no block meanwhile. So the master sets a very long interval. From time to
  * time it asks for a maintenance lease, sets the interval to zero, waits for the flush, and sets the long interval again. If no lease is
  * granted for very long, geth flushes by itself. geth keeps the interval in memory, so the master corrects it after a restart of either.
@@ -30,7 +30,7 @@ export async function controlFlushes(
   maintenance: Maintenance,
   signal: AbortSignal,
 ): Promise<void> {
-  const { flushEveryMs: everyMs, beatMs } = session.options
+  const { flushEveryMs: everyMs, heartbeatMs } = session.options
   if (everyMs === undefined) return
   const { client, clock, random, log, metrics } = session.parts
   const { aids } = session
@@ -51,7 +51,7 @@ export async function controlFlushes(
     await client.call('debug_setTrieFlushInterval', [NOW])
     if (from === undefined) return false
     for (;;) {
-      await clock.sleep(beatMs, signal)
+      await clock.sleep(heartbeatMs, signal)
       // Each status call tells the master that the work is still running.
       if (!maintenance.status(lease).open.some((one) => BigInt(`0x${one.lease}`) === lease)) return false
       const head = await fetchRef(client, 'latest').catch(unlessTrouble)

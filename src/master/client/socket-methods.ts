@@ -14,7 +14,7 @@ const OWN: ReadonlySet<string> = new Set([
   'eth_subscribe',
   'debug_executionWitness',
   'eth_createAccessList',
-  // With --flush-every only.
+  // With --trie-flush-interval only.
   'debug_getTrieFlushInterval',
   'debug_setTrieFlushInterval',
   // With --engine only, for a client that has left the cluster's chain.

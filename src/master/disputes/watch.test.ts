@@ -20,7 +20,7 @@ test('a master says when the head waits for votes, and names a dispute even with
     log: silent,
     metrics: createMasterMetrics(createMeterRegistry()),
   })
-  const session = { conditions, options: { beatMs: 1_000 }, parts: { clock } } as unknown as Session
+  const session = { conditions, options: { heartbeatMs: 1_000 }, parts: { clock } } as unknown as Session
   const after = async (ms: number, ...commands: readonly string[]) => {
     for (const record of commands.flatMap((command) => history.command(command)))
       readBack.take({ position: history.records.indexOf(record), bytes: encodeRecord(record) })

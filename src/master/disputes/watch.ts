@@ -34,7 +34,7 @@ export async function watchTrust(session: Session, parts: Parts, signal: AbortSi
       session.settledHead = undefined // the walk has work, also if the client has no new block
       session.news.ring()
     }
-    await session.parts.clock.sleep(session.options.beatMs, signal)
+    await session.parts.clock.sleep(session.options.heartbeatMs, signal)
   }
 }
 

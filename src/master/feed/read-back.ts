@@ -42,7 +42,7 @@ export interface LeaseBook {
   standing(): ReturnType<Leases['standing']>
   /** Why our client may not stall now; undefined if it may. */
   whyNot(client: string, others: number): string | undefined
-  /** Clients that the head needs: the feed's `--agree`. */
+  /** Clients that the head needs: the feed's `--master-quorum`. */
   needed(): number
 }
 
@@ -300,7 +300,7 @@ export function createReadBack(
 function fenced(id: string): Fault {
   return new Fault(
     'master/fenced',
-    `an operator has fenced the master ${id}: mend its client, then start it with another --id and an empty --data folder`,
+    `an operator has fenced the master ${id}: mend its client, then start it with another --id and an empty --datadir folder`,
     { id },
   )
 }

@@ -13,7 +13,7 @@ export function introduceClient(client: Pick<ExecutionClient, 'ask'>, log: Logge
     if ('result' in outcome) return outcome.result
     throw new Fault(
       'master/client-error',
-      `the execution client refuses ${method} (${outcome.error.message}): give the master the client's socket, or give the replica --copy-peer enode://…`,
+      `the execution client refuses ${method} (${outcome.error.message}): give the master the client's socket, or give the replica --state-sync-enode enode://…`,
     )
   }
   return answeringState({

@@ -37,7 +37,7 @@ export interface SinkOptions {
   readonly cluster: string | undefined
   /** Of a new feed. */
   readonly generation: number
-  readonly beatMs: number
+  readonly heartbeatMs: number
 }
 
 export interface SinkParts {
@@ -81,7 +81,7 @@ export async function openFeedSink(
   if (agree > 1)
     throw new Fault(
       'import/needs-agreement',
-      `the feed began with --agree ${agree}, so the blocks of a file alone never become its head: import onto a new feed`,
+      `the feed began with --master-quorum ${agree}, so the blocks of a file alone never become its head: import onto a new feed`,
       { agree },
     )
   const publisher = createPublisher({ ...parts, link, readBack, work })
@@ -97,7 +97,7 @@ export async function openFeedSink(
   scope.spawn('follow feed', (until) => link.follow(until))
   scope.spawn('publish', (until) => publisher.run(until))
   scope.spawn('beat', async (until) => {
-    for (; !until.aborted; await clock.sleep(options.beatMs, until)) beat()
+    for (; !until.aborted; await clock.sleep(options.heartbeatMs, until)) beat()
   })
   const sink: FeedSink = {
     frame(frame, role) {

@@ -190,7 +190,7 @@ test(
       const metrics = createMasterMetrics(createMeterRegistry())
       let isOver = false
       const taken = openFeedSink(
-        { id: 'file', cluster: undefined, generation: 1, beatMs: 500 },
+        { id: 'file', cluster: undefined, generation: 1, heartbeatMs: 500 },
         { ...parts, openLog, metrics },
         scope,
       )
@@ -226,7 +226,7 @@ test(
       const parts = { executor, genesis, clock: createVirtualClock(), log: silent, random: createPrng(1) }
       const openLog = async () => ({ ...log, close: async () => {} })
       const metrics = createMasterMetrics(createMeterRegistry())
-      const options = { id: 'file', cluster: undefined, generation: 2, beatMs: 500 }
+      const options = { id: 'file', cluster: undefined, generation: 2, heartbeatMs: 500 }
       await openFeedSink(options, { ...parts, openLog, metrics }, scope)
     }
     const [fresh, agreeing] = [createMemoryRecordLog(), createMemoryRecordLog()]

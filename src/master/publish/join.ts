@@ -70,7 +70,7 @@ function refuseOldSchema(schema = RECORD_VERSIONS_WRITTEN.to): void {
   if (isWithin(schema, RECORD_VERSIONS_WRITTEN)) return
   throw new Fault(
     'master/old-schema',
-    `the feed has schema ${schema}, but a master of this release writes ${rangeText(RECORD_VERSIONS_WRITTEN)}: run "drover feed raise" of the release before this one, then start this master again`,
+    `the feed has schema ${schema}, but a master of this release writes ${rangeText(RECORD_VERSIONS_WRITTEN)}: run "drover feed upgrade" of the release before this one, then start this master again`,
     { schema },
   )
 }
@@ -79,7 +79,7 @@ function refuseOtherAgreement(feed: number, wanted = feed): void {
   if (wanted === feed) return
   throw new Fault(
     'master/other-agreement',
-    `the feed began with --agree ${feed}, and this master has --agree ${wanted}: leave the option out, or begin a new feed`,
+    `the feed began with --master-quorum ${feed}, and this master has --master-quorum ${wanted}: leave the option out, or begin a new feed`,
     { feed, wanted },
   )
 }

@@ -27,7 +27,7 @@ export interface FollowerOptions {
   readonly agree?: number | undefined
   /** The generation of a feed that this master begins; 1 by default. */
   readonly generation?: number
-  readonly beatMs: number
+  readonly heartbeatMs: number
   /** Names the execution client. It is the same for all its masters, and different for other clients. */
   readonly clientId: string
   /** Most bytes of a frame in one record. The default is the wire format's limit. */

@@ -20,7 +20,7 @@ function master() {
   const log = { ...silent, warn: write, info: write }
   const seen = { client: 100, cluster: 100, connected: true, heard: true }
   const session = {
-    options: { beatMs: 500 },
+    options: { heartbeatMs: 500 },
     parts: { clock, log, metrics, client: { connected: () => seen.connected, whyLost: () => 'refused' } },
     conditions: createMasterConditions({ log, metrics }),
     phase: 'serving',

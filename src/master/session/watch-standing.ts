@@ -19,11 +19,11 @@ export async function watchStanding(session: Session, signal: AbortSignal): Prom
   const { client, clock } = parts
   let levelMs = clock.nowMs()
   while (!signal.aborted) {
-    const dueMs = clock.nowMs() + options.beatMs
-    await clock.sleep(options.beatMs, signal).catch(() => {})
+    const dueMs = clock.nowMs() + options.heartbeatMs
+    await clock.sleep(options.heartbeatMs, signal).catch(() => {})
     if (signal.aborted) return
     // A late check means that this process stood still, which is no fault of the feed or the client.
-    const lateMs = Math.max(0, clock.nowMs() - dueMs - options.beatMs)
+    const lateMs = Math.max(0, clock.nowMs() - dueMs - options.heartbeatMs)
     session.heardMs = Math.min(clock.nowMs(), session.heardMs + lateMs)
     levelMs += lateMs
     const reason = client.whyLost?.()

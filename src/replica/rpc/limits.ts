@@ -59,7 +59,7 @@ export const answeringLimits = {
   heavyOverrunMaxMs: {
     value: 2_000, // a precompile is not interrupted
     unit: 'ms',
-    what: 'time over --call-time-max in which a compute thread must come back',
+    what: 'time over --rpc-evm-timeout in which a compute thread must come back',
     over: 'the thread is ended and replaced',
   },
   coldAccountsMax: {
@@ -107,7 +107,7 @@ export const answeringLimits = {
   bodyTimeFactorMax: {
     value: 2,
     unit: 'calls',
-    what: 'time for all calls of a body, in times of --call-time-max',
+    what: 'time for all calls of a body, in times of --rpc-evm-timeout',
     over: 'the rest is refused with -32002',
   },
   turnTimeMaxMs: {
@@ -269,7 +269,7 @@ export const answeringLimits = {
   traceTimeMaxMs: {
     value: 5_000, // geth's
     unit: 'ms',
-    what: 'time to trace one transaction, where the call names none; --call-time-max limits the whole call',
+    what: 'time to trace one transaction, where the call names none; --rpc-evm-timeout limits the whole call',
     over: 'refused with -32000, `execution timeout`',
   },
   resultPageBytesMax: {

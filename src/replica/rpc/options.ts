@@ -25,7 +25,7 @@ export const replicaOptions = {
     max: Number.MAX_SAFE_INTEGER,
     help: 'id of the chain; only needed for a feed on Kafka if there is no --genesis',
   },
-  dataPath: { flag: 'data', type: 'text', required: true, value: 'DIR', help: 'where the store is kept' },
+  dataPath: { flag: 'datadir', type: 'text', required: true, value: 'DIR', help: 'where the store is kept' },
   feed: {
     flag: 'feed',
     type: 'text',
@@ -48,8 +48,8 @@ export const replicaOptions = {
     value: 'ADDRESS',
     help: 'host:port or unix:PATH where gateways connect',
   },
-  answerThreads: {
-    flag: 'answer-threads',
+  rpcThreads: {
+    flag: 'rpc-threads',
     type: 'integer',
     default: '0',
     min: 0,
@@ -72,7 +72,7 @@ export const replicaOptions = {
     help: "link addresses of the masters, for a feed that began at a living client's block: state from before it is fetched once and kept",
   },
   drainNoticeMs: {
-    flag: 'drain-notice',
+    flag: 'drain-delay',
     type: 'duration',
     default: '1s',
     min: 0,
@@ -85,7 +85,7 @@ export const replicaOptions = {
     help: "keep a state trie: every block's state root is proven before it is served, and eth_getProof and eth_simulateV1 answer within the horizon; decided when the store is made",
   },
   horizon: {
-    flag: 'horizon',
+    flag: 'state-history',
     type: 'horizon',
     default: '128',
     min: 128,
@@ -100,7 +100,7 @@ export const replicaOptions = {
     help: 'digest: header hash, parent and digests of each frame; strict: all roots of its header too',
   },
   prove: {
-    flag: 'prove',
+    flag: 'proof-level',
     type: 'choice',
     choices: ['none', 'receipts', 'agreed', 'root'],
     default: 'receipts',
@@ -114,8 +114,8 @@ export const replicaOptions = {
     max: 604_800_000,
     help: 'how long the feed may be silent before this replica tells gateways and load balancers not to ask it',
   },
-  feedCoverMinMs: {
-    flag: 'feed-cover-min',
+  feedRetentionMinMs: {
+    flag: 'min-feed-retention',
     type: 'duration',
     default: '1h',
     help: 'warn if the feed would drop records that this replica needs after it was stopped for this long',
@@ -123,13 +123,13 @@ export const replicaOptions = {
   serve: {
     flag: 'serve',
     type: 'choice',
-    choices: ['all', 'state', 'index', 'eager', 'verified', 'verified,state', 'verified,index'],
+    choices: ['all', 'state', 'index', 'verified', 'verified,state', 'verified,index'],
     default: 'all',
     value: 'WHAT',
-    help: 'the part that it holds: all, state (accounts, calls) or index (blocks, receipts, logs). With verified, alone or as verified,PART, it serves no block above the verified one; eager means all',
+    help: 'the part that it holds: all, state (accounts, calls) or index (blocks, receipts, logs). With verified, alone or as verified,PART, it serves no block above the verified one',
   },
   callGasMax: {
-    flag: 'call-gas-max',
+    flag: 'rpc-gas-cap',
     type: 'integer',
     default: '50000000',
     min: 21_000,
@@ -139,7 +139,7 @@ export const replicaOptions = {
     unit: 'gas',
   },
   callTimeMaxMs: {
-    flag: 'call-time-max',
+    flag: 'rpc-evm-timeout',
     type: 'duration',
     default: '5s',
     min: 10,
@@ -148,7 +148,7 @@ export const replicaOptions = {
     over: 'the call is ended with -32002',
   },
   cacheBytes: {
-    flag: 'cache-bytes',
+    flag: 'cache-size',
     type: 'bytes',
     default: '64MiB',
     min: 0,
@@ -156,7 +156,7 @@ export const replicaOptions = {
     over: 'those that were not asked for the longest are dropped',
   },
   bodyBytesMax: {
-    flag: 'body-max',
+    flag: 'max-request-size',
     type: 'bytes',
     default: '5MiB',
     min: 1_024,

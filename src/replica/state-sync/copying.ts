@@ -51,7 +51,7 @@ export function startCopying(
     const store = (opened = parts.openStore())
     if (!store.hasHoles()) return log.info('the feed begins at the genesis: there is no state to copy')
     // A cluster in which no member copies the state lacks nothing.
-    const isIdle = (): boolean => parts.found?.().state?.slot.length === 0 && !options.copyState
+    const isIdle = (): boolean => parts.found?.().state?.slot.length === 0 && !options.stateSync
     const sources = sourcesOf(options, { ...parts, store })
     while (
       !board.base() &&
@@ -69,7 +69,7 @@ export function startCopying(
     return opened.snapshot()
   }
   // Only this kind of replica never waits for another one, so others may wait for it.
-  const isCopyingOlder = (): boolean => options.copyState && (board.history()?.permille ?? 1_000) < 1_000
+  const isCopyingOlder = (): boolean => options.stateSync && (board.history()?.permille ?? 1_000) < 1_000
   const give = giveState({ snapshot }, parts.copy, {
     prove: options.prove,
     isCopyingOlder,

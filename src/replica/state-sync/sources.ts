@@ -28,7 +28,7 @@ interface Caller {
 
 export interface SourceOptions
   extends Caller,
-    Pick<CopyOptions, 'copyState' | 'stateFrom' | 'copyPeer' | 'copyLoadPercent'> {
+    Pick<CopyOptions, 'stateSync' | 'stateFrom' | 'stateSyncEnode' | 'syncDutyCyclePercent'> {
   readonly masters: readonly string[]
 }
 
@@ -57,19 +57,19 @@ export interface SourceParts extends CallParts {
 
 /** Replicas come first, because they spare the client. */
 export function sourcesOf(options: SourceOptions, parts: SourceParts): OpenSource[] {
-  const { copyState, copyPeer, copyLoadPercent } = options
+  const { stateSync, stateSyncEnode, syncDutyCyclePercent } = options
   const call = (address: string, signal: AbortSignal): Promise<AskState> =>
     callMember({ ...options, address, cluster: parts.store.identity()?.cluster }, parts, signal)
   const member = async (address: string, signal: AbortSignal): Promise<Source> => {
     const [ask, throttle] = [
       await call(address, signal),
-      createThrottle(copyLoadPercent, parts.clock, signal),
+      createThrottle(syncDutyCyclePercent, parts.clock, signal),
     ]
     return memberSource(address, (name, request) => throttle(() => ask(name, request)), parts)
   }
   const client = async (peer: PeerAddress, signal: AbortSignal): Promise<Source> => {
     const ask = await dialSnap(peer, parts, signal)
-    const throttle = createThrottle(copyLoadPercent, parts.clock, signal)
+    const throttle = createThrottle(syncDutyCyclePercent, parts.clock, signal)
     return clientSource(
       `the peer port ${peer.host}:${peer.port}`,
       (what, fields) => throttle(() => ask(what, fields)),
@@ -95,7 +95,7 @@ export function sourcesOf(options: SourceOptions, parts: SourceParts): OpenSourc
     })
   const members = options.stateFrom.map((address) => member.bind(undefined, address))
   const { found } = parts
-  if (found?.().state !== undefined && !copyState)
+  if (found?.().state !== undefined && !stateSync)
     members.push(
       inTurn(
         'no replica of the overlay has the state and a free slot',
@@ -103,8 +103,8 @@ export function sourcesOf(options: SourceOptions, parts: SourceParts): OpenSourc
         member,
       ),
     )
-  if (!copyState) return members
-  if (copyPeer !== undefined) return [...members, namedClient.bind(undefined, copyPeer)]
+  if (!stateSync) return members
+  if (stateSyncEnode !== undefined) return [...members, namedClient.bind(undefined, stateSyncEnode)]
   if (found !== undefined)
     return [...members, inTurn('no master is known', () => found().masters, clientOfMaster)]
   return [...members, ...options.masters.map((address) => clientOfMaster.bind(undefined, address))]
@@ -148,11 +148,11 @@ export function joinPointFetcher(
 
 /** Undefined for a replica that copies from the client. */
 export function olderFetcher(
-  options: Caller & Pick<CopyOptions, 'stateFrom' | 'copyState'>,
+  options: Caller & Pick<CopyOptions, 'stateFrom' | 'stateSync'>,
   parts: CallParts,
   signal: AbortSignal,
 ): ReturnType<typeof olderTaker> | undefined {
-  if (options.copyState) return undefined
+  if (options.stateSync) return undefined
   const call = (address: string, until: AbortSignal) => callMember({ ...options, address }, parts, until)
   return olderTaker(
     () => parts.found?.().state?.givers ?? options.stateFrom,

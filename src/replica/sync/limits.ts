@@ -149,7 +149,7 @@ export const applyingLimits = {
     over: 'the replica is in the condition `replica/behind`: `/ready` is 503 until it is level',
   },
   feedSilentTimeMaxMs: {
-    value: 12_000, // beats are 10 s apart at most (--beat-interval)
+    value: 12_000, // beats are 10 s apart at most (--heartbeat-interval)
     unit: 'ms',
     what: 'time without a record of the feed, while the process runs',
     over: 'the replica is in the condition `feed/silent`',

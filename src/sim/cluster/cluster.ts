@@ -64,7 +64,7 @@ export interface ClusterOptions {
   readonly gateways: number
   readonly masters: number
   readonly replicas: number
-  readonly beatMs: number
+  readonly heartbeatMs: number
   readonly streams: number
   readonly partBytesMax: number
   readonly horizonBlocks: number
@@ -114,7 +114,7 @@ export function createCluster(
         clientId: urlOf(i === lying?.liar ? i + 1 : i),
         agree: lying?.agree,
         liesFrom: i === lying?.liar ? lying.from : undefined,
-        beatMs: options.beatMs,
+        heartbeatMs: options.heartbeatMs,
         partBytesMax: options.partBytesMax,
         genesis,
         network,

@@ -27,7 +27,13 @@ const CLIENT_REQUESTS_MAX = 64
 const CACHE_BYTES = 8 * 1024
 const BODY_BYTES_MAX = 64 * 1024
 const REQUEST_MS_MAX = 2_000
-const FRONT = { front: 'main', consistency: 'strict', switchFrom: 'certain', grantMs: 400, failoverMs: 0 }
+const FRONT = {
+  group: 'main',
+  consistency: 'strict',
+  failoverMode: 'safe',
+  leaseDurationMs: 400,
+  failoverMs: 0,
+}
 
 export function gatewayProgram({ replicas, masters, network, store, started }: GatewayParts): Program {
   return async (life) => {
@@ -41,11 +47,11 @@ export function gatewayProgram({ replicas, masters, network, store, started }: G
         requestsInFlightMax: IN_FLIGHT_MAX,
         requestsQueuedMax: QUEUED_MAX,
         cacheBytes: CACHE_BYTES,
-        clientRequestsMax: CLIENT_REQUESTS_MAX,
+        callerRequestsMax: CLIENT_REQUESTS_MAX,
       },
       {
         sharing: store && {
-          settings: { ...FRONT, frontListen: `${life.name}:8660` },
+          settings: { ...FRONT, groupListen: `${life.name}:8660` },
           control: store.client(life),
         },
         transport: createTransport(life, network),

@@ -33,7 +33,7 @@ export interface MasterParts {
   readonly liesFrom: number | undefined
   /** Keeps a state trie. */
   readonly trie: boolean
-  readonly beatMs: number
+  readonly heartbeatMs: number
   readonly partBytesMax: number
   /** Undefined for a master without a store, whose feed begins at a block of its client. */
   readonly genesis: Genesis | undefined
@@ -79,7 +79,7 @@ export function masterProgram(parts: MasterParts): Program {
     scope.defer(() => listener.close({ graceMs: 0 }))
     const openFeed = feedDoor(FEED, 'master', { life, network })
     const options = {
-      ...{ id, cluster: undefined, beatMs: parts.beatMs, peerFillWaitMs: 2 * parts.beatMs },
+      ...{ id, cluster: undefined, heartbeatMs: parts.heartbeatMs, peerFillWaitMs: 2 * parts.heartbeatMs },
       ...{
         clientId: parts.clientId,
         agree: parts.agree,

@@ -106,7 +106,7 @@ export function replicaProgram(parts: ReplicaParts): Program {
           callTimeMaxMs: CALL_TIME_MAX_MS,
           cacheBytes: CACHE_BYTES,
           bodyBytesMax: BODY_BYTES_MAX,
-          clientRequestsMax: CLIENT_REQUESTS_MAX,
+          callerRequestsMax: CLIENT_REQUESTS_MAX,
         },
         {
           openStore: () => openStore(kv, { compress: stored, base: cold?.base }),

@@ -121,7 +121,7 @@ test('a successor with lagging replicas serves nothing before the end of the fee
 })
 
 test('a successor waits out the longer grants of its predecessor', async () => {
-  const { coordinator, third, run, isolate, isAtTip } = await rig({}, { grantMs: 5 * GRANT_MS })
+  const { coordinator, third, run, isolate, isAtTip } = await rig({}, { leaseDurationMs: 5 * GRANT_MS })
   isolate(coordinator)
   await run(0)
   await run(9)
@@ -180,7 +180,7 @@ test('a switch waits until the other feed has reached the served head, and outla
 })
 
 test('the old head stands still while a switch is being written', async () => {
-  const { stage, feeds, run, pass, done } = await rig({ grantMs: 2_000, failoverMs: 0 })
+  const { stage, feeds, run, pass, done } = await rig({ leaseDurationMs: 2_000, failoverMs: 0 })
   feeds[1].isStopped = true
   await done(stage.order({ generation: 2 }))
   const compared = stage.shown?.head
@@ -275,9 +275,9 @@ test('a feed without an index is not switched to, and is left', async () => {
   assert.deepEqual([stage.shown?.feed, stage.counts.switches], ['herd/2', 1])
 })
 
-for (const switchFrom of ['certain', 'known'])
-  test(`after the loss of a site, --switch-from ${switchFrom} ${switchFrom === 'known' ? 'fails over' : 'waits'}`, async () => {
-    const { stage, coordinator, third, feeds, run, isAtTip } = await rig({ switchFrom })
+for (const failoverMode of ['safe', 'unclean'])
+  test(`after the loss of a site, --failover-mode ${failoverMode} ${failoverMode === 'unclean' ? 'fails over' : 'waits'}`, async () => {
+    const { stage, coordinator, third, feeds, run, isAtTip } = await rig({ failoverMode })
     coordinator.process.kill('is killed')
     for (const { lost, process } of stage.gateways) {
       lost.add(feeds[0])
@@ -286,7 +286,7 @@ for (const switchFrom of ['certain', 'known'])
     await run(2)
     stage.store.cutOff.clear()
     await run(5)
-    assert.equal(isAtTip(third), switchFrom === 'known')
+    assert.equal(isAtTip(third), failoverMode === 'unclean')
   })
 
 test('a store that is restored from before a switch does not bring the old feed back', async () => {

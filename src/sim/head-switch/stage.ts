@@ -127,17 +127,17 @@ export class Stage {
     await (await this.stored()).writeOrder({ ...wanted, lease: '1' })
   }
 
-  async #run(gateway: StageGateway, frontListen: string, life: Life): Promise<void> {
+  async #run(gateway: StageGateway, groupListen: string, life: Life): Promise<void> {
     const scope = openScope(life.name)
     const metrics = createGatewayMetrics(uncounted)
-    const times = { grantMs: GRANT_MS, failoverMs: GRANT_MS }
+    const times = { leaseDurationMs: GRANT_MS, failoverMs: GRANT_MS }
     const front: Front = new Front(
       {
         id: life.name,
-        front: 'main',
-        frontListen,
+        group: 'main',
+        groupListen,
         consistency: 'strict',
-        switchFrom: 'certain',
+        failoverMode: 'safe',
         secret: undefined,
         ...times,
         ...gateway.settings,

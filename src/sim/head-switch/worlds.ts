@@ -21,7 +21,7 @@ async function runGateways(world: World, host: Host): Promise<Readonly<Record<st
     })
   for (let feeds = random.between(1, 2); feeds > 0; feeds--) stage.addFeed()
   for (const gateway of stage.gateways) {
-    gateway.settings = { grantMs: random.chance(0.1) ? 2 * GRANT_MS : GRANT_MS }
+    gateway.settings = { leaseDurationMs: random.chance(0.1) ? 2 * GRANT_MS : GRANT_MS }
     gateway.process.setClock(random.pick([1, 1.049]), 0)
     gateway.process.start()
   }

@@ -28,7 +28,7 @@ export interface Sizes {
   readonly masters: number
   readonly replicas: number
   readonly blockMs: number
-  readonly beatMs: number
+  readonly heartbeatMs: number
   /** Answer threads of each replica. */
   readonly streams: number
   /**
@@ -108,7 +108,7 @@ export function drawSizes(options: ScenarioOptions, random: Prng): Sizes {
     // One may be wrong while another one stands still.
     replicas: replicas ?? (scenario === 'strays' ? 3 : drawn.replicas),
     blockMs: random.pick([170, 280, 450]),
-    beatMs: random.pick([230, 560]),
+    heartbeatMs: random.pick([230, 560]),
     streams: random.between(1, 2),
     partBytesMax: random.pick([600, 1_100, 900_000]),
   }

@@ -51,13 +51,13 @@ function pointOf(view: Snapshot): JoinPoint {
       `a store of --serve ${view.holds} is not whole: take the snapshot of another replica`,
     )
   if (view.machine() === undefined)
-    throw notNow('the store has not read a feed: give the --data of a replica')
+    throw notNow('the store has not read a feed: give the --datadir of a replica')
   if (view.catchingUpTo !== undefined) throw notNow('the replica is catching up')
   const { dispute, voidFrom } = trustIn(view)
   if (dispute !== undefined || voidFrom !== undefined) throw notNow('masters dispute a block')
   const copied = view.copied()
   if (view.hasHoles && !view.baseMark() && !(copied && isEnd(copied.next)))
-    throw notNow('the replica does not have the whole state: let it finish with --copy-state or --state-from')
+    throw notNow('the replica does not have the whole state: let it finish with --state-sync or --state-from')
   const point = view.joinPoint()
   if (point === undefined) throw notNow('the store has too many blocks beside its chain')
   return point

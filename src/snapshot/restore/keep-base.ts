@@ -42,7 +42,7 @@ interface Folding {
 
 /** Runs until the signal is aborted, and then throws its reason. */
 export async function keepBase(
-  { foldEveryMs, keepsCopy }: { readonly foldEveryMs: number; readonly keepsCopy: boolean },
+  { rebaseIntervalMs, keepsCopy }: { readonly rebaseIntervalMs: number; readonly keepsCopy: boolean },
   parts: BaseParts,
   signal: AbortSignal,
 ): Promise<never> {
@@ -63,7 +63,7 @@ export async function keepBase(
     }
     if (clock.nowMs() >= lookAtMs) {
       await noting(faults, prepareFold({ id, folding }, parts, signal))
-      if (faults.length === 0) lookAtMs = clock.nowMs() + foldEveryMs
+      if (faults.length === 0) lookAtMs = clock.nowMs() + rebaseIntervalMs
     }
     signal.throwIfAborted()
     parts.onStalled(faults.find(({ code }) => code !== 'snapshot/moved')?.message)

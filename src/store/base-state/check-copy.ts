@@ -49,7 +49,7 @@ function* entriesAtHead(snapshot: Snapshot, copy: Layers['copy'], parts: CheckPa
   if (copy === undefined || mark === undefined || !isEnd(mark.next))
     throw new Fault(
       'check/incomplete',
-      'the store began without a state and has no whole copy of it: let the replica finish with --copy-state or --state-from',
+      'the store began without a state and has no whole copy of it: let the replica finish with --state-sync or --state-from',
     )
   const scratch = parts.scratch()
   for (let from: Uint8Array | undefined = FIRST_ROW; from !== undefined; ) {

@@ -7,7 +7,7 @@ import type { Fields, Logger } from '#io/logger.ts'
 
 const LEVELS = ['debug', 'info', 'warn', 'error'] as const
 export type LogLevel = (typeof LEVELS)[number]
-export type LogFormat = 'people' | 'json'
+export type LogFormat = 'text' | 'json'
 
 const COLOURS: Record<LogLevel, string> = {
   debug: '\u001b[2m',

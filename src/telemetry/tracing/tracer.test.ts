@@ -19,10 +19,10 @@ interface Sent {
 }
 
 function rig({
-  every = 1,
+  sampleRatio = 1,
   answers = async () => 200,
 }: {
-  every?: number
+  sampleRatio?: number
   answers?: () => Promise<number>
 } = {}) {
   const clock = createVirtualClock()
@@ -37,7 +37,7 @@ function rig({
   }
   const scope = openScope('test')
   const tracer = startTracer(
-    { url: 'http://collector', every, service: 'drover-gateway', instance: 'g1' },
+    { url: 'http://collector', sampleRatio, service: 'drover-gateway', instance: 'g1' },
     { clock, random: createPrng(1), log: silent, meter, http },
     scope,
   )
@@ -77,7 +77,7 @@ test('a caller that does not sample is not traced, and text that is no tracepare
 })
 
 test('of many requests one in so many is traced', () => {
-  const { tracer } = rig({ every: 10 })
+  const { tracer } = rig({ sampleRatio: 0.1 })
   const traced = Array.from({ length: 100 }, () => tracer.begin(undefined)).filter(Boolean)
   assert.equal(traced.length, 10)
 })

@@ -19,7 +19,7 @@ export const traceLimits = {
   spansQueuedMax: {
     value: 4_096,
     unit: 'spans',
-    what: 'spans that wait to be sent (`--traces`)',
+    what: 'spans that wait to be sent (`--otlp-endpoint`)',
     over: 'dropped, and counted in `drover_process_spans_dropped_total`',
   },
   spansSendEveryMs: {
@@ -60,12 +60,12 @@ export interface TracerParts {
 
 /**
  * Sends until the scope ends.
- * @param options.every one in this many requests without a `traceparent` is traced
+ * @param options.sampleRatio the fraction of requests without a `traceparent` that is traced
  */
 export function startTracer(
   options: {
     readonly url: string
-    readonly every: number
+    readonly sampleRatio: number
     readonly service: string
     readonly instance: string
   },
@@ -104,7 +104,7 @@ export function startTracer(
   return {
     begin(given) {
       const parent = readTraceparent(given)
-      if (parent === undefined && untraced++ % options.every !== 0) return undefined
+      if (parent === undefined && !isSampled(untraced++, options.sampleRatio)) return undefined
       if (parent?.isSampled === false) return undefined
       const traceId = parent?.traceId ?? toHex(random.bytes(16)).slice(2)
       const spanId = toHex(random.bytes(8)).slice(2)
@@ -130,3 +130,7 @@ function readTraceparent(text = '') {
   const [, traceId = '', spanId = '', flags = ''] = found
   return { traceId, spanId, isSampled: (Number.parseInt(flags, 16) & 1) === 1 }
 }
+
+/** Samples evenly, beginning with request 0. */
+const isSampled = (request: number, ratio: number): boolean =>
+  Math.floor(request * ratio) > Math.floor((request - 1) * ratio)

@@ -79,7 +79,7 @@ async function embedded(options: M1FeedOptions): Promise<Started> {
   await fill((records) => segments.append(records), options)
   await segments.close()
   const address = `unix:${join(options.folder, 'feed.sock')}`
-  const host = new DroverProcess('feed', 'serve', '--data', data, '--listen', address)
+  const host = new DroverProcess('feed', 'serve', '--datadir', data, '--listen', address)
   await host.start()
   return { address, stop: () => host.stop() }
 }

@@ -31,7 +31,7 @@ export async function buildAndStartImage(dir: string): Promise<void> {
   const drover = ['run', CHROOT, container, '--', ...OCIv1.config.Entrypoint]
   const [feed, port] = [`127.0.0.1:${await freePort()}`, await freePort()]
   const started = [
-    ['feed', 'serve', '--data=feed', `--listen=${feed}`],
+    ['feed', 'serve', '--datadir=feed', `--listen=${feed}`],
     ['gateway', `--port=${port}`, `--replicas=127.0.0.1:${await freePort()}`],
   ].map((words) =>
     spawn('buildah', [...storage, ...drover, ...words], { stdio: ['ignore', 'ignore', 'inherit'] }),

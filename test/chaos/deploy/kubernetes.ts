@@ -76,7 +76,7 @@ export async function runPods(dir: string): Promise<void> {
   const feed = `127.0.0.1:${await freePort()}`
   const start = (words: readonly string[]): Promise<unknown> =>
     stack.adopt(new DroverProcess(...words), (it) => it.stop()).start(WAIT_MS)
-  await start(['feed', 'serve', '--data', join(dir, 'feed'), '--listen', feed])
+  await start(['feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', feed])
   const runPod = async (
     { role, args, probePort }: (typeof WORKLOADS)[number],
     index: number,

@@ -50,11 +50,11 @@ export async function startSuiteCluster(suite: string): Promise<SuiteCluster> {
   const genesis = ['--genesis', join(suite, 'genesis.json')]
   const address = `unix:${join(dir, 'feed.sock')}`
   const port = await freePort()
-  const feed = new DroverProcess('feed', 'serve', '--data', join(dir, 'feed'), '--listen', address)
+  const feed = new DroverProcess('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', address)
   const replica = new DroverProcess(
     'replica',
-    ...[...genesis, '--feed', address, '--data', join(dir, 'replica'), '--port', String(port)],
-    ...['--link', `unix:${join(dir, 'replica.sock')}`, '--trie', '--horizon', String(HORIZON_BLOCKS)],
+    ...[...genesis, '--feed', address, '--datadir', join(dir, 'replica'), '--port', String(port)],
+    ...['--link', `unix:${join(dir, 'replica.sock')}`, '--trie', '--state-history', String(HORIZON_BLOCKS)],
   )
   const stop = async (): Promise<void> => {
     await replica.stop()
@@ -63,7 +63,7 @@ export async function startSuiteCluster(suite: string): Promise<SuiteCluster> {
   }
   try {
     await feed.start()
-    const place = ['--feed', address, '--data', join(dir, 'import')]
+    const place = ['--feed', address, '--datadir', join(dir, 'import')]
     const imported = await DroverProcess.run('import', join(suite, 'chain.rlp'), ...genesis, ...place)
     const head = /"message":"imported".*"hash":"(0x[0-9a-f]{64})"/.exec(imported.output)?.[1]
     if (imported.code !== 0 || head === undefined) throw new Error(`the import failed: ${imported.output}`)

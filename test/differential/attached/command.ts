@@ -60,7 +60,9 @@ async function startSubject(
   const isGenesis = subject === 'genesis'
   const cluster = await startAttached({
     client: isGenesis ? rig.client.node.http : `ipc:${rig.socket}`,
-    more: isGenesis ? ['--genesis', rig.genesisFile] : ['--state', subject === 'copying' ? 'copy' : 'ask'],
+    more: isGenesis
+      ? ['--genesis', rig.genesisFile]
+      : ['--state', subject === 'copying' ? 'sync' : 'on-demand'],
     firstAnswerMsMax: FIRST_ANSWER_MS_MAX,
     isRight: (url) => isRight(rig, url),
   })

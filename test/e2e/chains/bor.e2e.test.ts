@@ -42,7 +42,7 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
     genesisFile,
     isAttached: true,
     replicas: 1,
-    replicaOptions: ['--verify', 'strict', '--history', 'all'],
+    replicaOptions: ['--verify', 'strict', '--block-history', 'all'],
   })
   t.after(cluster.stop)
   const { url } = cluster.gateway
@@ -97,7 +97,7 @@ test('a cluster attached to a simulated bor serves fee logs and state syncs, and
     producer.address,
   )
   await waitFor(
-    'the end of --history',
+    'the end of --block-history',
     60_000,
     () => /ends here.*block="2 /.exec(cluster.replicas[0]?.process.log ?? '') ?? undefined,
   )

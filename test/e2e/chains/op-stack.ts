@@ -54,7 +54,7 @@ export async function playOpStack(
   say('viem and ethers read the same fees and deposits, and blobs are refused')
   await growTo(blocks - LATE_BLOCKS)
   const attachedAt = head()
-  const late = await start({ isAttached: true, replicaOptions: ['--history', 'all'] })
+  const late = await start({ isAttached: true, replicaOptions: ['--block-history', 'all'] })
   await growTo(blocks)
   await compareChains(node, whole.replica, 0, head())
   say(`${head()} blocks with their receipts and logs are equal, and each state root is proven`)

@@ -33,7 +33,7 @@ const replicaArgs = (more: Record<string, string>): string[] =>
   Object.entries({
     genesis: genesisFile,
     feed: `unix:${join(dir, 'nobody')}`,
-    data: join(dir, 'r'),
+    datadir: join(dir, 'r'),
     port: '0',
     link: `unix:${join(dir, 'rl')}`,
     ...more,
@@ -57,13 +57,13 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     2,
     /--client .*not a valid URL/,
   ],
-  ['the data of a client without it', ['dev', '--data', besideClient], 2, /give --client again/],
-  ['a history that is no number', ['dev', '--history', '100k'], 2, /--history takes a number/],
+  ['the data of a client without it', ['dev', '--datadir', besideClient], 2, /give --client again/],
+  ['a history that is no number', ['dev', '--block-history', '100k'], 2, /--block-history takes a number/],
   [
     'a copy without a client',
-    ['replica', ...replicaArgs({}), '--copy-state'],
+    ['replica', ...replicaArgs({}), '--state-sync'],
     2,
-    /add --masters or --copy-peer/,
+    /add --masters or --state-sync-enode/,
   ],
   [
     'a URL for a link',
@@ -71,7 +71,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
     2,
     /--state-from.*is a URL/,
   ],
-  ['a check of a folder without a store', ['check', '--data', join(dir, 'typo')], 1, /typo has no store/],
+  ['a check of a folder without a store', ['check', '--datadir', join(dir, 'typo')], 1, /typo has no store/],
   ['a missing config file', ['gateway', '--config', join(dir, 'none.json')], 2, /config file .*none\.json/],
   [
     'a config file that is not JSON',
@@ -116,32 +116,32 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
   ],
   [
     'a data folder below a file',
-    ['replica', ...replicaArgs({ data: join(genesisFile, 'x') })],
+    ['replica', ...replicaArgs({ datadir: join(genesisFile, 'x') })],
     1,
     /genesis\.json.*(not-a-directory|not-writable)/s,
   ],
-  ['a feed folder below a file', ['feed', 'serve', '--data', join(genesisFile, 'x')], 1, /genesis\.json/],
+  ['a feed folder below a file', ['feed', 'serve', '--datadir', join(genesisFile, 'x')], 1, /genesis\.json/],
   [
     'an invalid address',
-    ['feed', 'serve', '--data', join(dir, 'f1'), '--listen', 'nonsense'],
+    ['feed', 'serve', '--datadir', join(dir, 'f1'), '--listen', 'nonsense'],
     1,
     /nonsense\\" is no address/,
   ],
   [
     'a feed that every machine could write',
-    ['feed', 'serve', '--data', join(dir, 'f2'), '--listen', '0.0.0.0:0'],
+    ['feed', 'serve', '--datadir', join(dir, 'f2'), '--listen', '0.0.0.0:0'],
     1,
     /would be open to every process.*--secret-file.*door\/open/,
   ],
   [
     'a secret that is easily guessed',
-    ['feed', 'serve', '--data', join(dir, 'f3'), '--secret', 'hunter2'],
+    ['feed', 'serve', '--datadir', join(dir, 'f3'), '--secret', 'hunter2'],
     2,
     /has 7 characters: take at least 16/,
   ],
   [
     'one secret for all rights',
-    ['feed', 'serve', '--data', join(dir, 'f3'), '--secret', SECRET, '--trim-secret', SECRET],
+    ['feed', 'serve', '--datadir', join(dir, 'f3'), '--secret', SECRET, '--trim-secret', SECRET],
     2,
     /every process of the cluster could trim/,
   ],
@@ -201,7 +201,7 @@ test('a feed host behind a secret lets in the processes that know it, from a fil
   timeout: 60_000,
 }, async () => {
   const secretFile = file('cluster.secret', `${SECRET}\n`)
-  const place = ['--data', join(dir, 'locked'), '--listen', '0.0.0.0:0']
+  const place = ['--datadir', join(dir, 'locked'), '--listen', '0.0.0.0:0']
   const host = new DroverProcess('feed', 'serve', ...place, '--secret-file', secretFile)
   try {
     const { address } = await host.start()
@@ -223,7 +223,7 @@ test('ports and folders that others hold are named', { timeout: 60_000 }, async 
   const feed = new DroverProcess(
     'feed',
     'serve',
-    '--data',
+    '--datadir',
     join(dir, 'feed'),
     '--listen',
     `unix:${join(dir, 'fs')}`,
@@ -233,14 +233,14 @@ test('ports and folders that others hold are named', { timeout: 60_000 }, async 
     assert.match(gateway.output, new RegExp(`${port} is taken.*net/port-in-use`))
     const replica = await DroverProcess.run(
       'replica',
-      ...replicaArgs({ port: String(port), data: join(dir, 'r2') }),
+      ...replicaArgs({ port: String(port), datadir: join(dir, 'r2') }),
     )
     assert.match(replica.output, new RegExp(`${port} is taken.*net/port-in-use`))
     await feed.start()
     const held = await DroverProcess.run(
       'feed',
       'serve',
-      '--data',
+      '--datadir',
       join(dir, 'feed'),
       '--listen',
       `unix:${join(dir, 'fs2')}`,
@@ -249,7 +249,7 @@ test('ports and folders that others hold are named', { timeout: 60_000 }, async 
     const address = await DroverProcess.run(
       'feed',
       'serve',
-      '--data',
+      '--datadir',
       join(dir, 'feed3'),
       '--listen',
       `unix:${join(dir, 'fs')}`,
@@ -297,7 +297,7 @@ test('bad requests and foreign chains', { ...needs('anvil'), timeout: 400_000 },
     await t.test('a replica with another genesis than its feed', async () => {
       const { output, code } = await DroverProcess.run(
         'replica',
-        ...replicaArgs({ genesis: other, feed, data: join(dir, 'r3') }),
+        ...replicaArgs({ genesis: other, feed, datadir: join(dir, 'r3') }),
       )
       assert.match(output, /replica\/foreign-genesis/)
       assert.equal(code, 1)
@@ -310,7 +310,7 @@ test('bad requests and foreign chains', { ...needs('anvil'), timeout: 400_000 },
         chain,
         '--feed',
         feed,
-        '--data',
+        '--datadir',
         join(dir, 'm3'),
         '--port',
         '0',
@@ -324,7 +324,7 @@ test('bad requests and foreign chains', { ...needs('anvil'), timeout: 400_000 },
       const second = new DroverProcess(
         'feed',
         'serve',
-        '--data',
+        '--datadir',
         join(dir, 'feed9'),
         '--listen',
         `unix:${join(dir, 'fs9')}`,
@@ -332,7 +332,7 @@ test('bad requests and foreign chains', { ...needs('anvil'), timeout: 400_000 },
       await second.start()
       const { output } = await DroverProcess.run(
         'replica',
-        ...replicaArgs({ feed: `unix:${join(dir, 'fs9')}`, data: join(cluster?.dir ?? '', 'r1') }),
+        ...replicaArgs({ feed: `unix:${join(dir, 'fs9')}`, datadir: join(cluster?.dir ?? '', 'r1') }),
       )
       await second.stop()
       assert.match(output, /feed\/replaced/)

@@ -26,7 +26,7 @@ function versionOf(node: string): string {
 
 /** A feed host that is ready, with the pid of the process that holds its folder. */
 async function startHost(node: string, dir: string): Promise<{ child: ChildProcess; log: () => string }> {
-  const args = ['feed', 'serve', '--data', join(dir, 'feed'), '--listen', `unix:${join(dir, 'socket')}`]
+  const args = ['feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', `unix:${join(dir, 'socket')}`]
   const child = spawn(node, [BIN, ...args], { stdio: ['ignore', 'ignore', 'pipe'] })
   let log = ''
   child.stderr.on('data', (bytes: Buffer) => (log += bytes.toString()))

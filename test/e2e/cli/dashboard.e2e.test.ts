@@ -103,13 +103,16 @@ test('other machines can open the page only with TLS and a token', {
   writeFileSync(token, `${TOKEN}\n`)
   const [open, tls] = [
     ['--host', '0.0.0.0'],
-    ['--page-cert', cert, '--page-key', key],
+    ['--dashboard-cert', cert, '--dashboard-key', key],
   ]
-  const refusals = [open, [...open, ...tls], [...open, '--page-token-file', token]]
+  const refusals = [open, [...open, ...tls], [...open, '--dashboard-token-file', token]]
   for (const args of refusals) {
     const { code, output } = await DroverProcess.run('dashboard', ...args)
     assert.notEqual(code, 0)
-    assert.match(output, /add --page-cert, --page-key and --page-token-file, or leave --host out/)
+    assert.match(
+      output,
+      /add --dashboard-cert, --dashboard-key and --dashboard-token-file, or leave --host out/,
+    )
   }
   const port = String(await freePort())
   const dashboard = new DroverProcess(
@@ -118,7 +121,7 @@ test('other machines can open the page only with TLS and a token', {
     port,
     ...open,
     ...tls,
-    '--page-token-file',
+    '--dashboard-token-file',
     token,
   )
   try {

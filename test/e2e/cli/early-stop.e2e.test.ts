@@ -15,7 +15,7 @@ writeFileSync(genesis, JSON.stringify(devGenesis(1_700_000_000)))
 
 const withStore = (role: string, ...more: readonly string[]): string[] => {
   const own = mkdtempSync(join(dir, 'p'))
-  const places = ['--data', join(own, 'data'), '--link', `unix:${join(own, 'link')}`]
+  const places = ['--datadir', join(own, 'data'), '--link', `unix:${join(own, 'link')}`]
   return [role, '--feed', CLOSED_PORT, '--port', '0', ...places, ...more]
 }
 
@@ -27,7 +27,7 @@ const ROLES = {
   'a master without a genesis': withStore('master', '--client', `ws://${CLOSED_PORT}`),
   'a gateway': ['gateway', '--replicas', CLOSED_PORT, '--port', '0'],
   'a dashboard': ['dashboard', '--join', CLOSED_PORT, '--port', '0'],
-  'a feed host': ['feed', 'serve', '--data', join(dir, 'feed'), '--listen', `unix:${join(dir, 'socket')}`],
+  'a feed host': ['feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', `unix:${join(dir, 'socket')}`],
 }
 
 for (const [name, args] of Object.entries(ROLES))

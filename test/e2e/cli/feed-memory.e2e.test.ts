@@ -22,7 +22,7 @@ test('the memory of a feed host hardly rises while it takes 80 MB of records', {
 }, async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-feed-memory-'))
   const address = `unix:${join(dir, 'socket')}`
-  const host = new DroverProcess('feed', 'serve', '--data', join(dir, 'feed'), '--listen', address)
+  const host = new DroverProcess('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', address)
   try {
     await host.start()
     const log = await feedOpener(address, NO_SECURITY, { chainId: 1337, mayCreate: true })()

@@ -42,7 +42,7 @@ test(
     const { gateway } = (await dev.start()) as { gateway: string }
     await untilServing(gateway, 1)
     const contact = await waitFor('the address', WAIT_MS, () => /^ {2}overlay +(\S+)/m.exec(dev.log)?.[1])
-    const place = ['--id', 'new', '--data', dir, '--port', '0', '--link', `unix:${join(dir, 'link')}`]
+    const place = ['--id', 'new', '--datadir', dir, '--port', '0', '--link', `unix:${join(dir, 'link')}`]
     const replica = new DroverProcess('replica', '--join', contact, ...place)
     stack.defer(() => replica.stop())
 

@@ -13,7 +13,7 @@ test('a gateway takes new members from its file, and goes on after SIGHUP', asyn
   const file = join(dir, 'members.json')
   const [first, second, master] = ['r1', 'r2', 'm1'].map((name) => `unix:${join(dir, name)}`)
   writeFileSync(file, JSON.stringify({ replicas: [first] }))
-  const gateway = new DroverProcess('gateway', '--members', file, '--port', '0')
+  const gateway = new DroverProcess('gateway', '--members-file', file, '--port', '0')
   try {
     const { http } = await gateway.start()
     const listed = async (): Promise<readonly (string | undefined)[]> => {

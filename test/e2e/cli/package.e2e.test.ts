@@ -54,7 +54,7 @@ test('the package runs a cluster and its page in an empty folder', async (t) => 
   assert.equal(await run(dir, 'npx', ...DROVER, '--version'), `drover ${ownRelease()}\n`)
 
   await t.test('its own chain', needs('anvil'), async () => {
-    await using dev = await startDev(dir, '--data=own')
+    await using dev = await startDev(dir, '--datadir=own')
     const transfer = { from: DEV_ACCOUNTS[0], to: DEV_ACCOUNTS[1], value: '0x1' }
     const trace = await waitFor('a trace', WAIT_MS, () =>
       result(dev.gateway, 'debug_traceCall', [transfer, 'latest', { tracer: 'callTracer' }]),
@@ -66,7 +66,7 @@ test('the package runs a cluster and its page in an empty folder', async (t) => 
     const manifest = join(dir, 'node_modules', 'drover', 'package.json')
     writeFileSync(manifest, readFileSync(manifest, 'utf8').replace(`"${ownRelease()}"`, '"99.0.0"'))
     await assert.rejects(
-      run(dir, 'npx', ...DROVER, 'drain', '--only-threads', '--data=own/r1'),
+      run(dir, 'npx', ...DROVER, 'drain', '--threads-only', '--datadir=own/r1'),
       /release 99\.0\.0 was installed over the files of this process/,
     )
   })

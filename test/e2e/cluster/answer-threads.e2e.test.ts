@@ -26,7 +26,7 @@ test('answer threads', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
   const rig = await openRig({
     blockTimeMs: BLOCK_MS,
     replicas: 1,
-    lastReplica: ['--answer-threads', String(THREADS)],
+    lastReplica: ['--rpc-threads', String(THREADS)],
   })
   try {
     const { gateway, replicas } = rig.cluster
@@ -63,7 +63,14 @@ test('answer threads', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
     await t.test('a port of another process is refused by name, although ports can be shared', async () => {
       const { code, output } = await DroverProcess.run(
         ...['replica', '--id', 'second', '--genesis', rig.genesisFile, '--feed', 'unix:/nowhere'],
-        ...['--data', join(rig.dir, 'second'), '--port', new URL(replica.url).port, '--log-format', 'people'],
+        ...[
+          '--datadir',
+          join(rig.dir, 'second'),
+          '--port',
+          new URL(replica.url).port,
+          '--log-format',
+          'text',
+        ],
       )
       assert.equal(code, 1)
       assert.match(output, /is taken: stop the process there or choose another port/)

@@ -74,7 +74,7 @@ test('a gateway ends the connection of an answer that its replica cannot finish,
   const gateway = startGateway(
     {
       ...{ id: 'test', secret: SECRET, bodyBytesMax: BODY_BYTES_MAX, requestTimeMaxMs: 5_000 },
-      ...{ clientRequestsMax: 10, requestsInFlightMax: 10, requestsQueuedMax: 10 },
+      ...{ callerRequestsMax: 10, requestsInFlightMax: 10, requestsQueuedMax: 10 },
     },
     {
       ...{ transport, clock, meter, random: createPrng(1), log: silent },
@@ -102,7 +102,7 @@ test('a replica ends the connection of an answer whose next page fails, and coun
     {
       ...{ id: 'r', link: 'r:1', secret: SECRET, clientVersion: 'test', serve: 'eager', prove: 'receipts' },
       ...{ callGasMax: 1_000_000, callTimeMaxMs: 5_000, cacheBytes: 0 },
-      ...{ bodyBytesMax: BODY_BYTES_MAX, clientRequestsMax: 10 },
+      ...{ bodyBytesMax: BODY_BYTES_MAX, callerRequestsMax: 10 },
     },
     {
       ...{ board, meter, config: chain.genesis.config, random: createPrng(1), log: silent },

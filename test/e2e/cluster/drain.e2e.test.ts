@@ -64,7 +64,7 @@ test('replicas come and go', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
   const rig = await openRig({
     blockTimeMs: 200,
     replicas: 2,
-    replicaOptions: ['--call-time-max', '30s'], // threads of low priority get little time on a busy machine
+    replicaOptions: ['--rpc-evm-timeout', '30s'], // threads of low priority get little time on a busy machine
   })
   let clients: Client[] = []
   try {
@@ -89,7 +89,7 @@ test('replicas come and go', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
     await t.test('replicas are drained and restarted in turn', async () => {
       for (const [i, { process }] of replicas.slice(0, sized(1, replicas.length)).entries()) {
         const ended = process.ended()
-        const { code, output } = await DroverProcess.run('drain', '--data', folder(i))
+        const { code, output } = await DroverProcess.run('drain', '--datadir', folder(i))
         assert.equal(code, 0, output)
         assert.equal(await ended, 0, process.log)
         await noneFailed()
@@ -100,7 +100,7 @@ test('replicas come and go', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
     })
     await t.test('the answer threads of a replica are renewed', async () => {
       const pid = replicas[0]?.process.pid
-      const { code, output } = await DroverProcess.run('drain', '--only-threads', '--data', folder(0))
+      const { code, output } = await DroverProcess.run('drain', '--threads-only', '--datadir', folder(0))
       assert.equal(code, 0, output)
       assert.equal(replicas[0]?.process.pid, pid)
       await replicas[0]?.process.logged(/an answer thread was replaced/)
@@ -116,7 +116,7 @@ test('replicas come and go', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
       await noneFailed()
     })
     await t.test('`drover drain` reports a folder without a running replica', async () => {
-      const { code, output } = await DroverProcess.run('drain', '--data', join(rig.dir, 'nobody'))
+      const { code, output } = await DroverProcess.run('drain', '--datadir', join(rig.dir, 'nobody'))
       assert.equal(code, 1)
       assert.match(output, /no replica runs on .*nobody: give the folder/)
     })

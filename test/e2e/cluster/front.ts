@@ -37,7 +37,7 @@ export async function startFront(
     { length: plan.store ? 0 : (plan.members ?? 1) },
     (_, i) => `unix:${join(dir, `c${i + 1}.sock`)}`,
   )
-  const founders = ['--control-founders', addresses.map((address, i) => `${i + 1}=${address}`).join()]
+  const founders = ['--control-initial-cluster', addresses.map((address, i) => `${i + 1}=${address}`).join()]
   const members = addresses.map(
     (_, i) =>
       new DroverProcess(
@@ -45,12 +45,12 @@ export async function startFront(
         'serve',
         '--control-id',
         `${i + 1}`,
-        '--control-data',
+        '--control-datadir',
         join(dir, `c${i + 1}`),
         ...founders,
       ),
   )
-  const control = ['--control', plan.store ?? addresses.join(), '--control-cache', dir]
+  const control = ['--control', plan.store ?? addresses.join(), '--control-cache-dir', dir]
   const links = ['--replicas', '--masters'].flatMap((flag) => [
     flag,
     clusters

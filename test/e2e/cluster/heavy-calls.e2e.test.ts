@@ -32,7 +32,7 @@ test('heavy calls', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
     ...UNCACHED,
     blockTimeMs: 200,
     replicas: 1,
-    lastReplica: ['--call-time-max', '30s'], // threads of low priority get little time on a busy machine
+    lastReplica: ['--rpc-evm-timeout', '30s'], // threads of low priority get little time on a busy machine
   })
   try {
     const { cluster } = rig

@@ -64,8 +64,8 @@ export async function likeFromScratch(cluster: Cluster, genesisFile: string): Pr
   const data = join(cluster.dir, 'scratch')
   const scratch = new DroverProcess(
     'replica',
-    ...['--id', 'scratch', '--genesis', genesisFile, '--feed', cluster.feedAddress, '--data', data],
-    ...['--port', '0', '--link', `unix:${join(cluster.dir, 'scratch.sock')}`, '--log-format', 'people'],
+    ...['--id', 'scratch', '--genesis', genesisFile, '--feed', cluster.feedAddress, '--datadir', data],
+    ...['--port', '0', '--link', `unix:${join(cluster.dir, 'scratch.sock')}`, '--log-format', 'text'],
   )
   await using _ = { [Symbol.asyncDispose]: () => scratch.stop() }
   await scratch.start()

@@ -135,7 +135,7 @@ test('maintenance under a lease', { ...rigNeeds(), timeout: 400_000 }, async (t)
         const refused = await maintain(first, '--', 'true')
         assert.equal(refused.code, 75, refused.output)
         assert.match(refused.output, /m2 is silent.*maintain\/refused/)
-        const overridden = await maintain(first, '--override', '--', 'true')
+        const overridden = await maintain(first, '--force', '--', 'true')
         assert.equal(overridden.code, 0, overridden.output)
         await masters[1]?.start()
       },

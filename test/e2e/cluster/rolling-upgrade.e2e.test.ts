@@ -95,7 +95,7 @@ test('a cluster is upgraded one process after the other', {
     const next = await makeLaterRelease(join(rig.dir, 'next'), 1)
     const afterNext = await makeLaterRelease(join(rig.dir, 'after-next'), 2)
     const onFeedAddress = ['--feed', cluster.feedAddress]
-    const raise = ['feed', 'raise', ...onFeedAddress, '--gateway', gateway.url]
+    const raise = ['feed', 'upgrade', ...onFeedAddress, '--gateway', gateway.url]
 
     await t.test('a release two versions ahead is refused by name', async () => {
       const { code, output } = await DroverProcess.runFrom(afterNext, 'feed', 'inspect', ...onFeedAddress)
@@ -117,7 +117,7 @@ test('a cluster is upgraded one process after the other', {
         .start()
         .catch(() => {}) // it may end before it is ready
       assert.notEqual(await master.ended(), 0)
-      await master.logged(/run "drover feed raise" of the release before this one/)
+      await master.logged(/run "drover feed upgrade" of the release before this one/)
       await master.from(next).start()
       await untilLinked(gateway.url, WAIT_MS)
     })

@@ -27,21 +27,21 @@ test('a cluster works over TLS, and a process without it is refused', needs('anv
   const start = async (name: string, ...args: readonly string[]) => {
     const { cert, key, ca } = authority.issue(name)
     const tls = ['--tls-cert', cert, '--tls-key', key, '--tls-ca', ca]
-    const process = new DroverProcess(...args, ...tls, '--log-format', 'people')
+    const process = new DroverProcess(...args, ...tls, '--log-format', 'text')
     ends.defer(() => process.stop())
     return { process, ready: await process.start() }
   }
   const addressOf = async (): Promise<string> => `127.0.0.1:${await freePort()}`
 
-  const host = await start('feed', 'feed', 'serve', '--data', join(dir, 'feed'), '--listen', '127.0.0.1:0')
+  const host = await start('feed', 'feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', '127.0.0.1:0')
   const feed = String(host.ready['address'])
   const [masterLink, replicaLink] = [await addressOf(), await addressOf()]
   const member = (role: string, link: string): readonly string[] => [
-    ...[role, '--id', role, '--data', join(dir, role), '--port', '0', '--link', link],
+    ...[role, '--id', role, '--datadir', join(dir, role), '--port', '0', '--link', link],
     ...['--genesis', genesis, '--feed', feed],
   ]
   await start('master', ...member('master', masterLink), '--client', anvil.webSocket)
-  await start('replica', ...member('replica', replicaLink), '--answer-threads', '1')
+  await start('replica', ...member('replica', replicaLink), '--rpc-threads', '1')
   const members = ['--masters', masterLink, '--replicas', replicaLink]
   const gateway = await start('gateway', 'gateway', '--port', '0', ...members)
 

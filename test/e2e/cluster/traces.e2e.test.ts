@@ -55,7 +55,7 @@ test('a request has one span at the gateway and one at the replica, in the trace
   timeout: 400_000,
 }, async () => {
   const collector = await openCollector()
-  const traces = ['--traces', collector.url]
+  const traces = ['--otlp-endpoint', collector.url]
   const rig = await openRig({
     ...{ blockTimeMs: 500, replicas: 1, replicaOptions: traces, gatewayOptions: [...traces, '--id', 'g1'] },
   })

@@ -49,7 +49,7 @@ test('retention and killed masters', { ...needs('anvil'), timeout: 300_000 }, as
   const cluster = await startCluster({
     ...{ client: anvil.webSocket, genesisFile, dir, masters: 2, replicas: 1 },
     hostOptions: [
-      ...['--segment-max', '64KiB', '--retain-bytes', `${RETAIN_BYTES}`, '--retain-without-base'],
+      ...['--segment-size', '64KiB', '--retention-size', `${RETAIN_BYTES}`, '--accept-history-loss'],
       ...['--trim-secret', TRIM_SECRET],
     ],
   })
@@ -92,7 +92,7 @@ test('retention and killed masters', { ...needs('anvil'), timeout: 300_000 }, as
     const all = operators.join(',')
     const trim = async (before: number, named: string): Promise<string> => {
       const feed = ['--feed', cluster.feedAddress, '--before', `${before}`, '--master', named]
-      const said = ['--replicas-too', '--retain-without-base', '--trim-secret', TRIM_SECRET]
+      const said = ['--ignore-replicas', '--accept-history-loss', '--trim-secret', TRIM_SECRET]
       return (await DroverProcess.run('feed', 'trim', ...feed, ...said)).output
     }
     await t.test('a manual trim stops at the checkpoints of all masters', async () => {

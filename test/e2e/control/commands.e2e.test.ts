@@ -7,7 +7,7 @@ import { type RigMember, startControlRig } from './rig.ts'
 test('the commands of the control store, with the address of one member', async (t) => {
   await using rig = await startControlRig('drover')
   const [seed] = rig.members as [RigMember]
-  const flags = ['--control', seed.address, '--control-cache', rig.dir, '--control-timeout=60s']
+  const flags = ['--control', seed.address, '--control-cache-dir', rig.dir, '--control-timeout=60s']
   const run = (...words: string[]) => DroverProcess.run('control', ...words, ...flags)
   const said = async (...words: string[]): Promise<string> => {
     const { code, output } = await run(...words)
@@ -38,7 +38,7 @@ test('the commands of the control store, with the address of one member', async 
     assert.equal(await watch.kill('SIGTERM'), 0)
   })
   await t.test('transfer and remove say what they have done', async () => {
-    assert.equal(await said('transfer', '2'), 'the member 2 leads\n')
+    assert.equal(await said('move-leader', '2'), 'the member 2 leads\n')
     assert.deepEqual((await said('remove', '1')).match(/^\s*\d(?= .*(voter|leader))/gm)?.map(Number), [2, 3])
   })
   await t.test('members finds the store by the list on the disk when that one member is dead', async () => {

@@ -29,7 +29,7 @@ test('gateways on a real etcd', {
   const { store, tls } = await startSecuredEtcd(cluster.dir, ends)
   const key = async (...words: string[]): Promise<string> => {
     const flags = ['--control', store, '--control-timeout=60s', ...tls]
-    const { code, output } = await DroverProcess.run('control', 'key', ...words, ...flags)
+    const { code, output } = await DroverProcess.run('key', ...words, ...flags)
     assert.equal(code, 0, output)
     return output.trim()
   }

@@ -40,7 +40,7 @@ test('a real etcd behind the Control port', needs('etcd'), async (t) => {
       '--control-timeout=60s',
     )
     assert.match(output, /--feed +new:1 +control store/)
-    assert.match(output, /--agree +2 +control store/)
+    assert.match(output, /--master-quorum +2 +control store/)
     const key = { digest: `0x${'00'.repeat(32)}`, rate: 5 }
     for (const name of ['a', 'b']) await addApiKey(control, name, key)
     await assert.rejects(addApiKey(control, 'a', key), { code: 'control/conflict' })

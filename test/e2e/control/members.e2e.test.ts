@@ -18,13 +18,13 @@ test('three real members of the control store', async (t) => {
     ...[
       'feed',
       'serve',
-      '--data',
+      '--datadir',
       join(rig.dir, 'feed'),
       '--listen=127.0.0.1:0',
       ...rig.flags,
       '--control-timeout=500ms',
     ],
-    ...['--control-id=4', '--control-data', join(rig.dir, '4'), '--control-listen', listen],
+    ...['--control-id=4', '--control-datadir', join(rig.dir, '4'), '--control-listen', listen],
   )
   t.after(() => carrier.kill('SIGKILL'))
   await controlContract(t, rig.client)

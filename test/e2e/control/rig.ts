@@ -57,7 +57,7 @@ export async function startControlRig(
   const rig = {
     ...{ engine, dir, members },
     /** For commands. */
-    flags: ['--control', control, '--control-cache', dir],
+    flags: ['--control', control, '--control-cache-dir', dir],
     client: (controlTimeoutMs = PATIENCE_MS) =>
       openControl({ control, controlTimeoutMs, controlCachePath: dir }, silent),
     /** Waits until all members follow one. */
@@ -109,7 +109,12 @@ function wordsOf(engine: Engine, places: readonly Omit<RigMember, 'process'>[], 
     places.map((place, n) => `${n + 1}=${scheme}${place.address}`).join()
   const [peer, client] = [`http://${address}`, `http://127.0.0.1:${port}`]
   const flags = {
-    drover: { 'control-id': i + 1, 'control-data': dir, 'control-founders': all(''), 'control-port': port },
+    drover: {
+      'control-id': i + 1,
+      'control-datadir': dir,
+      'control-initial-cluster': all(''),
+      'control-port': port,
+    },
     etcd: {
       ...{ name: i + 1, 'data-dir': dir, 'initial-cluster': all('http://'), 'log-level': 'error' },
       ...{ 'listen-peer-urls': peer, 'initial-advertise-peer-urls': peer },

@@ -45,7 +45,7 @@ test('the edge', { ...needs('geth', 'openssl'), timeout: 600_000 }, async (t) =>
       chain.genesisFile,
       '--feed',
       feedAddress,
-      '--data',
+      '--datadir',
       join(dir, id),
       '--link',
       link(id),
@@ -193,9 +193,7 @@ test('the edge', { ...needs('geth', 'openssl'), timeout: 600_000 }, async (t) =>
       ]
       const { http } = await start(...words)
       const command = async (...more: string[]) =>
-        (
-          await DroverProcess.run('control', 'key', ...more, ...control.flags, '--control-timeout=60s')
-        ).output.trim()
+        (await DroverProcess.run('key', ...more, ...control.flags, '--control-timeout=60s')).output.trim()
       const key = await command('add', 'shop', '--rate', '100')
       await waitFor('the new key', WAIT_MS, () => result(`${http}/${key}`, 'eth_chainId'))
       assert.match(

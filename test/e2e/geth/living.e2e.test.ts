@@ -34,7 +34,7 @@ test('a cluster beside a living geth answers like its archive', {
   try {
     cluster = await startAttached({
       client: `ipc:${rig.socket}`,
-      more: ['--state', 'ask'],
+      more: ['--state', 'on-demand'],
       isRight: (url) => isRight(rig, url),
       firstAnswerMsMax: FIRST_ANSWER_MS_MAX,
     })

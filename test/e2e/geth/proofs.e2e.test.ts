@@ -35,7 +35,7 @@ test('proofs within the horizon match geth’s, and every block is verified by i
       genesisFile: net.genesisFile,
       replicas: 1,
       masterOptions: () => ['--trie'],
-      lastReplica: ['--trie', '--prove', 'root'],
+      lastReplica: ['--trie', '--proof-level', 'root'],
     })
     const url = cluster.replicas[0]?.url ?? ''
     const atHead = (): Promise<unknown> =>
@@ -68,7 +68,7 @@ test('proofs within the horizon match geth’s, and every block is verified by i
     assert.equal(headers.headers.get('x-verified-number'), String(scenario.chain.length))
 
     await cluster.replicas[0]?.process.stop()
-    const checked = await DroverProcess.run('check', '--data', `${cluster.dir}/r1`)
+    const checked = await DroverProcess.run('check', '--datadir', `${cluster.dir}/r1`)
     assert.equal(checked.code, 0, checked.output)
     assert.match(checked.output, new RegExp(`^block ${scenario.chain.length}: `, 'm'))
   } finally {

@@ -34,7 +34,7 @@ const importing = (
   genesis: string,
   ...more: string[]
 ): Promise<{ code: number | null; output: string }> =>
-  DroverProcess.run('import', chain, '--genesis', genesis, '--data', join(dir, 'import'), ...more)
+  DroverProcess.run('import', chain, '--genesis', genesis, '--datadir', join(dir, 'import'), ...more)
 
 test(
   'a replica with a trie answers from the imported conformance chain; repeating the import changes nothing',
@@ -42,7 +42,7 @@ test(
   () =>
     inFolder(async (dir) => {
       const address = `unix:${join(dir, 'feed.sock')}`
-      const feed = new DroverProcess('feed', 'serve', '--data', join(dir, 'feed'), '--listen', address)
+      const feed = new DroverProcess('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', address)
       const port = await freePort()
       const replica = new DroverProcess(
         'replica',
@@ -51,15 +51,15 @@ test(
           GENESIS,
           '--feed',
           address,
-          '--data',
+          '--datadir',
           join(dir, 'replica'),
           '--trie',
           '--verify',
           'strict',
         ],
-        ...['--port', String(port), '--link', `unix:${join(dir, 'replica.sock')}`, '--prove', 'root'],
+        ...['--port', String(port), '--link', `unix:${join(dir, 'replica.sock')}`, '--proof-level', 'root'],
         // Old receipts have their blocks executed, by a thread of low priority.
-        ...['--call-time-max', '30s'],
+        ...['--rpc-evm-timeout', '30s'],
       )
       try {
         await feed.start()
@@ -128,14 +128,14 @@ test('a killed import continues, and a file that ends within a block is reported
     const cut = await importing(dir, half, GENESIS)
     assert.equal(cut.code, 1)
     assert.match(cut.output, /the file ends within a block.*import\/malformed/)
-    const killed = new DroverProcess('import', CHAIN, '--genesis', GENESIS, '--data', join(dir, 'import'))
+    const killed = new DroverProcess('import', CHAIN, '--genesis', GENESIS, '--datadir', join(dir, 'import'))
     await killed.start()
     await killed.kill('SIGKILL')
     const rest = await importing(dir, CHAIN, GENESIS)
     assert.equal(rest.code, 0, rest.output)
     assert.match(rest.output, new RegExp(`"message":"imported".*"head":54,"hash":"${HEAD}"`))
 
-    const data = ['--data', join(dir, 'import')]
+    const data = ['--datadir', join(dir, 'import')]
     const out = join(dir, 'out.rlp')
     writeFileSync(out, whole.subarray(0, whole.length >> 1))
     const exported = await DroverProcess.run('export', out, ...data)

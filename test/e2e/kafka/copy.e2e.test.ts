@@ -60,7 +60,7 @@ test('a feed moves from one machine to Kafka', {
     const other = new DroverProcess(
       'feed',
       'serve',
-      '--data',
+      '--datadir',
       join(dir, 'other'),
       '--listen',
       `unix:${join(dir, 'o.sock')}`,
@@ -80,11 +80,11 @@ test('a feed moves from one machine to Kafka', {
     const refused = await run(...trim)
     assert.match(refused.output, /they cannot be started/)
     assert.notEqual(refused.code, 0)
-    const unknown = await run(...trim, '--retain-without-base')
+    const unknown = await run(...trim, '--accept-history-loss')
     assert.match(unknown.output, /the positions of the replicas are unknown/)
-    const unnamed = await run(...trim, '--retain-without-base', '--replicas-too')
+    const unnamed = await run(...trim, '--accept-history-loss', '--ignore-replicas')
     assert.match(unnamed.output, /the positions of the masters are unknown/)
-    const trimmed = await run(...trim, '--retain-without-base', '--replicas-too', '--masters-too')
+    const trimmed = await run(...trim, '--accept-history-loss', '--ignore-replicas', '--ignore-masters')
     assert.match(trimmed.output, /5 records are dropped; the feed is now 5 to \d+/)
     assert.match(
       (await run('inspect', '--summary', '--feed', to, '--quick')).output,

@@ -45,11 +45,11 @@ test('a cluster beside a living geth keeps its feed on Kafka', {
   const url = `http://127.0.0.1:${port}`
   const feed = ['--feed', `kafka://${broker.address}/living`]
   const master = new DroverProcess(
-    ...['master', '--id', 'm1', '--client', `ipc:${rig.socket}`, ...feed, '--data', join(dir, 'm1')],
+    ...['master', '--id', 'm1', '--client', `ipc:${rig.socket}`, ...feed, '--datadir', join(dir, 'm1')],
     ...['--port', '0', '--link', String(masterLink)],
   )
   const replica = new DroverProcess(
-    ...['replica', '--id', 'r1', '--masters', String(masterLink), ...feed, '--data', join(dir, 'r1')],
+    ...['replica', '--id', 'r1', '--masters', String(masterLink), ...feed, '--datadir', join(dir, 'r1')],
     ...['--chain-id', String(DEVNET_CHAIN_ID)],
     ...['--port', '0', '--link', String(replicaLink)],
   )

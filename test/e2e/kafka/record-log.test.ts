@@ -91,7 +91,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
     })
   })
 
-  test('a topic with retention is refused without --kafka-may-forget', async () => {
+  test('a topic with retention is refused without --kafka-allow-retention', async () => {
     const topic = newTopic()
     const asked = client()
     const others = { 'max.message.bytes': '8388608', 'message.timestamp.type': 'LogAppendTime' }
@@ -99,7 +99,7 @@ suite('a feed on Kafka', needs('kafka'), () => {
     await asked.close()
     await assert.rejects(open(topic), (thrown) => {
       assert.equal(faultCode(thrown), 'feed/topic-settings')
-      assert.match((thrown as Error).message, /retention\.ms is 3600000, not -1.*--kafka-may-forget/)
+      assert.match((thrown as Error).message, /retention\.ms is 3600000, not -1.*--kafka-allow-retention/)
       return true
     })
     const log = await openKafkaRecordLog({

@@ -73,7 +73,7 @@ suite('a broker with TLS and SASL', needs('kafka'), () => {
       {
         ...NO_SECURITY,
         ...{ kafkaTls: true, kafkaAuthoritiesPath: authority.file, kafkaSasl: 'plain' },
-        ...{ kafkaUser: 'drover', kafkaPassword: PASSWORD, kafkaMayForget: false, ...given },
+        ...{ kafkaUser: 'drover', kafkaPassword: PASSWORD, kafkaAllowRetention: false, ...given },
       },
       { chainId: CHAIN, mayCreate: true },
     )()

@@ -64,7 +64,7 @@ export function startMaster(options: {
     { clock, random, http, webSocket: createWebSocketClient(), log },
   )
   const follower = createMaster(
-    { id: options.id ?? 'm1', cluster: undefined, beatMs: 50, clientId: options.url, ...options.more },
+    { id: options.id ?? 'm1', cluster: undefined, heartbeatMs: 50, clientId: options.url, ...options.more },
     {
       ...{ client, genesis, store, clock, random, log, openLog: options.openLog, compress: stored },
       ...(engine && {

@@ -38,12 +38,12 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, a
   const pool = await startPool(rig.socket, () => [], 'overlay')
   const added: DroverProcess[] = []
   t.after(() => Promise.all(added.map((one) => one.kill('SIGKILL'))).then(pool.stop))
-  const r1 = await pool.replica('r1', '--copy-state', '--copy-load', '100')
+  const r1 = await pool.replica('r1', '--state-sync', '--sync-duty-cycle', '100')
   const path = (...names: string[]): string => join(dirname(r1.dataPath), ...names)
   const place = ['--snapshots', path('snapshots'), '--feed', pool.feed]
   const create = async (id: string): Promise<void> => {
     rig.network.begin()
-    await drover('snapshot', 'create', '--data', path(id), '--keep', '1', '--load', '100', ...place)
+    await drover('snapshot', 'create', '--datadir', path(id), '--keep', '1', '--duty-cycle', '100', ...place)
     await rig.network.quiet()
   }
   const replica = async (id: string, ...more: string[]) => {
@@ -51,7 +51,7 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, a
     const own = [
       '--id',
       id,
-      '--data',
+      '--datadir',
       path(id),
       '--port',
       `${port}`,
@@ -63,11 +63,11 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, a
     const process = new DroverProcess(
       'replica',
       ...own,
-      '--answer-threads',
+      '--rpc-threads',
       '1',
       '--compute-threads',
       '0',
-      '--copy-disk-free',
+      '--min-free-disk',
       '0',
       ...more,
     )
@@ -83,9 +83,9 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, a
     'r2',
     '--snapshots',
     path('snapshots'),
-    '--base-data',
+    '--base-datadir',
     path('slow'),
-    '--fold-every',
+    '--rebase-interval',
     '1s',
   )
   const r3 = await replica('r3', '--snapshots', `peer:${pool.linkOf('r2')}`)
@@ -114,9 +114,9 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, a
       'snapshot',
       'retain',
       ...place,
-      '--data',
+      '--datadir',
       path('trial'),
-      '--retain-age',
+      '--retention-time',
       '0s',
       '--trim-secret',
       TRIM_SECRET,
@@ -147,7 +147,7 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, a
   await t.test(
     'the replica folds its top into a snapshot of itself, across a kill, and so does one with a copy',
     async () => {
-      const copier = await replica('r1', '--snapshots', path('snapshots'), '--fold-every', '1s')
+      const copier = await replica('r1', '--snapshots', path('snapshots'), '--rebase-interval', '1s')
       await Promise.all([
         create('r2'),
         untilLogged(r2.process, 'fetching a newer').then(() => r2.process.kill('SIGKILL')),
@@ -212,7 +212,7 @@ test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, a
     await assertAsTwin(r3.url, rig)
     await untilLogged(r3.process, 'a damaged chunk was fetched again')
     await r3.process.stop()
-    assert.match(await drover('check', '--data', path('r3')), /have the state root of the header/)
+    assert.match(await drover('check', '--datadir', path('r3')), /have the state root of the header/)
   })
 })
 

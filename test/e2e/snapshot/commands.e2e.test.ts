@@ -40,7 +40,7 @@ function folderFor(t: TestContext) {
   /** A feed host with the records of this feed. */
   const host = async ({ log, chain }: Feed) => {
     const address = `unix:${path('feed.link')}`
-    const own = ['--data', path('feed'), '--listen', address, '--segment-max', '64KiB']
+    const own = ['--datadir', path('feed'), '--listen', address, '--segment-size', '64KiB']
     await process('feed', 'serve', ...own, '--trim-secret', TRIM_SECRET).start()
     const opener = (more = {}) =>
       feedOpener(address, NO_SECURITY, { ...chain.identity, mayCreate: false, ...more })()
@@ -62,7 +62,14 @@ async function stoppedReplica(t: TestContext, blocks: number) {
   await startingPointOf(store, made.chain.genesis, hosted.feed, t.signal)
   for (let i = 0; i < blocks; i++) store.commit((writer) => writer.apply(made.chain.next()))
   await kv.close()
-  const create = ['snapshot', 'create', '--data', folder.path('r1'), '--snapshots', folder.path('snapshots')]
+  const create = [
+    'snapshot',
+    'create',
+    '--datadir',
+    folder.path('r1'),
+    '--snapshots',
+    folder.path('snapshots'),
+  ]
   return { ...folder, ...hosted, create }
 }
 
@@ -77,7 +84,7 @@ test('a schedule shows its newest snapshot and its failed rounds', async (t) => 
     await freePort(),
     Date.now(),
   ]
-  process(...create, '--every', '1s', '--metrics-port', `${port}`)
+  process(...create, '--interval', '1s', '--metrics-port', `${port}`)
     .start()
     .catch(() => {}) // it never says that it is ready
   const round = (outcome: string) =>
@@ -97,7 +104,7 @@ test('a failed create with --keep removes the chunks that no snapshot has, and s
   const { path, open } = folderFor(t)
   const repository = await open(path('snapshots'))
   await repository.put(Uint8Array.of(1))
-  const own = ['--data', path('none'), '--snapshots', path('snapshots'), '--keep', '1']
+  const own = ['--datadir', path('none'), '--snapshots', path('snapshots'), '--keep', '1']
   const { code, output } = await DroverProcess.run('snapshot', 'create', ...own)
   assert.notEqual(code, 0)
   assert.match(output, /has no store/)
@@ -147,8 +154,17 @@ test('a replica that cannot reach the head answers for a final block, and is not
     ...damaged(partsOf(bad)),
     headAt(bad),
   )
-  const own = ['--id', 'r1', '--data', path('r1'), '--port', `${port}`, '--link', `unix:${path('r1.link')}`]
-  await process('replica', ...own, '--feed', (await host(made)).address, '--answer-threads', '1').start()
+  const own = [
+    '--id',
+    'r1',
+    '--datadir',
+    path('r1'),
+    '--port',
+    `${port}`,
+    '--link',
+    `unix:${path('r1.link')}`,
+  ]
+  await process('replica', ...own, '--feed', (await host(made)).address, '--rpc-threads', '1').start()
   const url = `http://127.0.0.1:${port}`
   const block = (place: string) =>
     result(url, 'eth_getBlockByNumber', [place, false]) as Promise<{ hash: string }>

@@ -62,7 +62,7 @@ async function replica(t: TestContext) {
   const copied = () => world.copiedTo && ({ next: world.copiedTo } as CopyMark)
   const keep = (options: { readonly keepsCopy: boolean }): void =>
     void keepBase(
-      { ...options, foldEveryMs: 1_000 },
+      { ...options, rebaseIntervalMs: 1_000 },
       {
         store: { snapshot: () => ({ ...store.snapshot(), copied }) },
         ...{ repository: place.repository, base: own.repository, wanted: new Set(), clock, log: silent },

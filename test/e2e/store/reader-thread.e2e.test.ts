@@ -23,7 +23,7 @@ after(() => rmSync(directory, { recursive: true }))
 
 test('with read-ahead threads a store gets the same rows as when it is filled block by block', async () => {
   const address = `unix:${join(directory, 'feed.sock')}`
-  const host = new DroverProcess('feed', 'serve', '--data', join(directory, 'feed'), '--listen', address)
+  const host = new DroverProcess('feed', 'serve', '--datadir', join(directory, 'feed'), '--listen', address)
   await host.start()
   after(() => host.stop())
   const log = await feedOpener(address, NO_SECURITY, { chainId: CHAIN_ID, mayCreate: false })()

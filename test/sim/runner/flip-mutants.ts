@@ -102,8 +102,8 @@ export const flipMutants: readonly (Mutant | TestedMutant)[] = [
   ]),
   tested('longer grants', 'gateway/group/election', [
     'a successor waits only for grants of its own length',
-    'Math.max(old?.grantMsMax ?? 0, grantMs)',
-    'grantMs',
+    'Math.max(old?.grantMsMax ?? 0, leaseDurationMs)',
+    'leaseDurationMs',
   ]),
   tested('another chain', 'gateway/head/leases/succession', [
     'a switch may drop the finalized block',

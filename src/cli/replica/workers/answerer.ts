@@ -114,7 +114,7 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
       callTimeMaxMs: options.callTimeMaxMs,
       cacheBytes: options.cacheBytes,
       bodyBytesMax: options.bodyBytesMax,
-      clientRequestsMax: options.clientRequestsMax,
+      callerRequestsMax: options.callerRequestsMax,
       trustedProxies: options.trustedProxies,
     },
     {

@@ -93,7 +93,7 @@ await runThread('applier', async ({ scope, onOrder }) => {
       {
         horizon: options.horizon,
         staleAfterMs: options.staleAfterMs,
-        feedCoverMinMs: options.feedCoverMinMs,
+        feedRetentionMinMs: options.feedRetentionMinMs,
         verify: options.verify as 'digest' | 'strict',
         prove: options.prove as Level,
       },

@@ -61,9 +61,9 @@ await runThread('copier', async ({ scope, onOrder }) => {
 
 function requireRoom(): void {
   const { bavail, bsize } = statfsSync(copyPath(options))
-  if (bavail * bsize >= options.copyDiskFreeBytes) return
+  if (bavail * bsize >= options.freeDiskBytesMin) return
   throw new Fault(
     'copy/disk-low',
-    `the disk of ${copyPath(options)} has ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free: make room, or lower --copy-disk-free`,
+    `the disk of ${copyPath(options)} has ${Math.floor((bavail * bsize) / 2 ** 20)} MiB free: make room, or lower --min-free-disk`,
   )
 }

@@ -1,4 +1,4 @@
-/** `--history`: the copy of older blocks runs in the applier's thread, because that is the only writer of the store. */
+/** `--block-history`: the copy of older blocks runs in the applier's thread, because that is the only writer of the store. */
 import { statfsSync } from 'node:fs'
 import type { FeedSettings } from '#cli/shared/feed.ts'
 import { secretIn } from '#cli/shared/secret.ts'
@@ -34,11 +34,11 @@ export function startOlderBlocks(
   const members = olderFetcher({ ...options, secret: secretIn(options) }, lineParts, scope.signal)
   const hasRoom = (): boolean => {
     const { bavail, bsize } = statfsSync(options.dataPath)
-    return bavail * bsize > options.copyDiskFreeBytes
+    return bavail * bsize > options.freeDiskBytesMin
   }
   scope.spawn('copy older blocks', (signal) =>
     copyOlder(
-      { blocks, loadPercent: options.copyLoadPercent },
+      { blocks, loadPercent: options.syncDutyCyclePercent },
       { ...parts, clients, members, hasRoom },
       signal,
     ),

@@ -21,6 +21,7 @@ const TEXT_COLUMN = 30
 const VALUE_NAMES: Record<OptionSpec['type'], string> = {
   text: 'TEXT',
   integer: 'N',
+  ratio: 'RATIO',
   duration: 'DURATION',
   bytes: 'SIZE',
   horizon: 'BLOCKS|TIME|SIZE|all',

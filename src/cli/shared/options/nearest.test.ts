@@ -8,7 +8,7 @@ test('a mistyped command is known, whatever follows it', () => {
   for (const [typed, meant] of [
     ['repilca', 'replica'],
     ['repilca --id r1 --feed 127.0.0.1:8650', 'replica'],
-    ['feed srve --data x', 'feed serve'],
+    ['feed srve --datadir x', 'feed serve'],
     ['mastr http://127.0.0.1:8640', 'master'],
     ['confg show replica', 'config show'],
     ['xyzzy', undefined],

@@ -7,7 +7,7 @@ import { parseOptions, type Written } from './parse.ts'
 const table = {
   port: { flag: 'port', type: 'integer', default: '8545', min: 1, max: 65_535, help: 'where to listen' },
   blockTimeMs: { flag: 'block-time', type: 'duration', default: '1s', help: 'time between blocks' },
-  data: { flag: 'data', type: 'text', help: 'a folder' },
+  data: { flag: 'datadir', type: 'text', help: 'a folder' },
   masters: { flag: 'masters', type: 'list', help: 'addresses' },
   verify: {
     flag: 'verify',

@@ -164,6 +164,9 @@ function valueOf(spec: OptionSpec, text: string, origin: Origin): unknown {
       return checked(text)
     case 'integer':
       return bounded(/^\d{1,15}$/.test(text) ? Number(text) : undefined, 'a whole number')
+    case 'ratio':
+      if (!/^\d*\.?\d+$/.test(text) || Number(text) > 1) throw invalid('a number from 0 to 1')
+      return Number(text)
     case 'duration':
       return bounded(parseDuration(text), 'a duration such as 250ms, 2s or 5m')
     case 'bytes':

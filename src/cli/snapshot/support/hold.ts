@@ -65,7 +65,9 @@ export function obeyHolds(
             ? undefined
             : { text, bytesMax: bytes + snapshotLimits.snapshotHistoryBytesMax.value }
       if (hold?.bytesMax && bytes > hold.bytesMax) {
-        log.warn('a snapshot needs too much history: it is pruned. Raise --load of drover snapshot create')
+        log.warn(
+          'a snapshot needs too much history: it is pruned. Raise --duty-cycle of drover snapshot create',
+        )
         hold.bytesMax = 0
       }
       board.setHeldFrom(hold?.text && hold.bytesMax ? Number(hold.text) : undefined)

@@ -34,13 +34,13 @@ const MASTER_BLOCKS = 2_048
 
 export const clientOptions = {
   clientPath: {
-    flag: 'client-data',
+    flag: 'client-datadir',
     type: 'text',
     value: 'DIR',
     help: "the execution client's folder; a master fills an empty one with the newest copy in --snapshots",
   },
   clientName: {
-    flag: 'client-copy',
+    flag: 'client-backup-name',
     type: 'text',
     default: 'client',
     value: 'NAME',
@@ -62,7 +62,7 @@ type Settings = MasterOptions & PlaceSettings & OptionValues<typeof clientOption
 export async function restoreMastersClient(options: Settings, { log, scope }: Home): Promise<void> {
   const { clientPath, clientName, clientStart, snapshots } = options
   if (clientPath === undefined) return
-  if (snapshots.length === 0) throw new Fault('options/missing', '--client-data needs --snapshots')
+  if (snapshots.length === 0) throw new Fault('options/missing', '--client-datadir needs --snapshots')
   const repository = await openRepository(options, scope.signal)
   const find = async (): Promise<ClientCopy[]> => {
     const { found, faults } = await repository.list('clients')

@@ -32,12 +32,12 @@ export const FREE_BYTES_MIN = 64 << 20
 export type PlaceSettings = RepositoryOptions & SecretSettings & TlsSettings
 type Owner = { readonly dataPath: string }
 
-/** Not for the place `overlay`. @throws Fault options/* */
+/** Not for the place `gossip`. @throws Fault options/* */
 export function kindOfPlace(place: string): 'folder' | 's3' | 'peer' {
   if (place === OVERLAY)
     throw new Fault(
       'options/invalid',
-      '--snapshots overlay is for a replica with --join. For a folder of that name, write ./overlay',
+      '--snapshots gossip is for a replica with --join. For a folder of that name, write ./gossip',
     )
   if (/^s3:\/\/[^/]/.test(place)) return 's3'
   if (/^\w+:\/\/|^unix:|^[^/:]+:\d+$/.test(place))
@@ -101,7 +101,7 @@ export function openOwnChunks(owner: Owner, freeBytesMin = 0): Repository {
 }
 
 /**
- * Makes and locks the folder. `--base-data` becomes a link, so that other commands need only `--data`.
+ * Makes and locks the folder. `--base-datadir` becomes a link, so that other commands need only `--datadir`.
  * @throws Fault options/invalid, store/held
  */
 export function claimOwnChunks(

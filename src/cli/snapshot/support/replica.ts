@@ -83,7 +83,7 @@ export function startCopierPart(
   scope: Scope,
 ): StateHandlers {
   const [base, files] = [
-    openOwnChunks(options, options.copyDiskFreeBytes),
+    openOwnChunks(options, options.freeDiskBytesMin),
     openFolderFiles(ownChunksPath(options), 'briefly'),
   ]
   scope.defer(files.close)

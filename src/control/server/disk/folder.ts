@@ -40,7 +40,7 @@ export async function openFolder(
   if (identity.id !== id)
     throw new Fault(
       'options/control',
-      `this folder belongs to the member ${identity.id}, not ${id}: check --control-id and --control-data`,
+      `this folder belongs to the member ${identity.id}, not ${id}: check --control-id and --control-datadir`,
     )
   const manifest = (await readSmallFile(MANIFEST, parts)) as Manifest | undefined
   if (manifest === undefined) throw damaged('the manifest is missing')
@@ -67,7 +67,7 @@ async function found({ id, founders }: MemberSettings, parts: DiskParts): Promis
   if ((await parts.disk.list()).some((name) => name.endsWith('.log')))
     throw new Fault(
       'options/control',
-      'this folder holds a log, but no file "member": give --control-data an empty folder',
+      'this folder holds a log, but no file "member": give --control-datadir an empty folder',
     )
   const addresses = founders.some((founder) => founder.id === id)
     ? founders.toSorted((a, b) => a.id - b.id)

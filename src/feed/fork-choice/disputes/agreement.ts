@@ -1,5 +1,5 @@
 /**
- * `--agree N`: a block joins the chain only after N masters on N different clients have derived the delta of its
+ * `--master-quorum N`: a block joins the chain only after N masters on N different clients have derived the delta of its
  * frame. The blocks that a head event lists as checked are its master's votes.
  */
 import type { BlockHash } from '#chain/block/block-ref.ts'

@@ -52,7 +52,7 @@ interface Seat {
 }
 
 export interface Coordinator {
-  readonly grantMs: number
+  readonly leaseDurationMs: number
   /** All grants of earlier terms are over by then. */
   readonly inheritedUntilMs: number
   readonly seats: Map<string, Seat>
@@ -100,12 +100,12 @@ export interface Term extends Ledger {
 /** @param nowMs after the authority of all earlier terms has ended */
 export function createCoordinator(
   { term, members, floor, grantMsMax }: Term,
-  grantMs: number,
+  leaseDurationMs: number,
   nowMs: number,
 ): Coordinator {
   const inheritedUntilMs = nowMs + outlast(grantMsMax)
   return {
-    grantMs,
+    leaseDurationMs,
     inheritedUntilMs,
     seats: new Map(members.map((id) => [id, createSeat(inheritedUntilMs, nowMs)])),
     round: { term, step: 0 },
@@ -238,7 +238,7 @@ function answerAsks(view: Coordinator, nowMs: number): Send[] {
 function grant(view: Coordinator, [to, seat]: readonly [string, Seat], nowMs: number): Send[] {
   const { phase, round } = view
   const { nonce } = seat
-  const forMs = nonce === 0 || nowMs < seat.shortUntilMs ? 0 : view.grantMs
+  const forMs = nonce === 0 || nowMs < seat.shortUntilMs ? 0 : view.leaseDurationMs
   if (phase.kind !== 'open' || !isRecorded(view, to)) return []
   if (forMs > 0) seat.untilMs = Math.max(seat.untilMs, nowMs + outlast(forMs))
   seat.nonce = 0
@@ -292,12 +292,12 @@ function enter(view: Coordinator, phase: Coordinator['phase']): void {
 
 /** C1 and C6: adds the gateways that ask, and removes those that are gone. Undefined if nothing changes. */
 function nextLedger(view: Coordinator, nowMs: number): Ledger | undefined {
-  const { phase, seats, ledger, grantMs } = view
+  const { phase, seats, ledger, leaseDurationMs } = view
   // A record that was lost or restored may be from before a switch.
   if (switchesOf(lastKnown(view)) > switchesOf(ledger.floor)) return { ...ledger, floor: lastKnown(view) }
   if (phase.kind === 'taking') return undefined
   for (const [id, { untilMs, heardMs }] of seats)
-    if (nowMs >= Math.max(untilMs, heardMs + grantMs)) seats.delete(id)
+    if (nowMs >= Math.max(untilMs, heardMs + leaseDurationMs)) seats.delete(id)
   if (seats.size === ledger.members.length && ledger.members.every((id) => seats.has(id))) return undefined
   return { members: [...seats.keys()], floor: latest(ledger.floor, phase.served) }
 }

@@ -125,7 +125,7 @@ export function collectGarbage(): void {
 /**
  * Collects the garbage from loading the program, about 10 MB in each thread, which an idle thread would keep for
  * hours. Not if the machine or the control group has ample memory: this and the collections that V8 then adds
- * take a third of the CPU of a start. Near `--memory-max` the memory guard collects.
+ * take a third of the CPU of a start. Near `--max-memory` the memory guard collects.
  */
 export function collectAfterLoading(): void {
   if (!isAmple(createProcessMemory({ maxBytes: undefined }))) collectGarbage()

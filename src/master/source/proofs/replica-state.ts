@@ -129,7 +129,7 @@ export function askingReplicas(
     if (reasons.length === 0 || parts.clock.nowMs() >= waiting.untilMs) return undefined
     throw new Fault(
       'master/no-replica',
-      `block ${number} waits for the state of a replica (--state-wait): ${reasons.join('; ')}`,
+      `block ${number} waits for the state of a replica (--state-timeout): ${reasons.join('; ')}`,
     )
   }
 }

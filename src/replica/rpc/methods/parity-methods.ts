@@ -141,7 +141,7 @@ function tracedNumber(context: AnswerContext, where: BlockPlace): number {
   }
 }
 
-/** `--history` copies a block without the state before it. */
+/** `--block-history` copies a block without the state before it. */
 function isCopied({ hasHoles, headersFrom }: AnswerContext['snapshot'], number: number): boolean {
   return hasHoles && number <= headersFrom
 }

@@ -6,5 +6,5 @@ export function headOptions({
   readonly serve: 'eager' | 'verified'
   readonly prove: string
 }): Readonly<Record<string, string>> {
-  return serve === 'verified' ? { prove, serve } : { serve }
+  return serve === 'verified' ? { 'proof-level': prove, serve } : { serve: 'all' }
 }

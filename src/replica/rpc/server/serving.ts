@@ -57,7 +57,7 @@ export interface ServingOptions extends AnswererOptions {
   readonly streams?: number
   readonly bodyBytesMax: number
   /** Limit of one client's requests at this thread. */
-  readonly clientRequestsMax: number
+  readonly callerRequestsMax: number
   readonly trustedProxies?: readonly string[]
 }
 

@@ -6,7 +6,7 @@ import { answeringLimits } from '#replica/rpc/limits.ts'
 import { type AnswerContext, TimeOver } from '#replica/rpc/view/answer-context.ts'
 
 const CALL_TIME_OVER =
-  'execution timeout: the whole call took longer than this server allows (--call-time-max), whatever its own timeout. Trace fewer blocks or transactions at once'
+  'execution timeout: the whole call took longer than this server allows (--rpc-evm-timeout), whatever its own timeout. Trace fewer blocks or transactions at once'
 
 export interface Deadline {
   /** Asked while code runs. @throws RpcFailure `execution timeout`, and what the context's pace throws */

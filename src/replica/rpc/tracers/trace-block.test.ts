@@ -56,7 +56,7 @@ test('a trace that outlasts the whole call says that its own timeout does not he
   }
   assert.throws(
     () => trace({ timeout: '60s', tracer: 'callTracer' }, endless, () => 0, over),
-    /execution timeout: .*--call-time-max/,
+    /execution timeout: .*--rpc-evm-timeout/,
   )
 })
 

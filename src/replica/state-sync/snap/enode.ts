@@ -13,7 +13,7 @@ export function parseEnode(enode: string): PeerAddress {
     return { id: fromHex(`0x${key}`), host, port: Number(port) }
   throw new Fault(
     'peer/address',
-    `"${enode}" is not the address of an open peer port: expected enode://KEY@HOST:PORT, as in the client's log. A client without one, such as geth --dev, cannot be copied: leave out --copy-state, or give drover dev --state ask`,
+    `"${enode}" is not the address of an open peer port: expected enode://KEY@HOST:PORT, as in the client's log. A client without one, such as geth --dev, cannot be copied: leave out --state-sync, or give drover dev --state on-demand`,
   )
 }
 

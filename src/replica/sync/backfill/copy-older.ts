@@ -58,7 +58,7 @@ export async function copyOlder(
     const startMs = clock.nowMs()
     let given: OlderBlock | undefined
     try {
-      if (!parts.hasRoom()) throw new Fault('history/no-room', 'the disk has less room than --copy-disk-free')
+      if (!parts.hasRoom()) throw new Fault('history/no-room', 'the disk has less room than --min-free-disk')
       const ask = clients[turn % clients.length] as Ask
       given = asksMembers ? await parts.members?.(block.hash) : undefined
       if (given?.isComing) return REST_MS

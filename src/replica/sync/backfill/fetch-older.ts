@@ -97,7 +97,7 @@ function checkBlobPrice(
   if (own !== told)
     throw new Fault(
       'history/other-rules',
-      `its blob gas price is ${told} at the client, but ${own} by the rules of this store: lower --history`,
+      `its blob gas price is ${told} at the client, but ${own} by the rules of this store: lower --block-history`,
     )
 }
 

@@ -4,7 +4,7 @@ import type { OptionTable, OptionValues } from '#lib/options.ts'
 
 export const olderOptions = {
   history: {
-    flag: 'history',
+    flag: 'block-history',
     type: 'text',
     default: '0',
     value: 'BLOCKS|all',
@@ -14,9 +14,9 @@ export const olderOptions = {
 
 export type OlderOptions = OptionValues<typeof olderOptions>
 
-/** The number of blocks in `--history`; Infinity for all. @throws Fault options/invalid */
+/** The number of blocks in `--block-history`; Infinity for all. @throws Fault options/invalid */
 export function olderBlocksIn({ history }: OlderOptions): number {
   if (history === 'all') return Number.POSITIVE_INFINITY
   if (/^\d{1,10}$/.test(history)) return Number(history)
-  throw new Fault('options/invalid', `--history takes a number of blocks or "all", not "${history}"`)
+  throw new Fault('options/invalid', `--block-history takes a number of blocks or "all", not "${history}"`)
 }

@@ -23,11 +23,14 @@ export function createProgress({
   readonly meter: Meter
 }) {
   const gauges = {
-    oldest: meter.gauge('drover_replica_history_oldest_number', 'oldest block in the store, with --history'),
-    left: meter.gauge('drover_replica_history_left_blocks', 'blocks that --history has still to copy'),
+    oldest: meter.gauge(
+      'drover_replica_history_oldest_number',
+      'oldest block in the store, with --block-history',
+    ),
+    left: meter.gauge('drover_replica_history_left_blocks', 'blocks that --block-history has still to copy'),
     seconds: meter.gauge(
       'drover_replica_history_left_seconds',
-      'estimated time until --history has copied all its blocks',
+      'estimated time until --block-history has copied all its blocks',
     ),
   }
   let count = 0

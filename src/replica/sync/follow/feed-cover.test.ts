@@ -40,7 +40,7 @@ test('the log tells once when the feed covers too little, and once when it is en
     return { first, next }
   }
   const watching = watchFeedCover(
-    { feedCoverMinMs: 100_000 },
+    { feedRetentionMinMs: 100_000 },
     { board, clock, conditions, metrics, bounds },
     stop.signal,
   )

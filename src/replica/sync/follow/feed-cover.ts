@@ -36,7 +36,7 @@ export function coverSeconds(samples: readonly CoverSample[], position: number):
 
 /** Keeps checking until the signal is aborted. @param bounds of the feed; undefined while it is away */
 export async function watchFeedCover(
-  options: { readonly feedCoverMinMs: number },
+  options: { readonly feedRetentionMinMs: number },
   parts: {
     readonly board: Board
     readonly clock: Clock
@@ -47,7 +47,7 @@ export async function watchFeedCover(
   signal: AbortSignal,
 ): Promise<void> {
   const { board, clock, conditions, metrics } = parts
-  const minSeconds = options.feedCoverMinMs / 1_000
+  const minSeconds = options.feedRetentionMinMs / 1_000
   let samples: readonly CoverSample[] = []
   const look = async (): Promise<void> => {
     const bounds = await parts.bounds()?.catch(() => undefined) // an outage is reported elsewhere

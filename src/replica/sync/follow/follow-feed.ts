@@ -55,7 +55,7 @@ type FollowWork = FollowParts & { readonly conditions: Conditions<ReplicaConditi
 
 /** Until the signal is aborted. @throws Fault of startingPointOf, wire/*, feed/foreign, replica/too-deep, store/* */
 export async function followFeed(
-  options: ApplierOptions & { readonly staleAfterMs: number; readonly feedCoverMinMs?: number },
+  options: ApplierOptions & { readonly staleAfterMs: number; readonly feedRetentionMinMs?: number },
   given: FollowParts,
   signal: AbortSignal,
 ): Promise<void> {
@@ -80,9 +80,9 @@ export async function followFeed(
     feed: () => current,
   })
   void health.watch(signal)
-  const { feedCoverMinMs } = options
-  if (feedCoverMinMs !== undefined)
-    void watchFeedCover({ feedCoverMinMs }, { ...parts, bounds: () => current?.bounds() }, signal)
+  const { feedRetentionMinMs } = options
+  if (feedRetentionMinMs !== undefined)
+    void watchFeedCover({ feedRetentionMinMs }, { ...parts, bounds: () => current?.bounds() }, signal)
   answerers.onMessage(({ nonce }) => void tellFeedEnd(nonce))
   const tellFeedEnd = async (nonce: number): Promise<void> => {
     const next = await current?.bounds().then(

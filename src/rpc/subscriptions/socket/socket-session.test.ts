@@ -37,7 +37,7 @@ const echo: AnswerBody = (body) => {
   return { jsons: calls.map(({ id, method }) => resultText(String(id), JSON.stringify(method))) }
 }
 
-function rig({ answer = echo, clientRequestsMax = 10_000, extraData = '0x' } = {}) {
+function rig({ answer = echo, callerRequestsMax = 10_000, extraData = '0x' } = {}) {
   const scope = openScope('test')
   const meter = createMeterRegistry()
   const metrics = createEventMetrics(meter)
@@ -50,7 +50,7 @@ function rig({ answer = echo, clientRequestsMax = 10_000, extraData = '0x' } = {
     },
     scope,
   )
-  const gate = createGate({ clientRequestsMax, bodyBytesMax: 1_000 }, { isShort: () => false, refused() {} })
+  const gate = createGate({ callerRequestsMax, bodyBytesMax: 1_000 }, { isShort: () => false, refused() {} })
   const parts = { answer, events, gate, clock, random: createPrng('ids'), log: silent, metrics }
   const shared = sessionParts(parts)
   let ended = 0
@@ -252,7 +252,7 @@ test('a client whose batch is answered late has a limit for the events that wait
 })
 
 test('over a limit an invalid call is answered too', async () => {
-  const { open, scope } = rig({ answer: () => new Promise(() => {}), clientRequestsMax: 1 })
+  const { open, scope } = rig({ answer: () => new Promise(() => {}), callerRequestsMax: 1 })
   const socket = open()
   socket.say(call(1, 'slow'))
   socket.say({ jsonrpc: '2.0', id: 2 })
@@ -264,7 +264,7 @@ test('over a limit an invalid call is answered too', async () => {
 })
 
 test('over a limit each call hears it, with its id', async () => {
-  const { open, scope } = rig({ answer: () => new Promise(() => {}), clientRequestsMax: 1 })
+  const { open, scope } = rig({ answer: () => new Promise(() => {}), callerRequestsMax: 1 })
   const socket = open()
   socket.say(call(1, 'slow'))
   socket.say([call(2, 'a'), call(3, 'b')])

@@ -118,15 +118,15 @@ function shortages(stage: Stage): Scenes {
       },
     }),
     'a replica has too little memory': {
-      ...restart(r2, [...r2.args, '--memory-max', '128MiB']),
+      ...restart(r2, [...r2.args, '--max-memory', '128MiB']),
       ...{ title: /^r2: memory is short$/, effect: /^New requests are refused/ },
     },
     'a maintenance takes longer than was said': {
       async begin() {
         writeFileSync(atWork, '')
         maintenance = DroverProcess.run(
-          ...['maintain', '--master', cluster.operators[0] as string, '--override'],
-          ...['--alarm-after', `${MAINTENANCE_MS}ms`],
+          ...['maintain', '--master', cluster.operators[0] as string, '--force'],
+          ...['--alert-after', `${MAINTENANCE_MS}ms`],
           ...['--', 'sh', '-c', 'while [ -e "$0" ]; do sleep 0.1; done', atWork],
         )
         await logs(cluster.master, 'maintenance begins')

@@ -24,7 +24,7 @@ export async function openStage(): Promise<Stage> {
   const rig = await openRig({
     ...{ blockTimeMs: BLOCK_TIME_MS, masters: 2, replicas: 3 },
     clientFlags: ['--disable-code-size-limit'],
-    hostOptions: ['--segment-max', '64KiB', '--trim-secret', TRIM_SECRET],
+    hostOptions: ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET],
     prepare(dir) {
       if (smallDisksMissing() === undefined) disk = mountSmallDisk(join(dir, 'r1'), DISK_MB)
     },

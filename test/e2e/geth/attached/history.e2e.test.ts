@@ -1,4 +1,4 @@
-/** A replica with `--history` copies the blocks from before its feed, through lies and a kill, and then needs no client for them. */
+/** A replica with `--block-history` copies the blocks from before its feed, through lies and a kill, and then needs no client for them. */
 import assert from 'node:assert/strict'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -41,7 +41,7 @@ test(
     const place = (id: string) => [
       '--id',
       id,
-      '--data',
+      '--datadir',
       join(dir, id),
       '--link',
       socket(id),
@@ -50,16 +50,23 @@ test(
     ]
     const port = String(await freePort())
     const url = `http://127.0.0.1:${port}`
-    const feed = new DroverProcess('feed', 'serve', '--data', join(dir, 'feed'), '--listen', socket('feed'))
+    const feed = new DroverProcess(
+      'feed',
+      'serve',
+      '--datadir',
+      join(dir, 'feed'),
+      '--listen',
+      socket('feed'),
+    )
     const master = new DroverProcess('master', ...place('m1'), '--port', '0', '--client', proxy.url)
     const copying = [
       '--masters',
       socket('m1'),
-      '--history',
+      '--block-history',
       'all',
-      '--copy-load',
+      '--sync-duty-cycle',
       '80',
-      '--copy-disk-free',
+      '--min-free-disk',
       '1MiB',
     ]
     const replica = new DroverProcess(
@@ -68,7 +75,7 @@ test(
       ...copying,
       '--port',
       port,
-      '--answer-threads',
+      '--rpc-threads',
       '1',
     )
     t.after(async () => {

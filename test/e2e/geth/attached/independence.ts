@@ -64,12 +64,12 @@ export async function playIndependence(
   const gateway = await pool.gateway(['r1', 'r2'])
   const r1 = await pool.replica(
     'r1',
-    '--copy-state',
-    '--copy-load',
+    '--state-sync',
+    '--sync-duty-cycle',
     '30',
-    '--history',
+    '--block-history',
     'all',
-    '--join-point-every',
+    '--join-point-interval',
     '1s',
   )
   const stage: Stage = { rig, pool, gateway, replicas: [r1], fromFirst: fromFirst(pool.linkOf), trimmedTo: 0 }
@@ -124,16 +124,23 @@ async function outwaitState(rig: LivingRig, { metric, process }: PoolMember): Pr
 
 async function joinTrimmed(stage: Stage): Promise<string> {
   const { rig, pool, gateway, replicas } = stage
-  const trim = ['feed', 'trim', '--feed', pool.feed, '--trim-secret', TRIM_SECRET, '--retain-without-base']
+  const trim = ['feed', 'trim', '--feed', pool.feed, '--trim-secret', TRIM_SECRET, '--accept-history-loss']
   const dropped = await waitFor('the feed to drop its beginning', WAIT_MS, async () => {
     await sleep(1_000)
     stage.trimmedTo = (await fetchStatus(gateway.url)).replicas[0]?.joinFrom ?? 0
     if (stage.trimmedTo === 0) return undefined
-    const before = ['--before', `${stage.trimmedTo}`, '--replicas-too', '--masters-too']
+    const before = ['--before', `${stage.trimmedTo}`, '--ignore-replicas', '--ignore-masters']
     const { output } = await DroverProcess.run(...trim, ...before)
     return /^[1-9].*/.exec(output)?.[0]
   })
-  const r2 = await pool.replica('r2', ...stage.fromFirst, '--history', 'all', '--copy-load', '100')
+  const r2 = await pool.replica(
+    'r2',
+    ...stage.fromFirst,
+    '--block-history',
+    'all',
+    '--sync-duty-cycle',
+    '100',
+  )
   replicas.push(r2)
   await rig.network.reorg(8)
   await untilWhole(r2)
@@ -200,7 +207,7 @@ async function checkRoots({ rig, replicas }: Stage): Promise<string> {
   let line = ''
   for (const { process, dataPath } of replicas) {
     assert.equal(await process.kill('SIGTERM'), 0)
-    line = (await DroverProcess.run('check', '--data', dataPath)).output.trim()
+    line = (await DroverProcess.run('check', '--datadir', dataPath)).output.trim()
     assert.match(line, new RegExp(`have the state root of the header, ${stateRoot}`))
   }
   return line

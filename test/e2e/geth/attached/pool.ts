@@ -53,7 +53,7 @@ export async function startPool(
   }
   const member = async (role: string, id: string, options: readonly string[]): Promise<PoolMember> => {
     const [port, link, dataPath] = [await freePort(), linkOf(id), join(dir, id)]
-    const place = role === 'gateway' ? [] : ['--id', id, '--data', dataPath, '--link', link]
+    const place = role === 'gateway' ? [] : ['--id', id, '--datadir', dataPath, '--link', link]
     const url = `http://127.0.0.1:${port}`
     const metric = async (name: string): Promise<number> =>
       Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(await (await fetch(`${url}/metrics`)).text())?.[1])
@@ -70,9 +70,9 @@ export async function startPool(
     rmSync(dir, { recursive: true, force: true })
   }
   try {
-    const trimmed = ['--segment-max', '64KiB', '--trim-secret', TRIM_SECRET]
-    const overlay = findsBy === 'overlay' ? ['--overlay', linkOf('overlay')] : []
-    await start('feed', 'serve', '--data', join(dir, 'feed'), '--listen', feed, ...trimmed, ...overlay)
+    const trimmed = ['--segment-size', '64KiB', '--trim-secret', TRIM_SECRET]
+    const overlay = findsBy === 'overlay' ? ['--gossip-listen', linkOf('overlay')] : []
+    await start('feed', 'serve', '--datadir', join(dir, 'feed'), '--listen', feed, ...trimmed, ...overlay)
     const master = await member('master', 'm1', [
       '--client',
       `ipc:${socket}`,
@@ -83,9 +83,9 @@ export async function startPool(
     ])
     const common = [
       ...finding('--feed', feed, '--masters', master.link),
-      '--answer-threads',
+      '--rpc-threads',
       '1',
-      '--copy-disk-free',
+      '--min-free-disk',
       '0',
     ]
     return {

@@ -1,4 +1,4 @@
-/** With `--agree 2`, real processes serve a block only when masters on two clients have derived the same changes. */
+/** With `--master-quorum 2`, real processes serve a block only when masters on two clients have derived the same changes. */
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { startCluster } from '#test/support/cluster.ts'
@@ -18,7 +18,7 @@ test('the lie of one of two clients is never served', needs('geth'), async (t) =
   t.after(() => proxy.stop())
   const cluster = await startCluster({
     ...{ client: [proxy.url, geth], genesisFile: net.genesisFile, masters: 2, replicas: 1 },
-    masterOptions: () => ['--agree', '2', '--beat-interval', '200ms'],
+    masterOptions: () => ['--master-quorum', '2', '--heartbeat-interval', '200ms'],
   })
   t.after(() => cluster.stop())
   const [replica] = cluster.replicas

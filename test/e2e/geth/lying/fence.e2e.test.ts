@@ -29,8 +29,8 @@ test(
     t.after(() => proxy.stop())
     const cluster = await startCluster({
       ...{ client: [proxy.url, geth], genesisFile: net.genesisFile, masters: 2 },
-      ...{ replicaOptions: ['--answer-threads', '1'], lastReplica: ['--trie'] },
-      masterOptions: () => ['--beat-interval', '200ms'],
+      ...{ replicaOptions: ['--rpc-threads', '1'], lastReplica: ['--trie'] },
+      masterOptions: () => ['--heartbeat-interval', '200ms'],
     })
     t.after(() => cluster.stop())
     const [liar, honest] = cluster.masters

@@ -162,7 +162,7 @@ async function runMaster(
           genesis: parseGenesis(readFileSync(net.genesisFile, 'utf8')),
         }
   const master = joinHalves(
-    { id: url, clientId: url, cluster: 'lied-to', beatMs: 500, agree, liesFrom: undefined },
+    { id: url, clientId: url, cluster: 'lied-to', heartbeatMs: 500, agree, liesFrom: undefined },
     {
       ...{ ...state, client, clock, random, log, compress: stored },
       metrics: createMasterMetrics(createMeterRegistry()),
