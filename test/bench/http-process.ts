@@ -1,7 +1,8 @@
 /** Entry file of a server that gives every request the same answer. It measures the cost of HTTP alone. */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { createHttpServer } from '#io/node/http/server.ts'
+import { createOwnHttpServer } from '#io/node/http/own-server.ts'
+import { createNodeHttpServer } from '#io/node/http/testing/node-server.ts'
 import type { HttpServer } from '#io/net/http.ts'
 
 export const CONSTANT_SERVERS = ['node:http', 'port over node:http', 'own'] as const
@@ -43,8 +44,8 @@ async function listenPort(server: HttpServer): Promise<number> {
 
 const listen: Record<ConstantServer, () => Promise<number>> = {
   'node:http': listenBare,
-  'port over node:http': () => listenPort(createHttpServer('node')),
-  own: () => listenPort(createHttpServer('own')),
+  'port over node:http': () => listenPort(createNodeHttpServer()),
+  own: () => listenPort(createOwnHttpServer()),
 }
 
 if (import.meta.main) {

@@ -1,6 +1,5 @@
 /** `drover control serve`: a process that is only a member of the control store. */
 import { defineCommand } from '#cli/shared/command.ts'
-import { httpOptions } from '#cli/shared/http.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import { joinerFor } from '#cli/gossip/join.ts'
@@ -17,7 +16,7 @@ import { memberOptions } from '#control/server/options.ts'
 import { overlayLimits } from '#gossip/limits.ts'
 import { overlayOptions } from '#gossip/options.ts'
 
-export const homeOptions = { ...secretOptions, ...tlsOptions, ...httpOptions, ...logOptions }
+export const homeOptions = { ...secretOptions, ...tlsOptions, ...logOptions }
 
 export const controlServeCommand = defineCommand({
   name: 'control serve',

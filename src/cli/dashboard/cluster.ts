@@ -2,7 +2,6 @@
 import { feedChainId } from '#cli/feed/address.ts'
 import { socketsByAddress } from '#cli/shared/client-address.ts'
 import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
-import { httpOptions } from '#cli/shared/http.ts'
 import type { Home } from '#cli/shared/runtime.ts'
 import { logOptions } from '#cli/shared/logging.ts'
 import { Fault } from '#lib/fault.ts'
@@ -21,7 +20,6 @@ const CLIENT_TIMEOUT_MS = 2_000
 export const clusterAccess = {
   chainId: feedChainId,
   ...feedOptions,
-  ...httpOptions,
   ...logOptions,
 } as const satisfies OptionTable
 

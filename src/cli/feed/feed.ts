@@ -2,7 +2,6 @@
 import { describeBlock } from '#chain/block/block-ref.ts'
 import { installCommittedCore } from '#cli/shared/core.ts'
 import { chainIn, feedOpener, feedOptions } from '#cli/shared/feed.ts'
-import { httpOptions } from '#cli/shared/http.ts'
 import { createHome } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
@@ -46,7 +45,6 @@ Masters append to the feed and replicas read it through this process. To listen 
     ...secretOptions,
     ...trimSecretOptions,
     ...tlsOptions,
-    ...httpOptions,
     ...logOptions,
   },
   limits: { ...httpLimits, ...doorLimits, ...netLimits, ...feedHostLimits, ...overlayLimits },

@@ -1,5 +1,4 @@
 /** `drover gateway`: one endpoint in front of all replicas. */
-import { httpOptions } from '#cli/shared/http.ts'
 import { createHome } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
@@ -53,7 +52,7 @@ Gateways with one control store show one head (docs/gateways.md).
   drover gateway --join 127.0.0.1:8600 --control 127.0.0.1:8670`,
   options: {
     ...{ ...gatewayOptions, ...routeOptions, ...edgeOptions },
-    ...{ ...traceOptions, ...secretOptions, ...tlsOptions, ...httpOptions, ...logOptions },
+    ...{ ...traceOptions, ...secretOptions, ...tlsOptions, ...logOptions },
     ...overlayOptions,
     ...frontOptions,
   },

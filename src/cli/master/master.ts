@@ -4,7 +4,6 @@ import { MessageChannel } from 'node:worker_threads'
 import { clientIdIn, hostOf, socketsByAddress } from '#cli/shared/client-address.ts'
 import { readGenesis } from '#cli/shared/genesis-path.ts'
 import { clusterIn, type FeedOpener, feedOpener, feedOptions, generationIn } from '#cli/shared/feed.ts'
-import { httpOptions } from '#cli/shared/http.ts'
 import { createHome } from '#cli/shared/runtime.ts'
 import { runService } from '#cli/shared/service.ts'
 import { logOptions } from '#cli/shared/logging.ts'
@@ -67,7 +66,6 @@ With --genesis the feed begins at the chain's first block.
     ...masterSnapshotOptions,
     ...overlayOptions,
     ...feedOptions,
-    ...httpOptions,
     ...logOptions,
   },
   limits: {

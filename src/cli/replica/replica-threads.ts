@@ -31,7 +31,6 @@ import { emptyTraceSpools } from './trace-spools.ts'
 import { countRestarts, openThreadSlot, type ThreadSlot } from './thread-slot.ts'
 import { holdThread, openThread, type Thread, type ThreadPlan } from '#cli/shared/worker.ts'
 import type { TraceSettings } from '#cli/shared/traces.ts'
-import type { HttpSettings } from '#cli/shared/http.ts'
 import type { Home } from '#cli/shared/runtime.ts'
 import { usesSnapshots } from '#cli/snapshot/support/places.ts'
 
@@ -43,7 +42,7 @@ const COMPUTER_YOUNG_MB = 3
 const COPIER_YOUNG_MB = 48
 
 export interface ReplicaThreadsOptions {
-  readonly replica: ApplierThreadData['options'] & HttpSettings & TraceSettings
+  readonly replica: ApplierThreadData['options'] & TraceSettings
   readonly clientVersion: string
   readonly port: Pick<PortClaim, 'port' | 'canShare'>
   readonly memory: SharedArrayBuffer

@@ -1,7 +1,6 @@
 /** `drover replica`: one process with an applier thread and answer threads. */
 import { configIn } from '#cli/shared/genesis-path.ts'
 import { chainIn, feedOpener, feedOptions, type FeedSettings } from '#cli/shared/feed.ts'
-import { httpOptions } from '#cli/shared/http.ts'
 import { createHome } from '#cli/shared/runtime.ts'
 import { ownRelease } from '#cli/shared/release.ts'
 import { runService } from '#cli/shared/service.ts'
@@ -64,7 +63,6 @@ In an overlay it needs one address of any member, and gateways find it.
     ...olderOptions,
     ...traceOptions,
     ...feedOptions,
-    ...httpOptions,
     ...logOptions,
   },
   limits: {

@@ -4,7 +4,7 @@
 import { type MessagePort, workerData } from 'node:worker_threads'
 import { installCommittedCore, loadAddon } from '#cli/shared/core.ts'
 import { configIn } from '#cli/shared/genesis-path.ts'
-import { httpServerFor, type HttpSettings } from '#cli/shared/http.ts'
+import { httpServerFor } from '#cli/shared/http.ts'
 import { loggerFor, type LogSettings } from '#cli/shared/logging.ts'
 import { secretIn, type SecretSettings } from '#cli/shared/secret.ts'
 import { traceSpools } from '#cli/replica/trace-spools.ts'
@@ -37,7 +37,6 @@ import { storeOpener } from '#cli/replica/reader-store.ts'
 export interface AnswererThreadData {
   readonly options: ReplicaOptions &
     RepositoryOptions &
-    HttpSettings &
     LogSettings &
     SecretSettings &
     TlsSettings &
@@ -167,7 +166,7 @@ type Close = HttpListener['close']
 async function listen(serving: Serving, scope: Scope): Promise<Close> {
   const { host, port, bodyBytesMax } = options
   const shared = data.sharesPort ? { shared: 'reusePort' as const } : {}
-  const listener = await httpServerFor(options).listen(
+  const listener = await httpServerFor().listen(
     { host, port, bodyBytesMax, gate: serving.gate, onBroken: serving.onBroken, ...shared },
     withSockets(
       serving.handle,

@@ -1,5 +1,5 @@
 /** What the commands for snapshots that keep running show at `--metrics-port`. */
-import { httpOptions, httpServerFor } from '#cli/shared/http.ts'
+import { httpServerFor } from '#cli/shared/http.ts'
 import { urlOf } from '#lib/shown-url.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
@@ -15,7 +15,7 @@ export async function serveMetrics(
   { meter, log, scope }: { readonly meter: MeterRegistry; readonly log: Logger; readonly scope: Scope },
 ): Promise<void> {
   if (port === undefined) return
-  const pages = await httpServerFor({ http: httpOptions.http.default }).listen(
+  const pages = await httpServerFor().listen(
     { host, port, bodyBytesMax: 0 },
     createMetricsPages(() => meter.render()),
   )

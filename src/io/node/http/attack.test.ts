@@ -8,7 +8,7 @@ import type { Socket } from 'node:net'
 import { after, before, suite, test } from 'node:test'
 import type { HttpHandler, HttpListener } from '#io/net/http.ts'
 import { converse } from '#io/testing/raw-http.ts'
-import { createNodeHttpServer } from './node-server.ts'
+import { createNodeHttpServer } from './testing/node-server.ts'
 import { createOwnHttpServer } from './own-server.ts'
 
 const POST = 'POST / HTTP/1.1\r\nHost: x\r\n'

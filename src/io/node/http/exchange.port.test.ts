@@ -1,10 +1,12 @@
 import { httpExchangeContract } from '#io/net/http-exchange.contract.ts'
+import type { HttpServer } from '#io/net/http.ts'
 import { openExchange } from '#io/testing/http-exchange.ts'
 import { runFor } from '#io/testing/running-time.ts'
-import { createHttpServer, type HttpServerKind } from './server.ts'
+import { createOwnHttpServer } from './own-server.ts'
+import { createNodeHttpServer } from './testing/node-server.ts'
 
-const rig = (kind: HttpServerKind) => () => ({
-  server: createHttpServer(kind),
+const rig = (createServer: () => HttpServer) => () => ({
+  server: createServer(),
   port: 0,
   open: ({ port }: { readonly port: number }, request: Parameters<typeof openExchange>[1]) =>
     openExchange(port, request),
@@ -12,5 +14,5 @@ const rig = (kind: HttpServerKind) => () => ({
   close() {},
 })
 
-httpExchangeContract('own', rig('own'))
-httpExchangeContract('node:http', rig('node'), 'no upgrades')
+httpExchangeContract('own', rig(createOwnHttpServer))
+httpExchangeContract('node:http', rig(createNodeHttpServer), 'no upgrades')

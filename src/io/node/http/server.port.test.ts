@@ -2,7 +2,8 @@ import { afterEach } from 'node:test'
 import { httpServerContract } from '#io/net/http.contract.ts'
 import type { HttpListener, HttpServer } from '#io/net/http.ts'
 import { httpLifetimeContract } from '#io/net/http-lifetime.contract.ts'
-import { createHttpServer } from './server.ts'
+import { createOwnHttpServer } from './own-server.ts'
+import { createNodeHttpServer } from './testing/node-server.ts'
 
 const opened: HttpListener[] = []
 
@@ -10,8 +11,8 @@ const opened: HttpListener[] = []
 afterEach(() => Promise.all(opened.splice(0).map((listener) => listener.close({ graceMs: 0 }))))
 
 for (const contract of [httpServerContract, httpLifetimeContract]) {
-  contract('own', () => tracked(createHttpServer('own')))
-  contract('node:http', () => tracked(createHttpServer('node')))
+  contract('own', () => tracked(createOwnHttpServer()))
+  contract('node:http', () => tracked(createNodeHttpServer()))
 }
 
 function tracked(server: HttpServer): HttpServer {

@@ -2,7 +2,6 @@
 import type { Socket } from 'node:net'
 import { Fault } from '#lib/fault.ts'
 import { type Connection, losing, MESSAGE_BYTES_MAX, tooLong } from '#io/net/transport.ts'
-import { readDirectly } from '#io/node/net/direct/direct-read.ts'
 import { netLimits } from './limits.ts'
 import { MessageOutbox } from './message-outbox.ts'
 import { MessageStream } from './message-stream.ts'
@@ -15,8 +14,7 @@ const TLS_RECORDS: readonly number[] = [0x0315, 0x0316]
 export function accepted(socket: Socket): Connection {
   const peer = peerOf(socket)
   const stream = new MessageStream()
-  const take = (bytes: Buffer): void => void refuse(stream.take(bytes), { stream, socket, peer })
-  if (!readDirectly(socket, (length, lent) => take(lent.subarray(0, length)))) socket.on('data', take)
+  socket.on('data', (bytes: Buffer) => void refuse(stream.take(bytes), { stream, socket, peer }))
   return createConnection(socket, peer, stream)
 }
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { createHttpServer } from '#io/node/http/server.ts'
+import { createOwnHttpServer } from '#io/node/http/own-server.ts'
 import type { HttpListener } from '#io/net/http.ts'
 import type { UpgradedSocket } from '#io/net/upgraded-socket.ts'
 import { fromUtf8 } from '#lib/bytes.ts'
@@ -20,13 +20,15 @@ const client = createWebSocketClient()
 let listener: HttpListener
 
 before(async () => {
-  listener = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1_000 }, (request) =>
-    server.accept(request, (connection) => {
-      connection.onMessage((message) => {
-        if (fromUtf8(message) === 'leave') connection.close(1013, 'come back later')
-        else connection.send(['echo ', message])
-      })
-    }),
+  listener = await createOwnHttpServer().listen(
+    { host: '127.0.0.1', port: 0, bodyBytesMax: 1_000 },
+    (request) =>
+      server.accept(request, (connection) => {
+        connection.onMessage((message) => {
+          if (fromUtf8(message) === 'leave') connection.close(1013, 'come back later')
+          else connection.send(['echo ', message])
+        })
+      }),
   )
 })
 after(() => listener.close({ graceMs: 0 }))
@@ -69,7 +71,7 @@ test('a message over the limit costs its connection and no other', async () => {
 
 test('of the connections whose messages never end, the one that holds most is cut', async () => {
   const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 150_000 })
-  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+  const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     small.accept(request, (connection) => connection.onMessage(() => connection.send(['whole']))),
   )
   const [greedy, other] = [
@@ -94,7 +96,7 @@ test('of the connections whose messages never end, the one that holds most is cu
 
 test('a message that comes in many small pieces counts with the memory of each piece', async (t) => {
   const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 2_000 })
-  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+  const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     small.accept(request, () => {}),
   )
   t.after(() => own.close({ graceMs: 0 }))
@@ -111,7 +113,7 @@ test('a message that comes in many small pieces counts with the memory of each p
 
 test('pings between the parts of a message do not lower its count', async (t) => {
   const small = createWebSocketServer({ messageBytesMax: 200_000, unfinishedBytesMax: 4_000 })
-  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+  const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     small.accept(request, (connection) => connection.onMessage(() => connection.send(['whole']))),
   )
   t.after(() => own.close({ graceMs: 0 }))
@@ -154,7 +156,7 @@ test('a request that is none for a WebSocket hears what is spoken', async () => 
 })
 
 test('when the listener drains, a client is told that the server goes away', async () => {
-  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+  const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     server.accept(request, (connection) => connection.onMessage(() => {})),
   )
   const connection = await client.connect(`ws://127.0.0.1:${own.port}`, limits)
@@ -166,7 +168,7 @@ test('when the listener drains, a client is told that the server goes away', asy
 })
 
 test('an owner that is told of the drain closes the connection when it is ready', async () => {
-  const own = await createHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
+  const own = await createOwnHttpServer().listen({ host: '127.0.0.1', port: 0, bodyBytesMax: 1 }, (request) =>
     server.accept(request, (connection) => {
       connection.onMessage(() => {})
       connection.onDraining(() => {

@@ -10,12 +10,11 @@
 import type { Socket } from 'node:net'
 import type { ByteStream } from '#lib/byte-stream.ts'
 import type { Parts } from '#lib/bytes.ts'
-import { alone, copied, viewOf } from '#io/node/http/message/kept-bytes.ts'
+import { viewOf } from '#io/node/http/message/kept-bytes.ts'
 import type { Request } from '#io/node/http/message/request.ts'
 import type { RequestHead } from '#io/node/http/message/request-head.ts'
 import { Refusal, RequestReader } from '#io/node/http/message/request-reader.ts'
 import type { TurnTaker } from '#io/node/http/message/turns.ts'
-import { readDirectly } from '#io/node/net/direct/direct-read.ts'
 import { type HttpResponse, type HttpUpgrade, isStream, type WholeBody } from '#io/net/http.ts'
 import type { StreamPump } from '#io/net/stream-pump.ts'
 import { Upgraded } from '#io/net/upgraded.ts'
@@ -77,7 +76,6 @@ export class HttpConnection implements TurnTaker {
       deadline: this.#deadline,
     })
     this.openedMs = this.#heardMs = host.nowMs
-    readDirectly(socket, (length, lent) => this.#onData(this.#taken(lent, length)))
     socket.on('data', (bytes: Buffer) => this.#onData(bytes))
     socket.on('drain', () => this.#onDrain())
     socket.on('end', () => this.#onEnd())
@@ -145,12 +143,6 @@ export class HttpConnection implements TurnTaker {
 
   cut(): void {
     this.#socket.destroy()
-  }
-
-  /** The owner of an upgraded connection may keep many reads, so each gets a buffer of its own. */
-  #taken(lent: Buffer, length: number): Buffer {
-    if (this.#phase === 'ended') return lent.subarray(0, length)
-    return this.#phase === 'upgraded' ? alone(lent.subarray(0, length)) : copied(lent, length)
   }
 
   #onData(bytes: Buffer): void {

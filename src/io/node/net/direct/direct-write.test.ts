@@ -3,7 +3,6 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { buffer } from 'node:stream/consumers'
 import test, { type TestContext } from 'node:test'
-import { readDirectly } from './direct-read.ts'
 import { DirectWriter } from './direct-write.ts'
 
 async function rig(t: TestContext) {
@@ -48,13 +47,4 @@ test('pieces that the system takes in part are continued at the right byte', asy
   assert.ok(rest.length > 0 && rest.length < pieces.length)
   near.end(Buffer.concat(rest))
   assert.ok((await buffer(far)).equals(Buffer.concat(pieces)))
-})
-
-test('this Node lets an accepted socket be read directly, up to its end', async (t) => {
-  const { near, far } = await (await rig(t))()
-  let heard = ''
-  assert.ok(readDirectly(far, (length, lent) => void (heard += lent.toString('latin1', 0, length))))
-  near.end('abc')
-  await once(far.resume(), 'end')
-  assert.equal(heard, 'abc')
 })

@@ -1,6 +1,6 @@
 /**
- * The HttpServer port over plain node:http: our own server is tested against it, and an operator may choose it. It does not count
- * connections by client, and it upgrades none: the answer to such a request is 501.
+ * Reference implementation of HttpServer on node:http, for the contract tests, the attack suite and the benchmark.
+ * It has no per-caller connection limits and responds to upgrade requests with 501.
  */
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { createServer as createTlsServer } from 'node:https'
@@ -20,9 +20,9 @@ import {
   wholeBody,
   plain,
 } from '#io/net/http.ts'
-import { type HttpLimits, limitValues } from './limits.ts'
-import { listenAt } from './listening.ts'
-import { originForm } from './message/request-head.ts'
+import { type HttpLimits, limitValues } from '#io/node/http/limits.ts'
+import { listenAt } from '#io/node/http/listening.ts'
+import { originForm } from '#io/node/http/message/request-head.ts'
 
 /** How often Node checks for request timeouts. Its default of 30 s would stretch a 10 s timeout to 40 s. */
 const CHECK_MS = 500
@@ -129,7 +129,7 @@ async function answer(
     )
     if (!(body instanceof Uint8Array)) return send(response, body)
     const answer = await handler(Object.assign(head, { body, signal: controller.signal }))
-    if ('upgrade' in answer) send(response, plain(501, 'no upgrades here: start the process with --http own'))
+    if ('upgrade' in answer) send(response, plain(501, 'the reference server does not support upgrades'))
     else if (isStream(answer.body))
       await sendStream(response, answer, answer.body).catch((cause: unknown) => {
         onBroken(cause)
