@@ -10,13 +10,10 @@ import { valueName } from '#cli/shared/options/help.ts'
 import { environmentName, resolveOptions } from '#cli/shared/options/parse.ts'
 import { quantity } from '#cli/shared/options/shown.ts'
 import { CONDITIONS } from '#telemetry/condition-table.ts'
-import { GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
-import { MASTER_CONDITIONS } from '#master/metrics.ts'
-import { REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
 import { type Method, METHODS } from '#rpc/method-table.ts'
 import { type Signature, signatureOf, TYPES } from '#rpc/signature.ts'
 import { alerts, SEVERITIES } from './monitoring/alerts.ts'
-import { declaredMetrics, type Metric } from './monitoring/metrics.ts'
+import { declaredMetrics, type Metric, rolesWith } from './monitoring/metrics.ts'
 
 const sources = (): string[] =>
   globSync('src/**/*.ts')
@@ -79,41 +76,38 @@ export function renderMetrics(): string {
     ({ name, kind, labels, help }) => `| \`${name}\` | ${kind} | ${labelsText(labels)} | ${help} |`,
   )
   const conditions = Object.entries(CONDITIONS).map(([code, { says, remedy, ready }]) => {
-    const members = [
-      ...((REPLICA_CONDITIONS as readonly string[]).includes(code) ? ['replica'] : []),
-      ...((MASTER_CONDITIONS as readonly string[]).includes(code) ? ['master'] : []),
-      ...((GATEWAY_CONDITIONS as readonly string[]).includes(code) ? ['gateway'] : []),
-    ]
-    return `| \`${code}\` | ${members.join(', ')} | ${says} | ${ready === 'away' ? '503' : '200'} | ${remedy} |`
+    const roles = rolesWith(code).join(', ') || 'any'
+    return `| \`${code}\` | ${roles} | ${says} | ${ready === 'away' ? '503' : '200'} | ${remedy} |`
   })
   return `# Metrics
 
-Made from their declarations by \`node tools/docs.ts\`. Each process serves its own as Prometheus text at
-\`/metrics\`. A counter starts at 0 for each listed label, so \`increase(…)\` sees the first event.
+Generated from the metric declarations by \`node tools/docs.ts\`. Each process serves its metrics at \`/metrics\`,
+in the Prometheus text format. Counters start at 0 for every label value, so \`increase()\` includes the first
+event. A gauge appears when it is first set.
 
-| name | kind | labels | what |
+| name | type | labels | description |
 |---|---|---|---|
 ${rows.join('\n')}
 
 ## Conditions
 
-A member that does less than it should is in a condition. It has the same name everywhere:
+A degraded process reports a health condition, which has the same code everywhere:
 
-* the gauge \`drover_replica_condition\`, \`drover_master_condition\` or \`drover_gateway_condition\` is 1 for its code;
-* the log has a line when it begins and another when it is over;
-* \`/ready\` is 503 with the reason, if other members should be asked instead;
+* the gauge \`drover_replica_condition\`, \`drover_master_condition\` or \`drover_gateway_condition\` is 1 for that code;
+* the process logs one line when the condition starts and another when it clears;
+* \`/ready\` returns 503 with the reason, if traffic should go to other processes;
 * \`drover status\` shows it.
 
-| code | member | what | \`/ready\` | what to do |
+| code | role | meaning | \`/ready\` | remedy |
 |---|---|---|---|---|
 ${conditions.join('\n')}
 
 ## Alerts
 
-\`deploy/prometheus/drover.rules.yml\` has them for Prometheus. In place of r1 and N they name the member and
-the number.
+\`deploy/prometheus/drover.rules.yml\` defines these Prometheus alerts. In a real alert, r1 and N are replaced by
+the instance and the current value.
 
-| alert | severity | says | more |
+| alert | severity | summary | description |
 |---|---|---|---|
 ${alertRows().join('\n')}
 `
@@ -163,7 +157,7 @@ function answeredBy({ where, forwarded }: Method): string {
 }
 
 function alertRows(): readonly string[] {
-  const example = { who: 'r1', head: 'block N', ahead: 'N blocks', answering: 'Replicas that answer: N.' }
+  const example = { who: 'r1', head: 'block N', ahead: 'N blocks', answering: 'Routable replicas: N.' }
   return alerts(example).map(
     ({ name, level, title, text }) => `| \`${name}\` | ${SEVERITIES[level]} | ${title} | ${text} |`,
   )

@@ -33,7 +33,7 @@ import type { Solution, Solver } from './solver.ts'
 import { nameOf } from '#link/traced.ts'
 import type { GatewayStatus } from '#gateway/status/status.ts'
 
-const ANSWERED = { outcome: 'answered' } as const
+const SERVED = { outcome: 'served' } as const
 const UNAVAILABLE = { outcome: 'unavailable' } as const
 const OVERLOADED = { outcome: 'overloaded' } as const
 
@@ -98,10 +98,9 @@ export function createEdge(
       } finally {
         parts.admission.leave(limits)
       }
-    metrics.requestSeconds.observe((clock.nowMs() - startMs) / 1_000)
+    metrics.requestDuration.observe((clock.nowMs() - startMs) / 1_000)
     if (solution === undefined) metrics.requests.add(1, OVERLOADED)
-    else if (typeof solution !== 'string')
-      metrics.requests.add(1, solution.retryLater ? UNAVAILABLE : ANSWERED)
+    else if (typeof solution !== 'string') metrics.requests.add(1, solution.retryLater ? UNAVAILABLE : SERVED)
     if (solution === undefined || (typeof solution !== 'string' && solution.retryLater))
       parts.failures.count()
     return finish(solution, asker)

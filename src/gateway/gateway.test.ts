@@ -373,8 +373,8 @@ for (const masters of [1, 2])
         assert.equal((await call('eth_getBalance')).result, 99 + position)
       }
       const metrics = meter.render()
-      assert.match(metrics, /^drover_gateway_distrusts_total 0$/m)
-      assert.doesNotMatch(metrics, /^drover_gateway_head_held \d/m, 'the head was never held')
+      assert.match(metrics, /^drover_gateway_head_mismatches_total 0$/m)
+      assert.doesNotMatch(metrics, /^drover_gateway_head_stalled \d/m, 'the head was never held')
       await scope.close()
     })
 

@@ -261,7 +261,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
   const gate = createGate(options, {
     isShort,
     refused(reason) {
-      metrics.refused.add(1, { reason })
+      metrics.requestsRejected.add(1, { reason })
       if (isShort()) cache.clear()
       failures.count()
     },
@@ -309,7 +309,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     },
     gate,
     onBroken(cause) {
-      metrics.answersBroken.add(1)
+      metrics.responsesAborted.add(1)
       log.warn('an answer broke off', { error: messageOf(cause), code: faultCode(cause) })
     },
   }

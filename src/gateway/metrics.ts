@@ -1,15 +1,23 @@
-/** What a gateway counts. */
+/** Metrics and health conditions of a gateway. */
 import type { ConditionCode } from '#telemetry/condition-table.ts'
 import type { Conditions } from '#telemetry/conditions.ts'
 import type { Meter } from '#io/meter.ts'
 import { METHODS } from '#rpc/method-table.ts'
 
-/** Methods that a gateway answers itself, each with its labels: the same object each time is counted without building a text. */
-export const OWN_CALLS = Object.fromEntries(
+/** Labels of the methods that a gateway serves itself. Reusing the objects keeps the series lookup cheap. */
+export const LOCAL_CALL_LABELS = Object.fromEntries(
   Object.entries(METHODS).flatMap(([method, { where }]) =>
     where === 'gateway' ? [[method, { method }]] : [],
   ),
 )
+
+/** Labels of `drover_gateway_attempts_failed_total`, by the outcome of the attempt. */
+export const FAILED_ATTEMPT_LABELS = {
+  notHeld: { reason: 'head_unavailable' },
+  refused: { reason: 'rejected' },
+  lost: { reason: 'connection_lost' },
+  silent: { reason: 'unresponsive' },
+} as const
 
 /** The conditions that a gateway can be in. */
 export const GATEWAY_CONDITIONS = [
@@ -26,118 +34,135 @@ const SECONDS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5
 
 export function createGatewayMetrics(meter: Meter) {
   return {
-    requests: meter.counter('drover_gateway_requests_total', 'HTTP requests with JSON-RPC, by outcome.', {
-      outcome: ['answered', 'unavailable', 'overloaded'],
-    }),
-    refused: meter.counter(
-      'drover_gateway_requests_refused_total',
-      'HTTP requests refused before their body was read, by reason.',
-      { reason: ['memory', 'client', 'bodies'] },
+    requests: meter.counter(
+      'drover_gateway_requests_total',
+      'JSON-RPC requests, by outcome. A batch counts as one request.',
+      {
+        outcome: ['served', 'unavailable', 'overloaded'],
+      },
     ),
-    denied: meter.counter(
+    requestsRejected: meter.counter(
+      'drover_gateway_requests_rejected_total',
+      'Rejected requests: those that exceeded a resource limit before they were processed, by reason.',
+      { reason: ['memory', 'caller_limit', 'body_limit'] },
+    ),
+    requestsDenied: meter.counter(
       'drover_gateway_requests_denied_total',
-      'Requests and messages that their API key does not allow, by reason.',
+      'Requests denied by API key policy, by reason.',
       { reason: ['key', 'method', 'rate', 'sockets'] },
     ),
-    auditLost: meter.counter(
-      'drover_gateway_audit_lines_lost_total',
-      'Lines of the audit log that could not be written.',
+    auditLinesDropped: meter.counter(
+      'drover_gateway_audit_log_lines_dropped_total',
+      'Dropped audit log lines: those that could not be written.',
     ),
-    answersBroken: meter.counter(
-      'drover_gateway_answers_broken_total',
-      'Long answers that broke off before their end.',
+    responsesAborted: meter.counter(
+      'drover_gateway_responses_aborted_total',
+      'Aborted responses: streamed responses that failed before they were complete.',
     ),
-    calls: meter.counter('drover_gateway_calls_total', 'Calls in these requests.'),
-    ownCalls: meter.counter(
-      'drover_gateway_own_calls_total',
-      'Calls that the gateway answered without a replica, by method.',
-      { method: Object.keys(OWN_CALLS) },
+    calls: meter.counter('drover_gateway_calls_total', 'JSON-RPC calls, counting each call of a batch.'),
+    localCalls: meter.counter(
+      'drover_gateway_local_calls_total',
+      'Calls served by the gateway itself, by method.',
+      { method: Object.keys(LOCAL_CALL_LABELS) },
     ),
-    requestSeconds: meter.histogram('drover_gateway_request_seconds', 'Time to answer a request.', SECONDS),
+    requestDuration: meter.histogram(
+      'drover_gateway_request_duration_seconds',
+      'Request latency, including time in the admission queue.',
+      SECONDS,
+    ),
     condition: meter.gauge(
       'drover_gateway_condition',
-      '1 while the gateway is in this condition, 0 else: see Conditions.',
+      'Gateway health conditions: 1 while the condition is active, otherwise 0.',
       { code: GATEWAY_CONDITIONS },
     ),
-    head: meter.gauge('drover_gateway_head_block', 'Number of the served head.'),
-    headMoves: meter.counter('drover_gateway_head_moves_total', 'Times that the served head moved.'),
-    headSteppedDown: meter.counter(
-      'drover_gateway_head_steps_down_total',
-      'Moves to a head with a lower number: short reorganisations.',
+    head: meter.gauge('drover_gateway_head_block', 'Served head, as a block number.'),
+    headUpdates: meter.counter('drover_gateway_head_updates_total', 'Served head updates.'),
+    headRollbacks: meter.counter(
+      'drover_gateway_head_rollbacks_total',
+      'Head rollbacks: reorgs that moved the served head to a lower block number.',
     ),
-    headHeld: meter.gauge(
-      'drover_gateway_head_held',
-      '1 while a later head is there and cannot be served: replicas disagree, or too few have it.',
+    headStalled: meter.gauge(
+      'drover_gateway_head_stalled',
+      'Served head stalled: 1 while a newer head cannot be served, because replicas disagree or too few have it.',
     ),
-    flipHoldSeconds: meter.histogram(
-      'drover_gateway_flip_hold_seconds',
-      'Time for which new requests were held while the gateways moved to the next head.',
+    headSwitchDuration: meter.histogram(
+      'drover_gateway_head_switch_duration_seconds',
+      'Head switch duration: how long new requests were paused while the gateway group moved to the next head.',
       [0.00025, 0.0005, 0.001, 0.002, 0.003, 0.005, 0.01, 0.025, 0.1, 0.5, 2.5],
     ),
-    shortGrants: meter.counter(
-      'drover_gateway_short_grants_total',
-      'Read grants of no length: this gateway has delayed two flips within a minute.',
+    zeroLengthLeases: meter.counter(
+      'drover_gateway_zero_length_leases_total',
+      'Zero-length read leases, issued to a gateway that delayed two head switches within a minute.',
     ),
-    coordinator: meter.gauge('drover_gateway_coordinator', '1 while this gateway gives the read grants.'),
-    switches: meter.counter(
-      'drover_gateway_switches_total',
-      'Switches to another feed that this gateway began.',
+    isCoordinator: meter.gauge(
+      'drover_gateway_is_coordinator',
+      'Group coordinator: 1 while this gateway issues the read leases, otherwise 0.',
     ),
-    distrusted: meter.counter(
-      'drover_gateway_distrusts_total',
-      'Times that a replica or master named another head than the decided one.',
+    feedSwitches: meter.counter(
+      'drover_gateway_feed_switches_total',
+      'Feed switches started by this gateway.',
     ),
-    routable: meter.gauge('drover_gateway_routable_replicas', 'Replicas that hold the served head.'),
+    headMismatches: meter.counter(
+      'drover_gateway_head_mismatches_total',
+      'Head mismatches: times that a replica or master reported a different head than the majority.',
+    ),
+    routableReplicas: meter.gauge(
+      'drover_gateway_routable_replicas',
+      'Routable replicas: those that have the served head.',
+    ),
     attemptsFailed: meter.counter(
       'drover_gateway_attempts_failed_total',
-      'Attempts that were made again elsewhere, by reason.',
-      { reason: ['notHeld', 'refused', 'lost', 'silent'] },
+      'Failed attempts to query a replica, by reason. The request is retried on another replica if that is safe.',
+      { reason: ['head_unavailable', 'rejected', 'connection_lost', 'unresponsive'] },
     ),
-    sharedAnswers: meter.counter(
-      'drover_gateway_shared_answers_total',
-      'Calls that got the answer of an identical one: from the cache, or from a call in flight.',
-      { by: ['cache', 'flight'] },
+    cacheHits: meter.counter(
+      'drover_gateway_cache_hits_total',
+      'Cache hits: calls served from the response cache, or by an identical call in flight.',
+      { source: ['cache', 'in_flight'] },
     ),
-    outsideCalls: meter.counter(
-      'drover_gateway_outside_calls_total',
-      'Calls sent to servers outside the cluster.',
-      { to: ['upstream', 'relay'] },
+    externalCalls: meter.counter(
+      'drover_gateway_external_calls_total',
+      'Calls sent to external endpoints, by target.',
+      { target: ['upstream', 'relay'] },
     ),
-    hedges: meter.counter('drover_gateway_hedges_total', 'Slow light reads that went to a second replica.'),
-    referrals: meter.counter(
-      'drover_gateway_referrals_total',
-      'Attempts at a replica that holds more than the first one did.',
+    hedgedRequests: meter.counter(
+      'drover_gateway_hedged_requests_total',
+      'Hedged requests: cheap reads that were slow and were also sent to a second replica.',
     ),
-    breakersOpened: meter.counter(
-      'drover_gateway_breakers_opened_total',
-      'Times that a circuit breaker opened.',
-      { of: ['replica', 'upstream'] },
+    reroutedRequests: meter.counter(
+      'drover_gateway_rerouted_requests_total',
+      'Rerouted requests: attempts on a replica that stores data which the first one lacked.',
     ),
-    suspects: meter.counter(
-      'drover_gateway_suspects_total',
-      'Requests refused because two replicas fell silent over them.',
+    circuitBreakerTrips: meter.counter(
+      'drover_gateway_circuit_breaker_trips_total',
+      'Circuit breaker trips, by target.',
+      { target: ['replica', 'upstream'] },
     ),
-    evicted: meter.counter(
-      'drover_gateway_evictions_total',
-      'Answer threads of replicas that were not asked any more, because they were silent.',
+    poisonRequests: meter.counter(
+      'drover_gateway_poison_requests_total',
+      'Poison requests: those abandoned because two replicas became unresponsive while processing them.',
     ),
-    forwarded: meter.counter('drover_gateway_forwarded_calls_total', 'Calls answered by a master.'),
+    linkEvictions: meter.counter(
+      'drover_gateway_link_evictions_total',
+      'Link evictions: replica RPC threads removed from routing because they were unresponsive.',
+    ),
+    forwardedCalls: meter.counter('drover_gateway_forwarded_calls_total', 'Calls forwarded to a master.'),
     transactionsSent: meter.counter(
       'drover_gateway_transactions_total',
-      'Raw transactions sent, by outcome.',
-      { outcome: ['accepted', 'refused', 'unavailable'] },
+      'Submitted raw transactions, by outcome.',
+      { outcome: ['accepted', 'rejected', 'unavailable'] },
     ),
-    pending: meter.counter(
+    pendingTransactions: meter.counter(
       'drover_gateway_pending_transactions_total',
-      'Pending transactions that masters announced while a subscription or a filter wanted them.',
+      'Pending transactions received from masters, for subscriptions and filters.',
     ),
-    pendingCut: meter.counter(
-      'drover_gateway_pending_transactions_cut_total',
-      'Pending transactions that subscriptions of whole transactions missed: too many at once, or no master answered.',
+    pendingTransactionsDropped: meter.counter(
+      'drover_gateway_pending_transactions_dropped_total',
+      'Dropped pending transactions: those that full-transaction subscriptions missed, because of a burst or because no master responded.',
     ),
-    rebroadcast: meter.counter(
-      'drover_gateway_rebroadcast_transactions_total',
-      'Transactions sent again because no block has them yet.',
+    transactionsRebroadcast: meter.counter(
+      'drover_gateway_transactions_rebroadcast_total',
+      'Rebroadcast transactions: those sent again because no block has included them yet.',
     ),
   }
 }

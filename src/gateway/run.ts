@@ -15,7 +15,7 @@ import { type Forwarded, ownRefusal, TOO_LARGE, type ToForward } from './forward
 import type { Forward } from './forward/forward.ts'
 import type { LastWord } from './forward/last-word.ts'
 import type { Links } from './routing/links.ts'
-import { type GatewayMetrics, OWN_CALLS } from './metrics.ts'
+import { type GatewayMetrics, LOCAL_CALL_LABELS } from './metrics.ts'
 import { atServedHead, isUnknowable, mayHide } from './forward/not-in-a-block.ts'
 import type { AnswerCache } from './cache/cache.ts'
 import { UNKNOWN } from './transactions/knowledge.ts'
@@ -255,7 +255,7 @@ function asksToRetry(response: string): boolean {
 
 /** Counts a call that the gateway answers itself. Undefined if the call is valid. */
 export function refusalOfOwn({ metrics }: Parts, call: Call, { asker }: Limits): Settled | undefined {
-  metrics.ownCalls.add(1, OWN_CALLS[call.method] as { method: string })
+  metrics.localCalls.add(1, LOCAL_CALL_LABELS[call.method] as { method: string })
   asker.explain?.(`the gateway knows ${call.method} itself`)
   const refused = refusalOfAny(call.params)
   return refused && failure(call, refused)

@@ -151,11 +151,11 @@ test('a member that was away for an hour is forgotten, forgets no other, and is 
   away.jump(3_600_000)
   await clock.advance(2_000)
   assert.equal(directoryIn(away.member.knowledge).replica.length, 3)
-  const copies = away.count('copies_total')
+  const copies = away.count('full_syncs_total')
   split([])
   await clock.advance(3_000)
   assert.equal(verdicts([first, away], [first, away, third, late]), 'alive')
-  assert.equal(away.count('copies_total'), copies + 1)
+  assert.equal(away.count('full_syncs_total'), copies + 1)
 })
 
 test('a partition heals that lasted until both sides forgot each other, although the contact is gone', async () => {

@@ -122,7 +122,7 @@ export class Member {
       ...{ ...parts, isAwaited },
       onFrame: (peer, frame) => this.take(peer, frame),
       onLost: (peer, cause) => this.#onLost(peer, cause),
-      onSent: (bytes) => metrics.sent.add(bytes),
+      onSent: (bytes) => metrics.sentBytes.add(bytes),
     })
     const overlay = new Overlay(self, {
       ...{ ...parts, links: this.links },
@@ -232,7 +232,7 @@ export class Member {
     this.#shown = knowledge.members()
     metrics.neighbours.set(overlay.node.peers.active.length)
     for (const health of ['alive', 'failing', 'left'] as const)
-      metrics.known.set(this.#shown.filter((one) => one.health === health).length, { health })
+      metrics.members.set(this.#shown.filter((one) => one.health === health).length, { health })
     const twin = twinOf(knowledge.own, knowledge.others('alive'))
     if (twin === undefined) this.#twin.over()
     else this.#twin.met({ id: twin.card.name, overlay: twin.owner })

@@ -1,23 +1,29 @@
-/** What a member of the overlay counts. */
+/** Metrics of a gossip member. */
 import type { Meter } from '#io/meter.ts'
 
 export type MemberMetrics = ReturnType<typeof createMemberMetrics>
 
 export function createMemberMetrics(meter: Meter) {
   return {
-    neighbours: meter.gauge('drover_member_neighbours', 'links of this process in the overlay'),
-    known: meter.gauge('drover_member_known', 'members that this process knows, by health', {
+    neighbours: meter.gauge(
+      'drover_gossip_neighbours',
+      'Gossip neighbours: the size of the HyParView active view.',
+    ),
+    members: meter.gauge('drover_gossip_members', 'Known members, by health.', {
       health: ['alive', 'failing', 'left'],
     }),
-    sent: meter.counter('drover_member_sent_bytes_total', 'bytes of frames sent in the overlay'),
-    votes: meter.counter(
-      'drover_member_votes_total',
-      'votes against members that this process could not reach',
+    sentBytes: meter.counter('drover_gossip_sent_bytes_total', 'Gossip bytes sent.'),
+    failureVotes: meter.counter(
+      'drover_gossip_failure_votes_total',
+      'Failure votes, cast against members that this process could not reach.',
     ),
-    copies: meter.counter(
-      'drover_member_copies_total',
-      'full copies of all facts that this process took from a peer',
+    fullSyncs: meter.counter(
+      'drover_gossip_full_syncs_total',
+      'Full membership syncs, fetched from a peer for anti-entropy.',
     ),
-    late: meter.counter('drover_member_late_answers_total', 'answers that came after the end of their query'),
+    lateResponses: meter.counter(
+      'drover_gossip_late_responses_total',
+      'Late query responses: those that arrived after the query had ended.',
+    ),
   }
 }

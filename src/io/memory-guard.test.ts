@@ -92,8 +92,8 @@ test('every shortage is counted, but only some are logged', async () => {
     await use(95 * MB)
     await use(1 * MB)
   }
-  assert.match(meter.render(), /drover_memory_shortages_total 20\n/)
-  assert.match(meter.render(), /drover_memory_short 0\n/)
+  assert.match(meter.render(), /drover_memory_pressure_events_total 20\n/)
+  assert.match(meter.render(), /drover_memory_pressure 0\n/)
   assert.match(meter.render(), /drover_memory_used_bytes\{source="cgroup v2"\} 1000000\n/)
   assert.deepEqual(
     seen.lines.map((line) => line.split(':')[0]),

@@ -100,8 +100,8 @@ export function startMemoryGuard(
       reclaimedMs = clock.nowMs()
     }
     if (short === wasShort) return
-    metrics.short.set(short ? 1 : 0)
-    if (short) metrics.times.add(1)
+    metrics.pressure.set(short ? 1 : 0)
+    if (short) metrics.pressureEvents.add(1)
     parts.changed?.(short)
     if (tight === undefined || (short ? nowMs - loggedMs < LOG_EVERY_MS : !told)) return
     told = short
@@ -110,7 +110,7 @@ export function startMemoryGuard(
     if (short) log.warn('memory is short: new requests are refused until there is more', facts)
     else log.info('memory is enough again', facts)
   }
-  metrics.short.set(0)
+  metrics.pressure.set(0)
   look()
   scope.spawn('watch the memory', async (signal) => {
     for (;;) {
@@ -155,13 +155,19 @@ function tightest(uses: readonly MemoryUse[]): MemoryUse | undefined {
 
 function declareMetrics(meter: Meter) {
   return {
-    used: meter.gauge('drover_memory_used_bytes', 'memory used, by the source of the limit', {
+    used: meter.gauge('drover_memory_used_bytes', 'Memory usage, as measured for each source of a limit.', {
       source: MEMORY_SOURCES,
     }),
-    limit: meter.gauge('drover_memory_limit_bytes', 'memory limit, by its source', {
+    limit: meter.gauge('drover_memory_limit_bytes', 'Memory limit, by source.', {
       source: MEMORY_SOURCES,
     }),
-    short: meter.gauge('drover_memory_short', '1 while new requests are refused because memory is short'),
-    times: meter.counter('drover_memory_shortages_total', 'times that memory became short'),
+    pressure: meter.gauge(
+      'drover_memory_pressure',
+      'Memory pressure: 1 while new requests are rejected because memory is low, otherwise 0.',
+    ),
+    pressureEvents: meter.counter(
+      'drover_memory_pressure_events_total',
+      'Memory pressure events: times that the process began to reject requests.',
+    ),
   }
 }

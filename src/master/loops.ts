@@ -83,7 +83,7 @@ export async function followHeads(
       }
       // A block that cannot be decoded stays so (anvil's impersonated transactions have no signature): wait for another head.
       log.error('the client gives a block that is none', { reason: messageOf(thrown) })
-      metrics.refused.add(1)
+      metrics.blocksRejected.add(1)
       session.conditions.set('master/block-refused', true)
       if (target !== undefined) session.settledHead = target
       setPhase(session, 'syncing')

@@ -1,4 +1,4 @@
-/** What a master counts. */
+/** Metrics and health conditions of a master. */
 import type { ConditionCode } from '#telemetry/condition-table.ts'
 import { type Conditions, createConditions } from '#telemetry/conditions.ts'
 import type { Logger } from '#io/logger.ts'
@@ -33,89 +33,98 @@ const SECONDS = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 10]
 
 export function createMasterMetrics(meter: Meter) {
   return {
-    clientHead: meter.gauge('drover_master_client_head_block', "Number of the client's head."),
+    clientHead: meter.gauge('drover_master_client_head_block', 'Execution client head, as a block number.'),
     condition: meter.gauge(
       'drover_master_condition',
-      '1 while the master is in this condition, 0 else: see Conditions.',
+      'Master health conditions: 1 while the condition is active, otherwise 0.',
       { code: MASTER_CONDITIONS },
     ),
-    ownHead: meter.gauge('drover_master_head_block', 'Number of the last block executed.'),
+    head: meter.gauge(
+      'drover_master_head_block',
+      'Master head: the number of the last block that was executed or imported from the feed.',
+    ),
     unknownForkSeconds: meter.gauge(
       'drover_master_unknown_fork_timestamp_seconds',
-      "Time of the client's first fork that this release does not know; 0 without one.",
+      'Activation time of an unknown fork: the first fork of the execution client that this release does not support, or 0.',
     ),
     unknownForkBlock: meter.gauge(
       'drover_master_unknown_fork_block',
-      'Number of the first block of such a fork, on a chain that forks by number; 0 without one.',
+      'Activation block of an unknown fork, on chains that schedule forks by block number, or 0.',
     ),
-    executed: meter.counter('drover_master_executed_blocks_total', 'Blocks executed and proven.'),
-    taken: meter.counter('drover_master_taken_blocks_total', 'Blocks taken from the feed, not executed.'),
-    executeSeconds: meter.histogram(
-      'drover_master_execute_seconds',
-      'Time to execute, prove and commit a block.',
+    blocksExecuted: meter.counter('drover_master_blocks_executed_total', 'Blocks executed and proven.'),
+    blocksImported: meter.counter(
+      'drover_master_blocks_imported_total',
+      'Blocks imported from the feed, without execution.',
+    ),
+    blockExecutionDuration: meter.histogram(
+      'drover_master_block_execution_duration_seconds',
+      'Block execution time, including proof and commit.',
       SECONDS,
     ),
-    refused: meter.counter('drover_master_refused_blocks_total', 'Blocks that did not equal their header.'),
-    reorgs: meter.counter('drover_master_reorgs_total', 'Times that the client left a branch.'),
-    undone: meter.counter('drover_master_undone_blocks_total', 'Blocks undone by reorganisations.'),
-    published: meter.counter('drover_master_published_frames_total', 'Frames published.'),
+    blocksRejected: meter.counter(
+      'drover_master_blocks_rejected_total',
+      'Rejected blocks: those that failed verification against their header.',
+    ),
+    reorgs: meter.counter('drover_master_reorgs_total', 'Reorgs of the execution client.'),
+    blocksReverted: meter.counter('drover_master_blocks_reverted_total', 'Blocks reverted by reorgs.'),
+    framesPublished: meter.counter('drover_master_frames_published_total', 'Frames published to the feed.'),
     publishedBytes: meter.counter(
       'drover_master_published_frame_bytes_total',
-      'Bytes of the frames published.',
+      'Frame bytes published to the feed.',
     ),
-    suppressed: meter.counter(
-      'drover_master_suppressed_frames_total',
-      'Frames not published: whole on the feed already.',
+    framesSuppressed: meter.counter(
+      'drover_master_frames_suppressed_total',
+      'Suppressed frames: those not published because the feed already had them.',
     ),
-    graceWaits: meter.counter(
-      'drover_master_grace_waits_total',
-      'Frames left to a master that publishes first, for a grace.',
+    framesDeferred: meter.counter(
+      'drover_master_frames_deferred_total',
+      'Deferred frames: those delayed by a grace period so that a higher-ranked master could publish first.',
     ),
     rank: meter.gauge(
       'drover_master_rank',
-      'Place among the masters that publish: 0 publishes at once, r after r graces.',
+      'Publishing rank: 0 publishes immediately, rank r after r grace periods, and -1 is unranked.',
     ),
-    readBackP99: meter.gauge(
-      'drover_master_read_back_p99_seconds',
-      'From an append to its last record read back, 99th percentile of the newest; a grace is twice that.',
+    feedRoundTripP99: meter.gauge(
+      'drover_master_feed_round_trip_p99_seconds',
+      'Feed round-trip time (p99), from an append until its last record is read back. The grace period is twice this value.',
     ),
     checkpoint: meter.gauge(
       'drover_master_checkpoint_position',
-      'Position on the feed up to which the next life need not read it: retention may not drop what follows.',
+      'Checkpoint position: where this master resumes reading the feed after a restart. Retention must keep all later records.',
     ),
-    beats: meter.counter('drover_master_beats_total', 'Beats published.'),
-    feedReopened: meter.counter(
-      'drover_master_feed_reopened_total',
-      'Times that the feed was lost and opened again.',
+    heartbeatsPublished: meter.counter(
+      'drover_master_heartbeats_published_total',
+      'Heartbeats published to the feed.',
     ),
-    maintenanceOpen: meter.gauge(
-      'drover_master_maintenance_open',
-      'Maintenance leases of all masters that are open.',
+    feedReconnects: meter.counter('drover_master_feed_reconnects_total', 'Reconnections to the feed.'),
+    maintenanceLeases: meter.gauge(
+      'drover_master_maintenance_leases',
+      'Open maintenance leases, across all masters.',
     ),
     maintenanceAlarms: meter.counter(
       'drover_master_maintenance_alarms_total',
-      'Maintenance that goes on for longer than was said (long), or while too few others serve (alone).',
-      { reason: ['long', 'alone'] },
+      'Maintenance alarms, by reason: a lease outlasted its announced duration, or too few other execution clients were serving.',
+      { reason: ['overdue', 'too_few_clients'] },
     ),
-    flushes: meter.counter(
-      'drover_master_flushes_total',
-      "Flushes of the client's trie that were asked for and have happened.",
+    trieFlushes: meter.counter(
+      'drover_master_trie_flushes_total',
+      'Trie flushes of the execution client, counted when a requested flush completes.',
     ),
     engineBlocks: meter.counter(
       'drover_master_engine_blocks_total',
-      'Blocks of the feed that the client was given through the Engine API, and moved its head to.',
+      'Blocks sent through the Engine API, from the feed to the execution client, that became its head.',
     ),
-    pending: meter.counter(
+    pendingTransactions: meter.counter(
       'drover_master_pending_transactions_total',
-      'Pending transactions that the client has announced while a gateway wanted them.',
+      'Pending transactions received from the client, while a gateway was subscribed.',
     ),
-    pendingCut: meter.counter(
-      'drover_master_pending_transactions_cut_total',
-      'Pending transactions that were not told to a gateway: too many at once, or it reads too slowly.',
+    pendingTransactionsDropped: meter.counter(
+      'drover_master_pending_transactions_dropped_total',
+      'Dropped pending transactions: those not sent to a gateway, because of a burst or because it reads too slowly.',
     ),
-    forwarded: meter.counter(
+    forwardedCalls: meter.counter(
       'drover_master_forwarded_calls_total',
-      'Calls of gateways passed to the client.',
+      'Calls forwarded to the execution client, on behalf of gateways.',
     ),
   }
 }

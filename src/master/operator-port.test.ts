@@ -32,9 +32,9 @@ function port(secret?: string) {
 }
 
 test('every process may see that the master lives and its metrics', async () => {
-  metrics.published.add(3)
+  metrics.framesPublished.add(3)
   const get = (target: string) => port('sesame')('GET', target)
-  assert.match((await get('/metrics')).text, /^drover_master_published_frames_total 3$/m)
+  assert.match((await get('/metrics')).text, /^drover_master_frames_published_total 3$/m)
   assert.equal((await get('/live')).text, 'live')
   assert.equal((await get('/ready')).status, 503)
 })

@@ -48,7 +48,7 @@ test('a client has at most its limit of requests in flight; other clients are no
   assert.equal(enter('192.0.2.2'), undefined)
   leave('192.0.2.1')
   assert.equal(enter('192.0.2.1'), undefined)
-  assert.deepEqual(refused, ['client'])
+  assert.deepEqual(refused, ['caller_limit'])
 })
 
 test('while memory is short, only pages for operators are accepted', () => {
@@ -111,7 +111,7 @@ test('large bodies share a limit, and one client gets only a part of it; small b
   assert.equal(enter('a', 'POST', 60_000), undefined)
   leave('a')
   assert.equal(enter('e', 'POST', large), undefined)
-  assert.ok(refused.every((reason) => reason === 'bodies'))
+  assert.ok(refused.every((reason) => reason === 'body_limit'))
 })
 
 test('of a body without a length, what has arrived counts', () => {

@@ -51,7 +51,7 @@ export interface MessageGate {
   ended(callBytes: number): void
 }
 
-export type GateReason = 'memory' | 'client' | 'bodies'
+export type GateReason = 'memory' | 'caller_limit' | 'body_limit'
 
 interface UnderWay {
   requests: number
@@ -103,8 +103,8 @@ export function createGate(
     const more = largeBytes(length) - before
     if (more <= 0) return undefined
     if (client.bytes > before && client.bytes + more > CLIENT_BODIES_BYTES_MAX)
-      return refuse('bodies', 'too many large bodies of one client, try again')
-    if (bytes + more > LARGE_BODIES_BYTES_MAX) return refuse('bodies', 'too many large bodies, try again')
+      return refuse('body_limit', 'too many large bodies of one client, try again')
+    if (bytes + more > LARGE_BODIES_BYTES_MAX) return refuse('body_limit', 'too many large bodies, try again')
     client.bytes += more
     bytes += more
     return undefined
@@ -114,7 +114,10 @@ export function createGate(
     const known = clients.get(name)
     const client = known ?? { requests: 0, bytes: 0 }
     if (client.requests >= options.callerRequestsMax)
-      return refuse('client', `too many requests of one client (max ${options.callerRequestsMax}), try again`)
+      return refuse(
+        'caller_limit',
+        `too many requests of one client (max ${options.callerRequestsMax}), try again`,
+      )
     const refusal = weigh(client, length)
     if (refusal !== undefined) return refusal
     client.requests++
@@ -137,9 +140,9 @@ export function createGate(
     const bytes = SUBSCRIPTION_BYTES + callBytes
     const own = (subscribed.get(name) ?? 0) + bytes
     if (own > CLIENT_SUBSCRIPTIONS_BYTES_MAX)
-      return refuse('client', 'too many subscriptions of one client, or too long criteria')
+      return refuse('caller_limit', 'too many subscriptions of one client, or too long criteria')
     if (subscribedBytes + bytes > SUBSCRIPTIONS_BYTES_MAX)
-      return refuse('client', 'too many subscriptions, try again')
+      return refuse('caller_limit', 'too many subscriptions, try again')
     subscribed.set(name, own)
     subscribedBytes += bytes
     return undefined

@@ -70,7 +70,8 @@ async function grow(
 
 async function sizesOf({ port, process }: RigMember): Promise<Omit<Sample, 'seconds' | 'slowestMs'>> {
   const metrics = await (await fetch(`http://127.0.0.1:${port}/metrics`)).text()
-  const size = (part: string): number => Number(new RegExp(`part="${part}"} (\\d+)`).exec(metrics)?.[1]) / 1e6
+  const size = (part: string): number =>
+    Number(new RegExp(`component="${part}"} (\\d+)`).exec(metrics)?.[1]) / 1e6
   const kibibytes = Number(/RssAnon:\s*(\d+)/.exec(readFileSync(`/proc/${process.pid}/status`, 'utf8'))?.[1])
   return {
     journalMb: size('journal'),

@@ -44,7 +44,7 @@ async function copyOnce(load: number, rig: LivingRig, pool: Pool) {
   const startNs = copierCpuNs(replica)
   const looks = await watch(replica)
   const [fromMs, toMs] = [looks[0]?.atMs ?? 0, performance.now()]
-  const leaves = await replica.metric('drover_replica_state_copied_leaves_total')
+  const leaves = await replica.metric('drover_replica_state_sync_leaves_total')
   const us = (copierCpuNs(replica) - startNs) / 1_000 / leaves
   await sleep(toMs - fromMs)
   await replica.process.stop()
@@ -67,7 +67,7 @@ async function watch(replica: PoolMember) {
   for (let i = 0; i < LOOKS_MAX; i++, await sleep(LOOK_EVERY_MS)) {
     const share = await replica.metric(COPIED)
     if (share === 1) return looks
-    const leftSeconds = await replica.metric('drover_replica_state_copy_left_seconds')
+    const leftSeconds = await replica.metric('drover_replica_state_sync_remaining_seconds')
     const status = readFileSync(`/proc/${replica.process.pid}/status`, 'utf8')
     const mb = Number(/RssAnon:\s*(\d+)/.exec(status)?.[1]) / 1_000
     if (share >= 0) looks.push({ share, leftSeconds, mb, atMs: performance.now() })

@@ -151,7 +151,7 @@ async function metricOf(url: string, name: string): Promise<number | undefined> 
 }
 
 const readBackP99Ms = async (url: string): Promise<number> =>
-  1_000 * ((await metricOf(url, 'drover_master_read_back_p99_seconds')) ?? 0)
+  1_000 * ((await metricOf(url, 'drover_master_feed_round_trip_p99_seconds')) ?? 0)
 
 const ranksOf = ({ operators }: Cluster): Promise<number[]> =>
   Promise.all(operators.map(async (url) => (await metricOf(url, 'drover_master_rank')) ?? -1))

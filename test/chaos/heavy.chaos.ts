@@ -179,7 +179,7 @@ function lightReads(url: string, seconds: number): LoadOrder {
 
 async function evictionsOf(url: string): Promise<number> {
   const text = await (await fetch(`${url}/metrics`)).text()
-  return Number(/^drover_gateway_evictions_total (\d+)$/m.exec(text)?.[1] ?? 0)
+  return Number(/^drover_gateway_link_evictions_total (\d+)$/m.exec(text)?.[1] ?? 0)
 }
 
 function report(

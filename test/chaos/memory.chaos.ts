@@ -110,7 +110,7 @@ async function flood(
     await waitFor(`the ${it.name} to be back`, BACK_MS, async () => {
       const { result: number } = await answer(it.url, 'eth_blockNumber', [])
       const page = await (await fetch(`${it.url}/metrics`)).text()
-      return number !== undefined && /drover_memory_short 0/.test(page) ? true : undefined
+      return number !== undefined && /drover_memory_pressure 0/.test(page) ? true : undefined
     })
     const code = await result(it.url, 'eth_getCode', [CODE_ADDRESS, 'latest'])
     if (typeof code !== 'string' || code.length !== 2 + 2 * CODE_BYTES) say("the contract's code has changed")

@@ -97,8 +97,8 @@ function attached() {
       abort.abort()
       await Promise.all([clock.advance(1_000), running])
       const gauge = (name: string): number =>
-        Number(new RegExp(`^drover_replica_history_${name} (.*)`, 'm').exec(meter.render())?.[1])
-      return { oldest: gauge('oldest_number'), seconds: gauge('left_seconds') }
+        Number(new RegExp(`^drover_replica_backfill_${name} (.*)`, 'm').exec(meter.render())?.[1])
+      return { oldest: gauge('oldest_block'), seconds: gauge('remaining_seconds') }
     },
   }
 }

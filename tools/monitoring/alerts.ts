@@ -1,9 +1,8 @@
 /**
- * The alerts of a cluster. Each trouble that the dashboard can name (dashboard/troubles.ts) and each condition of a member
- * (telemetry/condition-table.ts) has one, in the same words. A few more watch what neither of them shows.
+ * Prometheus alert rules. Each problem that the dashboard reports (dashboard/troubles.ts) and each health condition
+ * (telemetry/condition-table.ts) has an alert with the same wording. A few more alerts cover what neither shows.
  */
 import { CONDITIONS, type ConditionCode } from '#telemetry/condition-table.ts'
-import { REPLICA_CONDITIONS } from '#replica/sync/metrics.ts'
 import {
   fadingState,
   type Figures,
@@ -13,8 +12,7 @@ import {
   TROUBLES,
   type Words,
 } from '#dashboard/troubles.ts'
-import { GATEWAY_CONDITIONS } from '#gateway/metrics.ts'
-import { MASTER_CONDITIONS } from '#master/metrics.ts'
+import { type Role, rolesWith } from './metrics.ts'
 
 /** Names of the scrape jobs (deploy/prometheus/prometheus.yml). */
 export const JOBS = {
@@ -36,61 +34,87 @@ export interface Alert {
   readonly text: string
 }
 
-interface When {
-  readonly expression: string
-  readonly for: string
-}
+type Rule = Pick<Alert, 'name' | 'expression' | 'for'>
 
 const up = (job: keyof typeof JOBS): string => `up{job="${JOBS[job]}"}`
 const byCluster = (what: string, metric: string): string => `${what} by (cluster) (${metric})`
+const condition = (role: Role, ...codes: readonly ConditionCode[]): string =>
+  `drover_${role}_condition{code${codes.length > 1 ? '=~' : '='}"${codes.join('|')}"}`
 const clientHead = byCluster('max', 'drover_master_client_head_block')
 const mastersHead = byCluster('max', 'drover_master_head_block')
-const published = byCluster('sum', 'increase(drover_master_published_frames_total[1m])')
-const noClient = `${byCluster('min', 'drover_master_condition{code="master/client-away"}')} == 1`
+const published = byCluster('sum', 'increase(drover_master_frames_published_total[1m])')
+const noClient = `${byCluster('min', condition('master', 'master/client-away'))} == 1`
 
-const WHEN = {
-  gatewayGone: { expression: `${up('gateway')} == 0`, for: '30s' },
+const RULES = {
+  gatewayGone: {
+    name: 'DroverGatewayDown',
+    expression: `${up('gateway')} == 0`,
+    for: '30s',
+  },
   noBlockYet: {
+    name: 'DroverGatewayHasNoHead',
     expression: `${up('gateway')} == 1 unless on (instance) drover_gateway_head_block`,
     for: '1m',
   },
-  noReplica: { expression: 'drover_gateway_routable_replicas == 0', for: '15s' },
+  noReplica: {
+    name: 'DroverNoRoutableReplicas',
+    expression: 'drover_gateway_routable_replicas == 0',
+    for: '15s',
+  },
   mastersDiffer: {
-    expression: `${byCluster('max', 'drover_replica_condition{code="feed/disputed"}')} == 1`,
+    name: 'DroverMastersDisagree',
+    expression: `${byCluster('max', condition('replica', 'feed/disputed'))} == 1`,
     for: '0s',
   },
-  clientGone: { expression: noClient, for: '30s' },
+  clientGone: {
+    name: 'DroverClientDown',
+    expression: noClient,
+    for: '30s',
+  },
   chainStill: {
-    expression: `${byCluster('max', 'drover_replica_condition{code="chain/stalled"}')} == 1 unless on (cluster) ${noClient}`,
+    name: 'DroverChainStalled',
+    expression: `${byCluster('max', condition('replica', 'chain/stalled'))} == 1 unless on (cluster) ${noClient}`,
     for: '15s',
   },
   feedStill: {
-    expression: `${up('feedHost')} == 0 or ${byCluster('min', 'drover_master_condition{code="feed/away"}')} == 1`,
+    name: 'DroverFeedStalled',
+    expression: `${up('feedHost')} == 0 or ${byCluster('min', condition('master', 'feed/away'))} == 1`,
     for: '30s',
   },
-  noMaster: { expression: `${byCluster('max', up('master'))} == 0`, for: '30s' },
+  noMaster: {
+    name: 'DroverAllMastersDown',
+    expression: `${byCluster('max', up('master'))} == 0`,
+    for: '30s',
+  },
   mastersRefuse: {
-    expression: `${clientHead} > ${mastersHead} and on (cluster) ${published} == 0 and on (cluster) ${byCluster('max', 'drover_master_condition{code="feed/away"}')} == 0`,
+    name: 'DroverMastersStalled',
+    expression: `${clientHead} > ${mastersHead} and on (cluster) ${published} == 0 and on (cluster) ${byCluster('max', condition('master', 'feed/away'))} == 0`,
     for: '1m',
   },
   mastersCatchUp: {
+    name: 'DroverMastersBehind',
     expression: `${clientHead} - ${mastersHead} > 3 and on (cluster) ${published} > 0`,
     for: '1m',
   },
-  replicaGone: { expression: `${up('replica')} == 0`, for: '30s' },
+  replicaGone: {
+    name: 'DroverReplicaDown',
+    expression: `${up('replica')} == 0`,
+    for: '30s',
+  },
   replicaCatchesUp: {
-    expression:
-      'max by (cluster, instance) (drover_replica_condition{code=~"replica/catching-up|replica/behind"}) == 1',
+    name: 'DroverReplicaBehind',
+    expression: `max by (cluster, instance) (${condition('replica', 'replica/catching-up', 'replica/behind')}) == 1`,
     for: '2m',
   },
   oneMasterGone: {
+    name: 'DroverMasterDown',
     expression: `${up('master')} == 0 and on (cluster) ${byCluster('max', up('master'))} == 1`,
     for: '30s',
   },
-} as const satisfies Readonly<Record<Exclude<Trouble, 'impaired' | 'allImpaired'>, When>>
+} as const satisfies Readonly<Record<Exclude<Trouble, 'impaired' | 'allImpaired'>, Rule>>
 
 /** Other alerts already cover these conditions. */
-const TOLD: readonly ConditionCode[] = [
+const COVERED: readonly ConditionCode[] = [
   'replica/catching-up',
   'replica/behind',
   'chain/stalled',
@@ -103,45 +127,44 @@ const NUMBER = '{{ . | first | value | printf "%.0f" }}'
 
 /** In an alert, figures are templates that Prometheus fills in. */
 const TEMPLATES: Figures = {
-  ...{ who: '{{ $labels.instance }}', isOne: true, isDev: false, left: null, unharmed: '' },
-  // Prometheus does not know whether the cluster is one beside a running node.
-  refused: `${refusedWithoutClient(false)} Beside a running node: ${refusedWithoutClient(true)}`,
-  fading: `Beside a running node: ${fadingState(true, 0)}`,
+  who: '{{ $labels.instance }}',
+  isOne: true,
+  isDev: false,
+  left: null,
+  unharmed: '',
+  // Prometheus does not know whether the cluster is attached to a running node.
+  refused: `${refusedWithoutClient(false)} If attached to a running node: ${refusedWithoutClient(true)}`,
+  fading: `If attached to a running node: ${fadingState(true, 0)}`,
   condition: { says: '', more: '', remedy: '' },
-  head: `{{ with ${queryOf('max(drover_gateway_head_block{cluster=%q})')} }}block ${NUMBER}{{ else }}the newest block that replicas have{{ end }}`,
+  head: `{{ with ${queryOf('max(drover_gateway_head_block{cluster=%q})')} }}block ${NUMBER}{{ else }}the latest block of the replicas{{ end }}`,
   ahead: '{{ $value }} blocks',
-  answering: `Replicas that answer: {{ with ${queryOf('max(drover_gateway_routable_replicas{cluster=%q})')} }}${NUMBER}{{ else }}none{{ end }}.`,
+  answering: `Routable replicas: {{ with ${queryOf('max(drover_gateway_routable_replicas{cluster=%q})')} }}${NUMBER}{{ else }}none{{ end }}.`,
 }
 
 function queryOf(expression: string): string {
   return `printf ${JSON.stringify(expression)} $labels.cluster | query`
 }
 
-/** @param figures those of an example, for a page that is read by people */
+/** Lists all alerts. @param figures example values that replace Prometheus templates, for documentation */
 export function alerts(figures: Partial<Figures> = {}): readonly Alert[] {
   const all = { ...TEMPLATES, ...figures }
-  const troubles = Object.entries(WHEN).map(([trouble, when]): Alert => {
+  const troubles = Object.entries(RULES).map(([trouble, rule]): Alert => {
     const isOne = trouble !== 'noMaster' && trouble !== 'mastersRefuse'
     const { level, title, effect, advice } = TROUBLES[trouble as Trouble]({ ...all, isOne })
-    return { name: nameOf(trouble), ...when, level, title, text: [effect, advice ?? ''].join(' ').trim() }
+    return { ...rule, level, title, text: [effect, advice ?? ''].join(' ').trim() }
   })
-  return [...troubles, ...conditions(all.who), ...others(all)]
+  return [...troubles, ...conditionAlerts(all.who), ...otherAlerts(all)]
 }
 
-function conditions(who: string): readonly Alert[] {
-  const codes = (Object.keys(CONDITIONS) as ConditionCode[]).filter((code) => !TOLD.includes(code))
+function conditionAlerts(who: string): readonly Alert[] {
+  const codes = (Object.keys(CONDITIONS) as ConditionCode[]).filter((code) => !COVERED.includes(code))
   return codes.map((code) => {
     const { says, remedy, level } = CONDITIONS[code]
-    const metrics = [
-      ...((REPLICA_CONDITIONS as readonly string[]).includes(code) ? ['drover_replica_condition'] : []),
-      ...((MASTER_CONDITIONS as readonly string[]).includes(code) ? ['drover_master_condition'] : []),
-      ...((GATEWAY_CONDITIONS as readonly string[]).includes(code) ? ['drover_gateway_condition'] : []),
-    ]
-    const expressions = metrics.map((metric) => `${metric}{code="${code}"} == 1`)
+    const expressions = rolesWith(code).map((role) => `${condition(role, code)} == 1`)
     return {
-      name: nameOf(code),
+      name: alertName(code),
       // Every process reports memory shortage in a separate gauge, not in its role's condition gauge.
-      expression: code === 'memory/short' ? 'drover_memory_short == 1' : expressions.join(' or '),
+      expression: code === 'memory/short' ? 'drover_memory_pressure == 1' : expressions.join(' or '),
       for: CONDITION_FOR[level],
       level: level === 'error' ? 'bad' : 'watch',
       title: `${who}: ${says}`,
@@ -150,52 +173,60 @@ function conditions(who: string): readonly Alert[] {
   })
 }
 
-function others({ who, ahead }: Figures): readonly Alert[] {
+function otherAlerts({ who, ahead }: Figures): readonly Alert[] {
   return [
     {
-      name: 'DroverUsersBehind',
+      name: 'DroverServedHeadBehind',
       expression: `${clientHead} - on (cluster) ${byCluster('max', 'drover_gateway_head_block')} > 10`,
-      ...{ for: '2m', level: 'bad', title: `Users are ${ahead} behind the execution client` },
-      text: 'Another alert may say why. Else look at the logs of the gateway and of the replicas.',
+      for: '2m',
+      level: 'bad',
+      title: `The served head is ${ahead} behind the execution client`,
+      text: 'Check the other firing alerts for the cause, then the gateway and replica logs.',
     },
     {
-      name: 'DroverLastReplica',
+      name: 'DroverSingleReplicaLeft',
       expression: `drover_gateway_routable_replicas == 1 and on (cluster) ${byCluster('count', up('replica'))} > 1`,
-      ...{ for: '1m', level: 'watch', title: 'One replica is left' },
-      text: 'If it fails, users get no answer. drover status shows the others.',
+      for: '1m',
+      level: 'watch',
+      title: 'Only one replica is routable',
+      text: 'Requests will fail if it goes down. Run drover status to see the state of the other replicas.',
     },
     {
-      name: 'DroverRequestsFail',
-      expression: `${byCluster('sum', 'increase(drover_gateway_requests_total{outcome!="answered"}[5m])')} > 0`,
-      ...{ for: '0s', level: 'watch', title: 'Requests fail' },
-      text: 'Users got an error in place of an answer. Add replicas, or see which other alert is on.',
+      name: 'DroverRequestsFailing',
+      expression: `${byCluster('sum', 'increase(drover_gateway_requests_total{outcome!="served"}[5m])')} > 0`,
+      for: '0s',
+      level: 'watch',
+      title: 'Requests are failing',
+      text: 'A gateway was overloaded or found no available replica. Check the other firing alerts, or add replicas.',
     },
     {
-      name: 'DroverWrongHead',
-      expression: 'increase(drover_gateway_distrusts_total[10m]) > 0',
-      ...{ for: '0s', level: 'watch', title: 'A replica or master names a wrong head' },
-      text: 'The gateway does not ask it. Its name stands in the gateway’s log (gateway/wrong-replica).',
+      name: 'DroverHeadMismatch',
+      expression: 'increase(drover_gateway_head_mismatches_total[10m]) > 0',
+      for: '0s',
+      level: 'watch',
+      title: 'A replica or master reported a different head than the majority',
+      text: 'The gateway has stopped routing requests to it, and has logged its address.',
     },
     {
-      name: 'DroverBlockRefused',
-      expression: 'increase(drover_master_refused_blocks_total[10m]) > 0',
-      ...{ for: '0s', level: 'bad', title: `${who} refuses a block` },
-      text: 'The block does not equal its header. The master’s log names the block and the field.',
+      name: 'DroverBlockRejected',
+      expression: 'increase(drover_master_blocks_rejected_total[10m]) > 0',
+      for: '0s',
+      level: 'bad',
+      title: `${who} rejected a block`,
+      text: 'The block failed verification against its header. The master has logged the block and the mismatching field.',
     },
     {
-      name: 'DroverMaintenanceAlone',
-      expression: 'increase(drover_master_maintenance_alarms_total{reason="alone"}[1h]) > 0',
-      ...{
-        for: '0s',
-        level: 'watch',
-        title: 'Too few execution clients serve while one is under maintenance',
-      },
-      text: 'Start the others, or end the maintenance. drover maintain --status shows whose it is.',
+      name: 'DroverMaintenanceTooFewClients',
+      expression: 'increase(drover_master_maintenance_alarms_total{reason="too_few_clients"}[1h]) > 0',
+      for: '0s',
+      level: 'watch',
+      title: 'Too few execution clients are serving during maintenance',
+      text: 'Start the other clients or end the maintenance. Run drover maintain --status to see who holds the lease.',
     },
   ]
 }
 
-/** `store/disk-low` and `gatewayGone` in the style of Prometheus. */
-function nameOf(words: string): string {
-  return `Drover${words.replaceAll(/(?:^|[/-])([a-z])/g, (_, letter: string) => letter.toUpperCase())}`
+/** Converts a condition code to an alert name: `store/disk-low` becomes `DroverStoreDiskLow`. */
+function alertName(code: ConditionCode): string {
+  return `Drover${code.replaceAll(/(?:^|[/-])([a-z])/g, (_, letter: string) => letter.toUpperCase())}`
 }

@@ -79,7 +79,7 @@ function readerOf(url: string): () => ReadonlyMap<string, number> | undefined {
     }
     return new Map([
       ['drover_process_cpu_seconds_total', use.cpuSeconds],
-      ['drover_process_memory_bytes', use.memoryBytes],
+      ['drover_memory_anonymous_bytes', use.memoryBytes],
     ])
   }
 }

@@ -86,7 +86,7 @@ async function auditFor(
     ...{ bytesMax: auditBytesMax, queuedBytesMax: accessLimits.auditQueuedBytesMax.value },
     written: trouble.over,
     lost(lines, cause) {
-      metrics.auditLost.add(lines)
+      metrics.auditLinesDropped.add(lines)
       trouble.met({ error: messageOf(cause) })
     },
   })

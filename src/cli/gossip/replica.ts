@@ -84,7 +84,7 @@ export async function joinAsReplica(
   }
   const tell = tellFound(home.scope)
   const board = createBoard(shared.board)
-  const copied = (): number => sumShared(shared.meters)('drover_replica_state_copied_ratio') ?? 0
+  const copied = (): number => sumShared(shared.meters)('drover_replica_state_sync_progress_ratio') ?? 0
   const hasCopier = findsState || given.stateSync || given.stateFrom.length > 0
   let share = 0
   member.watch(() => member.announce({ isStarting: board.isReady() ? undefined : true }))
@@ -205,11 +205,11 @@ function pulseOf({ meters }: Shared, { clock }: Home): () => Pulse {
   let last = { atMs: clock.nowMs(), calls: 0, load: 0 }
   return () => {
     const sum = sumShared(meters)
-    const [atMs, calls] = [clock.nowMs(), sum('drover_replica_requests_total') ?? 0]
+    const [atMs, calls] = [clock.nowMs(), sum('drover_replica_calls_total') ?? 0]
     const seconds = (atMs - last.atMs) / 1_000
     if (seconds >= 1) last = { atMs, calls, load: Math.round((calls - last.calls) / seconds) }
     return {
-      head: sum('drover_replica_head_number'),
+      head: sum('drover_replica_head_block'),
       generation: sum('drover_replica_generation'),
       load: last.load,
     }

@@ -48,8 +48,8 @@ export function startColdState(
     { transport, clock, random, log, chunks: createChunks(CHUNK_BYTES, CHUNKS_MAX), signal: scope.signal },
   )
   const kept = meter.counter(
-    'drover_replica_cold_keys_total',
-    'accounts and slots from before the feed that were fetched into this replica',
+    'drover_replica_state_keys_fetched_total',
+    'State keys fetched on demand: accounts and storage slots that predate the feed.',
   )
   const keeper = createKeeper({ base: openBase(kv), ask, log, kept })
   return {

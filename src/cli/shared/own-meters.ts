@@ -14,23 +14,20 @@ export async function measureProcess(
   { clock, meter }: { readonly clock: Clock; readonly meter: Meter },
   signal: AbortSignal,
 ): Promise<void> {
-  const cpu = meter.counter('drover_process_cpu_seconds_total', 'Processor time of this process.')
-  const memory = meter.gauge('drover_process_memory_bytes', 'Memory of this process, without pages of files.')
-  const disk = meter.gauge(
-    'drover_process_disk_bytes',
-    'What the data folder of this process takes on its disk.',
+  const cpu = meter.counter('drover_process_cpu_seconds_total', 'CPU time, user and system.')
+  const memory = meter.gauge(
+    'drover_memory_anonymous_bytes',
+    'Anonymous resident memory: RSS without file-backed pages, such as the memory-mapped store.',
   )
-  const started = meter.gauge(
-    'drover_process_start_time_seconds',
-    'When this process was started, in seconds since 1970.',
-  )
+  const disk = meter.gauge('drover_datadir_size_bytes', 'Data directory size on disk.')
+  const started = meter.gauge('drover_process_start_time_seconds', 'Process start time, as a Unix timestamp.')
   started.set(Math.round(clock.wallMs() / 1_000))
   const release = ownRelease()
   meter
-    .gauge('drover_process_release', '1, with the release of this process as a label.', {
-      release: [release],
+    .gauge('drover_build_info', 'Drover version: always 1, with the version as a label.', {
+      version: [release],
     })
-    .set(1, { release })
+    .set(1, { version: release })
   let cpuSeconds = 0
   let folderMs = Number.NEGATIVE_INFINITY
   while (!signal.aborted) {

@@ -76,7 +76,7 @@ export function runRounds(values: Settings, round: (task: Task) => Promise<void>
     const step = createSteps(stop, { loadPercent, log: everyMs === undefined ? undefined : parts.log })
     while (!stop.aborted) {
       let nextMs = performance.now() + (everyMs ?? 0)
-      let outcome: 'done' | 'failed' = 'done'
+      let outcome: 'succeeded' | 'failed' = 'succeeded'
       try {
         await using scope = openScope('round')
         await round({ ...parts, repository, scope, step })
@@ -90,7 +90,7 @@ export function runRounds(values: Settings, round: (task: Task) => Promise<void>
       }
       if (everyMs === undefined || stop.aborted) return
       await metrics?.measureNewest(repository)
-      metrics?.rounds.add(1, { outcome })
+      metrics?.runs.add(1, { outcome })
       await sleep(Math.max(0, nextMs - performance.now()), undefined, { signal: stop }).catch(() => {}) // stopped
     }
   })

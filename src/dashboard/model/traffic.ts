@@ -8,7 +8,7 @@ export type Load = Omit<Traffic, 'perSecond' | 'failed'>
 
 /** @param gateway undefined if its metrics were never read */
 export function loadOf(gateway: Readings | undefined, replicas: readonly Readings[]): Load {
-  const edge = bucketsOf(gateway?.growth('drover_gateway_request_seconds_bucket') ?? [])
+  const edge = bucketsOf(gateway?.growth('drover_gateway_request_duration_seconds_bucket') ?? [])
   return {
     methods: joined([
       ...methodsOfReplicas(replicas),
@@ -35,11 +35,11 @@ function methodsOfReplicas(replicas: readonly Readings[]): readonly MethodLoad[]
   const times = new Map<string, (readonly [string, number])[]>()
   for (const readings of replicas) {
     const seconds = Math.max(1, readings.seconds())
-    for (const [labels, grew] of readings.growth('drover_replica_requests_total')) {
+    for (const [labels, grew] of readings.growth('drover_replica_calls_total')) {
       const method = methodIn(labels)
       calls.set(method, (calls.get(method) ?? 0) + grew / seconds)
     }
-    for (const series of readings.growth('drover_replica_request_seconds_bucket')) {
+    for (const series of readings.growth('drover_replica_call_duration_seconds_bucket')) {
       const method = methodIn(series[0])
       times.set(method, [...(times.get(method) ?? []), series])
     }
@@ -54,7 +54,7 @@ function methodsOfReplicas(replicas: readonly Readings[]): readonly MethodLoad[]
 function methodsOfGateway(gateway: Readings): readonly MethodLoad[] {
   const untimed = { p50Ms: null, p99Ms: null }
   const seconds = Math.max(1, gateway.seconds())
-  const own = [...gateway.growth('drover_gateway_own_calls_total')].map(([labels, grew]) => ({
+  const own = [...gateway.growth('drover_gateway_local_calls_total')].map(([labels, grew]) => ({
     ...{ method: methodIn(labels), perSecond: grew / seconds, ...untimed },
   }))
   const sent = (gateway.grown('drover_gateway_transactions_total') ?? 0) / seconds
@@ -66,12 +66,12 @@ function methodIn(labels: string): string {
 }
 
 export function costOf(readings: Readings): Cost | null {
-  const memoryBytes = readings.value('drover_process_memory_bytes')
+  const memoryBytes = readings.value('drover_memory_anonymous_bytes')
   const cpuSeconds = readings.grown('drover_process_cpu_seconds_total')
   if (memoryBytes === null) return null
   return {
     cores: cpuSeconds === null ? null : cpuSeconds / Math.max(1, readings.seconds()),
     memoryBytes,
-    diskBytes: readings.value('drover_process_disk_bytes'),
+    diskBytes: readings.value('drover_datadir_size_bytes'),
   }
 }

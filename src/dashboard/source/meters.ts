@@ -69,6 +69,6 @@ function measuredFrom(known: ReadonlyMap<string, Readings>): Measured {
       others.map(({ readings }) => readings),
     ),
     costs: new Map(costs),
-    stepsDown: gateway?.value('drover_gateway_head_steps_down_total') ?? null,
+    stepsDown: gateway?.value('drover_gateway_head_rollbacks_total') ?? null,
   }
 }

@@ -51,9 +51,9 @@ export async function startFeedHost(
   parts: FeedHostParts,
 ): Promise<Omit<Listener, 'stopListening'>> {
   const metrics = {
-    appended: parts.meter.counter('drover_feedhost_records_appended_total', 'records appended to the log'),
-    bytes: parts.meter.counter('drover_feedhost_appended_bytes_total', 'bytes of records appended'),
-    connections: parts.meter.gauge('drover_feedhost_connections', 'clients connected now'),
+    appended: parts.meter.counter('drover_feed_host_records_appended_total', 'Records appended to the log.'),
+    bytes: parts.meter.counter('drover_feed_host_appended_bytes_total', 'Bytes appended to the log.'),
+    connections: parts.meter.gauge('drover_feed_host_connections', 'Open client connections.'),
   }
   const clients = new Set<Client>()
   const take = (connection: Connection, caller: Caller): void => {

@@ -5,10 +5,10 @@ import { createMetricsPages } from '#telemetry/metrics/pages.ts'
 import type { SegmentedLog } from '#io/record-log/segmented-log.ts'
 
 export function createFeedHostPages(log: SegmentedLog, meter: MeterRegistry): HttpHandler {
-  const first = meter.gauge('drover_feedhost_first_position', 'first position that the log still holds')
-  const next = meter.gauge('drover_feedhost_next_position', 'position of the next record to be appended')
-  const bytes = meter.gauge('drover_feedhost_log_bytes', 'bytes of all segments of the log')
-  const segments = meter.gauge('drover_feedhost_segments', 'segments of the log')
+  const first = meter.gauge('drover_feed_host_first_position', 'Oldest retained position.')
+  const next = meter.gauge('drover_feed_host_next_position', 'Next append position.')
+  const bytes = meter.gauge('drover_feed_host_log_size_bytes', 'Log size, across all segments.')
+  const segments = meter.gauge('drover_feed_host_segments', 'Log segments.')
   const metrics = (): string => {
     const all = log.segments()
     first.set(log.bounds().first)

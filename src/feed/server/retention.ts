@@ -73,10 +73,7 @@ export async function keepRetention(
   signal: AbortSignal,
 ): Promise<void> {
   const { log, clock, logger } = parts
-  const dropped = parts.meter.counter(
-    'drover_feedhost_dropped_bytes_total',
-    'bytes of segments that retention has dropped',
-  )
+  const dropped = parts.meter.counter('drover_feed_host_pruned_bytes_total', 'Bytes pruned by retention.')
   let count = log.segments().length
   let wake = (): void => {}
   const stop = log.onAppend(() => {

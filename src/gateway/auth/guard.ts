@@ -55,7 +55,7 @@ export interface GuardParts {
   readonly audit: Audit | undefined
   readonly clock: Clock
   readonly random: Random
-  readonly metrics: Pick<GatewayMetrics, 'denied'>
+  readonly metrics: Pick<GatewayMetrics, 'requestsDenied'>
 }
 
 export class Guard {
@@ -238,7 +238,7 @@ export class Guard {
   ): void {
     this.#parts.audit?.request({ id, address, key: account?.name, ...outcome }, bill)
     if (bill.refusal === undefined) return
-    this.#parts.metrics.denied.add(1, { reason: bill.refusal.reason })
+    this.#parts.metrics.requestsDenied.add(1, { reason: bill.refusal.reason })
     if (account !== undefined) account.usage.refusals++
   }
 }

@@ -26,8 +26,8 @@ const FINGERPRINTS = 16_384
 const FINGERPRINT_BYTES_MAX = 512
 /** The objects of one entry. */
 const ENTRY_BYTES = 256
-const HIT = { by: 'cache' } as const
-const JOINED = { by: 'flight' } as const
+const HIT = { source: 'cache' } as const
+const JOINED = { source: 'in_flight' } as const
 
 interface UnderWay {
   readonly print: number
@@ -83,7 +83,7 @@ export class AnswerCache {
     if (call === undefined) return router.ask(asked.body, asking)
     const kept = this.#find(call.key)
     if (kept !== undefined) {
-      this.#parts.metrics.sharedAnswers.add(1, HIT)
+      this.#parts.metrics.cacheHits.add(1, HIT)
       asking.asker.explain?.(`from the cache, as ${kept.from.member.name} answered at this head`)
       return answerFor(call, kept, head)
     }
@@ -117,7 +117,7 @@ export class AnswerCache {
     const shared = await flight.join(asking.asker)
     if (shared === 'left') return { kind: 'late' }
     if (shared === undefined || !isSameHead(shared.head, head)) return this.#parts.router.ask(body, asking)
-    this.#parts.metrics.sharedAnswers.add(1, JOINED)
+    this.#parts.metrics.cacheHits.add(1, JOINED)
     asking.asker.explain?.(`joined the same call, under way at ${shared.from.member.name}`)
     return answerFor(call, shared, head)
   }

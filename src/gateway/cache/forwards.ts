@@ -20,7 +20,7 @@ export function joinForwards(forward: Forward, metrics: GatewayMetrics): Forward
         const landing = await running.join(limits.asker)
         if (landing === 'left') return undefined
         if (landing === undefined) return forward.ask(call, limits)
-        metrics.sharedAnswers.add(1, { by: 'flight' })
+        metrics.cacheHits.add(1, { source: 'in_flight' })
         limits.asker.explain?.('joined the same call, under way outside the replicas')
         return landing
       }

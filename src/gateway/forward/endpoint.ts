@@ -63,7 +63,7 @@ export class Endpoint {
     const timeoutMs = Math.min(TIME_MAX_MS, untilMs - clock.nowMs())
     if (timeoutMs <= 0 || !this.hasRoomFor(asker)) return undefined
     this.#room.enter(client)
-    metrics.outsideCalls.add(1, { to: this.#kind })
+    metrics.externalCalls.add(1, { target: this.#kind })
     try {
       const response = await http.request(this.#url, {
         ...{ method: 'POST', headers: { 'content-type': 'application/json' }, body: bodyOf(method, params) },

@@ -58,7 +58,7 @@ export function createForward(parts: {
         answers++
         return said
       })
-      if (answer !== undefined) metrics.forwarded.add(1)
+      if (answer !== undefined) metrics.forwardedCalls.add(1)
       if (isPending || (answer !== undefined && canTell(answer))) return answer
       if (parts.isShort?.()) return undefined
       const outside = await parts.upstreams(call, { untilMs, asker })
@@ -73,7 +73,7 @@ export function createForward(parts: {
       const answers = await gathered(chosen, { asker, clock }, (link, each) =>
         askMaster(link, bodyOf(method, params), { untilMs, asker: each, clock }),
       )
-      if (answers.length > 0) metrics.forwarded.add(1)
+      if (answers.length > 0) metrics.forwardedCalls.add(1)
       return answers
     },
   }

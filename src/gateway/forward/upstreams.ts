@@ -101,7 +101,7 @@ class Upstream {
       asker,
     })
     if (said?.kind !== 'result') {
-      if (this.#breaker.failed(clock.nowMs())) metrics.breakersOpened.add(1, { of: 'upstream' })
+      if (this.#breaker.failed(clock.nowMs())) metrics.circuitBreakerTrips.add(1, { target: 'upstream' })
       return undefined
     }
     this.#breaker.succeeded()

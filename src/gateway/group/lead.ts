@@ -33,7 +33,7 @@ export class Lead {
     this.#switcher = new Switcher(this.state, settings, parts)
     parts.feeds.readEndsAgain()
     parts.log.info('this gateway coordinates the front', { term: term.term })
-    parts.metrics.coordinator.set(1)
+    parts.metrics.isCoordinator.set(1)
   }
 
   take(input: CoordinatorInput): void {
@@ -80,7 +80,7 @@ export class Lead {
   end(): void {
     const { log, metrics, lines } = this.#parts
     log.info('this gateway does not coordinate the front any more', { term: this.state.round.term })
-    metrics.coordinator.set(0)
+    metrics.isCoordinator.set(0)
     lines.dropCallers()
   }
 

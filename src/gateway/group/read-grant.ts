@@ -74,8 +74,8 @@ export class ReadGrant {
     if (message.kind !== 'grant' || message.nonce === 0) return false
     // Otherwise each late grant would cause one more ask, and a backlog would never shrink.
     this.#isAsking = message.nonce < this.#holder.nonce
-    if (message.forMs === 0) metrics.shortGrants.add(1)
-    if (this.#closedMs !== undefined) metrics.flipHoldSeconds.observe((nowMs - this.#closedMs) / 1_000)
+    if (message.forMs === 0) metrics.zeroLengthLeases.add(1)
+    if (this.#closedMs !== undefined) metrics.headSwitchDuration.observe((nowMs - this.#closedMs) / 1_000)
     this.#closedMs = undefined
     return true
   }

@@ -194,7 +194,7 @@ export class Switcher {
       to: to.feed,
       block: to.head.number,
     })
-    metrics.switches.add(1)
+    metrics.feedSwitches.add(1)
     this.#waitsSinceMs = -Infinity
     this.#behind = undefined
   }

@@ -83,7 +83,7 @@ export function showHeld({ conditions, metrics }: FeedViewParts, held: Held | un
   const isHeld = held !== undefined
   if (conditions.has('gateway/head-held') === isHeld) return
   conditions.set('gateway/head-held', isHeld, held)
-  metrics.headHeld.set(Number(isHeld))
+  metrics.headStalled.set(Number(isHeld))
 }
 
 /** Carries out one effect: logs and counts it, and tells the parts of the gateway that it concerns. */
@@ -103,7 +103,7 @@ function createEffects(
         return parts.askFeedEnd(effect.id, effect.nonce)
       case 'evict':
         log.warn('a replica is silent and is not asked any more', { address: effect.id })
-        metrics.evicted.add(1)
+        metrics.linkEvictions.add(1)
         return own.evicted(effect.id)
       case 'distrust':
         log.error('a replica or master names another head than most replicas', {
@@ -111,7 +111,7 @@ function createEffects(
           address: effect.group,
           position: effect.position,
         })
-        metrics.distrusted.add(1)
+        metrics.headMismatches.add(1)
         return effect.streams.forEach(parts.giveUp)
       case 'trust':
         log.info('a replica or master has agreed for long enough and is trusted again', {

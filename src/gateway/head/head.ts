@@ -89,7 +89,7 @@ export class Shown<H extends DecidedHead = DecidedHead> {
     if (head === before && areEqual(holders, this.holders)) return false
     this.head = head
     this.holders = holders
-    metrics.routable.set(groupsOf(streams).size)
+    metrics.routableReplicas.set(groupsOf(streams).size)
     if (before !== undefined && sameHead(head, before)) return true
     countMove(metrics, log, before?.head, head.head)
     moved(head)
@@ -102,10 +102,10 @@ function areEqual(a: readonly string[], b: readonly string[]): boolean {
 }
 
 function countMove(metrics: GatewayMetrics, log: Logger, from: BlockRef | undefined, to: BlockRef): void {
-  metrics.headMoves.add(1)
+  metrics.headUpdates.add(1)
   metrics.head.set(to.number)
   if (from === undefined || to.number >= from.number) return
-  metrics.headSteppedDown.add(1)
+  metrics.headRollbacks.add(1)
   log.warn('the served head stepped down: the new branch is shorter and was held back long enough', {
     from: from.number,
     to: to.number,

@@ -62,7 +62,7 @@ test('a flood of whole transactions is cut and counted', async () => {
   const most = gatewayLimits.pendingLookupsMax.value
   await announce(Array.from({ length: most + 7 }, (_, n): Hex => `0x1${n.toString(16)}`))
   assert.equal(told.length, most)
-  assert.match(meter.render(), /^drover_gateway_pending_transactions_cut_total 7$/m)
+  assert.match(meter.render(), /^drover_gateway_pending_transactions_dropped_total 7$/m)
 })
 
 test('thousands of subscriptions to pending transactions hear of them in several turns', async () => {

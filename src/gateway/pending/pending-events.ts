@@ -54,7 +54,7 @@ export function createPendingEvents(parts: {
       }
       const found = readers.whole.size === 0 ? [] : await objects(some, limits)
       for (const [i, json] of found.entries())
-        if (json === null) metrics.pendingCut.add(1)
+        if (json === null) metrics.pendingTransactionsDropped.add(1)
         else if (json !== undefined) tellAll('whole', some[i] as Announced, json)
     }
     isLookingUp = false
@@ -63,7 +63,7 @@ export function createPendingEvents(parts: {
     if (readers.hash.size > 0) for (const one of news) tellAll('hash', one, JSON.stringify(one.hash))
     if (readers.whole.size === 0) return
     waiting.push(...news)
-    metrics.pendingCut.add(waiting.splice(WAITING_MAX).length)
+    metrics.pendingTransactionsDropped.add(waiting.splice(WAITING_MAX).length)
     void lookUp()
   }
   return {

@@ -145,6 +145,6 @@ test('a flood is cut and counted, never queued', async () => {
   masters[0]?.announce(...Array.from({ length: PENDING_TOLD_MAX + 500 }, (_, n) => n))
   await clock.advance(20)
   assert.equal(news.length, PENDING_TOLD_MAX)
-  assert.match(masters[0]?.meter.render() ?? '', /^drover_master_pending_transactions_cut_total 500$/m)
+  assert.match(masters[0]?.meter.render() ?? '', /^drover_master_pending_transactions_dropped_total 500$/m)
   await scope.close()
 })

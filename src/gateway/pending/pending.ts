@@ -86,7 +86,7 @@ export function createPending(parts: { readonly clock: Clock; readonly metrics: 
         .filter(({ hash, ageMs }) => announcements.isNews(by, hash, { nowMs, ageMs }))
         .map(({ hash, ageMs }) => ({ hash, atMs: nowMs - ageMs, by }))
       if (news.length === 0) return
-      metrics.pending.add(news.length)
+      metrics.pendingTransactions.add(news.length)
       kept.push(...news)
       end += news.length
       if (kept.length > 2 * KEPT_MAX) kept = kept.slice(-KEPT_MAX) // seldom, because it copies them all

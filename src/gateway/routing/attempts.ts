@@ -92,7 +92,7 @@ export class Attempts {
     const holder = this.#balancer.pick(errand.needs, ({ group }) => group !== slow.link.group)
     if (holder === undefined) return
     this.#credit -= HEDGE_PRICE
-    this.#parts.metrics.hedges.add(1)
+    this.#parts.metrics.hedgedRequests.add(1)
     const { client, traceparent, explain, isShared } = errand.asker
     explain?.(`${slow.link.member.name}: slow`)
     const over = new AbortController()
@@ -118,7 +118,7 @@ export class Attempts {
   #blame({ breaker, link }: Holder): void {
     const { clock, metrics, log } = this.#parts
     if (!breaker.failed(clock.nowMs())) return
-    metrics.breakersOpened.add(1, { of: 'replica' })
+    metrics.circuitBreakerTrips.add(1, { target: 'replica' })
     log?.warn('a replica fails or is slow, and gets only probes', { address: link.address })
   }
 

@@ -15,6 +15,7 @@ import { type Answered, type AskFitting, refer } from './referral.ts'
 import type { Link } from '#link/client.ts'
 import type { Asker, Outcome } from '#link/requests.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
+import { FAILED_ATTEMPT_LABELS } from '#gateway/metrics.ts'
 
 /** Time that a request waits for a head or block that is not served yet (architecture §9). */
 export const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
@@ -179,9 +180,9 @@ class Journey implements Errand {
     }
     this.#tried = [...this.#tried, holder.link]
     this.#failure = isOverload(outcome) ? 'overloaded' : 'unavailable'
-    metrics.attemptsFailed.add(1, { reason: outcome.kind })
+    metrics.attemptsFailed.add(1, FAILED_ATTEMPT_LABELS[outcome.kind])
     if (outcome.kind === 'silent' && ++this.#silences === SILENCES_MAX) {
-      metrics.suspects.add(1)
+      metrics.poisonRequests.add(1)
       return false
     }
     return this.#limits.repeatable || !mayHaveRun(outcome)
@@ -209,7 +210,7 @@ class Journey implements Errand {
         const holder = fitting.some(mayCome) ? await this.#wait(pick, sinceMs) : pick()
         if (holder === undefined) break
         tried.add(holder.link)
-        metrics.referrals.add(1)
+        metrics.reroutedRequests.add(1)
         asker.explain?.('some calls need more than that replica holds')
         const attempt = attempts.begin({ body, needs, asker, untilMs }, { holder, head }, 'alone')
         const outcome = await attempt.outcome

@@ -83,7 +83,7 @@ async function resend(open: readonly Waiting[], parts: Parts, signal: AbortSigna
     // Its user or a block may have replaced it during this round.
     if (ledger.find(one.hash, one.client) !== one) continue
     one.sentMs = clock.nowMs()
-    parts.metrics.rebroadcast.add(1)
+    parts.metrics.transactionsRebroadcast.add(1)
     const sending = again(one, parts)
     if (one.lane === 'public') await sending
     else await Promise.race([sending, clock.sleep(RELAY_PATIENCE_MS)])

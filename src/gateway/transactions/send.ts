@@ -53,7 +53,7 @@ export function createSend(parts: {
   const sendIn = async (lane: Lane, params: unknown, { untilMs, asker }: Limits) => {
     const { client } = asker
     const answer = await parts.lanes[lane](params, untilMs, asker)
-    const outcome = answer === undefined ? 'unavailable' : answer.kind === 'result' ? 'accepted' : 'refused'
+    const outcome = answer === undefined ? 'unavailable' : answer.kind === 'result' ? 'accepted' : 'rejected'
     parts.metrics.transactionsSent.add(1, { outcome })
     const raw: unknown = Array.isArray(params) ? params[0] : undefined
     if (answer?.kind === 'result' && typeof raw === 'string')

@@ -99,7 +99,7 @@ export class AntiEntropy {
     if (copy === undefined) return
     knowledge.learn(copy)
     this.#exchangedMs = this.#copiedMs = clock.nowMs()
-    metrics.copies.add(1)
+    metrics.fullSyncs.add(1)
     this.hurry()
   }
 }

@@ -61,7 +61,7 @@ export function createQueries(
     },
     onAnswer(peer: string, answer: FrameOf<'answer'>): void {
       const query = open.get(answer.id)
-      if (query === undefined) metrics.late.add(1)
+      if (query === undefined) metrics.lateResponses.add(1)
       else query.take(peer, answer.pulse)
     },
     close(): void {

@@ -71,7 +71,7 @@ export class Witness {
       [...(others ?? []), { against, incarnation: target.incarnation, atMs }].slice(-VOTES_MAX),
     )
     this.#hasNewVotes = true
-    metrics.votes.add(1)
+    metrics.failureVotes.add(1)
     log.debug('a member does not answer', { name: target.card.name, address: against })
   }
 

@@ -72,7 +72,7 @@ export function createHerd(seed: number | string = 1) {
     )
     return {
       ...{ member, address, errors, warnings, signal: scope.signal, stop: () => scope.close() },
-      count: (metric) => Number(new RegExp(`^drover_member_${metric} (.*)`, 'm').exec(meter.render())?.[1]),
+      count: (metric) => Number(new RegExp(`^drover_gossip_${metric} (.*)`, 'm').exec(meter.render())?.[1]),
       jump: (ms) => void (aheadMs += ms),
     }
   }

@@ -92,7 +92,7 @@ export async function controlFlushes(
       } else if (await flushUnderLease()) {
         dueMs = clock.nowMs() + everyMs
         aids.tell('flush control', 'on', 'info', { every: long })
-        metrics.flushes.add(1)
+        metrics.trieFlushes.add(1)
         log.info('the client has flushed its trie')
       } else {
         await clock.sleep(ASK_AGAIN_MS, signal)

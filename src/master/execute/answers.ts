@@ -36,7 +36,7 @@ export function refuse(
   refusal: Refusal,
   { log, metrics }: { readonly log: Logger; readonly metrics: MasterMetrics },
 ): { refusal: Refusal } {
-  metrics.refused.add(1)
+  metrics.blocksRejected.add(1)
   const { block, field, expected, computed } = refusal
   const facts = { block: describeBlock(block), field, expected, computed }
   log.error(field === 'witness' ? WRONG_WITNESS : WRONG_BLOCK, facts)

@@ -79,9 +79,9 @@ export function createExecutor(
       const { frame } = outcome
       const unproven = commit(frame, store, finalNumber)
       if (unproven !== undefined) return refuse(unproven, parts)
-      metrics.executed.add(1)
-      metrics.ownHead.set(block.header.number)
-      metrics.executeSeconds.observe((parts.clock.nowMs() - startedMs) / 1_000)
+      metrics.blocksExecuted.add(1)
+      metrics.head.set(block.header.number)
+      metrics.blockExecutionDuration.observe((parts.clock.nowMs() - startedMs) / 1_000)
       return { frame: encodedFrame(frame, parts.compress) }
     },
     apply(named) {
@@ -89,8 +89,8 @@ export function createExecutor(
       if ('why' in taken) return taken
       const unproven = commit(taken.frame, store, finalNumber)
       if (unproven !== undefined) return { why: `its state root is ${unproven.computed}` }
-      metrics.taken.add(1)
-      metrics.ownHead.set(named.block.number)
+      metrics.blocksImported.add(1)
+      metrics.head.set(named.block.number)
       return {}
     },
     payload: (named) =>
@@ -102,9 +102,9 @@ export function createExecutor(
     undoTo({ number }) {
       while (headOf(store).number > number) {
         store.commit((writer) => void writer.undo())
-        metrics.undone.add(1)
+        metrics.blocksReverted.add(1)
       }
-      metrics.ownHead.set(number)
+      metrics.head.set(number)
       return headOf(store)
     },
     hashAt: ({ number }) => reading(store, (snapshot) => snapshot.hashAt(number)),

@@ -47,7 +47,7 @@ export function createStatelessExecutor(
       assert(living !== undefined, 'a master without a store is told where to begin')
       const chain = new RecentChain(living.chain)
       opened = { config: configOf(living.chainConfig), chain }
-      metrics.ownHead.set(chain.head.number)
+      metrics.head.set(chain.head.number)
       return chain.head
     },
     execute({ chainConfig, ...asked }) {
@@ -65,9 +65,9 @@ export function createStatelessExecutor(
       }
       const frame = encodedFrame(outcome.frame, compress)
       chain.add(frame.block)
-      metrics.executed.add(1)
-      metrics.ownHead.set(header.number)
-      metrics.executeSeconds.observe((clock.nowMs() - startedMs) / 1_000)
+      metrics.blocksExecuted.add(1)
+      metrics.head.set(header.number)
+      metrics.blockExecutionDuration.observe((clock.nowMs() - startedMs) / 1_000)
       return { frame }
     },
     apply(named) {
@@ -76,8 +76,8 @@ export function createStatelessExecutor(
       if ('why' in taken) return taken
       assert(named.parent === chain.head.hash, 'a frame is applied on its parent')
       chain.add(named.block)
-      metrics.taken.add(1)
-      metrics.ownHead.set(named.block.number)
+      metrics.blocksImported.add(1)
+      metrics.head.set(named.block.number)
       return {}
     },
     payload: (named) =>
@@ -87,8 +87,8 @@ export function createStatelessExecutor(
       const { chain } = own()
       const from = chain.head.number
       chain.undoTo(number)
-      metrics.undone.add(from - chain.head.number)
-      metrics.ownHead.set(chain.head.number)
+      metrics.blocksReverted.add(from - chain.head.number)
+      metrics.head.set(chain.head.number)
       return chain.head
     },
     hashAt: ({ number }) => own().chain.hashAt(number),

@@ -144,7 +144,7 @@ export async function openFeedLink(
     await reopenUntilDone(signal)
   }
   const recover = (signal: AbortSignal): Promise<void> => {
-    if (recovering === undefined) parts.metrics.feedReopened.add(1)
+    if (recovering === undefined) parts.metrics.feedReconnects.add(1)
     recovering ??= reopenAgain(signal).finally(() => {
       recovering = undefined
     })

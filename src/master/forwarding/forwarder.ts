@@ -55,7 +55,7 @@ export function createForwarder(parts: {
     const isTransaction = method.startsWith('eth_send')
     const lane = isTransaction ? lanes.transactions : lanes.reads
     if (!lane.admits(work.client)) return { kind: 'overloaded' }
-    metrics.forwarded.add(1)
+    metrics.forwardedCalls.add(1)
     await lane.enter(work.client)
     await places.enter()
     try {

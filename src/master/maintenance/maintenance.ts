@@ -217,7 +217,7 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
               holder,
               reason,
             })
-            metrics.maintenanceAlarms.add(1, { reason: 'long' })
+            metrics.maintenanceAlarms.add(1, { reason: 'overdue' })
             tooLong.add(id)
             tellLong()
           }
@@ -249,11 +249,11 @@ export function createMaintenance(session: Session, lines: () => MaintenanceLine
           log.error('too few clients serve while one is under maintenance', {
             ...{ lease: leaseText(id), holder, serving: effect.serving, wanted: others },
           })
-          metrics.maintenanceAlarms.add(1, { reason: 'alone' })
+          metrics.maintenanceAlarms.add(1, { reason: 'too_few_clients' })
           break
         }
       }
-      metrics.maintenanceOpen.set(lines()?.book.open().length ?? 0)
+      metrics.maintenanceLeases.set(lines()?.book.open().length ?? 0)
     },
   }
 }

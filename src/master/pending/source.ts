@@ -40,7 +40,7 @@ export function createPendingSource(
   const tell = (reader: PendingReader, announced: readonly Announced[]): void => {
     const nowMs = clock.nowMs()
     const isTold = reader.take(announced.map(({ hash, atMs }) => ({ hash, ageMs: Math.floor(nowMs - atMs) })))
-    if (!isTold) metrics.pendingCut.add(announced.length)
+    if (!isTold) metrics.pendingTransactionsDropped.add(announced.length)
   }
   const endTurn = (): void => {
     turn = undefined
@@ -54,8 +54,8 @@ export function createPendingSource(
     for (const reader of readers) tell(reader, [])
   }
   const announced = (hash: Hex): void => {
-    if (fresh.length >= PENDING_TOLD_MAX) return metrics.pendingCut.add(1)
-    metrics.pending.add(1)
+    if (fresh.length >= PENDING_TOLD_MAX) return metrics.pendingTransactionsDropped.add(1)
+    metrics.pendingTransactions.add(1)
     fresh.push({ hash, atMs: clock.nowMs() })
     turn ??= clock.after(TURN_MS, endTurn)
   }

@@ -95,7 +95,7 @@ export function createPublisher(parts: PublisherCollaborators): Publisher {
     readBacks.look()
     timer?.cancel()
     const at = standing()
-    metrics.suppressed.add(publishing.settle(at))
+    metrics.framesSuppressed.add(publishing.settle(at))
     room.wake()
     const next = publishing.next(at)
     if (next.kind === 'look') {
@@ -145,7 +145,7 @@ export function createPublisher(parts: PublisherCollaborators): Publisher {
   return {
     async frame(frame, role) {
       publishing.proven(frame, clock.nowMs())
-      if (readBack.needs(frame.block, frame.deltaHash) && readBack.rank() !== 0) metrics.graceWaits.add(1)
+      if (readBack.needs(frame.block, frame.deltaHash) && readBack.rank() !== 0) metrics.framesDeferred.add(1)
       if (role === 'head') publishing.named(frame.block)
       work.ring()
       await room.until(() => !publishing.isFull())
@@ -220,7 +220,7 @@ function createReadBackWatch({ link, clock, metrics }: PublisherCollaborators) {
     for (const { position, startedMs } of awaited)
       if (position < link.position()) times.add(clock.nowMs() - startedMs)
     awaited = awaited.filter(({ position }) => position >= link.position())
-    metrics.readBackP99.set(times.p99Ms() / 1_000)
+    metrics.feedRoundTripP99.set(times.p99Ms() / 1_000)
   }
   return {
     look,
@@ -241,9 +241,9 @@ function bodiesOf(item: Item<EncodedFrame>, partBytesMax: number | undefined): r
 
 function count(bodies: readonly RecordBody[], metrics: MasterMetrics): void {
   for (const body of bodies) {
-    if (body.kind === 'beat') metrics.beats.add(1)
+    if (body.kind === 'beat') metrics.heartbeatsPublished.add(1)
     if (body.kind !== 'framePart') continue
     metrics.publishedBytes.add(body.bytes.length)
-    if (body.index === body.count - 1) metrics.published.add(1)
+    if (body.index === body.count - 1) metrics.framesPublished.add(1)
   }
 }

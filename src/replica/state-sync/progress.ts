@@ -24,16 +24,16 @@ export function createProgress({
   readonly meter: Meter
 }) {
   const ratio = meter.gauge(
-    'drover_replica_state_copied_ratio',
-    'share of the hashed key space that the copy of the state covers',
+    'drover_replica_state_sync_progress_ratio',
+    'State sync progress: the fraction of the hashed key space that has been synced.',
   )
   const left = meter.gauge(
-    'drover_replica_state_copy_left_seconds',
-    'estimated time until the copy of the state is whole',
+    'drover_replica_state_sync_remaining_seconds',
+    'Estimated state sync time remaining.',
   )
   const leaves = meter.counter(
-    'drover_replica_state_copied_leaves_total',
-    'accounts and slots that were copied',
+    'drover_replica_state_sync_leaves_total',
+    'Synced state leaves: accounts and storage slots.',
   )
   /** Covers this process only, without the times in which no source answered. */
   const estimate = new Estimate()

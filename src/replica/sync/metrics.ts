@@ -23,45 +23,57 @@ export type ReplicaCondition = (typeof REPLICA_CONDITIONS)[number]
 
 export function createApplierMetrics(meter: Meter) {
   return {
-    applied: meter.counter('drover_replica_blocks_applied_total', 'blocks applied to the store'),
-    undone: meter.counter('drover_replica_blocks_undone_total', 'blocks undone by reorganisations'),
-    held: meter.counter(
-      'drover_replica_reorg_holds_total',
-      'decided heads held back because they were shorter than what was served',
+    blocksApplied: meter.counter('drover_replica_blocks_applied_total', 'Blocks applied to the store.'),
+    blocksReverted: meter.counter('drover_replica_blocks_reverted_total', 'Blocks reverted by reorgs.'),
+    reorgsDeferred: meter.counter(
+      'drover_replica_reorgs_deferred_total',
+      'Deferred reorgs: those delayed because the new head was lower than the one being served.',
     ),
-    steppedDown: meter.counter(
-      'drover_replica_head_step_downs_total',
-      'held heads that were applied though no branch grew as high in time',
+    headRollbacks: meter.counter(
+      'drover_replica_head_rollbacks_total',
+      'Head rollbacks: deferred reorgs that were applied because no branch reached the previous height in time.',
     ),
-    refused: meter.counter('drover_replica_frames_refused_total', 'frames that failed their checks'),
-    alarms: meter.counter('drover_replica_feed_alarms_total', 'alarms of the feed machine, by code', {
+    framesRejected: meter.counter(
+      'drover_replica_frames_rejected_total',
+      'Rejected frames: those that failed verification.',
+    ),
+    feedAlarms: meter.counter('drover_replica_feed_alarms_total', 'Fork choice alarms, by code.', {
       code: ['duplicateId', 'dispute', 'conflictsWithFinalized', 'ancestorNotKept', 'producerForgotten'],
     }),
-    generation: meter.gauge('drover_replica_generation', 'generation of the feed that the store follows'),
-    head: meter.gauge('drover_replica_head_number', 'number of the head block of the store'),
-    finalized: meter.gauge('drover_replica_finalized_number', 'number of the finalized block'),
-    verified: meter.gauge('drover_replica_verified_number', 'highest block with every block up to it proven'),
-    position: meter.gauge('drover_replica_feed_position', 'next feed position to read'),
-    feedFirst: meter.gauge('drover_replica_feed_first_position', 'first position that the feed still holds'),
-    feedCover: meter.gauge(
-      'drover_replica_feed_cover_seconds',
-      'how long the feed would still hold what the store needs, were it stopped now, at the present rate; Infinity while nothing was dropped',
+    generation: meter.gauge('drover_replica_generation', 'Feed generation that the store follows.'),
+    head: meter.gauge('drover_replica_head_block', 'Replica head, as a block number.'),
+    finalized: meter.gauge('drover_replica_finalized_block', 'Finalized block, as a block number.'),
+    verified: meter.gauge(
+      'drover_replica_verified_block',
+      'Verified block: the highest block up to which every block is proven.',
     ),
-    silent: meter.gauge('drover_replica_feed_silent_seconds', 'time since a record of the feed was heard'),
-    behind: meter.gauge('drover_replica_behind_blocks', "masters' highest head above the store's"),
-    stalled: meter.gauge(
+    position: meter.gauge('drover_replica_feed_position', 'Feed position: the next record to read.'),
+    feedFirst: meter.gauge('drover_replica_feed_first_position', 'Oldest retained feed position.'),
+    feedRetentionMargin: meter.gauge(
+      'drover_replica_feed_retention_margin_seconds',
+      'Feed retention margin: how long this replica could be stopped before the feed drops records that it needs. +Inf until the feed first drops records.',
+    ),
+    feedIdle: meter.gauge('drover_replica_feed_idle_seconds', 'Time since the last feed record.'),
+    headLag: meter.gauge(
+      'drover_replica_head_lag_blocks',
+      'Head lag: blocks between the highest head that a master announced and the head of this replica.',
+    ),
+    chainStalled: meter.gauge(
       'drover_replica_chain_stalled',
-      '1 while masters are heard and none has had a new block for five block times',
+      'Chain stalled: 1 while masters send heartbeats but none has had a new block for five block times.',
     ),
     condition: meter.gauge(
       'drover_replica_condition',
-      '1 while the replica is in this condition, 0 else: see Conditions',
+      'Replica health conditions: 1 while the condition is active, otherwise 0.',
       { code: REPLICA_CONDITIONS },
     ),
-    lag: meter.gauge('drover_replica_feed_lag_records', 'records on the feed that are not applied yet'),
-    commitSeconds: meter.histogram(
-      'drover_replica_commit_seconds',
-      'time of one store transaction',
+    feedLag: meter.gauge(
+      'drover_replica_feed_lag_records',
+      'Feed lag: records that have not been applied yet.',
+    ),
+    commitDuration: meter.histogram(
+      'drover_replica_commit_duration_seconds',
+      'Store commit latency, for one write transaction.',
       [0.001, 0.005, 0.015, 0.05, 0.2, 1],
     ),
   }

@@ -119,7 +119,7 @@ export function createChainEvents({ ask, clock, log, metrics }: ChainEventsParts
     { blocks, scope },
     {
       tell({ ids, result, event, logIndex = 0 }) {
-        metrics.events.add(ids.length)
+        metrics.notifications.add(ids.length)
         const entries = entriesOf.get(ids) ?? ids.map((id) => consumers.get(id))
         entriesOf.set(ids, entries)
         broadcast.tell(entries, utf8(result), { ...event, logIndex })

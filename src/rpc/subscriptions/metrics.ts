@@ -1,4 +1,4 @@
-/** What gateways and replicas count of WebSockets and subscriptions. */
+/** WebSocket and subscription metrics, shared by gateways and replicas. */
 import type { Meter } from '#io/meter.ts'
 
 /** Why a WebSocket was closed at this end. */
@@ -9,15 +9,18 @@ export type EventMetrics = ReturnType<typeof createEventMetrics>
 
 export function createEventMetrics(meter: Meter) {
   return {
-    sockets: meter.gauge('drover_events_sockets', 'Open WebSockets of users.'),
-    closed: meter.counter(
-      'drover_events_sockets_closed_total',
-      'WebSockets that were closed here, by reason.',
+    connections: meter.gauge('drover_websocket_connections', 'Open WebSocket connections.'),
+    disconnects: meter.counter(
+      'drover_websocket_disconnects_total',
+      'WebSocket connections closed by the server, by reason.',
       {
         reason: CLOSE_REASONS,
       },
     ),
-    subscriptions: meter.gauge('drover_events_subscriptions', 'Subscriptions that get events of the chain.'),
-    events: meter.counter('drover_events_told_total', 'Events given to subscriptions.'),
+    subscriptions: meter.gauge('drover_subscription_active', 'Active subscriptions to chain events.'),
+    notifications: meter.counter(
+      'drover_subscription_notifications_total',
+      'Subscription notifications sent.',
+    ),
   }
 }

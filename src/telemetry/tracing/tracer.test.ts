@@ -42,7 +42,7 @@ function rig({
     scope,
   )
   const dropped = (): number =>
-    Number(/^drover_process_spans_dropped_total (\d+)$/m.exec(meter.render())?.[1])
+    Number(/^drover_tracing_spans_dropped_total (\d+)$/m.exec(meter.render())?.[1])
   return { clock, tracer, spans, scope, dropped }
 }
 

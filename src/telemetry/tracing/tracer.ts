@@ -20,7 +20,7 @@ export const traceLimits = {
     value: 4_096,
     unit: 'spans',
     what: 'spans that wait to be sent (`--otlp-endpoint`)',
-    over: 'dropped, and counted in `drover_process_spans_dropped_total`',
+    over: 'dropped, and counted in `drover_tracing_spans_dropped_total`',
   },
   spansSendEveryMs: {
     value: 1_000,
@@ -72,7 +72,10 @@ export function startTracer(
   { clock, random, log, meter, http }: TracerParts,
   scope: Scope,
 ): Tracer {
-  const dropped = meter.counter('drover_process_spans_dropped_total', 'Spans that no collector has taken.')
+  const dropped = meter.counter(
+    'drover_tracing_spans_dropped_total',
+    'Dropped trace spans: those that did not fit in the queue or could not be exported.',
+  )
   let waiting: EndedSpan[] = []
   let untraced = 0
   let isTold = false

@@ -31,7 +31,7 @@ let member: Member
 /** The same in all processes of a machine. */
 const machineMs = (): number => Number(process.hrtime.bigint()) / 1e6
 const count = (name: string): number =>
-  Number(new RegExp(`^drover_member_${name} (.*)`, 'm').exec(meter.render())?.[1])
+  Number(new RegExp(`^drover_gossip_${name} (.*)`, 'm').exec(meter.render())?.[1])
 
 const orders = {
   loaded: () => true,
@@ -93,7 +93,7 @@ const orders = {
     settingsAtMs,
     neighbours: member.work.overlay.node.peers.active,
     sentBytes: count('sent_bytes_total'),
-    copies: count('copies_total'),
+    copies: count('full_syncs_total'),
     tableBytes: member.knowledge.table.bytes,
     cpuMs: (process.cpuUsage().user + process.cpuUsage().system) / 1_000,
   }),

@@ -42,7 +42,7 @@ test('viem and ethers resume their subscriptions by themselves', needs('geth'), 
     'four subscriptions',
     WAIT_MS,
     async () =>
-      /^drover_events_subscriptions 4$/m.exec(await (await fetch(`${gateway.url}/metrics`)).text())?.[0],
+      /^drover_subscription_active 4$/m.exec(await (await fetch(`${gateway.url}/metrics`)).text())?.[0],
   )
   await Promise.all([client.getChainId(), provider.getBlockNumber()]) // the first cursors come before these answers
 

@@ -160,6 +160,6 @@ async function counted(url: string): Promise<number> {
   })
     .on('error', reject)
     .end()
-  const line = /^drover_replica_requests_total\{method="eth_blockNumber"\} (\d+)$/m.exec(await promise)
+  const line = /^drover_replica_calls_total\{method="eth_blockNumber"\} (\d+)$/m.exec(await promise)
   return Number(line?.[1] ?? 0)
 }

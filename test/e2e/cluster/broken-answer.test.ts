@@ -84,7 +84,7 @@ test('a gateway ends the connection of an answer that its replica cannot finish,
   )
   await clock.advance(50)
   assertBroken(await receive(gateway, clock))
-  assert.match(meter.render(), /^drover_gateway_answers_broken_total 1$/m)
+  assert.match(meter.render(), /^drover_gateway_responses_aborted_total 1$/m)
   await scope.close()
 })
 
@@ -118,7 +118,7 @@ test('a replica ends the connection of an answer whose next page fails, and coun
   )
   await serving.storeOpened
   assertBroken(await receive(serving, clock))
-  assert.match(meter.render(), /^drover_replica_answers_broken_total 1$/m)
+  assert.match(meter.render(), /^drover_replica_responses_aborted_total 1$/m)
   await scope.close()
 })
 

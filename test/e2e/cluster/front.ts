@@ -119,7 +119,7 @@ export async function holdsAt(urls: readonly string[]): Promise<Map<number, numb
   const holds = new Map<number, number>()
   for (const url of urls) {
     const page = await (await fetch(`${url}/metrics`)).text()
-    for (const [, bound, count] of page.matchAll(/flip_hold_seconds_bucket\{le="(.+)"\} (\d+)/g)) {
+    for (const [, bound, count] of page.matchAll(/head_switch_duration_seconds_bucket\{le="(.+)"\} (\d+)/g)) {
       const ms = 1_000 * Number(bound) || Infinity
       holds.set(ms, (holds.get(ms) ?? 0) + Number(count))
     }

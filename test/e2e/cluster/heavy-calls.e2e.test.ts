@@ -105,8 +105,8 @@ test('heavy calls', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
             metrics,
           )?.[1],
         )
-      assert.ok(count('answered') >= 12) // four at each place, the trace, and three of the crowds
-      assert.ok(count('full') > 0)
+      assert.ok(count('completed') >= 12) // four at each place, the trace, and three of the crowds
+      assert.ok(count('queue_full') > 0)
     })
   } finally {
     await rig.close()

@@ -147,13 +147,13 @@ test('retention and killed masters', { ...needs('anvil'), timeout: 300_000 }, as
 
     await t.test("the feed host's metrics count stored, appended and deleted records", async () => {
       const ofHost = (name: string): Promise<number> =>
-        metricAt(cluster.feedMetrics, `drover_feedhost_${name}`)
+        metricAt(cluster.feedMetrics, `drover_feed_host_${name}`)
       // Retention drops a segment a moment after the next one has begun, and counts it after that.
       const first = await waitFor('retention to be done', WAIT_MS, async () => {
         const kept = await bounds(cluster)
         assert.equal(await ofHost('first_position'), kept.first)
-        assert.ok((await ofHost('dropped_bytes_total')) >= 64 * KIB)
-        assert.ok((await ofHost('log_bytes')) <= RETAIN_BYTES)
+        assert.ok((await ofHost('pruned_bytes_total')) >= 64 * KIB)
+        assert.ok((await ofHost('log_size_bytes')) <= RETAIN_BYTES)
         return kept.first
       })
       const next = await ofHost('next_position')

@@ -358,7 +358,7 @@ test('a client of another chain is refused, and the error names both chains', sk
 
 async function refusedAfter(world: World, master: RunningMaster): Promise<void> {
   await waitFor('the refusal is counted', WAIT_MS, () =>
-    /refused_blocks_total 1$/m.test(master.metrics) ? true : undefined,
+    /blocks_rejected_total 1$/m.test(master.metrics) ? true : undefined,
   )
   await waitFor('the beat says so', WAIT_MS, async () =>
     (await bodiesOf(world.log, 'beat')).at(-1)?.phase === 'syncing' ? true : undefined,

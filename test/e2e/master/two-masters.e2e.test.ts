@@ -104,7 +104,7 @@ test(
       await pair.published(),
       [1, 2, 3, 4, 5, 6].map((number) => `${number} by m1`),
     )
-    assert.match(pair.masters.get('m2')?.metrics ?? '', /suppressed_frames_total [1-5]$/m) // it may read a frame back before it has its own
+    assert.match(pair.masters.get('m2')?.metrics ?? '', /frames_suppressed_total [1-5]$/m) // it may read a frame back before it has its own
   },
 )
 
@@ -125,7 +125,7 @@ test('if the leader is stuck, the other master waits one grace, then publishes a
   pair.mute.add('m1')
   await pair.mine()
   await waitFor('m2 leaves block 2 to the leader', WAIT_MS, () =>
-    /grace_waits_total 1$/m.test(pair.masters.get('m2')?.metrics ?? '') ? true : undefined,
+    /frames_deferred_total 1$/m.test(pair.masters.get('m2')?.metrics ?? '') ? true : undefined,
   )
   assert.deepEqual(await pair.published(), ['1 by m1'])
   await pair.clock.advance(GRACE_MS_MIN)
@@ -159,8 +159,8 @@ test(
     pair.start('m2') // with an empty store
     await pair.names('m2')
     const { metrics } = pair.masters.get('m2') as RunningMaster
-    assert.match(metrics, /taken_blocks_total 46$/m)
-    assert.doesNotMatch(metrics, /executed_blocks_total [1-9]/)
+    assert.match(metrics, /blocks_imported_total 46$/m)
+    assert.doesNotMatch(metrics, /blocks_executed_total [1-9]/)
     await pair.mine('m1', 'm2')
     const heads = (await recordsOf(pair.log))
       .slice(before)

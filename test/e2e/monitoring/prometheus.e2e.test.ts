@@ -53,7 +53,7 @@ function writeConfig(dir: string, addresses: Record<string, readonly string[]>):
   const rules = readFileSync(join(deploy, 'drover.rules.yml'), 'utf8')
   writeFileSync(
     join(dir, 'drover.rules.yml'),
-    rules.replace(/(?<=DroverClientGone\n.*\n *for: )30s/, sized('2s', '$&')),
+    rules.replace(/(?<=DroverClientDown\n.*\n *for: )30s/, sized('2s', '$&')),
   )
   return file
 }
@@ -107,7 +107,7 @@ test('Prometheus is quiet while all is well, and says that the execution client 
     await anvil.stop()
     const { annotations } = await waitFor('the alert', FIRES_MS, async () =>
       (await watching.alerts()).find(
-        ({ state, labels }) => state === 'firing' && labels['alertname'] === 'DroverClientGone',
+        ({ state, labels }) => state === 'firing' && labels['alertname'] === 'DroverClientDown',
       ),
     )
     assert.equal(annotations['summary'], 'The execution client is gone')

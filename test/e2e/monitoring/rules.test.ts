@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { needs } from '#test/support/needs.ts'
 import { TROUBLES } from '#dashboard/troubles.ts'
-import { expressionsOf, type Panel } from '#tools/monitoring/board.ts'
+import { expressionsOf, type Panel } from '#tools/monitoring/grafana.ts'
 
 const deploy = join(import.meta.dirname, '..', '..', '..', 'deploy')
 
@@ -21,8 +21,8 @@ const WELL: Readonly<Record<string, string>> = {
     ...gauge(`up{job="drover-master",instance="${id}"`, '1'),
     ...gauge(`drover_master_client_head_block{instance="${id}"`, '1000+1x200'),
     ...gauge(`drover_master_head_block{instance="${id}"`, '1000+1x200'),
-    ...gauge(`drover_master_published_frames_total{instance="${id}"`, id === 'm1' ? '0+1x200' : '0'),
-    ...gauge(`drover_master_refused_blocks_total{instance="${id}"`, '0'),
+    ...gauge(`drover_master_frames_published_total{instance="${id}"`, id === 'm1' ? '0+1x200' : '0'),
+    ...gauge(`drover_master_blocks_rejected_total{instance="${id}"`, '0'),
     ...gauge(`drover_master_condition{code="master/client-away",instance="${id}"`, '0'),
     ...gauge(`drover_master_condition{code="feed/away",instance="${id}"`, '0'),
   })),
@@ -59,32 +59,32 @@ const mastersSilent = but('drover_master_', '_')
 /** What has happened, and the alerts that fire after ten minutes. */
 const CASES: readonly (readonly [what: string, changes: readonly Change[], firing: string])[] = [
   ['all is well', [], ''],
-  ['the gateway is gone', [but('job="drover-gateway"', '0')], 'GatewayGone'],
-  ['a replica is gone', [but('job="drover-replica",instance="r2"', '0')], 'ReplicaGone'],
+  ['the gateway is gone', [but('job="drover-gateway"', '0')], 'GatewayDown'],
+  ['a replica is gone', [but('job="drover-replica",instance="r2"', '0')], 'ReplicaDown'],
   [
     'one replica is left',
     [but('job="drover-replica",instance="r2"', '0'), but('routable', '1')],
-    'LastReplica ReplicaGone',
+    'SingleReplicaLeft ReplicaDown',
   ],
-  ['no replica can answer', [but('routable', '0'), stands], 'NoReplica UsersBehind'],
-  ['one master is gone', [but('job="drover-master",instance="m2"', '0')], 'OneMasterGone'],
-  ['all masters are gone', [but('job="drover-master"', '0'), mastersSilent, stands], 'NoMaster'],
+  ['no replica can answer', [but('routable', '0'), stands], 'NoRoutableReplicas ServedHeadBehind'],
+  ['one master is gone', [but('job="drover-master",instance="m2"', '0')], 'MasterDown'],
+  ['all masters are gone', [but('job="drover-master"', '0'), mastersSilent, stands], 'AllMastersDown'],
   [
     'the client of all masters is gone',
     [but('client-away', '1'), but('chain/stalled', '1'), stands, clientStands],
-    'ClientGone MasterClientAway',
+    'ClientDown MasterClientAway',
   ],
-  ['the chain stands still', [but('chain/stalled', '1'), stands, clientStands], 'ChainStill'],
+  ['the chain stands still', [but('chain/stalled', '1'), stands, clientStands], 'ChainStalled'],
   [
     'the masters refuse a block',
-    [but('drover_master_head_block', '1000'), but('published_frames', '5'), stands],
-    'MastersRefuse UsersBehind',
+    [but('drover_master_head_block', '1000'), but('frames_published', '5'), stands],
+    'MastersStalled ServedHeadBehind',
   ],
-  ['the masters catch up', [but('drover_master_head_block', '0+1')], 'MastersCatchUp'],
-  ['a replica catches up', [but('replica/behind",instance="r1"', '1')], 'ReplicaCatchesUp'],
-  ['two masters differ', [but('feed/disputed', '1')], 'MastersDiffer'],
+  ['the masters catch up', [but('drover_master_head_block', '0+1')], 'MastersBehind'],
+  ['a replica catches up', [but('replica/behind",instance="r1"', '1')], 'ReplicaBehind'],
+  ['two masters differ', [but('feed/disputed', '1')], 'MastersDisagree'],
   ['a disk is full', [but('store/disk-low",instance="r1"', '1')], 'StoreDiskLow'],
-  ['the first request of an hour fails', [but('unavailable', '0x110 1')], 'RequestsFail'],
+  ['the first request of an hour fails', [but('unavailable', '0x110 1')], 'RequestsFailing'],
 ]
 
 /** `drover_gateway_…` is at block 1000. */
@@ -156,6 +156,6 @@ test('an alert says what the page of the dashboard says', skip, () => {
     exp_labels: { severity: 'critical', cluster: 'c' },
     exp_annotations: { summary: title, description: `${effect} ${advice}` },
   }
-  const wanted = { alertname: 'DroverChainStill', eval_time: '10m', exp_alerts: [alert] }
+  const wanted = { alertname: 'DroverChainStalled', eval_time: '10m', exp_alerts: [alert] }
   judge([but('chain/stalled', '1'), stands, clientStands], { alert_rule_test: [wanted] })
 })

@@ -89,14 +89,14 @@ test('a schedule shows its newest snapshot and its failed rounds', async (t) => 
     .catch(() => {}) // it never says that it is ready
   const round = (outcome: string) =>
     waitFor(`a round that is ${outcome}`, WAIT_MS, async () =>
-      (await metricAt(port, `drover_snapshots_rounds_total{outcome="${outcome}"}`)) > 0 ? true : undefined,
+      (await metricAt(port, `drover_snapshot_runs_total{outcome="${outcome}"}`)) > 0 ? true : undefined,
     )
-  await round('done')
+  await round('succeeded')
   renameSync(path('r1/store'), path('gone')) // in one step, because a round may open the store at any time
   await round('failed')
-  assert.equal(await metricAt(port, 'drover_snapshots_newest_block'), 0)
+  assert.equal(await metricAt(port, 'drover_snapshot_latest_block'), 0)
   assert.ok(
-    (await metricAt(port, 'drover_snapshots_newest_timestamp_seconds')) >= Math.floor(startedMs / 1_000),
+    (await metricAt(port, 'drover_snapshot_latest_timestamp_seconds')) >= Math.floor(startedMs / 1_000),
   )
 })
 

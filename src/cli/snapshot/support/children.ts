@@ -61,7 +61,9 @@ export async function untilWhole(url: string, step: Step, feed?: string): Promis
     const isReady = (await textAt(url, '/ready')) !== undefined && (await follows(url, feed))
     const metrics = isReady ? await textAt(url, '/metrics') : undefined
     const share =
-      metrics === undefined ? 0 : Number(/^drover_replica_state_copied_ratio (\S+)/m.exec(metrics)?.[1] ?? 1)
+      metrics === undefined
+        ? 0
+        : Number(/^drover_replica_state_sync_progress_ratio (\S+)/m.exec(metrics)?.[1] ?? 1)
     times = share === 1 ? times + 1 : 0
     if (times === 2) return
     await step(`waiting for the replica at ${url}`, share)

@@ -24,16 +24,16 @@ export async function serveMetrics(
 }
 
 export function createRoundMetrics(meter: Meter) {
-  const rounds = meter.counter('drover_snapshots_rounds_total', 'rounds of a schedule, by outcome', {
-    outcome: ['done', 'failed'],
+  const runs = meter.counter('drover_snapshot_runs_total', 'Scheduled snapshot runs, by outcome.', {
+    outcome: ['succeeded', 'failed'],
   })
-  const block = meter.gauge('drover_snapshots_newest_block', 'block of the newest verified snapshot')
+  const block = meter.gauge('drover_snapshot_latest_block', 'Block of the latest verified snapshot.')
   const time = meter.gauge(
-    'drover_snapshots_newest_timestamp_seconds',
-    'when the newest verified snapshot was taken, in seconds since 1970; 0 without one',
+    'drover_snapshot_latest_timestamp_seconds',
+    'Time of the latest verified snapshot, as a Unix timestamp, or 0 if there is none.',
   )
   return {
-    rounds,
+    runs,
     /** Reads the repository, so that a restart does not hide an old snapshot. */
     async measureNewest(repository: Repository): Promise<void> {
       const { found, faults } = await repository.list('manifests')

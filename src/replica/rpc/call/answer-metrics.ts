@@ -1,4 +1,4 @@
-/** What an answer thread counts. */
+/** Per-method metrics of the JSON-RPC calls that a replica serves. */
 import type { Meter } from '#io/meter.ts'
 import { CODE } from '#rpc/errors.ts'
 import { METHODS } from '#rpc/method-table.ts'
@@ -11,25 +11,27 @@ const BY_METHOD: ReadonlyMap<string, { readonly method: string }> = new Map(
 )
 
 export interface AnswerMetrics {
-  /** One call was answered; `errorCode` if it failed. */
+  /** Records one completed call. `errorCode` is set if it failed. */
   count(method: string, seconds: number, errorCode: number | undefined): void
 }
 
 export function declareAnswerMetrics(meter: Meter): AnswerMetrics {
-  const requests = meter.counter('drover_replica_requests_total', 'JSON-RPC calls answered, by method', {
+  const calls = meter.counter('drover_replica_calls_total', 'JSON-RPC calls, by method.', {
     method: [...BY_METHOD.keys(), OTHER.method],
   })
-  const errors = meter.counter(
-    'drover_replica_errors_total',
-    'JSON-RPC calls answered with an error, by code',
-    { code: Object.values(CODE).map(String) },
+  const errors = meter.counter('drover_replica_call_errors_total', 'Failed JSON-RPC calls, by error code.', {
+    code: Object.values(CODE).map(String),
+  })
+  const duration = meter.histogram(
+    'drover_replica_call_duration_seconds',
+    'Call latency, by method.',
+    SECONDS,
   )
-  const times = meter.histogram('drover_replica_request_seconds', 'time to answer one call', SECONDS)
   return {
     count(method, seconds, errorCode) {
       const labels = BY_METHOD.get(method) ?? OTHER
-      requests.add(1, labels)
-      times.observe(seconds, labels)
+      calls.add(1, labels)
+      duration.observe(seconds, labels)
       if (errorCode !== undefined) errors.add(1, { code: String(errorCode) })
     },
   }

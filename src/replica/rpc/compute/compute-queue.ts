@@ -83,7 +83,7 @@ export function createComputeQueue(
 
   const end = (job: Job, outcome: AsideOutcome): void => {
     job.timer?.cancel()
-    metrics.calls.add(1, { outcome: outcome.kind })
+    metrics.calls.add(1, OUTCOME_LABELS[outcome.kind])
     job.settle(outcome)
   }
   const dequeue = (job: Job): void => {
@@ -125,7 +125,7 @@ export function createComputeQueue(
       const supplied = supply && (job.supplied ?? ({ kind: 'nothing' } as const))
       computer.box.post({ job: job.number, call: job.call, head: job.head, client: job.client, supplied })
     }
-    metrics.waiting.set(waiting.length)
+    metrics.queued.set(waiting.length)
   }
   const runSupplied = async (job: Job, need: Need, otherwise: AsideOutcome): Promise<void> => {
     const user = new AbortController()
@@ -150,7 +150,7 @@ export function createComputeQueue(
     }
     // A running job returns by itself once it sees this number.
     for (const [computer, job] of running) if (which(job)) computer.cancelled.set(job.number)
-    metrics.waiting.set(waiting.length)
+    metrics.queued.set(waiting.length)
   }
 
   return {
@@ -161,7 +161,7 @@ export function createComputeQueue(
         const settle = (outcome: AsideOutcome): void => answerer.post({ id, outcome }, buffersOf(outcome))
         // Refusing a later page would cut an answer that has begun.
         if (ask.call.paging?.from === undefined && !room.admits(ask.client)) {
-          metrics.calls.add(1, { outcome: 'full' })
+          metrics.calls.add(1, OUTCOME_LABELS.full)
           return settle({ kind: 'full' })
         }
         lastJob = (lastJob + 1) % JOBS
@@ -198,13 +198,26 @@ export function createComputeQueue(
   }
 }
 
+const OUTCOME_LABELS = {
+  answered: { outcome: 'completed' },
+  notHeld: { outcome: 'head_unavailable' },
+  tooLow: { outcome: 'block_unavailable' },
+  full: { outcome: 'queue_full' },
+  failed: { outcome: 'failed' },
+} as const
+
 function declareMetrics(meter: Meter) {
   return {
     calls: meter.counter(
       'drover_replica_heavy_calls_total',
-      'calls set aside for compute threads, by outcome',
-      { outcome: ['answered', 'notHeld', 'tooLow', 'full', 'failed', 'cancelled'] },
+      'Heavy calls: those offloaded to compute threads, by outcome.',
+      {
+        outcome: ['completed', 'head_unavailable', 'block_unavailable', 'queue_full', 'failed', 'cancelled'],
+      },
     ),
-    waiting: meter.gauge('drover_replica_heavy_calls_waiting', 'calls that wait for a compute thread'),
+    queued: meter.gauge(
+      'drover_replica_heavy_calls_queued',
+      'Queued heavy calls: those waiting for a compute thread.',
+    ),
   }
 }

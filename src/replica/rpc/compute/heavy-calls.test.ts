@@ -158,8 +158,8 @@ test('a batch of light and heavy calls is answered in its order, at one block, w
   const { numbers, block } = await ask(LIGHT, HEAVY, LIGHT, HEAVY)
   assert.equal(block?.number, 1)
   assert.deepEqual(numbers, [1, 1, 1, 1])
-  assert.match(meter.render(), /drover_replica_heavy_calls_total\{outcome="answered"\} 2/)
-  assert.match(meter.render(), /drover_replica_requests_total\{method="eth_call"\} 4/)
+  assert.match(meter.render(), /drover_replica_heavy_calls_total\{outcome="completed"\} 2/)
+  assert.match(meter.render(), /drover_replica_calls_total\{method="eth_call"\} 4/)
 })
 
 test('a compute thread hands a long text over as bytes, and a short one as it is', async () => {

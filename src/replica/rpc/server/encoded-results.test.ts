@@ -151,7 +151,7 @@ test('after a reorganisation a number has its new block, and the old block is kn
   assert.notEqual(after, before)
   assert.notEqual(await ask('eth_getBlockReceipts', '0x1'), receiptsBefore)
   assert.equal(await ask('eth_getBlockByHash', old.block.header.hash, true), response(null))
-  assert.match(meter.render(), /cache_lookups_total\{outcome="made"\} 4\n/)
+  assert.match(meter.render(), /cache_lookups_total\{outcome="miss"\} 4\n/)
 })
 
 test('the bytes of a long answer are its own until it was taken, and are overwritten then', async () => {

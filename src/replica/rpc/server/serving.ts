@@ -113,14 +113,14 @@ export async function startServing(
 ): Promise<Serving> {
   const { board, applier } = parts
   const isShort = (): boolean => parts.memory?.isShort() === true
-  const refused = parts.meter.counter(
-    'drover_replica_requests_refused_total',
-    'HTTP requests refused before their body was read, by reason',
-    { reason: ['memory', 'client', 'bodies'] },
+  const rejected = parts.meter.counter(
+    'drover_replica_requests_rejected_total',
+    'Rejected requests: those that exceeded a resource limit before they were processed, by reason.',
+    { reason: ['memory', 'caller_limit', 'body_limit'] },
   )
-  const answersBroken = parts.meter.counter(
-    'drover_replica_answers_broken_total',
-    'long answers over HTTP that broke off before their end',
+  const responsesAborted = parts.meter.counter(
+    'drover_replica_responses_aborted_total',
+    'Aborted responses: streamed responses that failed before they were complete.',
   )
   const once = new Set<() => void>()
   const always = new Set<() => void>()
@@ -196,7 +196,7 @@ export async function startServing(
     aside: parts.compute && createAside(parts.compute, parts.spools),
     isShort,
   })
-  const gate = createGate(options, { isShort, refused: (reason) => refused.add(1, { reason }) })
+  const gate = createGate(options, { isShort, refused: (reason) => rejected.add(1, { reason }) })
   const sockets = createAnswerSockets({ ...parts, answerer, gate }, scope)
   scope.spawn('open the link', async (signal) => {
     await orAborted(opened.promise, signal)
@@ -234,7 +234,7 @@ export async function startServing(
     sockets: sockets.parts,
     gate,
     onBroken(cause) {
-      answersBroken.add(1)
+      responsesAborted.add(1)
       parts.log.warn('an answer broke off', { error: messageOf(cause), code: faultCode(cause) })
     },
     storeOpened: storeOpened.promise,

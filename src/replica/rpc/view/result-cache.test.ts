@@ -13,15 +13,15 @@ function cache(bytesMax: number) {
     results.get(key, () => (made++, new Uint8Array(bytes)))
     return made > before
   }
-  const heldBytes = (): number => Number(/cache_bytes (\d+)/.exec(meter.render())?.[1])
+  const heldBytes = (): number => Number(/cache_size_bytes (\d+)/.exec(meter.render())?.[1])
   return { ask, heldBytes, meter, results }
 }
 
 test('what is kept is not made again, and counted', () => {
   const { ask, meter } = cache(10_000)
   assert.deepEqual([ask('a'), ask('a'), ask('b'), ask('a')], [true, false, true, false])
-  assert.match(meter.render(), /lookups_total\{outcome="found"\} 2\n/)
-  assert.match(meter.render(), /lookups_total\{outcome="made"\} 2\n/)
+  assert.match(meter.render(), /lookups_total\{outcome="hit"\} 2\n/)
+  assert.match(meter.render(), /lookups_total\{outcome="miss"\} 2\n/)
 })
 
 test('over the limit what was not asked for the longest is dropped', () => {

@@ -25,10 +25,10 @@ const SHARE_MAX = 4
 export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
   const lookups = meter.counter(
     'drover_replica_cache_lookups_total',
-    'encoded blocks and receipts that were asked for, by whether they were there',
-    { outcome: ['found', 'made'] },
+    'Result cache lookups, for encoded blocks and receipts, by outcome.',
+    { outcome: ['hit', 'miss'] },
   )
-  const held = meter.gauge('drover_replica_cache_bytes', 'encoded blocks and receipts that are kept')
+  const held = meter.gauge('drover_replica_cache_size_bytes', 'Result cache size.')
   const entries = new Map<string, Keepable>()
   let bytes = 0
 
@@ -45,7 +45,7 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
   }
   const find = (key: string): Keepable | undefined => {
     const found = entries.get(key)
-    lookups.add(1, found === undefined ? MADE : FOUND)
+    lookups.add(1, found === undefined ? MISS : HIT)
     if (found === undefined) return undefined
     entries.delete(key) // becomes the most recently used
     entries.set(key, found)
@@ -75,8 +75,8 @@ export function createResultCache(bytesMax: number, meter: Meter): ResultCache {
     },
   }
 }
-const FOUND = { outcome: 'found' } as const
-const MADE = { outcome: 'made' } as const
+const HIT = { outcome: 'hit' } as const
+const MISS = { outcome: 'miss' } as const
 
 /** A key may be longer than its entry: that of a fee history has the client's percentiles. */
 function sizeOf(key: string, entry: Keepable): number {

@@ -24,14 +24,11 @@ export function createProgress({
 }) {
   const gauges = {
     oldest: meter.gauge(
-      'drover_replica_history_oldest_number',
-      'oldest block in the store, with --block-history',
+      'drover_replica_backfill_oldest_block',
+      'Oldest backfilled block, as a block number.',
     ),
-    left: meter.gauge('drover_replica_history_left_blocks', 'blocks that --block-history has still to copy'),
-    seconds: meter.gauge(
-      'drover_replica_history_left_seconds',
-      'estimated time until --block-history has copied all its blocks',
-    ),
+    left: meter.gauge('drover_replica_backfill_remaining_blocks', 'Blocks left to backfill.'),
+    seconds: meter.gauge('drover_replica_backfill_remaining_seconds', 'Estimated backfill time remaining.'),
   }
   let count = 0
   let fromReplicas = 0

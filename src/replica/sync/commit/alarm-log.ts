@@ -26,7 +26,7 @@ export function createAlarmLog(parts: {
 }): (alarm: Alarm) => void {
   const toldMs = new Map<string, number>()
   return ({ code, producer, ...facts }) => {
-    parts.metrics.alarms.add(1, { code })
+    parts.metrics.feedAlarms.add(1, { code })
     const key = `${code} ${producer}`
     const lastMs = toldMs.get(key)
     const nowMs = parts.clock.nowMs()

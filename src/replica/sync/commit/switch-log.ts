@@ -17,14 +17,14 @@ export function tellSwitch(
   { log, metrics }: { readonly log: Logger; readonly metrics: ApplierMetrics },
   { from, heads, undone, applied, wasHeld }: MadeSwitch,
 ): void {
-  metrics.applied.add(applied)
-  metrics.undone.add(undone)
+  metrics.blocksApplied.add(applied)
+  metrics.blocksReverted.add(undone)
   metrics.head.set(heads.head.number)
   metrics.finalized.set(heads.finalized.number)
   metrics.verified.set(heads.verified.number)
   const way = { from: describeBlock(from), to: describeBlock(heads.head) }
   if (undone > 0) log.info('reorganisation', { ...way, undone, applied })
   if (!wasHeld) return
-  metrics.steppedDown.add(1)
+  metrics.headRollbacks.add(1)
   log.warn('the head was held back, and no branch grew as high within two block times: it steps down', way)
 }

@@ -262,7 +262,7 @@ test('a branch that stays shorter is applied once, after two block times', async
   await clock.advance(1)
   applier.flush()
   assert.deepEqual(head(), refAt(short))
-  assert.match(meter.render(), /drover_replica_head_step_downs_total 1\n/)
+  assert.match(meter.render(), /drover_replica_head_rollbacks_total 1\n/)
   assert.equal(board.announcedNumber(), 1, 'a request for block 2 does not wait for it')
 })
 

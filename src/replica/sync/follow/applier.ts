@@ -290,7 +290,7 @@ export class Applier {
   #isHeld(): boolean {
     const wasHolding = this.#hold.isHolding()
     const isHeld = this.#holdMs() > 0
-    if (isHeld && !wasHolding) this.#parts.metrics.held.add(1)
+    if (isHeld && !wasHolding) this.#parts.metrics.reorgsDeferred.add(1)
     return isHeld
   }
   #decidedHeads(): FeedHeads {

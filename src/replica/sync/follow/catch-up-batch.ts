@@ -228,7 +228,7 @@ export class Taking {
       }
       writer.setMachine(position + 1, encodeFeedProgress(state))
     })
-    metrics.applied.add(this.#taken.size)
+    metrics.blocksApplied.add(this.#taken.size)
     metrics.head.set(heads.head.number)
     metrics.position.set(position + 1)
     board.setApplied(position + 1)

@@ -57,7 +57,7 @@ export async function watchFeedCover(
     board.setFeedCover({ first: bounds.first, seconds })
     metrics.feedFirst.set(bounds.first)
     if (seconds === undefined) return
-    metrics.feedCover.set(seconds)
+    metrics.feedRetentionMargin.set(seconds)
     const isShort = seconds < minSeconds * (conditions.has('feed/short') ? ENOUGH_AGAIN : 1)
     const facts = { seconds: Math.round(seconds), position: board.applied(), feedFirst: bounds.first }
     conditions.set('feed/short', isShort, facts)

@@ -74,7 +74,7 @@ test('a replica whose feed is silent leaves, and comes back when it is at the en
   assert.equal(board.isStale(), false)
   await clock.advance(2_000)
   assert.equal(board.isStale(), true)
-  assert.ok(value('feed_silent_seconds') > 60)
+  assert.ok(value('feed_idle_seconds') > 60)
 
   board.setFeedEnd(100) // found again, and much to read
   await live(10_000, 2_000)
@@ -150,10 +150,10 @@ test('how far the store is behind the masters is counted in blocks', async () =>
   await live(20_000, 2_000)
   apply(7)
   await live(500, 2_000)
-  assert.equal(value('behind_blocks'), 11 - 7)
+  assert.equal(value('head_lag_blocks'), 11 - 7)
   apply(11)
   await live(500, NO_BLOCKS)
-  assert.equal(value('behind_blocks'), 0)
+  assert.equal(value('head_lag_blocks'), 0)
   end()
 })
 

@@ -67,7 +67,7 @@ export function createFeedHealth(
 
   const lookAtFeed = (nowMs: number): void => {
     const silentMs = nowMs - heardMs
-    metrics.silent.set(silentMs / 1_000)
+    metrics.feedIdle.set(silentMs / 1_000)
     board.setSilentSeconds(silentMs / 1_000)
     // An unreachable feed is also silent. Report only one of the two conditions.
     if (conditions.has('feed/away')) listenedSinceMs = nowMs
@@ -124,8 +124,8 @@ function createChainWatch({ board, clock, metrics, conditions, head, stampedBloc
       STALLED_BLOCK_TIMES * (stampedBlockMs() ?? blockMs ?? Number.POSITIVE_INFINITY)
     const isStalled = isHeard && announced > 0 && stillMs > STALLED_MS_MIN && stillMs > limitMs()
     conditions.set('chain/stalled', isStalled, { number: announced })
-    metrics.stalled.set(isStalled ? 1 : 0)
-    metrics.behind.set(Math.max(0, announced - head()))
+    metrics.chainStalled.set(isStalled ? 1 : 0)
+    metrics.headLag.set(Math.max(0, announced - head()))
   }
 }
 
@@ -169,7 +169,7 @@ function createEndWatch(parts: FeedHealthParts, heard: () => void) {
     }
     measuredMs = nowMs
     const records = Math.max(0, end - position)
-    metrics.lag.set(records)
+    metrics.feedLag.set(records)
     conditions.set('replica/behind', board.isReady() && behindMs > BEHIND_MS_MAX, { records })
   }
   return (nowMs: number): void => {

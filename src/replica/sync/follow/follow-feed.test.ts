@@ -303,15 +303,15 @@ test('with the disk full nothing is applied and nothing ends; with room it goes 
   assert.equal(look().head.number, 0)
   assert.match(ready(), /^the disk is full.*\(store\/disk-low\): make room/)
   assert.equal(value('condition{code="store/disk-low"}'), 1)
-  assert.equal(value('behind_blocks'), 9)
+  assert.equal(value('head_lag_blocks'), 9)
   assert.ok(value('feed_lag_records') >= 9)
-  assert.ok(value('feed_silent_seconds') < 5, 'the feed is heard: it is not the one to blame')
+  assert.ok(value('feed_idle_seconds') < 5, 'the feed is heard: it is not the one to blame')
   isFull = false
   await clock.advance(2_000)
   assert.deepEqual(look().head, refAt(last(frames)))
   assert.equal(ready(), 'ready')
   assert.equal(value('condition{code="store/disk-low"}'), 0)
-  assert.equal(value('behind_blocks'), 0)
+  assert.equal(value('head_lag_blocks'), 0)
   assert.deepEqual(lines.slice(known), [
     'the disk is full: no block is written until there is room [store/disk-low]',
     'the disk has room again: blocks are written [store/disk-low]',

@@ -143,7 +143,7 @@ export class SwitchWriter {
     // Before the commit: a reader that sees an older sequence in its snapshot knows that a newer one may be there (architecture §3).
     this.#parts.board.setSequence(this.#sequence + 1)
     this.#sequence = this.#parts.store.commit(change)
-    this.#parts.metrics.commitSeconds.observe((this.#parts.clock.nowMs() - startedMs) / 1_000)
+    this.#parts.metrics.commitDuration.observe((this.#parts.clock.nowMs() - startedMs) / 1_000)
   }
 
   #rowsMax(): number {

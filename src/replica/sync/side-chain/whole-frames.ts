@@ -20,7 +20,7 @@ interface WholeFramesParts {
   readonly store: Pick<Store, 'hasHoles'>
   readonly compress: Compress
   readonly log: Logger
-  readonly metrics: Pick<ApplierMetrics, 'refused'>
+  readonly metrics: Pick<ApplierMetrics, 'framesRejected'>
 }
 
 export class WholeFrames {
@@ -52,7 +52,7 @@ export class WholeFrames {
       return
     }
     this.#shelf.refuse(block.hash, verdict.why)
-    metrics.refused.add(1)
+    metrics.framesRejected.add(1)
     const facts = { code: 'replica/bad-frame', block: describeBlock(block), producer, why: verdict.why }
     log.error('a frame failed its checks and will not be applied', facts)
   }

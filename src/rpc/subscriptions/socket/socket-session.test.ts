@@ -214,7 +214,7 @@ test('a client that does not read its events is closed and counted; a long answe
   await settle()
   await grow()
   assert.deepEqual(socket.closed, [[1013, 'notifications are not read fast enough']])
-  assert.match(meter.render(), /drover_events_sockets_closed_total\{reason="slow"\} 1/)
+  assert.match(meter.render(), /drover_websocket_disconnects_total\{reason="slow"\} 1/)
   const { length } = socket.got
   await grow()
   assert.equal(socket.got.length, length)

@@ -273,7 +273,7 @@ export class SocketSession {
     if (this.#isClosed) return
     this.#isClosed = true
     this.#flush()
-    this.#parts.metrics.closed.add(1, { reason })
+    this.#parts.metrics.disconnects.add(1, { reason })
     this.#subscriptions.closeAll()
     const [code, text] = FAREWELLS[reason]
     this.#socket.close(code, text)

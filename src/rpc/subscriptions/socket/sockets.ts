@@ -21,17 +21,17 @@ export function withSockets(
   server: WebSocketServer,
   guard: SocketGuard = (_request, ...own) => own,
 ): HttpHandler<HttpResponse | HttpUpgrade> {
-  const { sockets } = parts.metrics
+  const { connections } = parts.metrics
   const shared = sessionParts(parts, server.together)
   let open = 0
   return (request) => {
     if (request.target !== '/' || !offersUpgrade(request, 'websocket')) return http(request)
     return server.accept(request, (socket) => {
-      sockets.set(++open)
+      connections.set(++open)
       const gate = parts.gate.messagesOf(request)
       const [guarded, own] = guard(request, socket, parts)
       new SocketSession(guarded, gate, own === parts ? shared : { ...shared, ...own }, () =>
-        sockets.set(--open),
+        connections.set(--open),
       )
     })
   }

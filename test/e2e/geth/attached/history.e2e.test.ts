@@ -90,7 +90,10 @@ test(
 
     await logs(/history\/unproven.*receiptsRoot/)
     await logs(/copying older blocks.*secondsLeft/)
-    assert.match(await (await fetch(`${url}/metrics`)).text(), /^drover_replica_history_left_blocks 6$/m)
+    assert.match(
+      await (await fetch(`${url}/metrics`)).text(),
+      /^drover_replica_backfill_remaining_blocks 6$/m,
+    )
     assert.equal((await answer(url, 'eth_getBlockReceipts', [toHex(LIED_ABOUT)])).error?.code, -32005)
     await replica.kill('SIGKILL')
     isLying = false

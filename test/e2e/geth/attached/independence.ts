@@ -22,7 +22,7 @@ const FINALITY_LAG = 9
 const HISTORY = 20
 /** More than the client keeps states and witnesses of. */
 const GAP_BLOCKS = 135
-const BLOCKS_LEFT = 'drover_replica_history_left_blocks'
+const BLOCKS_LEFT = 'drover_replica_backfill_remaining_blocks'
 const WAIT_MS = 180_000
 
 export interface Sizes {

@@ -7,7 +7,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { waitFor } from '#test/support/wait.ts'
 
 export const TRIM_SECRET = 'the secret for trimming'
-export const COPIED = 'drover_replica_state_copied_ratio'
+export const COPIED = 'drover_replica_state_sync_progress_ratio'
 
 export interface PoolMember {
   readonly process: DroverProcess

@@ -1,0 +1,234 @@
+/**
+ * Generates the Grafana dashboard. An overview comes first, followed by a collapsed row for each subsystem with a
+ * panel for each of its metrics. A panel's title is the first clause of its metric's help text.
+ */
+import { alerts } from './alerts.ts'
+import type { Metric } from './metrics.ts'
+
+const COLUMNS = 24
+const HEIGHT = 7
+const REQUESTS = 'drover_gateway_requests_total'
+const LATENCY = 'drover_gateway_request_duration_seconds'
+const SOURCE = { type: 'prometheus', uid: '${datasource}' }
+/** Label matchers for the dashboard's variables. */
+const IN_CLUSTER = 'cluster=~"$cluster"'
+const SELECTED = `${IN_CLUSTER}, instance=~"$instance"`
+
+/** The title of each row, and the names of the metrics that it shows. */
+const ROWS: readonly (readonly [title: string, names: RegExp])[] = [
+  ['Gateways', /^drover_gateway_/],
+  ['Replicas', /^drover_replica_/],
+  ['Masters', /^drover_master_/],
+  ['Feed host', /^drover_feed_host_/],
+  ['Snapshots', /^drover_snapshot_/],
+  ['Control store', /^drover_control_/],
+  ['WebSockets and subscriptions', /^drover_(websocket|subscription)_/],
+  ['Gossip', /^drover_gossip_/],
+  ['Processes', /^drover_(process|build|datadir|tracing)_/],
+  ['Memory', /^drover_memory_/],
+]
+
+export interface Panel {
+  readonly id?: number
+  readonly type: string
+  readonly title: string
+  readonly targets?: readonly Target[]
+  readonly panels?: readonly Panel[]
+  readonly gridPos?: GridPosition
+  readonly [more: string]: unknown
+}
+interface Target {
+  readonly expr: string
+  readonly [more: string]: unknown
+}
+interface GridPosition {
+  readonly x: number
+  readonly y: number
+  readonly w: number
+  readonly h: number
+}
+
+/** Builds the dashboard's JSON model. @throws if a metric belongs to no row */
+export function grafanaDashboard(metrics: readonly Metric[]) {
+  const orphan = metrics.find(({ name }) => !ROWS.some(([, names]) => names.test(name)))
+  if (orphan !== undefined)
+    throw new Error(`no Grafana row shows ${orphan.name}: add it to ROWS in tools/monitoring/grafana.ts`)
+  const overview = [
+    ...layOut([firingAlerts()], 0, 1),
+    ...layOut(overviewStats(), HEIGHT, 4),
+    ...layOut(overviewCharts(), 2 * HEIGHT, 2),
+  ]
+  const rows = ROWS.map(
+    ([title, names], i): Panel => ({
+      type: 'row',
+      title,
+      collapsed: true,
+      panels: layOut(metrics.filter(({ name }) => names.test(name)).map(metricPanel), 0, 3),
+      gridPos: { x: 0, y: 4 * HEIGHT + i, w: COLUMNS, h: 1 },
+    }),
+  )
+  return {
+    uid: 'drover',
+    title: 'Drover',
+    tags: ['drover'],
+    schemaVersion: 39,
+    editable: true,
+    refresh: '10s',
+    time: { from: 'now-1h', to: 'now' },
+    templating: { list: VARIABLES },
+    panels: withIds([...overview, ...rows]),
+  }
+}
+
+/** Lists the PromQL expressions of the panels, including those inside rows. */
+export function expressionsOf(panels: readonly Panel[]): readonly string[] {
+  return panels.flatMap(({ targets = [], panels: inner = [] }) => [
+    ...targets.map(({ expr }) => expr),
+    ...expressionsOf(inner),
+  ])
+}
+
+const VARIABLES = [
+  { name: 'datasource', label: 'Data source', type: 'datasource', query: 'prometheus' },
+  ...['cluster', 'instance'].map((name) => ({
+    name,
+    type: 'query',
+    datasource: SOURCE,
+    refresh: 2,
+    includeAll: true,
+    multi: true,
+    allValue: '.*',
+    query: `label_values(drover_build_info, ${name})`,
+    current: { text: 'All', value: '$__all' },
+  })),
+]
+
+/** Builds the table of firing alerts, which shows each alert's summary in place of its name. */
+function firingAlerts(): Panel {
+  const expr = 'ALERTS{alertname=~"Drover.+", alertstate="firing"}'
+  const hidden = { Time: true, Value: true, __name__: true, alertstate: true }
+  const summaries = alerts({ who: 'Instance', ahead: 'far' }).map(({ name, title }) => [
+    name,
+    { text: title },
+  ])
+  const mappings = { id: 'mappings', value: [{ type: 'value', options: Object.fromEntries(summaries) }] }
+  return {
+    type: 'table',
+    title: 'Firing alerts',
+    datasource: SOURCE,
+    targets: [{ expr, instant: true, format: 'table', refId: 'A' }],
+    transformations: [{ id: 'organize', options: { excludeByName: hidden } }],
+    fieldConfig: {
+      defaults: { noValue: 'No alerts are firing.' },
+      overrides: [{ matcher: { id: 'byName', options: 'alertname' }, properties: [mappings] }],
+    },
+  }
+}
+
+function overviewStats(): readonly Panel[] {
+  const stat = (title: string, expr: string, unit: string): Panel => ({
+    ...chart(title, [[expr, '']], unit),
+    type: 'stat',
+  })
+  return [
+    stat('Served head', `max(drover_gateway_head_block{${IN_CLUSTER}})`, 'none'),
+    stat('Routable replicas', `min(drover_gateway_routable_replicas{${IN_CLUSTER}})`, 'none'),
+    stat('Request rate', `sum(rate(${REQUESTS}{${IN_CLUSTER}}[$__rate_interval]))`, 'reqps'),
+    stat('Latency (p99)', quantile(0.99, LATENCY, IN_CLUSTER), 's'),
+  ]
+}
+
+function overviewCharts(): readonly Panel[] {
+  const heads = ['drover_master_client_head_block', 'drover_master_head_block', 'drover_replica_head_block']
+  return [
+    chart(
+      'Blocks behind the execution client',
+      heads.map((head) => [`scalar(max(${heads[0]}{${IN_CLUSTER}})) - ${head}{${SELECTED}}`, '{{instance}}']),
+      'none',
+    ),
+    chart(
+      'Requests by outcome',
+      [[`sum by (outcome) (rate(${REQUESTS}{${SELECTED}}[$__rate_interval]))`, '{{outcome}}']],
+      'reqps',
+    ),
+    chart(
+      'Active health conditions',
+      ['gateway', 'replica', 'master'].map((role) => [
+        `drover_${role}_condition{${SELECTED}} == 1`,
+        '{{instance}} {{code}}',
+      ]),
+      'none',
+    ),
+    chart(
+      'CPU usage (cores)',
+      [[`rate(drover_process_cpu_seconds_total{${SELECTED}}[$__rate_interval])`, '{{instance}}']],
+      'none',
+    ),
+  ]
+}
+
+/** Plots a gauge as it is, a counter as a rate, and a histogram as p50 and p99. */
+function metricPanel({ name, kind, help, labels }: Metric): Panel {
+  const [title = help] = help.split(/[,:.]/)
+  const legend = ['instance', ...Object.keys(labels)].map((label) => `{{${label}}}`).join(' ')
+  const unit = unitOf(name)
+  const panel = (lines: readonly Line[], shownIn: string): Panel => ({
+    ...chart(title, lines, shownIn),
+    description: `${help} (\`${name}\`)`,
+  })
+  if (kind === 'gauge') return panel([[`${name}{${SELECTED}}`, legend]], unit)
+  if (kind === 'histogram')
+    return panel(
+      [0.5, 0.99].map((q) => [quantile(q, name, SELECTED), `p${q * 100}`]),
+      unit,
+    )
+  const rate = `rate(${name}{${SELECTED}}[$__rate_interval])`
+  return panel([[rate, legend]], unit === 'bytes' ? 'Bps' : unit === 's' ? 'none' : 'cps')
+}
+
+function unitOf(name: string): string {
+  if (name.endsWith('_ratio')) return 'percentunit'
+  if (name.endsWith('_timestamp_seconds')) return 'none'
+  return name.includes('_seconds') ? 's' : name.includes('_bytes') ? 'bytes' : 'none'
+}
+
+function quantile(q: number, name: string, matchers: string): string {
+  return `histogram_quantile(${q}, sum by (le) (rate(${name}_bucket{${matchers}}[$__rate_interval])))`
+}
+
+type Line = readonly [expr: string, legend: string]
+
+function chart(title: string, lines: readonly Line[], unit: string): Panel {
+  const targets = lines.map(([expr, legendFormat], i) => ({
+    expr,
+    legendFormat,
+    refId: String.fromCharCode(65 + i),
+    datasource: SOURCE,
+  }))
+  return {
+    type: 'timeseries',
+    title,
+    datasource: SOURCE,
+    targets,
+    fieldConfig: { defaults: { unit, min: 0 }, overrides: [] },
+  }
+}
+
+/** Arranges panels in a grid that starts at `top`. */
+function layOut(panels: readonly Panel[], top: number, perRow: number): readonly Panel[] {
+  const w = COLUMNS / perRow
+  return panels.map((panel, i) => ({
+    ...panel,
+    gridPos: { x: (i % perRow) * w, y: top + Math.floor(i / perRow) * HEIGHT, w, h: HEIGHT },
+  }))
+}
+
+function withIds(panels: readonly Panel[]): readonly Panel[] {
+  let id = 0
+  const withId = (panel: Panel): Panel => ({
+    ...panel,
+    id: ++id,
+    ...(panel.panels && { panels: panel.panels.map(withId) }),
+  })
+  return panels.map(withId)
+}
