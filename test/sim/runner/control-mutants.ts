@@ -135,7 +135,7 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     ['a client misses its own write', 'member/reads', ' || store.revision < atLeast', ''],
     [
       'a member answers before its journal is synced',
-      'member/keeper',
+      'member/persistence',
       'await folder.journal.write({ hardState: this.#hardState, isRestart, entries })',
       'folder.journal.write({ hardState: this.#hardState, isRestart, entries }).catch(() => {})',
     ],
@@ -144,9 +144,14 @@ export const controlMutants: readonly (Mutant | TestedMutant)[] = [
     ['a snapshot is not synced', 'disk/snapshots', 'await sync()\n      return end', 'return end'],
     ['the name of a snapshot is not synced', 'disk/snapshots', 'await this.#parts.disk.syncNames()', ''],
   ]),
-  ...mutantsOf('etcd', 'src/control/client/', [
+  ...mutantsOf('etcd', 'src/control/', [
     ['a client of etcd forgets what it has read', 'etcd/client', 'see(revision)', ''],
-    ['a retry takes a new number', 'session', 'number: session.number }', 'number: ++session.number }'],
+    [
+      'a retry takes a new number',
+      'client/session',
+      'number: session.number }',
+      'number: ++session.number }',
+    ],
     ['etcd does not compare the number of a session', 'etcd/writes', 'compare: isNew', 'compare: []'],
     ['each read of etcd may be stale', 'etcd/client', "serializable: read === 'any'", 'serializable: true'],
     ['a watch of etcd resumes one revision late', 'etcd/watch', 'after + 1', 'after + 2'],
