@@ -7,7 +7,7 @@
  *   --precompiles DIR  vectors of precompiles and --inputs N random changes of them, with and without native code
  *   --raft DIR     the data-driven files of etcd-io/raft instead, run on the control store's machine
  *   --schema DIR   the OpenRPC description, for files that only check the shape (default: execution-apis-schema beside the suite)
- *   --chain DIR    chain.rlp and genesis.json for that cluster (default: the suite's own, else those in ../shared/conformance)
+ *   --chain DIR    chain.rlp and genesis.json for that cluster (default: the suite's own, else those of execution-apis next to it or in DROVER_TEST_DATA)
  *   --only TEXT    only files whose path contains it
  * `npm run conformance -- --streams DIR` plays recorded scenarios to a gateway that follows a geth.
  *   --subject WHO  gateway, replica or geth
@@ -15,7 +15,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { methodOf } from '#rpc/method-table.ts'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, type Suite, testData } from '#test/support/needs.ts'
 import { runBlocks } from '#test/conformance/runner/blocks.ts'
 import { startSuiteCluster, startSuiteClusterOnGeth } from '#test/conformance/runner/cluster.ts'
 import { httpEndpoint } from '#test/conformance/runner/http-endpoint.ts'
@@ -28,8 +28,6 @@ import { suiteFiles } from '#test/conformance/runner/suite.ts'
 import { playScenario, scenarioFiles, SUBJECTS } from '#test/conformance/runner/streams/run.ts'
 import { runTraces, traceFiles } from '#test/conformance/runner/traces.ts'
 import { readFlags, refuse, wholeFlag, wordFlag } from './flags.ts'
-
-const SCHEMA = 'execution-apis-schema'
 
 const values = readFlags('conformance', {
   suite: { type: 'string' },
@@ -121,16 +119,21 @@ function report({ passed, failed, skipped }: Counts): void {
   process.exitCode = failed > 0 || passed === 0 ? 1 : 0
 }
 
-/** The folder beside the suite, or else the one beside the project. */
+/** Finds another suite next to the one that is running, or else in DROVER_TEST_DATA. */
+function siblingSuite(name: Suite): string {
+  const sibling = join(dirname(suite), name)
+  return existsSync(sibling) ? sibling : testData(name)
+}
+
 function schemaFolder(): string {
-  if (values.schema !== undefined) return values.schema
-  const beside = join(dirname(suite), SCHEMA)
-  return existsSync(beside) ? beside : join(SHARED, 'conformance', SCHEMA)
+  return values.schema ?? siblingSuite('execution-apis-schema')
 }
 
 function chainFolder(): string {
   if (values.chain !== undefined) return values.chain
-  return existsSync(join(suite, 'chain.rlp')) ? suite : join(SHARED, 'conformance', 'execution-apis')
+  const dir = existsSync(join(suite, 'chain.rlp')) ? suite : siblingSuite('execution-apis')
+  if (existsSync(dir)) return dir
+  return refuse('conformance', 'the suite has no chain.rlp: pass --chain DIR, or set DROVER_TEST_DATA')
 }
 
 async function playStreams(dir: string): Promise<void> {

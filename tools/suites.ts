@@ -6,13 +6,12 @@
 import { execFileSync } from 'node:child_process'
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { SHARED } from '#test/support/needs.ts'
+import { TEST_DATA, testData } from '#test/support/needs.ts'
 import { refuse } from './flags.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
 import { lineOf, runSuites, type Suites, verdictsOf } from './release/suites.ts'
 
 const tool = (line: string, ...more: readonly string[]): string[] => [...`tools/${line}`.split(' '), ...more]
-const data = (name: string): string => join(SHARED, 'conformance', name)
 /** Without `--from`, each run starts at a new seed and prints it. */
 const seeds = (scenario: string, count: number): Suites => ({
   [`seeds-${scenario}`]: tool(`sim.ts --jobs 2 --scenario ${scenario} --seeds ${count}`),
@@ -23,13 +22,13 @@ const fires = readdirSync('test/chaos')
   .filter((name) => name !== 'upgrade')
 
 const SUITES: Suites = {
-  conformance: tool('conformance.ts --suite', data('execution-apis')),
-  streams: tool('conformance.ts --streams', data('geth-streams')),
-  traces: tool('conformance.ts --traces', data('geth-traces')),
-  blocks: tool('conformance.ts --blocks', data('mainnet-blocks')),
-  precompiles: tool('conformance.ts --precompiles', data('precompiles')),
-  raft: tool('conformance.ts --raft', data('etcd-raft')),
-  linearizability: tool('linearizability.ts', data('porcupine')),
+  conformance: tool('conformance.ts --suite', testData('execution-apis')),
+  streams: tool('conformance.ts --streams', testData('geth-streams')),
+  traces: tool('conformance.ts --traces', testData('geth-traces')),
+  blocks: tool('conformance.ts --blocks', testData('mainnet-blocks')),
+  precompiles: tool('conformance.ts --precompiles', testData('precompiles')),
+  raft: tool('conformance.ts --raft', testData('etcd-raft')),
+  linearizability: tool('linearizability.ts', testData('porcupine')),
   history: tool('history.ts'),
   overlay: tool(`sim.ts overlay --seeds 20 --seed ${Date.now()}`),
   adversarial: tool('adversarial.ts --blocks 1000'),
@@ -49,6 +48,8 @@ const SUITES: Suites = {
   'fuzz-http': tool('fuzz-http.ts'),
   mutants: tool('sim.ts --mutants --jobs 2'),
   tests: tool('test.ts --full'),
+  'tests-e2e': tool('test.ts --tier e2e --full'),
+  'tests-conformance': tool('test.ts --tier conformance --full'),
   ...Object.fromEntries(fires.map((name) => [`chaos-${name}`, tool(`chaos.ts ${name}`)])),
 }
 
@@ -69,10 +70,11 @@ function assertSameCode(): void {
 }
 
 if (!isList) {
+  if (TEST_DATA === undefined)
+    refuse('suites', 'set DROVER_TEST_DATA to the test data directory (docs/testing.md)')
   assertSameCode()
   await startProcessesFromBundle()
-  process.env['CI'] = 'true' // for closing lines of `npm test` that can be read
-  process.env['DROVER_TEST_REQUIRE'] = 'shared,geth,anvil,kafka,etcd,chromium,prometheus'
+  process.env['DROVER_TEST_REQUIRE'] = 'data,geth,anvil,kafka,etcd,chromium,prometheus'
   await runSuites(chosen, dir, { say: console.error, assertSameCode })
 }
 for (const name of names) console.log(lineOf(name, verdictsOf(dir, name)))

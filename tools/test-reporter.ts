@@ -1,36 +1,53 @@
-/**
- * Node's TAP reporter, with the failed tests repeated right before the totals: a reader who sees only the end of a long run
- * still learns what failed, and where.
- */
-import { tap } from 'node:test/reporters'
+/** A `node:test` reporter that sends each result to the test runner (test.ts) as a JSON line on descriptor 3. */
+import { writeSync } from 'node:fs'
 import type { TestEvent } from 'node:test/reporters'
+import { inspect } from 'node:util'
 
+export type Report =
+  | { readonly kind: 'passed'; readonly name: string }
+  | { readonly kind: 'skipped'; readonly name: string; readonly reason: string }
+  | { readonly kind: 'failed'; readonly name: string; readonly cause: string }
+  | { readonly kind: 'diagnostic'; readonly message: string }
+  | { readonly kind: 'endOfFile' }
+
+/** The name of the empty test that test-process.ts runs after the tests of each file. */
+export const END_OF_FILE = '<end of file>'
+
+const RUNNER_FD = 3
 const CAUSES_MAX = 4
+/** Node's totals for one process. The runner counts for itself. */
+const TOTALS = /^(tests|suites|pass|fail|cancelled|skipped|todo|duration_ms) [\d.]+$/
 
-/** Prints TAP for `source`, and each failed test as a comment before the plan line at the end. */
-export default async function* report(source: AsyncIterable<TestEvent>): AsyncGenerator<string> {
-  const failures: string[] = []
-  async function* watched(): AsyncGenerator<TestEvent> {
-    for await (const event of source) {
-      if (event.type === 'test:fail') failures.push(failure(event.data))
-      yield event
-    }
+/** Forwards the results in `events`, and prints nothing. */
+export default async function* report(events: AsyncIterable<TestEvent>): AsyncGenerator<string> {
+  for await (const event of events) {
+    const report = reportOf(event)
+    if (report !== undefined) writeSync(RUNNER_FD, `${JSON.stringify(report)}\n`)
   }
-  for await (const text of tap(watched())) {
-    if (/^1\.\.\d+\n/.test(text)) yield failures.join('')
-    yield text
-  }
+  yield ''
 }
 
-function failure({ name, file, line, details }: Extract<TestEvent, { type: 'test:fail' }>['data']): string {
-  const text = withCauses(details.error.cause ?? details.error)
-  return `# FAILED ${name} (${file}:${line})\n${text.replace(/^/gm, '#   ')}\n`
+function reportOf({ type, data }: TestEvent): Report | undefined {
+  if (type === 'test:diagnostic')
+    return TOTALS.test(data.message) ? undefined : { kind: 'diagnostic', message: data.message }
+  if (type !== 'test:pass' && type !== 'test:fail') return undefined
+  const { name, skip } = data
+  if (name === END_OF_FILE) return { kind: 'endOfFile' }
+  if (type === 'test:fail') {
+    const { error } = data.details
+    // The failed subtests have already been reported with their own causes.
+    if ('failureType' in error && error.failureType === 'subtestsFailed') return undefined
+    return { kind: 'failed', name, cause: withCauses(error.cause ?? error) }
+  }
+  if (skip !== undefined && skip !== false)
+    return { kind: 'skipped', name, reason: skip === true ? 'not supported on this platform' : skip }
+  return data.details.type === 'suite' ? undefined : { kind: 'passed', name }
 }
 
-/** Many tests wrap what went wrong in an error that carries a log. */
+/** Formats an error and its causes, without Node's own stack frames. Many tests wrap an error to attach a log. */
 function withCauses(reason: unknown, depth = 0): string {
-  if (!(reason instanceof Error)) return String(reason)
-  const text = reason.stack ?? reason.message
+  if (!(reason instanceof Error)) return typeof reason === 'string' ? reason : inspect(reason)
+  const text = (reason.stack ?? reason.message).replace(/\n +at .*\bnode:.*/g, '')
   if (reason.cause === undefined || depth === CAUSES_MAX) return text
-  return `${text}\nbecause of ${withCauses(reason.cause, depth + 1)}`
+  return `${text}\ncaused by ${withCauses(reason.cause, depth + 1)}`
 }

@@ -1,74 +1,167 @@
 /**
- * `npm test [-- [--full] [--rig NAME] [PATTERN …]]`: runs the unit, port and simulation tests beside the sources, and
- * the tests with several processes under test/. With --rig kafka the suites of test/e2e/cluster run on a Kafka
- * broker, two geth nodes with a master each, and four replicas (test/e2e/cluster/rig.ts). A test that needs a
- * missing program is skipped with a message; DROVER_TEST_REQUIRE=geth,anvil turns those skips into failures.
- * With --full, tests take more seeds, blocks, requests and kills (test/support/size.ts).
+ * The test runner behind `npm test`, `npm run test:e2e` and `npm run test:conformance` (docs/testing.md).
+ *   FILE…        runs these files, directories or glob patterns from any tier, and prints every test
+ *   --full       uses more seeds, blocks, requests and kills (test/support/size.ts)
+ *   --rig kafka  runs test/e2e/cluster on a Kafka broker, two geth nodes and four replicas (test/e2e/cluster/rig.ts)
  *
- * Tests in real time get one process for each core. They often wait, so the tests in virtual time run beside them
- * with the lowest priority. Their output comes afterwards, and then a line with the counts of both.
+ * It keeps one test process running per CPU core. `node --test` would hold back the results of a file until all
+ * earlier files have finished, and cannot report the files of a shared process separately.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempDisposableSync } from 'node:fs'
-import { availableParallelism, constants, setPriority, tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { globSync, statSync } from 'node:fs'
+import { availableParallelism } from 'node:os'
+import { join, relative } from 'node:path'
+import { createInterface } from 'node:readline'
+import type { Readable } from 'node:stream'
+import { parseArgs } from 'node:util'
 import { codeCacheFolder } from '#io/node/disk/own-temp-folder.ts'
+import { scaled } from '#test/support/wait.ts'
 import { startProcessesFromBundle } from './release/bundle.ts'
-import { allTestFiles, closingLines } from './test-groups.ts'
+import type { Report } from './test-reporter.ts'
+import { TestResults } from './test-results.ts'
+import { filesOf, processGroups, tierOf } from './test-tiers.ts'
 
-/** After this time a test must be hanging, and the runner names it. */
-const LIMIT_MS = 70 * 60_000
-const TEST_MS = { inRealTime: 400_000, inVirtualTime: 1_800_000 }
+/** For tests without a timeout of their own. */
+const TEST_TIMEOUT_MS = scaled(400_000)
+/** Ends a process whose test blocks the event loop, where no test timeout can fire. */
+const FILE_TIMEOUT_MS = scaled(40 * 60_000)
+const OUTPUT_CHARACTERS_MAX = 20_000
+const USAGE = 'usage: npm test -- [--full] [--rig NAME] [FILE…]'
 
-const words = process.argv.slice(2)
-const isFull = words[0] === '--full' && words.shift() !== undefined
-const rig = words[0] === '--rig' ? words.splice(0, 2)[1] : undefined
-const patterns = rig !== undefined && words.length === 0 ? ['test/e2e/cluster/*.e2e.test.ts'] : words
+const { tier, full, rig, patterns } = readArguments()
+const isVerbose = patterns.length > 0
+const stages = stagesToRun()
+const fileCount = stages.flat(2).length
+const results = new TestResults({ isVerbose })
+const interrupted = new AbortController()
+let finishedFiles = 0
 
-await startProcessesFromBundle()
-if (patterns.length > 0) await run(patterns, 'inRealTime')
-else {
-  using groups = mkdtempDisposableSync(join(tmpdir(), 'drover-tests-'))
-  const files = allTestFiles(groups.path)
-  const outputs = await Promise.all([
-    run(files.inRealTime, 'inRealTime'),
-    run(files.inVirtualTime, 'inVirtualTime'),
-  ])
-  process.stdout.write(`${outputs[1]}\n${closingLines(outputs)}\n`)
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => interrupted.abort())
+for (const queue of stages) {
+  if (queue.flat().some((file) => tierOf(file) !== 'unit')) await startProcessesFromBundle()
+  const runQueue = async (): Promise<void> => {
+    while (queue.length > 0 && !interrupted.signal.aborted) {
+      const remaining = await runProcess(queue.shift() as string[])
+      if (remaining.length > 0) queue.unshift(remaining)
+    }
+  }
+  await Promise.all(Array.from({ length: rig === undefined ? availableParallelism() : 1 }, runQueue))
+}
+if (interrupted.signal.aborted)
+  console.log(`\nInterrupted: ${fileCount - finishedFiles} files did not finish.`)
+results.printSummary()
+process.exitCode = results.hasFailed() || interrupted.signal.aborted ? 1 : 0
+
+function readArguments() {
+  try {
+    const { values, positionals } = parseArgs({
+      options: { tier: { type: 'string' }, full: { type: 'boolean' }, rig: { type: 'string' } },
+      allowPositionals: true,
+    })
+    return { ...values, patterns: positionals }
+  } catch (thrown) {
+    return exitWithUsage((thrown as Error).message)
+  }
 }
 
-/** Returns the output, and prints it at once for tests in real time. A failure sets the exit code. */
-async function run(files: readonly string[], kind: keyof typeof TEST_MS): Promise<string> {
+/** Returns the groups of files to run, in stages. A stage starts when the previous one has finished. */
+function stagesToRun(): string[][][] {
+  if (patterns.length > 0) return [[...new Set(patterns.flatMap(matchingFiles))].map((file) => [file])]
+  if (rig !== undefined) return [processGroups(matchingFiles('test/e2e/cluster/*.e2e.test.ts'))]
+  if (tier === undefined) return [processGroups(filesOf('unit')), processGroups(filesOf('smoke'))]
+  if (tier === 'e2e' || tier === 'conformance') return [processGroups(filesOf(tier))]
+  return exitWithUsage(`--tier must be e2e or conformance, not ${tier}`)
+}
+
+function matchingFiles(pattern: string): string[] {
+  const isDirectory = statSync(pattern, { throwIfNoEntry: false })?.isDirectory()
+  const files = globSync(isDirectory ? join(pattern, '**/*.test.ts') : pattern)
+  if (files.length === 0) exitWithUsage(`no test file matches ${pattern}`)
+  return files.map((file) => relative('.', file)).sort()
+}
+
+function exitWithUsage(message: string): never {
+  console.error(`${message}\n${USAGE}`)
+  process.exit(2)
+}
+
+/** Runs files in one process and records their results. Returns the files left over if the process exits early. */
+async function runProcess(files: readonly string[]): Promise<string[]> {
+  const child = spawnTestProcess(files)
+  const closed = once(child, 'close')
+  const stop = (): void => void child.kill('SIGINT')
+  interrupted.signal.addEventListener('abort', stop)
+  let [file = '', ...remaining] = files
+  let isComplete = false
+  let startedMs = performance.now()
+  let output = ''
+  const capture = (text: string): void => {
+    if (isVerbose) process.stdout.write(text)
+    else output = (output + text).slice(-OUTPUT_CHARACTERS_MAX)
+  }
+  const finishFile = (): void => {
+    if (results.hasFailed(file) && output !== '') console.log(`Output of ${file}:\n${output.trimEnd()}`)
+    results.printFile(file, `${++finishedFiles}/${fileCount}`, performance.now() - startedMs)
+    startedMs = performance.now()
+    output = ''
+  }
+  const watchdog = setTimeout(() => {
+    capture(`killed after ${FILE_TIMEOUT_MS / 60_000} minutes\n`)
+    child.kill('SIGKILL')
+  }, FILE_TIMEOUT_MS)
+  for (const stream of [child.stdout, child.stderr]) stream?.setEncoding('utf8').on('data', capture)
+
+  for await (const line of createInterface({ input: child.stdio[3] as Readable })) {
+    const report = JSON.parse(line) as Report
+    if (interrupted.signal.aborted) continue
+    if (report.kind === 'diagnostic') capture(`${report.message}\n`)
+    else if (report.kind !== 'endOfFile') results.add(file, report)
+    // The last file ends with its process, which can still fail in an `after` hook.
+    else if (remaining.length === 0) isComplete = true
+    else {
+      finishFile()
+      file = remaining.shift() as string
+      watchdog.refresh()
+    }
+  }
+  await closed
+  clearTimeout(watchdog)
+  interrupted.signal.removeEventListener('abort', stop)
+  if (interrupted.signal.aborted) return []
+  if (!isComplete || (child.exitCode !== 0 && !files.some((each) => results.hasFailed(each)))) {
+    const when = isComplete ? 'after' : 'before'
+    const cause = `exited with ${child.signalCode ?? `code ${child.exitCode}`} ${when} the last test\n${output}`
+    output = ''
+    results.add(file, { kind: 'failed', name: 'the test process', cause })
+  }
+  finishFile()
+  return remaining
+}
+
+function spawnTestProcess(files: readonly string[]) {
   const child = spawn(
     process.execPath,
     [
-      '--test',
-      `--test-timeout=${TEST_MS[kind]}`,
-      `--import=${new URL('test-linger.ts', import.meta.url).href}`,
-      `--test-concurrency=${rig === undefined ? availableParallelism() : 1}`,
-      `--test-reporter=${process.env['CI'] === 'true' ? new URL('test-reporter.ts', import.meta.url).href : 'spec'}`,
+      `--test-timeout=${TEST_TIMEOUT_MS}`,
+      `--test-reporter=${new URL('test-reporter.ts', import.meta.url).href}`,
+      join(import.meta.dirname, 'test-process.ts'),
       ...files,
     ],
     {
-      stdio: ['inherit', 'pipe', 'inherit'],
-      // Without the cache, each test file strips the types of hundreds of modules again.
+      stdio: ['ignore', 'pipe', 'pipe', 'pipe'],
       env: {
+        // Without the cache, each process strips the types of hundreds of modules again.
         NODE_COMPILE_CACHE: codeCacheFolder(),
         ...process.env,
-        ...(isFull && { TEST_DROVER_SIZE: 'full' }),
+        ...(full && { TEST_DROVER_SIZE: 'full' }),
         ...(rig !== undefined && { DROVER_TEST_RIG: rig }),
       },
-      timeout: LIMIT_MS,
-      killSignal: 'SIGINT',
     },
   )
-  if (kind === 'inRealTime') child.stdout.pipe(process.stdout, { end: false })
-  else if (child.pid !== undefined) setPriority(child.pid, constants.priority.PRIORITY_LOW)
-  const chunks: Buffer[] = []
-  child.stdout.on('data', (bytes: Buffer) => chunks.push(bytes))
-  const [code] = (await once(child, 'close')) as [number | null]
-  if (child.killed) console.error(`the tests were ended after ${LIMIT_MS / 60_000} minutes`)
-  if (code !== 0) process.exitCode = 1
-  return Buffer.concat(chunks).toString()
+  // An orphan of a failed test may have inherited these pipes, and would keep them open forever.
+  child.once('exit', () => {
+    setTimeout(() => [child.stdout, child.stderr].map((stream) => stream?.destroy()), 1_000).unref()
+  })
+  return child
 }

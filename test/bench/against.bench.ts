@@ -1,11 +1,11 @@
 /** Compares the time of mainnet's blocks between two checkouts, in turns and in one process. Each has its own core. */
 import assert from 'node:assert/strict'
 import { join, resolve } from 'node:path'
-import { SHARED } from '#test/support/needs.ts'
+import { testData } from '#test/support/needs.ts'
 import type { Bench } from './bench.ts'
 
 const PROJECT = join(import.meta.dirname, '..', '..')
-const BLOCKS = join(SHARED, 'conformance', 'mainnet-blocks')
+const BLOCKS = testData('mainnet-blocks')
 /** Rounds in which V8 optimises. */
 const WARM_ROUNDS = 2
 

@@ -15,7 +15,7 @@ import { startSenderPool } from '#cli/master/sender-pool.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
 import { bigintTo, toHex } from '#lib/bytes.ts'
 import { openScope } from '#lib/scope.ts'
-import { SHARED } from '#test/support/needs.ts'
+import { testData } from '#test/support/needs.ts'
 import { callPrecompile, readCases } from '#test/conformance/runner/precompiles.ts'
 import {
   blockFiles,
@@ -56,7 +56,7 @@ export const bench: Bench = {
   summary: 'CPU of real mainnet blocks and of dear precompiles, beside geth’s state processor (needs Go)',
   flags: ['dir', 'only', 'warm-ms'],
   async run({ quick, flags, say }) {
-    const { dir = join(SHARED, 'conformance', 'mainnet-blocks'), only = '' } = flags
+    const { dir = testData('mainnet-blocks'), only = '' } = flags
     const rounds = quick ? 3 : 7
     say('building geth’s state processor; the first time takes two minutes')
     using peer = startGeth()
@@ -171,7 +171,7 @@ type Texts = Record<string, string>
 async function precompiles(geth: Geth, rounds: number): Promise<Row[]> {
   const rows: Row[] = []
   for (const [file, name] of PRECOMPILES) {
-    const cases = readCases(join(SHARED, 'conformance', 'precompiles'), `${file}.json`)
+    const cases = readCases(testData('precompiles'), `${file}.json`)
     const call = cases.find(({ vector }) => vector?.Name === name) ?? assert.fail(`no vector ${name}`)
     const order = {
       precompile: toHex(bigintTo(BigInt(call.address), 20)),

@@ -16,14 +16,14 @@ function run(env: NodeJS.ProcessEnv, ...more: readonly string[]): string {
 }
 
 test('a cluster that follows a geth passes all files but those that build blocks', {
-  ...needs('shared', 'geth'),
+  ...needs('execution-apis', 'execution-apis-schema', 'geth'),
   timeout: 400_000,
 }, () => {
   assert.match(run({}), /^(skipped testing_.*\n)+\d{3} passed, 0 failed, \d skipped\n$/)
 })
 
 test('without a geth, the files that need one are skipped by name', {
-  ...needs('shared'),
+  ...needs('execution-apis', 'execution-apis-schema'),
   ...FULL_SIZE_ONLY,
   timeout: 400_000,
 }, () => {

@@ -3,11 +3,10 @@
  * by executing the suite's own chain. `npm run conformance` runs the same files against real processes.
  */
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
 import test from 'node:test'
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import { readResultSchemas } from '#test/conformance/runner/result-schemas.ts'
 import { runRecording } from '#test/conformance/runner/run.ts'
 import { readRecording, suiteFiles } from '#test/conformance/runner/suite.ts'
@@ -15,26 +14,30 @@ import { SUITE, suiteAnswerer } from './suite-answerer.ts'
 
 const FILES_MIN = 80
 
-test('recorded exchanges of execution-apis are answered as recorded', { ...needs('shared') }, async (t) => {
-  const { answer } = suiteAnswerer()
-  const endpoint = {
-    async ask(request: string): Promise<string> {
-      const got = await answer(utf8(request), { signal: new AbortController().signal })
-      assert.ok('items' in got)
-      const [item] = got.items
-      // There is no master to ask about unknown transactions, so use the replica's own answer.
-      if (item?.kind === 'answered') return item.json
-      if (item?.kind === 'encoded') return fromUtf8(joinParts(item.parts))
-      return item?.kind === 'forward' ? item.otherwise : assert.fail(JSON.stringify(item))
-    },
-  }
-  const schemas = readResultSchemas(join(SHARED, 'conformance', 'execution-apis-schema'))
-  const mine = new Set(createMethods('').keys())
-  const files = suiteFiles(SUITE).filter((file) => mine.has(file.split('/')[0] ?? ''))
-  assert.ok(files.length >= FILES_MIN, `${files.length} files`)
-  for (const file of files)
-    await t.test(file, async () => {
-      const verdict = await runRecording(readRecording(SUITE, file), { endpoint, schemas })
-      assert.deepEqual(verdict, { kind: 'passed' })
-    })
-})
+test(
+  'recorded exchanges of execution-apis are answered as recorded',
+  needs('execution-apis', 'execution-apis-schema'),
+  async (t) => {
+    const { answer } = suiteAnswerer()
+    const endpoint = {
+      async ask(request: string): Promise<string> {
+        const got = await answer(utf8(request), { signal: new AbortController().signal })
+        assert.ok('items' in got)
+        const [item] = got.items
+        // There is no master to ask about unknown transactions, so use the replica's own answer.
+        if (item?.kind === 'answered') return item.json
+        if (item?.kind === 'encoded') return fromUtf8(joinParts(item.parts))
+        return item?.kind === 'forward' ? item.otherwise : assert.fail(JSON.stringify(item))
+      },
+    }
+    const schemas = readResultSchemas(testData('execution-apis-schema'))
+    const mine = new Set(createMethods('').keys())
+    const files = suiteFiles(SUITE).filter((file) => mine.has(file.split('/')[0] ?? ''))
+    assert.ok(files.length >= FILES_MIN, `${files.length} files`)
+    for (const file of files)
+      await t.test(file, async () => {
+        const verdict = await runRecording(readRecording(SUITE, file), { endpoint, schemas })
+        assert.deepEqual(verdict, { kind: 'passed' })
+      })
+  },
+)

@@ -23,7 +23,7 @@ const DIGEST = 'sha256 '
 const TEXT_MAX = 2_000
 const RECORD = process.env['RECORD']
 
-test('odd requests get the same answers as from geth 1.17.8', { ...needs('shared') }, async (t) => {
+test('odd requests get the same answers as from geth 1.17.8', needs('execution-apis'), async (t) => {
   if (RECORD !== undefined) await record(RECORD)
   const handle = createAnswerHttp({
     answerer: suiteAnswerer(),

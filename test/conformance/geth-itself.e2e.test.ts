@@ -11,7 +11,7 @@ import { startGethOnSuite } from './geth-on-suite.ts'
 import { SUITE } from './suite-answerer.ts'
 
 test('geth passes every file of the suite', {
-  ...needs('shared', 'geth'),
+  ...needs('execution-apis', 'execution-apis-schema', 'geth'),
   ...FULL_SIZE_ONLY,
   timeout: 400_000,
 }, async () => {

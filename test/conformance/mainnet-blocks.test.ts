@@ -1,12 +1,11 @@
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
 import test from 'node:test'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import { runBlocks } from '#test/conformance/runner/blocks.ts'
 import { blockFiles } from '#test/conformance/runner/recorded-block.ts'
 
-test('recorded blocks from Frontier to Osaka give what their headers say', needs('shared'), () => {
-  const dir = join(SHARED, 'conformance', 'mainnet-blocks')
+test('recorded blocks from Frontier to Osaka give what their headers say', needs('mainnet-blocks'), () => {
+  const dir = testData('mainnet-blocks')
   const { passed } = runBlocks({ dir, files: blockFiles(dir) }, (file, verdict) =>
     assert.deepEqual({ file, ...verdict }, { file, kind: 'passed' }),
   )

@@ -26,7 +26,7 @@ import { SUITE, suiteChain } from './suite-answerer.ts'
 const BASE = 54
 const BLOCK_MS = 10
 const compress = createZstd()
-const skip = needs('shared')
+const skip = needs('execution-apis')
 let executed: ReturnType<typeof suiteChain> | undefined
 
 type Lie = (json: string, method: string) => string

@@ -1,14 +1,17 @@
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
 import test from 'node:test'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import { runBlocks } from '#test/conformance/runner/blocks.ts'
 import { blockFiles } from '#test/conformance/runner/recorded-block.ts'
 
-test('recorded blocks of the OP stack and of Polygon give what their headers say', needs('shared'), () => {
-  const dir = join(SHARED, 'conformance', 'other-chains')
-  const { passed } = runBlocks({ dir, files: blockFiles(dir) }, (file, verdict) =>
-    assert.notEqual(verdict.kind, 'failed', `${file}: ${JSON.stringify(verdict)}`),
-  )
-  assert.ok(passed >= 22)
-})
+test(
+  'recorded blocks of the OP stack and of Polygon give what their headers say',
+  needs('other-chains'),
+  () => {
+    const dir = testData('other-chains')
+    const { passed } = runBlocks({ dir, files: blockFiles(dir) }, (file, verdict) =>
+      assert.notEqual(verdict.kind, 'failed', `${file}: ${JSON.stringify(verdict)}`),
+    )
+    assert.ok(passed >= 22)
+  },
+)

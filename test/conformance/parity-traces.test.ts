@@ -21,7 +21,7 @@ interface Replayed {
   readonly stateDiff: Readonly<Record<string, { readonly balance: Change | '=' }>>
 }
 
-const needed = needs('shared')
+const needed = needs('execution-apis')
 const HEAD = 54
 let answerer: Answerer
 before(() => {

@@ -1,12 +1,11 @@
 import assert from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
-import { join } from 'node:path'
 import test from 'node:test'
 import type { NativeCode } from '#wasm/core.ts'
 import { SPEC } from '#wasm/evm-values.ts'
 import { intrinsicGas } from '#evm/intrinsic-gas.ts'
 import { bigintTo, toHex } from '#lib/bytes.ts'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import {
   callPrecompile,
   type Case,
@@ -17,7 +16,7 @@ import {
   withNativeCode,
 } from '#test/conformance/runner/precompiles.ts'
 
-const dir = join(SHARED, 'conformance', 'precompiles')
+const dir = testData('precompiles')
 const NOBODY = new Uint8Array(20)
 const NATIVE =
   process.platform === 'linux' && process.arch === 'x64' ? {} : { skip: 'the addon is for linux-x64' }
@@ -26,7 +25,7 @@ const THREADS_AT_START = threads()
 
 test(
   'every precompile matches the outputs and gas of the public vectors, and fails with geth’s messages',
-  needs('shared'),
+  needs('precompiles'),
   () => {
     const cases = vectorFiles(dir).flatMap((file) => readCases(dir, file))
     assert.ok(cases.length > 400)
@@ -47,14 +46,14 @@ test(
   },
 )
 
-test('native code changes no outcome, for the vectors and for random inputs', needs('shared'), () => {
+test('native code changes no outcome, for the vectors and for random inputs', needs('precompiles'), () => {
   comparePrecompiles({ dir, files: vectorFiles(dir), vectors: 'cheap', inputs: 500 }, (name, verdict) => {
     if (verdict.kind === 'failed') assert.fail(`${name}: ${verdict.why}`)
   })
 })
 
 test('the addon answers each precompile, and secp256k1 answers ecrecover', {
-  ...needs('shared'),
+  ...needs('precompiles'),
   ...NATIVE,
 }, () => {
   for (const file of vectorFiles(dir).filter((name) => !name.startsWith('fail-'))) {
@@ -66,7 +65,7 @@ test('the addon answers each precompile, and secp256k1 answers ecrecover', {
 
 // A pool stays once it is started, so this sees the pools of the tests above too.
 test('no precompile starts a pool of threads, which would take the cores of light calls', {
-  ...needs('shared'),
+  ...needs('precompiles'),
   ...NATIVE,
 }, () => {
   for (const file of ['blsG1MultiExp.json', 'blsG2MultiExp.json', 'pointEvaluation.json'])

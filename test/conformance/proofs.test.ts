@@ -51,7 +51,7 @@ const rlpOfQuantity = (text: string): Uint8Array => trimZeros(bigintTo(BigInt(te
 
 test(
   'each block’s proofs lead from its state root to the values of the other methods',
-  needs('shared'),
+  needs('execution-apis'),
   async () => {
     const ask = client()
     const accounts = new Set<string>([ABSENT])
@@ -119,7 +119,7 @@ test(
   },
 )
 
-test('invalid requests for proofs get geth’s error messages', needs('shared'), async () => {
+test('invalid requests for proofs get geth’s error messages', needs('execution-apis'), async () => {
   const ask = client()
   const refusal = async (...params: unknown[]): Promise<string> => {
     const { error } = await ask('eth_getProof', params)

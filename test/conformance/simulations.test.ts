@@ -8,10 +8,10 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { decodeRlp } from '#chain/codec/rlp.ts'
 import { fromHex, utf8 } from '#lib/bytes.ts'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import { createExecutedChain } from './executed-chain.ts'
 
-const STREAMS = join(SHARED, 'conformance', 'geth-streams')
+const STREAMS = testData('geth-streams')
 
 interface Step {
   /** RLP of a block. */
@@ -20,7 +20,7 @@ interface Step {
   readonly got?: readonly (readonly [connection: string, message: unknown])[]
 }
 
-test('recorded simulations are answered as geth 1.17.8 answered them', { ...needs('shared') }, async (t) => {
+test('recorded simulations are answered as geth 1.17.8 answered them', needs('geth-streams'), async (t) => {
   const genesis = readFileSync(join(STREAMS, 'genesis.json'), 'utf8')
   const folder = join(STREAMS, 'simulations')
   for (const file of readdirSync(folder)) {

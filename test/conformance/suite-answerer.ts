@@ -3,10 +3,10 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { decodeRlpAt } from '#chain/codec/rlp.ts'
 import type { Answerer } from '#replica/rpc/batch/answerer.ts'
-import { SHARED } from '#test/support/needs.ts'
+import { testData } from '#test/support/needs.ts'
 import { createExecutedChain, type ExecutedChain } from './executed-chain.ts'
 
-export const SUITE = join(SHARED, 'conformance', 'execution-apis')
+export const SUITE = testData('execution-apis')
 
 export function suiteAnswerer(): Answerer {
   return suiteChain().answerer()

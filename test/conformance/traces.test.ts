@@ -7,13 +7,13 @@ import { decodeRlp } from '#chain/codec/rlp.ts'
 import { fromHex, fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Answerer } from '#replica/rpc/batch/answerer.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import { firstDifference } from '#test/conformance/runner/judge.ts'
 import { runTraces, traceFiles } from '#test/conformance/runner/traces.ts'
 import { createExecutedChain } from './executed-chain.ts'
 
-const VECTORS = join(SHARED, 'conformance', 'geth-traces')
-const STREAMS = join(SHARED, 'conformance', 'geth-streams')
+const VECTORS = testData('geth-traces')
+const STREAMS = testData('geth-streams')
 const SCENARIOS = ['call-tracer', 'prestate-tracer', 'struct-logs', 'tracer-config', 'errors']
 
 interface Step {
@@ -23,7 +23,7 @@ interface Step {
   readonly got?: readonly (readonly [connection: string, message: object])[]
 }
 
-test('the tracers give what geth’s own vectors expect', needs('shared'), () => {
+test('the tracers give what geth’s own vectors expect', needs('geth-traces'), () => {
   const failures: string[] = []
   const files = traceFiles(VECTORS)
   const { passed } = runTraces({ dir: VECTORS, files }, (file, verdict) => {
@@ -34,7 +34,7 @@ test('the tracers give what geth’s own vectors expect', needs('shared'), () =>
 })
 
 for (const name of SCENARIOS)
-  test(`debug_trace… answers like geth: ${name}`, needs('shared'), async (t) => {
+  test(`debug_trace… answers like geth: ${name}`, needs('geth-streams'), async (t) => {
     const { steps } = JSON.parse(readFileSync(join(STREAMS, 'traces', `trace-${name}.json`), 'utf8')) as {
       readonly steps: readonly Step[]
     }

@@ -5,19 +5,40 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync, readdirSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { dirname, join } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import { chromiumPath } from './browser.ts'
 
 const root = join(import.meta.dirname, '..', '..')
 const require = createRequire(import.meta.url)
 
-export const SHARED = join(root, '..', 'shared')
+/** The directory of outside test data, with one subdirectory per suite (docs/testing.md). */
+export const TEST_DATA = process.env['DROVER_TEST_DATA']
+  ? resolve(process.env['DROVER_TEST_DATA'])
+  : undefined
 export const KAFKA_LIBS = join(root, '.peers', 'kafka')
 export const LIBRARIES = join(root, '.peers', 'libraries')
 export const OP_STACK = join(root, '.peers', 'op-stack')
 export const ETCD = join(root, '.peers', 'bin', 'etcd')
 export const VERSITYGW = join(root, '.peers', 'bin', 'versitygw')
 export const GETH = process.env['GETH'] ?? join(root, '.peers', 'bin', 'geth')
+
+const SUITES = [
+  'etcd-raft',
+  'execution-apis',
+  'execution-apis-schema',
+  'geth-streams',
+  'geth-traces',
+  'mainnet-blocks',
+  'other-chains',
+  'porcupine',
+  'precompiles',
+] as const
+export type Suite = (typeof SUITES)[number]
+
+/** Returns the directory of a suite of outside data. Check with `needs(suite)` that it exists. */
+export function testData(suite: Suite): string {
+  return join(TEST_DATA ?? '$DROVER_TEST_DATA', suite)
+}
 
 /** Path of the anvil from the npm package; undefined on platforms without one. */
 export function anvilPath(): string | undefined {
@@ -30,8 +51,7 @@ export function anvilPath(): string | undefined {
   }
 }
 
-const there: Record<Need, () => boolean> = {
-  shared: () => existsSync(join(SHARED, 'conformance')),
+const there: Record<Program, () => boolean> = {
   geth: () => existsSync(GETH),
   'op-geth': () => existsSync(join(OP_STACK, '.done')),
   s3: () => existsSync(VERSITYGW),
@@ -44,8 +64,7 @@ const there: Record<Need, () => boolean> = {
   openssl: () => spawnSync('openssl', ['version']).status === 0,
   prometheus: () => spawnSync('promtool', ['--version']).status === 0,
 }
-const remedy: Record<Need, string> = {
-  shared: 'there is no folder ../shared beside the project',
+const remedy: Record<Program, string> = {
   geth: 'geth is not installed: npm run setup:peers',
   'op-geth': 'op-geth is not installed: npm run setup:peers -- --op-stack',
   s3: 'versitygw is not installed: npm run setup:peers -- --s3',
@@ -59,8 +78,9 @@ const remedy: Record<Need, string> = {
   prometheus: 'Prometheus is not installed: apt-get install prometheus',
 }
 
-export type Need =
-  | 'shared'
+export type Need = Program | Suite
+
+type Program =
   | 'geth'
   | 'op-geth'
   | 'anvil'
@@ -73,11 +93,26 @@ export type Need =
   | 'openssl'
   | 'prometheus'
 
-/** Options for node:test. The test is skipped if a need is missing, unless DROVER_TEST_REQUIRE names it. */
+/**
+ * Returns options for node:test that skip the test if a program or a suite of data is missing.
+ * @throws if DROVER_TEST_REQUIRE lists what is missing; there, `data` stands for all suites
+ */
 export function needs(...wanted: readonly Need[]): { skip?: string } {
   const required = (process.env['DROVER_TEST_REQUIRE'] ?? '').split(',')
-  const missing = wanted.filter((need) => !there[need]())
-  const must = missing.filter((need) => required.includes(need))
-  if (must.length > 0) throw new Error(must.map((need) => remedy[need]).join('; '))
-  return missing.length > 0 ? { skip: missing.map((need) => remedy[need]).join('; ') } : {}
+  const missing = wanted.filter((need) => !(isSuite(need) ? existsSync(testData(need)) : there[need]()))
+  const must = missing.filter((need) => required.includes(isSuite(need) ? 'data' : need))
+  if (must.length > 0) throw new Error(remedies(must))
+  return missing.length > 0 ? { skip: remedies(missing) } : {}
+}
+
+function isSuite(need: Need): need is Suite {
+  return SUITES.some((suite) => suite === need)
+}
+
+function remedies(missing: readonly Need[]): string {
+  const messages = missing.map((need) => {
+    if (!isSuite(need)) return remedy[need]
+    return `${TEST_DATA === undefined ? 'DROVER_TEST_DATA is not set' : `${testData(need)} does not exist`}: see docs/testing.md`
+  })
+  return [...new Set(messages)].join('; ')
 }

@@ -1,10 +1,17 @@
-/** Lets tests wait for a condition instead of a fixed time. */
+/** Waiting in tests: polls for a condition, and scales every timeout by DROVER_TEST_TIMEOUT_SCALE. */
 import { setTimeout as sleep } from 'node:timers/promises'
 
 const PROBE_EVERY_MS = 20
+const SCALE = readScale()
+
+/** Scales a timeout for a slow or busy machine. Use it for every deadline whose expiry fails a test. */
+export function scaled(timeoutMs: number): number {
+  return Math.ceil(timeoutMs * SCALE)
+}
 
 /**
- * Resolves with the first value that is not undefined. Rejects after the timeout, with `what` in the message.
+ * Polls `probe` until it returns a value other than undefined, and resolves with that value.
+ * @param timeoutMs is scaled here; when it expires, the error names `what` and has the probe's last error as its cause
  */
 export async function waitFor<T>(
   what: string,
@@ -12,7 +19,11 @@ export async function waitFor<T>(
   probe: () => Promise<T | undefined> | T | undefined,
 ): Promise<T> {
   let last: unknown
-  for (const end = performance.now() + timeoutMs; performance.now() < end; await sleep(PROBE_EVERY_MS)) {
+  for (
+    const end = performance.now() + scaled(timeoutMs);
+    performance.now() < end;
+    await sleep(PROBE_EVERY_MS)
+  ) {
     try {
       const value = await probe()
       if (value !== undefined) return value
@@ -20,5 +31,13 @@ export async function waitFor<T>(
       last = thrown
     }
   }
-  throw new Error(`timeout after ${timeoutMs} ms, waiting for: ${what}`, { cause: last })
+  throw new Error(`timeout after ${scaled(timeoutMs)} ms, waiting for: ${what}`, { cause: last })
+}
+
+function readScale(): number {
+  const text = process.env['DROVER_TEST_TIMEOUT_SCALE'] || '1'
+  const scale = Number(text)
+  // Above the limit, the longest timeouts would overflow a timer.
+  if (scale > 0 && scale <= 100) return scale
+  throw new Error(`DROVER_TEST_TIMEOUT_SCALE must be a number above 0 and at most 100, not ${text}`)
 }

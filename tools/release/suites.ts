@@ -19,7 +19,7 @@ export interface Verdict {
 const LIMIT_MS = 90 * 60_000
 const SAID = { lines: 3, lineLength: 300 }
 /** Not progress, JSON, stack traces, or the version that Node prints after an exception. */
-const TELLING = /^(?!Node\.js v|.* min left;)[\w|]|^ +(violated|missing here):|^# FAILED /
+const TELLING = /^(?!Node\.js v|.* min left;)[\w|]|^ +(violated|missing here):/
 /** A part of `test:chaos` that lacks a program. */
 const NOT_RUN = /^chaos \S+: not run/
 

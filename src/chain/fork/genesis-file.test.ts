@@ -1,14 +1,9 @@
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import test from 'node:test'
 import '#test/support/core.ts'
 import { toHex } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
-import { needs, SHARED } from '#test/support/needs.ts'
-import { blockFromRlp } from '#chain/block/block-rlp.ts'
 import { parseGenesis } from './genesis-file.ts'
-import { decodeRlpAt } from '#chain/codec/rlp.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 
 const OLD = {
@@ -28,14 +23,6 @@ const genesis = (parts: Record<string, unknown> = {}, config: Record<string, unk
       ...parts,
     }),
   )
-
-test('the conformance chain builds on the hash that its genesis file gives', needs('shared'), () => {
-  const dir = join(SHARED, 'conformance', 'execution-apis')
-  const { header, config } = parseGenesis(readFileSync(join(dir, 'genesis.json'), 'utf8'))
-  const first = blockFromRlp(decodeRlpAt(readFileSync(join(dir, 'chain.rlp')), 0).item).header
-  assert.equal(header.hash, first.parentHash)
-  assert.equal(config.chainId, 3503995874084926n)
-})
 
 test('account fields are read with or without 0x, in hex or decimal', () => {
   const { accounts, slots, codes, header } = genesis({

@@ -13,7 +13,7 @@ const wordsOf = (code: string): string[] => [
 ]
 const run = (code: string) => {
   const { status, signal, stdout } = spawnSync(process.execPath, wordsOf(code), {
-    ...{ encoding: 'utf8', timeout: 20_000, killSignal: 'SIGKILL' },
+    ...{ encoding: 'utf8', timeout: 120_000, killSignal: 'SIGKILL' },
   })
   return { status, signal, stdout }
 }
@@ -30,20 +30,20 @@ test('a slow reader gets the whole output', () => {
   const words = wordsOf(`process.stdout.write('x'.repeat(300_000)); setInterval(() => {}, 1_000); endSoon()`)
   // The first byte shows that the process has started.
   const reader = '"$0" "$@" | { dd bs=1 count=1 2>/dev/null; sleep 1; cat; }'
-  const { stdout } = spawnSync('sh', ['-c', reader, process.execPath, ...words], { timeout: 20_000 })
+  const { stdout } = spawnSync('sh', ['-c', reader, process.execPath, ...words], { timeout: 120_000 })
   assert.equal(stdout.length, 300_000)
 })
 
 test('a process ends if its reader has left', () => {
   const code = `process.stdout.on('error', () => {}).write('x'.repeat(300_000)); setInterval(() => {}, 1_000); endSoon()`
   const words = ['-c', '"$0" "$@" | head -c 1', process.execPath, ...wordsOf(code)]
-  assert.equal(spawnSync('sh', words, { timeout: 20_000 }).status, 0)
+  assert.equal(spawnSync('sh', words, { timeout: 120_000 }).status, 0)
 })
 
 test('a command that writes without end dies quietly when its reader has left', () => {
   const code = `endWithReader(); setInterval(() => process.stdout.write('line\\n'), 1)`
   const words = ['-c', '{ "$0" "$@"; echo $? >&2; } | head -n 1', process.execPath, ...wordsOf(code)]
-  const { stdout, stderr } = spawnSync('sh', words, { encoding: 'utf8', timeout: 20_000 })
+  const { stdout, stderr } = spawnSync('sh', words, { encoding: 'utf8', timeout: 120_000 })
   assert.deepEqual([stdout, stderr], ['line\n', '141\n'])
 })
 

@@ -165,7 +165,7 @@ test('a record that is appended while a tail finds the end of the log is pushed'
   const tail = reader.tail(0, controller.signal)[Symbol.asyncIterator]()
   const first = tail.next()
   const got = await settled(
-    Promise.race([first, new Promise((resolve) => setTimeout(resolve, 200, 'nothing'))]),
+    Promise.race([first, new Promise((resolve) => setTimeout(resolve, 30_000, 'nothing').unref())]),
   )
   assert.deepEqual(got, { done: false, value: records })
   controller.abort()

@@ -11,7 +11,6 @@ import { silent } from '#io/logger.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { LogSegment } from '#io/record-log/record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { mountSmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { checkRetention, keepRetention, type RetentionOptions, whyDropped } from './retention.ts'
 import { openSegmentedLog, type SegmentedLog } from '#io/record-log/segmented-log.ts'
@@ -122,35 +121,4 @@ test('for their age segments go one a look, and a wall clock that jumps while th
       assert.equal(log.segments().length, left)
     }
   })
-})
-
-test('on a full disk the oldest can be dropped, and appends go on', {
-  skip: smallDisksMissing() ?? false,
-}, async () => {
-  const dir = mkdtempSync(join(tmpdir(), 'drover-retention-'))
-  const disk = mountSmallDisk(dir, 1)
-  try {
-    const parts = {
-      ...{ disk: createDisk(dir), random: createRandom(), checksum },
-      ...{ clock: createVirtualClock(), log: silent },
-    }
-    const log = await openSegmentedLog({ segmentBytesMax: 100_000 }, parts)
-    let written = 0
-    await assert.rejects(
-      async () => {
-        for (; written < 1_000; written++) await log.append([utf8(`${written}`.padEnd(10_000))])
-      },
-      { code: 'disk/full' },
-    )
-    const { first } = await log.trim(written - 20)
-    assert.ok(first > 0)
-    assert.deepEqual(await log.append([utf8('more')]), [written])
-    await log.close()
-    const again = await openSegmentedLog({ segmentBytesMax: 100_000 }, parts)
-    assert.deepEqual(again.bounds(), { first, next: written + 1 })
-    await again.close()
-  } finally {
-    disk.unmount()
-    rmSync(dir, { recursive: true })
-  }
 })

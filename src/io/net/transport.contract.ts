@@ -22,7 +22,7 @@ export function transportContract(name: string, open: () => Rig | Promise<Rig>):
       const accepted = Promise.withResolvers<Connection>()
       const listener = await listening.listen(address, accepted.resolve)
       try {
-        const near = await calling.connect(listener.address, { timeoutMs: 5_000 })
+        const near = await calling.connect(listener.address, { timeoutMs: 60_000 })
         await run(near, await accepted.promise)
       } finally {
         await listener.close()

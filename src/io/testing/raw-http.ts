@@ -22,7 +22,7 @@ export interface RawConversation {
   close(): void
 }
 
-const WAIT_MS = 20_000
+const WAIT_MS = 60_000
 const EMPTY_CHUNKS = '0\r\n\r\n'
 
 /**

@@ -3,11 +3,11 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import { judgeHistories } from './histories.ts'
 
-test("the checker of linearizability gives each of porcupine's verdicts", needs('shared'), () => {
-  const verdicts = [...judgeHistories(join(SHARED, 'conformance', 'porcupine'))]
+test("the checker of linearizability gives each of porcupine's verdicts", needs('porcupine'), () => {
+  const verdicts = [...judgeHistories(testData('porcupine'))]
   assert.ok(verdicts.length >= 72)
   assert.deepEqual(
     verdicts.filter(([, { kind }]) => kind !== 'passed'),

@@ -1,12 +1,11 @@
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
 import test from 'node:test'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import { createResultSchemas, readResultSchemas } from './result-schemas.ts'
 import { type Judges, runRecording, runSuite } from './run.ts'
 import { parseRecording, readRecording, suiteFiles } from './suite.ts'
 
-const SUITE = join(SHARED, 'conformance', 'execution-apis')
+const SUITE = testData('execution-apis')
 const schemas = createResultSchemas(
   [
     {
@@ -61,11 +60,11 @@ test('a method without a schema fails, a foreign reference matches, and without 
 })
 
 test('recorded answers pass, and answers with one changed character fail', {
-  ...needs('shared'),
+  ...needs('execution-apis', 'execution-apis-schema'),
 }, async () => {
   const files = suiteFiles(SUITE)
   assert.ok(files.length > 100)
-  const described = readResultSchemas(join(SHARED, 'conformance', 'execution-apis-schema'))
+  const described = readResultSchemas(testData('execution-apis-schema'))
   const recorded = new Map(
     files.flatMap((file) =>
       readRecording(SUITE, file).exchanges.map((one) => [one.request, one.answer ?? '']),

@@ -61,7 +61,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
 test(
   'random requests on a chain with all forks get geth’s answers',
   {
-    ...needs('geth', 'shared'),
+    ...needs('geth', 'execution-apis'),
     ...FULL_SIZE_ONLY,
     timeout: 400_000,
   },

@@ -10,10 +10,11 @@ import test from 'node:test'
 import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import { waitFor } from '#test/support/wait.ts'
 
-const SUITE = join(SHARED, 'conformance', 'execution-apis')
+const options = needs('execution-apis')
+const SUITE = testData('execution-apis')
 const CHAIN = join(SUITE, 'chain.rlp')
 const GENESIS = join(SUITE, 'genesis.json')
 const HEAD = '0xd226371d0b1551adb03fb52b71f08e3e11247fe9b1af994768af8cdaa8e7dcd7'
@@ -38,7 +39,7 @@ const importing = (
 
 test(
   'a replica with a trie answers from the imported conformance chain; repeating the import changes nothing',
-  needs('shared'),
+  options,
   () =>
     inFolder(async (dir) => {
       const address = `unix:${join(dir, 'feed.sock')}`
@@ -92,7 +93,7 @@ test(
 
 test(
   'a file or a genesis with one wrong bit is refused, and the error names the block and the field',
-  needs('shared'),
+  options,
   () =>
     inFolder(async (dir) => {
       const chain = Uint8Array.from(readFileSync(CHAIN))
@@ -120,7 +121,7 @@ test(
     }),
 )
 
-test('a killed import continues, and a file that ends within a block is reported', needs('shared'), () =>
+test('a killed import continues, and a file that ends within a block is reported', options, () =>
   inFolder(async (dir) => {
     const whole = readFileSync(CHAIN)
     const half = join(dir, 'half.rlp')

@@ -7,7 +7,7 @@ import { execFile } from 'node:child_process'
 import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { SHARED } from '#test/support/needs.ts'
+import { TEST_DATA } from '#test/support/needs.ts'
 import { controlMutants } from './control-mutants.ts'
 import { copyMutants } from './copy-mutants.ts'
 import { type Mutant, mutants, type TestedMutant } from './mutants.ts'
@@ -20,6 +20,7 @@ const COPIED = [
   'test/e2e/snapshot',
   'src',
   'tools',
+  'test/sim',
   'test/support',
   'test/conformance',
   'package.json',
@@ -59,10 +60,8 @@ export async function runMutants(
   let isStopped = false
   process.once('SIGINT', () => (isStopped = true)).once('SIGTERM', () => (isStopped = true))
   const lane = async (): Promise<void> => {
-    const parent = mkdtempSync(join(tmpdir(), 'drover-mutants-'))
-    const folder = join(parent, 'drover')
+    const folder = mkdtempSync(join(tmpdir(), 'drover-mutants-'))
     try {
-      symlinkSync(SHARED, join(parent, 'shared'))
       for (const path of COPIED) cpSync(join(root, path), join(folder, path), { recursive: true })
       symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'))
       for (let next = waiting.shift(); next !== undefined && !isStopped; next = waiting.shift()) {
@@ -73,7 +72,7 @@ export async function runMutants(
         if (!verdict.isCaught) survivors++
       }
     } finally {
-      rmSync(parent, { recursive: true, force: true })
+      rmSync(folder, { recursive: true, force: true })
     }
   }
   await Promise.all(Array.from({ length: Math.min(jobs, chosen.length) }, lane))
@@ -141,10 +140,11 @@ async function bySeeds(mutant: Mutant, folder: string, { from, ...asked }: Seeds
 /** Returns the output, whatever the exit code. */
 function run(folder: string, args: readonly string[]): Promise<{ stdout: string; stderr: string }> {
   const { promise, resolve } = Promise.withResolvers<{ stdout: string; stderr: string }>()
+  const env = { ...process.env, DROVER_TEST_DATA: TEST_DATA } // as an absolute path
   execFile(
     process.execPath,
     args,
-    { cwd: folder, timeout: RUN_MS_MAX, maxBuffer: 64 * 1024 * 1024 },
+    { cwd: folder, env, timeout: RUN_MS_MAX, maxBuffer: 64 * 1024 * 1024 },
     (_failed, stdout, stderr) => resolve({ stdout, stderr }),
   )
   return promise

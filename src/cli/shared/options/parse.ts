@@ -29,7 +29,7 @@ export interface Parsed<T extends OptionTable> {
 }
 
 /** Environment variables that are not options of any command. */
-const OTHER_VARIABLES: readonly string[] = ['DROVER_CONFIG', 'DROVER_TEST_REQUIRE', 'DROVER_TEST_RIG']
+const OTHER_VARIABLES: readonly string[] = ['DROVER_CONFIG']
 
 export function environmentName(flag: string): string {
   return `DROVER_${flag.toUpperCase().replaceAll('-', '_')}`
@@ -192,6 +192,7 @@ function refuseUnknownVariables(environment: Written['environment'], flags: read
   const known = [...flags.map(environmentName), ...OTHER_VARIABLES]
   for (const name of Object.keys(environment)) {
     if (!name.startsWith('DROVER_') || known.includes(name)) continue
+    if (name.startsWith('DROVER_TEST_')) continue // settings of the test suite, which its processes inherit
     const close = nearest(name, known)
     throw new Fault(
       'options/unknown',

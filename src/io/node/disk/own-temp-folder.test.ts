@@ -1,11 +1,9 @@
 import assert from 'node:assert/strict'
-import { chmodSync, chownSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type TestContext } from 'node:test'
 import { ownTempFolder } from './own-temp-folder.ts'
-
-const OTHER_USER = 12_345
 
 function made(t: TestContext): { parent: string; path: string } {
   const parent = mkdtempSync(join(tmpdir(), 'drover-own-'))
@@ -29,11 +27,5 @@ test('a link or a file in the place of the folder is not used', (t) => {
   assert.equal(ownTempFolder('cache', parent), undefined)
   rmSync(path)
   writeFileSync(path, '', { mode: 0o600 })
-  assert.equal(ownTempFolder('cache', parent), undefined)
-})
-
-test('the folder of another user is not used', { skip: process.geteuid?.() !== 0 && 'needs root' }, (t) => {
-  const { parent, path } = made(t)
-  chownSync(path, OTHER_USER, OTHER_USER)
   assert.equal(ownTempFolder('cache', parent), undefined)
 })

@@ -35,7 +35,7 @@ after(() => {
   server.close()
 })
 
-const limits = { timeoutMs: 5_000, responseBytesMax: 1_000 }
+const limits = { timeoutMs: 60_000, responseBytesMax: 1_000 }
 
 test('a request carries its body there and the status, headers and body back', async () => {
   const response = await client.request(`${url}/`, { ...limits, method: 'POST', body: 'hällo' })

@@ -7,7 +7,7 @@ import { after, before, test } from 'node:test'
 import { createTextSocketClient } from './text-socket.ts'
 
 const client = createTextSocketClient()
-const limits = { timeoutMs: 5_000, messageBytesMax: 4_000_000 }
+const limits = { timeoutMs: 60_000, messageBytesMax: 4_000_000 }
 let folder: string
 let server: Server
 let url: string

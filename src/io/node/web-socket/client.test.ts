@@ -8,7 +8,7 @@ import { createWebSocketClient } from './client.ts'
 let server: WebSocketServer
 let url: string
 const client = createWebSocketClient()
-const limits = { timeoutMs: 5_000, messageBytesMax: 1_000 }
+const limits = { timeoutMs: 60_000, messageBytesMax: 1_000 }
 
 before(async () => {
   server = new WebSocketServer({ port: 0, host: '127.0.0.1' })

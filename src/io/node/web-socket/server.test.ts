@@ -14,7 +14,7 @@ const UPGRADE = {
   ...{ connection: 'upgrade', upgrade: 'websocket' },
   ...{ 'sec-websocket-version': '13', 'sec-websocket-key': 'dGhlIHNhbXBsZSBub25jZQ==' },
 }
-const limits = { timeoutMs: 5_000, messageBytesMax: 1_000_000 }
+const limits = { timeoutMs: 60_000, messageBytesMax: 1_000_000 }
 const server = createWebSocketServer({ messageBytesMax: 200_000 })
 const client = createWebSocketClient()
 let listener: HttpListener

@@ -2,15 +2,15 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import { judgeRaftFile, raftFiles } from './run.ts'
 
 const quietly = (...commands: string[]): string =>
   ['log-level none', ...commands, 'log-level info'].map((command) => `${command}\n----\nok\n\n`).join('')
 const ELECTED = ['add-nodes 2 voters=(1,2) index=5', 'campaign 1', 'stabilize']
 
-test('the machine does what each file of the Raft suite expects', needs('shared'), () => {
-  const dir = join(SHARED, 'conformance', 'etcd-raft')
+test('the machine does what each file of the Raft suite expects', needs('etcd-raft'), () => {
+  const dir = testData('etcd-raft')
   assert.ok(raftFiles(dir).length >= 33)
   for (const file of raftFiles(dir))
     assert.deepEqual(judgeRaftFile(readFileSync(join(dir, file), 'utf8')), { kind: 'passed' }, file)

@@ -6,7 +6,7 @@ import test from 'node:test'
 import '#test/support/core.ts'
 import { equalBytes, fromHex, toHex } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import { headerFromJson } from './header/header-json.ts'
 import { recoverSender } from './transaction/sender.ts'
 import { transactionFromJson } from './transaction/transaction-json.ts'
@@ -15,7 +15,7 @@ import { decodeTransaction } from './transaction/transaction-rlp.ts'
 type Json = Record<string, unknown>
 
 function answers(method: string): Json[] {
-  const dir = join(SHARED, 'conformance', 'execution-apis', method)
+  const dir = join(testData('execution-apis'), method)
   return readdirSync(dir).flatMap((name) =>
     readFileSync(join(dir, name), 'utf8')
       .split('\n')
@@ -25,7 +25,7 @@ function answers(method: string): Json[] {
   )
 }
 
-test('headers rebuilt from a client’s answers have their hashes', needs('shared'), () => {
+test('headers rebuilt from a client’s answers have their hashes', needs('execution-apis'), () => {
   const blocks = [...answers('eth_getBlockByNumber'), ...answers('eth_getBlockByHash')]
   for (const block of blocks) {
     const header = headerFromJson(block)
@@ -40,7 +40,7 @@ test('headers rebuilt from a client’s answers have their hashes', needs('share
 
 test(
   'transactions rebuilt from a client’s answers have their hashes and their senders',
-  needs('shared'),
+  needs('execution-apis'),
   () => {
     const inBlocks = [...answers('eth_getBlockByNumber'), ...answers('eth_getBlockByHash')].flatMap((block) =>
       (block['transactions'] as (Json | string)[]).filter((t): t is Json => typeof t === 'object'),
@@ -71,8 +71,8 @@ test(
   },
 )
 
-test('the recovered senders of real transactions equal those in their traces', needs('shared'), () => {
-  const dir = join(SHARED, 'conformance', 'geth-traces', 'call_tracer')
+test('the recovered senders of real transactions equal those in their traces', needs('geth-traces'), () => {
+  const dir = join(testData('geth-traces'), 'call_tracer')
   let count = 0
   for (const name of readdirSync(dir)) {
     const { input, result } = JSON.parse(readFileSync(join(dir, name), 'utf8')) as {

@@ -15,15 +15,15 @@ import { makeDelta } from '#chain/delta/delta-builder.ts'
 import { NO_ROWS, stagedRows, updateStateTrie } from '#chain/trie/state-trie.ts'
 import { executionDifference } from '#chain/block/verify-block.ts'
 import { toHex } from '#lib/bytes.ts'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import { executeBlock } from './execute-block.ts'
 import { MapState } from '#evm/testing/map-state.ts'
 
 test(
   'every block of the conformance chain gives the gas, receipts, bloom, requests and state root of its header',
-  needs('shared'),
+  needs('execution-apis'),
   () => {
-    const dir = join(SHARED, 'conformance', 'execution-apis')
+    const dir = testData('execution-apis')
     const genesis = parseGenesis(readFileSync(join(dir, 'genesis.json'), 'utf8'))
     const state = MapState.fromGenesis(genesis)
     const trie = stagedRows(NO_ROWS)

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import test from 'node:test'
 import '#test/support/core.ts'
 import { equalBytes, toHex } from '#lib/bytes.ts'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import { blockFromRlp, blockSize, encodeBlock } from './block/block-rlp.ts'
 import { nextBaseFee, nextExcessBlobGas } from './block/fees.ts'
 import { parseGenesis } from './fork/genesis-file.ts'
@@ -15,7 +15,7 @@ import { encodeTransaction } from './transaction/transaction-rlp.ts'
 import { blockDifference } from './block/verify-block.ts'
 import { isSystem } from '#chain/transaction/transaction.ts'
 
-const dir = join(SHARED, 'conformance', 'execution-apis')
+const dir = testData('execution-apis')
 const load = () => {
   const bytes = readFileSync(join(dir, 'chain.rlp'))
   const blocks = []
@@ -29,7 +29,7 @@ const load = () => {
 
 test(
   'the blocks of the conformance chain are linked, match their headers, and keep their bytes when encoded again',
-  needs('shared'),
+  needs('execution-apis'),
   () => {
     const { genesis, blocks } = load()
     let parent = genesis.header
@@ -51,7 +51,7 @@ test(
   },
 )
 
-test('base fee and excess blob gas of each block follow from its parent', needs('shared'), () => {
+test('base fee and excess blob gas of each block follow from its parent', needs('execution-apis'), () => {
   const { genesis, blocks } = load()
   let parent = genesis.header
   let blobs = 0
@@ -75,7 +75,7 @@ test('base fee and excess blob gas of each block follow from its parent', needs(
 
 test(
   'a flipped bit anywhere in a block is refused, or the block no longer matches its header',
-  needs('shared'),
+  needs('execution-apis'),
   () => {
     const { blocks } = load()
     const { rlp, block } =
@@ -95,3 +95,9 @@ test(
     }
   },
 )
+
+test('parseGenesis computes the hash that the conformance chain builds on', needs('execution-apis'), () => {
+  const { genesis, blocks } = load()
+  assert.equal(genesis.header.hash, blocks[0]?.block.header.parentHash)
+  assert.equal(genesis.config.chainId, 3503995874084926n)
+})

@@ -21,7 +21,7 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { openStore } from '#store/open-store.ts'
 import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
-import { needs, SHARED } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 import { decodeRecord, encodeRecord } from '#feed/codec/record.ts'
 import { blocksIn, type ReadableFile } from './chain-file.ts'
@@ -32,7 +32,7 @@ import { mailboxPair } from '#io/mailbox.ts'
 import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 
-const SUITE = join(SHARED, 'conformance', 'execution-apis')
+const SUITE = testData('execution-apis')
 const FLIPS_PER_BLOCK = 6
 
 function fileOf(bytes: Uint8Array): ReadableFile {
@@ -104,7 +104,7 @@ const load = async () => {
 
 test(
   'a flipped bit anywhere in any block is refused, at the block or at its child, with its number and the field',
-  needs('shared'),
+  needs('execution-apis'),
   async () => {
     const { genesis, blocks } = await load()
     const imports = createImports(genesis)
@@ -142,7 +142,7 @@ test(
 
 test(
   'a flipped bit in a genesis account or in a receipt is refused with the field',
-  needs('shared'),
+  needs('execution-apis'),
   async () => {
     const { text, genesis, blocks } = await load()
     const { alloc } = JSON.parse(text) as { alloc: Record<string, { balance: string }> }
@@ -177,7 +177,7 @@ test(
 
 test(
   'an import that was killed before it made its last block final does so the next time',
-  needs('shared'),
+  needs('execution-apis'),
   async () => {
     const { genesis, blocks } = await load()
     const { executor, take } = createImports(genesis)
@@ -216,7 +216,7 @@ test(
 
 test(
   'an import gives a new feed its generation, and refuses a feed that needs agreement',
-  needs('shared'),
+  needs('execution-apis'),
   async () => {
     const { genesis } = await load()
     const { executor } = createImports(genesis)
