@@ -16,6 +16,7 @@ import { type GeneratedFeed, generateFeed } from '#test/bench/m1/generated-feed.
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { answer } from '#test/support/json-rpc.ts'
+import { scaled } from '#test/support/wait.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { Fire, FireOptions } from './chaos.ts'
 import { groupsMissing, openMemoryGroup } from './memory-group.ts'
@@ -25,7 +26,7 @@ const MB = 1_000_000
 const LIMITS_MB = [undefined, 1_024, 512]
 /** With little memory, file pages are read again and garbage collection runs more often. */
 const TIMES_AS_LONG_MAX = 4
-const GIVEN_UP_MS = 240_000
+const GIVEN_UP_MS = scaled(240_000)
 const APPENDED_BLOCKS = 32
 const LOOK_MS = 250
 

@@ -5,11 +5,12 @@ import { createClock } from '#io/node/clock/clock.ts'
 import { type User, Workload } from '#sim/control/workload.ts'
 import { type ControlRig, ENGINES, startControlRig } from '#test/e2e/control/rig.ts'
 import { needs } from '#test/support/needs.ts'
+import { scaled } from '#test/support/wait.ts'
 import { refuse, wholeFlag, wordFlag } from '#tools/flags.ts'
 import type { Fire } from './chaos.ts'
 
 const TIMEOUT_MS = 5_000
-const RECOVERY_MS_MAX = 60_000
+const RECOVERY_MS_MAX = scaled(60_000)
 
 export const fire: Fire = {
   name: 'control',

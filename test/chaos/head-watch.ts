@@ -4,8 +4,9 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { answer } from '#test/support/json-rpc.ts'
+import { scaled } from '#test/support/wait.ts'
 
-const ANSWER_MS_MAX = 45_000
+const ANSWER_MS_MAX = scaled(45_000)
 
 export class HeadWatch {
   highest = -1

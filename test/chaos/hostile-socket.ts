@@ -1,5 +1,6 @@
 /** A WebSocket of an attacker. It judges each message that it gets. */
 import { once } from 'node:events'
+import { scaled } from '#test/support/wait.ts'
 import { WebSocket } from 'ws'
 import { wrongAnswer } from './hostile-bodies.ts'
 
@@ -13,7 +14,7 @@ export interface HostileSocket {
 }
 
 /** Far above any limit of the server. Then the connection is ended, with code 1006. */
-const ANSWER_MS_MAX = 150_000
+const ANSWER_MS_MAX = scaled(150_000)
 /** On a busy machine the handshake may come too late for the server. */
 const CONNECTS_MAX = 3
 const NOTIFICATION = /^\{"jsonrpc":"2\.0","method":"\w+","params":\{"subscription":"0x[^]*\}\}$/

@@ -14,7 +14,7 @@ import { UNCACHED } from '#test/support/cluster.ts'
 import type { DroverProcess } from '#test/support/drover-process.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { Fire, FireOptions } from './chaos.ts'
 import { type Client, RawSubscribers } from './raw-subscribers.ts'
@@ -119,7 +119,10 @@ async function loseGateway(clients: number, { chain, gateways, violations, say }
 
   const orphans = crowd.filter((_, i) => i % gateways.length === 0)
   await chain.grow()
-  for (const endMs = Date.now() + WAIT_MS; orphans[0]?.read().heads.length !== 2 && Date.now() < endMs; )
+  for (
+    const endMs = Date.now() + scaled(WAIT_MS);
+    orphans[0]?.read().heads.length !== 2 && Date.now() < endMs;
+  )
     await sleep(1)
   await victim.process.kill('SIGKILL')
   await servedAt(others)

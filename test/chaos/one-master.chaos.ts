@@ -14,7 +14,7 @@ import { fund, Wallet } from '#test/e2e/geth/wallet.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { answer } from '#test/support/json-rpc.ts'
 import { GETH } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { numberFlag, wholeFlag } from '#tools/flags.ts'
 import type { Fire, FireOptions } from './chaos.ts'
 
@@ -286,7 +286,7 @@ class Users {
 /** Transactions without a receipt when all others have had time for theirs. */
 async function lostOf(url: string, sent: readonly Hex[]): Promise<readonly Hex[]> {
   let missing = [...sent]
-  const endMs = performance.now() + READY_MS
+  const endMs = performance.now() + scaled(READY_MS)
   while (missing.length > 0 && performance.now() < endMs) {
     const still: Hex[] = []
     for (const hash of missing)

@@ -16,6 +16,7 @@ import { cpuSeconds, endProcess, nextMessage, spawnNode } from '#test/bench/pinn
 import { startTokenChain } from '#test/e2e/clients/token-chain.ts'
 import { UNCACHED } from '#test/support/cluster.ts'
 import { needs } from '#test/support/needs.ts'
+import { scaled } from '#test/support/wait.ts'
 import { wholeFlag } from '#tools/flags.ts'
 import type { Fire, FireOptions } from './chaos.ts'
 import { anonymousBytes } from './rig.ts'
@@ -30,7 +31,7 @@ const KEYS = {
 const REQUEST = postHead(PAID_KEY, CALL.length) + CALL
 /** The paying client opens a new connection after so many requests, so it must also get in during an attack. */
 const REQUESTS_PER_CONNECTION = 200
-const ANSWER_MS_MAX = 10_000
+const ANSWER_MS_MAX = scaled(10_000)
 const SETTLE_MS = 1_000
 const RATIO_BAR = 2
 /** The quiet times before and after an attack are together as long as the attack. */

@@ -4,6 +4,7 @@ import { spawnSync } from 'node:child_process'
 import test from 'node:test'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
+import { scaled } from '#test/support/wait.ts'
 import { SUITE } from './suite-answerer.ts'
 
 function run(env: NodeJS.ProcessEnv, ...more: readonly string[]): string {
@@ -17,7 +18,7 @@ function run(env: NodeJS.ProcessEnv, ...more: readonly string[]): string {
 
 test('a cluster that follows a geth passes all files but those that build blocks', {
   ...needs('execution-apis', 'execution-apis-schema', 'geth'),
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, () => {
   assert.match(run({}), /^(skipped testing_.*\n)+\d{3} passed, 0 failed, \d skipped\n$/)
 })
@@ -25,7 +26,7 @@ test('a cluster that follows a geth passes all files but those that build blocks
 test('without a geth, the files that need one are skipped by name', {
   ...needs('execution-apis', 'execution-apis-schema'),
   ...FULL_SIZE_ONLY,
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, () => {
   assert.match(
     run({ GETH: 'nowhere', DROVER_TEST_REQUIRE: '' }),

@@ -7,13 +7,14 @@ import { spawnSync } from 'node:child_process'
 import test from 'node:test'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
+import { scaled } from '#test/support/wait.ts'
 import { startGethOnSuite } from './geth-on-suite.ts'
 import { SUITE } from './suite-answerer.ts'
 
 test('geth passes every file of the suite', {
   ...needs('execution-apis', 'execution-apis-schema', 'geth'),
   ...FULL_SIZE_ONLY,
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async () => {
   const { node, stop } = await startGethOnSuite()
   const run = (...more: string[]) => {

@@ -1,7 +1,8 @@
 /** How a client of the history reaches the endpoints: in turn, without stickiness, and with no special header. */
 import { Agent, request } from 'node:http'
+import { scaled } from '#test/support/wait.ts'
 
-const ANSWER_MS_MAX = 40_000
+const ANSWER_MS_MAX = scaled(40_000)
 
 export interface Way {
   /** One at a time. Undefined if the connection fails, or no JSON comes in time. */

@@ -3,17 +3,17 @@ import assert from 'node:assert/strict'
 import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { waitFor } from './wait.ts'
+import { scaled, waitFor } from './wait.ts'
 
 /** The folder of this project. A test can run a copy with another source. */
 const PROJECT = join(import.meta.dirname, '..', '..')
 const READY_MS = 60_000
-const STOP_MS = 10_000
+const STOP_MS = scaled(10_000)
 /**
  * Time for a process to end by itself or after a signal. After that the test fails. Some commands are told to
  * wait a minute.
  */
-const END_MS = 120_000
+const END_MS = scaled(120_000)
 const LOGGED_MS = 60_000
 const LOG_BYTES_MAX = 200_000
 
@@ -82,7 +82,7 @@ export class DroverProcess {
     )
     const timer = setTimeout(
       () => reject(new Error(`drover ${this.args[0]} was not ready in time:\n${this.#log}`)),
-      readyMs,
+      scaled(readyMs),
     )
     try {
       return await promise

@@ -18,12 +18,9 @@ export async function waitFor<T>(
   timeoutMs: number,
   probe: () => Promise<T | undefined> | T | undefined,
 ): Promise<T> {
+  const limitMs = scaled(timeoutMs)
   let last: unknown
-  for (
-    const end = performance.now() + scaled(timeoutMs);
-    performance.now() < end;
-    await sleep(PROBE_EVERY_MS)
-  ) {
+  for (const end = performance.now() + limitMs; performance.now() < end; await sleep(PROBE_EVERY_MS)) {
     try {
       const value = await probe()
       if (value !== undefined) return value
@@ -31,7 +28,7 @@ export async function waitFor<T>(
       last = thrown
     }
   }
-  throw new Error(`timeout after ${scaled(timeoutMs)} ms, waiting for: ${what}`, { cause: last })
+  throw new Error(`timeout after ${limitMs} ms, waiting for: ${what}`, { cause: last })
 }
 
 function readScale(): number {

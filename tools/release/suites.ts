@@ -3,6 +3,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, existsSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { scaled } from '#test/support/wait.ts'
 
 /** By name: the arguments of `node`. */
 export type Suites = Readonly<Record<string, readonly string[]>>
@@ -63,7 +64,7 @@ export function lineOf(name: string, verdicts: readonly Verdict[]): string {
 async function run(args: readonly string[], log: string): Promise<Verdict> {
   const startedMs = performance.now()
   const file = openSync(log, 'w')
-  const child = spawn(process.execPath, args, { stdio: ['ignore', file, file], timeout: LIMIT_MS })
+  const child = spawn(process.execPath, args, { stdio: ['ignore', file, file], timeout: scaled(LIMIT_MS) })
   closeSync(file)
   const [code] = (await once(child, 'exit')) as [number | null]
   const lines = readFileSync(log, 'utf8')

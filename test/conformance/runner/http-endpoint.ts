@@ -1,8 +1,9 @@
 /** Sends JSON-RPC to a URL. The body is the answer, whatever the HTTP status. */
 import { NoConnection, postText } from '#test/support/post-text.ts'
+import { scaled } from '#test/support/wait.ts'
 import type { Endpoint } from './run.ts'
 
-const REQUEST_MS = 60_000
+const REQUEST_MS = scaled(60_000)
 
 /** A node may close an idle connection at any time. The request is then retried on a new connection. */
 const TRIES = 3

@@ -5,6 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createPrng } from '#lib/prng.ts'
 import { result } from '#test/support/json-rpc.ts'
+import { scaled } from '#test/support/wait.ts'
 import { firstDifference } from '#test/conformance/runner/judge.ts'
 import { deviationOf } from '#test/differential/deviations.ts'
 import * as draw from '#test/differential/draw.ts'
@@ -17,7 +18,7 @@ import { startMovingChain } from './moving-chain.ts'
 import { openSocket, type Socket } from './socket.ts'
 
 const OPENINGS_A_MOVE = 12
-const WAIT_MS = 20_000
+const WAIT_MS = scaled(20_000)
 
 /** A subscription or filter, with its id at each side. */
 interface Opened {

@@ -15,7 +15,7 @@ import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { answer, post, type RpcAnswer } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'drover-bad-'))
 const SECRET = 'a secret of this test'
@@ -172,7 +172,7 @@ const cases: readonly (readonly [what: string, args: readonly string[], code: nu
 ]
 
 test('every command reports mistakes in its options, files and folders', {
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async (t) => {
   for (const [what, args, code, message] of cases) {
     await t.test(what, async () => {
@@ -198,7 +198,7 @@ test('an unknown DROVER_ variable is named with the nearest known one', async ()
 })
 
 test('a feed host behind a secret lets in the processes that know it, from a file too', {
-  timeout: 60_000,
+  timeout: scaled(60_000),
 }, async () => {
   const secretFile = file('cluster.secret', `${SECRET}\n`)
   const place = ['--datadir', join(dir, 'locked'), '--listen', '0.0.0.0:0']
@@ -216,7 +216,7 @@ test('a feed host behind a secret lets in the processes that know it, from a fil
   }
 })
 
-test('ports and folders that others hold are named', { timeout: 60_000 }, async () => {
+test('ports and folders that others hold are named', { timeout: scaled(60_000) }, async () => {
   const taken = createServer()
   const port = await freePort()
   await new Promise<void>((resolve) => taken.listen(port, '127.0.0.1', resolve))
@@ -261,7 +261,7 @@ test('ports and folders that others hold are named', { timeout: 60_000 }, async 
   }
 })
 
-test('bad requests and foreign chains', { ...needs('anvil'), timeout: 400_000 }, async (t) => {
+test('bad requests and foreign chains', needs('anvil'), async (t) => {
   const anvil = await Anvil.start(genesisFile, '--block-time', '0.3')
   let cluster: Cluster | undefined
   try {

@@ -9,7 +9,7 @@ import { chmodSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs
 import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import test from 'node:test'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 
 const BIN = join(import.meta.dirname, '..', '..', '..', 'bin', 'drover.mjs')
 const WAIT_MS = 60_000
@@ -38,7 +38,7 @@ const skip = oldNode === undefined ? 'no Node older than 24 on the PATH' : false
 
 test('the real process ends when the one that started it is killed, and in order when it is told to', {
   skip,
-  timeout: 3 * WAIT_MS,
+  timeout: scaled(3 * WAIT_MS),
 }, async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-bin-'))
   const started: ChildProcess[] = []
@@ -47,7 +47,7 @@ test('the real process ends when the one that started it is killed, and in order
     started.push(killed.child)
     killed.child.kill('SIGKILL')
     // The real process holds the pipe of the log. At its end the log is complete, and the folder is free.
-    await once(killed.child, 'close', { signal: AbortSignal.timeout(WAIT_MS) })
+    await once(killed.child, 'close', { signal: AbortSignal.timeout(scaled(WAIT_MS)) })
     assert.ok(!existsSync(join(dir, 'socket')))
     assert.match(killed.log(), /supervisor gone/)
 

@@ -13,7 +13,7 @@ import { type Page, startBrowser } from '#test/support/browser.ts'
 import { makeAuthority } from '#test/support/certificates.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 
 const SEEN_MS = 60_000
 const TOKEN = 'a token of 20 letters'
@@ -36,7 +36,7 @@ const holds = (page: Page, expression: string): Promise<true> =>
 
 test('a page shows the way of each block, and what a kill and a reorganisation do', {
   ...needs('anvil', 'chromium'),
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async (t) => {
   const ports = ['--port', String(await freePort()), '--dashboard-port', String(await freePort())]
   const dev = new DroverProcess('dev', '--replicas', '2', ...ports)
@@ -95,7 +95,7 @@ test('a page shows the way of each block, and what a kill and a reorganisation d
 
 test('other machines can open the page only with TLS and a token', {
   ...needs('openssl'),
-  timeout: 200_000,
+  timeout: scaled(200_000),
 }, async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-page-'))
   const { cert, key, ca } = makeAuthority(dir, 'test').issue('localhost')

@@ -14,7 +14,7 @@ import { childrenOf, DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { untilServing } from './serving.ts'
 
 const FOLLOWED_MS = 30_000
@@ -31,7 +31,7 @@ for (const begun of ['by itself', 'with a genesis file'])
   test(`a cluster follows an anvil begun ${begun} through snapshots, reorganisations and impersonated accounts`, {
     ...needs('anvil'),
     ...(begun !== 'by itself' && FULL_SIZE_ONLY),
-    timeout: 400_000,
+    timeout: scaled(400_000),
   }, async (t) => {
     const genesisFile = join(mkdtempSync(join(tmpdir(), 'drover-anvil-')), 'genesis.json')
     t.after(() => rmSync(dirname(genesisFile), { recursive: true }))
@@ -134,7 +134,7 @@ const READER = '0x5f545f5260205ff3'
 for (const whose of ['its own anvil', 'a running anvil'])
   test(`a state that changes without a block is read at once, and blocks go on (${whose})`, {
     ...needs('anvil'),
-    timeout: 400_000,
+    timeout: scaled(400_000),
   }, async () => {
     const running = whose === 'a running anvil' ? await Anvil.plain() : undefined
     const more = running === undefined ? [] : ['--client', running.http]

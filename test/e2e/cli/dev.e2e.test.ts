@@ -9,7 +9,7 @@ import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 
 const RETURN_MS = 30_000
 
@@ -23,7 +23,7 @@ function childrenWith(pid: number, ...args: readonly string[]): number[] {
 
 test('a cluster with two masters survives the kill of one, restarts it, and leaves no process behind', {
   ...needs('anvil'),
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async () => {
   const port = await freePort()
   const options = ['--masters', '2', '--replicas', '1', '--block-time', '250ms', '--port', String(port)]

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { devGenesis } from '#cli/dev/genesis.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
+import { scaled } from '#test/support/wait.ts'
 
 const CLOSED_PORT = '127.0.0.1:1'
 const dir = mkdtempSync(join(tmpdir(), 'drover-early-'))
@@ -31,7 +32,9 @@ const ROLES = {
 }
 
 for (const [name, args] of Object.entries(ROLES))
-  test(`${name} ends in order if its supervisor is gone before the start`, { timeout: 150_000 }, async () => {
+  test(`${name} ends in order if its supervisor is gone before the start`, {
+    timeout: scaled(150_000),
+  }, async () => {
     const role = new DroverProcess(...args)
     const start = role.start().catch(() => {}) // it need not become ready
     role.disconnect()

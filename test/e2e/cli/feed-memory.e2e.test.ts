@@ -9,6 +9,7 @@ import { feedOpener } from '#cli/shared/feed.ts'
 import { anonymousBytes } from '#test/chaos/rig.ts'
 import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
+import { scaled } from '#test/support/wait.ts'
 
 const RECORD_BYTES = 400_000
 const WARMING_RECORDS = 10
@@ -18,7 +19,7 @@ const RISE_BYTES_MAX = 15_000_000
 
 test('the memory of a feed host hardly rises while it takes 80 MB of records', {
   skip: process.platform !== 'linux',
-  timeout: 150_000,
+  timeout: scaled(150_000),
 }, async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-feed-memory-'))
   const address = `unix:${join(dir, 'socket')}`

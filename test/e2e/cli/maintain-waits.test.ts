@@ -7,6 +7,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'node:test'
 import { DroverProcess } from '#test/support/drover-process.ts'
+import { scaled } from '#test/support/wait.ts'
 
 const LEASE = '00000000000000a1'
 const COMMAND = ['--', process.execPath, '-e', 'process.exit(3)']
@@ -48,7 +49,14 @@ async function withMaster(
 
 test('a request is retried until --wait is over if the master hangs up', () =>
   withMaster(2, async (url, asked) => {
-    const { code, output } = await DroverProcess.run('maintain', '--master', url, '--wait', '60s', ...COMMAND)
+    const { code, output } = await DroverProcess.run(
+      'maintain',
+      '--master',
+      url,
+      '--wait',
+      `${scaled(60)}s`,
+      ...COMMAND,
+    )
     assert.equal(code, 3, output)
     assert.match(output, /waiting: no master answers at/)
     assert.deepEqual(asked.slice(0, 3), ['begin', 'begin', 'begin'])

@@ -7,14 +7,14 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { freePort } from '#test/support/free-port.ts'
 import { needs } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 
 const MAIN = join(import.meta.dirname, '..', '..', '..', 'src', 'cli', 'main.ts')
 const WAIT_MS = 60_000
 
 test('a cluster cleans up when the shell of its npm has ended', {
   ...needs('anvil'),
-  timeout: 3 * WAIT_MS,
+  timeout: scaled(3 * WAIT_MS),
 }, async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-npm-'))
   const ports = `--port ${await freePort()} --dashboard-port ${await freePort()}`

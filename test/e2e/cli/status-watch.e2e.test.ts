@@ -4,11 +4,12 @@ import test from 'node:test'
 import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/needs.ts'
+import { scaled } from '#test/support/wait.ts'
 import { untilServing } from './serving.ts'
 
 test('one picture of a cluster is printed, whichever member is asked', {
   ...needs('anvil'),
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async () => {
   const ports = ['--port', String(await freePort()), '--dashboard-port', String(await freePort())]
   const dev = new DroverProcess('dev', '--replicas', '2', ...ports)

@@ -32,7 +32,7 @@ import { Anvil } from '#test/support/anvil.ts'
 import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { untilLinked } from '#test/support/linked.ts'
 import { needs } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 
 /** anvil's well-known first and second keys. */
 const KEYS: readonly Hex[] = [
@@ -65,7 +65,10 @@ async function withCluster(run: (url: string, anvil: Anvil) => Promise<void>): P
   }
 }
 
-test('viem and ethers work through the gateway', { ...needs('anvil'), timeout: 1_200_000 }, async (t) => {
+test('viem and ethers work through the gateway', {
+  ...needs('anvil'),
+  timeout: scaled(1_200_000),
+}, async (t) => {
   await withCluster(async (url) => {
     const socketUrl = url.replace('http', 'ws')
     const what = 'deploys, waits, reads back, watches an event'
@@ -97,7 +100,7 @@ async function mintAndTransfer(
   heard: readonly unknown[],
 ): Promise<number> {
   let empty = 0
-  for (const end = performance.now() + HEARD_MS_MAX; heard.length === 0; empty++) {
+  for (const end = performance.now() + scaled(HEARD_MS_MAX); heard.length === 0; empty++) {
     assert.ok(performance.now() < end, 'the watcher begins')
     await write('mint', [owner, 0n])
   }

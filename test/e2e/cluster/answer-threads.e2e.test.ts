@@ -22,7 +22,7 @@ const BLOCKS = 40
 const BLOCK_MS = 100
 const WAIT_MS = 30_000
 
-test('answer threads', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
+test('answer threads', rigNeeds(), async (t) => {
   const rig = await openRig({
     blockTimeMs: BLOCK_MS,
     replicas: 1,

@@ -60,7 +60,7 @@ class Client {
   }
 }
 
-test('replicas come and go', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
+test('replicas come and go', rigNeeds(), async (t) => {
   const rig = await openRig({
     blockTimeMs: 200,
     replicas: 2,

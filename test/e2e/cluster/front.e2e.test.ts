@@ -14,7 +14,7 @@ import { CHANGING_ACCOUNT, openGethRig } from './geth-rig.ts'
 
 const NUMBER = { jsonrpc: '2.0', id: 1, method: 'eth_blockNumber' }
 
-test('gateways with one control store', { ...needs('geth'), timeout: 400_000 }, async (t) => {
+test('gateways with one control store', needs('geth'), async (t) => {
   await using ends = new AsyncDisposableStack()
   const rig = await openGethRig(
     { blockTimeMs: 500, replicas: 1, masterOptions: () => ['--cluster', 'herd'] },

@@ -5,6 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { answer, type RpcAnswer } from '#test/support/json-rpc.ts'
 import { postText } from '#test/support/post-text.ts'
+import { scaled } from '#test/support/wait.ts'
 
 interface Block {
   readonly number: string
@@ -12,7 +13,7 @@ interface Block {
 }
 
 /** Longer than any request may take. No answer within this time is an error. */
-const ANSWER_MS_MAX = 45_000
+const ANSWER_MS_MAX = scaled(45_000)
 /** Without a pause, refused connections take the CPU from the gateway that is starting. */
 const RECONNECT_MS = 10
 

@@ -27,7 +27,7 @@ const ENDLESS = { data: '0x5b5f56' }
 const ANSWERED = { status: 200, said: ANSWER }
 const REFUSED = { status: 503, said: -32005 }
 
-test('heavy calls', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
+test('heavy calls', rigNeeds(), async (t) => {
   const rig = await openRig({
     ...UNCACHED,
     blockTimeMs: 200,

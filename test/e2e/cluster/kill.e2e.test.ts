@@ -13,7 +13,7 @@ import { openRig, rigNeeds } from './rig.ts'
 const KILLS = sized(1, 3)
 const ASK_EVERY_MS = sized(20, 0)
 
-test('each process may be killed at any time', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
+test('each process may be killed at any time', rigNeeds(), async (t) => {
   const rig = await openRig({ blockTimeMs: 200, replicas: 2 })
   let hammers: Hammer[] = []
   try {

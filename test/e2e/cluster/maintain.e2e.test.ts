@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import test from 'node:test'
 import { grows } from './judge.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { openRig, rigNeeds } from './rig.ts'
 
 const WAIT_MS = 60_000
@@ -19,7 +19,7 @@ interface Status {
   readonly masters: readonly { readonly master: string; readonly why: string | null }[]
 }
 
-test('maintenance under a lease', { ...rigNeeds(), timeout: 400_000 }, async (t) => {
+test('maintenance under a lease', rigNeeds(), async (t) => {
   const rig = await openRig({
     ...{ blockTimeMs: 300, masters: 2, replicas: 1 },
     masterOptions: (id) => ['--client-id', `client of ${id}`],
@@ -72,7 +72,7 @@ test('maintenance under a lease', { ...rigNeeds(), timeout: 400_000 }, async (t)
     const during = async (code: number, meanwhile: () => Promise<unknown>): Promise<void> => {
       const atWork = join(rig.dir, 'at-work')
       const script = `touch "$0"; while [ -e "$0" ]; do sleep 0.1; done; exit ${code}`
-      const done = maintain(first, '--wait', '60s', '--', 'sh', '-c', script, atWork)
+      const done = maintain(first, '--wait', `${scaled(60)}s`, '--', 'sh', '-c', script, atWork)
       try {
         // Wait for the command, not only for the lease: the lease is on the feed before `drover maintain` has
         // its answer.
@@ -95,7 +95,7 @@ test('maintenance under a lease', { ...rigNeeds(), timeout: 400_000 }, async (t)
     await t.test('two simultaneous commands run one after the other', async () => {
       await bothServe()
       const both = await Promise.all(
-        [first, second].map((url, i) => maintain(url, '--wait', '60s', ...work(String(i)))),
+        [first, second].map((url, i) => maintain(url, '--wait', `${scaled(60)}s`, ...work(String(i)))),
       )
       assert.deepEqual(
         both.map(({ code }) => code),

@@ -11,7 +11,7 @@ import type { Cluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { answer } from '#test/support/json-rpc.ts'
 import { untilLinked } from '#test/support/linked.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
 import { type Record as RecordMessage, RecordSchema } from '#feed/codec/gen/drover/feed/v1/feed_pb.js'
 import { fromBinary } from '#feed/codec/protobuf.ts'
@@ -52,9 +52,12 @@ class Client {
     while (this.#running) {
       await sleep(POLL_EVERY_MS)
       const wasAway = this.isGatewayAway
-      const { result, error } = await answer(this.#url, method, params, AbortSignal.timeout(WAIT_MS)).catch(
-        (thrown: Error) => ({ result: undefined, error: { message: String(thrown.cause ?? thrown) } }),
-      )
+      const { result, error } = await answer(
+        this.#url,
+        method,
+        params,
+        AbortSignal.timeout(scaled(WAIT_MS)),
+      ).catch((thrown: Error) => ({ result: undefined, error: { message: String(thrown.cause ?? thrown) } }))
       if (typeof result === 'string') {
         this.answers++
         if (Number(result) < highest) this.wrongs.push(`${method}: ${Number(result)} after ${highest}`)
@@ -66,7 +69,7 @@ class Client {
 
 test('a cluster is upgraded one process after the other', {
   ...rigNeeds('embedded'),
-  timeout: 400_000, // a busy machine takes minutes for all the starts
+  timeout: scaled(400_000), // a busy machine takes minutes for all the starts
 }, async (t) => {
   const rig = await openRig({
     ...{ blockTimeMs: 500, masters: 2, replicas: 2 },

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test from 'node:test'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { openRig, rigNeeds } from './rig.ts'
 
 const TRACE = '0af7651916cd43dd8448eb211c80319c'
@@ -52,7 +52,7 @@ async function openCollector() {
 
 test('a request has one span at the gateway and one at the replica, in the trace of its caller', {
   ...rigNeeds('embedded'),
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async () => {
   const collector = await openCollector()
   const traces = ['--otlp-endpoint', collector.url]

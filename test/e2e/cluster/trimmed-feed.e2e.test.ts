@@ -17,7 +17,7 @@ import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { onFeed, publishedSince } from './published.ts'
 
 const WAIT_MS = 60_000
@@ -41,7 +41,7 @@ async function feedBytes(cluster: Cluster): Promise<number> {
 }
 const bounds = (cluster: Cluster) => onFeed(cluster, (log) => log.bounds())
 
-test('retention and killed masters', { ...needs('anvil'), timeout: 300_000 }, async (t) => {
+test('retention and killed masters', { ...needs('anvil'), timeout: scaled(300_000) }, async (t) => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-trimmed-'))
   const genesisFile = join(dir, 'genesis.json')
   writeFileSync(genesisFile, JSON.stringify(devGenesis(1_700_000_000)))

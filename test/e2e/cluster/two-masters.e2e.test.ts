@@ -8,7 +8,7 @@ import type { FeedRecord } from '#feed/records/records.ts'
 import { recordsOf } from '#test/e2e/master/feed.ts'
 import { answer, result } from '#test/support/json-rpc.ts'
 import { sized } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { openRig, rigNeeds } from './rig.ts'
 
 const RETURN_MS = 30_000
@@ -38,7 +38,7 @@ function repeatedIn(published: readonly Published[]): Published[] {
 
 test('two masters publish each block once, and one continues alone', {
   ...rigNeeds(),
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async (t) => {
   const rig = await openRig({ blockTimeMs: 300, masters: 2, replicas: 1 })
   let traffic: NodeJS.Timeout | undefined

@@ -16,14 +16,14 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { answer } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { play, scenesOf } from './verdicts/scenes.ts'
 import { openPage, openStage, PATIENCE_MS } from './verdicts/stage.ts'
 
 test('the page and drover status say what is wrong', {
   ...needs('anvil'),
   ...FULL_SIZE_ONLY,
-  timeout: 1_200_000,
+  timeout: scaled(1_200_000),
 }, async (t) => {
   const stage = await openStage()
   t.after(stage.close)
@@ -57,7 +57,7 @@ test('the page and drover status say what is wrong', {
 
 test('beside a running node, reads that only the node can answer are lost with the masters', {
   ...needs('anvil'),
-  timeout: 600_000,
+  timeout: scaled(600_000),
 }, async () => {
   const anvil = await Anvil.plain('--block-time', '1')
   const ports = ['--port', String(await freePort()), '--dashboard-port', String(await freePort())]

@@ -11,7 +11,7 @@ import { leaseText } from '#feed/records/records.ts'
 import type { LeaseEffect } from '#feed/fork-choice/leases.ts'
 import { createReadBack } from '#master/feed/read-back.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import type { KafkaRig } from './rig.ts'
 
@@ -43,7 +43,7 @@ export function stallUnderLease(
   ]
   return DroverProcess.run(
     ...['maintain', '--master', rig.cluster.operators[place] as string, '--reason', `stall of ${name}`],
-    ...['--wait', `${options.waitMs}ms`, '--', '/bin/sh', '-c', work.join('; ')],
+    ...['--wait', `${scaled(options.waitMs)}ms`, '--', '/bin/sh', '-c', work.join('; ')],
   )
 }
 

@@ -11,7 +11,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { post } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { Clients } from '#test/consistency/clients.ts'
 import { EtcdProcess } from './rig.ts'
 
@@ -21,7 +21,7 @@ const WAIT_MS = 60_000
 test('gateways on a real etcd', {
   ...needs('geth', 'etcd', 'openssl'),
   ...FULL_SIZE_ONLY,
-  timeout: 300_000,
+  timeout: scaled(300_000),
 }, async (t) => {
   await using ends = new AsyncDisposableStack()
   const { cluster, reference } = await openGethRig({ blockTimeMs: 300, replicas: 1 }, ends)

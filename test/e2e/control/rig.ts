@@ -9,7 +9,7 @@ import { silent } from '#io/logger.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { ETCD } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 
 export const ENGINES = ['drover', 'etcd'] as const
 export type Engine = (typeof ENGINES)[number]
@@ -58,7 +58,7 @@ export async function startControlRig(
     ...{ engine, dir, members },
     /** For commands. */
     flags: ['--control', control, '--control-cache-dir', dir],
-    client: (controlTimeoutMs = PATIENCE_MS) =>
+    client: (controlTimeoutMs = scaled(PATIENCE_MS)) =>
       openControl({ control, controlTimeoutMs, controlCachePath: dir }, silent),
     /** Waits until all members follow one. */
     leader: () =>
@@ -89,7 +89,7 @@ export async function postJson(
   const response = await fetch(`http://127.0.0.1:${port}${path}`, {
     method: 'POST',
     body: JSON.stringify(body),
-    signal: AbortSignal.timeout(PATIENCE_MS),
+    signal: AbortSignal.timeout(scaled(PATIENCE_MS)),
   })
   return [response.status, (await response.json()) as Record<string, unknown>]
 }

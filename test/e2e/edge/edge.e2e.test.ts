@@ -18,12 +18,12 @@ import { makeAuthority } from '#test/support/certificates.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { post, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 
 const WAIT_MS = 60_000
 const KEY = 'the-key-of-the-shop'
 
-test('the edge', { ...needs('geth', 'openssl'), timeout: 600_000 }, async (t) => {
+test('the edge', { ...needs('geth', 'openssl'), timeout: scaled(600_000) }, async (t) => {
   const wallet = new Wallet('shopper')
   await using chain = await startTokenChain({ replicas: 1, funded: [wallet], replicaOptions: ['--trie'] })
   await using running = new AsyncDisposableStack()

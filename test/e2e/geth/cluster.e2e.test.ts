@@ -8,7 +8,7 @@ import { type Cluster, startCluster } from '#test/support/cluster.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { sized } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { compareChains, compareStates } from './compare.ts'
 import { Devnet } from './devnet.ts'
 import { createScenario } from './scenario.ts'
@@ -25,7 +25,7 @@ const head = async (url: string): Promise<string> =>
 
 test(`${BLOCKS} difficult blocks with two reorganisations match geth in every value`, {
   ...needs('geth'),
-  timeout: 300_000,
+  timeout: scaled(300_000),
 }, async (t) => {
   const scenario = createScenario()
   const net = await Devnet.start({ alloc: scenario.alloc })

@@ -7,6 +7,7 @@ import test from 'node:test'
 import { SUITE } from '#test/conformance/suite-answerer.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
+import { scaled } from '#test/support/wait.ts'
 import {
   type JudgedCluster,
   obituaries,
@@ -48,7 +49,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
     `random valid and invalid requests on a chain of ${fork} get geth’s answers`,
     {
       ...needs('geth'),
-      timeout: 400_000,
+      timeout: scaled(400_000),
     },
     async () =>
       judge(
@@ -63,7 +64,7 @@ test(
   {
     ...needs('geth', 'execution-apis'),
     ...FULL_SIZE_ONLY,
-    timeout: 400_000,
+    timeout: scaled(400_000),
   },
   async () => judge(await startJudgedSuite(SUITE), SUITE_REQUESTS),
 )

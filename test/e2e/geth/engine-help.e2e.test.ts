@@ -13,7 +13,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { type RunningMaster, startMaster } from '#test/e2e/master/one-master.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { type BuiltBlock, Devnet, type Hex } from './devnet.ts'
 import type { GethNode } from './node.ts'
 import { createScenario } from './scenario.ts'
@@ -40,7 +40,7 @@ for (const { fork, gasScale } of [
   test(`a lagging geth is brought to the head of the feed with blocks of ${fork}`, {
     ...needs('geth'),
     ...(fork === 'amsterdam' && FULL_SIZE_ONLY),
-    timeout: 400_000,
+    timeout: scaled(400_000),
   }, async (t) => {
     Wallet.gasScale = gasScale
     const scenario = createScenario()

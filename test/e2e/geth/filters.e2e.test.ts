@@ -10,7 +10,7 @@ import { result } from '#test/support/json-rpc.ts'
 import { untilLinked } from '#test/support/linked.ts'
 import { needs } from '#test/support/needs.ts'
 import { NoConnection } from '#test/support/post-text.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { type BuiltBlock, Devnet, type Hex } from './devnet.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { Wallet } from './wallet.ts'
@@ -96,7 +96,7 @@ class Scene {
 
 test('filters tell what geth tells, and lose nothing when a gateway or a replica is killed', {
   ...needs('geth'),
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async (t) => {
   const [wallet, sender] = [new Wallet('filters'), new Wallet('pending')]
   const rich = { balance: '0xde0b6b3a7640000' }

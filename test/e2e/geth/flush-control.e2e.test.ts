@@ -16,7 +16,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { Anvil } from '#test/support/anvil.ts'
 import { type RunningMaster, startMaster } from '#test/e2e/master/one-master.ts'
 import { needs } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { Devnet } from './devnet.ts'
 import type { GethNode } from './node.ts'
 
@@ -48,7 +48,7 @@ function keepProducing(net: Devnet): AsyncDisposable {
 
 test('a geth with the hash scheme is flushed under a lease, and never by itself', {
   ...needs('geth'),
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async (t) => {
   const net = await Devnet.start({ alloc: {}, nodes: 0 })
   const masters: RunningMaster[] = []

@@ -10,7 +10,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { bodiesOf, wholeCounts } from '#test/e2e/master/feed.ts'
 import { startMaster } from '#test/e2e/master/one-master.ts'
 import { needs } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { Devnet } from './devnet.ts'
 
 const WAIT_MS = 60_000
@@ -18,7 +18,7 @@ const BLOCKS = 5
 
 test('a geth without WebSocket is followed block by block', {
   ...needs('geth'),
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async () => {
   const net = await Devnet.start({ alloc: {} })
   const [node] = net.nodes

@@ -11,7 +11,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { type RunningMaster, startMaster } from '#test/e2e/master/one-master.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { Devnet } from './devnet.ts'
 import type { GethNode } from './node.ts'
 import { fund, Wallet } from './wallet.ts'
@@ -25,7 +25,7 @@ const headOf = async (node: GethNode): Promise<number> => Number(await node.rpc(
 test('a geth that was killed is brought to the head of the feed, though it takes lost blocks for known', {
   ...needs('geth'),
   ...FULL_SIZE_ONLY,
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async (t) => {
   const wallet = new Wallet('payer')
   const net = await Devnet.start({ alloc: fund(wallet) })

@@ -9,7 +9,7 @@ import { answer, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { sized } from '#test/support/size.ts'
 import { compareParity, compareParityCall } from '#test/differential/beyond/derived.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { isRight, summary } from '#test/differential/attached/command.ts'
 import { createLivingJudge, type LivingJudge } from '#test/differential/attached/run.ts'
 import { type LivingRig, startLivingRig } from './attached/rig.ts'
@@ -27,7 +27,7 @@ const FIRST_ANSWER_MS_MAX = 120_000
 
 test('a cluster beside a living geth answers like its archive', {
   ...needs('geth'),
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async (t) => {
   const rig = await startLivingRig({ ...SIZES, seed: 'living', history: HISTORY })
   let cluster: AttachedCluster | undefined

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import type { FedClient } from './fed-client.ts'
 import { Network } from './network.ts'
 
@@ -16,7 +16,7 @@ const PAUSE_MS = 300
 test('clients catch up with the network after every kind of fault', {
   ...needs('geth'),
   ...FULL_SIZE_ONLY,
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async (t) => {
   const network = await Network.start({ clients: 2, blockTimeMs: 50 })
   const [first, second] = network.clients as [FedClient, FedClient]

@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { postText } from '#test/support/post-text.ts'
 import { freePort } from '#test/support/free-port.ts'
+import { scaled } from '#test/support/wait.ts'
 
 export type Json = Record<string, unknown>
 
@@ -99,7 +100,7 @@ export class GethNode {
     const child = spawn(settings.geth, args, { stdio: ['ignore', log, log] })
     closeSync(log)
     this.#process = child
-    for (const end = Date.now() + START_MS; ; ) {
+    for (const end = Date.now() + scaled(START_MS); ; ) {
       if (child.exitCode !== null || Date.now() > end)
         throw new Error(`geth did not start: ${this.logTail()}`)
       // geth opens its ports one after the other, and the authenticated one last.
@@ -178,7 +179,7 @@ export class GethNode {
     headers: Record<string, string>,
   ): Promise<unknown> {
     const body = JSON.stringify({ jsonrpc: '2.0', id: ++this.#id, method, params })
-    const text = await postText(url, body, { headers, signal: AbortSignal.timeout(ANSWER_MS) })
+    const text = await postText(url, body, { headers, signal: AbortSignal.timeout(scaled(ANSWER_MS)) })
     const answer = JSON.parse(text) as { result?: unknown; error?: { message: string } }
     if (answer.error !== undefined) throw new Error(`${method}: ${answer.error.message}`)
     return answer.result

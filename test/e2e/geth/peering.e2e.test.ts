@@ -10,7 +10,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { type RunningMaster, startMaster } from '#test/e2e/master/one-master.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { Devnet } from './devnet.ts'
 import type { GethNode } from './node.ts'
 
@@ -23,7 +23,7 @@ const peers = async (node: GethNode): Promise<number> => Number(await node.rpc('
 
 test('the clients of two masters become peers', {
   ...needs('geth'),
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async (t) => {
   const net = await Devnet.start({ alloc: {}, nodes: 0 })
   const masters: RunningMaster[] = []

@@ -31,6 +31,7 @@ import { livingSource } from '#master/source/living.ts'
 import { stored } from '#store/testing/stored.ts'
 import { needs } from '#test/support/needs.ts'
 import { sized } from '#test/support/size.ts'
+import { scaled } from '#test/support/wait.ts'
 import { mixture, together } from './adversarial/mixture.ts'
 import { createVectors } from './adversarial/vectors.ts'
 import { Devnet, type Hex } from './devnet.ts'
@@ -79,7 +80,7 @@ async function difficultChain(fork: 'osaka' | 'amsterdam'): Promise<Devnet> {
 for (const fork of ['osaka', 'amsterdam'] as const)
   test(`${fork}: blocks are proven by standard methods alone, with the deltas of executing from genesis`, {
     ...needs('geth'),
-    timeout: 400_000,
+    timeout: scaled(400_000),
   }, async (t) => {
     const net = await difficultChain(fork)
     const [clock, http] = [createClock(), createHttpClient()]

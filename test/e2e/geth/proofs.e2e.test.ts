@@ -11,7 +11,7 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { answer, result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { sized } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { Devnet, toHex } from './devnet.ts'
 import { createScenario } from './scenario.ts'
 
@@ -21,7 +21,7 @@ const WAIT_MS = 60_000
 
 test('proofs within the horizon match geth’s, and every block is verified by its state root', {
   ...needs('geth'),
-  timeout: 300_000,
+  timeout: scaled(300_000),
 }, async () => {
   const scenario = createScenario()
   const net = await Devnet.start({ alloc: scenario.alloc })

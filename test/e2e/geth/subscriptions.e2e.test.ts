@@ -9,7 +9,7 @@ import type { DroverProcess } from '#test/support/drover-process.ts'
 import { result } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
 import { KINDS, subscribe, type Subscriber } from '#test/support/subscriber.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { Devnet } from './devnet.ts'
 import type { GethNode } from './node.ts'
 import { createScenario } from './scenario.ts'
@@ -18,7 +18,7 @@ const WAIT_MS = 60_000
 
 test('subscribers hear what geth tells, while replicas are killed', {
   ...needs('geth'),
-  timeout: 1_200_000,
+  timeout: scaled(1_200_000),
 }, async (t) => {
   const scenario = createScenario()
   // The first node builds the blocks, and goes back to build others. The cluster follows the second one.

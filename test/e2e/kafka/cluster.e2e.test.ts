@@ -10,7 +10,7 @@ import { onFeed } from '#test/e2e/cluster/published.ts'
 import { leaderOf, openKafkaRig, rigNeeds } from '#test/e2e/cluster/rig.ts'
 import { leasesOn, overlapsIn, stallsOf, stallUnderLease } from '#test/e2e/cluster/windows.ts'
 import { FULL_SIZE_ONLY, sized } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 
 const BLOCKS = 3
 const CLIENTS = 2
@@ -19,7 +19,7 @@ const STALL_MS = 1_000
 const WAIT_MS = 60_000
 const LOG_BYTES = 3_000
 
-test('a cluster on Kafka', { ...rigNeeds('kafka'), timeout: 300_000 }, async (t) => {
+test('a cluster on Kafka', { ...rigNeeds('kafka'), timeout: scaled(300_000) }, async (t) => {
   const rig = await openKafkaRig({
     blockTimeMs: 400,
     masters: 2,

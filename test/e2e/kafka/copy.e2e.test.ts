@@ -15,11 +15,12 @@ import { DroverProcess } from '#test/support/drover-process.ts'
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
+import { scaled } from '#test/support/wait.ts'
 
 test('a feed moves from one machine to Kafka', {
   ...needs('kafka', 'anvil'),
   ...FULL_SIZE_ONLY,
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-copy-'))
   const genesisFile = join(dir, 'genesis.json')

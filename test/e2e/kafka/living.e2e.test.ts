@@ -15,7 +15,7 @@ import { answer, result } from '#test/support/json-rpc.ts'
 import { makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { createLivingJudge, type LivingJudge } from '#test/differential/attached/run.ts'
 
 const SIZES = { accounts: 200, slots: 600, payments: 1 }
@@ -28,7 +28,7 @@ const WAIT_MS = 180_000
 test('a cluster beside a living geth keeps its feed on Kafka', {
   ...needs('geth', 'kafka'),
   ...FULL_SIZE_ONLY,
-  timeout: 900_000,
+  timeout: scaled(900_000),
 }, async (t) => {
   await using stack = new AsyncDisposableStack()
   const { brokers, end } = await makeBrokers(1)

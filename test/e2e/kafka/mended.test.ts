@@ -17,7 +17,7 @@ import { mountSmallDisk, smallDisksMissing } from '#test/support/small-disk.ts'
 import { type BrokerOptions, type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { textsOf } from './texts.ts'
 
 const OPEN = { tlsAuthorities: undefined, sasl: undefined }
@@ -131,7 +131,7 @@ const disk = smallDisksMissing()
 test('a broker with a full disk loses no acknowledged record, and continues when there is room', {
   ...(disk === undefined ? needs('kafka') : { skip: disk }),
   ...FULL_SIZE_ONLY,
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-kafka-disk-'))
   const small = mountSmallDisk(join(dir, 'small'), SMALL_DISK_MB)

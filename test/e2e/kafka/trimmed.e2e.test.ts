@@ -13,14 +13,14 @@ import { startCluster } from '#test/support/cluster.ts'
 import { type KafkaBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 
 const WAIT_MS = 60_000
 
 test('a topic without its first records', {
   ...needs('kafka', 'anvil'),
   ...FULL_SIZE_ONLY,
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-trimmed-'))
   const genesisFile = join(dir, 'genesis.json')

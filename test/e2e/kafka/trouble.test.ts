@@ -16,7 +16,7 @@ import { NO_SECURITY } from '#test/support/cluster.ts'
 import { leadingBroker, makeBrokers } from '#test/support/kafka-broker.ts'
 import { needs } from '#test/support/needs.ts'
 import { FULL_SIZE_ONLY } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { textsOf } from './texts.ts'
 
 const OPEN = { tlsAuthorities: undefined, sasl: undefined }
@@ -60,7 +60,7 @@ test('an unknown user and a wrong password get a clear error', {
 test('with three brokers the feed survives a dead or paused leader without losing, repeating or reordering records', {
   ...needs('kafka'),
   ...FULL_SIZE_ONLY,
-  timeout: 300_000,
+  timeout: scaled(300_000),
 }, async () => {
   const { brokers, end } = await makeBrokers(3)
   try {

@@ -13,7 +13,7 @@ import { createPendingListener } from '#master/pending/listen.ts'
 import { Devnet } from '#test/e2e/geth/devnet.ts'
 import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { needs } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { Anvil } from '#test/support/anvil.ts'
 
 const WAIT_MS = 30_000
@@ -70,7 +70,7 @@ test(
 
 test('geth announces a transaction of a removed block again', {
   ...needs('geth'),
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async () => {
   const wallet = new Wallet('pending')
   const net = await Devnet.start({ alloc: { [wallet.address]: { balance: '0xde0b6b3a7640000' } } })

@@ -11,7 +11,7 @@ import { Anvil } from '#test/support/anvil.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { needs } from '#test/support/needs.ts'
 import { sized } from '#test/support/size.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { parseYaml, renderYaml } from '#tools/yaml.ts'
 
 const deploy = join(import.meta.dirname, '..', '..', '..', 'deploy', 'prometheus')
@@ -87,7 +87,7 @@ async function startPrometheus(dir: string, config: string) {
 
 test('Prometheus is quiet while all is well, and says that the execution client is gone when it is', {
   ...needs('anvil', 'prometheus'),
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async () => {
   const dir = mkdtempSync(join(tmpdir(), 'drover-prometheus-'))
   const anvil = await Anvil.plain()

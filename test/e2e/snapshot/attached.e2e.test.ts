@@ -21,12 +21,12 @@ import { NO_SECURITY } from '#test/support/cluster.ts'
 import { DroverProcess } from '#test/support/drover-process.ts'
 import { result, resultsOf } from '#test/support/json-rpc.ts'
 import { needs } from '#test/support/needs.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { askingState } from '#link/codec/state-sync.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { drover, flipLastByte, untilLogged, WAIT_MS } from './commands.ts'
 
-test('snapshots beside a living geth', { ...needs('geth'), timeout: 600_000 }, async (t) => {
+test('snapshots beside a living geth', { ...needs('geth'), timeout: scaled(600_000) }, async (t) => {
   const rig = await startLivingRig({
     accounts: 500,
     slots: 1_500,

@@ -8,6 +8,7 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync }
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { TEST_DATA } from '#test/support/needs.ts'
+import { scaled } from '#test/support/wait.ts'
 import { controlMutants } from './control-mutants.ts'
 import { copyMutants } from './copy-mutants.ts'
 import { type Mutant, mutants, type TestedMutant } from './mutants.ts'
@@ -144,7 +145,7 @@ function run(folder: string, args: readonly string[]): Promise<{ stdout: string;
   execFile(
     process.execPath,
     args,
-    { cwd: folder, env, timeout: RUN_MS_MAX, maxBuffer: 64 * 1024 * 1024 },
+    { cwd: folder, env, timeout: scaled(RUN_MS_MAX), maxBuffer: 64 * 1024 * 1024 },
     (_failed, stdout, stderr) => resolve({ stdout, stderr }),
   )
   return promise

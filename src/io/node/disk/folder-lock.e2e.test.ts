@@ -14,6 +14,7 @@ import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { after } from 'node:test'
+import { scaled } from '#test/support/wait.ts'
 import { lockFolder } from './folder-lock.ts'
 
 const dir = mkdtempSync(join(tmpdir(), 'drover-lock-'))
@@ -61,7 +62,7 @@ async function kill(child: ChildProcess): Promise<void> {
 
 test('a living holder in another container keeps its folder, though it stands still; a killed one does not', {
   skip,
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async () => {
   const folder = folderOf('held there')
   const { child, said } = await lockIn(folder)
@@ -77,7 +78,7 @@ test('a living holder in another container keeps its folder, though it stands st
 
 test('a process in a container does not take the folder of a living holder outside', {
   skip,
-  timeout: 400_000,
+  timeout: scaled(400_000),
 }, async () => {
   const folder = folderOf('held here')
   const release = lockFolder(folder, FEED)

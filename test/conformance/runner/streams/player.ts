@@ -7,11 +7,11 @@ import { fromRlp, keccak256, toRlp } from 'viem'
 import { WebSocket } from 'ws'
 import type { GethNode } from '#test/e2e/geth/node.ts'
 import { post, result } from '#test/support/json-rpc.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import type { Hex, Message, Step } from './scenario.ts'
 
 const QUIET_MS = 200
-const MESSAGES_WAIT_MS = 20_000
+const MESSAGES_WAIT_MS = scaled(20_000)
 const HEAD_WAIT_MS = 30_000
 const MAKES_ID = /^(eth|debug)_(subscribe|new\w*Filter)$/
 const ZERO32 = `0x${'00'.repeat(32)}`

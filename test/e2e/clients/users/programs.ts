@@ -4,10 +4,11 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { erc20Abi } from 'viem'
 import { LIBRARIES } from '#test/support/needs.ts'
+import { scaled } from '#test/support/wait.ts'
 import type { Results, Task, User } from './user.ts'
 
 const CAST = join(LIBRARIES, 'node_modules', '@foundry-rs', 'cast-linux-amd64', 'bin', 'cast')
-const RUN_MS_MAX = 120_000
+const RUN_MS_MAX = scaled(120_000)
 
 export const cast: User = {
   async read({ url, token, holder, hash }) {

@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { needs } from '#test/support/needs.ts'
+import { scaled } from '#test/support/wait.ts'
 import { runAdversarial } from './run.ts'
 
 for (const { fork, blocks } of [
@@ -10,7 +11,7 @@ for (const { fork, blocks } of [
 ] as const)
   test(`${fork}: in blocks with random mixtures of all vectors, roots, requests hash and proofs match geth’s`, {
     ...needs('geth'),
-    timeout: 300_000,
+    timeout: scaled(300_000),
   }, async () => {
     const { vectors, requests, failedTransactions } = await runAdversarial({ blocks, seed: 1, fork })
     assert.ok(
