@@ -1,7 +1,8 @@
 /** Compares the time of mainnet's blocks between two checkouts, in turns and in one process. Each has its own core. */
 import assert from 'node:assert/strict'
 import { join, resolve } from 'node:path'
-import { testData } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
+import { refuse } from '#tools/flags.ts'
 import type { Bench } from './bench.ts'
 
 const PROJECT = join(import.meta.dirname, '..', '..')
@@ -15,6 +16,8 @@ export const bench: Bench = {
     'time of real mainnet blocks beside another checkout (--project DIR; default: this one, which shows the noise)',
   flags: ['project'],
   async run({ quick, flags }) {
+    const { skip } = needs('mainnet-blocks')
+    if (skip !== undefined) refuse('bench', skip)
     const sides = [await workOf(PROJECT), await workOf(resolve(flags['project'] ?? PROJECT))]
     const rounds = WARM_ROUNDS + (quick ? 1 : 8)
     const rows = (['execute', 'blockJson', 'receiptsJson'] as const).map((name) => {

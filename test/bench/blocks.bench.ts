@@ -15,7 +15,7 @@ import { startSenderPool } from '#cli/master/sender-pool.ts'
 import { executeBlock } from '#evm/block/execute-block.ts'
 import { bigintTo, toHex } from '#lib/bytes.ts'
 import { openScope } from '#lib/scope.ts'
-import { testData } from '#test/support/needs.ts'
+import { needs, testData } from '#test/support/needs.ts'
 import { callPrecompile, readCases } from '#test/conformance/runner/precompiles.ts'
 import {
   blockFiles,
@@ -24,7 +24,7 @@ import {
   readCodes,
   type RecordedBlock,
 } from '#test/conformance/runner/recorded-block.ts'
-import { wholeFlag } from '#tools/flags.ts'
+import { wholeFlag, refuse } from '#tools/flags.ts'
 import type { Bench, BenchRow } from './bench.ts'
 import { pin } from './pinned-process.ts'
 
@@ -56,6 +56,11 @@ export const bench: Bench = {
   summary: 'CPU of real mainnet blocks and of dear precompiles, beside geth’s state processor (needs Go)',
   flags: ['dir', 'only', 'warm-ms'],
   async run({ quick, flags, say }) {
+    const { skip } = needs(
+      'precompiles',
+      ...(flags['dir'] === undefined ? (['mainnet-blocks'] as const) : []),
+    )
+    if (skip !== undefined) refuse('bench', skip)
     const { dir = testData('mainnet-blocks'), only = '' } = flags
     const rounds = quick ? 3 : 7
     say('building geth’s state processor; the first time takes two minutes')

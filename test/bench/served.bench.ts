@@ -39,7 +39,6 @@ const LATE_MAX = 1.2
 /** Attempts for a server that answers that it does not have the block yet. */
 const ASKS_MAX = 60
 const READY_MS = 60_000
-const BUDGET_MS = 40
 
 /** A profile with mainnet's ratio of writes, accounts and logs to transactions. */
 const scaled = (transactions: number): Profile => ({
@@ -102,7 +101,7 @@ export const bench: Bench = {
       p50: Number(row['p50_ms']),
       p99: Number(row['p99_ms']),
     }))
-    options.say(bars(drawn, 'ms', BUDGET_MS))
+    options.say(bars(drawn, 'ms'))
     return { rows }
   },
 }

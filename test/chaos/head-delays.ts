@@ -8,9 +8,6 @@ import type { FedClient } from '#test/e2e/geth/fed-client.ts'
 import type { Network } from '#test/e2e/geth/network.ts'
 import type { FeedTimes } from './feed-times.ts'
 
-/** Allowed delay after a leader's death, in addition to one block time. */
-const GRACE_MS = 100
-
 /** Delays of one block, measured from the first client that had it. */
 interface Delay {
   readonly ms: number
@@ -65,17 +62,13 @@ export function createDelays(network: Network, feed: FeedTimes, blockTimeMs: num
     ofDeaths() {
       const all = deaths.map(({ ms }) => ms)
       const ofSurvivors = deaths.map(({ ms, toSurvivorMs }) => ms - toSurvivorMs)
-      const over = (delays: readonly number[]): number =>
-        delays.filter((one) => one > blockTimeMs + GRACE_MS).length
       return {
         leader_deaths: deaths.length,
         death_delay_p50_ms: at(all, 0.5),
         death_delay_p90_ms: at(all, 0.9),
         death_delay_max_ms: at(all, 1),
-        death_delays_over_goal: over(all),
         survivor_delay_p50_ms: at(ofSurvivors, 0.5),
         survivor_delay_max_ms: at(ofSurvivors, 1),
-        survivor_delays_over_goal: over(ofSurvivors),
       }
     },
   }

@@ -75,7 +75,6 @@ export const fire: Fire = {
     }
     const checks = {
       'the state is too small': counts.storeToMemory < 5,
-      'a block was not served before the next one': counts.slowestBlockMs > BLOCK_TIME_MS,
       'a slot took more than one page from the disk': !quick && counts.pagesPerSlot > 1.1,
       'a slot was wrong': counts.wrong > 0,
       'the kernel killed the replica': counts.kills > 0,

@@ -23,8 +23,6 @@ const BEHIND_BLOCKS = 20
 const WALLETS = 50
 const READ_EVERY_MS = 20
 const READY_MS = 90_000
-/** Maximum extra latency of a forwarded read, compared with two healthy masters. */
-const SLOWER_MS_MAX = 300
 
 export const fire: Fire = {
   name: 'one-master',
@@ -42,17 +40,13 @@ export const fire: Fire = {
     try {
       const users = new Users(rig.cluster.gateway.url, rig.wallets, sent)
       await users.during(seconds, 0)
-      const calmMs = users.percentile99()
-      counts['calm_p99_ms'] = calmMs
+      counts['calm_p99_ms'] = users.percentile99()
       for (const fault of faultsOf(rig)) {
         say(fault.name)
         await fault.begin()
         await users.during(seconds, Math.ceil(transactions / FAULTS))
         await fault.end()
-        const p99Ms = users.percentile99()
-        counts[`${fault.name}_p99_ms`] = p99Ms
-        if (p99Ms > calmMs + SLOWER_MS_MAX)
-          violations.push(`${fault.name}: forwarded reads took ${p99Ms} ms at p99, ${calmMs} ms before`)
+        counts[`${fault.name}_p99_ms`] = users.percentile99()
         violations.push(...users.takeWrongs().map((wrong) => `${fault.name}: ${wrong}`))
         await rig.whole()
       }

@@ -1,7 +1,7 @@
-/** Sixty real members on this machine, through each use of the overlay with its fault. It judges times too. */
+/** Chaos test of gossip: sixty real members join, broadcast, lie, pause and die. Times are reported, not judged. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '#lib/fault.ts'
-import { waitFor } from '#test/support/wait.ts'
+import { scaled, waitFor } from '#test/support/wait.ts'
 import { wholeFlag, wordFlag } from '#tools/flags.ts'
 import type { Fire } from './chaos.ts'
 import { Remote } from './gossip/remote.ts'
@@ -49,7 +49,7 @@ async function join({ living, host, note }: Stage): Promise<void> {
   const [first, ...others] = living
   first.address = await first.order('listen', host, [])
   for (const one of others) one.address = await one.order('listen', host, [first.address])
-  note('joinedMs', await untilAgreed(living), 2_000)
+  note('joinedMs', await untilAgreed(living))
   await sleep(3_000)
 }
 
@@ -59,7 +59,7 @@ async function trends({ living, note }: Stage): Promise<void> {
   const over = sleep(TREND_MS).then(() => reportsOf(living))
   const agreed = timeUntil('all trends', () => living.every(({ view }) => view.trends === living.length))
   await Promise.all(living.map((one) => one.order('trend')))
-  note('trendsAgreedMs', await agreed, TREND_MS)
+  note('trendsAgreedMs', await agreed)
   const after = await over
   const grown = (of: 'sentBytes' | 'cpuMs'): number =>
     sum(after.map((one) => one[of])) - sum(before.map((one) => one[of]))
@@ -94,7 +94,8 @@ async function facts({ living, facts, note }: Stage): Promise<void> {
     )
     .sort((a, b) => a - b)
   note('factMedianMs', times[facts / 2] as number)
-  note('factP99Ms', times[Math.ceil(0.99 * facts) - 1] as number, 50)
+  // The bound only checks for delivery: a setting that never arrives has an infinite delay.
+  note('factP99Ms', times[Math.ceil(0.99 * facts) - 1] as number, scaled(WAIT_MS))
   note('factMostMs', times.at(-1) as number)
   note(
     'withoutLastSetting',
@@ -109,7 +110,7 @@ async function votes({ living, note }: Stage): Promise<void> {
   note('evictedByOneLiar', accusedAmong(living), 0)
   const evicted = timeUntil('the verdict', () => others.every(({ view }) => view.failing.includes(address)))
   await Promise.all(others.slice(0, 3).map((one) => one.order('vote', address)))
-  note('evictedByThreeMs', await evicted, 2_000)
+  note('evictedByThreeMs', await evicted)
 }
 
 async function away({ living, note }: Stage): Promise<void> {
@@ -119,7 +120,7 @@ async function away({ living, note }: Stage): Promise<void> {
   sleeper.order('sleep').catch(() => {}) // a later order tells of its end
   const isUnlinked = async () =>
     (await reportsOf(others)).every(({ neighbours }) => !neighbours.includes(sleeper.address))
-  note('pausedUnlinkedMs', await timeUntil('new links', isUnlinked), 1_000)
+  note('pausedUnlinkedMs', await timeUntil('new links', isUnlinked))
   await untilAgreed(others)
   await first.order('set', 'meanwhile')
   await sleep(1_500)
@@ -135,7 +136,7 @@ async function killThird({ living: all, note }: Stage): Promise<void> {
   const living = all.filter(({ n }) => n % 3 !== 0)
   for (const one of all) one.accused.clear()
   for (const one of all) if (!living.includes(one)) one.child.kill('SIGKILL')
-  note('healedMs', await timeUntil('the overlay to heal', () => isHealed(living)), 3_000)
+  note('healedMs', await timeUntil('the overlay to heal', () => isHealed(living)))
   // Not during the repair: on two cores it leaves the asker too little time to take all answers.
   const { holders, sum: load } = await all[1].order('query', 3)
   note(

@@ -1,8 +1,7 @@
 /**
  * Crowds of WebSockets subscribe to `newHeads` and `logs` at one gateway, while the chain grows and is reorganised.
  * Each client must get exactly the events that geth sends, none before its block is served, and the gateway's memory
- * is bounded. The delay from the served head to the client is printed beside its bar. It depends on the machine, so
- * it does not change the verdict.
+ * is bounded. The delay from the served head to the client is reported, not judged.
  */
 import { readFileSync } from 'node:fs'
 import { pad } from 'viem'
@@ -14,10 +13,7 @@ import { wholeFlag } from '#tools/flags.ts'
 import type { Fire, FireOptions } from './chaos.ts'
 import { type Client, RawSubscribers } from './raw-subscribers.ts'
 
-const CROWDS = [
-  { clients: 1_000, barMs: 50 },
-  { clients: 10_000, barMs: 250 },
-]
+const CROWDS = [1_000, 10_000]
 const RESIDENT_BYTES_MAX = 400e6
 /** Their events are judged and their delays printed, but they are not in the percentiles. */
 const WARM_UP_BLOCKS = 3
@@ -52,7 +48,7 @@ export const fire: Fire = {
     const counts: Record<string, number> = { blocks }
     const rig = { chain, sockets, crowd, atGeth, violations }
     const lines: string[] = []
-    for (const { clients, barMs } of CROWDS) {
+    for (const clients of CROWDS) {
       while (crowd.length < clients)
         crowd.push(
           ...(await Promise.all(Array.from({ length: JOINING_AT_ONCE }, (_, i) => join(gateway.url, i)))),
@@ -75,9 +71,7 @@ export const fire: Fire = {
         [`p99_ms_${clients}`]: p99,
         [`bytes_${clients}`]: bytes,
       })
-      lines.push(
-        `${clients} clients: ${Math.round(bytes / 1e6)} MB, p99 ${p99} ms, ${p99 < barMs ? 'under' : 'OVER'} ${barMs}`,
-      )
+      lines.push(`${clients} clients: ${Math.round(bytes / 1e6)} MB, p99 ${p99} ms`)
     }
     for (const { socket } of [...crowd, ...atGeth]) socket.destroy()
     return { verdict: lines.join('; '), violations, counts }

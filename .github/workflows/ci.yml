@@ -1,0 +1,37 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    # Debian and root, because `setup:peers --system` installs Chromium and Prometheus with apt-get.
+    # Go builds geth and etcd.
+    container:
+      image: golang:1-trixie
+      options: --init
+    env:
+      DROVER_TEST_TIMEOUT_SCALE: "2"
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+      - name: Install Java and Maven for Kafka
+        run: apt-get update && apt-get install -y --no-install-recommends default-jdk-headless maven procps
+      - uses: actions/cache@v4
+        with:
+          path: .peers
+          key: peers-${{ runner.arch }}-${{ hashFiles('tools/setup-peers.ts') }}
+      - run: .ci/run
