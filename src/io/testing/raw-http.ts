@@ -1,5 +1,6 @@
 /** Raw HTTP over a socket, for tests that send malformed requests and check the exact response. */
 import { connect, type Socket } from 'node:net'
+import { scaled } from '#test/support/wait.ts'
 
 export interface RawResponse {
   readonly status: number
@@ -22,7 +23,7 @@ export interface RawConversation {
   close(): void
 }
 
-const WAIT_MS = 60_000
+const WAIT_MS = scaled(60_000)
 const EMPTY_CHUNKS = '0\r\n\r\n'
 
 /**
