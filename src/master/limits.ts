@@ -35,7 +35,7 @@ export const masterLimits = {
     value: client.RESPONSE_BYTES_MAX,
     unit: 'bytes',
     what: "the execution client's answer to one call",
-    over: 'the call fails; a block with such a witness is proven by `eth_getProof`',
+    over: 'the call fails, and a WebSocket is closed and reopened; a block with such a witness is proven by `eth_getProof`',
   },
   clientConnectTimeMaxMs: {
     value: client.CONNECT_TIMEOUT_MS,

@@ -89,6 +89,15 @@ export function isTimeout(thrown: unknown): boolean {
   return faultCode(thrown) === 'master/client-timeout' || faultCode(thrown) === 'net/timeout'
 }
 
+/**
+ * Reports whether a call failed because of a response over the size limit. Such a response closes a WebSocket
+ * and fails every call on it, so on a shared connection it may have been the response to another call.
+ */
+export function isResponseTooLarge(thrown: unknown): boolean {
+  const cause = faultCode(thrown) === 'master/client-lost' ? (thrown as Fault).cause : thrown
+  return faultCode(cause) === 'net/response-too-large'
+}
+
 /** Undefined for the answer to a call. Such an answer may quote any text of a user, so a search does not decide. */
 export function notificationIn(text: string): { readonly result: unknown } | undefined {
   if (text.length > NOTIFICATION_CHARACTERS_MAX || !text.includes('"eth_subscription"')) return undefined

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { messageOf } from '#lib/fault.ts'
+import type { BlockHash } from '#chain/block/block-ref.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
 import { type Logger, silent } from '#io/logger.ts'
 import type { HttpClient } from '#io/net/http.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
@@ -10,12 +11,13 @@ import { createRandom } from '#io/node/random/random.ts'
 import { createWebSocketClient } from '#io/node/web-socket/client.ts'
 import { CALLS_IN_FLIGHT_MAX } from '#master/client-limits.ts'
 import { createExecutionClient } from './client.ts'
+import { fetchWitness } from './fetch-witness.ts'
 
 type Request = { id: number; method: string; params: unknown[] }
 
 /** An execution client that answers what `answer` says, or nothing if that is undefined. */
 function simulatedClient(answer: (request: Request) => unknown) {
-  const sockets: { say(text: string): void; lose(): void }[] = []
+  const sockets: { say(text: string): void; lose(cause?: Error): void }[] = []
   const seen: Request[] = []
   const webSocket: WebSocketClient = {
     async connect() {
@@ -39,7 +41,7 @@ function simulatedClient(answer: (request: Request) => unknown) {
         },
         close: () => {},
       }
-      sockets.push({ say: (text) => onMessage(text), lose: () => onLost(new Error('cut')) })
+      sockets.push({ say: (text) => onMessage(text), lose: (cause = new Error('cut')) => onLost(cause) })
       return connection
     },
   }
@@ -145,6 +147,26 @@ test('calls in flight fail when the connection is lost, later ones work on the n
   quiet = false
   await newsReached(2)
   assert.equal(await client.call('again', []), 2)
+})
+
+test('after an oversized response, witnesses count as too large until the client has reconnected', async () => {
+  await using life = running(() => undefined)
+  const witness = () => fetchWitness(life.client, '0x01' as BlockHash)
+  await life.newsReached(1)
+  const inFlight = [witness(), witness()]
+  await new Promise((later) => setImmediate(later))
+  life.sockets[0]?.lose(new Fault('net/response-too-large', 'over the limit of 5 bytes'))
+  for (const outcome of [...(await Promise.all(inFlight)), await witness()]) {
+    assert('error' in outcome)
+    assert.equal(outcome.error.code, -32003)
+    assert.match(outcome.error.message, /limit of 5 bytes/)
+  }
+  assert.equal(life.sockets.length, 1, 'it backs off before it reconnects')
+  await life.newsReached(2)
+  const interrupted = assert.rejects(witness(), { code: 'master/client-lost' })
+  await new Promise((later) => setImmediate(later))
+  life.sockets[1]?.lose()
+  await interrupted
 })
 
 test('an address that is neither ws nor http is refused by name', () => {

@@ -13,7 +13,7 @@ import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
 import * as limits from '#master/client-limits.ts'
-import { type Calls, createCalls, type RpcOutcome, notificationIn } from './calls.ts'
+import { type Calls, createCalls, isResponseTooLarge, type RpcOutcome, notificationIn } from './calls.ts'
 import { pollHeads } from './poll-heads.ts'
 import { checkSocketMethod } from './socket-methods.ts'
 
@@ -65,11 +65,13 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
       { client: shown, heads: shownHeads },
     )
   let socket: WebSocketConnection | undefined
+  /** Set from the moment an oversized response closes the connection until the next attempt to connect ends. */
+  let oversized: unknown
   /** Heads are being polled, and the last poll was answered. */
   let polled = false
   const calls = createCalls(options.timeoutMs, parts.clock, async (text, id) => {
     if (overHttp) calls.receive(await post(parts.http, options, text), id)
-    else if (socket === undefined) throw lost(shown)
+    else if (socket === undefined) throw lost(shown, oversized)
     else socket.send(text)
   })
   const isSocket = options.url.startsWith('ipc:')
@@ -88,10 +90,12 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
   }
   /** Lasts as long as the connection. */
   const bySocket = async (onNews: OnNews, signal: AbortSignal): Promise<void> => {
-    const connection = await parts.webSocket.connect(headsUrl, {
-      timeoutMs: limits.CONNECT_TIMEOUT_MS,
-      messageBytesMax: limits.RESPONSE_BYTES_MAX,
-    })
+    const connection = await parts.webSocket
+      .connect(headsUrl, {
+        timeoutMs: limits.CONNECT_TIMEOUT_MS,
+        messageBytesMax: limits.RESPONSE_BYTES_MAX,
+      })
+      .finally(() => (oversized = undefined))
     try {
       if (signal.aborted) return
       socket = connection
@@ -102,9 +106,16 @@ export function createExecutionClient(options: ClientOptions, parts: ClientColla
         onNews,
         signal,
       })
+    } catch (thrown) {
+      if (isResponseTooLarge(thrown)) {
+        oversized = (thrown as Fault).cause
+        const fields = { client: shownHeads, limitBytes: limits.RESPONSE_BYTES_MAX }
+        parts.log.warn('execution client response is over the size limit; reconnecting', fields)
+      }
+      throw thrown
     } finally {
       socket = undefined
-      if (!overHttp) calls.loseAll(lost(shown))
+      if (!overHttp) calls.loseAll(lost(shown, oversized))
       connection.close()
     }
   }

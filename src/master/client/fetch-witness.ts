@@ -1,9 +1,9 @@
 /** Witnesses of blocks from `debug_executionWitness`. They are only decoded here: a witness proves itself to the executor. */
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { type Witness, witnessFromJson } from '#chain/block/witness.ts'
-import { Fault, faultCode, messageOf } from '#lib/fault.ts'
+import { Fault, messageOf } from '#lib/fault.ts'
 import { CODE } from '#rpc/errors.ts'
-import type { RpcError } from './calls.ts'
+import { isResponseTooLarge, type RpcError } from './calls.ts'
 import type { ExecutionClient } from './client.ts'
 
 export type WitnessOutcome = { readonly witness: Witness } | { readonly error: RpcError }
@@ -11,8 +11,9 @@ export type WitnessOutcome = { readonly witness: Witness } | { readonly error: R
 /** @throws Fault master/client-garbled, and those of ExecutionClient.ask */
 export async function fetchWitness(client: ExecutionClient, hash: BlockHash): Promise<WitnessOutcome> {
   const outcome = await client.ask('debug_executionWitness', [hash]).catch((thrown) => {
-    // This fault occurs over HTTP. On a persistent connection, the call returns an error instead.
-    if (faultCode(thrown) !== 'net/response-too-large') throw thrown
+    // This includes the other witnesses on a WebSocket that an oversized one has closed. Retrying them together
+    // would close it again, so they all fall back to proofs.
+    if (!isResponseTooLarge(thrown)) throw thrown
     return { error: { code: CODE.tooLarge, message: messageOf(thrown) } }
   })
   if ('error' in outcome) return outcome

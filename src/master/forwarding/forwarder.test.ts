@@ -182,3 +182,12 @@ test('a search of logs has its own connection, which closes when it is answered,
   await clock.advance(1)
   assert.deepEqual([(await slow).kind, open], ['retry', 0])
 })
+
+test('an oversized response is reported only to the call that has the connection to itself', async () => {
+  const cause = new Fault('net/response-too-large', 'over the limit')
+  const closed: Ask = () => Promise.reject(new Fault('master/client-lost', 'closed', {}, { cause }))
+  const dedicated = forwarderTo(() => assert.fail('it used the shared connection'), 'there', closed)
+  for (const method of ['debug_traceCall', 'trace_filter', 'eth_getLogs', 'txpool_content'])
+    assert.deepEqual((await dedicated(call(method))).error, { code: -32003, message: 'response too large' })
+  assert.equal((await forwarderTo(closed, 'there', echo)(call('eth_getBalance'))).kind, 'retry')
+})

@@ -4,14 +4,14 @@
  * alone comes with the served head (`at`). The client must have that block on its chain before and after the call, or another one is asked.
  */
 import { fromUtf8 } from '#lib/bytes.ts'
-import { faultCode, messageOf } from '#lib/fault.ts'
+import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Answering } from '#link/server-deps.ts'
 import type { Answer } from '#rpc/answer.ts'
 import { CODE } from '#rpc/errors.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import { BEFORE_RESULT, type ClientState } from '#link/codec/master-status.ts'
 import type { AskApart } from '#master/client/brief-calls.ts'
-import type { RpcError } from '#master/client/calls.ts'
+import { isResponseTooLarge, type RpcError } from '#master/client/calls.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { methodNotFound, toGethDialect } from '#master/client/dialect.ts'
 import { Places } from '#lib/semaphore.ts'
@@ -23,6 +23,12 @@ import { Lane } from './lane.ts'
 const BODY_BYTES_MAX = masterLimits.forwardBodyBytesMax.value
 /** Replicas need these to trace blocks. Gateways do not pass them on for users. */
 const FOR_REPLICAS = ['debug_executionWitness', 'eth_capabilities']
+/**
+ * Methods whose response a caller can make arbitrarily large. They get a dedicated connection, because an
+ * oversized response closes a WebSocket, and the shared one also follows the chain.
+ */
+const UNBOUNDED_RESPONSE =
+  /^(debug_trace|trace_|(debug_executionWitness|eth_getLogs|eth_simulateV1|txpool_content|txpool_inspect)$)/
 
 interface Call {
   readonly method?: unknown
@@ -32,7 +38,7 @@ interface Call {
 
 export function createForwarder(parts: {
   readonly client: Pick<ExecutionClient, 'ask'>
-  /** For a search of logs in a range. geth never gives one up while its connection is open. */
+  /** Sends a call on a dedicated connection. Closing that connection is also the only way to cancel a log search in geth. */
   readonly askApart?: AskApart | undefined
   readonly clientState: () => ClientState
   readonly metrics: MasterMetrics
@@ -62,8 +68,10 @@ export function createForwarder(parts: {
       // A transaction still goes to this client when another master has answered first.
       if (work.signal.aborted && !isTransaction) return retryLater('the call was cancelled')
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
-      const isSearch = method === 'eth_getLogs' && at !== undefined && askApart !== undefined
-      const outcome = await (isSearch ? askApart(method, list, work.signal) : client.ask(method, list))
+      const isDedicated = askApart !== undefined && UNBOUNDED_RESPONSE.test(method)
+      const outcome = isDedicated
+        ? await askApart(method, list, work.signal).catch(rejectIfTooLarge)
+        : await client.ask(method, list)
       if (!(await isOnChain(client, at))) return retryLater(OTHER_CHAIN)
       return 'error' in outcome
         ? failure(toGethDialect(method, outcome.error))
@@ -81,6 +89,11 @@ export function createForwarder(parts: {
 
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
 const OTHER_CHAIN = 'the execution client does not have the served head on its chain'
+
+/** On a dedicated connection, an oversized response can only belong to the one call. */
+function rejectIfTooLarge(thrown: unknown): never {
+  throw isResponseTooLarge(thrown) ? new Fault('net/response-too-large', messageOf(thrown)) : thrown
+}
 
 async function isOnChain(client: Pick<ExecutionClient, 'ask'>, at: Call['at']): Promise<boolean> {
   if (at === undefined) return true

@@ -6,7 +6,7 @@ import { randomBytes } from 'node:crypto'
 import { connect, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
-import { clientFrame, OPCODE } from '#io/node/web-socket/frames.ts'
+import { clientFrame, OPCODE } from '#test/chaos/web-socket-frames.ts'
 
 /** A valid key with a small rate. */
 export const FREE_KEY = 'the-key-of-the-free-plan'

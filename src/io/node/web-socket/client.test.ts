@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import type { AddressInfo } from 'node:net'
+import { type AddressInfo, createServer } from 'node:net'
 import { after, before, test } from 'node:test'
 import { type WebSocket, WebSocketServer } from 'ws'
+import { faultCode } from '#lib/fault.ts'
 import { createWebSocketClient } from './client.ts'
 
 let server: WebSocketServer
@@ -12,14 +13,14 @@ const limits = { timeoutMs: 60_000, messageBytesMax: 1_000 }
 
 before(async () => {
   server = new WebSocketServer({ port: 0, host: '127.0.0.1' })
-  server.on('connection', (socket) => {
-    socket.send('welcome')
+  server.on('connection', (socket, { headers }) => {
+    socket.send(headers.authorization ?? 'welcome')
     socket.on('message', (data) => {
       if (String(data) === 'go away') socket.close()
       else if (String(data) === 'flood') socket.send('x'.repeat(2_000))
-      else if (String(data) === 'large') {
-        socket.send(`{"jsonrpc":"2.0","id":7,"result":"${'x'.repeat(2_000)}"}`)
-        socket.send('next')
+      else if (String(data) === 'binary') socket.send(Buffer.from('x'))
+      else if (String(data) === 'fragments') {
+        for (let i = 1; i <= 20_000; i++) socket.send('x', { fin: i === 20_000 })
       } else if (String(data) === 'pieces') {
         socket.send('one ', { fin: false })
         socket.ping('there?')
@@ -35,16 +36,16 @@ after(() => {
   server.close()
 })
 
-/** Sends after the welcome, and closes after `count` further texts. */
-async function talk(send: string, count = 1): Promise<{ texts: string[]; lost: unknown }> {
-  const connection = await client.connect(url, limits)
+/** Sends after the welcome, and closes after one further text. */
+async function talk(send: string, options = limits, at = url): Promise<{ texts: string[]; lost: unknown }> {
+  const connection = await client.connect(at, options)
   const { promise, resolve } = Promise.withResolvers<unknown>()
   const texts: string[] = []
   await new Promise((later) => setTimeout(later, 20)) // what comes before the handler is set must not be lost
   connection.onLost(resolve)
   connection.onMessage((text) => {
     if (texts.push(text) === 1) connection.send(send)
-    else if (texts.length > count) connection.close()
+    else connection.close()
   })
   return { texts, lost: await promise }
 }
@@ -65,19 +66,32 @@ test('messages of every length arrive whole, in however many frames they came', 
   }
 })
 
-test('a response over the limit is an error of its call alone', async () => {
-  const { texts } = await talk('large', 2)
-  assert.deepEqual(JSON.parse(texts[1] ?? ''), {
-    ...{ jsonrpc: '2.0', id: 7 },
-    error: { code: -32003, message: 'response too large' },
-  })
-  assert.equal(texts[2], 'next')
+test('a message in more fragments than ws allows by default arrives whole', async () => {
+  const { texts } = await talk('fragments', { ...limits, messageBytesMax: 20_000 })
+  assert.equal(texts[1], 'x'.repeat(20_000))
 })
 
-test('any other message over the limit loses the connection instead of filling memory', async () => {
+test('a message over the limit closes the connection with a fault that names the limit', async () => {
   const { texts, lost } = await talk('flood')
-  assert.deepEqual(texts, ['welcome'])
-  assert.match(String(lost), /over 1000 bytes/)
+  assert.deepEqual([texts, faultCode(lost)], [['welcome'], 'net/response-too-large'])
+  assert.match(String(lost), /limit of 1000 bytes/)
+})
+
+test('a binary message closes the connection', async () => {
+  assert.equal(faultCode((await talk('binary')).lost), 'net/protocol')
+})
+
+test('credentials in the URL are sent percent-decoded', async () => {
+  const { texts } = await talk('hello', limits, url.replace('//', '//me:p%40ss@'))
+  assert.equal(texts[0], `Basic ${btoa('me:p@ss')}`)
+})
+
+test('connect times out if the handshake gets no response', async (t) => {
+  const mute = createServer((socket) => socket.resume()).listen(0, '127.0.0.1')
+  t.after(() => mute.close())
+  await once(mute, 'listening')
+  const address = `ws://127.0.0.1:${(mute.address() as AddressInfo).port}`
+  await assert.rejects(client.connect(address, { ...limits, timeoutMs: 20 }), /no response within 20 ms/)
 })
 
 test('nobody there is unreachable', async () => {

@@ -1,129 +1,104 @@
 /**
- * WebSocketClient for execution clients (RFC 6455): text only, no compression, because the peer is near. `ws` is not used
- * here: it ends the connection at a message over its limit, with all other calls on it. A response over the limit is skipped
- * instead, as on the client's Unix socket.
+ * A WebSocketClient on top of `ws`: text messages only, and no compression, because the peer is nearby.
+ * A message over the size limit closes the connection, and `onLost` receives `net/response-too-large`.
  */
-import { createHash, randomBytes } from 'node:crypto'
-import { type IncomingMessage, request as requestHttp } from 'node:http'
-import { request as requestHttps } from 'node:https'
+import { once } from 'node:events'
 import type { Socket } from 'node:net'
+import { urlToHttpOptions } from 'node:url'
+import type { WebSocket } from 'ws'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { withoutSecrets } from '#lib/shown-url.ts'
-import { createTextJoiner } from '#io/node/net/text-joiner.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
-import { clientFrame, frameReader, OPCODE } from './frames.ts'
 import { webSocketLimits } from './limits.ts'
 
-/** RFC 6455 §1.3. */
-const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
 /** Silence is counted in checks, so that a pause of this process is not taken for one of the peer. */
 const SILENT_CHECKS_MAX = 4
 const SILENT_MS_MAX = webSocketLimits.clientSilenceMaxMs.value
 const CHECK_EVERY_MS = SILENT_MS_MAX / SILENT_CHECKS_MAX
+/** geth's write buffer has 1 KiB, so the default of `ws` (16,384 fragments) could reject a 16 MiB response. */
+const FRAGMENTS_MAX = 256 * 1024
 
+/** Creates a client. `ws` is loaded by the first connection, so a process that uses IPC or HTTP never pays for it. */
 export function createWebSocketClient(): WebSocketClient {
   return {
     async connect(url, { timeoutMs, messageBytesMax }) {
+      const { WebSocket } = await import('ws')
+      const timeout = AbortSignal.timeout(timeoutMs)
+      let webSocket: WebSocket | undefined
       try {
-        const { socket, head } = await upgraded(url, timeoutMs)
-        if (head.length > 0) socket.unshift(head)
-        return connectionOf(socket, messageBytesMax)
+        // `ws` would send the credentials of a URL without percent-decoding them.
+        const address = new URL(url)
+        const { auth } = urlToHttpOptions(address)
+        address.username = address.password = address.hash = ''
+        const limits = { maxPayload: messageBytesMax, maxFragments: FRAGMENTS_MAX }
+        webSocket = new WebSocket(address, {
+          ...limits,
+          auth,
+          perMessageDeflate: false,
+          skipUTF8Validation: true,
+        })
+        const connection = connectionOf(webSocket, messageBytesMax)
+        await once(webSocket, 'open', { signal: timeout })
+        return connection
       } catch (cause) {
-        const message = `${withoutSecrets(url)} cannot be reached: ${messageOf(cause)}`
-        throw new Fault('net/unreachable', message, {}, { cause })
+        webSocket?.terminate()
+        const reason = timeout.aborted ? `no response within ${timeoutMs} ms` : messageOf(cause)
+        throw new Fault(
+          'net/unreachable',
+          `${withoutSecrets(url)} cannot be reached: ${reason}`,
+          {},
+          { cause },
+        )
       }
     },
   }
 }
 
-function upgraded(url: string, timeoutMs: number): Promise<{ socket: Socket; head: Buffer }> {
-  const { promise, resolve, reject } = Promise.withResolvers<{ socket: Socket; head: Buffer }>()
-  const key = randomBytes(16).toString('base64')
-  const headers = {
-    ...{ connection: 'Upgrade', upgrade: 'websocket' },
-    ...{ 'sec-websocket-key': key, 'sec-websocket-version': '13' },
-  }
-  const send = url.startsWith('wss:') ? requestHttps : requestHttp
-  // No agent: the connection is not one of those that HTTP requests share.
-  const request = send(url.replace(/^ws/, 'http'), { headers, agent: false })
-  const timer = setTimeout(() => request.destroy(new Error(`no answer within ${timeoutMs} ms`)), timeoutMs)
-  request.on('error', reject)
-  request.on('response', ({ statusCode }) => {
-    request.destroy()
-    reject(new Error(`it answers with HTTP ${statusCode}, not as a WebSocket`))
-  })
-  request.on('upgrade', (response: IncomingMessage, socket: Socket, head: Buffer) => {
-    const accept = createHash('sha1').update(`${key}${ACCEPT_SUFFIX}`).digest('base64')
-    if (response.headers['sec-websocket-accept'] === accept) return resolve({ socket, head })
-    socket.destroy()
-    reject(new Error('it does not answer as a WebSocket'))
-  })
-  request.end()
-  return promise.finally(() => clearTimeout(timer))
-}
-
-/** Code and reason of a close frame (RFC 6455 §5.5.1). */
-function farewell(payload: Buffer): string {
-  return payload.length < 2 ? 'no reason' : `${payload.readUInt16BE()} ${payload.toString('utf8', 2)}`.trim()
-}
-
-/** Reading starts with the message handler. Until then the system keeps the bytes that arrive. */
-function connectionOf(socket: Socket, messageBytesMax: number): WebSocketConnection {
+/** Adapts a WebSocket that is still connecting. It stays paused until the message handler is set. */
+function connectionOf(webSocket: WebSocket, messageBytesMax: number): WebSocketConnection {
+  let socket: Socket
   let cause: unknown
-  let lost = false
-  let onLost: ((cause: unknown) => void) | undefined
-  socket.setNoDelay(true)
-  socket.on('error', (thrown) => {
-    cause = thrown // always followed by close
-  })
-  socket.on('close', () => {
-    lost = true
-    cause ??= new Fault('net/lost', 'the other side closed the connection')
-    onLost?.(cause)
-  })
-  const send = (opcode: number, payload: Buffer): void => {
-    if (socket.writable) socket.write(clientFrame(opcode, payload))
+  const lost = Promise.withResolvers<unknown>()
+  const fail = (reason: unknown): void => {
+    cause ??= reason
+    webSocket.terminate() // a closing handshake would first download the rest of an oversized message
   }
+  webSocket.once('upgrade', (response) => (socket = response.socket))
+  webSocket.once('open', () => webSocket.pause())
+  webSocket.on('error', (error: NodeJS.ErrnoException) =>
+    fail(
+      error.code === 'WS_ERR_UNSUPPORTED_MESSAGE_LENGTH'
+        ? new Fault('net/response-too-large', `a message is over the limit of ${messageBytesMax} bytes`)
+        : error,
+    ),
+  )
+  webSocket.once('close', (code, reason) =>
+    lost.resolve(cause ?? new Fault('net/lost', `the peer closed the connection: ${code} ${reason}`.trim())),
+  )
   return {
-    send: (text) => send(OPCODE.text, Buffer.from(text)),
+    send: (text) => webSocket.send(text),
     onMessage(handler) {
-      const text = createTextJoiner(messageBytesMax, handler)
-      const read = frameReader({
-        piece(bytes) {
-          if (text.add(bytes)) return true
-          socket.destroy(new Fault('net/response-too-large', `a text over ${messageBytesMax} bytes`))
-          return false
-        },
-        end: text.end,
-        control(opcode, payload) {
-          if (opcode === OPCODE.ping) send(OPCODE.pong, payload)
-          if (opcode !== OPCODE.close) return
-          cause = new Fault('net/lost', `the other side closed the connection: ${farewell(payload)}`)
-          send(OPCODE.close, payload)
-          socket.end()
-        },
-        malformed: (what) => void socket.destroy(new Fault('net/protocol', `no WebSocket: ${what}`)),
+      webSocket.on('message', (data: Buffer, isBinary) => {
+        if (isBinary) fail(new Fault('net/protocol', 'received a binary WebSocket message, expected text'))
+        else handler(data.toString())
       })
-      socket.on('data', read)
-      cutIfSilent(socket, () => send(OPCODE.ping, Buffer.alloc(0)))
+      webSocket.resume()
+      watchSilence(socket, { ping: () => webSocket.ping(), fail })
     },
-    onLost(handler) {
-      onLost = handler
-      if (lost) queueMicrotask(() => handler(cause))
-    },
-    close: () => void socket.destroy(),
+    onLost: (handler) => void lost.promise.then(handler),
+    close: () => webSocket.terminate(),
   }
 }
 
-/** A machine that has vanished closes nothing, and TCP takes 15 minutes to notice, or never if nothing is sent. */
-function cutIfSilent(socket: Socket, ping: () => void): void {
+/** Pings a silent peer and eventually fails the connection. TCP needs 15 minutes to detect a vanished host, or never does. */
+function watchSilence(socket: Socket, peer: { ping(): void; fail(reason: Fault): void }): void {
   let [readBytes, silentChecks] = [socket.bytesRead, 0]
   const checks = setInterval(() => {
     if (socket.destroyed) return clearInterval(checks)
     silentChecks = socket.bytesRead === readBytes ? silentChecks + 1 : 0
     readBytes = socket.bytesRead
     if (silentChecks === SILENT_CHECKS_MAX)
-      socket.destroy(new Fault('net/lost', `nothing came for ${SILENT_MS_MAX} ms, not even a pong`))
-    else if (silentChecks > 0) ping()
+      peer.fail(new Fault('net/lost', `received nothing for ${SILENT_MS_MAX} ms, not even a pong`))
+    else if (silentChecks > 0) peer.ping()
   }, CHECK_EVERY_MS).unref()
 }
