@@ -364,7 +364,7 @@ export const mutants: readonly (Mutant | TestedMutant)[] = [
   {
     name: 'a feed is not reopened after a refused append',
     file: 'src/master/feed/feed-link.ts',
-    find: 'await current?.close().catch((thrown: unknown) => {',
+    find: 'await unused?.close().catch((thrown: unknown) => {',
     replace: 'await Promise.resolve().catch((thrown: unknown) => {',
     caughtBy: ['P7'],
     scenario: 'disk',
