@@ -11,7 +11,7 @@ import type { Meter } from '#io/meter.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
 import type { Scope } from '#lib/scope.ts'
-import { address as checkAddress, type Card, card as checkCard, type Pulse } from '#gossip/codec/facts.ts'
+import { addressSchema, type Card, memberRecordSchema, parseGossip, type Pulse } from '#gossip/codec/facts.ts'
 import type { Frame, FrameOf, News, Request } from '#gossip/codec/frames.ts'
 import { OVERLAY_VERSIONS } from '#net/versions.ts'
 import type { Answers } from './membership/answers.ts'
@@ -72,7 +72,7 @@ export async function startMember(
     take: (connection, { name }) => member?.links.take(connection, name, 'accepted'),
   })
   scope.defer(() => listener.close())
-  house.name = checkAddress(listener.address)
+  house.name = parseGossip(addressSchema, listener.address)
   member = new Member({ ...settings, listen: house.name }, parts)
   scope.defer(() => member.leave())
   parts.log.info('a member of the overlay', { overlay: house.name })
@@ -102,7 +102,7 @@ export class Member {
     parts: MemberParts,
   ) {
     const metrics = createMemberMetrics(parts.meter)
-    const knowledge = (this.knowledge = new Knowledge(self, checkCard(card), parts))
+    const knowledge = (this.knowledge = new Knowledge(self, parseGossip(memberRecordSchema, card), parts))
     const send: Send = (peer, frame) => this.links.send(peer, frame)
     const { ask, isAwaited } = (this.#asks = createAsks(send, parts.clock))
     const own = {
@@ -169,7 +169,7 @@ export class Member {
   /** Changes this member's card. @throws Fault member/malformed */
   announce(change: Partial<Card>): void {
     const { card } = this.knowledge.own
-    const next = checkCard({ ...card, ...change })
+    const next = parseGossip(memberRecordSchema, { ...card, ...change })
     if (JSON.stringify(next) !== JSON.stringify(card))
       this.work.overlay.broadcast({ kind: 'entry', entry: this.knowledge.tell('card', next) })
   }

@@ -20,7 +20,7 @@ const ENTRIES = [
   'src/io/node/disk/life-probe.ts',
 ]
 /** Each thread loads them, and finding their many small files would slow its start. */
-const INLINED = ['@bufbuild/protobuf']
+const INLINED = ['@bufbuild/protobuf', 'valibot']
 const OWN_URL = /(['`])[\w./-]*\/([\w${}-]+)\.ts\1,\s*import\.meta\.url|import\.meta\.url/g
 
 /**
@@ -79,13 +79,21 @@ const httpWithoutFetch: Plugin = {
   },
 }
 
-/** esbuild drops the copyright notice of an inlined file, unless the comment begins with `/*!`. */
+/**
+ * Keeps the licence of inlined code: the file's copyright header, or else its package's LICENSE.md. esbuild drops
+ * every comment that does not begin with `/*!`.
+ */
 const keptNotices: Plugin = {
   name: 'kept-notices',
   setup: (plugin) =>
-    plugin.onLoad({ filter: /node_modules.*\.js$/ }, ({ path }) => ({
-      contents: readFileSync(path, 'utf8').replace(/^\/\/ Copyright.*\n(?:\/\/.*\n)*/, '/*!\n$&*/\n'),
-    })),
+    plugin.onLoad({ filter: /node_modules.*\.m?js$/ }, ({ path }) => {
+      const source = readFileSync(path, 'utf8')
+      const licence = path.replace(/(.*node_modules.[\w-]+).*/, '$1/LICENSE.md')
+      const notice =
+        /^\/\/ Copyright.*\n(?:\/\/.*\n)*/.exec(source)?.[0] ??
+        (licence !== path && existsSync(licence) ? readFileSync(licence, 'utf8') : undefined)
+      return { contents: notice === undefined ? source : `/*!\n${notice}*/\n${source}` }
+    }),
 }
 
 function ownUrls(dist: string, entries: readonly string[]): Plugin {

@@ -3,6 +3,7 @@ import { createHash, createPrivateKey, X509Certificate } from 'node:crypto'
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { homedir, hostname } from 'node:os'
 import { join } from 'node:path'
+import * as v from 'valibot'
 import { installCommittedCore } from '#cli/shared/core.ts'
 import { secretIn, type SecretSettings } from '#cli/shared/secret.ts'
 import { readPem, type TlsSettings, transportFor } from '#cli/shared/tls.ts'
@@ -17,7 +18,7 @@ import type { Control } from '#control/control.ts'
 import type { Logger } from '#io/logger.ts'
 import type { OptionValues } from '#lib/options.ts'
 import { addressShape } from '#control/codec/raft-messages.ts'
-import { list, record, type Shape, text } from '#control/codec/shape.ts'
+import { boundedString, type Schema } from '#lib/schema.ts'
 import { addressIn, type controlOptions, wrong } from './options.ts'
 
 const ATTEMPT_MS = 500
@@ -42,7 +43,10 @@ export function openControl(settings: ControlSettings, log: Logger): Control | C
   installCommittedCore() // hashes of the handshake
   const call = { role: 'operator', name: `${hostname()}/${process.pid}`, secret: secretIn(settings) } as const
   const kept = cacheOf<KnownMembers>(
-    { name: 'members', shape: record({ store: text(1, 255), addresses: list(addressShape) }) },
+    {
+      name: 'members',
+      shape: v.strictObject({ store: boundedString(1, 255), addresses: v.array(addressShape) }),
+    },
     settings,
     log,
   )
@@ -69,7 +73,7 @@ function etcdTlsIn({ etcdCaPath, etcdCertPath, etcdKeyPath }: ControlSettings, s
 
 /** A file that the processes of a machine share. A missing or damaged one counts as empty. */
 export function cacheOf<T>(
-  { name, shape }: { name: string; shape: Shape },
+  { name, shape }: { name: string; shape: Schema },
   settings: ControlSettings,
   log: Logger,
 ) {
@@ -85,7 +89,7 @@ export function cacheOf<T>(
     read(): T | undefined {
       try {
         const content: unknown = JSON.parse(readFileSync(path, 'utf8'))
-        return shape(content) === undefined ? (content as T) : undefined
+        return v.is(shape, content) ? (content as T) : undefined
       } catch (thrown) {
         log.debug('nothing of the control store is cached', { path, error: messageOf(thrown) })
         return undefined

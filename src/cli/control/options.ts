@@ -1,4 +1,5 @@
 /** Options of every command that uses a control store, and the addresses in them. */
+import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'
 import type { OptionTable } from '#lib/options.ts'
 import { addressShape, type MemberAddress } from '#control/codec/raft-messages.ts'
@@ -52,7 +53,7 @@ export function numberIn(word: string | undefined): number {
 
 /** @throws Fault options/control */
 export function addressIn(word: string): string {
-  if (addressShape(word) !== undefined || Number(/:(\d+)$/.exec(word)?.[1]) > 65_535)
+  if (!v.is(addressShape, word) || Number(/:(\d+)$/.exec(word)?.[1]) > 65_535)
     throw wrong(`"${word}" is not HOST:PORT or unix:PATH`)
   return word
 }

@@ -3,17 +3,20 @@
  * that copy while the store is down. Of running processes only gateways need the store.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import * as v from 'valibot'
 import { below, CONFIG, generationsIn, SETTINGS } from '#control/client/tables.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Item } from '#control/control.ts'
 import type { Logger } from '#io/logger.ts'
 import type { OptionSpec, OptionTable } from '#lib/options.ts'
-import { list, record, text, whole } from '#control/codec/shape.ts'
+import { boundedString, integer } from '#lib/schema.ts'
 import type { ControlSettings } from './open.ts'
 import { wrong } from './options.ts'
 
 const RETRY_MS = 1_000
-const CONFIG_SHAPE = list(record({ key: text(1, Infinity), value: text(0, Infinity), revision: whole() }))
+const CONFIG_SHAPE = v.array(
+  v.strictObject({ key: boundedString(1, Infinity), value: boundedString(0, Infinity), revision: integer() }),
+)
 
 export interface Role {
   readonly name: string

@@ -1,5 +1,6 @@
 /** Where a gateway takes its API keys from: a file, or the control store with a copy on the disk. */
 import { readFileSync } from 'node:fs'
+import * as v from 'valibot'
 import type { ControlSettings } from '#cli/control/open.ts'
 import type { Home } from '#cli/shared/runtime.ts'
 import {
@@ -13,12 +14,13 @@ import {
 import { Fault, messageOf } from '#lib/fault.ts'
 import { digestOf } from '#gateway/auth/accounts.ts'
 import { methodsLike } from '#gateway/auth/costs.ts'
-import { list, type Shape } from '#control/codec/shape.ts'
 import { followFiles } from './follow-files.ts'
 
 const EXAMPLE = '{"shop": {"key": "…", "rate": 1000}}'
-const entryShape: Shape = (entry) =>
-  Array.isArray(entry) ? whatIsWrong(entry[0], entry[1]) : ' must be a pair'
+const entryShape = v.pipe(
+  v.tuple([v.string(), v.unknown()]),
+  v.check(([name, key]) => whatIsWrong(name, key) === undefined),
+)
 
 /** Resolves when `take` has had its first table. @throws Fault options/keys, options/control */
 export async function followKeys(
@@ -31,7 +33,7 @@ export async function followKeys(
   if (values.control === undefined) throw wrong('--keys control needs --control')
   const { cacheOf, openControl } = await import('#cli/control/open.ts')
   const settings = values as ControlSettings
-  const copy = cacheOf<[string, ApiKey][]>({ name: 'keys', shape: list(entryShape) }, settings, home.log)
+  const copy = cacheOf<[string, ApiKey][]>({ name: 'keys', shape: v.array(entryShape) }, settings, home.log)
   const control = openControl(settings, home.log)
   home.scope.defer(() => control.close())
   const first = Promise.withResolvers<void>()

@@ -1,33 +1,34 @@
 /** What a member with a data folder keeps for its next start, when the other members may all be down. */
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import * as v from 'valibot'
 import type { Home } from '#cli/shared/runtime.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { messageOf } from '#lib/fault.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
-import { address, MEMBERS_MAX } from '#gossip/codec/facts.ts'
-import { list, optional, record, text, whole } from '#gossip/codec/shape.ts'
+import { addressSchema, MEMBERS_MAX, parseGossip, text } from '#gossip/codec/facts.ts'
+import { boundedArray, integer } from '#lib/schema.ts'
 
 const FILE = 'overlay.json'
-const addresses = list(address, MEMBERS_MAX)
-const shape = record({
+const addresses = boundedArray(addressSchema, MEMBERS_MAX)
+const shape = v.object({
   /** Without it, a process that starts again would belong to the first cluster that calls it. */
-  cluster: optional(text(255)),
-  peers: optional(addresses),
+  cluster: v.optional(text(255)),
+  peers: v.optional(addresses),
   /** Of a master: link addresses of the replicas with the whole state. */
-  givers: optional(addresses),
+  givers: v.optional(addresses),
   /** Of a replica: what masters have named. `genesis` is a hash. */
-  chain: optional(
-    record({
-      feed: optional(text(1_024)),
-      chainId: whole(),
-      genesis: optional(text(66)),
+  chain: v.optional(
+    v.object({
+      feed: v.optional(text(1_024)),
+      chainId: integer(),
+      genesis: v.optional(text(66)),
       masters: addresses,
     }),
   ),
 })
 
-export type Noted = ReturnType<typeof shape>
+export type Noted = Readonly<v.InferOutput<typeof shape>>
 
 export interface Notes {
   /** From the last life. */
@@ -43,7 +44,7 @@ export function openNotes(folder: string | undefined, { log, scope }: Home): Not
     log.warn('the notes of the overlay cannot be used', { path, error: messageOf(thrown) })
   let noted: Noted = {}
   try {
-    if (existsSync(path)) noted = shape(JSON.parse(readFileSync(path, 'utf8')))
+    if (existsSync(path)) noted = parseGossip(shape, JSON.parse(readFileSync(path, 'utf8')))
   } catch (thrown) {
     warn(thrown)
   }

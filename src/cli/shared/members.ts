@@ -3,6 +3,7 @@
  * runtime. The file is checked every second and on SIGHUP. If it is invalid, the previous members stay.
  */
 import { readFileSync } from 'node:fs'
+import * as v from 'valibot'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { endpoint } from '#io/node/net/transport.ts'
 import type { Clock } from '#io/clock.ts'
@@ -12,6 +13,8 @@ import type { Scope } from '#lib/scope.ts'
 import type { GatewayOptions } from '#gateway/options.ts'
 
 const LOOK_EVERY_MS = 1_000
+const addresses = v.array(v.pipe(v.string(), v.nonEmpty()))
+const membersFile = v.strictObject({ replicas: addresses, masters: v.optional(addresses) })
 
 export interface OpenedDirectory {
   readonly directory: Directory
@@ -81,14 +84,8 @@ export function parseMembers(text: string, path: string): Members {
   } catch (cause) {
     throw new Fault('options/members', `${path} is not JSON: ${messageOf(cause)}`, {}, { cause })
   }
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) throw wrongShape(path)
-  const { replicas, masters = [], ...unknown } = value as Record<string, unknown>
-  if (!isList(replicas) || !isList(masters) || Object.keys(unknown).length > 0) throw wrongShape(path)
-  return checked({ replica: replicas, master: masters }, path)
-}
-
-function isList(value: unknown): value is string[] {
-  return Array.isArray(value) && value.every((one) => typeof one === 'string' && one !== '')
+  if (!v.is(membersFile, value)) throw wrongShape(path)
+  return checked({ replica: value.replicas, master: value.masters ?? [] }, path)
 }
 
 function wrongShape(path: string): Fault {

@@ -1,9 +1,10 @@
 /** The API keys of a cluster, at `keys/NAME` in its control store (docs/edge.md). Only the digest of a key is stored. */
+import * as v from 'valibot'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Control, Item } from '#control/control.ts'
 import { type Logger, logTrouble } from '#io/logger.ts'
-import { list, matching, oneOf, optional, record, whole } from '#control/codec/shape.ts'
+import { boundedArray, findProblem, integer, matching } from '#lib/schema.ts'
 import { controlLimits } from './limits.ts'
 
 const KEYS = 'keys/'
@@ -36,19 +37,26 @@ export interface ApiKey extends KeyTerms {
 export type ApiKeys = ReadonlyMap<string, ApiKey>
 
 const nameShape = matching('1 to 64 letters, digits, dots, dashes or underscores', /^[\w.-]{1,64}$/)
-const methods = optional(list(matching('a method, or its beginning and *', /^([\w.]+\*?|\*)$/), 256))
+const methods = v.optional(
+  boundedArray(matching('a method, or its beginning and *', /^([\w.]+\*?|\*)$/), 256),
+)
 const terms = {
-  ...{ rate: optional(whole(1)), burst: optional(whole(1)), sockets: optional(whole(0)) },
-  ...{ allow: methods, deny: methods, lane: optional(oneOf('public', 'private')) },
+  rate: v.optional(integer(1)),
+  burst: v.optional(integer(1)),
+  sockets: v.optional(integer()),
+  allow: methods,
+  deny: methods,
+  lane: v.optional(v.picklist(['public', 'private'])),
 }
-const termsShape = record(terms)
-const keyShape = record({ ...terms, digest: matching('32 bytes as hex', /^0x[\da-f]{64}$/) })
+const termsShape = v.strictObject(terms)
+const keyShape = v.strictObject({ ...terms, digest: matching('32 bytes as hex', /^0x[\da-f]{64}$/) })
 
 /** Undefined for a valid key. An unknown field is an error, because it may be a limit. */
 export function whatIsWrong(name: string, key: unknown): string | undefined {
-  const ofName = nameShape(name)
+  const ofName = findProblem(nameShape, name)
   if (ofName !== undefined) return `the name of an API key${ofName}`
-  const wrong = (name === ANONYMOUS ? termsShape : keyShape)(key)
+  if (Array.isArray(key)) return `the API key ${name} must be an object` // valibot takes [] for an object
+  const wrong = findProblem(name === ANONYMOUS ? termsShape : keyShape, key)
   return wrong && `the API key ${name}${wrong}`
 }
 

@@ -1,4 +1,5 @@
 /** Requests to a member of the control store, their answers, and the check that both ends make. */
+import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'
 import type { Change, Guard, Item, Listing, Put, Read, Written } from '#control/control.ts'
 import {
@@ -7,7 +8,15 @@ import {
   seatFields,
   type SnapshotFile,
 } from '#control/codec/raft-messages.ts'
-import { list, matching, optional, record, type Shape, text, variants, whole } from '#control/codec/shape.ts'
+import {
+  boundedArray,
+  boundedString,
+  integer,
+  matching,
+  parse,
+  type Schema,
+  strictVariants,
+} from '#lib/schema.ts'
 import { controlLimits } from './limits.ts'
 
 export type Command =
@@ -89,57 +98,63 @@ export function refusal(code: string, message: string, leader?: string): Refusal
 const KEY_MAX = controlLimits.controlKeyMax.value
 const VALUE_MAX = controlLimits.controlValueMax.value
 const PUTS_MAX = controlLimits.controlPutsMax.value
-const [key, prefix, valueText] = [text(1, KEY_MAX), text(0, KEY_MAX), text(0, VALUE_MAX)]
-const lease = matching('the id of a lease, as a text', /^[1-9]\d{0,14}$/)
-const [stale, named] = [
-  record({ staleMs: whole() }),
-  matching('linearizable, lease, follower, any or {"staleMs":N}', /^(linearizable|lease|follower|any)$/),
+const [key, prefix, valueText] = [
+  boundedString(1, KEY_MAX),
+  boundedString(0, KEY_MAX),
+  boundedString(0, VALUE_MAX),
 ]
-const reading = {
-  read: optional((read) => (typeof read === 'object' ? stale : named)(read)),
-  atLeast: optional(whole()),
-}
-const put = record({
-  key,
-  value: (value) => (value === null ? undefined : valueText(value)),
-  lease: optional(lease),
-})
-const commandFields = variants<Command['kind']>({
-  write: { puts: list(put, PUTS_MAX), guards: optional(list(record({ key, revision: whole() }), PUTS_MAX)) },
-  grant: { ttlMs: whole(1, controlLimits.controlLeaseMaxMs.value) },
+const lease = matching('the id of a lease, as a text', /^[1-9]\d{0,14}$/)
+const readMode = v.union(
+  [v.picklist(['linearizable', 'lease', 'follower', 'any']), v.strictObject({ staleMs: integer() })],
+  'must be linearizable, lease, follower, any or {"staleMs":N}',
+)
+const reading = { read: v.optional(readMode), atLeast: v.optional(integer()) }
+/** All objects are strict: a misspelt guard must not turn into an unguarded write. */
+const put = v.strictObject({ key, value: v.nullable(valueText), lease: v.optional(lease) })
+const commandFields = strictVariants<Command['kind']>({
+  write: {
+    puts: boundedArray(put, PUTS_MAX),
+    guards: v.optional(boundedArray(v.strictObject({ key, revision: integer() }), PUTS_MAX)),
+  },
+  grant: { ttlMs: integer(1, controlLimits.controlLeaseMaxMs.value) },
   open: {},
   renew: { lease },
   revoke: { lease },
 })
-const commandShape: Shape = (command) => commandFields(command) ?? wrongWrite(command as Command)
-const requestShape = variants<Request['kind']>({
+const commandShape: Schema<Command> = v.pipe(
+  commandFields as Schema<Command>,
+  v.check(
+    (command) => wrongWrite(command) === undefined,
+    ({ input }) => wrongWrite(input) ?? '',
+  ),
+)
+const requestShape = strictVariants<Request['kind']>({
   get: { key, ...reading },
   list: { prefix, ...reading },
-  changes: { prefix, after: whole() },
+  changes: { prefix, after: integer() },
   run: {
-    commands: list(commandShape, controlLimits.controlBatchMax.value),
-    session: optional(record({ id: whole(1), number: whole(1) })),
+    commands: boundedArray(commandShape, controlLimits.controlBatchMax.value),
+    session: v.optional(v.strictObject({ id: integer(1), number: integer(1) })),
   },
   members: {},
   snapshot: {},
   seat: {
-    seats: list(
-      record({ ...seatFields, address: optional(addressShape) }),
+    seats: boundedArray(
+      v.strictObject({ ...seatFields, address: v.optional(addressShape) }),
       controlLimits.controlMembersMax.value,
     ),
   },
-  transfer: { to: whole(1) },
-  chunk: { name: key, offset: whole() },
+  transfer: { to: integer(1) },
+  chunk: { name: key, offset: integer() },
 })
 
 function wrongWrite(command: Command): string | undefined {
   if (command.kind !== 'write') return undefined
   const { puts } = command
-  if (puts.length > 1 && new Set(puts.map((each) => each.key)).size < puts.length)
-    return ' puts one key twice'
+  if (puts.length > 1 && new Set(puts.map((each) => each.key)).size < puts.length) return 'puts one key twice'
   if (puts.some((each) => each.value === null && each.lease !== undefined))
-    return ' deletes a key with a lease'
-  return charactersOf(command) > VALUE_MAX ? ` has more than ${VALUE_MAX} characters` : undefined
+    return 'deletes a key with a lease'
+  return charactersOf(command) > VALUE_MAX ? `has more than ${VALUE_MAX} characters` : undefined
 }
 
 /** Of keys and values. */
@@ -152,17 +167,17 @@ export function charactersOf(command: Command): number {
 /** @throws Fault control/invalid */
 export const checkRequest = (request: unknown): Request => checked(request, requestShape) as Request
 /** @throws Fault control/invalid */
-export const checkCommand = (command: unknown): Command => checked(command, commandShape) as Command
+export const checkCommand = (command: unknown): Command => checked(command, commandShape)
 /** The write of one put. @throws Fault control/invalid */
-export function checkPut(fields: unknown): Command {
-  const command = { kind: 'write', puts: [checked(fields, put) as Put] } as const
-  return checked(command, wrongWrite as Shape) as Command
-}
+export const checkPut = (fields: unknown): Command =>
+  checkCommand({ kind: 'write', puts: [checked(fields, put)] })
 
-function checked(value: unknown, shape: Shape): unknown {
-  const wrong = shape(value)
-  if (wrong !== undefined) throw new Fault('control/invalid', `the request${wrong.replace(/^\./, "'s ")}`)
-  return value
+function checked<T>(value: unknown, schema: Schema<T>): T {
+  return parse(
+    schema,
+    value,
+    (problem) => new Fault('control/invalid', `the request${problem.replace(/^\./, "'s ")}`),
+  )
 }
 
 /** The refusal of a list that is too long. */

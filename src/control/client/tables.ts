@@ -5,9 +5,10 @@
  *   config/generation           the number of the generation that starting processes join
  *   keys/NAME                   an API key (api-keys.ts)
  */
+import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'
 import type { Control, Item } from '#control/control.ts'
-import { optional, record, text, whole } from '#control/codec/shape.ts'
+import { boundedString, findProblem, integer } from '#lib/schema.ts'
 
 /** One list reads all of it at one revision. */
 export const CONFIG = 'config/'
@@ -26,7 +27,7 @@ export interface Generations {
   readonly plans: ReadonlyMap<number, GenerationPlan>
 }
 
-const planShape = record({ feed: text(1, 4_096), agree: optional(whole(1)) })
+const planShape = v.strictObject({ feed: boundedString(1, 4_096), agree: v.optional(integer(1)) })
 
 /** The values below a prefix, by the rest of their keys. */
 export function below(prefix: string, items: readonly Item[]): [name: string, value: string][] {
@@ -52,7 +53,7 @@ function planIn(value: string): GenerationPlan | undefined {
   try {
     const { feed, agree } = (JSON.parse(value) ?? {}) as GenerationPlan
     const plan = agree === undefined ? { feed } : { feed, agree }
-    return planShape(plan) === undefined ? plan : undefined
+    return v.is(planShape, plan) ? plan : undefined
   } catch (thrown) {
     if (thrown instanceof SyntaxError) return undefined
     throw thrown
@@ -62,7 +63,7 @@ function planIn(value: string): GenerationPlan | undefined {
 /** Gives its number. The first generation becomes the current one. A plan never changes. @throws Fault control/* */
 export async function addGeneration(control: Control, plan: GenerationPlan): Promise<number> {
   const { current, plans } = generationsIn((await control.list(CONFIG)).items)
-  const wrong = planShape(plan)
+  const wrong = findProblem(planShape, plan)
   if (wrong !== undefined) throw invalid(`the generation${wrong}`)
   if ([...plans.values()].some(({ feed }) => feed === plan.feed))
     throw invalid(`${plan.feed} is the feed of a generation already`)

@@ -1,9 +1,10 @@
 /** What members of the control store tell each other: Raft's messages, and the manifest beside a snapshot. */
+import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'
+import { findProblem, integer, matching, strictVariants } from '#lib/schema.ts'
 import type { Body, Message, SnapshotMark } from '#control/raft/messages.ts'
 import { withData, withoutData } from './entries.ts'
 import { type ControlFrame, TOLD } from './frame.ts'
-import { is, list, matching, oneOf, optional, record, variants, whole } from './shape.ts'
 
 export interface MemberAddress {
   readonly id: number
@@ -37,51 +38,54 @@ export const addressShape = matching(
   'HOST:PORT or unix:PATH',
   /^([\w.:[\]-]{1,180}:[1-9]\d{0,4}|unix:[!-~]{1,180})$/,
 )
-export const seatFields = { id: whole(1), as: oneOf('voter', 'learner', 'removed') }
+export const seatFields = { id: integer(1), as: v.picklist(['voter', 'learner', 'removed']) }
 
-const count = whole()
-const flag = oneOf(true, false)
-const time = is('a number', Number.isFinite)
+const count = integer()
+const flag = v.boolean()
+const time = v.pipe(v.number(), v.finite('must be finite'))
 const idFields = { index: count, term: count }
-const entryId = record(idFields)
-const ids = list(whole(1))
-const mark = record({
+const entryId = v.strictObject(idFields)
+const ids = v.array(integer(1))
+const mark = v.strictObject({
   ...idFields,
-  membership: record({ voters: ids, outgoing: ids, learners: ids, leavesByItself: flag }),
+  membership: v.strictObject({ voters: ids, outgoing: ids, learners: ids, leavesByItself: flag }),
 })
-const change = record({ way: oneOf('direct', 'through', 'enter', 'leave'), seats: list(record(seatFields)) })
-const entry = record({
+const change = v.strictObject({
+  way: v.picklist(['direct', 'through', 'enter', 'leave']),
+  seats: v.array(v.strictObject(seatFields)),
+})
+const entry = v.strictObject({
   ...idFields,
-  data: oneOf(''),
-  change: optional(change),
+  data: v.literal(''),
+  change: v.optional(change),
 })
 const voteFields = { last: entryId, isTransfer: flag }
 const voteReplyFields = { isGranted: flag, last: entryId, committed: entryId }
-const body = variants<Body['kind']>({
+const body = strictVariants<Body['kind']>({
+  append: { previous: entryId, entries: v.array(entry), commit: count },
+  appended: { index: count },
+  mismatch: { index: count, hint: entryId },
+  heartbeat: { commit: count, round: count, sentMs: time, cause: v.picklist(['tick', 'read']) },
+  heartbeatReply: { round: count, loyalUntilMs: time, cause: v.picklist(['tick', 'read']) },
   vote: voteFields,
   preVote: voteFields,
   voteReply: voteReplyFields,
   preVoteReply: voteReplyFields,
-  append: { previous: entryId, entries: list(entry), commit: count },
-  appended: { index: count },
-  mismatch: { index: count, hint: entryId },
-  heartbeat: { commit: count, round: count, sentMs: time, cause: oneOf('tick', 'read') },
-  heartbeatReply: { round: count, loyalUntilMs: time, cause: oneOf('tick', 'read') },
   snapshot: { mark },
   timeoutNow: {},
   readIndex: { id: count },
   readIndexReply: { id: count, index: count },
 })
-const manifest = record({
+const manifest = v.strictObject({
   mark,
   revision: count,
-  addresses: list(record({ id: whole(1), address: addressShape })),
-  files: list(record({ name: matching('the name of a snapshot', SNAPSHOT_NAME), bytes: count })),
+  addresses: v.array(v.strictObject({ id: integer(1), address: addressShape })),
+  files: v.array(v.strictObject({ name: matching('the name of a snapshot', SNAPSHOT_NAME), bytes: count })),
 })
-const letterShape = record({
-  message: record({ from: whole(1), to: whole(1), term: count, body }),
-  address: optional(addressShape),
-  manifest: optional(manifest),
+const letterShape = v.strictObject({
+  message: v.strictObject({ from: integer(1), to: integer(1), term: count, body }),
+  address: v.optional(addressShape),
+  manifest: v.optional(manifest),
 })
 
 export function frameOf(letter: Letter): ControlFrame {
@@ -93,7 +97,7 @@ export function frameOf(letter: Letter): ControlFrame {
 
 /** @param sender as its greeting named it. @throws Fault door/protocol */
 export function readLetter({ content, lines = [] }: ControlFrame, sender: number | undefined): Letter {
-  const wrong = letterShape(content)
+  const wrong = findProblem(letterShape, content)
   if (wrong !== undefined) throw malformed(wrong)
   const letter = content as Letter
   const { from, body } = letter.message

@@ -1,19 +1,10 @@
 /** Messages at the door `flip`, between gateways and their coordinator. Each is one JSON object. */
+import * as v from 'valibot'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Term } from '#gateway/head/leases/coordinator.ts'
 import type { ToCoordinator, ToHolder } from '#gateway/head/leases/messages.ts'
-import {
-  list,
-  matching,
-  oneOf,
-  optional,
-  record,
-  type Shape,
-  text,
-  variants,
-  whole,
-} from '#control/codec/shape.ts'
+import { boundedString, integer, matching, parse, type Schema, strictVariants } from '#lib/schema.ts'
 
 export const FLIP_MESSAGE_BYTES_MAX = 8_192
 
@@ -39,31 +30,37 @@ export interface HeadRecord extends Term {
   readonly isDoubted: boolean
 }
 
-const block = record({ number: whole(), hash: matching('a block hash', /^0x[0-9a-f]{64}$/) })
-const head = record({ feed: text(1, 512), position: whole(), head: block, safe: block, finalized: block })
-const round = record({ term: whole(), step: whole() })
-const id = text(1, 255)
+const block = v.strictObject({ number: integer(), hash: matching('a block hash', /^0x[0-9a-f]{64}$/) })
+const head = v.strictObject({
+  feed: boundedString(1, 512),
+  position: integer(),
+  head: block,
+  safe: block,
+  finalized: block,
+})
+const round = v.strictObject({ term: integer(), step: integer() })
+const id = boundedString(1, 255)
 
-export const headRecordShape = record({
-  term: whole(1),
-  holder: optional(record({ id, address: text(1, 512) })),
-  isDoubted: oneOf(true, false),
-  grantMsMax: whole(1),
-  members: list(id),
+export const headRecordShape = v.strictObject({
+  term: integer(1),
+  holder: v.optional(v.strictObject({ id, address: boundedString(1, 512) })),
+  isDoubted: v.boolean(),
+  grantMsMax: integer(1),
+  members: v.array(id),
   floor: head,
 })
 
-const fromGateway = record({
-  ready: optional(whole()),
-  feeds: list(record({ feed: text(1, 512), head: whole() })),
-  message: variants<ToCoordinator['kind']>({
-    ask: { round, nonce: whole(1) },
-    report: { round, nonce: whole(1), valid: optional(head), high: optional(head) },
+const fromGateway = v.strictObject({
+  ready: v.optional(integer()),
+  feeds: v.array(v.strictObject({ feed: boundedString(1, 512), head: integer() })),
+  message: strictVariants<ToCoordinator['kind']>({
+    ask: { round, nonce: integer(1) },
+    report: { round, nonce: integer(1), valid: v.optional(head), high: v.optional(head) },
     leave: {},
   }),
 })
-const toHolder = variants<ToHolder['kind']>({
-  grant: { round, head, nonce: whole(), forMs: whole() },
+const toHolder = strictVariants<ToHolder['kind']>({
+  grant: { round, head, nonce: integer(), forMs: integer() },
   close: { round },
   take: { round },
 })
@@ -82,12 +79,9 @@ export function decodeToHolder(bytes: Uint8Array): ToHolder {
   return decode(bytes, toHolder) as ToHolder
 }
 
-function decode(bytes: Uint8Array, shape: Shape): unknown {
+function decode(bytes: Uint8Array, shape: Schema): unknown {
   try {
-    const value: unknown = JSON.parse(fromUtf8(bytes))
-    const wrong = shape(value)
-    if (wrong !== undefined) throw new TypeError(`the message${wrong}`)
-    return value
+    return parse(shape, JSON.parse(fromUtf8(bytes)), (problem) => new TypeError(`the message${problem}`))
   } catch (cause) {
     throw new Fault('door/protocol', 'a message of another gateway is malformed', {}, { cause })
   }

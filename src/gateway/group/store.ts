@@ -3,10 +3,11 @@
  *   fronts/NAME/head     the head record
  *   fronts/NAME/switch   an operator's order to serve another feed, while its command runs
  */
+import * as v from 'valibot'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Control, Item } from '#control/control.ts'
-import { oneOf, optional, record, type Shape, text, whole } from '#control/codec/shape.ts'
+import { boundedString, integer, type Schema } from '#lib/schema.ts'
 import { type HeadRecord, headRecordShape } from './codec.ts'
 import { CONFIG, generationsIn, useGeneration } from '#control/client/tables.ts'
 
@@ -29,12 +30,12 @@ export interface SwitchOrder extends WantedFeed {
 
 export const SWITCHED = 'switched'
 
-const orderShape = record({
-  cluster: optional(text(1, 255)),
-  generation: optional(whole()),
-  isForced: optional(oneOf(true, false)),
-  lease: text(1, 64),
-  answer: optional(text(1, 4_096)),
+const orderShape = v.strictObject({
+  cluster: v.optional(boundedString(1, 255)),
+  generation: v.optional(integer()),
+  isForced: v.optional(v.boolean()),
+  lease: boundedString(1, 64),
+  answer: v.optional(boundedString(1, 4_096)),
 })
 
 /** Gateways need no leases and no watches. */
@@ -74,11 +75,11 @@ export async function readFront(control: FrontStore, group: string): Promise<Sto
   }
 }
 
-function valueOf<T>({ value }: Item, shape: Shape): T | undefined {
+function valueOf<T>({ value }: Item, shape: Schema): T | undefined {
   if (value === '') return undefined
   try {
     const parsed: unknown = JSON.parse(value)
-    return shape(parsed) === undefined ? (parsed as T) : undefined
+    return v.is(shape, parsed) ? (parsed as T) : undefined
   } catch (thrown) {
     if (thrown instanceof SyntaxError) return undefined
     throw thrown

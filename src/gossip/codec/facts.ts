@@ -1,5 +1,10 @@
-/** What members tell about themselves, and the soft settings. The shapes below are the format. */
-import { list, oneOf, optional, pair, record, type Shape, text, whole } from './shape.ts'
+/**
+ * Schemas of the facts that members gossip about themselves, and of the cluster-wide settings. Every field is
+ * bounded and unknown fields are dropped, so a parsed value has a bounded size and a newer release may add fields.
+ */
+import * as v from 'valibot'
+import { Fault } from '#lib/fault.ts'
+import { boundedArray, integer, matching, parse, type Schema } from '#lib/schema.ts'
 
 export const MEMBERS_MAX = 2_048
 export const VOTES_MAX = 32
@@ -7,74 +12,105 @@ export const OFFERS_MAX = 4
 export const TOP_MAX = 16
 export const SKETCH_REGISTERS = 256
 
-export const address = text(128, /^\P{Cc}+$/u)
-export const hash = text(66, /^0x[\da-f]{64}$/)
+/** Validates a gossiped value and returns a copy without unknown fields. @throws Fault member/malformed */
+export function parseGossip<T>(schema: Schema<T>, value: unknown): T {
+  return parse(schema, value, malformed)
+}
 
-const offer = record({ generation: whole(), block: whole() })
+export function malformed(problem: string): Fault {
+  return new Fault('member/malformed', `malformed gossip: message${problem}`)
+}
 
-/** Who a member is and what it serves. */
-export const card = record({
+/** Accepts a bounded string. The default pattern excludes control characters, which a terminal would interpret. */
+export function text(lengthMax: number, pattern = /^\P{Cc}*$/u): Schema<string> {
+  const message = `must be plain text of at most ${lengthMax} characters`
+  return v.pipe(v.string(message), v.maxLength(lengthMax, message), v.regex(pattern, message))
+}
+
+/** Accepts an array of two values. */
+export function pair<A, B>(first: Schema<A>, second: Schema<B>): Schema<readonly [A, B]> {
+  return v.tuple([first, second])
+}
+
+export const addressSchema = text(128, /^\P{Cc}+$/u)
+export const hashSchema = matching('a 32-byte hash', /^0x[\da-f]{64}$/)
+
+const snapshotOffer = v.object({ generation: integer(), block: integer() })
+
+/** A member's identity and the services that it offers. */
+export const memberRecordSchema = v.object({
   name: text(255),
   /** `replica`, `master`, `gateway`, `feed host`, `dashboard` … */
   role: text(32),
-  cluster: optional(text(255)),
-  /** Where it serves its role. */
-  link: optional(address),
-  /** Of a master. The address of a feed never holds credentials. */
-  feed: optional(record({ address: text(1_024), chainId: whole() })),
-  /** Of a master whose client changes its state without a block. */
-  isForDevelopment: optional(oneOf(true, false)),
-  /** keccak-256 of the genesis file that it gives. */
-  genesis: optional(hash),
-  /** Of a replica: it has the whole state from before the feed, or copies it from a client. */
-  state: optional(oneOf('whole', 'copying')),
-  /** The newest whole snapshot of each generation that it gives at its link. */
-  snapshots: optional(list(offer, OFFERS_MAX)),
-  /** Of a replica that has not caught up yet. */
-  isStarting: optional(oneOf(true)),
-  hasLeft: optional(oneOf(true)),
+  cluster: v.optional(text(255)),
+  /** The address at which it serves its role. */
+  link: v.optional(addressSchema),
+  /** Masters only. The address never contains credentials. */
+  feed: v.optional(v.object({ address: text(1_024), chainId: integer() })),
+  /** Set by a master whose execution client is a dev node, which can change state without a block. */
+  isForDevelopment: v.optional(v.boolean()),
+  /** keccak-256 of the genesis file that it serves. */
+  genesis: v.optional(hashSchema),
+  /** Replicas only: it has the full state from before the feed, or is syncing it from an execution client. */
+  state: v.optional(v.picklist(['whole', 'copying'])),
+  /** The newest complete snapshot of each generation that it serves on its link. */
+  snapshots: v.optional(boundedArray(snapshotOffer, OFFERS_MAX)),
+  /** Set by a replica that has not caught up yet. */
+  isStarting: v.optional(v.literal(true)),
+  hasLeft: v.optional(v.literal(true)),
 })
 
-/** A sign of life, with the numbers that change. `load` is requests a second. */
-export const pulse = record({
-  head: optional(whole()),
-  generation: optional(whole()),
-  load: optional(whole()),
+/** A member's periodic health report. `load` is in requests per second. */
+export const healthReportSchema = v.object({
+  head: v.optional(integer()),
+  generation: v.optional(integer()),
+  load: v.optional(integer()),
 })
 
-/** Members that it could not reach. `atMs` is the reporter's uptime. */
-const votes = list(record({ against: address, incarnation: whole(), atMs: whole() }), VOTES_MAX)
+/** The members that the reporter could not reach. `atMs` is the reporter's uptime. */
+const votes = boundedArray(
+  v.object({ against: addressSchema, incarnation: integer(), atMs: integer() }),
+  VOTES_MAX,
+)
 
 /** The most frequent names with their counts. No other name has a count above `rest`. */
-const ranking = record({ top: list(pair(text(64), whole()), TOP_MAX), rest: whole() })
-/** `sketch` counts distinct contracts (gossip/membership/distinct.ts). */
-const trend = record({ methods: ranking, contracts: ranking, sketch: text(SKETCH_REGISTERS, /^[\da-z]*$/) })
+const ranking = v.object({ top: boundedArray(pair(text(64), integer()), TOP_MAX), rest: integer() })
+/** `sketch` estimates the number of distinct contracts (gossip/membership/distinct.ts). */
+const trend = v.object({ methods: ranking, contracts: ranking, sketch: text(SKETCH_REGISTERS, /^[\da-z]*$/) })
 
-/** The version of a fact is its owner's uptime in milliseconds when it told the fact. */
-const fact = <T>(value: Shape<T>) => optional(record({ version: whole(), value }))
+/** A fact's version is its owner's uptime in milliseconds when it published the fact. */
+const fact = <T>(value: Schema<T>) => v.optional(v.object({ version: integer(), value }))
 export const TOPICS = ['card', 'pulse', 'votes', 'trend'] as const
 
-/** Some facts of one member. `upMs` is its uptime now, as the sender reckons; so no two clocks must agree. */
-export const entry = record({
-  owner: address,
-  incarnation: whole(),
-  upMs: whole(),
-  facts: record({ card: fact(card), pulse: fact(pulse), votes: fact(votes), trend: fact(trend) }),
+/** Some facts of one member. `upMs` is the sender's estimate of its current uptime, so clocks need not agree. */
+export const entrySchema = v.object({
+  owner: addressSchema,
+  incarnation: integer(),
+  upMs: integer(),
+  facts: v.object({
+    card: fact(memberRecordSchema),
+    pulse: fact(healthReportSchema),
+    votes: fact(votes),
+    trend: fact(trend),
+  }),
 })
 
-/** For each member: its incarnation, then the version of each topic. */
-export const vector = list(pair(address, list(whole(), 1 + TOPICS.length)), MEMBERS_MAX)
+/** A version vector. For each member: its incarnation, then the version of each topic. */
+export const vectorSchema = boundedArray(
+  pair(addressSchema, boundedArray(integer(), 1 + TOPICS.length)),
+  MEMBERS_MAX,
+)
 
-export const settingText = { name: text(32), value: text(1_024) }
-export const setting = record({ ...settingText, stamp: whole() })
+export const settingFields = { name: text(32), value: text(1_024) }
+export const settingSchema = v.object({ ...settingFields, stamp: integer() })
 
-export type Card = ReturnType<typeof card>
-export type Offer = ReturnType<typeof offer>
-export type Pulse = ReturnType<typeof pulse>
-export type Ranking = ReturnType<typeof ranking>
-export type Trend = ReturnType<typeof trend>
-export type Entry = ReturnType<typeof entry>
-export type Facts = Entry['facts']
+export type Card = Readonly<v.InferOutput<typeof memberRecordSchema>>
+export type Offer = Readonly<v.InferOutput<typeof snapshotOffer>>
+export type Pulse = Readonly<v.InferOutput<typeof healthReportSchema>>
+export type Ranking = Readonly<v.InferOutput<typeof ranking>>
+export type Trend = Readonly<v.InferOutput<typeof trend>>
+export type Entry = Readonly<v.InferOutput<typeof entrySchema>>
+export type Facts = Readonly<Entry['facts']>
 export type Topic = (typeof TOPICS)[number]
-export type Vector = ReturnType<typeof vector>
-export type Setting = ReturnType<typeof setting>
+export type Vector = v.InferOutput<typeof vectorSchema>
+export type Setting = Readonly<v.InferOutput<typeof settingSchema>>

@@ -1,93 +1,128 @@
-/** The frames at the door `overlay`: one JSON object each. The connection tells sender and receiver. */
+/** The wire format of gossip: one JSON object per frame. The connection identifies the sender and the receiver. */
+import * as v from 'valibot'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
+import { boundedArray, integer } from '#lib/schema.ts'
 import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'
 import { ROUND_MAX, TREE_OPTIONS } from '#gossip/plumtree/messages.ts'
-import { address, entry, hash, MEMBERS_MAX, pulse, setting, settingText, vector } from './facts.ts'
-import { list, malformed, oneOf, pair, record, text, variants, whole } from './shape.ts'
+import {
+  addressSchema as address,
+  entrySchema,
+  hashSchema,
+  healthReportSchema,
+  malformed,
+  MEMBERS_MAX,
+  pair,
+  parseGossip,
+  settingFields,
+  settingSchema,
+  text,
+  vectorSchema,
+} from './facts.ts'
 
 export const PIECE_CHARACTERS_MAX = 65_536
 export const QUERY_TIME_MAX_MS = 10_000
 const SETTINGS_MAX = 32
 const SAMPLE_MAX = 1 + PEER_OPTIONS.shuffleActive + PEER_OPTIONS.shufflePassive
 
-const ttl = whole(PEER_OPTIONS.activeWalk)
-const sample = record({
-  peers: list(address, SAMPLE_MAX),
-  ages: list(whole(PEER_OPTIONS.ageCyclesMax), SAMPLE_MAX),
+const ttl = integer(0, PEER_OPTIONS.activeWalk)
+const sample = v.object({
+  peers: boundedArray(address, SAMPLE_MAX),
+  ages: boundedArray(integer(0, PEER_OPTIONS.ageCyclesMax), SAMPLE_MAX),
 })
 const id = text(40)
-const notice = record({ id, tree: address, round: whole(ROUND_MAX) })
-const timeoutMs = whole(QUERY_TIME_MAX_MS)
-const knowledge = { entries: list(entry, MEMBERS_MAX), settings: list(setting, SETTINGS_MAX) }
+const notice = v.object({ id, tree: address, round: integer(0, ROUND_MAX) })
+const timeoutMs = integer(0, QUERY_TIME_MAX_MS)
+const stateFields = {
+  entries: boundedArray(entrySchema, MEMBERS_MAX),
+  settings: boundedArray(settingSchema, SETTINGS_MAX),
+}
 
 /** The payload of a broadcast. */
-const news = variants({ entry: { entry }, setting: { setting }, query: { asker: address, id, timeoutMs } })
+const broadcast = v.variant('kind', [
+  v.object({ kind: v.literal('entry'), entry: entrySchema }),
+  v.object({ kind: v.literal('setting'), setting: settingSchema }),
+  v.object({ kind: v.literal('query'), asker: address, id, timeoutMs }),
+])
 
-/** Each kind of work has its own admission. */
-const work = oneOf('probe', 'copy', 'genesis', 'state')
-const request = variants({
-  scan: { work },
-  copy: {},
-  genesis: { hash, from: whole() },
-  stateSlot: { wish: oneOf('hold', 'release') },
-  pulse: {},
-  query: { timeoutMs },
-  set: settingText,
-})
-export const RESULTS = {
-  scan: record({}),
-  copy: record(knowledge),
+/** Each kind of work has its own admission control. */
+const work = v.picklist(['probe', 'copy', 'genesis', 'state'])
+const request = v.variant('kind', [
+  v.object({ kind: v.literal('scan'), work }),
+  v.object({ kind: v.literal('copy') }),
+  v.object({ kind: v.literal('genesis'), hash: hashSchema, from: integer() }),
+  v.object({ kind: v.literal('stateSlot'), wish: v.picklist(['hold', 'release']) }),
+  v.object({ kind: v.literal('pulse') }),
+  v.object({ kind: v.literal('query'), timeoutMs }),
+  v.object({ kind: v.literal('set'), ...settingFields }),
+])
+const RESULTS = {
+  scan: v.object({}),
+  copy: v.object(stateFields),
   /** An empty piece ends the file. */
-  genesis: record({ piece: text(PIECE_CHARACTERS_MAX, /^/) }),
-  stateSlot: record({}),
-  pulse,
-  query: record({ answers: list(pair(address, pulse), MEMBERS_MAX) }),
-  set: record({}),
+  genesis: v.object({ piece: text(PIECE_CHARACTERS_MAX, /^/) }),
+  stateSlot: v.object({}),
+  pulse: healthReportSchema,
+  query: v.object({ answers: boundedArray(pair(address, healthReportSchema), MEMBERS_MAX) }),
+  set: v.object({}),
 } satisfies Record<Request['kind'], unknown>
 
-const frame = variants({
-  ...{ join: {}, accept: {}, reject: {}, disconnect: {}, keepAlive: {} },
-  forwardJoin: { joiner: address, ttl },
-  neighbour: { priority: oneOf('high', 'low') },
-  shuffle: { origin: address, ttl, sample },
-  shuffleReply: { sample },
+/** valibot tries the variants in order, so the frequent ones come first. */
+const frame = v.variant('kind', [
+  v.object({ kind: v.literal('gossip'), notice, payload: broadcast }),
+  v.object({ kind: v.literal('ihave'), notices: boundedArray(notice, TREE_OPTIONS.batchMax) }),
+  v.object({
+    kind: v.literal('graft'),
+    trees: boundedArray(address, TREE_OPTIONS.treesMax),
+    ids: boundedArray(id, TREE_OPTIONS.missingMax),
+  }),
+  v.object({ kind: v.literal('prune'), tree: address }),
 
-  gossip: { notice, payload: news },
-  ihave: { notices: list(notice, TREE_OPTIONS.batchMax) },
-  graft: { trees: list(address, TREE_OPTIONS.treesMax), ids: list(id, TREE_OPTIONS.missingMax) },
-  prune: { tree: address },
+  v.object({ kind: v.literal('keepAlive') }),
+  v.object({ kind: v.literal('join') }),
+  v.object({ kind: v.literal('accept') }),
+  v.object({ kind: v.literal('reject') }),
+  v.object({ kind: v.literal('disconnect') }),
+  v.object({ kind: v.literal('forwardJoin'), joiner: address, ttl }),
+  v.object({ kind: v.literal('neighbour'), priority: v.picklist(['high', 'low']) }),
+  v.object({ kind: v.literal('shuffle'), origin: address, ttl, sample }),
+  v.object({ kind: v.literal('shuffleReply'), sample }),
 
-  vector: { vector },
-  /** `wanted`: the sender's versions of the members about which the receiver knows more. */
-  delta: { ...knowledge, wanted: vector },
-  /** In place of a delta that would be too large. */
-  behind: {},
+  v.object({ kind: v.literal('vector'), vector: vectorSchema }),
+  // `wanted` holds the sender's versions of the members for which the receiver has newer facts.
+  v.object({ kind: v.literal('delta'), ...stateFields, wanted: vectorSchema }),
+  // Replaces a delta that would be too large.
+  v.object({ kind: v.literal('behind') }),
 
-  ask: { id: whole(), request },
-  /** The asker checks it with RESULTS. */
-  result: { id: whole(), result: (value) => value },
-  refusal: { id: whole(), why: text(2_048) },
-  answer: { id, pulse },
-})
+  v.object({ kind: v.literal('ask'), id: integer(), request }),
+  // Only the caller knows the kind of the request, so it validates the result with `parseResult`.
+  v.object({ kind: v.literal('result'), id: integer(), result: v.optional(v.unknown()) }),
+  v.object({ kind: v.literal('refusal'), id: integer(), why: text(2_048) }),
+  v.object({ kind: v.literal('answer'), id, pulse: healthReportSchema }),
+])
 
-export type Frame = ReturnType<typeof frame>
+export type Frame = Readonly<v.InferOutput<typeof frame>>
 export type FrameOf<K> = Extract<Frame, { readonly kind: K }>
-export type News = ReturnType<typeof news>
-export type Work = ReturnType<typeof work>
-export type Request = ReturnType<typeof request>
-export type Result<K extends Request['kind']> = ReturnType<(typeof RESULTS)[K]>
+export type News = Readonly<v.InferOutput<typeof broadcast>>
+export type Work = v.InferOutput<typeof work>
+export type Request = Readonly<v.InferOutput<typeof request>>
+export type Result<K extends Request['kind']> = Readonly<v.InferOutput<(typeof RESULTS)[K]>>
 
 export function encodeFrame(sent: Frame): Uint8Array {
   return utf8(JSON.stringify({ ...sent, from: undefined, to: undefined }))
 }
 
-/** @throws Fault member/malformed */
+/** Parses and validates a frame, and drops its unknown fields. @throws Fault member/malformed */
 export function decodeFrame(bytes: Uint8Array): Frame {
   let value: unknown
   try {
     value = JSON.parse(fromUtf8(bytes))
   } catch {
-    return malformed('JSON')
+    throw malformed(' must be JSON')
   }
-  return frame(value)
+  return parseGossip(frame, value)
+}
+
+/** Validates the result of a request of the given kind. @throws Fault member/malformed */
+export function parseResult<K extends Request['kind']>(kind: K, value: unknown): Result<K> {
+  return parseGossip<unknown>(RESULTS[kind], value) as Result<K>
 }

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { entry } from '#gossip/codec/facts.ts'
+import { entrySchema, parseGossip } from '#gossip/codec/facts.ts'
 import { Table } from './table.ts'
 
 test('a forgotten member gives its bytes back', () => {
   const table = new Table()
   const facts = { card: { version: 1, value: { name: 'r1', role: 'replica' } } }
-  table.merge(entry({ owner: '10.0.0.1:1', incarnation: 1, upMs: 1, facts }), 1)
+  table.merge(parseGossip(entrySchema, { owner: '10.0.0.1:1', incarnation: 1, upMs: 1, facts }), 1)
   assert.notEqual(table.bytes, 0)
   table.forget('10.0.0.1:1')
   assert.equal(table.bytes, 0)

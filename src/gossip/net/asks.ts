@@ -2,7 +2,7 @@
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import { overlayLimits } from '#gossip/limits.ts'
-import { type Frame, type FrameOf, type Request, type Result, RESULTS } from '#gossip/codec/frames.ts'
+import { type Frame, type FrameOf, parseResult, type Request, type Result } from '#gossip/codec/frames.ts'
 
 const TIME_MAX_MS = overlayLimits.overlayAskTimeMaxMs.value
 
@@ -24,7 +24,7 @@ export function createAsks(send: Send, clock: Clock) {
     waiting.set(id, asked)
     send(peer, { kind: 'ask', id, request })
     try {
-      return RESULTS[request.kind](await asked.promise) as Result<(typeof request)['kind']>
+      return parseResult<(typeof request)['kind']>(request.kind, await asked.promise)
     } finally {
       timer.cancel()
       waiting.delete(id)

@@ -8,7 +8,7 @@ import type { Own } from '#net/handshake-machine.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Connection, Transport } from '#io/net/transport.ts'
 import { overlayLimits, TICK_MS } from '#gossip/limits.ts'
-import { address as checkAddress } from '#gossip/codec/facts.ts'
+import { addressSchema, parseGossip } from '#gossip/codec/facts.ts'
 import { decodeFrame, encodeFrame, type Frame } from '#gossip/codec/frames.ts'
 import { OVERLAY_VERSIONS } from '#net/versions.ts'
 
@@ -91,7 +91,7 @@ export class Links {
 
   /** Takes a connection whose greeting is done, and returns its peer. @throws Fault member/malformed */
   take(connection: Connection, name: string, side: Line['side']): string {
-    const peer = checkAddress(name)
+    const peer = parseGossip(addressSchema, name)
     const line = { peer, connection, side, idleTicks: 0 }
     if (this.#isClosed || peer === this.#own.name || this.#connections.size >= CONNECTIONS_MAX) {
       this.#end(line)

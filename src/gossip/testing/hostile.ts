@@ -14,8 +14,8 @@ import {
   encodeFrame,
   type Frame,
   type News,
+  parseResult,
   type Request,
-  RESULTS,
 } from '#gossip/codec/frames.ts'
 import { createHerd } from './herd.ts'
 
@@ -62,7 +62,7 @@ export async function attack(
   const { knowledge } = member
   for (const read of [directoryIn, chainIn]) read(knowledge)
   trending(knowledge.members())
-  RESULTS.copy({
+  parseResult('copy', {
     entries: knowledge.table.lackedBy([], 'all', clock.nowMs()),
     settings: knowledge.settings.changes(),
   })

@@ -1,22 +1,35 @@
 /**
  * Requests of operators' tools to a master. POST /maintenance begins, ends or releases a lease. GET tells the leases and which clients serve.
  */
+import * as v from 'valibot'
 import { fromUtf8 } from '#lib/bytes.ts'
+import { boundedString, integer, matching, parse } from '#lib/schema.ts'
 import type { HttpRequest, HttpResponse } from '#io/net/http.ts'
 import { leaseText } from '#feed/records/records.ts'
 import { masterLimits } from '#master/limits.ts'
-import type { Maintenance, MaintenanceWish } from './maintenance.ts'
+import type { Maintenance } from './maintenance.ts'
 
 const PATH = '/maintenance'
 const REASON_CHARACTERS_MAX = 200
 const OTHERS_MAX = 64
 const ALARM_MS_MAX = masterLimits.maintenanceAlarmTimeMaxMs.value
-const LEASE = /^[0-9a-f]{16}$/
 
-type Wish =
-  | ({ readonly do: 'begin' } & MaintenanceWish)
-  | { readonly do: 'end'; readonly lease?: bigint }
-  | { readonly do: 'release'; readonly lease: bigint }
+const lease = v.pipe(
+  matching('16 hex digits', /^[0-9a-f]{16}$/),
+  v.transform((digits) => BigInt(`0x${digits}`)),
+)
+const requestSchema = v.variant('do', [
+  v.object({
+    do: v.literal('begin'),
+    reason: boundedString(1, REASON_CHARACTERS_MAX),
+    others: v.optional(integer(0, OTHERS_MAX)),
+    alarmAfterMs: integer(1, ALARM_MS_MAX),
+    override: v.optional(v.boolean(), false),
+  }),
+  v.object({ do: v.literal('end'), lease: v.optional(lease) }),
+  v.object({ do: v.literal('release'), lease }),
+])
+type Wish = v.InferOutput<typeof requestSchema>
 
 /** Undefined if the request is for another page. @param maintenance undefined while the master is starting */
 export function maintenancePage(
@@ -70,32 +83,11 @@ async function carryOut(wish: Wish, maintenance: Maintenance, signal: AbortSigna
 
 /** The parsed request, or an error message. */
 function readWish(body: Uint8Array): Wish | string {
-  let fields: Record<string, unknown>
   try {
-    fields = JSON.parse(fromUtf8(body)) as Record<string, unknown>
-  } catch {
-    return 'the body is not JSON'
+    return parse(requestSchema, JSON.parse(fromUtf8(body)), (problem) => new RangeError(`body${problem}`))
+  } catch (thrown) {
+    return thrown instanceof RangeError ? thrown.message : 'the body is not JSON'
   }
-  if (typeof fields !== 'object' || fields === null) return 'the body is not a JSON object'
-  const { do: what, lease } = fields
-  if (what === 'end' && lease === undefined) return { do: what }
-  if (what === 'end' || what === 'release') {
-    return typeof lease === 'string' && LEASE.test(lease)
-      ? { do: what, lease: BigInt(`0x${lease}`) }
-      : 'lease: 16 hex digits'
-  }
-  if (what !== 'begin') return 'do: begin, end or release'
-  const { reason, others, alarmAfterMs, override = false } = fields
-  if (typeof reason !== 'string' || reason === '' || reason.length > REASON_CHARACTERS_MAX)
-    return `reason: a text of at most ${REASON_CHARACTERS_MAX} characters`
-  if (others !== undefined && !isWhole(others, 0, OTHERS_MAX)) return `others: 0 to ${OTHERS_MAX}`
-  if (!isWhole(alarmAfterMs, 1, ALARM_MS_MAX)) return `alarmAfterMs: 1 to ${ALARM_MS_MAX}`
-  if (typeof override !== 'boolean') return 'override: true or false'
-  return { do: 'begin', reason, others, alarmAfterMs, override }
-}
-
-function isWhole(value: unknown, min: number, max: number): value is number {
-  return Number.isInteger(value) && (value as number) >= min && (value as number) <= max
 }
 
 function json(status: number, value: unknown): HttpResponse {
