@@ -5,11 +5,11 @@ ARG BASE=node:24-slim
 FROM ${BASE} AS build
 WORKDIR /build
 COPY package.json package-lock.json .npmrc ./
+COPY tools/binaries tools/binaries
 RUN npm install
 COPY . .
-# The base has Node already, and anvil serves only `drover dev` without a client.
 RUN node tools/release/bundle.ts && npm prune --omit=dev \
- && rm -rf src tools node_modules/node-linux-* node_modules/@foundry-rs node_modules/.bin && mkdir /data
+ && rm -rf src tools node_modules/.bin && mkdir /data
 
 FROM ${BASE}
 COPY --from=build /build /opt/drover

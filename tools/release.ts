@@ -12,6 +12,7 @@ import { readFlags, refuse } from './flags.ts'
 import { bundle, DIST, ROOT } from './release/bundle.ts'
 import { BINARIES, type Crate, licenceTexts, linkedCrates } from './release/crates.ts'
 import { isPermissive, spdxOf } from './release/licences.ts'
+import { fetchPrebuilds } from './release/prebuilds.ts'
 
 const out = resolve(readFlags('release', { out: { type: 'string', default: '.drover/release' } }).out)
 const version = ownRelease()
@@ -20,6 +21,7 @@ const objections = objectionsTo(crates)
 if (objections.length > 0) refuse('release', objections.join('\n'))
 
 await bundle()
+fetchPrebuilds()
 writeFileSync(join(DIST, 'third-party-licences.txt'), licenceTexts(crates))
 mkdirSync(out, { recursive: true })
 const files = [

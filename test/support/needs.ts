@@ -3,13 +3,12 @@
  * skipped with a message that says how to get it.
  */
 import { spawnSync } from 'node:child_process'
-import { existsSync, readdirSync } from 'node:fs'
-import { createRequire } from 'node:module'
-import { dirname, join, resolve } from 'node:path'
+import { existsSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { findAnvil } from '#cli/dev/anvil-binary.ts'
 import { chromiumPath } from './browser.ts'
 
 const root = join(import.meta.dirname, '..', '..')
-const require = createRequire(import.meta.url)
 
 /** The directory of outside test data, with one subdirectory per suite (docs/testing.md). */
 export const TEST_DATA = process.env['DROVER_TEST_DATA']
@@ -40,12 +39,10 @@ export function testData(suite: Suite): string {
   return join(TEST_DATA ?? '$DROVER_TEST_DATA', suite)
 }
 
-/** Path of the anvil from the npm package; undefined on platforms without one. */
+/** Returns the path of anvil, or undefined if it is not installed. */
 export function anvilPath(): string | undefined {
   try {
-    const home = dirname(require.resolve(`@foundry-rs/anvil-linux-amd64/package.json`))
-    const found = readdirSync(join(home, 'bin')).find((name) => name.startsWith('anvil'))
-    return found === undefined ? undefined : join(home, 'bin', found)
+    return findAnvil()
   } catch {
     return undefined
   }

@@ -2,13 +2,13 @@
  * Starts anvil, the dev cluster's execution client, under a keeper process. With a data folder its chain
  * survives a restart.
  */
-import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
-import { createRequire } from 'node:module'
-import { delimiter, dirname, join } from 'node:path'
+import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Scope } from '#lib/scope.ts'
+import { findAnvil } from './anvil-binary.ts'
 import { DEV_ACCOUNTS, DEV_CHAIN_ID } from './genesis.ts'
 import { call } from './json-rpc.ts'
 import { type Child, superviseChild } from './supervisor.ts'
@@ -145,22 +145,4 @@ async function answers(http: string, child: Child, logFile: string): Promise<voi
       )
     }
   }
-}
-
-/** The binary from the npm package, or else one on the PATH. */
-function findAnvil(): string {
-  try {
-    const home = dirname(createRequire(import.meta.url).resolve('@foundry-rs/anvil-linux-amd64/package.json'))
-    const name = readdirSync(join(home, 'bin')).find((file) => file.startsWith('anvil'))
-    if (name !== undefined) return join(home, 'bin', name)
-  } catch {
-    // There is no package for this platform: look for an installed binary.
-  }
-  const onPath = (process.env['PATH'] ?? '').split(delimiter).map((dir) => join(dir, 'anvil'))
-  const found = onPath.find((file) => existsSync(file))
-  if (found !== undefined) return found
-  throw new Fault(
-    'dev/no-anvil',
-    'anvil was not found: its npm package only exists for linux-x64. Install Foundry, or use your own client with --client URL --genesis FILE',
-  )
 }

@@ -3,11 +3,20 @@
  * packages, and leave no process behind when it is killed.
  */
 import assert from 'node:assert/strict'
-import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
+import { type ChildProcess, execFileSync, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { chmodSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import {
+  chmodSync,
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
-import { delimiter, join } from 'node:path'
+import { delimiter, dirname, join } from 'node:path'
 import test from 'node:test'
 import { scaled, waitFor } from '#test/support/wait.ts'
 
@@ -80,3 +89,33 @@ test('compiled code is kept in a private folder, and nowhere if others can write
   chmodSync(join(dir, own), 0o777)
   assert.deepEqual(run(), [own])
 })
+
+for (const [installation, files, remedy] of [
+  ['the released package', ['dist/main.js', 'node_modules/.bin/node'], /install Node 24 \(\S+\)\n$/],
+  ['a checkout before npm install', ['src/cli/main.ts'], /install Node 24 .*, or run npm install first\n$/],
+  [
+    'a checkout without a Node package',
+    ['src/cli/main.ts', 'node_modules/other'],
+    /install Node 24 \(\S+\)\n$/,
+  ],
+  [
+    'a checkout whose Node cannot run',
+    ['src/cli/main.ts', 'node_modules/.bin/node'],
+    /install Node 24 \(\S+\)\n$/,
+  ],
+] as const)
+  test(`on an old Node, ${installation} asks for Node 24 in one line`, { skip }, (t) => {
+    const dir = mkdtempSync(join(tmpdir(), 'drover-bin-'))
+    t.after(() => rmSync(dir, { recursive: true }))
+    cpSync(BIN, join(dir, 'bin', 'drover.mjs'))
+    for (const file of files) {
+      mkdirSync(dirname(join(dir, file)), { recursive: true })
+      writeFileSync(join(dir, file), '')
+    }
+    const { status, stderr } = spawnSync(oldNode as string, [join(dir, 'bin', 'drover.mjs')], {
+      encoding: 'utf8',
+    })
+    assert.match(stderr, /^drover: Node 24 or newer is required[^\n]*\n$/)
+    assert.match(stderr, remedy)
+    assert.equal(status, 1)
+  })

@@ -4,24 +4,25 @@ import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { delimiter, join } from 'node:path'
+import { delimiter, dirname, join } from 'node:path'
 import test from 'node:test'
 import { promisify } from 'node:util'
 import { DEV_ACCOUNTS } from '#cli/dev/genesis.ts'
 import { ownRelease } from '#cli/shared/release.ts'
 import { freePort } from '#test/support/free-port.ts'
 import { result } from '#test/support/json-rpc.ts'
-import { GETH, needs } from '#test/support/needs.ts'
+import { anvilPath, GETH, needs } from '#test/support/needs.ts'
 import { askSocket } from '#test/support/socket-rpc.ts'
 import { waitFor } from '#test/support/wait.ts'
 import { ROOT } from '#tools/release/bundle.ts'
+import { bundledPrebuilds } from '#tools/release/prebuilds.ts'
 
 const WAIT_MS = 120_000
 /** npx must not fetch a package of this name. */
 const DROVER = ['--no', '--', 'drover']
 
-/** Without all that `npm test` has added. */
-const env = {
+/** The environment without what `npm test` has added, so with the machine's own Node. */
+const machineEnv = {
   ...Object.fromEntries(
     Object.entries(process.env).filter(([name]) => !/^npm_(?!config_registry)/.test(name)),
   ),
@@ -29,6 +30,11 @@ const env = {
     .split(delimiter)
     .filter((folder) => !folder.includes('node_modules'))
     .join(delimiter),
+}
+/** The package brings neither Node 24 nor anvil, so they come from the PATH. */
+const env = {
+  ...machineEnv,
+  PATH: [dirname(process.execPath), dirname(anvilPath() ?? '.'), machineEnv.PATH].join(delimiter),
 }
 
 async function run(cwd: string, command: string, ...words: readonly string[]): Promise<string> {
@@ -39,18 +45,20 @@ test('the package runs a cluster and its page in an empty folder', async (t) => 
   const dir = mkdtempSync(join(tmpdir(), 'drover package '))
   t.after(() => rmSync(dir, { recursive: true, force: true }))
   await run(ROOT, 'npm', 'pack', '--pack-destination', dir)
-  await run(
-    dir,
-    'npm',
+  const install = [
     'install',
     '--prefix',
     dir,
     '--prefer-offline',
     '--no-audit',
     `./drover-${ownRelease()}.tgz`,
-  )
-  for (const absent of ['drover/src', 'typescript', 'esbuild', 'viem'])
+  ]
+  const { stderr } = await promisify(execFile)('npm', install, { cwd: dir, env: machineEnv })
+  assert.doesNotMatch(stderr, /npm warn/i)
+  for (const absent of ['drover/src', 'typescript', 'esbuild', 'viem', '.bin/node', '@foundry-rs'])
     assert.ok(!existsSync(join(dir, 'node_modules', absent)), absent)
+  for (const { name } of bundledPrebuilds())
+    assert.ok(existsSync(join(dir, 'node_modules', 'drover', 'node_modules', name, 'package.json')), name)
   assert.equal(await run(dir, 'npx', ...DROVER, '--version'), `drover ${ownRelease()}\n`)
 
   await t.test('its own chain', needs('anvil'), async () => {
