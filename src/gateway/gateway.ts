@@ -42,7 +42,6 @@ import { Pins } from './group/pins.ts'
 import { readHash } from './group/read-hash.ts'
 import { createHead, type HeadParts } from '#gateway/head/head.ts'
 import { createEdge } from './edge.ts'
-import { gatewayLimits } from './limits.ts'
 import { feedOf, type Identity, type Links, openLinks } from './routing/links.ts'
 import { createGatewayMetrics, GATEWAY_CONDITIONS, type GatewayMetrics } from './metrics.ts'
 import type { GatewayOptions } from './options.ts'
@@ -60,6 +59,8 @@ import { createStatusPush, type StatusPush } from '#gateway/status/status-push.t
 import { createTimes } from '#gateway/status/times.ts'
 import { createShownCondition } from '#telemetry/condition-table.ts'
 
+/** Response buffers of 32 KiB kept for reuse (16 MiB). */
+const POOLED_CHUNKS_MAX = 512
 const NONCE_BYTES = 4
 
 export interface Sharing {
@@ -168,7 +169,7 @@ export function startGateway(options: GatewaySettings, parts: GatewayParts, scop
     { gateway: options.id, secret: options.secret, feeds: front ? 'several' : 'one' },
     {
       ...parts,
-      chunks: createChunks(CHUNK_BYTES, gatewayLimits.keptChunksMax.value),
+      chunks: createChunks(CHUNK_BYTES, POOLED_CHUNKS_MAX),
       onStatus(link, status) {
         times.memberIs(link.group, status.kind === 'status' ? status.phase : status.client.state)
         lastWord.heard(link, status)

@@ -13,10 +13,7 @@ import type { Glance } from './forward/glance.ts'
 import { joinNeeds, type Needs, needsOf } from './routing/needs.ts'
 import type { Routed } from './routing/router.ts'
 import { type Limits, type Parts, refusalOfOwn, result, Run } from './run.ts'
-import { gatewayLimits } from './limits.ts'
-
-/** Calls of one batch that masters are asked at once. */
-const FORWARDS_AT_ONCE = gatewayLimits.forwardsMax.value
+import { FORWARD_CONCURRENCY } from './limits.ts'
 
 /** The response objects in the order of the calls, without the notifications. */
 export interface Solution {
@@ -170,11 +167,11 @@ async function solveInParts(
   }
 }
 
-/** In order, at most FORWARDS_AT_ONCE at a time. */
+/** In order, at most FORWARD_CONCURRENCY at a time. */
 async function inTurns<T, U>(items: readonly T[], work: (item: T) => Promise<U> | U): Promise<U[]> {
   if (items.length === 1) return [await work(items[0] as T)]
   const out: U[] = []
-  for (let at = 0; at < items.length; at += FORWARDS_AT_ONCE)
-    out.push(...(await Promise.all(items.slice(at, at + FORWARDS_AT_ONCE).map(work))))
+  for (let at = 0; at < items.length; at += FORWARD_CONCURRENCY)
+    out.push(...(await Promise.all(items.slice(at, at + FORWARD_CONCURRENCY).map(work))))
   return out
 }

@@ -25,26 +25,21 @@ export const memoryLimits = {
   memoryReservePercent: {
     value: 15,
     unit: 'percent',
-    what: 'share of every limit of memory (--max-memory, cgroup, system, V8 heap) that is kept free',
-    over: 'new requests are refused with -32005 and 503, caches are dropped, until there is half as much again',
+    what: 'share of each memory limit (--max-memory, cgroup, system, V8 heap) that is kept free',
+    over: 'new requests are rejected with -32005 and 503 and caches are dropped, until 1.5 times the reserve is free',
   },
   memoryReserveBytesMax: {
     value: 512 * 1024 * 1024,
     unit: 'bytes',
-    what: 'the same, where the share would be more',
-    over: 'as above',
-  },
-  memoryReadEveryMs: {
-    value: 100,
-    unit: 'ms',
-    what: 'time between two looks at the memory',
-    over: 'what is taken in between is seen late',
+    what: 'upper bound of that memory reserve',
+    over: 'the reserve does not grow further',
   },
 } as const satisfies LimitTable
 
 const RESERVE_SHARE = memoryLimits.memoryReservePercent.value / 100
 const RESERVE_BYTES_MAX = memoryLimits.memoryReserveBytesMax.value
-const READ_EVERY_MS = memoryLimits.memoryReadEveryMs.value
+/** How often memory usage is sampled. */
+export const MEMORY_POLL_INTERVAL_MS = 100
 const READ_EVERY_BYTES = 4 * 1024 * 1024
 /** A shortage ends when this multiple of the reserve is free. */
 const ENOUGH_RESERVES = 1.5
@@ -114,7 +109,7 @@ export function startMemoryGuard(
   look()
   scope.spawn('watch the memory', async (signal) => {
     for (;;) {
-      await clock.sleep(READ_EVERY_MS, signal)
+      await clock.sleep(MEMORY_POLL_INTERVAL_MS, signal)
       look()
     }
   })
@@ -122,7 +117,7 @@ export function startMemoryGuard(
     isShort(wantedBytes = 0) {
       unseenBytes += wantedBytes
       // A busy thread runs its timers late, and keeps allocating meanwhile.
-      if (clock.nowMs() - lookedMs > READ_EVERY_MS || unseenBytes > READ_EVERY_BYTES) look()
+      if (clock.nowMs() - lookedMs > MEMORY_POLL_INTERVAL_MS || unseenBytes > READ_EVERY_BYTES) look()
       return short
     },
   }

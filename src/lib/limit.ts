@@ -1,7 +1,8 @@
 /**
- * A limit as data. The code that enforces it reads `value`; `drover config show` and docs/limits.md show the
- * same object, so the docs cannot drift from the behaviour. A limit that an operator should choose is an
- * option instead (lib/options.ts, `over`).
+ * A fixed limit that an operator or a caller can reach and would look up. The code that enforces it reads `value`,
+ * and `drover config show` and docs/limits.md print the same object, so the docs cannot drift from the behaviour.
+ * A limit that an operator should choose is an option instead (lib/options.ts, `over`). An internal bound is a
+ * plain constant with a comment.
  */
 export interface Limit {
   readonly value: number
@@ -19,26 +20,19 @@ export type LimitUnit =
   | 'percent'
   | 'requests'
   | 'calls'
-  | 'accounts'
   | 'gas'
   | 'connections'
   | 'blocks'
   | 'logs'
-  | 'rows'
-  | 'entries'
-  | 'changes'
   | 'records'
   | 'spans'
   | 'values'
   | 'levels'
   | 'characters'
   | 'headers'
-  | 'chunks'
   | 'transactions'
   | 'attempts'
-  | 'readers'
   | 'subscriptions'
-  | 'moves'
 
 /** Name (camelCase, units last) → limit. Each role has one table. */
 export type LimitTable = Readonly<Record<string, Limit>>

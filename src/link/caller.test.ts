@@ -8,8 +8,7 @@ import type { Connection } from '#io/net/transport.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { decodeToCaller, encodeToPort, type ToCaller } from '#link/codec/link.ts'
-import { createLinkCaller } from './caller.ts'
-import { portLimits } from './limits.ts'
+import { createLinkCaller, REQUESTS_PER_LINK_MAX, UNREAD_BYTES_MAX } from './caller.ts'
 
 test('a caller that reads nothing gets statuses up to a limit, and is then cut off', () => {
   const clock = createVirtualClock()
@@ -28,7 +27,7 @@ test('a caller that reads nothing gets statuses up to a limit, and is then cut o
   const status = new Uint8Array(100_000)
   for (let i = 0; i < 1_000 && !isClosed; i++) caller.status(status)
   assert.equal(isClosed, true)
-  const limit = portLimits.linkUnreadBytesMax.value
+  const limit = UNREAD_BYTES_MAX
   assert.ok(queuedBytes > limit && queuedBytes <= limit + status.length, `${queuedBytes} bytes wait`)
 })
 
@@ -46,7 +45,7 @@ test('a request is refused as overloaded while its link runs the most requests t
     ...{ status: () => undefined, onChange: () => () => {}, isDraining: () => false, ended() {} },
     forward: () => new Promise<never>(() => {}),
   })
-  const max = portLimits.linkRequestsMax.value
+  const max = REQUESTS_PER_LINK_MAX
   for (let id = 1; id <= max + 1; id++)
     receive(encodeToPort({ kind: 'request', id, head: undefined, deadlineMs: 1_000, body: utf8('{}') }))
   assert.deepEqual(told, [{ kind: 'refused', id: max + 1, why: 'overloaded' }])

@@ -18,17 +18,20 @@ import {
 import { COLLECTED_BYTES_MAX, encodeAnswer, PIECE_BYTES_MAX } from '#link/codec/response.ts'
 import { BlockMemo } from '#link/codec/bytes.ts'
 import { createHeadMemo } from '#link/codec/head.ts'
-import { portLimits } from './limits.ts'
 import { createMoveTeller } from './moves.ts'
 import { createOutbox } from './outbox.ts'
 import type { Answered, Answering, LinkPortParts, PendingReader } from './server-deps.ts'
 import { traced } from './traced.ts'
 import { LinkWork } from './work.ts'
 
-const REQUESTS_PER_LINK_MAX = portLimits.linkRequestsMax.value
-const OUTBOX_BYTES_MAX = portLimits.linkOutboxBytesMax.value
-const UNREAD_BYTES_MAX = portLimits.linkUnreadBytesMax.value
-const PENDING_UNREAD_BYTES_MAX = portLimits.linkPendingUnreadBytesMax.value
+/** Concurrent requests per link, until their responses are fully sent; more are rejected as overloaded. */
+export const REQUESTS_PER_LINK_MAX = 1_024
+/** Queued responses per link; then large ones are rejected. Below what the other end buffers. */
+export const OUTBOX_BYTES_MAX = 48 * 1024 * 1024
+/** Unread bytes at which a link is closed. More than all head changes that a replica keeps. */
+export const UNREAD_BYTES_MAX = 8 * 1024 * 1024
+/** Unread bytes at which a link stops receiving pending transactions. */
+const PENDING_UNREAD_BYTES_MAX = 1024 * 1024
 
 export interface LinkCaller {
   inFlight(): number

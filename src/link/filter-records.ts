@@ -30,10 +30,10 @@ export type FilterWord = FilterRecord | 'ended' | null
 
 /** Both a gateway and a replica have these. */
 export const filterLimits = {
-  filterUnreadTimeMaxMs: {
-    value: 10 * 60_000, // geth drops a filter after 5 to 10 minutes
+  filterTimeoutMs: {
+    value: 10 * 60_000, // geth removes a filter after 5 to 10 minutes
     unit: 'ms',
-    what: 'time that a filter is kept after its changes were read last',
-    over: 'it is dropped: `filter not found`',
+    what: 'time since a filter was last polled',
+    over: 'it is removed: `filter not found`',
   },
 } as const satisfies LimitTable

@@ -7,12 +7,11 @@ import type { Clock, Timer } from '#io/clock.ts'
 import type { Connection } from '#io/net/transport.ts'
 import { encodePiece } from '#link/codec/link.ts'
 import { PIECE_BYTES_MAX } from '#link/codec/response.ts'
-import { portLimits } from './limits.ts'
+import { WINDOW_BYTES } from './limits.ts'
 import { type Pieces, streamedPieces, wholePieces } from '#link/streaming/pieces.ts'
 
 /** Limit of bytes queued on the socket. A short answer waits behind at most this many. */
-const SOCKET_BYTES_MAX = portLimits.linkSocketBytesMax.value
-const WINDOW_BYTES = portLimits.linkWindowBytesMax.value
+const SOCKET_BYTES_MAX = 256 * 1024
 /** How soon a full socket is tried again. */
 const FULL_SOCKET_MS = 1
 

@@ -14,10 +14,10 @@ import { createAnswerCollector, type LinkAnswer, type Piece } from '#link/codec/
 import { createHeadMemo, type LinkHead } from '#link/codec/head.ts'
 import { watchDeadlines } from './deadlines.ts'
 import { createIncomingStreams } from '#link/streaming/incoming-streams.ts'
-import { callerLimits, portLimits } from './limits.ts'
+import { WINDOW_BYTES } from './limits.ts'
 
-const REQUESTS_PER_LINK_MAX = callerLimits.linkRequestsMax.value
-const WINDOW_BYTES = portLimits.linkWindowBytesMax.value
+/** Requests in flight per link. Below the server's limit, so a burst is rejected without a round trip. */
+const REQUESTS_PER_LINK_MAX = 1_000
 /** A body may grow when it is written again for a master. The rest of a message is short. */
 const BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 65_536
 const IDS = 4_294_967_296

@@ -3,7 +3,6 @@
  * heartbeats, and passes requests on to the role. `caller.ts` has the stream to one caller.
  */
 import { serveExchange } from '#net/exchange.ts'
-import { doorLimits } from '#net/limits.ts'
 import type { Caller, House } from '#net/handshake-machine.ts'
 import { listenAtDoor } from '#net/listen.ts'
 import type { Timer } from '#io/clock.ts'
@@ -12,10 +11,12 @@ import { encodeMember } from '#link/codec/hello.ts'
 import { encodeToCaller, HEARTBEATS_FOR_OPERATORS, STATUS_EVERY_MS } from '#link/codec/link.ts'
 import { LINK_VERSIONS, RECORD_VERSIONS_READ, STATE_VERSIONS } from '#net/versions.ts'
 import { type LinkCaller, createLinkCaller } from './caller.ts'
-import { portLimits } from './limits.ts'
+import { linkServerLimits } from './limits.ts'
 import type { LinkPortOptions, LinkPortParts } from './server-deps.ts'
 
-const LINKS_MAX = portLimits.linksMax.value
+/** Concurrent state sync connections; further ones are closed, and their members retry. */
+const STATE_CONNECTIONS_MAX = 32
+const LINKS_MAX = linkServerLimits.linksMax.value
 
 export interface LinkPort {
   /** As callers connect to it. */
@@ -64,8 +65,7 @@ export async function openLinkPort(options: LinkPortOptions, parts: LinkPortPart
 
   const exchanges = new Set<Connection>()
   const giveState = (connection: Connection): void => {
-    if (parts.state === undefined || exchanges.size >= doorLimits.exchangesMax.value)
-      return connection.close()
+    if (parts.state === undefined || exchanges.size >= STATE_CONNECTIONS_MAX) return connection.close()
     exchanges.add(connection)
     connection.onLost(() => exchanges.delete(connection))
     serveExchange(connection, parts.state)

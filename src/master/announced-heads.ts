@@ -2,9 +2,9 @@
  * The heads that the client has announced. A busy master goes straight to the newest one. It still names the others
  * on its way, because subscribers get the headers and receipts of heads only.
  */
-import { masterLimits } from './limits.ts'
 
-const ANNOUNCED_MAX = masterLimits.announcedHeadsMax.value
+/** Announced heads queued for a busy master. The oldest get no head event of their own. */
+const ANNOUNCED_MAX = 256
 
 export class AnnouncedHeads {
   readonly #hashes = new Set<string>()

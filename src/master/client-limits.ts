@@ -1,16 +1,17 @@
-/** Limits of a master's calls to its execution client, and of the responses. */
+/** Limits of a master's calls to its execution client. */
 
-/** Calls in flight at once; further ones wait their turn. */
+/** Calls in flight; further ones are queued. */
 export const CALLS_IN_FLIGHT_MAX = 32
-/** Of those, calls of users. The other places stay free for following the chain. */
+/** The share of those that forwarded calls may use. The rest is reserved for following the chain. */
 export const USERS_IN_FLIGHT_MAX = 24
-/** Calls waiting for their turn; over it a call is refused, so that a stuck client fills no memory. */
+/** Queued calls. More are rejected, so that a stalled client cannot exhaust memory. */
 export const CALLS_WAITING_MAX = 1_024
-/** One message or HTTP response: the worst legal block as JSON is under 32 MB. */
+/** Size of one message or HTTP response. The largest valid block is under 32 MB as JSON. */
 export const RESPONSE_BYTES_MAX = 64 * 1024 * 1024
+/** Timeout of one connection attempt. */
 export const CONNECT_TIMEOUT_MS = 5_000
-/** First and longest pause between two attempts to connect; doubled from one to the next, each with ±25 % of jitter. */
+/** Initial and maximum reconnect backoff, which doubles after each attempt and has ±25 % jitter. */
 export const RECONNECT_MS_MIN = 100
 export const RECONNECT_MS_MAX = 5_000
-/** A client at http:// that gave no heads by WebSocket is polled, and dialled again after this. */
+/** An HTTP client without a WebSocket for new heads is polled, and the WebSocket is retried after this long. */
 export const DIAL_AGAIN_MS = 60_000

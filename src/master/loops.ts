@@ -10,7 +10,7 @@ import type { Beat } from '#feed/records/records.ts'
 import type { BlockTime } from './block-time.ts'
 import { isTimeout } from './client/calls.ts'
 import { fetchHead, fetchRef } from './client/fetch.ts'
-import { masterLimits } from './limits.ts'
+import { FOLLOW_FAILURE_TIMEOUT_MS } from './limits.ts'
 import type { Publisher } from './publish/publisher.ts'
 import { isClientTrouble, type Session, setPhase } from './session/session.ts'
 import { isOutOfReach } from './source/dev-client.ts'
@@ -18,9 +18,9 @@ import type { Walk } from './client/walk.ts'
 import { lastKnownBlock } from './session/next-fork.ts'
 
 /** Least time between two beats, even with a shorter block time, and between two polls, which take three calls each. */
-const BEAT_MS_MIN = masterLimits.beatPauseMinMs.value
-const POLL_MS_MIN = masterLimits.pollPauseMinMs.value
-const TROUBLE_MS_MAX = masterLimits.followTroubleTimeMaxMs.value
+const HEARTBEAT_INTERVAL_MIN_MS = 50
+/** Lower bound of the interval for polling the client's latest, safe and finalized blocks. */
+const POLL_INTERVAL_MIN_MS = 100
 
 export async function followHeads(
   session: Session,
@@ -38,11 +38,12 @@ export async function followHeads(
     await session.news.hear(signal)
     if (signal.aborted) return
     // On a quiet chain no attempt may follow a failure. A much later failure is then a new one.
-    const sinceMs = failing && clock.nowMs() - failing.lastMs < TROUBLE_MS_MAX ? failing.sinceMs : undefined
+    const sinceMs =
+      failing && clock.nowMs() - failing.lastMs < FOLLOW_FAILURE_TIMEOUT_MS ? failing.sinceMs : undefined
     failing = undefined
     const failed = (): void => {
       failing = { sinceMs: sinceMs ?? clock.nowMs(), lastMs: clock.nowMs() }
-      if (failing.lastMs - failing.sinceMs < TROUBLE_MS_MAX) return
+      if (failing.lastMs - failing.sinceMs < FOLLOW_FAILURE_TIMEOUT_MS) return
       session.settledHead = undefined // so that the same head makes it `serving` again
       setPhase(session, 'syncing')
     }
@@ -101,7 +102,7 @@ export async function beat(
 ): Promise<void> {
   while (!signal.aborted) {
     publisher.beat(beatOf(session, version))
-    await session.parts.clock.sleep(pauseMs(session, blockTime, BEAT_MS_MIN), signal)
+    await session.parts.clock.sleep(pauseMs(session, blockTime, HEARTBEAT_INTERVAL_MIN_MS), signal)
   }
 }
 
@@ -149,7 +150,7 @@ export async function poll(
       if (isTimeout(thrown)) session.news.ring() // a client that hangs announces no head
     }
     // Only a call shows that a client hangs. Two polls a beat show it within two seconds on a slow chain too.
-    const halfBeatMs = Math.max(POLL_MS_MIN, session.options.heartbeatMs / 2)
-    await clock.sleep(Math.min(halfBeatMs, pauseMs(session, blockTime, POLL_MS_MIN)), signal)
+    const halfBeatMs = Math.max(POLL_INTERVAL_MIN_MS, session.options.heartbeatMs / 2)
+    await clock.sleep(Math.min(halfBeatMs, pauseMs(session, blockTime, POLL_INTERVAL_MIN_MS)), signal)
   }
 }

@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import '#test/support/core.ts'
-import { doorLimits } from '#net/limits.ts'
-import { proveRequest } from '#net/admin-auth.ts'
+import { NONCES_MAX, proveRequest } from '#net/admin-auth.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { createPrng } from '#lib/prng.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
@@ -77,8 +76,7 @@ test('the oldest nonce is dropped when too many wait for their proofs', async ()
   const ask = port('sesame')
   const request = { method: 'POST', target: '/maintenance', body: utf8('{}') }
   const challenges: (string | undefined)[] = []
-  while (challenges.length <= doorLimits.operatorNoncesMax.value)
-    challenges.push((await ask('POST', request.target)).challenge)
+  while (challenges.length <= NONCES_MAX) challenges.push((await ask('POST', request.target)).challenge)
   const statusWith = async (challenge: string | undefined): Promise<number> => {
     const authorization = proveRequest(challenge, 'sesame', request) ?? assert.fail()
     return (await ask('POST', request.target, { authorization })).status

@@ -7,7 +7,9 @@ import { toHex, tryFromHex, utf8 } from '#lib/bytes.ts'
 import type { HttpRequest, HttpResponse } from '#io/net/http.ts'
 import type { Random } from '#io/random.ts'
 import { isSameProof, NONCE_BYTES, proofOf } from './handshake-codec.ts'
-import { doorLimits } from './limits.ts'
+
+/** Outstanding authentication nonces. The oldest is dropped, and its operator is challenged again. */
+export const NONCES_MAX = 4_096
 
 type Signed = Pick<HttpRequest, 'method' | 'target' | 'body'>
 
@@ -18,7 +20,7 @@ export function createRequestGuard(secret: string | undefined, random: Random): 
   const given = new Set<string>()
   const giveNonce = (): string => {
     const nonce = toHex(random.bytes(NONCE_BYTES))
-    if (given.size >= doorLimits.operatorNoncesMax.value) given.delete(given.values().next().value as string)
+    if (given.size >= NONCES_MAX) given.delete(given.values().next().value as string)
     given.add(nonce)
     return nonce
   }

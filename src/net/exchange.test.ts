@@ -7,8 +7,7 @@ import { silent } from '#io/logger.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { STATE_VERSIONS } from './versions.ts'
-import { type Exchange, openExchange, serveExchange } from './exchange.ts'
-import { doorLimits } from './limits.ts'
+import { type Exchange, openExchange, REQUEST_TIMEOUT_MS, serveExchange } from './exchange.ts'
 import { listenAtDoor } from './listen.ts'
 
 const address = '127.0.0.1:1'
@@ -51,7 +50,7 @@ test("a host's fault refuses one request, and the next one is answered", async (
 test('after a timeout no request is sent, so a late response is never taken for another', async () => {
   const { ask, clock } = await connected(never)
   const late = assert.rejects(ask(Uint8Array.of(1)), { code: 'net/timeout' })
-  await Promise.all([late, clock.advance(doorLimits.exchangeTimeMaxMs.value)])
+  await Promise.all([late, clock.advance(REQUEST_TIMEOUT_MS)])
   await assert.rejects(ask(Uint8Array.of(2)), { code: 'net/timeout' })
 })
 

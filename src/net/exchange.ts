@@ -9,11 +9,12 @@ import type { Connection, Transport } from '#io/net/transport.ts'
 import { STATE_VERSIONS } from './versions.ts'
 import { greetHost, type GreetParts } from './handshake.ts'
 import type { Call } from './handshake-machine.ts'
-import { doorLimits } from './limits.ts'
 
 const [RESULT, REFUSAL] = [0, 1]
-const TIME_MAX_MS = doorLimits.exchangeTimeMaxMs.value
-const REQUEST_BYTES_MAX = doorLimits.exchangeRequestBytesMax.value
+/** Timeout of one request, after which the connection is closed. */
+export const REQUEST_TIMEOUT_MS = 30_000
+/** Largest request, which may contain a whole block. */
+const REQUEST_BYTES_MAX = 16 << 20
 
 /** One call at a time. The caller owns the result. A Fault of the host reaches the caller as door/refused-request. */
 export type Exchange = (request: Uint8Array) => Promise<Uint8Array>
@@ -27,7 +28,7 @@ export async function openExchange(
   parts: GreetParts & { readonly transport: Transport },
   signal: AbortSignal,
 ): Promise<Exchange> {
-  const connection = await parts.transport.connect(address, { timeoutMs: TIME_MAX_MS })
+  const connection = await parts.transport.connect(address, { timeoutMs: REQUEST_TIMEOUT_MS })
   let waiting: PromiseWithResolvers<Uint8Array> | undefined
   let ended: Fault | undefined
   const end = (code: string, why: string): void => {
@@ -46,7 +47,7 @@ export async function openExchange(
   return async (request) => {
     if (ended !== undefined) throw ended
     waiting = Promise.withResolvers()
-    const timer = parts.clock.after(TIME_MAX_MS, () => end('net/timeout', 'did not answer in time'))
+    const timer = parts.clock.after(REQUEST_TIMEOUT_MS, () => end('net/timeout', 'did not answer in time'))
     connection.send(request)
     const response = await waiting.promise.finally(() => timer.cancel())
     if (response[0] === RESULT) return response.subarray(1)

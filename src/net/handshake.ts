@@ -16,7 +16,11 @@ import {
   hostGreeting,
   type House,
 } from './handshake-machine.ts'
-import { doorLimits } from './limits.ts'
+
+/** Time for a whole handshake, after which the connection is closed. */
+export const HANDSHAKE_TIMEOUT_MS = 5_000
+/** Largest handshake message; a larger one closes the connection. */
+export const HANDSHAKE_BYTES_MAX = 4_096
 
 export interface GreetParts {
   readonly clock: Clock
@@ -58,7 +62,7 @@ function greet<Other, T>(
     connection.send(encodeHandshake({ kind: 'refused', code: fault.code, message: fault.message }))
     connection.close()
   }
-  const timeMaxMs = doorLimits.greetingTimeMaxMs.value
+  const timeMaxMs = HANDSHAKE_TIMEOUT_MS
   const timer = clock.after(timeMaxMs, () =>
     refuse(new Fault('net/timeout', `the greeting with ${connection.peer} took over ${timeMaxMs} ms`)),
   )
@@ -82,7 +86,7 @@ function greet<Other, T>(
       connection.close()
     }
   }
-  connection.onMessage(onMessage, undefined, doorLimits.greetingBytesMax.value)
+  connection.onMessage(onMessage, undefined, HANDSHAKE_BYTES_MAX)
   if (greeting.first !== undefined) connection.send(greeting.first)
   return promise
 }

@@ -7,10 +7,9 @@ import type { Connection } from '#io/net/transport.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import '#test/support/core.ts'
-import { greetHost } from './handshake.ts'
+import { greetHost, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT_MS } from './handshake.ts'
 import type { House } from './handshake-machine.ts'
-import { doorLimits } from './limits.ts'
-import { listenAtDoor } from './listen.ts'
+import { listenAtDoor, PENDING_HANDSHAKES_MAX, REJECTIONS_LOGGED_MAX } from './listen.ts'
 
 const versions = { from: 1, to: 1 }
 const SECRET = 'what only the cluster knows'
@@ -60,11 +59,11 @@ test('callers that do not greet are cut off: after a time, and earlier where man
   const { clock, greeted, connect } = await rig()
   let lost = 0
   const come = async (): Promise<void> => (await connect()).onLost(() => void lost++)
-  const max = doorLimits.strangersMax.value
+  const max = PENDING_HANDSHAKES_MAX
   for (let i = 0; i < max + 3; i++) await come()
   await clock.advance(10)
   assert.equal(lost, 3)
-  await clock.advance(doorLimits.greetingTimeMaxMs.value)
+  await clock.advance(HANDSHAKE_TIMEOUT_MS)
   assert.equal(lost, max + 3)
   assert.deepEqual(greeted, [])
 })
@@ -72,7 +71,7 @@ test('callers that do not greet are cut off: after a time, and earlier where man
 test('many callers that are refused do not fill the log, and are counted there', async () => {
   const logged: unknown[] = []
   const { clock, connect } = await rig({ ...silent, warn: (_, facts) => logged.push(facts?.['unlogged']) })
-  const max = doorLimits.refusalsLoggedMax.value
+  const max = REJECTIONS_LOGGED_MAX
   const come = async (): Promise<void> => {
     const connection = await connect()
     connection.send(utf8('GET / HTTP/1.1'))
@@ -92,7 +91,7 @@ test('a flood of strangers does not cut off a caller that has greeted', async ()
   await Promise.all([greetHost(connection, call, { ...parts, take }), clock.advance(10)])
   let lost = 0
   connection.onLost(() => void lost++)
-  for (let i = 0; i <= doorLimits.strangersMax.value; i++) await connect()
+  for (let i = 0; i <= PENDING_HANDSHAKES_MAX; i++) await connect()
   await clock.advance(10)
   assert.equal(lost, 0)
 })
@@ -108,7 +107,7 @@ test('a greeting above the size limit ends the connection unread, so it gets no 
     await clock.advance(10)
     return events
   }
-  const max = doorLimits.greetingBytesMax.value
+  const max = HANDSHAKE_BYTES_MAX
   assert.deepEqual(await eventsAfter(max), ['refusal', 'lost'])
   assert.deepEqual(await eventsAfter(max + 1), ['lost'])
 })

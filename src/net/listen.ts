@@ -8,9 +8,11 @@ import type { Logger } from '#io/logger.ts'
 import { type Connection, isLocal, type Listener, type Transport } from '#io/net/transport.ts'
 import { greetCaller, type GreetParts } from './handshake.ts'
 import type { Caller, House } from './handshake-machine.ts'
-import { doorLimits } from './limits.ts'
 
-const REFUSALS_LOGGED_MAX = doorLimits.refusalsLoggedMax.value
+/** Connections per listener that are still in their handshake; the oldest is closed on overflow. */
+export const PENDING_HANDSHAKES_MAX = 256
+/** Rejected connections logged individually per minute; the rest are reported as a count. */
+export const REJECTIONS_LOGGED_MAX = 100
 
 export interface DoorParts extends GreetParts {
   readonly transport: Transport
@@ -36,7 +38,7 @@ export async function listenAtDoor(address: string, house: House, parts: DoorPar
   }
   return parts.transport.listen(address, (connection) => {
     const [oldest] = strangers
-    if (oldest !== undefined && strangers.size >= doorLimits.strangersMax.value) {
+    if (oldest !== undefined && strangers.size >= PENDING_HANDSHAKES_MAX) {
       strangers.delete(oldest)
       oldest.close()
     }
@@ -51,11 +53,11 @@ function createRefusalLog({ clock, logger }: DoorParts): (peer: string, cause: u
   return (peer, cause) => {
     let unlogged: number | undefined
     if (clock.nowMs() >= minuteEndsMs) {
-      if (refused > REFUSALS_LOGGED_MAX) unlogged = refused - REFUSALS_LOGGED_MAX
+      if (refused > REJECTIONS_LOGGED_MAX) unlogged = refused - REJECTIONS_LOGGED_MAX
       refused = 0
       minuteEndsMs = clock.nowMs() + 60_000
     }
-    if (++refused > REFUSALS_LOGGED_MAX) return
+    if (++refused > REJECTIONS_LOGGED_MAX) return
     logger.warn('a caller was refused', { peer, error: messageOf(cause), ...(unlogged && { unlogged }) })
   }
 }

@@ -15,7 +15,8 @@ export const BODY_LIMITS: OutlineLimits = {
   depthMax: rpcLimits.bodyDepthMax.value,
   valuesMax: rpcLimits.bodyValuesMax.value,
 }
-const METHOD_LENGTH_MAX = rpcLimits.methodCharactersMax.value
+/** Longest method name, as in geth. */
+const METHOD_LENGTH_MAX = 2_048
 const JSON_STARTS: ReadonlySet<unknown> = new Set(utf8('{["-0123456789tfn \t\r\n'))
 
 export interface Call {

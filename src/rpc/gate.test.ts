@@ -142,12 +142,12 @@ test('the subscriptions of one client have a limit, and those of all clients', (
     { isShort: () => false, refused() {} },
   )
   const open = (n: number) => messagesOf({ method: 'GET', headers: {}, remote: `192.0.2.${n}` })
-  const most = rpcLimits.clientSubscriptionsBytesMax.value - 512
+  const most = rpcLimits.callerSubscriptionsBytesMax.value - 512
   const first = open(1)
   assert.equal(first.subscribe(most), undefined)
   assert.equal(open(1).subscribe(0)?.code, -32005)
   first.ended(most)
-  const clients = rpcLimits.subscriptionsBytesMax.value / rpcLimits.clientSubscriptionsBytesMax.value
+  const clients = rpcLimits.subscriptionsBytesMax.value / rpcLimits.callerSubscriptionsBytesMax.value
   for (let n = 1; n <= clients; n++) assert.equal(open(n).subscribe(most), undefined)
   assert.equal(open(clients + 1).subscribe(0)?.code, -32005)
   open(2).ended(most)

@@ -59,12 +59,13 @@ interface UnderWay {
   bytes: number
 }
 
-const LARGE_BODY_BYTES = rpcLimits.largeBodyBytes.value
+/** Size above which a body counts towards the limits for large bodies. */
+const LARGE_BODY_BYTES = 64 * 1024
 const LARGE_BODY_DIGITS = String(LARGE_BODY_BYTES).length
 const LARGE_BODIES_BYTES_MAX = rpcLimits.largeBodiesBytesMax.value
-const CLIENT_BODIES_BYTES_MAX = rpcLimits.clientLargeBodiesBytesMax.value
+const CLIENT_BODIES_BYTES_MAX = rpcLimits.callerLargeBodiesBytesMax.value
 const SUBSCRIPTIONS_BYTES_MAX = rpcLimits.subscriptionsBytesMax.value
-const CLIENT_SUBSCRIPTIONS_BYTES_MAX = rpcLimits.clientSubscriptionsBytesMax.value
+const CLIENT_SUBSCRIPTIONS_BYTES_MAX = rpcLimits.callerSubscriptionsBytesMax.value
 const SUBSCRIPTION_BYTES = 512
 
 /** @throws Fault options/invalid */

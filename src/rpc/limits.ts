@@ -1,107 +1,95 @@
-/** Limits of one JSON-RPC body, the same in replicas and gateways. */
+/** Limits of JSON-RPC requests, enforced by gateways and replicas alike. */
 import type { LimitTable } from '#lib/limit.ts'
 
 export const rpcLimits = {
   batchCallsMax: {
-    value: 1_000, // geth's
+    value: 1_000, // as in geth
     unit: 'calls',
-    what: 'calls of one batch',
-    over: 'the batch is refused with -32600',
+    what: 'calls in one batch',
+    over: 'the batch is rejected with -32600',
   },
   bodyDepthMax: {
     value: 32,
     unit: 'levels',
-    what: 'nesting depth of a body',
-    over: 'the body is refused with -32600',
+    what: 'nesting depth of a request body',
+    over: 'rejected with -32600',
   },
   bodyValuesMax: {
     value: 200_000,
     unit: 'values',
-    what: 'values of a body, counted before it is parsed',
-    over: 'the body is refused with -32600',
-  },
-  methodCharactersMax: {
-    value: 2_048, // geth's
-    unit: 'characters',
-    what: "a method's name",
-    over: 'the call is refused with -32600',
+    what: 'JSON values in a request body',
+    over: 'rejected with -32600',
   },
   filterAlternativesMax: {
-    value: 1_000, // geth's
+    value: 1_000, // as in geth
     unit: 'values',
-    what: 'addresses of a log filter, and alternatives of one topic',
-    over: 'the call is refused with -32000',
+    what: 'addresses in a log filter, and alternatives for one topic',
+    over: 'rejected with -32000',
   },
   receiptHashesMax: {
-    value: 200, // geth's
+    value: 200, // as in geth
     unit: 'transactions',
-    what: 'transactions that one subscription to receipts names',
-    over: 'the call is refused with -32000',
+    what: 'transaction hashes in one receipts subscription',
+    over: 'rejected with -32000',
   },
   storageSlotsMax: {
-    value: 1_024, // geth's
+    value: 1_024, // as in geth
     unit: 'values',
-    what: 'slots of one eth_getStorageValues',
-    over: 'the call is refused with -38026',
+    what: 'slots in one eth_getStorageValues',
+    over: 'rejected with -38026',
   },
   proofKeysMax: {
-    value: 1_024, // geth's
+    value: 1_024, // as in geth
     unit: 'values',
-    what: 'slots of one eth_getProof',
-    over: 'the call is refused with -32602',
+    what: 'slots in one eth_getProof',
+    over: 'rejected with -32602',
   },
   simulatedBlocksMax: {
-    value: 256, // geth's
+    value: 256, // as in geth
     unit: 'blocks',
-    what: 'blocks of one eth_simulateV1, also those that fill gaps',
-    over: 'the call is refused with -38026',
+    what: 'blocks in one eth_simulateV1, including those that fill gaps',
+    over: 'rejected with -38026',
   },
   simulatedBlockCallsMax: {
-    value: 5_000, // geth's
+    value: 5_000, // as in geth
     unit: 'calls',
     what: 'calls in one block of an eth_simulateV1',
-    over: 'the call is refused with -38026',
+    over: 'rejected with -38026',
   },
   simulatedCallsMax: {
-    value: 10_000, // geth's
+    value: 10_000, // as in geth
     unit: 'calls',
-    what: 'calls of one eth_simulateV1',
-    over: 'the call is refused with -38026',
+    what: 'calls in one eth_simulateV1',
+    over: 'rejected with -38026',
   },
   simulatedBytesMax: {
-    value: 16 * 1024 * 1024, // as JSON more than twice as much
+    value: 16 * 1024 * 1024, // more than twice as much as JSON
     unit: 'bytes',
     what: 'return data and logs of one eth_simulateV1',
-    over: 'the call is refused with -32003',
-  },
-  largeBodyBytes: {
-    value: 64 * 1024,
-    unit: 'bytes',
-    what: 'size above which a body counts as large; smaller bodies always fit',
-    over: 'it counts towards the next two limits; without a content length, what has arrived counts',
+    over: 'rejected with -32003',
   },
   largeBodiesBytesMax: {
     value: 64 * 1024 * 1024,
     unit: 'bytes',
-    what: 'large bodies of all clients, in transfer or being answered',
-    over: 'a further one is refused with -32005 and 503',
+    what: 'total size of the request bodies over 64 KiB that are in progress',
+    over: 'a further one is rejected with -32005 and 503',
   },
-  clientLargeBodiesBytesMax: {
+  callerLargeBodiesBytesMax: {
     value: 16 * 1024 * 1024,
     unit: 'bytes',
-    what: 'large bodies of one client, in transfer or being answered',
-    over: 'a further one is refused with -32005 and 503',
+    what: "total size of one caller's request bodies over 64 KiB that are in progress",
+    over: 'a further one is rejected with -32005 and 503',
   },
-  clientSubscriptionsBytesMax: {
+  callerSubscriptionsBytesMax: {
     value: 16 * 1024 * 1024,
     unit: 'bytes',
-    what: 'subscriptions of one client: the texts of their calls, and 512 bytes for each',
-    over: 'a further one is refused with -32005',
+    what: "size of one caller's subscriptions: their request texts plus 512 bytes each",
+    over: 'a further one is rejected with -32005',
   },
   subscriptionsBytesMax: {
-    value: 128 * 1024 * 1024, // about four times as much memory
+    value: 128 * 1024 * 1024, // they take about four times as much memory
     unit: 'bytes',
-    what: 'the same of all clients',
-    over: 'the same',
+    what: 'size of all subscriptions, counted in the same way',
+    over: 'a further one is rejected with -32005',
   },
 } as const satisfies LimitTable

@@ -17,7 +17,7 @@ import { startMemoryGuard } from '#io/memory-guard.ts'
 import { isLocal } from '#io/net/transport.ts'
 import type { OptionValues } from '#lib/options.ts'
 import { startControlMember } from '#control/server/control.ts'
-import { memberLimits } from '#control/server/limits.ts'
+import { controlMemberLimits } from '#control/server/limits.ts'
 import { controlMetrics } from '#control/server/metrics.ts'
 import type { memberOptions } from '#control/server/options.ts'
 import { createControlHttp } from '#control/server/api/http.ts'
@@ -37,7 +37,10 @@ export function prepareMember(values: Values): {
   start(): Promise<{ address: string; url: string | undefined }>
 } {
   flushCompileCache() // this code was loaded after the command's
-  const home = createHome('control', { ...values, httpConnectionsMax: memberLimits.controlCallersMax.value })
+  const home = createHome('control', {
+    ...values,
+    httpConnectionsMax: controlMemberLimits.controlConnectionsMax.value,
+  })
   const { controlId: id, controlDataPath: dataPath, controlHost: host, controlPort: port } = values
   const { scope, secret, log, meter } = home
   if (id === undefined || dataPath === undefined)

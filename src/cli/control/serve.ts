@@ -6,14 +6,12 @@ import { joinerFor } from '#cli/gossip/join.ts'
 import { secretOptions } from '#cli/shared/secret.ts'
 import { tlsOptions } from '#cli/shared/tls.ts'
 import { controlLimits } from '#control/client/limits.ts'
-import { doorLimits } from '#net/limits.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
 import { createProcessMemory, isAmple, keepHeapSmall } from '#io/node/memory/memory.ts'
-import { netLimits } from '#io/node/net/limits.ts'
 import { memoryLimits, memoryOptions } from '#io/memory-guard.ts'
-import { memberLimits } from '#control/server/limits.ts'
+import { controlMemberLimits } from '#control/server/limits.ts'
 import { memberOptions } from '#control/server/options.ts'
-import { overlayLimits } from '#gossip/limits.ts'
+import { gossipLimits } from '#gossip/limits.ts'
 import { overlayOptions } from '#gossip/options.ts'
 
 export const homeOptions = { ...secretOptions, ...tlsOptions, ...logOptions }
@@ -27,13 +25,11 @@ Three members agree on settings, generations and API keys while one of them is d
   options: { ...memberOptions, ...overlayOptions, ...memoryOptions, ...homeOptions },
   limits: {
     ...controlLimits,
-    ...memberLimits,
-    ...overlayLimits,
+    ...controlMemberLimits,
+    ...gossipLimits,
     ...memoryLimits,
     ...httpLimits,
-    connectionsMax: { ...httpLimits.connectionsMax, value: memberLimits.controlCallersMax.value },
-    ...doorLimits,
-    ...netLimits,
+    connectionsMax: { ...httpLimits.connectionsMax, value: controlMemberLimits.controlConnectionsMax.value },
   },
   async run({ values }) {
     // A small heap costs a sixth of the CPU time under load.

@@ -9,11 +9,14 @@ import { httpLimits } from '#io/node/http/limits.ts'
 import { startDashboard } from '#dashboard/dashboard.ts'
 import { dashboardLimits } from '#dashboard/limits.ts'
 import { dashboardOptions } from '#dashboard/options.ts'
-import { overlayLimits } from '#gossip/limits.ts'
+import { gossipLimits } from '#gossip/limits.ts'
 import { overlayOptions } from '#gossip/options.ts'
 import { accessIn, accessOptions } from './access.ts'
 import { clusterAccess, clusterIn } from './cluster.ts'
 import { readWebFiles } from './web-files.ts'
+
+/** Largest request body that the dashboard accepts. */
+const REQUEST_BYTES_MAX = 1_024
 
 export const dashboardCommand = defineCommand({
   name: 'dashboard',
@@ -24,7 +27,7 @@ Shows whether the cluster is healthy, the way of each block to users, load and c
 Other machines can open it only with TLS and a token:
   drover dashboard --host 0.0.0.0 --dashboard-cert page.pem --dashboard-key page.key --dashboard-token-file token`,
   options: { ...dashboardOptions, ...accessOptions, ...overlayOptions, ...clusterAccess },
-  limits: { ...httpLimits, ...dashboardLimits, ...overlayLimits },
+  limits: { ...httpLimits, ...dashboardLimits, ...gossipLimits },
   async run({ values }) {
     const { token, certificate } = accessIn(values)
     const home = createHome('dashboard', values)
@@ -39,7 +42,7 @@ Other machines can open it only with TLS and a token:
       const { host, port } = await home.listen(
         {
           ...{ host: values.host, port: values.port, certificate },
-          bodyBytesMax: dashboardLimits.orderBytesMax.value,
+          bodyBytesMax: REQUEST_BYTES_MAX,
         },
         handler,
       )

@@ -8,7 +8,6 @@ import { logOptions } from '#cli/shared/logging.ts'
 import { joinerFor } from '#cli/gossip/join.ts'
 import { secretOptions, trimSecretIn, trimSecretOptions } from '#cli/shared/secret.ts'
 import { tlsOptions } from '#cli/shared/tls.ts'
-import { doorLimits } from '#net/limits.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { urlOf } from '#lib/shown-url.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
@@ -16,7 +15,6 @@ import { createDisk } from '#io/node/disk/disk.ts'
 import { lockFolder } from '#io/node/disk/folder-lock.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
 import { collectLessOften, createBufferSweeper, createProcessMemory } from '#io/node/memory/memory.ts'
-import { netLimits } from '#io/node/net/limits.ts'
 import type { OptionTable } from '#lib/options.ts'
 import type { LogRecord } from '#io/record-log/record-log.ts'
 import { leaseText, type RecordBody } from '#feed/records/records.ts'
@@ -26,7 +24,7 @@ import { feedHostOptions } from '#feed/server/options.ts'
 import { createFeedHostPages } from '#feed/server/pages.ts'
 import { checkRetention, keepRetention } from '#feed/server/retention.ts'
 import { openSegmentedLog } from '#io/record-log/segmented-log.ts'
-import { overlayLimits } from '#gossip/limits.ts'
+import { gossipLimits } from '#gossip/limits.ts'
 import { overlayOptions } from '#gossip/options.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { defineCommand, rejectFlagsWithout } from '#cli/shared/command.ts'
@@ -47,7 +45,7 @@ Masters append to the feed and replicas read it through this process. To listen 
     ...tlsOptions,
     ...logOptions,
   },
-  limits: { ...httpLimits, ...doorLimits, ...netLimits, ...feedHostLimits, ...overlayLimits },
+  limits: { ...httpLimits, ...feedHostLimits, ...gossipLimits },
   async run({ values }) {
     checkRetention(values)
     const home = createHome('feed host', values)

@@ -26,9 +26,9 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import { gatewayOptions } from '#gateway/options.ts'
 import { accessLimits } from '#gateway/auth/limits.ts'
 import { routeOptions } from '#gateway/forward/options.ts'
-import { routeLimits } from '#gateway/routing/limits.ts'
+import { routingLimits } from '#gateway/routing/limits.ts'
 import { unlistedReplicas } from '#gossip/membership/services.ts'
-import { overlayLimits } from '#gossip/limits.ts'
+import { gossipLimits } from '#gossip/limits.ts'
 import { overlayOptions } from '#gossip/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { edgeOptions } from './options.ts'
@@ -58,7 +58,7 @@ Gateways with one control store show one head (docs/gateways.md).
   },
   limits: {
     ...{ ...httpLimits, ...webSocketLimits, ...rpcLimits, ...gatewayLimits, ...memoryLimits, ...traceLimits },
-    ...{ ...overlayLimits, ...routeLimits, ...accessLimits },
+    ...{ ...gossipLimits, ...routingLimits, ...accessLimits },
   },
   async run({ values }) {
     const home = createHome(values.id, values)

@@ -83,7 +83,7 @@ async function auditFor(
     over: 'the audit log is written again',
   })
   const file = await openLineFile(auditPath, {
-    ...{ bytesMax: auditBytesMax, queuedBytesMax: accessLimits.auditQueuedBytesMax.value },
+    ...{ bytesMax: auditBytesMax, queuedBytesMax: accessLimits.auditQueueBytesMax.value },
     written: trouble.over,
     lost(lines, cause) {
       metrics.auditLinesDropped.add(lines)

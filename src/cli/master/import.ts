@@ -14,7 +14,6 @@ import { createClock } from '#io/node/clock/clock.ts'
 import { openReadable } from '#io/node/disk/readable-file.ts'
 import { kafkaLimits } from '#feed/kafka/limits.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
-import { waitingLimits } from '#store/diff-layers/limits.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
@@ -92,7 +91,7 @@ export const importCommand = defineCommand({
 Reads blocks as RLP, as execution clients export them. Every block is executed and compared with its header, including the state root.
   drover import chain.rlp --genesis genesis.json --feed 127.0.0.1:8650 --datadir ./import`,
   options: { ...importOptions, ...feedOptions, ...logOptions },
-  limits: { ...kafkaLimits, ...masterLimits, ...storeLimits, ...waitingLimits },
+  limits: { ...kafkaLimits, ...masterLimits, ...storeLimits },
   async run({ values, operands }) {
     const [path, ...more] = operands
     if (path === undefined || more.length > 0)

@@ -21,8 +21,6 @@ import { jsonWebToken } from '#io/node/http/json-web-token.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
 import { kafkaLimits } from '#feed/kafka/limits.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
-import { waitingLimits } from '#store/diff-layers/limits.ts'
-import { netLimits } from '#io/node/net/limits.ts'
 import { createMailbox } from '#io/node/thread/mailbox.ts'
 import { silent } from '#io/logger.ts'
 import { renderSharedMeters, sharedCells, sharedMetersBytes } from '#telemetry/metrics/shared-meters.ts'
@@ -32,7 +30,7 @@ import { createExecutionClient, type ExecutionClient } from '#master/client/clie
 import { createFollower, type Follower } from '#master/follower.ts'
 import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
-import { masterLimits } from '#master/limits.ts'
+import { ACCESS_LIST_TIMEOUT_MS, ADMIN_BODY_BYTES_MAX, masterLimits } from '#master/limits.ts'
 import { type ExecutorReply, type ExecutorRequest, openExecutorDoor } from '#master/execute/messages.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
 import { createOperatorPort } from '#master/operator-port.ts'
@@ -42,7 +40,7 @@ import { type MasterOptions, masterOptions } from '#master/options.ts'
 import { executeSource } from '#master/source/execute.ts'
 import { livingSource } from '#master/source/living.ts'
 import { askingReplicas } from '#master/source/proofs/replica-state.ts'
-import { overlayLimits } from '#gossip/limits.ts'
+import { gossipLimits } from '#gossip/limits.ts'
 import { overlayOptions } from '#gossip/options.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { masterSnapshotOptions, restoreMaster, restoreMastersClient } from '#cli/snapshot/support/master.ts'
@@ -71,11 +69,9 @@ With --genesis the feed begins at the chain's first block.
   limits: {
     ...kafkaLimits,
     ...httpLimits,
-    ...netLimits,
     ...masterLimits,
     ...storeLimits,
-    ...waitingLimits,
-    ...overlayLimits,
+    ...gossipLimits,
   },
   async run({ values }) {
     const meters = new SharedArrayBuffer(sharedMetersBytes(2))
@@ -106,7 +102,7 @@ With --genesis the feed begins at the chain's first block.
       const client = watchClient(connect(), clock)
       // Over HTTP no call waits for the bytes of another.
       const heavy = genesis === undefined && !isHttp ? connect() : undefined
-      const connectBriefly = (): ExecutionClient => connect(masterLimits.accessListTimeMaxMs.value, silent)
+      const connectBriefly = (): ExecutionClient => connect(ACCESS_LIST_TIMEOUT_MS, silent)
       const brief = createBriefCalls(connectBriefly, { isDialled: !isHttp, clock })
       const askApart = isHttp
         ? undefined
@@ -129,7 +125,7 @@ With --genesis the feed begins at the chain's first block.
         {
           host: values.host,
           port: values.port,
-          bodyBytesMax: masterLimits.operatorBodyBytesMax.value,
+          bodyBytesMax: ADMIN_BODY_BYTES_MAX,
         },
         operators,
       )

@@ -14,36 +14,32 @@ import { shareThings, startReplicaThreads } from './replica-threads.ts'
 import { wantsCopier } from './state-copy.ts'
 import { traceOptions } from '#cli/shared/traces.ts'
 import { refuseOpen } from '#net/listen.ts'
-import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import { Fault } from '#lib/fault.ts'
 import { httpLimits } from '#io/node/http/limits.ts'
 import { kafkaLimits } from '#feed/kafka/limits.ts'
 import { storeLimits } from '#store/lmdb/limits.ts'
-import { waitingLimits } from '#store/diff-layers/limits.ts'
-import { netLimits } from '#io/node/net/limits.ts'
 import { claimPort } from '#io/node/net/port-claim.ts'
 import { collectLessOften, createProcessMemory } from '#io/node/memory/memory.ts'
 import { SHARED_MEMORY_BYTES, shareMemory } from '#io/node/memory/shared.ts'
 import { lowerPriority, V8_HELPERS } from '#io/node/thread/priority.ts'
 import { webSocketLimits } from '#io/node/web-socket/limits.ts'
-import { memoryLimits } from '#io/memory-guard.ts'
+import { MEMORY_POLL_INTERVAL_MS, memoryLimits } from '#io/memory-guard.ts'
 import { traceLimits } from '#telemetry/tracing/tracer.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { syncLimits } from '#replica/sync/limits.ts'
 import { olderBlocksIn, type OlderOptions, olderOptions } from '#replica/sync/backfill/options.ts'
 import { type ReplicaOptions, replicaOptions, servingOf } from '#replica/rpc/options.ts'
-import { copyingLimits } from '#replica/state-sync/limits.ts'
 import { type CopyOptions, copyOptions } from '#replica/state-sync/options.ts'
-import { overlayLimits } from '#gossip/limits.ts'
+import { gossipLimits } from '#gossip/limits.ts'
 import { overlayOptions } from '#gossip/options.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import { defineCommand } from '#cli/shared/command.ts'
 import { claimOwnChunks, kindOfPlace, usesSnapshots } from '#cli/snapshot/support/places.ts'
 import { baseOptions, OVERLAY } from '#snapshot/options.ts'
-import { chunkLimits } from '#store/chunks/limits.ts'
 
 /** Mostly for the sync of the store, without which a reboot loses it. */
-const STOP_MS = storeLimits.closeTimeMaxMs.value + 6_000
+const STOP_MS = storeLimits.closeTimeoutMs.value + 6_000
 /** Optimising and marking can wait a few milliseconds. A new block and a request cannot. */
 const HELPERS_NICE = 10
 
@@ -69,16 +65,12 @@ In an overlay it needs one address of any member, and gateways find it.
     ...kafkaLimits,
     ...httpLimits,
     ...webSocketLimits,
-    ...netLimits,
     ...rpcLimits,
-    ...applyingLimits,
-    ...answeringLimits,
-    ...copyingLimits,
-    ...chunkLimits,
-    ...overlayLimits,
-    ...eventLimits,
+    ...syncLimits,
+    ...replicaRpcLimits,
+    ...gossipLimits,
+    ...subscriptionLimits,
     ...storeLimits,
-    ...waitingLimits,
     ...memoryLimits,
     ...traceLimits,
   },
@@ -111,10 +103,7 @@ In an overlay it needs one address of any member, and gateways find it.
       const memory = new SharedArrayBuffer(SHARED_MEMORY_BYTES)
       const processMemory = createProcessMemory({ maxBytes: values.memoryMaxBytes })
       shareMemory(processMemory, memory)
-      const reading = setInterval(
-        () => shareMemory(processMemory, memory),
-        memoryLimits.memoryReadEveryMs.value,
-      )
+      const reading = setInterval(() => shareMemory(processMemory, memory), MEMORY_POLL_INTERVAL_MS)
       scope.defer(() => clearInterval(reading))
       const threads = await startReplicaThreads(
         {

@@ -4,12 +4,12 @@ import { Fault } from '#lib/fault.ts'
 import { silent } from '#io/logger.ts'
 import { openScope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { countRestarts, openThreadSlot } from './thread-slot.ts'
 import type { Thread } from '#cli/shared/worker.ts'
 
 const FIRST_PAUSE_MS = 50
-const MAX = answeringLimits.threadRestartsMax.value
+const MAX = replicaRpcLimits.threadRestartsMax.value
 
 /** A fake thread. The test decides when it ends. */
 function thread() {

@@ -7,12 +7,12 @@ import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Scope } from '#lib/scope.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { Thread } from '#cli/shared/worker.ts'
 
 /** Code of a thread that ended by itself: a bug, a trap or a lack of memory. */
 const LOST = 'thread/failed'
-const RESTARTS_MAX = answeringLimits.threadRestartsMax.value
+const RESTARTS_MAX = replicaRpcLimits.threadRestartsMax.value
 const RESTARTS_WITHIN_MS = 60_000
 const PAUSE_MS_FIRST = 50
 

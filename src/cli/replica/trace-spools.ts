@@ -3,17 +3,17 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { createSpools } from '#io/node/disk/spools.ts'
 import type { Spools } from '#io/storage/spools.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { ReplicaOptions } from '#replica/rpc/options.ts'
 
 const FOLDER = 'spool'
 
 export function traceSpools({ dataPath }: Pick<ReplicaOptions, 'dataPath'>): Spools {
   return createSpools(join(dataPath, FOLDER), {
-    bytesMax: answeringLimits.spoolsBytesMax.value,
-    clientBytesMax: answeringLimits.clientSpoolsBytesMax.value,
-    freeBytesMin: answeringLimits.spoolFreeBytesMin.value,
-    ageMaxMs: answeringLimits.spoolTimeMaxMs.value,
+    bytesMax: replicaRpcLimits.spoolsBytesMax.value,
+    clientBytesMax: replicaRpcLimits.callerSpoolsBytesMax.value,
+    freeBytesMin: replicaRpcLimits.spoolFreeBytesMin.value,
+    ageMaxMs: replicaRpcLimits.spoolTtlMs.value,
   })
 }
 

@@ -6,6 +6,11 @@ import { compressAnswers } from '#io/net/content-coding.ts'
 import type { HttpServer } from '#io/net/http.ts'
 import { createOwnHttpServer } from '#io/node/http/own-server.ts'
 
+/** Responses being compressed at once, four of them in parallel; further ones are sent uncompressed. */
+const COMPRESSIONS_MAX = 32
+/** Smaller responses are not compressed, because the fixed cost of 100 µs would save little. */
+const COMPRESSION_BYTES_MIN = 16_384
+
 export interface HttpSettings {
   /** Of a role that must hold fewer connections than the usual limit. */
   readonly httpConnectionsMax?: number
@@ -20,8 +25,8 @@ export function httpServerFor({
   const server = createOwnHttpServer({ connectionsMax })
   const compressing = {
     coder: createContentCoder(),
-    bytesMin: httpLimits.compressedBytesMin.value,
-    wholeMax: httpLimits.compressedWholeMax.value,
+    bytesMin: COMPRESSION_BYTES_MIN,
+    wholeMax: COMPRESSIONS_MAX,
   }
   return { listen: (options, handler) => server.listen(options, compressAnswers(handler, compressing)) }
 }

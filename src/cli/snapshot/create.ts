@@ -14,7 +14,7 @@ import { openCopyReads } from '#cli/replica/state-copy.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { openLmdb } from '#store/lmdb/key-value.ts'
 import { openScratch } from '#store/lmdb/scratch.ts'
-import { objectLimits } from '#snapshot/storage/limits.ts'
+import { storageLimits } from '#snapshot/storage/limits.ts'
 import type { OptionTable, OptionValues } from '#lib/options.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { type Checkpoint, decodeCheckpoint } from '#master/publish/checkpoint.ts'
@@ -86,7 +86,7 @@ export const createCommand = defineCommand({
 Run it on the replica's machine, as the replica's user. With --feed, new masters can begin at the snapshot too.
   drover snapshot create --datadir ./r1 --feed 127.0.0.1:8650 --snapshots s3://backups/mainnet --interval 6h --keep 3`,
   options,
-  limits: { ...snapshotLimits, ...objectLimits },
+  limits: { ...snapshotLimits, ...storageLimits },
   run: ({ values, operands }) =>
     runRounds(values, async (task) => {
       if (values.sync) await syncReplica(values, operands, task)

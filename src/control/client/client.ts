@@ -3,7 +3,7 @@ import { assert } from '#lib/assert.ts'
 import { faultCode } from '#lib/fault.ts'
 import type { Control, Read } from '#control/control.ts'
 import { Finder, type FinderParts, type Whom } from './finder.ts'
-import { controlLimits } from './limits.ts'
+import { BATCH_WRITES_MAX, LONG_POLL_MS } from './limits.ts'
 import type { ControlCall } from './connections.ts'
 import { type Answers, checkRequest, type Command, type Outcome, type Request } from './requests.ts'
 import { type Patience, retry, whileWatching } from './retry.ts'
@@ -33,7 +33,7 @@ export function openControlClient(
     return seen(await retry(options, parts, (timeoutMs) => finder.ask(whom, request, timeoutMs + waitMs)))
   }
   const poll = (whom: Whom, prefix: string, after: number) =>
-    ask(whom, { kind: 'changes', prefix, after }, controlLimits.controlPollMaxMs.value)
+    ask(whom, { kind: 'changes', prefix, after }, LONG_POLL_MS)
   return {
     get: async (key, read = 'linearizable') =>
       (await ask(readerOf(read), { kind: 'get', key, read, atLeast })).item ?? undefined,
@@ -66,7 +66,7 @@ export function openControlClient(
 
 function engineOf(finder: Finder): SessionEngine {
   return {
-    batchMax: controlLimits.controlBatchMax.value,
+    batchMax: BATCH_WRITES_MAX,
     open: async (timeoutMs) =>
       idOf((await finder.ask('leader', { kind: 'run', commands: [{ kind: 'open' }] }, timeoutMs))[0]),
     run: (run, timeoutMs) => finder.ask('leader', run, timeoutMs),

@@ -5,13 +5,12 @@ import { Fault } from '#lib/fault.ts'
 import type { Connection, Transport } from '#io/net/transport.ts'
 import { type ControlFrame, decodeControlFrame, encodeControlFrame, TOLD } from '#control/codec/frame.ts'
 import { CONTROL_VERSIONS } from '#net/versions.ts'
-import { controlLimits } from './limits.ts'
+import { CALLS_IN_FLIGHT_MAX, QUEUED_BYTES_MAX } from './limits.ts'
 import type { Answers, Refusal, Request } from './requests.ts'
 
 const CONNECT_MS = 1_000
 /** A lost line is not dialled again sooner, however many messages there are for it. */
 const REDIAL_MS = 25
-const QUEUED_BYTES_MAX = controlLimits.controlQueuedBytesMax.value
 
 export type ControlCall = Omit<Call, 'door' | 'versions'>
 
@@ -88,7 +87,7 @@ class Line {
 
   ask(request: Request, timeoutMs: number): Promise<unknown> {
     if (this.#ended !== undefined) throw this.#ended.fault
-    if (this.#asked.size >= controlLimits.controlCallsMax.value)
+    if (this.#asked.size >= CALLS_IN_FLIGHT_MAX)
       throw new Fault('control/busy', `too many requests wait for ${this.#address}`)
     this.#lastId = (this.#lastId % 0xffff_ffff) + 1
     const [id, heard] = [this.#lastId, this.#heard]

@@ -1,89 +1,68 @@
-/** Limits of requests to a control store, the same for every engine. */
+/** Limits of the control store's API, enforced by clients and members alike. */
 import type { LimitTable } from '#lib/limit.ts'
 
 export const controlLimits = {
   controlKeyMax: {
     value: 512,
     unit: 'characters',
-    what: 'a key of the control store',
-    over: 'refused (`control/invalid`)',
+    what: 'length of a key in the control store',
+    over: 'rejected (`control/invalid`)',
   },
   controlValueMax: {
     value: 65_536,
     unit: 'characters',
-    what: 'all keys and values of one write',
-    over: 'refused (`control/invalid`)',
+    what: 'total length of the keys and values in one write',
+    over: 'rejected (`control/invalid`)',
   },
   controlPutsMax: {
     value: 64,
     unit: 'values',
-    what: 'puts of one write, and its guards',
-    over: 'refused (`control/invalid`)',
-  },
-  controlBatchMax: {
-    value: 64,
-    unit: 'calls',
-    what: 'writes that a client sends in one request',
-    over: 'a further request',
+    what: 'puts in one write, and as many guards',
+    over: 'rejected (`control/invalid`)',
   },
   controlRequestBytesMax: {
     value: 1024 * 1024,
     unit: 'bytes',
-    what: 'one request',
-    over: 'refused with 413, or the connection ends',
+    what: 'size of a request to the control store',
+    over: 'rejected with 413, or the connection is closed',
   },
-  controlLeaseMaxMs: {
+  controlLeaseTtlMaxMs: {
     value: 86_400_000,
     unit: 'ms',
-    what: 'the time to live of a lease',
-    over: 'refused (`control/invalid`)',
+    what: 'TTL of a lease',
+    over: 'rejected (`control/invalid`)',
   },
   controlListMax: {
     value: 10_000,
     unit: 'values',
-    what: 'keys of one list',
-    over: 'refused (`control/too-many`)',
+    what: 'keys returned by one list request',
+    over: 'rejected (`control/too-many`)',
   },
   controlListBytesMax: {
     value: 2 * 1024 * 1024,
     unit: 'bytes',
-    what: 'keys and values of one list',
-    over: 'refused (`control/too-many`)',
+    what: 'size of the keys and values returned by one list request',
+    over: 'rejected (`control/too-many`)',
   },
   controlApiKeysPercent: {
     value: 99,
     unit: 'percent',
-    what: 'the table of API keys, as a share of both limits of a list; the rest is for commands that run at once',
-    over: 'a new or longer API key is refused (`control/too-many`)',
-  },
-  controlCallsMax: {
-    value: 4_096,
-    unit: 'calls',
-    what: 'waiting writes of one client, and its open requests at one member',
-    over: 'refused (`control/busy`)',
-  },
-  controlQueuedBytesMax: {
-    value: 8 * 1024 * 1024,
-    unit: 'bytes',
-    what: 'bytes that wait for one connection',
-    over: 'the connection ends',
-  },
-  controlPollMaxMs: {
-    value: 2_000,
-    unit: 'ms',
-    what: 'time for which a watch waits at a member',
-    over: 'the client asks again',
-  },
-  controlPauseMaxMs: {
-    value: 1_000,
-    unit: 'ms',
-    what: 'the pause between two attempts, which is about an eighth of the time since the first',
-    over: 'it grows no further',
+    what: 'size of the API key table, as a share of both list limits; the rest is headroom for concurrent commands',
+    over: 'a new or longer API key is rejected (`control/too-many`)',
   },
   controlMembersMax: {
     value: 16,
     unit: 'values',
-    what: 'members of the control store, learners too',
-    over: 'refused (`control/members`)',
+    what: 'members of the control store, including learners',
+    over: 'rejected (`control/members`)',
   },
 } as const satisfies LimitTable
+
+/** Writes that a client batches into one request. */
+export const BATCH_WRITES_MAX = 64
+/** Queued writes per client, and its open requests per member; more fail with `control/busy`. */
+export const CALLS_IN_FLIGHT_MAX = 4_096
+/** Send queue of one connection; the connection is closed when it overflows. */
+export const QUEUED_BYTES_MAX = 8 * 1024 * 1024
+/** How long a member holds a watch request open before the client polls again. */
+export const LONG_POLL_MS = 2_000

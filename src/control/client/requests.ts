@@ -17,7 +17,7 @@ import {
   type Schema,
   strictVariants,
 } from '#lib/schema.ts'
-import { controlLimits } from './limits.ts'
+import { BATCH_WRITES_MAX, controlLimits } from './limits.ts'
 
 export type Command =
   | { readonly kind: 'write'; readonly puts: readonly Put[]; readonly guards?: readonly Guard[] }
@@ -116,7 +116,7 @@ const commandFields = strictVariants<Command['kind']>({
     puts: boundedArray(put, PUTS_MAX),
     guards: v.optional(boundedArray(v.strictObject({ key, revision: integer() }), PUTS_MAX)),
   },
-  grant: { ttlMs: integer(1, controlLimits.controlLeaseMaxMs.value) },
+  grant: { ttlMs: integer(1, controlLimits.controlLeaseTtlMaxMs.value) },
   open: {},
   renew: { lease },
   revoke: { lease },
@@ -133,7 +133,7 @@ const requestShape = strictVariants<Request['kind']>({
   list: { prefix, ...reading },
   changes: { prefix, after: integer() },
   run: {
-    commands: boundedArray(commandShape, controlLimits.controlBatchMax.value),
+    commands: boundedArray(commandShape, BATCH_WRITES_MAX),
     session: v.optional(v.strictObject({ id: integer(1), number: integer(1) })),
   },
   members: {},

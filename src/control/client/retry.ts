@@ -2,7 +2,6 @@
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Random } from '#io/random.ts'
-import { controlLimits } from './limits.ts'
 
 export interface Patience {
   /** Of a whole call. */
@@ -24,7 +23,8 @@ const PASSING: ReadonlySet<string | undefined> = new Set([
   'control/no-leader',
 ])
 const PAUSE_MIN_MS = 4
-const PAUSE_MAX_MS = controlLimits.controlPauseMaxMs.value
+/** Cap of the retry backoff, which is about an eighth of the time since the first attempt. */
+const BACKOFF_MAX_MS = 1_000
 
 /**
  * Pauses grow with the time since the first attempt, so a short election is noticed soon and a long outage costs little.
@@ -44,7 +44,7 @@ export async function retry<T>(
       if (!willPass(thrown)) throw thrown
       cause = thrown
     }
-    await clock.sleep(Math.min(PAUSE_MIN_MS + spentMs / 8, PAUSE_MAX_MS) * (1 - random.unit() / 2))
+    await clock.sleep(Math.min(PAUSE_MIN_MS + spentMs / 8, BACKOFF_MAX_MS) * (1 - random.unit() / 2))
   }
   throw new Fault(
     'control/unavailable',

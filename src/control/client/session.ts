@@ -3,7 +3,7 @@
  * that come meanwhile wait, and leave together. The store answers a repeated number from its memory.
  */
 import { Fault, faultCode } from '#lib/fault.ts'
-import { controlLimits } from './limits.ts'
+import { CALLS_IN_FLIGHT_MAX, controlLimits } from './limits.ts'
 import { charactersOf, checkCommand, type Command, type Outcome, type Run } from './requests.ts'
 import { type Patience, retry, type RetryParts } from './retry.ts'
 
@@ -38,7 +38,7 @@ export function createSession(
 
   return async (command) => {
     checkCommand(command)
-    if (waiting.length >= controlLimits.controlCallsMax.value)
+    if (waiting.length >= CALLS_IN_FLIGHT_MAX)
       throw new Fault('control/busy', 'too many writes wait in this client')
     const one = {
       ...Promise.withResolvers<Outcome>(),

@@ -1,12 +1,12 @@
 /** A watch on etcd: one stream at a time, which goes on at the next member from the last revision that it gave. */
-import { controlLimits } from '#control/client/limits.ts'
+import { LONG_POLL_MS } from '#control/client/limits.ts'
 import { willPass } from '#control/client/retry.ts'
 import { Fault, faultCode } from '#lib/fault.ts'
 import { firstOf } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import { type EtcdAnswer, type EtcdApi, rangeOf, toEtcd } from './api.ts'
 
-const PROBE_MS = controlLimits.controlPollMaxMs.value / 2
+const PROBE_MS = LONG_POLL_MS / 2
 
 interface WatchParts {
   readonly api: EtcdApi

@@ -1,7 +1,14 @@
 /** The settings of a member. The simulation chooses small sizes, so that a short run hits every boundary. */
 import type { RaftOptions } from '#control/raft/state.ts'
 import type { MemberAddress } from '#control/codec/raft-messages.ts'
-import { memberLimits } from './limits.ts'
+import { controlMemberLimits, PENDING_READS_MAX, UNCOMMITTED_BYTES_MAX } from './limits.ts'
+
+/** Client sessions. The least recently used one expires, and its client opens a new one. */
+const SESSIONS_MAX = 1_024
+/** Unacknowledged AppendEntries messages per follower. */
+const APPENDS_IN_FLIGHT_MAX = 64
+/** Size at which requests are split into another entry, and entries into another message. */
+const ENTRY_BYTES_MAX = 256 * 1024
 
 export interface MemberSettings extends Readonly<typeof usualSizes> {
   readonly id: number
@@ -19,12 +26,12 @@ export const usualSizes = {
   heartbeatTicks: 3,
   segmentBytesMax: 2 * 1024 * 1024,
   chunkBytes: 64 * 1024,
-  entryBytesMax: memberLimits.controlEntryBytesMax.value as number,
-  sessionsMax: memberLimits.controlSessionsMax.value as number,
+  entryBytesMax: ENTRY_BYTES_MAX as number,
+  sessionsMax: SESSIONS_MAX as number,
 }
 
 /** The largest factor by which two clocks may disagree on a duration. */
-export const DRIFT = 1 + memberLimits.controlDriftPercent.value / 100
+export const DRIFT = 1 + controlMemberLimits.controlClockDriftPercent.value / 100
 
 export function raftOptionsOf({
   id,
@@ -43,10 +50,10 @@ export function raftOptionsOf({
     leaseMs: (electionMs - electionMs / electionTicks) / DRIFT,
     appendBytesMax: entryBytesMax,
     applyBytesMax: entryBytesMax,
-    inFlightAppendsMax: memberLimits.controlAppendsMax.value,
-    inFlightBytesMax: memberLimits.controlUncommittedBytesMax.value,
-    uncommittedBytesMax: memberLimits.controlUncommittedBytesMax.value,
-    waitingReadsMax: memberLimits.controlWaitingReadsMax.value,
+    inFlightAppendsMax: APPENDS_IN_FLIGHT_MAX,
+    inFlightBytesMax: UNCOMMITTED_BYTES_MAX,
+    uncommittedBytesMax: UNCOMMITTED_BYTES_MAX,
+    waitingReadsMax: PENDING_READS_MAX,
     storage: 'background',
     removedLeader: 'stepsDown',
     changesCheckedBy: 'machine',

@@ -9,7 +9,6 @@ import type { FeedRecord } from '#feed/records/records.ts'
 import type { ClusterStatus, Cost, DevOffers, Traffic } from '#dashboard/contract.ts'
 import { type GatewayPage, hasHoles, paceOf } from '#dashboard/gateway-page.ts'
 import { judge } from '#dashboard/judge.ts'
-import { dashboardLimits } from '#dashboard/limits.ts'
 import { createClocks } from './clocks.ts'
 import { createDiary, type Diary } from './diary.ts'
 import { createHeardMembers } from './heard-members.ts'
@@ -19,6 +18,8 @@ import { createLeader } from './leader.ts'
 import { describeMembers, type MemberFacts } from './members.ts'
 import type { Load } from './traffic.ts'
 
+/** How long a member's history is kept after the gateway stops listing it. */
+const UNLISTED_RETENTION_MS = 900_000
 /** Longest pause between two statuses of a gateway that is there: it sends two a second. */
 const GATEWAY_SILENT_MS = 1_250
 const SECONDS_SHOWN = 60
@@ -83,7 +84,7 @@ export function createPicture(dev: () => DevOffers | null, startedAt: number): P
   const forgetUnlisted = ({ masters, replicas }: GatewayPage, at: number): void => {
     for (const { address } of [...masters, ...replicas]) listedAt.set(address, at)
     for (const [address, lastAt] of listedAt) {
-      if (at - lastAt <= dashboardLimits.unlistedKeptMs.value) continue
+      if (at - lastAt <= UNLISTED_RETENTION_MS) continue
       for (const times of [listedAt, askedAt]) times.delete(address)
       for (const memory of [heard, diary]) memory.forget(address)
     }

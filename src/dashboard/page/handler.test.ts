@@ -10,7 +10,7 @@ import { dashboardLimits } from '#dashboard/limits.ts'
 import { createPageHandler } from './handler.ts'
 import { createLogin, type Login } from './login.ts'
 import type { DevControl, Order } from './orders.ts'
-import { createDocumentStream } from './stream.ts'
+import { createDocumentStream, UPDATE_INTERVAL_MS } from './stream.ts'
 
 const HOST = '127.0.0.1:8700'
 
@@ -48,7 +48,7 @@ test('a page gets the document at once, and changes that come together as one', 
   assert.equal(await first, 'data: {"version":0}\n\n')
   for (let i = 0; i < 5; i++) page.change()
   const second = next(body)
-  await page.clock.advance(dashboardLimits.updateEveryMs.value - 1)
+  await page.clock.advance(UPDATE_INTERVAL_MS - 1)
   page.change()
   await page.clock.advance(1)
   assert.equal(await second, 'data: {"version":6}\n\n')

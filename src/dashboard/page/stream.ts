@@ -8,7 +8,8 @@ import type { Clock, Timer } from '#io/clock.ts'
 import { dashboardLimits } from '#dashboard/limits.ts'
 
 const BROWSERS_MAX = dashboardLimits.browsersMax.value
-const UPDATE_EVERY_MS = dashboardLimits.updateEveryMs.value
+/** Minimum time between two updates to a browser; changes in between are coalesced. */
+export const UPDATE_INTERVAL_MS = 100
 
 export interface DocumentStream {
   /** Something in the document is new. */
@@ -36,7 +37,7 @@ export function createDocumentStream(document: () => unknown, clock: Clock): Doc
   return {
     changed() {
       if (pages.size === 0) return
-      timer ??= clock.after(Math.max(0, sentMs + UPDATE_EVERY_MS - clock.nowMs()), send)
+      timer ??= clock.after(Math.max(0, sentMs + UPDATE_INTERVAL_MS - clock.nowMs()), send)
     },
     open() {
       if (pages.size >= BROWSERS_MAX) return undefined

@@ -9,11 +9,12 @@ import type { Logger } from '#io/logger.ts'
 import type { HttpClient } from '#io/net/http.ts'
 import type { WebSocketClient } from '#io/net/web-socket.ts'
 import type { GatewayPage } from '#dashboard/gateway-page.ts'
-import { dashboardLimits } from '#dashboard/limits.ts'
 
 const PAUSE_MS = 500
-const ANSWER_MS_MAX = dashboardLimits.answerTimeMaxMs.value
-const ANSWER_BYTES_MAX = dashboardLimits.answerBytesMax.value
+/** Timeout for fetching a member's status or metrics. */
+const SCRAPE_TIMEOUT_MS = 2_000
+/** Largest status or metrics response that is read. */
+const SCRAPE_BYTES_MAX = 4 * 1024 * 1024
 
 export interface GatewaySource {
   readonly http: HttpClient
@@ -51,7 +52,7 @@ async function listen(url: string, source: GatewaySource, signal: AbortSignal): 
   const socket = await source.webSocket
     .connect(`${url.replace(/^http/, 'ws')}/status`, {
       timeoutMs: PAUSE_MS,
-      messageBytesMax: ANSWER_BYTES_MAX,
+      messageBytesMax: SCRAPE_BYTES_MAX,
     })
     .catch((thrown: unknown) => {
       if (!(thrown instanceof Fault)) throw thrown
@@ -60,12 +61,12 @@ async function listen(url: string, source: GatewaySource, signal: AbortSignal): 
   const openedMs = clock.nowMs()
   const ended = Promise.withResolvers<void>()
   const end = (): void => ended.resolve()
-  let silence = clock.after(ANSWER_MS_MAX, end)
+  let silence = clock.after(SCRAPE_TIMEOUT_MS, end)
   signal.addEventListener('abort', end)
   socket.onLost(end)
   socket.onMessage((text) => {
     silence.cancel()
-    silence = clock.after(ANSWER_MS_MAX, end)
+    silence = clock.after(SCRAPE_TIMEOUT_MS, end)
     try {
       source.told(pageIn(text, url))
     } catch (thrown) {
@@ -85,8 +86,8 @@ async function listen(url: string, source: GatewaySource, signal: AbortSignal): 
 /** @throws Fault net/*, dashboard/other-release */
 export async function getText(url: string, http: HttpClient, signal: AbortSignal): Promise<string> {
   const { status, body } = await http.request(url, {
-    ...{ method: 'GET', signal, timeoutMs: ANSWER_MS_MAX },
-    responseBytesMax: ANSWER_BYTES_MAX,
+    ...{ method: 'GET', signal, timeoutMs: SCRAPE_TIMEOUT_MS },
+    responseBytesMax: SCRAPE_BYTES_MAX,
   })
   if (status !== 200)
     throw new Fault(

@@ -12,10 +12,10 @@ import { textFrom } from '#net/handshake-codec.ts'
 import { FEED_HOST_VERSIONS } from '#net/versions.ts'
 import { greetHost, type GreetParts } from '#net/handshake.ts'
 import type { Call } from '#net/handshake-machine.ts'
-import { doorLimits } from '#net/limits.ts'
 
 const CONNECT_TIMEOUT_MS = 5_000
-const SILENT_MS_MAX = doorLimits.feedHostSilentTimeMaxMs.value
+/** Time without any message, while a request other than a trim is pending, before `feed/lost`. */
+export const FEED_HOST_TIMEOUT_MS = 30_000
 /** Silence is counted in checks, so that a pause of this process is not taken for one of the host. */
 const SILENT_CHECKS_MAX = 6
 
@@ -147,12 +147,12 @@ class Remote implements TrimmableLog {
     return promise
   }
   #checkLater(): void {
-    this.#nextCheck ??= this.#clock.after(SILENT_MS_MAX / SILENT_CHECKS_MAX, () => {
+    this.#nextCheck ??= this.#clock.after(FEED_HOST_TIMEOUT_MS / SILENT_CHECKS_MAX, () => {
       this.#nextCheck = undefined
       // A trim of thousands of segments takes minutes.
       if ([...this.#pending.values()].every(({ kind }) => kind === 'trim')) return
       if (++this.#silentChecks < SILENT_CHECKS_MAX) return this.#checkLater()
-      this.#onLost(`no answer within ${SILENT_MS_MAX} ms`)
+      this.#onLost(`no answer within ${FEED_HOST_TIMEOUT_MS} ms`)
       this.#connection.close('dropQueued')
     })
   }

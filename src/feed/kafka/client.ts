@@ -8,6 +8,9 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import type { KafkaSecurity } from './address.ts'
 import { kafkaLimits } from './limits.ts'
 
+/** Timeout for connecting to one broker, after which the next one is tried. */
+const CONNECT_TIMEOUT_MS = 2_000
+
 export interface KafkaTopic {
   readonly id: string
   readonly leader: number
@@ -59,8 +62,8 @@ export interface KafkaReader {
   close(): Promise<void>
 }
 
-const REQUEST_MS = kafkaLimits.kafkaRequestTimeMaxMs.value
-const APPEND_MS = kafkaLimits.kafkaAppendTimeMaxMs.value
+const REQUEST_MS = kafkaLimits.kafkaRequestTimeoutMs.value
+const APPEND_MS = kafkaLimits.kafkaAppendTimeoutMs.value
 /**
  * All retries fit into the time of one append. A leader election takes one or two seconds, and an idempotent
  * producer can retry safely.
@@ -90,7 +93,7 @@ export function openKafkaClient(
   const base = {
     clientId: 'drover',
     bootstrapBrokers: [...brokers.slice(firstAsked), ...brokers.slice(0, firstAsked)],
-    connectTimeout: kafkaLimits.kafkaConnectTimeMaxMs.value,
+    connectTimeout: CONNECT_TIMEOUT_MS,
     requestTimeout: REQUEST_MS,
     timeout: REQUEST_MS,
     retries: 0,

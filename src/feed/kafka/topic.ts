@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Fault, faultCode } from '#lib/fault.ts'
 import type { KafkaClient, KafkaTopic } from './client.ts'
-import { kafkaLimits } from './limits.ts'
+import { BATCH_BYTES_MAX } from './limits.ts'
 
 /** One batch holds a part of a frame or several small records. */
 const MESSAGE_BYTES = 8 << 20
@@ -40,7 +40,7 @@ const ALWAYS: readonly Rule[] = [
   {
     setting: 'max.message.bytes',
     wanted: String(MESSAGE_BYTES),
-    holds: (value) => Number(value) > kafkaLimits.kafkaBatchBytesMax.value,
+    holds: (value) => Number(value) > BATCH_BYTES_MAX,
   },
 ]
 /** A broker that missed an acknowledged record never becomes the leader. */

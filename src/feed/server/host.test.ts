@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { encodeToHost, type ToHost } from '#feed/client/feed-host-protocol.ts'
-import { type FeedCall, openRemoteRecordLog } from '#feed/client/remote-record-log.ts'
-import { doorLimits } from '#net/limits.ts'
+import { FEED_HOST_TIMEOUT_MS, type FeedCall, openRemoteRecordLog } from '#feed/client/remote-record-log.ts'
 import { faultCode } from '#lib/fault.ts'
 import { createPrng } from '#lib/prng.ts'
 import { silent } from '#io/logger.ts'
@@ -12,8 +11,7 @@ import type { LogRecord } from '#io/record-log/record-log.ts'
 import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import '#test/support/core.ts'
-import { startFeedHost } from './host.ts'
-import { feedHostLimits } from './limits.ts'
+import { QUEUED_BYTES_MAX, READ_BYTES_MAX, startFeedHost } from './host.ts'
 import type { SegmentedLog } from '#io/record-log/segmented-log.ts'
 
 const SECRETS = { secret: 'of all processes', trimSecret: 'of operators alone' }
@@ -135,7 +133,7 @@ test('a reader that takes nothing makes the host hold one window and one answer,
   isStuck = true
   for (let i = 0; i < 30; i++) reader.read(0, { maxBytes: 8 * MIB }).catch(() => {})
   await clock.advance(10)
-  const max = feedHostLimits.queuedBytesMax.value + feedHostLimits.readBytesMax.value + 1_000
+  const max = QUEUED_BYTES_MAX + READ_BYTES_MAX + 1_000
   assert.ok(held > 0 && held <= max, `${held / MIB} MiB are held`)
 })
 
@@ -178,7 +176,7 @@ test('a host that stays silent while a request waits is lost; an idle or trimmin
   )
   await start()
   const [writer, idle, trimmer] = [await open(REPLICA), await open(REPLICA), await open(OPERATOR)]
-  const silentMs = doorLimits.feedHostSilentTimeMaxMs.value
+  const silentMs = FEED_HOST_TIMEOUT_MS
   const ended: unknown[] = []
   for (const asked of [writer.append([new Uint8Array(1)]), trimmer.trim(0), idle.bounds()])
     asked.catch((thrown: unknown) => ended.push(faultCode(thrown)))

@@ -23,12 +23,17 @@ import { FEED_HOST_VERSIONS } from '#net/versions.ts'
 import type { SegmentedLog } from '#io/record-log/segmented-log.ts'
 import { feedHostLimits } from './limits.ts'
 
-const READ_BYTES_MAX = feedHostLimits.readBytesMax.value
-const PUSH_BYTES_MAX = feedHostLimits.pushBytesMax.value
-const QUEUED_BYTES_MAX = feedHostLimits.queuedBytesMax.value
-const REQUESTS_MAX = feedHostLimits.connectionRequestsMax.value
-const CLIENTS_MAX = feedHostLimits.clientsMax.value
-const TAILS_PER_CONNECTION_MAX = feedHostLimits.connectionTailsMax.value
+/** Cap of one read response, even if the client requests more. */
+export const READ_BYTES_MAX = 8 * 1024 * 1024
+/** Size of one push to a tailing client. */
+const PUSH_BYTES_MAX = 1024 * 1024
+/** Send queue of one connection; disk reads for it pause until the queue drains. */
+export const QUEUED_BYTES_MAX = 4 * 1024 * 1024
+/** Outstanding requests per connection; more close it with `feed/overloaded`. */
+const REQUESTS_MAX = 4_096
+const CLIENTS_MAX = feedHostLimits.feedConnectionsMax.value
+/** Concurrent tails per connection; more fail with `feed/overloaded`. */
+const TAILS_PER_CONNECTION_MAX = 16
 
 export interface FeedHostOptions {
   readonly listen: string

@@ -10,10 +10,10 @@ import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Meter } from '#io/meter.ts'
 import type { LogSegment } from '#io/record-log/record-log.ts'
-import { feedHostLimits } from './limits.ts'
 import type { SegmentedLog } from '#io/record-log/segmented-log.ts'
 
-const LOOK_EVERY_MS = feedHostLimits.retentionEveryMs.value
+/** Interval of retention checks while no new segment starts. */
+const RETENTION_INTERVAL_MS = 60_000
 /** The size limit is only as precise as the segment size allows. */
 const SEGMENTS_MIN = 2
 
@@ -90,7 +90,7 @@ export async function keepRetention(
       }
       count = log.segments().length
       const rolled = new Promise<void>((resolve) => (wake = resolve))
-      await Promise.race([rolled, clock.sleep(LOOK_EVERY_MS, signal).catch(() => {})])
+      await Promise.race([rolled, clock.sleep(RETENTION_INTERVAL_MS, signal).catch(() => {})])
     }
   } finally {
     stop()

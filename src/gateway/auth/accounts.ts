@@ -3,9 +3,9 @@ import { keccak256 } from '#wasm/keccak.ts'
 import { ANONYMOUS, type ApiKey, type ApiKeys, KEY_TEXT } from '#control/client/api-keys.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
 import { Account, type Usage } from './account.ts'
-import { accessLimits } from './limits.ts'
 
-const ADDRESSES_MAX = accessLimits.addressesMax.value
+/** Keyless IP addresses whose usage is tracked; on overflow, those without a WebSocket are reset. */
+const ADDRESSES_MAX = 65_536
 
 export interface KeyChange {
   readonly event: 'key added' | 'key changed' | 'key removed'

@@ -25,11 +25,11 @@ import type { Accounts } from './accounts.ts'
 import type { Audit, Visit } from './audit.ts'
 import { Admitted, type Caller, keyIn, pathOf, remoteOf, requestIdIn } from './caller.ts'
 import type { Costs } from './costs.ts'
-import { accessLimits } from './limits.ts'
 import { Tarpit } from './tarpit.ts'
 import { type Bill, charge, NO_KEY, NO_SOCKET, overRate, type Refusal, refusalText } from './toll.ts'
 
-const UNPAID_BYTES_MAX = accessLimits.unpaidBodyBytesMax.value
+/** Largest body that is still read when its API key is unknown or out of quota. */
+const UNMETERED_BODY_BYTES_MAX = 4_096
 /** Never delayed: a load balancer may share its address with a client that floods. */
 const HEALTH_PAGES: readonly string[] = ['/', '/live', '/ready']
 const NOT_FOUND = {
@@ -136,7 +136,7 @@ export class Guard {
       if (bill.refusal === undefined) return true
       const text = refusalText(bill.refusal, bill.body)
       if (text !== '') socket.send([text])
-      if (this.#tarpit.isFlooding(address) || message.length > UNPAID_BYTES_MAX)
+      if (this.#tarpit.isFlooding(address) || message.length > UNMETERED_BODY_BYTES_MAX)
         socket.rest?.(this.#tarpit.delayMs())
       return false
     }
@@ -255,7 +255,8 @@ function isCall({ method }: HttpHead, { path }: Caller): boolean {
 
 function isShort({ headers }: HttpHead): boolean {
   return (
-    headers['transfer-encoding'] === undefined && Number(headers['content-length'] ?? 0) <= UNPAID_BYTES_MAX
+    headers['transfer-encoding'] === undefined &&
+    Number(headers['content-length'] ?? 0) <= UNMETERED_BODY_BYTES_MAX
   )
 }
 

@@ -2,20 +2,20 @@ import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { accessLimits } from './limits.ts'
-import { Tarpit } from './tarpit.ts'
+import { DELAYED_MAX, Tarpit } from './tarpit.ts'
 
 test('a flood is still delayed after more answers than may wait at once', async () => {
   let delayed = 0
   const tarpit = new Tarpit({ ...createVirtualClock(), sleep: async () => void delayed++ })
-  const flood = accessLimits.delayedRequestsMax.value + 1
-  for (let i = 0; i < accessLimits.unpaidRequestsMax.value + flood; i++) await tarpit.pass('10.0.0.1', i)
+  const flood = DELAYED_MAX + 1
+  for (let i = 0; i < accessLimits.unmeteredRequestsMax.value + flood; i++) await tarpit.pass('10.0.0.1', i)
   assert.equal(delayed, flood)
 })
 
 test('an address counts as flooding for ten seconds after its flood', async () => {
   const clock = createVirtualClock()
   const tarpit = new Tarpit(clock)
-  for (let i = 0; i <= accessLimits.unpaidRequestsMax.value; i++) tarpit.isFlooding('10.0.0.1')
+  for (let i = 0; i <= accessLimits.unmeteredRequestsMax.value; i++) tarpit.isFlooding('10.0.0.1')
   await clock.advance(9_000)
   assert.deepEqual([tarpit.isFlooding('10.0.0.1'), tarpit.isFlooding('10.0.0.2')], [true, false])
   await clock.advance(1_000)

@@ -6,8 +6,9 @@
 import type { Clock } from '#io/clock.ts'
 import { accessLimits } from './limits.ts'
 
-const REQUESTS_MAX = accessLimits.unpaidRequestsMax.value
-const DELAYED_MAX = accessLimits.delayedRequestsMax.value
+const REQUESTS_MAX = accessLimits.unmeteredRequestsMax.value
+/** Responses delayed at the same time; further ones are sent immediately. */
+export const DELAYED_MAX = 8_192
 const DELAY_MS = 1_000
 /** Longer than a delay. Otherwise a flood would get a new burst of prompt answers after each one. */
 const REMEMBERED_MS = 10_000

@@ -13,7 +13,6 @@ import { bareFilter, logFilter } from '#rpc/decode/filter.ts'
 import { boolean, optional, readParams, required } from '#rpc/decode/params.ts'
 import { deliveredLogs, subscriptionId } from '#rpc/decode/subscription.ts'
 import { failed } from '#rpc/errors.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
 import type { PendingObjects } from '#gateway/pending/objects.ts'
 import type { Pending } from '#gateway/pending/pending.ts'
 import {
@@ -29,7 +28,8 @@ import type { LogWishes } from './read-logs.ts'
 
 /** Gateways hear of one transaction at different times. */
 const LATE_MS_MAX = 1_000
-const STUCK_MS_MAX = gatewayLimits.filterStuckTimeMaxMs.value
+/** How long a filter survives while no replica has the block it needs. Longer than a replica restart. */
+const STALLED_TIMEOUT_MS = 60_000
 const ID = /^0x[1-9a-f][0-9a-f]{0,31}$/
 
 export interface FilterLimits {
@@ -150,7 +150,7 @@ export class Filters {
   async #unreadable(id: string, { place }: KnownFilter, asker: Asker): Promise<Error> {
     const { known, records, clock } = this.#parts
     place.stuckAtMs ??= clock.nowMs()
-    if (clock.nowMs() - place.stuckAtMs < STUCK_MS_MAX)
+    if (clock.nowMs() - place.stuckAtMs < STALLED_TIMEOUT_MS)
       return failed('limit', 'no replica has shown a block that this filter needs, try again')
     known.drop(id)
     await records.end(id, asker)

@@ -1,9 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
 import { headAt } from '#gateway/testing/stub-replica.ts'
-import { KnownFilters } from './known-filters.ts'
+import { CHARACTERS_MAX, KNOWN_MAX, KnownFilters } from './known-filters.ts'
 
 /** The id of each filter is its index. */
 function knowing(params: readonly unknown[]): KnownFilters {
@@ -14,12 +13,12 @@ function knowing(params: readonly unknown[]): KnownFilters {
 }
 
 test('over the limit of known filters the oldest is forgotten', () => {
-  const known = knowing(Array(gatewayLimits.knownFiltersMax.value + 1).fill({}))
+  const known = knowing(Array(KNOWN_MAX + 1).fill({}))
   assert.deepEqual([known.get('0')?.kind, known.get('1')?.kind], [undefined, 'logs'])
 })
 
 test('over the limit of characters of criteria the oldest filter is forgotten', () => {
-  const half = 'x'.repeat(gatewayLimits.knownFiltersCharactersMax.value / 2)
+  const half = 'x'.repeat(CHARACTERS_MAX / 2)
   const known = knowing([half, half])
   assert.deepEqual([known.get('0')?.kind, known.get('1')?.kind], [undefined, 'logs'])
 })

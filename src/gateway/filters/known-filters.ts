@@ -5,9 +5,11 @@ import type { Clock } from '#io/clock.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { Pending } from '#gateway/pending/pending.ts'
 
-const KNOWN_MAX = gatewayLimits.knownFiltersMax.value
-const CHARACTERS_MAX = gatewayLimits.knownFiltersCharactersMax.value
-const UNREAD_MS_MAX = gatewayLimits.filterUnreadTimeMaxMs.value
+/** Filters cached at the gateway; evicted ones are reloaded from replicas. */
+export const KNOWN_MAX = 16_384
+/** Total length of the cached filters' criteria. */
+export const CHARACTERS_MAX = 32 * 1024 * 1024
+const UNREAD_MS_MAX = gatewayLimits.filterTimeoutMs.value
 export interface Place {
   readonly from: ServedPlace
   /** When the answer that ended here was made. */

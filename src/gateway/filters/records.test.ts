@@ -20,7 +20,7 @@ test('replicas that have been away for longer than a filter lasts leave no doubt
   })
   const find = () => records.find('0x1', { signal: AbortSignal.abort() })
   assert.equal(await find(), 'unknown')
-  await clock.advance(gatewayLimits.filterUnreadTimeMaxMs.value + 1_000)
+  await clock.advance(gatewayLimits.filterTimeoutMs.value + 1_000)
   times.memberIs('r3', 'ready')
   assert.equal(await find(), null)
 })

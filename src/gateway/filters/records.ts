@@ -13,13 +13,14 @@ import type { Times } from '#gateway/status/times.ts'
 import { responseText } from '#link/codec/response.ts'
 
 const COPIES = 2
-const ASK_MS_MAX = gatewayLimits.filterRecordTimeMaxMs.value
-const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
+/** Timeout for a replica to acknowledge a filter record, after which another replica is tried. */
+const RECORD_TIMEOUT_MS = 500
+const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** Pause between two checks for replicas that can be asked. */
 const LOOK_MS = 20
 /** One pause of the gateway itself can make all answers of an attempt late. */
 const LOOKS_MIN = 3
-const SILENT_MS = gatewayLimits.linkSilenceMaxMs.value
+const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 
 export interface FilterRecords {
   /** The newest record; `unknown` if too few replicas can be asked to know that there is none. */
@@ -57,14 +58,17 @@ export function createFilterRecords({
   }
   /** Undefined if the replica does not answer. */
   const ask = async (link: Link, asked: FilterAsk, asker: Asker): Promise<FilterWord | undefined> => {
-    const outcome = await link.ask({ body: utf8(JSON.stringify(asked)), deadlineMs: ASK_MS_MAX }, asker)
+    const outcome = await link.ask(
+      { body: utf8(JSON.stringify(asked)), deadlineMs: RECORD_TIMEOUT_MS },
+      asker,
+    )
     const text = outcome.kind === 'answer' ? responseText(outcome.answer) : undefined
     return text === undefined ? undefined : (JSON.parse(text) as { readonly result: FilterWord }).result
   }
   /** A replica that has been away for longer than a filter lasts has none. */
   const mayHoldRecords = (group: string): boolean =>
     times.isHeard(group) ||
-    1_000 * (times.stateSeconds(group) ?? times.upSeconds()) <= gatewayLimits.filterUnreadTimeMaxMs.value
+    1_000 * (times.stateSeconds(group) ?? times.upSeconds()) <= gatewayLimits.filterTimeoutMs.value
   const askAll = async (asked: FilterAsk, asker: Asker): Promise<FilterWord | 'unknown'> => {
     const streams = alive()
     const words = await Promise.all(streams.map((link) => ask(link, asked, asker)))

@@ -4,9 +4,9 @@
  */
 import type { HeadContext } from '#chain/block/head-context.ts'
 import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
 
-const KEPT_MAX = gatewayLimits.servedHeadsMax.value
+/** Recent served heads kept for filters. A filter that is further behind gets only the net change. */
+const KEPT_MAX = 4_096
 
 export interface ServedHeads {
   served(head: HeadContext): void

@@ -4,7 +4,8 @@ import { CODE, resultText, RpcFailure } from '#rpc/errors.ts'
 import { type Call, failure, isSettled, type Settled } from '#gateway/forward/calls.ts'
 import type { FilterLimits, Filters } from './filters.ts'
 
-const CRITERIA_CHARACTERS_MAX = gatewayLimits.bodyCriteriaCharactersMax.value
+/** Total length of the filter criteria in one batch; further calls are rejected with -32003. */
+const CRITERIA_CHARACTERS_MAX = 1024 * 1024
 const TOO_LARGE = {
   code: CODE.tooLarge,
   message: 'the filters of this batch have too many criteria: split it',

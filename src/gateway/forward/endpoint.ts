@@ -11,11 +11,11 @@ import type { Clock } from '#io/clock.ts'
 import { type Logger, logTrouble, type Trouble } from '#io/logger.ts'
 import type { HttpClient } from '#io/net/http.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import { routeLimits } from '#gateway/routing/limits.ts'
+import { routingLimits } from '#gateway/routing/limits.ts'
 import { CODE } from '#rpc/errors.ts'
 import { bodyOf, type ClientResponse, type Forwarded, forwardedOf, TOO_LARGE } from './ask-master.ts'
 
-const TIME_MAX_MS = routeLimits.endpointTimeMaxMs.value
+const TIME_MAX_MS = routingLimits.upstreamTimeoutMs.value
 /** Providers use these codes when their quota is used up. */
 const THROTTLED: readonly unknown[] = [CODE.limit, 429]
 
@@ -38,7 +38,7 @@ export class Endpoint {
   readonly #url: string
   readonly #kind: Kind
   readonly #parts: EndpointParts
-  readonly #room = new Room(routeLimits.endpointCallsMax.value)
+  readonly #room = new Room(routingLimits.upstreamCallsMax.value)
   readonly #trouble: Trouble
 
   constructor(url: string, { kind, index }: { kind: Kind; index: number }, parts: EndpointParts) {
@@ -67,7 +67,7 @@ export class Endpoint {
     try {
       const response = await http.request(this.#url, {
         ...{ method: 'POST', headers: { 'content-type': 'application/json' }, body: bodyOf(method, params) },
-        ...{ timeoutMs, signal, responseBytesMax: routeLimits.endpointAnswerBytesMax.value },
+        ...{ timeoutMs, signal, responseBytesMax: routingLimits.upstreamResponseBytesMax.value },
       })
       const answer = writtenAgain(responseIn(response))
       this.#trouble.over()

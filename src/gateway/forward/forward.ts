@@ -10,14 +10,12 @@ import type { Link } from '#link/client.ts'
 import type { Asker } from '#link/requests.ts'
 import { methodOf } from '#rpc/method-table.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
+import { FORWARD_HEDGE_MS } from '#gateway/limits.ts'
 import { askMaster, bodyOf, type Forwarded, type ToForward } from './ask-master.ts'
 import type { CallLimits } from './endpoint.ts'
 import { type Masters, masterStatus } from './masters.ts'
 import { isAbsent, isUnknowable } from './not-in-a-block.ts'
 import type { AskUpstreams } from './upstreams.ts'
-
-const HEDGE_MS = gatewayLimits.forwardHedgeMs.value
 
 export interface Forward {
   /**
@@ -28,7 +26,7 @@ export interface Forward {
     call: ToForward,
     limits: { readonly untilMs: number; readonly asker: Asker },
   ): Promise<Forwarded | undefined>
-  /** The answers of all clients at the head. After the first one that can tell, the others have HEDGE_MS. */
+  /** The answers of all clients at the head. After the first one that can tell, the others have FORWARD_HEDGE_MS. */
   askAll(call: ToForward, limits: CallLimits): Promise<readonly Forwarded[]>
 }
 
@@ -110,7 +108,7 @@ async function gathered(
     const answer = await ask(link, each)
     if (answer === undefined) return []
     if (isEnough?.(answer)) over.abort()
-    else if (canTell(answer)) timer ??= clock.after(HEDGE_MS, () => over.abort())
+    else if (canTell(answer)) timer ??= clock.after(FORWARD_HEDGE_MS, () => over.abort())
     return answer
   })
   const answers = await Promise.all(asked)
@@ -124,7 +122,7 @@ function readsPending(method: string, params: unknown): boolean {
   return methodOf(method)?.where === 'master' || (JSON.stringify(params) ?? '').includes('"pending"')
 }
 
-/** The first answer of these links, each asked HEDGE_MS after the one before, or as soon as that one fails. The others are cancelled. */
+/** The first answer of these links, each asked FORWARD_HEDGE_MS after the one before, or as soon as that one fails. The others are cancelled. */
 async function hedged(
   links: readonly Link[],
   { asker, clock }: { readonly asker: Asker; readonly clock: Clock },
@@ -148,7 +146,7 @@ async function hedged(
       return
     }
     running++
-    timer = clock.after(HEDGE_MS, next)
+    timer = clock.after(FORWARD_HEDGE_MS, next)
     ask(link, each).then((answer) => {
       running--
       if (answer !== undefined && !canTell(answer)) without = answer

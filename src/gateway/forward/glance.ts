@@ -5,11 +5,10 @@
  */
 import { utf8 } from '#lib/bytes.ts'
 import { METHODS } from '#rpc/method-table.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
 import { joinNeeds, type Needs, needsOf } from '#gateway/routing/needs.ts'
 
 /** A longer body is parsed first, so that an invalid one is not sent to a replica. */
-const BODY_BYTES_MAX = gatewayLimits.glanceBytesMax.value
+const BODY_BYTES_MAX = 64 * 1024
 
 /** A body whose calls, by their names, are all for replicas and repeatable. */
 export interface Glance {

@@ -15,16 +15,18 @@ import { CODE } from '#rpc/errors.ts'
 import { METHODS } from '#rpc/method-table.ts'
 import { FOR_DEVELOPMENT } from '#link/codec/hello.ts'
 import type { Head } from '#gateway/head/head.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayConditions } from '#gateway/metrics.ts'
 import type { Forwarded } from './ask-master.ts'
 import { type Call, success } from './calls.ts'
 import type { CallLimits } from './endpoint.ts'
 import type { Forward } from './forward.ts'
 
-const TIME_MAX_MS = gatewayLimits.lastWordTimeMaxMs.value
-const CATCH_UP_MS = gatewayLimits.lastWordCatchUpMaxMs.value
-const DIFFERENCES_MAX = gatewayLimits.differencesMax.value
+/** Timeout for a dev node to report its head or confirm a state read; then the replica's result is used. */
+const DEV_NODE_TIMEOUT_MS = 1_000
+/** How long a state read waits for a dev node's newest block to be served. */
+const CATCH_UP_TIMEOUT_MS = 3_000
+/** Remembered reads for which a dev node and a replica returned different results. */
+const DIFFERENCES_MAX = 1_024
 const REVERTED = 3
 const NEWEST = { method: 'eth_getBlockByNumber', params: ['latest', false] }
 
@@ -91,17 +93,17 @@ export function createLastWord(parts: {
     async caughtUp(calls, { untilMs: endMs, asker }) {
       if (!calls.some(readsLatest)) return 0
       const untilMs = (clock.nowMs() + endMs) / 2 // the other half is for the read itself
-      const said = await forward.ask(NEWEST, { untilMs: within(TIME_MAX_MS, untilMs), asker })
+      const said = await forward.ask(NEWEST, { untilMs: within(DEV_NODE_TIMEOUT_MS, untilMs), asker })
       if (said?.kind !== 'result') return 0
       const newest = Number((JSON.parse(said.json) as { readonly number?: unknown } | null)?.number)
       if (!Number.isSafeInteger(newest) || (served() < missed && missed <= newest)) return 0
       const isServed = () => served() >= newest || undefined
-      const isInTime = await parts.head.wait(isServed, within(CATCH_UP_MS, untilMs), asker.signal)
+      const isInTime = await parts.head.wait(isServed, within(CATCH_UP_TIMEOUT_MS, untilMs), asker.signal)
       if (!asker.signal.aborted) missed = isInTime ? 0 : newest
       return isInTime ? newest : 0
     },
     async against(own, call, { head, untilMs, asker }) {
-      const limits = { untilMs: within(TIME_MAX_MS, untilMs), asker }
+      const limits = { untilMs: within(DEV_NODE_TIMEOUT_MS, untilMs), asker }
       const { method, params } = call
       const pinned = pinnedTo(head, call)
       let said = await forward.ask({ method, params: pinned }, limits)

@@ -6,12 +6,11 @@
 import type { Link, Status } from '#link/client.ts'
 import type { Clock } from '#io/clock.ts'
 import type { MasterStatus } from '#link/codec/master-status.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
+import { FORWARD_HEDGE_MS, gatewayLimits } from '#gateway/limits.ts'
 import type { Links } from '#gateway/routing/links.ts'
 
-const SILENT_MS = gatewayLimits.linkSilenceMaxMs.value
-const LAG_MS_MAX = gatewayLimits.forwardHedgeMs.value
-const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
+const SILENT_MS = gatewayLimits.statusTimeoutMs.value
+const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** Pause between two checks for a master that can be asked. */
 const LOOK_MS = 20
 
@@ -61,7 +60,8 @@ export function createMasters(parts: {
     const there = able()
     const found = there.filter(isAtHead)
     if (found.some(isFirst)) lagsSinceMs = undefined
-    else if (there.some(isFirst) && clock.nowMs() - (lagsSinceMs ??= clock.nowMs()) < LAG_MS_MAX) return []
+    else if (there.some(isFirst) && clock.nowMs() - (lagsSinceMs ??= clock.nowMs()) < FORWARD_HEDGE_MS)
+      return []
     else if (found.length > 0) {
       first = found[0]?.address
       lagsSinceMs = undefined

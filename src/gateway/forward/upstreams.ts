@@ -15,7 +15,7 @@ import type { CallLimits, Endpoint } from './endpoint.ts'
 
 /** After this long an upstream is asked again for its chain, and for methods that it did not know. */
 const LEARNED_MS_MAX = 600_000
-const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
+const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 const QUESTION_MS_MAX = 3_000
 const LOOK_MS = 250
 

@@ -13,8 +13,10 @@ import {
   type FeedViewParts,
   showHeld,
 } from '#gateway/head/feed-view.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
 import type { WholeFeed } from './codec.ts'
+
+/** Recent heads kept per standby feed, so that subscribers can be notified after a failover. */
+const STANDBY_HEADS_MAX = 256
 
 export interface FeedLine {
   readonly feed: string
@@ -54,7 +56,7 @@ export class Feeds {
   keepMove(move: HeadMove, feed: string): void {
     const { moves } = this.#open(feed)
     if (move.position > (moves.at(-1)?.position ?? -1)) moves.push(move)
-    if (moves.length > gatewayLimits.standbyMovesMax.value) moves.shift()
+    if (moves.length > STANDBY_HEADS_MAX) moves.shift()
   }
 
   moves(feed: string): readonly HeadMove[] {

@@ -7,7 +7,6 @@ import type { Logger } from '#io/logger.ts'
 import type { Connection, Transport } from '#io/net/transport.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { ToHolder } from '#gateway/head/leases/messages.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
 import {
   decodeFromGateway,
   decodeToHolder,
@@ -18,6 +17,9 @@ import {
 } from './codec.ts'
 import { FLIP_VERSIONS } from '#net/versions.ts'
 import type { FrontSettings } from './options.ts'
+
+/** Send queue to another gateway; further messages are dropped. */
+const PEER_QUEUE_BYTES_MAX = 64 * 1024
 
 export interface LinesParts extends GreetParts {
   readonly transport: Transport
@@ -156,7 +158,7 @@ export class Lines {
 }
 
 function send(connection: Connection | undefined, message: FromGateway | ToHolder): void {
-  if (connection !== undefined && connection.queuedBytes() < gatewayLimits.frontQueuedBytesMax.value)
+  if (connection !== undefined && connection.queuedBytes() < PEER_QUEUE_BYTES_MAX)
     connection.send(encodeFlip(message))
 }
 

@@ -55,7 +55,7 @@ export class Pins {
   /** Whether a head that the client accepts is served within the time that a request may wait. */
   async reach({ session, lagBlocks, lagSeconds }: Pin, signal: AbortSignal): Promise<boolean> {
     const { head, clock } = this.#parts
-    const untilMs = clock.nowMs() + gatewayLimits.waitTimeMaxMs.value
+    const untilMs = clock.nowMs() + gatewayLimits.headWaitMaxMs.value
     let minBlock = lagBlocks === Infinity ? 0 : this.#highest() - lagBlocks
     const accepted = (): HeadContext | undefined => {
       const at = head.served()

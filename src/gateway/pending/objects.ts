@@ -5,10 +5,8 @@ import type { Clock } from '#io/clock.ts'
 import { askMaster, bodyOf } from '#gateway/forward/ask-master.ts'
 import type { Masters } from '#gateway/forward/masters.ts'
 import { pendingObject } from '#gateway/forward/not-in-a-block.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
+import { FORWARD_CONCURRENCY } from '#gateway/limits.ts'
 import type { Announced } from './pending.ts'
-
-const AT_ONCE_MAX = gatewayLimits.forwardsMax.value
 
 /**
  * The JSON text of each transaction as it was before a block had it; undefined if no client has it any more,
@@ -40,8 +38,8 @@ export function createPendingObjects(parts: {
     }
     const found: (string | null | undefined)[] = []
     let length = 0
-    for (let at = 0; at < announced.length; at += AT_ONCE_MAX) {
-      const texts = await Promise.all(announced.slice(at, at + AT_ONCE_MAX).map(lookUp))
+    for (let at = 0; at < announced.length; at += FORWARD_CONCURRENCY) {
+      const texts = await Promise.all(announced.slice(at, at + FORWARD_CONCURRENCY).map(lookUp))
       found.push(...texts)
       for (const text of texts) length += text?.length ?? 0
       if (charactersMax !== undefined && (length > charactersMax || texts.includes(null))) break

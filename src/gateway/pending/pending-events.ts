@@ -6,14 +6,13 @@ import { createBroadcast, type Line } from '#rpc/subscriptions/broadcast.ts'
 import type { PendingEvents, PendingReader } from '#rpc/subscriptions/pending-events.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
+import { FORWARD_CONCURRENCY, gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { PendingObjects } from './objects.ts'
 import type { Announced, Pending } from './pending.ts'
 
-const AT_ONCE_MAX = gatewayLimits.forwardsMax.value
 const WAITING_MAX = gatewayLimits.pendingLookupsMax.value
-const LOOK_UP_MS_MAX = gatewayLimits.waitTimeMaxMs.value
+const LOOK_UP_MS_MAX = gatewayLimits.headWaitMaxMs.value
 
 interface Reader extends PendingReader {
   readonly sinceMs: number
@@ -47,7 +46,7 @@ export function createPendingEvents(parts: {
     if (isLookingUp) return
     isLookingUp = true
     while (waiting.length > 0) {
-      const some = waiting.splice(0, AT_ONCE_MAX)
+      const some = waiting.splice(0, FORWARD_CONCURRENCY)
       const limits = {
         untilMs: clock.nowMs() + LOOK_UP_MS_MAX,
         asker: { signal: new AbortController().signal, isShared: true },

@@ -11,8 +11,8 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { createAnnouncements } from './announcements.ts'
 
-const KEPT_MAX = gatewayLimits.keptPendingMax.value
-const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
+const KEPT_MAX = gatewayLimits.pendingTransactionsMax.value
+const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** Pause between two checks for the masters that are not heard yet. */
 const LOOK_MS = 5
 

@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
-import { type Admitted, createAdmission } from './admission.ts'
+import { type Admitted, BODY_BYTES_MAX, createAdmission } from './admission.ts'
 
 function rig(inFlightMax: number, queuedMax: number) {
   const clock = createVirtualClock()
@@ -62,7 +61,7 @@ test('requests that have ended or given up leave all room behind', async () => {
 
 test('a large body that gives up in the queue gives its bytes back', async () => {
   const { clock, enter } = rig(1, 10)
-  const allBytes = gatewayLimits.bodiesBytesMax.value
+  const allBytes = BODY_BYTES_MAX
   assert.deepEqual([enter(1), enter(2, allBytes), enter(3, allBytes)], ['runs', 'waits', 'refused'])
   await clock.advance(1_000)
   assert.equal(enter(3, allBytes), 'waits')

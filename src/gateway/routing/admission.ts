@@ -8,11 +8,10 @@ import { type ClientKey, Room } from '#lib/fairness/room.ts'
 import { TransientMap } from '#lib/transient-map.ts'
 import type { Asker } from '#link/requests.ts'
 import type { Clock } from '#io/clock.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
 import { largeBytes } from '#rpc/gate.ts'
 
 /** Large bodies of all requests that were let in. The gate stops counting a body when its user leaves. */
-const BODY_BYTES_MAX = gatewayLimits.bodiesBytesMax.value
+export const BODY_BYTES_MAX = 64 * 1024 * 1024
 
 export interface Admission {
   /** True when the request's turn has come. False if there is no room, or if its asker leaves or its time ends before. */

@@ -9,11 +9,12 @@ import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import { type Balancer, type Holder, loadOf } from './balancer.ts'
-import { routeLimits } from './limits.ts'
 import type { Needs } from './needs.ts'
 
-const HEDGED_PERCENT_MAX = routeLimits.hedgedPercentMax.value
-const HEDGED_BYTES_MAX = routeLimits.hedgedBodyBytesMax.value
+/** Share of light reads that may be hedged, after a burst of 100. */
+const HEDGED_PERCENT_MAX = 5
+/** Largest request body that is hedged. */
+const HEDGED_BYTES_MAX = 4_096
 const HEDGE_PRICE = 100
 const CREDIT_MAX = 100 * HEDGE_PRICE
 

@@ -2,10 +2,11 @@
  * A circuit breaker (Nygard, "Release It!", §5.2). Some failures in a row open it, and its server gets no requests.
  * After each pause one request passes as a probe. A success closes the breaker, and each probe doubles the pause.
  */
-import { routeLimits } from './limits.ts'
+import { routingLimits } from './limits.ts'
 
-const FAILURES_MAX = routeLimits.breakerFailuresMax.value
-const PAUSE_MS_MAX = routeLimits.breakerPauseMaxMs.value
+const FAILURES_MAX = routingLimits.breakerFailuresMax.value
+/** Cap of an open breaker's backoff, which starts at one second and doubles. */
+export const BACKOFF_MAX_MS = 8_000
 const PAUSE_MS_FIRST = 1_000
 
 export class Breaker {
@@ -37,7 +38,7 @@ export class Breaker {
   }
 
   #pause(nowMs: number, pauseMs: number): void {
-    this.#pauseMs = Math.min(PAUSE_MS_MAX, pauseMs)
+    this.#pauseMs = Math.min(BACKOFF_MAX_MS, pauseMs)
     this.#probeAtMs = nowMs + this.#pauseMs
   }
 }

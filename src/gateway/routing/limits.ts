@@ -1,60 +1,36 @@
-/** Limits of routing, and of the calls to servers outside the cluster. */
+/** Limits of a gateway's hedging, circuit breakers and upstreams. */
 import type { LimitTable } from '#lib/limit.ts'
 import { PATIENCE_MS } from '#link/requests.ts'
 
-export const routeLimits = {
-  hedgeAfterMs: {
+export const routingLimits = {
+  hedgeDelayMs: {
     value: PATIENCE_MS,
     unit: 'ms',
-    what: "time for a replica's answer to a light read",
-    over: 'a second replica is asked too, and the first answer counts',
-  },
-  hedgedPercentMax: {
-    value: 5,
-    unit: 'percent',
-    what: 'light reads that go to a second replica, after a burst of 100',
-    over: 'they wait for their first replica',
-  },
-  hedgedBodyBytesMax: {
-    value: 4_096,
-    unit: 'bytes',
-    what: 'body that may go to a second replica',
-    over: 'it waits for its first replica',
+    what: 'response time of a replica for a light read',
+    over: 'the read is also sent to a second replica, and the first response wins',
   },
   breakerFailuresMax: {
     value: 5,
     unit: 'attempts',
-    what: 'failures in a row of an answer thread or an upstream; a lost race with a second replica counts',
-    over: 'its circuit breaker opens: it gets one probe after each pause',
+    what: 'consecutive failures of an RPC thread or upstream, including lost hedges',
+    over: 'its circuit breaker opens and lets one probe through after each backoff',
   },
-  breakerPauseMaxMs: {
-    value: 8_000,
-    unit: 'ms',
-    what: 'pause of an open circuit breaker; it begins at one second and doubles',
-    over: 'it stays so long',
-  },
-  referralsMax: {
-    value: 3,
-    unit: 'attempts',
-    what: 'further replicas that are asked for the calls that the first one cannot answer',
-    over: 'these calls go to a master or an upstream',
-  },
-  endpointCallsMax: {
+  upstreamCallsMax: {
     value: 32,
     unit: 'calls',
-    what: 'calls under way at one upstream or private relay; one client gets four fifths',
-    over: 'it is not asked',
+    what: 'calls in flight to one upstream or private relay; one caller may use 80 %',
+    over: 'it is skipped',
   },
-  endpointTimeMaxMs: {
+  upstreamTimeoutMs: {
     value: 20_000,
     unit: 'ms',
-    what: 'time for its answer',
-    over: 'the next one is asked',
+    what: 'response time of an upstream or private relay',
+    over: 'the next one is tried',
   },
-  endpointAnswerBytesMax: {
+  upstreamResponseBytesMax: {
     value: 16 * 1024 * 1024,
     unit: 'bytes',
-    what: 'its answer',
-    over: 'refused with -32003',
+    what: 'size of a response from an upstream or private relay',
+    over: 'rejected with -32003',
   },
 } as const satisfies LimitTable

@@ -18,10 +18,11 @@ import type { Scope } from '#lib/scope.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Member } from '#link/codec/hello.ts'
 import { streamAddress } from '#link/codec/link.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
 
-const CONNECT_TIMEOUT_MS = gatewayLimits.linkConnectTimeMaxMs.value
-const DRAIN_TIME_MAX_MS = gatewayLimits.linkDrainTimeMaxMs.value
+/** Timeout for connecting to a replica or master. */
+const CONNECT_TIMEOUT_MS = 1_000
+/** How long a draining member may take to finish its requests. Longer than a replica's own drain. */
+const DRAIN_TIMEOUT_MS = 30_000
 const PAUSE_MS_FIRST = 25
 const PAUSE_MS_MAX = 1_000
 /** With doubling pauses: about ten seconds of failures. A member's first start on a busy machine takes up to eight. */
@@ -193,7 +194,7 @@ export function openLinks(
   /** Requests under way may end within a limit; then they are asked elsewhere. */
   const retire = async (link: Link, close: () => void, signal: AbortSignal): Promise<void> => {
     parts.log.info('a member drains or has left, and is not asked any more', { address: link.address })
-    const untilMs = parts.clock.nowMs() + DRAIN_TIME_MAX_MS
+    const untilMs = parts.clock.nowMs() + DRAIN_TIMEOUT_MS
     while (link.inFlight() > 0 && parts.clock.nowMs() < untilMs && !signal.aborted)
       await Promise.race([link.ended, parts.clock.sleep(PAUSE_MS_MAX, signal).catch(() => {})])
     signal.removeEventListener('abort', close)

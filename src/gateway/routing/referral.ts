@@ -11,9 +11,9 @@ import { type Call, readBody } from '#rpc/envelope.ts'
 import { CODE, errorText } from '#rpc/errors.ts'
 import { partReadBy } from '#rpc/method-parts.ts'
 import { methodOf } from '#rpc/method-table.ts'
-import { routeLimits } from './limits.ts'
 
-const REFERRALS_MAX = routeLimits.referralsMax.value
+/** Further replicas tried for calls that the first cannot serve, before a master or upstream is used. */
+const REFERRALS_MAX = 3
 /** Replicas with one horizon prune at slightly different times. */
 const PRUNING_SKEW_BLOCKS = 8
 const WITH_TRIE: ReadonlySet<string> = new Set(['eth_getProof', 'eth_simulateV1'])

@@ -18,12 +18,13 @@ import { gatewayLimits } from '#gateway/limits.ts'
 import { FAILED_ATTEMPT_LABELS } from '#gateway/metrics.ts'
 
 /** Time that a request waits for a head or block that is not served yet (architecture §9). */
-export const WAIT_MS = gatewayLimits.waitTimeMaxMs.value
+export const WAIT_MS = gatewayLimits.headWaitMaxMs.value
 /** Attempts of one request, over all heads that it was bound to. */
-const ATTEMPTS_MAX = gatewayLimits.attemptsMax.value
-const SILENCES_MAX = gatewayLimits.silencesMax.value
+const ATTEMPTS_MAX = 16
+/** Replicas that may stop responding during one request before it is rejected as suspect. */
+const UNRESPONSIVE_REPLICAS_MAX = 2
 
-const SILENT_MS = gatewayLimits.linkSilenceMaxMs.value
+const SILENT_MS = gatewayLimits.statusTimeoutMs.value
 /** A replica that lags by more is not waited for. */
 const NEAR_BLOCKS = 2
 const NONE: readonly Link[] = []
@@ -181,7 +182,7 @@ class Journey implements Errand {
     this.#tried = [...this.#tried, holder.link]
     this.#failure = isOverload(outcome) ? 'overloaded' : 'unavailable'
     metrics.attemptsFailed.add(1, FAILED_ATTEMPT_LABELS[outcome.kind])
-    if (outcome.kind === 'silent' && ++this.#silences === SILENCES_MAX) {
+    if (outcome.kind === 'silent' && ++this.#silences === UNRESPONSIVE_REPLICAS_MAX) {
       metrics.poisonRequests.add(1)
       return false
     }

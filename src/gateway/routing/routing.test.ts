@@ -265,7 +265,7 @@ test('a batch below its X-Min-Block waits once, and each call names the cause', 
   const { json, ms } = await stage.post([BALANCE, rpc('eth_blockNumber')], {
     headers: { 'x-min-block': '999' },
   })
-  assert.equal(ms, gatewayLimits.waitTimeMaxMs.value)
+  assert.equal(ms, gatewayLimits.headWaitMaxMs.value)
   for (const { error } of json) assert.match(error.message, /below X-Min-Block/)
 })
 

@@ -1,8 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
-import { createStatusPush, type StatusPush } from './status-push.ts'
+import { createStatusPush, READERS_MAX, type StatusPush } from './status-push.ts'
 
 function readerOf(push: StatusPush, unreadBytes = 0) {
   const reader = { messages: 0, closeCode: 0, leave() {} }
@@ -40,7 +39,7 @@ test('a status leaves at a change, at most ten times and at least twice a second
 test('a reader that does not read is skipped, and one reader too many is closed', async () => {
   const clock = createVirtualClock()
   const push = createStatusPush(() => 1, clock)
-  const slow = Array.from({ length: gatewayLimits.statusReadersMax.value }, () => readerOf(push, 1))
+  const slow = Array.from({ length: READERS_MAX }, () => readerOf(push, 1))
   const late = readerOf(push)
   await clock.advance(1_000)
   assert.ok(slow.every(({ messages, closeCode }) => messages === 0 && closeCode === 0))

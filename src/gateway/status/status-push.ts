@@ -5,9 +5,9 @@
 import { utf8 } from '#lib/bytes.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { ServedWebSocket } from '#io/net/web-socket.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
 
-const READERS_MAX = gatewayLimits.statusReadersMax.value
+/** WebSockets that receive /status pushes; more are closed with code 1013, and dashboards then poll. */
+export const READERS_MAX = 16
 const PAUSE_MS_MIN = 100
 const PAUSE_MS_MAX = 500
 /** Close codes of RFC 6455 §7.4.1 and its registry. */

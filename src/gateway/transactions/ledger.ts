@@ -7,10 +7,11 @@ import type { Clock } from '#io/clock.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { Place } from './signed.ts'
 
-const WAITING_MAX = gatewayLimits.keptTransactionsMax.value
-const BYTES_MAX = gatewayLimits.keptTransactionsBytesMax.value
-const AGE_MS_MAX = gatewayLimits.keptTransactionTimeMaxMs.value
-const ENDED_MAX = gatewayLimits.endedTransactionsMax.value
+const WAITING_MAX = gatewayLimits.trackedTransactionsMax.value
+const BYTES_MAX = gatewayLimits.trackedTransactionsBytesMax.value
+const AGE_MS_MAX = gatewayLimits.trackedTransactionTtlMs.value
+/** Replaced and dropped transactions that drover_transactionStatus remembers. */
+export const ENDED_MAX = 4_096
 
 export type Lane = 'public' | 'private'
 

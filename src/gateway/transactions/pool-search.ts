@@ -11,7 +11,7 @@ import { looksInPool } from '#gateway/forward/not-in-a-block.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
 import type { Ledger } from './ledger.ts'
 
-const SEARCHES_MAX = gatewayLimits.poolSearchesMax.value
+const SEARCHES_MAX = gatewayLimits.txPoolSearchesMax.value
 
 /** Call it once for each lookup, because a yes may spend from the budget. */
 export type SearchesAllPools = (call: ToForward, client: ClientKey) => boolean

@@ -5,7 +5,6 @@
  */
 import { fromUtf8, joinParts, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
 import type { GatewayMetrics } from '#gateway/metrics.ts'
 import type { Asking, Router } from '#gateway/routing/router.ts'
 import type { AnswerItem } from '#rpc/answer.ts'
@@ -16,8 +15,10 @@ import { messageIn, NONCE_USED, RELAYS_AWAY, type Submit } from './submit.ts'
 const EVERY_MS = 1_000
 /** Relays keep a transaction for several blocks, and limit their callers. */
 const PRIVATE_EVERY_MS = 12_000
-const LOOKUPS_MAX = gatewayLimits.transactionLookupsMax.value
-const RESENT_MAX = gatewayLimits.resentTransactionsMax.value
+/** Tracked transactions looked up in one request to a replica. */
+const LOOKUPS_MAX = 64
+/** Transactions rebroadcast per round; the others follow in later rounds. */
+const RESENT_MAX = 64
 const ROUND_MS = 10_000
 const REFUSAL_CHARACTERS_MAX = 256
 

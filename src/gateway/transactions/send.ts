@@ -22,7 +22,7 @@ import type { Submit } from './submit.ts'
 const TIMEOUT_MS = 20_000
 /** The part of the request's time that is reserved for its answer. */
 const SPARE_MS = 1_000
-const WAITING_MAX = gatewayLimits.receiptWaitsMax.value
+const WAITING_MAX = gatewayLimits.syncSendsMax.value
 /** geth's code. */
 const NOT_IN_TIME = 4
 

@@ -5,14 +5,13 @@
  */
 import type { Clock } from '#io/clock.ts'
 import type { Asker } from '#link/requests.ts'
-import { gatewayLimits } from '#gateway/limits.ts'
+import { FORWARD_HEDGE_MS } from '#gateway/limits.ts'
 import { askMaster, bodyOf, type Forwarded, ownRefusal } from '#gateway/forward/ask-master.ts'
 import type { Masters } from '#gateway/forward/masters.ts'
 import type { Endpoint } from '#gateway/forward/endpoint.ts'
 import { CODE } from '#rpc/errors.ts'
 import { placeOf, transactionHash } from './signed.ts'
 
-const HEDGE_MS = gatewayLimits.forwardHedgeMs.value
 const ALREADY_KNOWN = /^already known|already imported|AlreadyKnown/i
 /** The only final refusal: a block has this transaction, or another one with its nonce. */
 export const NONCE_USED = /nonce too low/i
@@ -69,7 +68,7 @@ export function createSubmit({
     await until(() => open === 0 || (first !== undefined && answers[0]?.kind === 'result'), {
       changed,
       clock,
-      timeMs: HEDGE_MS,
+      timeMs: FORWARD_HEDGE_MS,
     })
     // A refusal waits for the other clients at the head: a user who hears it must not find the transaction in a block.
     const isDecided = (): boolean => {

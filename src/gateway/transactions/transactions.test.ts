@@ -10,7 +10,7 @@ import { Wallet } from '#test/e2e/geth/wallet.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { WHOLE_BYTES_MAX } from '#link/codec/response.ts'
 import { gatewayLimits } from '#gateway/limits.ts'
-import { Ledger } from './ledger.ts'
+import { ENDED_MAX, Ledger } from './ledger.ts'
 import { transactionHash } from './signed.ts'
 
 const wallet = new Wallet('sender')
@@ -133,7 +133,7 @@ test("a transaction that only one master's client has accepted is found, also if
 
 test('a flood of unknown hashes goes to one master, and hides no transaction that this gateway has accepted', async () => {
   await using stage = await rig([pool('none'), pool('all')])
-  const searchesMax = gatewayLimits.poolSearchesMax.value
+  const searchesMax = gatewayLimits.txPoolSearchesMax.value
   const raw = await signed(0)
   await stage.call('eth_sendRawTransaction', [raw])
   const lookUp = (hash: string) => rpc('eth_getTransactionByHash', [hash])
@@ -176,7 +176,7 @@ test('a client that lacks the method does not cut short the search in a slower p
 test('a transaction is not absent if one client lacks the method and the other is away', async () => {
   await using stage = await rig([lacking, () => undefined])
   const lookUp = rpc('eth_getRawTransactionByHash', [hashOf('0x')])
-  const { json } = await stage.post(Array(gatewayLimits.poolSearchesMax.value + 1).fill(lookUp))
+  const { json } = await stage.post(Array(gatewayLimits.txPoolSearchesMax.value + 1).fill(lookUp))
   for (const { error } of json) assert.match(error.message, /try again/, 'within the budget and over it')
   Object.assign(stage.masters[1] ?? {}, { client: { state: 'away', number: 0, behind: 0 } })
   await stage.clock.advance(1_000)
@@ -320,7 +320,7 @@ test('a transaction that its sender replaces during a round is not sent again in
 test('over the limit of ended transactions the oldest is forgotten', () => {
   const ledger = new Ledger(createVirtualClock())
   const place = { from: wallet.address, nonce: 0 }
-  for (let i = 0; i < gatewayLimits.endedTransactionsMax.value + 2; i++)
+  for (let i = 0; i < ENDED_MAX + 2; i++)
     ledger.accept({ hash: `${i}`, place, lane: 'public', client: 1 }, '0x')
   assert.deepEqual([ledger.find('0', 1)?.status, ledger.find('1', 1)?.status], [undefined, 'replaced'])
 })
@@ -330,7 +330,7 @@ test('a transaction that has waited too long is dropped and leaves its nonce fre
   const ledger = new Ledger(clock)
   const place = { from: wallet.address, nonce: 0 }
   ledger.accept({ hash: 'old', place, lane: 'public', client: 1 }, '0x')
-  await clock.advance(gatewayLimits.keptTransactionTimeMaxMs.value)
+  await clock.advance(gatewayLimits.trackedTransactionTtlMs.value)
   assert.equal(ledger.waiting().length, 1)
   await clock.advance(1)
   assert.deepEqual(ledger.waiting(), [])

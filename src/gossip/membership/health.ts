@@ -2,11 +2,11 @@
  * Decides which members are alive, from the table alone. A member fails if enough distinct members could not
  * reach it, or if nothing was heard of it for long. No verdict lasts: a later sign of life voids the votes.
  */
-import { overlayLimits } from '#gossip/limits.ts'
+import { gossipLimits } from '#gossip/limits.ts'
 import type { Row } from './table.ts'
 
 /** By the time the votes against a dead member expire, its silence alone marks it as failing. */
-export const VOTE_WINDOW_MS = overlayLimits.memberSilenceMaxMs.value
+export const VOTE_WINDOW_MS = gossipLimits.memberTimeoutMs.value
 /**
  * A sign of life voids a vote only if it is this much newer. A member that fails again and again thus stays
  * out.

@@ -1,10 +1,12 @@
 /** Where this member finds what it needs, read from the cards of the others. */
 import type { Members } from '#link/directory.ts'
 import { isLocal } from '#io/net/transport.ts'
-import { overlayLimits } from '#gossip/limits.ts'
 import type { Known } from './health.ts'
 import type { Knowledge } from './knowledge.ts'
 import { namesIn } from './settings.ts'
+
+/** Gossip members that a replica queries for snapshots. */
+const SNAPSHOT_PEERS_MAX = 8
 
 /**
  * Failing members stay listed until they are forgotten. A gateway's own link knows better and sooner whether a member
@@ -72,7 +74,7 @@ export function snapshotGivers(knowledge: Knowledge): string[] {
     (wanted) =>
       givers.find(({ card }) => card.snapshots?.some(({ generation }) => generation === wanted)) ?? [],
   )
-  return linksOf([...bestOfEach, ...givers], knowledge).slice(0, overlayLimits.snapshotGiversMax.value)
+  return linksOf([...bestOfEach, ...givers], knowledge).slice(0, SNAPSHOT_PEERS_MAX)
 }
 
 /**

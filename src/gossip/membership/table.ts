@@ -3,8 +3,11 @@
  * tables that exchange what their version vectors lack become equal. A new incarnation replaces all facts of the old one.
  */
 import { utf8 } from '#lib/bytes.ts'
-import { overlayLimits } from '#gossip/limits.ts'
+import { gossipLimits } from '#gossip/limits.ts'
 import { type Card, type Entry, type Facts, TOPICS, type Vector } from '#gossip/codec/facts.ts'
+
+/** Total size of the data that members publish about themselves; more fails with `member/full`. */
+export const FACTS_BYTES_MAX = 4 << 20
 
 export interface Row {
   readonly owner: string
@@ -46,8 +49,8 @@ export class Table {
     if (fresh === undefined || facts.card === undefined) return 'old'
     const bytes = utf8(JSON.stringify(facts)).length
     const allBytes = this.#bytes + bytes - (before?.bytes ?? 0)
-    const hasNoPlace = before === undefined && this.#rows.size >= overlayLimits.membersMax.value
-    if (whose !== 'own' && (hasNoPlace || allBytes > overlayLimits.memberFactsBytesMax.value)) return 'full'
+    const hasNoPlace = before === undefined && this.#rows.size >= gossipLimits.membersMax.value
+    if (whose !== 'own' && (hasNoPlace || allBytes > FACTS_BYTES_MAX)) return 'full'
     const bornMs = nowMs - upMs
     const heardMs = nowMs - silenceOf({ upMs, facts })
     const earlier = before?.incarnation === incarnation ? before.votes : []

@@ -1,10 +1,8 @@
 /** Requests to one peer each, which wait for a result, a refusal, the loss of the peer or a timeout. */
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
-import { overlayLimits } from '#gossip/limits.ts'
+import { PROBE_TIMEOUT_MS } from '#gossip/limits.ts'
 import { type Frame, type FrameOf, parseResult, type Request, type Result } from '#gossip/codec/frames.ts'
-
-const TIME_MAX_MS = overlayLimits.overlayAskTimeMaxMs.value
 
 export type Send = (peer: string, frame: Frame) => void
 /** @throws Fault member/refused, member/malformed, net/lost, net/timeout */
@@ -57,6 +55,6 @@ export function noAnswer(thrown: unknown): undefined {
 }
 
 function timeFor(request: Request): number {
-  if (request.kind === 'query') return request.timeoutMs + TIME_MAX_MS
-  return request.kind === 'scan' || request.kind === 'pulse' ? TIME_MAX_MS : 5 * TIME_MAX_MS
+  if (request.kind === 'query') return request.timeoutMs + PROBE_TIMEOUT_MS
+  return request.kind === 'scan' || request.kind === 'pulse' ? PROBE_TIMEOUT_MS : 5 * PROBE_TIMEOUT_MS
 }

@@ -7,13 +7,18 @@ import { greetHost, type GreetParts } from '#net/handshake.ts'
 import type { Own } from '#net/handshake-machine.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Connection, Transport } from '#io/net/transport.ts'
-import { overlayLimits, TICK_MS } from '#gossip/limits.ts'
+import { MEMBERS_MAX } from '#gossip/codec/facts.ts'
+import { PROBE_TIMEOUT_MS, TICK_MS } from '#gossip/limits.ts'
 import { addressSchema, parseGossip } from '#gossip/codec/facts.ts'
 import { decodeFrame, encodeFrame, type Frame } from '#gossip/codec/frames.ts'
 import { OVERLAY_VERSIONS } from '#net/versions.ts'
 
-const CONNECTIONS_MAX = overlayLimits.overlayConnectionsMax.value
-const QUEUED_BYTES_MAX = overlayLimits.overlayQueuedBytesMax.value
+/** Largest gossip message; a larger one closes the connection. */
+const MESSAGE_BYTES_LIMIT = 6 << 20
+/** Gossip connections, including short-lived ones; further ones are closed. */
+export const CONNECTIONS_MAX = MEMBERS_MAX
+/** Send queues of all peers together, a quarter of it per peer; the longest queue is disconnected. */
+const QUEUED_BYTES_MAX = 32 << 20
 /** Frames that wait for a dial. Further ones are lost, which the protocols tolerate. */
 const WAITING_BYTES_MAX = 64 << 10
 const IDLE_TICKS = { dialled: 3_000 / TICK_MS, accepted: 30_000 / TICK_MS }
@@ -73,7 +78,7 @@ export class Links {
   async call(address: string): Promise<string> {
     if (this.#lines.has(address)) return address
     const connection = await this.#parts.transport.connect(address, {
-      timeoutMs: overlayLimits.overlayAskTimeMaxMs.value,
+      timeoutMs: PROBE_TIMEOUT_MS,
     })
     if (this.#isClosed) connection.close()
     this.#connections.add(connection)
@@ -107,7 +112,7 @@ export class Links {
       line.idleTicks = 0
       if (this.#connections.has(connection)) this.#parts.onFrame(peer, decodeFrame(bytes))
     }
-    connection.onMessage(onMessage, 'lent', overlayLimits.overlayFrameBytesMax.value)
+    connection.onMessage(onMessage, 'lent', MESSAGE_BYTES_LIMIT)
     return peer
   }
 

@@ -8,14 +8,16 @@ import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'
 import { PeerSets } from '#gossip/hyparview/peer-sets.ts'
 import { TREE_OPTIONS } from '#gossip/plumtree/messages.ts'
 import { Trees } from '#gossip/plumtree/trees.ts'
-import { overlayLimits, TICK_MS } from '#gossip/limits.ts'
+import { PROBE_TIMEOUT_MS, TICK_MS } from '#gossip/limits.ts'
 import type { News } from '#gossip/codec/frames.ts'
 import type { Links } from './links.ts'
 import { type NodeEffect, type NodeEvent, type OverlayNode, stepNode } from './node.ts'
 
-const SILENT_TICKS_MAX = overlayLimits.overlaySilenceMaxMs.value / TICK_MS
+/** Time without a message after which a neighbour is replaced and probed. */
+const NEIGHBOUR_TIMEOUT_MS = 4 * TICK_MS
+const SILENT_TICKS_MAX = NEIGHBOUR_TIMEOUT_MS / TICK_MS
 /** A new neighbour may have to be dialled first. */
-const GRACE_TICKS = overlayLimits.overlayAskTimeMaxMs.value / TICK_MS
+const GRACE_TICKS = PROBE_TIMEOUT_MS / TICK_MS
 const CYCLE_TICKS = 10_000 / TICK_MS
 /** A node with fewer than three neighbours runs a cycle this soon after it has lost one. */
 const EARLY_CYCLE_TICKS = 2

@@ -3,9 +3,11 @@ import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Random } from '#io/random.ts'
 import { Admission, type AdmissionOptions } from '#gossip/admission/admission.ts'
-import { overlayLimits } from '#gossip/limits.ts'
 import { type Ask, noAnswer } from '#gossip/net/asks.ts'
 import type { Work } from '#gossip/codec/frames.ts'
+
+/** Replicas found through gossip that may sync state from this one at the same time. */
+const STATE_SYNC_CLIENTS_MAX = 4
 
 const BRIEF: AdmissionOptions = {
   syncs: { count: 8, holdMs: 1_000 },
@@ -16,7 +18,7 @@ const BRIEF: AdmissionOptions = {
 }
 const STATE: AdmissionOptions = {
   ...BRIEF,
-  syncs: { count: overlayLimits.stateTakersMax.value, holdMs: 15_000 },
+  syncs: { count: STATE_SYNC_CLIENTS_MAX, holdMs: 15_000 },
   scanEveryMs: 5_000,
   scanPeersMax: 8,
   cooldownMs: 5_000,

@@ -6,13 +6,15 @@
  * A member that is new, was away or lacks much takes one full copy from one peer. Until then it asks for no
  * delta, because each neighbour would send the same.
  */
-import { overlayLimits, TICK_MS } from '#gossip/limits.ts'
+import { gossipLimits, TICK_MS } from '#gossip/limits.ts'
 import type { Entry, Vector } from '#gossip/codec/facts.ts'
 import type { FrameOf, Result } from '#gossip/codec/frames.ts'
 import type { WorkParts } from './parts.ts'
 
+/** Largest anti-entropy delta. A neighbour that is further behind does a full sync with one peer. */
+const DELTA_BYTES_MAX = 512 << 10
 const EXCHANGE_TICKS = 1_000 / TICK_MS
-const AWAY_MS = overlayLimits.memberSilenceMaxMs.value
+const AWAY_MS = gossipLimits.memberTimeoutMs.value
 
 export class AntiEntropy {
   readonly #parts: WorkParts
@@ -79,7 +81,7 @@ export class AntiEntropy {
 
   #sendDelta(peer: string, entries: readonly Entry[], wanted: Vector): void {
     const { knowledge, send } = this.#parts
-    const isMuch = JSON.stringify(entries).length > overlayLimits.overlayDeltaBytesMax.value
+    const isMuch = JSON.stringify(entries).length > DELTA_BYTES_MAX
     send(
       peer,
       isMuch

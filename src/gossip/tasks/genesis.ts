@@ -2,11 +2,12 @@
 import { keccak256 } from '#wasm/keccak.ts'
 import { toHex, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import { overlayLimits } from '#gossip/limits.ts'
 import { PIECE_CHARACTERS_MAX, type Request, type Result } from '#gossip/codec/frames.ts'
 import type { WorkParts } from './parts.ts'
 
-const PIECES_MAX = overlayLimits.genesisCharactersMax.value / PIECE_CHARACTERS_MAX
+/** Largest genesis file that is fetched from another member. */
+const GENESIS_CHARACTERS_MAX = 64 << 20
+const PIECES_MAX = GENESIS_CHARACTERS_MAX / PIECE_CHARACTERS_MAX
 
 export function genesisHashOf(text: string): string {
   return toHex(keccak256(utf8(text)))

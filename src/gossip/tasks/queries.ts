@@ -5,13 +5,13 @@
 import { Fault } from '#lib/fault.ts'
 import type { Timer } from '#io/clock.ts'
 import { type Answers, silentIn } from '#gossip/membership/answers.ts'
-import { overlayLimits } from '#gossip/limits.ts'
 import { noAnswer } from '#gossip/net/asks.ts'
 import { MEMBERS_MAX, type Pulse } from '#gossip/codec/facts.ts'
 import type { FrameOf, News } from '#gossip/codec/frames.ts'
 import type { WorkParts } from './parts.ts'
 
-const QUERIES_MAX = overlayLimits.overlayQueriesMax.value
+/** Concurrent queries that a member sends, and as many that it serves. */
+const QUERIES_MAX = 8
 /** Answers are spread over time, so that they do not crowd the asker's door. */
 const SPREAD_MS_PER_MEMBER = 1
 const CALLS_MAX = 128

@@ -6,7 +6,9 @@ import { PEER_OPTIONS } from '#gossip/hyparview/messages.ts'
 import { ROUND_MAX, TREE_OPTIONS } from '#gossip/plumtree/messages.ts'
 import { chainIn, directoryIn } from '#gossip/membership/services.ts'
 import { trending } from '#gossip/membership/trending.ts'
-import { overlayLimits } from '#gossip/limits.ts'
+import { gossipLimits } from '#gossip/limits.ts'
+import { CONNECTIONS_MAX } from '#gossip/net/links.ts'
+import { FACTS_BYTES_MAX } from '#gossip/membership/table.ts'
 import type { Member } from '#gossip/member.ts'
 import type { Entry } from '#gossip/codec/facts.ts'
 import {
@@ -23,10 +25,10 @@ const FRAMES_PER_TICK = 20_000
 const CAPS = {
   ...{ active: PEER_OPTIONS.activeMax, passive: PEER_OPTIONS.passiveMax, trees: TREE_OPTIONS.treesMax },
   ...{ ids: TREE_OPTIONS.idsMax, payloads: TREE_OPTIONS.payloadsMax, missing: TREE_OPTIONS.missingMax },
-  members: overlayLimits.membersMax.value,
+  members: gossipLimits.membersMax.value,
   // The member's own facts are never refused.
-  factBytes: overlayLimits.memberFactsBytesMax.value + 8_192,
-  connections: overlayLimits.overlayConnectionsMax.value,
+  factBytes: FACTS_BYTES_MAX + 8_192,
+  connections: CONNECTIONS_MAX,
 }
 
 /** Returns the frames that the decoder passed, and the largest size of each table. Throws what the member throws. */

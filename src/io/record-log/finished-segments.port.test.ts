@@ -14,9 +14,8 @@ import { createDisk } from '#io/node/disk/disk.ts'
 import { createRandom } from '#io/node/random/random.ts'
 import { silent } from '#io/logger.ts'
 import type { Disk } from '#io/storage/disk.ts'
-import { segmentLimits } from './limits.ts'
 import { decodeSegmentHead, SEGMENT_HEAD_BYTES } from './segment.ts'
-import { openSegmentedLog, type SegmentedLog } from './segmented-log.ts'
+import { INDEXED_SEGMENTS_MAX, openSegmentedLog, type SegmentedLog } from './segmented-log.ts'
 
 const SEGMENT_BYTES = 600
 const APPENDS = 60
@@ -180,7 +179,7 @@ test('a long log forgets the offsets of old segments, and finds them again', asy
     }
     const cold = await costOfFirst()
     assert.ok((await costOfFirst()) < cold)
-    for (let i = 0; i <= segmentLimits.indexedSegmentsMax.value; i++)
+    for (let i = 0; i <= INDEXED_SEGMENTS_MAX; i++)
       await log.append(Array.from({ length: 20 }, (_, j) => utf8(textOf(log.bounds().next + j))))
     assert.equal(await costOfFirst(), cold)
     await isWhole(log, log.bounds().next)

@@ -7,13 +7,13 @@
  */
 import { concatBytes, equalBytes, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import { segmentLimits } from './limits.ts'
 
 export type Checksum = (bytes: Uint8Array, seed?: number) => number
 
 export const SEGMENT_HEAD_BYTES = 64
 export const RECORD_HEAD_BYTES = 28
-export const RECORD_BYTES_MAX = segmentLimits.recordBytesMax.value
+/** Largest record (`feed/record-too-large`). Frames are split into parts below 1 MB. */
+export const RECORD_BYTES_MAX = 16 * 1024 * 1024
 const MAGIC = utf8('DROVERLG')
 const VERSION = 1
 const LAST_OF_APPEND = 1

@@ -15,19 +15,21 @@ import type { Disk } from '#io/storage/disk.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Random } from '#io/random.ts'
 import type { LogBounds, LogRecord, LogSegment } from './record-log.ts'
-import { segmentLimits } from './limits.ts'
 import { type Checksum, decodeRecordAt, encodeAppend, isSegmentName, RECORD_BYTES_MAX } from './segment.ts'
 import { damaged, walkSegment } from './recover.ts'
 import { makeSegment, next, openSegments, type Segment } from './segment-file.ts'
+
+/** Finished segments whose record offsets are cached in memory. */
+export const INDEXED_SEGMENTS_MAX = 32
 
 export interface SegmentedLogOptions {
   readonly segmentBytesMax: number
 }
 
 /** Appends waiting for their sync: over it further ones are refused. */
-const WAITING_BYTES_MAX = segmentLimits.waitingBytesMax.value
+const WAITING_BYTES_MAX = 256 * 1024 * 1024
 /** Of one group: all appends between two syncs. */
-const GROUP_BYTES_MAX = segmentLimits.groupBytesMax.value
+const GROUP_BYTES_MAX = 16 * 1024 * 1024
 
 interface Waiting {
   readonly records: readonly Uint8Array[]
@@ -219,7 +221,7 @@ class Log implements SegmentedLog {
 
   #keepOffsets(finished: Segment): void {
     const [oldest] = this.#withOffsets.add(finished)
-    if (oldest === undefined || this.#withOffsets.size <= segmentLimits.indexedSegmentsMax.value) return
+    if (oldest === undefined || this.#withOffsets.size <= INDEXED_SEGMENTS_MAX) return
     this.#withOffsets.delete(oldest)
     oldest.offsets = undefined
   }

@@ -9,9 +9,9 @@ import type { Chunks } from '#lib/chunks.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import { Kept } from '#link/codec/response.ts'
-import { callerLimits } from '#link/limits.ts'
 
-const PAUSE_MS_MAX = callerLimits.linkPauseTimeMaxMs.value
+/** How long a streamed response may lack data or a reader. A page may wait 20 s for a compute thread. */
+export const STALL_TIMEOUT_MS = 30_000
 
 export interface IncomingStream extends ByteStream {
   /** Copies the bytes of one piece. */
@@ -34,7 +34,7 @@ export function createIncomingStream(
     breakOff(cause)
   }
   /** Runs until the first read, and then while a reader waits. */
-  let pause = clock.after(PAUSE_MS_MAX, giveUp('the answer was not read in time'))
+  let pause = clock.after(STALL_TIMEOUT_MS, giveUp('the answer was not read in time'))
 
   const take = (): Parts => {
     inHand = came
@@ -88,7 +88,7 @@ export function createIncomingStream(
       if (state === 'whole') return undefined
       if (state === 'broken') throw new Fault('net/lost', why)
       reader = Promise.withResolvers()
-      pause = clock.after(PAUSE_MS_MAX, giveUp('the replica does not go on with an answer'))
+      pause = clock.after(STALL_TIMEOUT_MS, giveUp('the replica does not go on with an answer'))
       return reader.promise
     },
     cancel() {

@@ -11,11 +11,12 @@ import { createMemoryTransport } from '#io/testing/memory-transport.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { AnswerItem } from '#rpc/answer.ts'
 import { CHUNK_BYTES } from '#link/codec/response.ts'
-import { callerLimits, portLimits } from '#link/limits.ts'
+import { WINDOW_BYTES } from '#link/limits.ts'
+import { STALL_TIMEOUT_MS } from './incoming-stream.ts'
+import { OUTBOX_BYTES_MAX } from '#link/caller.ts'
 import { type Link, openLink } from '#link/client.ts'
 import { openLinkPort } from '#link/server.ts'
 
-const WINDOW = portLimits.linkWindowBytesMax.value
 const PART = 100_000
 const block = { number: 5, hash: `0x${'0'.repeat(64)}` as BlockHash }
 const head = { position: 1, head: block, safe: block, finalized: block }
@@ -93,7 +94,10 @@ test('a long answer is made no faster than it is read', async () => {
   const { clock, link } = await rig(item)
   const advance = () => clock.advance(20)
   const stream = await ask(link, advance)
-  assert.ok(made.parts * PART <= WINDOW + 2 * PART, `${made.parts} parts were made before a byte was read`)
+  assert.ok(
+    made.parts * PART <= WINDOW_BYTES + 2 * PART,
+    `${made.parts} parts were made before a byte was read`,
+  )
   const bytes = await readAll(stream, advance)
   assert.equal(bytes.length, 50 * PART)
   for (let i = 0; i < 50; i++) assert.equal(bytes[i * PART], i)
@@ -129,8 +133,8 @@ test('a long answer ends with its link', async () => {
 
 test('an encoded answer above a megabyte passes in the same way, and a shorter one whole', async () => {
   for (const [length, kind] of [
-    [3 * WINDOW, 'streamed'],
-    [WINDOW / 2, 'encoded'],
+    [3 * WINDOW_BYTES, 'streamed'],
+    [WINDOW_BYTES / 2, 'encoded'],
   ] as const) {
     const bytes = new Uint8Array(length).map((_, i) => i % 251)
     const { clock, link } = await rig(() => ({ kind: 'encoded', parts: [bytes] }))
@@ -150,7 +154,7 @@ test('an encoded answer above a megabyte passes in the same way, and a shorter o
 })
 
 test('a long answer of a master comes whole, because the gateway reads it', async () => {
-  const bytes = new Uint8Array(3 * WINDOW).map((_, i) => i % 251)
+  const bytes = new Uint8Array(3 * WINDOW_BYTES).map((_, i) => i % 251)
   const { clock, link } = await rig(() => ({ kind: 'encoded', parts: [bytes] }))
   const signal = new AbortController().signal
   const asked = link.ask({ body: utf8('{}'), deadlineMs: 1_000 }, { signal })
@@ -170,14 +174,14 @@ test('a replica that does not go on with an answer ends it', async () => {
   const { clock, link } = await rig(() => ({ kind: 'streamed', stream: stuck }))
   const stream = await ask(link, () => clock.advance(20))
   await assert.rejects(
-    readAll(stream, () => clock.advance(callerLimits.linkPauseTimeMaxMs.value + 1)),
+    readAll(stream, () => clock.advance(STALL_TIMEOUT_MS + 1)),
     /does not go on/,
   )
 })
 
 test('short answers pass while an answer that fills the outbox is not read', async () => {
   const items: AnswerItem[] = [
-    { kind: 'encoded', parts: [new Uint8Array(portLimits.linkOutboxBytesMax.value)] },
+    { kind: 'encoded', parts: [new Uint8Array(OUTBOX_BYTES_MAX)] },
     { kind: 'answered', json: '1' },
   ]
   const { clock, link } = await rig(() => items.shift() as AnswerItem)
@@ -189,8 +193,8 @@ test('short answers pass while an answer that fills the outbox is not read', asy
 
 test('a long answer is refused while an answer that fills the outbox is not read', async () => {
   const items: AnswerItem[] = [
-    { kind: 'encoded', parts: [new Uint8Array(portLimits.linkOutboxBytesMax.value)] },
-    { kind: 'encoded', parts: [new Uint8Array(3 * WINDOW)] },
+    { kind: 'encoded', parts: [new Uint8Array(OUTBOX_BYTES_MAX)] },
+    { kind: 'encoded', parts: [new Uint8Array(3 * WINDOW_BYTES)] },
   ]
   const { clock, link } = await rig(() => items.shift() as AnswerItem)
   await ask(link, () => clock.advance(20))
@@ -203,6 +207,6 @@ test('a long answer that gets no reader is cancelled', async () => {
   const { made, item } = counting(50)
   const { clock, link } = await rig(item)
   await ask(link, () => clock.advance(20))
-  await clock.advance(callerLimits.linkPauseTimeMaxMs.value)
+  await clock.advance(STALL_TIMEOUT_MS)
   assert.equal(made.cancelled, true)
 })

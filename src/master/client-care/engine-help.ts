@@ -19,8 +19,11 @@ import { masterLimits } from '#master/limits.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import { isClientTrouble, type Session } from '#master/session/session.ts'
 
-const AGAIN_MS_MAX = masterLimits.engineAgainMaxMs.value
-const BEHIND_MS_MIN = masterLimits.clientBehindTimeMaxMs.value
+/** How long to wait for a block's parent in the master's store before restarting from the client's head. */
+const PARENT_TIMEOUT_MS = 30_000
+/** Cap of the backoff between attempts to send the client its missing blocks. */
+const BACKOFF_MAX_MS = 30_000
+const BEHIND_MS_MIN = masterLimits.clientLagTimeoutMs.value
 /** The client's head is moved after this many blocks, and after the last. */
 const MOVED_EVERY_BLOCKS = 64
 /** Pause between two checks whether the master's store has reached a block. */
@@ -51,7 +54,7 @@ export async function helpClient(
         pauseMs = heartbeatMs
       } else if (clock.nowMs() - levelMs >= BEHIND_MS_MIN) {
         const isFurther = await feed.blockTime.without(() => helpOnce(session, engine, feed, behind, signal))
-        pauseMs = isFurther ? heartbeatMs : Math.min(2 * pauseMs, AGAIN_MS_MAX)
+        pauseMs = isFurther ? heartbeatMs : Math.min(2 * pauseMs, BACKOFF_MAX_MS)
       }
     } catch (thrown) {
       const isPassing = isClientTrouble(thrown) || isTransient(thrown) || faultCode(thrown) === 'feed/too-old'
@@ -146,7 +149,7 @@ async function payloadOf(
   signal: AbortSignal,
 ): Promise<{ method: string; params: readonly unknown[] } | { why: string }> {
   const { executor, clock } = session.parts
-  const endMs = clock.nowMs() + masterLimits.engineOwnStoreTimeMaxMs.value
+  const endMs = clock.nowMs() + PARENT_TIMEOUT_MS
   for (let isMoved = false; ; ) {
     const answer = await executor.ask('payload', frame)
     if (answer.kind === 'payload') return answer

@@ -7,7 +7,6 @@
 import { messageOf } from '#lib/fault.ts'
 import type { RpcError } from '#master/client/calls.ts'
 import { fetchRef } from '#master/client/fetch.ts'
-import { masterLimits } from '#master/limits.ts'
 import type { Maintenance } from '#master/maintenance/maintenance.ts'
 import { isClientTrouble, type Session } from '#master/session/session.ts'
 
@@ -17,9 +16,12 @@ const REASON = 'a flush of the trie'
 const LONG_TIMES = 2
 /** geth flushes at the first block that it takes after the interval is set; the first new head may be one that it had taken before. */
 const HEADS_AFTER = 2
-const LOOK_EVERY_MS = masterLimits.flushLookEveryMs.value
-const ASK_AGAIN_MS = masterLimits.flushAskAgainMs.value
-const ALARM_AFTER_MS = masterLimits.flushAlarmTimeMs.value
+/** How often the client's flush interval is checked, because a restart resets it. */
+const CHECK_INTERVAL_MS = 10_000
+/** Delay before a rejected flush is requested again. */
+const RETRY_MS = 2_000
+/** Duration of a flush after which masters raise the maintenance alarm. */
+const ALARM_AFTER_MS = 3_600_000
 const NOW = '0s'
 
 type Offer = { readonly kind: 'kept' } | { readonly kind: 'refused'; readonly why: string }
@@ -82,7 +84,7 @@ export async function controlFlushes(
       const offer = await keepLong()
       if (offer.kind === 'refused') {
         aids.tell('flush control', `not offered by the client: ${offer.why}`, 'warn')
-        await clock.sleep(LOOK_EVERY_MS, signal)
+        await clock.sleep(CHECK_INTERVAL_MS, signal)
         continue
       }
       if (isFirst) endOfEarlierLife(session, maintenance)
@@ -95,14 +97,14 @@ export async function controlFlushes(
         metrics.trieFlushes.add(1)
         log.info('the client has flushed its trie')
       } else {
-        await clock.sleep(ASK_AGAIN_MS, signal)
+        await clock.sleep(RETRY_MS, signal)
         continue
       }
     } catch (thrown) {
       if (signal.aborted || !isClientTrouble(thrown)) throw thrown
       log.debug('the flush interval could not be looked at', { reason: messageOf(thrown) })
     }
-    await clock.sleep(Math.min(LOOK_EVERY_MS, Math.max(dueMs - clock.nowMs(), ASK_AGAIN_MS)), signal)
+    await clock.sleep(Math.min(CHECK_INTERVAL_MS, Math.max(dueMs - clock.nowMs(), RETRY_MS)), signal)
   }
 }
 

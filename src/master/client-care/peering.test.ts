@@ -4,9 +4,8 @@ import { silent } from '#io/logger.ts'
 import { openScope, type Scope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { Beat } from '#feed/records/records.ts'
-import { masterLimits } from '#master/limits.ts'
 import type { Session } from '#master/session/session.ts'
-import { peerClients, reachedAt } from './peering.ts'
+import { PEER_CHECK_INTERVAL_MS, peerClients, reachedAt } from './peering.ts'
 
 const KEY = 'ab'.repeat(64)
 const options = { host: undefined, clientHost: '10.0.0.7' }
@@ -49,7 +48,7 @@ async function peered(scope: Scope) {
   /** Returns the orders that the client gets at the next check. */
   return async (now: typeof other): Promise<string[]> => {
     Object.assign(other, now)
-    await clock.advance(masterLimits.peerLookEveryMs.value)
+    await clock.advance(PEER_CHECK_INTERVAL_MS)
     return orders.splice(0)
   }
 }

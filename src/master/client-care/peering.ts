@@ -6,10 +6,10 @@
  */
 import { messageOf } from '#lib/fault.ts'
 import type { Beat } from '#feed/records/records.ts'
-import { masterLimits } from '#master/limits.ts'
 import { isClientTrouble, type PeeringOptions, type Session } from '#master/session/session.ts'
 
-const LOOK_EVERY_MS = masterLimits.peerLookEveryMs.value
+/** How often the client's peers are checked, because a restart drops them. */
+export const PEER_CHECK_INTERVAL_MS = 2_000
 /** Public key, host, the rest. A client gets only addresses of this form from the feed. */
 const ENODE =
   /^enode:\/\/([0-9a-f]{128})@(\[[0-9a-f:.]{2,60}\]|[a-z0-9._-]{1,253})(:[0-9]{1,5}(?:\?discport=[0-9]{1,5})?)$/i
@@ -44,7 +44,7 @@ export async function peerClients(
       if (signal.aborted || !isClientTrouble(thrown)) throw thrown
       log.debug("the client's peers could not be looked at", { reason: messageOf(thrown) })
     }
-    await clock.sleep(LOOK_EVERY_MS, signal)
+    await clock.sleep(PEER_CHECK_INTERVAL_MS, signal)
   }
 }
 

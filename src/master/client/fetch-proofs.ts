@@ -4,11 +4,12 @@ import { jsonBytes, jsonHash, jsonList, jsonObject } from '#chain/codec/json-fie
 import type { StateKeys } from '#chain/proof/state-keys.ts'
 import type { Hex } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
-import { proofLimits } from '#master/proof-limits.ts'
 import type { ExecutionClient } from './client.ts'
 
-const SLOTS_MAX = proofLimits.proofSlotsMax.value
-const CALLS_MAX = proofLimits.proofCallsMax.value
+/** Slots per eth_getProof call; geth rejects more. */
+const SLOTS_MAX = 1_024
+/** Concurrent calls per block. Eight blocks are fetched at once, and the client's queue holds 1,024. */
+const CALLS_MAX = 96
 
 export interface FetchedProofs {
   /** RLP of trie nodes. */

@@ -13,7 +13,7 @@ import type { ExecutionClient } from './client.ts'
 import { fetchHeader, fetchRef } from './fetch.ts'
 import type { EncodedFrame, Executed, ExecutorDoor, ToExecute } from '#master/execute/messages.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
-import { masterLimits } from '#master/limits.ts'
+import { FOLLOW_FAILURE_TIMEOUT_MS, masterLimits } from '#master/limits.ts'
 
 /** Further behind than this, hashes come by number. */
 const FAR_BEHIND_BLOCKS = 256
@@ -22,18 +22,17 @@ const FAR_BEHIND_BLOCKS = 256
  */
 const WINDOW_BLOCKS = 128
 /** The longest branch that is walked by parents: deeper than any horizon of undoing. */
-const WALK_BLOCKS_MAX = masterLimits.walkBlocksMax.value
+const WALK_BLOCKS_MAX = masterLimits.reorgDepthMax.value
 /** Whole blocks fetched ahead of the one that is executed. */
-const AHEAD_BLOCKS_MAX = masterLimits.aheadBlocksMax.value
+const AHEAD_BLOCKS_MAX = 8
 /** Further behind than this, or at a gap, blocks are taken from the feed as far as they are there. */
 const FROM_FEED_BLOCKS = 32
-const FAILING_MS_MAX = masterLimits.followTroubleTimeMaxMs.value
 /** A head is named at least this often while a long branch is executed. */
 const NAMED_EVERY_BLOCKS = 32
 /** Blocks remembered as refused, so that each new head on top of one is not executed again. */
-const REFUSED_MAX = masterLimits.refusedBlocksMax.value
+const REJECTED_BLOCKS_MAX = 64
 /** The cause may have been a wrong answer that the client does not repeat. */
-const REFUSED_MS = masterLimits.refusedBlockPauseMs.value
+const REJECTED_RETRY_MS = 30_000
 
 /**
  * `left`: the client no longer has that branch, or is far behind; its next head tells where it went.
@@ -153,8 +152,8 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
   }
 
   const refuse = (hash: BlockHash): 'refused' => {
-    if (refused.size >= REFUSED_MAX) refused.clear()
-    refused.set(hash, clock.nowMs() + REFUSED_MS)
+    if (refused.size >= REJECTED_BLOCKS_MAX) refused.clear()
+    refused.set(hash, clock.nowMs() + REJECTED_RETRY_MS)
     return 'refused'
   }
 
@@ -231,7 +230,7 @@ export function createWalk(start: BlockRef, parts: WalkCollaborators): Walk {
     } catch (thrown) {
       if (faultCode(thrown) !== 'master/client-error' || signal.aborted) throw thrown
       if (failing?.above !== own.hash) failing = { above: own.hash, sinceMs: clock.nowMs() }
-      if (clock.nowMs() - failing.sinceMs >= FAILING_MS_MAX && (await take())) return 'taken'
+      if (clock.nowMs() - failing.sinceMs >= FOLLOW_FAILURE_TIMEOUT_MS && (await take())) return 'taken'
       throw thrown
     }
   }

@@ -7,8 +7,10 @@ import { KEPT_BLOCKS } from '#feed/fork-choice/tree.ts'
 import type { Walk } from '#master/client/walk.ts'
 import { backToCanonical, type FromFeedParts } from '#master/feed/from-feed.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
-import { masterLimits } from '#master/limits.ts'
 import type { Publisher } from '#master/publish/publisher.ts'
+
+/** Blocks executed above the cluster's head while waiting for a quorum of masters. */
+const UNCONFIRMED_BLOCKS_MAX = 128
 
 type Parts = Pick<FromFeedParts, 'index' | 'executor' | 'log'> & { readonly readBack: ReadBack }
 
@@ -17,7 +19,7 @@ export function ceilingOf(readBack: ReadBack): number {
   const trust = readBack.trust()
   if (trust.dispute() !== undefined) return 0
   if (trust.agree() === 1) return Number.POSITIVE_INFINITY
-  return (readBack.heads()?.head.number ?? 0) + masterLimits.unagreedBlocksMax.value
+  return (readBack.heads()?.head.number ?? 0) + UNCONFIRMED_BLOCKS_MAX
 }
 
 /** Wraps a walk, so that it first rewinds if a fence requires that. */

@@ -83,7 +83,7 @@ function votesWatch({ conditions, parts: { clock } }: Session, { readBack, ownNu
     const head = readBack.heads()?.head.number ?? 0
     const isWaiting = trust.agree() > 1 && trust.dispute() === undefined && ownNumber() > head
     if (!isWaiting || head !== since.head) since = { head, ms: clock.nowMs() }
-    const isLong = clock.nowMs() - since.ms > masterLimits.unagreedTimeMaxMs.value
+    const isLong = clock.nowMs() - since.ms > masterLimits.quorumTimeoutMs.value
     conditions.set('feed/unagreed', isLong, { head, agree: trust.agree() })
   }
 }

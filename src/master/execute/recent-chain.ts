@@ -5,7 +5,7 @@ import { Fault } from '#lib/fault.ts'
 import { masterLimits } from '#master/limits.ts'
 
 /** As deep as a walk to the client's head goes back. A client may lose blocks that were final. */
-const BLOCKS_MAX = masterLimits.walkBlocksMax.value
+const BLOCKS_MAX = masterLimits.reorgDepthMax.value
 
 export class RecentChain {
   /** In ascending order, at least one. */

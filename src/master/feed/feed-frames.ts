@@ -4,9 +4,9 @@ import type { LogRecord } from '#io/record-log/record-log.ts'
 import type { FramePart } from '#feed/records/records.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import type { FeedFrame } from '#master/execute/messages.ts'
-import { masterLimits } from '#master/limits.ts'
 
-const READ_BYTES_MAX = masterLimits.feedReadBytesMax.value
+/** Size of one read from the feed, plus at most one record. */
+const READ_BYTES_MAX = 4 * 1024 * 1024
 
 export interface FeedFrames {
   /** Undefined if no frame begins there, or the feed has dropped it.

@@ -6,11 +6,11 @@ import type { BlockHash, BlockRef } from '#chain/block/block-ref.ts'
 import { assert } from '#lib/assert.ts'
 import type { FeedEffect } from '#feed/fork-choice/effects.ts'
 import type { FeedRecord } from '#feed/records/records.ts'
-import { masterLimits } from '#master/limits.ts'
 
 /** Settled blocks are moved in batches, because each move walks all unsettled blocks. */
 const SETTLED_TOGETHER = 512
-const SETTLED_MAX = masterLimits.indexedBlocksMax.value
+/** Finalized blocks whose feed position is indexed. Older ones are fetched from the client. */
+const INDEXED_BLOCKS_MAX = 1_048_576
 
 interface Near {
   readonly block: BlockRef
@@ -40,7 +40,7 @@ export class FeedIndex {
   readonly #near = new Map<BlockHash, Near>()
   #base: BlockRef | undefined
   #head: BlockRef | undefined
-  /** Entry `i` is the position of block `base + 1 + i`. Only the newest `SETTLED_MAX` are kept. */
+  /** Entry `i` is the position of block `base + 1 + i`. Only the newest `INDEXED_BLOCKS_MAX` are kept. */
   #settled: number[] = []
   #settledTo = 0
   #disputed: readonly number[] = []
@@ -158,7 +158,7 @@ export class FeedIndex {
       .reverse()
       .filter(({ block }) => block.number <= to)
     // No `push(...blocks)`: an imported chain settles more blocks in one step than a call can have arguments.
-    this.#settled = [...this.#settled, ...blocks.map(({ position }) => position)].slice(-SETTLED_MAX)
+    this.#settled = [...this.#settled, ...blocks.map(({ position }) => position)].slice(-INDEXED_BLOCKS_MAX)
     this.#settledTo = blocks.at(-1)?.block.number ?? this.#settledTo
     for (const [hash, { block }] of this.#near) if (block.number <= this.#settledTo) this.#near.delete(hash)
   }

@@ -24,13 +24,12 @@ import { WholeFrames, type WholeFramesState } from '#feed/records/whole-frames.t
 import { PASSED_HEADS_MAX } from '#link/codec/head.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { RECORD_VERSIONS_WRITTEN } from '#net/versions.ts'
-import { masterLimits } from '#master/limits.ts'
 import { FeedIndex, type FeedIndexState, type Heads } from './feed-index.ts'
 
 /** Masters whose clients are remembered. */
 const CLIENTS_MAX = 64
 /** Settled blocks whose place on the feed is kept for the next run. */
-const KEPT_SETTLED_MAX = masterLimits.keptIndexBlocksMax.value
+const CHECKPOINT_BLOCKS_MAX = 65_536
 
 /** Decisions to report: the newest, and the earlier ones that a status lists with it. */
 const DECISIONS_KEPT = PASSED_HEADS_MAX + 1
@@ -180,7 +179,7 @@ export function createReadBack(
         canonical: machine.canonical(),
         frames: frames.state(),
         leases: leases.state(),
-        index: index.state(KEPT_SETTLED_MAX),
+        index: index.state(CHECKPOINT_BLOCKS_MAX),
         clients: [...clients],
         redo,
       },

@@ -6,9 +6,12 @@ import { ClientQueue } from '#lib/fairness/client-queue.ts'
 import { type ClientKey, Room } from '#lib/fairness/room.ts'
 import { masterLimits } from '#master/limits.ts'
 
+/** Forwarded reads, or transactions, in flight. Below USERS_IN_FLIGHT_MAX, so neither starves the other. */
+const FORWARDS_IN_FLIGHT_MAX = 20
+
 export class Lane {
   readonly #admitted = new Room(masterLimits.forwardRequestsMax.value)
-  readonly #running = new Room(masterLimits.forwardRunningMax.value)
+  readonly #running = new Room(FORWARDS_IN_FLIGHT_MAX)
   readonly #queue = new ClientQueue<() => void>()
 
   admits(user: ClientKey): boolean {

@@ -3,7 +3,7 @@ import type { Clock } from '#io/clock.ts'
 import type { ExecutionClient } from '#master/client/client.ts'
 import { masterLimits } from '#master/limits.ts'
 
-const SILENT_MS = masterLimits.clientSilenceMaxMs.value
+const SILENT_MS = masterLimits.clientStallTimeoutMs.value
 
 export interface WatchedClient extends ExecutionClient {
   /** A call has waited for longer than the limit, and no answer has come since. */

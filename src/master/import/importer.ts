@@ -14,13 +14,14 @@ import type { Difference } from '#chain/block/verify-block.ts'
 import { Fault } from '#lib/fault.ts'
 import { blockIn, blocksIn, type FileBlock, headerIn, type ReadableFile } from './chain-file.ts'
 import type { FeedSink } from './feed-sink.ts'
-import { masterLimits } from '#master/limits.ts'
 import { type ExecutorDoor, executeWhole } from '#master/execute/messages.ts'
 
 /** A head is named at least this often. */
 const NAMED_EVERY_BLOCKS = 32
-const AHEAD_BLOCKS_MAX = masterLimits.importAheadBlocksMax.value
-const AHEAD_BYTES_MAX = masterLimits.importAheadBytesMax.value
+/** Blocks of a chain file that are read ahead of execution. */
+const AHEAD_BLOCKS_MAX = 64
+/** The same limit in bytes; at least one block is always read. */
+const AHEAD_BYTES_MAX = 32 * 1024 * 1024
 
 /** How far an import is, after each block. */
 export interface ImportProgress {

@@ -6,13 +6,13 @@ import { fromUtf8 } from '#lib/bytes.ts'
 import { boundedString, integer, matching, parse } from '#lib/schema.ts'
 import type { HttpRequest, HttpResponse } from '#io/net/http.ts'
 import { leaseText } from '#feed/records/records.ts'
-import { masterLimits } from '#master/limits.ts'
 import type { Maintenance } from './maintenance.ts'
 
 const PATH = '/maintenance'
 const REASON_CHARACTERS_MAX = 200
 const OTHERS_MAX = 64
-const ALARM_MS_MAX = masterLimits.maintenanceAlarmTimeMaxMs.value
+/** Largest value of --alert-after. */
+const ALARM_MS_MAX = 7 * 24 * 3_600_000
 
 const lease = v.pipe(
   matching('16 hex digits', /^[0-9a-f]{16}$/),

@@ -86,7 +86,7 @@ const NOT_YET: MaintenanceAnswer = {
 }
 const CROWDED: MaintenanceAnswer = { kind: 'refused', why: 'too much waits for the feed: try again' }
 const LEASE_BYTES = 8
-const UNHEARD_MS = masterLimits.maintenanceUnheardTimeMaxMs.value
+const UNHEARD_MS = masterLimits.maintenanceKeepAliveMs.value
 
 /** @param lines undefined while there is no connection to the feed */
 export function createMaintenance(session: Session, lines: () => MaintenanceLines | undefined): Maintenance {

@@ -14,9 +14,9 @@ import {
   keepConnected,
 } from '#master/client/client.ts'
 import * as limits from '#master/client-limits.ts'
-import { masterLimits } from '#master/limits.ts'
 
-const POLL_MS = masterLimits.pendingPollEveryMs.value
+/** Polling interval for pending transactions if the client has no WebSocket. */
+const POLL_MS = 250
 const HASH = /^0x[0-9a-f]{64}$/
 
 export interface PendingEvents {

@@ -3,11 +3,8 @@ import { test } from 'node:test'
 import type { Hex } from '#lib/bytes.ts'
 import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { masterLimits } from '#master/limits.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
-import { createPendingSource } from './source.ts'
-
-const KEPT_MS = masterLimits.pendingKeptTimeMaxMs.value
+import { createPendingSource, PENDING_TTL_MS } from './source.ts'
 
 test('a master listens to its client from the first gateway that wants it until some minutes after the last', async () => {
   const clock = createVirtualClock()
@@ -32,14 +29,14 @@ test('a master listens to its client from the first gateway that wants it until 
   leave()
   leaveToo()
   announce('0x1')
-  await clock.advance(KEPT_MS / 2)
+  await clock.advance(PENDING_TTL_MS / 2)
   assert.deepEqual(heard, [])
   const leaveAgain = follow()
   assert.deepEqual(heard, [1], 'it was announced while no gateway was there')
-  await clock.advance(2 * KEPT_MS)
+  await clock.advance(2 * PENDING_TTL_MS)
   assert.equal(listening, 1)
   leaveAgain()
-  await clock.advance(KEPT_MS)
+  await clock.advance(PENDING_TTL_MS)
   assert.equal(listening, 0)
   follow()()
   assert.deepEqual([listening, heard], [1, [1]], 'too old')

@@ -13,9 +13,11 @@ import { masterLimits } from '#master/limits.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import type { ListenPending } from './listen.ts'
 
-const TURN_MS = masterLimits.pendingTurnMs.value
-const KEPT_MAX = masterLimits.pendingKeptMax.value
-const KEPT_MS = masterLimits.pendingKeptTimeMaxMs.value
+const TURN_MS = masterLimits.pendingWindowMs.value
+/** Recent pending transactions kept for gateways that connect later. */
+const KEPT_MAX = 16_384
+/** How long pending transactions and an unused subscription are kept: the lifetime of an unpolled filter. */
+export const PENDING_TTL_MS = 10 * 60_000
 
 interface Announced {
   readonly hash: Hex
@@ -75,13 +77,13 @@ export function createPendingSource(
   return {
     follow(reader) {
       begin()
-      const sinceMs = clock.nowMs() - KEPT_MS
+      const sinceMs = clock.nowMs() - PENDING_TTL_MS
       const still = kept.slice(-KEPT_MAX).filter(({ atMs }) => atMs >= sinceMs)
       for (let at = 0; at < still.length || (at === 0 && hasBegun); at += PENDING_TOLD_MAX)
         tell(reader, still.slice(at, at + PENDING_TOLD_MAX))
       readers.add(reader)
       return () => {
-        if (readers.delete(reader) && readers.size === 0) leave = clock.after(KEPT_MS, end)
+        if (readers.delete(reader) && readers.size === 0) leave = clock.after(PENDING_TTL_MS, end)
       }
     },
   }

@@ -11,14 +11,14 @@ import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import type { Disk } from '#io/storage/disk.ts'
-import { masterLimits } from '#master/limits.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import type { WhereFrom } from '#master/feed/feed-link.ts'
 import type { ReadBack, ReadBackState } from '#master/feed/read-back.ts'
 
 export const CHECKPOINT_FILE = 'feed-checkpoint'
 const VERSION = 1
-const EVERY_MS = masterLimits.checkpointEveryMs.value
+/** Interval between checkpoints. After a crash, the master rereads the records since the last one. */
+const CHECKPOINT_INTERVAL_MS = 30_000
 
 export interface Checkpoint {
   /** The feed's identity. */
@@ -99,7 +99,7 @@ export async function keepCheckpoints(
   }: Parts & { readonly clock: Clock; readonly metrics: MasterMetrics },
   signal: AbortSignal,
 ): Promise<void> {
-  for (let kept: number | undefined; !signal.aborted; await clock.sleep(EVERY_MS, signal)) {
+  for (let kept: number | undefined; !signal.aborted; await clock.sleep(CHECKPOINT_INTERVAL_MS, signal)) {
     const checkpoint = checkpointOf(identity, readBack)
     if (checkpoint === undefined || checkpoint.position === kept) continue
     try {

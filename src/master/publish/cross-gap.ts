@@ -26,7 +26,7 @@ export interface GapParts extends OpenFeed {
 export function crossGaps(
   walk: Walk,
   parts: GapParts,
-  peerWaitMs: number = masterLimits.peerFillWaitMs.value,
+  peerWaitMs: number = masterLimits.gapFillTimeoutMs.value,
 ): Pick<Walk, 'advance'> {
   const { chain, executor, publisher, readBack, clock, log } = parts
   let { hash: openedAt } = readBack.base().base

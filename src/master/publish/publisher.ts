@@ -14,14 +14,14 @@ import { encodeRecord } from '#feed/codec/record.ts'
 import { orAborted } from '#lib/abort.ts'
 import type { Bell } from '#master/bell.ts'
 import { type FeedLink, isTransient } from '#master/feed/feed-link.ts'
-import { masterLimits } from '#master/limits.ts'
 import type { EncodedFrame } from '#master/execute/messages.ts'
 import type { MasterMetrics } from '#master/metrics.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 
 /** Limit of appends whose read-back is measured. Above it the oldest is not measured. */
 const AWAITED_MAX = 64
-const WORDS_MAX = masterLimits.maintenanceWordsMax.value
+/** Maintenance requests waiting for the feed; more are rejected. */
+const MAINTENANCE_QUEUE_MAX = 16
 
 export interface Publisher {
   /** Takes an executed block, to be named as head in the same append or not; resolves when there is room for the next. */
@@ -166,7 +166,7 @@ export function createPublisher(parts: PublisherCollaborators): Publisher {
     },
     say(body) {
       const { promise, resolve } = Promise.withResolvers<boolean>()
-      if (words.length >= WORDS_MAX) return Promise.resolve(false)
+      if (words.length >= MAINTENANCE_QUEUE_MAX) return Promise.resolve(false)
       words = [...words, { body, said: () => resolve(true) }]
       work.ring()
       return promise

@@ -10,8 +10,8 @@ import { masterLimits } from '#master/limits.ts'
  * A client counts as behind if it lags the cluster's head by more. On a fast chain a reading can be that old.
  */
 export const BEHIND_BLOCKS_MAX = 3
-const SILENT_MS_MAX = masterLimits.feedSilentTimeMaxMs.value
-const BEHIND_MS_MAX = masterLimits.clientBehindTimeMaxMs.value
+const SILENT_MS_MAX = masterLimits.feedSilenceTimeoutMs.value
+const BEHIND_MS_MAX = masterLimits.clientLagTimeoutMs.value
 
 /** Keeps checking until the signal is aborted. */
 export async function watchStanding(session: Session, signal: AbortSignal): Promise<void> {

@@ -25,7 +25,7 @@ import { type ChainConfig, hasReached } from '#chain/fork/rules.ts'
 import { headerFromRlp } from '#chain/header/header-rlp.ts'
 
 /** Blocks that the executor knows by hash: as deep as the walk goes. */
-const CHAIN_BLOCKS_MAX = masterLimits.walkBlocksMax.value
+const CHAIN_BLOCKS_MAX = masterLimits.reorgDepthMax.value
 
 export function livingSource(parts: WayParts & { readonly askReplicas?: AskReplicas | undefined }): Source {
   const { log, askReplicas } = parts

@@ -22,16 +22,14 @@ import { OVERLAY } from '#store/base-state/overlay.ts'
 import { codeHashIn } from '#store/rows/rows.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import { keepJoinPoints } from './serve/join-points.ts'
-import { copyingLimits } from './limits.ts'
+import { CODES_MAX, SYNC_BACKOFF_MAX_MS } from './limits.ts'
 import type { CopyOptions } from './options.ts'
 import { createProgress, type Progress } from './progress.ts'
 import type { OpenSource, Source } from './source.ts'
 import { notNow, requireApplied } from './steady.ts'
 import type { Board } from '#store/progress/shared-status.ts'
 
-const CODES_MAX = copyingLimits.copyCodesMax.value
 const RETRY_MS_MIN = 250
-const RETRY_MS_MAX = copyingLimits.copyRetryTimeMaxMs.value
 /** Members start in any order, so failures are not reported for this long. */
 const QUIET_MS = 15_000
 const LOOK_EVERY_MS = 1_000
@@ -94,7 +92,10 @@ export async function runCopier(
     } finally {
       attempt.abort()
     }
-    const retryMs = Math.min(RETRY_MS_MAX, RETRY_MS_MIN * 2 ** Math.floor((failures - 1) / sources.length))
+    const retryMs = Math.min(
+      SYNC_BACKOFF_MAX_MS,
+      RETRY_MS_MIN * 2 ** Math.floor((failures - 1) / sources.length),
+    )
     await clock.sleep(failures === 0 ? LOOK_EVERY_MS : retryMs, signal)
   }
 }

@@ -16,11 +16,11 @@ import { FIRST_ROW, overlaid, putOverlay } from '#store/base-state/overlay.ts'
 import { SLOT_KEY_BYTES } from '#store/rows/rows.ts'
 import type { Store } from '#store/store.ts'
 import type { AskState } from '#link/codec/state-sync.ts'
-import { copyingLimits } from './limits.ts'
 import type { Source } from './source.ts'
 import { notNow, requireApplied, withCopy } from './steady.ts'
 
-const OVERLAY_ROWS_MAX = copyingLimits.copyOverlayRowsMax.value
+/** Changed accounts and slots merged into one range; the range ends early at this limit. */
+const OVERLAY_ROWS_MAX = 16_384
 const OVERLAY_KEY = utf8('overlay')
 
 interface Parts {

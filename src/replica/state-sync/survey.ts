@@ -4,10 +4,10 @@ import { compareBytes, fromHex, type Hex, toHex } from '#lib/bytes.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import type { Estimate } from './estimate.ts'
-import { copyingLimits } from './limits.ts'
 import type { Source } from './source.ts'
 
-const CONTRACTS_MAX = copyingLimits.copySurveyedMax.value
+/** Busy contracts whose size is queried for the progress estimate; others count as average. */
+const CONTRACTS_MAX = 1_024
 const CONTRACTS_A_BLOCK = 4
 
 /** @param next the key that the copy has reached @throws what the source throws */

@@ -6,9 +6,9 @@ import type { ClientKey, Room } from '#lib/fairness/room.ts'
 import type { ResponseText } from '#rpc/answer.ts'
 import type { BodyItem, Call } from '#rpc/envelope.ts'
 import { CODE, errorText, type RpcError, RpcFailure } from '#rpc/errors.ts'
-import { eventLimits } from './limits.ts'
+import { subscriptionLimits } from './limits.ts'
 
-const ANSWER_BYTES_MAX = eventLimits.socketAnswerBytesMax.value
+const ANSWER_BYTES_MAX = subscriptionLimits.webSocketResponseBytesMax.value
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
 const CROWDED: RpcError = { code: CODE.limit, message: 'too many long answers at once, try again' }
 const BROKEN: RpcError = { code: CODE.limit, message: 'the answer broke off, try again' }

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { type Broadcast, createBroadcast } from './broadcast.ts'
-import { eventLimits } from './limits.ts'
+import { ALL_WAITING_MAX, type Broadcast, createBroadcast } from './broadcast.ts'
+import { subscriptionLimits } from './limits.ts'
 
 /** The owner of a consumer is the first letter of its id. */
 function rig() {
@@ -53,19 +53,19 @@ test('an owner gets its waiting events together, so that they leave in one write
 
 test('an owner for whom too many events wait is given up, and nobody else', async () => {
   const { clock, told, order, gone, broadcast } = rig()
-  const events = Math.ceil(eventLimits.waitingEventsMax.value / 4_000) + 2
+  const events = Math.ceil(subscriptionLimits.queuedNotificationsMax.value / 4_000) + 2
   for (let i = 0; i < events; i++) broadcast([...idsOf('x', 4_000), 'y'], utf8('.'), 0)
   await clock.advance(1)
   assert.deepEqual([...gone], ['x'])
   assert.equal(told.get('y')?.length, events)
-  assert.ok(order.length < eventLimits.waitingEventsMax.value / 10, 'the rest is dropped')
+  assert.ok(order.length < subscriptionLimits.queuedNotificationsMax.value / 10, 'the rest is dropped')
 })
 
 test('if too many events wait for all owners together, those with the most are given up', async () => {
   const { clock, told, gone, broadcast } = rig()
   const owners = Array.from({ length: 40 }, (_, i) => String.fromCharCode(0x100 + i))
   const ids = [...owners.flatMap((owner) => idsOf(owner, 1_000)), 'y']
-  const events = Math.ceil((1.2 * eventLimits.allWaitingEventsMax.value) / ids.length)
+  const events = Math.ceil((1.2 * ALL_WAITING_MAX) / ids.length)
   for (let i = 0; i < events; i++) broadcast(ids, utf8('.'), 0)
   await clock.advance(1)
   assert.ok(gone.size > 0 && gone.size < 10, `${gone.size} are given up`)
@@ -75,7 +75,7 @@ test('if too many events wait for all owners together, those with the most are g
 test('thousands of owners that each want a whole block of logs all get it', async () => {
   const { clock, told, gone, broadcast } = rig()
   const ids = Array.from({ length: 5_000 }, (_, i) => String.fromCharCode(0x100 + i))
-  const events = Math.ceil((1.1 * eventLimits.allWaitingEventsMax.value) / ids.length)
+  const events = Math.ceil((1.1 * ALL_WAITING_MAX) / ids.length)
   for (let i = 0; i < events; i++) broadcast(ids, utf8('.'), 0)
   await clock.advance(1)
   assert.equal(gone.size, 0)

@@ -6,7 +6,7 @@
  * thousands of subscriptions does not delay the others.
  */
 import type { Clock } from '#io/clock.ts'
-import { eventLimits } from './limits.ts'
+import { subscriptionLimits } from './limits.ts'
 
 const PER_TURN_MAX = 1_000
 /** Turns begin short and double: the logs of a block come just after its header, and should leave in the same writes. */
@@ -17,11 +17,13 @@ const SORTED_PER_TURN_MAX = 20_000
  * Notifications that one owner gets before the next owner is served. A connection sends them in one write.
  */
 const SHARE_MAX = 25
-const WAITING_MAX = eventLimits.waitingEventsMax.value
-const FRESH_MAX = eventLimits.unsortedEventsMax.value
+const WAITING_MAX = subscriptionLimits.queuedNotificationsMax.value
+/** Events waiting for fan-out; above it the WebSockets with the longest queues are closed. */
+const DEFERRED_EVENTS_MAX = 8_192
 /** While all lines together are full, such a line is to blame. Ten thousand clients may each want 1,000 logs. */
 const LONG_LINE = 2_048
-const ALL_WAITING_MAX = eventLimits.allWaitingEventsMax.value
+/** Notifications queued for all WebSockets. Above it, events wait before they are fanned out. */
+export const ALL_WAITING_MAX = 2 ** 21
 
 export interface Broadcast<Id, At> {
   /** The consumers of an owner keep its line. A lookup for each notification would miss the processor's cache. */
@@ -94,7 +96,7 @@ export function createBroadcast<Id, At>(
   const makeRoom = (): void => {
     if (allWaiting < ALL_WAITING_MAX - PER_TURN_MAX) return
     const longest = due.reduce((a, b) => (b.length > a.length ? b : a))
-    if (longest.length > LONG_LINE || fresh.length > FRESH_MAX) giveUp(longest)
+    if (longest.length > LONG_LINE || fresh.length > DEFERRED_EVENTS_MAX) giveUp(longest)
   }
   const giveUp = (line: Line<Id, At>): void => {
     const { first } = line

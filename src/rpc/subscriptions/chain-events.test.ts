@@ -9,7 +9,7 @@ import { openScope } from '#lib/scope.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { resultText } from '#rpc/errors.ts'
 import { createChainEvents } from './chain-events.ts'
-import { eventLimits } from './limits.ts'
+import { BLOCK_READ_TIMEOUT_MS } from './limits.ts'
 import { createEventMetrics } from './metrics.ts'
 
 /** The chains of the cluster's heads, by position: numbers, and a letter for another branch. */
@@ -137,14 +137,14 @@ test('a read is repeated until a member answers; after a limit the consumer is c
   learn(2, 3)
   cluster.isAway = true
   serve(2)
-  await clock.advance(eventLimits.blockReadTimeMaxMs.value / 2)
+  await clock.advance(BLOCK_READ_TIMEOUT_MS / 2)
   assert.deepEqual(told('a'), [])
   cluster.isAway = false
   await clock.advance(2_000)
   assert.equal(told('a')?.length, 1)
   cluster.isAway = true
   serve(3)
-  await clock.advance(2 * eventLimits.blockReadTimeMaxMs.value)
+  await clock.advance(2 * BLOCK_READ_TIMEOUT_MS)
   assert.equal(told('a')?.at(-1), 'unreadable')
   await scope.close()
 })

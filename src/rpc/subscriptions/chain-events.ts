@@ -22,7 +22,7 @@ import {
 } from '#rpc/subscriptions/machine/subscriptions.ts'
 import { createBroadcast, type Line } from './broadcast.ts'
 import { type Cursor, cursorAt, NO_EVENT } from './resume/cursor.ts'
-import { eventLimits } from './limits.ts'
+import { subscriptionLimits } from './limits.ts'
 import { createMachine } from './machine.ts'
 import type { EventMetrics } from './metrics.ts'
 import { type AskBody, type BlockReader, createBlockReader } from './read-block.ts'
@@ -30,8 +30,9 @@ import { replay } from './resume/replay.ts'
 import { shareReads } from './resume/shared-reads.ts'
 import { createWays } from './ways.ts'
 
-const RESUMING_MAX = eventLimits.resumingMax.value
-const CURSOR_AGE_BLOCKS_MAX = eventLimits.cursorAgeBlocksMax.value
+const RESUMING_MAX = subscriptionLimits.resumingMax.value
+/** Blocks without an event after which a subscription receives a fresh cursor. */
+export const CURSOR_AGE_BLOCKS_MAX = 64
 
 /** A subscription or a polled filter. */
 export interface Consumer {

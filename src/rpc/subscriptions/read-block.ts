@@ -8,7 +8,7 @@ import type { Part } from '#rpc/subscriptions/machine/lane.ts'
 import type { Answer } from '#rpc/answer.ts'
 import { newHeadJson } from '#rpc/encode/new-head.ts'
 import { resultText } from '#rpc/errors.ts'
-import { eventLimits } from './limits.ts'
+import { BLOCK_READ_TIMEOUT_MS } from './limits.ts'
 
 const PAUSE_MS_FIRST = 10
 const PAUSE_MS_MAX = 1_000
@@ -39,7 +39,7 @@ export function createBlockReader(ask: AskBody, clock: Clock, signal: AbortSigna
   let timeouts = 0
   const read = async (method: string, block: BlockHash): Promise<string | undefined> => {
     const body = utf8(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params: [block] }))
-    const untilMs = clock.nowMs() + eventLimits.blockReadTimeMaxMs.value
+    const untilMs = clock.nowMs() + BLOCK_READ_TIMEOUT_MS
     let absent = 0
     let pauseMs = PAUSE_MS_FIRST
     while (!signal.aborted && absent < ABSENT_MAX && clock.nowMs() < untilMs) {

@@ -7,8 +7,12 @@ import type { BlockRef } from '#chain/block/block-ref.ts'
 import type { HeadChange, HeadMove } from '#chain/block/head-move.ts'
 import { createLineage } from '#rpc/subscriptions/machine/lineage.ts'
 import type { ServedMove, ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
-import { eventLimits } from './limits.ts'
 import type { BlockReader } from './read-block.ts'
+
+/** Headers read to connect two heads; beyond it, subscribers are disconnected with code 1013. */
+const HEADER_READS_MAX = 1_024
+/** Recent blocks whose parent hashes are cached, to find the blocks between two heads. */
+const LINEAGE_BLOCKS_MAX = 8_192
 
 export interface Ways {
   learn(move: HeadMove): void
@@ -19,7 +23,7 @@ export interface Ways {
 }
 
 export function createWays({ parentOf }: Pick<BlockReader, 'parentOf'>): Ways {
-  const lineage = createLineage(eventLimits.keptBlocksMax.value)
+  const lineage = createLineage(LINEAGE_BLOCKS_MAX)
 
   const moveOf = (change: HeadChange, from: ServedPlace, to: ServedPlace): ServedMove => {
     // Prefer the position at which the block became the head: `from.position` may be a later change of
@@ -30,7 +34,7 @@ export function createWays({ parentOf }: Pick<BlockReader, 'parentOf'>): Ways {
     return { from, to, change, heads: change.added.filter(wasHead) }
   }
   const find: Ways['find'] = async (from, to) => {
-    for (let read = 0; read <= eventLimits.parentsReadMax.value; read++) {
+    for (let read = 0; read <= HEADER_READS_MAX; read++) {
       const change = lineage.between(from.head, to.head)
       if (!('parentless' in change)) return moveOf(change, from, to)
       const parent = await parentOf(change.parentless)

@@ -4,7 +4,7 @@ import type { Prng } from '#lib/prng.ts'
 import type { RecordLog } from '#io/record-log/record-log.ts'
 import { openScope } from '#lib/scope.ts'
 import { createExecutionClient, type ExecutionClient } from '#master/client/client.ts'
-import { masterLimits } from '#master/limits.ts'
+import { ADMIN_BODY_BYTES_MAX } from '#master/limits.ts'
 import { startMasterLink } from '#master/forwarding/master-link.ts'
 import { watchClient } from '#master/forwarding/watched-client.ts'
 import type { Follower } from '#master/follower.ts'
@@ -73,7 +73,7 @@ export function masterProgram(parts: MasterParts): Program {
       },
     })
     const listener = await createHttpServer(life, network).listen(
-      { host: id, port: OPERATOR_PORT, bodyBytesMax: masterLimits.operatorBodyBytesMax.value },
+      { host: id, port: OPERATOR_PORT, bodyBytesMax: ADMIN_BODY_BYTES_MAX },
       operators,
     )
     scope.defer(() => listener.close({ graceMs: 0 }))

@@ -2,7 +2,7 @@
 import { makeDelta } from '#chain/delta/delta-builder.ts'
 import { deltaHash } from '#chain/delta/delta-hash.ts'
 import { assert } from '#lib/assert.ts'
-import { snapshotLimits } from '#snapshot/limits.ts'
+import { CHUNK_BYTES_MAX } from '#snapshot/limits.ts'
 import type { Chunk } from '#store/chunks/chunk.ts'
 import type { Run } from '#store/chunks/manifest.ts'
 import type { SortedRows } from '#store/chunks/sorted-rows.ts'
@@ -13,7 +13,7 @@ import type { LayerParts } from './layers.ts'
 import type { Still } from './still.ts'
 
 /** A last chunk of this size is written again, or frequent snapshots would leave many small ones. */
-const SMALL_BYTES = snapshotLimits.chunkBytesMax.value / 4
+const SMALL_BYTES = CHUNK_BYTES_MAX / 4
 
 /**
  * Adds the store's blocks around the chunks of an earlier snapshot of the same chain. Chunks below a gap that the store

@@ -1,9 +1,11 @@
 /** Writes a state as a layer on the last snapshot. A layer that outgrows half of the one below is merged into it. */
-import { snapshotLimits } from '#snapshot/limits.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
 import { type Step, stepped } from '#snapshot/repository/verify.ts'
 import { bytesOf, type Run } from '#store/chunks/manifest.ts'
 import { difference, overlay, type SortedRows } from '#store/chunks/sorted-rows.ts'
+
+/** Layers above a snapshot's base; beyond it the two newest are merged. */
+const LAYERS_MAX = 3
 
 export interface LayerParts {
   readonly repository: Repository
@@ -43,5 +45,5 @@ export async function writeLayers(
 function isToMerge(layers: readonly Run[]): boolean {
   const [older, newer] = [layers.at(-2), layers.at(-1)]
   if (older === undefined || newer === undefined) return false
-  return layers.length > snapshotLimits.snapshotLayersMax.value || bytesOf(newer) > bytesOf(older) / 2
+  return layers.length > LAYERS_MAX || bytesOf(newer) > bytesOf(older) / 2
 }

@@ -5,7 +5,6 @@
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { concatBytes } from '#lib/bytes.ts'
 import { type KeyValue, reading, type Row } from '#io/storage/key-value.ts'
-import { snapshotLimits } from '#snapshot/limits.ts'
 import type { Repository } from '#snapshot/repository/repository.ts'
 import type { Step } from '#snapshot/repository/verify.ts'
 import { copiedPacks, rangeIn } from '#store/base-state/copy.ts'
@@ -19,7 +18,8 @@ import { Tag } from '#store/rows/rows.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { moved, type Still } from './still.ts'
 
-const ROWS_MAX = snapshotLimits.snapshotRowsAtOnce.value
+/** Rows read per transaction of the replica's store. */
+const ROWS_MAX = 4_096
 const [PACKS_MAX, CODES_MAX] = [128, 64]
 /** The share of rows that are accounts, as on mainnet. For the estimate only. */
 const ACCOUNTS_SHARE = 0.25

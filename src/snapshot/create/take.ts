@@ -8,7 +8,6 @@ import { toHex } from '#lib/bytes.ts'
 import { faultCode, messageOf } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
-import { snapshotLimits } from '#snapshot/limits.ts'
 import type { Lock } from '#snapshot/repository/lock.ts'
 import { noting, type Repository } from '#snapshot/repository/repository.ts'
 import { verify, type VerifyParts } from '#snapshot/repository/verify.ts'
@@ -24,6 +23,8 @@ import { type LayerParts, writeLayers } from './layers.ts'
 import { changedKeys, readState, type StateParts } from './read-state.ts'
 import { notNow, type Still, stillOfHead, trustIn } from './still.ts'
 
+/** Attempts at one snapshot, whose block may be removed by a reorg before it is finalized. */
+const ATTEMPTS_MAX = 5
 const LOOK_EVERY_MS = 200
 const [HOT_BLOCKS, HOT_CHUNKS_MAX] = [32, 1_024]
 
@@ -52,8 +53,7 @@ export async function takeSnapshot(
       await untilFinal(still, waitMs, parts)
       return await publish({ still, state, takenAtMs, dropsBlocks }, parts)
     } catch (thrown) {
-      if (faultCode(thrown) !== 'snapshot/moved' || attempt === snapshotLimits.snapshotAttemptsMax.value)
-        throw thrown
+      if (faultCode(thrown) !== 'snapshot/moved' || attempt === ATTEMPTS_MAX) throw thrown
       parts.log.warn('the snapshot begins again', { reason: messageOf(thrown) })
     }
   }

@@ -11,7 +11,7 @@ import type { Objects } from '#io/storage/objects.ts'
 import { snapshotLimits } from '#snapshot/limits.ts'
 import { noting } from './repository.ts'
 
-const LIFE_MS = snapshotLimits.snapshotLockTimeMaxMs.value
+const LIFE_MS = snapshotLimits.snapshotLockTtlMs.value
 const RENEW_EVERY_MS = LIFE_MS / 12
 
 export interface Lock extends AsyncDisposable {

@@ -8,13 +8,19 @@ import { firstOf } from '#lib/abort.ts'
 import type { Clock, Timer } from '#io/clock.ts'
 import type { ObjectFiles, Objects } from '#io/storage/objects.ts'
 import { Slots } from '#gossip/admission/slots.ts'
-import { snapshotLimits } from '#snapshot/limits.ts'
 import type { AskState, StateHandlers } from '#link/codec/state-sync.ts'
 
-const PIECE_BYTES = snapshotLimits.peerPieceBytesMax.value
+/** Largest chunk or manifest accepted from a peer. */
+const OBJECT_BYTES_MAX = 256 << 20
+/** Idle time after which a peer connection is closed, to free its slot for other replicas. */
+const IDLE_TIMEOUT_MS = 5_000
+/** Replicas that may download chunks from this one at the same time. */
+export const PEER_DOWNLOADS_MAX = 4
+/** Bytes of a chunk in one response to a peer. */
+export const PIECE_BYTES = 1 << 20
 const NAME = /^(chunks|manifests|clients|locks|trials)(\/\w[\w.-]{0,127})?$/
 /** Each piece renews a slot. */
-const SLOTS = { count: snapshotLimits.peerTakersMax.value, holdMs: 10_000 }
+const SLOTS = { count: PEER_DOWNLOADS_MAX, holdMs: 10_000 }
 const TAKER_CHARACTERS_MAX = 300
 /** A replica does not call a peer again for so long after a failure, so that each chunk does not wait for it. */
 const COOLDOWN_MS = 4_000
@@ -81,7 +87,7 @@ export function peerObjects(
       const result = await work(ask)
       idle.push({ ask, end })
       timer?.cancel()
-      timer = clock.after(snapshotLimits.peerIdleTimeMaxMs.value, closeIdle)
+      timer = clock.after(IDLE_TIMEOUT_MS, closeIdle)
       signal.addEventListener('abort', closeIdle)
       return result
     } catch (cause) {
@@ -115,7 +121,7 @@ async function getInPieces(
   ask: AskState,
 ): Promise<Uint8Array | 'busy' | undefined> {
   const pieces: Uint8Array[] = []
-  for (let offset = 0; offset < snapshotLimits.peerObjectBytesMax.value; ) {
+  for (let offset = 0; offset < OBJECT_BYTES_MAX; ) {
     const { piece, isLast, isBusy } = await ask('getObject', { name, offset, taker })
     if (isBusy) return 'busy'
     pieces.push(piece)

@@ -5,11 +5,13 @@
 import { Fault } from '#lib/fault.ts'
 import type { Row } from '#io/storage/key-value.ts'
 import type { Objects } from '#io/storage/objects.ts'
-import { snapshotLimits } from '#snapshot/limits.ts'
+import { CHUNK_BYTES_MAX } from '#snapshot/limits.ts'
 import { type Blob, type Checksum, type Chunk, ChunkWriter, rowsOfChunk } from '#store/chunks/chunk.ts'
 import { chunkName, decodeManifest, encodeManifest, type Manifest, type Run } from '#store/chunks/manifest.ts'
 import { overlay, type SortedRows, withoutRemoved } from '#store/chunks/sorted-rows.ts'
 
+/** Chunks that a process fetches concurrently. Those that reads have missed go first. */
+const FETCH_CONCURRENCY = 4
 /** Other names are those of unfinished writes. */
 const HASH = /^[0-9a-f]{64}$/
 
@@ -150,7 +152,7 @@ export class Repository {
   }
 
   async writeRun(stream: SortedRows, filters: 'filters' | 'none'): Promise<Run> {
-    const { checksum, chunkBytesMax = snapshotLimits.chunkBytesMax.value } = this.#hashing
+    const { checksum, chunkBytesMax = CHUNK_BYTES_MAX } = this.#hashing
     const run: Chunk[] = []
     let writer = new ChunkWriter(checksum, filters)
     const endChunk = async (): Promise<void> => {
@@ -204,6 +206,6 @@ export async function inParallel<T>(items: Iterable<T>, work: (item: T) => Promi
     for (let next = left.next(); !next.done && failures.length === 0; next = left.next())
       await work(next.value).catch((thrown: unknown) => failures.push(thrown))
   }
-  await Promise.all(Array.from({ length: snapshotLimits.chunksAtOnce.value }, lane))
+  await Promise.all(Array.from({ length: FETCH_CONCURRENCY }, lane))
   if (failures.length > 0) throw failures[0]
 }

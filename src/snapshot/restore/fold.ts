@@ -5,7 +5,6 @@ import type { Clock } from '#io/clock.ts'
 import type { Compress } from '#io/compress.ts'
 import { type Logger, logTrouble } from '#io/logger.ts'
 import type { Row } from '#io/storage/key-value.ts'
-import { snapshotLimits } from '#snapshot/limits.ts'
 import { noting, type Repository } from '#snapshot/repository/repository.ts'
 import type { ReadKey } from '#store/chunks/lookup.ts'
 import { chunkName, type Manifest } from '#store/chunks/manifest.ts'
@@ -14,8 +13,11 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
 
+/** Time budget of one transaction that stores a snapshot's blocks while the replica serves. */
+const RESTORE_STEP_MS = 20
 const LOOK_EVERY_MS = 250
-const SWEEP_MS = snapshotLimits.foldStepMaxMs.value
+/** Time budget of one transaction that removes rows which the new snapshot covers. */
+const SWEEP_MS = 2
 
 export interface BlockParts {
   readonly store: Pick<Store, 'snapshot'>
@@ -130,7 +132,7 @@ function prependSome(
   }))
   if (!frames.has(number)) return false
   return commit((writer) => {
-    const untilMs = clock.nowMs() + snapshotLimits.restoreStepMaxMs.value
+    const untilMs = clock.nowMs() + RESTORE_STEP_MS
     do {
       const frame = decodeFrame(frames.get(number) as Uint8Array, compress, 'covered')
       if (frame.block.header.hash !== hash)

@@ -6,8 +6,11 @@ import { dirname, join } from 'node:path'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { readFully } from '#io/node/disk/read-fully.ts'
 import type { Listed, ObjectFiles, Objects } from '#io/storage/objects.ts'
-import { objectLimits } from './limits.ts'
 
+/** Age at which a file is reopened, so that repaired files are seen and deleted ones are freed. */
+const OPEN_FILE_TTL_MS = 2_000
+/** Chunk files that one thread keeps open. */
+const OPEN_FILES_MAX = 256
 /** Small objects are written on a disk that is nearly full too: a prune needs its lock. */
 const SMALL_BYTES_MAX = 4_096
 
@@ -79,8 +82,8 @@ export function openFolderFiles(
     // An exception costs ten times as much, and most chunks are absent during a restore.
     const file = existsSync(path) ? orAbsent(() => openSync(path, 'r')) : undefined
     if (file !== undefined) files.set(name, file)
-    if (files.size > objectLimits.openChunksMax.value) forget(files.keys().next().value as string)
-    timer ??= setTimeout(close, objectLimits.openChunkTimeMaxMs.value).unref()
+    if (files.size > OPEN_FILES_MAX) forget(files.keys().next().value as string)
+    timer ??= setTimeout(close, OPEN_FILE_TTL_MS).unref()
     return file
   }
   return {

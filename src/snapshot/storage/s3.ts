@@ -8,7 +8,7 @@ import {
 } from '@aws-sdk/client-s3'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { Listed, Objects } from '#io/storage/objects.ts'
-import { objectLimits } from './limits.ts'
+import { storageLimits } from './limits.ts'
 
 /** @param address `s3://BUCKET/PREFIX` @param endpoint URL of a server that is not Amazon's */
 export function openS3(address: string, endpoint: string | undefined, signal: AbortSignal): Objects {
@@ -16,7 +16,7 @@ export function openS3(address: string, endpoint: string | undefined, signal: Ab
   const client = createClient(endpoint)
   signal.addEventListener('abort', () => client.destroy(), { once: true })
   const at = (name: string) => ({ Bucket, Key: [...path, name].join('/') })
-  const inTime = () => ({ abortSignal: AbortSignal.timeout(objectLimits.s3TimeMaxMs.value) })
+  const inTime = () => ({ abortSignal: AbortSignal.timeout(storageLimits.s3TimeoutMs.value) })
   const failed = (cause: unknown): never => {
     throw new Fault(
       'snapshot/storage',

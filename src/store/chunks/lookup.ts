@@ -3,10 +3,11 @@ import { compareBytes, fromHex, shortLived } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
 import type { ObjectFiles } from '#io/storage/objects.ts'
 import { type Checksum, type Chunk, isPageOf, lengthOf, mayHave, offsetOf } from './chunk.ts'
-import { chunkLimits } from './limits.ts'
 import { chunkName, decodeManifest, manifestName, type Run } from './manifest.ts'
 import { findInPage } from './page.ts'
 
+/** Chunk index pages cached per thread (8 MB); the cache is cleared on overflow. */
+const CACHED_PAGES_MAX = 4_096
 const ABSENT = new Uint8Array(0)
 const MISSING = Symbol('missing')
 
@@ -48,7 +49,7 @@ export function createLookup(layers: readonly Run[], parts: LookupParts): ReadKe
     let page = pages.get(offsetOf(pointer))
     if (page !== undefined) return page
     page = readPage(name, pointer, parts)?.slice()
-    if (++cached % chunkLimits.indexPagesCachedMax.value === 0) cache.clear()
+    if (++cached % CACHED_PAGES_MAX === 0) cache.clear()
     if (page !== undefined) pages.set(offsetOf(pointer), page)
     return page
   }

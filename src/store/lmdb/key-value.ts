@@ -50,7 +50,8 @@ export interface LmdbKeyValue extends KeyValue {
  */
 const MAP_MARGIN_SHARE = 1 / 256
 const TABLES_MAX = 24
-const READERS_MAX = storeLimits.readersMax.value
+/** Concurrent read transactions across all threads and processes. */
+const READERS_MAX = 512
 const TABLE_OPTIONS = {
   encoding: 'binary',
   keyEncoding: 'binary',
@@ -212,7 +213,7 @@ function keyValue({
  */
 function isSynced(root: RootDatabase, path: string): Promise<boolean> {
   return new Promise((resolve, reject) => {
-    const late = setTimeout(() => resolve(false), storeLimits.closeTimeMaxMs.value)
+    const late = setTimeout(() => resolve(false), storeLimits.closeTimeoutMs.value)
     const settle = (cause?: unknown): void => {
       clearTimeout(late)
       if (cause) reject(describe(path, cause))

@@ -26,7 +26,7 @@ import { createStatelessExecutor } from '#master/execute/stateless-executor.ts'
 import type { ReadBack } from '#master/feed/read-back.ts'
 import { mailboxPair } from '#io/mailbox.ts'
 import { createMasterMetrics } from '#master/metrics.ts'
-import { masterLimits } from '#master/limits.ts'
+import { ACCESS_LIST_TIMEOUT_MS } from '#master/limits.ts'
 import { livingSource } from '#master/source/living.ts'
 import { stored } from '#store/testing/stored.ts'
 import { needs } from '#test/support/needs.ts'
@@ -94,7 +94,7 @@ for (const fork of ['osaka', 'amsterdam'] as const)
       const rounds: number[] = []
       const log: Logger = { ...silent, debug: (_, facts) => void rounds.push(Number(facts?.['rounds'])) }
       const client = onDefaultFlags(connect(10_000), count)
-      const brief = createBriefCalls(() => connect(masterLimits.accessListTimeMaxMs.value), {
+      const brief = createBriefCalls(() => connect(ACCESS_LIST_TIMEOUT_MS), {
         isDialled: false,
         clock,
       })

@@ -8,17 +8,14 @@ import { Fault } from '#lib/fault.ts'
 import { checksum } from '#io/node/checksum/crc32c.ts'
 import type { Objects } from '#io/storage/objects.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { snapshotLimits } from '#snapshot/limits.ts'
-import { giveObjects, peerObjects } from '#snapshot/repository/peer.ts'
+import { giveObjects, PEER_DOWNLOADS_MAX, peerObjects, PIECE_BYTES } from '#snapshot/repository/peer.ts'
 import { Repository } from '#snapshot/repository/repository.ts'
 import { answeringState, askingState } from '#link/codec/state-sync.ts'
 import { memoryRepository } from './memory-objects.ts'
 
-const TAKERS_MAX = snapshotLimits.peerTakersMax.value
-
 async function stage() {
   const [clock, { objects, repository }] = [createVirtualClock(), memoryRepository()]
-  const long = await repository.put(new Uint8Array(snapshotLimits.peerPieceBytesMax.value + 1))
+  const long = await repository.put(new Uint8Array(PIECE_BYTES + 1))
   const short = await repository.put(Uint8Array.of(1))
   const giver = () => answeringState(giveObjects(objects, objects, { clock }))
   const peer = (answer: ReturnType<typeof giver>, taker?: string): Objects =>
@@ -29,7 +26,7 @@ async function stage() {
       { sha256: async (bytes) => hash('sha256', bytes), checksum },
     )
   const full = giver()
-  for (let i = 0; i < TAKERS_MAX; i++) await over(peer(full, `r${i}`)).get(long)
+  for (let i = 0; i < PEER_DOWNLOADS_MAX; i++) await over(peer(full, `r${i}`)).get(long)
   return { clock, long, short, giver, peer, over, full }
 }
 
@@ -41,7 +38,7 @@ test('a replica waits while others fetch, and gets the slot of one that has stop
     .then(() => (isDone = true))
   for (let round = 0; round < 4; round++) {
     await clock.advance(5_000)
-    for (let i = 0; i < TAKERS_MAX; i++) await over(peer(full, `r${i}`)).get(long)
+    for (let i = 0; i < PEER_DOWNLOADS_MAX; i++) await over(peer(full, `r${i}`)).get(long)
   }
   assert.equal(isDone, false)
   await clock.advance(12_000)

@@ -18,7 +18,7 @@ import { Applier } from '#replica/sync/follow/applier.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
 import { rowsOf } from '#replica/sync/commit/commit-size.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
+import { ROWS_PER_COMMIT_MAX } from '#replica/sync/follow/switch-writer.ts'
 import { startingPointOf } from '#replica/sync/follow/starting-point.ts'
 import { Feed, headAt, partsOf } from '#replica/sync/testing/feed.ts'
 import { allRows } from '#replica/sync/testing/history.ts'
@@ -30,7 +30,6 @@ import { stored } from '#store/testing/stored.ts'
 const directory = mkdtempSync(join(tmpdir(), 'drover-large-switch-'))
 after(() => rmSync(directory, { recursive: true }))
 
-const ROWS_MAX = applyingLimits.commitRowsMax.value
 const SLOTS = 1_500
 const PLACES = 1n << 256n
 
@@ -83,7 +82,7 @@ test('while large branches are applied and undone on LMDB, a reading thread only
   await feed.begin()
   const old = branch(feed, undefined, 'old', 14)
   const other = branch(feed, old[0], 'other', 16)
-  assert.ok(13 * rowsOf(old[0]) > ROWS_MAX, 'each branch is above the limit')
+  assert.ok(13 * rowsOf(old[0]) > ROWS_PER_COMMIT_MAX, 'each branch is above the limit')
   const path = join(directory, 'switch')
   const kv = openLmdb({ path, mode: 'writer', durable: false })
   const applier = await applierOver(feed, kv)

@@ -24,7 +24,6 @@ import { createMeterRegistry } from '#telemetry/metrics/meter-registry.ts'
 import type { Scope } from '#lib/scope.ts'
 import { renderSharedMeters, sharedCells } from '#telemetry/metrics/shared-meters.ts'
 import { type AnswererAsks, type ApplierNews, createBoard } from '#store/progress/shared-status.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
 import type { ComputeAsk, ComputeReply } from '#replica/rpc/compute/compute-messages.ts'
 import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
 import type { HttpListener } from '#io/net/http.ts'
@@ -67,7 +66,8 @@ const CLOSE_GRACE_MS = 2_000
  * close the connection.
  */
 const DRAIN_IDLE_MS = 1_000
-const DRAIN_TIME_MAX_MS = answeringLimits.drainTimeMaxMs.value
+/** How long a draining RPC thread may take to finish its requests. */
+const DRAIN_TIMEOUT_MS = 10_000
 
 const data = workerData as AnswererThreadData
 const { options, memory, meters, applier, link } = data
@@ -146,9 +146,9 @@ await runThread('answerer', async ({ scope, onOrder, say, end }) => {
     const draining = serving.drain()
     void draining.closed.then(() => say('linkLeft'))
     await clock.sleep(noticeMs, scope.signal)
-    const tooLong = clock.sleep(DRAIN_TIME_MAX_MS, scope.signal)
+    const tooLong = clock.sleep(DRAIN_TIMEOUT_MS, scope.signal)
     await Promise.all([
-      close({ graceMs: DRAIN_TIME_MAX_MS, idleGraceMs: DRAIN_IDLE_MS }),
+      close({ graceMs: DRAIN_TIMEOUT_MS, idleGraceMs: DRAIN_IDLE_MS }),
       Promise.race([draining.done, tooLong]),
     ])
     end()

@@ -10,7 +10,7 @@ import { utf8 } from '#lib/bytes.ts'
 import { Fault, faultCode, messageOf } from '#lib/fault.ts'
 import { createDisk } from '#io/node/disk/disk.ts'
 import { readFully } from '#io/node/disk/read-fully.ts'
-import { snapshotLimits } from '#snapshot/limits.ts'
+import { CHUNK_BYTES_MAX } from '#snapshot/limits.ts'
 import { blobsOfClient } from '#snapshot/repository/prune.ts'
 import { type ClientCopy, inParallel, type Repository } from '#snapshot/repository/repository.ts'
 import type { Step } from '#snapshot/repository/verify.ts'
@@ -18,7 +18,6 @@ import type { Blob } from '#store/chunks/chunk.ts'
 import { bytesOf } from '#store/chunks/manifest.ts'
 
 const { O_APPEND, O_CREAT, O_NOFOLLOW, O_RDONLY, O_RDWR } = constants
-const PIECE_BYTES = snapshotLimits.chunkBytesMax.value
 /** Paths of keys, passwords, hidden files and geth's console history. Every member can read a copy. */
 const PRIVATE = /jwt|secret|nodekey|keystore|passw|(^|\/)\.|(^|[/.])(key|pem|toml)$|^history$|^lost\+found/i
 /** The first mark lists the files that a restore writes. It becomes the second, which stays until the client has started. */
@@ -41,8 +40,8 @@ export function copyClient(folder: string, { repository, step }: Parts): Promise
     let doneBytes = 0
     await inParallel(files, async ({ path, blobs }) => {
       await using file = await open(join(folder, path), O_RDONLY | O_NOFOLLOW)
-      for (let at = 0, { size } = await file.stat(); at < size; at += PIECE_BYTES) {
-        const piece = await readFully(file, at, Math.min(PIECE_BYTES, size - at))
+      for (let at = 0, { size } = await file.stat(); at < size; at += CHUNK_BYTES_MAX) {
+        const piece = await readFully(file, at, Math.min(CHUNK_BYTES_MAX, size - at))
         blobs.push(await repository.put(piece, isThere))
         await step("copying the client's folder", (doneBytes += piece.length) / allBytes)
       }

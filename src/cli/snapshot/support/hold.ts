@@ -15,7 +15,7 @@ import type { FoldParts } from '#snapshot/restore/fold.ts'
 import type { Board } from '#store/progress/shared-status.ts'
 import type { Store } from '#store/store.ts'
 
-const LIFE_MS = snapshotLimits.snapshotLockTimeMaxMs.value
+const LIFE_MS = snapshotLimits.snapshotLockTtlMs.value
 const LOOK_EVERY_MS = 500
 
 const holdFile = (dataPath: string): string => join(dataPath, 'snapshot.hold')

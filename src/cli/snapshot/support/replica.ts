@@ -7,7 +7,6 @@ import type { Scope } from '#lib/scope.ts'
 import type { KeyValue } from '#io/storage/key-value.ts'
 import { type ReplicaOptions, servingOf } from '#replica/rpc/options.ts'
 import type { CopyOptions } from '#replica/state-sync/options.ts'
-import { snapshotLimits } from '#snapshot/limits.ts'
 import type { BaseOptions } from '#snapshot/options.ts'
 import { giveObjects } from '#snapshot/repository/peer.ts'
 import { type FoldParts, keepFolding } from '#snapshot/restore/fold.ts'
@@ -30,6 +29,8 @@ import {
 import { openReplicaRepository, type PlaceParts, usesOverlayUnasked } from './replica-places.ts'
 import { createSteps } from './steps.ts'
 
+/** Requests for one chunk while all peers are busy (about a minute), before `copy/stalled` is reported. */
+const BUSY_RETRIES_MAX = 40
 const LOOK_EVERY_MS = 50
 
 type Settings = ReplicaOptions & CopyOptions & BaseOptions & PlaceSettings
@@ -90,7 +91,7 @@ export function startCopierPart(
   if (usesSnapshots(options))
     scope.spawn('keep the snapshot', async (signal) => {
       const wanted = hearWanted(scope)
-      const pausesMax = snapshotLimits.peerSlotPausesMax.value
+      const pausesMax = BUSY_RETRIES_MAX
       const repository = await openReplicaRepository({ ...options, pausesMax }, parts, signal)
       do await parts.clock.sleep(LOOK_EVERY_MS, signal)
       while (parts.board.sequence() === 0)

@@ -1,5 +1,5 @@
 /** Answers one checked request, whichever way it came. */
-import { controlLimits } from '#control/client/limits.ts'
+import { controlLimits, LONG_POLL_MS } from '#control/client/limits.ts'
 import { refusal, type Reply, type Request, tooMany } from '#control/client/requests.ts'
 import type { Driver } from '#control/server/member/driver.ts'
 import type { Answer } from '#control/server/member/member.ts'
@@ -7,7 +7,7 @@ import type { Store } from '#control/server/store/store.ts'
 import { handOver, seat, topologyOf } from './membership.ts'
 
 /** A member that is cut off sends its watchers away after this time. */
-const WATCHING = { read: { staleMs: controlLimits.controlPollMaxMs.value / 2 } }
+const WATCHING = { read: { staleMs: LONG_POLL_MS / 2 } }
 
 export function answerRequest(
   { member, reads, writes, watches, keeper }: Driver,

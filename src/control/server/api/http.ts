@@ -18,7 +18,6 @@ import { fromUtf8, utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { HttpGate, HttpHandler, HttpHead, HttpRequest, HttpResponse } from '#io/net/http.ts'
 import { NO_MEMBER } from '#control/raft/membership.ts'
-import { memberLimits } from '#control/server/limits.ts'
 import type { Driver } from '#control/server/member/driver.ts'
 import { allowed, type Answer, BUSY } from '#control/server/member/member.ts'
 import { isSameProof } from '#net/handshake-codec.ts'
@@ -27,7 +26,8 @@ import { answerRequest } from './answer.ts'
 const REQUESTS = ['get', 'list', 'changes', 'run', 'members']
 const COMMANDS = ['set', 'delete', 'write', 'grant', 'renew', 'revoke', 'open']
 const REQUEST_BYTES = 2 * 1024
-const HELD_BYTES_MAX = memberLimits.controlHttpBytesMax.value
+/** Memory of open HTTP requests and their responses; more fail with `control/busy`. */
+const HELD_BYTES_MAX = 2 * 1024 * 1024
 const FORWARD_ELECTIONS_MAX = 20
 const JSON_TYPE = { 'content-type': 'application/json' }
 const OUTCOME_STATUS = { done: 200, conflict: 409, noLease: 409, full: 507 } satisfies Record<
@@ -67,7 +67,7 @@ export function createControlHttp(driver: Driver, parts: HttpParts): { gate: Htt
           refusal('control/token', 'send "Authorization: Bearer TOKEN" with the --control-token'),
         )
       parts.arrived(bytes - REQUEST_BYTES)
-      if (heldBytes > allowed(driver.member, 'controlHttpBytesMax')) return busy
+      if (heldBytes > allowed(driver.member, HELD_BYTES_MAX)) return busy
     }
     heldBytes += bytes
     return undefined

@@ -1,12 +1,12 @@
 /** The door `control`: requests of clients, and messages from other members. */
-import { controlLimits } from '#control/client/limits.ts'
+import { controlLimits, QUEUED_BYTES_MAX } from '#control/client/limits.ts'
 import { checkRequest, refusal, type Reply } from '#control/client/requests.ts'
 import type { Caller, House } from '#net/handshake-machine.ts'
 import { listenAtDoor } from '#net/listen.ts'
 import { utf8 } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import type { Connection, Listener, Transport } from '#io/net/transport.ts'
-import { memberLimits } from '#control/server/limits.ts'
+import { controlMemberLimits } from '#control/server/limits.ts'
 import { type Driver, forgotten } from '#control/server/member/driver.ts'
 import type { Member } from '#control/server/member/member.ts'
 import { decodeControlFrame, encodeControlFrame, TOLD } from '#control/codec/frame.ts'
@@ -14,7 +14,8 @@ import { readLetter } from '#control/codec/raft-messages.ts'
 import { CONTROL_VERSIONS } from '#net/versions.ts'
 import { answerRequest } from './answer.ts'
 
-const QUEUED_BYTES_MAX = controlLimits.controlQueuedBytesMax.value
+/** Large responses that clients have not read yet; above it the largest backlog is disconnected. */
+const UNREAD_BYTES_MAX = 8 * 1024 * 1024
 /** Clients cannot keep members out. */
 const PEER_PLACES = 4 * controlLimits.controlMembersMax.value
 const SHORT_BYTES_MAX = 8 * 1024
@@ -33,7 +34,10 @@ export function openDoor(driver: Driver, transport: Transport): Promise<Listener
   const callers = new Set<Connection>()
   const take = (connection: Connection, caller: Caller): void => {
     const peer = caller.role === 'control' ? recognise(driver.member, caller, connection) : undefined
-    if (callers.size >= memberLimits.controlCallersMax.value + (peer === undefined ? 0 : PEER_PLACES))
+    if (
+      callers.size >=
+      controlMemberLimits.controlConnectionsMax.value + (peer === undefined ? 0 : PEER_PLACES)
+    )
       throw new Fault('control/busy', 'too many clients are connected')
     callers.add(connection)
     connection.onLost(() => callers.delete(connection))
@@ -65,8 +69,7 @@ export function openDoor(driver: Driver, transport: Transport): Promise<Listener
 
 function dropSlowest(callers: Set<Connection>): void {
   const all = [...callers]
-  if (all.reduce((sum, each) => sum + each.queuedBytes(), 0) <= memberLimits.controlUnreadBytesMax.value)
-    return
+  if (all.reduce((sum, each) => sum + each.queuedBytes(), 0) <= UNREAD_BYTES_MAX) return
   const slowest = all.reduce((a, b) => (a.queuedBytes() < b.queuedBytes() ? b : a))
   callers.delete(slowest)
   slowest.close('dropQueued')

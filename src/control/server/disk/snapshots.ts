@@ -7,13 +7,16 @@ import { toHex } from '#lib/bytes.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import type { DiskFile } from '#io/storage/disk.ts'
 import type { SnapshotMark } from '#control/raft/messages.ts'
-import { memberLimits } from '#control/server/limits.ts'
 import type { Store } from '#control/server/store/store.ts'
 import { rowBytes, type Table } from '#control/server/store/table.ts'
 import { type Manifest, SNAPSHOT_NAME, type SnapshotFile } from '#control/codec/raft-messages.ts'
 import { damaged, type DiskParts, writeSmallFile } from './small-file.ts'
 import { CHUNK_HEAD_BYTES, encodeChunks, isChunk, readChunk, rowsOf } from './snapshot-file.ts'
 
+/** How long an old snapshot is kept after another member has requested it. */
+const SNAPSHOT_GRACE_MS = 10_000
+/** Files of an incremental snapshot; at this limit the next snapshot is a full one. */
+const SNAPSHOT_FILES_MAX = 64
 export const MANIFEST = 'manifest'
 /** One sync of a whole large file would hold up the journal's syncs on the same disk. */
 const SYNC_EVERY_CHUNKS = 64
@@ -28,7 +31,7 @@ export function nextKind(
   bytes: { readonly changed: number; readonly live: number },
 ): 'full' | 'increment' {
   const [full, ...increments] = files
-  if (full === undefined || files.length >= memberLimits.controlSnapshotFilesMax.value) return 'full'
+  if (full === undefined || files.length >= SNAPSHOT_FILES_MAX) return 'full'
   const added = increments.reduce((sum, file) => sum + file.bytes, bytes.changed)
   return added > full.bytes / 2 || full.bytes + added > RESTORE_SHARE_MAX * bytes.live ? 'full' : 'increment'
 }
@@ -115,7 +118,7 @@ export class Snapshots {
   }
 
   lend(manifest = this.manifest): Manifest {
-    this.#lent.set(manifest, this.#parts.clock.nowMs() + memberLimits.controlLentMs.value)
+    this.#lent.set(manifest, this.#parts.clock.nowMs() + SNAPSHOT_GRACE_MS)
     return manifest
   }
 

@@ -9,7 +9,6 @@ import { takeEffects } from '#control/raft/effects.ts'
 import { NO_MEMBER, seatOf } from '#control/raft/membership.ts'
 import { step } from '#control/raft/raft.ts'
 import { REPLACE_MEMBER } from '#control/server/disk/small-file.ts'
-import { memberLimits } from '#control/server/limits.ts'
 import type { Letter } from '#control/codec/raft-messages.ts'
 import { Keeper } from './persistence.ts'
 import type { Member } from './member.ts'
@@ -18,6 +17,8 @@ import { Reads } from './reads.ts'
 import { Watches } from './watches.ts'
 import { Writes } from './writes.ts'
 
+/** Cap of the election timeout after failed elections, as a share of the configured one. */
+const ELECTION_BACKOFF_MAX_PERCENT = 3_200
 const PROBE_ELECTIONS = 10
 const OFFER_ELECTIONS = 2
 const STUCK_ELECTIONS_MAX = 4
@@ -178,7 +179,7 @@ export class Driver {
    */
   #backOff(): number {
     const doublings = Math.max(0, this.#leaderlessTerms - PROMPT_TERMS)
-    return Math.min(2 ** doublings, memberLimits.controlElectionMaxPercent.value / 100)
+    return Math.min(2 ** doublings, ELECTION_BACKOFF_MAX_PERCENT / 100)
   }
 
   /** A leader with a hung disk still sends heartbeats, so no follower would replace it. */

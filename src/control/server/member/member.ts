@@ -7,9 +7,11 @@ import type { Scope } from '#lib/scope.ts'
 import type { RaftEvent } from '#control/raft/raft.ts'
 import type { Raft } from '#control/raft/state.ts'
 import type { Folder } from '#control/server/disk/folder.ts'
-import { memberLimits } from '#control/server/limits.ts'
 import type { MemberSettings } from '#control/server/settings.ts'
 import type { Store } from '#control/server/store/store.ts'
+
+/** Share of a queue's byte limit that remains available under memory pressure. */
+const LOW_MEMORY_PERCENT = 5
 
 export interface Member {
   readonly settings: MemberSettings
@@ -46,7 +48,7 @@ export function redirect({ raft, store }: Member): Refusal {
  * The current value of a limit. Low memory reduces it, but not to 0. The allocator keeps freed memory, so a
  * member that refused everything might never look healthy again.
  */
-export function allowed(member: Member, name: keyof typeof memberLimits): number {
-  const percent = member.isShortOfMemory() ? memberLimits.controlShortPercent.value : 100
-  return (memberLimits[name].value * percent) / 100
+export function allowed(member: Member, limit: number): number {
+  const percent = member.isShortOfMemory() ? LOW_MEMORY_PERCENT : 100
+  return (limit * percent) / 100
 }

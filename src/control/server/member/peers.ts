@@ -9,10 +9,12 @@ import { Fault } from '#lib/fault.ts'
 import type { Transport } from '#io/net/transport.ts'
 import { membersOf } from '#control/raft/membership.ts'
 import type { Message } from '#control/raft/messages.ts'
-import { memberLimits } from '#control/server/limits.ts'
 import { frameOf, type Letter } from '#control/codec/raft-messages.ts'
 import type { Member } from './member.ts'
 import { withoutSuperseded } from './superseded.ts'
+
+/** Distinct members that this member will ever dial. */
+const KNOWN_MEMBERS_MAX = 1_024
 
 export class Peers {
   readonly lines: Lines
@@ -114,7 +116,7 @@ export class Peers {
     const { folder, scope } = this.#member
     const { journals } = folder.identity
     if (journals[id] !== undefined) return true
-    if (Object.keys(journals).length >= memberLimits.controlKnownMembersMax.value) return false
+    if (Object.keys(journals).length >= KNOWN_MEMBERS_MAX) return false
     const host = this.#hosts.get(this.addressOf(id) ?? '')
     if (host?.name !== `control ${id}` || host.about.length === 0) return true
     journals[id] = fromUtf8(host.about)

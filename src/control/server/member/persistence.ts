@@ -7,12 +7,16 @@ import { Fault } from '#lib/fault.ts'
 import type { Effects } from '#control/raft/effects.ts'
 import { bytesOf } from '#control/raft/log.ts'
 import type { HardState, Message } from '#control/raft/messages.ts'
-import { memberLimits } from '#control/server/limits.ts'
+import { controlMemberLimits } from '#control/server/limits.ts'
 import { Store } from '#control/server/store/store.ts'
 import type { Manifest } from '#control/codec/raft-messages.ts'
 import type { Member } from './member.ts'
 import type { Peers } from './peers.ts'
 
+/** Log size, as a share of the snapshot threshold, at which appends wait for the next snapshot. */
+const LOG_BACKLOG_PERCENT = 300
+/** Writes and responses waiting for the journal; at this limit the member accepts no entries. */
+const QUEUED_EFFECTS_MAX = 256
 const CHUNK_ELECTIONS_MAX = 10
 /** Less than one, so that the votes after a leader's death do not wait for the sync of the commit index. */
 const QUIET_ELECTIONS = 0.5
@@ -56,11 +60,8 @@ export class Keeper {
 
   /** True while the log grows faster than the journal or snapshots are written. */
   isBehind(): boolean {
-    if (this.#queue.length >= memberLimits.controlWaitingEffectsMax.value) return true
-    return (
-      this.#backlogBytes >
-      (this.#member.settings.snapshotAfterBytes * memberLimits.controlBacklogPercent.value) / 100
-    )
+    if (this.#queue.length >= QUEUED_EFFECTS_MAX) return true
+    return this.#backlogBytes > (this.#member.settings.snapshotAfterBytes * LOG_BACKLOG_PERCENT) / 100
   }
 
   /** @throws Fault disk/failed */
@@ -71,7 +72,7 @@ export class Keeper {
     if (!this.#isWriting) this.#writeCommitIfDue(tickMs)
     if (this.#stalledMs === undefined) return
     this.#stalledMs += tickMs
-    if (this.#stalledMs > memberLimits.controlStallMaxMs.value)
+    if (this.#stalledMs > controlMemberLimits.controlJournalTimeoutMs.value)
       throw new Fault('disk/failed', 'the disk of the control store does not finish a write')
   }
 

@@ -6,9 +6,12 @@ import { type Reading, refusal } from '#control/client/requests.ts'
 import { NO_MEMBER } from '#control/raft/membership.ts'
 import { leasedIndex } from '#control/raft/reads.ts'
 import type { ReadPoint } from '#control/raft/state.ts'
-import { memberLimits } from '#control/server/limits.ts'
+import { PENDING_READS_MAX } from '#control/server/limits.ts'
 import { DRIFT } from '#control/server/settings.ts'
 import { type Answer, BUSY, type Member, redirect } from './member.ts'
+
+/** Queued list requests; more fail with `control/busy`. */
+const QUEUED_LISTS_MAX = 256
 
 interface Reader {
   readonly atLeast: number
@@ -41,14 +44,14 @@ export class Reads {
   when(reading: Reading, serve: () => void, refuse: Answer): void {
     if (this.#isKnown(reading)) return serve()
     if (this.#member.raft.leader === NO_MEMBER) return refuse(redirect(this.#member))
-    if (this.#waiting.length >= memberLimits.controlWaitingReadsMax.value) return refuse(BUSY)
+    if (this.#waiting.length >= PENDING_READS_MAX) return refuse(BUSY)
     this.#waiting.push({ serve, refuse, atLeast: reading.atLeast ?? 0 })
     if (this.#question === undefined) this.#member.wake()
   }
 
   /** For a read that looks at every key. One runs in each turn, so that a burst of them delays no heartbeat. */
   inTurn(serve: () => void, refuse: Answer): void {
-    if (this.#scans.length >= memberLimits.controlWaitingListsMax.value) return refuse(BUSY)
+    if (this.#scans.length >= QUEUED_LISTS_MAX) return refuse(BUSY)
     if (this.#scans.push({ serve, refuse }) === 1) this.#scanSoon()
   }
 

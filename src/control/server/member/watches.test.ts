@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { controlLimits } from '#control/client/limits.ts'
+import { LONG_POLL_MS } from '#control/client/limits.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { memberLimits } from '#control/server/limits.ts'
+import { PENDING_READS_MAX } from '#control/server/limits.ts'
 import { Store } from '#control/server/store/store.ts'
 import { BUSY, type Member } from './member.ts'
 import { Watches } from './watches.ts'
@@ -12,7 +12,7 @@ test('a watch over the limit is refused, and the others wait on', () => {
   const member: Pick<Member, 'clock' | 'store'> = { clock: createVirtualClock(), store }
   const watches = new Watches(member as Member)
   const replies: unknown[] = []
-  for (let i = 0; i <= memberLimits.controlWaitingReadsMax.value; i++)
+  for (let i = 0; i <= PENDING_READS_MAX; i++)
     watches.add({ prefix: '', after: 1 }, (reply) => void replies.push(reply))
   assert.deepEqual(replies, [BUSY])
 })
@@ -23,6 +23,6 @@ test('a member that lags behind a watcher does not send it back to an earlier re
   const watches = new Watches(member as Member)
   const replies: unknown[] = []
   watches.add({ prefix: '', after: 5 }, (reply) => void replies.push(reply))
-  watches.advance(controlLimits.controlPollMaxMs.value)
+  watches.advance(LONG_POLL_MS)
   assert.deepEqual(replies, [{ revision: 5, changes: [] }])
 })

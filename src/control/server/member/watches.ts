@@ -2,9 +2,9 @@
  * A watch is a series of requests. Each waits here until a key with its prefix changes, so a slow watcher
  * holds nothing.
  */
-import { controlLimits } from '#control/client/limits.ts'
+import { LONG_POLL_MS } from '#control/client/limits.ts'
 import { refusal } from '#control/client/requests.ts'
-import { memberLimits } from '#control/server/limits.ts'
+import { PENDING_READS_MAX } from '#control/server/limits.ts'
 import { type Answer, BUSY, type Member } from './member.ts'
 
 interface Poll {
@@ -23,9 +23,9 @@ export class Watches {
   }
 
   add({ prefix, after }: Pick<Poll, 'prefix' | 'after'>, answer: Answer): void {
-    if (this.#polls.length >= memberLimits.controlWaitingReadsMax.value) return answer(BUSY)
+    if (this.#polls.length >= PENDING_READS_MAX) return answer(BUSY)
     const nowMs = this.#member.clock.nowMs()
-    const poll = { prefix, after, answer, untilMs: nowMs + controlLimits.controlPollMaxMs.value }
+    const poll = { prefix, after, answer, untilMs: nowMs + LONG_POLL_MS }
     if (this.#waitsOn(poll, nowMs)) this.#polls.push(poll)
   }
 

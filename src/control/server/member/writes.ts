@@ -4,12 +4,16 @@
  */
 import type { Entry } from '#control/raft/messages.ts'
 import { propose } from '#control/raft/proposals.ts'
-import { memberLimits } from '#control/server/limits.ts'
+import { UNCOMMITTED_BYTES_MAX } from '#control/server/limits.ts'
 import { DRIFT } from '#control/server/settings.ts'
 import { entryData, type Order, type Quota } from '#control/server/store/store.ts'
 import type { Row } from '#control/server/store/table.ts'
 import { allowed, type Answer, BUSY, type Member, redirect } from './member.ts'
 
+/** Leases in the store; more fail with `control/full`. */
+const LEASES_MAX = 4_096
+/** Writes waiting for the log or for the leader; more fail with `control/busy`. */
+const PENDING_WRITES_MAX = 1_024
 /** One is synced while the next one travels. */
 const ENTRIES_UNDER_WAY_MAX = 2
 /** An id has at most 15 digits. */
@@ -20,7 +24,7 @@ export function quotaOf({ settings, random }: Member): Quota {
     firstId: Math.floor(random.unit() * ID_RANGE),
     bytesMax: settings.sizeBytesMax,
     sessionsMax: settings.sessionsMax,
-    leasesMax: memberLimits.controlLeasesMax.value,
+    leasesMax: LEASES_MAX,
   }
 }
 
@@ -47,8 +51,8 @@ export class Writes {
     if (this.#member.raft.role.kind !== 'leader') return answer(redirect(this.#member))
     const room = roomFor(order)
     const isFull =
-      this.#waiting.length >= room * memberLimits.controlWaitingWritesMax.value ||
-      this.#waitingBytes >= room * allowed(this.#member, 'controlUncommittedBytesMax')
+      this.#waiting.length >= room * PENDING_WRITES_MAX ||
+      this.#waitingBytes >= room * allowed(this.#member, UNCOMMITTED_BYTES_MAX)
     if (isFull) return answer(BUSY)
     const text = JSON.stringify(order)
     this.#waiting.push({ order, text, answer })

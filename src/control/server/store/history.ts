@@ -1,8 +1,8 @@
 /** The newest changes, for watches. They are in memory only: after a start they begin at the snapshot. */
 import type { Change } from '#control/control.ts'
-import { memberLimits } from '#control/server/limits.ts'
 
-const BYTES_MAX = memberLimits.controlHistoryBytesMax.value
+/** Change history kept for watches; one that is further behind fails with `control/too-old`. */
+const BYTES_MAX = 1024 * 1024
 const CHANGE_BYTES = 64
 
 export class History {

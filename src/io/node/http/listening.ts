@@ -1,7 +1,9 @@
 /** How both servers take their port, and say why they cannot. */
 import type { Server } from 'node:net'
 import { Fault } from '#lib/fault.ts'
-import { httpLimits } from './limits.ts'
+
+/** Length of the kernel's accept queue. */
+const BACKLOG = 4_096
 
 export interface ListenPlace {
   readonly host: string
@@ -14,7 +16,7 @@ export async function listenAt(server: Server, { host, port, shared }: ListenPla
   const { promise, resolve, reject } = Promise.withResolvers<void>()
   const failed = (error: NodeJS.ErrnoException): void => reject(explain(error, host, port))
   server.once('error', failed)
-  const backlog = httpLimits.backlogMax.value
+  const backlog = BACKLOG
   server.listen({ host, port, backlog, reusePort: shared === 'reusePort' }, resolve)
   await promise
   server.off('error', failed)

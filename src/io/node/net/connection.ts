@@ -2,12 +2,12 @@
 import type { Socket } from 'node:net'
 import { Fault } from '#lib/fault.ts'
 import { type Connection, losing, MESSAGE_BYTES_MAX, tooLong } from '#io/net/transport.ts'
-import { netLimits } from './limits.ts'
 import { MessageOutbox } from './message-outbox.ts'
 import { MessageStream } from './message-stream.ts'
 
 const NOTHING = new Uint8Array()
-const CLOSE_MS = netLimits.connectionCloseTimeMaxMs.value
+/** How long a closing connection waits for the peer to read the remaining data. */
+export const CLOSE_TIMEOUT_MS = 5_000
 /** First bytes of a TLS record: an alert or a handshake, and the version. */
 const TLS_RECORDS: readonly number[] = [0x0315, 0x0316]
 
@@ -84,7 +84,7 @@ export function createConnection(socket: Socket, peer: string, stream: MessageSt
       flush()
       socket.end()
       socket.destroySoon() // waits for all writes, which never finish if the peer has stalled
-      const timer = setTimeout(() => socket.destroy(), CLOSE_MS)
+      const timer = setTimeout(() => socket.destroy(), CLOSE_TIMEOUT_MS)
       socket.once('close', () => clearTimeout(timer))
     },
   }

@@ -18,8 +18,7 @@ import { transportContract } from '#io/net/transport.contract.ts'
 import { identityOf, makeAuthority } from '#test/support/certificates.ts'
 import '#test/support/core.ts'
 import { needs } from '#test/support/needs.ts'
-import { netLimits } from './limits.ts'
-import type { TlsIdentity } from './secured.ts'
+import { TLS_HANDSHAKE_TIMEOUT_MS, type TlsIdentity } from './secured.ts'
 import { createTransport } from './transport.ts'
 
 const missing = needs('openssl')
@@ -197,7 +196,7 @@ function testAll(): void {
     const closed = once(socket, 'close')
     socket.resume()
     ;(await came.promise).onLost(lost.resolve)
-    t.mock.timers.tick(netLimits.tlsHandshakeTimeMaxMs.value)
+    t.mock.timers.tick(TLS_HANDSHAKE_TIMEOUT_MS)
     assert.match(messageOf(await lost.promise), /no handshake within 4000 ms/)
     await closed
   })

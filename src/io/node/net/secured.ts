@@ -13,7 +13,6 @@ import { Fault, messageOf } from '#lib/fault.ts'
 import type { Connection } from '#io/net/transport.ts'
 import { accepted, peerOf } from './connection.ts'
 import { createEarlyConnection } from './early-connection.ts'
-import { netLimits } from './limits.ts'
 
 /** All in PEM. */
 export interface TlsIdentity {
@@ -23,7 +22,8 @@ export interface TlsIdentity {
   readonly ca: string
 }
 
-const HANDSHAKE_MS = netLimits.tlsHandshakeTimeMaxMs.value
+/** Time for an incoming connection to complete its TLS handshake. */
+export const TLS_HANDSHAKE_TIMEOUT_MS = 4_000
 const WORD_BYTES_MAX = 100
 const TAKEN = new Uint8Array()
 /** Node refuses no certificate: `hearWord` does, and tells the other end why. */
@@ -61,9 +61,9 @@ export function acceptSecured(wire: Socket, identity: TlsIdentity): Connection {
   const peer = peerOf(wire)
   const { connection: early, lose, become } = createEarlyConnection(wire, peer)
   const timer = setTimeout(() => {
-    lose(noTls(peer, `no handshake within ${HANDSHAKE_MS} ms`))
+    lose(noTls(peer, `no handshake within ${TLS_HANDSHAKE_TIMEOUT_MS} ms`))
     wire.destroy()
-  }, HANDSHAKE_MS)
+  }, TLS_HANDSHAKE_TIMEOUT_MS)
   wire.once('close', () => clearTimeout(timer))
   wire.on('error', () => {}) // of the alert below; the TLS server tells of all others
   // A server for each connection, because Node does not tell to which connection a failed handshake belongs.

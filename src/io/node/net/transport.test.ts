@@ -4,7 +4,7 @@ import net from 'node:net'
 import test from 'node:test'
 import type { Connection } from '#io/net/transport.ts'
 import { transportContract } from '#io/net/transport.contract.ts'
-import { netLimits } from './limits.ts'
+import { CLOSE_TIMEOUT_MS } from './connection.ts'
 import { createTransport } from './transport.ts'
 
 transportContract('TCP', () => ({
@@ -132,7 +132,7 @@ test('a connection that is closed ends, also where the other end reads nothing',
   connection.send(new Uint8Array(40_000_000))
   connection.close()
   await new Promise((resolve) => setImmediate(resolve))
-  t.mock.timers.tick(netLimits.connectionCloseTimeMaxMs.value)
+  t.mock.timers.tick(CLOSE_TIMEOUT_MS)
   await lost
   assert.ok(connection.queuedBytes() === 0)
   socket.destroy()

@@ -9,12 +9,12 @@ import type { WebSocket } from 'ws'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { withoutSecrets } from '#lib/shown-url.ts'
 import type { WebSocketClient, WebSocketConnection } from '#io/net/web-socket.ts'
-import { webSocketLimits } from './limits.ts'
 
 /** Silence is counted in checks, so that a pause of this process is not taken for one of the peer. */
 const SILENT_CHECKS_MAX = 4
-const SILENT_MS_MAX = webSocketLimits.clientSilenceMaxMs.value
-const CHECK_EVERY_MS = SILENT_MS_MAX / SILENT_CHECKS_MAX
+/** Time without any data from the execution client, not even a pong, before reconnecting. */
+const IDLE_TIMEOUT_MS = 60_000
+const CHECK_EVERY_MS = IDLE_TIMEOUT_MS / SILENT_CHECKS_MAX
 /** geth's write buffer has 1 KiB, so the default of `ws` (16,384 fragments) could reject a 16 MiB response. */
 const FRAGMENTS_MAX = 256 * 1024
 
@@ -98,7 +98,7 @@ function watchSilence(socket: Socket, peer: { ping(): void; fail(reason: Fault):
     silentChecks = socket.bytesRead === readBytes ? silentChecks + 1 : 0
     readBytes = socket.bytesRead
     if (silentChecks === SILENT_CHECKS_MAX)
-      peer.fail(new Fault('net/lost', `received nothing for ${SILENT_MS_MAX} ms, not even a pong`))
+      peer.fail(new Fault('net/lost', `received nothing for ${IDLE_TIMEOUT_MS} ms, not even a pong`))
     else if (silentChecks > 0) peer.ping()
   }, CHECK_EVERY_MS).unref()
 }

@@ -4,9 +4,9 @@
  * backlog comes one short slice at a time. Otherwise it would spend all the units that it has saved up in one turn.
  */
 import type { UpgradedSocket } from '#io/net/upgraded-socket.ts'
-import { webSocketLimits } from './limits.ts'
 
-const CONTROL_FRAMES_MAX = webSocketLimits.controlFramesMax.value
+/** Pings and pongs per WebSocket and second; above it, reading pauses for one to two seconds. */
+const CONTROL_FRAMES_MAX = 16
 const SECOND_MS = 1_000
 /** The slices double, so that a long message comes in few pieces. */
 const SLICE_BYTES_FIRST = 256

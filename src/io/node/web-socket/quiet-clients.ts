@@ -1,7 +1,7 @@
 /** Detects dead WebSocket clients. An idle client gets a ping, and is disconnected if it stays silent. */
 import { webSocketLimits } from './limits.ts'
 
-const QUIET_MS_MAX = webSocketLimits.quietTimeMaxMs.value
+const QUIET_MS_MAX = webSocketLimits.webSocketIdleTimeoutMs.value
 
 export interface QuietClient {
   readonly ping: () => void

@@ -218,7 +218,7 @@ test('clients that fall quiet together are pinged one at a time, and are cut if 
   }
   t.mock.timers.tick(6) // a sweep begins each second
   for (const event of ['ping', 'cut']) {
-    nowMs += webSocketLimits.quietTimeMaxMs.value
+    nowMs += webSocketLimits.webSocketIdleTimeoutMs.value
     assert.deepEqual([994, 2, 2, 2].map(seenIn), [[event], [event], [event], []])
   }
 })

@@ -14,9 +14,10 @@ import { type HttpResponse, offersUpgrade, type WholeBody } from '#io/net/http.t
 import type { SocketOwner, UpgradedSocket } from '#io/net/upgraded-socket.ts'
 import type { ServedWebSocket, WebSocketServer } from '#io/net/web-socket.ts'
 import { Intake } from './intake.ts'
-import { webSocketLimits } from './limits.ts'
 import { checkQuiet, hear, type QuietClient } from './quiet-clients.ts'
 
+/** Partly received messages of all WebSockets; above it the one that holds the most is closed. */
+const PARTIAL_MESSAGES_BYTES_MAX = 128 * 1024 * 1024
 /** RFC 6455 §1.3. */
 const ACCEPT_SUFFIX = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11'
 const GOING_AWAY = 1001
@@ -35,7 +36,7 @@ export function createWebSocketServer(options: {
   /** Another limit than the named one, for tests. */
   readonly unfinishedBytesMax?: number
 }): WebSocketServer {
-  const { sender, unfinishedBytesMax = webSocketLimits.unfinishedBytesMax.value } = options
+  const { sender, unfinishedBytesMax = PARTIAL_MESSAGES_BYTES_MAX } = options
   const framing = new Framing({
     noServer: true,
     clientTracking: false,

@@ -3,9 +3,9 @@
  */
 import { keccak256 } from '#wasm/keccak.ts'
 import { type Hex, toHex } from '#lib/bytes.ts'
-import { proofLimits } from '#master/proof-limits.ts'
 
-const BYTES_MAX = proofLimits.keptCodeBytesMax.value
+/** Size of the LRU cache of contract code. */
+const BYTES_MAX = 64 * 1024 * 1024
 
 export interface KeptCodes {
   has(codeHash: Hex): boolean

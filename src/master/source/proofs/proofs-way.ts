@@ -16,7 +16,6 @@ import type { ExecutionClient } from '#master/client/client.ts'
 import type { EngineClient } from '#master/client/engine-client.ts'
 import { fetchBlock, fetchHeader, fetchHeaderAt } from '#master/client/fetch.ts'
 import { fetchCodes, fetchProofs, inTurns } from '#master/client/fetch-proofs.ts'
-import { proofLimits } from '#master/proof-limits.ts'
 import { orGap } from '#master/source/kept-states.ts'
 import type { Way } from '#master/source/source.ts'
 import { createKeptCodes, type KeptCodes } from './kept-codes.ts'
@@ -24,7 +23,8 @@ import { fetchListedKeys } from './listed-keys.ts'
 import { inRounds, type RoundParts } from './rounds.ts'
 import { accessListCalls, addListed, namedKeys } from './named-keys.ts'
 
-const LISTS_TIME_MAX_MS = proofLimits.accessListsTimeMaxMs.value
+/** Time for all access lists of a block; the block is then proven without the rest. */
+const ACCESS_LISTS_TIMEOUT_MS = 1_000
 const ZERO_HASH = `0x${'00'.repeat(32)}`
 
 export interface ProofParts extends Omit<RoundParts, 'executor'> {
@@ -69,7 +69,7 @@ export function proofsWay(
 /** What a block without an access list seems to read. */
 async function keysOf(block: Block, brief: BriefCalls): Promise<KeySet> {
   const keys = namedKeys(block)
-  for (const list of await brief.ask('eth_createAccessList', accessListCalls(block), LISTS_TIME_MAX_MS))
+  for (const list of await brief.ask('eth_createAccessList', accessListCalls(block), ACCESS_LISTS_TIMEOUT_MS))
     addListed(keys, list)
   return keys
 }

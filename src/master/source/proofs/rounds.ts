@@ -7,10 +7,11 @@ import { Fault } from '#lib/fault.ts'
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Executed, ExecutorDoor, ToExecute } from '#master/execute/messages.ts'
-import { proofLimits } from '#master/proof-limits.ts'
 
-const VAIN_ROUNDS_MAX = proofLimits.proofVainRoundsMax.value
-const TIME_MAX_MS = proofLimits.proofTimeMaxMs.value
+/** Repeated requests for the same proofs before the block is restarted. */
+const PROOF_RETRIES_MAX = 16
+/** Time to prove one block, after which it is retried from the start. */
+const PROOF_TIMEOUT_MS = 30_000
 
 export interface RoundParts {
   readonly executor: ExecutorDoor
@@ -25,10 +26,10 @@ export async function inRounds(
   more: (asked: ToExecute, missing: MissingState) => Promise<ToExecute>,
 ): Promise<Executed> {
   const { number } = fetched.block.header
-  const endMs = clock.nowMs() + TIME_MAX_MS
+  const endMs = clock.nowMs() + PROOF_TIMEOUT_MS
   let asked = fetched
   let lacked = ''
-  for (let round = 1, vain = 0; vain < VAIN_ROUNDS_MAX && clock.nowMs() < endMs; round++) {
+  for (let round = 1, vain = 0; vain < PROOF_RETRIES_MAX && clock.nowMs() < endMs; round++) {
     const outcome = await executor.ask('execute', asked)
     if (!('missing' in outcome)) {
       log.debug('a block has all its state', { block: number, rounds: round })
@@ -41,7 +42,7 @@ export async function inRounds(
   }
   throw new Fault(
     'master/client-timeout',
-    `the execution client did not give all state that block ${number} reads within ${TIME_MAX_MS} ms, or in ${VAIN_ROUNDS_MAX} attempts for the same keys: give its socket (--client ipc:PATH), or start geth with --http.api eth,net,web3,debug`,
+    `the execution client did not give all state that block ${number} reads within ${PROOF_TIMEOUT_MS} ms, or in ${PROOF_RETRIES_MAX} attempts for the same keys: give its socket (--client ipc:PATH), or start geth with --http.api eth,net,web3,debug`,
     { block: number },
   )
 }

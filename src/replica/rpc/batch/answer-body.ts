@@ -36,26 +36,27 @@ import type { AnswerMetrics } from '#replica/rpc/call/answer-metrics.ts'
 import type { Board } from '#store/progress/shared-status.ts'
 import type { Methods } from '#replica/rpc/call/handler.ts'
 import type { Lane } from './lane.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits, CONTENDED_BATCH_CALLS_MAX, SNAPSHOT_MS_MAX } from '#replica/rpc/limits.ts'
 import type { Cursor } from '#replica/rpc/view/result-page.ts'
 import { streamPages } from '#replica/rpc/compute/streamed-pages.ts'
 import type { ResultCache } from '#replica/rpc/view/result-cache.ts'
 import type { SharedSnapshots } from '#replica/rpc/view/shared-snapshot.ts'
 
 /** A body yields to other work after this time. */
-const SLICE_MS_MAX = answeringLimits.turnTimeMaxMs.value
-const CROWDED_CALLS_MAX = answeringLimits.crowdedBatchCallsMax.value
-const FIRST_TURN_LENGTH_MAX = answeringLimits.firstTurnCharactersMax.value
-const SNAPSHOT_MS_MAX = answeringLimits.snapshotTimeMaxMs.value
+const SLICE_MS_MAX = 20
+/** Response length that a body may produce before it needs a permit for long-running bodies. */
+const FIRST_SLICE_LENGTH_MAX = 256 * 1024
 /** Time limit of a whole body, as a multiple of one call's limit. Remaining calls are refused. */
-const BODY_TIME_FACTOR = answeringLimits.bodyTimeFactorMax.value
+const BODY_TIME_FACTOR = replicaRpcLimits.batchTimeoutFactor.value
 /** Total length of a batch's answers, as in geth. Remaining calls are refused. */
-const RESPONSE_LENGTH_MAX = answeringLimits.responseCharactersMax.value
+const RESPONSE_LENGTH_MAX = replicaRpcLimits.responseCharactersMax.value
 
 const TOO_LARGE: RpcError = { code: CODE.tooLarge, message: 'response too large' }
-const HEAVY_WAIT_MS_MAX = answeringLimits.heavyWaitMaxMs.value
-const OWN_MS_MAX = answeringLimits.answerTimeMaxMs.value
-const PAUSE_MS_MAX = answeringLimits.pauseTimeMaxMs.value
+const HEAVY_WAIT_MS_MAX = replicaRpcLimits.computeQueueTimeoutMs.value
+/** Time budget of a call on an RPC thread; a slower call is rerun on a compute thread. */
+export const INLINE_CALL_MS_MAX = 3
+/** Longest single pause that is treated as preemption and not charged to the call. */
+export const PAUSE_MS_MAX = 20
 const TOO_MANY = 'too many heavy calls wait, try again'
 const FAILED: RpcError = { code: CODE.internal, message: 'internal error' }
 
@@ -136,7 +137,7 @@ export class Run implements AnswerContext {
   /** Calls that are to run aside, and the places of their answers. */
   readonly #heavy: { readonly at: number; readonly call: Call }[] = []
   #length = 0
-  #turnEndsLength = FIRST_TURN_LENGTH_MAX
+  #turnEndsLength = FIRST_SLICE_LENGTH_MAX
   #isBound = true
   #isInLane = false
   #uncountLong: (() => void) | undefined
@@ -199,7 +200,7 @@ export class Run implements AnswerContext {
     if (this.snapshot.catchingUpTo !== undefined) return SWITCHING
     if (this.head.head.number < minBlock) return { kind: 'tooLow', number: minBlock }
     // If each batch of a burst got a first turn, this thread would miss its heartbeats.
-    const waits = body.items.length > CROWDED_CALLS_MAX && this.#parts.lane.isBusy()
+    const waits = body.items.length > CONTENDED_BATCH_CALLS_MAX && this.#parts.lane.isBusy()
     return waits ? this.#afterTurn(0, body) : this.#from(0, body)
   }
 
@@ -270,7 +271,7 @@ export class Run implements AnswerContext {
         continue
       }
       // Batches take turns at the compute threads, so their results grow side by side.
-      if (this.#length > FIRST_TURN_LENGTH_MAX && isShort?.() === true) return BUSY
+      if (this.#length > FIRST_SLICE_LENGTH_MAX && isShort?.() === true) return BUSY
       // A batch is sent whole, so its long results are not paged.
       const asked = answer.batch ? call : { ...call, paging: {} }
       const outcome = await aside(asked, this.head, this.#request)
@@ -308,7 +309,7 @@ export class Run implements AnswerContext {
     if (aside !== undefined && methods.get(call.method)?.lane === 'compute') return new TooHeavy()
     const startMs = this.#nowMs
     this.#callEndsMs = startMs + this.timeMaxMs
-    this.#callLeavesMs = aside === undefined ? Number.POSITIVE_INFINITY : startMs + OWN_MS_MAX
+    this.#callLeavesMs = aside === undefined ? Number.POSITIVE_INFINITY : startMs + INLINE_CALL_MS_MAX
     this.#pacedMs = startMs
     this.#longestStepMs = 0
     const refusal =

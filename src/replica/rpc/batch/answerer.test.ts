@@ -20,7 +20,8 @@ import { keepRemoved } from '#store/progress/removed-blocks.ts'
 import { encodeFrame } from '#feed/codec/frame.ts'
 import type { RequestContext } from './answer-body.ts'
 import { type Answered, type AnswererOptions, createAnswerer, WAIT_MS_MAX } from './answerer.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { LONG_BODIES_MAX } from './body-runner.ts'
 import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
 
 const ALICE = makeAddress(0xa11ce)
@@ -210,7 +211,7 @@ test('in the middle of a large switch nothing is answered: a gateway asks anothe
   write((writer) => writer.setCatchingUpTo(2))
   assert.deepEqual(await ask(call('eth_blockNumber'), { head: at(first) }), { kind: 'notHeld' })
   const late = items(call('eth_blockNumber'))
-  await clock.advance(answeringLimits.waitTimeMaxMs.value)
+  await clock.advance(replicaRpcLimits.blockWaitMaxMs.value)
   const { code, message } = error((await late)[0])
   assert.equal(code, -32005)
   assert.match(message, /large reorganisation/)
@@ -528,8 +529,7 @@ test('of bodies with more than one turn a few go on, some wait, and the rest is 
     assert.equal(kinds.size, 1, 'a body is answered or refused as a whole')
     return [...kinds][0]
   })
-  const { longBodiesMax, longBodiesWaitingMax } = answeringLimits
-  const admitted = longBodiesMax.value + longBodiesWaitingMax.value * 0.8 // of one client
+  const admitted = LONG_BODIES_MAX + replicaRpcLimits.longBatchesQueuedMax.value * 0.8 // of one client
   assert.equal(outcomes.filter((kind) => kind === 'encoded').length, admitted)
   assert.equal(outcomes.filter((kind) => kind === 'retry').length, CROWD - admitted)
   const later = items(body)
@@ -569,14 +569,13 @@ test('a long body answered for a gateway keeps its place until its answer has le
   const head = at(frame)
   const places: (() => void)[] = []
   const answered: number[] = []
-  const { longBodiesMax } = answeringLimits
-  const crowd = Array.from({ length: longBodiesMax.value + 1 }, async (_, i) => {
+  const crowd = Array.from({ length: LONG_BODIES_MAX + 1 }, async (_, i) => {
     const answers = await items(body, { head, keepPlace: (leave) => void places.push(leave) })
     assert.ok(answers.every(({ kind }) => kind === 'encoded'))
     answered.push(i)
   })
   await clock.advance(1_000)
-  assert.equal(answered.length, longBodiesMax.value)
+  assert.equal(answered.length, LONG_BODIES_MAX)
   places.shift()?.()
   await clock.advance(1_000)
   await Promise.all(crowd)

@@ -15,12 +15,12 @@ import { createServedHeads } from '#replica/rpc/view/answer-heads.ts'
 import { finalHeadFor } from './final-reads.ts'
 import { inSnapshot } from '#store/store.ts'
 import type { Board } from '#store/progress/shared-status.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
 /** How long a body waits for a block that is announced and not served yet. */
-export const WAIT_MS_MAX = answeringLimits.waitTimeMaxMs.value
+export const WAIT_MS_MAX = replicaRpcLimits.blockWaitMaxMs.value
 /** How often a body may restart because a reorg removed its head while it ran. */
-const BEGINNINGS_MAX = answeringLimits.bindingsMax.value
+const REORG_RESTARTS_MAX = 5
 
 type Calls = Extract<Body, { kind: 'calls' }>
 
@@ -127,7 +127,8 @@ async function answerLater(
     const leftMs = untilMs - clock.nowMs()
     if (outcome.kind === 'notHeld') {
       if (request.head !== undefined) return outcome
-      if (beginnings++ === BEGINNINGS_MAX) return allLater(body, 'the chain is being reorganised, try again')
+      if (beginnings++ === REORG_RESTARTS_MAX)
+        return allLater(body, 'the chain is being reorganised, try again')
     } else if (!mayWait) return allLater(body, whyNotYet(outcome))
     else if (moved === undefined)
       moved = nextMove(parts, leftMs) // and look again: it may have moved before we asked

@@ -1,7 +1,7 @@
 /** Starts the run of each body (`answer-body.ts`), and owns the parts that all runs of a thread share. */
 import type { CallOptions } from '#replica/rpc/call/answer-call.ts'
 import { declareAnswerMetrics } from '#replica/rpc/call/answer-metrics.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits, CONTENDED_BATCH_CALLS_MAX } from '#replica/rpc/limits.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { emptiedWhenStale } from '#replica/rpc/view/frame-trust.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
@@ -16,7 +16,8 @@ import {
 } from './answer-body.ts'
 import { createLane } from './lane.ts'
 
-const CROWDED_CALLS_MAX = answeringLimits.crowdedBatchCallsMax.value
+/** Long-running bodies that proceed concurrently. A light request waits for one time slice of each. */
+export const LONG_BODIES_MAX = 2
 
 export interface BodyOptions extends CallOptions {
   /** Size of the cache of encoded blocks and receipts. */
@@ -44,15 +45,15 @@ export function createBodyRunner(options: BodyOptions, parts: BodyParts): BodyRu
     gasMax: BigInt(options.callGasMax),
     timeMaxMs: options.callTimeMaxMs,
     lane: createLane({
-      runningMax: answeringLimits.longBodiesMax.value,
-      waitingMax: answeringLimits.longBodiesWaitingMax.value,
+      runningMax: LONG_BODIES_MAX,
+      waitingMax: replicaRpcLimits.longBatchesQueuedMax.value,
     }),
   }
   return {
     rest: snapshots.rest,
     run(body, request, mayWait) {
       const { lane } = shared
-      if (body.items.length > CROWDED_CALLS_MAX && lane.isBusy() && lane.isFull(request.client))
+      if (body.items.length > CONTENDED_BATCH_CALLS_MAX && lane.isBusy() && lane.isFull(request.client))
         return { kind: 'busy' }
       const snapshot = snapshots.bind()
       let ran: InView | Promise<InView> | undefined

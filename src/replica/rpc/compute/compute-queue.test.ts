@@ -16,8 +16,8 @@ import {
   type ComputeReply,
   createCancelled,
 } from './compute-messages.ts'
-import { createComputeQueue } from './compute-queue.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { createComputeQueue, OVERRUN_MAX_MS } from './compute-queue.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
 const CALL_TIME_MS = 5_000
 const block = { number: 1, hash: `0x${'11'.repeat(32)}` as BlockHash }
@@ -90,7 +90,7 @@ test('calls are run in the order in which they were set aside, one at a time for
 test('over its limit the queue refuses at once, and takes again when there is room', async () => {
   const { answerer, computer } = world()
   const [a, c] = [answerer(), computer()]
-  const max = answeringLimits.heavyCallsMax.value * 0.8 // of one client
+  const max = replicaRpcLimits.computeQueueMax.value * 0.8 // of one client
   const taken = Array.from({ length: max + 1 }, (_, i) => a.aside(call(i), HEAD, forEver))
   assert.deepEqual(await a.aside(call(999), HEAD, forEver), { kind: 'full' })
   c.finish()
@@ -126,7 +126,7 @@ test('a call waits longer than one may run, up to a limit', async () => {
   const waiting = a.aside(call(2), HEAD, forEver)
   await clock.advance(CALL_TIME_MS + 1)
   assert.equal(await Promise.race([waiting, Promise.resolve('it waits')]), 'it waits')
-  await clock.advance(answeringLimits.heavyWaitMaxMs.value)
+  await clock.advance(replicaRpcLimits.computeQueueTimeoutMs.value)
   assert.deepEqual(await waiting, { kind: 'full' })
   c.finish()
   assert.equal((await running).kind, 'answered')
@@ -182,7 +182,7 @@ test('a compute thread that does not come back is ended', async () => {
   const { clock, answerer, computer } = world()
   const [a, c] = [answerer(), computer()]
   const stuck = a.aside(call(1), HEAD, forEver)
-  await clock.advance(CALL_TIME_MS + answeringLimits.heavyOverrunMaxMs.value - 1)
+  await clock.advance(CALL_TIME_MS + OVERRUN_MAX_MS - 1)
   assert.equal(c.killed, 0)
   await clock.advance(2)
   assert.equal(c.killed, 1)
@@ -195,7 +195,7 @@ test('a compute thread that does not come back is ended', async () => {
 test('a full queue takes the next page of an answer that has begun', async () => {
   const { answerer, computer } = world()
   const [a, c] = [answerer(), computer()]
-  for (let i = 0; i < answeringLimits.heavyCallsMax.value; i++) void a.aside(call(i), HEAD, forEver)
+  for (let i = 0; i < replicaRpcLimits.computeQueueMax.value; i++) void a.aside(call(i), HEAD, forEver)
   const page = a.aside({ ...call(999, 'eth_getLogs'), paging: { from: {} as never } }, HEAD, forEver)
   c.finish()
   c.finish()

@@ -22,12 +22,14 @@ import {
   type HeavyCall,
 } from './compute-messages.ts'
 import type { Need, Supplied, Supply } from '#replica/rpc/state-fetch/need.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
-const WAITING_MAX = answeringLimits.heavyCallsMax.value
-const WAIT_MS_MAX = answeringLimits.heavyWaitMaxMs.value
-const RUNS_MAX = answeringLimits.heavyRunsMax.value
-const OVERRUN_MAX_MS = answeringLimits.heavyOverrunMaxMs.value
+const WAITING_MAX = replicaRpcLimits.computeQueueMax.value
+const WAIT_MS_MAX = replicaRpcLimits.computeQueueTimeoutMs.value
+/** Attempts for a call whose compute thread dies; then it fails with -32603. */
+const RUNS_MAX = 2
+/** Grace period after the EVM timeout before the thread is replaced. Precompiles cannot be interrupted. */
+export const OVERRUN_MAX_MS = 2_000
 const JOBS = 2 ** 31
 
 export interface ComputeQueue {

@@ -28,13 +28,14 @@ import {
   type ComputeOrder,
   withLongBytes,
 } from './compute-messages.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
 import { createMethods } from '#replica/rpc/methods/methods.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { bindRenewed } from '#replica/rpc/view/renewed-snapshot.ts'
 import { assert } from '#lib/assert.ts'
 import { emptiedWhenStale } from '#replica/rpc/view/frame-trust.ts'
 
+/** Size of a compute thread's LRU cache of per-block results. The fees of 1,024 blocks take 5 MB. */
+const RESULT_CACHE_BYTES = 16_000_000
 /**
  * A low priority is not enough: Linux may leave a running thread on its core until the next tick, up to 4 ms. A light
  * read needs a core four times on its way. So a heavy call gives way after each turn.
@@ -66,10 +67,7 @@ export function startComputer(options: CallOptions, parts: ComputerParts): void 
   const config = storedConfig(parts.config, () => store, board)
   const methods = parts.methods ?? createMethods(options.clientVersion)
   const metrics = declareAnswerMetrics(parts.meter)
-  const cacheAt = emptiedWhenStale(
-    createResultCache(answeringLimits.heavyCacheBytesMax.value, parts.meter),
-    board,
-  )
+  const cacheAt = emptiedWhenStale(createResultCache(RESULT_CACHE_BYTES, parts.meter), board)
   const gasMax = BigInt(options.callGasMax)
   const timeMaxMs = options.callTimeMaxMs
   let store: Store | undefined

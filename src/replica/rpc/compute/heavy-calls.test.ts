@@ -15,7 +15,7 @@ import type { StoreWriter } from '#store/store.ts'
 import { stored } from '#store/testing/stored.ts'
 import { type Aside, createAside } from './aside.ts'
 import { createAnswerer } from '#replica/rpc/batch/answerer.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { BelowHorizon, findNumber, NO_CLIENT, onlyClient } from '#replica/rpc/view/answer-context.ts'
 import type { Handler, Methods } from '#replica/rpc/call/handler.ts'
 import { ResultPage } from '#replica/rpc/view/result-page.ts'
@@ -239,7 +239,7 @@ test('a method of lane `compute` starts aside: its answer thread runs nothing of
 })
 
 test('the answers of heavy calls count towards the length of their batch', async () => {
-  const half = 'x'.repeat(answeringLimits.responseCharactersMax.value / 2)
+  const half = 'x'.repeat(replicaRpcLimits.responseCharactersMax.value / 2)
   const { add, ask } = replica(undefined, () => half)
   add()
   const trace = { method: 'test_trace', params: [] }

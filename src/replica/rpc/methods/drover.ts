@@ -8,12 +8,12 @@ import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
 import type { ChangedKeys } from '#store/snapshot.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { findNumber, headerAt, viewAt } from '#replica/rpc/view/answer-context.ts'
 import { storageRange } from './storage-range.ts'
 import { forksAfter } from '#chain/fork/later-forks.ts'
 
-const KEYS_MAX = answeringLimits.deltaKeysMax.value
+const KEYS_MAX = replicaRpcLimits.deltaKeysMax.value
 
 export const droverMethods = {
   drover_status(params, { head, snapshot, config }) {

@@ -19,12 +19,12 @@ import {
   prunedHistory,
 } from '#replica/rpc/view/answer-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
 import { tipsAt } from './block-tips.ts'
 import { nextBlobFee, nextFee } from './fees.ts'
 
 const BLOCKS_MAX = 1_024
-const OWN_BLOCKS_MAX = answeringLimits.feeHistoryBlocksMax.value
+/** Longest eth_feeHistory range served on an RPC thread; longer ones run on a compute thread. */
+const INLINE_BLOCKS_MAX = 32
 const PERCENTILES_MAX = 100
 
 export const feeHistoryMethods = { eth_feeHistory: feeHistory } satisfies Handlers
@@ -49,7 +49,7 @@ function feeHistory(params: unknown, context: AnswerContext): Json | EncodedResu
   const count = Math.min(asked, BLOCKS_MAX, last - earliestNumber(context.snapshot) + 1)
   if (last - count + 1 < context.snapshot.chainFrom) throw prunedHistory(context)
   if (count < 1) return { oldestBlock: '0x0', gasUsedRatio: null }
-  if (count > OWN_BLOCKS_MAX) context.leave?.()
+  if (count > INLINE_BLOCKS_MAX) context.leave?.()
   const first = last - count + 1
   const stretches: Stretch[] = []
   for (let from = first, to; from <= last; from = to + 1) {

@@ -11,13 +11,11 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { stored } from '#store/testing/stored.ts'
 import { createResultCache } from '#replica/rpc/view/result-cache.ts'
 import { type Paging, ResultPage } from '#replica/rpc/view/result-page.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
-import { logMethods } from './logs.ts'
+import { logMethods, PAGE_BYTES_MAX } from './logs.ts'
 
 const BLOCKS = 6
 const LOGS_EACH = 5
 const DATA_BYTES = 150_000
-const PAGE = answeringLimits.resultPageBytesMax.value
 
 /** Some blocks are in the index of logs, the others are found by their blooms. */
 function chainOfLargeLogs() {
@@ -62,7 +60,10 @@ function inPages(getLogs: ReturnType<typeof asker>, filter: object): Uint8Array 
   const pages: Uint8Array[] = []
   for (let page = getLogs(filter, {}); ; ) {
     assert.ok(page instanceof ResultPage)
-    assert.ok(page.bytes.length <= PAGE + 2 * DATA_BYTES + 1_000, 'a page is full, and at most one log more')
+    assert.ok(
+      page.bytes.length <= PAGE_BYTES_MAX + 2 * DATA_BYTES + 1_000,
+      'a page is full, and at most one log more',
+    )
     pages.push(page.bytes)
     if (page.next === undefined) break
     page = getLogs(filter, { from: page.next })

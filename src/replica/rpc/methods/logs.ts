@@ -15,15 +15,16 @@ import type { LogPlace, StoredLog } from '#store/snapshot.ts'
 import { type AnswerContext, earliestNumber, findNumber, headerAt } from '#replica/rpc/view/answer-context.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
 import { type Cursor, ResultPage } from '#replica/rpc/view/result-page.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
 /** Most blocks in a range and logs in an answer. Above either limit, the error suggests a range that fits. */
-export const LOG_BLOCKS_MAX = answeringLimits.logBlocksMax.value
-export const LOGS_MAX = answeringLimits.logsMax.value
-const LOGS_BYTES_MAX = answeringLimits.logsBytesMax.value
+export const LOG_BLOCKS_MAX = replicaRpcLimits.logBlocksMax.value
+export const LOGS_MAX = replicaRpcLimits.logsMax.value
+const LOGS_BYTES_MAX = replicaRpcLimits.logsBytesMax.value
 /** Size limits of an unpaged result and of one page. */
-const WHOLE_BYTES_MAX = answeringLimits.responseCharactersMax.value
-const PAGE_BYTES_MAX = answeringLimits.resultPageBytesMax.value
+const WHOLE_BYTES_MAX = replicaRpcLimits.responseCharactersMax.value
+/** Size of one piece of a streamed result, plus at most one log. */
+export const PAGE_BYTES_MAX = 256 * 1024
 
 export const logMethods = {
   eth_getLogs: (params, context) => {

@@ -26,12 +26,13 @@ import {
 } from '#store/testing/trie-world.ts'
 import { createAnswerer } from '#replica/rpc/batch/answerer.ts'
 import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { SEEKS_MAX } from '#replica/rpc/view/answer-context.ts'
+import { INLINE_CALL_MS_MAX, PAUSE_MS_MAX } from '#replica/rpc/batch/answer-body.ts'
 
 const ROW_MS = 0.05
 const PAUSE_MS = 10
 /** A call gets its time, plus its longest loop iteration and the current one: a block, one proof or one piece of the index. */
-const HELD_MS_MAX = answeringLimits.answerTimeMaxMs.value + 4
+const HELD_MS_MAX = INLINE_CALL_MS_MAX + 4
 const BLOCKS = 100
 const INDEXED = 50
 const LOGS = 30
@@ -184,20 +185,20 @@ test('a light call stays in its thread after one pause of that thread, but not a
 })
 
 test('a light call goes aside after one pause that is longer than the limit', async () => {
-  const pauses = Math.ceil(answeringLimits.pauseTimeMaxMs.value / PAUSE_MS) + 1
+  const pauses = Math.ceil(PAUSE_MS_MAX / PAUSE_MS) + 1
   pauseAtRows(...Array<number>(pauses).fill(5))
   assert.notEqual(await heldMsOf('eth_getStorageValues', [{ [who]: slots.slice(0, 10) }, old]), undefined)
 })
 
 test('the read of one key goes aside if it may search a long history', async () => {
-  const seeksAt = (): number => answeringLimits.historySeeksMax.value + 1
+  const seeksAt = (): number => SEEKS_MAX + 1
   const archive = { ...store, snapshot: () => ({ ...store.snapshot(), seeksAt }) }
   assert.equal(await heldMsOf('eth_getBalance', [who, old]), undefined)
   assert.ok(((await heldMsOf('eth_getBalance', [who, old], archive)) ?? assert.fail()) <= HELD_MS_MAX)
 })
 
 test('a call that needs a missing trie is forwarded from the answer thread, however long the history is', async () => {
-  const seeksAt = (): number => answeringLimits.historySeeksMax.value + 1
+  const seeksAt = (): number => SEEKS_MAX + 1
   const noTrie = { seeksAt, proofsAt: () => undefined, trieRows: () => undefined }
   const archive = { ...store, snapshot: () => ({ ...store.snapshot(), ...noTrie }) }
   assert.equal(await heldMsOf('eth_getProof', [who, [], old], archive), undefined)

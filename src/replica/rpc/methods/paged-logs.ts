@@ -31,12 +31,12 @@ import { encodedJson, type JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { logPlace, writeRawLog } from '#rpc/encode/receipt-bytes.ts'
 import { failed } from '#rpc/errors.ts'
 import type { LogPlace, Snapshot } from '#store/snapshot.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { LOG_BLOCKS_MAX, LOGS_MAX, visitCandidates } from './logs.ts'
 import { type AnswerContext, findNumber, headerAt } from '#replica/rpc/view/answer-context.ts'
 import { branchTo } from '#replica/rpc/view/beside.ts'
 
-const PAGE_BYTES_MAX = answeringLimits.logPageBytesMax.value
+const PAGE_BYTES_MAX = replicaRpcLimits.logPageBytesMax.value
 const SHAPE = [
   required(logFilter),
   optional<Cursor | undefined>(cursor, undefined),

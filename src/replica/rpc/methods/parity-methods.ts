@@ -24,7 +24,7 @@ import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { CODE, failed } from '#rpc/errors.ts'
 import type { Handlers } from '#replica/rpc/call/handler.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { createDeadline } from '#replica/rpc/tracers/deadline.ts'
 import { endOfCall, numberOf, replayOf, stateAfter } from '#replica/rpc/tracers/replayed-block.ts'
 import { traceTransactions } from '#replica/rpc/tracers/trace-block.ts'
@@ -32,7 +32,7 @@ import { createBudget, type TraceOutput, writeTrace } from '#replica/rpc/view/tr
 import { type AnswerContext, ForwardWanted, prunedHistory } from '#replica/rpc/view/answer-context.ts'
 import { createPlacedTracer, createReplayTracer, type FlatTrace } from './parity-tracer.ts'
 
-const BLOCKS_MAX = answeringLimits.traceFilterBlocksMax.value
+const BLOCKS_MAX = replicaRpcLimits.traceFilterBlocksMax.value
 const AT = optional<BlockPlace>(blockPlace, LATEST)
 const TYPES = required(strings)
 

@@ -16,11 +16,12 @@ import {
 } from '#rpc/decode/params.ts'
 import { type Json, quantityText } from '#rpc/encode/encode.ts'
 import { failed } from '#rpc/errors.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { type AnswerContext, stateAt } from '#replica/rpc/view/answer-context.ts'
 
-const SLOTS_MAX = answeringLimits.rangeSlotsMax.value
-const KEYS_MAX = answeringLimits.rangeKeysMax.value
+const SLOTS_MAX = replicaRpcLimits.rangeSlotsMax.value
+/** Keys scanned per page, including those of other blocks; at this limit the page ends early. */
+const KEYS_MAX = 16_384
 const LAST_KEY = 2n ** 256n - 1n
 const SHAPE = [
   required(address),

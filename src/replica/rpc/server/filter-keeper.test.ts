@@ -4,10 +4,10 @@ import type { BlockHash } from '#chain/block/block-ref.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { FilterAsk, FilterRecord, FilterWord } from '#link/filter-records.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { createFilterKeeper } from './filter-keeper.ts'
 
-const UNREAD_MS_MAX = answeringLimits.filterUnreadTimeMaxMs.value
+const UNREAD_MS_MAX = replicaRpcLimits.filterTimeoutMs.value
 
 function keeper() {
   const clock = createVirtualClock()
@@ -63,7 +63,7 @@ test('no gateway brings back a filter that was uninstalled through another one',
 
 test('records have a limit of bytes, and those that are there can still be read', () => {
   const { ask } = keeper()
-  const large = 'x'.repeat(answeringLimits.keptFiltersBytesMax.value / 2)
+  const large = 'x'.repeat(replicaRpcLimits.filterRecordsBytesMax.value / 2)
   assert.notEqual(ask({ ask: 'keep', id: '0xa', record: recordOf(1, 0, large) }), 'overloaded')
   assert.equal(ask({ ask: 'keep', id: '0xb', record: recordOf(1, 0, large) }), 'overloaded')
   assert.notEqual(ask({ ask: 'keep', id: '0xa', record: recordOf(2, 0, large) }), 'overloaded')
@@ -73,7 +73,7 @@ test('a flood of new filters stops neither those that are there nor new ones of 
   const { ask } = keeper()
   const ids = Array.from({ length: 200 }, (_, n) => `0xa${n}`)
   for (const id of ids) ask({ ask: 'keep', id, record: recordOf(1) })
-  let length = answeringLimits.keptFiltersBytesMax.value / 8
+  let length = replicaRpcLimits.filterRecordsBytesMax.value / 8
   for (let n = 0; length >= 1; n++) {
     const record = recordOf(1, 0, 'x'.repeat(length))
     if (ask({ ask: 'keep', id: `0xb${n}`, record }) === 'overloaded') length /= 2
@@ -86,7 +86,7 @@ test('a flood of new filters stops neither those that are there nor new ones of 
 
 test('an uninstalled filter gives its room back', () => {
   const { ask } = keeper()
-  const record = recordOf(1, 0, 'x'.repeat(answeringLimits.keptFiltersBytesMax.value / 2))
+  const record = recordOf(1, 0, 'x'.repeat(replicaRpcLimits.filterRecordsBytesMax.value / 2))
   ask({ ask: 'keep', id: '0xa', record })
   ask({ ask: 'end', id: '0xa' })
   assert.notEqual(ask({ ask: 'keep', id: '0xb', record }), 'overloaded')

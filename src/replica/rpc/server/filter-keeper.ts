@@ -8,10 +8,10 @@ import type { FilterAsk, FilterRecord, FilterWord } from '#link/filter-records.t
 import type { Answering } from '#link/server-deps.ts'
 import type { Clock } from '#io/clock.ts'
 import { resultText } from '#rpc/errors.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
-const UNREAD_MS_MAX = answeringLimits.filterUnreadTimeMaxMs.value
-const BYTES_MAX = answeringLimits.keptFiltersBytesMax.value
+const UNREAD_MS_MAX = replicaRpcLimits.filterTimeoutMs.value
+const BYTES_MAX = replicaRpcLimits.filterRecordsBytesMax.value
 /** Size of a record without its parameter. */
 const RECORD_BYTES = 500
 

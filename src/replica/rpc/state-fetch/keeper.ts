@@ -9,12 +9,13 @@ import { keccak256 } from '#wasm/keccak.ts'
 import type { Logger } from '#io/logger.ts'
 import type { Counter } from '#io/meter.ts'
 import type { Base, Found } from '#store/base-state/base.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
 import type { ColdKeys } from './cold-keys.ts'
 import { provenAccount } from './proven-keys.ts'
 
-const ACCOUNTS_MAX = answeringLimits.coldAccountsMax.value
-const FETCHES_MAX = answeringLimits.coldFetchesMax.value
+/** Missing accounts queued for fetching; further ones are left to a later call. */
+const ACCOUNTS_MAX = 10_000
+/** Concurrent fetches of missing accounts. */
+const FETCHES_MAX = 8
 /** geth's limit of one eth_getProof. */
 const SLOTS_MAX = 1_024
 

@@ -12,10 +12,10 @@ import type { Logger } from '#io/logger.ts'
 import type { Transport } from '#io/net/transport.ts'
 import type { Random } from '#io/random.ts'
 import { responseText } from '#link/codec/response.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
 import type { AskClient } from './keeper.ts'
 
-const DEADLINE_MS = answeringLimits.coldTimeMaxMs.value
+/** Timeout of one fetch of missing state. */
+const DEADLINE_MS = 5_000
 
 export interface MasterLineParts {
   readonly transport: Transport

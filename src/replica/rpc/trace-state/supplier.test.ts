@@ -3,8 +3,8 @@ import test from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { Need } from '#replica/rpc/state-fetch/need.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
-import { createSupplier } from './supplier.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
+import { CONCURRENT_FETCHES_MAX, createSupplier, FETCH_ROUNDS_MAX } from './supplier.ts'
 
 const block = '0x01' as BlockHash
 const WITNESS: Need = { of: 7, kind: 'witness', block }
@@ -45,9 +45,9 @@ test('without a witness a trace hears which states the client keeps, if the clie
 test('a trace gets no more after its rounds, after its time, or when its user is gone', async () => {
   const { asked, begin, clock } = rig()
   const [eager, slow] = [begin(), begin()]
-  for (let i = 0; i < answeringLimits.coldTraceRoundsMax.value; i++) assert.ok(await eager(KEYS, signal))
+  for (let i = 0; i < FETCH_ROUNDS_MAX; i++) assert.ok(await eager(KEYS, signal))
   assert.equal(await eager(KEYS, signal), undefined)
-  await clock.advance(answeringLimits.coldTraceTimeMaxMs.value + 1)
+  await clock.advance(replicaRpcLimits.traceStateFetchTimeoutMs.value + 1)
   assert.equal(await slow(WITNESS, signal), undefined)
   assert.equal(await begin()(WITNESS, AbortSignal.abort()), undefined)
   assert.deepEqual(asked, [])
@@ -56,5 +56,5 @@ test('a trace gets no more after its rounds, after its time, or when its user is
 test('a witness that does not come delays no other trace while there is room', async () => {
   const { begin } = rig({ debug_executionWitness: new Promise(() => {}) })
   void begin()(WITNESS, signal)
-  for (let i = 0; i < 2 * answeringLimits.coldTracesMax.value; i++) assert.ok(await begin()(KEYS, signal))
+  for (let i = 0; i < 2 * CONCURRENT_FETCHES_MAX; i++) assert.ok(await begin()(KEYS, signal))
 })

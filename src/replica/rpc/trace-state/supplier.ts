@@ -6,11 +6,13 @@ import type { BlockHash } from '#chain/block/block-ref.ts'
 import type { Clock } from '#io/clock.ts'
 import type { AskClient, Keeper } from '#replica/rpc/state-fetch/keeper.ts'
 import type { Need, Supplied, Supply } from '#replica/rpc/state-fetch/need.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 
-const TIME_MAX_MS = answeringLimits.coldTraceTimeMaxMs.value
-const ROUNDS_MAX = answeringLimits.coldTraceRoundsMax.value
-const AT_ONCE = answeringLimits.coldTracesMax.value
+const TIME_MAX_MS = replicaRpcLimits.traceStateFetchTimeoutMs.value
+/** Rounds of proof requests per trace, after which it falls back to an execution client. */
+export const FETCH_ROUNDS_MAX = 16
+/** Traces that fetch missing state concurrently. */
+export const CONCURRENT_FETCHES_MAX = 4
 const NOTHING: Supplied = { kind: 'nothing' }
 
 export interface SupplierParts {
@@ -27,7 +29,7 @@ export function createSupplier(parts: SupplierParts): () => Supply {
     const untilMs = parts.clock.nowMs() + TIME_MAX_MS
     let rounds = 0
     return async (need, signal) => {
-      if (need.kind === 'keys' && ++rounds > ROUNDS_MAX) return undefined
+      if (need.kind === 'keys' && ++rounds > FETCH_ROUNDS_MAX) return undefined
       const isWanted = (): boolean => !signal.aborted && parts.clock.nowMs() <= untilMs
       // Proven state is kept in any case, so that the next attempt gets further.
       const supplied = await inTurn(async () =>
@@ -43,7 +45,7 @@ function createTurns() {
   const waiting: (() => void)[] = []
   let tasks = 0
   return async <T>(task: () => Promise<T>): Promise<T> => {
-    if (++tasks > AT_ONCE) await new Promise<void>((resolve) => waiting.push(resolve))
+    if (++tasks > CONCURRENT_FETCHES_MAX) await new Promise<void>((resolve) => waiting.push(resolve))
     try {
       return await task()
     } finally {
@@ -59,7 +61,7 @@ function createMeeting({ ask, keeper }: SupplierParts) {
   const witnessOf = async (block: BlockHash): Promise<Supplied> => {
     const asked = witnesses.get(block) ?? ask('debug_executionWitness', [block])
     witnesses.set(block, asked)
-    if (witnesses.size > AT_ONCE) witnesses.delete(witnesses.keys().next().value as BlockHash)
+    if (witnesses.size > CONCURRENT_FETCHES_MAX) witnesses.delete(witnesses.keys().next().value as BlockHash)
     const json = await asked
     if (json !== undefined) return { kind: 'witness', json }
     witnesses.delete(block)

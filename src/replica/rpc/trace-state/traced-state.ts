@@ -19,7 +19,6 @@ import type { Found } from '#store/base-state/base.ts'
 import type { ColdKey } from '#replica/rpc/state-fetch/cold-keys.ts'
 import { ColdView } from '#replica/rpc/state-fetch/cold-view.ts'
 import type { Need } from '#replica/rpc/state-fetch/need.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
 import {
   type AnswerContext,
   coldPlace,
@@ -28,8 +27,10 @@ import {
   headerAt,
 } from '#replica/rpc/view/answer-context.ts'
 
-const KEYS_MAX = answeringLimits.coldTraceKeysMax.value
-const CALLS_MAX = answeringLimits.coldTraceCallsMax.value
+/** Keys from the client's prestate tracer that are prefetched per trace; the rest are fetched on demand. */
+const KEYS_MAX = 4_096
+/** Calls of one trace_callMany that are sent to the client's prestate tracer. */
+const CALLS_MAX = 32
 /** Offset within the 72 bytes of an account. */
 const CODE_HASH_AT = 40
 

@@ -2,7 +2,7 @@
 import type { Pace } from '#lib/pace.ts'
 import { durationMs } from '#rpc/decode/trace-config.ts'
 import { failed } from '#rpc/errors.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { type AnswerContext, TimeOver } from '#replica/rpc/view/answer-context.ts'
 
 const CALL_TIME_OVER =
@@ -27,7 +27,7 @@ export function createDeadline({ nowMs, pace }: Pick<AnswerContext, 'nowMs' | 'p
       }
     },
     start(timeout) {
-      endsMs = nowMs() + (timeout === undefined ? answeringLimits.traceTimeMaxMs.value : durationMs(timeout))
+      endsMs = nowMs() + (timeout === undefined ? replicaRpcLimits.traceTimeoutMs.value : durationMs(timeout))
     },
   }
 }

@@ -22,13 +22,13 @@ import type { Snapshot } from '#store/snapshot.ts'
 import type { ColdKeys } from '#replica/rpc/state-fetch/cold-keys.ts'
 import { ColdView } from '#replica/rpc/state-fetch/cold-view.ts'
 import type { Need, Supplied } from '#replica/rpc/state-fetch/need.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
 import { type Branch, branchTo } from './beside.ts'
 import type { ResultCache } from './result-cache.ts'
 import type { Paging } from './result-page.ts'
 
 const EMPTY_ROOT = fromHex(EMPTY_TRIE_ROOT)
-const SEEKS_MAX = answeringLimits.historySeeksMax.value
+/** History seeks per key allowed on an RPC thread. `finalized` on a 200 ms chain needs about 400. */
+export const SEEKS_MAX = 512
 
 export type Otherwise = { readonly result: Json } | { readonly error: RpcError }
 

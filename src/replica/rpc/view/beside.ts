@@ -11,11 +11,11 @@ import { branchSnapshot } from '#store/branch-snapshot.ts'
 import { removedFrame } from '#store/progress/removed-blocks.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import { decodeFrame } from '#feed/codec/frame.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { ResultCache } from './result-cache.ts'
 import { unagreedIn } from './frame-trust.ts'
 
-const BLOCKS_MAX = answeringLimits.branchBlocksMax.value
+const BLOCKS_MAX = replicaRpcLimits.sideChainBlocksMax.value
 
 export interface Branch {
   readonly snapshot: Snapshot

@@ -10,9 +10,7 @@ import type { Clock } from '#io/clock.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
 import { HeadGone, holds } from './answer-context.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
-
-const SNAPSHOT_MS_MAX = answeringLimits.snapshotTimeMaxMs.value
+import { SNAPSHOT_MS_MAX } from '#replica/rpc/limits.ts'
 
 export interface RenewedSnapshot {
   readonly snapshot: Snapshot

@@ -11,9 +11,9 @@ import type { Clock, Timer } from '#io/clock.ts'
 import type { Snapshot } from '#store/snapshot.ts'
 import type { Store } from '#store/store.ts'
 import type { Board } from '#store/progress/shared-status.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
 
-const SHARED_MS_MAX = answeringLimits.sharedSnapshotTimeMaxMs.value
+/** Age up to which new requests share a snapshot. With SNAPSHOT_MS_MAX it stays under one second. */
+const SHARED_MS_MAX = 250
 const HEADERS_MAX = 64
 
 export interface SharedSnapshots {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import test from 'node:test'
 import type { Spools } from '#io/storage/spools.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import { SpooledResult, writeTrace } from './trace-output.ts'
 
 const MIB = new Uint8Array(2 ** 20)
@@ -39,7 +39,7 @@ test('a short trace stays in memory, and a long one is whole in its spool', () =
 })
 
 test('a limit that a later transaction meets is the error of the whole, and no spool is left', () => {
-  const { traceStepsBytesMax, spoolBytesMax, traceBytesMax } = answeringLimits
+  const { traceStepsBytesMax, spoolBytesMax, traceBytesMax } = replicaRpcLimits
   const cases = [
     [rig(), [30, 300], `more than ${traceStepsBytesMax.value} bytes`],
     [rig(), [250, 250, 250, 250, 250], `more than ${spoolBytesMax.value} bytes`],

@@ -7,14 +7,15 @@ import { release } from '#lib/bytes.ts'
 import { EncodedResult } from '#rpc/answer.ts'
 import { JsonBytes } from '#rpc/encode/json-bytes.ts'
 import { failed } from '#rpc/errors.ts'
-import { answeringLimits } from '#replica/rpc/limits.ts'
+import { replicaRpcLimits } from '#replica/rpc/limits.ts'
 import type { AnswerContext } from './answer-context.ts'
 import { ResultPage } from './result-page.ts'
 
-const HELD_BYTES_MAX = answeringLimits.traceBytesMax.value
-const STEPS_BYTES_MAX = answeringLimits.traceStepsBytesMax.value
-const UNSPOOLED_BYTES_MAX = answeringLimits.traceUnspooledBytesMax.value
-const SPOOL_BYTES_MAX = answeringLimits.spoolBytesMax.value
+const HELD_BYTES_MAX = replicaRpcLimits.traceBytesMax.value
+const STEPS_BYTES_MAX = replicaRpcLimits.traceStepsBytesMax.value
+/** Finished trace output held in memory; the rest is spooled to a file. */
+const UNSPOOLED_BYTES_MAX = 15 * 1024 * 1024
+const SPOOL_BYTES_MAX = replicaRpcLimits.spoolBytesMax.value
 
 /** Counts what a trace takes. Each function throws an RpcFailure above a limit. */
 export interface Budget {

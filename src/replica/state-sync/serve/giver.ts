@@ -10,16 +10,17 @@ import { HASH_BYTES, isEnd, isKey } from '#store/base-state/entries.ts'
 import { ACCOUNT_KEY_BYTES, SLOT_KEY_BYTES } from '#store/rows/rows.ts'
 import type { Store } from '#store/store.ts'
 import { answeringState, type StateHandlers } from '#link/codec/state-sync.ts'
-import { copyingLimits } from '#replica/state-sync/limits.ts'
+import { CODES_MAX } from '#replica/state-sync/limits.ts'
 import { blockToRead } from '#replica/state-sync/source.ts'
 import { notNow, trustIn, withCopy } from '#replica/state-sync/steady.ts'
 import { offeredJoinPoint } from './join-points.ts'
 import { giveOlder } from './older-blocks.ts'
 import { givePrestates } from './prestates.ts'
 
-const PACKS_MAX = copyingLimits.copyGivenPacksMax.value
-const ROWS_MAX = copyingLimits.copyGivenRowsMax.value
-const CODES_MAX = copyingLimits.copyCodesMax.value
+/** Packs in one response to a member (240 KB). */
+const PACKS_MAX = 128
+/** Changed accounts and slots in one response to a member. */
+const ROWS_MAX = 4_096
 const NOTHING = new Uint8Array(0)
 
 /** @param prove the level that this replica needs of a frame. The frames of a gap never reach `root`. */

@@ -6,11 +6,9 @@ import { fromHex, toHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
 import { firstOf } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
-import { copyingLimits } from '#replica/state-sync/limits.ts'
+import { SYNC_BACKOFF_MAX_MS } from '#replica/state-sync/limits.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import type { AskState, OlderBlock } from '#link/codec/state-sync.ts'
-
-const SKIP_MS = copyingLimits.copyRetryTimeMaxMs.value
 
 /** @param isCopying this replica still takes older blocks from a client */
 export function giveOlder(store: Pick<Store, 'snapshot'>, hash: Uint8Array, isCopying: boolean): OlderBlock {
@@ -56,7 +54,7 @@ export function olderTaker(
       line.end.abort()
       line = undefined
     }
-    restsUntilMs = clock.nowMs() + SKIP_MS
+    restsUntilMs = clock.nowMs() + SYNC_BACKOFF_MAX_MS
     return undefined
   }
 }

@@ -13,7 +13,6 @@ import type { StateView } from '#chain/state-view.ts'
 import { recordPrestate } from '#evm/stateless/prestate.ts'
 import { Fault, messageOf } from '#lib/fault.ts'
 import { unpaced } from '#lib/pace.ts'
-import { copyingLimits } from '#replica/state-sync/limits.ts'
 import { notNow, trustIn } from '#replica/state-sync/steady.ts'
 import { isEnd } from '#store/base-state/entries.ts'
 import { type BlockChanges, stateAfter } from '#store/branch-snapshot.ts'
@@ -21,7 +20,8 @@ import type { Snapshot } from '#store/snapshot.ts'
 import { inSnapshot, type Store } from '#store/store.ts'
 import type { StateHandlers } from '#link/codec/state-sync.ts'
 
-const AHEAD_BLOCKS_MAX = copyingLimits.gapAheadBlocksMax.value
+/** How far a master may execute ahead of this replica while using its state. */
+const AHEAD_BLOCKS_MAX = 128
 
 export function givePrestates(store: Pick<Store, 'snapshot'>): NonNullable<StateHandlers['prestate']> {
   const recent = new Map<BlockHash, BlockChanges>()

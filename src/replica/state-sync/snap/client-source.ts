@@ -8,7 +8,6 @@ import { rlpStrings } from '#chain/codec/rlp-fields.ts'
 import type { Header } from '#chain/header/header.ts'
 import { equalBytes } from '#lib/bytes.ts'
 import { faultCode } from '#lib/fault.ts'
-import { copyingLimits } from '#replica/state-sync/limits.ts'
 import type { Source } from '#replica/state-sync/source.ts'
 import {
   END_KEY,
@@ -32,7 +31,8 @@ import {
 } from './pages.ts'
 import type { AskSnap } from './peer.ts'
 
-const CONTRACTS_MAX = copyingLimits.copyContractsMax.value
+/** Contracts whose storage is requested in one snap/1 request. */
+const CONTRACTS_MAX = 512
 
 export function clientSource(name: string, ask: AskSnap, blockToRead: () => Header): Source {
   return {

@@ -9,11 +9,13 @@ import { RootBuilder } from '#chain/trie/root-builder.ts'
 import { EMPTY_TRIE_ROOT } from '#chain/trie/trie-root.ts'
 import { equalBytes, fromHex } from '#lib/bytes.ts'
 import { Fault } from '#lib/fault.ts'
-import { copyingLimits } from '#replica/state-sync/limits.ts'
 import { type Entry, FIRST_KEY, shareBelow } from '#store/base-state/entries.ts'
 import type { AskSnap } from './peer.ts'
 
-export const PAGE_BYTES: Uint8Array = rlpOf(copyingLimits.copyPageBytesMax.value)
+/** Size of the accounts, slots or code requested in one snap/1 request. */
+const RESPONSE_BYTES = 256 << 10
+
+export const PAGE_BYTES: Uint8Array = rlpOf(RESPONSE_BYTES)
 /** About a hundred slots, enough to estimate a size within 10 %. */
 const SAMPLE_BYTES = rlpOf(4_096)
 const LAST_HASH = new Uint8Array(32).fill(0xff)

@@ -10,7 +10,6 @@ import { Fault } from '#lib/fault.ts'
 import { firstOf } from '#lib/abort.ts'
 import type { Clock } from '#io/clock.ts'
 import type { PeerAddress, PeerConnection, PeerDialer, PeerMessage } from '#io/net/peer.ts'
-import { copyingLimits } from '#replica/state-sync/limits.ts'
 
 const [HELLO, DISCONNECT, PING, PONG] = [0, 1, 2, 3]
 /**
@@ -22,7 +21,8 @@ const ETH_REQUESTS = [3, 5, 9, 15].map((code) => STATUS + code)
 export const SNAP_REQUESTS = { accounts: 34, slots: 36, codes: 38 } as const
 
 const P2P_VERSION = 5
-const TIME_MAX_MS = copyingLimits.copyPeerTimeMaxMs.value
+/** Timeout of the handshake and of each request; the connection is then reopened. */
+const TIMEOUT_MS = 30_000
 const TOO_MANY_PEERS = 4
 const REASONS: Readonly<Record<number, string>> = {
   3: 'it has no use for this peer, because it is syncing or does not speak eth/69 and snap/1',
@@ -49,7 +49,7 @@ export async function dialSnap(
   const failed = new AbortController()
   const inTime = async <T>(work: Promise<T>): Promise<T> => {
     const late = new Fault('peer/lost', `the peer port ${address.host}:${address.port} does not answer`)
-    const timer = clock.after(TIME_MAX_MS, () => failed.abort(late))
+    const timer = clock.after(TIMEOUT_MS, () => failed.abort(late))
     try {
       return await work
     } catch (thrown) {

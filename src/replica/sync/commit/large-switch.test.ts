@@ -13,7 +13,7 @@ import { memoryKeyValue } from '#store/testing/memory-key-value.ts'
 import { FIRST, genesisWorld, rootOf, worldBuilder } from '#store/testing/trie-world.ts'
 import { createServedHeads } from '#replica/rpc/view/answer-heads.ts'
 import { Applier, type ApplierOptions } from '#replica/sync/follow/applier.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
+import { BATCHED_ROWS_MAX } from '#replica/sync/follow/switch-writer.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { BOARD_BYTES, createBoard } from '#store/progress/shared-status.ts'
 import { catchUp } from '#replica/sync/follow/catch-up.ts'
@@ -289,7 +289,7 @@ test('heads that come together share a transaction only until they have the rows
   const feed = new Feed()
   await feed.begin()
   // A slot counts as two rows, so two of these blocks reach the limit.
-  const slots = Array.from({ length: applyingLimits.gatheredRowsMax.value / 4 }, (_, i) => ({
+  const slots = Array.from({ length: BATCHED_ROWS_MAX / 4 }, (_, i) => ({
     address: address(1 + (i >> 8)),
     key: word(i & 0xff),
   }))

@@ -5,15 +5,16 @@
  * not tell it, it is learned from the applied heads.
  */
 import type { Clock } from '#io/clock.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
 
 const INTERVALS_KEPT = 16
 /** A burst of blocks after a stall then gives few intervals, which the median passes over. */
 const INTERVAL_MS_MIN = 1_000
 const HOLD_BLOCK_TIMES = 2
 const BLOCK_TIME_MS_FIRST = 1_000
-const BLOCK_TIME_MS_MIN = applyingLimits.reorgHoldMinMs.value
-const BLOCK_TIME_MS_MAX = applyingLimits.reorgHoldMaxMs.value
+/** Lower bound of the block time used for holding back a lower head. */
+const BLOCK_TIME_MS_MIN = 50
+/** Upper bound of the block time used for holding back a lower head. */
+const BLOCK_TIME_MS_MAX = 15_000
 
 export class ReorgHold {
   readonly #clock: Clock

@@ -10,7 +10,7 @@ import type { KeyValue } from '#io/storage/key-value.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { Beat } from '#feed/records/records.ts'
 import { followFeed } from '#replica/sync/follow/follow-feed.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
+import { CATCH_UP_BLOCKS_MIN } from '#replica/sync/follow/catch-up.ts'
 import { createApplierMetrics } from '#replica/sync/metrics.ts'
 import { announcedStore } from '#replica/sync/testing/announced-store.ts'
 import { beatAt, Feed, headAt, partsOf, stored } from '#replica/sync/testing/feed.ts'
@@ -23,7 +23,7 @@ import { parseChainConfig } from '#chain/fork/fork-schedule.ts'
 import { configOf } from '#chain/fork/reported-rules.ts'
 import { storedConfig } from '#store/stored-config.ts'
 
-const FAR = applyingLimits.catchUpBlocksMin.value + 20
+const FAR = CATCH_UP_BLOCKS_MIN + 20
 const config = parseChainConfig(configOf('prague', 1))
 
 function beatWith(frame: Frame, ...forks: ToldFork[]): Beat {

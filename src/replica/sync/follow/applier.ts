@@ -30,7 +30,6 @@ import { PendingSwitch } from '#replica/sync/commit/pending-switch.ts'
 import { rowsOf } from '#replica/sync/commit/commit-size.ts'
 import { type AnnouncingStep, announcingStep } from '#replica/sync/commit/announce.ts'
 import { ReorgHold } from '#replica/sync/commit/reorg-hold.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
 import type { SideShelf } from '#replica/sync/side-chain/side-shelf.ts'
 import type { StartingPoint } from './starting-point.ts'
 import { tellSwitch } from '#replica/sync/commit/switch-log.ts'
@@ -44,12 +43,13 @@ import { keptAbove } from '#feed/fork-choice/tree.ts'
 import type { ToldForks } from '#replica/sync/commit/told-forks.ts'
 
 /** Limit of one transaction. */
-const BLOCKS_PER_COMMIT_MAX = applyingLimits.commitBlocksMax.value
+const BLOCKS_PER_COMMIT_MAX = 64
 /** Limit of the bytes that are read but not written, even if nothing is decided yet. */
-const UNWRITTEN_BYTES_MAX = applyingLimits.unwrittenBytesMax.value
-const UNWRITTEN_RECORDS_MAX = applyingLimits.unwrittenRecordsMax.value
+const UNWRITTEN_BYTES_MAX = 8_000_000
+/** The same limit as a number of records. */
+const UNWRITTEN_RECORDS_MAX = 1_000
 /** After `evm_revert` a user waits for the lower head. But `anvil_reorg` passes through lower heads too. */
-const SET_BACK_HOLD_MS = applyingLimits.setBackHoldMaxMs.value
+const REWIND_HOLD_MS = 500
 
 export interface ApplierOptions extends SwitchWriterOptions {
   readonly horizon: Horizon
@@ -284,7 +284,7 @@ export class Applier {
     return this.#halted !== undefined || (this.#pending.apply.at(-1)?.number ?? 0) >= voidFrom
   }
   #holdMs(): number {
-    const maxMs = this.#machine.goesBack() ? SET_BACK_HOLD_MS : Number.POSITIVE_INFINITY
+    const maxMs = this.#machine.goesBack() ? REWIND_HOLD_MS : Number.POSITIVE_INFINITY
     return this.#hold.waitMs(this.#writer.head().number, this.#decidedHeads().head.number, maxMs)
   }
   #isHeld(): boolean {

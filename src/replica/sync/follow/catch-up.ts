@@ -15,7 +15,6 @@ import { inSnapshot } from '#store/store.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import { Applier, type ApplierOptions } from './applier.ts'
 import { blockSecondsInFeed, blockSecondsInStore, blocksWithHistory } from './horizon.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
 import type { StartReader } from '#replica/sync/read-ahead/ready-frame.ts'
 import { catchUpRoom } from '#replica/sync/read-ahead/room.ts'
 import { ReadyRecords } from '#replica/sync/read-ahead/ready-records.ts'
@@ -26,14 +25,19 @@ import { readTo } from '#replica/sync/read-ahead/read-to.ts'
 import { type SettledBlock, type Survey, surveyFeed } from './survey.ts'
 import { mark, Taking, type TakingParts } from './catch-up-batch.ts'
 
+/** Distance from the head at which blocks are applied in batches instead of one by one. */
+export const CATCH_UP_BLOCKS_MIN = 256
+/** Finalized blocks per catch-up batch, plus at most one head change. */
+const BATCH_BLOCKS = 1_024
+
 /** Blocks of one batch, and how far behind a store must be for this to begin. */
 export interface CatchUpLimits {
   readonly blocksAtOnce: number
   readonly blocksMin: number
 }
 const LIMITS: CatchUpLimits = {
-  blocksAtOnce: applyingLimits.catchUpBlocks.value,
-  blocksMin: applyingLimits.catchUpBlocksMin.value,
+  blocksAtOnce: BATCH_BLOCKS,
+  blocksMin: CATCH_UP_BLOCKS_MIN,
 }
 
 export interface CatchUpParts extends TakingParts {

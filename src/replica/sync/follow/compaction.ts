@@ -10,15 +10,21 @@ import type { Board } from '#store/progress/shared-status.ts'
 import { inSnapshot, type Store, type StoreWriter } from '#store/store.ts'
 import { MERGE_POLICY } from '#store/diff-layers/limits.ts'
 import { oldestKept } from './horizon.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
 
-const INDEXED_ROWS_MAX = applyingLimits.indexedRowsMax.value
+/** Log index entries merged per transaction. Each entry moves twice, so this exceeds twice the new ones. */
+const MERGED_POSTINGS_MAX = 24_000
+/** Log index entries written per transaction, plus at most one block. */
+const INDEXED_ROWS_MAX = 10_000
 /** Rows of history dropped in one transaction. */
-const PRUNED_ROWS_MAX = applyingLimits.prunedRowsMax.value
-const WIDENED_ROWS_MAX = applyingLimits.widenedRowsMax.value
-const AFTER_SWITCH_MS = applyingLimits.tidyAfterSwitchMs.value
-const UNTIDIED_BLOCKS_MAX = applyingLimits.untidiedBlocksMax.value
-const MERGE_REST_MS = applyingLimits.mergeRestMs.value
+const PRUNED_ROWS_MAX = 10_000
+/** History entries regrouped per transaction. It takes a few milliseconds, so a new block waits little. */
+const WIDENED_ROWS_MAX = 2_000
+/** Delay after a new head before the log index and old history are updated. */
+const COMPACTION_DELAY_MS = 100
+/** Blocks that may arrive without an idle period before compaction runs anyway. */
+const DEFERRED_BLOCKS_MAX = 4
+/** Time after a new head during which only that block's share of the diff layers is merged. */
+const MERGE_REST_MS = 1_000
 /** A change counts as two rows, so merging is a fifth faster than new blocks at least. */
 const ROWS_A_MERGE_STEP = (2 * MERGE_POLICY.stepChanges) / 1.2
 
@@ -62,8 +68,8 @@ export class Tidying {
    */
   waitMs(): number {
     if (this.#isMergeResting) return Math.max(0, this.#blocksMs + MERGE_REST_MS - this.#clock.nowMs())
-    const isLate = this.#blocks === 0 || this.#blocks >= UNTIDIED_BLOCKS_MAX
-    return isLate ? 0 : Math.max(0, this.#blocksMs + AFTER_SWITCH_MS - this.#clock.nowMs())
+    const isLate = this.#blocks === 0 || this.#blocks >= DEFERRED_BLOCKS_MAX
+    return isLate ? 0 : Math.max(0, this.#blocksMs + COMPACTION_DELAY_MS - this.#clock.nowMs())
   }
 
   /** One step; true while there is more to do. */
@@ -76,7 +82,7 @@ export class Tidying {
         else this.#timeIndex(writer.indexed())
         if (from !== undefined) writer.pruneHistory(from, PRUNED_ROWS_MAX)
         if (chore === 'merge') writer.merge()
-        if (chore === 'joinPostings') writer.joinPostings(applyingLimits.joinedPostingsMax.value)
+        if (chore === 'joinPostings') writer.joinPostings(MERGED_POSTINGS_MAX)
         if (chore === 'widen') writer.widenHistory(WIDENED_ROWS_MAX)
       })
     this.#isDone = !isAny

@@ -9,10 +9,11 @@ import type { Conditions } from '#telemetry/conditions.ts'
 import type { LogBounds } from '#io/record-log/record-log.ts'
 import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
 import type { Board } from '#store/progress/shared-status.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
 
-const LOOK_EVERY_MS = applyingLimits.coverLookEveryMs.value
-const SAMPLES_MAX = applyingLimits.coverSamplesMax.value
+/** How often the feed's retention boundary is checked. */
+const CHECK_INTERVAL_MS = 1_000
+/** Samples from which the feed's rate is estimated (ten minutes). */
+const SAMPLES_MAX = 600
 /** The warning clears only at this multiple of the margin, because the estimate fluctuates. */
 const ENOUGH_AGAIN = 1.25
 
@@ -64,6 +65,6 @@ export async function watchFeedCover(
   }
   while (!signal.aborted) {
     await look()
-    await clock.sleep(LOOK_EVERY_MS, signal).catch(() => {}) // aborted: the loop ends
+    await clock.sleep(CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
   }
 }

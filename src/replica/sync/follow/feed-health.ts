@@ -13,17 +13,19 @@ import type { RecordLog } from '#io/record-log/record-log.ts'
 import { decodeRecord } from '#feed/codec/record.ts'
 import type { ApplierMetrics, ReplicaCondition } from '#replica/sync/metrics.ts'
 import type { Board } from '#store/progress/shared-status.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
+import { syncLimits } from '#replica/sync/limits.ts'
 
-const LOOK_EVERY_MS = applyingLimits.healthLookEveryMs.value
-const END_EVERY_MS = applyingLimits.feedEndLookEveryMs.value
-const BEHIND_MS_MAX = applyingLimits.behindTimeMaxMs.value
-const SILENT_MS_MAX = applyingLimits.feedSilentTimeMaxMs.value
+/** How often the replica's conditions are evaluated. */
+const CHECK_INTERVAL_MS = 500
+/** How often the end of the feed is queried. */
+const END_POLL_INTERVAL_MS = 1_000
+const BEHIND_MS_MAX = syncLimits.replicaLagTimeoutMs.value
+const SILENT_MS_MAX = syncLimits.feedSilenceTimeoutMs.value
 /** The replica must hear the feed for this long before it serves again. */
-const BACK_AFTER_MS = applyingLimits.healthBackAfterMs.value
+const RECOVERY_MS = 3_000
 /** The chain has stalled if masters are heard, but none has a new block for this many block times. */
 const STALLED_BLOCK_TIMES = 5
-const STALLED_MS_MIN = applyingLimits.chainStalledMinMs.value
+const STALLED_MS_MIN = syncLimits.chainStalledMinMs.value
 /** Weight of the newest block in the learned block time. */
 const NEWEST = 0.2
 
@@ -72,7 +74,7 @@ export function createFeedHealth(
     // An unreachable feed is also silent. Report only one of the two conditions.
     if (conditions.has('feed/away')) listenedSinceMs = nowMs
     // A late check means that this process stood still, which is no fault of the feed.
-    const lateMs = Math.max(0, nowMs - lookedMs - 2 * LOOK_EVERY_MS)
+    const lateMs = Math.max(0, nowMs - lookedMs - 2 * CHECK_INTERVAL_MS)
     listenedSinceMs = Math.min(nowMs, Math.max(heardMs, listenedSinceMs) + lateMs)
     lookedMs = nowMs
     conditions.set('feed/silent', nowMs - listenedSinceMs > SILENT_MS_MAX)
@@ -81,12 +83,11 @@ export function createFeedHealth(
       backSinceMs = undefined
       return
     }
-    // Beats may be further apart than BACK_AFTER_MS, so the time between two records counts.
+    // Beats may be further apart than RECOVERY_MS, so the time between two records counts.
     const isBack = silentMs <= options.staleAfterMs && board.applied() >= board.feedEnd()
     if (!isBack) backSinceMs = undefined
     else backSinceMs ??= nowMs
-    if (backSinceMs !== undefined && heardMs - backSinceMs >= BACK_AFTER_MS)
-      conditions.set('feed/stale', false)
+    if (backSinceMs !== undefined && heardMs - backSinceMs >= RECOVERY_MS) conditions.set('feed/stale', false)
   }
 
   return {
@@ -97,7 +98,7 @@ export function createFeedHealth(
         lookAtEnd(nowMs)
         lookAtChain(nowMs, nowMs - heardMs < STALLED_MS_MIN)
         lookAtFeed(nowMs)
-        await clock.sleep(LOOK_EVERY_MS, signal).catch(() => {}) // aborted: the loop ends
+        await clock.sleep(CHECK_INTERVAL_MS, signal).catch(() => {}) // aborted: the loop ends
       }
     },
   }
@@ -164,7 +165,7 @@ function createEndWatch(parts: FeedHealthParts, heard: () => void) {
     } else {
       // Time without a check, because the feed or this process stood still, does not count as the applier's
       // lag.
-      unmetMs += Math.min(nowMs - measuredMs, 2 * END_EVERY_MS)
+      unmetMs += Math.min(nowMs - measuredMs, 2 * END_POLL_INTERVAL_MS)
       behindMs = Math.max(behindMs, unmetMs)
     }
     measuredMs = nowMs
@@ -174,7 +175,8 @@ function createEndWatch(parts: FeedHealthParts, heard: () => void) {
   }
   return (nowMs: number): void => {
     const [feed, position] = [parts.feed(), parts.position()]
-    if (isAsking || feed === undefined || position === undefined || nowMs - askedMs < END_EVERY_MS) return
+    if (isAsking || feed === undefined || position === undefined || nowMs - askedMs < END_POLL_INTERVAL_MS)
+      return
     askedMs = nowMs
     isAsking = true
     void ask(feed, position)

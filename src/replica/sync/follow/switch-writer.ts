@@ -18,7 +18,6 @@ import type { Board } from '#store/progress/shared-status.ts'
 import { encodeFeedProgress } from '#store/progress/feed-progress.ts'
 import type { PendingSwitch } from '#replica/sync/commit/pending-switch.ts'
 import { areMore } from '#replica/sync/commit/commit-size.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
 import type { SideShelf } from '#replica/sync/side-chain/side-shelf.ts'
 import type { StartingPoint } from './starting-point.ts'
 import { type Blocks, type Switched, switchBlocks } from '#replica/sync/commit/store-switch.ts'
@@ -26,7 +25,10 @@ import { putPlan, removePlan, type SwitchPlan } from '#store/progress/switch-pla
 import type { WholeFrames } from '#replica/sync/side-chain/whole-frames.ts'
 import { Fault } from '#lib/fault.ts'
 
-const ROWS_PER_COMMIT_MAX = applyingLimits.commitRowsMax.value
+/** Rows of successive heads batched into one transaction: about one mainnet block (decision 19). */
+export const BATCHED_ROWS_MAX = 4_000
+/** Rows per transaction, because LMDB's dirty page list is bounded. A larger reorg takes several. */
+export const ROWS_PER_COMMIT_MAX = 30_000
 
 export interface SwitchWriterOptions {
   readonly prove: Level
@@ -98,7 +100,7 @@ export class SwitchWriter {
   }
   /** Half of a transaction at most, so that the next block still fits. A plan would stop serving. */
   gatheredRowsMax(): number {
-    return Math.min(applyingLimits.gatheredRowsMax.value, this.#rowsMax() / 2)
+    return Math.min(BATCHED_ROWS_MAX, this.#rowsMax() / 2)
   }
 
   /** After `planned`, the caller must call `finishPlan`. After `wrongRoot`, the store is unchanged. */

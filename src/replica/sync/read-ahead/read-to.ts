@@ -1,9 +1,9 @@
 /** Reads a stretch of the feed that is there already, in pieces of bounded size. */
 import { assert } from '#lib/assert.ts'
 import type { LogRecord, RecordLog } from '#io/record-log/record-log.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
 
-const READ_BYTES = applyingLimits.catchUpReadBytesMax.value
+/** Size of one feed read during catch-up, plus at most one record. */
+const READ_BYTES = 8_000_000
 
 /** Records `from` to before `end`, in the feed's pieces. */
 export async function* readTo(

@@ -5,12 +5,10 @@ import type { Clock } from '#io/clock.ts'
 import { silent } from '#io/logger.ts'
 import { createMemoryRecordLog } from '#io/testing/memory-record-log.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
 import { readerHere } from '#replica/sync/testing/reader.ts'
 import type { Reader, StartReader } from './ready-frame.ts'
-import { restarted } from './restarted.ts'
+import { restarted, RESTARTS_MAX } from './restarted.ts'
 
-const RESTARTS_MAX = applyingLimits.readerRestartsMax.value
 const { signal } = new AbortController()
 
 async function feedOf(records: number) {

@@ -6,10 +6,10 @@
  */
 import type { Clock } from '#io/clock.ts'
 import type { Logger } from '#io/logger.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
 import type { StartReader } from './ready-frame.ts'
 
-const RESTARTS_MAX = applyingLimits.readerRestartsMax.value
+/** Restarts of short-lived reader threads, after which catch-up continues without them. */
+export const RESTARTS_MAX = 6
 /** Doubles each time. Six attempts take 6.3 s, enough for a feed host or a broker to come back. */
 const PAUSE_MS_FIRST = 100
 /** A reader that ran this long failed for a new reason. A busy applier notices a failure sooner than this. */

@@ -1,7 +1,9 @@
 /** How much a store that catches up may hold at once, given the available memory. */
 import { freeBytes } from '#io/memory-guard.ts'
 import type { Memory } from '#io/memory.ts'
-import { applyingLimits } from '#replica/sync/limits.ts'
+
+/** Share of free memory for catch-up: two thirds for the batch, the rest for read-ahead. */
+const FREE_MEMORY_PERCENT = 30
 
 export interface CatchUpRoom {
   /** Changes of one batch. */
@@ -10,11 +12,14 @@ export interface CatchUpRoom {
   readonly aheadBytesMax: number
 }
 
-const SHARE = applyingLimits.catchUpMemoryPercent.value / 100
-const BATCH_BYTES_MIN = applyingLimits.catchUpBatchBytesMin.value
+const SHARE = FREE_MEMORY_PERCENT / 100
+/** Batch size allowed regardless of free memory. Small batches write almost as many pages as large ones. */
+const BATCH_BYTES_MIN = 32_000_000
 const AHEAD_BYTES_MIN = BATCH_BYTES_MIN / 2
-const BATCH_BYTES_MAX = applyingLimits.catchUpBatchBytesMax.value
-const AHEAD_BYTES_MAX = applyingLimits.catchUpAheadBytesMax.value
+/** State changes per catch-up batch, plus at most one block. */
+const BATCH_BYTES_MAX = 192_000_000
+/** Read-ahead data waiting for the applier, plus at most one message per reader thread. */
+const AHEAD_BYTES_MAX = 256_000_000
 
 export function catchUpRoom(memory: Pick<Memory, 'read'> | undefined): CatchUpRoom {
   const room = memory === undefined ? Number.POSITIVE_INFINITY : SHARE * freeBytes(memory.read())

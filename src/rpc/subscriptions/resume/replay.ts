@@ -2,7 +2,7 @@
 import { createMachine } from '#rpc/subscriptions/machine.ts'
 import type { BlockReader } from '#rpc/subscriptions/read-block.ts'
 import type { Ways } from '#rpc/subscriptions/ways.ts'
-import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import { utf8 } from '#lib/bytes.ts'
 import type { Scope } from '#lib/scope.ts'
 import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
@@ -29,10 +29,10 @@ export async function replay(
   const second = first && (await ways.find(cursor.to, until))
   if (first === undefined || second === undefined) return false
   const changed = [first, second].flatMap(({ change }) => [...change.removed, ...change.added])
-  if (changed.length > eventLimits.resumedBlocksMax.value) return false
+  if (changed.length > subscriptionLimits.replayBlocksMax.value) return false
 
   const { promise, resolve } = Promise.withResolvers<boolean>()
-  let bytesLeft = eventLimits.resumedEventsBytesMax.value
+  let bytesLeft = subscriptionLimits.replayBytesMax.value
   let isWhole = false
   const take = createMachine(
     createSubscriptions(0),

@@ -11,9 +11,9 @@ import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import type { ServedPlace } from '#rpc/subscriptions/machine/served-move.ts'
 import type { Interest } from '#rpc/subscriptions/machine/subscriptions.ts'
 import { resultText } from '#rpc/errors.ts'
-import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
+import { createChainEvents, CURSOR_AGE_BLOCKS_MAX } from '#rpc/subscriptions/chain-events.ts'
 import { type Cursor, cursorIn, cursorText, NO_EVENT } from './cursor.ts'
-import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import { BLOCK_READ_TIMEOUT_MS, subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
 
 type Chain = readonly BlockRef[]
@@ -214,7 +214,7 @@ test('there is a limit for what one subscription may have missed', async () => {
   })
   const chain = [0, 1, 2, 3].map(block)
   const chains = [chain.slice(0, 2), chain.slice(0, 3), chain]
-  const gateway = gatewayOf(chains, scope, '0'.repeat(eventLimits.resumedEventsBytesMax.value / 2))
+  const gateway = gatewayOf(chains, scope, '0'.repeat(subscriptionLimits.replayBytesMax.value / 2))
   for (const position of chains.keys()) gateway.serve(position)
   const cursor = {
     ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
@@ -226,7 +226,7 @@ test('there is a limit for what one subscription may have missed', async () => {
 
 test('a subscription resumes over a limited number of blocks', async () => {
   await using scope = openScope('test')
-  const most = eventLimits.resumedBlocksMax.value
+  const most = subscriptionLimits.replayBlocksMax.value
   const block = (number: number): BlockRef => ({
     number,
     hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
@@ -257,7 +257,7 @@ test('a limited number of subscriptions resumes at once, and one client cannot t
     ...{ from: { position: 0, head: block(1) }, to: { position: 1, head: block(2) } },
     ...{ block: block(2), isRemoved: false, logIndex: 0 },
   }
-  const most = eventLimits.resumingMax.value
+  const most = subscriptionLimits.resumingMax.value
   const resume = (_: unknown, i: number) =>
     gateway.resume(String(i), LOGS, { tell() {}, lost: assert.fail }, cursor)
   const flood = Promise.all(Array.from({ length: most + 3 }, resume))
@@ -296,7 +296,7 @@ test('a gateway that began later tells each new head behind a cursor', async () 
 
 test('a subscription gets cursors without events too, and none overtakes an event', async () => {
   await using scope = openScope('test')
-  const age = eventLimits.cursorAgeBlocksMax.value
+  const age = CURSOR_AGE_BLOCKS_MAX
   const chain = Array.from({ length: age + 3 }, (_, number) => ({
     number,
     hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
@@ -351,7 +351,7 @@ test('a cursor stays good while no replica answers', async () => {
   const { gateway, resume } = afterHeads(3, scope)
   gateway.replicas.isAway = true
   const outcome = resume()
-  await gateway.clock.advance(2 * eventLimits.blockReadTimeMaxMs.value)
+  await gateway.clock.advance(2 * BLOCK_READ_TIMEOUT_MS)
   assert.equal(await outcome, 'later')
   gateway.replicas.isAway = false
   assert.equal(await resume(), 'resumed')

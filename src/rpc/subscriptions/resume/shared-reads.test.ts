@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { BlockHash } from '#chain/block/block-ref.ts'
-import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import { KEPT_CHARACTERS_MAX } from '#rpc/subscriptions/machine/subscriptions.ts'
 import { createVirtualClock } from '#io/testing/virtual-clock.ts'
 import { shareReads } from './shared-reads.ts'
 
@@ -20,7 +20,7 @@ test('subscribers that resume together cause one read of each part, and a later 
 
 test('reads over the limit of characters are not kept', async () => {
   const clock = createVirtualClock()
-  const large = 'x'.repeat(eventLimits.keptEventsCharactersMax.value + 1)
+  const large = 'x'.repeat(KEPT_CHARACTERS_MAX + 1)
   let reads = 0
   const blocks = shareReads({ part: async () => (reads++, large) }, clock)
   const read = () => blocks.part('0x01' as BlockHash, 'receipts')

@@ -1,9 +1,8 @@
 /** When a gateway dies, thousands of its subscribers resume here and have missed the same blocks. Each block is read once for all. */
-import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import { KEPT_CHARACTERS_MAX } from '#rpc/subscriptions/machine/subscriptions.ts'
 import type { BlockReader } from '#rpc/subscriptions/read-block.ts'
 import type { Clock } from '#io/clock.ts'
 
-const CHARACTERS_MAX = eventLimits.keptEventsCharactersMax.value
 const KEPT_MS = 2_000
 
 export function shareReads(blocks: Pick<BlockReader, 'part'>, clock: Clock): Pick<BlockReader, 'part'> {
@@ -12,7 +11,7 @@ export function shareReads(blocks: Pick<BlockReader, 'part'>, clock: Clock): Pic
   let sinceMs = 0
   return {
     async part(block, part) {
-      if (characters > CHARACTERS_MAX || clock.nowMs() - sinceMs > KEPT_MS) {
+      if (characters > KEPT_CHARACTERS_MAX || clock.nowMs() - sinceMs > KEPT_MS) {
         reads.clear()
         characters = 0
         sinceMs = clock.nowMs()

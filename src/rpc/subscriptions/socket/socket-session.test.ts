@@ -12,12 +12,13 @@ import { createGate } from '#rpc/gate.ts'
 import { rpcLimits } from '#rpc/limits.ts'
 import type { AnswerBody } from '#rpc/subscriptions/answer-texts.ts'
 import { createChainEvents } from '#rpc/subscriptions/chain-events.ts'
-import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
+import { HELD_BYTES_MAX } from './socket-subscriptions.ts'
 import { createEventMetrics } from '#rpc/subscriptions/metrics.ts'
 import { sessionParts, SocketSession } from './socket-session.ts'
 import { createTestSocket, UPGRADE } from '#rpc/subscriptions/testing/test-socket.ts'
 
-const MAX = eventLimits.unreadEventsBytesMax.value
+const MAX = subscriptionLimits.unreadNotificationsBytesMax.value
 const block = (number: number): BlockRef => ({
   number,
   hash: `0x${String(number).padStart(64, '0')}` as BlockHash,
@@ -242,7 +243,7 @@ test('a client whose batch is answered late has a limit for the events that wait
     extraData: `0x${'00'.repeat(MAX / 4)}`,
   })
   const socket = open()
-  const most = eventLimits.heldEventsBytesMax.value / (MAX / 2)
+  const most = HELD_BYTES_MAX / (MAX / 2)
   socket.say([call(1, 'slow'), call(2, 'eth_subscribe', 'newHeads')])
   for (let i = 1; i < most; i++) await grow()
   assert.deepEqual(socket.closed, [])
@@ -282,7 +283,7 @@ test('over a limit each call hears it, with its id', async () => {
 test('there is a limit for the subscriptions of one connection', async () => {
   const { open, scope } = rig()
   const socket = open()
-  const max = eventLimits.subscriptionsMax.value
+  const max = subscriptionLimits.subscriptionsMax.value
   for (let i = 0; i <= max; i++) socket.say(call(i, 'eth_subscribe', 'syncing'))
   await settle()
   assert.match(
@@ -298,7 +299,7 @@ test('long criteria count for the client, until their subscriptions end', async 
   const topics = [Array.from({ length: 1_000 }, (_, i) => `0x${String(i).padStart(64, '0')}`)]
   const wide = call(1, 'eth_subscribe', 'logs', { topics })
   const fitting = Math.floor(
-    rpcLimits.clientSubscriptionsBytesMax.value / (JSON.stringify(wide).length + 512),
+    rpcLimits.callerSubscriptionsBytesMax.value / (JSON.stringify(wide).length + 512),
   )
   const [first, second] = [open(), open()]
   for (let i = 0; i < fitting; i++) first.say(wide)

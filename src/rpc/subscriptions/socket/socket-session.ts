@@ -23,7 +23,7 @@ import {
   textsOf,
 } from '#rpc/subscriptions/answer-texts.ts'
 import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
-import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import type { CloseReason, EventMetrics } from '#rpc/subscriptions/metrics.ts'
 import type { PendingEvents } from '#rpc/subscriptions/pending-events.ts'
 import {
@@ -33,7 +33,9 @@ import {
   type SubscriptionAnswer,
 } from './socket-subscriptions.ts'
 
-const UNREAD_BYTES_MAX = eventLimits.unreadEventsBytesMax.value
+/** Incomplete large responses across all WebSockets; more are rejected with -32005. */
+const BUFFERED_BYTES_MAX = 128 * 1024 * 1024
+const UNREAD_BYTES_MAX = subscriptionLimits.unreadNotificationsBytesMax.value
 const PARSE_ERROR = errorText('null', { code: CODE.parse, message: 'parse error' })
 
 /** Codes of RFC 6455 §7.4.1, and 1013 of IANA's registry: try again later. */
@@ -73,7 +75,7 @@ export function sessionParts(
   parts: SocketParts,
   together: SessionParts['together'] = (run) => run(),
 ): SessionParts {
-  return { ...parts, together, collected: new Room(eventLimits.socketCollectedBytesMax.value), notified: [] }
+  return { ...parts, together, collected: new Room(BUFFERED_BYTES_MAX), notified: [] }
 }
 
 type Calls = Extract<Body, { kind: 'calls' }>

@@ -3,15 +3,14 @@ import { test } from 'node:test'
 import type { BlockRef } from '#chain/block/block-ref.ts'
 import { createPrng } from '#lib/prng.ts'
 import type { ChainEvents } from '#rpc/subscriptions/chain-events.ts'
-import { eventLimits } from '#rpc/subscriptions/limits.ts'
 import { cursorText } from '#rpc/subscriptions/resume/cursor.ts'
-import { createSocketSubscriptions } from './socket-subscriptions.ts'
+import { createSocketSubscriptions, HELD_BYTES_MAX } from './socket-subscriptions.ts'
 
 test('a replay that does not fit beside others is refused for now, and its connection stays', async () => {
   const block = { number: 1, hash: `0x${'1'.repeat(64)}` } as BlockRef
   const place = { position: 1, head: block }
   const at = { from: place, to: place, block, isRemoved: false, logIndex: 0 }
-  const missed = new Uint8Array(0.4 * eventLimits.heldEventsBytesMax.value)
+  const missed = new Uint8Array(0.4 * HELD_BYTES_MAX)
   const events: Partial<ChainEvents> = {
     async resume(_id, _interest, { tell }) {
       tell(missed, at)

@@ -18,7 +18,7 @@ import {
   NO_EVENT,
   unknownCursor,
 } from '#rpc/subscriptions/resume/cursor.ts'
-import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import { subscriptionLimits } from '#rpc/subscriptions/limits.ts'
 import type { PendingEvents } from '#rpc/subscriptions/pending-events.ts'
 import {
   openTraceChain,
@@ -26,9 +26,10 @@ import {
   type TraceReader,
 } from '#rpc/subscriptions/trace/trace-chain.ts'
 
-const SUBSCRIPTIONS_MAX = eventLimits.subscriptionsMax.value
-const HELD_BYTES_MAX = eventLimits.heldEventsBytesMax.value
-const TRACE_CHAINS_MAX = eventLimits.traceChainsMax.value
+const SUBSCRIPTIONS_MAX = subscriptionLimits.subscriptionsMax.value
+/** Notifications held until eth_subscribe has responded. A full replay with cursors fits twice. */
+export const HELD_BYTES_MAX = 16 * 1024 * 1024
+const TRACE_CHAINS_MAX = subscriptionLimits.traceChainsMax.value
 const ID_BYTES = 16
 const START = utf8(startOf('eth_subscription', '').slice(0, -1))
 const END = utf8('}}')

@@ -3,7 +3,7 @@
  * asks as any user does, so each block may be traced by another replica. The next block is asked for when the client
  * has taken the last one: a slow reader holds the traces of one block.
  */
-import { eventLimits } from '#rpc/subscriptions/limits.ts'
+import { BLOCK_READ_TIMEOUT_MS } from '#rpc/subscriptions/limits.ts'
 import { fromUtf8, joinParts, type Parts, utf8 } from '#lib/bytes.ts'
 import type { Clock } from '#io/clock.ts'
 import type { NumberPlace } from '#rpc/decode/params.ts'
@@ -12,7 +12,6 @@ import { quantityText } from '#rpc/encode/encode.ts'
 import type { Call } from '#rpc/envelope.ts'
 import { CODE, failed, resultText, type RpcError, RpcFailure } from '#rpc/errors.ts'
 
-const RETRY_TIME_MAX_MS = eventLimits.blockReadTimeMaxMs.value
 const RETRY_PAUSE_MS = 250
 const UNREAD_PAUSE_MS = 20
 /** A result in its response. */
@@ -104,7 +103,7 @@ async function tracesOf(
 }
 
 async function patiently<T>(read: () => Promise<T>, { clock, signal }: TraceChainParts): Promise<T> {
-  const untilMs = clock.nowMs() + RETRY_TIME_MAX_MS
+  const untilMs = clock.nowMs() + BLOCK_READ_TIMEOUT_MS
   for (;;) {
     try {
       return await read()

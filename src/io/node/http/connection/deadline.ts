@@ -32,7 +32,7 @@ export class Deadline {
 
   /** Waits for the client to close. Further bytes extend the wait, up to a limit counted from `endedMs`. */
   forClose(endedMs = Number.POSITIVE_INFINITY): void {
-    this.#atMs = Math.min(endedMs + this.#host.limits.refusedTimeMaxMs, this.#host.nowMs + LINGER_MS)
+    this.#atMs = Math.min(endedMs + this.#host.limits.lingerTimeMaxMs, this.#host.nowMs + LINGER_MS)
   }
 
   /** A handler, or the owner of an upgraded connection, limits its own time. */

@@ -6,7 +6,7 @@ import { Turns, type TurnTaker } from './turns.ts'
 /** Each letter is a connection that has read. `s` is slow. In the result a capital is a send, and | ends the reading. */
 async function orderOf(reads: string): Promise<string> {
   let [order, nowMs] = ['', 0]
-  const turns = new Turns({ turnConnectionsMax: 4, turnTimeMaxMs: 1 }, () => nowMs)
+  const turns = new Turns({ batchConnectionsMax: 4, batchDelayMaxMs: 1 }, () => nowMs)
   const takers: Record<string, TurnTaker> = {}
   for (const name of reads) {
     takers[name] ??= {

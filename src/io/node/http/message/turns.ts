@@ -12,8 +12,8 @@ export interface TurnTaker {
 }
 
 export interface TurnLimits {
-  readonly turnConnectionsMax: number
-  readonly turnTimeMaxMs: number
+  readonly batchConnectionsMax: number
+  readonly batchDelayMaxMs: number
 }
 
 export class Turns {
@@ -33,7 +33,7 @@ export class Turns {
     const isRepeated = taker === this.#last
     this.#last = taker
     const count = this.#takers.push(taker)
-    if (isRepeated || count >= this.#limits.turnConnectionsMax) this.run()
+    if (isRepeated || count >= this.#limits.batchConnectionsMax) this.run()
     else if (count === 1) setImmediate(this.run)
   }
 
@@ -45,7 +45,7 @@ export class Turns {
     let sinceMs = this.#nowMs()
     for (let taken = 0, sent = 0; taken < takers.length; ) {
       takers[taken++]?.take()
-      if (taken < takers.length && this.#nowMs() - sinceMs < this.#limits.turnTimeMaxMs) continue
+      if (taken < takers.length && this.#nowMs() - sinceMs < this.#limits.batchDelayMaxMs) continue
       while (sent < taken) takers[sent++]?.send()
       sinceMs = this.#nowMs()
     }
